@@ -1,5 +1,6 @@
 //! Tests the document store through the command line: local directories, clusters of real processes, and kills.
 
+use crate::wait;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +9,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub const DEADLINE: Duration = Duration::from_secs(90);
 
@@ -100,17 +101,12 @@ impl Up {
     }
 
     pub fn leader(&self, dir: &str) -> usize {
-        let end = Instant::now() + DEADLINE;
-        loop {
+        wait::until("a leader", || {
             let members = json(&["members", "--dir", dir]).remove(0);
             let leader = members["members"].as_array().expect("members").iter().find(|it| it["leads"] == true);
             let name = leader.and_then(|it| it["name"].as_str());
-            if let Some(at) = self.nodes.iter().position(|(node, ..)| Some(node.as_str()) == name) {
-                return at;
-            }
-            assert!(Instant::now() < end, "no leader: {members}");
-            std::thread::sleep(Duration::from_millis(50)); // polling interval
-        }
+            self.nodes.iter().position(|(node, ..)| Some(node.as_str()) == name).ok_or_else(|| members.to_string())
+        })
     }
 
     /// Kills a node with SIGKILL and waits until the supervisor reports its exit.

@@ -3,12 +3,12 @@
 use crate::cli_docs::{DEADLINE, Directory, Up, json, refused};
 use crate::docs_join::Member;
 use crate::process::Port;
+use crate::wait;
 use nodewright::documents::{Documents, Filter};
 use nodewright::map::Transaction;
 use nodewright::{Node, Running};
 use serde_json::{Value, json};
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 const BUDGET: &str = "documents.bytes_max";
 
@@ -101,11 +101,8 @@ fn nodes_that_began_alone_refuse_to_serve_together_and_keep_their_data() {
         json(&["add", "c", &json!({ "_id": "same", "by": node }).to_string(), "--create", "--at", &alone.http]);
     }
     let together = [0, 1, 2].map(|node| serve(node, &["--peers", &addresses.join(",")]));
-    let end = Instant::now() + DEADLINE;
-    while run(&["status", "--at", &addresses[0]]).1.matches("Disabled").count() < 3 {
-        assert!(Instant::now() < end, "all nodes notice it without a write");
-        std::thread::sleep(Duration::from_millis(100)); // polling interval
-    }
+    let status = || run(&["status", "--at", &addresses[0]]).1;
+    wait::state("all nodes notice it without a write", status, |text| text.matches("Disabled").count() >= 3);
     for member in together {
         refused(&["add", "c", "{}", "--timeout", "1s", "--at", &member.http], 4, "hold different logs");
     }

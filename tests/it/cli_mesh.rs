@@ -1,11 +1,10 @@
 //! The mesh of real processes, run by the built command.
 
+use crate::mesh_run::{MeshRun, Printed};
+use crate::wait;
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
-
-const DEADLINE: Duration = Duration::from_secs(60);
 
 fn nodewright(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_nodewright"));
@@ -23,6 +22,14 @@ fn mesh(args: &[&str]) -> (Option<i32>, Vec<Value>) {
         eprintln!("{text}\n{}", String::from_utf8_lossy(&output.stderr));
     }
     (output.status.code(), lines)
+}
+
+/// Runs a mesh until `is_enough` holds, and returns its lines. The exit status was 0.
+#[track_caller]
+fn mesh_until(args: &[&str], what: &str, is_enough: impl Fn(&Printed) -> bool) -> Vec<Value> {
+    let printed = MeshRun::start(&[&["--json"], args].concat()).until(what, is_enough);
+    assert_eq!(printed.reports.len(), printed.text.lines().count(), "each line is JSON: {}", printed.text);
+    printed.reports
 }
 
 fn count(verdict: &Value, key: &str) -> u64 {
@@ -56,9 +63,18 @@ fn well(status: Option<i32>, lines: &[Value]) -> &Value {
 }
 
 #[test]
+fn a_mesh_ends_by_itself_with_its_verdict() {
+    let (status, lines) = mesh(&["--nodes", "2", "--for", "200ms", "--rate", "20"]);
+    well(status, &lines);
+}
+
+#[test]
 fn a_killed_node_comes_back_as_a_new_incarnation_and_nothing_is_lost() {
-    let (status, lines) = mesh(&["--for", "9s", "--rate", "100", "--kill", "2@1s", "--restart", "2@5s"]);
-    let verdict = well(status, &lines);
+    let plan = ["--rate", "100", "--kill", "2@1s", "--restart", "2@5s"];
+    let lines = mesh_until(&plan, "beta is back, after 500 broadcasts and 2000 deliveries", |printed| {
+        printed.is_back("beta") && printed.total("broadcasts") > 500 && printed.total("delivered") > 2000
+    });
+    let verdict = well(Some(0), &lines);
     assert_eq!(count(verdict, "nodes"), 4);
     assert!(count(verdict, "broadcasts") > 500 && count(verdict, "deliveries") > 2000, "{verdict}");
     let incarnations: Vec<_> =
@@ -74,34 +90,37 @@ fn a_killed_node_comes_back_as_a_new_incarnation_and_nothing_is_lost() {
 
 #[test]
 fn cut_links_lose_duplicate_and_reorder_nothing() {
-    let (status, lines) = mesh(&["--for", "6s", "--cut-links", "300ms", "--rate", "300"]);
-    let verdict = well(status, &lines);
+    // In each round, each of the four nodes reports how many connections it has cut.
+    let cut = |line: &Value| line["text"].as_str()?.strip_prefix("cut ")?.split(' ').next()?.parse::<u64>().ok();
+    let plan = ["--cut-links", "300ms", "--rate", "300"];
+    let lines = mesh_until(&plan, "20 rounds, 10 cut connections and 1000 broadcasts", |printed| {
+        let cuts: Vec<u64> = printed.reports.iter().filter_map(cut).collect();
+        cuts.len() >= 4 * 20 && cuts.iter().sum::<u64>() >= 10 && printed.total("broadcasts") >= 1000
+    });
+    let verdict = well(Some(0), &lines);
     // Nobody was killed: whatever was broadcast was delivered everywhere.
     assert_eq!(count(verdict, "deliveries"), 4 * count(verdict, "broadcasts"));
-    let cut: u64 = lines
-        .iter()
-        .filter_map(|line| line["text"].as_str()?.strip_prefix("cut ")?.split(' ').next()?.parse::<u64>().ok())
-        .sum();
-    assert!(cut >= 10, "only {cut} connections were cut");
 }
 
 #[test]
 fn each_received_message_is_printed_at_low_rates_or_if_asked_for() {
-    let received = |args: &[&str]| {
-        let output =
-            nodewright(&["mesh", "--nodes", "2", "--for", "3s"]).args(args).output().expect("the command starts");
-        let text = String::from_utf8(output.stdout).expect("text");
-        assert_eq!(output.status.code(), Some(0), "{text}");
-        let others = text.lines().filter(|line| line.contains("received message 1 from ")).count();
-        let own = text.lines().filter(|line| line.ends_with("received its own message 1")).count();
-        (others, own, text)
+    let received = |printed: &Printed| {
+        let others = printed.text.lines().filter(|line| line.contains("received message 1 from ")).count();
+        let own = printed.text.lines().filter(|line| line.ends_with("received its own message 1")).count();
+        (others, own)
     };
-    let (others, own, text) = received(&["--rate", "1"]);
-    assert_eq!((others, own), (2, 2), "two nodes deliver the first message of each: {text}");
-    let (others, own, text) = received(&["--rate", "20"]);
-    assert_eq!((others, own), (0, 0), "{text}");
-    let (others, own, text) = received(&["--rate", "20", "--show-messages"]);
-    assert_eq!((others, own), (2, 2), "{text}");
+    let [slow, asked, fast] = [&["--rate", "1"][..], &["--rate", "20", "--show-messages"], &["--rate", "20"]]
+        .map(|args| MeshRun::start(&[&["--nodes", "2"], args].concat()));
+    for mesh in [slow, asked] {
+        let printed =
+            mesh.until("two nodes deliver the first message of each", |it| matches!(received(it), (2.., 2..)));
+        assert_eq!(received(&printed), (2, 2), "{}", printed.text);
+    }
+    let printed = fast.until("both nodes have received messages", |printed| {
+        let mut summaries = printed.text.lines().filter_map(|line| line.split_once("messages received so far: "));
+        summaries.any(|(_, nodes)| nodes.split(", ").all(|node| !node.ends_with(" 0")))
+    });
+    assert_eq!(received(&printed), (0, 0), "{}", printed.text);
 }
 
 #[test]
@@ -148,15 +167,8 @@ fn processes() -> Vec<(String, String)> {
 }
 
 fn wait_until_gone(pids: &[String]) {
-    let began = Instant::now();
-    loop {
-        let left: Vec<_> = processes().into_iter().map(|(pid, _)| pid).filter(|pid| pids.contains(pid)).collect();
-        if left.is_empty() {
-            return;
-        }
-        assert!(began.elapsed() < DEADLINE, "still there: {left:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let left = || processes().into_iter().map(|(pid, _)| pid).filter(|pid| pids.contains(pid)).collect();
+    wait::state("no node is left", left, Vec::<String>::is_empty);
 }
 
 fn signal(pid: &str, name: &str) {

@@ -1,6 +1,7 @@
 //! `nodewright ring`, as a person runs it: real processes, killed, stopped and started
 //! again; the text protocol by plain sockets; HTTP.
 
+use crate::wait::eventually;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -10,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
@@ -150,14 +151,6 @@ fn http(address: &str, head: &str, body: &[u8]) -> (String, Vec<u8>) {
     (String::from_utf8_lossy(&all[..end]).to_lowercase(), all[end + 4..].to_vec())
 }
 
-fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let end = Instant::now() + DEADLINE;
-    while !holds() {
-        assert!(Instant::now() < end, "waited in vain until {what}");
-        std::thread::sleep(Duration::from_millis(50)); // polling interval
-    }
-}
-
 fn is_there(pid: u64) -> bool {
     let state = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     state.rsplit_once(") ").is_some_and(|(_, state)| !state.starts_with('Z'))
@@ -178,15 +171,15 @@ fn what_is_stored_outlives_killed_and_stopped_nodes_and_the_end_of_all() {
     for node in up.nodes.iter().map(|(node, _)| node.clone()).collect::<Vec<_>>() {
         up.signal(&node, Signal::KILL);
         up.until("ended", &node);
-        wait_until("the file is read without one node", || pulls(&up.gateway));
+        eventually("the file is read without one node", || pulls(&up.gateway));
         up.until("up", &node);
-        wait_until("all nodes are alive again", || run(&["ring", "status", "--dir", &ring]).0 == 0);
+        eventually("all nodes are alive again", || run(&["ring", "status", "--dir", &ring]).0 == 0);
     }
 
     // A stopped process must not be treated as dead.
     let stopped = up.nodes[2].clone();
     up.signal(&stopped.0, Signal::STOP);
-    wait_until("the file is read past a stopped node", || pulls(&up.gateway));
+    eventually("the file is read past a stopped node", || pulls(&up.gateway));
     assert!(is_there(stopped.1));
     assert!(up.lines.try_recv().is_err(), "nobody was started");
     up.signal(&stopped.0, Signal::CONT);
@@ -204,7 +197,7 @@ fn what_is_stored_outlives_killed_and_stopped_nodes_and_the_end_of_all() {
     assert!(status != 0 && out.is_empty() && err.contains("nothing was started"), "{status} {out} {err}");
     let pids = up.pids();
     drop(up); // kill -9 of the supervisor
-    wait_until("no node outlives its supervisor", || pids.iter().all(|pid| !is_there(*pid)));
+    eventually("no node outlives its supervisor", || pids.iter().all(|pid| !is_there(*pid)));
 }
 
 #[test]
@@ -365,7 +358,7 @@ impl Drop for Background {
     fn drop(&mut self) {
         let pid = Pid::from_raw(i32::try_from(self.0).expect("a pid")).expect("not 0");
         let _ = kill_process(pid, Signal::TERM); // it may be gone already
-        wait_until("the ring has ended", || !is_there(self.0));
+        eventually("the ring has ended", || !is_there(self.0));
     }
 }
 

@@ -3,6 +3,7 @@
 //! The sender and the other nodes are configured with unreachable addresses for each other.
 //! Its broadcasts can therefore reach these nodes only through the connected peer.
 
+use crate::wait;
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
@@ -93,9 +94,14 @@ fn all_or_none(delivery: &str, host: u8) {
     others[0].wait_for("beta delivers", |line| line["delivered"].as_u64().is_some_and(|delivered| delivered > 0));
     sender.child.kill().expect("it runs"); // SIGKILL, in the midst of sending
     sender.child.wait().expect("it is gone");
-    for other in &others[1..] {
-        other.wait_for("gamma and delta deliver", |line| line["delivered"].as_u64().is_some_and(|n| n > 0));
-    }
+    let mut delivered = [0; 3];
+    let counts = || {
+        for (count, other) in delivered.iter_mut().zip(&others) {
+            *count = other.lines.try_iter().filter_map(|line| line["delivered"].as_u64()).last().unwrap_or(*count);
+        }
+        delivered
+    };
+    wait::state("gamma and delta deliver as much as beta", counts, |counts| counts[0] > 0 && *counts == [counts[0]; 3]);
     others.drain(..).for_each(Node::stop);
     let judged = Command::new(env!("CARGO_BIN_EXE_nodewright"))
         .args(["verdict", "--json", "--nodes", "4"])

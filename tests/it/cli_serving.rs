@@ -1,11 +1,11 @@
 //! All serving commands in one table: they take the same options, file and variables, keep their identity, and word
 //! their errors alike.
 
-use crate::cli_docs::{DEADLINE, Directory};
+use crate::cli_docs::Directory;
 use crate::process::Port;
+use crate::wait;
 use serde_json::Value;
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
 
 /// `ring join` is the last command, and gets the address of a member.
 const COMMANDS: [&str; 6] = ["node", "docs serve", "ring serve", "stego serve", "cloud serve", "ring join"];
@@ -57,15 +57,7 @@ impl Site {
     /// Repeats a command until it ends with `status` and its output contains `text`. Returns the output.
     #[track_caller]
     pub fn until(&self, line: &str, status: i32, text: &str) -> String {
-        let end = Instant::now() + DEADLINE;
-        loop {
-            let output = self.run(line);
-            if output.status.code() == Some(status) && said(&output).contains(text) {
-                return said(&output);
-            }
-            assert!(Instant::now() < end, "{line}: {output:?}");
-            std::thread::sleep(Duration::from_millis(100)); // polling interval
-        }
+        said(&wait::state(line, || self.run(line), |it| it.status.code() == Some(status) && said(it).contains(text)))
     }
 }
 

@@ -1,11 +1,11 @@
 //! `nodewright status` and the overview on real nodes.
 
 use crate::process::{DEADLINE, Port, Process};
+use crate::wait;
 use nodewright::overview::{HistorySpan, Overview, Situation};
 use nodewright::{Delivery, Node};
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 fn nodewright(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_nodewright"));
@@ -15,16 +15,8 @@ fn nodewright(args: &[&str]) -> Command {
 
 /// Repeats `attempt` until its text contains `wanted`.
 #[track_caller]
-fn wait_for(wanted: &str, mut attempt: impl FnMut() -> String) {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        let text = attempt();
-        if text.contains(wanted) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "'{wanted}' is missing in: {text}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+fn wait_for(wanted: &str, attempt: impl FnMut() -> String) {
+    wait::state(wanted, attempt, |text| text.contains(wanted));
 }
 
 /// Returns the exit status, and the output from the headline on.

@@ -1,5 +1,6 @@
 //! Recorded meshes of real processes: `--trace`, `check`, `trace`.
 
+use crate::mesh_run::MeshRun;
 use nodewright::trace::{Trace, TraceEvent, TraceRecord};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -56,9 +57,12 @@ fn places(trace: &Trace, of: impl Fn(&TraceRecord) -> bool) -> Vec<usize> {
 fn a_recorded_mesh_is_judged_and_a_doctored_one_is_caught() {
     let scratch = Scratch::new("traced-mesh");
     let path = scratch.path("run.trace");
-    let plan = ["--nodes", "3", "--for", "4s", "--rate", "20", "--kill", "2@1s", "--restart", "2@2s"];
-    let output = nodewright(&[&["mesh", "--json", "--trace", &path], &plan[..]].concat());
-    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stdout));
+    let plan = ["--nodes", "3", "--rate", "20", "--kill", "2@1s", "--restart", "2@2s"];
+    let mesh = MeshRun::start(&[&["--json", "--trace", &path], &plan[..]].concat());
+    mesh.until("beta is back, and each node has made 30 broadcasts and 100 deliveries", |printed| {
+        let each_has = |counter, least| printed.counters(counter).values().all(|count| *count >= least);
+        printed.is_back("beta") && each_has("broadcasts", 30) && each_has("delivered", 100)
+    });
 
     let (status, violated, verdict) = check(&path);
     assert_eq!((status, violated.as_slice()), (Some(0), [].as_slice()), "{verdict}");
@@ -120,8 +124,8 @@ fn a_recorded_mesh_is_judged_and_a_doctored_one_is_caught() {
 fn a_directory_of_traces_is_one_run() {
     let scratch = Scratch::new("traced-directory");
     let dir = scratch.path("");
-    let output = nodewright(&["mesh", "--json", "--nodes", "2", "--for", "1s", "--rate", "10", "--trace", &dir]);
-    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stdout));
+    let mesh = MeshRun::start(&["--json", "--nodes", "2", "--rate", "10", "--trace", &dir]);
+    mesh.until("alpha delivers a message of beta", |printed| printed.hears_others("alpha"));
     let (status, violated, verdict) = check(&dir);
     assert_eq!((status, violated.as_slice(), &verdict["verdict"]), (Some(0), [].as_slice(), &Value::from("ok")));
 

@@ -1,6 +1,7 @@
 //! New nodes join a running document store whose configuration does not list them. Uses real processes under load.
 
 use crate::cli_docs::{DEADLINE, Directory, Up, command, ids, json};
+use crate::wait;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -111,11 +112,8 @@ impl Load {
     /// Waits for `more` further writes.
     #[track_caller]
     fn goes_on(&self, more: usize) {
-        let (from, end) = (self.count(), Instant::now() + DEADLINE);
-        while self.count() < from + more {
-            assert!(Instant::now() < end, "writes go on: {} of {more}", self.count() - from);
-            std::thread::sleep(Duration::from_millis(20)); // polling interval
-        }
+        let goal = self.count() + more;
+        wait::state(&format!("{goal} writes"), || self.count(), |count| *count >= goal);
     }
 
     /// Stops writing and returns the acknowledged ids.
@@ -164,25 +162,18 @@ fn nodes_join_under_load_vote_and_the_group_outlives_some_that_began_it() {
     // After a restart, a node that joined finds the members in its directory.
     drop(six);
     let six = Member::start("n6", &dir.path("n6"), &secret, &[]);
-    let end = Instant::now() + DEADLINE;
-    while json(&["status", "--at", &six.http])[0]["log"]["leader"].is_null() {
-        assert!(Instant::now() < end, "it knows a leader again");
-        std::thread::sleep(Duration::from_millis(50)); // polling interval
-    }
+    let status = || json(&["status", "--at", &six.http]);
+    wait::state("it knows a leader again", status, |status| !status[0]["log"]["leader"].is_null());
     assert_eq!(ids(&["--timeout", "60s", "--at", &six.http]), acknowledged, "everything acknowledged, each once");
 }
 
 fn leader(at: &str) -> String {
-    let end = Instant::now() + DEADLINE;
-    loop {
+    wait::until("a leader", || {
         let members = json(&["members", "--timeout", "30s", "--at", at]).remove(0);
         let leader = members["members"].as_array().expect("members").iter().find(|it| it["leads"] == true);
-        if let Some(name) = leader.and_then(|it| it["name"].as_str()) {
-            return name.to_string();
-        }
-        assert!(Instant::now() < end, "no leader: {members}");
-        std::thread::sleep(Duration::from_millis(50)); // polling interval
-    }
+        let name = leader.and_then(|it| it["name"].as_str());
+        name.map(String::from).ok_or_else(|| members.to_string())
+    })
 }
 
 #[test]

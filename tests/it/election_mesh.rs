@@ -1,7 +1,7 @@
 //! Election in a real mesh: processes, sockets, kill -9.
 
-use crate::node_api::eventually;
 use crate::process::{Port, Process};
+use crate::wait::eventually;
 use serde_json::Value;
 
 const NAMES: [&str; 3] = ["alpha", "beta", "gamma"];

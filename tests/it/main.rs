@@ -66,6 +66,8 @@ mod machines;
 mod member_table;
 mod members;
 #[cfg(feature = "cli")]
+mod mesh_run;
+#[cfg(feature = "cli")]
 mod no_process_left;
 mod node_api;
 mod node_async;
@@ -124,3 +126,4 @@ mod transport;
 mod typed_calls;
 #[cfg(feature = "documents")]
 mod venv;
+mod wait;

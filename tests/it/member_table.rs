@@ -1,6 +1,7 @@
 //! The table of members in both drivers: a peer stays known while its connection is closed.
 
-use super::node_api::{DEADLINE, eventually, mesh};
+use super::node_api::{DEADLINE, mesh};
+use crate::wait::eventually;
 use nodewright::component::{Answers, Call, Context, Input, NetComponent, PeerChange, Reply};
 use nodewright::error::{CallError, Fault};
 use nodewright::id::Kind;

@@ -1,6 +1,6 @@
 //! Commands that start other processes leave none behind, however they end.
 
-use crate::node_api::eventually;
+use crate::wait::eventually;
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -71,12 +71,12 @@ fn leaves_none(name: &str, args: &[&str], with_dir: bool, (count, last): (usize,
 #[cfg(all(feature = "ring", feature = "http"))]
 #[test]
 fn a_ring_benchmark_that_is_terminated_leaves_no_gateway() {
-    leaves_none("bench", &["bench", "ring", "--for", "60s"], false, (6, "gateway"), Signal::TERM);
+    leaves_none("bench", &["bench", "ring", "--for", "10m"], false, (6, "gateway"), Signal::TERM);
 }
 
 #[test]
 fn killed_commands_leave_no_process() {
-    leaves_none("mesh", &["mesh", "--nodes", "2", "--for", "60s"], true, (2, "node"), Signal::KILL);
+    leaves_none("mesh", &["mesh", "--nodes", "2", "--for", "10m"], true, (2, "node"), Signal::KILL);
     #[cfg(feature = "http")]
     leaves_none("docs", &["docs", "up", "--nodes", "2"], true, (2, "docs serve"), Signal::KILL);
     #[cfg(all(feature = "ring", feature = "http"))]

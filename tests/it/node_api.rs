@@ -1,5 +1,6 @@
 //! The node as its users see it: real nodes in one process, on loopback.
 
+use crate::wait::eventually;
 use nodewright::component::{Answers, Call, Context, Manifest, NetComponent, Reply, RestartPolicy};
 use nodewright::error::{CallError, Fault};
 use nodewright::id::MessageId;
@@ -13,7 +14,7 @@ use nodewright::sim::World;
 use nodewright::transport::keys::{ClusterSecret, KeyPair};
 use serde::{Deserialize, Serialize};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -32,15 +33,6 @@ impl Drop for Mesh {
 
 pub(crate) fn mesh<const N: usize>(names: [&str; N], build: impl Fn(&mut Node) -> &mut Node) -> Mesh {
     Mesh(start_together(names.map(|name| build(&mut Node::new(name, 0, N)).take())).expect("the nodes start"))
-}
-
-#[track_caller]
-pub(crate) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "not within {DEADLINE:?}: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }
 
 pub(crate) fn texts(sender: &Sender<String>) -> impl FnMut(Message) + Send + 'static {

@@ -1,6 +1,7 @@
 //! Bad input to a node must cause a specific error, never a hang.
 
-use crate::node_api::{DEADLINE, collect, eventually, lone, mesh, minority, row, texts};
+use crate::node_api::{DEADLINE, collect, lone, mesh, minority, row, texts};
+use crate::wait::eventually;
 use nodewright::component::{Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Reply, Target};
 use nodewright::error::{CallError, Fault};
 use nodewright::event::Event;

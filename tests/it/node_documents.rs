@@ -167,7 +167,7 @@ fn a_minority_says_what_it_cannot_do_and_shows_what_it_has() {
     let refused = minority.insert("people", json!({"_id": "b"})).expect_err("no majority");
     assert_ne!(refused.effect(), Effect::Done, "{refused}");
     minority.get_with_revision("people", "a").expect_err("no majority");
-    let stale = minority.consistency(Consistency::Stale).get_with_revision("people", "a").expect("what it has").value;
+    let stale = all[2].consistency(Consistency::Stale).get_with_revision("people", "a").expect("what it has").value;
     assert_eq!(stale.map(|found| found.revision), Some(written.index));
     nodes[2].stop();
 }
@@ -216,7 +216,8 @@ fn reads_continue_on_a_full_disk_and_writes_do_when_there_is_room() {
         let document = json!({"_id": format!("{n:03}"), "text": "x".repeat(50_000)});
         documents.timeout(Duration::from_secs(within)).insert("people", document)
     };
-    let written = (0..1000).take_while(|n| write(*n, 5).is_ok()).count();
+    // The first hundred must fit, however slow the machine is.
+    let written = (0..1000).take_while(|n| write(*n, if *n < 100 { DEADLINE.as_secs() } else { 5 }).is_ok()).count();
     assert!((100..1000).contains(&written), "a disk of 17 MiB takes {written} documents of 50 kB");
     // A node that restarted after every failed write would give up long before this loop ends.
     for n in 0..8 {

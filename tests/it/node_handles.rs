@@ -1,8 +1,9 @@
 //! `NodeHandle` on threads and in the simulator: calls, sleeps and tasks; the futures of the map and the documents.
 
-use super::node_api::{DEADLINE, eventually, lone};
+use super::node_api::{DEADLINE, lone};
 use super::node_async::block_on;
 use super::node_log::Directories;
+use crate::wait::eventually;
 use nodewright::component::{Answers, Call, Context, NetComponent, Reply, SLACK};
 use nodewright::documents::{Documents, Filter};
 use nodewright::map::{Consistency, MapChanges, Transaction};

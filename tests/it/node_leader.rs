@@ -1,6 +1,7 @@
 //! The leader of an election, as programs see it.
 
-use super::node_api::{DEADLINE, Mesh, eventually};
+use super::node_api::{DEADLINE, Mesh};
+use crate::wait::{self, eventually};
 use nodewright::id::NodeId;
 use nodewright::node::{LeaderElection, Node, Running, start_together};
 use nodewright::protocol::election::{LeaderElected, RankBy};
@@ -41,7 +42,7 @@ fn a_program_asks_who_leads_also_in_a_callback() {
     let nodes = names.map(|name| {
         let sender = sender.clone();
         Node::new(name, 0, 3)
-            .has_failure_detector(Duration::from_millis(1000), Duration::from_millis(100))
+            .has_failure_detector(wait::HANG, Duration::from_millis(100))
             .has_election(LeaderElection::from(RankBy::Id).timeout(timeout))
             .on_event(move |elected: &LeaderElected| drop(sender.send((name, elected.name.to_string()))))
             .take()

@@ -208,7 +208,7 @@ fn a_full_disk_stops_the_replica_and_what_it_acknowledged_is_there_when_there_is
     let body = "x".repeat(50_000);
     let mut acknowledged = 0;
     while let Ok(receipt) = node.broadcast(Delivery::Total, &body)
-        && receipt.wait(Duration::from_secs(20)).is_ok()
+        && receipt.wait(DEADLINE).is_ok()
     {
         acknowledged += 1;
         assert!(acknowledged < 1000, "a disk of 17 MiB holds no 50 MB");

@@ -1,10 +1,11 @@
 //! Members that come and go in a program: nodes without a vote, leaving, and voters that stay dead.
 
 use crate::node_log::Directories;
+use crate::wait::eventually;
 use nodewright::map::Transaction;
 use nodewright::{Delivery, MessageType, Node, Running, start_together};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -31,8 +32,10 @@ impl Cluster {
         for at in 3..count {
             let seed = nodes[0].local_addr().expect("it listens").to_string();
             nodes.push(member(at).join([seed]).start().expect("it starts"));
-            wait_for("the new member", || nodes.iter().all(|node| roles(node).matches('v').count() == (at + 1).min(5)));
-            wait_for("its entry", || nodes.iter().all(|node| roles(node).len() == at + 1));
+            eventually("the new member", || {
+                nodes.iter().all(|node| roles(node).matches('v').count() == (at + 1).min(5))
+            });
+            eventually("its entry", || nodes.iter().all(|node| roles(node).len() == at + 1));
         }
         Cluster { nodes, heard, _dirs: dirs }
     }
@@ -41,7 +44,7 @@ impl Cluster {
     fn reaches(&self, from: usize, receivers: &[usize]) {
         let text = format!("from {from} to {receivers:?}");
         self.nodes[from].broadcast(Delivery::Uniform, text.clone()).expect("sent").wait(DEADLINE).expect("delivered");
-        wait_for(&text, || {
+        eventually(&text, || {
             receivers.iter().all(|at| self.heard.lock().expect("no panic").contains(&(*at, text.clone())))
         });
     }
@@ -62,15 +65,6 @@ fn roles(node: &Running) -> String {
     node.members().unwrap_or_default().iter().map(|member| if member.votes { 'v' } else { 'l' }).collect()
 }
 
-#[track_caller]
-fn wait_for(what: &str, holds: impl Fn() -> bool) {
-    let until = Instant::now() + DEADLINE;
-    while !holds() {
-        assert!(Instant::now() < until, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 #[test]
 fn the_sixth_node_sends_and_receives_and_takes_the_vote_of_a_dead_voter() {
     let cluster = Cluster::of(6, |node| node.replace_after(Duration::from_secs(3)));
@@ -78,7 +72,9 @@ fn the_sixth_node_sends_and_receives_and_takes_the_vote_of_a_dead_voter() {
     cluster.reaches(0, &[0, 1, 2, 3, 4, 5]);
     cluster.nodes[3].stop();
     cluster.nodes[4].stop();
-    wait_for("the vote", || [0, 1, 2, 5].iter().all(|at| ["vvvlvv", "vvvvlv"].contains(&&*roles(&cluster.nodes[*at]))));
+    eventually("the vote", || {
+        [0, 1, 2, 5].iter().all(|at| ["vvvlvv", "vvvvlv"].contains(&&*roles(&cluster.nodes[*at])))
+    });
     cluster.reaches(5, &[0, 1, 2, 5]);
     cluster.nodes[2].stop();
     cluster.write();

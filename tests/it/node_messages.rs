@@ -1,7 +1,8 @@
 //! A typed message arrives as it was sent, or somebody is told.
 
-use crate::node_api::{DEADLINE, eventually, lone, mesh};
+use crate::node_api::{DEADLINE, lone, mesh};
 use crate::node_log::Directories;
+use crate::wait::eventually;
 use nodewright::component::{Answers, Call, Context, Input, Lane, Manifest, NetComponent, Reply, Target, To};
 use nodewright::error::Fault;
 use nodewright::sim::{World, check};

@@ -1,6 +1,7 @@
 //! Tests the receipts of broadcasts that make no progress.
 
-use super::node_api::{DEADLINE, Mesh, eventually, mesh, minority};
+use super::node_api::{DEADLINE, Mesh, mesh, minority};
+use crate::wait::{self, eventually};
 use nodewright::error::CallError;
 use nodewright::node::{Node, start_together};
 use nodewright::protocol::delivery::Delivery;
@@ -14,6 +15,7 @@ fn a_broadcast_without_a_majority_says_so_and_has_an_id() {
         node.broadcast(Delivery::Uniform, "earlier").expect("sent");
     }
     let receipt = node.broadcast(Delivery::Uniform, "hello").expect("sent");
+    wait::state("the message is under way", || receipt.id(), Option::is_some);
     let outcome = receipt.wait(Duration::from_millis(200));
     let Err(CallError::Waiting { reason, .. }) = outcome else { panic!("{outcome:?}") };
     assert!(reason.contains("no majority is connected: 1 of 2 voters store it (this node), 2 are needed"), "{reason}");
@@ -32,6 +34,7 @@ fn a_receipt_names_the_node_that_lacks_the_delivery() {
     let mesh = Mesh(start_together([alpha, beta]).expect("they start"));
     eventually("they are connected", || mesh.0[0].peers().len() == 1);
     let receipt = mesh.0[0].broadcast(Delivery::Uniform, "hello").expect("sent");
+    wait::state("the message is under way", || receipt.id(), Option::is_some);
     let outcome = receipt.wait(Duration::from_millis(200));
     let Err(CallError::Waiting { reason, .. }) = outcome else { panic!("{outcome:?}") };
     assert!(reason.contains("beta has no delivery uniform: add .has_delivery(Delivery::Uniform) there"), "{reason}");

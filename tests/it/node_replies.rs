@@ -1,6 +1,7 @@
 //! Callbacks that answer, private messages, and the list of nodes that are online.
 
-use super::node_api::{DEADLINE, collect, eventually, lone, mesh, texts};
+use super::node_api::{DEADLINE, collect, lone, mesh, texts};
+use crate::wait::{self, eventually};
 use nodewright::error::CallError;
 use nodewright::node::{Message, MessageType, Node, Online, Running, SendError};
 use nodewright::protocol::delivery::Delivery;
@@ -103,9 +104,8 @@ fn a_callback_that_runs_before_start_returns_can_send() {
 
 #[test]
 fn one_event_lists_all_nodes_that_are_online() {
-    let mesh = mesh(["beta", "alpha", "gamma"], |node| {
-        node.has_failure_detector(Duration::from_millis(1000), Duration::from_millis(100))
-    });
+    let mesh =
+        mesh(["beta", "alpha", "gamma"], |node| node.has_failure_detector(wait::HANG, Duration::from_millis(100)));
     let lists = mesh.0[0].events::<Online>();
     let until = |wanted: &str| {
         let found = std::iter::from_fn(|| lists.next_timeout(DEADLINE)).find(|online| online.to_string() == wanted);

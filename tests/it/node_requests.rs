@@ -1,8 +1,9 @@
 //! Typed requests: versions, concurrency, futures, late answers, and receivers that have not connected yet.
 
-use crate::node_api::{DEADLINE, Mesh, eventually, lone, mesh, row};
+use crate::node_api::{DEADLINE, Mesh, lone, mesh, row};
 use crate::node_async::block_on;
 use crate::node_messages::{Body, Compact, Described};
+use crate::wait::eventually;
 use nodewright::protocol::request::{OutgoingRequest, RequestTarget};
 use nodewright::sim::{NodeIndex, World};
 use nodewright::{Ask, Bytes, CallError, MessageBody, Node, RequestFuture, Responder};

@@ -1,9 +1,9 @@
 //! The ring's file store in a program, without the text protocol.
 
+use crate::wait;
 use nodewright::node::{Node, RingError, Running};
 use nodewright::service::ring::text::reply::ErrorCode;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 /// A ring of one node; its directory is removed afterwards.
 struct Alone {
@@ -15,10 +15,7 @@ impl Alone {
     fn start(test: &str) -> Self {
         let dir = std::env::temp_dir().join(format!("nodewright-{test}-{}", std::process::id()));
         let node = Node::new("alone", 0, 5).has_ring(&dir).start().expect("it starts");
-        let until = Instant::now() + Duration::from_secs(60);
-        while let Err(error) = node.ring().list("") {
-            assert!(Instant::now() < until, "{error}");
-        }
+        wait::until("the ring answers", || node.ring().list("").map_err(|error| error.to_string()));
         Alone { dir, node }
     }
 }

@@ -1,7 +1,8 @@
 //! Tests key pinning over real sockets. The pinned key is accepted.
 //! A different key for the same name is rejected, counted and reported.
 
-use crate::node_api::{Mesh, collect, eventually, texts};
+use crate::node_api::{Mesh, collect, texts};
+use crate::wait::eventually;
 use nodewright::node::{MessageType, Node, StartError, start_together};
 use nodewright::protocol::delivery::Delivery;
 use nodewright::transport::keys::{ClusterSecret, KeyPair};
@@ -124,8 +125,7 @@ fn all_that_is_wrong_with_pins_is_in_one_report() {
 #[cfg(feature = "cli")]
 #[test]
 fn the_command_pins_keys_and_its_log_names_who_came_with_another() {
-    use crate::process::{DEADLINE, Port, Process};
-    use std::time::{Duration, Instant};
+    use crate::process::{Port, Process};
 
     let keys = Keys::new("command");
     let (alpha_key, beta_key, other_key) = (keys.make("alpha"), keys.make("beta"), keys.make("other"));
@@ -142,11 +142,9 @@ fn the_command_pins_keys_and_its_log_names_who_came_with_another() {
     let alpha = start("alpha", &alpha_port, "alpha", &["--allow-keys", &other_key, "--pin-key", &pins]);
     let beta = start("beta", &beta_port, "other", &[]);
     let named = format!("the key {other_key} is not the one pinned to beta");
-    let deadline = Instant::now() + DEADLINE;
-    while !alpha.log().contains(&named) {
-        assert!(Instant::now() < deadline, "'{named}' is not in its log:\n{}", alpha.log());
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    crate::wait::state(&named, || alpha.log(), |log| log.contains(&named));
+    // A node dials before it handles Ctrl-C, and prints its first report afterwards.
+    beta.wait_for("its first report", |_| true);
     beta.stop();
     let beta = start("beta", &beta_port, "beta", &[]);
     alpha.wait_for_peer("beta", "joined");

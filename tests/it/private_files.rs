@@ -2,7 +2,7 @@
 
 use crate::node_api::DEADLINE;
 #[cfg(feature = "cli")]
-use crate::node_api::eventually;
+use crate::wait::eventually;
 use nodewright::node::Node;
 use nodewright::protocol::delivery::Delivery;
 use std::os::unix::fs::PermissionsExt;

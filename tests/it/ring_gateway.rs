@@ -6,6 +6,7 @@ use nodewright::ring_gateway::{Gateway, GatewayLimits, GatewayOptions};
 use nodewright::service::ring::text::{ParsedInput, RequestParser, RingRequest};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -26,12 +27,16 @@ enum Way {
 }
 
 /// The file as the first version has it.
-fn content() -> Vec<u8> {
+fn content() -> &'static [u8] {
     version(1)
 }
 
-fn version(version: usize) -> Vec<u8> {
-    (0..SIZE).map(|at| ((at + version) * 31 % 251) as u8).collect()
+fn version(version: usize) -> &'static [u8] {
+    static BYTES: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        let period: Vec<u8> = (0..251).map(|at| (at * 31 % 251) as u8).collect();
+        period.repeat(SIZE / 251 + 2)
+    });
+    &BYTES[version..][..SIZE]
 }
 
 /// Starts a fake node and returns its address.

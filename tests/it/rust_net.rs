@@ -1,7 +1,8 @@
 //! The example in the README of rust_net, an earlier program: it compiles and runs with the same calls.
 
-use crate::node_api::{DEADLINE, eventually};
+use crate::node_api::DEADLINE;
 use crate::process::Port;
+use crate::wait::eventually;
 use nodewright::node::{NodeClient, Security};
 use std::process::{Child, Command, Stdio};
 

@@ -1,6 +1,7 @@
 //! Handlers of services: slow ones delay only their own callers, in real nodes and in the simulator.
 
-use crate::node_api::{DEADLINE, eventually, mesh};
+use crate::node_api::{DEADLINE, mesh};
+use crate::wait::eventually;
 use bytes::Bytes;
 use nodewright::node::{Node, NodeClient, Running, Security};
 use nodewright::protocol::request::{OutgoingRequest, RequestTarget, service_name};

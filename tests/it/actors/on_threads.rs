@@ -1,5 +1,6 @@
 use super::{List, NAMES, Order, T, lists};
 use crate::node_log::Directories;
+use crate::wait;
 use nodewright::actor::{Actor, ActorContext, Actors};
 use nodewright::error::Effect;
 use nodewright::{Node, Running, start_together};
@@ -60,8 +61,7 @@ fn of_nodes_that_all_leave_together_one_stays_and_says_why() {
 /// Waits until the verdict of `node` gives this reason.
 fn await_reason(node: &Running, reason: &str) {
     let verdict = || node.overview().expect("the node has an overview").verdict;
-    let is_given = || verdict().reason.contains(reason) || (std::thread::sleep(T / 600), false).1;
-    assert!((0..600).any(|_| is_given()), "{:?}", verdict());
+    wait::state(reason, verdict, |verdict| verdict.reason.contains(reason));
 }
 
 #[test]
@@ -178,21 +178,21 @@ fn status_the_page_and_the_metrics_show_the_actors_of_each_node() {
     let nodes = start_together(NAMES.map(|name| node(name, &dirs, lists()).has_pages("127.0.0.1:0").take())).unwrap();
     (0..30).for_each(|key| _ = nodes[0].actors::<List>().ask(&format!("key {key}"), Order::Push(1), T).unwrap());
     let sum = |name| nodes[1].gauges().unwrap().iter().filter_map(|it| it.gauges.get(name)).sum::<u64>();
-    let eventually = |holds: &dyn Fn() -> bool| (0..600).any(|_| holds() || (std::thread::sleep(T / 600), false).1);
-    assert!(eventually(&|| sum("messages_total") == 30 && sum("shards") == 24));
+    wait::state("all messages and shards", || (sum("messages_total"), sum("shards")), |sums| *sums == (30, 24));
 
     let token = std::fs::read_to_string(dirs.path().join("alpha/pages.token")).unwrap();
     let get =
         |path| crate::cluster_page::get(&format!("http://{}{path}", nodes[0].page_addr().unwrap()), token.trim()).1;
-    assert!(eventually(&|| get("/metrics").contains("nodewright_actors_shards{node=\"gamma\",name=\"list\"} 8\n")));
-    assert!(eventually(&|| get("/metrics").contains("# TYPE nodewright_actors_messages_total counter")));
-    assert!(eventually(&|| get("/").contains("<td>gamma</td><td class=\"num\">8</td>")));
+    let shows = |read: &dyn Fn() -> String, part: &str| wait::state(part, read, |text| text.contains(part));
+    shows(&|| get("/metrics"), "nodewright_actors_shards{node=\"gamma\",name=\"list\"} 8\n");
+    shows(&|| get("/metrics"), "# TYPE nodewright_actors_messages_total counter");
+    shows(&|| get("/"), "<td>gamma</td><td class=\"num\">8</td>");
     let status = |more: &[&str]| {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_nodewright"));
         let output = command.args(["status", "--at", &nodes[0].local_addr().unwrap().to_string()]).args(more).output();
         String::from_utf8(output.unwrap().stdout).unwrap().split_whitespace().collect::<Vec<_>>().join(" ")
     };
-    assert!(eventually(&|| status(&[]).contains("list gamma 8 ")), "{}", status(&[]));
-    assert!(eventually(&|| status(&["--json"]).contains(r#""node":"gamma""#)));
+    shows(&|| status(&[]), "list gamma 8 ");
+    shows(&|| status(&["--json"]), r#""node":"gamma""#);
     nodes.iter().for_each(Running::stop);
 }

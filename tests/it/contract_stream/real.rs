@@ -1,6 +1,7 @@
 //! The same component on threads, over secured links, from a real file.
 
 use super::courier::{Courier, Receipt, Ship};
+use crate::wait;
 use nodewright::component::NetComponent;
 use nodewright::node::{Node, Running, start_together};
 use nodewright::transport::keys::ClusterSecret;
@@ -74,11 +75,7 @@ fn nodes(dir: &std::path::Path) -> (Vec<Running>, PathBuf) {
         Node::new(name, 0, 2).secret(secret.clone()).dir(dir).has_component(Courier::default).take()
     });
     let running = start_together(nodes).expect("starts");
-    let begun = Instant::now();
-    while running.iter().any(|node| node.peers().is_empty()) {
-        assert!(begun.elapsed() < Duration::from_secs(30), "the nodes never met");
-        std::thread::sleep(Duration::from_millis(5)); // polling interval
-    }
+    wait::eventually("the nodes meet", || running.iter().all(|node| !node.peers().is_empty()));
     (running, dir.join("alpha").join(Courier::NAME).join("film"))
 }
 

@@ -166,6 +166,12 @@ impl Mesh {
         self.wait(what, |seen, node| !nodes.contains(&node) || seen.delivered >= goal[node]);
     }
 
+    /// Waits until each node has delivered `least` messages since its start.
+    #[track_caller]
+    pub(super) fn wait_delivered(&mut self, least: u64) {
+        self.wait("enough messages for a verdict", |seen, _| seen.delivered >= least);
+    }
+
     /// Waits until the first node of each pair suspects the second node, or stops suspecting it.
     #[track_caller]
     pub(super) fn wait_suspects(&mut self, pairs: &[(usize, usize)], suspects: bool) {

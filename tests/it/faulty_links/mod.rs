@@ -21,7 +21,7 @@ const SEED: u64 = 20;
 const ALL: [usize; 3] = [0, 1, 2];
 /// Number of deliveries that prove progress: about one second of broadcasts from all three nodes.
 const MORE: u64 = 200;
-/// Number of fault changes in the random phase.
+/// Least number of fault changes in the random phase.
 const CHANGES: u64 = 60;
 
 #[test]
@@ -59,6 +59,7 @@ fn links_alone_lose_duplicate_and_reorder_nothing() {
 
 /// Stops the mesh, and checks that its records are correct and every node delivered all messages.
 fn well(mesh: &mut Mesh) -> (PathBuf, Value) {
+    mesh.wait_delivered(501);
     let records = mesh.end();
     let (status, judged) = verdict(&records);
     assert_eq!((status, judged["verdict"].as_str()), (Some(0), Some("ok")), "{judged}");
@@ -134,7 +135,12 @@ fn stalled_and_one_way(mesh: &mut Mesh) {
 fn all_at_random(mesh: &mut Mesh) {
     let mut random = fastrand::Rng::with_seed(SEED);
     let before = mesh.done();
-    for _ in 0..CHANGES {
+    for change in 0.. {
+        let done = mesh.done();
+        if change >= CHANGES && done.cuts > before.cuts && done.altered > before.altered {
+            break;
+        }
+        assert!(change < 20 * CHANGES, "nothing was cut, or nothing was altered: {before:?} {done:?}");
         let mut some = |one_in: usize| random.usize(0..one_in) == 0;
         let (late, sliced, stalled, cut, altered) = (some(2), some(3), some(6), some(3), some(3));
         let latency = Duration::from_millis(if late { random.u64(0..20) } else { 0 });
@@ -151,8 +157,6 @@ fn all_at_random(mesh: &mut Mesh) {
         mesh.listen();
         std::thread::sleep(Duration::from_millis(random.u64(20..150))); // lets the changes fall anywhere in the load
     }
-    let done = mesh.done();
-    assert!(done.cuts > before.cuts && done.altered > before.altered, "{before:?} {done:?}");
     mesh.set_all(Faults::default());
     mesh.wait_calm();
     mesh.wait_progress("after everything", &ALL, MORE);

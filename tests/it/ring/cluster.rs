@@ -1,6 +1,7 @@
 //! A ring of real processes, and clients that behave like `netcat`.
 
 use crate::process::Port;
+use crate::wait;
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -159,28 +160,14 @@ impl Cluster {
     /// Repeats `request` until the reply satisfies `well`.
     #[track_caller]
     pub(crate) fn until(&self, node: usize, request: &str, well: impl Fn(&str) -> bool) -> String {
-        let until = Instant::now() + DEADLINE;
-        loop {
-            let answer = self.text(node, request);
-            if well(&answer) {
-                return answer;
-            }
-            assert!(Instant::now() < until, "{request:?}: {answer}");
-            std::thread::sleep(Duration::from_millis(50)); // polling interval
-        }
+        wait::state(request, || self.text(node, request), |answer| well(answer))
     }
 
     /// Waits for the first part in a node's directory. Parts are moved there shortly after their commit.
     #[track_caller]
     pub(crate) fn part(&self, node: usize, directory: &str) -> PathBuf {
-        let until = Instant::now() + DEADLINE;
-        loop {
-            if let Some(part) = self.files(node, directory).into_iter().next() {
-                return part;
-            }
-            assert!(Instant::now() < until, "no part in {directory}/ of node {node}");
-            std::thread::sleep(Duration::from_millis(50)); // polling interval
-        }
+        let what = format!("a part in {directory}/ of node {node}");
+        wait::state(&what, || self.files(node, directory), |parts| !parts.is_empty()).remove(0)
     }
 
     /// The files of a directory of a node.

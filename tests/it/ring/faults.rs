@@ -2,25 +2,16 @@
 //! and a node that joins in the middle of the ring.
 
 use super::cluster::{Cluster, DEADLINE, content};
+use crate::wait::eventually;
 use std::fs::{self, OpenOptions};
 use std::io::{Read, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 const MIB: usize = 1 << 20;
 /// Environment variable for the number of pushes with a kill; default: 12.
 const KILLS: &str = "NODEWRIGHT_RING_KILLS";
-
-/// Waits for something that a node does by itself.
-#[track_caller]
-pub(super) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let until = Instant::now() + DEADLINE;
-    while !holds() {
-        assert!(Instant::now() < until, "never: {what}");
-        std::thread::sleep(Duration::from_millis(50)); // polling interval
-    }
-}
 
 /// Reads a file, retrying until enough nodes answer. Returns `None` if the file does not exist.
 #[track_caller]
@@ -105,7 +96,7 @@ fn kills_at_random_points_of_pushes_lose_nothing_that_was_acknowledged() {
         }
     }
     for node in 0..5 {
-        wait_until("nothing is left in stage", || ring.files(node, "stage").is_empty());
+        eventually("nothing is left in stage", || ring.files(node, "stage").is_empty());
     }
     ring.until(0, "FILE SCRUB\n", |answer| answer.ends_with(" bad=0\n"));
 }
@@ -151,7 +142,7 @@ fn whatever_is_damaged_right_bytes_are_read_and_all_copies_come_back() {
             }
             // Pulls do not read backups, so a scrub has to find the damage.
             ring.until(0, "FILE SCRUB precious\n", |answer| answer.ends_with(" bad=0\n"));
-            wait_until("it is there again", || fs::read(&part).is_ok_and(|found| found == intact));
+            eventually("it is there again", || fs::read(&part).is_ok_and(|found| found == intact));
             ring.until(0, "FILE EXPLAIN precious\n", all_there);
         }
         ring.kill(1);
@@ -190,7 +181,7 @@ fn a_newcomer_in_mid_ring_disturbs_no_reader_and_moves_no_byte() {
         let parts = (0..3).flat_map(files);
         parts.map(|path| (fs::metadata(&path).and_then(|about| about.modified()).expect("its time"), path)).collect()
     };
-    wait_until("what was committed lies in its place", || all_parts(&ring).len() == 6);
+    eventually("what was committed lies in its place", || all_parts(&ring).len() == 6);
     let before = all_parts(&ring);
     let newcomer = ring.join();
     let over = AtomicBool::new(false);
@@ -223,6 +214,6 @@ fn a_newcomer_in_mid_ring_disturbs_no_reader_and_moves_no_byte() {
     // Files move only when a rebalance is requested.
     assert!(ring.text(newcomer, "NODE REBALANCE 1000000000\n").starts_with("OK state=running"));
     ring.until(0, "NODE REBALANCE status\n", |status| status.starts_with("OK state=done moved=1 "));
-    wait_until("the newcomer has its share", || ring.files(newcomer, "content").len() == 1);
+    eventually("the newcomer has its share", || ring.files(newcomer, "content").len() == 1);
     assert!(ring.pull(newcomer, "precious") == bytes);
 }

@@ -1,7 +1,8 @@
 //! Tests draining running members, forgetting dead members, and rebuilding file metadata from the disks.
 
 use super::cluster::{Cluster, content};
-use super::faults::{read, wait_until};
+use super::faults::read;
+use crate::wait::eventually;
 use std::fs;
 
 const MIB: usize = 1 << 20;
@@ -45,7 +46,7 @@ fn what_a_forgotten_node_held_is_made_anew() {
     ring.until(1, "FILE EXPLAIN precious\n", |explained| all_but(explained, 8, &gone));
     // Every part survives the loss of another node, but two of four nodes are no majority.
     ring.kill(3);
-    wait_until("the file is read without a majority", || ring.say(0, b"STALE FILE PULL precious\n") == bytes);
+    eventually("the file is read without a majority", || ring.say(0, b"STALE FILE PULL precious\n") == bytes);
 }
 
 #[test]
@@ -76,7 +77,7 @@ fn files_are_found_again_from_the_disks_alone() {
     for (number, bytes) in contents.iter().enumerate() {
         ring.stores(number % 3, &format!("f{number}"), bytes);
     }
-    wait_until("what was committed lies in its place", || (0..3).all(|node| !ring.files(node, "content").is_empty()));
+    eventually("what was committed lies in its place", || (0..3).all(|node| !ring.files(node, "content").is_empty()));
     (0..3).for_each(|node| ring.kill(node));
     for node in 0..3 {
         let log = ring.dir(node).join("replicated_log");

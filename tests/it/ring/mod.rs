@@ -12,11 +12,12 @@ mod slow_clients;
 mod versions;
 mod web_pages;
 
+use crate::wait;
 use cluster::{Cluster, DEADLINE, content};
 use std::fs;
 use std::io::{Read, Write};
 use std::net::Shutdown;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 const MIB: usize = 1 << 20;
 
@@ -33,11 +34,7 @@ fn what_was_acknowledged_survives_the_kill_of_all_nodes() {
         assert!(ring.pull(node, "a large one") == large, "bit for bit");
     }
     for node in 0..3 {
-        let until = Instant::now() + DEADLINE;
-        while ring.files(node, "content").len() < 2 {
-            assert!(Instant::now() < until, "what was committed lies in content/");
-            std::thread::sleep(Duration::from_millis(50)); // polling interval
-        }
+        wait::state("what was committed lies in content/", || ring.files(node, "content"), |parts| parts.len() >= 2);
     }
     // Parts are plain files, and their concatenation is the original file.
     let mut parts: Vec<_> = (0..3).flat_map(|node| ring.files(node, "content")).collect();
@@ -202,11 +199,7 @@ fn clients_that_do_not_behave_harm_nobody() {
     drop(crowd);
     // The failed pushes must leave no staged files.
     for node in 0..3 {
-        let until = Instant::now() + DEADLINE;
-        while !ring.files(node, "stage").is_empty() {
-            assert!(Instant::now() < until, "{:?}", ring.files(node, "stage"));
-            std::thread::sleep(Duration::from_millis(50)); // polling interval
-        }
+        wait::state("no staged file is left", || ring.files(node, "stage"), Vec::is_empty);
     }
     let listed = ring.until(1, "FILE LIST\n", |answer| !answer.starts_with("ERR"));
     assert!(!listed.contains("early") && !listed.contains("gone") && listed.contains("more"), "{listed}");
@@ -231,7 +224,7 @@ fn damage_is_found_and_repaired_and_a_lost_disk_is_filled_again() {
     let whole = |answer: &str| answer.starts_with("OK") && answer.contains("bad=0");
     ring.until(1, "FILE SCRUB precious\n", whole);
     for path in [&flipped, &truncated, &gone] {
-        faults::wait_until("it is there again", || path.exists());
+        wait::eventually("it is there again", || path.exists());
     }
     assert!(!ring.files(0, "quarantine").is_empty(), "what was wrong is kept aside");
     // a disk is lost
@@ -240,11 +233,8 @@ fn damage_is_found_and_repaired_and_a_lost_disk_is_filled_again() {
     assert!(ring.pull(0, "precious") == bytes, "from the others");
     ring.spawn(2);
     // A scrub covers only connected nodes, so check the new disk directly.
-    let until = Instant::now() + DEADLINE;
-    while (ring.files(2, "content").len(), ring.files(2, "backup").len()) != (1, 1) {
-        assert!(Instant::now() < until, "both parts are on the new disk");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let parts = || (ring.files(2, "content").len(), ring.files(2, "backup").len());
+    wait::state("both parts are on the new disk", parts, |parts| *parts == (1, 1));
     ring.until(0, "FILE SCRUB\n", whole);
     // Remove read permission. This has no effect for root.
     let locked = ring.part(0, "content");
@@ -314,10 +304,6 @@ fn a_killed_entry_node_leaves_a_file_whole_or_absent() {
         ring.stores(1, "both", &before);
     }
     for node in 0..3 {
-        let until = Instant::now() + DEADLINE;
-        while !ring.files(node, "stage").is_empty() {
-            assert!(Instant::now() < until, "{:?}", ring.files(node, "stage"));
-            std::thread::sleep(Duration::from_millis(50)); // polling interval
-        }
+        wait::state("no staged file is left", || ring.files(node, "stage"), Vec::is_empty);
     }
 }

@@ -1,7 +1,8 @@
 //! Directories that an older or a newer program has used.
 
 use super::cluster::{Cluster, content};
-use super::faults::{read, wait_until};
+use super::faults::read;
+use crate::wait::eventually;
 use nodewright::service::ring::part_log::PartRecord;
 use std::fs;
 
@@ -12,7 +13,7 @@ fn parts_whose_records_an_old_program_has_dropped_are_found_again() {
     let files = [("large", content((7 << 20) + 3)), ("tiny", content(3)), ("small", content(900))];
     files.iter().for_each(|(name, bytes)| ring.stores(0, name, bytes));
     let is_settled = |node| ["content", "backup"].iter().all(|folder| ring.files(node, folder).len() == 3);
-    wait_until("all parts have their names", || (0..3).all(is_settled));
+    eventually("all parts have their names", || (0..3).all(is_settled));
     for node in 0..3 {
         ring.kill(node);
         fs::remove_dir_all(ring.dir(node).join("ring")).expect("is removed");
@@ -43,7 +44,7 @@ fn a_folder_from_a_newer_version_is_refused_and_stays() {
         fs::write(&path, &newer).expect("is written");
         let mut node = ring.command(0, &ring.dir(0)).stderr(std::process::Stdio::piped()).spawn().expect("starts");
         let _input = node.stdin.take(); // a supervised node ends with its standard input
-        wait_until("the node ends", || node.try_wait().expect("is asked").is_some());
+        eventually("the node ends", || node.try_wait().expect("is asked").is_some());
         let output = node.wait_with_output().expect("has ended");
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && said.contains(&format!("{name} was written by a newer version")), "{said}");

@@ -22,7 +22,7 @@ fn hostile_files_in_the_folder_do_no_harm_and_a_restart_publishes_nothing_twice(
     let ids = || {
         Vec::from_iter(scene.ok("owner list")["pictures"].as_array().expect("a list").iter().map(|it| it["id"].clone()))
     };
-    wait_until("all pictures", || ids().len() == names.len());
+    eventually("all pictures", || ids().len() == names.len());
     assert!(!scene.expect("owner list", 0, "").contains(['\x1b', '\u{202e}']));
     scene.expect("owner publish pictures/bomb.png", 1, "no picture that can be shown");
     scene.expect("owner publish pictures/pipe", 2, "regular file");
@@ -93,7 +93,7 @@ fn without_a_majority_lists_are_old_and_nothing_is_counted_or_deleted() {
     let file = scene.borrowed_file();
     let grant = scene.read(&file).into_iter().rev().skip(12).take(64).rev().collect::<Vec<_>>();
     let saved = || fs::read(scene.0.join("viewer/directory.cache")).unwrap_or_default();
-    wait_until("the saved lists", || saved().windows(64).any(|window| window == grant));
+    eventually("the saved lists", || saved().windows(64).any(|window| window == grant));
     nodes[1..].iter().for_each(|node| signal(node, Signal::STOP));
     drop(viewer);
     let _viewer = scene.peer("viewer", "");

@@ -86,7 +86,7 @@ fn after_a_restore_peers_keep_their_pictures_and_correct_their_lists() {
     let restored = scene.run(&format!("cluster restore b.nwc --dir cloud/{name} --name {name}"));
     assert_eq!(restored.0, 0, "{restored:?}");
     let (_cloud, ..) = scene.cloud(1);
-    wait_until("the owner's list", || !scene.expect("owner list", 0, "").contains("lost.png"));
+    eventually("the owner's list", || !scene.expect("owner list", 0, "").contains("lost.png"));
     // The directory moves beyond the position that the absent viewer has seen.
     for number in 0..4 {
         scene.picture(format!("new{number}.png"), 30 + number);

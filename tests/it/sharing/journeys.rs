@@ -26,7 +26,7 @@ fn a_picture_from_the_folder_is_requested_granted_and_viewed_twice() {
 
     scene.expect("owner withdraw a.png", 2, "remove its file from the folder");
     scene.shell("rm pictures/a.png");
-    wait_until("the withdrawal", || {
+    eventually("the withdrawal", || {
         !scene.expect("viewer list", 0, "").contains("a.png") && scene.files("owner/own").is_empty()
     });
 }
@@ -44,7 +44,7 @@ fn the_owner_and_the_viewer_are_never_online_together() {
     drop(viewer);
 
     let owner = scene.peer("owner", "");
-    wait_until("three requests", || scene.ok("owner inbox")["requests"].as_array().map(Vec::len) == Some(3));
+    eventually("three requests", || scene.ok("owner inbox")["requests"].as_array().map(Vec::len) == Some(3));
     scene.ok("owner grant a.png viewer");
     scene.ok("owner deny b.png viewer");
     drop(owner);
@@ -147,7 +147,7 @@ fn devices_copied_profiles_and_restored_profiles_share_the_views() {
     assert_eq!(scene.files("pictures").len(), 5);
     let _restored = scene.peer("backup", "");
     scene.expect("backup view a.png --out again.png", 1, "all 5 granted views are used");
-    wait_until("the deletion", || scene.files("backup/borrowed").is_empty());
+    eventually("the deletion", || scene.files("backup/borrowed").is_empty());
 }
 
 #[test]
@@ -170,9 +170,9 @@ fn a_revocation_closes_the_picture_and_reaches_a_viewer_who_was_away() {
     terminal.current_dir(&scene.0).args(["-qefc", &view, "screen"]).stdin(Stdio::piped()).stdout(Stdio::null());
     let mut terminal = Server { child: terminal.spawn().expect("`script` is installed"), events: channel().1 };
     let screen = || fs::read_to_string(scene.0.join("screen")).unwrap_or_default();
-    wait_until("the picture", || screen().contains("View 1 of 1"));
+    eventually("the picture", || screen().contains("View 1 of 1"));
     scene.ok("owner revoke a.png viewer");
-    wait_until("the end", || terminal.child.try_wait().expect("a child").is_some());
+    eventually("the end", || terminal.child.try_wait().expect("a child").is_some());
     assert!(screen().split("\x1b[?1049l").nth(1).is_some_and(|after| after.contains("its owner has taken it back")));
 }
 
@@ -221,7 +221,7 @@ fn the_first_person_runs_the_cluster_and_removes_a_member() {
     scene.borrowed_file();
     scene.expect("viewer remove third", 1, "only the person who joined the circle first");
     scene.ok("owner remove viewer");
-    wait_until("the deletion", || scene.files("viewer/borrowed").is_empty());
+    eventually("the deletion", || scene.files("viewer/borrowed").is_empty());
     scene.expect("viewer view a.png --out b.png", 1, "you were removed");
     scene.expect(&format!("newcomer {invitation}"), 1, "ask for a new one");
 

@@ -5,9 +5,11 @@ mod browser;
 mod cloud;
 mod journeys;
 mod ordinary_use;
+mod refresh;
 mod strangers;
 
 use crate::process::DEADLINE;
+use crate::wait::eventually;
 use nodewright::stego::{Cover, Output};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -16,7 +18,7 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_nodewright");
 
@@ -124,7 +126,7 @@ impl Scene {
 
     #[track_caller]
     fn shows(&self, line: &str, text: &str) {
-        wait_until(text, || self.expect(line, 0, "").contains(text));
+        eventually(text, || self.expect(line, 0, "").contains(text));
     }
 
     /// Writes a PNG file of random pixels, and returns its bytes.
@@ -157,7 +159,7 @@ impl Scene {
     /// Waits until the viewer has a complete sealed file, and returns its path.
     fn borrowed_file(&self) -> PathBuf {
         let is_complete = |path: &PathBuf| self.run(&format!("peer inspect {}", path.display())).0 == 0;
-        wait_until("a sealed file", || self.files("viewer/borrowed").iter().any(is_complete));
+        eventually("a sealed file", || self.files("viewer/borrowed").iter().any(is_complete));
         self.files("viewer/borrowed").remove(0)
     }
 
@@ -189,13 +191,4 @@ fn text(value: &Value) -> &str {
 fn signal(node: &Value, signal: Signal) {
     let pid = node["pid"].as_i64().and_then(|pid| Pid::from_raw(pid as i32));
     kill_process(pid.expect("a process id"), signal).expect("the node runs");
-}
-
-#[track_caller]
-fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }

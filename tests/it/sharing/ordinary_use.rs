@@ -98,10 +98,10 @@ fn grants_survive_an_unmounted_disk_and_a_moved_folder() {
     scene.shows("owner list", "z.png");
     scene.expect("viewer view a.png --out 3.png", 0, "View 3 of 5");
     scene.shell("rm away/z.png");
-    wait_until("the withdrawal", || scene.titles() == ["a.png", "b.png", "new.png"]);
+    eventually("the withdrawal", || scene.titles() == ["a.png", "b.png", "new.png"]);
     scene.expect("owner withdraw a.png", 2, "remove its file from the folder");
     scene.shell("rm away/a.png");
-    wait_until("the withdrawal", || scene.titles() == ["b.png", "new.png"]);
+    eventually("the withdrawal", || scene.titles() == ["b.png", "new.png"]);
 }
 
 /// A script stands for the converter, so the test needs no HEIC decoder.

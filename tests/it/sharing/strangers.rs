@@ -177,7 +177,7 @@ fn no_disk_and_no_connection_shows_a_pixel_a_title_or_a_name() {
         scene.start(&format!("cloud serve --dir cloud/{at} {} --peers {others}", addresses(at)))
     });
     let mut created = (1, String::new());
-    wait_until("a circle", || {
+    eventually("a circle", || {
         created = scene.run(&format!("cloud circle --json --at {}", taps[..3].join(",")));
         created.0 == 0
     });

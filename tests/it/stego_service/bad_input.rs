@@ -10,7 +10,6 @@ use nodewright::stego::Steganography;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 const KEY: OwnerKey = OwnerKey([1; 32]);
 
@@ -124,23 +123,6 @@ fn a_frame_over_the_limit_is_refused_before_it_comes() {
     let said = rest(connection);
     assert!(said.contains("0x05"), "{said}");
     assert!(server.stats().cut >= 2);
-}
-
-#[test]
-fn one_who_drips_is_cut_and_delays_nobody() {
-    let server = Server::start("drip", Steganography::default().request_timeout(Duration::from_millis(400)));
-    let mut slow = connect(&server);
-    slow.write_all(&head(1 << 20)).expect("is written");
-    let begun = Instant::now();
-    let done = server.client().embed(1, work(1, "meanwhile"), None).expect("is done");
-    assert_eq!(done.wrong, 0);
-    let mut dripped = 0;
-    while slow.write_all(b"x").is_ok() && begun.elapsed() < PATIENCE {
-        dripped += 1;
-        std::thread::sleep(Duration::from_millis(20)); // this delay is the subject of the test
-    }
-    assert!(dripped > 0 && begun.elapsed() < PATIENCE, "{dripped} bytes and still there");
-    assert!(server.stats().cut >= 1);
 }
 
 #[test]

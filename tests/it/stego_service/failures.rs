@@ -5,6 +5,7 @@
 //! stego_service::failures`.
 
 use super::{Folder, PATIENCE, work};
+use crate::wait;
 use nodewright::node::{StegoClient, verify_payload};
 use nodewright::service::stego::Format;
 use nodewright::service::stego::service::{OwnerKey, TaskId, TaskReply, TaskRequest};
@@ -152,14 +153,9 @@ fn all_images_come_back_although_servers_and_leaders_are_killed() {
     });
     assert_eq!(done.into_inner(), total);
     println!("{total} images by {clients} clients of {servers} servers, four of them killed; retries {results:?}");
-    let until = Instant::now() + PATIENCE;
-    loop {
+    let open = || -> Vec<Option<u64>> {
         let stats = StegoClient::new("test", up.addresses()).stats();
-        let open: Vec<Option<u64>> = stats.iter().map(|(_, stats)| Some(stats.as_ref().ok()?.open)).collect();
-        if open.iter().all(|open| *open == Some(0)) {
-            break;
-        }
-        assert!(Instant::now() < until, "tasks stay in the history: {open:?}");
-        std::thread::sleep(Duration::from_millis(50)); // polling interval
-    }
+        stats.iter().map(|(_, stats)| Some(stats.as_ref().ok()?.open)).collect()
+    };
+    wait::state("no task stays in the history", open, |open| open.iter().all(|open| *open == Some(0)));
 }

@@ -4,6 +4,7 @@ mod bad_input;
 mod commands;
 mod failures;
 mod json;
+mod slow_clients;
 
 use crate::process::Port;
 use nodewright::id::NodeId;

@@ -73,12 +73,12 @@ fn a_running_node_takes_new_files_and_keeps_its_certificate_if_they_are_broken()
         ("NODEWRIGHT_TLS_KEY", live.key.to_str().unwrap()),
     ];
     let node = Process::supervised(&["--name", "alone", "--listen", "127.0.0.1:0"], &variables);
-    let warns = |text: &str| wait_for(text, || node.log().contains(text));
+    let warns = |text: &str| eventually(text, || node.log().contains(text));
     warns("clients will refuse this server");
 
     scene.authority.issue("live", &["127.0.0.1"]).unwrap();
     let mut connected = scene.client(&url);
-    wait_for("the renewed certificate", || connected.status().is_ok());
+    eventually("the renewed certificate", || connected.status().is_ok());
 
     let next = Authority::new(scene.dir.path("next"), "next").unwrap();
     let renewed = next.issue("renewed", &["127.0.0.1"]).unwrap();
@@ -92,6 +92,6 @@ fn a_running_node_takes_new_files_and_keeps_its_certificate_if_they_are_broken()
     fs::copy(&renewed.cert, &live.cert).unwrap();
     fs::copy(&renewed.key, &live.key).unwrap();
     let mut later = HttpClient::new(&url).trust(TrustedRoots::load(&next.files().cert).unwrap());
-    wait_for("the certificate of the next authority", || later.status().is_ok());
+    eventually("the certificate of the next authority", || later.status().is_ok());
     connected.status().expect("an open connection stays");
 }

@@ -7,6 +7,7 @@ mod connections;
 mod nginx;
 
 use crate::cli_docs::Directory;
+use crate::wait::eventually;
 use nodewright::documents::{HttpClient, TrustedRoots};
 use nodewright::ring_gateway::{Gateway, GatewayOptions};
 use nodewright::tls::ServerCertificate;
@@ -15,7 +16,7 @@ use nodewright_lab::certificates::{Authority, CertificateFiles};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -69,7 +70,7 @@ impl Scene {
     fn gateway(&mut self, has_tls: bool) -> Gateway {
         let dir = self.dir.path(&format!("ring-{}", self.nodes.len()));
         let node = self.start(Node::new("alone", 0, 1).has_ring(dir));
-        wait_for("the ring", || node.ring().list("").is_ok());
+        eventually("the ring", || node.ring().list("").is_ok());
         let certificate = has_tls.then(|| ServerCertificate::load(&self.good.cert, &self.good.key).expect("valid"));
         let options = GatewayOptions {
             nodes: vec![node.local_addr().expect("it listens").to_string()],
@@ -96,15 +97,6 @@ fn address(store: &Running) -> SocketAddr {
 
 fn https(store: &Running) -> String {
     format!("https://{}", address(store))
-}
-
-#[track_caller]
-fn wait_for(what: &str, mut holds: impl FnMut() -> bool) {
-    let until = Instant::now() + DEADLINE;
-    while !holds() {
-        assert!(Instant::now() < until, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// Sends `text` without TLS, and returns all that the server sends before it closes.

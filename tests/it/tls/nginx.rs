@@ -55,7 +55,7 @@ impl Nginx {
         let process =
             Command::new("nginx").args(["-p", &root, "-c", "nginx.conf", "-e", "stderr"]).env("PATH", path).spawn();
         let process = Background(process.expect("nginx is installed"));
-        wait_for("nginx", || TcpStream::connect(port.address).is_ok());
+        eventually("nginx", || TcpStream::connect(port.address).is_ok());
         Nginx { _process: process, port, dir }
     }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::proxy::{Faults, Proxy, Way};
+use crate::wait;
 use nodewright::transport::client::ClientLink;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -40,10 +41,10 @@ fn distant_nodes_connect_while_silent_connections_flood_the_port() {
         scope.spawn(|| flood(node.links.local_addr(), &opened, &done));
         wait_refused(&node, "pushed out half-open"); // the flood has taken all places
         let handshakes: Vec<_> = (0..8).map(|_| ClientLink::connect(far.address, &security, PATIENCE)).collect();
+        wait::state("the flood has its full size", || opened.load(Ordering::Relaxed), |opened| *opened > KEPT as u64);
         done.store(true, Ordering::Relaxed);
         for handshake in handshakes {
             handshake.expect("let in at the first attempt");
         }
     });
-    assert!(opened.load(Ordering::Relaxed) > KEPT as u64);
 }

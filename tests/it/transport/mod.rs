@@ -6,6 +6,7 @@ mod flood;
 mod links;
 mod refusals;
 
+use crate::wait;
 use bytes::Bytes;
 use nodewright::component::{Lane, PeerChange, To};
 use nodewright::id::{Incarnation, Kind, NodeId};
@@ -174,9 +175,5 @@ fn say(node: &Node, to: To, lane: Lane, text: impl Into<Bytes>) {
 
 #[track_caller]
 fn wait_refused(node: &Node, reason: &str) {
-    let deadline = Instant::now() + PATIENCE;
-    while !node.links.counters().refused.contains_key(reason) {
-        assert!(Instant::now() < deadline, "no '{reason}' in {:?}", node.links.counters());
-        std::thread::yield_now();
-    }
+    wait::state(reason, || node.links.counters(), |counters| counters.refused.contains_key(reason));
 }

@@ -37,7 +37,7 @@ fn requests_and_revocations_wait_for_people_and_old_numbers_are_marked() {
     click(&tab, &["Cancel", "Take back c.png"]);
     tab.wait_for("!document.querySelector('#waiting')");
     owner.signal(Signal::CONT);
-    wait_until("the file", || scene.ok("owner list")["grants"][0]["devices"] == 1);
+    eventually("the file", || scene.ok("owner list")["grants"][0]["devices"] == 1);
     owners_tab.wait_for_text("h1", "Nobody waits for you.");
 
     drop(viewer);

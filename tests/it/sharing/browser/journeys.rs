@@ -25,7 +25,7 @@ fn a_first_share_works_by_keyboard_and_leaves_no_trace_in_the_browser() {
     fill(&owner, "Views for viewer", "2");
     let grant = fields(&owner, "#inbox form");
     press(&owner, "Grant viewer", "Enter");
-    wait_until("the focus on the headline", || owner.focused() == "Nobody waits for you.");
+    eventually("the focus on the headline", || owner.focused() == "Nobody waits for you.");
     post(&owner, "grant", &grant);
     owner.wait_for_text("#notices", "already given");
 
@@ -142,7 +142,7 @@ fn sharing_works_without_scripts_and_warns_of_a_viewer_who_runs_the_cluster() {
     let tab = browser.tab();
     tab.set_scripts(false);
     let load_until = |address: &str, part: &str| {
-        wait_until(part, || {
+        eventually(part, || {
             tab.goto(address);
             tab.text("main").contains(part)
         });

@@ -27,7 +27,7 @@ impl Scene {
     /// Returns the number of used views in the directory. The command `list` asks a majority first.
     fn used(&self, profile: &str) -> u64 {
         let mut list = Value::Null;
-        wait_until("current numbers", || {
+        eventually("current numbers", || {
             list = self.ok(&format!("{profile} list"));
             list["connected"] == true
         });
@@ -51,7 +51,7 @@ fn look(tab: &Tab, title: &str) -> Value {
 
 #[track_caller]
 fn press(tab: &Tab, name: &str, key: &str) {
-    wait_until(name, || tab.controls().iter().any(|control| control.name.contains(name)));
+    eventually(name, || tab.controls().iter().any(|control| control.name.contains(name)));
     tab.tab_to(name);
     tab.press(key);
 }
