@@ -3,6 +3,7 @@
 //! Each archive in `tests/golden/folders` holds folders that a release has written, and in `steps.json` what that
 //! release answered when it opened them again. `tests/python/promises/make_folders.py` has made the archives.
 
+mod machine_user;
 mod map_user;
 mod replay;
 
@@ -58,6 +59,20 @@ archives! {
         ring_1_stopped "ring-1-stopped",
         ring_3_killed "ring-3-killed",
         special_key_1_killed "special_key-1-killed",
+    ;
+    of_ec0bfb9 "ec0bfb9":
+        actor_keys_1_killed_snapshot "actor_keys-1-killed-snapshot",
+        actor_keys_1_stopped "actor_keys-1-stopped",
+        cloud_3_killed_snapshot "cloud-3-killed-snapshot",
+        cloud_backup_1_stopped "cloud_backup-1-stopped",
+        docs_1_stopped_snapshot "docs-1-stopped-snapshot",
+        docs_3_killed "docs-3-killed",
+        machines_1_killed_snapshot "machines-1-killed-snapshot",
+        machines_3_killed "machines-3-killed",
+        machines_backup_1_killed "machines_backup-1-killed",
+        profiles_1_killed "profiles-1-killed",
+        ring_3_killed "ring-3-killed",
+        ring_packs_1_stopped "ring_packs-1-stopped",
     ;
 }
 

@@ -1,6 +1,8 @@
 //! Unpacks an archive, and repeats its recorded steps with today's program.
 
+use super::machine_user::MachineUser;
 use super::map_user::MapUser;
+use nodewright::Running;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -43,6 +45,8 @@ enum Question {
     Same(String, String),
     /// The number of nodes of a [`MapUser`], and its orders.
     Map(usize, Vec<String>),
+    /// The number of nodes of a [`MachineUser`], and its orders.
+    Machine(usize, Vec<String>),
 }
 
 pub(super) fn check(name: &str) {
@@ -98,7 +102,7 @@ impl Folder {
                     Some(fault) => (format!("{fault}\nin {}", shortened(&answer)), step["eventually"] == true),
                     None => return Ok(()),
                 },
-                Err(error) => (error.to_string(), !matches!(question, Question::Map(..))),
+                Err(error) => (error.to_string(), !matches!(question, Question::Map(..) | Question::Machine(..))),
             };
             for (name, process) in &mut self.processes {
                 if let Some(status) = process.try_wait()? {
@@ -121,11 +125,11 @@ impl Folder {
             Question::Same(one, other) => Ok(json!(fs::read(self.path.join(one))? == fs::read(self.path.join(other))?)),
             Question::Map(nodes, orders) => {
                 let user = MapUser::start(&self.path, *nodes)?;
-                let obey = |order: &String| match order.as_str() {
-                    "upgrade" => upgrade(&user),
-                    order => user.obey(order),
-                };
-                Ok(orders.iter().map(obey).collect::<Result<Value, _>>()?)
+                obey_all(orders, &user.nodes[0], |order| user.obey(order))
+            }
+            Question::Machine(nodes, orders) => {
+                let user = MachineUser::start(&self.path, *nodes)?;
+                obey_all(orders, &user.nodes[0], |order| user.obey(order))
             }
         }
     }
@@ -170,11 +174,15 @@ impl Drop for Folder {
     }
 }
 
+fn obey_all(orders: &[String], node: &Running, obey: impl Fn(&str) -> Result<String, Box<dyn Error>>) -> Attempt {
+    orders.iter().map(|order| if order == "upgrade" { upgrade(node) } else { obey(order) }).collect()
+}
+
 /// The upgrade is refused until the nodes have greeted each other.
-fn upgrade(user: &MapUser) -> Result<String, Box<dyn Error>> {
+fn upgrade(node: &Running) -> Result<String, Box<dyn Error>> {
     let deadline = Instant::now() + DEADLINE;
     loop {
-        match user.nodes[0].upgrade(DEADLINE) {
+        match node.upgrade(DEADLINE) {
             Ok(status) if status.level == Some(nodewright::map::LEVEL_MAX) => return Ok(String::new()),
             other if Instant::now() > deadline => return Err(format!("the level has not risen: {other:?}").into()),
             _ => std::thread::sleep(Duration::from_millis(50)),

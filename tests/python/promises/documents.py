@@ -102,6 +102,17 @@ def write_where_rules_changed(case: Recording, prefix: str) -> None:
     until("the end of the lifetime", lambda: it.send("GET", "/documents/expires")["status"] == 404)
 
 
+def write_at_level_2(case: Recording, name: str, client: int) -> list[Any]:
+    """Returns two requests to repeat. Their idempotency keys are numbered, so the second has superseded the first."""
+    it = Collection(case, name, {"_id": "counter", "n": 0}, {"_id": "special", "a": {SPECIAL_KEY: "x"}})
+    keys = [key(int.from_bytes(b"nwno") << 96 | client << 32 | number) for number in (1, 2)]
+    for each in keys:
+        it.write("PATCH", "/documents/counter", {"$inc": {"n": 1}}, each)
+    it.write("PATCH", "/documents/counter", {"$set": {"_id": "counter", "own_id": True}})
+    keep = without("receipt", "detail", "title", "message", "hint")
+    return [["PATCH", f"{it.path}/documents/counter", {"$inc": {"n": 1}}, keep, each] for each in keys]
+
+
 def write_large_index(case: Recording) -> None:
     """The index is built in several steps."""
     it = Collection(case, "large")
@@ -136,7 +147,7 @@ def ask_everything(case: Recording, node: int = 0, revisions: bool = True) -> No
     def described(answer: Any) -> Any:
         def collection(it: Any) -> Any:
             # Today's rules call these values of a unique index equal. The documents stay, and the index reports them.
-            is_reported = case.program == releases.program(releases.FIRST) and it["name"].endswith(EQUAL_TODAY)
+            is_reported = case.commit == releases.FIRST and it["name"].endswith(EQUAL_TODAY)
             states = [{"Failed": {}} if is_reported else index["state"] for index in it["indexes"]]
             indexes = [
                 {"spec": index["spec"], "state": state} for index, state in zip(it["indexes"], states, strict=True)

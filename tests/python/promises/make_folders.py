@@ -15,12 +15,13 @@ from typing import Any
 
 import cloud
 import documents
+import machines
 import releases
 from cloud import PEOPLE, SECRET, Addresses
 from documents import Collection
 from programs import TOKEN, NotYet, exchange, picture, request, until
 from recording import Recording, without
-from releases import FIRST, PREVIOUS
+from releases import FIRST, SECOND
 
 
 def rounds(
@@ -46,7 +47,7 @@ def rounds(
 
 def ask_state_hash(case: Recording, processes: dict[str, list[str]]) -> None:
     """One node of three gets no new entries. So its hash is the hash after a fixed log."""
-    if len(case.nodes.names) > 1 and case.program == releases.program(PREVIOUS):
+    if len(case.nodes.names) > 1 and case.commit != FIRST:
         case.start_all({"n1": processes["n1"]})
 
         def replayed() -> Any:
@@ -80,6 +81,25 @@ def docs(case: Recording) -> None:
     document_rounds(case)
 
 
+def docs_at_level_2(case: Recording) -> None:
+    limits, repeated = ["limits", "--json", "--at", case.nodes.links[0]], []
+    case.start_all(case.nodes.serve("docs"))
+    for prefix in ["early_", ""] if case.snapshot else [""]:
+        documents.write_where_rules_changed(case, prefix)
+        repeated += documents.write_at_level_2(case, f"{prefix}numbered", client=len(repeated))
+        if prefix or not case.snapshot:
+            case.do(*limits, "--set", "documents.bytes_max=123MiB")
+        if prefix:
+            documents.pad_until_snapshot(case)
+
+    def also() -> None:
+        case.command(limits, lambda lines: [{"limits": lines[0]["limits"]}])
+        for it in repeated:
+            case.http(0, *it)
+
+    document_rounds(case, also)
+
+
 def large_index(case: Recording) -> None:
     case.start_all(case.nodes.serve("docs"))
     documents.write_large_index(case)
@@ -111,7 +131,7 @@ def continued(case: Recording) -> None:
         documents.pad_until_snapshot(case)
     documents.write_refused_then_accepted(case, "refused")
     case.end(kill=False)
-    case.program = releases.program(PREVIOUS)
+    case.program = releases.program(SECOND)
     case.start_all(case.nodes.serve("docs"))
     shown = Collection(case, "later", {"_id": "by c7e58cf"})
     shown.path = "/v1/collections/refused"
@@ -198,6 +218,22 @@ def ring(case: Recording) -> None:
     rounds(case, processes, files.ask, lambda name: files.push(name, f"written {name} the upgrade"))
 
 
+def ring_packs(case: Recording) -> None:
+    """A full pack with its index, an open pack, and a chunk with a file of its own."""
+    processes, files = case.nodes.serve("ring"), Files(case)
+    case.start_all(processes)
+    files.write("early/")
+    files.push("large", "a chunk of more than 64 KiB\n" * 3000)
+    filling = Files(case)
+    while not any(case.path.glob("n1/ring/packs/*.index")):
+        filling.push(f"filling/{len(filling.names)}", "x" * 60_000)
+    files.names["filling/100"] = None
+    files.write("")
+    assert any(case.path.glob("n1/ring/chunks/*/*")), "no chunk has a file of its own"
+    case.freeze()
+    rounds(case, processes, files.ask, lambda name: files.push(name, f"written {name} the upgrade"))
+
+
 def ring_and_docs(case: Recording) -> None:
     """Only documents fill a log quickly enough for a snapshot."""
     settings = {"name": "n1", "listen": case.nodes.links[0], "has_http": case.nodes.https[0]}
@@ -277,7 +313,7 @@ def look(case: Recording, name: str) -> None:
         case.command([*view, title, "--out", "refused.png"], without("error"), status=1)
 
 
-def whole_cloud(case: Recording) -> None:
+def whole_cloud(case: Recording, from_backup: bool = False) -> None:
     cloud.found_cloud(case, case.nodes)
     files = Files(case, f"AUTH {TOKEN}\n")
     for prefix in ["early_", ""] if case.snapshot else [""]:
@@ -286,7 +322,14 @@ def whole_cloud(case: Recording) -> None:
         write_grants(case, prefix)
         if prefix:
             documents.pad_until_snapshot(case)
+    if from_backup:
+        case.end(*PEOPLE, kill=False)
+        case.do("cluster", "backup", "cluster.nwc", "--at", case.nodes.links[0], *SECRET)
+        case.end(kill=False)
+        shutil.rmtree(case.path / "n1")
     case.freeze()
+    if from_backup:
+        case.restore("cluster.nwc")
 
     def ask() -> None:
         documents.ask_everything(case)
@@ -354,12 +397,27 @@ CASES = {
         "continued-3-stopped-snapshot": continued,
         "ring_and_docs-1-killed-snapshot": ring_and_docs,
     },
-    PREVIOUS: BOTH
+    SECOND: BOTH
     | {
         "special_key-1-killed": special_key,
         "cloud-1-stopped": whole_cloud,
         "cloud-3-killed-snapshot": whole_cloud,
         "profiles-1-killed": profiles,
+    },
+    # From here on, a release has archives only for the formats that it has changed.
+    "ec0bfb9": {
+        "docs-3-killed": docs_at_level_2,
+        "docs-1-stopped-snapshot": docs_at_level_2,
+        "cloud-3-killed-snapshot": whole_cloud,
+        "cloud_backup-1-stopped": lambda case: whole_cloud(case, from_backup=True),
+        "profiles-1-killed": profiles,
+        "ring-3-killed": ring,
+        "ring_packs-1-stopped": ring_packs,
+        "machines-3-killed": machines.machines,
+        "machines-1-killed-snapshot": machines.machines,
+        "machines_backup-1-killed": machines.machines_backup,
+        "actor_keys-1-stopped": machines.actor_keys,
+        "actor_keys-1-killed-snapshot": machines.actor_keys,
     },
 }
 
@@ -373,7 +431,7 @@ def main(wanted: list[str]) -> None:
             print(file.name, flush=True)
             _, count, *how = name.split("-")
             host = "127.77.{}.{}".format(*divmod(zlib.crc32(file.name.encode()) % 65536, 256))
-            program, nodes = releases.program(commit, with_map=True), Addresses(host, int(count))
+            program, nodes = releases.program(commit), Addresses(host, int(count))
             with tempfile.TemporaryDirectory() as parent:
                 (path := Path(parent, "case")).mkdir()
                 with Recording(path, program, nodes, "killed" in how, "snapshot" in how) as case:

@@ -17,8 +17,10 @@ TESTS = ["test", "--lib", "--", "--nocapture", "the_bytes_are_pinned"]
 
 
 def release_with_pins(commit: str) -> Path:
-    """Unpacks a release, and replaces its unit tests with today's `pinned!` lines."""
+    """Unpacks a release, which gets today's `pinned!` lines instead of its unit tests if it has no such lines."""
     tree = releases.sources(commit)
+    if (tree / "src/codec/pinned.rs").exists():
+        return tree
     for file in tree.glob("src/**/*.rs"):
         text = re.sub(r"(#\[cfg\(.*)\btest\b", r"\1any()", file.read_text())
         if (today := ROOT / file.relative_to(tree)).exists():

@@ -1,11 +1,13 @@
 """Records what a release answers about its own folders. `tests/it/promises/replay.rs` replays the steps."""
 
+import contextlib
 import json
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import releases
 from cloud import Addresses
 from programs import ENVIRONMENT, Folder, ask_for_task, exchange, request, until
 
@@ -33,6 +35,11 @@ class Recording(Folder):
         self.nodes, self.kill, self.snapshot = nodes, kill, snapshot
         self.archive = path.with_suffix(".tar")
         self.steps: list[dict[str, Any]] = []
+
+    @property
+    def commit(self) -> str:
+        """The release that runs now."""
+        return self.program.parent.name
 
     def freeze(self) -> None:
         self.end(kill=self.kill)
@@ -96,21 +103,38 @@ class Recording(Folder):
         assert answer["status"] == status, (arguments, answer)
         return self.expect({"run": arguments}, {"status": status, "lines": keep(answer["lines"])})["lines"]
 
+    def restore(self, backup: str) -> None:
+        """Makes the folder of n1 from a backup of a cluster."""
+        self.command(["cluster", "restore", backup, "--dir", "n1", "--name", "n1", "--json"], without())
+
     def same_files(self, one: str, other: str) -> None:
         assert (self.path / one).read_bytes() == (self.path / other).read_bytes()
         self.expect({"same": [one, other]}, True)
 
     def map(self, orders: list[str], kill: bool = False) -> None:
         """Starts the program of `map_user.rs`, gives it these orders, and ends it."""
-        command = [self.program.with_name("map"), str(len(self.nodes.names))]
+        with self.library_user("map", kill) as obey:
+            obey(orders)
+
+    @contextlib.contextmanager
+    def library_user(self, name: str, kill: bool = False, **variables: str) -> Iterator[Callable[[list[str]], None]]:
+        """Runs the program of `NAME_user.rs`, and yields a function for orders. `ORDER -> ANSWER` checks the answer."""
+        command = [releases.program(self.commit, name), str(len(self.nodes.names))]
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-        with subprocess.Popen(command, cwd=self.path, env=ENVIRONMENT, text=True, **pipes) as user:
-            answers = []
-            for order in orders:
+        orders, answers = [], []
+
+        def obey(lines: list[str]) -> None:
+            for order, _, wanted in (line.partition(" -> ") for line in lines):
                 if order != "upgrade":
                     print(order, file=user.stdin, flush=True)
-                answers.append("\n" if order == "upgrade" else user.stdout.readline())
-                assert answers[-1], f"the program ended at '{order}'"
+                answer = "\n" if order == "upgrade" else user.stdout.readline()
+                assert answer, f"the program ended at '{order}'"
+                assert answer == f"{wanted}\n" if wanted else answer != "refused\n", f"'{order}' gives {answer}"
+                orders.append(order)
+                answers.append(answer[:-1])
+
+        with subprocess.Popen(command, cwd=self.path, env=ENVIRONMENT | variables, text=True, **pipes) as user:
+            yield obey
             if kill:
                 user.kill()
-        self.expect({"map": [len(self.nodes.names), orders]}, [answer[:-1] for answer in answers])
+        self.expect({name: [len(self.nodes.names), orders]}, answers)

@@ -1,17 +1,19 @@
-"""Checks that the unchanged examples of the previous release compile and run with today's library.
+"""Checks that the unchanged examples of releases compile and run with today's library.
 
-Usage: released_examples.py
+Usage: released_examples.py          the examples of the previous release
+       released_examples.py --all    each distinct example from c7e58cf on
 
 CI runs each example that is still the same, so this script takes only the others.
 """
 
+import argparse
 import json
 import subprocess
 import tempfile
 from pathlib import Path
 
 import releases
-from releases import PREVIOUS, ROOT
+from releases import PREVIOUS, RELEASES, ROOT
 
 ADVICE = "Users have copied these examples. Change the library until they work again."
 
@@ -31,20 +33,26 @@ def libraries() -> list[str]:
 
 
 def main() -> None:
-    released = {f"examples/{it.name}": it.read_bytes() for it in releases.sources(PREVIOUS).glob("examples/*.rs")}
-    changed = [
-        name for name, text in released.items() if not (ROOT / name).exists() or (ROOT / name).read_bytes() != text
-    ]
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--all", action="store_true", help=f"take all releases from {RELEASES[1]} on")
+    commits = RELEASES[1:] if parser.parse_args().all else [PREVIOUS]
+    released = {
+        file.read_bytes(): (file.name, commit)
+        for commit in commits
+        for file in sorted(releases.sources(commit).glob("examples/*.rs"))
+    }
+    today = {file.read_bytes() for file in ROOT.glob("examples/*.rs")}
+    changed = {text: origin for text, origin in released.items() if text not in today}
     options = libraries() if changed else []
-    for name in changed:
-        print(f"--- {name} of {PREVIOUS}", flush=True)
+    for text, (name, commit) in changed.items():
+        print(f"--- {name} of {commit}", flush=True)
         with tempfile.TemporaryDirectory() as folder:
-            source = Path(folder, Path(name).name)
-            source.write_bytes(released[name])
+            source = Path(folder, name)
+            source.write_bytes(text)
             rustc = ["rustc", "--edition=2024", "--cap-lints=allow", "--out-dir", folder, *options, source]
             for command in [rustc, ["timeout", "120", source.with_suffix("")]]:
                 assert subprocess.run(command, cwd=ROOT, check=False).returncode == 0, f"{name} fails. {ADVICE}"
-    print(f"{len(released)} examples of {PREVIOUS}: {len(changed)} were run here, the others are still in examples/")
+    print(f"{len(released)} examples of {', '.join(commits)}: {len(changed)} were run here, the rest is in examples/")
 
 
 if __name__ == "__main__":

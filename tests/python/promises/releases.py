@@ -9,12 +9,12 @@ ROOT = Path(__file__).resolve().parents[3]
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 GOLDEN = ROOT / "tests/golden"
 TODAY = TARGET / "debug/nodewright"
-FIRST = "4a6ecef"
-PREVIOUS = "c7e58cf"
+RELEASES = ["4a6ecef", "c7e58cf", "ec0bfb9"]
+FIRST, SECOND, PREVIOUS = RELEASES[0], RELEASES[1], RELEASES[-1]
 
-MAP_MAIN = """
+USER_MAIN = """
 fn main() -> Result<(), Box<dyn Error>> {
-    let user = MapUser::start(Path::new("."), std::env::args().nth(1).unwrap_or_default().parse()?)?;
+    let user = USER::start(Path::new("."), std::env::args().nth(1).unwrap_or_default().parse()?)?;
     for order in std::io::stdin().lines() {
         println!("{}", user.obey(&order?)?);
     }
@@ -36,7 +36,7 @@ def sources(commit: str) -> Path:
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
     archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
-    # Both releases have the version 0.1.0. Only newer files keep cargo from taking one for the other.
+    # Two releases have the version 0.1.0. Only newer files keep cargo from taking one for the other.
     subprocess.run(["tar", "-xm"], input=archive, cwd=folder, check=True)
     manifest = folder / "Cargo.toml"
     if "[workspace]" not in manifest.read_text():
@@ -50,26 +50,23 @@ def cargo(folder: Path, command: str, *arguments: str, **variables: str) -> str:
     return subprocess.check_output(line, cwd=folder, env=os.environ | variables, text=True)
 
 
-def map_source(commit: str) -> str:
-    text = (ROOT / "tests/it/promises/map_user.rs").read_text() + MAP_MAIN
+def user_source(commit: str, name: str) -> str:
+    text = (ROOT / f"tests/it/promises/{name}_user.rs").read_text() + USER_MAIN.replace("USER", f"{name.title()}User")
     for today, then in MAP_IN_FIRST.items() if commit == FIRST else ():
         text = text.replace(today, then)
     return text
 
 
-def program(commit: str, with_map: bool = False) -> Path:
-    """Returns the command of a release. `with_map` also builds `map`, which uses the release as a library."""
-    folder = TARGET / "releases" / commit
-    names = ["nodewright", "map"] if with_map else ["nodewright"]
-    if not all((folder / name).exists() for name in names):
-        tree = sources(commit)
+def program(commit: str, name: str = "nodewright") -> Path:
+    """Returns the command of a release, or the program `map` or `machine`, which uses the release as a library."""
+    file = TARGET / "releases" / commit / name
+    if not file.exists():
         # Under its own name, the command would replace today's command in the target folder.
+        tree, binary = sources(commit), f"{name}-{commit}"
+        source = (tree / "src/main.rs").read_text() if name == "nodewright" else user_source(commit, name)
         (tree / "src/bin").mkdir()
-        shutil.copy(tree / "src/main.rs", tree / f"src/bin/nodewright-{commit}.rs")
-        if with_map:
-            (tree / f"src/bin/map-{commit}.rs").write_text(map_source(commit))
-        binaries = [f"--bin={name}-{commit}" for name in names]
-        cargo(tree, "build", "--config=profile.dev.package.nodewright.debug=false", *binaries, CARGO_INCREMENTAL="0")
-        for name in names:
-            shutil.move(TARGET / f"debug/{name}-{commit}", folder / name)
-    return folder / "nodewright"
+        (tree / f"src/bin/{binary}.rs").write_text(source)
+        no_debug = "--config=profile.dev.package.nodewright.debug=false"
+        cargo(tree, "build", no_debug, f"--bin={binary}", CARGO_INCREMENTAL="0")
+        shutil.move(TARGET / "debug" / binary, file)
+    return file

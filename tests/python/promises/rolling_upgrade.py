@@ -1,13 +1,18 @@
-"""Upgrades a cloud of the previous release node by node, under load. Needs today's debug build.
+"""Upgrades a cloud of a release node by node, under load. Needs today's debug build.
 
-Files may pause while the nodes run different programs. Nothing else may.
+Usage: rolling_upgrade.py           from the previous release
+       rolling_upgrade.py COMMIT    from an older one
 
-Usage: rolling_upgrade.py
+The ring of c7e58cf is converted, so its files may pause while the nodes run different programs. Nothing else may.
+If today's program knows a higher cluster level, the release must refuse a folder once that level is raised.
+Otherwise, the way back stays open.
 """
 
+import argparse
 import contextlib
 import functools
 import itertools
+import re
 import tempfile
 import threading
 import time
@@ -88,8 +93,10 @@ class Load:
 
 
 class Upgrade:
-    def __init__(self, folder: Folder, nodes: Addresses) -> None:
+    def __init__(self, folder: Folder, nodes: Addresses, converts_ring: bool) -> None:
         self.folder, self.nodes, self.began = folder, nodes, time.monotonic()
+        self.converts_ring = converts_ring
+        self.old_level, self.new_level = self.level_max(folder.program), self.level_max(TODAY)
         cloud.found_cloud(folder, nodes)
         cloud.share(folder, "kept.png", 4, 2)
         cloud.share(folder, PICTURE, VIEWS, 0)
@@ -97,8 +104,17 @@ class Upgrade:
         until("a collection", lambda: request(nodes.https[0], "PUT", "/v1/collections/load", {}))
         self.load = Load(nodes)
 
-    def serves(self, step: str, files_pause: bool = False) -> None:
+    def level_max(self, program: Path) -> int:
+        version = self.folder.do("--version", program=program)
+        if version == "nodewright 0.1.0":
+            return 1
+        levels = re.search(r"cluster levels \d+ to (\d+)", version)
+        assert levels, f"'{version}' names no cluster levels"
+        return int(levels[1])
+
+    def serves(self, step: str, is_mixed: bool = False) -> None:
         """Each node takes writes and has all earlier ones, and the cloud counts a look once."""
+        files_pause = is_mixed and self.converts_ring
         self.load.wait_for_each_node(files_pause)
         documents, files = self.load.check(files_pause=files_pause)
         self.used += 1
@@ -119,6 +135,10 @@ class Upgrade:
 
     def raise_level(self) -> dict[str, Any]:
         return self.folder.run("upgrade", "--json", "--at", self.nodes.links[0], *SECRET, program=TODAY)
+
+    def check_level(self, wanted: int) -> None:
+        raised = until("the upgrade", lambda: (it := self.raise_level())["status"] == 0 and it)
+        assert raised["lines"][0]["level"] == wanted, raised
 
     def check_pause(self) -> None:
         """A client and `status` learn why files pause, and which node is left."""
@@ -158,24 +178,31 @@ class Upgrade:
     def run(self) -> None:
         self.serves("all nodes run the release")
         self.restart("n1", TODAY)
-        self.serves("n1 is upgraded", files_pause=True)
+        self.serves("n1 is upgraded", is_mixed=True)
         self.restart("n2", TODAY, kill=True)
-        self.serves("n2 is killed and upgraded", files_pause=True)
-        self.check_pause()
-        refused = self.raise_level()
-        assert refused["status"] == 1 and "n3" in refused["errors"], f"n3 must keep the level down: {refused}"
+        self.serves("n2 is killed and upgraded", is_mixed=True)
+        if self.converts_ring:
+            self.check_pause()
+        if self.new_level > self.old_level:
+            refused = self.raise_level()
+            assert refused["status"] == 1 and "n3" in refused["errors"], f"n3 must keep the level down: {refused}"
+        else:
+            self.check_level(self.old_level)
         self.take_snapshot("n2")
         self.restart("n2", self.folder.program)
         self.restart("n1", self.folder.program)
         self.serves("both have gone back, n2 with a snapshot of today's program")
         for name in ["n3", "n1", "n2"]:
             self.restart(name, TODAY)
-            self.serves(f"{name} is upgraded", files_pause=name != "n2")
-        raised = until("the upgrade", lambda: (it := self.raise_level())["status"] == 0 and it)
-        assert raised["lines"][0]["level"] > 1, raised
-        self.serves("the level is raised, and the peers still run the release")
-        self.check_refusal("n3")
-        self.serves("the release has refused the folder of n3")
+            self.serves(f"{name} is upgraded", is_mixed=name != "n2")
+        self.check_level(self.new_level)
+        self.serves(f"the level is {self.new_level}, and the peers still run the release")
+        if self.new_level > self.old_level:
+            self.check_refusal("n3")
+            self.serves("the release has refused the folder of n3")
+        else:
+            self.restart("n3", self.folder.program, kill=True)
+            self.serves("n3 is killed, and has gone back after the upgrade of all")
 
         self.load.end()
         self.folder.end(kill=True)
@@ -194,9 +221,12 @@ class Upgrade:
 
 
 def main() -> None:
-    release, nodes = releases.program(releases.PREVIOUS), Addresses(own_host(), 3)
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("commit", nargs="?", choices=releases.RELEASES[1:], default=releases.PREVIOUS)
+    commit = parser.parse_args().commit
+    release, nodes = releases.program(commit), Addresses(own_host(), 3)
     with tempfile.TemporaryDirectory() as path, Folder(Path(path), release) as folder:
-        upgrade = Upgrade(folder, nodes)
+        upgrade = Upgrade(folder, nodes, converts_ring=commit == releases.SECOND)
         try:
             upgrade.run()
         finally:
