@@ -1,14 +1,15 @@
 """Checks that programs which were written against a release still compile.
 
-Usage: public_api.py           compares today's API with tests/golden/api
-       public_api.py COMMIT    stores the API of a release
+Usage: public_api.py                  compares today's API with tests/golden/api; a warning of rustdoc is an error
+       public_api.py --tree FOLDER    does the same for the sources in FOLDER, such as an unpacked package
+       public_api.py COMMIT           stores the API of a release
 
 Each line is a fact that a program may rely on. The lines come from rustdoc's JSON, whose format is not stable: a new
 compiler may need changes here, but the lines must stay the same.
 """
 
+import argparse
 import json
-import sys
 import tomllib
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -179,7 +180,7 @@ class Api:
             yield f"{path}: {head}{joined(types, ' ({})')}"
 
 
-def api(tree: Path) -> set[str]:
+def api(tree: Path, *lints: str) -> set[str]:
     # If cargo saw this variable, it would compile many dependencies again.
     rustdoc = TARGET / "rustdoc-json"
     TARGET.mkdir(exist_ok=True)
@@ -187,7 +188,8 @@ def api(tree: Path) -> set[str]:
     rustdoc.chmod(0o755)
     output = TARGET / "doc/nodewright.json"
     output.unlink(missing_ok=True)
-    releases.cargo(tree, "rustdoc", "--lib", "--", "-Zunstable-options", "--output-format=json", RUSTDOC=str(rustdoc))
+    options = ["-Zunstable-options", "--output-format=json", *lints]
+    releases.cargo(tree, "rustdoc", "--lib", "--", *options, RUSTDOC=str(rustdoc))
     return lines_of(json.loads(output.read_text()), tree)
 
 
@@ -200,8 +202,17 @@ def lines_of(crate: dict[str, Any], tree: Path) -> set[str]:
     return lines | {*Api(crate).lines(crate["index"][str(crate["root"])], "nodewright")}
 
 
-if __name__ == "__main__":
-    if commits := sys.argv[1:]:
-        listing.store(GOLDEN / f"api/{commits[0]}.txt", api(releases.sources(commits[0])))
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    source = parser.add_mutually_exclusive_group()
+    source.add_argument("commit", nargs="?", help="store the API of this release")
+    source.add_argument("--tree", type=Path, default=ROOT, metavar="FOLDER", help="check these sources")
+    arguments = parser.parse_args()
+    if arguments.commit:
+        listing.store(GOLDEN / f"api/{arguments.commit}.txt", api(releases.sources(arguments.commit)))
     else:
-        listing.check(GOLDEN / "api", api(ROOT), ADVICE)
+        listing.check(GOLDEN / "api", api(arguments.tree, "--deny=warnings"), ADVICE)
+
+
+if __name__ == "__main__":
+    main()

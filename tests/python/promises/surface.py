@@ -23,24 +23,33 @@ ADVICE = "Scripts of users depend on these names. Keep the old name beside the n
 DOCS = """create c; index c n --fields n; add c {"_id":"a","n":1} {"_id":"b"} --key 0123456789abcdef0123456789abcdef;
     outcome 0123456789abcdef0123456789abcdef; get c a; find c; count c; distinct c n; group c --by n; explain c {"n":1};
     patch c a {"m":1}; find-and-update c {} {"m":2}; list; status; members; backup c.backup; find-and-delete c {"n":1};
-    delete c b; get c missing; drop c; restore c.backup"""
+    delete c b; get c missing; drop c; restore c.backup; import c table.csv"""
 RING = """push cover.png; list; stat cover.png; explain cover.png; pull cover.png --output pulled.png; status; topology;
-    scrub; heal; rm cover.png; undo cover.png"""
+    scrub; heal; rm cover.png; undo cover.png; push -r tree; push -r tree --skip-stored; list --by-folder;
+    pull -r tree/ --output pulled"""
 PEER = """alpha publish cover.png; beta list; beta request cover.png; alpha inbox; alpha grant cover.png beta --views 2;
     beta view cover.png --out seen.png; alpha change cover.png beta --views 3; alpha list; alpha people;
-    alpha code beta; alpha status; alpha invite; alpha add-device; alpha page"""
+    alpha code beta; alpha status; alpha invite; alpha add-device; alpha page; alpha publish other.png;
+    beta request other.png; alpha deny --all; beta request other.png; alpha grant --all"""
+CLUSTER = """upgrade; limits; limits --set documents.bytes_max=1GiB; cluster members; cluster backup all.nwc;
+    cluster remove missing"""
+STOPPED = """cluster restore all.nwc --dry-run; cluster restore all.nwc --dir restored --name n1;
+    cluster recover --dir n1 --dry-run; cluster recover --dir n1"""
 OTHERS = """stego capacity cover.png; stego embed cover.png --text hi --out hidden.png; stego extract hidden.png;
     stego report hidden.png; keygen --secret other.secret; mesh --nodes 2 --for 1s --rate 5 --dir run --trace run.trace;
-    verdict run; check run.trace"""
-PAGES = "GET /; GET /cluster.json; GET /history.json; GET /copies.json; GET /copies; GET /metrics; POST /login"
+    verdict run; check run.trace; plan --config node.toml"""
+PAGES = """GET /; GET /cluster.json; GET /history.json; GET /copies.json; GET /copies; GET /metrics; POST /login;
+    HEAD /; HEAD /metrics"""
 PICTURES = """GET /; GET /pictures.json; POST /pictures/ask picture=@&views=1; POST /pictures/take-back picture=@;
     POST /pictures/grant picture=@&person=#&views=1&version=0; POST /pictures/deny picture=@&person=#;
     POST /pictures/change picture=@&person=#&views=1&version=1; POST /pictures/revoke picture=@&person=#;
-    POST /pictures/withdraw picture=@"""
+    POST /pictures/withdraw picture=@; GET /pictures/answer; POST /pictures/grant-all request=@.#.1.0;
+    POST /pictures/deny-all request=@.#.1.0"""
 GATEWAY = """PUT /files/a; POST /files/a; GET /files/a; HEAD /files/a; GET /file/pull/a; GET /files; GET /netmap;
     GET /health; GET /api/nodes; GET /netmap/get; GET /api/files; GET /file/list; POST /api/upload; POST /file/push;
-    POST /network/heal; DELETE /files/a"""
-PEER_SETTINGS = "profile name invitation folder copy http listen advertise servers prefetch timeout"
+    POST /network/heal; GET /files?delimiter=/; DELETE /files/a"""
+PEER_SETTINGS = """profile name invitation folder copy http listen advertise servers prefetch timeout keep_metadata
+    tls_cert tls_key public_url cluster_listen cluster_advertise"""
 # The help does not show these flags.
 HIDDEN = """health --within; ring list --within; docs list --within; docs find --demand-index; docs find --examined-max;
     node --supervised; peer --supervised; docs serve --supervised; ring serve --supervised; ring serve --may-join;
@@ -49,7 +58,7 @@ VERBS = {
     "NODE": "PING STATUS HEAL REBUILD NEXT DRAIN FORGET WHATIF REBALANCE",
     "NETMAP": "GET GET-ALL DISCOVER",
     "TOPOLOGY": "WALK",
-    "FILE": "LIST PUSH PUSH-IF GET PULL STAT MANIFEST EXPLAIN DELETE UNDO SCRUB GET-CHUNK GET-BACKUP-CHUNK",
+    "FILE": "LIST LIST-DIR PUSH PUSH-IF GET PULL STAT MANIFEST EXPLAIN DELETE UNDO SCRUB GET-CHUNK GET-BACKUP-CHUNK",
 }
 
 
@@ -143,6 +152,10 @@ def answers(folder: Folder) -> Iterator[str]:
     nodes, token = Addresses(own_host(), 2), ["--token-file", "client.token"]
     link, http, gateway, page = nodes.links[0], nodes.https[0], f"{nodes.host}:29001", f"{nodes.host}:29002"
     (folder.path / "cover.png").write_bytes(picture(1, 64))
+    (folder.path / "other.png").write_bytes(picture(2))
+    (folder.path / "tree").mkdir()
+    for name, text in {"tree/leaf": "a", "table.csv": "_id,n\nrow,2\n", "node.toml": 'name = "a"'}.items():
+        (folder.path / name).write_text(text)
     cloud.found_cloud(folder, nodes)
     folder.end("alpha", kill=False)
     (folder.path / "alpha/pages.token").write_text(TOKEN)
@@ -159,6 +172,7 @@ def answers(folder: Folder) -> Iterator[str]:
         yield from output(folder, command)
     yield from output(folder, ["status"], "--at", link, *SECRET)
     yield from output(folder, ["health"], "--addr", link, *SECRET)
+    yield from output(folder, ["health", "--alive"], "--addr", link, *SECRET)
     yield from routes("a node", http, PAGES)
     yield from routes("the gateway", gateway, GATEWAY)
     grant = cloud.peer(folder, "alpha", "list")["grants"][0]
@@ -168,6 +182,25 @@ def answers(folder: Folder) -> Iterator[str]:
             # A known verb complains about its argument, and has no effect.
             if "unknown" not in exchange(link, f"AUTH {TOKEN}\n{noun} {verb} ../\n").replace("unknown node", ""):
                 yield f"verb {noun} {verb}"
+    yield from output(folder, [*PEOPLE["alpha"], "hand-over", "beta"])
+    yield from operation(folder, nodes)
+
+
+def operation(folder: Folder, nodes: Addresses) -> Iterator[str]:
+    """Changes the members of the cloud, and ends it."""
+    folder.end("gateway", *PEOPLE, kill=True)
+    target = ["--at", nodes.links[0], *SECRET]
+    for command in split(CLUSTER):
+        yield from output(folder, command, *target)
+    joiner = Addresses(nodes.host, 3).cloud()["n3"]
+    at = joiner.index("--peers")
+    folder.start("n3", [*joiner[:at], "--join", nodes.links[0], *joiner[at + 2 :]])
+    yield from output(folder, ["cluster", "add", "n3"], *target)
+    folder.end("n3", kill=False)
+    yield from output(folder, ["cluster", "remove", "n3", "--force"], *target)
+    folder.end(kill=True)
+    for command in split(STOPPED):
+        yield from output(folder, command)
 
 
 def with_looser_commands(today: set[str], released: set[str]) -> set[str]:
