@@ -9,9 +9,10 @@ use super::best_effort_window::BestEffortWindow;
 use super::config::Config;
 use super::flow_control::FlowControl;
 use super::join::JoinState;
+use super::lost_causes::Inquiry;
 use super::message::Message;
 use super::observers::{ObserverState, ObserverStreams};
-use super::origin_log::OriginLog;
+use super::origin_log::{OriginLog, Vouches};
 use super::progress::DeliveryProgress;
 use super::requests::BroadcastRequest;
 use super::voter_changes::PendingVoterSets;
@@ -65,8 +66,7 @@ pub struct Broadcast {
     pub(super) already: BTreeSet<(Incarnation, u64)>,
     pub(super) scratch: NotCompared<Vec<u64>>,
     pub(super) repair_set: bool,
-    /// Number of repair rounds in which a batch has waited for missing batches of a retired origin.
-    pub(super) hopeless: BTreeMap<Incarnation, u32>,
+    pub(super) inquiry: Inquiry,
     pub(super) requests: Vec<BroadcastRequest>,
     pub(super) next_seq: u64,
 }
@@ -120,7 +120,7 @@ impl Broadcast {
             already: BTreeSet::new(),
             scratch: NotCompared::default(),
             repair_set: false,
-            hopeless: BTreeMap::new(),
+            inquiry: Inquiry::default(),
             requests: Vec::new(),
             next_seq: 1,
             config: NotCompared(config),
@@ -130,6 +130,12 @@ impl Broadcast {
     /// Returns whether this delivery guarantee stores batches until they are stable.
     pub(super) fn stores_batches(&self) -> bool {
         self.guarantee != Guarantee::BestEffort
+    }
+
+    /// Returns which batches this node acknowledges and reports.
+    pub(super) fn vouches(&self) -> Vouches {
+        let may_lose_causes = self.guarantee == Guarantee::Reliable && self.causal.is_some();
+        if may_lose_causes && !planted!(self.mutant, LostCauseSkipped) { Vouches::Delivered } else { Vouches::Stored }
     }
 
     /// Creates the component with a deliberate bug.

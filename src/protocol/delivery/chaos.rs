@@ -193,8 +193,13 @@ impl Cluster {
                 core.closed
             );
             for origin in core.origins.values() {
-                let _ =
-                    writeln!(text, "  {:?} acked {:?} reported {:?}", origin.holding(), origin.acked, origin.reported);
+                let _ = writeln!(
+                    text,
+                    "  {:?} acked {:?} reported {:?}",
+                    origin.holding(core.vouches()),
+                    origin.acked,
+                    origin.reported
+                );
             }
             let _ = writeln!(text, "  gaps {:?}", self.history[&peer.incarnation].gaps);
         }

@@ -106,4 +106,6 @@ pub enum Mutant {
     LamportForVectors,
     /// An observer takes a sync source's end of an origin for its own, although it has received more.
     TrustFeedEnd,
+    /// A batch is acknowledged before its causes have arrived, and is delivered if they are lost.
+    LostCauseSkipped,
 }

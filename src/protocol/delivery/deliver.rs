@@ -17,7 +17,7 @@
 use super::Guarantee;
 use super::broadcast::{Broadcast, Cx};
 use super::message::Message;
-use super::origin_log::OriginLog;
+use super::origin_log::{OriginLog, Vouches};
 use super::stored_batch::StoredBatch;
 use super::voters::{stored_by_all, stored_by_majority, stored_by_unsuspected};
 use crate::component::{DeliveredBatch, Target};
@@ -30,6 +30,7 @@ impl Broadcast {
         if !self.voter {
             return self.dirty.clear(); // this node is an observer or a removed voter
         }
+        let vouches = self.vouches();
         let mut entries = Vec::new();
         let mut ready = Vec::new();
         let mut at = 0;
@@ -44,8 +45,8 @@ impl Broadcast {
             let Some(origin) = self.origins.get_mut(&incarnation) else { continue };
             origin.dirty = false;
             let silent = self.pressure.withheld || !self.joining.joined || incarnation == self.me;
-            if !silent && origin.have() > origin.last_ack_sent {
-                origin.last_ack_sent = origin.have();
+            if !silent && origin.vouched(vouches) > origin.last_ack_sent {
+                origin.last_ack_sent = origin.vouched(vouches);
                 entries.push((incarnation, origin.last_ack_sent));
             }
             if origin.over.is_some() {
@@ -175,15 +176,8 @@ impl Broadcast {
     /// Retires an origin whose batches are all stable, and deletes its state.
     pub(super) fn close(&mut self, incarnation: Incarnation, cx: Cx<'_, '_>) {
         let Some(origin) = self.origins.remove(&incarnation) else { return };
-        self.remember_closed(incarnation, origin.delivered);
         self.config.clocks.forget(incarnation);
-        let mut ready = Vec::new();
-        if let Some(causal) = &mut self.causal {
-            causal.close(incarnation, origin.delivered, &mut ready);
-        }
-        for (origin, seq) in ready {
-            self.deliver(origin, seq, incarnation, cx);
-        }
+        self.retire_at(incarnation, origin.delivered, cx);
         // A node's incarnations are retired in order, so the next incarnation may be ready now.
         let next: Vec<Incarnation> =
             self.origins.keys().filter(|other| other.node == incarnation.node).copied().collect();
@@ -192,8 +186,20 @@ impl Broadcast {
         }
     }
 
+    /// Records the end of an origin that has no state here, and delivers the batches that have waited for it.
+    pub(super) fn retire_at(&mut self, incarnation: Incarnation, end: u64, cx: Cx<'_, '_>) {
+        self.remember_closed(incarnation, end);
+        let mut ready = Vec::new();
+        if let Some(causal) = &mut self.causal {
+            causal.close(incarnation, end, &mut ready);
+        }
+        for (origin, seq) in ready {
+            self.deliver(origin, seq, incarnation, cx);
+        }
+    }
+
     /// Returns the highest batch number of `origin` that any node is known to store.
     pub(super) fn known(origin: &OriginLog) -> u64 {
-        origin.acked.iter().copied().max().unwrap_or(0).max(origin.have())
+        origin.vouched_by_any(Vouches::Stored)
     }
 }

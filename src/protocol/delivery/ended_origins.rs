@@ -9,6 +9,7 @@
 //!
 //! A relay that was in flight when its sender crashed may still bring a later batch. The receiver
 //! acknowledges that batch. The other voters then reopen the origin after its known end, and retire it again.
+//! The same happens when a batch that was left out of a report gets its cause after all.
 
 use super::broadcast::{Broadcast, Cx};
 use super::message::Message;
@@ -36,9 +37,9 @@ impl Broadcast {
     /// Reports the last stored batch of an ended origin to all voters, once.
     /// The report waits until this node has joined, because its state counts only then.
     fn report(&mut self, incarnation: Incarnation, cx: Cx<'_, '_>) {
-        let joined = self.joining.joined;
+        let (joined, vouches) = (self.joining.joined, self.vouches());
         let Some(origin) = self.origins.get_mut(&incarnation) else { return };
-        let have = origin.have();
+        let have = origin.vouched(vouches);
         if let Some(over) = origin.over.as_mut().filter(|over| joined && !over.reported) {
             over.reported = true;
             let again = over.reopened;
@@ -75,10 +76,11 @@ impl Broadcast {
         }
         self.heard_over(origin, cx);
         self.acked(slot, origin, have, cx);
+        let vouches = self.vouches();
         if let Some(record) = self.origins.get_mut(&origin) {
             record.report(slot);
             if again && record.over.as_ref().is_some_and(|over| over.reported) {
-                let report = Message::Report { origin, have: record.have(), again: false };
+                let report = Message::Report { origin, have: record.vouched(vouches), again: false };
                 cx.send(To::Incarnation(from), Lane::Control, &report);
             }
         }
@@ -138,7 +140,7 @@ impl Broadcast {
     pub(super) fn closed_elsewhere(&mut self, slot: usize, origin: Incarnation, end: Option<u64>, cx: Cx<'_, '_>) {
         let Some(record) = self.origins.get(&origin) else { return };
         // The peer may have discarded the last batch number; then it has no more batches to offer.
-        let end = end.unwrap_or(Broadcast::known(record));
+        let end = end.unwrap_or(record.vouched_by_any(self.vouches()));
         self.heard_over(origin, cx);
         if let Some(record) = self.origins.get_mut(&origin) {
             record.ack(slot, end);
@@ -153,7 +155,7 @@ impl Broadcast {
     pub(super) fn close_if_settled(&mut self, incarnation: Incarnation, cx: Cx<'_, '_>) {
         let Some(origin) = self.origins.get(&incarnation) else { return };
         let Some(over) = &origin.over else { return };
-        let end = Broadcast::known(origin);
+        let end = origin.vouched_by_any(self.vouches());
         let reported = over.reported
             && !self.voters.awaits_absent()
             && self.voters.awaited().all(|(slot, _)| origin.reported.get(slot).copied().unwrap_or(false));

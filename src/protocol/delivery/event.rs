@@ -31,7 +31,8 @@ pub enum GapReason {
     /// The batches were stable before the other nodes knew this incarnation. This happens after a restart
     /// or an exclusion, when a voter first connects, and when an observer connects to a sync source.
     BeforeThisIncarnation,
-    /// The origin has ended and no remaining node stores the batches, but a later batch depends on them.
+    /// In causal order: no remaining node stores these batches, or a batch that they depend on. This happens only after
+    /// uniform delivery has lost its majority, or beside nodes of a version before 0.3.0.
     NobodyHolds,
     /// An observer did not keep up with its sync source.
     TooSlow,

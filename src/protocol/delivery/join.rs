@@ -18,11 +18,11 @@
 //! has answered it is Liskov's and Cowling's (*Viewstamped Replication
 //! Revisited*, 4.3).
 
-use super::Guarantee;
 use super::broadcast::{Broadcast, Cx, Timer};
 use super::ended_origins::CLOSED_KEPT;
 use super::message::{DeliveryState, Message, StoredRange};
 use super::voters::{CONFIGURED, VoterReport, VoterState};
+use super::{GapReason, Guarantee};
 use crate::component::{Lane, To};
 use crate::id::Incarnation;
 use crate::protocol::membership::Joining;
@@ -49,6 +49,12 @@ pub(super) struct JoinState {
 }
 
 impl JoinState {
+    /// Returns a new number for a request of the voters' states.
+    pub(super) fn next_round(&mut self) -> u32 {
+        self.round += 1;
+        self.round
+    }
+
     /// Resets the state for another voter set. A node that keeps no batches counts as new.
     pub(super) fn anew(&mut self, keeps_batches: bool) {
         let under = if keeps_batches { self.under } else { 0 };
@@ -71,7 +77,7 @@ impl Broadcast {
             cold: self.joining.together.clone(),
             incarnations: self.voters.incarnations().filter(|_| named).map(|(_, incarnation)| incarnation).collect(),
             closed: self.closed.iter().map(|(incarnation, end)| (*incarnation, *end)).collect(),
-            holdings: self.origins.values().map(|origin| origin.holding()).collect(),
+            holdings: self.origins.values().map(|origin| origin.holding(self.vouches())).collect(),
         })
     }
 
@@ -98,6 +104,9 @@ impl Broadcast {
         }
         for (incarnation, end) in closed {
             self.adopt_closed(incarnation, end, cx);
+            if !ahead {
+                self.raise_end(incarnation, end, GapReason::BeforeThisIncarnation, cx);
+            }
             self.closed_elsewhere(slot, incarnation, Some(end), cx);
         }
         for holding in &holdings {
@@ -149,14 +158,17 @@ impl Broadcast {
         if self.origins.contains_key(&incarnation) {
             return self.begin_after(incarnation, end, cx);
         }
-        self.remember_closed(incarnation, end);
-        let mut ready = Vec::new();
-        if let Some(causal) = &mut self.causal {
-            causal.close(incarnation, end, &mut ready);
-        }
-        for (origin, seq) in ready {
-            self.deliver(origin, seq, origin, cx);
-            self.mark_changed(origin);
+        self.retire_at(incarnation, end, cx);
+    }
+
+    /// In causal order, skips the batches of a retired origin up to `end`, for good. Their successors need not wait then.
+    pub(super) fn raise_end(&mut self, incarnation: Incarnation, end: u64, why: GapReason, cx: Cx<'_, '_>) {
+        if self.causal.is_some()
+            && !self.origins.contains_key(&incarnation)
+            && let Some(known) = self.closed.get(&incarnation).copied().filter(|known| *known < end)
+        {
+            self.gap(incarnation, known + 1, end, why, cx);
+            self.retire_at(incarnation, end, cx);
         }
     }
 

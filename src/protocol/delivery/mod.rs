@@ -32,6 +32,7 @@
 //! | `voter_changes` | switches between the log's voter sets |
 //! | `join` | collects state after a restart |
 //! | `repair` | pull and relay |
+//! | `lost_causes` | the proof that no voter has a cause |
 //! | `ended_origins` | retires ended origins |
 //! | `flow_control` | bounded memory: slow consumers, stalled peers |
 //! | `observers` | observers and their sync sources |
@@ -59,6 +60,7 @@ mod flow_control;
 pub mod fuzzing;
 mod guarantees;
 mod join;
+mod lost_causes;
 mod manifest;
 mod message;
 mod observers;

@@ -32,6 +32,16 @@ pub(super) struct OriginEnd {
     pub(super) reopened: bool,
 }
 
+/// The batches that a node acknowledges and reports, and that all others must then deliver.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(super) enum Vouches {
+    /// All stored batches.
+    Stored,
+    /// Only delivered batches. Reliable delivery can lose a cause with the nodes that had it. Nobody then vouches for the
+    /// batches that wait for this cause, so their origin is retired without them.
+    Delivered,
+}
+
 /// The state of one origin.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct OriginLog {
@@ -97,6 +107,19 @@ impl OriginLog {
     /// Returns the last batch number of the prefix that this node has stored or skipped.
     pub(super) fn have(&self) -> u64 {
         self.arrivals.next_number() - 1
+    }
+
+    /// Returns the last batch that this node vouches for.
+    pub(super) fn vouched(&self, vouches: Vouches) -> u64 {
+        match vouches {
+            Vouches::Stored => self.have(),
+            Vouches::Delivered => self.delivered,
+        }
+    }
+
+    /// Returns the last batch that this node or any current voter vouches for.
+    pub(super) fn vouched_by_any(&self, vouches: Vouches) -> u64 {
+        self.acked.iter().copied().fold(self.vouched(vouches), u64::max)
     }
 
     pub(super) fn knows(&self, seq: u64) -> bool {
@@ -180,8 +203,9 @@ impl OriginLog {
         true
     }
 
-    pub(super) fn holding(&self) -> StoredRange {
-        StoredRange { origin: self.incarnation, base: self.released, have: self.have(), over: self.over.is_some() }
+    pub(super) fn holding(&self, vouches: Vouches) -> StoredRange {
+        let have = self.vouched(vouches);
+        StoredRange { origin: self.incarnation, base: self.released, have, over: self.over.is_some() }
     }
 
     pub(super) fn acked_by(&self, slot: usize) -> u64 {

@@ -7,15 +7,13 @@
 //! (eager-on-suspicion: Cachin, Guerraoui, Rodrigues, Algorithm 3.2).
 
 use super::broadcast::{Broadcast, Cx, Timer};
+use super::lost_causes::Inquiry;
 use super::message::Message;
 use super::origin_log::BatchPull;
-use super::{Gap, GapReason, Guarantee};
+use super::{GapReason, Guarantee};
 use crate::component::{Lane, To};
 use crate::id::Incarnation;
-use crate::protocol::ordering::causal::Causal;
-
-/// Number of repair rounds to wait before batches that no peer has reported become a gap.
-const LOOKS_BEFORE_GAP: u32 = 2;
+use crate::protocol::ordering::causal::{Causal, Waiting};
 
 impl Broadcast {
     /// Schedules a repair round, because batches are missing on this node.
@@ -50,8 +48,8 @@ impl Broadcast {
             }
         }
         self.ask_for_unreported_causes(cx);
-        lacking |= self.give_up_on_closed(cx);
-        if lacking {
+        self.ask_for_retired_causes(cx);
+        if lacking || self.causal.as_ref().is_some_and(|causal| causal.held_back() > 0) {
             self.watch_repair(cx);
         }
     }
@@ -68,37 +66,45 @@ impl Broadcast {
         }
     }
 
-    /// Handles batches that depend on batches beyond the known end of a retired origin. A peer that stores the
-    /// missing batches reports them in an acknowledgement or in its state. Without such a report in time,
-    /// they become a gap. Returns whether any batch still waits.
-    fn give_up_on_closed(&mut self, cx: Cx<'_, '_>) -> bool {
-        let Some(causal) = &mut self.causal else { return false };
-        let missing = causal.waits_for_closed();
-        self.hopeless.retain(|incarnation, _| missing.iter().any(|(missing, _)| missing == incarnation));
-        let told = self.voters.awaited().all(|(_, voter)| !voter.linked || voter.report.is_some());
-        let mut ready = Vec::new();
-        for (incarnation, count) in missing {
-            let looks = self.hopeless.entry(incarnation).or_insert(0);
-            *looks += u32::from(told);
-            if *looks > LOOKS_BEFORE_GAP {
-                let end = self.closed.get(&incarnation).copied().unwrap_or(0);
-                let delivery = self.config.delivery;
-                cx.publish(Gap {
-                    delivery,
-                    origin: incarnation,
-                    from: end + 1,
-                    to: count,
-                    why: GapReason::NobodyHolds,
-                });
-                causal.close(incarnation, count, &mut ready);
+    /// Handles batches that depend on batches beyond the known end of a retired origin. The state of a voter that has
+    /// those batches reopens the origin, or raises its end.
+    fn ask_for_retired_causes(&mut self, cx: Cx<'_, '_>) {
+        let waiting = self.causal.as_ref().map(Causal::waits_for_closed).unwrap_or_default();
+        if waiting.is_empty() || !self.joining.joined {
+            self.inquiry = Inquiry::default();
+        } else if !self.inquiry.covers(&waiting, &self.voters) {
+            let round = self.joining.next_round();
+            for (_, voter) in self.voters.linked() {
+                cx.send(To::Incarnation(voter), Lane::Control, &Message::Join { round });
             }
+            self.inquiry = Inquiry::new(round, waiting, &self.voters);
+        } else if self.inquiry.is_answered(&self.voters) {
+            waiting.into_iter().for_each(|waiting| self.cause_is_lost(waiting, cx));
         }
-        let waiting = causal.held_back() > 0;
-        for (origin, seq) in ready {
-            self.deliver(origin, seq, origin, cx);
+    }
+
+    /// Decides about the batches of one origin that wait for a cause that no voter has.
+    fn cause_is_lost(&mut self, Waiting { origin, cause, count }: Waiting, cx: Cx<'_, '_>) {
+        let (vouches, has_answered) = (self.vouches(), self.voters.linked().any(|(_, voter)| voter == origin));
+        let (Some(record), Some(causal)) = (self.origins.get_mut(&origin), &mut self.causal) else { return };
+        if causal.missing_dependency(origin) != Some((cause, count)) {
+            return; // the decision about another origin has released them
+        }
+        let last = record.vouched_by_any(vouches).min(record.offered);
+        if has_answered || planted!(self.mutant, LostCauseSkipped) {
+            // The sender runs, and has itself gone on without the cause, as versions before 0.3.0 do. All its further
+            // broadcasts name that cause.
+            self.closed.entry(cause).or_insert(0);
+            self.raise_end(cause, count, GapReason::NobodyHolds, cx);
+        } else if record.over.is_some() && last > record.delivered {
+            // Such an older version has vouched for the batches, or uniform delivery has lost its majority.
+            let (from, mut ready) = (std::mem::replace(&mut record.delivered, last) + 1, Vec::new());
+            causal.skip(origin, last, &mut ready);
+            self.gap(origin, from, last, GapReason::NobodyHolds, cx);
+            self.feeds.skip(origin, last);
+            ready.into_iter().for_each(|(other, seq)| self.deliver(other, seq, origin, cx));
             self.mark_changed(origin);
         }
-        waiting
     }
 
     /// Requests missing batches of `incarnation` from a peer that stores them. Each retry uses the next peer.

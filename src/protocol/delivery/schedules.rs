@@ -1,5 +1,6 @@
 //! Tests with fixed schedules. Each test describes the failure that it guards against.
 
+mod causes;
 mod lists;
 mod observers;
 mod restarts;
@@ -105,43 +106,6 @@ fn a_slow_consumer_slows_the_senders_and_nothing_is_lost() {
         assert_eq!(cluster.of(2).delivered.len(), 20, "{delivery}");
         let progress = cluster.of(0).progress.expect("reported");
         assert_eq!((progress.stable, progress.delivered), (20, 20), "{delivery}");
-    }
-}
-
-/// The question from n0 reaches only n1. The answer from n1 reaches only n2. Then n0 and n1 crash.
-/// The question is lost, and the answer must not wait for it forever.
-#[test]
-fn a_cause_that_nobody_holds_is_a_gap() {
-    let delivery = Delivery::ReliableCausal;
-    let mut cluster = Cluster::started(delivery, 4, 2);
-    let (asker, answerer) = (cluster.incarnation(0), cluster.incarnation(1));
-    cluster.cut.extend([(NodeId(0), NodeId(2)), (NodeId(0), NodeId(3))]);
-    cluster.broadcast(0, 10);
-    for link in cluster.links_between(asker, answerer) {
-        cluster.arrive_on(link, 8);
-    }
-    cluster.broadcast(1, 10);
-    for link in cluster.links_between(answerer, cluster.incarnation(2)) {
-        if link.2 == crate::component::Lane::Data as u8 {
-            cluster.arrive_on(link, 8);
-        }
-    }
-    let answer = id(delivery, answerer, 1);
-    assert!(!has(cluster.of(2), answer));
-    let waits = cluster.core(2).explain_message(answer);
-    assert_eq!(waits, "waiting for 1 from n0");
-    cluster.crash(0);
-    cluster.crash(1);
-    for incarnation in [asker, answerer] {
-        for node in [2, 3] {
-            cluster.end_at(node, incarnation);
-        }
-    }
-    cluster.heal();
-    for node in [2, 3] {
-        assert!(has(cluster.of(node), answer), "n{node}");
-        let gap = cluster.of(node).gaps.iter().find(|gap| gap.origin == asker).expect("told");
-        assert_eq!((gap.from, gap.to, gap.why), (1, 1, GapReason::NobodyHolds));
     }
 }
 

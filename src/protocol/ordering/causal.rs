@@ -20,6 +20,17 @@ const CLOSED_KEPT: usize = 8;
 /// Maximum number of retired incarnations per node in the dependencies. Only incarnations with broadcasts count.
 const CLOSED_NAMED: usize = 2;
 
+/// The batches of `origin` wait until `count` batches of `cause` are delivered.
+#[derive(Copy, Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Waiting {
+    /// The sender of the held-back batches.
+    pub origin: Incarnation,
+    /// The sender of the missing batches.
+    pub cause: Incarnation,
+    /// The number of the last missing batch.
+    pub count: u64,
+}
+
 /// The hold-back queue of one node.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Causal {
@@ -113,20 +124,19 @@ impl Causal {
         self.missing(origin, *seq, deps)
     }
 
-    /// Returns the missing dependencies on retired origins. They exceed the origin's final count. If the origin is not
-    /// reopened soon, these batches are lost on all nodes.
-    pub fn waits_for_closed(&self) -> Vec<(Incarnation, u64)> {
-        self.inactive_causes().filter(|(incarnation, _)| self.is_closed(*incarnation)).collect()
+    /// Returns the batches that wait for more of a retired origin than its final count.
+    pub fn waits_for_closed(&self) -> Vec<Waiting> {
+        self.inactive_causes().filter(|it| self.is_closed(it.cause)).collect()
     }
 
     /// Returns the origins that held-back batches wait for, and that are neither active nor retired here.
     pub fn unknown_causes(&self) -> Vec<Incarnation> {
-        self.inactive_causes().map(|(incarnation, _)| incarnation).filter(|it| !self.is_closed(*it)).collect()
+        self.inactive_causes().map(|it| it.cause).filter(|it| !self.is_closed(*it)).collect()
     }
 
-    fn inactive_causes(&self) -> impl Iterator<Item = (Incarnation, u64)> {
-        let heads = self.held.keys().filter_map(|origin| self.missing_dependency(*origin));
-        heads.filter(|(incarnation, _)| !self.delivered.contains_key(incarnation))
+    fn inactive_causes(&self) -> impl Iterator<Item = Waiting> {
+        let waiting = |&origin| self.missing_dependency(origin).map(|(cause, count)| Waiting { origin, cause, count });
+        self.held.keys().filter_map(waiting).filter(|it| !self.delivered.contains_key(&it.cause))
     }
 
     fn is_closed(&self, incarnation: Incarnation) -> bool {
@@ -221,7 +231,7 @@ mod tests {
         assert!(ready.is_empty());
         c.close(incarnation(1), 2, &mut ready);
         assert!(ready.is_empty(), "somebody may hold the third");
-        assert_eq!(c.waits_for_closed(), vec![(incarnation(1), 3)]);
+        assert_eq!(c.waits_for_closed(), [Waiting { origin: incarnation(2), cause: incarnation(1), count: 3 }]);
         c.close(incarnation(1), 3, &mut ready);
         assert_eq!(ready, vec![(incarnation(2), 1)]);
     }

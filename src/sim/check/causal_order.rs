@@ -7,8 +7,9 @@
 //!
 //! - A restarted node may skip messages that it reports as missing. It may also skip an origin's messages before the
 //!   first that it delivers: they were stable before the node joined.
-//! - Any incarnation may skip a message that no surviving incarnation delivers. Such a message is lost, so nodes report
-//!   a gap instead of waiting.
+//! - Any incarnation may skip a message that nobody ever delivers, because its broadcast may have been refused.
+//!
+//! A cause that is lost with the nodes that had it is no exception: its successors must not be delivered either.
 
 use super::{DeliveryHistory, Violation};
 use crate::id::Incarnation;
@@ -25,9 +26,7 @@ pub fn causal_order(history: &DeliveryHistory) -> Result<(), Violation> {
     let mut now: BTreeMap<Incarnation, CausalPast> = BTreeMap::new();
     let mut past: Vec<CausalPast> = Vec::with_capacity(history.broadcasts.len());
     let mut seen: BTreeMap<Incarnation, BTreeSet<usize>> = BTreeMap::new();
-    let held: BTreeSet<usize> = (0..history.broadcasts.len())
-        .filter(|m| history.judged().any(|incarnation| history.delivered(incarnation, *m)))
-        .collect();
+    let held: BTreeSet<usize> = history.deliveries.iter().filter_map(|delivery| delivery.broadcast).collect();
     for delivery in &history.deliveries {
         while let Some(broadcast) = history.broadcasts.get(past.len()).filter(|it| it.at < delivery.at) {
             let clock = now.entry(broadcast.origin).or_default();
@@ -103,8 +102,9 @@ mod tests {
     }
 
     #[test]
-    fn a_cause_that_nobody_holds_is_not_waited_for() {
-        assert_eq!(causal_order(&history(&format!("{CHAIN}, a crashes, b crashes, c gets m2"))), Ok(()));
+    fn a_lost_cause_excuses_nothing() {
+        assert_eq!(causal_order(&history(&format!("{CHAIN}, a crashes, b crashes"))), Ok(()));
+        assert!(causal_order(&history(&format!("{CHAIN}, a crashes, b crashes, c gets m2"))).is_err());
     }
 
     #[test]

@@ -134,6 +134,7 @@ const SIMULATED: &[(&str, &str, &str)] = &[
     ("causal: order", "reliable.causal", "on-arrival"),
     ("causal: order", "uniform.causal", "on-arrival"),
     ("causal: order", "reliable.causal", "lamport-for-vectors"),
+    ("causal: order", "reliable.causal", "lost-cause-skipped"),
     ("detectors: completeness", "detector.phi", "acks-feed-the-estimator"),
     ("detectors: eventual accuracy", "detector.growing", "timeout-never-grows"),
     ("membership: ended by majority", "detector.fixed", "one-opinion-ends"),

@@ -45,12 +45,13 @@ const GOALS: [Goal; 9] = [
 ];
 
 /// The goals that only an episode reaches.
-const EPISODE_GOALS: [Goal; 3] = [
+const EPISODE_GOALS: [Goal; 4] = [
     Goal { what: episodes::BATCH_RETURNED, by: &[FaultClass::Partition] },
     Goal { what: episodes::ALL_AGAINST_ALL, by: &[FaultClass::Partition] },
     Goal { what: episodes::LAST_COPY, by: &[FaultClass::Crash] },
+    Goal { what: episodes::CAUSE_LOST, by: &[FaultClass::Crash] },
 ];
-const RELIABLE_GOALS: [Goal; 10] = goals_with(&[EPISODE_GOALS[0]]);
+const RELIABLE_GOALS: [Goal; 11] = goals_with(&[EPISODE_GOALS[0], EPISODE_GOALS[3]]);
 const UNIFORM_GOALS: [Goal; 11] = goals_with(&[EPISODE_GOALS[1], EPISODE_GOALS[2]]);
 
 const fn goals_with<const N: usize>(more: &[Goal]) -> [Goal; N] {
@@ -118,6 +119,11 @@ const FEED_END: PlantedBug = PlantedBug {
     property: "no duplication",
     about: "an observer forgets what it has received beyond the end that its sync source names",
 };
+const CAUSE_SKIPPED: PlantedBug = PlantedBug {
+    name: "lost-cause-skipped",
+    property: "causal order",
+    about: "delivers a message whose cause is lost",
+};
 const UNCONFIRMED: PlantedBug = PlantedBug {
     name: "votes-end-at-once",
     property: "a majority remains",
@@ -144,6 +150,7 @@ pub(super) fn mutant(planted: Option<&PlantedBug>) -> Option<Mutant> {
         "on-arrival" => Mutant::DeliverOnArrival,
         "lamport-for-vectors" => Mutant::LamportForVectors,
         "feed-end-trusted" => Mutant::TrustFeedEnd,
+        "lost-cause-skipped" => Mutant::LostCauseSkipped,
         _ => return None,
     })
 }
@@ -193,6 +200,7 @@ impl Scenario for DeliveryScenario {
         match self.rung {
             Delivery::Reliable => &[NO_RELAY, DEDUPE, INCARNATION, FEED_END],
             Delivery::Uniform => &[FIRST_COPY, AMNESIAC, DEDUPE, INCARNATION, UNCONFIRMED, UNJOINED],
+            Delivery::ReliableCausal => &[NO_RELAY, DEDUPE, INCARNATION, ARRIVAL_CAUSAL, LAMPORT, CAUSE_SKIPPED],
             rung => planted(rung),
         }
     }

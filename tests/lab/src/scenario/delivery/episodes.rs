@@ -13,6 +13,8 @@ pub(super) const ALL_AGAINST_ALL: &str = "all voted against all";
 pub(super) const LAST_COPY: &str = "last copies cut off";
 /// Counted if an observer's new sync source delivered a batch that the observer had from the excluded one.
 pub(super) const BATCH_RETURNED: &str = "batches of retired origins returned";
+/// Counted if a message was answered, and all voters that had the message crashed.
+pub(super) const CAUSE_LOST: &str = "causes lost";
 
 /// Returns whether the setup allows the episode of this guarantee. Two voters cannot exclude each other.
 pub(super) fn is_possible(guarantee: Guarantee, setup: &Setup) -> bool {
@@ -39,6 +41,9 @@ impl DeliveryRun<'_> {
         self.world.rng().shuffle(&mut voters);
         if self.rung.guarantee() == Guarantee::Reliable {
             self.batch_returns(&voters);
+            self.world.heal();
+            self.pause(500..2500);
+            self.lose_cause(&voters);
         } else if self.world.rng().u32(0..3) == 0 && self.setup.faults.has(FaultClass::Crash) {
             self.last_copy(&voters);
         } else {
@@ -130,6 +135,27 @@ impl DeliveryRun<'_> {
             })
         };
         self.counts.insert(BATCH_RETURNED, (has(observer) && has(source)).into());
+    }
+
+    /// A question reaches one other voter. Its answer reaches all, but their requests for the question do not arrive.
+    /// Then both voters crash. Sometimes the asker lives a little longer, so the question may still turn up.
+    fn lose_cause(&mut self, voters: &[NodeIndex]) {
+        let (asker, answerer, rest) = (voters[0], voters[1], &voters[2..]);
+        let question = "a question";
+        self.part(asker, rest);
+        rest.iter().for_each(|node| self.world.block(*node, answerer));
+        for (node, body) in [(asker, question), (answerer, "its answer")] {
+            self.world.broadcast(node, self.via, body);
+            self.pause(20..200);
+        }
+        let has_question = |node: &NodeIndex| self.world.delivered(*node).any(|(_, _, it)| it == question);
+        let is_rare = has_question(&answerer) && !rest.iter().any(has_question);
+        if self.world.rng().u32(0..3) > 0 {
+            self.world.crash(asker);
+            self.counts.insert(CAUSE_LOST, is_rare.into());
+        }
+        self.restart_towards(answerer, rest);
+        self.restart_towards(asker, rest);
     }
 
     /// Restarts a node that is cut off, and lets it reach only `peers`.

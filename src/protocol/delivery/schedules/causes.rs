@@ -1,0 +1,135 @@
+//! Tests of messages whose causes are lost or late.
+
+use super::id;
+use crate::component::Lane;
+use crate::id::{MessageId, NodeId};
+use crate::protocol::delivery::cluster::Cluster;
+use crate::protocol::delivery::{Delivery, GapReason, Mutant};
+use std::time::Duration;
+
+/// Starts three voters. Only n2 has the mutant.
+fn three(via: Delivery, mutant: Option<Mutant>, seed: u64) -> Cluster {
+    let mut cluster = Cluster::new(via, 3, seed);
+    for (node, mutant) in [(0, None), (1, None), (2, mutant)] {
+        cluster.mutant = mutant;
+        cluster.start(node);
+    }
+    cluster.mutant = None;
+    cluster.heal();
+    cluster
+}
+
+/// The question of n0 reaches only n1. The answer of n1 reaches n2, which has had no time to pull the question.
+fn answer_without_question(cluster: &mut Cluster) -> [MessageId; 2] {
+    cluster.cut.insert((NodeId(0), NodeId(2)));
+    let messages = [0, 1].map(|node| {
+        cluster.broadcast(node, 10);
+        while cluster.arrive() {}
+        id(cluster.config.delivery, cluster.incarnation(node), 1)
+    });
+    assert_eq!(cluster.of(1).delivered, messages);
+    messages
+}
+
+fn restart_both(cluster: &mut Cluster) {
+    for node in [0, 1] {
+        let ended = cluster.crash(node);
+        cluster.lose_from(ended);
+        cluster.start(node);
+    }
+    cluster.heal();
+}
+
+#[track_caller]
+fn all_go_on(cluster: &mut Cluster) {
+    (0..3).for_each(|node| cluster.broadcast(node, 10));
+    cluster.heal();
+    for node in 0..3 {
+        let new = cluster.of(node).delivered.iter().filter(|id| cluster.incarnation(id.origin.node.0) == id.origin);
+        assert_eq!(
+            (new.count(), cluster.core(node).held_bytes(), cluster.core(node).origins.len()),
+            (3, 0, 3),
+            "n{node}"
+        );
+    }
+}
+
+#[test]
+fn an_answer_is_lost_with_its_question() {
+    for via in [Delivery::ReliableCausal, Delivery::UniformCausal] {
+        for (seed, mutant) in (0..20).flat_map(|seed| [(seed, None), (seed, Some(Mutant::LostCauseSkipped))]) {
+            let mut cluster = three(via, mutant, seed);
+            let [_, answer] = answer_without_question(&mut cluster);
+            assert_eq!(cluster.core(2).explain_message(answer), "waiting for 1 from n0");
+            restart_both(&mut cluster);
+            assert_eq!(cluster.of(2).delivered, Vec::from_iter(mutant.map(|_| answer)), "{via}, seed {seed}");
+            if via == Delivery::UniformCausal && mutant.is_none() {
+                let gaps = Vec::from_iter(cluster.of(2).gaps.iter().map(|gap| (gap.origin, gap.from, gap.to, gap.why)));
+                assert_eq!(gaps, [(answer.origin, 1, 1, GapReason::NobodyHolds)]);
+            }
+            all_go_on(&mut cluster);
+        }
+    }
+}
+
+#[test]
+fn an_answer_outlives_its_sender_if_the_question_does() {
+    for seed in 0..20 {
+        let mut cluster = three(Delivery::ReliableCausal, None, seed);
+        let both = answer_without_question(&mut cluster);
+        let answerer = cluster.crash(1);
+        cluster.end_at(2, answerer);
+        cluster.run_for(Duration::from_secs(60));
+        assert_eq!(cluster.of(2).delivered, []);
+        cluster.heal();
+        assert_eq!(cluster.of(2).delivered, both, "seed {seed}");
+    }
+}
+
+/// n2 has retired the asker without its question. A restarted n1 gets the question from the excluded asker, and answers.
+/// Only the answer reaches n2, and the message that names the question is late by a minute.
+#[test]
+fn silence_does_not_prove_that_a_question_is_lost() {
+    let via = Delivery::ReliableCausal;
+    for seed in 0..20 {
+        let mut cluster = three(via, None, seed);
+        let asker = cluster.incarnation(0);
+        cluster.cut.extend([(NodeId(0), NodeId(1)), (NodeId(0), NodeId(2))]);
+        cluster.broadcast(0, 10);
+        [1, 2].into_iter().for_each(|node| cluster.end_at(node, asker));
+        cluster.run_for(Duration::from_secs(1));
+        assert_eq!(cluster.core(2).closed.get(&asker), Some(&0));
+        cluster.crash(1);
+        let answerer = cluster.start(1);
+        cluster.run_for(Duration::from_secs(1));
+        cluster.cut = [(NodeId(0), NodeId(2)), (NodeId(1), NodeId(2))].into();
+        cluster.run_for(Duration::from_secs(1));
+        cluster.crash(0);
+        cluster.broadcast(1, 10);
+        let both = [id(via, asker, 1), id(via, answerer, 1)];
+        assert_eq!(cluster.of(1).delivered, both);
+        cluster.arrive_on((answerer, cluster.incarnation(2), Lane::Data as u8), 100);
+        cluster.run_for(Duration::from_secs(60));
+        assert_eq!(cluster.core(2).explain_message(both[1]), "waiting for 1 from n0");
+        cluster.heal();
+        assert_eq!(cluster.of(2).delivered, both, "seed {seed}");
+    }
+}
+
+/// The second of three messages reaches nobody, and its sender crashes.
+#[test]
+fn a_message_is_lost_with_an_earlier_one_of_its_sender() {
+    for (mutant, batches) in [(None, &[1][..]), (Some(Mutant::DeliverOnArrival), &[1, 3])] {
+        let mut cluster = three(Delivery::ReliableFifo, mutant, 0);
+        for is_lost in [false, true, false] {
+            cluster.broadcast(0, 10);
+            if is_lost {
+                cluster.lose_from(cluster.incarnation(0));
+            }
+            while cluster.arrive() {}
+        }
+        restart_both(&mut cluster);
+        assert_eq!(Vec::from_iter(cluster.of(2).delivered.iter().map(|id| id.batch)), batches);
+        all_go_on(&mut cluster);
+    }
+}
