@@ -229,6 +229,12 @@ impl CliError {
         CliError { status: 1, message: message.to_string() }
     }
 
+    /// The command could not find out the result.
+    #[cfg(feature = "lab")]
+    pub fn undecided(message: impl fmt::Display) -> Self {
+        CliError { status: 3, message: message.to_string() }
+    }
+
     /// Ctrl-C has stopped the command. The message says how to continue.
     pub fn interrupted(message: impl fmt::Display) -> Self {
         CliError { status: INTERRUPTED, message: message.to_string() }

@@ -75,6 +75,9 @@ const SETTLING_SECONDS: u32 = 120;
 /// | `equal replicas` | in the end, each node has the state of that single machine |
 /// | `termination` | all calls end once the faults have stopped |
 ///
+/// The log gives the order of the commands, so the check needs no search, and leaves no world
+/// [undecided](Violation::is_undecided).
+///
 /// The check sees only what the drawn commands reach. It compares values by their serde form. It notices a system
 /// clock in `apply` only if the reading changes while the check runs, so it can miss a clock that is rounded to days.
 pub fn check<M: StateMachine>(

@@ -1,7 +1,7 @@
 //! Runs many seeds on all cores. The result does not depend on the number of cores: worlds share no state, and results
 //! are combined in the order of the seeds.
 
-use super::check::Violation;
+use super::check::{UNDECIDED, Violation};
 use super::outcome::RunResult;
 use super::world::EventCounts;
 use std::ops::Range;
@@ -13,14 +13,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub struct SeedSummary {
     /// Worlds that were run.
     pub seeds: u64,
-    /// Worlds in which a property did not hold.
+    /// Worlds in which a property did not hold. [Undecided](SeedSummary::undecided) worlds are not among them.
     pub violations: u64,
-    /// The lowest failing seed and its violation.
+    /// The lowest failing seed and its violation. Without a violation, the lowest undecided seed. So this is `None`
+    /// only if all worlds have passed.
     pub first_bad: Option<(u64, Violation)>,
     /// Event counts, summed over all worlds.
     pub counts: EventCounts,
     /// The worlds' trace hashes, combined in the order of the seeds.
     pub trace_hash: u64,
+}
+
+impl SeedSummary {
+    /// Returns the number of worlds in which a check has [given up](Violation::is_undecided).
+    pub fn undecided(&self) -> u64 {
+        self.counts.get(UNDECIDED).copied().unwrap_or(0)
+    }
 }
 
 /// Options for running many seeds in parallel: see [`ParallelRun::run`].
@@ -70,7 +78,7 @@ impl ParallelRun<'_> {
                     }
                     Err(_) => (0, Some(Violation::new("no panic", "a component or the test panicked"))),
                 };
-                if violation.is_some() {
+                if violation.as_ref().is_some_and(|it| !it.is_undecided()) {
                     first_bad.fetch_min(seed, Ordering::Relaxed);
                 }
                 done.push(SeedResult { seed, hash, violation });
@@ -99,7 +107,12 @@ fn tally(all: Vec<SeedResult>, counts: EventCounts) -> SeedSummary {
         tally.seeds += 1;
         tally.trace_hash = (tally.trace_hash.rotate_left(7) ^ hash).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         if let Some(violation) = violation {
-            tally.violations += 1;
+            if violation.is_undecided() {
+                *tally.counts.entry(UNDECIDED).or_insert(0) += 1;
+            } else {
+                tally.violations += 1;
+                tally.first_bad.take_if(|(_, first)| first.is_undecided());
+            }
             tally.first_bad.get_or_insert((seed, violation));
         }
     }
@@ -139,6 +152,25 @@ mod tests {
         let tally = ParallelRun { threads: 4, until_first_bad: true, ..ParallelRun::of(8..10_000) }.run(outcome);
         assert_eq!(tally.first_bad.map(|(seed, _)| seed), Some(17));
         assert!(tally.seeds < 1000);
+    }
+
+    #[test]
+    fn an_undecided_world_has_neither_passed_nor_failed_and_hides_nothing() {
+        let world = |seed: u64| {
+            let unsure = if seed % 2 == 1 { Err(Violation::undecided("too long")) } else { Ok(()) };
+            RunResult { result: crate::sim::check::all_hold([unsure, outcome(seed).result]), ..outcome(seed) }
+        };
+        let tally = ParallelRun { until_first_bad: true, ..ParallelRun::of(0..8) }.run(world);
+        assert_eq!((tally.undecided(), tally.violations, tally.first_bad.map(|it| it.0)), (3, 1, Some(7)));
+        let batch = || crate::sim::seeds("test", 0..7);
+        for failure in [batch().run(world), batch().explore(|setup| world(setup.seed))] {
+            assert!(
+                failure
+                    .unwrap_err()
+                    .starts_with("4 worlds passed, 3 are undecided, none is violated\nseed 1: too long")
+            );
+        }
+        assert!(batch().expect_violation(world).is_err());
     }
 
     #[test]

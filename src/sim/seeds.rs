@@ -72,12 +72,13 @@ impl Seeds {
     ///
     /// # Errors
     /// The first seed that fails, why, and how to replay it; or the goals that
-    /// were never met.
+    /// were never met. [Undecided](Violation::is_undecided) worlds are an error too, which counts them apart.
     pub fn run<R: Into<RunResult>>(self, world: impl Fn(u64) -> R + Sync) -> Result<EventCounts, String> {
         if let Some(seed) = variable(SEED)?.map(|text| number(SEED, &text)).transpose()? {
             return self.alone(&format!("{SEED}={seed}"), with_messages(|| world(seed)).into());
         }
         let tally = self.tally(&world)?;
+        self.all_decided(&tally)?;
         match &tally.first_bad {
             Some((seed, violation)) => {
                 draw(&with_messages(|| world(*seed)).into(), &format!("{SEED}={seed}"), &self.replay)?;
@@ -103,6 +104,7 @@ impl Seeds {
             return self.run(|seed| run(&setup.seeded(seed)));
         }
         let tally = self.tally(&|seed| run(&self.setup.seeded(seed)))?;
+        self.all_decided(&tally)?;
         let Some((seed, violation)) = &tally.first_bad else { return self.goals_met(tally) };
         let failing = self.setup.seeded(*seed);
         let mut text = format!("seed {seed}: {violation}\nreplay: {SETUP}='{failing}' {}", self.replay);
@@ -134,13 +136,25 @@ impl Seeds {
         world: impl Fn(u64) -> R + Sync,
     ) -> Result<(u64, Violation), String> {
         let tally = ParallelRun { until_first_bad: true, ..ParallelRun::of(self.range.clone()) }.run(world);
-        tally.first_bad.ok_or_else(|| format!("the planted bug was not caught with the seeds {:?}", self.range))
+        let caught = tally.first_bad.filter(|(_, violation)| !violation.is_undecided());
+        caught.ok_or_else(|| format!("the planted bug was not caught with the seeds {:?}", self.range))
     }
 
     fn tally<R: Into<RunResult>>(&self, world: &(impl Fn(u64) -> R + Sync)) -> Result<SeedSummary, String> {
         let count = variable(SEEDS)?.map(|text| number(SEEDS, &text)).transpose()?;
         let end = count.map_or(self.range.end, |count| self.range.start + count);
         Ok(ParallelRun { until_first_bad: true, ..ParallelRun::of(self.range.start..end) }.run(world))
+    }
+
+    /// Fails if no world is violated, but some are undecided.
+    fn all_decided(&self, tally: &SeedSummary) -> Result<(), String> {
+        let Some((seed, why)) = tally.first_bad.as_ref().filter(|(_, it)| it.is_undecided()) else { return Ok(()) };
+        let (passed, undecided) = (tally.seeds - tally.undecided(), tally.undecided());
+        Err(format!(
+            "{passed} worlds passed, {undecided} are undecided, none is violated\nseed {seed}: {why}\n\
+             make fewer calls, or let the check search longer\nreplay: {SEED}={seed} {}",
+            self.replay
+        ))
     }
 
     fn goals_met(&self, tally: SeedSummary) -> Result<EventCounts, String> {

@@ -4,7 +4,7 @@
 //!
 //! The checker searches for a valid order, following Wing and Gong. It caches the states that each set of calls reaches
 //! (Lowe, *Testing for Linearizability*, 2017). An unanswered call may take effect at any time after its start, or
-//! never. The search is bounded, and reaching the bound is a failure, so keep histories short. Linearizability is a
+//! never. The search is bounded. At its bound the history is *undecided*, so keep histories short. Linearizability is a
 //! local property: each object can be checked separately.
 
 use super::Violation;
@@ -23,6 +23,13 @@ pub trait Object {
     fn begin() -> Self::State;
     /// Returns the state after `call`, or `None` if the call's answer is impossible in `state`.
     fn step(state: &Self::State, call: &Self::Call) -> Option<Self::State>;
+    /// Returns whether `call` leaves each state unchanged in which it is possible. Default: no call does.
+    ///
+    /// The search then needs `n` states for `n` concurrent reads, instead of `2^n`.
+    fn is_read(call: &Self::Call) -> bool {
+        let _ = call;
+        false
+    }
 }
 
 /// A call with its start and end times.
@@ -39,7 +46,7 @@ pub struct TimedCall<C> {
 /// Checks linearizability, visiting at most `states_max` states.
 ///
 /// # Errors
-/// No valid order exists, or the search reached `states_max`.
+/// No valid order exists, or the search reached `states_max`. [`Violation::is_undecided`] tells the two apart.
 pub fn linearizable<O: Object>(calls: &[TimedCall<O::Call>], states_max: usize) -> Result<(), Violation> {
     let fail = |what: String| Err(Violation::new("linearizability", what));
     let mut calls: Vec<&TimedCall<O::Call>> = calls.iter().collect();
@@ -53,7 +60,8 @@ pub fn linearizable<O: Object>(calls: &[TimedCall<O::Call>], states_max: usize) 
             return Ok(());
         }
         if seen.len() > states_max {
-            return fail(format!("undecided after {states_max} states of {} calls", calls.len()));
+            let what = format!("linearizability is undecided after {states_max} states of {} calls", calls.len());
+            return Err(Violation::undecided(what));
         }
         if answered > furthest.0 || furthest.1.is_empty() {
             furthest = (answered, done.clone());
@@ -61,19 +69,20 @@ pub fn linearizable<O: Object>(calls: &[TimedCall<O::Call>], states_max: usize) 
         // A call must be ordered before all calls that started after its answer.
         let pending = || calls.iter().zip(&done).filter(|(_, done)| !**done).map(|(call, _)| call);
         let first_answer = pending().filter_map(|call| call.answered).min();
-        for (at, call) in calls.iter().enumerate() {
-            if first_answer.is_some_and(|first| call.asked > first) {
-                break;
-            }
-            if done[at] {
-                continue;
-            }
-            if let Some(next) = O::step(&state, &call.call) {
-                let mut done = done.clone();
-                done[at] = true;
-                if seen.insert((done.clone(), next.clone())) {
-                    open.push((done, next, answered + usize::from(call.answered.is_some())));
-                }
+        let begun =
+            calls.iter().enumerate().take_while(|(_, call)| first_answer.is_none_or(|first| call.asked <= first));
+        let possible = begun.filter(|(at, _)| !done[*at]).filter_map(|(at, it)| Some((at, O::step(&state, &it.call)?)));
+        let mut steps: Vec<(usize, O::State)> = possible.collect();
+        // A read that is possible now can move to this place from any valid order: no pending call must precede it, and
+        // no call sees a difference. So the other steps need no search.
+        if let Some(read) = steps.iter().position(|(at, _)| O::is_read(&calls[*at].call)) {
+            steps = vec![steps.swap_remove(read)];
+        }
+        for (at, next) in steps {
+            let mut done = done.clone();
+            done[at] = true;
+            if seen.insert((done.clone(), next.clone())) {
+                open.push((done, next, answered + usize::from(calls[at].answered.is_some())));
             }
         }
     }
@@ -92,11 +101,14 @@ mod tests {
         Read(u32),
     }
 
-    struct Register;
+    struct Register<const KNOWS_READS: bool = true>;
 
-    impl Object for Register {
+    impl<const KNOWS_READS: bool> Object for Register<KNOWS_READS> {
         type State = u32;
         type Call = Call;
+        fn is_read(call: &Call) -> bool {
+            KNOWS_READS && matches!(call, Call::Read(_))
+        }
         fn begin() -> u32 {
             0
         }
@@ -151,12 +163,42 @@ mod tests {
     }
 
     #[test]
-    fn what_is_undecided_is_a_failure() {
+    fn many_concurrent_reads_are_decided() {
+        let call = |call| TimedCall { asked: Time(0), answered: Some(Time(9)), call };
+        let calls = Vec::from_iter(
+            [Call::Read(0)].into_iter().chain((0..32).map(|_| Call::Read(1))).chain([Call::Write(1)]).map(call),
+        );
+        assert_eq!(linearizable::<Register>(&calls, 100), Ok(()));
+        assert!(linearizable::<Register<false>>(&calls, 1000).is_err_and(|it| it.is_undecided()));
+    }
+
+    #[test]
+    fn the_shortcut_for_reads_changes_no_verdict() {
+        let (mut rng, mut verdicts) = (fastrand::Rng::with_seed(1), [0, 0]);
+        for _ in 0..3000 {
+            let calls = Vec::from_iter((0..7).map(|_| {
+                let (asked, value) = (rng.u64(0..10), rng.u32(0..3));
+                let answered = (rng.u8(0..5) > 0).then(|| Time(asked + rng.u64(0..5)));
+                TimedCall {
+                    asked: Time(asked),
+                    answered,
+                    call: if rng.bool() { Call::Read(value) } else { Call::Write(value) },
+                }
+            }));
+            let holds = linearizable::<Register<false>>(&calls, usize::MAX).is_ok();
+            assert_eq!(linearizable::<Register>(&calls, usize::MAX).is_ok(), holds, "{calls:?}");
+            verdicts[usize::from(holds)] += 1;
+        }
+        assert!(verdicts.iter().all(|count| *count > 300), "{verdicts:?}");
+    }
+
+    #[test]
+    fn a_search_that_reaches_its_bound_is_undecided() {
         let calls: Vec<_> = (1..14)
             .map(|n| TimedCall { asked: Time(0), answered: Some(Time(9)), call: Call::Write(n) })
             .chain([TimedCall { asked: Time(10), answered: Some(Time(11)), call: Call::Read(99) }])
             .collect();
         let verdict = linearizable::<Register>(&calls, 1000).expect_err("no order");
-        assert!(verdict.what.contains("undecided"), "{verdict}");
+        assert!(verdict.is_undecided() && verdict.to_string().starts_with("linearizability is undecided"), "{verdict}");
     }
 }

@@ -52,9 +52,11 @@ pub const SETTLED: &str = "settled";
 /// The mark of an incarnation whose components no longer run: see [`super::World::freeze_components`].
 pub const HUNG: &str = "hung";
 
-/// A property that does not hold.
+/// The property of a check that has given up, and the name under which such worlds are counted.
+pub(super) const UNDECIDED: &str = "undecided";
+
+/// A property that does not hold, or that a check [could not decide](Violation::is_undecided).
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[error("{property} is violated: {what}")]
 pub struct Violation {
     /// The property's name, as in the textbook.
     pub property: &'static str,
@@ -67,6 +69,31 @@ impl Violation {
     pub fn new(property: &'static str, what: impl Into<String>) -> Self {
         Violation { property, what: what.into() }
     }
+
+    /// Creates the result of a check that has given up. `what` names the property and the limit that was reached.
+    pub fn undecided(what: impl Into<String>) -> Self {
+        Violation::new(UNDECIDED, what)
+    }
+
+    /// Returns whether the check has given up. The run has then neither passed nor violated a property.
+    pub fn is_undecided(&self) -> bool {
+        self.property == UNDECIDED
+    }
+}
+
+impl std::fmt::Display for Violation {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Violation { property, what } = self;
+        if self.is_undecided() { write!(f, "{what}") } else { write!(f, "{property} is violated: {what}") }
+    }
+}
+
+/// Combines the results of several checks, so that an undecided one hides no violation.
+///
+/// # Errors
+/// The first violation, or else the first undecided result.
+pub fn all_hold(results: impl IntoIterator<Item = Result<(), Violation>>) -> Result<(), Violation> {
+    results.into_iter().filter_map(Result::err).min_by_key(Violation::is_undecided).map_or(Ok(()), Err)
 }
 
 /// Hand-made traces for the checkers' own tests.

@@ -34,7 +34,10 @@ fn the_last_line_says_all() {
     let lines = json(&output);
     let last = lines.last().and_then(Value::as_object).expect("an object");
     let keys: Vec<_> = last.keys().map(String::as_str).collect();
-    assert_eq!(keys, ["first_bad_seed", "nodes", "seeds", "seeds_per_s", "trace_hash", "violations", "what"]);
+    assert_eq!(
+        keys,
+        ["first_bad_seed", "nodes", "seeds", "seeds_per_s", "trace_hash", "undecided", "violations", "what"]
+    );
     assert_eq!((&last["what"], &last["nodes"], &last["seeds"]), (&"uniform.fifo".into(), &3.into(), &4.into()));
     assert_eq!((&last["violations"], &last["first_bad_seed"]), (&0.into(), &Value::Null));
     assert!(last["seeds_per_s"].as_f64().is_some_and(|rate| rate > 0.0));

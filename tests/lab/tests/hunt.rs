@@ -1,6 +1,7 @@
 //! `nodewright-lab sim --hunt`: which worlds it runs, and what it reports.
 
 use crate::cli_sim::{arguments, json, sim};
+use nodewright::sim::check::Violation;
 use nodewright::sim::{RunResult, Setup, World};
 use nodewright_lab::scenario::{Goal, PlantedBug, Scenario, scenarios};
 use nodewright_lab::sim::hunt::{Ground, Hunt};
@@ -75,7 +76,7 @@ fn wrong_usage_runs_nothing() {
     }
 }
 
-/// Panics in the world with seed 12.
+/// Panics in the world with seed 12, and leaves the next one undecided.
 struct Brittle;
 
 impl Scenario for Brittle {
@@ -97,7 +98,7 @@ impl Scenario for Brittle {
 
     fn run(&self, setup: &Setup, _: Option<&PlantedBug>) -> RunResult {
         assert!(setup.seed != 12, "broke at {}", setup.seed);
-        (World::new(setup.seed), Ok(())).into()
+        (World::new(setup.seed), if setup.seed == 13 { Err(Violation::undecided("too long")) } else { Ok(()) }).into()
     }
 }
 
@@ -111,6 +112,7 @@ fn a_panic_is_a_violation_with_its_seed() {
     let tally = brittle(1, 5).run(|_, _| {}).remove(0);
     let [find] = &tally.violations[..] else { panic!("{tally:?}") };
     assert_eq!((tally.worlds(), find.violation.property, &*find.violation.what), (5, "no panic", "broke at 12"));
+    assert_eq!(Vec::from_iter(tally.undecided.iter().map(|find| find.setup.seed)), [13]);
     assert!(find.replay.contains("--scenario brittle --seed 12 --nodes 3"), "{}", find.replay);
 }
 

@@ -14,7 +14,7 @@ use nodewright::protocol::replicated_map::{
     CHANNEL, Commit, Condition, Get, KeyPage, KeyValue, List, MapState, ReadResult, ReplicatedMap, Transaction,
     TxnOutcome,
 };
-use nodewright::sim::check::{Object, TimedCall, Violation, linearizable};
+use nodewright::sim::check::{Object, TimedCall, Violation, all_hold, linearizable};
 use nodewright::sim::{CallTicket, EventCounts, FaultClass, NodeIndex, RunResult, Setup, World};
 use nodewright::time::Time;
 use std::collections::BTreeMap;
@@ -66,6 +66,10 @@ impl Object for MapRegister {
 
     fn begin() -> Option<u64> {
         None
+    }
+
+    fn is_read(call: &RegisterOperation) -> bool {
+        matches!(call, RegisterOperation::Read(_))
     }
 
     fn step(state: &Option<u64>, call: &RegisterOperation) -> Option<Option<u64>> {
@@ -174,9 +178,9 @@ impl Scenario for MapScenario {
             ..MapUsers::default()
         };
         let settled = users.drive(&mut world, setup);
-        let judged = users.history.values().try_for_each(|calls| linearizable::<MapRegister>(calls, STATES_MAX));
+        let judged = all_hold(users.history.values().map(|calls| linearizable::<MapRegister>(calls, STATES_MAX)));
         let counts = std::mem::take(&mut users.counts);
-        let mut outcome = RunResult::from((world, judged.and(settled)));
+        let mut outcome = RunResult::from((world, all_hold([judged, settled])));
         outcome.counts.extend(counts);
         outcome
     }

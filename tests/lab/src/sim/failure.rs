@@ -55,6 +55,9 @@ impl FailedSeed<'_> {
     pub(super) fn show(&self, json: bool, terminal: &Terminal) {
         self.tell(json, terminal);
         let FailedSeed { command, setup, violation } = self;
+        if violation.is_undecided() {
+            return;
+        }
         terminal.progress("shrinking");
         let smallest = command.scenario.smallest();
         let shrunk = shrink(*setup, violation.property, smallest, RUNS_MAX, |setup| command.run(setup));

@@ -49,6 +49,8 @@ pub struct Tally {
     pub spent: Duration,
     /// The worlds that violate a property.
     pub violations: Vec<Find>,
+    /// The worlds in which a check has given up.
+    pub undecided: Vec<Find>,
     started: u64,
 }
 
@@ -87,7 +89,10 @@ impl Hunt<'_> {
                 let mut tallies = lock();
                 *tallies[at].sizes.entry(setup.nodes).or_insert(0) += 1;
                 tallies[at].spent += spent;
-                tallies[at].violations.extend(find.clone());
+                match find.clone() {
+                    Some(find) if find.violation.is_undecided() => tallies[at].undecided.push(find),
+                    find => tallies[at].violations.extend(find),
+                }
                 watch(&tallies, find.as_ref().map(|find| (at, find)));
             }
         };

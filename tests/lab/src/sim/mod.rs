@@ -38,7 +38,8 @@ Examples:
   nodewright-lab sim --list
       List the scenarios and their mutants
 
-Exit status: 0 all properties hold, 1 one does not or a goal was never reached, 2 wrong usage.
+Exit status: 0 all properties hold, 1 one does not or a goal was never reached, 2 wrong usage,
+3 no violation, but a check has left a world undecided.
 A hunt checks no goals, and counts a panic as a violation")]
 #[command(group = clap::ArgGroup::new("limit").multiple(true).requires("hunt"))]
 pub struct Args {
@@ -174,7 +175,17 @@ fn many(command: &ReplayCommand<'_>, setup: &Setup, args: &Args, terminal: &Term
     let missed = if command.planted.is_none() { missed(command.scenario, setup, &tally) } else { Vec::new() };
     let summary = Summary::new(command, setup, &tally, seconds);
     summary.show(&tally, &missed, args.json, terminal);
-    if tally.violations > 0 || !missed.is_empty() { Err(CliError::told()) } else { Ok(()) }
+    exit_status(tally.violations > 0 || !missed.is_empty(), tally.undecided())
+}
+
+fn exit_status(has_failed: bool, undecided: u64) -> Result<(), CliError> {
+    match (has_failed, undecided) {
+        (true, _) => Err(CliError::told()),
+        (false, 0) => Ok(()),
+        (false, _) => {
+            Err(CliError::undecided("a check has given up, so these worlds prove nothing: use fewer --operations"))
+        }
+    }
 }
 
 /// Goals that a batch large enough never reached.
@@ -203,8 +214,9 @@ fn one(command: &ReplayCommand<'_>, setup: &Setup, args: &Args, terminal: &Termi
     if let Err(violation) = result {
         FailedSeed { command, setup: *setup, violation }.tell(args.json, terminal);
     }
-    let (violations, first_bad) = (result.is_err().into(), result.clone().err().map(|it| (setup.seed, it)));
-    let tally = SeedSummary { seeds: 1, violations, first_bad, trace_hash: trace.hash(), ..SeedSummary::default() };
+    let verdict = |_| RunResult { result: result.clone(), counts: Default::default(), trace: Default::default() };
+    let first_bad = result.clone().err().map(|it| (setup.seed, it));
+    let tally = SeedSummary { first_bad, trace_hash: trace.hash(), ..ParallelRun::of(0..1).run(verdict) };
     Summary::new(command, setup, &tally, seconds).show(&tally, &[], args.json, terminal);
-    if result.is_err() { Err(CliError::told()) } else { Ok(()) }
+    exit_status(tally.violations > 0, tally.undecided())
 }

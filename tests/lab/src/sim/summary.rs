@@ -12,6 +12,7 @@ pub(super) struct Summary {
     nodes: usize,
     seeds: u64,
     violations: u64,
+    undecided: u64,
     first_bad_seed: Option<u64>,
     seeds_per_s: f64,
     /// The hashes of all worlds' traces, combined in the order of the seeds.
@@ -25,6 +26,7 @@ impl Summary {
             nodes: setup.nodes,
             seeds: tally.seeds,
             violations: tally.violations,
+            undecided: tally.undecided(),
             first_bad_seed: tally.first_bad.as_ref().map(|(seed, _)| *seed),
             seeds_per_s: (tally.seeds as f64 / seconds * 10.0).round() / 10.0,
             trace_hash: format!("{:016x}", tally.trace_hash),
@@ -47,6 +49,7 @@ impl Summary {
             terminal.line(&terminal.paint(Colour::Dim, &format!("happened: {}", counts.join(", "))));
         }
         let verdict = match (tally.violations, missed.is_empty()) {
+            (0, true) if self.undecided > 0 => format!("{} undecided", self.undecided),
             (0, true) => terminal.paint(Colour::Green, "ok"),
             (0, false) => terminal.paint(Colour::Red, "goals missed"),
             (bad, _) => terminal.paint(Colour::Red, &format!("{bad} worlds violate a property")),

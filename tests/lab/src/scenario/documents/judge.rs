@@ -13,7 +13,7 @@ use super::users::{
 use crate::scenario::log::judge::replicas;
 use nodewright::error::Effect;
 use nodewright::service::documents::{Document, FoundDocument, StoreError};
-use nodewright::sim::check::{Object, TimedCall, Violation, linearizable};
+use nodewright::sim::check::{Object, TimedCall, Violation, all_hold, linearizable};
 use nodewright::sim::{NodeIndex, World};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,12 +32,8 @@ pub(super) fn judge(
     exactly_once(users)?;
     sessions(users)?;
     known(users)?;
-    registers(users)?;
-    list(users)?;
-    watch_order(watcher)?;
-    states(users, watcher)?;
-    by_filter(users, watcher)?;
-    replicas(world, wiped)
+    let others = list(users).and_then(|()| watch_order(watcher)).and_then(|()| states(users, watcher));
+    all_hold([registers(users), others.and_then(|()| by_filter(users, watcher)), replicas(world, wiped)])
 }
 
 fn fail(property: &'static str, why: String) -> Result<(), Violation> {
@@ -164,6 +160,10 @@ impl Object for DocumentRegister {
         0
     }
 
+    fn is_read(call: &RegisterCall) -> bool {
+        matches!(call, RegisterCall::Read(_) | RegisterCall::Swap(_, _, Some(false)))
+    }
+
     fn step(state: &u64, call: &RegisterCall) -> Option<u64> {
         match call {
             RegisterCall::Put(value) => Some(*value),
@@ -209,11 +209,10 @@ fn registers(users: &StoreUsers) -> Result<(), Violation> {
             histories.entry(*id).or_default().push(TimedCall { asked: seen.asked, answered, call });
         }
     }
-    for (id, history) in histories {
-        linearizable::<DocumentRegister>(&history, STATES_MAX)
-            .map_err(|violation| Violation::new(violation.property, format!("d{id}: {}", violation.what)))?;
-    }
-    Ok(())
+    all_hold(histories.iter().map(|(id, history)| {
+        linearizable::<DocumentRegister>(history, STATES_MAX)
+            .map_err(|violation| Violation::new(violation.property, format!("d{id}: {}", violation.what)))
+    }))
 }
 
 /// Reads of the whole list are linearizable: it only grows.

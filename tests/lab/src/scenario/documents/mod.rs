@@ -19,7 +19,7 @@ use collection_watcher::Watcher;
 use nodewright::component::{ComponentStack, Factory};
 use nodewright::protocol::replicated_log::{self as log, Config};
 use nodewright::service::documents::{CHANNEL, DocumentState, DocumentStore, IndexSpec, Mutant, StoreLimits};
-use nodewright::sim::check::Violation;
+use nodewright::sim::check::{Violation, all_hold};
 use nodewright::sim::{EventCounts, FaultClass, NodeIndex, RunResult, Setup, SurvivingDisk, World};
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -207,11 +207,11 @@ impl Scenario for DocumentsScenario {
         run.chaos();
         let settled = run.settle();
         let watched = run.watcher.last_known(&run.users);
-        let result = judge::judge(&run.world, &run.users, &run.watcher, &run.wiped).and(settled).and(watched);
+        let result = all_hold([judge::judge(&run.world, &run.users, &run.watcher, &run.wiped), settled, watched]);
         let replays = run.changes.judge(&mut run.world, &mut run.counts);
         // Different replays break other properties too. A run reports one, and a planted bug names its own.
         let is_aimed = planted.is_some_and(|bug| bug.property == "equal replays");
-        let result = if is_aimed { replays.and(result) } else { result.and(replays) };
+        let result = all_hold(if is_aimed { [replays, result] } else { [result, replays] });
         run.count();
         let mut outcome = RunResult::from((run.world, result));
         outcome.counts.append(&mut run.counts);

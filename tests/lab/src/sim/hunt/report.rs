@@ -2,7 +2,7 @@
 
 use super::{Find, Ground, Hunt, Tally};
 use crate::scenario::{self, Scenario};
-use crate::sim::{Args, mutant, sizes};
+use crate::sim::{Args, exit_status, mutant, sizes};
 use nodewright::cli::CliError;
 use nodewright::cli::terminal::{Colour, Terminal};
 use nodewright::sim::Setup;
@@ -52,14 +52,19 @@ pub(in crate::sim) fn run(args: &Args, setup: Setup, terminal: &Terminal) -> Res
         terminal.report(args.json, &tally_json(name, tally), &tally_text(name, tally));
     }
     let ((worlds, violations), seconds) = (totals(&tallies), began.elapsed().as_secs());
-    let (colour, verdict) = if violations == 0 { (Colour::Green, "ok") } else { (Colour::Red, "failed") };
+    let undecided: u64 = tallies.iter().map(|tally| tally.undecided.len() as u64).sum();
+    let (colour, verdict) = match (violations, undecided) {
+        (0, 0) => (Colour::Green, "ok"),
+        (0, _) => (Colour::Red, "undecided"),
+        _ => (Colour::Red, "failed"),
+    };
     let verdict = terminal.paint(colour, verdict);
     terminal.report(
         args.json,
-        &json!({"first_seed": seed, "worlds": worlds, "violations": violations, "seconds": seconds}),
-        &format!("hunt: {verdict}: worlds {worlds}, violations {violations}, {seconds} s, first seed {seed}"),
+        &json!({"first_seed": seed, "worlds": worlds, "violations": violations, "undecided": undecided, "seconds": seconds}),
+        &format!("hunt: {verdict}: worlds {worlds}, violations {violations}, undecided {undecided}, {seconds} s, first seed {seed}"),
     );
-    if violations > 0 { Err(CliError::told()) } else { Ok(()) }
+    exit_status(violations > 0, undecided)
 }
 
 /// Returns the scenarios with these names, or all if there is no name. A final `*` stands for any text.
@@ -103,7 +108,7 @@ fn tally_json(scenario: &str, tally: &Tally) -> Value {
     let replays: Vec<&str> = tally.violations.iter().map(|find| &*find.replay).collect();
     json!({
         "what": scenario, "worlds": tally.worlds(), "worlds_by_nodes": tally.sizes, "worlds_per_s": rate(tally),
-        "violations": replays.len(), "replays": replays,
+        "violations": replays.len(), "undecided": tally.undecided.len(), "replays": replays,
     })
 }
 
@@ -111,6 +116,10 @@ fn tally_text(scenario: &str, tally: &Tally) -> String {
     let sizes = tally.sizes.keys().map(usize::to_string).collect::<Vec<_>>().join(",");
     let (worlds, rate, violations) = (tally.worlds(), rate(tally), tally.violations.len());
     let head = format!("{scenario:<22} worlds {worlds:>8}  {rate:>7.1}/s  violations {violations}  nodes {sizes}");
-    let finds = tally.violations.iter().map(|find| format!("\n    {}: {}", find.violation.property, find.replay));
+    let finds = tally
+        .violations
+        .iter()
+        .chain(&tally.undecided)
+        .map(|find| format!("\n    {}: {}", find.violation.property, find.replay));
     head + &finds.collect::<String>()
 }
