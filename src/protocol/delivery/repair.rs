@@ -72,13 +72,13 @@ impl Broadcast {
         let waiting = self.causal.as_ref().map(Causal::waits_for_closed).unwrap_or_default();
         if waiting.is_empty() || !self.joining.joined {
             self.inquiry = Inquiry::default();
-        } else if !self.inquiry.covers(&waiting, &self.voters) {
+        } else if !self.inquiry.covers(&waiting, &self.voters.audience()) {
             let round = self.joining.next_round();
             for (_, voter) in self.voters.linked() {
                 cx.send(To::Incarnation(voter), Lane::Control, &Message::Join { round });
             }
-            self.inquiry = Inquiry::new(round, waiting, &self.voters);
-        } else if self.inquiry.is_answered(&self.voters) {
+            self.inquiry = Inquiry::new(round, waiting, self.voters.audience());
+        } else if self.voters.have_answered(self.inquiry.round()) {
             waiting.into_iter().for_each(|waiting| self.cause_is_lost(waiting, cx));
         }
     }

@@ -8,6 +8,7 @@
 //! voters. But no majority counts a learner. And until a learner has announced its entry, stability waits for it only
 //! as for an absent voter: it may need long to copy the log, and no majority would exclude it.
 
+use super::lost_causes::Audience;
 use super::message::{StoredRange, VoterSetRef};
 use super::voter_changes::PreviousVoters;
 use crate::component::NotCompared;
@@ -217,6 +218,16 @@ impl VoterTable {
             voter.removed >= Some(incarnation.number)
                 || voter.incarnation == Some(incarnation) && voter.under.seat.is_some_and(lost)
         })
+    }
+
+    pub(super) fn audience(&self) -> Audience {
+        (self.version, self.linked().map(|(slot, voter)| (voter, self.slots[slot].under.list)).collect())
+    }
+
+    /// Returns whether each voter has sent its state for `round`, under the current voter set.
+    pub(super) fn have_answered(&self, round: u32) -> bool {
+        let is_fresh = |report: &VoterReport| report.round >= round && report.list == self.version;
+        !self.awaits_absent() && self.awaited().all(|(_, voter)| voter.report.as_ref().is_some_and(is_fresh))
     }
 
     /// How many voters are a majority.
