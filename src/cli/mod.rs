@@ -188,7 +188,9 @@ pub fn main() -> ExitCode {
 pub fn run(command: impl FnOnce(&Terminal) -> Result<(), CliError>) -> ExitCode {
     // All files of all commands hold data or secrets: other users of the machine cannot read them.
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
-    let logger = env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("warn")).build();
+    let logger = env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("warn"))
+        .format(write_log_line)
+        .build();
     log::set_max_level(logger.filter());
     let _ = log::set_boxed_logger(Box::new(escape::EscapedLog(logger))); // a caller's own logger stays
     process::raise_file_limit();
@@ -205,6 +207,17 @@ pub fn run(command: impl FnOnce(&Terminal) -> Result<(), CliError>) -> ExitCode 
             ExitCode::from(failure.status)
         }
     }
+}
+
+/// Writes `[time level target] message`. Further lines of the message are indented.
+fn write_log_line(line: &mut env_logger::fmt::Formatter, record: &log::Record<'_>) -> std::io::Result<()> {
+    use std::io::Write;
+    use std::time::{SystemTime, UNIX_EPOCH};
+    // The formatter panics on earlier times.
+    let time = humantime::format_rfc3339_seconds(SystemTime::now().max(UNIX_EPOCH));
+    let style = line.default_level_style(record.level());
+    let message = record.args().to_string().replace('\n', "\n    ");
+    writeln!(line, "[{time} {style}{:<5}{style:#} {}] {message}", record.level(), record.target())
 }
 
 /// The usual exit status after Ctrl-C.
