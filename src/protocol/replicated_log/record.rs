@@ -119,8 +119,8 @@ pub(super) fn take(bytes: &Bytes, at: usize, replica: u64, segment: u64) -> Opti
 /// Also finds marks that follow damaged data.
 pub(super) fn farthest_mark(bytes: &Bytes, at: usize, replica: u64, segment: u64) -> Option<WalPosition> {
     let mut farthest = None;
-    let mut from = at;
-    while let Some(found) = bytes.get(from..).and_then(|rest| find(rest, MARK)) {
+    let (mut from, end) = (at, bytes.len().min(used_length(bytes) + MARK.len()));
+    while let Some(found) = bytes.get(from..end).and_then(|rest| find(rest, MARK)) {
         let payload_at = from + found;
         if let Some(start) = payload_at.checked_sub(HEAD_BYTES)
             && let Some((WalRecord::Mark(place), _)) = take(bytes, start, replica, segment)
@@ -130,6 +130,15 @@ pub(super) fn farthest_mark(bytes: &Bytes, at: usize, replica: u64, segment: u64
         from = payload_at + 1;
     }
     farthest
+}
+
+/// Returns the offset behind the last byte that is not zero.
+pub(super) fn used_length(mut bytes: &[u8]) -> usize {
+    // A segment is allocated in advance, so it may end in megabytes of zeros.
+    while let Some(before) = bytes.strip_suffix(&[0; 4096]) {
+        bytes = before;
+    }
+    bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
 fn find(bytes: &[u8], wanted: &[u8; 8]) -> Option<usize> {

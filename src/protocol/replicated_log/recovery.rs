@@ -8,7 +8,7 @@
 //! The segments are read one at a time, so that the caller can apply and forget old entries on the way.
 
 use super::engine::DurableState;
-use super::record::{SegmentHeader, WalPosition, WalRecord, farthest_mark, take};
+use super::record::{SegmentHeader, WalPosition, WalRecord, farthest_mark, take, used_length};
 use super::snapshot_meta::SnapshotMeta;
 use super::state_machine::LogId;
 use super::wal::{SegmentBytes, Start};
@@ -72,7 +72,7 @@ struct Tail {
 impl Tail {
     /// Returns the offset behind the last byte that is not zero.
     fn used(&self) -> u64 {
-        self.bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1)
+        used_length(&self.bytes) as u64
     }
 
     /// Continues the segment at `from`.
