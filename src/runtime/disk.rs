@@ -284,10 +284,19 @@ pub(super) fn list(dir: &Path) -> io::Result<Vec<(String, u64)>> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         other => other?,
     };
+    files_among(entries)
+}
+
+fn files_among(entries: impl Iterator<Item = io::Result<fs::DirEntry>>) -> io::Result<Vec<(String, u64)>> {
     let mut files = Vec::new();
     for entry in entries {
         let entry = entry?;
-        let (name, metadata) = (entry.file_name().to_string_lossy().into_owned(), entry.metadata()?);
+        let metadata = match entry.metadata() {
+            // Another thread has renamed or removed the file since the directory was read.
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            other => other?,
+        };
+        let name = entry.file_name().to_string_lossy().into_owned();
         if metadata.is_file() && !name.ends_with(RESERVED) {
             files.push((name, metadata.len()));
         }
@@ -299,6 +308,17 @@ pub(super) fn list(dir: &Path) -> io::Result<Vec<(String, u64)>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_that_goes_during_a_listing_is_left_out() {
+        let dir = std::env::temp_dir().join(format!("nodewright-listing-{}", std::process::id()));
+        fs::create_dir_all(&dir).unwrap();
+        ["goes", "stays"].into_iter().for_each(|name| fs::write(dir.join(name), name).unwrap());
+        let entries = Vec::from_iter(fs::read_dir(&dir).unwrap());
+        fs::remove_file(dir.join("goes")).unwrap();
+        assert_eq!(files_among(entries.into_iter()).unwrap(), [("stays".into(), 5)]);
+        fs::remove_dir_all(dir).unwrap();
+    }
 
     #[test]
     fn an_exceeded_quota_is_a_full_disk_and_keeps_its_text() {
