@@ -80,4 +80,6 @@ pub enum Mutant {
     KeepsIncomplete,
     /// A stream that breaks off is stored as far as it came.
     StoresBrokenStream,
+    /// A push does not wait for the first node of a new ring.
+    PlacesAtOnce,
 }

@@ -276,6 +276,11 @@ impl Pushes {
     }
 }
 
+/// Returns whether the ring is so new that this node knows no member yet, not even itself.
+fn awaits_first_node(env: &Env<'_, '_, impl Host>) -> bool {
+    env.it.topology.overview().nodes.is_empty() && !planted!(env.it.config.mutant, PlacesAtOnce)
+}
+
 fn conflict(why: &Refusal) -> RequestError {
     error_with_code(ErrorCode::Conflict, &why.to_string())
 }
@@ -313,6 +318,7 @@ impl Push {
                 Stage::Gathering if self.receive(id, env)? => {
                     self.complete(id, env).unwrap_or(Stage::Placing(env.now() + TIMEOUT))
                 }
+                Stage::Placing(until) if env.now() < until && awaits_first_node(env) => return Ok(()),
                 Stage::Placing(until) => match entry.begin(env) {
                     Some(begun) => self.place(id, begun, env).inspect_err(|_| entry.end(begun.0, false))?,
                     None if env.now() < until => return Ok(()),

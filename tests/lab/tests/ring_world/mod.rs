@@ -3,6 +3,7 @@
 mod conversion;
 mod dead;
 mod drain;
+mod first_push;
 mod majority;
 mod overwritten;
 mod races;
