@@ -10,6 +10,7 @@
 use super::disk::SurvivingDisk;
 use super::node::{CellBody, SimCell};
 use super::queue::SimEvent;
+use super::randomness::Source;
 use super::simulated_user::APP;
 use super::trace::SimTraceEvent;
 use super::world::World;
@@ -126,7 +127,7 @@ impl World {
         let mut cells = Vec::with_capacity(node.stack.factories.len() + 1);
         for factory in &node.stack.factories {
             let manifest = factory.manifest();
-            let component = factory.make(self.rng.u64(..));
+            let component = factory.make(self.random.of(Source::Components(at)).u64(..));
             let mut cell =
                 cell(manifest.kind(), manifest.events(), manifest.wants_credit, CellBody::Component(component));
             cell.wants_load = manifest.wants_load;
@@ -172,7 +173,7 @@ impl World {
                 CellBody::App(app) => app.slowness,
                 CellBody::Component(_) => Duration::ZERO,
             };
-            let delay = Duration::from_nanos(self.rng.u64(500..80_000)) + slowness;
+            let delay = Duration::from_nanos(self.random.of(Source::Node(node)).u64(500..80_000)) + slowness;
             let event = SimEvent::Run { node: node as u16, run, cell: cell as u16 };
             self.queue.plan(self.now + delay, event);
         }
@@ -192,7 +193,8 @@ impl World {
         let it = &mut self.nodes[node].cells[cell];
         it.scheduled = false;
         let waiting = it.mailbox.len();
-        let taken = if waiting < 2 || self.rng.bool() { waiting } else { self.rng.usize(1..=waiting) };
+        let rng = self.random.of(Source::Node(node));
+        let taken = if waiting < 2 || rng.bool() { waiting } else { rng.usize(1..=waiting) };
         if let CellBody::App(_) = it.body {
             self.run_app(node, cell, taken);
         } else {

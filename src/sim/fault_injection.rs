@@ -4,6 +4,7 @@ use super::disk::{DiskFault, SurvivingDisk};
 use super::faults::{FaultPlan, InjectedFault};
 use super::node::{Doom, Restart};
 use super::queue::SimEvent;
+use super::randomness::Source;
 use super::trace::SimTraceEvent;
 use super::world::{NodeIndex, World};
 use crate::component::{EndReason, ErasedInput};
@@ -92,7 +93,7 @@ impl World {
     pub fn restart_component(&mut self, node: NodeIndex, component: Kind) {
         self.ensure_started();
         let Some(at) = self.nodes[node.0].cell(component) else { return };
-        let seed = self.rng.u64(..);
+        let seed = self.random.of(Source::Components(node.0)).u64(..);
         let voters = self.nodes.iter().filter(|node| node.voter).count();
         let it = &mut self.nodes[node.0];
         let Some(factory) = it.stack.factories.iter().find(|factory| factory.manifest().kind() == component) else {
@@ -256,7 +257,7 @@ impl World {
         self.trace.push(self.now, incarnation, SimTraceEvent::Superseded);
         self.count("lives outlived");
         self.end_memory(at);
-        let delay = Duration::from_micros(self.rng.u64(1000..50_000));
+        let delay = Duration::from_micros(self.random.of(Source::Node(at)).u64(1000..50_000));
         let run = self.nodes[at].run;
         let kept = SurvivingDisk::All;
         self.queue.plan(self.now + delay, SimEvent::Start { node: at as u16, run, at_least, kept });
@@ -265,7 +266,7 @@ impl World {
     /// Sends the frames that wait in a crashing node's links to some of its peers.
     pub(super) fn last_breath(&mut self, node: usize) {
         for peer in 0..self.nodes.len() {
-            if self.nodes[node].sides[peer].is_some() && self.rng.bool() {
+            if self.nodes[node].sides[peer].is_some() && self.random.of(Source::Node(node)).bool() {
                 self.transmit(node, peer);
             }
         }
@@ -279,7 +280,8 @@ impl World {
             self.network.forget_connecting(at, peer);
             if let Some(epoch) = self.network.take_session(at, peer) {
                 // The sockets of a killed process are reset at once; a dead machine is noticed later.
-                let millis = if self.rng.u32(0..4) > 0 { self.rng.u64(0..5) } else { self.rng.u64(0..FALL_NOTICED) };
+                let rng = self.random.of(Source::Node(at));
+                let millis = if rng.u32(0..4) > 0 { rng.u64(0..5) } else { rng.u64(0..FALL_NOTICED) };
                 let run = self.nodes[peer].run;
                 let close = SimEvent::Close { at: peer as u16, run, peer: at as u16, epoch };
                 self.queue.plan(self.now + Duration::from_millis(millis), close);
@@ -315,20 +317,20 @@ impl World {
             InjectedFault::Cut => {
                 let sessions = self.network.sessions();
                 if !sessions.is_empty() {
-                    let (a, b) = sessions[self.rng.usize(0..sessions.len())];
+                    let (a, b) = sessions[self.rng_of(class).usize(0..sessions.len())];
                     self.disconnect(NodeIndex(a), NodeIndex(b));
                 }
             }
             InjectedFault::Partition => self.strike_partition(),
             InjectedFault::Pause => {
                 self.pause(node);
-                let lasting = self.lasting(self.faults.pauses);
+                let lasting = self.lasting(class, self.faults.pauses);
                 let pause = self.nodes[node.0].pauses;
                 self.queue.plan(self.now + lasting, SimEvent::Resume { node: node.0 as u16, pause });
             }
             InjectedFault::Crash => self.strike_crash(node),
             InjectedFault::Jump => {
-                let by = self.lasting(self.faults.jumps);
+                let by = self.lasting(class, self.faults.jumps);
                 self.advance_clock(node, by);
             }
             InjectedFault::DiskWrite => self.strike_disk(node, DiskFault::Write),
@@ -340,19 +342,19 @@ impl World {
     }
 
     fn rng_of(&mut self, class: InjectedFault) -> &mut fastrand::Rng {
-        if class.is_of_disks() { &mut self.disk_rng } else { &mut self.rng }
+        self.random.of(Source::Fault(class))
     }
 
-    fn lasting(&mut self, spell: Option<super::faults::RecurringFault>) -> Duration {
-        spell.map_or(Duration::ZERO, |spell| spell.lasting.mul_f64(self.rng.f64()))
+    fn lasting(&mut self, class: InjectedFault, spell: Option<super::faults::RecurringFault>) -> Duration {
+        spell.map_or(Duration::ZERO, |spell| spell.lasting.mul_f64(self.rng_of(class).f64()))
     }
 
     fn strike_partition(&mut self) {
         let mut nodes: Vec<NodeIndex> = self.all().collect();
-        self.rng.shuffle(&mut nodes);
-        let size = self.rng.usize(1..=(nodes.len() / 2).max(1));
+        self.rng_of(InjectedFault::Partition).shuffle(&mut nodes);
+        let size = self.rng_of(InjectedFault::Partition).usize(1..=(nodes.len() / 2).max(1));
         let (some, others) = nodes.split_at(size);
-        let direction = if self.faults.one_way { self.rng.u32(0..3) } else { 0 };
+        let direction = if self.faults.one_way { self.rng_of(InjectedFault::Partition).u32(0..3) } else { 0 };
         let mut ways = Vec::new();
         for &inside in some {
             for &outside in others {
@@ -366,12 +368,12 @@ impl World {
         }
         for &(from, to) in &ways {
             self.block(from, to);
-            if self.rng.u32(0..3) == 0 {
+            if self.rng_of(InjectedFault::Partition).u32(0..3) == 0 {
                 self.drop_session(from.0, to.0);
             }
         }
         self.count("partitions");
-        let lasting = self.lasting(self.faults.partitions);
+        let lasting = self.lasting(InjectedFault::Partition, self.faults.partitions);
         let partition = self.network.partitioned(ways);
         self.queue.plan(self.now + lasting, SimEvent::Unpartition { partition });
     }
@@ -405,13 +407,13 @@ impl World {
         if !self.nodes[node.0].up || self.nodes[node.0].doom.is_some() || !self.may_fail(node) {
             return;
         }
-        let between = self.faults.crashes_between_effects && self.rng.bool();
+        let between = self.faults.crashes_between_effects && self.rng_of(InjectedFault::Crash).bool();
         if !between {
             self.crash(node);
         }
-        let at = self.now + self.lasting(self.faults.crashes) + Duration::from_millis(60);
-        let kept = self.rng.f64() < self.faults.disk_kept;
-        let kept = if kept { self.draw_kept() } else { SurvivingDisk::Nothing };
+        let at = self.now + self.lasting(InjectedFault::Crash, self.faults.crashes) + Duration::from_millis(60);
+        let kept = self.rng_of(InjectedFault::Crash).f64() < self.faults.disk_kept;
+        let kept = if kept { self.draw_kept(node) } else { SurvivingDisk::Nothing };
         let restart = Restart { at, kept };
         if between {
             self.doom(node, Some(restart));

@@ -5,6 +5,7 @@
 
 use super::port::{Order, Port};
 use super::queue::{SimEvent, TaskEvent};
+use super::randomness::Source;
 use super::world::{NodeIndex, World};
 use crate::component::{AnyCall, CallResult, ReplyTo, SLACK};
 use crate::error::CallError;
@@ -92,7 +93,7 @@ impl World {
             Order::Spawn { node, task } => self.tasks.start(node, task),
             Order::Wake { task } => {
                 if self.tasks.wake(task) {
-                    let delay = Duration::from_nanos(self.rng.u64(500..80_000));
+                    let delay = Duration::from_nanos(self.random.of(Source::Tasks).u64(500..80_000));
                     self.queue.plan(self.now + delay, SimEvent::Task(TaskEvent::Poll(task)));
                 }
             }

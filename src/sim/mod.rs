@@ -134,6 +134,7 @@ mod outcome;
 mod perform;
 mod port;
 mod queue;
+mod randomness;
 #[cfg(not(feature = "lab"))]
 pub(crate) mod recorded;
 #[cfg(feature = "lab")]

@@ -2,6 +2,7 @@
 
 use super::node::LinkHalf;
 use super::queue::SimEvent;
+use super::randomness::Source;
 use super::trace::FrameFate;
 use super::world::{NodeIndex, World};
 use crate::component::{EndReason, ErasedInput, Lane, PeerChange};
@@ -33,7 +34,6 @@ pub(super) struct SimNetwork {
     ways: Vec<NetworkPath>,
     nodes: usize,
     epoch: u64,
-    rng: fastrand::Rng,
     /// The blocked paths of each partition that will end automatically.
     pub(super) partitions: BTreeMap<u32, Vec<(NodeIndex, NodeIndex)>>,
     next_partition: u32,
@@ -53,13 +53,12 @@ pub(super) struct DriverMutants {
 }
 
 impl SimNetwork {
-    pub(super) fn new(rng: fastrand::Rng) -> Self {
+    pub(super) fn new() -> Self {
         let link_config = link::Config { resend_after: Duration::from_millis(200), ..link::Config::default() };
         SimNetwork {
             ways: Vec::new(),
             nodes: 0,
             epoch: 0,
-            rng,
             partitions: BTreeMap::new(),
             next_partition: 0,
             link_config,
@@ -130,10 +129,6 @@ impl SimNetwork {
         let linked = self.ways.iter().enumerate().filter(|(_, way)| way.session.is_some());
         linked.map(|(at, _)| (at / self.nodes, at % self.nodes)).collect()
     }
-
-    fn micros(&mut self, from: u64, to: u64) -> Duration {
-        Duration::from_micros(self.rng.u64(from..=to))
-    }
 }
 
 /// Returns the frame's id for the trace, or `None` for probes and frames without a block.
@@ -170,6 +165,10 @@ impl World {
         }
     }
 
+    fn link_delay(&mut self, from: usize, to: usize, micros: std::ops::RangeInclusive<u64>) -> Duration {
+        Duration::from_micros(self.random.of(Source::Link(from, to)).u64(micros))
+    }
+
     fn side(&self) -> LinkHalf {
         let config = self.network.link_config;
         let link = Link::new(config);
@@ -187,7 +186,7 @@ impl World {
         let pair = self.network.pair(a, b);
         if pair.session.is_none() && !pair.connecting {
             pair.connecting = true;
-            let delay = self.network.micros(300, 3000);
+            let delay = self.link_delay(a, b, 300..=3000);
             self.queue.plan(self.now + delay, SimEvent::Connect { a: a as u16, b: b as u16 });
         }
     }
@@ -212,10 +211,10 @@ impl World {
         self.network.epoch += 1;
         let epoch = self.network.epoch;
         self.network.pair(a, b).session = Some(epoch);
-        let (first, second) = if self.network.rng.bool() { (a, b) } else { (b, a) };
+        let (first, second) = if self.random.of(Source::Link(a, b)).bool() { (a, b) } else { (b, a) };
         self.open(first, self.nodes[first].run, second, self.nodes[second].run, epoch);
         if self.network.pair(a, b).session == Some(epoch) {
-            let delay = self.network.micros(20, 2000);
+            let delay = self.link_delay(a, b, 20..=2000);
             let (run, peer_run) = (self.nodes[second].run, self.nodes[first].run);
             let open = SimEvent::Open { at: second as u16, run, peer: first as u16, peer_run, epoch };
             self.queue.plan(self.now + delay, open);
@@ -292,9 +291,9 @@ impl World {
     pub(super) fn drop_session(&mut self, a: usize, b: usize) {
         let Some(epoch) = self.network.pair(a, b).session.take() else { return };
         for (at, peer) in [(a, b), (b, a)] {
-            let delay = match self.network.rng.u32(0..4) {
-                0 => self.network.micros(0, 300_000),
-                _ => self.network.micros(0, 2000),
+            let delay = match self.random.of(Source::Link(at, peer)).u32(0..4) {
+                0 => self.link_delay(at, peer, 0..=300_000),
+                _ => self.link_delay(at, peer, 0..=2000),
             };
             let close = SimEvent::Close { at: at as u16, run: self.nodes[at].run, peer: peer as u16, epoch };
             self.queue.plan(self.now + delay, close);
@@ -325,7 +324,7 @@ impl World {
         let ready = side.link.tick(now);
         if !side.transmitting && ready {
             side.transmitting = true;
-            let delay = self.network.rng.u64(1000..60_000);
+            let delay = self.random.of(Source::Link(from.into(), to.into())).u64(1000..60_000);
             self.queue.plan(Time(self.now.0 + delay), SimEvent::Transmit { from, to, run });
         }
         if let Some(deadline) = side.link.deadline().filter(|deadline| *deadline > now) {
@@ -353,7 +352,8 @@ impl World {
         let Some(side) = self.nodes[from].sides[to].as_mut() else { return };
         side.transmitting = false;
         let (Some(epoch), peer) = (side.link.epoch(), side.link.peer()) else { return };
-        let World { network, queue, faults, counts, trace, now: sent_at, .. } = self;
+        let World { network, queue, faults, counts, trace, random, now: sent_at, .. } = self;
+        let rng = random.of(Source::Link(from, to));
         let passes = network.passes(from, to);
         let mut count = |what| *counts.entry(what).or_insert(0) += 1;
         side.link.transmit(now, WRITE_BYTES, &mut |header: &FrameHeader, block: &Bytes| {
@@ -365,15 +365,15 @@ impl World {
                 pass(FrameFate::Lost);
                 return count("frames lost in partitions");
             }
-            if faults.loss > 0.0 && network.rng.f64() < faults.loss {
+            if faults.loss > 0.0 && rng.f64() < faults.loss {
                 pass(FrameFate::Lost);
                 return count("frames lost");
             }
-            let twice = faults.duplication > 0.0 && network.rng.f64() < faults.duplication;
+            let twice = faults.duplication > 0.0 && rng.f64() < faults.duplication;
             for copy in 0..=usize::from(twice) {
                 let range = faults.delay.0.as_nanos() as u64..=faults.delay.1.as_nanos() as u64;
-                let mut at = Time(sent_at.0 + network.rng.u64(range));
-                let reordered = faults.reordering > 0.0 && network.rng.f64() < faults.reordering;
+                let mut at = Time(sent_at.0 + rng.u64(range));
+                let reordered = faults.reordering > 0.0 && rng.f64() < faults.reordering;
                 if copy == 1 {
                     count("frames duplicated");
                 } else if reordered {

@@ -1,6 +1,7 @@
 //! Performs the effects of one step in order. The node may crash after any effect.
 
 use super::queue::SimEvent;
+use super::randomness::Source;
 use super::recorder::{EffectRecorder, RecordedEffect, item_bytes};
 use super::simulated_user::APP;
 use super::trace::SimTraceEvent;
@@ -35,7 +36,7 @@ impl World {
         let kind = self.nodes[node].cells[cell].kind;
         let run = self.nodes[node].run;
         let cut = if self.nodes[node].doom.is_some() && !recorder.acts.is_empty() {
-            Some(self.rng.usize(0..=recorder.acts.len()))
+            Some(self.random.of(Source::Node(node)).usize(0..=recorder.acts.len()))
         } else {
             None
         };
@@ -130,7 +131,7 @@ impl World {
             }
             RecordedEffect::Job(token, job) => {
                 let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job)).ok();
-                let delay = Duration::from_micros(self.rng.u64(20..5000));
+                let delay = Duration::from_micros(self.random.of(Source::Node(node)).u64(20..5000));
                 let item = Box::new(ErasedInput::Done { token, done });
                 self.queue.plan(self.now + delay, SimEvent::Hand { node: node as u16, run, cell: cell as u16, item });
             }
@@ -140,7 +141,8 @@ impl World {
                     DiskOp::Replace { .. } => 2, // the file, and its directory
                     _ => 0,
                 };
-                let delay = Duration::from_micros(self.rng.u64(20..2000)) + self.nodes[node].sync_time * syncs;
+                let delay = Duration::from_micros(self.random.of(Source::Node(node)).u64(20..2000))
+                    + self.nodes[node].sync_time * syncs;
                 let free_at = &mut self.nodes[node].cells[cell].disk_free_at;
                 *free_at = self.now.max(*free_at) + delay;
                 let event = SimEvent::Disk { node: node as u16, run, cell: cell as u16, op: Box::new((token, op)) };

@@ -3,6 +3,7 @@
 
 use super::disk::SimFileRead;
 use super::queue::SimEvent;
+use super::randomness::Source;
 use super::world::World;
 use crate::component::{ErasedInput, StreamId, StreamInput, StreamOp};
 use crate::id::{Incarnation, Kind, NodeId};
@@ -134,7 +135,7 @@ impl World {
 
     /// Carries an input to the other end of a connection. As in TCP, a lost packet only delays the bytes.
     fn carry(&mut self, from: (usize, Kind, StreamId), to: (usize, Kind, StreamId), input: StreamInput) {
-        let is_cut = self.faults.cuts.is_some() && self.rng.f64() < CUT_PROBABILITY;
+        let is_cut = self.faults.cuts.is_some() && self.random.of(Source::Node(from.0)).f64() < CUT_PROBABILITY;
         if is_cut || !self.network.passes(from.0, to.0) {
             self.count("connections broken");
             self.nodes[from.0].streams.ends.entry((from.1, from.2)).and_modify(|end| end.far = StreamPeer::Silent);
@@ -144,8 +145,12 @@ impl World {
             return;
         }
         let (shortest, longest) = self.faults.delay;
-        let resent = if self.rng.f64() < self.faults.loss { RESEND_AFTER } else { Duration::ZERO };
-        let at = self.now + shortest + longest.saturating_sub(shortest).mul_f64(self.rng.f64()) + resent;
+        let resent =
+            if self.random.of(Source::Node(from.0)).f64() < self.faults.loss { RESEND_AFTER } else { Duration::ZERO };
+        let at = self.now
+            + shortest
+            + longest.saturating_sub(shortest).mul_f64(self.random.of(Source::Node(from.0)).f64())
+            + resent;
         let Some(end) = self.nodes[to.0].streams.ends.get_mut(&(to.1, to.2)) else { return };
         end.arrives_at = end.arrives_at.max(at);
         self.stream_later(to.0, to.1, to.2, input);
@@ -178,7 +183,7 @@ impl World {
 
     /// Schedules an input for this side of a stream, after all inputs in flight.
     fn stream_later(&mut self, node: usize, kind: Kind, id: StreamId, input: StreamInput) {
-        let delay = Duration::from_micros(self.rng.u64(20..500));
+        let delay = Duration::from_micros(self.random.of(Source::Node(node)).u64(20..500));
         let run = self.nodes[node].run;
         let mut at = self.now + delay;
         if let Some(end) = self.nodes[node].streams.ends.get_mut(&(kind, id)) {

@@ -4,6 +4,7 @@ use super::faults::FaultPlan;
 use super::network::SimNetwork;
 use super::node::{CellBody, SimNode};
 use super::queue::EventQueue;
+use super::randomness::{Randomness, Source};
 use super::recorder::EffectRecorder;
 use super::simulated_user::APP;
 use super::tasks::Tasks;
@@ -57,16 +58,11 @@ pub(super) fn with_messages<R>(run: impl FnOnce() -> R) -> R {
     result
 }
 
-/// Mixed into the world's seed to derive the seed for disks.
-const DISK: u64 = 0x6469_736b;
-
 /// A simulated cluster with its network and virtual clock: see
 /// [the module](super).
 pub struct World {
     pub(super) now: Time,
-    pub(super) rng: fastrand::Rng,
-    /// A separate random generator for disks, so that disk faults do not change the other random choices.
-    pub(super) disk_rng: fastrand::Rng,
+    pub(super) random: Randomness,
     pub(super) queue: EventQueue,
     pub(super) nodes: Vec<SimNode>,
     by_id: BTreeMap<NodeId, usize>,
@@ -86,12 +82,21 @@ pub struct World {
 impl World {
     /// Creates an empty world. The run depends only on `seed` and on the test's actions.
     pub fn new(seed: u64) -> Self {
-        let mut rng = fastrand::Rng::with_seed(seed);
+        World::with(Randomness::shared(seed))
+    }
+
+    /// Creates an empty world in which each node, disk, link and kind of fault has its own random numbers, as has the
+    /// test. One more message then moves no partition, pause or call of the test. So a failing seed often
+    /// still fails after an unrelated change of a component. The run differs from that of [`World::new`].
+    pub fn with_separate_randomness(seed: u64) -> Self {
+        World::with(Randomness::separate(seed))
+    }
+
+    fn with(random: Randomness) -> Self {
         let mut world = World {
             now: Time::ZERO,
-            network: SimNetwork::new(rng.fork()),
-            rng,
-            disk_rng: fastrand::Rng::with_seed(seed ^ DISK),
+            network: SimNetwork::new(),
+            random,
             queue: EventQueue::default(),
             nodes: Vec::new(),
             by_id: BTreeMap::new(),
@@ -255,7 +260,7 @@ impl World {
     /// The type is [`fastrand::Rng`](https://docs.rs/fastrand/2/fastrand/struct.Rng.html): for example `u64(0..10)`,
     /// `bool()`, and `fork()` for an independent generator.
     pub fn rng(&mut self) -> &mut fastrand::Rng {
-        &mut self.rng
+        self.random.of(Source::Test)
     }
 
     /// How many nodes there are.

@@ -4,6 +4,7 @@ use super::{CrashLoss, DiskFault, SurvivingDisk};
 use crate::component::{DiskOp, ErasedInput, Token};
 use crate::id::Kind;
 use crate::sim::queue::SimEvent;
+use crate::sim::randomness::Source;
 use crate::sim::trace::SimTraceEvent;
 use crate::sim::{NodeIndex, World};
 use rustix::io::Errno;
@@ -61,7 +62,7 @@ impl World {
     #[cfg(feature = "lab")]
     pub fn crash_in_write(&mut self, node: NodeIndex, directory: &str, limit: Duration) -> bool {
         let writes = self.run_until(|world| world.nodes[node.0].storage.writes_in(directory), limit);
-        self.nodes[node.0].storage.tear_write(directory, &mut self.disk_rng);
+        self.nodes[node.0].storage.tear_write(directory, self.random.of(Source::Disk(node.0)));
         self.crash(node);
         writes
     }
@@ -88,13 +89,13 @@ impl World {
     #[cfg(feature = "lab")]
     pub fn write_file(&mut self, node: NodeIndex, component: Kind, file: &str, bytes: Vec<u8>) -> bool {
         let write = DiskOp::Replace { name: file.into(), bytes: bytes.into() };
-        self.nodes[node.0].storage.perform(component, write, &mut self.disk_rng).is_ok()
+        self.nodes[node.0].storage.perform(component, write, self.random.of(Source::Disk(node.0))).is_ok()
     }
 
     /// Removes the files in one folder of a component, as an operator's mistake would. `""` is the component's directory.
     #[cfg(feature = "lab")]
     pub fn remove_files(&mut self, node: NodeIndex, component: Kind, folder: &str) {
-        let mut perform = |op| self.nodes[node.0].storage.perform(component, op, &mut self.disk_rng);
+        let mut perform = |op| self.nodes[node.0].storage.perform(component, op, self.random.of(Source::Disk(node.0)));
         if let Ok(crate::component::DiskDone::List(files)) = perform(DiskOp::List { name: folder.into() }) {
             let paths = files.into_iter().map(|(file, _)| format!("{folder}/{file}").trim_start_matches('/').into());
             let ops = paths.map(|name| DiskOp::Remove { name }).chain([DiskOp::SyncDir { name: folder.into() }]);
@@ -106,7 +107,7 @@ impl World {
     pub(in crate::sim) fn disk_op(&mut self, node: usize, cell: usize, token: Token, op: DiskOp) {
         let component = self.nodes[node].cells[cell].kind;
         let what = what_for(&op);
-        let result = self.nodes[node].storage.perform(component, op, &mut self.disk_rng);
+        let result = self.nodes[node].storage.perform(component, op, self.random.of(Source::Disk(node)));
         if let Err(error) = &result {
             self.disk_failed(node, error, what);
         }
@@ -127,7 +128,7 @@ impl World {
 
     /// Simulates a machine crash on a node's disk: unsynced data may be lost.
     pub(in crate::sim) fn crash_disk(&mut self, node: usize) {
-        let loss = self.nodes[node].storage.crash(&self.faults.disk, &mut self.disk_rng);
+        let loss = self.nodes[node].storage.crash(&self.faults.disk, self.random.of(Source::Disk(node)));
         let CrashLoss { writes, torn, reordered, names, flipped } = loss;
         let counts = [
             ("writes lost", writes),
@@ -161,15 +162,19 @@ impl World {
     }
 
     /// Chooses the disk state for a randomly crashed node that restarts without a wiped disk.
-    pub(in crate::sim) fn draw_kept(&mut self) -> SurvivingDisk {
-        if self.disk_rng.f64() < self.faults.disk.older { SurvivingDisk::Older } else { SurvivingDisk::All }
+    pub(in crate::sim) fn draw_kept(&mut self, node: NodeIndex) -> SurvivingDisk {
+        if self.random.of(Source::Disk(node.0)).f64() < self.faults.disk.older {
+            SurvivingDisk::Older
+        } else {
+            SurvivingDisk::All
+        }
     }
 
     /// Injects `fault` into the disk of a random component, if the node is allowed to fail.
     pub(in crate::sim) fn strike_disk(&mut self, node: NodeIndex, fault: DiskFault) {
         let components: Vec<Kind> = self.nodes[node.0].storage.components().collect();
         if !components.is_empty() && self.may_fail(node) {
-            let component = components[self.disk_rng.usize(0..components.len())];
+            let component = components[self.random.of(Source::Disk(node.0)).usize(0..components.len())];
             self.nodes[node.0].storage.arm(component, fault);
         }
     }
@@ -180,7 +185,7 @@ impl World {
             let storage = &mut self.nodes[node.0].storage;
             storage.full += 1;
             let longest = self.faults.disk.full.map_or(Duration::ZERO, |spell| spell.lasting);
-            let lasting = longest.mul_f64(self.disk_rng.f64());
+            let lasting = longest.mul_f64(self.random.of(Source::Disk(node.0)).f64());
             let event = SimEvent::DiskRoom { node: node.0 as u16, full: storage.full };
             self.queue.plan(self.now + lasting, event);
         }
