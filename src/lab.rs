@@ -1,4 +1,4 @@
-//! The two macros that separate the product from the laboratory in `tests/lab`.
+//! The macros that separate the product from the laboratory in `tests/lab`.
 //!
 //! Mutants are deliberate bugs that tests must find.
 //! Mutants exist only with the feature `lab`. Without the feature, their types and fields are not compiled, and
@@ -23,6 +23,22 @@ macro_rules! planted {
     ($($unused:tt)*) => {
         false
     };
+}
+
+/// Checks a condition in the laboratory's worlds: `invariant!(NO_GAP, next == last + 1, "{next} follows {last}")`.
+/// The names are those of the module `invariants`. The product compiles neither the condition nor the text.
+#[cfg(feature = "lab")]
+macro_rules! invariant {
+    ($name:ident, $holds:expr, $($details:tt)+) => {
+        if $crate::invariants::are_watched() && !$holds {
+            $crate::invariants::report($crate::invariants::$name, format!($($details)+));
+        }
+    };
+}
+
+#[cfg(not(feature = "lab"))]
+macro_rules! invariant {
+    ($($unused:tt)*) => {};
 }
 
 /// Re-exports names of a public module for this crate and for the laboratory, but not for users.

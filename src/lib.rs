@@ -303,6 +303,8 @@ pub mod envelope;
 pub mod error;
 pub mod event;
 pub mod id;
+#[cfg(feature = "lab")]
+pub mod invariants;
 #[cfg(any(feature = "documents", feature = "ring"))]
 mod lifetime;
 pub mod lsb;

@@ -67,4 +67,6 @@ pub enum Mutant {
     ReadsTrustLease,
     /// A new owner reads the times of timers as if its last command had taken no time.
     TimersEarly,
+    /// A message for a busy actor starts another turn.
+    TurnsOverlap,
 }

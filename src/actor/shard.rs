@@ -120,7 +120,7 @@ impl<A: Actor> Shard<A> {
         self.mail_bytes += letter.bytes();
         if let Some(mailbox) = self.actors.get_mut(key).and_then(|slot| slot.mailbox.as_mut()) {
             mailbox.letters.push_back(letter);
-            return None;
+            return planted!(self.limits.mutant, TurnsOverlap).then(|| key.into());
         }
         let key: Arc<str> = key.into();
         let state = (!self.limits.is_durable).then_some(State::New);
@@ -177,6 +177,7 @@ impl<A: Actor> Shard<A> {
                 let plain = mailbox.letters.iter().skip(1).take(TURN_MESSAGES_MAX - 1).take_while(|it| it.is_plain());
                 let inputs: VecDeque<Input> =
                     mailbox.letters.front().into_iter().chain(plain).map(|it| it.input(is_full)).collect();
+                invariant!(ONE_TURN, mailbox.taken == 0 && self.turns < self.busy, "{key:?} has a turn already");
                 mailbox.taken = inputs.len();
                 self.turns += 1;
                 let state = slot.state.take().unwrap_or_default();

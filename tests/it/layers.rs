@@ -22,6 +22,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("text", 0),
     ("words", 0),
     ("lab", 0),
+    ("invariants", 0),
     ("connection_limit", 0),
     ("component", 1),
     ("protocol", 2),

@@ -7,6 +7,10 @@ macro_rules! planted {
     };
 }
 
+macro_rules! invariant {
+    ($($unused:tt)*) => {};
+}
+
 #[path = "../../src/actor/mod.rs"]
 mod actor;
 #[path = "../../src/topic/mod.rs"]

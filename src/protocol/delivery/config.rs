@@ -108,4 +108,6 @@ pub enum Mutant {
     TrustFeedEnd,
     /// A batch is acknowledged before its causes have arrived, and is delivered if they are lost.
     LostCauseSkipped,
+    /// A new batch is offered together with all unstable batches before it.
+    OffersAgain,
 }

@@ -85,6 +85,9 @@ impl Broadcast {
             _ => u64::MAX,
         };
         let limit = agreed.min(origin.have());
+        if planted!(self.mutant, OffersAgain) && origin.offered < limit {
+            origin.offered = origin.released;
+        }
         while origin.offered < limit {
             origin.offered += 1;
             let seq = origin.offered;
@@ -101,7 +104,7 @@ impl Broadcast {
     /// Delivers a batch that the ordering layer has released. The caller is processing the origin `current`.
     pub(super) fn deliver(&mut self, incarnation: Incarnation, seq: u64, current: Incarnation, cx: Cx<'_, '_>) {
         let Some(origin) = self.origins.get_mut(&incarnation) else { return };
-        origin.delivered = seq; // updated before the delivery is reported
+        origin.deliver_through(seq); // updated before the delivery is reported
         self.deliveries += 1;
         let order = self.deliveries;
         let Some(held) = origin.get_mut(seq) else { return };

@@ -177,6 +177,16 @@ impl OriginLog {
         self.store.iter_from(skip).zip(from..).map(|(held, seq)| (seq, held))
     }
 
+    /// Records that the batches up to `seq` are delivered, or reported as a gap.
+    pub(super) fn deliver_through(&mut self, seq: u64) {
+        invariant!(
+            WATERMARKS_RISE,
+            [self.released, self.delivered + 1, seq, self.offered, self.have()].is_sorted(),
+            "batch {seq} is delivered from {self:?}"
+        );
+        self.delivered = seq;
+    }
+
     /// Releases one batch, the oldest, if it is not beyond `stable`.
     pub(super) fn release(&mut self, stable: u64) -> Option<StoredBatch> {
         if self.released >= stable.min(self.delivered) {

@@ -98,7 +98,8 @@ impl Broadcast {
             self.raise_end(cause, count, GapReason::NobodyHolds, cx);
         } else if record.over.is_some() && last > record.delivered {
             // Such an older version has vouched for the batches, or uniform delivery has lost its majority.
-            let (from, mut ready) = (std::mem::replace(&mut record.delivered, last) + 1, Vec::new());
+            let (from, mut ready) = (record.delivered + 1, Vec::new());
+            record.deliver_through(last);
             causal.skip(origin, last, &mut ready);
             self.gap(origin, from, last, GapReason::NobodyHolds, cx);
             self.feeds.skip(origin, last);

@@ -58,7 +58,10 @@ impl Applier {
         self.state = Some(state);
     }
 
-    pub(super) fn commit(&mut self, entries: Vec<WireEntry>) {
+    pub(super) fn commit(&mut self, mut entries: Vec<WireEntry>) {
+        if planted!(self.config.mutant, EmptyEntriesDropped) {
+            entries.retain(|entry| entry.kind == EntryKind::Change || !entry.payload.is_empty());
+        }
         self.committed_bytes += entries.iter().map(memory).sum::<u64>();
         self.committed.extend(entries);
     }
@@ -104,6 +107,7 @@ impl Applier {
         cx: &mut Context<'_, impl Host>,
     ) -> Result<(ApplyOutcome, &ReplicatedState), Halt> {
         let state = self.state.as_mut().ok_or_else(|| Fault::Broken("the engine commits without a state".into()))?;
+        invariant!(NO_GAP, entry.index == state.applied + 1, "entry {} follows {}", entry.index, state.applied);
         let mut outcome = ApplyOutcome::Own;
         match entry.kind {
             EntryKind::Normal if entry.payload.is_empty() => state.applied = entry.index,
@@ -168,6 +172,15 @@ impl Applier {
         if let Some(state) = &self.state {
             self.events.publish(state, cx);
         }
+    }
+}
+
+/// Recounts at each crash, and at the end of a world.
+#[cfg(feature = "lab")]
+impl Drop for Applier {
+    fn drop(&mut self) {
+        // A panic may have interrupted a change.
+        self.state.iter().filter(|_| !std::thread::panicking()).for_each(ReplicatedState::check_invariants);
     }
 }
 

@@ -130,4 +130,8 @@ pub enum Mutant {
     LocalLimits,
     /// A segment that replaces other segments is written in place, so a crash can tear it.
     SegmentTorn,
+    /// Only votes are sent before their sync.
+    VotesEarly,
+    /// The empty entry of a new leader is not applied.
+    EmptyEntriesDropped,
 }

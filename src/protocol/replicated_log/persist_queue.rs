@@ -28,6 +28,9 @@ pub(super) struct PersistQueue {
     durable_term: u64,
     /// The ticks that the present write has taken so far, and those of the write before it.
     write_ticks: (u32, u32),
+    /// What each write backs, with its number. The invariant must not rely on `waiting`, which it checks.
+    #[cfg(feature = "lab")]
+    backed: VecDeque<(u64, super::wire::Promise)>,
 }
 
 /// A round of the engine, with the messages that wait for its sync.
@@ -47,7 +50,17 @@ impl PersistQueue {
         #[cfg(feature = "lab")]
         let wal = wal.tearing(planted!(config.mutant, SegmentTorn));
         let (last_write, waiting) = (LastWrite::default(), VecDeque::new());
-        PersistQueue { config, wal, last_write, waiting, hard, durable_term: 0, write_ticks: (0, 0) }
+        PersistQueue {
+            config,
+            wal,
+            last_write,
+            waiting,
+            hard,
+            durable_term: 0,
+            write_ticks: (0, 0),
+            #[cfg(feature = "lab")]
+            backed: VecDeque::new(),
+        }
     }
 
     /// Performs `first`, continues the log at `start`, and then removes the segments `dead`. All rounds wait for this.
@@ -85,6 +98,8 @@ impl PersistQueue {
 
     /// Queues the records of a round. After a round that installs a snapshot, writing waits for [`Self::restart`].
     pub(super) fn push(&mut self, round: Round, entries: Vec<WireEntry>, must_sync: bool) {
+        #[cfg(feature = "lab")]
+        let promises = self.new_promises(&round, &entries);
         self.hard = round.hard.unwrap_or(self.hard);
         if let Some(index) = round.installs {
             self.wal.forget();
@@ -95,6 +110,26 @@ impl PersistQueue {
         let hard = round.hard.map(|hard| if forgets { DurableState { vote: 0, ..hard } } else { hard });
         self.wal.push_round(hard, entries, must_sync);
         self.waiting.push_back((self.wal.wanted(), round));
+        #[cfg(feature = "lab")]
+        if crate::invariants::are_watched() {
+            self.backed.retain(|(wanted, _)| *wanted > self.wal.durable());
+            self.backed.extend(promises.into_iter().flatten().map(|promise| (self.wal.wanted(), promise)));
+        }
+    }
+
+    #[cfg(feature = "lab")]
+    fn new_promises(&self, round: &Round, entries: &[WireEntry]) -> [Option<super::wire::Promise>; 2] {
+        use super::wire::Promise;
+        let DurableState { term, vote, .. } = round.hard.unwrap_or(self.hard);
+        let first = round.installs.or(entries.first().map(|entry| entry.index));
+        let is_new_vote = (term, vote) != (self.hard.term, self.hard.vote);
+        [is_new_vote.then_some(Promise::Vote { term, vote }), first.map(|index| Promise::Stored { term, index })]
+    }
+
+    /// Returns whether the disk has everything that `message` promises.
+    #[cfg(feature = "lab")]
+    pub(super) fn backs(&self, message: &WireMessage) -> bool {
+        self.backed.iter().all(|(wanted, promise)| *wanted <= self.wal.durable() || !message.makes(*promise))
     }
 
     /// Begins the next write, if none is under way.

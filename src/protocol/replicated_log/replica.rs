@@ -574,6 +574,11 @@ impl Replica {
         if !self.log.is_stalled() {
             self.outgoing.extend(ready.messages_after_sync.extract_if(.., |message| message.answers_heartbeat()));
         }
+        #[cfg(feature = "lab")]
+        if let Some(hard) = ready.hard.filter(|_| planted!(self.config.mutant, VotesEarly)) {
+            let vote = super::wire::Promise::Vote { term: hard.term, vote: hard.vote };
+            self.outgoing.extend(ready.messages_after_sync.extract_if(.., |message| message.makes(vote)));
+        }
         if let Some(meta) = &ready.install {
             self.install(meta, peers, callers, cx)?;
         }
@@ -680,6 +685,7 @@ impl Replica {
         let own = self.group();
         let mut messages = std::mem::take(&mut self.outgoing).into_iter();
         while let Some(message) = messages.next() {
+            invariant!(PROMISES_ARE_DURABLE, self.log.backs(&message), "{} sends {message:?} before its sync", cx.me());
             if messages.as_slice().iter().any(|later| message.is_covered_by(later)) {
                 continue;
             }

@@ -442,9 +442,18 @@ impl ReplicatedState {
         mix(sessions ^ self.outcomes.hash().rotate_left(20)) ^ machines ^ self.rules.hash()
     }
 
+    #[cfg(feature = "lab")]
+    pub(super) fn check_invariants(&self) {
+        if crate::invariants::are_watched() {
+            self.machines.values().for_each(|machine| machine.check_invariants());
+        }
+    }
+
     /// Captures the current state in a closure that can encode it later.
     /// The flag is true if encoding may take long and should run on the worker pool.
     pub(super) fn snapshot(&self) -> (impl FnOnce() -> Pieces + Send + use<>, bool) {
+        #[cfg(feature = "lab")]
+        self.check_invariants();
         let frame = SnapshotHead {
             founders: self.founders.clone(),
             members: self.members.clone(),

@@ -137,6 +137,10 @@ pub trait StateMachine: Typed + Send {
     /// [`StateMachine::apply`].
     fn hash(&self) -> u64;
 
+    /// Checks the [invariants](crate::invariants) that need a pass over the whole state.
+    #[cfg(feature = "lab")]
+    fn check_invariants(&self) {}
+
     /// Returns an empty machine with the same limits that replays a log of the first release,
     /// 4a6ecef, or `None` if the rules have not changed since then.
     ///

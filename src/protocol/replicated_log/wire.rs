@@ -102,6 +102,21 @@ const KINDS: [MessageType; 12] = [
     MessageType::MsgSnapshot,
 ];
 
+/// What a replica must still know after a crash, once it has told another replica.
+#[cfg(feature = "lab")]
+#[derive(Clone, Copy)]
+pub(super) enum Promise {
+    Vote {
+        term: u64,
+        vote: u64,
+    },
+    /// The replica has got this entry from the leader of `term`.
+    Stored {
+        term: u64,
+        index: u64,
+    },
+}
+
 /// The receiver's id and log position, used to validate a message.
 pub(super) struct LocalPosition {
     pub(super) id: u64,
@@ -149,6 +164,17 @@ impl WireMessage {
     /// Returns whether this answers a heartbeat. Such an answer promises nothing about the log on the disk.
     pub(super) fn answers_heartbeat(&self) -> bool {
         self.kind() == Some(MessageType::MsgHeartbeatResponse)
+    }
+
+    #[cfg(feature = "lab")]
+    pub(super) fn makes(&self, promise: Promise) -> bool {
+        use MessageType::{MsgAppendResponse, MsgRequestVote, MsgRequestVoteResponse};
+        match (self.kind().filter(|_| !self.reject), promise) {
+            (Some(MsgRequestVote), Promise::Vote { term, vote }) => (self.term, self.from) == (term, vote),
+            (Some(MsgRequestVoteResponse), Promise::Vote { term, vote }) => (self.term, self.to) == (term, vote),
+            (Some(MsgAppendResponse), Promise::Stored { term, index }) => self.term >= term && self.index >= index,
+            _ => false,
+        }
     }
 
     /// Returns the metadata of the announced snapshot.

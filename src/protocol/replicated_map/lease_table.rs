@@ -143,6 +143,15 @@ impl LeaseTable {
         Some(table)
     }
 
+    #[cfg(feature = "lab")]
+    pub(super) fn check_invariants(&self, exists: impl Fn(&Bytes) -> bool) {
+        for (key, id) in &self.owners {
+            invariant!(KEYS_HAVE_LEASES, self.leases.contains_key(id) && exists(key), "{key:?} of lease {id}");
+        }
+        let rebuilt = self.encode().and_then(|bytes| LeaseTable::decode(&bytes)).unwrap_or_default();
+        invariant!(EQUALS_RECOUNT, *self == rebuilt, "{self:?} should be {rebuilt:?}");
+    }
+
     fn insert(&mut self, id: u64, lease: LeaseRecord) {
         self.leases_hash = self.leases_hash.wrapping_add(hash(&(id, &lease)));
         self.queues.extend(lease.lock.clone().map(|lock| (lock, id)));

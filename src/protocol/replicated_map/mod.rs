@@ -62,4 +62,6 @@ pub enum Mutant {
     ValidFromReply,
     /// An expiry has no effect.
     NeverExpires,
+    /// The keys of a lease that has ended still belong to it.
+    OwnersStay,
 }

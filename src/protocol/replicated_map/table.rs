@@ -111,7 +111,10 @@ impl MapState {
 
     fn end_lease(&mut self, id: u64, index: u64) {
         for key in self.leases.end(id) {
-            self.put(key, None, index);
+            self.put(key.clone(), None, index);
+            if planted!(self.mutant, OwnersStay) {
+                self.leases.set_owner(&key, Some(id));
+            }
         }
     }
 
@@ -379,6 +382,11 @@ impl StateMachine for MapState {
 
     fn reader(&self) -> Option<Box<dyn MachineReader>> {
         Some(Box::new(self.emptied()))
+    }
+
+    #[cfg(feature = "lab")]
+    fn check_invariants(&self) {
+        self.leases.check_invariants(|key| self.entries.contains_key(key));
     }
 
     fn hash(&self) -> u64 {

@@ -306,6 +306,26 @@ impl Collection {
         }
     }
 
+    /// Compares the collection with one that is built from its documents.
+    #[cfg(feature = "lab")]
+    pub(super) fn check_invariants(&self) {
+        let mut rebuilt = Collection::new(self.name.clone(), self.options.clone(), self.created);
+        self.documents.iter().for_each(|(key, held)| rebuilt.restore(key.id().clone(), held.clone()));
+        rebuilt.indexes.extend(self.indexes.iter().map(|it| Index::unfilled((*it.spec).clone(), it.progress.clone())));
+        rebuilt.fill_indexes();
+        for (index, right) in self.indexes.iter().zip(&rebuilt.indexes) {
+            invariant!(
+                EQUALS_RECOUNT,
+                index.has_entries_of(right),
+                "the index '{}' of '{}'",
+                index.spec.name,
+                self.name
+            );
+        }
+        let [kept, right] = [self, &rebuilt].map(|it| (it.bytes, it.hash, it.by_age.len()));
+        invariant!(EQUALS_RECOUNT, kept == right, "bytes, hash and ages of '{}': {kept:?}, not {right:?}", self.name);
+    }
+
     /// Returns a hash of the collection's contents.
     pub(super) fn hash(&self) -> u64 {
         let mut all = mix(self.hash ^ u64::from(crc32c::crc32c(self.name.as_bytes())) ^ self.created.rotate_left(32));

@@ -126,6 +126,13 @@ impl Index {
         self.progress.covers(id)
     }
 
+    #[cfg(feature = "lab")]
+    pub(super) fn has_entries_of(&self, other: &Index) -> bool {
+        // No query reads the counters of an index that has failed.
+        self.entries.iter().eq(other.entries.iter())
+            && (self.with_many_values == other.with_many_values || self.has_failed())
+    }
+
     /// Returns whether the memory budget has ended the build.
     pub(super) fn lacked_room(&self) -> bool {
         matches!(&self.progress, BuildProgress::Refused(why) if why == NO_ROOM)

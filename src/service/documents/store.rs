@@ -331,6 +331,11 @@ impl StateMachine for DocumentState {
         Some(Box::new(StoreReader { limits: self.limits, content: ContentReader::default() }))
     }
 
+    #[cfg(feature = "lab")]
+    fn check_invariants(&self) {
+        self.collections.values().for_each(|collection| collection.check_invariants());
+    }
+
     fn hash(&self) -> u64 {
         self.collections.values().fold(self.clock ^ self.uploads.hash(), |all, collection| mix(all ^ collection.hash()))
     }

@@ -96,7 +96,7 @@ impl Scenario for Brittle {
         &[]
     }
 
-    fn run(&self, setup: &Setup, _: Option<&PlantedBug>) -> RunResult {
+    fn play(&self, setup: &Setup, _: Option<&PlantedBug>) -> RunResult {
         assert!(setup.seed != 12, "broke at {}", setup.seed);
         (World::new(setup.seed), if setup.seed == 13 { Err(Violation::undecided("too long")) } else { Ok(()) }).into()
     }

@@ -110,6 +110,14 @@ const PROPERTIES: &[&str] = &[
     "steering: moves are a tenure apart",
     "steering: an advantage lasts before a move",
     "steering: in calm the idlest leads",
+    "log: promises are durable",
+    "log: entries apply without a gap",
+    "locks: leased keys have leases",
+    "actors: one turn for each actor",
+    "documents: totals equal a recount",
+    "ring: totals equal a recount",
+    "ring: index entries have records",
+    "reliable: watermarks never fall",
 ];
 
 /// The property, the scenario of the simulator, its planted bug.
@@ -215,6 +223,14 @@ const SIMULATED: &[(&str, &str, &str)] = &[
     ("actors: durability", "actors", "fence-ignored"),
     ("actors: linearizability", "actors", "reads-trust-lease"),
     ("actors: no timer is early", "actors", "timers-early"),
+    ("log: promises are durable", "log", "votes-early"),
+    ("log: entries apply without a gap", "log", "empty-entries-dropped"),
+    ("locks: leased keys have leases", "locks", "owners-stay"),
+    ("actors: one turn for each actor", "actors", "turns-overlap"),
+    ("documents: totals equal a recount", "documents", "index-drifts"),
+    ("ring: totals equal a recount", "ring", "totals-drift"),
+    ("ring: index entries have records", "ring", "index-not-moved"),
+    ("reliable: watermarks never fall", "reliable", "offers-again"),
 ];
 
 /// Most seeds that a bug may take.

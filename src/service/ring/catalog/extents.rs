@@ -94,6 +94,11 @@ impl Extents {
         (1..=parts).for_each(|part| _ = self.moves.remove(&numbered_key(push, part)));
     }
 
+    /// A planted bug.
+    pub(super) fn remove_uncounted(&mut self, push: PushId) {
+        self.by_push.remove(&push_key(push));
+    }
+
     fn take(&mut self, push: PushId) -> Option<Extent> {
         let (_, extent) = self.by_push.remove(&push_key(push))?;
         extent.held().for_each(|(node, bytes)| self.totals.entry(node).or_default().remove(bytes));

@@ -62,6 +62,8 @@ pub enum Mutant {
     FinishesAnyMove,
     /// A file of a lost log is restored again after its deletion.
     RestoresAgain,
+    /// The chunks of a removed extent still count.
+    TotalsDrift,
 }
 
 /// The small parts of the catalog.
@@ -337,6 +339,9 @@ impl Catalog {
 
     fn remove_extents(&mut self, at: u64, pushes: impl IntoIterator<Item = PushId>) {
         for push in pushes {
+            if planted!(self.mutant, TotalsDrift) {
+                self.extents.remove_uncounted(push);
+            }
             self.extents.remove(push);
             self.changes.push(at, Change::Extent(push));
         }
@@ -589,6 +594,16 @@ impl StateMachine for Catalog {
         #[cfg(feature = "lab")]
         let empty = empty.planted(self.mutant);
         Some(Box::new(CatalogReader { empty, snapshot: SnapshotReader::new() }))
+    }
+
+    #[cfg(feature = "lab")]
+    fn check_invariants(&self) {
+        let (kept, right) = (self.files.totals(), Files::from_tables(self.files.tables().map(Clone::clone)).totals());
+        invariant!(EQUALS_RECOUNT, kept == right, "files: {kept:?}, not {right:?}");
+        let rebuilt = Extents::from_tables(self.extents.tables().map(Clone::clone));
+        let (kept, right) = (self.extents.totals(), rebuilt.totals());
+        invariant!(EQUALS_RECOUNT, kept == right, "chunks: {kept:?}, not {right:?}");
+        self.tables().for_each(|rows| rows.check_invariants());
     }
 
     fn hash(&self) -> u64 {

@@ -110,6 +110,14 @@ impl Rows {
         self.hash
     }
 
+    #[cfg(feature = "lab")]
+    pub(super) fn check_invariants(&self) {
+        let mut rebuilt = Rows::default();
+        self.tree.iter().for_each(|(row, ())| rebuilt.insert(row.clone()));
+        let [kept, right] = [self, &rebuilt].map(|it| (it.bytes, it.hash));
+        invariant!(EQUALS_RECOUNT, kept == right, "bytes and hash of a table: {kept:?}, not {right:?}");
+    }
+
     pub(super) fn leaves(&self) -> Vec<Leaf<Row, ()>> {
         self.tree.leaves()
     }

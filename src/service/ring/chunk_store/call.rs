@@ -55,6 +55,8 @@ pub enum Mutant {
     IgnoresMark,
     /// A compaction drops the deletions of records in other packs.
     DropsDeletions,
+    /// The index keeps the old place of a record that a compaction has moved.
+    IndexNotMoved,
 }
 
 /// Which chunk a put brings, and why.

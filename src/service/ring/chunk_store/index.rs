@@ -134,6 +134,11 @@ impl Index {
     }
 
     #[cfg(feature = "lab")]
+    pub(super) fn places(&self) -> impl Iterator<Item = Place> + Clone {
+        self.chunks.values().map(|chunk| chunk.place).chain(self.labels.values().map(|label| label.place))
+    }
+
+    #[cfg(feature = "lab")]
     pub(super) fn nth_chunk(&self, nth: usize) -> Option<(PartId, IndexedChunk)> {
         self.chunks.iter().nth(nth.checked_rem(self.chunks.len())?).map(|(id, chunk)| (*id, *chunk))
     }

@@ -67,6 +67,14 @@ impl Packs {
         self.all.get(&place.pack).is_some_and(|usage| place.offset + place.bytes <= usage.bytes)
     }
 
+    /// Returns whether the packs have all these records, and count no other chunks and labels.
+    #[cfg(feature = "lab")]
+    pub(super) fn hold_exactly(&self, places: impl Iterator<Item = Place> + Clone) -> bool {
+        let bytes_in = |pack: u32| places.clone().filter(|it| it.pack == pack).map(|it| it.bytes).sum::<u32>();
+        places.clone().all(|place| self.covers(place))
+            && self.all.iter().all(|(pack, usage)| usage.live == bytes_in(*pack))
+    }
+
     /// Counts a record as needed.
     pub(super) fn count(&mut self, place: Place, summary: &Summary) {
         let is_effective = |target: &Place| target.pack != place.pack && self.all.contains_key(&target.pack);

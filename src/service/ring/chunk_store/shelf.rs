@@ -315,6 +315,7 @@ impl Shelf {
         }
         self.is_paused = written.is_err() && !self.queue.iter().any(|(_, it)| matches!(it, Purpose::Chunk(_)));
         self.packs.close_if_due(effects);
+        invariant!(ENTRIES_HAVE_RECORDS, self.packs.hold_exactly(self.index.places()), "the packs count other records");
         Ok(())
     }
 
@@ -331,7 +332,7 @@ impl Shelf {
             (Purpose::Adopted, _) => _ = self.index.insert(place, summary),
             (Purpose::Replaces((reply, response)), _) => effects.answer(reply, Ok(response)),
             (Purpose::Copy(from), _) if self.index.place(&summary) == Some(from) => {
-                self.index.insert(place, summary);
+                self.index.insert(if planted!(self.config.mutant, IndexNotMoved) { from } else { place }, summary);
                 self.packs.release(from);
             }
             (Purpose::Empties(pack), _) => {

@@ -146,7 +146,7 @@ impl Scenario for BankScenario {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+    fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let (in_bank, in_log) = match chosen(&MUTANTS, planted) {
             Some(BankMutant::Bank(bug)) => (Some(bug), None),
             Some(BankMutant::Log(mutant)) => (None, Some(mutant)),

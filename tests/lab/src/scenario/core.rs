@@ -55,7 +55,7 @@ impl Scenario for BroadcastCore {
         planted(self.rung)
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+    fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut script = Script::new(self.rung, setup, mutant(planted));
         script.chaos();
         let settled = script.settle();

@@ -124,6 +124,11 @@ const CAUSE_SKIPPED: PlantedBug = PlantedBug {
     property: "causal order",
     about: "delivers a message whose cause is lost",
 };
+const OFFERS_AGAIN: PlantedBug = PlantedBug {
+    name: "offers-again",
+    property: nodewright::invariants::WATERMARKS_RISE,
+    about: "unstable batches are offered again",
+};
 const UNCONFIRMED: PlantedBug = PlantedBug {
     name: "votes-end-at-once",
     property: "a majority remains",
@@ -151,6 +156,7 @@ pub(super) fn mutant(planted: Option<&PlantedBug>) -> Option<Mutant> {
         "lamport-for-vectors" => Mutant::LamportForVectors,
         "feed-end-trusted" => Mutant::TrustFeedEnd,
         "lost-cause-skipped" => Mutant::LostCauseSkipped,
+        "offers-again" => Mutant::OffersAgain,
         _ => return None,
     })
 }
@@ -198,14 +204,14 @@ impl Scenario for DeliveryScenario {
     fn mutants(&self) -> &'static [PlantedBug] {
         // The scenarios `core.*` have no observers and no membership, so they lack these mutants.
         match self.rung {
-            Delivery::Reliable => &[NO_RELAY, DEDUPE, INCARNATION, FEED_END],
+            Delivery::Reliable => &[NO_RELAY, DEDUPE, INCARNATION, FEED_END, OFFERS_AGAIN],
             Delivery::Uniform => &[FIRST_COPY, AMNESIAC, DEDUPE, INCARNATION, UNCONFIRMED, UNJOINED],
             Delivery::ReliableCausal => &[NO_RELAY, DEDUPE, INCARNATION, ARRIVAL_CAUSAL, LAMPORT, CAUSE_SKIPPED],
             rung => planted(rung),
         }
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+    fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut run = DeliveryRun::new(self.rung, setup, planted);
         run.chaos();
         let result = run.settle().and_then(|()| run.judge());

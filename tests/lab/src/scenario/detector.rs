@@ -105,7 +105,7 @@ impl Scenario for DetectorScenario {
         }
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+    fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let bug = chosen(&MUTANTS, planted);
         let algorithm = self.algorithm.unwrap_or((setup.seed % 3) as usize);
         let mut world = World::new(setup.seed);

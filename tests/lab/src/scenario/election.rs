@@ -138,7 +138,7 @@ impl Scenario for ElectionScenario {
         }
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+    fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let alternate = if setup.seed.is_multiple_of(2) { ElectionMode::Textbook } else { ElectionMode::Safe };
         let mode = self.mode.unwrap_or(alternate);
         let mut run = ElectionRun::new(setup, mode, chosen(&MUTANTS, planted));

@@ -87,7 +87,7 @@ impl Scenario for BalancerScenario {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+    fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut run = BalancerRun::new(setup, chosen(&MUTANTS, planted));
         run.storm();
         let calm = run.calm();

@@ -96,7 +96,7 @@ impl Scenario for LinkScenario {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+    fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut world = World::new(setup.seed);
         let resend_after = match chosen(&MUTANTS, planted) {
             Some(LinkMutant::NeverResent) => Duration::from_secs(3600),

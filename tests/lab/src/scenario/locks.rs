@@ -5,6 +5,7 @@ use super::stacks::{NAMES, chosen, millis};
 use super::{Goal, PlantedBug, Scenario};
 use nodewright::component::{ComponentStack, Factory};
 use nodewright::error::CallError;
+use nodewright::invariants;
 use nodewright::protocol::replicated_log::{Config, Consistency, ReplicatedLog};
 use nodewright::protocol::replicated_map::{
     AcquireLease, CHANNEL, Commit, CommitFenced, CommitLeased, HeldLease, List, MapState, Mutant, ReleaseLease,
@@ -43,15 +44,16 @@ const fn bug(name: &'static str, property: &'static str, about: &'static str) ->
     PlantedBug { name, property, about }
 }
 
-const MUTANTS: [(PlantedBug, Mutant); 5] = [
+const MUTANTS: [(PlantedBug, Mutant); 6] = [
     (bug("fence-ignored", EXCLUSION, "every token is accepted"), Mutant::FenceIgnored),
     (bug("tokens-fall", RISING, "a later lease gets a lower number"), Mutant::TokensFall),
     (bug("renewal-unchecked", NOT_EARLY, "an expiry ends a lease that was renewed"), Mutant::RenewalUnchecked),
     (bug("valid-from-reply", NOT_EARLY, "the holder counts from the reply"), Mutant::ValidFromReply),
     (bug("never-expires", ENDS, "an expiry has no effect"), Mutant::NeverExpires),
+    (bug("owners-stay", invariants::KEYS_HAVE_LEASES, "keys belong to a lease that has ended"), Mutant::OwnersStay),
 ];
 
-const PLANTED: [PlantedBug; 5] = [MUTANTS[0].0, MUTANTS[1].0, MUTANTS[2].0, MUTANTS[3].0, MUTANTS[4].0];
+const PLANTED: [PlantedBug; MUTANTS.len()] = super::bugs_of(&MUTANTS);
 
 const LOCKS: [&str; 2] = ["one", "two"];
 const LEASED: &str = "leased/";
@@ -90,7 +92,7 @@ impl Scenario for LocksScenario {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+    fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut world = World::new(setup.seed);
         for name in &NAMES[..setup.nodes] {
             world.add_node(name, stack(chosen(&MUTANTS, planted)));

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use nodewright::component::ComponentStack;
 use nodewright::error::CallError;
 use nodewright::id::{Kind, NodeId};
+use nodewright::invariants;
 use nodewright::protocol::replicated_log::{
     Config, Consistency, Mutant, Propose, Query, ReadStatus, RemoveMember, ReplicaStatus, SnapshotInstalled, VOTERS_MAX,
 };
@@ -62,7 +63,7 @@ const GOALS: [Goal; 20] = [
     Goal { what: "partitions", by: &[FaultClass::Partition] },
 ];
 
-const MUTANTS: [(PlantedBug, Mutant); 8] = [
+const MUTANTS: [(PlantedBug, Mutant); 10] = [
     (
         PlantedBug {
             name: "sync-dropped",
@@ -123,10 +124,25 @@ const MUTANTS: [(PlantedBug, Mutant); 8] = [
         },
         Mutant::SegmentTorn,
     ),
+    (
+        PlantedBug {
+            name: "votes-early",
+            property: invariants::PROMISES_ARE_DURABLE,
+            about: "a vote leaves before its sync",
+        },
+        Mutant::VotesEarly,
+    ),
+    (
+        PlantedBug {
+            name: "empty-entries-dropped",
+            property: invariants::NO_GAP,
+            about: "the first entry of a leader is not applied",
+        },
+        Mutant::EmptyEntriesDropped,
+    ),
 ];
 
-const PLANTED: [PlantedBug; 8] =
-    [MUTANTS[0].0, MUTANTS[1].0, MUTANTS[2].0, MUTANTS[3].0, MUTANTS[4].0, MUTANTS[5].0, MUTANTS[6].0, MUTANTS[7].0];
+const PLANTED: [PlantedBug; MUTANTS.len()] = super::bugs_of(&MUTANTS);
 
 /// Names of the joining nodes.
 const JOINERS: [&str; 2] = ["zeta", "eta"];
@@ -189,7 +205,7 @@ impl Scenario for LogScenario {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+    fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut run = LogRun::new(setup, chosen(&MUTANTS, planted));
         run.chaos();
         let settled = run.settle();

@@ -167,7 +167,7 @@ impl Scenario for MapScenario {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+    fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let bug = chosen(&MUTANTS, planted);
         let mut world = World::new(setup.seed);
         for name in &NAMES[..setup.nodes] {

@@ -55,8 +55,11 @@ pub mod stacks;
 pub mod stego;
 mod voters;
 
-use nodewright::sim::{FaultClass, RunResult, Setup, Smallest};
+use nodewright::invariants;
+use nodewright::sim::check::Violation;
+use nodewright::sim::{EventCounts, FaultClass, RunResult, Setup, SimTrace, Smallest};
 use std::ops::RangeInclusive;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 /// A simulation that can run with any [`Setup`].
 pub trait Scenario: Send + Sync {
@@ -73,7 +76,22 @@ pub trait Scenario: Send + Sync {
     /// Returns the mutants that this scenario must detect.
     fn mutants(&self) -> &'static [PlantedBug];
     /// Runs the scenario and checks its properties. The same setup gives the same trace.
-    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult;
+    fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult;
+
+    /// Plays the scenario, and also checks the [`invariants`] inside its components.
+    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+        let (played, broken) = invariants::watch(|| catch_unwind(AssertUnwindSafe(|| self.play(setup, planted))));
+        let mut outcome = match played {
+            Ok(outcome) => outcome,
+            Err(panic) if broken.is_empty() => resume_unwind(panic),
+            Err(_) => RunResult { result: Ok(()), counts: EventCounts::new(), trace: SimTrace::default() },
+        };
+        // A broken invariant is nearest to the cause. But a planted bug names the check that must find it.
+        let all = broken.into_iter().map(|(name, details)| Violation::new(name, details)).chain(outcome.result.err());
+        outcome.result =
+            all.min_by_key(|it| planted.is_some_and(|bug| bug.property != it.property)).map_or(Ok(()), Err);
+        outcome
+    }
 
     /// Returns whether a batch of seeds with this setup must reach `goal`.
     fn reaches(&self, goal: &Goal, setup: &Setup) -> bool {
@@ -112,6 +130,16 @@ pub struct PlantedBug {
     pub property: &'static str,
     /// A description of the bug.
     pub about: &'static str,
+}
+
+/// Returns the first column of a scenario's table of mutants.
+const fn bugs_of<M, const N: usize>(mutants: &[(PlantedBug, M); N]) -> [PlantedBug; N] {
+    let (mut bugs, mut at) = ([mutants[0].0; N], 1);
+    while at < N {
+        bugs[at] = mutants[at].0;
+        at += 1;
+    }
+    bugs
 }
 
 /// All scenarios.

@@ -102,7 +102,7 @@ impl Scenario for VotersScenario {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+    fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut run = VotersRun::new(setup, chosen(&MUTANTS, planted));
         run.chaos();
         let result = run.gather().and_then(|()| run.outage()).and_then(|()| run.judge());

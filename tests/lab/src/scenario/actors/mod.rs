@@ -11,6 +11,7 @@ use judge::{DURABLE, ENDS, LINEARIZABLE, NOT_EARLY, ONCE, ORDER, TIMERS};
 use nodewright::Node;
 use nodewright::actor::{Actors, Mutant};
 use nodewright::component::ComponentStack;
+use nodewright::invariants;
 use nodewright::protocol::replicated_log::RemoveMember;
 use nodewright::sim::check::Violation;
 use nodewright::sim::{EventCounts, FaultClass, NodeIndex, RunResult, Setup, World};
@@ -47,7 +48,7 @@ const fn bug(name: &'static str, property: &'static str, about: &'static str) ->
     PlantedBug { name, property, about }
 }
 
-const MUTANTS: [(PlantedBug, Mutant); 9] = [
+const MUTANTS: [(PlantedBug, Mutant); 10] = [
     (bug("answers-early", DURABLE, "the answer leaves before the state is stored"), Mutant::AnswersEarly),
     (bug("outcomes-forgotten", ONCE, "a new owner handles a repeated call again"), Mutant::OutcomesForgotten),
     (bug("keys-forgotten", ONCE, "a new owner does not know the idempotency keys"), Mutant::KeysForgotten),
@@ -57,12 +58,10 @@ const MUTANTS: [(PlantedBug, Mutant); 9] = [
     (bug("fence-ignored", DURABLE, "a former owner answers what the log has refused"), Mutant::FenceIgnored),
     (bug("reads-trust-lease", LINEARIZABLE, "a former owner answers from its old state"), Mutant::ReadsTrustLease),
     (bug("timers-early", NOT_EARLY, "a timer fires too early after a move"), Mutant::TimersEarly),
+    (bug("turns-overlap", invariants::ONE_TURN, "a message for a busy actor starts a turn"), Mutant::TurnsOverlap),
 ];
 
-const PLANTED: [PlantedBug; 9] = {
-    let [a, b, c, d, e, f, g, h, i] = MUTANTS;
-    [a.0, b.0, c.0, d.0, e.0, f.0, g.0, h.0, i.0]
-};
+const PLANTED: [PlantedBug; MUTANTS.len()] = super::bugs_of(&MUTANTS);
 
 const FOUNDERS: usize = 3;
 /// How often users act, and look for answers.
@@ -94,7 +93,7 @@ impl Scenario for ActorsScenario {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+    fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut run = ActorsRun::new(setup, chosen(&MUTANTS, planted));
         run.chaos();
         let result = run.finish().and_then(|lists| judge::judge(run.users.calls(), &lists, &mut run.counts));

@@ -17,6 +17,7 @@ use super::{Goal, PlantedBug, Scenario, chaos};
 use crate::scenario::changes::Changes;
 use collection_watcher::Watcher;
 use nodewright::component::{ComponentStack, Factory};
+use nodewright::invariants;
 use nodewright::protocol::replicated_log::{self as log, Config};
 use nodewright::service::documents::{CHANNEL, DocumentState, DocumentStore, IndexSpec, Mutant, StoreLimits};
 use nodewright::sim::check::{Violation, all_hold};
@@ -61,7 +62,7 @@ pub(super) enum StoreMutant {
     Log(log::Mutant),
 }
 
-const MUTANTS: [(PlantedBug, StoreMutant); 12] = [
+const MUTANTS: [(PlantedBug, StoreMutant); 13] = [
     (
         PlantedBug {
             name: "read-without-quorum",
@@ -138,22 +139,17 @@ const MUTANTS: [(PlantedBug, StoreMutant); 12] = [
         },
         StoreMutant::Log(log::Mutant::LocalLimits),
     ),
+    (
+        PlantedBug {
+            name: "index-drifts",
+            property: invariants::EQUALS_RECOUNT,
+            about: "an index keeps old entries, also where no query looks",
+        },
+        StoreMutant::Store(Mutant::IndexStale),
+    ),
 ];
 
-const PLANTED: [PlantedBug; 12] = [
-    MUTANTS[0].0,
-    MUTANTS[1].0,
-    MUTANTS[2].0,
-    MUTANTS[3].0,
-    MUTANTS[4].0,
-    MUTANTS[5].0,
-    MUTANTS[6].0,
-    MUTANTS[7].0,
-    MUTANTS[8].0,
-    MUTANTS[9].0,
-    MUTANTS[10].0,
-    MUTANTS[11].0,
-];
+const PLANTED: [PlantedBug; MUTANTS.len()] = super::bugs_of(&MUTANTS);
 
 /// Returns the components of a document store node, with small limits for short runs.
 fn stack(bug: Option<StoreMutant>, first: bool, history_max: usize, changes: &Changes) -> ComponentStack {
@@ -202,7 +198,7 @@ impl Scenario for DocumentsScenario {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+    fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut run = DocumentsRun::new(setup, chosen(&MUTANTS, planted));
         run.chaos();
         let settled = run.settle();

@@ -65,7 +65,7 @@ impl Scenario for OverviewScenario {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+    fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut world = World::new(setup.seed);
         let copies = [1, 2, 2, 2, 3][world.rng().usize(0..5)];
         // With image tasks, broken links allow fewer answers of yes.

@@ -18,6 +18,7 @@ use super::stacks::{NAMES, chosen, millis};
 use super::{Goal, PlantedBug, Scenario, chaos};
 use crate::scenario::changes::Changes;
 use nodewright::component::{ComponentStack, Factory};
+use nodewright::invariants;
 use nodewright::protocol::failure_detector::{self as detector, Detector};
 use nodewright::protocol::replicated_log::Config as LogConfig;
 use nodewright::protocol::replicated_map::{CHANNEL, MapState, ReplicatedMap};
@@ -55,14 +56,15 @@ const GOALS: [Goal; 13] = [
     Goal { what: "all crashed at once", by: CRASHING },
 ];
 
-/// A mutant of the ring member or of its chunk store.
+/// A mutant of the ring member, of its chunk store, or of the catalog.
 #[derive(Clone, Copy)]
 pub(super) enum RingMutant {
     Member(Mutant),
     Holder(chunk_store::Mutant),
+    Catalog(catalog::Mutant),
 }
 
-const MUTANTS: [(PlantedBug, RingMutant); 5] = [
+const MUTANTS: [(PlantedBug, RingMutant); 7] = [
     (
         PlantedBug { name: "never-settles", property: judge::NO_GARBAGE, about: "a push that has failed stays open" },
         RingMutant::Member(Mutant::NeverSettles),
@@ -99,16 +101,29 @@ const MUTANTS: [(PlantedBug, RingMutant); 5] = [
         },
         RingMutant::Member(Mutant::StoresBrokenStream),
     ),
+    (
+        PlantedBug { name: "totals-drift", property: invariants::EQUALS_RECOUNT, about: "removed chunks still count" },
+        RingMutant::Catalog(catalog::Mutant::TotalsDrift),
+    ),
+    (
+        PlantedBug {
+            name: "index-not-moved",
+            property: invariants::ENTRIES_HAVE_RECORDS,
+            about: "the index does not follow a compaction",
+        },
+        RingMutant::Holder(chunk_store::Mutant::IndexNotMoved),
+    ),
 ];
 
-const PLANTED: [PlantedBug; 5] = [MUTANTS[0].0, MUTANTS[1].0, MUTANTS[2].0, MUTANTS[3].0, MUTANTS[4].0];
+const PLANTED: [PlantedBug; MUTANTS.len()] = super::bugs_of(&MUTANTS);
 
 /// Returns the components of a ring node, tuned for short runs.
 fn stack(bug: Option<RingMutant>, copies: u8, undo: Duration, changes: &Changes) -> ComponentStack {
-    let (member, holder) = match bug {
-        Some(RingMutant::Member(mutant)) => (Some(mutant), None),
-        Some(RingMutant::Holder(mutant)) => (None, Some(mutant)),
-        None => (None, None),
+    let (member, holder, in_catalog) = match bug {
+        Some(RingMutant::Member(mutant)) => (Some(mutant), None, None),
+        Some(RingMutant::Holder(mutant)) => (None, Some(mutant), None),
+        Some(RingMutant::Catalog(mutant)) => (None, None, Some(mutant)),
+        None => (None, None, None),
     };
     let log = LogConfig { segment_bytes: 16384, snapshot_bytes: 20_000, ..LogConfig::default() };
     let (repair_after, extent_bytes) = (Some(millis(2000)), users::EXTENT_BYTES as u64);
@@ -119,7 +134,7 @@ fn stack(bug: Option<RingMutant>, copies: u8, undo: Duration, changes: &Changes)
             Factory::new(move || Detector::new(detector)),
             changes.log(
                 log.machine(CHANNEL, || Box::new(MapState::default()))
-                    .machine(catalog::CHANNEL, || Box::new(Catalog::default())),
+                    .machine(catalog::CHANNEL, move || Box::new(Catalog::default().planted(in_catalog))),
             ),
             Factory::new(ReplicatedMap::default),
             Factory::new(move || {
@@ -156,7 +171,7 @@ impl Scenario for RingScenario {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+    fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut run = RingRun::new(setup, chosen(&MUTANTS, planted));
         run.chaos();
         let result = run.settle().and_then(|()| judge::judge(&mut run));

@@ -92,7 +92,7 @@ impl Scenario for SharingScenario {
         PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+    fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let (mut world, mut counts) = (World::new(setup.seed), EventCounts::new());
         let result = run(&mut world, setup, chosen(MUTANTS, planted).unwrap_or_default(), &mut counts);
         let mut outcome = RunResult::from((world, result));

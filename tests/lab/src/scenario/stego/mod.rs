@@ -165,7 +165,7 @@ impl Scenario for StegoScenario {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+    fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut run = StegoRun::new(setup, chosen(&MUTANTS, planted));
         run.chaos();
         let settled = run.settle();
