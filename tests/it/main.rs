@@ -116,6 +116,8 @@ mod services;
 #[cfg(all(feature = "cli", feature = "cloud"))]
 mod sharing;
 mod sim_driver;
+mod sim_randomness;
+mod sim_scenarios;
 mod sim_wal;
 #[cfg(all(feature = "cli", feature = "stego_service"))]
 mod stego_service;

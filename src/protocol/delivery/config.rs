@@ -110,4 +110,8 @@ pub enum Mutant {
     LostCauseSkipped,
     /// A new batch is offered together with all unstable batches before it.
     OffersAgain,
+    /// A node that skips a voter set counts as new, and no rule ends a switch that lacks old voters.
+    SkipperIsNew,
+    /// A node waits for batches that peers with a later voter set have released.
+    AwaitsReleased,
 }

@@ -293,6 +293,7 @@ impl Broadcast {
             (None, _) => voter.over.is_some() || voter.learns,
         };
         self.joining.under > 0
+            && !planted!(self.mutant, SkipperIsNew)
             && (self.voters.before.is_none() || self.lacks_old_voters())
             && self.voters.slots.iter().filter(|voter| voter.listed || voter.leaving.is_some()).all(is_heard)
     }

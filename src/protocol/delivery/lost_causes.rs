@@ -1,7 +1,8 @@
 //! Decides when a cause is proven to be lost.
 //!
-//! In causal order, a batch may wait for more batches of a retired origin than this node knows. Silence proves nothing: the
-//! message that names them may be late. So this node asks all voters for their state, in a numbered round. The cause is
+//! In causal order, a batch may wait for more batches of a retired origin than this node knows. Silence proves nothing: a
+//! peer may have them, and its report may be late.
+//! So this node asks all voters for their state, in a numbered round. The cause is
 //! lost only if the batch still waits after each voter has answered that round.
 
 use crate::id::Incarnation;

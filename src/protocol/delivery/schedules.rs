@@ -4,6 +4,7 @@ mod causes;
 mod lists;
 mod observers;
 mod restarts;
+mod switches;
 
 use super::cluster::{CHANNEL, Cluster, History};
 use super::{Delivery, GapReason, Guarantee};

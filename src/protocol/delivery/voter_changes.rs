@@ -143,6 +143,7 @@ impl Broadcast {
     pub(super) fn stays_until(&self, version: u64) -> bool {
         let has_entry = |list: &MemberSet| list.seat(self.me.node).is_some_and(|it| Some(it.since) == self.lists.seat);
         self.lists.pending.iter().any(|list| list.version >= version && has_entry(list))
+            && !planted!(self.mutant, AwaitsReleased)
     }
 
     /// Makes `list` the current voter set. `step` is true if this node had joined under the preceding set.
@@ -165,7 +166,8 @@ impl Broadcast {
             voters: self.voters.configured,
             voted: !self.voters.learns,
         });
-        let keeps_batches = step || self.voter && seat.is_some() && self.joining.under > 0;
+        let keeps_batches =
+            step || self.voter && seat.is_some() && self.joining.under > 0 && !planted!(self.mutant, SkipperIsNew);
         let removed = self.update_voter_table(&list, keeps_batches, cx);
         (self.voters.version, self.voters.configured) = (list.version, list.voters().count());
         self.voters.learns = list.learners.contains(&self.me.node);

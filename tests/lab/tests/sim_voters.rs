@@ -1,7 +1,6 @@
 //! The voters of a delivery change as entries of the log, in virtual time.
 
 use crate::worlds::worlds;
-use nodewright::sim::Setup;
 use nodewright_lab::scenario;
 
 #[test]
@@ -16,14 +15,4 @@ fn what_anyone_delivered_all_deliver_while_the_voters_change() {
         scenario.run(&setup, None)
     });
     explored.unwrap_or_else(|failure| panic!("voters: {failure}"));
-}
-
-/// In these worlds, the log changes the voters several times while a voter is cut off, and the new voters have not joined.
-#[test]
-fn the_voters_join_although_the_log_has_changed_them_faster_than_they_could_switch() {
-    let scenario = scenario::find("voters").expect("a shipped scenario");
-    for seed in [23_797_969_189_614, 23_797_969_191_664] {
-        let setup = Setup { seed, nodes: 7, ..Setup::default() };
-        assert_eq!(scenario.run(&setup, None).result, Ok(()), "seed {seed}");
-    }
 }

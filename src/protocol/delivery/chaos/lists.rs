@@ -305,12 +305,3 @@ fn a_restart_ends_a_switch_whose_old_majority_has_lost_its_memory() {
         run.judge().unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
     }
 }
-
-/// The others have released batches without the learner, and are two sets ahead. One of them needs its state to join.
-#[test]
-fn a_learner_that_gets_a_vote_skips_what_a_later_set_has_released() {
-    let mut run = Run { has_learners: true, ..Run::new(Delivery::UniformCausal, None, 9028) };
-    run.chaos();
-    assert!(!run.has_lost_majority);
-    run.judge().unwrap_or_else(|fault| panic!("{fault}"));
-}

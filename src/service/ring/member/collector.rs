@@ -53,7 +53,7 @@ impl Collector {
     pub(super) fn add(&mut self, id: PartId, mark: Mark, proof: Option<Proof>, env: &Env<'_, '_, impl Host>) -> bool {
         let has_room = self.queue.len() < WAITING_MAX;
         if has_room && self.verdicts.insert(id, (mark, proof.map(Box::new))).is_none() {
-            match self.overdue.remove(&id) {
+            match self.overdue.remove(&id) && !planted!(env.it.config.mutant, WaitsAgain) {
                 true => self.queue.push_front((env.now(), id)),
                 false => self.queue.push_back((env.now() + KEPT_FOR.min(env.it.config.undo), id)),
             }

@@ -82,4 +82,6 @@ pub enum Mutant {
     StoresBrokenStream,
     /// A push does not wait for the first node of a new ring.
     PlacesAtOnce,
+    /// A needless chunk waits again for its deletion after each compaction.
+    WaitsAgain,
 }

@@ -273,7 +273,8 @@ impl<'a> ElectionRun<'a> {
                 return Ok(leader);
             }
             if self.world.now() >= end {
-                let why = format!("{when}, within three timeouts: {known:#?}");
+                let components = Vec::from_iter(self.up().into_iter().map(|node| self.world.inspect(node)));
+                let why = format!("{when}, within three timeouts: {known:#?}\n{components:?}");
                 return Err(Violation::new("one leader in calm", why));
             }
             self.world.run_for(millis(50));

@@ -48,7 +48,7 @@ mod locks;
 mod log;
 mod map;
 pub mod overview;
-mod ring;
+pub mod ring;
 pub mod sharing;
 mod slow;
 pub mod stacks;

@@ -1,6 +1,8 @@
 //! A ring of nodes in a simulated world, and clients that use its text protocol.
 
+mod compactions;
 mod conversion;
+mod damage;
 mod dead;
 mod drain;
 mod first_push;

@@ -128,7 +128,7 @@ fn lists(world: &mut World, nodes: &[NodeIndex]) -> Result<Vec<ListedFile>, Viol
 /// Whether a file's copies may all be gone: it was acknowledged with fewer than
 /// there should be, and a disk was lost or rotted.
 fn may_be_lost(run: &RingRun<'_>, name: &str) -> bool {
-    let struck = u64::from(run.lost.is_some()) + u64::from(run.rotted > 0);
+    let struck = run.damage.copies_struck();
     let contents = run.users.contents.get(name).into_iter().flatten();
     contents.filter_map(|content| content.acknowledged).any(|(_, copies)| copies <= struck)
         || struck > 0 && run.users.unsure.contains(name)

@@ -6,10 +6,9 @@
 //! |---|---|
 //! | `users` | simulated users, their requests and the replies |
 //! | `judge` | the checked properties |
-//!
-//! In each world, at most one disk corrupts data and at most one disk is lost. Both faults occur together only
-//! with a replication factor of three, so an intact copy always remains.
+//! | `damage` | corrupted and lost disks |
 
+pub mod damage;
 mod judge;
 mod users;
 
@@ -17,6 +16,7 @@ use super::log::faults;
 use super::stacks::{NAMES, chosen, millis};
 use super::{Goal, PlantedBug, Scenario, chaos};
 use crate::scenario::changes::Changes;
+use damage::Damage;
 use nodewright::component::{ComponentStack, Factory};
 use nodewright::invariants;
 use nodewright::protocol::failure_detector::{self as detector, Detector};
@@ -26,7 +26,7 @@ use nodewright::service::ring::catalog::{self, Catalog};
 use nodewright::service::ring::chunk_store::{self, ChunkStore};
 use nodewright::service::ring::member::{Config, Mutant, RingMember};
 use nodewright::sim::check::Violation;
-use nodewright::sim::{EventCounts, FaultClass, NodeIndex, RunResult, Setup, SurvivingDisk, World};
+use nodewright::sim::{EventCounts, FaultClass, NodeIndex, RunResult, Setup, World};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 use users::RingUsers;
@@ -176,6 +176,7 @@ impl Scenario for RingScenario {
         run.chaos();
         let result = run.settle().and_then(|()| judge::judge(&mut run));
         let result = result.and_then(|()| run.changes.judge(&mut run.world, &mut run.counts));
+        run.damage.count(&mut run.counts);
         run.users.count(&mut run.counts);
         let mut outcome = RunResult::from((run.world, result));
         outcome.counts.append(&mut run.counts);
@@ -189,14 +190,7 @@ pub(super) struct RingRun<'a> {
     changes: Changes,
     users: RingUsers,
     counts: EventCounts,
-    copies: u8,
-    /// The node whose disk corrupts data.
-    rots: NodeIndex,
-    lost: Option<NodeIndex>,
-    /// Parts that are known to be damaged.
-    rotted: u64,
-    /// Whether a part may be damaged. Also set if the node did not answer in time.
-    may_be_rotten: bool,
+    damage: Damage,
     /// A node that starts late.
     late: Option<NodeIndex>,
     /// Whether the undo time is only 10 s, so that deleted files expire before the run ends.
@@ -232,11 +226,7 @@ impl<'a> RingRun<'a> {
             changes,
             users,
             counts: EventCounts::new(),
-            copies,
-            rots,
-            lost: None,
-            rotted: 0,
-            may_be_rotten: false,
+            damage: Damage::new(copies, rots),
             late,
             short_undo,
         }
@@ -259,8 +249,11 @@ impl<'a> RingRun<'a> {
             self.run_for(pause);
             match self.world.rng().u32(0..30) {
                 0 if crashes => chaos::crash_all(&mut self.world, &mut self.counts),
-                1 if crashes => self.lose_disk(),
-                2..=4 => self.rot(),
+                1 if crashes => {
+                    let node = NodeIndex(self.world.rng().usize(0..self.setup.nodes));
+                    self.damage.lose_disk(&mut self.world, node);
+                }
+                2..=4 => self.damage.rot(&mut self.world),
                 _ => {}
             }
         }
@@ -269,32 +262,6 @@ impl<'a> RingRun<'a> {
 
     fn run_for(&mut self, time: Duration) {
         chaos::run_sliced(&mut self.world, time, millis(50), |world| self.users.collect(world));
-    }
-
-    fn lose_disk(&mut self) {
-        let node = NodeIndex(self.world.rng().usize(0..self.setup.nodes));
-        let bears = self.copies > 2 && node != self.rots || !self.may_be_rotten;
-        if self.lost.is_none() && bears {
-            self.lost = Some(node);
-            self.world.crash(node);
-            self.world.restart_with(node, SurvivingDisk::Nothing);
-            self.counts.insert("disks lost", 1);
-        } else if self.lost.is_none() && self.rotted == 0 {
-            self.counts.insert("disks kept because of unreported damage", 1);
-        }
-    }
-
-    /// Corrupts one byte of a stored part.
-    fn rot(&mut self) {
-        if self.lost.is_some() && self.copies < 3 || self.lost == Some(self.rots) {
-            return;
-        }
-        let nth = self.world.rng().usize(0..64);
-        let rotted = self.world.call(self.rots, chunk_store::Rot(nth), millis(200));
-        self.rotted += u64::from(rotted == Ok(true));
-        // A node that crashes before it answers may have damaged the part.
-        self.may_be_rotten |= rotted != Ok(false);
-        self.counts.insert("parts rotted", self.rotted);
     }
 
     /// After the faults have stopped, lets pending requests, rebalancing and cleanup finish.
