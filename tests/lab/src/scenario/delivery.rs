@@ -7,7 +7,7 @@
 //! In a quarter of the uniform worlds, nodes restart in turn without a disk, as fast as they can join,
 //! while others are partitioned. This reveals whether acknowledgements count although their sender lost its state.
 //!
-//! A third of the reliable and uniform worlds end with a rare schedule: see [`episodes`].
+//! Half of the reliable and uniform worlds end with a rare schedule: see [`episodes`].
 
 mod episodes;
 
@@ -253,7 +253,7 @@ impl<'a> DeliveryRun<'a> {
         });
         let (joins, changes) = (drawn.usize(0..=setup.calls), drawn.usize(0..=setup.calls));
         let listens = (drawn.u32(0..3) == 0).then(|| (joins, drawn.bool().then_some(joins.max(changes))));
-        let episode = (drawn.u32(0..3) == 0 && episodes::is_possible(rung.guarantee(), setup)).then(|| faults.clone());
+        let episode = (drawn.bool() && episodes::is_possible(rung.guarantee(), setup)).then(|| faults.clone());
         world.run_for(millis(100));
         world.set_faults(faults);
         let (via, counts) = (rung.kind(), EventCounts::new());

@@ -9,7 +9,7 @@ use super::{Goal, PlantedBug, Scenario};
 use nodewright::component::{ComponentStack, Factory};
 use nodewright::protocol::link::{Config, Mutant};
 use nodewright::sim::recorded::passed;
-use nodewright::sim::{FaultClass, NodeIndex, RunResult, Setup, World, check};
+use nodewright::sim::{FaultClass, FaultPlan, NodeIndex, RunResult, Setup, World, check};
 use std::time::Duration;
 
 /// The one scenario.
@@ -125,8 +125,25 @@ impl Scenario for LinkScenario {
         }
         world.heal();
         world.restart_all();
+        if setup.faults.has(FaultClass::Crash) && setup.faults.has(FaultClass::Delay) && world.rng().u32(0..3) == 0 {
+            outrun_frames(&mut world);
+        }
         world.run_for(millis(8000));
         let result = check::perfect_link(world.trace(), &passed);
         (world, result).into()
     }
+}
+
+/// A node restarts faster than its frames travel. So they arrive in the next session, with the numbers that it expects.
+fn outrun_frames(world: &mut World) {
+    let node = NodeIndex(world.rng().usize(..) % world.len());
+    world.set_faults(FaultPlan { delay: (millis(20), millis(40)), ..FaultPlan::none() });
+    for _ in 0..2 {
+        say(world, node);
+        world.run_for(millis(1));
+        world.crash(node);
+        world.restart(node, true);
+        world.run_for(millis(10));
+    }
+    world.heal();
 }

@@ -105,7 +105,8 @@ impl Scenario for VotersScenario {
     fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut run = VotersRun::new(setup, chosen(&MUTANTS, planted));
         run.chaos();
-        let result = run.gather().and_then(|()| run.outage()).and_then(|()| run.judge());
+        let result =
+            run.gather().and_then(|()| run.lose_broadcast()).and_then(|()| run.outage()).and_then(|()| run.judge());
         let lists = run.world.all().map(|node| run.world.events::<VoterSet>(node).count() as u64).max();
         run.counts.insert("lists of voters", lists.unwrap_or(0).saturating_sub(1));
         run.count_learners();
@@ -242,6 +243,21 @@ impl<'a> VotersRun<'a> {
                 return;
             }
         }
+    }
+
+    /// In some worlds, a node is cut off, broadcasts and crashes. With uniform delivery, it must not have delivered.
+    fn lose_broadcast(&mut self) -> Result<(), Violation> {
+        let may = [FaultClass::Crash, FaultClass::Partition].into_iter().all(|class| self.setup.faults.has(class));
+        if !may || self.world.rng().u32(0..4) > 0 {
+            return Ok(());
+        }
+        let lonely = self.any();
+        self.world.partition(&[lonely]);
+        self.world.broadcast(lonely, self.rung.kind(), "heard by nobody");
+        self.world.run_for(millis(100));
+        self.world.crash(lonely);
+        self.world.heal();
+        self.gather()
     }
 
     /// If there are learners, a node stays silent long enough to lose its vote. Then all send their final broadcasts.

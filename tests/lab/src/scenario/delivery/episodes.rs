@@ -44,10 +44,13 @@ impl DeliveryRun<'_> {
             self.world.heal();
             self.pause(500..2500);
             self.lose_cause(&voters);
-        } else if self.world.rng().u32(0..3) == 0 && self.setup.faults.has(FaultClass::Crash) {
-            self.last_copy(&voters);
         } else {
-            self.all_against_all(&voters);
+            let crashes = self.setup.faults.has(FaultClass::Crash);
+            match self.world.rng().u32(0..3) {
+                0 if crashes => self.last_copy(&voters),
+                1 if crashes && voters.len() == 5 => self.forget_acknowledged(&voters),
+                _ => self.all_against_all(&voters),
+            }
         }
         self.world.heal();
     }
@@ -93,7 +96,7 @@ impl DeliveryRun<'_> {
         let body = "last copy";
         self.world.broadcast(last[0], self.via, body);
         self.pause(100..400);
-        if !self.all_joined() || voters.iter().any(|voter| is_being_excluded(&mut self.world, *voter)) {
+        if self.has_failed_voter(voters) {
             return; // the crashes would be more failures than a minority
         }
         let delivered = self.world.delivered(last[0]).any(|(_, _, it)| it == body);
@@ -107,6 +110,34 @@ impl DeliveryRun<'_> {
             last.iter().for_each(|holder| meet_briefly(&mut self.world, *node, *holder));
         }
         self.world.run_for(self.exclude_after * 5 / 4 + millis(2500));
+    }
+
+    /// Three of five voters acknowledge a message, but the second has restarted before the third gets it. So only two
+    /// have it, and both may crash.
+    fn forget_acknowledged(&mut self, voters: &[NodeIndex]) {
+        let (sender, forgetter, third) = (voters[0], voters[1], voters[2]);
+        // With lost frames, the sender would be excluded before the end.
+        self.world.heal();
+        self.part(sender, &voters[2..]);
+        self.part(forgetter, &voters[2..]);
+        self.world.broadcast(sender, self.via, "acknowledged and forgotten");
+        self.pause(20..100);
+        if self.has_failed_voter(voters) {
+            return;
+        }
+        self.part(sender, &[forgetter]);
+        self.restart_towards(forgetter, &voters[2..]);
+        self.part(third, &[forgetter, voters[3], voters[4]]);
+        self.mend(third, &[sender]);
+        self.pause(400..700);
+        if !self.has_failed_voter(voters) {
+            [sender, third].into_iter().for_each(|node| self.world.crash(node));
+            self.world.restart_all();
+        }
+    }
+
+    fn has_failed_voter(&mut self, voters: &[NodeIndex]) -> bool {
+        !self.all_joined() || voters.iter().any(|voter| is_being_excluded(&mut self.world, *voter))
     }
 
     /// A sync source is cut off with its observer, broadcasts, and is excluded. The others retire it without that

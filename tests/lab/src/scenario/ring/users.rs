@@ -115,7 +115,7 @@ impl RingUsers {
             true => streamed(file, &content),
             false => [format!("FILE PUSH {size} {file}\n").as_bytes(), &content].concat(),
         };
-        if size > 30_000 && world.rng().u32(0..4) == 0 {
+        if size >= 30_000 && world.rng().u32(0..3) == 0 {
             bytes.truncate(bytes.len() - 1000);
             self.counted("pushes broken off");
         }

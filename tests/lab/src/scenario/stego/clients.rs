@@ -200,7 +200,11 @@ impl SimulatedClient {
                 ClientAction::Ask { server, request } => {
                     let place = NAMES.iter().position(|name| *name == server).unwrap_or(0);
                     let works = matches!(request, TaskRequest::Submit { .. });
+                    // A proxy may repeat a request while the first one is under way.
+                    let is_repeated = matches!(request, TaskRequest::Ack { .. }) && world.rng().u32(0..20) == 0;
+                    let repetition = is_repeated.then(|| request.clone());
                     self.state = SimulatedClientState::Asked(ask(world, place, request), works);
+                    repetition.into_iter().for_each(|request| _ = ask(world, place, request));
                     return;
                 }
                 ClientAction::Wait(time) => {
