@@ -14,10 +14,13 @@ Builds target/image/nodewright, and a container image if an engine answers.
 
   --small   only the commands that ./Run.sh needs, built in a third of the time
   --        passes further options to `cargo build`
+
+BUILD_PROFILE names another profile of Cargo.toml than `release`.
 TEXT
 }
 
-options=(--release) profile=release
+profile=${BUILD_PROFILE:-release}
+options=(--profile "$profile")
 case "${1:-}" in
     "") ;;
     --small) use_small; options=(--profile demo --no-default-features --features 'cli,pages') profile=demo ;;

@@ -67,6 +67,8 @@ pub fn built() -> PathBuf {
 /// Panics if the build fails.
 pub fn example(name: &str) -> PathBuf {
     static BUILT: OnceLock<()> = OnceLock::new();
+    let test = std::env::current_exe().expect("the path of this test");
+    let folder = test.ancestors().nth(2).expect("a test is in target/PROFILE/deps");
     BUILT.get_or_init(|| {
         if std::env::var_os("EXAMPLES_ARE_BUILT").is_some() {
             return;
@@ -78,12 +80,10 @@ pub fn example(name: &str) -> PathBuf {
                 cargo.env_remove(name);
             }
         }
-        cargo
-            .args(["build", "--offline", "--quiet", "--examples"])
-            .args((!cfg!(debug_assertions)).then_some("--release"));
+        let profile = folder.file_name().filter(|name| *name != "debug").unwrap_or("dev".as_ref());
+        cargo.args(["build", "--offline", "--quiet", "--examples", "--profile"]).arg(profile);
         let status = cargo.status().expect("cargo starts");
         assert!(status.success(), "the examples do not build");
     });
-    let test = std::env::current_exe().expect("the path of this test");
-    test.parent().expect("a test is in target/debug/deps").with_file_name("examples").join(name)
+    folder.join("examples").join(name)
 }

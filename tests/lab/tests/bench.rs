@@ -61,7 +61,6 @@ fn actors_stand_beside_requests_messages_and_machines() {
 
 /// The benchmark fails if a call fails, or if the sum is wrong.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "needs a release build")]
 fn carts_keep_their_sum_while_processes_join_die_pause_and_leave() {
     let figures = bench(&["actors-growth", "--grow-to", "6,5,8"]);
     let sum = figures.iter().find(|it| it["figure"] == "actors sum of all carts").expect("a figure");

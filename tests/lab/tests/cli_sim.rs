@@ -101,7 +101,7 @@ fn one_seed_leaves_its_trace() {
 
 #[test]
 fn the_same_seeds_have_the_same_traces_in_another_process() {
-    let seeds = if cfg!(debug_assertions) { 1 } else { 20 };
+    let seeds = 20;
     for scenario in scenarios() {
         let here = ParallelRun { threads: 3, ..ParallelRun::of(0..seeds) };
         let here = here.run(|seed| scenario.run(&Setup::default().seeded(seed), None));

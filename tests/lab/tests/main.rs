@@ -1,4 +1,4 @@
-//! Tests that need the laboratory. The root package runs them: `cargo test --test lab -- FILTER`.
+//! Tests that need the laboratory. The root package runs them: `cargo test --profile worlds --test lab -- FILTER`.
 #![allow(clippy::print_stdout, reason = "tests print how many seeds and states they have checked")]
 
 mod bench;

@@ -25,7 +25,7 @@ fn violated(trace: &Trace) -> Vec<String> {
 
 #[test]
 fn worlds_that_are_right_are_right_as_traces() {
-    let seeds = if cfg!(debug_assertions) { 1 } else { 20 };
+    let seeds = 20;
     for scenario in scenarios() {
         for seed in 0..seeds {
             let outcome = scenario.run(&setup(seed), None);
