@@ -6,8 +6,9 @@
 //! perfect where delays are eventually stable. Hayashibara, Defago, Yared,
 //! Katayama, *The phi Accrual Failure Detector*, SRDS 2004.
 //!
-//! Two additions from practice: a minimum deviation, and a pause that
-//! is always acceptable. The normal distribution's tail is taken from a
+//! Three additions from practice: a minimum deviation, a pause that is always acceptable, and a longest interval.
+//! The last one limits the silence before a suspicion, by default to 4.8 s, whatever came before.
+//! The normal distribution's tail is taken from a
 //! logistic curve (absolute error of the distribution below 2e-4), which stays
 //! finite and rises without end where the exact tail underflows.
 
@@ -22,6 +23,7 @@ pub(super) struct Phi {
     window: usize,
     deviation_min: f64,
     acceptable_pause: f64,
+    interval_max: f64,
     /// The last intervals in seconds, the oldest first; never empty.
     intervals: VecDeque<f64>,
     last: Option<Time>,
@@ -43,6 +45,7 @@ impl Phi {
             // The deviation is at least a quarter of the period.
             deviation_min: deviation_min.as_secs_f64().max(period.as_secs_f64() / 4.0),
             acceptable_pause: acceptable_pause.as_secs_f64(),
+            interval_max: period.as_secs_f64() + acceptable_pause.as_secs_f64().max(4.0 * period.as_secs_f64()),
             intervals: VecDeque::from([period.as_secs_f64()]),
             last: None,
         }
@@ -71,7 +74,9 @@ impl SilenceEstimator for Phi {
             if self.intervals.len() == self.window {
                 self.intervals.pop_front();
             }
-            self.intervals.push_back(at.since(last).as_secs_f64());
+            // An outage can pass without a suspicion: another frame gets through, or earlier outages have raised the
+            // deviation. Its full length would hide the next crash for many seconds.
+            self.intervals.push_back(at.since(last).as_secs_f64().min(self.interval_max));
         }
     }
 

@@ -68,6 +68,27 @@ fn an_outage_does_not_delay_the_next_suspicion() {
     assert_eq!(suspicions(&driven.run_for(Duration::from_secs(3))), [(incarnation(2, 1), true)]);
 }
 
+/// Single other frames get through, so no suspicion marks these outages.
+#[test]
+fn after_unnoticed_outages_a_crash_is_suspected_within_five_seconds() {
+    for (outages, seconds) in [(1, 6), (3, 4), (20, 10), (1, 60)] {
+        let mut driven = linked(Config::default());
+        beating(&mut driven, Duration::from_secs(3));
+        for _ in 0..outages {
+            for _ in 0..seconds {
+                assert_eq!(suspicions(&driven.run_for(Duration::from_secs(1))), []);
+                driven.hear(incarnation(2, 1));
+            }
+            beating(&mut driven, PERIOD);
+        }
+        assert_eq!(
+            suspicions(&driven.run_for(Duration::from_secs(5))),
+            [(incarnation(2, 1), true)],
+            "{outages} of {seconds} s"
+        );
+    }
+}
+
 #[test]
 fn heartbeats_go_to_voters_and_observers_unsequenced_and_to_no_client() {
     let mut driven = linked(Config::default());
