@@ -239,7 +239,7 @@ struct DeliveryRun<'a> {
 
 impl<'a> DeliveryRun<'a> {
     fn new(rung: Delivery, setup: &'a Setup, planted: Option<&PlantedBug>) -> Self {
-        let mut world = World::new(setup.seed);
+        let mut world = World::with_separate_randomness(setup.seed);
         let mut drawn = world.rng().fork();
         let faults = faults(rung, setup, &mut drawn);
         let exclude_after = millis([500, 1500, 3000][drawn.usize(0..3)]);

@@ -108,7 +108,7 @@ impl Scenario for DetectorScenario {
     fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let bug = chosen(&MUTANTS, planted);
         let algorithm = self.algorithm.unwrap_or((setup.seed % 3) as usize);
-        let mut world = World::new(setup.seed);
+        let mut world = World::with_separate_randomness(setup.seed);
         if bug == Some(DetectorMutant::AcksHeard) {
             world.set_ack_mutant();
         }

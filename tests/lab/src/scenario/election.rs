@@ -169,7 +169,7 @@ struct ElectionRun<'a> {
 
 impl<'a> ElectionRun<'a> {
     fn new(setup: &'a Setup, mode: ElectionMode, bug: Option<ElectionMutant>) -> Self {
-        let mut world = World::new(setup.seed);
+        let mut world = World::with_separate_randomness(setup.seed);
         let mut drawn = world.rng().fork();
         let by = if drawn.u32(0..3) == 0 { RankBy::Id } else { RankBy::Load };
         let pre_emption = drawn.u32(0..4) == 0;

@@ -108,7 +108,7 @@ struct BalancerRun<'a> {
 
 impl<'a> BalancerRun<'a> {
     fn new(setup: &'a Setup, bug: Option<Mutant>) -> Self {
-        let mut world = World::new(setup.seed);
+        let mut world = World::with_separate_randomness(setup.seed);
         let mut drawn = world.rng().fork();
         for name in &NAMES[..setup.nodes] {
             world.add_node(name, stack(bug));

@@ -97,7 +97,7 @@ impl Scenario for LinkScenario {
     }
 
     fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
-        let mut world = World::new(setup.seed);
+        let mut world = World::with_separate_randomness(setup.seed);
         let resend_after = match chosen(&MUTANTS, planted) {
             Some(LinkMutant::NeverResent) => Duration::from_secs(3600),
             Some(LinkMutant::Link(mutant)) => {

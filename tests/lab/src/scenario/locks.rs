@@ -93,7 +93,7 @@ impl Scenario for LocksScenario {
     }
 
     fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
-        let mut world = World::new(setup.seed);
+        let mut world = World::with_separate_randomness(setup.seed);
         for name in &NAMES[..setup.nodes] {
             world.add_node(name, stack(chosen(&MUTANTS, planted)));
         }

@@ -238,7 +238,7 @@ struct LogRun<'a> {
 
 impl<'a> LogRun<'a> {
     fn new(setup: &'a Setup, mutant: Option<Mutant>) -> Self {
-        let mut world = World::new(setup.seed);
+        let mut world = World::with_separate_randomness(setup.seed);
         let changes = Changes::new(setup.seed);
         let mut drawn = world.rng().fork();
         for name in &NAMES[..setup.nodes] {

@@ -169,7 +169,7 @@ impl Scenario for MapScenario {
 
     fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let bug = chosen(&MUTANTS, planted);
-        let mut world = World::new(setup.seed);
+        let mut world = World::with_separate_randomness(setup.seed);
         for name in &NAMES[..setup.nodes] {
             world.add_node(name, stack(bug));
         }

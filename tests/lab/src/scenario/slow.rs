@@ -58,7 +58,7 @@ impl Scenario for SlowScenario {
     }
 
     fn play(&self, setup: &Setup, _: Option<&PlantedBug>) -> RunResult {
-        let (mut world, mut counts) = (World::new(setup.seed), EventCounts::new());
+        let (mut world, mut counts) = (World::with_separate_randomness(setup.seed), EventCounts::new());
         for name in &NAMES[..setup.nodes] {
             world.add_node(name, Node::new(*name, 0, 8).has_replicated_log("data").stack().expect("a valid node"));
         }

@@ -131,7 +131,7 @@ struct VotersRun<'a> {
 
 impl<'a> VotersRun<'a> {
     fn new(setup: &'a Setup, mutant: Option<Mutant>) -> Self {
-        let mut world = World::new(setup.seed);
+        let mut world = World::with_separate_randomness(setup.seed);
         let mut drawn = world.rng().fork();
         let rungs = [Delivery::Uniform, Delivery::UniformFifo, Delivery::UniformCausal, Delivery::ReliableCausal];
         let rung = if mutant.is_some() { Delivery::Uniform } else { rungs[drawn.usize(0..rungs.len())] };

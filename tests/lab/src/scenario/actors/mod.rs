@@ -119,7 +119,8 @@ struct ActorsRun<'a> {
 
 impl<'a> ActorsRun<'a> {
     fn new(setup: &'a Setup, mutant: Option<Mutant>) -> Self {
-        let (mut world, users, counts) = (World::new(setup.seed), Users::default(), EventCounts::new());
+        let (mut world, users, counts) =
+            (World::with_separate_randomness(setup.seed), Users::default(), EventCounts::new());
         let has_jumps = setup.faults.has(FaultClass::Jump) && world.rng().u32(0..3) > 0;
         let mut run = ActorsRun { setup, world, mutant, users, counts, leaving: None, away: Vec::new(), has_jumps };
         for name in &NAMES[..FOUNDERS] {

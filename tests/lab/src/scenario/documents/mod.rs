@@ -227,7 +227,7 @@ struct DocumentsRun<'a> {
 
 impl<'a> DocumentsRun<'a> {
     fn new(setup: &'a Setup, bug: Option<StoreMutant>) -> Self {
-        let mut world = World::new(setup.seed);
+        let mut world = World::with_separate_randomness(setup.seed);
         let changes = Changes::new(setup.seed);
         let mut drawn = world.rng().fork();
         let history_max = if world.rng().bool() { 8 } else { 4096 };

@@ -66,7 +66,7 @@ impl Scenario for OverviewScenario {
     }
 
     fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
-        let mut world = World::new(setup.seed);
+        let mut world = World::with_separate_randomness(setup.seed);
         let copies = [1, 2, 2, 2, 3][world.rng().usize(0..5)];
         // With image tasks, broken links allow fewer answers of yes.
         let has_tasks = setup.seed % 2 == 1;

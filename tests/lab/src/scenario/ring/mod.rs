@@ -199,7 +199,7 @@ pub(super) struct RingRun<'a> {
 
 impl<'a> RingRun<'a> {
     fn new(setup: &'a Setup, bug: Option<RingMutant>) -> Self {
-        let mut world = World::new(setup.seed);
+        let mut world = World::with_separate_randomness(setup.seed);
         let changes = Changes::new(setup.seed);
         let mut drawn = world.rng().fork();
         let copies = world.rng().u8(2..=3);

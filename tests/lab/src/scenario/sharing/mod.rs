@@ -93,7 +93,7 @@ impl Scenario for SharingScenario {
     }
 
     fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
-        let (mut world, mut counts) = (World::new(setup.seed), EventCounts::new());
+        let (mut world, mut counts) = (World::with_separate_randomness(setup.seed), EventCounts::new());
         let result = run(&mut world, setup, chosen(MUTANTS, planted).unwrap_or_default(), &mut counts);
         let mut outcome = RunResult::from((world, result));
         outcome.counts.extend(counts.into_iter().filter(|(_, count)| *count > 0));

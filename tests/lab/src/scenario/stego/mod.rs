@@ -187,7 +187,7 @@ struct StegoRun<'a> {
 
 impl<'a> StegoRun<'a> {
     fn new(setup: &'a Setup, bug: Option<Mutant>) -> Self {
-        let mut world = World::new(setup.seed);
+        let mut world = World::with_separate_randomness(setup.seed);
         let mut drawn = world.rng().fork();
         for name in &NAMES[..setup.nodes] {
             world.add_node(name, stack(name, bug));
