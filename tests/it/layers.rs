@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
+use std::sync::LazyLock;
 
 /// Top-level modules and their layers. Unlisted modules have no layer yet.
 const LAYERS: &[(&str, u8)] = &[
@@ -129,9 +130,10 @@ fn code_only(source: &str) -> String {
         } else if rest.starts_with("'\"'") {
             3
         } else {
-            let c = rest.chars().next().expect("not at the end");
-            out.push(c);
-            at += c.len_utf8();
+            let plain = bytes[at + 1..].iter().position(|byte| matches!(byte, b'/' | b'r' | b'"' | b'\''));
+            let length = plain.map_or(rest.len(), |plain| plain + 1);
+            out.push_str(&rest[..length]);
+            at += length;
             continue;
         };
         at = blank_to(&mut out, at, at + end);
@@ -318,7 +320,10 @@ fn read(dir: &Path, module: &[String], found: &mut Vec<(String, Vec<String>, Str
     }
 }
 
-/// Returns path, module and text of all sources without those of tests.
+/// Path, module and text of all sources without those of tests.
+static SOURCES: LazyLock<Vec<(String, Vec<String>, String)>> = LazyLock::new(sources);
+static IMPORTS: LazyLock<Imports> = LazyLock::new(|| Imports::of(&SOURCES));
+
 fn sources() -> Vec<(String, Vec<String>, String)> {
     let mut files = Vec::new();
     read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &[], &mut files);
@@ -339,7 +344,7 @@ fn sources() -> Vec<(String, Vec<String>, String)> {
 #[test]
 fn imports_point_down_and_only_drivers_touch_the_machine() {
     let mut report = String::new();
-    for (path, module, source) in &sources() {
+    for (path, module, source) in SOURCES.iter() {
         let names: Vec<&str> = module.iter().map(String::as_str).collect();
         for fault in faults(&names, source) {
             report.push_str(&format!("{path}, {fault}\n"));
@@ -419,8 +424,8 @@ fn values_of_unknown_type_stay_in_component() {
     let untyped =
         |path: &str| path.split("::").any(|part| part == "Erased" || part == "Any" || part.starts_with("downcast"));
     let mut found = BTreeSet::new();
-    for (_, module, source) in sources() {
-        let (code, _) = without_tests(&code_only(&source));
+    for (_, module, source) in SOURCES.iter() {
+        let (code, _) = without_tests(&code_only(source));
         if module[0] != "component" && paths(&code).iter().any(|(_, path)| untyped(path)) {
             found.insert(module.join("::"));
         }
@@ -550,7 +555,7 @@ impl Imports {
 
 #[test]
 fn no_new_import_circle() {
-    let circles = Imports::of(&sources()).circles();
+    let circles = IMPORTS.circles();
     let member = |folder: &str, name: &&str| format!("{folder}::{name}");
     let known = CIRCLES.iter().map(|(folder, names)| names.iter().map(|name| member(folder, name)).collect());
     let known: Vec<BTreeSet<String>> = known.collect();
@@ -568,7 +573,7 @@ fn no_new_import_circle() {
 #[test]
 fn the_http_server_knows_none_of_its_fronts() {
     let is_server = |module: &[String]| module.starts_with(&["http".into(), "server".into()]);
-    let imports = Imports::of(&sources());
+    let imports = &*IMPORTS;
     let files: Vec<_> = imports.named.iter().filter(|(module, _)| is_server(module)).collect();
     assert!(!files.is_empty(), "the server was not found");
     for (module, paths) in files {

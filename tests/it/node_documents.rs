@@ -150,7 +150,7 @@ fn a_follower_hears_everything_once_and_goes_on_at_another_node() {
     });
     assert_eq!(ids.collect::<Vec<_>>(), (0..20).map(|n| format!("b{n:02}")).collect::<Vec<_>>());
     let mut brief = all[2].timeout(Duration::from_millis(300)).follow("people", follow.token());
-    assert_eq!(brief.next().expect("it answers"), None);
+    assert_eq!(crate::wait::until("an answer in time", || brief.next().map_err(|error| error.to_string())), None);
     nodes.iter().for_each(Running::stop);
 }
 

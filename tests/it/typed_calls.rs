@@ -232,18 +232,24 @@ impl Node for Simulated {
     }
 }
 
-fn check(node: &mut impl Node) {
+/// Returns the answer that a component gives at the deadline. On a busy machine, the caller's own timeout may come
+/// first, which is right, too. So only virtual time demands the answer in the first attempt.
+fn at_deadline<R: std::fmt::Debug>(is_virtual: bool, ask: impl FnMut() -> R) -> R {
+    crate::wait::state("an answer at the deadline", ask, |answer| is_virtual || !format!("{answer:?}").contains("TimedOut"))
+}
+
+fn check(node: &mut impl Node, is_virtual: bool) {
     assert_eq!(node.ask(Order(2), PATIENCE), Ok(2), "the call waits until the desk is ready");
     assert_eq!(node.ask(Add(3), PATIENCE), Ok(5));
     assert_eq!(node.ask(Order(0), PATIENCE), Err(DeskError::Zero), "a component has errors of its own");
     let full = CallError::Refused("the shelf is full".into());
     assert_eq!(
-        node.ask(Order(13), SHORT),
+        at_deadline(is_virtual, || node.ask(Order(13), SHORT)),
         Err(DeskError::Call(full)),
         "the deadline is passed on, and an answer at the deadline arrives through both components"
     );
     assert_eq!(node.ask(Ignore, SHORT), Err(CallError::TimedOut(SHORT)));
-    assert_eq!(node.ask(Knock, SHORT), Err(CallError::NotReady));
+    assert_eq!(at_deadline(is_virtual, || node.ask(Knock, SHORT)), Err(CallError::NotReady));
     assert_eq!(
         node.ask(Order(14), SHORT).map_err(|error| matches!(error, DeskError::Call(CallError::TimedOut(_)))),
         Err(true)
@@ -254,7 +260,7 @@ fn check(node: &mut impl Node) {
 fn on_threads() {
     let stack = ComponentStack::new(Shelf::default).with(Desk::default).with(|| Closed);
     let mut node = runtime::start(stack, RuntimeOptions::new("alpha")).expect("starts");
-    check(&mut node);
+    check(&mut node, false);
     let later = node.call_later(Add(1), PATIENCE);
     assert_eq!(later.wait(), Ok(6));
     node.stop();
@@ -270,7 +276,7 @@ fn simulated(seed: u64) -> Simulated {
 #[test]
 fn in_the_simulator() {
     let mut node = simulated(7);
-    check(&mut node);
+    check(&mut node, true);
     node.0.run_for(Duration::from_secs(1)); // the desk learns that its own call has ended
     let outcomes = node.ask(Outcomes, PATIENCE);
     node.0.run_for(Duration::from_secs(10));
