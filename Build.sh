@@ -20,10 +20,17 @@ TEXT
 }
 
 profile=${BUILD_PROFILE:-release}
-options=(--profile "$profile")
+options=(build --bin nodewright --profile "$profile") compiler=()
 case "${1:-}" in
     "") ;;
-    --small) use_small; options=(--profile demo --no-default-features --features 'cli,pages') profile=demo ;;
+    --small)
+        use_small
+        # As a program, the library compiles only what the command reaches: see `as_command` in src/lib.rs.
+        options=(rustc --lib --crate-type bin --profile demo --no-default-features --features 'cli,pages')
+        compiler=(-- --cfg as_command) profile=demo
+        # The vector code of this crate takes long to compile, and serves only handshakes.
+        RUSTFLAGS="${RUSTFLAGS:-} --cfg curve25519_dalek_backend=\"serial\""
+        ;;
     --) options+=("${@:2}") ;;
     -h | --help) usage; exit 0 ;;
     *) die "unknown argument '$1' (see ./Build.sh --help)" 2 ;;
@@ -36,7 +43,7 @@ target=$(host)
 # Without symbols: users run this binary, and nobody profiles it.
 RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" \
 CARGO_PROFILE_RELEASE_STRIP=symbols \
-    cargo build "${options[@]}" --locked --bin nodewright --target "$target" --target-dir target/static >&2
+    cargo "${options[@]}" --locked --target "$target" --target-dir target/static "${compiler[@]}" >&2
 mkdir -p "$(dirname "$BINARY")"
 install -m 755 "target/static/$target/$profile/nodewright" "$BINARY"
 say "built $BINARY ($(du -h "$BINARY" | cut -f1))"

@@ -382,6 +382,9 @@ pub mod topic;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use cli::main as command;
+// `Build.sh --small` compiles this file as a program. The compiler then generates no code for what only the API reaches.
+#[cfg(as_command)]
+use cli::main;
 
 /// The programs in the project's README compile. The package lacks that file, and its tests lack the feature `lab`.
 #[cfg(all(doctest, feature = "lab"))]
