@@ -1,0 +1,296 @@
+#!/usr/bin/env bash
+# The checks of `quick`, `run` and `long`. `checks.sh NAME` runs the function `check_NAME`.
+#
+# A command that fails makes its check fail, but the next commands still run. `|| exit` marks those that the rest needs.
+set -Euo pipefail
+failed=0
+trap 'failed=1; echo "FAILED: $BASH_COMMAND" >&2' ERR
+
+# Crates that the library may stand on without default features.
+DEPENDENCIES_MAX=76
+GUARANTEES=(best-effort best-effort.fifo reliable reliable.fifo reliable.causal uniform uniform.fifo uniform.causal
+    uniform.all-ack)
+HOST=$(rustc -vV | sed -n 's/^host: //p')
+TARGET=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+LAB=target/static/$HOST/worlds/examples/nodewright-lab
+PROMISES=tests/python/promises
+
+# Ends a check that this machine cannot run, or not completely.
+not_tested() {
+    echo "NOT TESTED: $1" | tee -a "$SUMMARY"
+    exit $((failed ? 1 : 77))
+}
+
+# --- sources ---
+
+clippy() { cargo clippy --locked "$@" -- --deny warnings; }
+
+check_format() { cargo fmt --all --check; }
+
+check_lints() {
+    clippy --workspace --all-targets
+    clippy --workspace --test lab
+    # Only a build without the laboratory shows the code that nobody else uses.
+    clippy
+    clippy --package nodewright-old-paths --features alone
+    clippy --package nodewright-outside --features alone
+}
+
+check_slim() {
+    clippy --no-default-features
+    clippy --no-default-features --features cli,pages # the small command of ./Run.sh
+    local count
+    count=$(cargo tree --no-default-features --edges normal --prefix none --locked | sed 's/ (\*)$//' | sort -u | wc -l)
+    echo "dependency tree without default features: $count crates (at most $DEPENDENCIES_MAX)"
+    [ "$count" -le "$DEPENDENCIES_MAX" ]
+}
+
+# Some code behind `cfg(not(feature = ..))` is compiled only here.
+check_without_http() { clippy --no-default-features --features cli,documents,ring; }
+
+check_manual() { RUSTDOCFLAGS="--deny warnings" cargo doc --no-deps --locked; }
+
+# Cargo locks its target folder, so clippy needs another one to run beside a build.
+check_quick_lints() { clippy --target-dir "$TARGET/quick" --lib --test it --test lab; }
+
+check_quick_tests() { cargo test --locked --no-fail-fast --lib --test it -- layers:: pinned released ${FILTER:+"$FILTER"}; }
+
+# --- the debug build ---
+
+check_tests() { cargo test --no-fail-fast; }
+
+check_under_load() {
+    cargo test --no-run || exit
+    local busy=()
+    for _ in 1 2; do
+        while :; do :; done &
+        busy+=($!)
+    done
+    for _ in 1 2 3; do check_tests; done
+    kill "${busy[@]}"
+}
+
+# need_programs PROGRAM PACKAGE..: installs Debian's packages, unless the machine has them.
+need_programs() {
+    local apt=(env DEBIAN_FRONTEND=noninteractive timeout 600 apt-get -qq -o DPkg::Lock::Timeout=120 --yes)
+    [ "$(id -u)" = 0 ] || apt=(sudo --non-interactive "${apt[@]}")
+    if ! dpkg --status "${@:2}" >/dev/null 2>&1; then
+        # One unreachable package source fails the update, but the other sources may have the programs.
+        "${apt[@]}" update || true
+        "${apt[@]}" install --no-install-recommends "${@:2}" >/dev/null || true
+    fi
+    command -v "$1"
+}
+
+need_chromium() { need_programs chromium chromium fonts-dejavu-core || not_tested "pages: Chromium cannot be installed"; }
+
+check_pages() {
+    need_chromium
+    cargo test --test it -- --ignored browser
+}
+
+check_nginx() {
+    need_programs nginx nginx curl openssl || true
+    cargo test --test it -- --ignored nginx_
+}
+
+check_threads() { cargo test --test it -- --ignored a_refresh_that; }
+
+# The tests install their packages into the target folder.
+check_python() {
+    python3 -c 'import venv, ensurepip' || not_tested "ruff, mongomock and the generated client: they need python3 with venv"
+    need_programs curl curl
+    local folder ruff=$PWD/target/ruff/bin/ruff
+    python3 -m venv target/ruff && target/ruff/bin/pip install --quiet ruff==0.17.8 || exit
+    # Each folder is a program of its own, whose modules import each other.
+    for folder in tests/python/*/; do
+        env --chdir "$folder" "$ruff" check --no-cache
+        env --chdir "$folder" "$ruff" format --no-cache --check --line-length 120
+    done
+    cargo test --test it -- --ignored --nocapture python_
+}
+
+# The command with the features of the tests, so that the library is not compiled once more.
+need_debug_build() { cargo build --locked --bins --examples || exit; }
+
+check_examples() {
+    need_debug_build
+    local example
+    for example in examples/*.rs; do
+        example=$(basename "$example" .rs)
+        if ! grep -qE "(check|run)\(\"$example\"" tests/it/examples.rs; then
+            echo "--- $example"
+            timeout 120 "$TARGET/debug/examples/$example"
+        fi
+    done
+}
+
+# --- the package and the promises ---
+
+# Unpacks the package into the folder PACKAGE, outside of the workspace.
+unpack() {
+    cargo package --locked --allow-dirty --no-verify || exit
+    PACKAGE=$(mktemp -d)
+    trap 'rm -rf "$PACKAGE"' EXIT
+    local version
+    version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
+    tar -xzf "$TARGET/package/nodewright-$version.crate" --strip-components=1 -C "$PACKAGE" || exit
+}
+
+need_python() { python3 -c 'import tomllib' || not_tested "the promises: they need Python 3.11"; }
+
+need_release() { git cat-file -e "$1^{commit}" || not_tested "the upgrade: this clone lacks $1 (git fetch --unshallow)"; }
+
+check_package() {
+    unpack
+    # The scripts among the examples need only a running ring.
+    if env --chdir "$PACKAGE" find . -name '*.sh' ! -path './examples/*' -o -path ./README.md | grep .; then
+        echo "these files need the checkout: add them to \`exclude\` in Cargo.toml"
+        failed=1
+    fi
+    local example
+    for example in $(sed -n 's/.*--example \([a-z_]*\).*/\1/p' src/package.md); do
+        ls "$PACKAGE/examples/$example.rs"
+    done
+    need_python
+    python3 "$PROMISES/public_api.py" --tree "$PACKAGE"
+}
+
+# Any dependency of a user's program can switch these features of serde_json on. In the checkout, they would also
+# compile the library a second time, and the laboratory.
+check_package_tests() {
+    unpack
+    ln -s "$PWD/tests" "$PACKAGE/tests" # the stored data of the unit tests
+    env --chdir "$PACKAGE" cargo test --locked --target-dir "$TARGET" --lib \
+        --features lab,serde_json/raw_value,serde_json/preserve_order,serde_json/arbitrary_precision \
+        -- service::documents http::
+}
+
+# `tests` opens the folders of all releases, and compares their bytes.
+check_promises() {
+    need_python
+    need_debug_build
+    python3 "$PROMISES/surface.py"
+    need_release ec0bfb9
+    python3 "$PROMISES/released_examples.py"
+    python3 "$PROMISES/rolling_upgrade.py"
+}
+
+check_releases() {
+    need_python
+    need_release c7e58cf
+    need_debug_build
+    python3 "$PROMISES/released_examples.py" --all
+    python3 "$PROMISES/rolling_upgrade.py" c7e58cf
+}
+
+# --- optimised builds ---
+
+# One build makes the command, the laboratory and its tests, so the crate is optimised only once.
+build_lab() { BUILD_PROFILE=$1 ./Build.sh -- --test lab --example nodewright-lab || exit; }
+
+# lab_tests PROFILE ARGUMENT..: the settings are those of ./Build.sh.
+lab_tests() {
+    build_lab "$1"
+    RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" CARGO_PROFILE_RELEASE_STRIP=symbols EXAMPLES_ARE_BUILT=yes \
+        cargo test --profile "$1" --locked --target "$HOST" --target-dir target/static --test lab -- "${@:2}"
+}
+
+check_optimised() { build_lab worlds; }
+
+check_lab() { lab_tests worlds --skip bench:: --skip soak:: --skip mutants::; }
+
+check_mutants() { lab_tests worlds --nocapture mutants::; }
+
+check_rare_mutants() { lab_tests worlds --ignored --nocapture mutants::; }
+
+check_models() { NODEWRIGHT_MODELS=full lab_tests worlds models::; }
+
+check_processes() {
+    lab_tests worlds bench:: soak::
+    need_chromium
+    lab_tests worlds --ignored browser --skip bench::
+}
+
+# worlds COUNT SCENARIO..: the seeds are the same in each run, so they guard against regressions only.
+worlds() {
+    local scenario
+    for scenario in "${@:2}"; do "$LAB" sim --scenario "$scenario" --seeds "0..$1"; done
+}
+
+# Goals are judged from 200 worlds on.
+check_seeds() {
+    build_lab worlds
+    worlds 200 "${GUARANTEES[@]}" "${GUARANTEES[@]/#/core.}" detector link log voters election overview documents ring \
+        stego sharing bank locks actors slow
+    "$LAB" sim --scenario voters --nodes 7 --seeds 0..200
+}
+
+check_more_seeds() {
+    build_lab worlds
+    worlds 500 "${GUARANTEES[@]}"
+    worlds 3000 "${GUARANTEES[@]/#/core.}"
+    worlds 1000 detector link log
+    worlds 300 voters election
+}
+
+check_hunt() {
+    build_lab worlds
+    "$LAB" sim --hunt --for 30m
+}
+
+check_fuzz() { tests/lab/fuzz/run.sh; }
+
+check_benchmarks() {
+    lab_tests release bench::
+    need_chromium
+    lab_tests release --ignored bench::
+}
+
+check_soak() {
+    build_lab release
+    "${LAB/worlds/release}" soak mesh --for 48s --every 12s
+}
+
+# --- what users run ---
+
+# Uses the command of the last ./Build.sh.
+meshes() {
+    ./Run.sh --for 20s
+    if (. docker/engine.sh && find_engine); then
+        docker/faults.sh
+        docker/ring.sh
+    else
+        ./Run.sh --for 20s --local --kill 3@4s --restart 3@8s --pause 4@10s..14s
+        not_tested "containers: no engine answers, so the mesh ran as processes"
+    fi
+}
+
+check_mesh() {
+    build_lab worlds
+    meshes
+}
+
+check_full_build() {
+    ./Build.sh || exit
+    meshes
+}
+
+check_recipes() {
+    unshare --net --mount true || not_tested "the operator's recipes: network namespaces need root"
+    need_programs ip iproute2 curl openssl
+    ./Build.sh || exit
+    python3 tests/python/recipes/follow.py target/image/nodewright
+}
+
+check_first_mesh() {
+    CLONE=$(mktemp -d)
+    trap 'rm -rf "$CLONE"' EXIT
+    git clone --quiet . "$CLONE" && cargo fetch --locked || exit
+    local began=$SECONDS line
+    "$CLONE/Run.sh" --for 20s 2>&1 | while read -r line; do echo "$((SECONDS - began)) s  $line"; done | tee "$CLONE/log"
+    grep --max-count 1 'received message' "$CLONE/log" | sed 's/^/first message after /' >>"$SUMMARY"
+}
+
+"check_$1"
+exit "$failed"

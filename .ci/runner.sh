@@ -1,0 +1,68 @@
+# shellcheck shell=bash
+# Runs the checks of `checks.sh` as steps: each with a time limit, each once, and also after another has failed.
+# Source this file, and then call `select_steps`, `step` for each check, and `finish`.
+set -euo pipefail
+SCRIPT=$(realpath "$0")
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+exec </dev/null
+export CARGO_TERM_COLOR=never PYTHONDONTWRITEBYTECODE=1
+
+if [[ "${1:-}" =~ ^(-h|--help)$ ]]; then
+    sed -n '2,/^[^#]/s/^# \?//p' "$SCRIPT"
+    sed -n 's/^ *step \([a-z_]*\) [0-9]* *# \(.*\)/  \1\t\2/p' "$SCRIPT" | expand -t 16
+    exit
+fi
+
+SCRATCH=$(mktemp -d)
+export SUMMARY=$SCRATCH/summary
+: >"$SUMMARY"
+selected=()
+# shellcheck disable=SC2046
+stop_jobs() { kill $(jobs -p) 2>/dev/null || true; }
+trap 'stop_jobs; rm -rf "$SCRATCH"' EXIT
+
+# Runs only these steps. Without names, all steps run.
+select_steps() {
+    local name
+    for name in "$@"; do
+        grep -q "^ *step $name " "$SCRIPT" || { echo "no step '$name'; nothing was run: see $0 --help" >&2 && exit 2; }
+    done
+    selected=("$@")
+}
+
+# step NAME MINUTES: runs the function `check_NAME`.
+step() {
+    local name=$1 minutes=$2 began=$SECONDS status=0 result
+    [[ ${#selected[@]} -eq 0 || " ${selected[*]} " == *" $name "* ]] || return 0
+    printf '\n=== %s ===\n' "$name"
+    # Without job control, a background job would ignore SIGINT, which tests send to their nodes.
+    set -m
+    timeout --kill-after 30 "${minutes}m" bash .ci/checks.sh "$name" &
+    set +m
+    wait $! || status=$?
+    case $status in
+        0) result=ok ;;
+        77) result="NOT RUN" ;;
+        124) result="FAILED: no end after $minutes minutes" ;;
+        *) result=FAILED ;;
+    esac
+    printf '%-14s %5d s  %s\n' "$name" $((SECONDS - began)) "$result" >>"$SUMMARY"
+}
+
+# Runs a function with steps beside the next steps, on the processor time that those leave.
+beside() {
+    { trap stop_jobs EXIT && renice -n 10 -p "$BASHPID" >/dev/null && "$1"; } >"$SCRATCH/beside" 2>&1 &
+    BESIDE=$!
+}
+
+# Waits for the steps of `beside`, and prints their output.
+join() {
+    wait "$BESIDE" || echo "the steps in the background have FAILED" >>"$SUMMARY"
+    cat "$SCRATCH/beside"
+}
+
+finish() {
+    printf '\n=== summary after %d s ===\n' "$SECONDS"
+    cat "$SUMMARY"
+    ! grep -q FAILED "$SUMMARY"
+}
