@@ -16,6 +16,8 @@ use std::time::Duration;
 const FALL_NOTICED: u64 = 500;
 /// Shortest time between a crash of the chaos phase and the restart.
 const DOWN_MIN: Duration = Duration::from_millis(10);
+/// Longest delay of a frame after [`World::heal`].
+const HEALED_DELAY_MAX: Duration = Duration::from_millis(2);
 /// Time after which a restarted node counts as ready, if the test has set no ready check.
 const READY_AFTER: Duration = Duration::from_secs(5);
 
@@ -224,8 +226,9 @@ impl World {
     pub fn heal(&mut self) {
         self.ensure_started();
         self.phase += self.phase % 2;
-        let delay = self.faults.delay;
-        self.faults = FaultPlan { delay: (delay.0, delay.1.min(Duration::from_millis(2))), ..FaultPlan::none() };
+        let (shortest, longest) = self.faults.delay;
+        self.faults =
+            FaultPlan { delay: (shortest.min(HEALED_DELAY_MAX), longest.min(HEALED_DELAY_MAX)), ..FaultPlan::none() };
         self.network.unblock_all();
         self.network.partitions.clear();
         for node in 0..self.nodes.len() {

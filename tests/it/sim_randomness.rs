@@ -53,3 +53,13 @@ fn with_separate_randomness_more_messages_move_no_partition() {
         assert_ne!(few, more, "seed {seed}");
     }
 }
+
+#[test]
+fn a_network_whose_shortest_delay_is_long_can_be_healed() {
+    let mut world = chat(World::new(0), 1);
+    world.set_faults(FaultPlan { delay: (Duration::from_millis(20), Duration::from_millis(40)), ..FaultPlan::none() });
+    world.heal();
+    let before = world.counts()["frames"];
+    world.run_for(Duration::from_secs(5));
+    assert!(world.counts()["frames"] > before);
+}

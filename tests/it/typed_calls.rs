@@ -235,7 +235,9 @@ impl Node for Simulated {
 /// Returns the answer that a component gives at the deadline. On a busy machine, the caller's own timeout may come
 /// first, which is right, too. So only virtual time demands the answer in the first attempt.
 fn at_deadline<R: std::fmt::Debug>(is_virtual: bool, ask: impl FnMut() -> R) -> R {
-    crate::wait::state("an answer at the deadline", ask, |answer| is_virtual || !format!("{answer:?}").contains("TimedOut"))
+    crate::wait::state("an answer at the deadline", ask, |answer| {
+        is_virtual || !format!("{answer:?}").contains("TimedOut")
+    })
 }
 
 fn check(node: &mut impl Node, is_virtual: bool) {

@@ -49,8 +49,8 @@ fn components_call_each_other_and_deadlines_are_kept() {
                     for (call, to) in [(1, "answerer"), (0, "answerer"), (2, "nobody")] {
                         let answered = move |answer| Signal::Answered(call, None, answer);
                         // Only the call without an answer may reach its deadline.
-let timeout = Duration::from_millis(if call == 0 { 10 } else { 120_000 });
-cx.call_any(question(to, call), cx.now() + timeout, answered);
+                        let timeout = Duration::from_millis(if call == 0 { 10 } else { 120_000 });
+                        cx.call_any(question(to, call), cx.now() + timeout, answered);
                     }
                 }
                 Input::Signal(Signal::Answered(call, _, answer)) => {
