@@ -179,8 +179,7 @@ impl Applier {
 #[cfg(feature = "lab")]
 impl Drop for Applier {
     fn drop(&mut self) {
-        // A panic may have interrupted a change.
-        self.state.iter().filter(|_| !std::thread::panicking()).for_each(ReplicatedState::check_invariants);
+        self.state.iter().for_each(ReplicatedState::check_invariants);
     }
 }
 

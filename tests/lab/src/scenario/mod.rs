@@ -80,11 +80,14 @@ pub trait Scenario: Send + Sync {
 
     /// Plays the scenario, and also checks the [`invariants`] inside its components.
     fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
-        let (played, broken) = invariants::watch(|| catch_unwind(AssertUnwindSafe(|| self.play(setup, planted))));
+        let (played, mut broken) = invariants::watch(|| catch_unwind(AssertUnwindSafe(|| self.play(setup, planted))));
         let mut outcome = match played {
             Ok(outcome) => outcome,
             Err(panic) if broken.is_empty() => resume_unwind(panic),
-            Err(_) => RunResult { result: Ok(()), counts: EventCounts::new(), trace: SimTrace::default() },
+            Err(_) => {
+                broken.iter_mut().for_each(|(_, details)| details.push_str("; the world has also panicked"));
+                RunResult { result: Ok(()), counts: EventCounts::new(), trace: SimTrace::default() }
+            }
         };
         // A broken invariant is nearest to the cause. But a planted bug names the check that must find it.
         let all = broken.into_iter().map(|(name, details)| Violation::new(name, details)).chain(outcome.result.err());
