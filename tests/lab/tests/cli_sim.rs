@@ -22,7 +22,7 @@ pub fn arguments(replay: &Value) -> Vec<String> {
     let text = replay
         .as_str()
         .expect("a command")
-        .strip_prefix("cargo run --release -p nodewright-lab -- sim ")
+        .strip_prefix("cargo run --profile worlds -p nodewright-lab -- sim ")
         .expect("of this program");
     text.split(' ').map(str::to_owned).collect()
 }

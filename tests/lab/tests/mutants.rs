@@ -4,10 +4,11 @@
 //! The bugs of the transport's gate are in builds for tests alone, and stand
 //! beside their tests in `src/transport/planted`.
 //!
-//! One table: `cargo test --test lab mutants -- --nocapture` shows it.
+//! One table: `cargo test --profile worlds --test lab mutants -- --nocapture` shows it.
 
-use nodewright::sim::{ParallelRun, RunResult, Setup};
-use nodewright_lab::scenario;
+use nodewright::sim::Setup;
+use nodewright_lab::scenario::{self, PlantedBug};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// A mutant and the check that detected it.
 pub struct Row {
@@ -233,62 +234,78 @@ const SIMULATED: &[(&str, &str, &str)] = &[
     ("reliable: watermarks never fall", "reliable", "offers-again"),
 ];
 
-/// Most seeds that a bug may take.
-const SEEDS_MAX: u64 = 4000;
+/// So many worlds must find each bug. For a rarer bug, add a setup below, or a schedule to its scenario.
+const WORLDS_MAX: u64 = 50;
+/// So many worlds with the default setup must find the bugs of [`SETUPS`].
+const ORDINARY_WORLDS_MAX: u64 = 4000;
 
-/// Start seeds for mutants that few worlds detect; all earlier seeds pass.
-/// If the failing seed changes, the search takes longer but finds another seed.
-const FROM: &[(&str, &str, u64)] = &[
-    ("link", "earlier-life-heard", 359),
-    ("uniform", "amnesiac-acks", 305),
-    ("detector.fixed", "one-opinion-ends", 61),
-    ("log", "lease-read", 51),
-    ("log", "segment-torn", 45),
-    ("documents", "lease-read", 12),
-    ("documents", "applied-twice", 14),
-    ("documents", "unique-blind", 14),
-    ("documents", "snapshot-unsynced", 25),
-    ("ring", "stores-broken-stream", 207),
-    ("ring", "never-settles", 63),
-    ("ring", "ack-before-sync", 20),
-    ("sharing", "late-view-dropped", 23),
-    ("election.textbook", "epoch-not-persisted", 16),
-    ("stego", "no-fence", 55),
-    ("stego", "recorded-twice", 1683),
-    ("voters", "first-copy", 124),
-    ("bank", "lease-read", 23),
-    ("locks", "valid-from-reply", 8),
-    ("actors", "fence-ignored", 96),
-    ("actors", "timers-early", 141),
-    ("sharing", "grant-resets-count", 78),
+/// Scenario, bug, and a setup in which its case is frequent.
+const SETUPS: &[(&str, &str, &str)] = &[
+    ("uniform", "first-copy", "--faults partition,crash --operations 160 --chaos 1"),
+    ("uniform", "amnesiac-acks", "--faults partition,crash --operations 160 --chaos 1"),
+    ("uniform", "unjoined-witness", "--nodes 3 --faults partition,crash --operations 160 --chaos 1"),
+    ("uniform", "votes-end-at-once", "--nodes 3 --faults partition --operations 200 --chaos 1"),
+    ("core.uniform", "first-copy", "--nodes 3 --operations 300"),
+    ("core.uniform", "amnesiac-acks", "--nodes 3 --operations 300 --chaos 20"),
+    ("reliable.fifo", "on-arrival", "--operations 100 --chaos 30"),
+    ("log", "lease-read", "--nodes 3 --operations 80 --chaos 50"),
+    ("log", "segment-torn", "--faults crash --operations 100 --chaos 50"),
+    ("documents", "applied-twice", "--nodes 3 --operations 40"),
+    ("documents", "half-a-batch", "--nodes 1 --faults none --operations 60 --chaos 20"),
+    ("documents", "one-replica-differs", "--nodes 3 --faults none --operations 60 --chaos 20"),
+    ("documents", "snapshot-unsynced", "--nodes 3 --faults crash --operations 60 --chaos 50"),
+    ("bank", "lease-read", "--nodes 3 --operations 80 --chaos 50"),
+    ("stego", "no-fence", "--nodes 3 --faults partition,pause --operations 40"),
+    ("sharing", "repetition-applied", "--nodes 3 --faults loss,cut,delay,pause"),
+    ("sharing", "late-view-dropped", "--nodes 3 --faults loss,cut,delay,pause"),
+    ("locks", "renewal-unchecked", "--nodes 3 --faults delay,loss,pause,partition --operations 60"),
+    ("locks", "valid-from-reply", "--nodes 3 --faults partition --operations 100 --chaos 50"),
+    ("actors", "fence-ignored", "--nodes 3 --faults jump --chaos 50"),
+    ("actors", "timers-early", "--faults delay,loss --chaos 50"),
 ];
 
-fn simulated() -> Vec<Row> {
-    let row = |(property, what, mutant): &(&'static str, &str, &str)| {
-        let scenario = scenario::find(what).expect("a shipped scenario");
-        let planted = scenario.mutants().iter().find(|planted| planted.name == *mutant);
-        let planted = planted.unwrap_or_else(|| panic!("{what} has no bug {mutant}"));
-        // The mutant must violate this property; other violations do not count.
-        let run = |seed| {
-            let mut outcome: RunResult = scenario.run(&Setup::default().seeded(seed), Some(planted));
-            if !outcome.violates(planted.property) {
-                outcome.result = Ok(());
-            }
-            outcome
-        };
-        let from = FROM.iter().find(|it| (it.0, it.1) == (*what, *mutant)).map_or(0, |it| it.2);
-        let tally = ParallelRun { until_first_bad: true, ..ParallelRun::of(from..from + SEEDS_MAX) }.run(run);
-        let (seed, _) = tally
-            .first_bad
-            .unwrap_or_else(|| panic!("{what} --mutant {mutant}: '{}' held in {SEEDS_MAX} worlds", planted.property));
-        Row {
-            property,
-            mutant: format!("{} ({mutant})", planted.about),
-            caught_by: format!("nodewright sim --scenario {what}"),
-            needed: format!("{} seeds", seed + 1),
-        }
+/// Searches a world that violates the bug's own property, and is right without the bug. Returns the bug and the seed.
+fn search(what: &str, mutant: &str, setup: Setup, worlds: u64) -> Result<(PlantedBug, u64), String> {
+    let scenario = scenario::find(what)?;
+    let planted = scenario.mutants().iter().find(|planted| planted.name == mutant);
+    let planted = planted.ok_or_else(|| format!("{what} has no bug {mutant}"))?;
+    let shows_it = |seed: &u64| {
+        // A bug may also cause a panic, which proves nothing about the check.
+        let outcome = catch_unwind(AssertUnwindSafe(|| scenario.run(&setup.seeded(*seed), Some(planted))));
+        outcome.is_ok_and(|outcome| outcome.violates(planted.property))
     };
-    SIMULATED.iter().map(row).collect()
+    let missed = || format!("{what} --mutant {mutant}: '{}' held in {worlds} worlds", planted.property);
+    let seed = (0..worlds).find(shows_it).ok_or_else(missed)?;
+    let unplanted = scenario.run(&setup.seeded(seed), None).result;
+    unplanted.map_err(|violation| format!("{what} {} fails without a bug: {violation}", setup.seeded(seed)))?;
+    Ok((*planted, seed))
+}
+
+fn simulated() -> Vec<Row> {
+    let (mut rows, mut failures) = (Vec::new(), Vec::new());
+    for (property, what, mutant) in SIMULATED {
+        let setup = SETUPS.iter().find(|it| (it.0, it.1) == (*what, *mutant)).map_or("", |it| it.2);
+        match search(what, mutant, setup.parse().expect("a setup"), WORLDS_MAX) {
+            Ok((planted, seed)) => rows.push(Row {
+                property,
+                mutant: format!("{} ({mutant})", planted.about),
+                caught_by: format!("nodewright-lab sim --scenario {what} {setup}"),
+                needed: format!("{} seeds", seed + 1),
+            }),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    assert!(failures.is_empty(), "{failures:#?}");
+    rows
+}
+
+#[test]
+#[ignore = "takes minutes: `.ci/long rare_mutants` runs it"]
+fn ordinary_worlds_find_the_bugs_that_have_a_setup() {
+    for (what, mutant, _) in SETUPS {
+        let (_, seed) = search(what, mutant, Setup::default(), ORDINARY_WORLDS_MAX).unwrap();
+        println!("{what} --mutant {mutant}: {} seeds", seed + 1);
+    }
 }
 
 /// The properties that no row is about.
@@ -297,7 +314,6 @@ fn without_row(properties: &[&'static str], rows: &[Row]) -> Vec<&'static str> {
 }
 
 #[test]
-#[ignore = "takes minutes in a debug build: run it with --release -- --ignored mutants"]
 fn every_property_has_a_planted_bug_that_it_catches() {
     let rows: Vec<Row> = PROVIDERS.iter().flat_map(|provider| provider()).collect();
     println!("\n| property | planted bug | caught by | needed |\n|---|---|---|---|");

@@ -24,7 +24,7 @@ pub(super) fn simulation(input: &[u8]) {
     };
     if let Err(violation) = scenario.run(&setup, None).result {
         panic!(
-            "{violation}\nreplay: cargo run --release -p nodewright-lab -- sim --scenario {} {setup}",
+            "{violation}\nreplay: cargo run --profile worlds -p nodewright-lab -- sim --scenario {} {setup}",
             scenario.name()
         );
     }

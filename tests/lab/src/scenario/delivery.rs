@@ -7,7 +7,7 @@
 //! In a quarter of the uniform worlds, nodes restart in turn without a disk, as fast as they can join,
 //! while others are partitioned. This reveals whether acknowledgements count although their sender lost its state.
 //!
-//! Half of the reliable and uniform worlds end with a rare schedule: see [`episodes`].
+//! Reliable and uniform worlds end with rare schedules, on average one for 40 calls: see [`episodes`].
 
 mod episodes;
 
@@ -232,8 +232,8 @@ struct DeliveryRun<'a> {
     listens: Option<(usize, Option<usize>)>,
     /// The observer and its sync source.
     observer: Option<(NodeIndex, NodeIndex)>,
-    /// The faults of the chaos phase, if an episode follows.
-    episode: Option<FaultPlan>,
+    /// The faults of the chaos phase, once for each episode that follows.
+    episodes: Vec<FaultPlan>,
     counts: EventCounts,
 }
 
@@ -253,11 +253,12 @@ impl<'a> DeliveryRun<'a> {
         });
         let (joins, changes) = (drawn.usize(0..=setup.calls), drawn.usize(0..=setup.calls));
         let listens = (drawn.u32(0..3) == 0).then(|| (joins, drawn.bool().then_some(joins.max(changes))));
-        let episode = (drawn.bool() && episodes::is_possible(rung.guarantee(), setup)).then(|| faults.clone());
+        let chances = if episodes::is_possible(rung.guarantee(), setup) { setup.calls.div_ceil(20) } else { 0 };
+        let episodes = (0..chances).filter(|_| drawn.bool()).map(|_| faults.clone()).collect();
         world.run_for(millis(100));
         world.set_faults(faults);
         let (via, counts) = (rung.kind(), EventCounts::new());
-        DeliveryRun { rung, via, setup, stack, exclude_after, world, listens, observer: None, episode, counts }
+        DeliveryRun { rung, via, setup, stack, exclude_after, world, listens, observer: None, episodes, counts }
     }
 
     /// Starts the observer. Returns it with its sync source.
@@ -294,7 +295,7 @@ impl<'a> DeliveryRun<'a> {
         }
         self.world.heal();
         self.world.restart_all();
-        if let Some(faults) = self.episode.take() {
+        while let Some(faults) = self.episodes.pop() {
             self.episode(&faults);
         }
     }

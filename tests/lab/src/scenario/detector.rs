@@ -118,6 +118,13 @@ impl Scenario for DetectorScenario {
         let mut drawn = world.rng().fork();
         let faults = setup.draw(&mut drawn, setup.nodes - 2);
         let slow = drawn.bool() && setup.faults.has(FaultClass::Delay);
+        if drawn.u32(0..4) == 0 && setup.faults.has(FaultClass::Partition) {
+            // One node misses a peer for longer than an exclusion takes, while all others hear it.
+            world.run_for(millis(1000));
+            world.block(NodeIndex(0), NodeIndex(1));
+            world.run_for(millis(7000));
+            world.unblock(NodeIndex(0), NodeIndex(1));
+        }
         world.set_faults(faults);
         world.run_for(setup.chaos(millis(8000)));
         world.heal();

@@ -209,6 +209,9 @@ impl<'a> ElectionRun<'a> {
             self.load(node);
             let pause = Duration::from_nanos(self.world.rng().u64(0..=longest));
             self.world.run_for(pause);
+            if self.setup.faults.has(FaultClass::Crash) && self.world.rng().u32(0..40) == 0 {
+                super::chaos::crash_all(&mut self.world, &mut self.counts);
+            }
         }
     }
 

@@ -103,11 +103,11 @@ impl Scenario for LocksScenario {
         let mut users = LockUsers { has_true_clocks: faults.jumps.is_none(), ..LockUsers::default() };
         world.run_for(millis(4000));
         world.set_faults(faults);
-        let end = world.now() + setup.chaos(millis(400)) * setup.calls as u32;
-        while world.now() < end {
-            world.all().for_each(|node| users.act(&mut world, node));
-            world.run_for(STEP);
-            users.collect(&mut world);
+        for _ in 0..setup.calls {
+            users.act_for(&mut world, setup.chaos(millis(400)));
+            if setup.faults.has(FaultClass::Partition) && world.rng().u32(0..20) == 0 {
+                users.delay_last_reply(&mut world);
+            }
         }
         let ended = users.finish(&mut world);
         let judged = users.tokens_rise().and(users.writes_exclude()).and(users.early.map_or(ended, Err));
@@ -151,6 +151,32 @@ struct LockUsers {
 impl LockUsers {
     fn count(&mut self, what: &'static str) {
         *self.counts.entry(what).or_insert(0) += 1;
+    }
+
+    fn act_for(&mut self, world: &mut World, time: Duration) {
+        let end = world.now() + time;
+        while world.now() < end {
+            world.all().for_each(|node| self.act(world, node));
+            world.run_for(STEP);
+            self.collect(world);
+        }
+    }
+
+    /// A holder gets the reply to its renewal late, and no further renewal gets through. It keeps its lock meanwhile.
+    fn delay_last_reply(&mut self, world: &mut World) {
+        let Some((&holder, _)) = self.current.iter().find(|(_, own)| self.holdings[**own].is_valid(world)) else {
+            return;
+        };
+        let others = Vec::from_iter(world.all().filter(|node| *node != holder));
+        for (is_deaf, time) in [(true, millis(world.rng().u64(300..700))), (false, 2 * TTL)] {
+            let ways = others.iter().map(|other| if is_deaf { (*other, holder) } else { (holder, *other) });
+            ways.clone().for_each(|(from, to)| world.block(from, to));
+            super::chaos::run_sliced(world, time, STEP, |world| {
+                others.iter().for_each(|node| self.act(world, *node));
+                self.collect(world);
+            });
+            ways.for_each(|(from, to)| world.unblock(from, to));
+        }
     }
 
     fn act(&mut self, world: &mut World, node: NodeIndex) {

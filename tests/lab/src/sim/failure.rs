@@ -26,7 +26,10 @@ impl ReplayCommand<'_> {
     /// Returns the command line that replays `setup`.
     pub(super) fn replay(&self, setup: &Setup) -> String {
         let mutant = self.planted.map(|planted| format!(" --mutant {}", planted.name)).unwrap_or_default();
-        format!("cargo run --release -p nodewright-lab -- sim --scenario {} {setup}{mutant}", self.scenario.name())
+        format!(
+            "cargo run --profile worlds -p nodewright-lab -- sim --scenario {} {setup}{mutant}",
+            self.scenario.name()
+        )
     }
 }
 

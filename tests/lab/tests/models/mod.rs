@@ -4,7 +4,7 @@
 //! `NODEWRIGHT_MODELS=full` checks all scopes; use a release build:
 //!
 //! ```text
-//! NODEWRIGHT_MODELS=full cargo test --release --test lab models:: -- --nocapture
+//! NODEWRIGHT_MODELS=full cargo test --profile worlds --test lab models:: -- --nocapture
 //! ```
 //!
 //! **Code under test.** The models run production code: the delivery core with its ordering, adapter and codec,

@@ -158,6 +158,7 @@ impl<'a> ActorsRun<'a> {
             joins.iter().filter(|at| **at == step).for_each(|_| self.join());
             if leaves.contains(&step) && self.leaving.is_none() {
                 let node = NodeIndex(self.world.rng().usize(..) % self.world.len());
+                self.users.remind_all(&self.world, node);
                 let handed_over = self.world.handle(node).actors::<Tab>().hand_over_async(millis(3000));
                 self.leaving = Some((node, Awaited::new(handed_over)));
             }
@@ -189,9 +190,13 @@ impl<'a> ActorsRun<'a> {
         others.iter().for_each(|other| self.world.block(*other, host));
         self.wait(10);
         self.world.advance_clock(hasty, millis(LEASE_MAX_MS + 100));
+        let (writer, reader) = if self.world.rng().bool() { (hasty, host) } else { (host, hasty) };
+        if writer == host {
+            self.wait(20); // only a write after the move meets the fence
+        }
         for _ in 0..self.world.rng().u32(2..6) {
             self.wait(12);
-            self.users.write_and_read(&self.world, hasty, host);
+            self.users.write_and_read(&self.world, writer, reader);
         }
         others.iter().for_each(|other| self.world.unblock(*other, host));
         self.count("ousted");

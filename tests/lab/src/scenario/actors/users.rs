@@ -92,6 +92,15 @@ impl Users {
         }
     }
 
+    /// Sets a timer of each key, so that a move has timers to take along.
+    pub(super) fn remind_all(&mut self, world: &World, node: NodeIndex) {
+        for key in 0..KEYS.len() {
+            let (sender, asked, timeout) = (world.incarnation(node), world.now(), millis(2000));
+            let order = Order::Remind(self.calls.len() as u32 + 1);
+            self.begin(UserCall { sender, key, order, manner: Manner::Ask, timeout, asked, ended: None }, world, node);
+        }
+    }
+
     fn begin(&mut self, call: UserCall, world: &World, node: NodeIndex) {
         let (tabs, key) = (world.handle(node).actors::<Tab>(), KEYS[call.key]);
         let answer = match (call.manner, call.order) {

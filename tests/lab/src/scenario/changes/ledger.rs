@@ -156,6 +156,10 @@ impl StateMachine for Watched {
         self.machine.restore(index, snapshot)
     }
 
+    fn check_invariants(&self) {
+        self.machine.check_invariants();
+    }
+
     fn hash(&self) -> u64 {
         self.machine.hash()
     }

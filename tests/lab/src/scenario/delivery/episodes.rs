@@ -46,7 +46,7 @@ impl DeliveryRun<'_> {
             self.lose_cause(&voters);
         } else {
             let crashes = self.setup.faults.has(FaultClass::Crash);
-            match self.world.rng().u32(0..3) {
+            match self.world.rng().u32(0..4) {
                 0 if crashes => self.last_copy(&voters),
                 1 if crashes && voters.len() == 5 => self.forget_acknowledged(&voters),
                 _ => self.all_against_all(&voters),

@@ -128,6 +128,17 @@ impl RingUsers {
         self.say(world, at, file, RingOperation::Push(nth), bytes.into());
     }
 
+    /// Breaks a stream off behind its first extent. No later push or restart of its node will end it in passing.
+    pub(super) fn break_off_last_push(&mut self, world: &mut World) {
+        let (at, content) = (NodeIndex(world.rng().usize(0..self.nodes)), vec![7; 2 * EXTENT_BYTES]);
+        let mut bytes = streamed(FILES[0], &content);
+        bytes.truncate(bytes.len() - 1000);
+        let all = self.contents.entry(FILES[0]).or_default();
+        all.push(PushedContent { bytes: content.into(), acknowledged: None });
+        let nth = all.len() - 1;
+        self.say(world, at, FILES[0], RingOperation::Push(nth), bytes.into());
+    }
+
     fn say(&mut self, world: &mut World, at: NodeIndex, file: &'static str, what: RingOperation, bytes: Bytes) {
         let pending = world.call_later(at, Talk(bytes), TIMEOUT);
         self.open.push(PendingRingCall { pending, file, what });
