@@ -186,14 +186,17 @@ check_releases() {
 
 # --- optimised builds ---
 
-# One build makes the command, the laboratory and its tests, so the crate is optimised only once.
-build_lab() { BUILD_PROFILE=$1 ./Build.sh -- --test lab --example nodewright-lab || exit; }
+# lab_cargo COMMAND PROFILE ARGUMENT..: the settings are those of ./Build.sh, so the crate is optimised only once.
+lab_cargo() {
+    RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" CARGO_PROFILE_RELEASE_STRIP=symbols EXAMPLES_ARE_BUILT=yes \
+        cargo "$1" --profile "$2" --locked --target "$HOST" --target-dir target/static --test lab "${@:3}"
+}
 
-# lab_tests PROFILE ARGUMENT..: the settings are those of ./Build.sh.
+build_lab() { lab_cargo build "$1" --example nodewright-lab || exit; }
+
 lab_tests() {
     build_lab "$1"
-    RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" CARGO_PROFILE_RELEASE_STRIP=symbols EXAMPLES_ARE_BUILT=yes \
-        cargo test --profile "$1" --locked --target "$HOST" --target-dir target/static --test lab -- "${@:2}"
+    lab_cargo test "$1" -- "${@:2}"
 }
 
 check_optimised() { build_lab worlds; }
@@ -267,7 +270,7 @@ meshes() {
 }
 
 check_mesh() {
-    build_lab worlds
+    BUILD_PROFILE=worlds ./Build.sh -- --test lab || exit
     meshes
 }
 

@@ -49,9 +49,9 @@ step() {
     printf '%-14s %5d s  %s\n' "$name" $((SECONDS - began)) "$result" >>"$SUMMARY"
 }
 
-# Runs a function with steps beside the next steps, on the processor time that those leave.
+# Runs a function with steps beside the next steps.
 beside() {
-    { trap stop_jobs EXIT && renice -n 10 -p "$BASHPID" >/dev/null && "$1"; } >"$SCRATCH/beside" 2>&1 &
+    { trap stop_jobs EXIT && "$1"; } >"$SCRATCH/beside" 2>&1 &
     BESIDE=$!
 }
 

@@ -10,10 +10,12 @@ use serde_json::{Value, json};
 /// A world with a partition, a crash, suspicions and pauses.
 fn eventful() -> Trace {
     let scenario = scenario::find("uniform.causal").expect("a shipped scenario");
-    let outcome = scenario.run(&Setup::default().seeded(16), None);
-    for what in ["partitions", "crashes", "pauses", "suspicion"] {
-        assert!(outcome.counts[what] > 0, "choose another seed: {what}");
-    }
+    let mut worlds = (0..200).map(|seed| scenario.run(&Setup::default().seeded(seed), None));
+    let wanted = ["partitions", "crashes", "pauses", "suspicion", "frames lost"];
+    let outcome = worlds.find(|it| {
+        wanted.iter().all(|what| it.counts.contains_key(what)) && !it.counts.contains_key("listeners joined")
+    });
+    let outcome = outcome.expect("one of these worlds has all that, and no observer");
     record(&outcome.trace, "an eventful world")
 }
 

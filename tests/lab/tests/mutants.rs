@@ -255,13 +255,14 @@ const SETUPS: &[(&str, &str, &str)] = &[
     ("documents", "one-replica-differs", "--nodes 3 --faults none --operations 60 --chaos 20"),
     ("documents", "snapshot-unsynced", "--nodes 3 --faults crash --operations 60 --chaos 50"),
     ("bank", "lease-read", "--nodes 3 --operations 80 --chaos 50"),
+    ("ring", "never-settles", "--nodes 3 --faults crash --operations 5"),
     ("stego", "no-fence", "--nodes 3 --faults partition,pause --operations 40"),
     ("sharing", "repetition-applied", "--nodes 3 --faults loss,cut,delay,pause"),
     ("sharing", "late-view-dropped", "--nodes 3 --faults loss,cut,delay,pause"),
     ("locks", "renewal-unchecked", "--nodes 3 --faults delay,loss,pause,partition --operations 60"),
-    ("locks", "valid-from-reply", "--nodes 3 --faults partition --operations 100 --chaos 50"),
+    ("locks", "valid-from-reply", "--nodes 3 --faults partition,delay --operations 300 --chaos 10"),
     ("actors", "fence-ignored", "--nodes 3 --faults jump --chaos 50"),
-    ("actors", "timers-early", "--faults delay,loss --chaos 50"),
+    ("actors", "timers-early", "--nodes 3 --faults delay,loss,partition,pause"),
 ];
 
 /// Searches a world that violates the bug's own property, and is right without the bug. Returns the bug and the seed.

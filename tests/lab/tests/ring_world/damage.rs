@@ -12,8 +12,8 @@ fn file_survives(trusts_silence: bool, entry: usize) -> bool {
     let mut ring = RingWorld::start(3, &Config { copies: 2, min_part: 1 << 20, ..Config::default() });
     ring.world.run_for(Duration::from_secs(2));
     ring.store(entry, "file", b"precious");
-    let holders = Vec::from_iter((0..3).filter(|node| ring.parts(*node) == 1).map(NodeIndex));
-    assert_eq!(holders.len(), 2);
+    let holders = Vec::from_iter((0..3).filter(|node| ring.parts(*node) > 0).map(NodeIndex));
+    assert_eq!(holders.len(), 2, "{}", ring.text(0, "FILE EXPLAIN file\n"));
     let mut damage = Damage::new(2, holders[0]).trusting_silence(trusts_silence);
     ring.world.pause(holders[0]);
     damage.rot(&mut ring.world);

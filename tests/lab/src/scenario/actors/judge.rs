@@ -59,8 +59,8 @@ pub(super) fn judge(calls: &[UserCall], lists: &[Vec<u32>], counts: &mut EventCo
     for (key, list) in lists.iter().enumerate() {
         let own: Vec<&UserCall> = calls.iter().filter(|call| call.key == key).collect();
         once(&own, list)?;
-        reads_are_fresh(&own)?;
         durable(&own, list, lists.get(key + 1))?;
+        reads_are_fresh(&own)?;
         no_early_entry(&own, list)?;
         in_order(&own, list)?;
     }

@@ -191,9 +191,6 @@ impl<'a> ActorsRun<'a> {
         self.wait(10);
         self.world.advance_clock(hasty, millis(LEASE_MAX_MS + 100));
         let (writer, reader) = if self.world.rng().bool() { (hasty, host) } else { (host, hasty) };
-        if writer == host {
-            self.wait(20); // only a write after the move meets the fence
-        }
         for _ in 0..self.world.rng().u32(2..6) {
             self.wait(12);
             self.users.write_and_read(&self.world, writer, reader);

@@ -63,7 +63,7 @@ impl DeliveryRun<'_> {
         let mut pairs: Vec<(NodeIndex, NodeIndex)> = pairs.collect();
         let (within, across) = pairs.split_at(majority * (majority - 1) / 2);
         across.iter().for_each(|(one, other)| self.part(*one, &[*other]));
-        self.world.broadcast(voters[0], self.via, "held by a bare majority");
+        self.say(voters[0], "held by a bare majority");
         self.pause(100..400);
         within.iter().for_each(|(one, other)| self.part(*one, &[*other]));
 
@@ -93,13 +93,12 @@ impl DeliveryRun<'_> {
         let (holders, others) = voters.split_at(voters.len() / 2 + 1);
         let (restarted, last) = holders.split_at((voters.len() - 1) / 2);
         holders.iter().for_each(|holder| self.part(*holder, others));
-        let body = "last copy";
-        self.world.broadcast(last[0], self.via, body);
+        let body = self.say(last[0], "last copy");
         self.pause(100..400);
         if self.has_failed_voter(voters) {
             return; // the crashes would be more failures than a minority
         }
-        let delivered = self.world.delivered(last[0]).any(|(_, _, it)| it == body);
+        let delivered = self.world.delivered(last[0]).any(|(_, _, it)| *it == body);
         self.counts.insert(LAST_COPY, delivered.into());
         for node in restarted {
             self.part(*node, last);
@@ -120,7 +119,7 @@ impl DeliveryRun<'_> {
         self.world.heal();
         self.part(sender, &voters[2..]);
         self.part(forgetter, &voters[2..]);
-        self.world.broadcast(sender, self.via, "acknowledged and forgotten");
+        self.say(sender, "acknowledged and forgotten");
         self.pause(20..100);
         if self.has_failed_voter(voters) {
             return;
@@ -136,6 +135,13 @@ impl DeliveryRun<'_> {
         }
     }
 
+    /// Broadcasts, and returns the body. The checks tell messages apart by their bodies, and an episode may be repeated.
+    fn say(&mut self, node: NodeIndex, text: &str) -> String {
+        let body = format!("{text} {}", self.episodes.len());
+        self.world.broadcast(node, self.via, &body);
+        body
+    }
+
     fn has_failed_voter(&mut self, voters: &[NodeIndex]) -> bool {
         !self.all_joined() || voters.iter().any(|voter| is_being_excluded(&mut self.world, *voter))
     }
@@ -148,8 +154,8 @@ impl DeliveryRun<'_> {
         let (carrier, rest) = (others[0], &others[1..]);
         self.pause(100..400);
         self.part(source, &others);
-        let (body, from) = ("from an excluded source", self.world.trace().records().len());
-        self.world.broadcast(source, self.via, body);
+        let from = self.world.trace().records().len();
+        let body = self.say(source, "from an excluded source");
         self.world.run_for(self.exclude_after * 5 / 4 + millis(2500));
 
         self.part(carrier, rest);
@@ -162,7 +168,7 @@ impl DeliveryRun<'_> {
         let has = |node: NodeIndex| {
             self.world.trace().records()[from..].iter().any(|record| {
                 record.incarnation == self.world.incarnation(node)
-                    && matches!(&record.what, SimTraceEvent::Delivered { body: it, .. } if it == body)
+                    && matches!(&record.what, SimTraceEvent::Delivered { body: it, .. } if *it == body)
             })
         };
         self.counts.insert(BATCH_RETURNED, (has(observer) && has(source)).into());
@@ -172,14 +178,13 @@ impl DeliveryRun<'_> {
     /// Then both voters crash. Sometimes the asker lives a little longer, so the question may still turn up.
     fn lose_cause(&mut self, voters: &[NodeIndex]) {
         let (asker, answerer, rest) = (voters[0], voters[1], &voters[2..]);
-        let question = "a question";
         self.part(asker, rest);
         rest.iter().for_each(|node| self.world.block(*node, answerer));
-        for (node, body) in [(asker, question), (answerer, "its answer")] {
-            self.world.broadcast(node, self.via, body);
-            self.pause(20..200);
-        }
-        let has_question = |node: &NodeIndex| self.world.delivered(*node).any(|(_, _, it)| it == question);
+        let question = self.say(asker, "a question");
+        self.pause(20..200);
+        self.say(answerer, "its answer");
+        self.pause(20..200);
+        let has_question = |node: &NodeIndex| self.world.delivered(*node).any(|(_, _, it)| *it == question);
         let is_rare = has_question(&answerer) && !rest.iter().any(has_question);
         if self.world.rng().u32(0..3) > 0 {
             self.world.crash(asker);

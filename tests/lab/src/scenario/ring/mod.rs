@@ -273,8 +273,8 @@ impl<'a> RingRun<'a> {
                 self.world.restart(*node, true); // nodes that gave up are started again
             }
         }
-        if self.world.rng().u32(0..3) == 0 {
-            self.users.break_off_last_push(&mut self.world);
+        if self.setup.faults.has(FaultClass::Crash) && self.world.rng().u32(0..3) == 0 {
+            self.users.fail_last_push(&mut self.world);
         }
         judge::talk(&mut self.world, nodes[0], "NODE REBALANCE 50000000\n")?;
         self.run_for(millis(45_000)); // abandoned pushes are aborted

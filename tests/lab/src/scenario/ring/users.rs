@@ -2,9 +2,10 @@
 
 use super::millis;
 use bytes::Bytes;
+use nodewright::id::Kind;
 use nodewright::service::ring::member::{RingCallError, Talk};
 use nodewright::sim::check::Violation;
-use nodewright::sim::{CallTicket, EventCounts, NodeIndex, World};
+use nodewright::sim::{CallTicket, DiskFault, EventCounts, NodeIndex, World};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -128,15 +129,15 @@ impl RingUsers {
         self.say(world, at, file, RingOperation::Push(nth), bytes.into());
     }
 
-    /// Breaks a stream off behind its first extent. No later push or restart of its node will end it in passing.
-    pub(super) fn break_off_last_push(&mut self, world: &mut World) {
-        let (at, content) = (NodeIndex(world.rng().usize(0..self.nodes)), vec![7; 2 * EXTENT_BYTES]);
-        let mut bytes = streamed(FILES[0], &content);
-        bytes.truncate(bytes.len() - 1000);
-        let all = self.contents.entry(FILES[0]).or_default();
-        all.push(PushedContent { bytes: content.into(), acknowledged: None });
-        let nth = all.len() - 1;
-        self.say(world, at, FILES[0], RingOperation::Push(nth), bytes.into());
+    /// One holder cannot write, while the others store their chunks. No later push or restart of the entry node will end this
+    /// push in passing.
+    pub(super) fn fail_last_push(&mut self, world: &mut World) {
+        let at = world.rng().usize(0..self.nodes);
+        let holder = NodeIndex((at + 1) % self.nodes);
+        world.fail_next_disk(holder, Kind::of("ring_holder"), DiskFault::Write);
+        self.push(world, NodeIndex(at), FILES[0]);
+        world.run_for(millis(100));
+        world.heal();
     }
 
     fn say(&mut self, world: &mut World, at: NodeIndex, file: &'static str, what: RingOperation, bytes: Bytes) {
