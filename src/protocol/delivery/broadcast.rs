@@ -49,6 +49,8 @@ pub struct Broadcast {
     /// The most recently retired origins of each node, with their last batch numbers.
     /// All their other state is deleted.
     pub(super) closed: BTreeMap<Incarnation, u64>,
+    /// Whether an origin has found no room. The next flush then ends this incarnation.
+    pub(super) has_missed_origin: bool,
     pub(super) causal: Option<Causal>,
     pub(super) joining: JoinState,
     pub(super) pressure: FlowControl,
@@ -106,6 +108,7 @@ impl Broadcast {
             lists: PendingVoterSets::default(),
             origins: BTreeMap::new(),
             closed: BTreeMap::new(),
+            has_missed_origin: false,
             causal: causal.then(Causal::default),
             joining: JoinState::default(),
             pressure: FlowControl::default(),
@@ -283,6 +286,14 @@ impl NetComponent for Broadcast {
     }
 
     fn flush(&mut self, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
+        // Nobody repeats what this node has dropped, so it must not go on as if it had everything.
+        if self.has_missed_origin {
+            return Err(Fault::Excluded(format!(
+                "{} incarnations wait for a silent voter, so this node restarts and loses their messages: bring that \
+                 voter back, and stop the node that keeps restarting",
+                self.origins.len()
+            )));
+        }
         self.broadcast_requested(cx);
         self.join_if_ready(cx);
         self.install_pending_voter_sets(cx)?;

@@ -114,4 +114,6 @@ pub enum Mutant {
     SkipperIsNew,
     /// A node waits for batches that peers with a later voter set have released.
     AwaitsReleased,
+    /// Beyond 16 origins for each voter, a node ignores new ones and goes on.
+    DropsOrigins,
 }

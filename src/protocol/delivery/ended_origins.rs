@@ -160,7 +160,7 @@ impl Broadcast {
             && !self.voters.awaits_absent()
             && self.voters.awaited().all(|(slot, _)| origin.reported.get(slot).copied().unwrap_or(false));
         let held = stored_by_all(&self.voters, incarnation, &origin.acked) >= end && origin.delivered >= end;
-        let eldest = !self.origins.keys().any(|other| other.node == incarnation.node && *other < incarnation);
+        let eldest = self.origins.range(Incarnation::new(incarnation.node, 0)..incarnation).next().is_none();
         if reported && held && eldest {
             self.close(incarnation, cx);
         }

@@ -118,7 +118,9 @@ impl Broadcast {
     }
 
     fn lags(&self, slot: usize, incarnation: Incarnation) -> bool {
-        self.origins.values().any(|origin| origin.incarnation != incarnation && origin.acked_by(slot) < origin.have())
+        self.origins
+            .values()
+            .any(|origin| origin.incarnation != incarnation && origin.acked_by(slot) < origin.vouched(self.vouches()))
     }
 
     fn send_pause(&mut self, paused: bool, cx: Cx<'_, '_>) {

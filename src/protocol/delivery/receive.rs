@@ -9,9 +9,10 @@ use crate::component::PeerRole;
 use crate::id::Incarnation;
 use bytes::Bytes;
 
-/// Maximum number of origin records per voter: the current incarnation, ended incarnations, and a reserve.
-/// Further origins are treated as invalid.
+/// Room for origin records, for each member: the current incarnation, and ended ones that retire soon.
 const ORIGINS_PER_VOTER: usize = 16;
+/// Further room. No origin retires while a voter is silent, and a node in a crash loop adds one with each start.
+pub(super) const SPARE_ORIGINS: usize = 4096;
 
 impl Broadcast {
     pub(super) fn receive(&mut self, from: Incarnation, message: Message, body: Bytes, cx: Cx<'_, '_>) {
@@ -145,8 +146,12 @@ impl Broadcast {
             let closed = self.closed_at(incarnation).is_some();
             let future_me = incarnation.node == self.me.node && incarnation.number > self.me.number;
             let listed = self.voters.list.as_ref().map_or(self.voters.configured, |list| list.seats.len());
-            let full = self.origins.len() >= ORIGINS_PER_VOTER * listed.max(1);
-            if closed || future_me || full || incarnation.node.is_client() {
+            if closed || future_me || incarnation.node.is_client() {
+                return None;
+            }
+            let drops = planted!(self.mutant, DropsOrigins);
+            if self.origins.len() >= ORIGINS_PER_VOTER * listed.max(1) + if drops { 0 } else { SPARE_ORIGINS } {
+                self.has_missed_origin = !drops;
                 return None;
             }
             self.origins.insert(incarnation, OriginLog::new(incarnation));

@@ -1,6 +1,7 @@
 //! Tests with fixed schedules. Each test describes the failure that it guards against.
 
 mod causes;
+mod crash_loops;
 mod lists;
 mod observers;
 mod restarts;

@@ -1,0 +1,60 @@
+//! Tests of a node that keeps restarting while another is silent, so that no origin can retire.
+
+use super::{has, id};
+use crate::codec::{put_head, put_item};
+use crate::component::ErasedInput;
+use crate::id::{Incarnation, NodeId};
+use crate::protocol::delivery::cluster::Cluster;
+use crate::protocol::delivery::message::Message;
+use crate::protocol::delivery::receive::SPARE_ORIGINS;
+use crate::protocol::delivery::{Delivery, Mutant};
+use std::time::Duration;
+
+/// Returns whether all deliver the broadcasts of all incarnations, and retire the ended origins.
+fn recovers(via: Delivery, mutant: Option<Mutant>, seed: u64) -> bool {
+    let mut cluster = Cluster::new(via, 3, seed);
+    cluster.mutant = mutant;
+    (0..3).for_each(|node| _ = cluster.start(node));
+    cluster.heal();
+    cluster.cut.extend([0, 1].map(|node| (NodeId(node), NodeId(2))));
+    let mut sent = Vec::new();
+    for _ in 0..60 {
+        cluster.crash(1);
+        sent.push(id(via, cluster.start(1), 1));
+        cluster.broadcast(1, 10);
+        cluster.run_for(Duration::from_millis(10));
+    }
+    cluster.heal();
+    let later = [0, 2].map(|node| {
+        cluster.broadcast(node, 10);
+        id(via, cluster.incarnation(node), 1)
+    });
+    cluster.heal();
+    let has_all = |node| sent.iter().chain(&later).all(|message| has(cluster.of(node), *message));
+    (0..3).all(|node| has_all(node) && cluster.core(node).origins.len() == 3)
+}
+
+#[test]
+fn no_origin_of_a_crash_loop_is_ignored() {
+    for via in [Delivery::Reliable, Delivery::ReliableCausal, Delivery::Uniform, Delivery::UniformCausal] {
+        for seed in 0..2 {
+            assert_eq!(
+                [None, Some(Mutant::DropsOrigins)].map(|it| recovers(via, it, seed)),
+                [true, false],
+                "{via}, seed {seed}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_node_without_room_for_an_origin_restarts() {
+    for (origins, restarts) in [(SPARE_ORIGINS, false), (SPARE_ORIGINS + 100, true)] {
+        let mut cluster = Cluster::started(Delivery::Reliable, 3, 0);
+        let ack = Message::Ack((2..).take(origins).map(|number| (Incarnation::new(NodeId(2), number), 1)).collect());
+        let mut block = Vec::new();
+        put_item(&mut block, |out| put_head(out, &ack));
+        cluster.step(NodeId(0), vec![ErasedInput::Messages { from: cluster.incarnation(1), block: block.into() }]);
+        assert_eq!(cluster.reborn.contains(&NodeId(0)), restarts);
+    }
+}
