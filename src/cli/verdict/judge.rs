@@ -16,7 +16,7 @@ pub struct Verdict {
     pub broadcasts: u64,
     /// Deliveries of all incarnations.
     pub deliveries: u64,
-    /// Required messages that a node never delivered, although it was up for the whole run.
+    /// Required messages that a node never delivered, although it ran until the end.
     pub lost: u64,
     /// Repeated deliveries of a message by the same incarnation.
     pub duplicated: u64,
@@ -122,6 +122,12 @@ pub fn judge(histories: &Histories, expected: Option<usize>) -> (Verdict, Vec<No
             findings.tell("lost", &incarnations[*at].name, describe(incarnations, *message));
         }
     }
+    for (history, sorted) in incarnations.iter().zip(&sorted).filter(|(history, _)| has_returned(histories, history)) {
+        for message in missed_at_the_end(incarnations, sorted) {
+            lost.push(message);
+            findings.tell("lost", &history.name, describe(incarnations, message));
+        }
+    }
     lost.sort_unstable();
     lost.dedup();
 
@@ -154,6 +160,24 @@ pub fn judge(histories: &Histories, expected: Option<usize>) -> (Verdict, Vec<No
 /// Returns whether the node never restarted and ran until the end.
 fn up_throughout(histories: &Histories, history: &NodeHistory) -> bool {
     history.ended_well && histories.incarnations_of(history.incarnation.node).count() == 1
+}
+
+/// Returns whether this is the last incarnation of a node that has restarted, and ran until the end.
+fn has_returned(histories: &Histories, history: &NodeHistory) -> bool {
+    let me = history.incarnation;
+    let is_later = |other: &NodeHistory| other.incarnation.node == me.node && other.incarnation > me;
+    history.ended_well && !up_throughout(histories, history) && !histories.incarnations().iter().any(is_later)
+}
+
+/// Returns the broadcasts of each surviving sender that follow its last one in `sorted`. A new incarnation may skip
+/// what was sent before it joined, but must not stop hearing a sender.
+fn missed_at_the_end(incarnations: &[NodeHistory], sorted: &[RecordedMessage]) -> Vec<RecordedMessage> {
+    let mut missed = Vec::new();
+    for &(origin, last) in sorted.chunk_by(|one, next| one.0 == next.0).filter_map(<[_]>::last) {
+        let sender = &incarnations[usize::from(origin)];
+        missed.extend(broadcasts(sender).into_iter().filter(|n| sender.ended_well && *n > last).map(|n| (origin, n)));
+    }
+    missed
 }
 
 fn deliveries(history: &NodeHistory) -> Vec<RecordedMessage> {

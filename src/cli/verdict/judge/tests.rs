@@ -212,3 +212,13 @@ fn suspicions_and_findings_are_counted() {
     assert_eq!(told.lost, 17);
     assert_eq!(findings.len(), TOLD_MAX + 1);
 }
+
+#[test]
+fn a_restarted_node_may_begin_late_but_must_not_stop_hearing() {
+    for (heard, lost) in [(2, 0), (1, 1)] {
+        let mut run = good();
+        run[2].1.clear();
+        run.push((Incarnation::new(GAMMA.node, 31), vec![d(ALPHA, heard), HistoryRecord::End]));
+        assert_eq!(counts(Delivery::Reliable, &run).0, lost);
+    }
+}
