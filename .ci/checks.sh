@@ -4,7 +4,7 @@
 # A command that fails makes its check fail, but the next commands still run. `|| exit` marks those that the rest needs.
 set -Euo pipefail
 failed=0
-trap 'failed=1; echo "FAILED: $BASH_COMMAND" >&2' ERR
+trap 'failed=1; echo "FAILED: line $LINENO of $0" >&2' ERR
 
 # Crates that the library may stand on without default features.
 DEPENDENCIES_MAX=76
@@ -53,7 +53,13 @@ check_manual() { RUSTDOCFLAGS="--deny warnings" cargo doc --no-deps --locked; }
 # Cargo locks its target folder, so clippy needs another one to run beside a build.
 check_quick_lints() { clippy --target-dir "$TARGET/quick" --lib --test it --test lab; }
 
-check_quick_tests() { cargo test --locked --no-fail-fast --lib --test it -- layers:: pinned released ${FILTER:+"$FILTER"}; }
+check_quick_tests() {
+    cargo test --locked --no-fail-fast --lib --test it -- layers:: pinned released ${FILTER:+"$FILTER"} || exit
+    if [[ "$(cargo test --locked --quiet --lib --test it -- --list "$FILTER")" != *": test"* ]]; then
+        echo "no test matches '$FILTER'. For the laboratory's tests: cargo test --profile worlds --test lab -- $FILTER"
+        failed=1
+    fi
+}
 
 # --- the debug build ---
 
@@ -72,7 +78,7 @@ check_under_load() {
 
 # need_programs PROGRAM PACKAGE..: installs Debian's packages, unless the machine has them.
 need_programs() {
-    local apt=(env DEBIAN_FRONTEND=noninteractive timeout 600 apt-get -qq -o DPkg::Lock::Timeout=120 --yes)
+    local apt=(env DEBIAN_FRONTEND=noninteractive timeout --foreground 600 apt-get -qq -o DPkg::Lock::Timeout=120 --yes)
     [ "$(id -u)" = 0 ] || apt=(sudo --non-interactive "${apt[@]}")
     if ! dpkg --status "${@:2}" >/dev/null 2>&1; then
         # One unreachable package source fails the update, but the other sources may have the programs.
@@ -120,7 +126,7 @@ check_examples() {
         example=$(basename "$example" .rs)
         if ! grep -qE "(check|run)\(\"$example\"" tests/it/examples.rs; then
             echo "--- $example"
-            timeout 120 "$TARGET/debug/examples/$example"
+            timeout --foreground 120 "$TARGET/debug/examples/$example"
         fi
     done
 }
@@ -240,6 +246,8 @@ check_more_seeds() {
 check_hunt() {
     build_lab worlds
     "$LAB" sim --hunt --for 30m
+    # Only long worlds reach the limits on restarts and origins.
+    "$LAB" sim --hunt --for 5m --scenario 'core.*,reliable*,uniform*' --operations 300 --chaos 800
 }
 
 check_fuzz() { tests/lab/fuzz/run.sh; }

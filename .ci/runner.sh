@@ -16,16 +16,24 @@ fi
 SCRATCH=$(mktemp -d)
 export SUMMARY=$SCRATCH/summary
 : >"$SUMMARY"
-selected=()
+selected=() background=""
 # shellcheck disable=SC2046
 stop_jobs() { kill $(jobs -p) 2>/dev/null || true; }
-trap 'stop_jobs; rm -rf "$SCRATCH"' EXIT
+trap 'stop_jobs; report; rm -rf "$SCRATCH"' EXIT
+
+# Prints the output of the steps in the background, and the summary; also if the run is interrupted.
+report() {
+    [ ! -e "$SCRATCH/beside" ] || cat "$SCRATCH/beside"
+    printf '\n=== finished steps after %d s ===\n' "$SECONDS"
+    cat "$SUMMARY"
+}
 
 # Runs only these steps. Without names, all steps run.
 select_steps() {
     local name
     for name in "$@"; do
-        grep -q "^ *step $name " "$SCRIPT" || { echo "no step '$name'; nothing was run: see $0 --help" >&2 && exit 2; }
+        [[ "$name" =~ ^[a-z_]+$ ]] && grep -q "^ *step $name " "$SCRIPT" ||
+            { echo "no step '$name'; nothing was run: see $0 --help" >&2 && exit 2; }
     done
     selected=("$@")
 }
@@ -51,18 +59,13 @@ step() {
 
 # Runs a function with steps beside the next steps.
 beside() {
-    { trap stop_jobs EXIT && "$1"; } >"$SCRATCH/beside" 2>&1 &
-    BESIDE=$!
+    # A signal to the process group comes a second time from the script's own trap.
+    { trap stop_jobs EXIT && trap "trap '' TERM HUP; exit 143" TERM HUP && "$1"; } >"$SCRATCH/beside" 2>&1 &
+    background=$!
 }
 
-# Waits for the steps of `beside`, and prints their output.
-join() {
-    wait "$BESIDE" || echo "the steps in the background have FAILED" >>"$SUMMARY"
-    cat "$SCRATCH/beside"
-}
-
+# Waits for the steps of `beside`, and fails if any step has failed.
 finish() {
-    printf '\n=== summary after %d s ===\n' "$SECONDS"
-    cat "$SUMMARY"
+    [ -z "$background" ] || wait "$background" || echo "the steps in the background have FAILED" >>"$SUMMARY"
     ! grep -q FAILED "$SUMMARY"
 }

@@ -18,7 +18,7 @@ export RUSTFLAGS="-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4
 
 built() { echo "target/$HOST/release/$1"; }
 HOST=$(rustc -vV | sed -n 's/^host: //p')
-build() { cargo build --release --quiet --target "$HOST" --bin "$1"; }
+build() { cargo build --release --locked --quiet --target "$HOST" --bin "$1"; }
 
 if [ "${1:-}" = --keep ]; then
     target=$2 kept=../../corpus/$2

@@ -171,8 +171,10 @@ fn use_the_keyboard(tab: &Tab) {
 #[ignore = "needs Chromium"]
 fn a_browser_reduces_a_busy_run_and_keeps_the_lost_message() {
     let scenario = scenario::find("uniform").expect("a shipped scenario");
-    let setup = "--seed 1 --faults delay --operations 310".parse::<Setup>().expect("a setup");
-    let mut trace = record(&scenario.run(&setup, None).trace, "a busy world");
+    let setup = "--faults delay --operations 310".parse::<Setup>().expect("a setup");
+    let mut worlds = (0..50).map(|seed| scenario.run(&setup.seeded(seed), None));
+    let outcome = worlds.find(|it| !it.counts.contains_key("listeners joined")).expect("a world without an observer");
+    let mut trace = record(&outcome.trace, "a busy world");
     let is_lost = |what: &TraceEvent| matches!(what, TraceEvent::Delivered { body, .. } if body == "m9");
     trace.records.remove(trace.records.iter().position(|record| is_lost(&record.what)).expect("a delivery"));
     let browser = Browser::start();

@@ -6,6 +6,7 @@ Usage, as root, with iproute2 and OpenSSL 3: follow.py PROGRAM
 import json
 import os
 import re
+import signal
 import subprocess
 import sys
 import tempfile
@@ -189,6 +190,8 @@ def main() -> None:
     if sys.argv[2:] != ["inside"]:
         # The operator's machine is a namespace too, so no packet leaves the test.
         os.execvp("unshare", ["unshare", "--net", sys.executable, __file__, str(program), "inside"])
+    # A time limit must end the nodes, too.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     with tempfile.TemporaryDirectory() as root:
         machines = Machines(Path(root), program)
         os.chdir(root)
