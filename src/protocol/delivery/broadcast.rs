@@ -12,6 +12,7 @@ use super::join::JoinState;
 use super::lost_causes::Inquiry;
 use super::message::Message;
 use super::observers::{ObserverState, ObserverStreams};
+use super::old_causes::OldCauses;
 use super::origin_log::{OriginLog, Vouches};
 use super::progress::DeliveryProgress;
 use super::requests::BroadcastRequest;
@@ -69,6 +70,7 @@ pub struct Broadcast {
     pub(super) scratch: NotCompared<Vec<u64>>,
     pub(super) repair_set: bool,
     pub(super) inquiry: Inquiry,
+    pub(super) old_causes: OldCauses,
     pub(super) requests: Vec<BroadcastRequest>,
     pub(super) next_seq: u64,
 }
@@ -124,6 +126,7 @@ impl Broadcast {
             scratch: NotCompared::default(),
             repair_set: false,
             inquiry: Inquiry::default(),
+            old_causes: OldCauses::default(),
             requests: Vec::new(),
             next_seq: 1,
             config: NotCompared(config),
@@ -291,7 +294,7 @@ impl NetComponent for Broadcast {
             return Err(Fault::Excluded(format!(
                 "{} incarnations wait for a silent voter, so this node restarts and loses their messages: bring that \
                  voter back, and stop the node that keeps restarting",
-                self.origins.len()
+                self.origins.len() + self.old_causes.len()
             )));
         }
         self.broadcast_requested(cx);

@@ -49,8 +49,8 @@ pub(super) struct Cluster {
     /// In flight, per sender, receiver and lane.
     links: BTreeMap<(Incarnation, Incarnation, u8), VecDeque<Bytes>>,
     pub(super) cut: BTreeSet<(NodeId, NodeId)>,
-    /// The messages of this node stay in flight.
-    pub(super) unheard: Option<NodeId>,
+    /// The messages from the first to the second node of each pair stay in flight.
+    pub(super) unheard: Vec<(u64, u64)>,
     pub(super) history: BTreeMap<Incarnation, History>,
     /// For the checker: the messages that the sender had delivered before each broadcast.
     pub(super) causes: BTreeMap<(Incarnation, u64), BTreeSet<MessageId>>,
@@ -76,7 +76,7 @@ impl Cluster {
             incarnations: BTreeMap::new(),
             links: BTreeMap::new(),
             cut: BTreeSet::new(),
-            unheard: None,
+            unheard: Vec::new(),
             history: BTreeMap::new(),
             causes: BTreeMap::new(),
             sent: BTreeMap::new(),
@@ -325,7 +325,10 @@ impl Cluster {
             receives && !self.cut.contains(&(a, b)) && self.up[&to.node].linked.get(&from.node) == Some(from)
         };
         let busy = self.links.iter().filter(|(_, queue)| !queue.is_empty());
-        busy.map(|(link, _)| *link).filter(|(from, ..)| Some(from.node) != self.unheard).filter(passes).collect()
+        busy.map(|(link, _)| *link)
+            .filter(|(from, to, _)| !self.unheard.contains(&(from.node.0, to.node.0)))
+            .filter(passes)
+            .collect()
     }
 
     /// One arrival on a random link: a block of some messages.

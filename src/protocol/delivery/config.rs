@@ -116,4 +116,6 @@ pub enum Mutant {
     AwaitsReleased,
     /// Beyond 16 origins for each voter, a node ignores new ones and goes on.
     DropsOrigins,
+    /// A vector leaves out older retired origins, although a voter may still hold their batches back.
+    OldCausesUnnamed,
 }

@@ -193,8 +193,20 @@ impl Broadcast {
     pub(super) fn retire_at(&mut self, incarnation: Incarnation, end: u64, cx: Cx<'_, '_>) {
         self.remember_closed(incarnation, end);
         let mut ready = Vec::new();
+        // With reliable delivery, all voters have delivered the batches of a retired origin.
+        let may_be_held_back =
+            self.guarantee == Guarantee::Uniform && self.voter && !planted!(self.mutant, OldCausesUnnamed);
         if let Some(causal) = &mut self.causal {
+            let before = Vec::from_iter(causal.named_closed(incarnation.node).chain([(incarnation, end)]));
             causal.close(incarnation, end, &mut ready);
+            for (origin, count) in before.into_iter().filter(|(_, count)| may_be_held_back && *count > 0) {
+                if causal.named_closed(origin.node).all(|(named, _)| named != origin) {
+                    self.old_causes.keep(origin, count);
+                }
+            }
+        }
+        if self.old_causes.len() > 0 {
+            self.watch_repair(cx);
         }
         for (origin, seq) in ready {
             self.deliver(origin, seq, incarnation, cx);

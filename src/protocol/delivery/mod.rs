@@ -64,6 +64,7 @@ mod lost_causes;
 mod manifest;
 mod message;
 mod observers;
+mod old_causes;
 mod origin_log;
 mod progress;
 mod receive;

@@ -22,6 +22,10 @@ impl Broadcast {
         {
             self.moved(slot, *under); // first, because the checks below use the sender's voter entry
         }
+        // Here, because the checks below may remove old origins from the state.
+        if let Message::State(state) = &message {
+            state.holdings.iter().for_each(|holding| self.old_causes.listed(holding.origin));
+        }
         let linked = cx.members().current(from).map(|peer| peer.role);
         match (message, linked) {
             (_, None) => self.dropped.unknown += 1,
@@ -150,7 +154,9 @@ impl Broadcast {
                 return None;
             }
             let drops = planted!(self.mutant, DropsOrigins);
-            if self.origins.len() >= ORIGINS_PER_VOTER * listed.max(1) + if drops { 0 } else { SPARE_ORIGINS } {
+            if self.origins.len() + self.old_causes.len()
+                >= ORIGINS_PER_VOTER * listed.max(1) + if drops { 0 } else { SPARE_ORIGINS }
+            {
                 self.has_missed_origin = !drops;
                 return None;
             }

@@ -49,7 +49,8 @@ impl Broadcast {
         }
         self.ask_for_unreported_causes(cx);
         self.ask_for_retired_causes(cx);
-        if lacking || self.causal.as_ref().is_some_and(|causal| causal.held_back() > 0) {
+        self.ask_about_old_causes(cx);
+        if lacking || self.old_causes.len() > 0 || self.causal.as_ref().is_some_and(|causal| causal.held_back() > 0) {
             self.watch_repair(cx);
         }
     }
@@ -73,14 +74,36 @@ impl Broadcast {
         if waiting.is_empty() || !self.joining.joined {
             self.inquiry = Inquiry::default();
         } else if !self.inquiry.covers(&waiting, &self.voters.audience()) {
-            let round = self.joining.next_round();
-            for (_, voter) in self.voters.linked() {
-                cx.send(To::Incarnation(voter), Lane::Control, &Message::Join { round });
-            }
+            let round = self.ask_for_states(cx);
             self.inquiry = Inquiry::new(round, waiting, self.voters.audience());
         } else if self.voters.have_answered(self.inquiry.round()) {
             waiting.into_iter().for_each(|waiting| self.cause_is_lost(waiting, cx));
         }
+    }
+
+    /// Finds out which [old causes](super::old_causes) all voters have retired.
+    fn ask_about_old_causes(&mut self, cx: Cx<'_, '_>) {
+        if self.old_causes.len() == 0 || !self.joining.joined {
+            return;
+        }
+        let audience = self.voters.audience();
+        match self.old_causes.round(&audience) {
+            Some(round) if self.voters.have_answered(round) => self.old_causes.all_answered(),
+            Some(_) => {}
+            None => {
+                let round = self.ask_for_states(cx);
+                self.old_causes.asked(round, audience);
+            }
+        }
+    }
+
+    /// Asks all connected voters for their state, and returns the number of that round.
+    fn ask_for_states(&mut self, cx: Cx<'_, '_>) -> u32 {
+        let round = self.joining.next_round();
+        for (_, voter) in self.voters.linked() {
+            cx.send(To::Incarnation(voter), Lane::Control, &Message::Join { round });
+        }
+        round
     }
 
     /// Decides about the batches of one origin that wait for a cause that no voter has.

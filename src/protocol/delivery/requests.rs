@@ -88,7 +88,11 @@ impl Broadcast {
         let stamp = self.config.clocks.stamp(batch.count());
         let held = StoredBatch::new(request.channel, batch, stamp);
         if self.stores_batches() {
-            let deps = self.causal.as_ref().map(|causal| causal.dependencies(self.me)).unwrap_or_default();
+            let deps = self
+                .causal
+                .as_ref()
+                .map(|causal| self.old_causes.added_to(causal.dependencies(self.me)))
+                .unwrap_or_default();
             let held = held.after(&deps);
             let message = Message::Data(held.head(seq));
             for to in self.all() {

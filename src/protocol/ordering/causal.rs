@@ -99,13 +99,17 @@ impl Causal {
     /// Returns the dependencies of a new broadcast by `me`: all batches delivered on this node.
     /// Earlier broadcasts of `me` are implied by the batch number.
     pub fn dependencies(&self, me: Incarnation) -> Dependencies {
-        let closed = self.closed.iter().flat_map(|(node, incarnations)| {
-            let last = incarnations.iter().rev().filter(|(_, count)| *count > 0).take(CLOSED_NAMED);
-            last.map(|(incarnation_number, count)| (Incarnation { node: *node, number: *incarnation_number }, *count))
-        });
+        let closed = self.closed.keys().flat_map(|node| self.named_closed(*node));
         let open =
             self.delivered.iter().map(|(incarnation, count)| (*incarnation, *count)).filter(|(_, count)| *count > 0);
         Dependencies::of(closed.chain(open).filter(|(incarnation, _)| *incarnation != me))
+    }
+
+    /// Returns the retired incarnations of `node` that the dependencies name, with their counts.
+    pub(crate) fn named_closed(&self, node: NodeId) -> impl Iterator<Item = (Incarnation, u64)> {
+        let newest_first = self.closed.get(&node).into_iter().flatten().rev();
+        let last = newest_first.filter(|(_, count)| *count > 0).take(CLOSED_NAMED);
+        last.map(move |&(number, count)| (Incarnation { node, number }, count))
     }
 
     /// Broadcasts of `incarnation` delivered here.

@@ -58,3 +58,37 @@ fn a_node_without_room_for_an_origin_restarts() {
         assert_eq!(cluster.reborn.contains(&NodeId(0)), restarts);
     }
 }
+
+/// n2 stores the answer of n1, but cannot get the question of n3. n1 restarts until a vector would no longer name its
+/// first incarnation. Then n0 comments on the answer, and the question frees both messages on n2.
+#[test]
+fn a_cause_is_named_until_all_voters_have_delivered_it() {
+    let via = Delivery::UniformCausal;
+    for (seed, mutant) in (0..3).flat_map(|seed| [(seed, None), (seed, Some(Mutant::OldCausesUnnamed))]) {
+        let mut cluster = Cluster::new(via, 5, seed);
+        cluster.mutant = mutant;
+        (0..5).for_each(|node| _ = cluster.start(node));
+        cluster.heal();
+        // No time passes, so n2 pulls nothing from n0.
+        let say = |cluster: &mut Cluster, node| {
+            cluster.broadcast(node, 10);
+            cluster.run_for(Duration::ZERO);
+            id(via, cluster.incarnation(node), 1)
+        };
+        cluster.unheard = vec![(0, 2), (3, 2), (2, 4), (2, 1)];
+        let (question, answer) = (say(&mut cluster, 3), say(&mut cluster, 1));
+        for _ in 0..10 {
+            cluster.crash(1);
+            cluster.start(1);
+            cluster.run_for(Duration::ZERO);
+        }
+        cluster.unheard[0] = (2, 0);
+        let comment = say(&mut cluster, 0);
+        assert_eq!(cluster.of(2).delivered, []);
+        cluster.unheard.clear();
+        cluster.heal();
+        let order = if mutant.is_none() { [question, answer, comment] } else { [question, comment, answer] };
+        assert_eq!(cluster.of(2).delivered, order, "seed {seed}");
+        assert!((0..5).all(|node| cluster.core(node).old_causes.len() == 0), "the vectors are short again");
+    }
+}

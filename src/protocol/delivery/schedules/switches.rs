@@ -60,7 +60,7 @@ fn a_learner_that_gets_a_vote_skips_what_a_later_set_has_released() {
         let sender = cluster.incarnation(2);
         cluster.broadcast(2, 10);
         cluster.heal();
-        cluster.unheard = Some(NodeId(3));
+        cluster.unheard.extend((0..5).map(|node| (3, node)));
         let learns = cluster.list_with(&[0, 1, 2, 3], &[3]);
         apply(&mut cluster, &learns, &[3, 0, 1, 2]);
         assert!(cluster.core(3).joining.joined);
@@ -75,7 +75,7 @@ fn a_learner_that_gets_a_vote_skips_what_a_later_set_has_released() {
         let (four, five) = (cluster.list(&[0, 1, 2, 3]), cluster.list(&[0, 1, 2, 3, 4]));
         apply(&mut cluster, &four, &[0, 1, 3]);
         apply(&mut cluster, &five, &[0, 1, 3, 4]);
-        cluster.unheard = None;
+        cluster.unheard.clear();
         assert_eq!(goes_on(&mut cluster), mutant.is_none(), "seed {seed}, {mutant:?}");
     }
 }
