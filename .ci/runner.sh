@@ -19,7 +19,7 @@ export SUMMARY=$SCRATCH/summary
 selected=() background=""
 # shellcheck disable=SC2046
 stop_jobs() { kill $(jobs -p) 2>/dev/null || true; }
-trap 'stop_jobs; report; rm -rf "$SCRATCH"' EXIT
+trap 'stop_jobs; report || true; rm -rf "$SCRATCH"' EXIT
 
 # Prints the output of the steps in the background, and the summary; also if the run is interrupted.
 report() {
