@@ -118,6 +118,7 @@ fn a_file_that_is_not_there_or_outside_is_a_reset() {
 }
 
 /// On a call with n, sends a pattern of n bytes to the peer. Counts and checksums received bytes. Panics on 13.
+/// Excludes the peer on 14.
 fn shipper(saw: Shared) -> ComponentStack {
     let shipper = little(named("shipper"), move || {
         let saw = saw.clone();
@@ -128,6 +129,7 @@ fn shipper(saw: Shared) -> ComponentStack {
                 Input::Peer(PeerChange::Known { incarnation, .. }) => peer = Some(*incarnation),
                 Input::Signal(Signal::Asked(0, reply)) => reply.send(Ok(u64::from(peer.is_some())), cx),
                 Input::Signal(Signal::Asked(13, _)) => panic!("a planted panic"),
+                Input::Signal(Signal::Asked(14, _)) => cx.exclude(peer.expect("asked after it joined")),
                 Input::Signal(Signal::Asked(call, _)) => {
                     left = call;
                     let incarnation = peer.expect("asked after it joined");
@@ -215,11 +217,13 @@ fn a_stream_is_reset_when_the_other_component_falls_or_the_other_incarnation_end
         until("some of it", || look(&saw[1]).bytes > 1 << 20);
         if exclude {
             nodes[1].stop();
+            // The last frame of a node that stops can be lost, and this stack has no detector that would step in.
+            post(&nodes[0], "shipper", 14);
         } else {
             assert!(ask(&nodes[1], "shipper", 13).is_err());
         }
         let why = if exclude { "has ended" } else { "the component failed" };
-        until("a reset", || look(&saw[0]).reset.is_some_and(|reset| reset.contains(why)));
+        until(why, || look(&saw[0]).reset.is_some_and(|reset| reset.contains(why)));
         nodes.iter().for_each(Handle::stop);
     }
 }
