@@ -150,7 +150,15 @@ fn a_follower_hears_everything_once_and_goes_on_at_another_node() {
     });
     assert_eq!(ids.collect::<Vec<_>>(), (0..20).map(|n| format!("b{n:02}")).collect::<Vec<_>>());
     let mut brief = all[2].timeout(Duration::from_millis(300)).follow("people", follow.token());
-    assert_eq!(crate::wait::until("an answer in time", || brief.next().map_err(|error| error.to_string())), None);
+    let answer = crate::wait::until("an answer in time", || {
+        let asked = std::time::Instant::now();
+        match brief.next() {
+            // A busy machine can miss the timeout. An earlier error is a fault.
+            Err(error) if asked.elapsed() >= Duration::from_millis(300) => Err(error.to_string()),
+            other => Ok(other),
+        }
+    });
+    assert_eq!(answer.expect("it answers"), None);
     nodes.iter().for_each(Running::stop);
 }
 
