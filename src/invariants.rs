@@ -1,4 +1,4 @@
-//! What must hold inside the owners of state. Only the laboratory has this module.
+//! Conditions that components check on their own state in simulated worlds. Only the laboratory has this module.
 //!
 //! An owner states an invariant with `invariant!`. The condition is evaluated only inside [`watch`], so nodes on threads
 //! and benchmarks do not pay for it. A broken invariant is recorded, and the world goes on, so that its trace is complete.

@@ -6,7 +6,7 @@ use fastrand::Rng;
 /// Mixed into the world's seed to derive the shared generator of all disks.
 const DISK: u64 = 0x6469_736b;
 
-/// Who draws a random number. The numbers are the indexes of nodes.
+/// The part of a world that draws a random number. Each `usize` is the index of a node.
 #[derive(Clone, Copy)]
 pub(super) enum Source {
     Test,
