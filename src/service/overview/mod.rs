@@ -66,4 +66,6 @@ pub enum Mutant {
     FilesIgnored,
     /// A stop needs one voter more than a majority.
     SpareVoterNeeded,
+    /// During a change of the voters, only the new ones count.
+    OldVotersIgnored,
 }

@@ -34,7 +34,11 @@ pub(super) fn advice<'a>(survey: &Survey<'a>, files: Option<&FileTally>, node: &
     }
     let stays = |other: &&SurveyedNode<'_>| other.id != node.id || planted!(survey.has.mutant, OwnVoteCounts);
     let needed = survey.needed_voters() + usize::from(planted!(survey.has.mutant, SpareVoterNeeded));
-    let writes_stop = survey.all().filter(stays).filter(|other| can_acknowledge(other)).count() < needed;
+    let remaining = survey.all().filter(stays).filter(|other| can_acknowledge(other)).count();
+    let writes_stop = remaining < needed;
+    // While a node with a new disk replaces its old replica, writes also need a majority of the old voters.
+    let joining = survey.names(&|other| survey.awaits_seat(other) && !planted!(survey.has.mutant, OldVotersIgnored));
+    let needs_joiners = node.votes && !joining.is_empty() && 2 * remaining <= survey.voters + joining.len();
     let dependence = files.and_then(|files| files.depend_on.get(&node.id).copied());
     let dependence = dependence.filter(|_| !planted!(survey.has.mutant, FilesIgnored)).unwrap_or_default();
     let tasks = node.report().and_then(|report| report.services.tasks.as_ref());
@@ -56,6 +60,8 @@ pub(super) fn advice<'a>(survey: &Survey<'a>, files: Option<&FileTally>, node: &
         (MayStop::No, format!("{lost} would have no copy within reach."))
     } else if dependence.files > 0 {
         (MayStop::NotYet, format!("{lost} must get another copy first."))
+    } else if needs_joiners {
+        (MayStop::NotYet, format!("{} must get a vote first.", list(&joining, "and")))
     } else if survey.has.tasks && !unsteady.is_empty() {
         // A stop can move a leader. Tasks stall if the elected node then cannot reach the leader of the log.
         (MayStop::Unknown, format!("Image tasks may stall until the links of {} work.", list(&unsteady, "and")))

@@ -259,6 +259,11 @@ impl<'a> Survey<'a> {
         (budget.bytes > budget.bytes_max - budget.bytes_max / 20).then_some(budget)
     }
 
+    /// Returns whether the log is about to make this node a voter. The voters may be changing right now.
+    pub fn awaits_seat(&self, node: &SurveyedNode<'a>) -> bool {
+        !node.votes && node.log().is_some() && !node.is_disabled() && (0..VOTERS_MAX).contains(&self.voters)
+    }
+
     pub fn is_catching_up(&self, node: &SurveyedNode<'a>) -> bool {
         let awaits_vote = |log: &LogFacts| !node.votes && (0..VOTERS_MAX).contains(&log.voters.len());
         let is_behind = |log: &LogFacts| awaits_vote(log) || log.voters.is_empty() || log.applied < self.settled_index;

@@ -78,7 +78,7 @@ pub enum Situation {
 pub enum MayStop {
     /// Everything that works now keeps working.
     Yes,
-    /// Files would be unreadable, but a running repair will change that.
+    /// Files would be unreadable, but a running repair will change that. Or a joining node must get its vote first.
     NotYet,
     /// Writes would stop, or files would be unreadable.
     No,

@@ -35,6 +35,7 @@ mod sim_slow;
 mod sim_snapshots;
 mod sim_steering;
 mod sim_stego;
+mod sim_stop_advice;
 mod sim_total_order;
 mod sim_voters;
 mod soak;

@@ -77,7 +77,7 @@ pub(super) fn running(world: &World) -> Vec<NodeIndex> {
 }
 
 /// Writes to the documents, the sharing directory and the ring. Each attempt uses the next running node.
-pub(super) fn writes_work(world: &mut World, file: usize, attempts: usize) -> bool {
+pub fn writes_work(world: &mut World, file: usize, attempts: usize) -> bool {
     running(world).into_iter().cycle().take(attempts).any(|node| {
         let command = StoreCommand::CreateCollection("notes".into(), Default::default());
         let works = world.call(node, RunCommand { command, key: None, fence: None }, TIMEOUT).is_ok()
