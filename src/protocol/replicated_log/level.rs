@@ -3,7 +3,7 @@
 //! | level | entries, snapshots and hashes | limits | an entry that cannot be decoded |
 //! |---|---|---|---|
 //! | 1 | those of the release c7e58cf | recorded in each directory | is reported, and has no effect |
-//! | 2 | name their level | replicated | disables the replica |
+//! | 2, 3 | name their level | replicated | disables the replica |
 //!
 //! A new command, another result of a command, or another state machine needs a new level.
 
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The highest cluster level that this program knows.
-pub const LEVEL_MAX: u8 = 2;
+pub const LEVEL_MAX: u8 = 3;
 /// The channel of [`RuleChange`], and the tag of the snapshot section with the [`Rules`].
 pub(super) const RULES: Kind = Kind::of("replicated_log.rules");
 /// Precedes the level of an entry. Entries of level 1 begin with a number, and postcard never pads a number like this.
@@ -58,7 +58,11 @@ impl Rules {
         match change {
             RuleChange::RaiseLevel { rules, confirmed } => {
                 if rules.level > self.level && members.all(|member| confirmed.contains(&member)) {
-                    *self = rules;
+                    match self.level {
+                        1 => *self = rules,
+                        // The entry takes each limit for a setting, so the real setting would undo an operator's value.
+                        _ => self.level = rules.level,
+                    }
                 }
             }
             RuleChange::EndFirstRelease => {}

@@ -172,11 +172,12 @@ impl ReplicatedState {
             changed_settings: Limits::new(),
             lineage: Lineage::Current,
         };
-        state.enforce_limits();
+        state.enforce_rules();
         state
     }
 
-    fn enforce_limits(&mut self) {
+    fn enforce_rules(&mut self) {
+        self.machines.values_mut().for_each(|machine| machine.set_level(self.rules.level));
         self.unagreed_limits = self.rules.without_limit(self.config.limits());
         self.changed_settings = self.rules.changed(self.config.settings());
         for machine in self.machines.values_mut().filter(|_| !planted!(self.config.mutant, LocalLimits)) {
@@ -310,7 +311,7 @@ impl ReplicatedState {
             self.update_listed(at.index);
         }
         check_level(self.rules.level, &self.config)?;
-        self.enforce_limits();
+        self.enforce_rules();
         Ok(ApplyOutcome::Replied(at, Bytes::new()))
     }
 
@@ -565,7 +566,7 @@ impl ReplicatedState {
             state.machines.insert(channel, reader.map_err(|why| unreadable(&why))?.finish(applied));
             state.used.insert(channel);
         }
-        state.enforce_limits();
+        state.enforce_rules();
         Ok(state)
     }
 

@@ -88,6 +88,10 @@ pub trait StateMachine: Typed + Send {
         1
     }
 
+    /// Tells the cluster level of the entries that follow. The log calls this on a new or restored machine, and when
+    /// the level rises. All replicas have the same level at an entry, so results may depend on it.
+    fn set_level(&mut self, _level: u8) {}
+
     /// Returns whether the hash of the log leaves this machine out. A machine that the releases lack does so until its
     /// first command.
     fn is_absent(&self) -> bool {

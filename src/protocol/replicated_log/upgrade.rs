@@ -51,9 +51,10 @@ impl Upgrade {
     pub(super) fn begin(
         request: LevelRequest,
         caller: Reply<LevelRequest>,
-        level: u8,
+        level_max: u8,
         cx: &mut Context<'_, impl Host>,
     ) -> Self {
+        let level = if let LevelRequest::RaiseTo(level) = request { level.min(level_max) } else { level_max };
         // Loading the log may take longer than a step.
         let until = last_moment(&caller, cx.now());
         // Any linearizable read brings the members and the level up to date.
@@ -109,6 +110,7 @@ impl Upgrade {
             _ if state.rules().level >= self.level => return Ok(true),
             (_, Step::Applied) => Err("a node has joined meanwhile: repeat the request".into()),
             (&LevelRequest::Raise { accept_limits }, _) => self.prepare(accept_limits, state, peers, cx),
+            (LevelRequest::RaiseTo(_), _) => self.prepare(false, state, peers, cx),
         };
         if let Some(change) = change.map_err(CallError::Refused)? {
             let propose = Propose { channel: RULES, command: change.encode(), key: None };

@@ -14,6 +14,8 @@ use std::time::Duration;
 
 const SHELF: Kind = Kind(5);
 const RAISE: LevelRequest = LevelRequest::Raise { accept_limits: false };
+/// For this item, the shelf stores the cluster level.
+const THE_LEVEL: u8 = 200;
 const WAIT: Duration = Duration::from_secs(8);
 
 /// Stores bytes while it has room.
@@ -21,13 +23,14 @@ struct Shelf {
     items: Vec<u8>,
     program: Program,
     undecodable: u64,
+    level: u8,
 }
 
 impl StateMachine for Shelf {
     fn apply(&mut self, _: LogId, command: &[u8]) -> Bytes {
         self.undecodable += u64::from(!self.can_decode(command));
         let fits = self.can_decode(command) && (self.items.len() as u64) < self.program.room;
-        self.items.extend(fits.then_some(command[0]));
+        self.items.extend(fits.then_some(if command[0] == THE_LEVEL { self.level } else { command[0] }));
         vec![u8::from(fits)].into()
     }
     fn query(&self, _: u64, _: &[u8]) -> QueryOutcome {
@@ -48,6 +51,9 @@ impl StateMachine for Shelf {
     }
     fn undecodable(&self) -> u64 {
         self.undecodable
+    }
+    fn set_level(&mut self, level: u8) {
+        self.level = level;
     }
     fn limits(&self) -> Vec<(&'static str, u64)> {
         vec![("room", self.program.room)]
@@ -84,7 +90,7 @@ impl Cluster {
                 let program = programs.lock().expect("no panic")[at];
                 let Program { level_max, keeps_limits, .. } = program;
                 let config = Config { level_max, keeps_limits, segment_bytes: 4096, ..Config::default() };
-                let shelf = move || Box::new(Shelf { items: vec![], program, undecodable: 0 }) as _;
+                let shelf = move || Box::new(Shelf { items: vec![], program, undecodable: 0, level: 0 }) as _;
                 ReplicatedLog::new(if program.has_shelf { config.machine(SHELF, shelf) } else { config })
             };
             world.add_node(name, ComponentStack::new(log));
@@ -299,4 +305,37 @@ fn one_older_copy_catches_up_in_an_idle_cluster() {
     assert_eq!(cluster.put(2, 1), Ok(true));
     cluster.restart_with(&[2], NEW, SurvivingDisk::Older);
     cluster.all_hold(&[1]);
+}
+
+#[test]
+fn each_entry_keeps_its_level_in_replays_and_snapshots() {
+    let newest = Program { level_max: 3, ..NEW };
+    for seed in 0..3 {
+        let mut cluster = Cluster::new(seed, [newest, NEW, OLD]);
+        cluster.put(0, THE_LEVEL).unwrap();
+        cluster.restart(&[2], NEW);
+        cluster.refuses(RAISE, "knows only level 2");
+        cluster.ask(0, LevelRequest::RaiseTo(2)).unwrap();
+        cluster.put(0, THE_LEVEL).unwrap();
+        cluster.restart(&[1, 2], newest);
+        cluster.ask(0, RAISE).unwrap();
+        cluster.put(1, THE_LEVEL).unwrap();
+        cluster.restart(&[0, 1], newest);
+        cluster.restart_with(&[2], newest, SurvivingDisk::Nothing);
+        cluster.put(2, THE_LEVEL).unwrap();
+        cluster.all_hold(&[1, 2, 3, 3]);
+        cluster.restart(&[1], NEW);
+        assert!(cluster.disabled(1).contains("the directory is of version 3"));
+    }
+}
+
+#[test]
+fn an_upgrade_keeps_the_limits_of_the_operator() {
+    let mut cluster = Cluster::new(5, [NEW; 3]);
+    cluster.ask(0, LevelRequest::SetLimit("room".into(), 500)).unwrap();
+    cluster.restart(&[0, 1, 2], Program { level_max: 3, ..NEW });
+    cluster.ask(0, RAISE).unwrap();
+    assert_eq!(cluster.put(0, 1), Ok(true));
+    let status = cluster.ask(0, LevelRequest::ReadLatest).unwrap();
+    assert_eq!((status.level, status.limits["room"]), (Some(3), 500));
 }

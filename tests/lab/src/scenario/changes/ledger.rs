@@ -176,6 +176,10 @@ impl StateMachine for Watched {
         self.machine.limits()
     }
 
+    fn set_level(&mut self, level: u8) {
+        self.machine.set_level(level);
+    }
+
     fn set_limit(&mut self, name: &str, value: u64) -> bool {
         self.machine.set_limit(name, value)
     }

@@ -27,6 +27,8 @@ struct Operator {
     /// Whether a start may use the older program.
     mixes_levels: bool,
     began_mixed: bool,
+    /// The highest level that the older program knows.
+    old_level: u8,
     /// The highest level of the program that each replica runs.
     levels: Vec<u8>,
     counts: EventCounts,
@@ -41,8 +43,8 @@ impl Changes {
     pub fn new(seed: u64) -> Self {
         let mut rng = fastrand::Rng::with_seed(!seed);
         let began_mixed = rng.bool();
-        let operator =
-            Operator { mixes_levels: began_mixed, began_mixed, rng, levels: Vec::new(), counts: EventCounts::new() };
+        let (old_level, counts) = (rng.clone().u8(1..LEVEL_MAX), EventCounts::new());
+        let operator = Operator { mixes_levels: began_mixed, began_mixed, old_level, rng, levels: Vec::new(), counts };
         Changes { operator: Arc::new(Mutex::new(operator)), ledger: Ledger::default() }
     }
 
@@ -55,10 +57,10 @@ impl Changes {
 
     fn draw(&self, node: usize, mut config: Config) -> Config {
         let operator = &mut *locked(&self.operator);
-        // The founders' limits become those of the group, and one older founder keeps it at level 1.
+        // The founders' limits become those of the group, and one older founder keeps its level down.
         let is_founded = !self.ledger.is_empty();
         let is_old = operator.mixes_levels && (node == 0 && !is_founded || operator.rng.bool());
-        config.level_max = if is_old { 1 } else { LEVEL_MAX };
+        config.level_max = if is_old { operator.old_level } else { LEVEL_MAX };
         operator.levels[node] = config.level_max;
         config.snapshot_bytes = config.snapshot_bytes * operator.rng.u64(2..=6) / 4;
         config.segment_bytes = config.segment_bytes * operator.rng.u64(2..=6) / 4;
