@@ -20,7 +20,7 @@ use crate::component::PeerRole;
 use crate::id::NodeId;
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -60,13 +60,7 @@ impl MemberAddresses {
 
 /// Replaces the file's content with the addresses, one per line.
 fn keep(file: &Path, addresses: &BTreeSet<PeerAddr>) -> io::Result<()> {
-    let unfinished = file.with_extension("unfinished");
-    let mut out = private::file_options().write(true).create(true).truncate(true).open(&unfinished)?;
-    for address in addresses {
-        writeln!(out, "{address}")?;
-    }
-    out.sync_all()?;
-    fs::rename(&unfinished, file)
+    private::replace(file, String::from_iter(addresses.iter().map(|address| format!("{address}\n"))).as_bytes())
 }
 
 /// Reads the member addresses stored by an earlier incarnation. A missing file gives an empty list.

@@ -1,7 +1,7 @@
 //! Files and folders that only the user who runs the node can read (modes 0600 and 0700).
 
-use std::fs::{DirBuilder, OpenOptions};
-use std::io;
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
@@ -18,4 +18,18 @@ pub fn file_options() -> OpenOptions {
 /// As [`std::fs::create_dir_all`].
 pub fn create_dir_all(dir: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)
+}
+
+/// Replaces a small file atomically and durably. The caller must be the only writer of `path`.
+///
+/// # Errors
+/// The file then has its old or its new content.
+pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    let new = path.with_added_extension("new");
+    let mut file = file_options().create(true).write(true).truncate(true).open(&new)?;
+    file.write_all(content)?;
+    // Without this sync, a power failure could leave the new name with no content.
+    file.sync_all()?;
+    fs::rename(&new, path)?;
+    File::open(path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new(".")))?.sync_all()
 }

@@ -6,9 +6,9 @@ use crate::cli::supervise::{self, ChildEvent, Restart, Supervisor, keep};
 use crate::node::NodeClient;
 use crate::node::sharing::system_entropy;
 use crate::service::sharing::invitation::Invitation;
-use crate::transport::Security;
 use crate::transport::client::ClientLink;
 use crate::transport::keys::ClusterSecret;
+use crate::transport::{Security, private};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use socket2::Socket;
@@ -48,9 +48,7 @@ impl CloudFile {
     }
 
     fn save(&self, dir: &Path) -> Result<(), CliError> {
-        let new = dir.join("cloud.json.new");
-        let written = fs::write(&new, json!(self).to_string()).and_then(|()| fs::File::open(&new)?.sync_all());
-        written.and_then(|()| fs::rename(&new, dir.join(CLOUD_FILE))).map_err(|error| unusable(dir, error))
+        private::replace(&dir.join(CLOUD_FILE), json!(self).to_string().as_bytes()).map_err(|error| unusable(dir, error))
     }
 }
 
@@ -93,7 +91,7 @@ impl LocalCloud {
         }
         if !dir.join(TOKEN_FILE).exists() {
             let token = format!("{:032x}\n", u128::from_le_bytes(system_entropy()?.bytes()));
-            fs::write(dir.join(TOKEN_FILE), token).map_err(|error| unusable(dir, error))?;
+            private::replace(&dir.join(TOKEN_FILE), token.as_bytes()).map_err(|error| unusable(dir, error))?;
         }
         file.save(dir)?;
         let peers = file.listen.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");

@@ -9,6 +9,7 @@ use crate::http::{BearerToken, HttpClient, Problem, client};
 use crate::node::{Http, Node, Running};
 use crate::protocol::replicated_log::{Consistency, GroupFounded, LogLeader, LogLoading, NewGroup, ReplicaStatus};
 use crate::tls::Endpoint;
+use crate::transport::private;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -87,9 +88,7 @@ impl ClusterFile {
     }
 
     pub(super) fn save(&self, dir: &Path) -> std::io::Result<()> {
-        let (path, new) = (dir.join(CLUSTER_FILE), dir.join("cluster.json.new"));
-        std::fs::write(&new, serde_json::to_vec_pretty(self)?)?;
-        std::fs::rename(new, path)
+        private::replace(&dir.join(CLUSTER_FILE), &serde_json::to_vec_pretty(self)?)
     }
 }
 

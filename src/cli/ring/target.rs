@@ -10,6 +10,7 @@ use crate::ring_client::{Client, prefix_of};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, RingRequest};
+use crate::transport::private;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -64,9 +65,7 @@ impl RingFile {
 
     /// Writes the file atomically.
     pub(super) fn save(&self, dir: &Path) -> std::io::Result<()> {
-        let (path, new) = (dir.join(RING_FILE), dir.join("ring.json.new"));
-        std::fs::write(&new, serde_json::to_vec_pretty(self)?)?;
-        std::fs::rename(new, path)
+        private::replace(&dir.join(RING_FILE), &serde_json::to_vec_pretty(self)?)
     }
 }
 

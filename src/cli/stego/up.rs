@@ -7,6 +7,7 @@ use crate::cli::supervise::{self, ChildEvent, LOOK, Restart, Supervisor, keep};
 use crate::cli::terminal::Terminal;
 use crate::node::StegoClient;
 use crate::transport::keys::ClusterSecret;
+use crate::transport::private;
 use serde_json::json;
 use socket2::Socket;
 use std::io;
@@ -131,14 +132,14 @@ impl StegoCluster {
                 member.address,
                 peers.concat(),
             );
-            std::fs::write(self.file(number), text)?;
+            private::replace(&self.file(number), text.as_bytes())?;
         }
         let text = format!(
             "[client]\nname = \"Client\"\nserver_addresses = {:?}\n\n[requests]\nrate_per_second = 10.0\n\
              duration_seconds = 30.0\nrequest_processing_ms = 0\nload_per_request = 0.1\n",
             self.addresses()
         );
-        std::fs::write(self.dir.join("client.toml"), text)
+        private::replace(&self.dir.join("client.toml"), text.as_bytes())
     }
 
     fn file(&self, number: usize) -> PathBuf {

@@ -7,7 +7,7 @@ use crate::service::sharing::peer::{MIRROR, Profile};
 use crate::service::sharing::secret::encode;
 use crate::transport::private;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 const KEYS: &str = "identity";
@@ -68,15 +68,8 @@ impl ProfileFolder {
 
 /// Replaces a file of a profile atomically and durably.
 pub(super) fn replace(dir: &Path, name: &str, content: &[u8]) -> Result<(), SharingError> {
-    let (path, new) = (dir.join(name), dir.join(format!("{name}.new")));
-    let write = || {
-        let mut file = private::file_options().create(true).write(true).truncate(true).open(&new)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&new, &path)?;
-        File::open(dir)?.sync_all()
-    };
-    write().map_err(|error| problem(&path, error))
+    let path = dir.join(name);
+    private::replace(&path, content).map_err(|error| problem(&path, error))
 }
 
 fn problem(path: &Path, problem: impl std::fmt::Display) -> SharingError {
