@@ -111,9 +111,10 @@ pub mod overview {
 /// [`check`](machine::check) tests a machine under all faults. Needs the feature `replicated_log`.
 #[cfg(feature = "replicated_log")]
 pub mod machine {
+    pub use crate::encoding::{decode_whole, encode_whole, fingerprint};
     pub use crate::inside::node::{MachineCheck, MachineHandle, check_machine as check};
     pub use crate::inside::protocol::own_machines::{
-        Applied, Committed, MachineStopped, OwnMachines, Propose, Read, StateMachine, decode_whole,
+        Applied, Committed, MachineStopped, OwnMachines, Propose, Read, StateMachine,
     };
     pub use crate::inside::protocol::replicated_log::{Consistency, IdempotencyKey};
 }
@@ -303,6 +304,8 @@ pub mod envelope;
 pub mod error;
 pub mod event;
 pub mod id;
+#[cfg(feature = "stego")]
+mod image_file;
 #[cfg(feature = "lab")]
 pub mod invariants;
 #[cfg(any(feature = "documents", feature = "ring"))]

@@ -47,6 +47,8 @@ pub mod cluster;
 mod collection_stream;
 mod compose;
 mod config;
+#[cfg(feature = "stego")]
+pub(crate) mod converters;
 #[cfg(feature = "documents")]
 mod document_iter;
 #[cfg(feature = "documents")]

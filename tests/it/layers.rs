@@ -17,6 +17,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("error", 0),
     ("trace", 0),
     ("lsb", 0),
+    ("image_file", 0),
     ("lifetime", 0),
     ("shared_tree", 0),
     ("settings", 0),

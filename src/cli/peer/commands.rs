@@ -18,7 +18,7 @@ pub(super) enum PeerCommand {
         #[arg(required = true)]
         files: Vec<PathBuf>,
         /// The title; default: the name of the file
-        #[arg(long)]
+        #[arg(long, allow_hyphen_values = true)]
         title: Option<String>,
         /// Hide the encrypted picture in this picture, which everybody may see
         #[arg(long, value_name = "FILE")]

@@ -8,6 +8,7 @@ use super::socket::{self, ControlMessage, Ready};
 use crate::cli::CliError;
 use crate::cli::cloud::how_to_join;
 use crate::cli::several::Outcomes;
+use crate::image_file::note_on_further_images;
 use crate::node::sharing::{Peer, PublishOptions, read_picture_file};
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::{PersonId, PictureId};
@@ -298,14 +299,17 @@ impl Execution {
     }
 
     fn publish(&self, file: &Path, title: &str, options: PublishOptions) -> Result<(Value, String), CliError> {
-        let (id, is_new) = self.peer.publish_once(read_picture_file(&self.dir.join(file))?.into(), options)?;
+        let file = read_picture_file(&self.dir.join(file))?;
+        let notes = Vec::from_iter(note_on_further_images(&file));
+        let (id, is_new) = self.peer.publish_once(file.into(), options)?;
         let is_uploading = self.wait_for_transfer(id).is_err();
         let note = if is_uploading { " The cluster's copy is not complete yet: keep the peer running." } else { "" };
         let text = match is_new {
             true => format!("Published {title} ({id:.8}).{note}"),
             false => format!("{title} was published before ({id:.8}), and keeps its options.{note}"),
         };
-        Ok((json!({ "picture": id, "title": title, "uploading": is_uploading, "new": is_new }), text))
+        let text = notes.iter().fold(text, |text, note| format!("{text}\n  {title}: {note}"));
+        Ok((json!({ "picture": id, "title": title, "uploading": is_uploading, "new": is_new, "notes": notes }), text))
     }
 
     fn view(&self, name: &str, saves: bool, only_cover: bool) -> Result<(), CliError> {

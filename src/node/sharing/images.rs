@@ -1,7 +1,8 @@
 //! Image files for picture sharing, with the decoders and the limits of the steganography library.
 
-use super::converters::{Converters, ForeignFormat};
+use crate::image_file::{self, FileFault};
 use crate::lsb::Bits;
+use crate::node::converters::{Converters, ForeignFormat};
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::metadata;
 use crate::service::sharing::peer::PictureCodec;
@@ -68,27 +69,37 @@ fn explain(error: stego::Error) -> String {
 
 /// Returns the file that the viewers get: complete, in a format that each peer reads, and perhaps without metadata.
 pub(super) fn for_viewers(file: Bytes, keeps_metadata: bool, converters: &Converters) -> Result<Bytes, SharingError> {
-    let unusable = |fault: metadata::FileFault| SharingError::BadPicture(fault.to_string());
+    let unusable = |fault: FileFault| SharingError::BadPicture(fault.to_string());
+    image_file::tiff::check_first_image(&file).map_err(unusable)?;
     let is_rare_tiff = || {
         let is_tiff = image::guess_format(&file).is_ok_and(|format| format == image::ImageFormat::Tiff);
         // Some kinds are refused only when their pixels are read.
         let read = || Cover::read_reduced(&file, &ImageLimits::PHOTOS, 64);
         is_tiff
-            && metadata::remove(&file) != Err(metadata::FileFault::EndsEarly)
+            && metadata::remove(&file) != Err(FileFault::EndsEarly)
             && matches!(read(), Err(stego::Error::Unusable(_) | stego::Error::BadImage(_)))
     };
-    let (file, bare) = match ForeignFormat::of(&file).or_else(|| is_rare_tiff().then_some(ForeignFormat::Tiff)) {
-        Some(format) => {
-            let converted = converters.convert(&file, format).map_err(SharingError::BadPicture)?;
-            let bare = metadata::remove_with_orientation(&converted);
-            (converted.into(), bare)
-        }
-        None => (file.clone(), metadata::remove(&file)),
+    let file = match ForeignFormat::of(&file).or_else(|| is_rare_tiff().then_some(ForeignFormat::Tiff)) {
+        Some(format) => converters.convert(&file, format).map_err(SharingError::BadPicture)?.into(),
+        None => file,
     };
-    match bare {
-        Ok(_) | Err(metadata::FileFault::Malformed) if keeps_metadata => Ok(file),
+    // The search for the last pixel takes time for each pixel.
+    if let Err(error @ stego::Error::TooManyPixels { .. }) = Cover::decoded_bytes(&file, &ImageLimits::PHOTOS) {
+        return Err(SharingError::BadPicture(explain(error)));
+    }
+    match metadata::remove(&file) {
+        // Some decoders need the end mark.
+        Ok(_) if keeps_metadata => Ok(image_file::with_end_mark(&file).map_err(unusable)?.into_owned().into()),
+        Err(FileFault::Malformed) if keeps_metadata => Ok(file),
         bare => Ok(bare.map_err(unusable)?.bytes.into()),
     }
+}
+
+/// Returns a cover in a format that needs no converter.
+pub(super) fn readable_cover(cover: Bytes, converters: &Converters) -> Result<Bytes, SharingError> {
+    let Some(format) = ForeignFormat::of(&cover) else { return Ok(cover) };
+    let unusable = |error| SharingError::Invalid(format!("the cover cannot be used: {error}"));
+    converters.convert(&cover, format).map(Bytes::from).map_err(unusable)
 }
 
 /// Reads a file, unless it is too large for a picture, or is a pipe or a device.
@@ -97,6 +108,11 @@ pub fn read_picture_file(path: &Path) -> Result<Vec<u8>, SharingError> {
         // Opening a pipe would block.
         let file = OpenOptions::new().read(true).custom_flags(rustix::fs::OFlags::NONBLOCK.bits() as i32).open(path)?;
         let metadata = file.metadata()?;
+        if metadata.is_dir() {
+            return Err(io::Error::other(
+                "this is a folder: name the files in it, or let the peer watch it with --folder",
+            ));
+        }
         if !metadata.is_file() || metadata.len() > PICTURE_BYTES_MAX {
             return Err(io::Error::other(format!(
                 "a picture is a regular file of at most {} MiB",

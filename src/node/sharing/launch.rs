@@ -1,7 +1,6 @@
 //! Starts a peer: its profile, its node, and for the first person without an invitation also a cluster.
 
 use super::addresses::{Addresses, from_inside};
-use super::converters::Converters;
 use super::folder_memory::FolderMemory;
 use super::images::ImageFiles;
 use super::options::PeerOptions;
@@ -9,6 +8,7 @@ use super::peer::{Peer, PeerNodes};
 use super::profile_folder::ProfileFolder;
 use super::watched_folder::WatchedFolder;
 use super::{local, system_entropy};
+use crate::node::converters::Converters;
 use crate::node::{Node, Ring, Running, StartError};
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::invitation::{Invitation, Invited};

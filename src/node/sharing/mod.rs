@@ -6,13 +6,12 @@
 //! | `circles` | adds the directory to a node, and creates circles |
 //! | `options` `addresses` `profile_folder` `launch` | starts a peer |
 //! | `peer` `page` | the peer's handle; its web page |
-//! | `watched_folder` `folder_plan` | scans a folder; decides what to publish and withdraw |
+//! | `watched_folder` `seen_files` `folder_plan` | scans a folder; tells which files were deleted; decides what to publish and withdraw |
 //! | `folder_memory` `folder_report` | what the watcher remembers; what it tells the user |
-//! | `images` `converters` | checks and prepares pictures, and hides them in covers; runs programs for further formats |
+//! | `images` | checks and prepares pictures, and hides them in covers |
 
 mod addresses;
 mod circles;
-mod converters;
 mod directory_part;
 mod folder_memory;
 mod folder_plan;
@@ -24,6 +23,7 @@ mod options;
 mod page;
 mod peer;
 mod profile_folder;
+mod seen_files;
 mod watched_folder;
 
 pub(super) use directory_part::DirectoryPart;

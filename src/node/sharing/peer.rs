@@ -1,6 +1,5 @@
 //! The handle of a running peer.
 
-use super::converters::Converters;
 use super::folder_report::FolderReport;
 use super::images;
 use super::options::PublishOptions;
@@ -8,6 +7,7 @@ use super::profile_folder::ProfileFolder;
 #[cfg(feature = "pages")]
 use crate::http::pages::PageServer;
 use crate::node::Running;
+use crate::node::converters::Converters;
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::{PersonId, PersonKeys, PictureId};
 use crate::service::sharing::invitation::Invitation;
@@ -135,7 +135,8 @@ impl Peer {
     }
 
     /// Publishes an image file of at most 64 MiB and 200 megapixels: PNG, JPEG, WebP, GIF, BMP or TIFF. HEIC and AVIF need
-    /// `heif-convert` or ImageMagick, and reach the viewers as JPEG.
+    /// `heif-convert` or ImageMagick, and reach the viewers as JPEG. Of several images in one file, the picture is the
+    /// primary image or the first page. A file that lacks pixels is refused.
     ///
     /// Viewers get the pixels, the orientation and the colour profile, but no other metadata; see
     /// [`PublishOptions::keep_metadata`]. The peer uploads the cluster's copy in the background; see
@@ -190,6 +191,7 @@ impl Peer {
         if label.title.is_empty() {
             return Err(SharingError::Invalid("a picture needs a title".into()));
         }
+        let cover = cover.map(|cover| images::readable_cover(cover, &self.nodes.converters)).transpose()?;
         // Decoding and encrypting get one second for each MiB.
         let bytes = picture.len() + cover.as_ref().map_or(0, Bytes::len);
         let timeout = self.timeout.saturating_add(Duration::from_secs(bytes as u64 >> 20));

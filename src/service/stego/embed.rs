@@ -70,7 +70,7 @@ struct PreparedCover {
 }
 
 fn prepare(bytes: &[u8], options: &EmbedOptions) -> Result<PreparedCover, Error> {
-    let mut cover = Cover::read(bytes, &options.limits, options.first_frame)?;
+    let mut cover = Cover::read_whole(bytes, &options.limits, options.first_frame)?;
     let view = if options.format == Format::Raw { CarrierView::Raw } else { CarrierView::Native };
     if options.output == Output::Webp && cover.layout.sample_bytes == 2 && view == CarrierView::Native {
         return Err(Error::Options("WebP has 8 bits per sample, but the cover has 16: write a PNG"));
@@ -133,7 +133,7 @@ pub(crate) fn is_mostly_transparent(cover: &[u8], options: &EmbedOptions) -> boo
 ///
 /// # Errors
 /// [`Error::TooLarge`] with the needed and the available size, [`Error::Options`],
-/// and the errors of [`Cover::read`] and [`Cover::write`].
+/// and the errors of [`Cover::read`] and [`Cover::write`]. A cover that lacks pixels is an [`Error::BadImage`].
 pub fn embed(
     cover: &[u8],
     payload: &Payload,

@@ -1,6 +1,6 @@
 //! Extracts payloads, and probes images without extracting.
 
-use super::cover::CoverFormat;
+use super::cover::{CoverFormat, for_decoder};
 use super::payload::{EncodedPayload, PayloadPart, join};
 use super::source::{CarrierView, Source};
 use super::{Error, Format, ImageLimits, PasswordSession, Payload, boxed, raw, sealed};
@@ -80,12 +80,14 @@ pub fn extract_over(
     let mut rows_read = 0;
     if format == Format::Raw {
         let [image] = images else { return Err(Error::Options("the raw format has one image")) };
-        let mut source = Source::open(image, &reading.limits, CarrierView::Raw)?;
+        let image = for_decoder(image, &reading.limits);
+        let mut source = Source::open(&image, &reading.limits, CarrierView::Raw)?;
         let payload = Payload::Bytes(raw::read(&mut source)?);
         return Ok(Extracted { payload, format, rows_read: source.rows_read });
     }
     let mut part = |image: &&[u8]| -> Result<PayloadPart, Error> {
-        let mut source = Source::open(image, &reading.limits, CarrierView::Native)?;
+        let image = for_decoder(image, &reading.limits);
+        let mut source = Source::open(&image, &reading.limits, CarrierView::Native)?;
         let part = match session.as_deref_mut() {
             Some(session) => sealed::read(&mut source, session)?,
             None => boxed::read(&mut source)?,

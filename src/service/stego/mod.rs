@@ -59,6 +59,8 @@ mod source;
 #[cfg(test)]
 mod tests;
 
+#[cfg(feature = "cli")]
+pub(crate) use cover::is_lossy;
 pub use cover::{ColourChunks, Cover, ImageLimits, Output};
 pub use detect::Detection;
 #[cfg(feature = "cli")]

@@ -18,7 +18,8 @@ pub(super) fn copy(file: &[u8]) -> Result<Vec<u8>, FileFault> {
     };
     let pixel_bytes = match compression {
         0 | 3 | 6 => ((width * bits).div_ceil(32) * 4).saturating_mul(height),
-        // Compressed pixels of an unknown length may reach to the end.
+        1 | 2 if long(34)? == 0 => run_bytes(Reader::at(file, pixels_at as usize)?, bits, height)?,
+        // Other compressed pixels of an unknown length may reach to the end.
         _ if long(34)? == 0 => (file.len() as u64).saturating_sub(pixels_at),
         _ => long(34)?,
     };
@@ -33,4 +34,21 @@ pub(super) fn copy(file: &[u8]) -> Result<Vec<u8>, FileFault> {
         out[2..6].copy_from_slice(&(end as u32).to_le_bytes());
     }
     Ok(out)
+}
+
+/// Returns the length of pixels that are stored as runs.
+fn run_bytes(mut runs: Reader<'_>, bits: u64, height: u64) -> Result<u64, FileFault> {
+    const END_MARK: [u8; 2] = [0, 1];
+    let (all, mut rows) = (runs.0.len(), 0);
+    while rows < height || runs.0.starts_with(&END_MARK) {
+        match runs.array::<2>()? {
+            END_MARK => break,
+            [0, 0] => rows += 1,
+            // A jump to the right, and over rows.
+            [0, 2] => rows += u64::from(runs.array::<2>()?[1]),
+            [0, pixels] => _ = runs.take(2 * (u64::from(pixels) * bits).div_ceil(16) as usize)?,
+            _ => {}
+        }
+    }
+    Ok((all - runs.0.len()) as u64)
 }

@@ -1,32 +1,23 @@
-//! PNG: chunks with a length, a name and a checksum.
+//! The chunks of a PNG file that stay.
 
-use super::{Exif, FileFault, Reader};
+use super::{Exif, FileFault};
+use crate::image_file::png::{Chunk, END_MARK, START_MARK, chunk, walk};
 
 /// Pixels, transparency, colour space, the shape of a pixel, and animation.
-const KEPT: [&[u8; 4]; 18] = [
-    b"IHDR", b"PLTE", b"IDAT", b"IEND", b"tRNS", b"bKGD", b"gAMA", b"cHRM", b"sRGB", b"iCCP", b"cICP", b"mDCV",
-    b"cLLI", b"sBIT", b"pHYs", b"acTL", b"fcTL", b"fdAT",
+const KEPT: [&[u8; 4]; 17] = [
+    b"IHDR", b"PLTE", b"IDAT", b"tRNS", b"bKGD", b"gAMA", b"cHRM", b"sRGB", b"iCCP", b"cICP", b"mDCV", b"cLLI",
+    b"sBIT", b"pHYs", b"acTL", b"fcTL", b"fdAT",
 ];
 
-pub(super) fn copy(mut file: Reader<'_>, exif: &mut Exif) -> Result<Vec<u8>, FileFault> {
-    let mut out = file.take(8)?.to_vec();
-    loop {
-        let (length, name) = (file.array()?, file.array()?);
-        let (body, checksum) = (file.take(u32::from_be_bytes(length) as usize)?, file.take(4)?);
+pub(super) fn copy(file: &[u8], exif: &mut Exif) -> Result<Vec<u8>, FileFault> {
+    let mut out = START_MARK.to_vec();
+    walk(file, |Chunk { name, body, bytes }| {
         if KEPT.contains(&&name) {
-            [&length, &name, body, checksum].iter().for_each(|part| out.extend_from_slice(part));
+            out.extend_from_slice(bytes);
         } else if let Some(block) = (&name == b"eXIf").then(|| exif.reduce(body)).flatten() {
             out.extend(chunk(&name, &block));
         }
-        if &name == b"IEND" {
-            return Ok(out);
-        }
-    }
-}
-
-pub(super) fn chunk(name: &[u8; 4], body: &[u8]) -> Vec<u8> {
-    let mut checksum = flate2::Crc::new();
-    checksum.update(name);
-    checksum.update(body);
-    [&(body.len() as u32).to_be_bytes(), name, body, &checksum.sum().to_be_bytes()].concat()
+    })?;
+    out.extend(END_MARK);
+    Ok(out)
 }

@@ -1,5 +1,6 @@
 use super::fuzzing::metadata;
 use super::*;
+use crate::image_file::png::chunk;
 use image::{DynamicImage, ImageDecoder, ImageReader};
 use std::io::Cursor;
 
@@ -49,7 +50,7 @@ fn with_secrets(format: ImageFormat, mut file: Vec<u8>, orientation: u8) -> Vec<
             2,
             &[
                 segment(0xe0, b"JFIF\0\x01\x02\0\0\x01\0\x01\x02\x02", SECRET),
-                segment(0xe1, Exif::MARK, &exif(orientation)),
+                segment(0xe1, EXIF_MARK, &exif(orientation)),
                 segment(0xe1, b"http://ns.adobe.com/xap/1.0/\0", SECRET),
                 segment(0xe2, b"MPF\0", SECRET),
                 // A preview has an end marker of its own.
@@ -58,8 +59,8 @@ fn with_secrets(format: ImageFormat, mut file: Vec<u8>, orientation: u8) -> Vec<
             ],
         ),
         ImageFormat::Png => {
-            insert(33, &[b"tEXt", b"iTXt", b"prVw"].map(|name| png::chunk(name, &[b"a\0\0\0\0\0", SECRET].concat())));
-            insert(33, &[png::chunk(b"eXIf", &exif(orientation))]);
+            insert(33, &[b"tEXt", b"iTXt", b"prVw"].map(|name| chunk(name, &[b"a\0\0\0\0\0", SECRET].concat())));
+            insert(33, &[chunk(b"eXIf", &exif(orientation))]);
         }
         ImageFormat::WebP => {
             file[20] |= 0x0c;
@@ -118,19 +119,23 @@ fn secrets_go_and_pixels_profile_and_orientation_stay() {
 }
 
 #[test]
-fn converted_pixels_lose_their_orientation() {
-    let plain = plain(ImageFormat::Jpeg, &mut fastrand::Rng::with_seed(1));
-    let turned = with_secrets(ImageFormat::Jpeg, plain, 6);
-    assert!(remove(&turned).unwrap().is_turned);
-    assert_eq!(appearance(&remove_with_orientation(&turned).unwrap().bytes).1, 1);
+fn the_runs_of_a_bmp_file_end_without_a_stated_length() {
+    let header = [68_u32, 0, 58, 40, 5, 1, 8 << 16 | 1, 1, 0, 0, 0, 1, 0, 0].map(u32::to_le_bytes);
+    let file = [b"BM", header.as_flattened(), &[0, 3, 0, 0, 0, 0, 2, 0, 0, 1]].concat();
+    assert_eq!(remove(&[&file, SECRET].concat()).unwrap().bytes, file);
 }
 
 #[test]
 fn each_beginning_of_a_file_is_refused() {
     for format in FORMATS {
         let file = remove(&plain(format, &mut fastrand::Rng::with_seed(2))).unwrap().bytes;
-        // The last four bytes of a TIFF file only say that no page follows.
-        for length in 16..file.len() - if format == ImageFormat::Tiff { 4 } else { 0 } {
+        let bytes_behind_pixels = match format {
+            ImageFormat::Jpeg | ImageFormat::Gif => 2,
+            ImageFormat::Tiff => 4,
+            ImageFormat::Png => 12,
+            _ => 0,
+        };
+        for length in 16..file.len() - bytes_behind_pixels {
             assert_eq!(remove(&file[..length]), Err(FileFault::EndsEarly), "{format:?}, {length} bytes");
         }
     }

@@ -1,6 +1,7 @@
 //! TIFF 6.0: directories of tagged values, which point to each other and to the pixels. The copy has one directory.
 
 use super::{FileFault, Reader};
+use crate::image_file::tiff::ByteOrder;
 use std::collections::BTreeMap;
 
 /// Size, samples, compression, palette, resolution, tiles, JPEG tables, colour space, and orientation (274).
@@ -20,34 +21,15 @@ struct Entry {
     values: Vec<u8>,
 }
 
-#[derive(Clone, Copy)]
-struct ByteOrder {
-    is_little: bool,
-}
-
-impl ByteOrder {
-    fn read(self, bytes: &[u8]) -> usize {
-        let add = |number: usize, byte: &u8| number << 8 | usize::from(*byte);
-        if self.is_little { bytes.iter().rev().fold(0, add) } else { bytes.iter().fold(0, add) }
-    }
-
-    fn short(self, number: u16) -> [u8; 2] {
-        if self.is_little { number.to_le_bytes() } else { number.to_be_bytes() }
-    }
-
-    fn long(self, number: usize) -> [u8; 4] {
-        if self.is_little { (number as u32).to_le_bytes() } else { (number as u32).to_be_bytes() }
-    }
-
-    fn numbers(self, entry: &Entry) -> Result<impl Iterator<Item = usize>, FileFault> {
-        let size =
-            value_bytes(entry.kind).filter(|_| matches!(entry.kind, SHORT | LONG)).ok_or(FileFault::Malformed)?;
-        Ok(entry.values.chunks(size).map(move |bytes| self.read(bytes)))
+impl Entry {
+    fn numbers(&self, order: ByteOrder) -> Result<impl Iterator<Item = usize>, FileFault> {
+        let size = value_bytes(self.kind).filter(|_| matches!(self.kind, SHORT | LONG)).ok_or(FileFault::Malformed)?;
+        Ok(self.values.chunks(size).map(move |bytes| order.read(bytes)))
     }
 }
 
 pub(super) fn copy(file: &[u8]) -> Result<Vec<u8>, FileFault> {
-    let order = ByteOrder { is_little: file.starts_with(b"II") };
+    let order = ByteOrder::of(file);
     let mut out = Reader(file).take(8)?.to_vec();
     let mut entries = read_directory(file, order.read(&out[4..]), order)?;
     // Parts may overlap. Without this limit, a small file could ask for a huge copy.
@@ -55,7 +37,7 @@ pub(super) fn copy(file: &[u8]) -> Result<Vec<u8>, FileFault> {
     for (positions_tag, lengths_tag) in PIXELS {
         let Some(positions) = entries.remove(&positions_tag) else { continue };
         let (lengths, mut moved) = (entries.get(&lengths_tag).ok_or(FileFault::Malformed)?, Vec::new());
-        for (at, length) in order.numbers(&positions)?.zip(order.numbers(lengths)?) {
+        for (at, length) in positions.numbers(order)?.zip(lengths.numbers(order)?) {
             moved.extend(order.long(out.len()));
             out.extend_from_slice(Reader::at(file, at)?.take(length)?);
             if out.len() > bytes_max {

@@ -11,7 +11,9 @@ pub(super) use self::png::PngRows;
 pub use colour::ColourChunks;
 
 use super::Error;
+use crate::image_file::{self, FileFault};
 use crate::lsb::Layout;
+use std::borrow::Cow;
 
 /// Size limits for images. The header is checked before memory for the pixels is allocated.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -104,6 +106,23 @@ impl CoverFormat {
     }
 }
 
+/// Adds the end mark to a complete PNG or GIF file, because their decoders fail without it.
+pub(super) fn for_decoder<'a>(bytes: &'a [u8], limits: &ImageLimits) -> Cow<'a, [u8]> {
+    let may_lack_mark = match CoverFormat::of(bytes) {
+        Ok(CoverFormat::Png) => !bytes.ends_with(image_file::png::END_MARK),
+        format => format == Ok(CoverFormat::Lossless(image::ImageFormat::Gif)),
+    };
+    let marked =
+        (may_lack_mark && Cover::decoded_bytes(bytes, limits).is_ok()).then(|| image_file::with_end_mark(bytes));
+    marked.and_then(Result::ok).unwrap_or(bytes.into())
+}
+
+/// Returns whether the format of a file destroys each payload.
+#[cfg(feature = "cli")]
+pub(crate) fn is_lossy(bytes: &[u8]) -> bool {
+    matches!(CoverFormat::of(bytes), Ok(CoverFormat::Lossy(_)))
+}
+
 /// Walks the chunks of a RIFF file to the first that holds an image.
 fn is_lossy_webp(bytes: &[u8]) -> bool {
     let mut rest = bytes.get(12..).unwrap_or_default();
@@ -144,6 +163,23 @@ impl Cover {
         Ok(cover)
     }
 
+    /// Like [`Cover::read`], but refuses a preview, and a JPEG file whose missing pixels the decoder would invent.
+    pub(super) fn read_whole(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Result<Cover, Error> {
+        image_file::tiff::check_first_image(bytes).map_err(|fault| Error::Unusable(fault.to_string()))?;
+        Cover::decoded_bytes(bytes, limits)?;
+        let marked = match image_file::with_end_mark(bytes) {
+            Err(fault @ (FileFault::EndsEarly | FileFault::BadPixels))
+                if bytes.starts_with(image_file::jpeg::START_MARK) =>
+            {
+                return Err(Error::BadImage(fault.to_string()));
+            }
+            marked => marked.unwrap_or(bytes.into()),
+        };
+        let mut cover = Cover::read(&marked, limits, first_frame)?;
+        cover.notes.extend(image_file::note_on_further_images(&marked));
+        Ok(cover)
+    }
+
     /// Returns how many bytes the pixels take when the picture is decoded, 8-bit colours at least.
     /// Reads only the header.
     ///
@@ -162,13 +198,15 @@ impl Cover {
 
     /// Reads an image without rotating it, for extraction. Also returns the EXIF orientation.
     pub(super) fn read_as_stored(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Result<(Cover, u8), Error> {
+        let bytes = &*for_decoder(bytes, limits);
         match CoverFormat::of(bytes)? {
             CoverFormat::Png => png::read(bytes, limits, first_frame),
             CoverFormat::Lossy(_) | CoverFormat::Lossless(_) => other::read(bytes, limits, first_frame),
         }
     }
 
-    /// Encodes the image as a file. Drops the original's text, time and camera data. A PNG keeps the colour metadata.
+    /// Encodes the image as a file. Drops the original's text, time and camera data. A PNG keeps the colour metadata,
+    /// and a WebP the colour profile.
     ///
     /// # Errors
     /// [`Error::Options`] for 16-bit or gray samples in WebP; [`Error::Unusable`] if the encoder rejects the image.

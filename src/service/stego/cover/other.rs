@@ -7,7 +7,7 @@ use image::codecs::gif::GifDecoder;
 use image::codecs::tiff::TiffDecoder;
 use image::codecs::webp::{WebPDecoder, WebPEncoder};
 use image::error::ImageError;
-use image::{AnimationDecoder, ColorType, ExtendedColorType, ImageDecoder, ImageFormat, ImageReader};
+use image::{AnimationDecoder, ColorType, ExtendedColorType, ImageDecoder, ImageEncoder, ImageFormat, ImageReader};
 use std::io::Cursor;
 
 fn fault(error: ImageError) -> Error {
@@ -108,7 +108,10 @@ pub(super) fn write_webp(cover: &Cover) -> Result<Vec<u8>, Error> {
         (_, true) => ExtendedColorType::Rgba8,
     };
     let mut file = Vec::new();
-    let encoder = WebPEncoder::new_lossless(&mut file);
+    let mut encoder = WebPEncoder::new_lossless(&mut file);
+    if let Some(profile) = &cover.colour.icc {
+        encoder.set_icc_profile(profile.clone()).map_err(|error| Error::Unusable(error.to_string()))?;
+    }
     encoder.encode(&cover.pixels, cover.width, cover.height, colour).map_err(fault)?;
     Ok(file)
 }
@@ -116,10 +119,9 @@ pub(super) fn write_webp(cover: &Cover) -> Result<Vec<u8>, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use image::ImageEncoder;
 
     #[test]
-    fn a_small_tiff_keeps_its_colour_profile() {
+    fn a_small_tiff_keeps_its_colour_profile_also_as_webp() {
         let (mut file, mut profile) = (Cursor::new(Vec::new()), vec![0; 3000]);
         profile[16..20].copy_from_slice(b"RGB ");
         let mut encoder = image::codecs::tiff::TiffEncoder::new(&mut file);
@@ -127,5 +129,6 @@ mod tests {
         encoder.write_image(&[9; 12], 2, 2, image::ExtendedColorType::Rgb8).unwrap();
         let (cover, _) = read(file.get_ref(), &ImageLimits::default(), false).unwrap();
         assert_eq!(cover.colour.icc, Some(profile));
+        assert_eq!(read(&write_webp(&cover).unwrap(), &ImageLimits::default(), false).unwrap().0.colour, cover.colour);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::png::{self, PngRows};
 use super::{ColourChunks, Cover, CoverFormat, ImageLimits, orient, other, to_rgb8};
+use crate::image_file::{jpeg, with_end_mark};
 use crate::lsb::Layout;
 use crate::service::stego::Error;
 use image::metadata::Orientation;
@@ -57,6 +58,9 @@ fn png_by_rows(bytes: &[u8], limits: &ImageLimits, side_max: u16) -> Result<Opti
 fn scaled_jpeg(bytes: &[u8], limits: &ImageLimits, side_max: u16) -> Result<Option<(Cover, u8)>, Error> {
     let (width, height, _) = other::header(bytes, &ImageLimits { decoded_bytes_max: u64::MAX, ..*limits })?;
     limits.check(width, height, 0)?;
+    // This decoder needs the end mark, and older versions have published files without it.
+    let marked = if bytes.ends_with(jpeg::END_MARK) { None } else { with_end_mark(bytes).ok() };
+    let bytes = marked.as_deref().unwrap_or(bytes);
     let (pixels, mut decoder) = (u64::from(width) * u64::from(height), jpeg_decoder::Decoder::new(bytes));
     let Some(info) = decoder.read_info().ok().and(decoder.info()).filter(|_| pixels > WHOLE_JPEG_PIXELS_MAX) else {
         return Ok(None);
@@ -154,6 +158,12 @@ mod tests {
         let header = [&b"\xff\xd8\xff\xdb\0\x43\0"[..], &[1; 64], &frame.concat(), &table(0), &table(0x10)].concat();
         let blocks = vec![0; usize::from(width / 8) * usize::from(height / 8) / 4];
         [&header[..], b"\xff\xda\0\x08\x01\x01\0\0\x3f\0", &blocks, b"\xff\xd9"].concat()
+    }
+
+    #[test]
+    fn a_panorama_without_its_end_mark_is_read() {
+        let file = gray_jpeg(16_000, 1024);
+        assert!(Cover::read_reduced(&file[..file.len() - 2], &ImageLimits::PHOTOS, 400).is_ok());
     }
 
     #[test]

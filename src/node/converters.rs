@@ -1,7 +1,7 @@
 //! Converts HEIC, AVIF and rare kinds of TIFF with an installed program. Only the owner needs that program, because the
 //! viewers get a JPEG or PNG file.
 
-use crate::service::sharing::records::PICTURE_BYTES_MAX;
+use crate::image_file::{FileFault, converted::fit_metadata, heif::Heif, tiff};
 use crate::transport::private;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -10,13 +10,15 @@ use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 const TIME_MAX: Duration = Duration::from_secs(300);
+const RESULT_BYTES_MAX: u64 = 64 << 20;
+const MESSAGE_CHARACTERS_MAX: usize = 200;
 const JPEG_QUALITY: &str = "92";
-/// The names of an alpha channel in HEIC and in AVIF.
-const ALPHA_MARKS: [&[u8]; 2] = [b"urn:mpeg:hevc:2015:auxid:1", b"auxiliary:alpha"];
+/// ImageMagick says in this file whether it has read an alpha channel. Its result lacks a channel that is all opaque.
+const ALPHA_REPORT: &str = "alpha";
 
 /// A format that needs a converter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum ForeignFormat {
+pub(crate) enum ForeignFormat {
     Heic,
     Avif,
     /// BigTIFF, or a TIFF file that the built-in decoder has refused.
@@ -25,7 +27,7 @@ pub(super) enum ForeignFormat {
 
 impl ForeignFormat {
     /// Recognises BigTIFF by its header, and HEIC and AVIF by the brands in their first box.
-    pub(super) fn of(file: &[u8]) -> Option<Self> {
+    pub(crate) fn of(file: &[u8]) -> Option<Self> {
         if file.starts_with(b"II+\0") || file.starts_with(b"MM\0+") {
             return Some(ForeignFormat::Tiff);
         }
@@ -34,6 +36,13 @@ impl ForeignFormat {
         let has = |names: &[&[u8]]| brands.chunks(4).any(|brand| names.contains(&brand));
         let heic = has(&[b"heic", b"heix", b"heim", b"heis", b"hevc", b"mif1"]).then_some(ForeignFormat::Heic);
         has(&[b"avif", b"avis"]).then_some(ForeignFormat::Avif).or(heic)
+    }
+
+    /// Returns whether one of the programs for this format is installed.
+    pub(crate) fn has_converter(self) -> bool {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let is_installed = |program: &str| std::env::split_paths(&path).any(|dir| dir.join(program).is_file());
+        self.commands("", "").iter().any(|command| is_installed(&command[0]))
     }
 
     fn extension(self) -> &'static str {
@@ -49,8 +58,8 @@ impl ForeignFormat {
         let heif = ["heif-dec", "heif-convert"].map(|program| format!("{program} -q {JPEG_QUALITY} {input} {output}"));
         let limits = "-limit memory 512MiB -limit map 512MiB";
         let (input, quality) = (format!("{}:{input}[0]", self.extension()), format!("-quality {JPEG_QUALITY}"));
-        let magick =
-            ["magick", "convert"].map(|name| format!("{name} {limits} {input} -auto-orient {quality} {output}"));
+        let steps = format!("-auto-orient -format %A -write info:{ALPHA_REPORT}");
+        let magick = ["magick", "convert"].map(|name| format!("{name} {limits} {input} {steps} {quality} {output}"));
         let lines = heif.into_iter().filter(|_| self != ForeignFormat::Tiff).chain(magick);
         lines.map(|line| line.split(' ').map(String::from).collect()).collect()
     }
@@ -70,52 +79,74 @@ impl ForeignFormat {
 
 /// Runs one converter at a time, so that their memory does not add up.
 #[derive(Debug)]
-pub(super) struct Converters {
+pub(crate) struct Converters {
     /// Holds the files of the running conversion.
     dir: Mutex<PathBuf>,
 }
 
 impl Converters {
-    pub(super) fn new(dir: PathBuf) -> Self {
+    pub(crate) fn new(dir: PathBuf) -> Self {
         let _ = fs::remove_dir_all(&dir); // a crash may have left a picture there
         Converters { dir: Mutex::new(dir) }
     }
 
-    /// Returns an upright JPEG file, or a PNG file for TIFF and for transparency.
-    pub(super) fn convert(&self, file: &[u8], format: ForeignFormat) -> Result<Vec<u8>, String> {
+    /// Returns the primary image as an upright JPEG file, or as a PNG file for TIFF and for transparency.
+    pub(crate) fn convert(&self, file: &[u8], format: ForeignFormat) -> Result<Vec<u8>, String> {
+        let (heif, explain) = (Heif::read(file), |fault: FileFault| fault.to_string());
+        tiff::check_first_image(file).map_err(explain)?;
+        let alone = heif.as_ref().map(Heif::primary_alone).transpose().map_err(explain)?;
         let dir = self.dir.lock().unwrap_or_else(PoisonError::into_inner);
-        let converted = convert_in(&dir, file, format);
+        let converted = convert_in(&dir, alone.as_deref().unwrap_or(file), format);
         let _ = fs::remove_dir_all(&*dir); // the next start tries again
-        converted
+        fit_metadata(&converted?, heif.and_then(|heif| heif.colour_codes()))
+            .map_err(|_| format!("the converter wrote an incomplete picture: check the free space for {:?}", *dir))
     }
 }
 
 fn convert_in(dir: &Path, file: &[u8], format: ForeignFormat) -> Result<Vec<u8>, String> {
-    let head = &file[..file.len().min(1 << 16)];
-    let has_alpha = ALPHA_MARKS.iter().any(|mark| head.windows(mark.len()).any(|window| window == *mark));
+    let has_alpha = Heif::read(file).is_some_and(|heif| heif.has_alpha());
     let extension = if has_alpha || format == ForeignFormat::Tiff { "png" } else { "jpg" };
     let (input, output) = (format!("in.{}", format.extension()), format!("out.{extension}"));
     let stored = private::create_dir_all(dir).and_then(|()| fs::write(dir.join(&input), file));
     stored.map_err(|error| format!("cannot write to {dir:?} for the conversion: {error}"))?;
     let mut failure = None;
     for command in format.commands(&input, &output) {
-        let converted = run(&command, dir).and_then(|()| {
-            // For a file with several pictures, libheif numbers its results.
-            let result = [dir.join(&output), dir.join(format!("out-1.{extension}"))].into_iter().find(|it| it.exists());
-            let result = result.ok_or_else(|| io::Error::other("it wrote no picture"))?;
-            match result.metadata()?.len() {
-                ..=PICTURE_BYTES_MAX => fs::read(result),
-                _ => Err(io::Error::other(format!("its result has more than {} MiB", PICTURE_BYTES_MAX >> 20))),
+        let result = dir.join(&output);
+        let _ = fs::remove_file(&result); // a failed converter may have left a part
+        let converted = run(&command, dir).and_then(|()| match result.metadata().map(|it| it.len()) {
+            Ok(..=RESULT_BYTES_MAX) => fs::read(&result),
+            Ok(_) => Err(io::Error::other(format!("its result has more than {} MiB", RESULT_BYTES_MAX >> 20))),
+            Err(_) if dir.join(format!("out-1.{extension}")).exists() => {
+                Err(io::Error::other("it wrote several images, and it is unknown which one is the picture"))
             }
+            Err(_) => Err(io::Error::other("it wrote no picture")),
         });
         match converted {
+            Ok(converted) if has_alpha && !has_read_alpha(&converted, dir) => {
+                failure.get_or_insert(format!("`{}` drops the transparency, so erased parts would show", command[0]));
+            }
             Ok(converted) => return Ok(converted),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => _ = failure.get_or_insert(format!(", but `{}` failed: {error}", command[0])),
+            Err(error) => _ = failure.get_or_insert(format!("`{}` failed: {error}", command[0])),
         }
     }
-    let failure = failure.unwrap_or_else(|| ", and none is installed".into());
-    Err(format!("{}{failure}. Install one, or export the picture as JPEG or PNG", format.advice()))
+    Err(match failure {
+        Some(failure) if Heif::read(file).is_some_and(|heif| heif.is_animated()) => {
+            format!("this is an animation, and {failure}. Export it as GIF or WebP, or one frame as JPEG")
+        }
+        Some(failure) => {
+            format!("{failure}. Try a newer heif-convert or ImageMagick, or export the picture as JPEG or PNG")
+        }
+        None => {
+            format!("{}, and none is installed. Install one, or export the picture as JPEG or PNG", format.advice())
+        }
+    })
+}
+
+fn has_read_alpha(png: &[u8], dir: &Path) -> bool {
+    const COLOUR_TYPE_AT: usize = 25;
+    let report = fs::read_to_string(dir.join(ALPHA_REPORT)).unwrap_or_default();
+    matches!(png.get(COLOUR_TYPE_AT), Some(4 | 6)) || matches!(report.trim(), "True" | "Blend")
 }
 
 fn run(command: &[String], dir: &Path) -> io::Result<()> {
@@ -127,7 +158,11 @@ fn run(command: &[String], dir: &Path) -> io::Result<()> {
         return Ok(());
     }
     let errors = String::from_utf8_lossy(&fs::read(errors)?).into_owned();
-    Err(io::Error::other(crate::service::sharing::titles::printable(errors.lines().next().unwrap_or("no message"))))
+    // The message may quote the file.
+    let message = errors.lines().next().unwrap_or("no message").trim().trim_end_matches('.').chars();
+    let shown =
+        message.take(MESSAGE_CHARACTERS_MAX).map(|c| if c.is_ascii_graphic() || c.is_alphabetic() { c } else { ' ' });
+    Err(io::Error::other(String::from_iter(shown)))
 }
 
 fn succeeds(mut child: Child) -> io::Result<bool> {

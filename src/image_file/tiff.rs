@@ -1,0 +1,89 @@
+//! TIFF and BigTIFF: a chain of directories, each with one image. Decoders read the first image.
+
+use super::reader::{FileFault, Reader};
+
+/// Tags.
+const SUBFILE_TYPE: usize = 254;
+const SUBDIRECTORIES: usize = 330;
+/// A chain may run in a circle.
+const DIRECTORIES_MAX: usize = 64;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum FirstImage {
+    /// Only previews and masks follow.
+    Picture,
+    /// Further pages follow.
+    Page,
+    /// A smaller version of another image in the file.
+    Preview,
+}
+
+#[derive(Default)]
+struct Directory {
+    is_preview: bool,
+    is_mask: bool,
+    has_subdirectories: bool,
+    /// The position of the next directory, or 0.
+    next: usize,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct ByteOrder {
+    is_little: bool,
+}
+
+impl ByteOrder {
+    pub(crate) fn of(file: &[u8]) -> Self {
+        ByteOrder { is_little: file.starts_with(b"II") }
+    }
+
+    pub(crate) fn read(self, bytes: &[u8]) -> usize {
+        let add = |number: usize, byte: &u8| number << 8 | usize::from(*byte);
+        if self.is_little { bytes.iter().rev().fold(0, add) } else { bytes.iter().fold(0, add) }
+    }
+
+    pub(crate) fn short(self, number: u16) -> [u8; 2] {
+        if self.is_little { number.to_le_bytes() } else { number.to_be_bytes() }
+    }
+
+    pub(crate) fn long(self, number: usize) -> [u8; 4] {
+        if self.is_little { (number as u32).to_le_bytes() } else { (number as u32).to_be_bytes() }
+    }
+}
+
+/// Fails if a decoder would take a preview for the picture. Files of other formats pass.
+pub(crate) fn check_first_image(file: &[u8]) -> Result<(), FileFault> {
+    if first_image(file) == Some(FirstImage::Preview) { Err(FileFault::OnlyPreview) } else { Ok(()) }
+}
+
+pub(super) fn first_image(file: &[u8]) -> Option<FirstImage> {
+    let word_bytes = match file.first_chunk::<4>()? {
+        b"II*\0" | b"MM\0*" => 4,
+        b"II+\0" | b"MM\0+" => 8,
+        _ => return None,
+    };
+    let read = |at: usize| if at == 0 { None } else { read_directory(file, at, word_bytes).ok() };
+    let first = read(ByteOrder::of(file).read(file.get(word_bytes..2 * word_bytes)?))?;
+    let mut others = std::iter::successors(read(first.next), |it| read(it.next)).take(DIRECTORIES_MAX);
+    Some(match others.any(|it| !it.is_preview && !it.is_mask) {
+        has_pages if first.is_preview && (has_pages || first.has_subdirectories) => FirstImage::Preview,
+        true => FirstImage::Page,
+        false => FirstImage::Picture,
+    })
+}
+
+fn read_directory(file: &[u8], at: usize, word_bytes: usize) -> Result<Directory, FileFault> {
+    let (order, mut rest, mut directory) = (ByteOrder::of(file), Reader::at(file, at)?, Directory::default());
+    for _ in 0..order.read(rest.take(if word_bytes == 4 { 2 } else { 8 })?).min(u16::MAX.into()) {
+        let entry = rest.take(4 + 2 * word_bytes)?;
+        match order.read(&entry[..2]) {
+            SUBFILE_TYPE => {
+                let flags = order.read(&entry[4 + word_bytes..][..4]);
+                (directory.is_preview, directory.is_mask) = (flags & 1 != 0, flags & 4 != 0);
+            }
+            SUBDIRECTORIES => directory.has_subdirectories = true,
+            _ => {}
+        }
+    }
+    Ok(Directory { next: order.read(rest.take(word_bytes)?), ..directory })
+}
