@@ -7,9 +7,10 @@
 //! | is in another folder than before, with the same name and content | belongs to that folder from now on |
 //! | has new metadata only | stays, and the history has the new content |
 //! | has new content | is withdrawn when the new content is published |
+//! | was not seen since the folder was replaced or emptied | is *absent*: it stays until the owner withdraws it |
 //! | is gone, and files of other pictures are still there | is withdrawn |
 //! | is gone, and was the last such file in this very directory | is withdrawn |
-//! | is gone together with all others, or its directory was replaced | is *absent*: it stays until the owner withdraws it |
+//! | is gone together with all others | is absent |
 
 use crate::service::sharing::identity::PictureId;
 use crate::service::sharing::records::SourceFile;
@@ -56,8 +57,8 @@ pub(super) enum FileContent {
 pub(super) struct FolderScan<'a> {
     pub(super) folder: u64,
     pub(super) files: &'a BTreeMap<u64, FileContent>,
-    /// Names that this run has seen since the directory was last replaced or mounted.
-    pub(super) seen: &'a BTreeSet<u64>,
+    /// Whether a name was seen since the directory was last replaced, mounted or emptied.
+    pub(super) was_seen: &'a dyn Fn(u64) -> bool,
     /// Whether the cluster lacks room. Then an outdated picture must go before its successor can come.
     pub(super) is_full: bool,
 }
@@ -96,11 +97,14 @@ impl FolderScan<'_> {
                 }
                 Some(_) => {}
                 None if is_absent => plan.without_file.push(id),
-                None => gone.push((id, source.name)),
+                None if (self.was_seen)(source.name) => gone.push(id),
+                None => {
+                    plan.history.absent.insert(id);
+                    plan.without_file.push(id);
+                }
             }
         }
-        let is_last_file = matches!(gone[..], [(_, name)] if is_settled && self.seen.contains(&name));
-        let gone = gone.into_iter().map(|(id, _)| id);
+        let is_last_file = is_settled && gone.len() == 1;
         if !published.is_empty() || is_last_file {
             plan.withdraw.extend(gone);
         } else if is_settled {
@@ -139,7 +143,8 @@ mod tests {
         /// Carries out the plan. Returns the withdrawn pictures, the published names and the pictures without a file.
         fn scan(&mut self, files: &[(u64, FileContent)]) -> String {
             let files = &files.iter().copied().collect();
-            let scan = FolderScan { folder: self.folder, files, seen: &self.seen, is_full: false };
+            let scan =
+                FolderScan { folder: self.folder, files, was_seen: &|name| self.seen.contains(&name), is_full: false };
             let plan = scan.plan(&self.pictures, &self.history);
             self.pictures.retain(|(id, _)| !plan.withdraw.contains(id));
             self.pictures.extend(plan.publish.values().map(|source| (PictureId([source.content as u8; 16]), *source)));

@@ -10,6 +10,8 @@ use super::images::read_picture_file;
 use super::local;
 use super::options::PublishOptions;
 use super::peer::Peer;
+use super::seen_files::{DirectoryId, FileStamp, SeenFiles};
+use crate::image_file::note_on_further_images;
 use crate::service::sharing::error::{Refusal, SharingError};
 
 use crate::service::sharing::peer::{Catalog, PeerOperation, PictureInfo, Profile, SkippedFile};
@@ -53,13 +55,10 @@ const TEMPORARY_ENDINGS: [&str; 16] = [
     ".tmp",
 ];
 
-/// The size of a file, and the time of its last change in seconds and nanoseconds.
-type FileStamp = (u64, i64, i64);
-
 /// The entries of a directory at one moment.
 struct Listing {
-    /// The device and the inode. Mounting or replacing the directory changes them.
-    directory: (u64, u64),
+    /// Mounting or replacing the directory changes this id.
+    directory: DirectoryId,
     /// The stamp of each regular file, or the reason why an entry is not read.
     entries: Vec<(OsString, Result<FileStamp, &'static str>)>,
 }
@@ -78,9 +77,7 @@ pub(super) struct WatchedFolder {
     dir: PathBuf,
     key: Secret,
     files: BTreeMap<OsString, (Option<FileStamp>, WatchedFile)>,
-    directory: (u64, u64),
-    /// See [`FolderScan::seen`].
-    seen: BTreeSet<u64>,
+    seen: SeenFiles,
     /// The files that have vanished less than [`GONE_AFTER`] ago, by the hash of their name.
     vanished: BTreeMap<u64, Instant>,
     publish_after: Instant,
@@ -99,8 +96,8 @@ impl WatchedFolder {
 
     pub(super) fn new(dir: PathBuf, profile: &Profile, memory: FolderMemory) -> Self {
         let key = profile.seed.derive("watched folder", &profile.device.to_le_bytes());
-        let (files, directory, seen, vanished, report) = Default::default();
-        WatchedFolder { dir, key, files, directory, seen, vanished, publish_after: Instant::now(), memory, report }
+        let ((files, vanished, report), seen) = (Default::default(), memory.seen().clone());
+        WatchedFolder { dir, key, files, seen, vanished, publish_after: Instant::now(), memory, report }
     }
 
     pub(super) fn report(&self) -> FolderReport {
@@ -129,7 +126,8 @@ impl WatchedFolder {
 
     /// Hidden files are left out.
     fn list(&self) -> io::Result<Listing> {
-        let identity = || fs::metadata(&self.dir).map(|metadata| (metadata.dev(), metadata.ino()));
+        let identity =
+            || fs::metadata(&self.dir).map(|metadata| (metadata.dev(), metadata.ino(), metadata.created().ok()));
         let (directory, mut entries) = (identity()?, Vec::new());
         for entry in fs::read_dir(&self.dir)? {
             let entry = entry?;
@@ -173,7 +171,13 @@ impl WatchedFolder {
             let (dir, pictures) = (&self.dir, plan.without_file.len());
             log::warn!(target: "nodewright::sharing", "{dir:?} lacks the files of {pictures} pictures, which stay published");
         }
-        plan.withdraw.into_iter().try_for_each(|picture| peer.run(PeerOperation::Withdraw(picture)))?;
+        plan.withdraw.iter().try_for_each(|picture| peer.run(PeerOperation::Withdraw(*picture)))?;
+        // Only the files of pictures are witnesses: a text file may stay while all photos are replaced.
+        let (catalog, withdrawn) = (peer.catalog()?, BTreeSet::from_iter(plan.withdraw));
+        let kept = catalog.pictures.iter().filter(|it| !withdrawn.contains(&it.id));
+        let names: BTreeSet<_> = kept.filter_map(|it| Some(it.source?.name)).collect();
+        self.seen.retain(|name| names.contains(&name) || matches!(contents.get(&name), Some(FileContent::Read(_))));
+        self.memory.store_seen(&self.seen)?;
         let source = |name: &OsString| Some((name.clone(), *plan.publish.get(&self.hash(name.as_encoded_bytes()))?));
         let mut new: Vec<_> = self.files.keys().filter(|_| !plan.publish.is_empty()).filter_map(source).collect();
         new.sort_by_cached_key(|(name, _)| name_order(&name.to_string_lossy()));
@@ -202,12 +206,13 @@ impl WatchedFolder {
             WatchedFile::Read(content) => FileContent::Read(*content),
             WatchedFile::Skipped(..) => FileContent::Skipped,
         };
-        let present = self.files.iter().map(|(name, (_, state))| (self.hash(name.as_encoded_bytes()), content(state)));
-        let mut contents: BTreeMap<_, _> = present.collect();
-        if std::mem::replace(&mut self.directory, directory) != directory {
-            self.seen.clear();
+        let (mut contents, mut stamps) = (BTreeMap::new(), Vec::new());
+        for (name, (stamp, state)) in &self.files {
+            let name = self.hash(name.as_encoded_bytes());
+            contents.insert(name, content(state));
+            stamps.extend(stamp.map(|stamp| (name, stamp)));
         }
-        self.seen.extend(contents.iter().filter(|(_, it)| matches!(it, FileContent::Read(_))).map(|(name, _)| *name));
+        self.seen.update(directory, &stamps, |name| matches!(contents[&name], FileContent::Read(_)));
         let vanished = earlier.keys().filter(|name| !self.files.contains_key(*name));
         let vanished: Vec<_> = vanished.map(|name| (self.hash(name.as_encoded_bytes()), Instant::now())).collect();
         self.vanished.extend(vanished);
@@ -220,7 +225,8 @@ impl WatchedFolder {
         let pictures: Vec<_> = catalog.pictures.iter().filter_map(|it| Some((it.id, it.source?))).collect();
         // The key of the hash distinguishes the person's devices.
         let folder = self.hash(self.dir.as_os_str().as_encoded_bytes());
-        let scan = FolderScan { folder, files, seen: &self.seen, is_full: Instant::now() < self.publish_after };
+        let was_seen = &|name| self.seen.contains(name);
+        let scan = FolderScan { folder, files, was_seen, is_full: Instant::now() < self.publish_after };
         scan.plan(&pictures, self.memory.history())
     }
 
@@ -251,6 +257,7 @@ impl WatchedFolder {
         let Some(bytes) = bytes else { return Ok(()) };
         let options = PublishOptions { source: Some(source), ..name.to_string_lossy().into() };
         let is_earlier = |it: &PictureInfo| it.source.is_some_and(|earlier| earlier.name == source.name);
+        let note = note_on_further_images(&bytes);
         match peer.publish_unless_equal(bytes.into(), options, is_earlier) {
             // Only the metadata has changed, which the viewers do not get. So the picture keeps its grants.
             Ok((picture, false)) => self.memory.store(self.memory.history().with_edit(picture, source.content)),
@@ -263,7 +270,11 @@ impl WatchedFolder {
                 self.publish_after = Instant::now() + FULL_PAUSE;
                 Err(error)
             }
-            outcome => outcome.map(drop),
+            outcome => outcome.map(|_| {
+                if let Some(note) = note {
+                    log::warn!(target: "nodewright::sharing", "{name:?} is published: {note}");
+                }
+            }),
         }
     }
 
