@@ -1,7 +1,8 @@
 //! Configuration files for the servers and clients of the service. An unknown key causes an error that names the key.
 
 use super::schedule::Schedule;
-use crate::cli::CliError;
+use crate::cli::output_file::folder_of;
+use crate::cli::{CliError, store_folder};
 use crate::node::Config;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -239,6 +240,10 @@ impl ServerFile {
 
 impl ClientFile {
     pub(super) fn load(path: &Path) -> Result<Self, CliError> {
+        // `stego up` writes this file anew at each start.
+        if path.ends_with("client.toml") {
+            store_folder::await_cluster(folder_of(path), store_folder::START_TIMEOUT);
+        }
         let file: ClientFile = read(path)?;
         let fault = match file.requests.schedule() {
             _ if file.client.server_addresses.is_empty() => "client.server_addresses is empty".to_string(),

@@ -1,11 +1,11 @@
 //! `nodewright stego embed`.
 
-use super::{FormatArg, LimitArgs, files, for_each, refused, session};
+use super::{FormatArg, LimitArgs, covers, earlier_results, files, for_each, refused, session};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::lsb::{Bits, Channels};
 use crate::service::stego::{
-    EmbedOptions, Error, Format, Output, Payload, StegoImage, embed, embed_over, is_mostly_transparent,
+    EmbedOptions, Error, Format, Output, Payload, StegoImage, capacity, embed, embed_over, is_mostly_transparent,
 };
 use clap::ValueEnum;
 use serde_json::json;
@@ -29,7 +29,7 @@ pub(super) struct Args {
     #[arg(required = true)]
     covers: Vec<PathBuf>,
     /// The payload as text
-    #[arg(long, conflicts_with = "file", required_unless_present = "file")]
+    #[arg(long, conflicts_with = "file", required_unless_present = "file", allow_hyphen_values = true)]
     text: Option<String>,
     /// The payload as a file; `-` for standard input
     #[arg(long)]
@@ -134,7 +134,7 @@ impl Args {
 }
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
-    let covers = files::expand(&args.covers)?;
+    let covers = files::expand(&args.covers, files::Wanted::Covers, terminal)?;
     let pipes = [args.file.as_ref(), args.password_file.as_ref()].into_iter().flatten().chain(&covers);
     if pipes.filter(|path| files::is_pipe(path)).count() > 1 {
         return Err(CliError::usage("standard input can be read once: name a file for the others"));
@@ -166,23 +166,41 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         Some(folder) => files::folder(folder).and_then(|()| files::check_free(place, &hidden.image)),
         None => Ok(()),
     };
+    let keeps_earlier = folder.is_some() && !args.force;
     if !args.over || covers.len() == 1 {
         let mut places = places.iter();
         return for_each(&covers, args.json, terminal, &mut |cover| {
-            let (place, image) = (places.next().cloned().unwrap_or_default(), files::read(cover)?);
-            let hidden = embed(&image, &payload, &options, session.as_mut(), &mut random);
-            let hidden = hidden.map_err(|error| explained(&error, &[&image], &options))?;
-            check(&place, &hidden).and_then(|()| finish(cover, &place, &hidden, args.json))
+            let (place, file) = (places.next().cloned().unwrap_or_default(), covers::read(cover, args.first_frame)?);
+            let hidden = embed(&file.bytes, &payload, &options, session.as_mut(), &mut random);
+            let mut hidden = hidden.map_err(|error| explained(&error, &[&file.bytes], &options))?;
+            hidden.notes.extend(file.notes);
+            if keeps_earlier {
+                let (results, places) = (std::slice::from_mut(&mut hidden), std::slice::from_ref(&place));
+                earlier_results::keep(results, places, &payload, &options, session.as_mut());
+            }
+            check(&place, &hidden).and_then(|()| finish(cover, &place, &hidden, args.json, terminal))
         });
     }
-    let images = covers.iter().map(|cover| files::read(cover)).collect::<Result<Vec<_>, _>>()?;
-    let images: Vec<&[u8]> = images.iter().map(Vec::as_slice).collect();
-    let hidden = embed_over(&images, &payload, &options, session.as_mut(), &mut random);
-    let hidden = hidden.map_err(|error| explained(&error, &images, &options))?;
+    let read = covers.iter().map(|cover| covers::read_named(cover, args.first_frame)).collect::<Result<Vec<_>, _>>()?;
+    let images: Vec<&[u8]> = read.iter().map(|file| &file.bytes[..]).collect();
+    let mut hidden = embed_over(&images, &payload, &options, session.as_mut(), &mut random).map_err(|error| {
+        let mut failure = explained(&error, &images, &options);
+        // The library does not say which cover it has refused.
+        if !matches!(error, Error::TooLarge { .. } | Error::Options(_))
+            && let Some(at) = images.iter().position(|image| capacity(image, &options).is_err())
+        {
+            failure.message = format!("{}: {}", files::shown(&covers[at]), failure.message);
+        }
+        failure
+    })?;
+    hidden.iter_mut().zip(read).for_each(|(hidden, file)| hidden.notes.extend(file.notes));
+    if keeps_earlier {
+        earlier_results::keep(&mut hidden, &places, &payload, &options, session.as_mut());
+    }
     // Only all parts together are of use.
     places.iter().zip(&hidden).try_for_each(|(place, hidden)| check(place, hidden))?;
     for ((cover, place), hidden) in covers.iter().zip(&places).zip(&hidden) {
-        terminal.line(&finish(cover, place, hidden, args.json)?);
+        terminal.line(&finish(cover, place, hidden, args.json, terminal)?);
     }
     Ok(())
 }
@@ -201,7 +219,13 @@ fn explained(error: &Error, covers: &[&[u8]], options: &EmbedOptions) -> CliErro
 }
 
 /// Writes a result image, and returns the summary.
-fn finish(cover: &Path, place: &Path, hidden: &StegoImage, json: bool) -> Result<String, CliError> {
+fn finish(
+    cover: &Path,
+    place: &Path,
+    hidden: &StegoImage,
+    json: bool,
+    terminal: &Terminal,
+) -> Result<String, CliError> {
     files::write(place, &hidden.image)?;
     let (name, out) = (files::shown(cover), place.display().to_string());
     if json {
@@ -212,6 +236,7 @@ fn finish(cover: &Path, place: &Path, hidden: &StegoImage, json: bool) -> Result
         return Ok(object.to_string());
     }
     if files::is_pipe(place) {
+        hidden.notes.iter().for_each(|note| terminal.note(&format!("{name}: {note}")));
         return Ok(String::new());
     }
     let notes: String = hidden.notes.iter().map(|note| format!("\n  {name}: {note}")).collect();

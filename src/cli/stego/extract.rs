@@ -1,7 +1,7 @@
 //! `nodewright stego extract`.
 
 use super::page::base64;
-use super::{FormatArg, LimitArgs, files, for_each, refused, session};
+use super::{FormatArg, LimitArgs, files, for_each, not_found, refused, session};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::service::stego::{Error, ExtractOptions, Extracted, Format, PARTS_MISSING, Payload, extract, extract_over};
@@ -46,17 +46,20 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
-    let images = files::expand(&args.images)?;
+    let images = files::expand(&args.images, files::Wanted::Payloads, terminal)?;
     let reading = ExtractOptions { format: args.format.map(Format::from), limits: args.limits.limits() };
     if args.password_file.iter().chain(&images).filter(|path| files::is_pipe(path)).count() > 1 {
         return Err(CliError::usage("standard input can be read once: name a file for the others"));
     }
     files::check_apart(args.out.as_ref(), args.password_file.iter().chain(&images))?;
     let mut session = session(args.password_file.as_ref())?;
+    let explained = |error: &Error, image: &[u8]| {
+        if args.password_file.is_some() { refused(error) } else { not_found(error, image) }
+    };
     if args.over {
         let whole = images.iter().map(|image| files::read(image)).collect::<Result<Vec<_>, _>>()?;
         let whole: Vec<&[u8]> = whole.iter().map(Vec::as_slice).collect();
-        let found = extract_over(&whole, &reading, session.as_mut()).map_err(|error| refused(&error))?;
+        let found = extract_over(&whole, &reading, session.as_mut()).map_err(|error| explained(&error, whole[0]))?;
         let summary = finish(args, &images[0], found, None)?;
         summary.lines().for_each(|line| terminal.line(line));
         return Ok(());
@@ -76,12 +79,12 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         _ => Vec::new().into_iter(),
     };
     for_each(&images, args.json, terminal, &mut |image| {
-        let place = places.next();
-        let found = extract(&files::read(image)?, &reading, session.as_mut()).map_err(|error| match error {
+        let (place, file) = (places.next(), files::read(image)?);
+        let found = extract(&file, &reading, session.as_mut()).map_err(|error| match error {
             Error::Options(PARTS_MISSING) => {
                 CliError { message: format!("{PARTS_MISSING}, with --over"), ..refused(&error) }
             }
-            _ => refused(&error),
+            _ => explained(&error, &file),
         })?;
         if found.format == Format::Raw && args.format.is_none() && !args.json {
             let (name, why) = (files::shown(image), "it has no check, so an untouched image can give bytes, too");

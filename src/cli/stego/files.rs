@@ -2,6 +2,9 @@
 
 use crate::cli::CliError;
 use crate::cli::output_file::{OutputFile, unwritten};
+use crate::cli::terminal::Terminal;
+use crate::node::converters::ForeignFormat;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
@@ -10,6 +13,17 @@ use std::path::{Path, PathBuf};
 const PIPE: &str = "-";
 /// File extensions that count as images in a folder.
 const IMAGES: [&str; 8] = ["png", "jpg", "jpeg", "webp", "bmp", "gif", "tif", "tiff"];
+/// Files with these extensions count, too, unless another image has their name: the results would get one name.
+const RARE_IMAGES: [&str; 4] = ["jfif", "jpe", "apng", "dib"];
+const CONVERTED_IMAGES: [&str; 4] = ["heic", "heif", "hif", "avif"];
+const LEFT_OUT_NAMES_MAX: usize = 10;
+
+/// What a command looks for in a folder.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wanted {
+    Covers,
+    Payloads,
+}
 
 pub(super) fn is_pipe(path: &Path) -> bool {
     path.as_os_str() == PIPE
@@ -21,7 +35,7 @@ pub(super) fn shown(path: &Path) -> String {
 
 /// Expands arguments to files. A folder expands to its images, and a pattern (`*` or `?` in the last segment) to its
 /// matches. Each expansion is sorted by name.
-pub(super) fn expand(arguments: &[PathBuf]) -> Result<Vec<PathBuf>, CliError> {
+pub(super) fn expand(arguments: &[PathBuf], wanted: Wanted, terminal: &Terminal) -> Result<Vec<PathBuf>, CliError> {
     let mut found = Vec::new();
     for argument in arguments {
         let name = argument.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
@@ -29,11 +43,7 @@ pub(super) fn expand(arguments: &[PathBuf]) -> Result<Vec<PathBuf>, CliError> {
         if is_pipe(argument) || argument.exists() && !argument.is_dir() {
             found.push(argument.clone());
         } else if argument.is_dir() {
-            let is_image = |name: &str| {
-                let ending = name.rsplit_once('.').map(|(_, ending)| ending.to_ascii_lowercase());
-                ending.is_some_and(|ending| IMAGES.contains(&ending.as_str()))
-            };
-            found.extend(listed(argument, &is_image)?);
+            found.extend(images_in(argument, wanted, terminal)?);
         } else if name.contains(['*', '?']) {
             let folder = argument.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
             let wanted: Vec<char> = name.chars().collect();
@@ -53,6 +63,37 @@ pub(super) fn expand(arguments: &[PathBuf]) -> Result<Vec<PathBuf>, CliError> {
         return Err(CliError::usage("standard input can be read once"));
     }
     Ok(found)
+}
+
+/// Returns the images of a folder, and names its other files in notes.
+fn images_in(folder: &Path, wanted: Wanted, terminal: &Terminal) -> Result<Vec<PathBuf>, CliError> {
+    let is = |endings: &[&str], path: &Path| {
+        path.extension().is_some_and(|it| endings.iter().any(|end| it.eq_ignore_ascii_case(end)))
+    };
+    let (mut images, others): (Vec<_>, Vec<_>) = listed(folder, &|_| true)?.into_iter().partition(|it| is(&IMAGES, it));
+    let mut stems: BTreeSet<_> = images.iter().map(|path| path.with_extension("")).collect();
+    let (mut left_out, has_converter) = (BTreeMap::<&str, Vec<String>>::new(), ForeignFormat::Heic.has_converter());
+    for path in others {
+        let reason = match is(&CONVERTED_IMAGES, &path) {
+            false if !is(&RARE_IMAGES, &path) => "their endings name no supported format",
+            true if wanted == Wanted::Payloads => "no payload survives in HEIC or AVIF",
+            true if !has_converter => "HEIC and AVIF need heif-convert or ImageMagick",
+            _ if !stems.insert(path.with_extension("")) => "another image has the same name",
+            _ => {
+                images.push(path);
+                continue;
+            }
+        };
+        left_out.entry(reason).or_default().push(path.file_name().unwrap_or_default().to_string_lossy().into_owned());
+    }
+    for (reason, mut names) in left_out {
+        let further = names.split_off(names.len().min(LEFT_OUT_NAMES_MAX)).len();
+        names.extend((further > 0).then(|| format!("{further} more")));
+        let names = crate::words::list(&names, "and");
+        terminal.note(&format!("{}: files are left out, because {reason}: {names}", folder.display()));
+    }
+    images.sort();
+    Ok(images)
 }
 
 fn listed(folder: &Path, wanted: &dyn Fn(&str) -> bool) -> Result<Vec<PathBuf>, CliError> {

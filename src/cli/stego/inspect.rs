@@ -2,7 +2,7 @@
 
 use super::embed::{TRANSPARENT, channels};
 use super::page::page;
-use super::{FormatArg, LimitArgs, files, for_each, refused};
+use super::{FormatArg, LimitArgs, covers, files, for_each, not_found, refused};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::lsb::{Bits, Channels};
@@ -87,8 +87,8 @@ pub(super) fn capacity(args: &CapacityArgs, terminal: &Terminal) -> Result<(), C
         limits: args.limits.limits(),
         ..EmbedOptions::default()
     };
-    for_each(&files::expand(&args.covers)?, args.json, terminal, &mut |cover| {
-        let image = files::read(cover)?;
+    for_each(&files::expand(&args.covers, files::Wanted::Covers, terminal)?, args.json, terminal, &mut |cover| {
+        let image = covers::read(cover, args.first_frame)?.bytes;
         let bytes = stego::capacity(&image, &options).map_err(|error| refused(&error))?;
         let name = files::shown(cover);
         Ok(match args.json {
@@ -101,8 +101,9 @@ pub(super) fn capacity(args: &CapacityArgs, terminal: &Terminal) -> Result<(), C
 }
 
 pub(super) fn probe(args: &ProbeArgs, terminal: &Terminal) -> Result<(), CliError> {
-    for_each(&files::expand(&args.images)?, args.json, terminal, &mut |image| {
-        let found = stego::probe(&files::read(image)?, &args.limits.limits()).map_err(|error| refused(&error))?;
+    for_each(&files::expand(&args.images, files::Wanted::Payloads, terminal)?, args.json, terminal, &mut |image| {
+        let file = files::read(image)?;
+        let found = stego::probe(&file, &args.limits.limits()).map_err(|error| not_found(&error, &file))?;
         let name = files::shown(image);
         if args.json {
             return Ok(json!({ "image": name, "status": "done", "found": found }).to_string());
@@ -122,7 +123,7 @@ pub(super) fn probe(args: &ProbeArgs, terminal: &Terminal) -> Result<(), CliErro
 pub(super) fn report(args: &ReportArgs, terminal: &Terminal) -> Result<(), CliError> {
     let limits = args.limits.limits();
     let image = files::read(&args.image)?;
-    let cover = args.cover.as_ref().map(|cover| files::read(cover)).transpose()?;
+    let cover = args.cover.as_ref().map(|cover| covers::read_named(cover, true).map(|file| file.bytes)).transpose()?;
     let report = stego::report(&image, cover.as_deref(), &limits).map_err(|error| refused(&error))?;
     if let (Some(html), Some(cover)) = (&args.html, &cover) {
         let name = files::shown(&args.image);

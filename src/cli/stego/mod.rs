@@ -16,6 +16,8 @@
 
 #[cfg(feature = "stego_service")]
 mod config;
+mod covers;
+mod earlier_results;
 mod embed;
 mod extract;
 mod files;
@@ -39,7 +41,7 @@ pub mod up;
 use super::several::Outcomes;
 use super::terminal::Terminal;
 use super::{CliError, INTERRUPTED};
-use crate::service::stego::{Error, ErrorKind, Format, ImageLimits, PasswordSession};
+use crate::service::stego::{Error, ErrorKind, Format, ImageLimits, PasswordSession, is_lossy};
 use clap::ValueEnum;
 use std::path::PathBuf;
 
@@ -157,6 +159,15 @@ fn refused(error: &Error) -> CliError {
         ErrorKind::Damaged => 4,
     };
     CliError { status, message: error.to_string() }
+}
+
+/// Like [`refused`], for a search without a password. A sealed payload looks like no payload.
+fn not_found(error: &Error, image: &[u8]) -> CliError {
+    let mut failure = refused(error);
+    if error.kind() == ErrorKind::NothingFound && !is_lossy(image) {
+        failure.message += ". If the image was sealed with a password, use `extract --password-file FILE`";
+    }
+    failure
 }
 
 /// One word for a status, in JSON.

@@ -1,14 +1,15 @@
 //! A client that sends images at a given rate, and verifies and counts the results.
 
 use super::config::ClientFile;
-use super::files;
 use super::progress::SendProgress;
 use super::schedule::Schedule;
 use super::send_report::SendReport;
+use super::{covers, files};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::ClientTlsArgs;
 use crate::cli::token::token;
+use crate::image_file::note_on_further_images;
 use crate::node::{StegoClient, TaskError};
 use crate::service::stego::Format;
 use crate::service::stego::service::TaskInput;
@@ -50,7 +51,7 @@ pub(super) struct Args {
     #[command(flatten)]
     tls: ClientTlsArgs,
     /// Text to hide; default: the client name, request number and image name
-    #[arg(long)]
+    #[arg(long, allow_hyphen_values = true)]
     text: Option<String>,
     /// Folder for the results, named <client>-<request>.png; a name that is taken gets a further number
     #[arg(long, value_name = "DIR", default_value = "user-data/outputs")]
@@ -118,7 +119,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         schedule: file.requests.schedule().map_err(CliError::usage)?,
         token: token(args.token_file.as_ref())?,
         roots: args.tls.roots()?,
-        images: images(folder)?,
+        images: images(folder, terminal)?,
         base: u64::try_from(since.as_micros()).unwrap_or(u64::MAX / 2),
         begun: Instant::now(),
     };
@@ -139,9 +140,14 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
 }
 
 /// Reads the images of a folder, or the one image.
-fn images(path: &Path) -> Result<Vec<(String, Bytes)>, CliError> {
-    let paths = files::expand(&[path.to_path_buf()])?;
-    paths.iter().map(|path| Ok((files::shown(path), Bytes::from(files::read(path)?)))).collect()
+fn images(path: &Path, terminal: &Terminal) -> Result<Vec<(String, Bytes)>, CliError> {
+    let read = |path: &PathBuf| {
+        let (name, file) = (files::shown(path), covers::read_named(path, false)?);
+        let notes = file.notes.into_iter().chain(note_on_further_images(&file.bytes));
+        notes.for_each(|note| terminal.note(&format!("{name}: {note}")));
+        Ok((name, file.bytes.into()))
+    };
+    files::expand(&[path.to_path_buf()], files::Wanted::Covers, terminal)?.iter().map(read).collect()
 }
 
 impl SendPlan<'_> {

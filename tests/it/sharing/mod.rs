@@ -3,6 +3,7 @@
 mod bad_input;
 mod browser;
 mod cloud;
+mod exact_pictures;
 mod journeys;
 mod ordinary_use;
 mod refresh;

@@ -13,12 +13,12 @@ pub(super) fn photo() -> (Vec<u8>, Vec<u8>) {
 }
 
 impl Scene {
-    fn write(&self, path: &str, content: &[u8]) {
+    pub(super) fn write(&self, path: &str, content: &[u8]) {
         fs::write(self.0.join(path), content).expect("a file");
     }
 
     /// Returns the sorted titles of all pictures.
-    fn titles(&self) -> Vec<String> {
+    pub(super) fn titles(&self) -> Vec<String> {
         let pictures = self.ok("owner list")["pictures"].take();
         let mut titles: Vec<_> =
             pictures.as_array().expect("a list").iter().map(|it| text(&it["title"]).into()).collect();
