@@ -46,7 +46,10 @@ pub(super) fn login_url(address: &Endpoint, token_file: &Path) -> Result<String,
     let answer =
         ask(address, &token).map_err(|error| CliError::failed(format!("{address} does not answer: {error}")))?;
     match answer.split_once("\r\n\r\n") {
-        Some((head, url)) if head.split(' ').nth(1) == Some("200") => Ok(url.trim().into()),
+        Some((head, url)) if head.split(' ').nth(1) == Some("200") => match url.trim() {
+            url if url.contains("/login?code=") && !url.contains(char::is_whitespace) => Ok(url.into()),
+            _ => Err(CliError::failed(format!("{address} is another web server: use the address of --http"))),
+        },
         Some((_, reason)) => Err(CliError::failed(format!("{address} gives no login: {}", reason.trim()))),
         None => Err(CliError::failed(format!("{address} has no page: use the address that was given to --http"))),
     }

@@ -177,7 +177,8 @@ impl ServerEvents<'_> {
         let begun = self.client.runtime.block_on(async {
             let mut connection = HttpConnection::open(&endpoint, left).await?;
             let response = connection.begin("GET", &target, headers, Bytes::new(), left.min(SILENCE_MAX)).await?;
-            if response.status().is_success() {
+            let kind = response.headers().get(header::CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
+            if response.status().is_success() && kind.starts_with(b"text/event-stream") {
                 return Ok(Ok((connection, response.into_body())));
             }
             whole(response, left).await.map(Err::<(HttpConnection, Incoming), HttpResponse>)
@@ -188,12 +189,14 @@ impl ServerEvents<'_> {
                 self.open = Some(OpenStream { _connection: connection, body, line, event });
                 return Ok(Ok(()));
             }
-            Ok(Err(reply)) => match judged(reply) {
+            Ok(Err(reply)) => match judged(&request, reply, &endpoint) {
+                HttpAttempt::Foreign(problem) if self.client.addresses.len() == 1 => return Err(problem),
                 // The code "token" means that the node lags behind the token, so a retry may succeed.
                 HttpAttempt::Refused(problem) if problem.code != "token" => return Err(problem),
-                HttpAttempt::Refused(problem) | HttpAttempt::Elsewhere(problem) | HttpAttempt::Unknown(problem) => {
-                    problem
-                }
+                HttpAttempt::Refused(problem)
+                | HttpAttempt::Elsewhere(problem)
+                | HttpAttempt::Unknown(problem)
+                | HttpAttempt::Foreign(problem) => problem,
                 HttpAttempt::Answered(_) => nobody("no stream", ""),
             },
             Err(ConnectionError::Tls(error)) => no_handshake(&endpoint, error),

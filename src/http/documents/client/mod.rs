@@ -19,9 +19,13 @@
 //! nodes. The client retries until the timeout. The error then says whether the outcome is *not done* or *unknown*.
 //! For an unknown outcome, the error includes the key. The client numbers its keys, so the cluster remembers only its
 //! newest write, and any rate of writes is possible.
+//!
+//! Only a node's receipt makes a write a success. The answer of any other server is an error with the code `foreign`.
+//! The client follows no redirect.
 
 mod connection;
 mod events;
+mod proof;
 mod typed;
 
 pub use events::{ServerEvent, ServerEvents};
@@ -38,6 +42,7 @@ use crate::tls::{Endpoint, HandshakeError, TrustedRoots};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use bytes::Bytes;
 use connection::{ConnectionError, HttpConnection};
+use proof::Proof;
 use serde_json::Value;
 use std::fmt::Write;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -180,6 +185,8 @@ enum HttpAttempt {
     Elsewhere(Problem),
     /// The request may have taken effect.
     Unknown(Problem),
+    /// Another program has answered, and would give that answer again.
+    Foreign(Problem),
 }
 
 impl HttpClient {
@@ -275,11 +282,13 @@ impl HttpClient {
         }
         let until = Instant::now() + self.timeout + connection::extra_time(request.body.len());
         let (mut tried, mut unknown): (usize, Option<Problem>) = (0, None);
-        // Attempts in a row that failed at TLS. One node with a bad certificate must not stop the client.
-        let mut tls_failures: usize = 0;
+        // Attempts in a row that failed at TLS or at another program. One bad address must not stop the client.
+        let mut hopeless: usize = 0;
         loop {
             let left = until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-            let problem = match self.attempt(request, key, left) {
+            let attempt = self.attempt(request, key, left);
+            let is_foreign = matches!(attempt, HttpAttempt::Foreign(_));
+            let problem = match attempt {
                 HttpAttempt::Answered(reply) => return Ok(reply),
                 HttpAttempt::Refused(problem) => {
                     return Err(match unknown {
@@ -291,14 +300,15 @@ impl HttpClient {
                     });
                 }
                 HttpAttempt::Elsewhere(problem) => problem,
-                HttpAttempt::Unknown(problem) => unknown.insert(problem).clone(),
+                HttpAttempt::Foreign(problem) if problem.state == Effect::NotDone => problem,
+                HttpAttempt::Unknown(problem) | HttpAttempt::Foreign(problem) => unknown.insert(problem).clone(),
             };
             self.connection = None;
             self.at = (self.at + 1) % self.addresses.len().max(1);
             tried += 1;
-            tls_failures = if problem.code == TLS { tls_failures + 1 } else { 0 };
+            hopeless = if is_foreign || problem.code == TLS { hopeless + 1 } else { 0 };
             let over = Instant::now() + PAUSE >= until;
-            if over || tls_failures >= self.addresses.len() {
+            if over || hopeless >= self.addresses.len() {
                 return Err(match unknown {
                     Some(unknown) if !request.reads => with_key(unknown, key),
                     _ => problem,
@@ -363,7 +373,7 @@ impl HttpClient {
         match asked {
             Ok((connection, reply)) => {
                 self.connection = Some(connection);
-                judged(reply)
+                judged(request, reply, &endpoint)
             }
             Err(ConnectionError::NotSent(why)) => HttpAttempt::Elsewhere(nobody(
                 &format!("{endpoint} cannot be reached: {why}"),
@@ -378,13 +388,21 @@ impl HttpClient {
     }
 }
 
-fn judged(reply: HttpResponse) -> HttpAttempt {
-    if reply.status < 400 {
+fn judged(request: &HttpClientRequest, reply: HttpResponse, endpoint: &Endpoint) -> HttpAttempt {
+    let proof = Proof::of(request.method, &request.path);
+    let is_answer = match reply.status {
+        200..300 => proof.is_in(&reply.headers, &reply.body),
+        304 => proof != Proof::Receipt && request.headers.iter().any(|(name, _)| *name == "if-none-match"),
+        // A page answers a form or a login in this way.
+        303 => proof == Proof::Nothing,
+        _ => false,
+    };
+    if is_answer {
         return HttpAttempt::Answered(reply);
     }
     let problem = match serde_json::from_slice::<Problem>(&reply.body) {
-        Ok(problem) => Problem { status: reply.status, ..problem },
-        Err(error) => foreign(&format!("status {}: {error}", reply.status)),
+        Ok(problem) if reply.status >= 400 => Problem { status: reply.status, ..problem },
+        _ => return of_another_server(request, &reply, endpoint),
     };
     match (problem.state, problem.code.as_str()) {
         (_, super::problem::SUPERSEDED) => HttpAttempt::Refused(problem),
@@ -393,6 +411,34 @@ fn judged(reply: HttpResponse) -> HttpAttempt {
             HttpAttempt::Elsewhere(problem)
         }
         _ => HttpAttempt::Refused(problem),
+    }
+}
+
+/// Judges a response that no node has written. Nodes never redirect, and explain each refusal. So a redirect or a refusal
+/// comes from a server that has not passed the request on.
+fn of_another_server(request: &HttpClientRequest, reply: &HttpResponse, endpoint: &Endpoint) -> HttpAttempt {
+    let status = reply.status;
+    let location = reply.headers.get(header::LOCATION).and_then(|location| location.to_str().ok());
+    let (what, hint) = match (status, location) {
+        (300..400, Some(to)) => {
+            (format!("and redirects to {to:.300}"), "if the store is there, use that scheme and host")
+        }
+        (413, _) => (
+            format!("for a body of {} bytes", request.body.len()),
+            "raise the proxy's limit, such as client_max_body_size in nginx, or send smaller batches",
+        ),
+        (200..300, _) if !request.reads => ("without a node's receipt".into(), "is that a node's address?"),
+        _ => ("but not as a node does".into(), "is that a node's address?"),
+    };
+    let message = format!("unexpected response: {endpoint} answers with status {status} {what}");
+    let problem = Problem::new(StatusCode::BAD_GATEWAY, "foreign", message, hint);
+    match status {
+        429 => HttpAttempt::Elsewhere(Problem { code: "rate".into(), status, ..problem }),
+        // A proxy has given up, perhaps while a node was working.
+        408 | 499.. => HttpAttempt::Unknown(Problem { state: Effect::Unknown, ..problem }),
+        // 303 may follow a request that was done.
+        _ if request.reads || status >= 300 && status != 303 => HttpAttempt::Foreign(problem),
+        _ => HttpAttempt::Foreign(Problem { state: Effect::Unknown, ..problem }),
     }
 }
 

@@ -1,17 +1,11 @@
 //! Typed client methods for the common routes.
 
+use super::proof::ReceiptBody;
 use super::{HttpClient, HttpClientRequest, HttpResponse, Problem, foreign, segment};
 use crate::protocol::replicated_log::IdempotencyKey;
 use crate::service::documents::{IndexSpec, WriteReceipt, Written};
 use serde::Deserialize;
 use serde_json::{Value, json};
-
-#[derive(Deserialize)]
-struct ReceiptBody {
-    term: u64,
-    index: u64,
-    synced: usize,
-}
 
 #[derive(Deserialize)]
 struct WriteReply {
