@@ -2,6 +2,7 @@
 
 use crate::error::Effect;
 use crate::http::server::auth::AccessError;
+use crate::http::server::meaning::OtherMeaning;
 use crate::protocol::replicated_log::{DISABLED, KEY_SUPERSEDED};
 use crate::service::documents::query::QueryError;
 use crate::service::documents::{DocumentError, StoreError};
@@ -165,6 +166,12 @@ impl From<AccessError> for Problem {
             false => (StatusCode::FORBIDDEN, "foreign"),
         };
         Problem::new(status, code, stranger.to_string(), stranger.hint())
+    }
+}
+
+impl From<OtherMeaning> for Problem {
+    fn from(OtherMeaning { status, code, cause, remedy }: OtherMeaning) -> Self {
+        Problem::new(status, code, cause, remedy)
     }
 }
 

@@ -4,6 +4,7 @@ use super::problem::Problem;
 use super::request::HttpRequest;
 use super::state::AppState;
 use super::{batch, body, cluster, collections, queries, single, watch, worker};
+use crate::http::server::meaning;
 use axum::Router;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, Request};
@@ -44,6 +45,13 @@ pub(super) struct HttpRoute {
     /// The HTTP status on success.
     pub(super) status: u16,
     does: RouteHandler,
+}
+
+impl HttpRoute {
+    /// Whether the route changes the store or its group.
+    fn changes(&self) -> bool {
+        self.kind == RouteKind::Writes || self.method == "delete"
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -193,6 +201,10 @@ async fn answered(
     let mut asked = HttpRequest { params, query, headers: parts.headers, body: Bytes::new() };
     let (patience, budgets) = (asked.timeout()?, &front.budgets);
     asked.body = body::read(content, &front.options.limits, &budgets.requests, patience).await?;
+    // Only now, because many clients read the response only after they have sent the whole body.
+    if route.changes() {
+        meaning::check_headers(&parts.method, &asked.headers)?;
+    }
     let response = worker::run(handle(front.clone(), route, asked)).await?;
     body::count_response(response, &budgets.responses, route.kind == RouteKind::Writes).await
 }
@@ -210,7 +222,7 @@ async fn handle(front: Arc<AppState>, route: &'static HttpRoute, asked: HttpRequ
     if route.takes == NOTHING && !asked.is_empty() {
         return Err(Problem::bad("body", "this route does not accept a body"));
     }
-    if route.kind == RouteKind::Writes && !route.path.ends_with("{id}") {
+    if route.changes() && !route.path.ends_with("{id}") {
         asked.refuse_conditions()?;
     }
     (route.does)(front, asked).await

@@ -9,6 +9,7 @@ use crate::http::server::auth::{self, BearerToken};
 use crate::http::server::exchange::{self, UNBUFFERED};
 use crate::http::server::limits::HttpLimits;
 use crate::http::server::listener::{self, Client, Front, PortRules};
+use crate::http::server::meaning::{self, OtherMeaning};
 use crate::http::server::origins::WebOrigin;
 use crate::http::server::socket::Socket;
 use crate::http::server::thread::ServerThread;
@@ -126,6 +127,11 @@ impl Site {
             }
             (false, "/events") => self.stream(client),
             _ => {
+                let check =
+                    || meaning::check_headers(&head.method, &headers).and(meaning::check_unconditional(&headers));
+                if is_post && let Err(OtherMeaning { status, cause, remedy, .. }) = check() {
+                    return self.text(status.as_u16(), &format!("Nothing was done, because {cause}: {remedy}."));
+                }
                 let request = PageRequest { is_post, path: path.into(), query, headers, body: Bytes::new() };
                 self.response(self.ask_page(request, body).await)
             }

@@ -9,6 +9,7 @@
 //! | `socket` `write_timeout` | a client's connection; closes it if the client stops reading |
 //! | `limits` `connections` `rate` `budget` | limits for connections, requests and memory |
 //! | `auth` `origins` | tokens, and the checks against foreign web pages |
+//! | `meaning` | refuses a write that asks for something that no front does |
 //!
 //! Each front has its own error body and its own access rules, because clients depend on both.
 
@@ -20,6 +21,7 @@ pub(crate) mod exchange;
 pub(crate) mod handshake;
 pub(crate) mod limits;
 pub(crate) mod listener;
+pub(crate) mod meaning;
 pub(crate) mod origins;
 #[cfg(feature = "http")]
 pub(crate) mod rate;

@@ -153,10 +153,22 @@ fn headed(
     response
 }
 
-/// The text protocol has no conditional delete. So a push between the check and the delete is deleted, too.
+/// Deletes a file. The log compares the version again, because a push may come between the check and the deletion.
 pub(super) async fn delete(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap) -> HttpResult {
-    expected(shared, &name, headers).await?;
-    let line = ask_line(&shared.nodes, &Line::Delete(name)).await?;
+    let request = match expected(shared, &name, headers).await? {
+        None => Line::Delete(name),
+        Some(ExpectedVersion::Version(version)) => Line::DeleteIf { version, name },
+        Some(ExpectedVersion::Nothing) => {
+            return Err(GatewayProblem::new(StatusCode::NOT_FOUND, "no_file", "file not found"));
+        }
+    };
+    let line = match ask_line(&shared.nodes, &request).await {
+        Err(ClientError::Refused(why)) if why.text.starts_with("unknown FILE command") => {
+            let why = "a node is too old to delete under a condition: upgrade all nodes";
+            return Err(GatewayProblem::new(StatusCode::NOT_IMPLEMENTED, "refused", why));
+        }
+        line => line?,
+    };
     Ok(json(StatusCode::OK, &json!({ "version": version(&line)? })))
 }
 

@@ -4,14 +4,15 @@
 //! |---|---|
 //! | `GET`, `HEAD /files/<name>` | the file; `Range` of one range (206, 416), `If-Range`; its BLAKE3 root is the `ETag`, so `If-None-Match` (304) |
 //! | `PUT`, `POST /files/<name>` | stores the body; `If-None-Match: *` only where nothing is, `If-Match: "<root>"` only over that; 412 otherwise |
-//! | `DELETE /files/<name>` | deletes it |
+//! | `DELETE /files/<name>` | deletes it; with `If-Match` only that content, 412 otherwise |
 //! | `GET /files?prefix=&after=&limit=` | `{"files":[..],"after":<name or null>}`; with `delimiter=/` also `"folders":[..]` |
 //! | `GET /netmap` | `{"7000":"Alive",..}`, five states |
 //! | `GET /health` | 200 while a node is alive |
 //! | `GET /api/nodes`, `/netmap/get`; `GET /api/files`, `/file/list`; `POST /api/upload`, `/file/push` with `X-Filename`; `GET /file/pull/<name>`; `POST /network/heal` | as the original's gateway has them |
 //!
 //! Names are percent-encoded in paths. Nothing is spooled. If a body breaks off, or differs from the length in
-//! `Content-Length` or `X-File-Size`, nothing is stored.
+//! `Content-Length` or `X-File-Size`, nothing is stored. A write is refused if a header or a query parameter asks for
+//! something else than the table shows, such as a copy, a part or a checksum.
 //!
 //! Requests of web pages are refused, except from the origins in
 //! [`GatewayOptions::origins`](super::GatewayOptions::origins) (CORS, with preflight requests).

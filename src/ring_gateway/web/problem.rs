@@ -3,6 +3,7 @@
 use super::replies::{ResponseBody, json};
 use crate::error::Effect;
 use crate::http::server::auth::AccessError;
+use crate::http::server::meaning::OtherMeaning;
 use crate::service::ring::text::ClientError;
 use crate::service::ring::text::reply::ErrorCode;
 use hyper::{Response, StatusCode, header};
@@ -61,6 +62,12 @@ impl From<AccessError> for GatewayProblem {
         let origin =
             if stranger == AccessError::Browser { "; a web page needs --allow-origin at the gateway" } else { "" };
         GatewayProblem::new(status, code, format!("{stranger}: {}{origin}", stranger.hint()))
+    }
+}
+
+impl From<OtherMeaning> for GatewayProblem {
+    fn from(OtherMeaning { status, code, cause, remedy }: OtherMeaning) -> Self {
+        GatewayProblem::new(status, code, format!("{cause}: {remedy}"))
     }
 }
 

@@ -5,6 +5,8 @@ use super::super::state::GatewayState;
 use super::problem::{GatewayProblem, HttpResult};
 use super::replies::{ResponseBody, json};
 use super::{files, upload};
+use crate::http::IDEMPOTENCY_KEY;
+use crate::http::server::meaning::{self, OtherMeaning};
 use crate::service::ring::name::{FileName, percent_decode};
 use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::service::ring::text::RingRequest as Line;
@@ -18,6 +20,12 @@ pub(super) async fn answer(request: Request<Body>, shared: &Arc<GatewayState>) -
     let path = uri.path();
     let method = request.method().clone();
     let read = method == Method::GET || method == Method::HEAD;
+    if matches!(method, Method::PUT | Method::POST | Method::DELETE)
+        && let Err(other) = check_meaning(&request)
+    {
+        upload::discard(request).await;
+        return Err(other.into());
+    }
     if let Some(text) = path.strip_prefix("/files/").filter(|text| !text.is_empty()) {
         let name = name(text)?;
         return match method {
@@ -46,6 +54,7 @@ pub(super) async fn answer(request: Request<Body>, shared: &Arc<GatewayState>) -
             upload::put(shared, of_bytes(&given.ok_or_else(missing)?)?, request).await
         }
         "/network/heal" if method == Method::POST => {
+            meaning::check_unconditional(request.headers())?;
             let line = ask_line(&shared.nodes, &Line::Heal).await?;
             Ok(json(StatusCode::OK, &json!({ "message": line.trim_start_matches("OK ") })))
         }
@@ -58,6 +67,23 @@ pub(super) async fn answer(request: Request<Body>, shared: &Arc<GatewayState>) -
             Err(GatewayProblem::new(StatusCode::NOT_FOUND, "path", why))
         }
     }
+}
+
+/// Refuses a write that asks for more than to replace or delete a whole file.
+fn check_meaning(request: &Request<Body>) -> Result<(), OtherMeaning> {
+    for pair in request.uri().query().unwrap_or_default().split(['&', ';']) {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let name = percent_decode(name.as_bytes()).unwrap_or_else(|| name.into());
+        meaning::check_parameter(&String::from_utf8_lossy(&name), value)?;
+    }
+    if request.headers().contains_key(IDEMPOTENCY_KEY) {
+        let remedy = "send If-Match or If-None-Match instead";
+        return Err(OtherMeaning {
+            remedy,
+            ..OtherMeaning::of_header(IDEMPOTENCY_KEY, "a memory of earlier attempts")
+        });
+    }
+    meaning::check_headers(request.method(), request.headers())
 }
 
 fn not_allowed(methods: &str) -> GatewayProblem {

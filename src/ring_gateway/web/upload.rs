@@ -27,14 +27,20 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn put(shared: &Arc<GatewayState>, name: FileName, request: Request<Body>) -> HttpResult {
     let (head, mut body) = request.into_parts();
-    // A client that waits for `100 Continue` has sent no body, and reading would make it send one.
-    let waits = head.headers.contains_key(header::EXPECT);
     let answer = store(shared, name, &head.headers, &mut body).await;
-    if answer.is_err() && !waits {
-        let rest = async { while let Some(Ok(_)) = body.frame().await {} };
-        let _ = timeout(DRAIN_TIMEOUT, rest).await; // as much as there is time for
+    if answer.is_err() {
+        discard(Request::from_parts(head, body)).await;
     }
     answer
+}
+
+/// Reads the rest of a refused request.
+pub(super) async fn discard(mut request: Request<Body>) {
+    // A client that waits for `100 Continue` has sent no body, and reading would make it send one.
+    if !request.headers().contains_key(header::EXPECT) {
+        let rest = async { while let Some(Ok(_)) = request.body_mut().frame().await {} };
+        let _ = timeout(DRAIN_TIMEOUT, rest).await; // as much as there is time for
+    }
 }
 
 async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, body: &mut Body) -> HttpResult {
@@ -44,6 +50,11 @@ async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, 
         Some(size) => (Some(size), Bytes::new()),
         None => hold(body, &shared.limits).await?,
     };
+    // Some programs mark a folder by an empty file with its name.
+    if name.as_str().ends_with('/') && size != Some(0) {
+        let why = format!("'{name}' is a folder: add the file's name behind the last /");
+        return Err(GatewayProblem::new(StatusCode::BAD_REQUEST, "name", why));
+    }
     // A client that creates a file gets 201. Versions do not tell this: they are positions in the log.
     let is_new = match &expected {
         Some(expected) => *expected == ExpectedVersion::Nothing,
@@ -63,27 +74,22 @@ async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, 
     Ok(response)
 }
 
-/// Refuses a body that is not the whole, plain content of the file.
+/// Refuses a type of body that wraps the file's content, or a part of it.
 fn check_plain(headers: &HeaderMap) -> Result<(), GatewayProblem> {
-    let text = |name| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).to_ascii_lowercase());
-    let wrapped = |why: &str| Err(GatewayProblem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "content", why));
-    if text(header::CONTENT_RANGE).is_some_and(|range| !is_whole(&range, text(header::CONTENT_LENGTH))) {
-        let why = "an upload cannot be continued or sent in parts: send the whole file, without Content-Range";
-        return Err(GatewayProblem::new(StatusCode::BAD_REQUEST, "range", why));
-    }
-    if text(header::CONTENT_TYPE).is_some_and(|kind| kind.starts_with("multipart/form-data")) {
-        return wrapped("a form is not unpacked: send the file itself as the body, as `curl -T FILE` does");
-    }
-    if text(header::CONTENT_ENCODING).is_some_and(|coding| coding != "identity") {
-        return wrapped("a compressed body is not unpacked: leave out Content-Encoding to store these very bytes");
+    const WRAPPERS: [&str; 6] = [
+        "multipart/form-data",
+        "multipart/byteranges",
+        "message/byterange",
+        "application/offset+octet-stream",
+        "application/partial-upload",
+        "application/x-sabredav-partialupdate",
+    ];
+    let mut kinds = headers.get_all(header::CONTENT_TYPE).iter().map(|kind| kind.as_bytes().to_ascii_lowercase());
+    if kinds.any(|kind| WRAPPERS.iter().any(|wrapper| kind.starts_with(wrapper.as_bytes()))) {
+        let why = "a form or a part is not unpacked: send the file itself as the body, as `curl -T FILE` does";
+        return Err(GatewayProblem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "content", why));
     }
     Ok(())
-}
-
-/// Whether a `Content-Range` covers a whole file of this `Content-Length`. Some clients always send such a range.
-fn is_whole(range: &str, length: Option<String>) -> bool {
-    let length = length.and_then(|text| text.parse::<u64>().ok()).filter(|length| *length > 0);
-    length.is_some_and(|length| range == format!("bytes 0-{}/{length}", length - 1))
 }
 
 /// Returns the body length, if the client declared it.

@@ -1,0 +1,92 @@
+//! Writes that mean something else in another protocol. S3's request for a copy once emptied its target.
+
+use super::{Desk, check_http};
+use crate::process::Port;
+
+const HEADERS: [&str; 17] = [
+    "x-amz-copy-source: /files/other",
+    "x-amz-content-sha256: STREAMING-AWS4-HMAC-SHA256-PAYLOAD",
+    "x-amz-write-offset-bytes: 4",
+    "Content-MD5: AAAAAAAAAAAAAAAAAAAAAA==",
+    "Content-Digest: sha-256=:AAAA:",
+    "If-Unmodified-Since: Sat, 01 Jan 2000 00:00:00 GMT",
+    "If: ([\"1\"])",
+    "Overwrite: F",
+    "X-HTTP-Method-Override: GET",
+    "x-ms-copy-source: other",
+    "x-ms-blob-type: AppendBlob",
+    "x-goog-if-generation-match: 0",
+    "X-Copy-From: /a/b",
+    "X-Delete-After: 5",
+    "Upload-Offset: 2",
+    "Range: bytes=2-3",
+    "Content-Range: bytes 2-3/4",
+];
+
+#[test]
+fn a_write_with_another_meaning_is_refused_and_a_harmless_addition_is_not() {
+    let (desk, port) = (Desk::new(), Port::keep());
+    let gateway = port.address;
+    let _gateway = desk.site.start(&format!("ring gateway --listen {gateway} --nodes {}", desk.ring));
+    desk.site.until(&format!("ring stat note --at {gateway}"), 0, "");
+    let token = std::fs::read_to_string(desk.site.0.path("n1/pages.token")).expect("the page's token");
+    for header in HEADERS {
+        for (address, route) in [
+            (gateway, "PUT /files/note"),
+            (gateway, "DELETE /files/note"),
+            (gateway, "POST /api/upload"),
+            (desk.docs, "PUT /v1/collections/notes/documents/a"),
+            (desk.docs, "DELETE /v1/collections/notes"),
+        ] {
+            let body = if route.starts_with("DELETE") { "" } else { "{}" };
+            check_http(address, &format!("{route}|x-filename: note\r\n{header}"), body, 400, "not_done");
+        }
+        check_http(
+            desk.docs,
+            &format!("POST /|authorization: Bearer {}\r\n{header}", token.trim()),
+            "",
+            400,
+            "Nothing",
+        );
+    }
+    for query in
+        "acl tagging uploads t=1&partNumber=2 versionId=1 %61cl comp=block op=APPEND X-Amz-Copy-Source=a".split(' ')
+    {
+        for method in ["PUT", "POST", "DELETE"] {
+            check_http(gateway, &format!("{method} /files/note?{query}"), "", 400, "the parameter");
+        }
+    }
+    check_http(desk.docs, "DELETE /v1/members/n9|if-match: \"1\"", "", 400, "one document");
+    check_http(gateway, "PUT /files/note|content-encoding: identity\r\ncontent-encoding: gzip", "x", 415, "");
+    check_http(gateway, "PUT /files/note|idempotency-key: 1", "x", 400, "If-Match");
+    check_http(gateway, "PUT /files/folder/", "x", 400, "is a folder");
+    check_http(gateway, "PUT /files/folder/", "", 201, "");
+    check_http(gateway, "GET /files/note?acl", "", 200, "kept");
+    let harmless =
+        "x-amzn-trace-id: 1\r\nx-amz-cf-id: 1\r\nx-ms-client-principal: a\r\nupload-complete: ?1\r\nx-own: 1";
+    check_http(gateway, &format!("PUT /files/note?t=123&v=2&_=%|{harmless}"), "new", 200, "version");
+    check_http(desk.docs, &format!("PUT /v1/collections/notes/documents/a|{harmless}"), "{}", 201, "receipt");
+}
+
+/// The gateway once checked `If-Match` itself, and then deleted whatever was there.
+#[test]
+fn of_a_put_and_a_delete_with_one_condition_only_one_succeeds() {
+    use std::io::{Read, Write};
+    let (desk, port) = (Desk::new(), Port::keep());
+    let _gateway = desk.site.start(&format!("ring gateway --listen {} --nodes {}", port.address, desk.ring));
+    desk.site.until(&format!("ring stat note --at {}", port.address), 0, "");
+    let headers = format!("host: localhost\r\nif-match: \"{}\"\r\ncontent-length: 0", blake3::hash(b"old"));
+    for round in 0..20 {
+        check_http(port.address, &format!("PUT /files/{round}"), "old", 201, "");
+        let sent = ["PUT", "DELETE"].map(|method| {
+            let mut stream = std::net::TcpStream::connect(port.address).expect("it listens");
+            stream
+                .write_all(format!("{method} /files/{round} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes())
+                .expect("is sent");
+            stream
+        });
+        let mut lines = sent.map(|stream| std::io::read_to_string(stream.take(12)).expect("a response"));
+        lines.sort();
+        assert_eq!(lines, ["HTTP/1.1 200", "HTTP/1.1 412"]);
+    }
+}
