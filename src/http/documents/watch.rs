@@ -160,6 +160,12 @@ async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<Strin
     if let Some(after) = after.filter(|after| *after > got.applied) {
         return Err(Problem::bad("token", format!("index {after} is in the future: the newest is {}", got.applied)));
     }
+    // A watch that only reconnects goes on, whatever fields the documents have got since.
+    if let Some(name) = collection.as_ref().filter(|_| after.is_none() && !filter.is_all()) {
+        front
+            .ask(StoreQuery::CheckNames(name.clone(), filter.clone()), Consistency::AtLeast(got.applied), &asked)
+            .await?;
+    }
     let (out, body) = Channel::<Bytes, Infallible>::new(PIECES);
     let mut stream = Stream { front, collection, filter, out, _permit: permit };
     let from = if state && after.is_none() { None } else { Some(after.unwrap_or(got.applied)) };
