@@ -1,5 +1,6 @@
 //! The file that a command reads: a regular file, a pipe, or standard input.
 
+use super::steady_file::SteadyFile;
 use super::{CliError, scratch_file};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::fs::File;
@@ -7,7 +8,6 @@ use std::io::{self, ErrorKind, Read, Seek};
 use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::time::SystemTime;
 
 /// Interval between two looks for Ctrl-C while a pipe is silent.
 const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
@@ -17,8 +17,8 @@ pub(super) struct InputFile {
     file: File,
     /// In bytes; `None` for a stream.
     length: Option<u64>,
-    /// The time of the last change of a regular file, when it was opened.
-    modified: Option<SystemTime>,
+    /// Reads a regular file of the user, which other programs can change.
+    steady: Option<SteadyFile>,
     stops: Option<flume::Receiver<()>>,
     /// Bytes that were only looked at. They are the next to be read.
     peeked: Vec<u8>,
@@ -42,8 +42,8 @@ impl InputFile {
             }
             // The files of /proc claim to be empty, and a script may have read the start of standard input.
             let is_whole = about.is_file() && about.len() > 0 && file.stream_position()? == 0;
-            let modified = about.modified().ok().filter(|_| is_whole);
-            Ok(InputFile { file, length: is_whole.then_some(about.len()), modified, stops: None, peeked: Vec::new() })
+            let steady = is_whole.then(|| SteadyFile::new(file.try_clone()?, &about)).transpose()?;
+            Ok(InputFile { file, length: is_whole.then_some(about.len()), steady, stops: None, peeked: Vec::new() })
         };
         open().map_err(|error| CliError::usage(format!("{}: {error}", path.display())))
     }
@@ -89,12 +89,21 @@ impl InputFile {
     /// Goes back to the start of an input with a length.
     pub(super) fn rewind(&mut self) -> io::Result<()> {
         self.peeked.clear();
+        self.steady.iter_mut().for_each(SteadyFile::rewind);
         self.file.rewind()
     }
 
-    /// Like [`InputFile::with_length`], as a plain file.
-    pub(super) fn into_file(self) -> io::Result<File> {
-        self.with_length().map(|input| input.file)
+    /// Returns the file of an input with a length. Call [`InputFile::check_unchanged`] after reading it.
+    #[cfg(feature = "ring")]
+    pub(super) fn file(&self) -> &File {
+        debug_assert!(self.length.is_some(), "a stream is read only through `Read`");
+        &self.file
+    }
+
+    /// Fails if another program has changed the file since it was opened. The file may have grown.
+    #[cfg(feature = "ring")]
+    pub(super) fn check_unchanged(&self) -> io::Result<()> {
+        self.steady.as_ref().map_or(Ok(()), SteadyFile::check_whole)
     }
 
     fn check(&self) -> io::Result<()> {
@@ -109,23 +118,15 @@ impl InputFile {
         while self.length.is_none() && is_ready(&self.file)? == 0 {
             self.check()?;
         }
-        let length = self.file.read(buffer)?;
+        let length = match &mut self.steady {
+            Some(steady) => steady.read(buffer)?,
+            None => self.file.read(buffer)?,
+        };
         if length == 0 && self.length.is_none() && self.stops.is_some() {
             // Ctrl-C also ends the writer of a pipe. The handler needs a moment, and the end must not count as complete.
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
-        self.check_unchanged()?;
         self.check().map(|()| length)
-    }
-
-    /// Fails if the bytes read so far may mix two versions. A file that grows, as a log does, keeps its start.
-    fn check_unchanged(&self) -> io::Result<()> {
-        let Some((modified, length)) = self.modified.zip(self.length) else { return Ok(()) };
-        let now = self.file.metadata()?;
-        match now.len() <= length && now.modified()? != modified {
-            true => Err(io::Error::other("the file has changed while it was read: wait for its writer, or use a copy")),
-            false => Ok(()),
-        }
     }
 }
 
@@ -144,17 +145,17 @@ impl Read for InputFile {
 mod tests {
     use super::*;
     use std::io::Write;
+    use std::time::SystemTime;
 
     #[test]
     fn a_file_may_grow_but_not_change_while_it_is_read() {
         let path = std::env::temp_dir().join(format!("nodewright-input-{}", std::process::id()));
-        for (new, is_read) in [("old and more", true), ("new", false)] {
+        for (new, is_read) in [("old and more", true), ("new", false), ("new and more", false)] {
             let mut file = File::create(&path).expect("a file");
             file.write_all(b"old").and_then(|()| file.set_modified(SystemTime::UNIX_EPOCH)).expect("is written");
             let mut input = InputFile::open(&path).map_err(|error| error.message).expect("is opened");
-            input.read_exact(&mut [0]).expect("is read");
             std::fs::write(&path, new).expect("is written");
-            assert_eq!(input.read_exact(&mut [0; 2]).is_ok(), is_read, "{new}");
+            assert_eq!(input.read_exact(&mut [0; 3]).is_ok(), is_read, "{new}");
         }
         std::fs::remove_file(path).expect("a file");
     }

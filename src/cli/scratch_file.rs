@@ -62,9 +62,25 @@ fn at_free_name<T>(wanted: &Path, make: impl Fn(&Path) -> io::Result<T>) -> io::
     }
 }
 
-/// Appends `ending` to the name of a file. Shortens the name if the result would be too long.
+/// Opens the file at `path` for appending, as its only writer. Returns `None` if that cannot be ensured.
+#[cfg(feature = "ring")]
+pub(super) fn resume(path: &Path) -> io::Result<Option<File>> {
+    use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+    let no_link = OFlags::NOFOLLOW.bits() as i32;
+    let file = File::options().read(true).append(true).create(true).custom_flags(no_link).open(path)?;
+    let opened = file.metadata()?;
+    // The previous writer may have given the file its final name between the opening and the lock.
+    let is_there = || path.symlink_metadata().is_ok_and(|it| (it.dev(), it.ino()) == (opened.dev(), opened.ino()));
+    Ok((file.try_lock().is_ok() && is_there()).then_some(file))
+}
+
+/// Appends `ending` to the name of a file. If the result would be too long, a checksum replaces the end of the name.
 pub(super) fn with_ending(path: &Path, ending: &str) -> PathBuf {
     let name = path.file_name().unwrap_or_default();
+    let ending = match name.len() + ending.len() > NAME_BYTES_MAX {
+        true => format!("~{:08x}{ending}", crc32c::crc32c(name.as_bytes())),
+        false => ending.to_owned(),
+    };
     let room = NAME_BYTES_MAX - ending.len();
     let kept = name.to_str().map_or(room.min(name.len()), |text| text.floor_char_boundary(room));
     path.with_file_name(OsStr::from_bytes(&[&name.as_bytes()[..kept], ending.as_bytes()].concat()))

@@ -1,4 +1,4 @@
-//! Sends one file. A push is never repeated here, because its input is gone.
+//! Sends one file. A push is repeated only while all that it has read of its input is still in memory.
 
 use super::connection::Connection;
 use super::pool::Pool;
@@ -21,6 +21,7 @@ const KEEP_OPEN_EVERY: Duration = Duration::from_secs(2);
 pub struct PushOptions {
     size: Option<u64>,
     expected: Option<ExpectedVersion>,
+    is_tried_once: bool,
 }
 
 impl PushOptions {
@@ -41,6 +42,11 @@ impl PushOptions {
     #[must_use]
     pub fn if_absent(self) -> Self {
         PushOptions { expected: Some(ExpectedVersion::Nothing), ..self }
+    }
+
+    /// Leaves all repetitions to a caller that can read its input again.
+    pub(crate) fn once(self) -> Self {
+        PushOptions { is_tried_once: true, ..self }
     }
 }
 
@@ -86,25 +92,13 @@ pub(super) fn push(
         size = (source.read(&mut start, BLOCK_BYTES / 4)? == 0).then_some(start.len() as u64);
     }
     let request = RingRequest::push(name.clone(), size, options.expected);
-    let receipt = pool.with(|connection| {
-        let line = format!("{request}\n");
-        let is_whole = match size {
-            Some(size) => send_body(connection, [line.as_bytes(), &start].concat(), size, &mut source)?,
-            None => {
-                send_frames(connection, &[(line + &frame_head(start.len())).as_bytes(), &start].concat(), &mut source)?
-            }
-        };
-        // The node may have sent its reason before the connection broke.
-        match connection.reply(&request, is_whole) {
-            // A gateway cannot tell how much of the request its node has got.
-            Err(error) if !is_whole && error.effect() == Effect::Unknown => {
-                Err(broken(&request, false, connection.address(), "the node has failed during the upload"))
-            }
-            reply => PushReceipt::read(&reply?),
-        }
+    let tried = pool.retry(|| {
+        let receipt = pool.with(|connection| exchange(connection, &request, (&start, size), &mut source));
+        let may_repeat = !options.is_tried_once && source.hash.count() == start.len() as u64;
+        if may_repeat { receipt.map(Ok) } else { Ok(receipt) }
     });
     let own = source.hash.finalize().to_hex();
-    match receipt {
+    match tried.flatten() {
         Ok(receipt) if receipt.root != own.as_str() => {
             Err(ClientError::Unexpected(format!("{name}: the ring has {}, and {own} was sent", receipt.root)))
         }
@@ -113,6 +107,28 @@ pub(super) fn push(
             Err(why.into())
         }
         receipt => receipt,
+    }
+}
+
+/// Sends the request, `start` and the rest of the input, and reads the reply.
+fn exchange(
+    connection: &mut Connection,
+    request: &RingRequest,
+    (start, size): (&[u8], Option<u64>),
+    source: &mut Source<'_, impl Read>,
+) -> Result<PushReceipt, ClientError> {
+    let line = format!("{request}\n");
+    let is_whole = match size {
+        Some(size) => send_body(connection, [line.as_bytes(), start].concat(), size, source)?,
+        None => send_frames(connection, &[(line + &frame_head(start.len())).as_bytes(), start].concat(), source)?,
+    };
+    // The node may have sent its reason before the connection broke.
+    match connection.reply(request, is_whole) {
+        // A gateway cannot tell how much of the request its node has got.
+        Err(error) if !is_whole && error.effect() == Effect::Unknown => {
+            Err(broken(request, false, connection.address(), "the node has failed during the upload"))
+        }
+        reply => PushReceipt::read(&reply?),
     }
 }
 

@@ -52,12 +52,13 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     let target = args.dir.as_deref().zip(args.name.as_deref()).filter(|_| !args.dry_run);
     target.map(|(dir, _)| check_empty(dir)).transpose()?;
     let unreadable = |error| CliError::failed(format!("{}: {error} (nothing was done)", args.file.display()));
-    let file = InputFile::open(&args.file)
+    let input = InputFile::open(&args.file)
         .map_err(|error| CliError::failed(error.message))?
-        .into_file()
+        .with_length()
         .map_err(unreadable)?;
+    let file = input.file();
     let bar = progress_bar("checking", file.metadata().map_err(unreadable)?.len(), json);
-    let backup = archive::verify(&file, |position| bar.set_position(position)).map_err(unreadable)?;
+    let backup = archive::verify(file, |position| bar.set_position(position)).map_err(unreadable)?;
     drop(bar);
 
     let Verified { head, totals, .. } = &backup;
@@ -72,7 +73,8 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     }
     if let Some((dir, name)) = target {
         let unfinished = dir.join(UNFINISHED_RESTORE);
-        let restored = build(&file, &backup, &unfinished, NodeId::from_name(name), json, terminal).and_then(|()| {
+        let restored = build(file, &backup, &unfinished, NodeId::from_name(name), json, terminal).and_then(|()| {
+            input.check_unchanged().map_err(unreadable)?;
             publish(&unfinished, dir).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))
         });
         restored.map_err(|error| {

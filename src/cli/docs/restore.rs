@@ -18,8 +18,7 @@ use crate::service::documents::compact::{JsonFault, compact, outline};
 use crate::text::Decoder;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Seek};
+use std::io::{BufRead, BufReader, Read};
 use std::path::PathBuf;
 
 /// Maximum number of writes per batch.
@@ -49,8 +48,8 @@ pub(super) struct RestoreArgs {
 
 pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), CliError> {
     let refused = |why: String| CliError::usage(format!("{}: {why} (nothing was done)", args.file.display()));
-    let mut file = InputFile::open(&args.file)?.into_file().map_err(|error| refused(error.to_string()))?;
-    let plan = RestorePlan::read(&file).map_err(refused)?;
+    let mut file = InputFile::open(&args.file)?.with_length().map_err(|error| refused(error.to_string()))?;
+    let plan = RestorePlan::read(&mut file).map_err(refused)?;
     file.rewind().map_err(|error| refused(error.to_string()))?;
     let mut target = args.at.open_or_create(terminal)?;
     let stats = target.client.collections();
@@ -64,11 +63,11 @@ pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), Cli
             both.join(", ")
         )));
     }
-    let bar = progress(file.metadata().ok().map(|it| it.len()), "restore", args.at.json);
+    let bar = progress(file.length(), "restore", args.at.json);
     let (batch, created, refused_indexes) = (ImportBatch::new(BATCH), Vec::new(), Vec::new());
     let stops = stop_requests(false)?;
     let mut restoring = Restoring { target: &mut target, plan: &plan, batch, created, refused_indexes, stops };
-    if let Err(failure) = restoring.run(&file, |bytes| bar.inc(bytes)) {
+    if let Err(failure) = restoring.run(&mut file, |bytes| bar.inc(bytes)) {
         bar.abandon();
         return Err(restoring.undo(failure));
     }
@@ -112,7 +111,7 @@ struct RefusedIndex<'a> {
 
 impl RestorePlan {
     /// Verifies the whole file. The error describes the first defect.
-    fn read(file: &File) -> Result<Self, String> {
+    fn read(file: &mut InputFile) -> Result<Self, String> {
         let mut lines = Lines::new(BufReader::new(Decoder::new(file)));
         let (mut checksum, mut number, mut end) = (0, 0, None);
         let (mut collections, mut dropped) = (Vec::new(), BTreeMap::new());
@@ -121,6 +120,9 @@ impl RestorePlan {
             number += 1;
             // A copy through Windows may have changed the line breaks.
             let text = line.trim_ascii_end();
+            if text.is_empty() && end.is_some() {
+                continue;
+            }
             let mut value = parse(text).map_err(|error| format!("line {number} is damaged: it {error}"))?;
             if end.is_some() {
                 return Err(format!("line {number} follows the end marker"));
@@ -201,7 +203,7 @@ struct Restoring<'a, 't> {
 }
 
 impl<'a> Restoring<'a, '_> {
-    fn run(&mut self, file: &File, progress: impl Fn(u64)) -> Result<(), CliError> {
+    fn run(&mut self, file: &mut InputFile, progress: impl Fn(u64)) -> Result<(), CliError> {
         let plan = self.plan;
         for (name, collection) in &plan.collections {
             self.create(name, &collection.options)?;
@@ -211,7 +213,9 @@ impl<'a> Restoring<'a, '_> {
             self.check_stop()?;
             progress(line.len() as u64);
             number += 1;
-            self.line(number, line)?;
+            if !line.trim_ascii().is_empty() {
+                self.line(number, line)?;
+            }
         }
         self.send()?;
         // Building an index after loading the documents is faster.

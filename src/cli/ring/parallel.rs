@@ -1,7 +1,7 @@
 //! Works on many files at once, with one progress bar and one sum.
 
 use super::target::RingTarget;
-use super::transfer::progress;
+use super::transfer::{CopyCounts, progress};
 use crate::cli::CliError;
 use crate::cli::several::Outcomes;
 use crate::service::ring::text::ClientError;
@@ -63,7 +63,7 @@ impl Job for Listed {
     }
 }
 
-/// What became of a file, with its line for `--json`.
+/// What became of a file, with its line for `--json`. If the line has `copies`, the sum shows them.
 pub(super) enum Done {
     Changed(Value),
     Equal(Value),
@@ -94,6 +94,7 @@ pub(super) fn run<J: Job>(
     let bar = progress(Some(jobs.iter().map(J::bytes).fold(0, u64::saturating_add)), verb, target.json);
     let (next, is_hopeless, workers) = (AtomicUsize::new(0), AtomicBool::new(false), args.jobs.unwrap_or(16));
     let (mut outcomes, mut files, mut bytes, mut equal) = (Outcomes::new(jobs.len(), "file"), 0, 0, 0);
+    let mut copies = CopyCounts::default();
     std::thread::scope(|scope| {
         let (sender, ended) = flume::bounded(workers.into());
         for sender in std::iter::repeat_n(sender, workers.into()) {
@@ -132,6 +133,7 @@ pub(super) fn run<J: Job>(
                     continue;
                 }
             };
+            told["copies"].as_u64().into_iter().for_each(|real| copies.add(real));
             if target.json {
                 target.terminal.json(&told);
             }
@@ -140,8 +142,14 @@ pub(super) fn run<J: Job>(
     bar.finish_and_clear();
     if !target.json {
         let equal = if equal > 0 { format!(", {} equal", number(equal)) } else { String::new() };
-        target.terminal.line(&format!("{} {verb} ({}){equal}", counted(files, "file"), size(bytes)));
+        target.terminal.line(&format!(
+            "{} {verb} ({}){equal}{}",
+            counted(files, "file"),
+            size(bytes),
+            copies.summary()
+        ));
     }
+    copies.note_shortfall(target);
     match is_stopped() {
         true => {
             Err(CliError::interrupted(format!("interrupted: {}; repeat the command to continue", outcomes.sum("done"))))

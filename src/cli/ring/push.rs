@@ -3,20 +3,23 @@
 use super::parallel::FolderArgs;
 use super::push_folders;
 use super::target::{RingArgs, RingTarget, name};
-use super::transfer::{has_root, is_readable, progress, skipped_json, stored_json};
+use super::transfer::{CopyCounts, copies_text, has_root, is_readable, progress, skipped_json, stored_json};
 use crate::cli::CliError;
 use crate::cli::input_file::InputFile;
 use crate::cli::serving::stop_requests;
 use crate::cli::several::Outcomes;
 use crate::cli::terminal::Terminal;
 use crate::cli::values::size;
+use crate::error::Effect;
 use crate::ring_client::{PushOptions, prefix_of};
+use crate::service::ring::client::AGAIN_AFTER;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::{FileStat, PushReceipt};
 use crate::service::ring::text::{ClientError, RingRequest};
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
+use std::time::{Duration, Instant};
 
 /// The advice after a push that has stored only some of its files.
 const CONTINUE: &str = "to continue, repeat the command with --skip-stored";
@@ -24,7 +27,7 @@ const CONTINUE: &str = "to continue, repeat the command with --skip-stored";
 /// Store files or folders
 #[derive(clap::Args)]
 #[command(after_help = "\
-Success means that all copies are written with the reported durability, and that a majority of the nodes has recorded
+Success means that the reported copies are written with the reported durability, and that a majority of the nodes has recorded
 the file. The hash of the stored file is compared with the hash of the input (BLAKE3, as b3sum prints it).
 
 After a bad file, the other files are still stored. Two files for one name are refused before anything is stored.
@@ -33,6 +36,7 @@ Examples:
   nodewright ring push photo.jpg notes.txt
   nodewright ring push photo.jpg --name photos/2026/cat.jpg --if-version none
       Only if no file has this name
+  nodewright ring push cat.jpg dog.jpg --name photos/
   nodewright ring push 2025/*.txt 2026/*.txt --keep-paths --skip-stored
   nodewright ring push -r ~/photos
       ~/photos/2026/cat.jpg becomes photos/2026/cat.jpg. Equal files are skipped, and links are left out
@@ -42,6 +46,8 @@ pub(super) struct Args {
     #[arg(required = true)]
     files: Vec<PathBuf>,
     /// Name in the ring, for a single file or folder; default: the last segment of its path, none for . and ..
+    ///
+    /// A name that ends with / is a folder, in which the files keep their own names
     #[arg(long)]
     name: Option<String>,
     /// Use each file's path as its name in the ring, not only the last segment
@@ -71,8 +77,9 @@ fn expected(text: &str) -> Result<PushOptions, String> {
 }
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
-    if args.name.is_some() && args.files.len() > 1 {
-        return Err(CliError::usage("--name needs a single file, but several were given (nothing was done)"));
+    if args.name.is_some() && named_folder(args).is_none() && args.files.len() > 1 {
+        let why = "--name needs a single file, but several were given (nothing was done)";
+        return Err(CliError::usage(format!("{why}: end the name with / to store them in that folder")));
     }
     if args.folder.recursive {
         let tops = args.files.iter().map(|path| Ok((path.as_path(), top_name(path, args)?)));
@@ -82,9 +89,10 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let names: Vec<_> = args.files.iter().map(|path| named(path, args)).collect();
     check_distinct(&args.files, &names)?;
     let (target, stops) = (args.at.find(terminal)?, stop_requests(false)?);
-    let mut outcomes = Outcomes::new(names.len(), "file");
+    let (mut outcomes, mut copies) = (Outcomes::new(names.len(), "file"), CopyCounts::default());
     for (path, name) in args.files.iter().zip(names) {
-        let stored = name.and_then(|name| store(&target, open(path)?.until(&stops), &name, args));
+        let stored = name.and_then(|name| store(&target, open(path)?.until(&stops), &name, args, &stops));
+        let stored = stored.map(|real| copies.add(real));
         // After Ctrl-C, a file fails at its next block, and the ring discards it.
         if !stops.is_empty() && stored.as_ref().is_err_and(|error| error.status <= 2) {
             return Err(CliError::interrupted(format!("interrupted: {}; {CONTINUE}", outcomes.sum("stored"))));
@@ -94,6 +102,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             break;
         }
     }
+    copies.note_shortfall(&target);
     outcomes.finish("stored", CONTINUE)
 }
 
@@ -118,34 +127,86 @@ fn open(path: &Path) -> Result<InputFile, CliError> {
     }
 }
 
-/// Stores one input, and prints the result.
-fn store(target: &RingTarget<'_>, mut input: InputFile, name: &FileName, args: &Args) -> Result<(), CliError> {
-    let unreadable = |error| target.failed(&ClientError::Local(format!("{name}: {error} (nothing was done)")), None);
+/// Stores one input, and prints the result. Returns the number of copies.
+fn store(
+    target: &RingTarget<'_>,
+    mut input: InputFile,
+    name: &FileName,
+    args: &Args,
+    stops: &flume::Receiver<()>,
+) -> Result<u64, CliError> {
+    let unreadable = |error| target.failed(&not_read(name, &error), None);
     if args.size.is_some() && input.length().is_some() && args.files.iter().any(|path| path.as_os_str() != "-") {
         return Err(CliError::usage("--size is for standard input; a file has its own size (nothing was done)"));
+    }
+    // A pipe can be sent only once, and a ring that is starting cannot tell what it has. So both wait for the ring first.
+    if args.skip_stored || input.length().is_none() {
+        let asked = repeat(args.at.timeout, stops, || target.client.ask_once(&RingRequest::Stat(name.clone())));
+        if let Some(error) = asked.err().filter(ClientError::is_temporary) {
+            return Err(target.failed(&error, None));
+        }
     }
     if args.skip_stored {
         input = input.with_length().map_err(unreadable)?;
         if let Some(stat) = stored_alike(target, &mut input, name).map_err(unreadable)? {
-            let text = format!("{name} is stored already: version {}", stat.version);
+            let text = format!("{name} is stored already: version {}, {}", stat.version, copies_text(stat.copies));
             target.terminal.report(target.json, &skipped_json(name, &stat), &text);
-            return Ok(());
+            return Ok(stat.copies);
         }
     }
-    // A pipe is a stream even with `--size`, because only a stream may be silent for long.
-    let (length, size) = (input.length().filter(|_| args.size.is_none()), args.size.or(input.length()));
-    let options = length.into_iter().fold(args.if_version.unwrap_or_default(), PushOptions::size);
-    let input: Box<dyn Read> = match args.size {
-        Some(size) => Box::new(Exactly::new(input, size).map_err(unreadable)?),
-        None => Box::new(input),
+    let options = args.if_version.unwrap_or_default();
+    let pushed = match input.length() {
+        Some(_) => repeat(args.at.timeout, stops, || {
+            input.rewind().map_err(|error| not_read(name, &error))?;
+            send(target, &mut input, name, (args.size, options.once()))
+        }),
+        None => send(target, &mut input, name, (args.size, options)),
     };
-    let pushed = target.client.push_from(name.as_str(), progress(size, name, target.json).wrap_read(input), options);
     let receipt = target.well(pushed)?;
     let PushReceipt { size, root, version, copies, durability, .. } = &receipt;
-    let copies = if *copies == 1 { "1 copy".into() } else { format!("{copies} copies") };
+    let copies = copies_text(*copies);
     let text = format!("{name} stored: {size} bytes, version {version}, {copies}, {durability}, {root}");
     target.terminal.report(target.json, &stored_json(name, &receipt), &text);
-    Ok(())
+    Ok(receipt.copies)
+}
+
+fn not_read(name: &FileName, error: &io::Error) -> ClientError {
+    ClientError::Local(format!("{name}: {error} (nothing was done)"))
+}
+
+/// Pushes the input. `stated` is the value of `--size`.
+fn send(
+    target: &RingTarget<'_>,
+    input: &mut InputFile,
+    name: &FileName,
+    (stated, options): (Option<u64>, PushOptions),
+) -> Result<PushReceipt, ClientError> {
+    // A pipe is a stream even with `--size`, because only a stream may be silent for long.
+    let (length, size) = (input.length().filter(|_| stated.is_none()), stated.or(input.length()));
+    let input: Box<dyn Read + '_> = match stated {
+        Some(size) => Box::new(Exactly::new(input, size).map_err(|error| not_read(name, &error))?),
+        None => Box::new(input),
+    };
+    let options = length.into_iter().fold(options, PushOptions::size);
+    target.client.push_from(name.as_str(), progress(size, name, target.json).wrap_read(input), options)
+}
+
+/// Repeats `attempt` after temporary errors without an effect. Unlike the client's own repetitions, these end at Ctrl-C.
+fn repeat<T>(
+    timeout: Duration,
+    stops: &flume::Receiver<()>,
+    mut attempt: impl FnMut() -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    let mut first_failure = None;
+    while stops.is_empty() {
+        let result = attempt();
+        let may_pass = result.as_ref().is_err_and(|error| error.is_temporary() && error.effect() == Effect::NotDone);
+        if !may_pass || first_failure.get_or_insert_with(Instant::now).elapsed() >= timeout {
+            return result;
+        }
+        std::thread::sleep(AGAIN_AFTER);
+    }
+    Err(ClientError::Local("interrupted (nothing was done)".into()))
 }
 
 /// Returns the ring's file `name` if it has the content of `input`. If the ring cannot tell, the push reports why.
@@ -196,12 +257,22 @@ fn own_name(path: &Path, args: &Args) -> PathBuf {
     }
 }
 
+/// Returns the start of all names, if `--name` is a folder.
+fn named_folder(args: &Args) -> Option<String> {
+    args.name.as_deref().filter(|name| name.ends_with('/')).map(prefix_of)
+}
+
 fn named(path: &Path, args: &Args) -> Result<FileName, CliError> {
-    let own = own_name(path, args);
-    let text = args.name.as_deref().or(own.to_str().filter(|own| !own.is_empty() && path.as_os_str() != "-"));
-    let advice =
-        if path.is_dir() { "this is a folder: name a file, or add -r" } else { "set its name in the ring with --name" };
-    name(text.ok_or_else(|| CliError::usage(format!("{}: {advice}", path.display())))?)
+    let (own, folder) = (own_name(path, args), named_folder(args));
+    let own = own.to_str().filter(|own| !own.is_empty() && path.as_os_str() != "-");
+    let text = args.name.as_deref().filter(|_| folder.is_none()).or(own);
+    let advice = match &folder {
+        _ if path.is_dir() => "this is a folder: name a file, or add -r",
+        Some(_) => "--name is a folder: add the file's name behind its last /",
+        None => "set its name in the ring with --name",
+    };
+    let text = text.ok_or_else(|| CliError::usage(format!("{}: {advice}", path.display())))?;
+    name(&(folder.unwrap_or_default() + text))
 }
 
 /// Returns the name of an argument of `-r`. It is empty for a folder whose files go to the top of the ring.
@@ -210,7 +281,8 @@ fn top_name(path: &Path, args: &Args) -> Result<PathBuf, CliError> {
         return Err(CliError::usage("standard input is no folder (nothing was done): leave out -r"));
     }
     let top = match &args.name {
-        Some(folder) if path.is_dir() => prefix_of(folder).into(),
+        Some(folder) if path.is_dir() && args.files.len() == 1 => prefix_of(folder).into(),
+        Some(folder) if folder.ends_with('/') => Path::new(&prefix_of(folder)).join(own_name(path, args)),
         Some(file) => file.into(),
         None => own_name(path, args),
     };

@@ -153,7 +153,7 @@ fn store(
     let mut first_failure = None;
     loop {
         let input = open()?;
-        let options = input.length().into_iter().fold(PushOptions::default(), PushOptions::size);
+        let options = input.length().into_iter().fold(PushOptions::default().once(), PushOptions::size);
         let error = match client.push_from(name.as_str(), Counted { input, bytes: 0, share }, options) {
             Ok(receipt) => return Ok(Done::Changed(stored_json(name, &receipt))),
             Err(error) => error,

@@ -1,6 +1,7 @@
 //! The steps that transfers of single files and of folders share.
 
 use super::part_copy::PartCopy;
+use super::target::RingTarget;
 use crate::cli::output_file::publish;
 use crate::cli::scratch_file;
 use crate::ring_client::Client;
@@ -9,12 +10,13 @@ use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::{FileStat, PushReceipt};
 use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, RingRequest};
+use crate::words::{counted, form};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 /// Creates a progress bar on standard error. The bar is shown only on a terminal, and never with `json`.
@@ -66,17 +68,27 @@ pub(super) fn download(
 ) -> Result<(), ClientError> {
     // The text comes from a server, and becomes part of a path.
     let root = String::from_iter(stat.root.chars().filter(char::is_ascii_hexdigit).take(16));
-    let partial = scratch_file::with_ending(output, &format!(".{root}.partial"));
-    let (here, no_link) = (|error| local(&partial, error), rustix::fs::OFlags::NOFOLLOW.bits() as i32);
-    let mut file =
-        OpenOptions::new().read(true).append(true).create(true).custom_flags(no_link).open(&partial).map_err(here)?;
+    let shared = scratch_file::with_ending(output, &format!(".{root}.partial"));
+    let (mut file, partial) = match scratch_file::resume(&shared).map_err(|error| local(&shared, error))? {
+        Some(file) => (file, shared.clone()),
+        // The other download may be suspended, so this one does not wait for it.
+        None => scratch_file::create(&scratch_file::with_ending(output, ".partial")).map_err(|it| local(output, it))?,
+    };
+    let here = |error| local(&partial, error);
     let mut hash = blake3::Hasher::new();
     let mut had = hash.update_reader(&file).map_err(here)?.count();
     let mut rest = client.resume(name.clone(), stat.clone(), hash);
     let mut block = vec![0; stat.size.min(BLOCK_BYTES as u64) as usize];
     loop {
         arrived(had);
-        match rest.next(&mut block) {
+        let next = match rest.next(&mut block) {
+            // The hash covers only this program's bytes, and earlier releases append without a lock.
+            Ok(0) if file.metadata().map_err(here)?.len() != stat.size => {
+                Err(ClientError::Damaged(format!("{name}: another program has written into the partial file")))
+            }
+            next => next,
+        };
+        match next {
             Ok(0) => return publish(&file, &partial, output).map_err(|error| local(output, error)),
             Ok(read) => {
                 file.write_all(&block[..read]).map_err(here)?;
@@ -84,7 +96,7 @@ pub(super) fn download(
             }
             Err(error) => {
                 // Only the start of the present version is worth keeping.
-                if had == 0 || matches!(error, ClientError::Damaged(_) | ClientError::Changed) {
+                if had == 0 || partial != shared || matches!(error, ClientError::Damaged(_) | ClientError::Changed) {
                     fs::remove_file(&partial).map_err(here)?;
                 }
                 return Err(match error {
@@ -98,6 +110,37 @@ pub(super) fn download(
     }
 }
 
+/// Counts the files of a push by their real number of copies.
+#[derive(Default)]
+pub(super) struct CopyCounts(BTreeMap<u64, u64>);
+
+impl CopyCounts {
+    pub(super) fn add(&mut self, copies: u64) {
+        *self.0.entry(copies).or_default() += 1;
+    }
+
+    /// Returns a line to append to the sum of the push. It is empty without a file.
+    pub(super) fn summary(&self) -> String {
+        let bound = if self.0.len() > 1 { "at least " } else { "" };
+        self.0.keys().next().map(|fewest| format!("\n{bound}{} of each", copies_text(*fewest))).unwrap_or_default()
+    }
+
+    /// Notes the files that have fewer copies than the ring wants.
+    pub(super) fn note_shortfall(&self, target: &RingTarget<'_>) {
+        let Some(wanted) = self.0.keys().next().and_then(|_| target.client.wanted_copies()) else { return };
+        for (copies, files) in self.0.range(..wanted) {
+            let (files, have) = (counted(*files, "file"), form(*files as usize, "has", "have"));
+            let advice = "`nodewright ring status` shows which nodes take no files";
+            target.terminal.note(&format!("{files} {have} only {copies} of {wanted} copies: {advice}"));
+        }
+    }
+}
+
+/// Returns "1 copy", "2 copies" and so on.
+pub(super) fn copies_text(copies: u64) -> String {
+    format!("{copies} {}", form(copies as usize, "copy", "copies"))
+}
+
 pub(super) fn stored_json(name: &FileName, receipt: &PushReceipt) -> Value {
     let PushReceipt { size, root, version, copies, durability, .. } = receipt;
     json!({
@@ -108,7 +151,8 @@ pub(super) fn stored_json(name: &FileName, receipt: &PushReceipt) -> Value {
 
 /// Describes a file that the ring has already.
 pub(super) fn skipped_json(name: &FileName, stat: &FileStat) -> Value {
-    json!({ "name": name.as_str(), "size": stat.size, "root": stat.root, "version": stat.version, "skipped": true })
+    let FileStat { size, root, version, copies, .. } = stat;
+    json!({ "name": name.as_str(), "size": size, "root": root, "version": version, "copies": copies, "skipped": true })
 }
 
 pub(super) fn fetched_json(name: &FileName, output: &Path, stat: &FileStat) -> Value {

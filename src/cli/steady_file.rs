@@ -1,0 +1,208 @@
+//! Reads a regular file that another program may write meanwhile.
+//!
+//! **Guarantee.** Each read of a block gives the same bytes, or fails. If the file's size or times have changed, the last
+//! block is returned only after all blocks were compared again. So a file may grow, as a log does, but two versions never
+//! mix.
+//!
+//! A file that changes ahead of the reader and also grows would look like a log. So the first and the last block are
+//! hashed at once, and a thread hashes the others ahead of the reader.
+
+use std::collections::BTreeMap;
+use std::fs::{File, Metadata};
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+const BLOCK_BYTES: u64 = 1 << 20;
+/// Number of blocks that are hashed ahead. They stay in the system's cache, so the disk reads them only once.
+const AHEAD_MAX: u64 = 1024;
+
+/// See the module. Bytes behind the length that the file had at first are read without a check.
+pub(super) struct SteadyFile {
+    version: Arc<Version>,
+    position: u64,
+    block: Vec<u8>,
+    /// The number of the checked block that `block` holds.
+    loaded: Option<u64>,
+}
+
+impl SteadyFile {
+    /// `about` describes `file`, which is not empty.
+    pub(super) fn new(file: File, about: &Metadata) -> io::Result<Self> {
+        debug_assert!(about.len() > 0, "the file has a last block");
+        let version = Arc::new(Version { file, stamp: Stamp::of(about), seen: Mutex::default() });
+        let (last, mut block) = (version.blocks() - 1, Vec::new());
+        version.read(0, &mut block)?;
+        if last > 0 {
+            version.read(last, &mut block)?;
+        }
+        if last > 1 {
+            let (version, mut block) = (Arc::downgrade(&version), Vec::new());
+            // The thread ends with the reader. The reader meets each error itself.
+            let hash = move |number| version.upgrade()?.read(number, &mut block).ok();
+            std::thread::Builder::new().spawn(move || (1..last.min(AHEAD_MAX)).try_for_each(hash))?;
+        }
+        Ok(SteadyFile { version, position: 0, block, loaded: None })
+    }
+
+    pub(super) fn rewind(&mut self) {
+        (self.position, self.loaded) = (0, None);
+    }
+
+    /// Fails unless the file still starts with the bytes that it had at first.
+    pub(super) fn check_whole(&self) -> io::Result<()> {
+        let (version, mut block) = (&self.version, Vec::new());
+        if version.stamp_now()? == version.stamp {
+            return Ok(());
+        }
+        (0..version.blocks()).try_for_each(|number| version.read(number, &mut block))
+    }
+}
+
+impl Read for SteadyFile {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = if self.position < self.version.stamp.length {
+            let number = self.position / BLOCK_BYTES;
+            if self.loaded.take() != Some(number) {
+                self.version.read(number, &mut self.block)?;
+                if number + 1 == self.version.blocks() {
+                    self.check_whole()?;
+                }
+            }
+            self.loaded = Some(number);
+            self.block.get((self.position % BLOCK_BYTES) as usize..).unwrap_or_default().read(buffer)?
+        } else {
+            let read = self.version.file.read_at(buffer, self.position)?;
+            // Further bytes belong to this version only if they were appended.
+            if read > 0 && self.position == self.version.stamp.length {
+                self.check_whole()?;
+            }
+            read
+        };
+        self.position += read as u64;
+        Ok(read)
+    }
+}
+
+/// What a write changes about a file. A writer can restore `modified`, but not `changed`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Stamp {
+    length: u64,
+    modified: (i64, i64),
+    changed: (i64, i64),
+}
+
+impl Stamp {
+    fn of(about: &Metadata) -> Self {
+        let (modified, changed) = ((about.mtime(), about.mtime_nsec()), (about.ctime(), about.ctime_nsec()));
+        Stamp { length: about.len(), modified, changed }
+    }
+}
+
+/// The file as it was when it was opened.
+struct Version {
+    file: File,
+    stamp: Stamp,
+    /// The hash of each block's first read. Locked, because the reader may overtake the thread.
+    seen: Mutex<BTreeMap<u64, blake3::Hash>>,
+}
+
+impl Version {
+    fn blocks(&self) -> u64 {
+        self.stamp.length.div_ceil(BLOCK_BYTES)
+    }
+
+    fn stamp_now(&self) -> io::Result<Stamp> {
+        self.file.metadata().map(|about| Stamp::of(&about))
+    }
+
+    fn seen(&self) -> MutexGuard<'_, BTreeMap<u64, blake3::Hash>> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reads a block, and compares it with its first read.
+    fn read(&self, number: u64, block: &mut Vec<u8>) -> io::Result<()> {
+        let (start, mut filled) = (number * BLOCK_BYTES, 0);
+        let length = (self.stamp.length - start).min(BLOCK_BYTES) as usize;
+        if block.len() != length {
+            *block = vec![0; length];
+        }
+        while filled < block.len() {
+            match self.file.read_at(&mut block[filled..], start + filled as u64) {
+                // The files of /sys are shorter than they claim.
+                Ok(0) => block.truncate(filled),
+                Ok(read) => filled += read,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let (hash, mut now) = (blake3::hash(block), self.stamp_now()?);
+        let is_overwritten = |now: Stamp| now.length == self.stamp.length && now.modified != self.stamp.modified;
+        let is_first = !self.seen().contains_key(&number);
+        if is_first && is_overwritten(now) {
+            // An append sets the time just before the length.
+            std::thread::sleep(std::time::Duration::from_millis(50));
+            now = self.stamp_now()?;
+        }
+        let is_doubtful = now.length < self.stamp.length || is_first && is_overwritten(now);
+        if is_doubtful || *self.seen().entry(number).or_insert(hash) != hash {
+            return Err(io::Error::other("the file has changed while it was read: wait for its writer, or use a copy"));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::SystemTime;
+
+    const LENGTH: u64 = 3 * BLOCK_BYTES + 5;
+
+    /// Returns a file and its reader, which has read the first block.
+    fn begun() -> (File, SteadyFile) {
+        let file = crate::cli::scratch_file::temporary().unwrap();
+        file.set_len(LENGTH).and_then(|()| file.set_modified(SystemTime::UNIX_EPOCH)).unwrap();
+        let mut reader = SteadyFile::new(file.try_clone().unwrap(), &file.metadata().unwrap()).unwrap();
+        reader.read_exact(&mut [0]).unwrap();
+        while reader.version.seen().len() < 4 {
+            std::thread::yield_now();
+        }
+        (file, reader)
+    }
+
+    fn reads_rest(reader: &mut SteadyFile) -> bool {
+        reader.read_exact(&mut vec![0; LENGTH as usize - 1]).is_ok()
+    }
+
+    #[test]
+    fn a_change_anywhere_fails_the_read_also_if_the_file_grows_or_keeps_its_time() {
+        for (at, growth) in [0, BLOCK_BYTES + 7, LENGTH - 1].into_iter().flat_map(|at| [(at, 0), (at, 1)]) {
+            let (file, mut reader) = begun();
+            // The clock of a file system moves in steps.
+            while reader.version.stamp_now().unwrap() == reader.version.stamp {
+                file.write_all_at(b"x", at).and_then(|()| file.set_len(LENGTH + growth)).unwrap();
+                file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+            }
+            assert!(!reads_rest(&mut reader), "at {at}, {growth} longer");
+        }
+    }
+
+    #[test]
+    fn a_file_may_grow_or_be_touched_but_not_shrink() {
+        for (length, is_read) in [(LENGTH + 9, true), (LENGTH, true), (LENGTH - 1, false)] {
+            let (file, mut reader) = begun();
+            file.set_len(length).and_then(|()| file.set_modified(SystemTime::now())).unwrap();
+            assert_eq!(reads_rest(&mut reader), is_read, "{length}");
+        }
+    }
+
+    #[test]
+    fn a_second_pass_gives_no_changed_byte() {
+        let (file, mut reader) = begun();
+        assert!(reads_rest(&mut reader));
+        file.write_all_at(b"x", 0).and_then(|()| file.set_len(LENGTH + 1)).unwrap();
+        reader.rewind();
+        assert!(reader.read(&mut [0]).is_err());
+    }
+}
