@@ -32,6 +32,8 @@ impl ClusterArgs {
     pub(super) fn locate(&self) -> Result<(Vec<String>, Security), CliError> {
         let (addresses, secret_file) = match &self.dir {
             Some(dir) => {
+                #[cfg(feature = "replicated_log")]
+                super::store_folder::await_cluster(dir, super::store_folder::START_TIMEOUT);
                 let missing = || CliError::usage(format!("{} has no cluster: start one, or use --at", dir.display()));
                 (addresses_in(dir).ok_or_else(missing)?, Some(dir.join("cluster.secret")))
             }

@@ -21,6 +21,11 @@ mod scratch_file;
 mod serving;
 #[cfg(any(feature = "ring", feature = "stego"))]
 mod several;
+#[cfg(any(feature = "http", feature = "ring"))]
+mod steady_file;
+#[cfg(feature = "replicated_log")]
+#[cfg_attr(not(feature = "cloud"), allow(dead_code, reason = "each command needs some of the calls"))]
+mod store_folder;
 #[cfg_attr(not(feature = "cloud"), allow(dead_code, unused_imports, reason = "each command needs some of the calls"))]
 pub mod supervise;
 pub mod terminal;

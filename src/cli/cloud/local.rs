@@ -2,6 +2,7 @@
 
 use crate::cli::CliError;
 use crate::cli::pages::ChildPage;
+use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT, await_cluster};
 use crate::cli::supervise::{self, ChildEvent, Restart, Supervisor, keep};
 use crate::node::NodeClient;
 use crate::node::sharing::system_entropy;
@@ -48,7 +49,8 @@ impl CloudFile {
     }
 
     fn save(&self, dir: &Path) -> Result<(), CliError> {
-        private::replace(&dir.join(CLOUD_FILE), json!(self).to_string().as_bytes()).map_err(|error| unusable(dir, error))
+        private::replace(&dir.join(CLOUD_FILE), json!(self).to_string().as_bytes())
+            .map_err(|error| unusable(dir, error))
     }
 }
 
@@ -59,12 +61,13 @@ pub struct LocalCloud {
     nodes: Supervisor,
     /// Reserves the ports, also while a node is down.
     _ports: Vec<Socket>,
+    claim: FolderClaim,
 }
 
 impl LocalCloud {
     /// Creates or opens the directory of a cloud. Does not start the nodes.
     pub fn open(dir: &Path, nodes: Option<u16>, base_port: Option<u16>) -> Result<Self, CliError> {
-        fs::create_dir_all(dir).map_err(|error| unusable(dir, error))?;
+        let claim = FolderClaim::take(dir, Layout::Cloud)?;
         let mut file = CloudFile::load(dir)?.unwrap_or_else(|| {
             let count = nodes.unwrap_or(3);
             let address = |number| SocketAddr::from((Ipv4Addr::LOCALHOST, base_port.map_or(0, |base| base + number)));
@@ -103,7 +106,7 @@ impl LocalCloud {
             command.args(["--secret-file", SECRET_FILE, "--token-file", TOKEN_FILE]);
             nodes.add(&name, command, dir.join(format!("{name}.log")));
         }
-        Ok(LocalCloud { dir: dir.into(), nodes, file, _ports: ports })
+        Ok(LocalCloud { dir: dir.into(), nodes, file, _ports: ports, claim })
     }
 
     /// Lets the web pages of these origins use the documents. Call it before the nodes start.
@@ -133,13 +136,14 @@ impl LocalCloud {
         if self.file.has_circle {
             return Ok(None);
         }
-        let invitation = client_of(&self.dir)?.timeout(Duration::from_secs(60)).create_circle(people, valid_for)?;
+        let invitation = connect_in(&self.dir)?.timeout(START_TIMEOUT).create_circle(people, valid_for)?;
         self.file.has_circle = true;
         self.file.save(&self.dir).map(|()| Some(invitation))
     }
 
     /// Restarts nodes until `stop` receives a value. Then stops all nodes.
     pub fn supervise(mut self, stop: &flume::Receiver<()>, report: Report<'_>) -> Result<(), CliError> {
+        self.claim.ready();
         let watched = self.nodes.watch(RESTART, stop, |nodes, event| {
             match event {
                 Some((number, ChildEvent::Up)) => self.file.report_up(number, nodes, report),
@@ -164,8 +168,13 @@ fn name_of(number: usize) -> String {
     format!("n{}", number + 1)
 }
 
-/// Connects to the cloud in this directory.
+/// Connects to the cloud in this directory. Waits for a cloud that is starting.
 pub(super) fn client_of(dir: &Path) -> Result<NodeClient, CliError> {
+    await_cluster(dir, START_TIMEOUT);
+    connect_in(dir)
+}
+
+fn connect_in(dir: &Path) -> Result<NodeClient, CliError> {
     let missing = || CliError::usage(format!("{} has no cloud: run `nodewright cloud up`, or use --at", dir.display()));
     let addresses = CloudFile::load(dir)?.ok_or_else(missing)?.listen.iter().map(ToString::to_string).collect();
     connect(addresses, Some(&dir.join(SECRET_FILE)))

@@ -2,6 +2,7 @@
 
 use super::failed;
 use crate::cli::CliError;
+use crate::cli::store_folder::{FolderClaim, Layout, await_cluster};
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::ClientTlsArgs;
 use crate::cli::values::duration;
@@ -114,11 +115,13 @@ impl StoreArgs {
 
     /// Finds the nodes, or opens the store, which must exist.
     pub(super) fn open<'t>(&self, terminal: &'t Terminal) -> Result<StoreTarget<'t>, CliError> {
+        self.await_cluster();
         self.check_exists().and_then(|()| self.find(terminal, false))
     }
 
     /// Like [`StoreArgs::open`], but a new directory gets an empty store.
     pub(super) fn open_or_create<'t>(&self, terminal: &'t Terminal) -> Result<StoreTarget<'t>, CliError> {
+        self.await_cluster();
         self.find(terminal, false)
     }
 
@@ -137,6 +140,18 @@ impl StoreArgs {
         target.well(created).map(|_| target)
     }
 
+    fn await_cluster(&self) {
+        if let Some(dir) = &self.dir {
+            await_cluster(dir, self.timeout);
+        }
+    }
+
+    /// Returns false only if `--dir` names a folder without a store or a cluster.
+    pub(super) fn has_store(&self) -> bool {
+        self.await_cluster();
+        self.check_exists().is_ok()
+    }
+
     /// A mistyped directory must not pass for an empty store.
     fn check_exists(&self) -> Result<(), CliError> {
         let is_missing = |dir: &&PathBuf| {
@@ -145,6 +160,10 @@ impl StoreArgs {
                 .all(|name| matches!(dir.join(name).try_exists(), Ok(false)))
         };
         self.dir.as_ref().filter(is_missing).map_or(Ok(()), |dir| {
+            if let Some(other) = Layout::Node.other_in(dir) {
+                let why = format!("{} holds {other} (nothing was done)", dir.display());
+                return Err(CliError::failed(format!("{why}: if its nodes serve documents, name them with --at")));
+            }
             let why = format!("there is no store in {} (nothing was done)", dir.display());
             Err(CliError::failed(format!("{why}: check the path; `docs create`, or --create, makes a new store")))
         })
@@ -153,6 +172,7 @@ impl StoreArgs {
     /// Finds the nodes, or opens the store for a command that only reads: no file of the
     /// store is changed.
     pub(super) fn open_to_read<'t>(&self, terminal: &'t Terminal) -> Result<StoreTarget<'t>, CliError> {
+        self.await_cluster();
         self.check_exists().and_then(|()| self.find(terminal, true))
     }
 
@@ -160,7 +180,10 @@ impl StoreArgs {
         let nodes = match &self.dir {
             None => self.addresses()?,
             Some(dir) => match ClusterFile::load(dir)? {
-                Some(cluster) => cluster.nodes.into_iter().map(|node| node.http).collect(),
+                Some(cluster) => {
+                    Layout::Docs.check(dir)?;
+                    cluster.nodes.into_iter().map(|node| node.http).collect()
+                }
                 None => return self.open_here(dir, only_reads, terminal),
             },
         };
@@ -185,6 +208,8 @@ impl StoreArgs {
             return Err(CliError::usage(format!("{why}: leave it out (nothing was done)")));
         }
         let token = BearerToken::new(format!("{:032x}", client::new_key())).map_err(CliError::failed)?;
+        // Once the node leads, its log marks the folder.
+        let _claim = FolderClaim::take(dir, Layout::Node)?;
         let mut node = Node::new(EMBEDDED, 0, 1);
         node.id_from(dir).keeps_limits().has_documents(dir);
         if only_reads {

@@ -4,6 +4,7 @@ use super::target::{ClusterFile, ClusterNode};
 use crate::cli::CliError;
 use crate::cli::origins::OriginArgs;
 use crate::cli::pages::{self, ChildPage};
+use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT};
 use crate::cli::supervise::{self, ChildEvent, LOOK, Restart, Supervisor, keep};
 use crate::cli::terminal::Terminal;
 use crate::http::HttpClient;
@@ -14,9 +15,6 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-
-/// How long the nodes have to start and agree on a leader.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Run a cluster of processes on this machine
 #[derive(clap::Args)]
@@ -54,12 +52,13 @@ pub struct DocsCluster {
     processes: Supervisor,
     /// Bound sockets that do not listen. They reserve the ports, even while a node is down.
     _ports: Vec<Socket>,
+    claim: FolderClaim,
 }
 
 impl DocsCluster {
     /// Creates or opens a cluster directory. Does not start the nodes.
     pub fn open(dir: &Path, nodes: u16, base_port: Option<u16>) -> Result<Self, CliError> {
-        std::fs::create_dir_all(dir).map_err(|error| CliError::usage(format!("{}: {error}", dir.display())))?;
+        let claim = FolderClaim::take(dir, Layout::Docs)?;
         let before = ClusterFile::load(dir)?;
         if let Some(before) = before.as_ref().filter(|it| it.nodes.len() != usize::from(nodes)) {
             let (count, dir) = (before.nodes.len(), dir.display());
@@ -107,7 +106,7 @@ impl DocsCluster {
                 .arg(&secret);
             processes.add(name, command, dir.join(format!("{name}.log")));
         }
-        Ok(DocsCluster { nodes: file.nodes, processes, _ports: ports })
+        Ok(DocsCluster { nodes: file.nodes, processes, _ports: ports, claim })
     }
 
     pub fn node_count(&self) -> usize {
@@ -142,6 +141,7 @@ impl DocsCluster {
                 std::thread::sleep(LOOK);
             }
         }
+        self.claim.ready();
         Ok(())
     }
 

@@ -97,6 +97,7 @@ pub(crate) fn set_network(args: &SetNetworkArgs, terminal: &Terminal) -> Result<
         poll: args.dns_poll,
         dir: args.dir.clone(),
         replicas: 2,
+        allow_one_copy: false,
         min_part: 0,
         exact_split: true,
         durability: Durability::Strict,

@@ -1,6 +1,7 @@
 //! Makes the client of a command, and turns its errors into exit statuses.
 
 use crate::cli::CliError;
+use crate::cli::store_folder::await_cluster;
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::ClientTlsArgs;
 use crate::cli::token::token;
@@ -8,6 +9,7 @@ use crate::cli::values::duration;
 use crate::error::Effect;
 use crate::ring_client::{Client, prefix_of};
 use crate::service::ring::name::FileName;
+use crate::service::ring::text::client_replies::OK;
 use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, RingRequest};
 use crate::transport::private;
@@ -80,6 +82,7 @@ impl RingArgs {
     pub(super) fn find<'t>(&self, terminal: &'t Terminal) -> Result<RingTarget<'t>, CliError> {
         let addresses: Vec<String> = match &self.dir {
             Some(dir) => {
+                await_cluster(dir, self.timeout);
                 let found = RingFile::load(dir)?;
                 let none = || CliError::usage(format!("{} is not a ring directory: no {RING_FILE}", dir.display()));
                 let RingFile { nodes, gateway } = found.ok_or_else(none)?;
@@ -101,19 +104,17 @@ impl RingTarget<'_> {
         RingTarget { client: self.client.stale(), ..self }
     }
 
-    /// Sends an idempotent request. Retries after temporary errors until the timeout expires.
+    /// Sends a request. Retries after temporary errors without an effect, until the timeout expires.
     pub(super) fn ask(&self, request: &RingRequest) -> Result<Vec<String>, CliError> {
         self.well(self.client.ask(request))
     }
 
-    /// Like `ask`, for a request with a one-line reply.
+    /// Like `ask`, for a request with a one-line reply. Only `OK` proves that the ring has done it.
     pub(super) fn ask_line(&self, request: &RingRequest) -> Result<String, CliError> {
-        Ok(self.ask(request)?.concat())
-    }
-
-    /// Sends a request that modifies the ring. Never retries.
-    pub(super) fn change(&self, request: &RingRequest) -> Result<String, CliError> {
-        Ok(self.well(self.client.ask_once(request))?.concat())
+        match self.ask(request)?.concat() {
+            line if line.split(' ').next() == Some(OK) => Ok(line),
+            line => self.well(Err(ClientError::Unexpected(line.chars().take(100).collect()))),
+        }
     }
 
     /// Converts `error` to a command error. In JSON mode, prints the error, with the `name` of its file if the command

@@ -14,6 +14,7 @@ use super::target::RingFile;
 use crate::cli::CliError;
 use crate::cli::pages::{self, ChildPage};
 use crate::cli::serving::stop_requests;
+use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT};
 use crate::cli::supervise::{self, ChildEvent, Restart, Supervisor, keep};
 use crate::cli::terminal::{Colour, Terminal};
 use crate::cli::values::{duration, show};
@@ -27,7 +28,7 @@ use socket2::Socket;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The file with the cluster secret, in the ring's directory.
 const SECRET_FILE: &str = "cluster.secret";
@@ -67,6 +68,9 @@ pub(super) struct Args {
     /// Number of copies of each part
     #[arg(long, default_value_t = 2)]
     pub(super) replicas: u8,
+    /// Store a file even if only one node can take it
+    #[arg(long)]
+    pub(super) allow_one_copy: bool,
     /// Minimum size of a part; small files are split into fewer parts
     #[arg(long, value_name = "BYTES", default_value_t = 0, value_parser = crate::cli::values::size::<u64>)]
     pub(super) min_part: u64,
@@ -123,14 +127,19 @@ struct RingProcesses<'a> {
     args: &'a Args,
     terminal: &'a Terminal,
     members: Vec<RingProcess>,
+    claim: FolderClaim,
     /// The ring has run before, so nodes may have left it.
     has_run: bool,
 }
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let interrupted = stop_requests(false)?;
+    if args.overwrite {
+        delete_ring(&args.dir)?;
+    }
+    let claim = FolderClaim::take(&args.dir, Layout::Ring)?;
     let members = members(args)?;
-    let mut ring = RingProcesses { args, terminal, members, has_run: RingFile::load(&args.dir)?.is_some() };
+    let mut ring = RingProcesses { args, terminal, members, claim, has_run: RingFile::load(&args.dir)?.is_some() };
     let secret = args.dir.join(SECRET_FILE);
     if !secret.exists() {
         ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(CliError::failed)?;
@@ -162,6 +171,9 @@ fn delete_ring(dir: &Path) -> Result<(), CliError> {
     if !dir.join(SECRET_FILE).exists() {
         return Err(refused("this is not the directory of a ring: delete it yourself, or name another one"));
     }
+    if let Some(other) = Layout::Ring.other_in(dir) {
+        return Err(refused(&format!("it holds {other}: name another directory")));
+    }
     let nodes = RingFile::load(dir)?.unwrap_or_default().nodes;
     if nodes.iter().filter_map(|node| node.parse().ok()).any(|node| keep(node).is_err()) {
         return Err(refused("its nodes are running: stop them first"));
@@ -171,10 +183,6 @@ fn delete_ring(dir: &Path) -> Result<(), CliError> {
 
 /// Reserves the ports of all nodes. Does not start the nodes.
 fn members(args: &Args) -> Result<Vec<RingProcess>, CliError> {
-    if args.overwrite {
-        delete_ring(&args.dir)?;
-    }
-    std::fs::create_dir_all(&args.dir).map_err(|error| CliError::usage(format!("{}: {error}", args.dir.display())))?;
     let before = RingFile::load(&args.dir)?.map(|file| file.nodes).filter(|nodes| !nodes.is_empty());
     let mut members = Vec::new();
     for number in 0..args.nodes {
@@ -240,6 +248,7 @@ impl RingProcesses<'_> {
                 .arg(args.dir.join(&port))
                 .arg("--secret-file")
                 .arg(args.dir.join(SECRET_FILE));
+            command.args(args.allow_one_copy.then_some("--allow-one-copy"));
             if args.exact_split {
                 command.arg("--exact-split");
             }
@@ -278,7 +287,7 @@ impl RingProcesses<'_> {
         stop: &flume::Receiver<()>,
         gateway: Option<&str>,
     ) -> Result<(), CliError> {
-        let mut told = false;
+        let (mut told, began) = (false, Instant::now());
         nodes.watch(Restart::WithPauses { limit: self.args.respawn_limit, then: None }, stop, |nodes, event| {
             match event {
                 Some((number, ChildEvent::Up)) => self.say(nodes, "up", number, Value::Null, "is up"),
@@ -288,8 +297,11 @@ impl RingProcesses<'_> {
                 None if nodes.all_stay_down() => return Err(CliError::failed("all nodes died too often")),
                 None if !told && self.is_ready(nodes) => {
                     told = true;
+                    self.claim.ready();
                     self.tell_ready(gateway);
                 }
+                // Commands must be able to look at a ring that never gets ready.
+                None if !told && began.elapsed() > START_TIMEOUT => self.claim.ready(),
                 None => {}
             }
             Ok(())

@@ -1,6 +1,8 @@
 //! A configured node that reports its mistakes in the words of its configuration.
 
 use crate::cli::CliError;
+#[cfg(feature = "replicated_log")]
+use crate::cli::store_folder::{FolderClaim, Layout};
 use crate::component::Plan;
 use crate::node::{Config, Node, Running, StartError, Wording};
 
@@ -8,6 +10,8 @@ pub(in crate::cli) struct Server {
     /// The command may add callbacks before the start.
     pub(in crate::cli) node: Node,
     wording: Wording,
+    #[cfg(feature = "replicated_log")]
+    _claim: Option<FolderClaim>,
 }
 
 impl Server {
@@ -26,15 +30,26 @@ impl Server {
                 crate::cli::process::use_one_arena();
             }
         }
-        Ok(Server { node, wording: config.wording() })
+        Ok(Server {
+            node,
+            wording: config.wording(),
+            #[cfg(feature = "replicated_log")]
+            _claim: None,
+        })
     }
 
     /// Runs all checks of the start. Starts and writes nothing.
     pub(in crate::cli) fn check(&mut self) -> Result<Plan, CliError> {
+        #[cfg(feature = "replicated_log")]
+        self.node.log_dir().map_or(Ok(()), |dir| Layout::Node.check(dir))?;
         self.node.check().map_err(|error| self.refused(&error))
     }
 
     pub(in crate::cli) fn start(&mut self) -> Result<Running, CliError> {
+        #[cfg(feature = "replicated_log")]
+        if let Some(dir) = self.node.log_dir() {
+            self._claim = Some(FolderClaim::take(dir, Layout::Node)?);
+        }
         self.node.start().map_err(|error| self.refused(&error))
     }
 

@@ -3,6 +3,7 @@
 use crate::cli::CliError;
 use crate::cli::pages::{self, ChildPage};
 use crate::cli::serving::stop_requests;
+use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT};
 use crate::cli::supervise::{self, ChildEvent, LOOK, Restart, Supervisor, keep};
 use crate::cli::terminal::Terminal;
 use crate::node::StegoClient;
@@ -13,10 +14,7 @@ use socket2::Socket;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
-
-/// How long the servers have to start and elect a leader.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+use std::time::Instant;
 
 /// Set up and run a cluster of servers on this machine
 #[derive(clap::Args)]
@@ -80,6 +78,7 @@ pub struct StegoCluster {
     members: Vec<StegoPorts>,
     processes: Supervisor,
     dir: PathBuf,
+    claim: FolderClaim,
 }
 
 impl StegoCluster {
@@ -91,7 +90,7 @@ impl StegoCluster {
         workers: u32,
         pace: PollInterval,
     ) -> Result<Self, CliError> {
-        std::fs::create_dir_all(dir).map_err(|error| CliError::usage(format!("{}: {error}", dir.display())))?;
+        let claim = FolderClaim::take(dir, Layout::Stego)?;
         let secret = dir.join("cluster.secret");
         if !secret.exists() {
             ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(CliError::failed)?;
@@ -103,7 +102,7 @@ impl StegoCluster {
             let (port, address) = keep(base).map_err(refused)?;
             members.push(StegoPorts { address, _port: port, page: keep(0).map_err(CliError::failed)? });
         }
-        let mut cluster = StegoCluster { members, processes: Supervisor::default(), dir: dir.to_path_buf() };
+        let mut cluster = StegoCluster { members, processes: Supervisor::default(), dir: dir.to_path_buf(), claim };
         for (number, member) in cluster.members.iter().enumerate() {
             let name = format!("server{}", number + 1);
             let mut command = supervise::node_command().map_err(CliError::failed)?;
@@ -170,6 +169,7 @@ impl StegoCluster {
         let until = Instant::now() + START_TIMEOUT;
         loop {
             if let Some(leader) = self.leader() {
+                self.claim.ready();
                 return Ok(leader);
             }
             if Instant::now() > until {

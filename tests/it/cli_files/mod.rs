@@ -2,7 +2,11 @@
 
 mod input;
 mod limits;
+mod meanings;
 mod output;
+mod receipts;
+mod store_folders;
+mod transfers;
 
 use crate::cli_serving::{Server, Site, said};
 use crate::process::Port;

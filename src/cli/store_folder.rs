@@ -1,0 +1,171 @@
+//! One folder holds one store: that of a single node, or the cluster of one `up` command.
+//!
+//! **Guarantee.** No command begins a store in a folder that has another one, also if both commands start at once. Earlier
+//! releases could do that; each store of such a folder still opens, with a warning.
+//!
+//! A lock on the folder itself shows its state. The lock ends with its process, so a crash leaves nothing behind.
+//!
+//! | lock | state |
+//! |---|---|
+//! | exclusive | `up` is starting its cluster, and the addresses in the folder may be old |
+//! | shared | the cluster is ready, or a single node has begun its store |
+
+use super::CliError;
+use super::output_file::folder_of;
+use crate::protocol::replicated_log;
+use crate::transport::private;
+use rustix::fs::FlockOperation::{self, NonBlockingLockExclusive, NonBlockingLockShared};
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// Time in which `up &` locks its folder. The shell may run the next command first.
+const HEAD_START: Duration = Duration::from_millis(500);
+/// Time after which a lock is more than another command's look at the folder.
+const GLANCE_MAX: Duration = Duration::from_secs(2);
+/// Interval between two looks at the lock.
+const LOOK: Duration = Duration::from_millis(20);
+/// How long the nodes of `up` have to start and agree on a leader.
+pub(super) const START_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The way in which a store lies in its folder.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Layout {
+    Node,
+    Docs,
+    Ring,
+    Cloud,
+    Stego,
+}
+
+impl Layout {
+    const ALL: [Layout; 5] = [Layout::Node, Layout::Docs, Layout::Ring, Layout::Cloud, Layout::Stego];
+
+    fn is_in(self, dir: &Path) -> bool {
+        let has = |name: &str| dir.join(name).exists();
+        match self {
+            Layout::Node => has(replicated_log::NAME),
+            Layout::Docs => has("cluster.json"),
+            Layout::Ring => has("ring.json"),
+            Layout::Cloud => has("cloud.json"),
+            // People also write such configurations by hand.
+            Layout::Stego => has("client.toml") && has("server1.toml") && has("server1"),
+        }
+    }
+
+    fn describe(self) -> &'static str {
+        match self {
+            Layout::Node => "the store of a single node (`serve`)",
+            Layout::Docs => "a cluster of `docs up`",
+            Layout::Ring => "a ring of `ring up`",
+            Layout::Cloud => "a cloud of `cloud up`",
+            Layout::Stego => "a cluster of `stego up`",
+        }
+    }
+
+    /// Describes a store of another layout in `dir`.
+    pub(super) fn other_in(self, dir: &Path) -> Option<&'static str> {
+        Layout::ALL.into_iter().find(|other| *other != self && other.is_in(dir)).map(Layout::describe)
+    }
+
+    /// Refuses a folder that has only another store. Warns if it has both.
+    pub(super) fn check(self, dir: &Path) -> Result<(), CliError> {
+        let Some(other) = self.other_in(dir) else { return Ok(()) };
+        let (path, own) = (dir.display(), self.describe());
+        let moving = "`docs backup` and `docs restore` move documents, `ring pull -r` and `ring push -r` move files";
+        if !self.is_in(dir) {
+            return Err(CliError::usage(format!(
+                "{path} holds {other}, and a folder has only one store (nothing was done): start it with that command, \
+                 or choose another --dir for {own}. {moving}"
+            )));
+        }
+        log::warn!(
+            "{path} holds two stores. This command uses {own}, and does not see {other}. Start that one, and move its \
+             data out with --at: {moving}"
+        );
+        Ok(())
+    }
+}
+
+/// Keeps other stores out of a folder while the value lives.
+pub(super) struct FolderClaim {
+    /// `None` if the claim needs no lock.
+    folder: Option<File>,
+    /// The folder, if the claim has made it.
+    made: Option<PathBuf>,
+}
+
+impl FolderClaim {
+    /// Claims `dir`, and creates it if necessary. Commands wait for a cluster until [`FolderClaim::ready`].
+    pub(super) fn take(dir: &Path, layout: Layout) -> Result<Self, CliError> {
+        layout.check(dir)?;
+        let (is_node, is_new) = (layout == Layout::Node, !layout.is_in(dir));
+        let mut claim = FolderClaim { folder: None, made: None };
+        // The node's log keeps clusters out, and the node's own lock keeps other nodes out.
+        if is_node && !is_new {
+            return Ok(claim);
+        }
+        let missing = Vec::from_iter(dir.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists()));
+        let folder = match private::create_dir_all(dir).and_then(|()| File::open(dir)) {
+            Ok(folder) => folder,
+            // The node's start names the cause in the words of its configuration.
+            Err(_) if is_node => return Ok(claim),
+            Err(error) => return Err(CliError::usage(format!("{}: {error}", dir.display()))),
+        };
+        for made in &missing {
+            let _ = File::open(folder_of(made)).and_then(|parent| parent.sync_all()); // it may be unreadable
+        }
+        let began = Instant::now();
+        while is_barred(&folder, if is_node { NonBlockingLockShared } else { NonBlockingLockExclusive }) {
+            if began.elapsed() > GLANCE_MAX {
+                return Err(CliError::failed(format!(
+                    "the nodes of {} are running already (nothing was started): stop them, or choose another --dir",
+                    dir.display()
+                )));
+            }
+            std::thread::sleep(LOOK);
+        }
+        // Another command may have begun its store since the first check.
+        if is_new {
+            layout.check(dir)?;
+        }
+        (claim.folder, claim.made) = (Some(folder), missing.first().map(PathBuf::from));
+        Ok(claim)
+    }
+
+    /// Lets the commands go on that wait for the cluster.
+    pub(super) fn ready(&self) {
+        if let Some(folder) = &self.folder {
+            // After a failure, they go on when their time is over.
+            let _ = rustix::fs::flock(folder, FlockOperation::LockShared);
+        }
+    }
+}
+
+impl Drop for FolderClaim {
+    fn drop(&mut self) {
+        if let Some(dir) = &self.made {
+            let _ = fs::remove_dir(dir); // succeeds only after a start that has written nothing
+        }
+    }
+}
+
+/// Takes a lock, or returns true if another lock is in the way. Some network file systems cannot lock a folder; only
+/// the check of the layout protects those.
+fn is_barred(folder: &File, lock: FlockOperation) -> bool {
+    rustix::fs::flock(folder, lock) == Err(rustix::io::Errno::WOULDBLOCK)
+}
+
+/// Waits up to `timeout` while `up` starts a cluster in `dir`. Read the cluster's addresses only afterwards.
+pub(super) fn await_cluster(dir: &Path, timeout: Duration) {
+    if Layout::Node.is_in(dir) && Layout::Node.other_in(dir).is_none() || dir.join("mesh.json").exists() {
+        return;
+    }
+    let (began, is_held) = (Instant::now(), |lock| File::open(dir).is_ok_and(|folder| is_barred(&folder, lock)));
+    while began.elapsed() < HEAD_START && !is_held(NonBlockingLockExclusive) {
+        std::thread::sleep(LOOK);
+    }
+    while began.elapsed() < timeout && is_held(NonBlockingLockShared) {
+        std::thread::sleep(LOOK);
+    }
+}

@@ -1,0 +1,82 @@
+//! One folder holds one store. `docs up` once started an empty cluster on top of a store.
+
+use crate::cli_serving::{Site, said};
+use crate::process::Port;
+use std::fs;
+
+#[track_caller]
+fn check(site: &Site, line: &str, status: i32, text: &str) {
+    let output = site.run(line);
+    assert!(output.status.code() == Some(status) && said(&output).contains(text), "{line}: {output:?}");
+}
+
+#[test]
+fn no_command_begins_a_second_store() {
+    let site = Site::new();
+    let marks = ["replicated_log", "cluster.json", "ring.json", "cloud.json", "client.toml server1.toml server1"];
+    for (layout, marks) in marks.iter().enumerate() {
+        fs::create_dir(site.0.path(&format!("d{layout}"))).unwrap();
+        marks.split(' ').chain(["cluster.secret"]).for_each(|name| site.write(&format!("d{layout}/{name}"), ""));
+        for (own, command) in [
+            (0, "docs serve --http 127.0.0.1:0"),
+            (0, "ring serve --listen 127.0.0.1:0"),
+            (0, "stego serve --listen 127.0.0.1:0"),
+            (0, "cloud serve --listen 127.0.0.1:0"),
+            (1, "docs up"),
+            (2, "ring up --base-port 0 --gateway-port 0"),
+            (2, "set-network --base-port 0 --overwrite-nodes-dir"),
+            (3, "cloud up"),
+            (4, "stego up"),
+        ] {
+            if own != layout {
+                check(&site, &format!("{command} --dir d{layout}"), 2, " holds ");
+            }
+        }
+        assert_eq!(fs::read_dir(site.0.path(&format!("d{layout}"))).unwrap().count(), marks.split(' ').count() + 1);
+    }
+    check(&site, "docs create c --dir d3", 2, "cloud up");
+}
+
+#[test]
+fn commands_wait_for_up_and_a_folder_with_two_stores_loses_neither() {
+    let (site, port) = (Site::new(), Port::keep());
+    let mut up = site.start("docs up --nodes 1 --dir s");
+    // The folder appears before the addresses do. Without this wait, the test would depend on the machine's speed.
+    crate::wait::eventually("the folder exists", || fs::exists(site.0.path("s")).unwrap());
+    check(&site, r#"docs add c {"_id":"clustered"} --create --dir s --timeout 90s"#, 0, "");
+    check(&site, "docs up --nodes 1 --dir s", 1, "running already");
+    check(&site, "docs find c --dir s", 0, "clustered");
+    rustix::process::kill_process(rustix::process::Pid::from_child(&up.0), rustix::process::Signal::TERM).unwrap();
+    up.0.wait().unwrap();
+
+    check(&site, r#"docs add c {"_id":"single"} --create --dir other"#, 0, "");
+    fs::rename(site.0.path("other/replicated_log"), site.0.path("s/replicated_log")).unwrap();
+    let _both =
+        [site.start("docs up --nodes 1 --dir s"), site.start(&format!("docs serve --dir s --http {}", port.address))];
+    assert!(site.until("docs find c --dir s", 0, "clustered").contains("two stores"));
+    site.until(&format!("docs find c --at {}", port.address), 0, "single");
+}
+
+#[test]
+fn pushes_and_pulls_follow_ring_up_without_a_pause() {
+    let (site, port) = (Site::new(), Port::keep());
+    site.write("photo.jpg", "a photo");
+    let at = port.address;
+    let mut push = site.start(&format!("ring push photo.jpg --at {at} --timeout 90s"));
+    let _up = site.start(&format!("ring up --nodes 3 --base-port 0 --gateway-port {}", at.port()));
+    let client = nodewright::ring::Client::new([at.to_string()]).timeout(crate::wait::HANG);
+    assert_eq!(client.push_from("piped", &b"text"[..], Default::default()).unwrap().copies, 2);
+    assert!(push.0.wait().unwrap().success());
+    check(&site, "ring pull photo.jpg --output - --dir nodes", 0, "a photo");
+}
+
+#[test]
+fn a_folder_with_own_state_machines_says_that_it_lacks_their_outputs() {
+    let site = Site::new();
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/folders/ec0bfb9-machines-3-killed.tar.xz");
+    assert!(
+        std::process::Command::new("tar").args(["xf", archive, "-C", &site.0.path("")]).status().unwrap().success()
+    );
+    check(&site, "cluster backup saved --dir n1", 0, "not the outputs");
+    check(&site, "cluster recover --dir n1 --dry-run --json", 0, r#""lacks_outputs":true"#);
+}
