@@ -1,7 +1,7 @@
 //! `nodewright cluster backup`: writes the replicated state and all files into one file.
 
 use super::archive::{self, FileHead, Head, Totals, Writer, progress_bar};
-use super::folder::OpenFolder;
+use super::folder::{OUTPUTS_LOST, OpenFolder};
 use super::remote::Remote;
 use crate::cli::CliError;
 use crate::cli::cluster_args::ClusterArgs;
@@ -85,6 +85,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         Some(folder) => (vec![folder.address()], Security::LoopbackOnly),
         None => args.cluster.locate()?,
     };
+    let lacks_outputs = folder.as_ref().map_or(Ok(false), OpenFolder::has_own_machines).map_err(CliError::failed)?;
     let (remote, _) = Remote::connect(&nodes, true)?;
     let failed = |stop| match stop {
         Stop::Disk(error) => CliError::failed(format!("{path}: {error} (no backup was written)")),
@@ -113,11 +114,12 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     if folder.and_then(|folder| folder.founded()).is_some_and(|founded| !founded.others.is_empty()) {
         text += "\nThis is one member's copy, which may lack the newest writes.";
     }
+    text.extend(lacks_outputs.then(|| format!("\n{OUTPUTS_LOST}")));
     text.extend(missing.iter().map(|(name, why)| format!("\nNot in the backup: {name:?}: {why}")));
     let names: Vec<&String> = missing.iter().map(|(name, _)| name).collect();
     let result = json!({
         "file": args.file.to_string_lossy(), "state_bytes": totals.state_bytes, "files": totals.files,
-        "file_bytes": totals.file_bytes, "missing": names,
+        "file_bytes": totals.file_bytes, "missing": names, "lacks_outputs": lacks_outputs,
     });
     terminal.report(json, &result, &text);
     if missing.is_empty() { Ok(()) } else { Err(CliError::told()) }

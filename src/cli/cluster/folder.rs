@@ -1,15 +1,24 @@
 //! Runs the directory of a stopped node in this process, as a cluster of one.
 
 use crate::cli::CliError;
+use crate::cli::store_folder::Layout;
 use crate::error::CallError;
 use crate::node::{Node, Running, StartError, has_group};
-use crate::protocol::replicated_log::{self as log, GroupFounded, NewGroup, ReadOutcome};
+use crate::protocol::own_machines::{self, MachineHost};
+use crate::protocol::replicated_log::{
+    self as log, Consistency, GroupFounded, NewGroup, ReadOutcome, StateMachine, Visit,
+};
 use crate::service::ring::chunk_store;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// Time for a request to the node. Only the local disk can delay the answer.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
+
+/// What a folder with users' state machines loses in this program. The log holds commands, and outputs come from running them.
+pub(super) const OUTPUTS_LOST: &str = "This program cannot run your own state machines. Their commands are all kept, but \
+    not the outputs since the last snapshot: repeating such a command with its idempotency key gives an error, and no \
+    second effect. A backup of a running node has the outputs.";
 
 /// A node that runs on the directory. Dropping the value stops the node.
 pub(super) struct OpenFolder(Running);
@@ -30,6 +39,7 @@ impl OpenFolder {
                 log::NAME
             )));
         }
+        Layout::Node.check(dir)?;
         OpenFolder::open(dir, |node| {
             node.dir_unchanged().founds(NewGroup { index: None });
             #[cfg(feature = "documents")]
@@ -59,6 +69,13 @@ impl OpenFolder {
 
     pub(super) fn node(&self) -> &Running {
         &self.0
+    }
+
+    /// Returns whether the log has commands of users' state machines.
+    pub(super) fn has_own_machines(&self) -> Result<bool, CallError> {
+        let (visit, found) =
+            Visit::new(own_machines::CHANNEL, Consistency::Linearizable, |host: &MachineHost| !host.is_absent());
+        found.take(self.0.call(visit, TIMEOUT))
     }
 
     pub(super) fn address(&self) -> String {

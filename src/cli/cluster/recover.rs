@@ -1,6 +1,6 @@
 //! `nodewright cluster recover`: makes a new cluster from the directory of one surviving node.
 
-use super::folder::{OpenFolder, TIMEOUT, folder_failed, new_group};
+use super::folder::{OUTPUTS_LOST, OpenFolder, TIMEOUT, folder_failed, new_group};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::error::CallError;
@@ -44,6 +44,7 @@ struct Survey {
     whole_files: u64,
     /// The files of which a part is only on other nodes.
     partial_files: Vec<String>,
+    lacks_outputs: bool,
 }
 
 pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), CliError> {
@@ -57,17 +58,18 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         let _ = fs::remove_file(dir.join(MEMBERS));
     }
     terminal.progress_done();
-    let Survey { founded, collections, whole_files, partial_files } = &survey;
+    let Survey { founded, collections, whole_files, partial_files, lacks_outputs } = &survey;
     let result = json!({
         "recovered": !args.dry_run, "last_entry": founded.last, "unconfirmed_entries": founded.unconfirmed,
         "last_write_ms_ago": idle_ms, "old_members": founded.others, "collections": collections,
-        "whole_files": whole_files, "partial_files": partial_files,
+        "whole_files": whole_files, "partial_files": partial_files, "lacks_outputs": lacks_outputs,
     });
     let end = match args.dry_run {
         true => "Nothing was changed. Without --dry-run, this directory becomes the only member of a new cluster.",
         false => "Recovered. Start this node without --peers and --join, and let others join with empty directories.",
     };
-    terminal.report(json, &result, &format!("{}\n{end}", describe(&survey, idle_ms)));
+    let outputs = if *lacks_outputs { format!("\n{OUTPUTS_LOST}") } else { String::new() };
+    terminal.report(json, &result, &format!("{}{outputs}\n{end}", describe(&survey, idle_ms)));
     Ok(())
 }
 
@@ -89,7 +91,14 @@ fn survey(dir: &Path) -> Result<Survey, CliError> {
     };
     let failed = |error| folder_failed(dir, &error);
     let (whole_files, partial_files) = files(folder.node()).map_err(failed)?;
-    Ok(Survey { founded, collections: collections(folder.node()).map_err(failed)?, whole_files, partial_files })
+    let lacks_outputs = folder.has_own_machines().map_err(failed)?;
+    Ok(Survey {
+        founded,
+        collections: collections(folder.node()).map_err(failed)?,
+        whole_files,
+        partial_files,
+        lacks_outputs,
+    })
 }
 
 #[cfg(feature = "documents")]
@@ -128,7 +137,7 @@ fn files(node: &Running) -> Result<(u64, Vec<String>), CallError> {
     }
 }
 
-fn describe(Survey { founded, collections, whole_files, partial_files }: &Survey, idle_ms: Option<u64>) -> String {
+fn describe(Survey { founded, collections, whole_files, partial_files, .. }: &Survey, idle_ms: Option<u64>) -> String {
     let written = idle_ms.map(|ms| format!(", last written {}", ago(ms))).unwrap_or_default();
     let mut text = format!("The directory has the log up to entry {}{written}. It holds:", founded.last);
     let documents = counted(collections.values().sum(), "document");
