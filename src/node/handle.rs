@@ -27,6 +27,7 @@ use std::time::Duration;
 #[derive(Clone)]
 pub struct NodeHandle {
     slot: Arc<Slot>,
+    tag: Option<(Kind, Arc<[u8]>)>,
 }
 
 #[derive(Default)]
@@ -144,6 +145,18 @@ impl NodeHandle {
         }
     }
 
+    /// Returns a handle to the same node that carries `tag` in place of any earlier one, as all its clones do. With it,
+    /// a service learns on whose behalf a call is made, also from another task. The handle of an actor has such a tag.
+    #[must_use]
+    pub fn tagged(&self, kind: Kind, tag: Arc<[u8]>) -> Self {
+        NodeHandle { slot: self.slot.clone(), tag: Some((kind, tag)) }
+    }
+
+    /// Returns the bytes of [`NodeHandle::tagged`], if they are of this kind.
+    pub fn tag(&self, kind: Kind) -> Option<&[u8]> {
+        self.tag.as_ref().filter(|tag| tag.0 == kind).map(|tag| &*tag.1)
+    }
+
     /// Refuses to block where no answer could arrive meanwhile.
     pub(super) fn may_block(&self) -> Result<(), CallError> {
         match self.slot.driver.get() {
@@ -207,7 +220,7 @@ impl World {
     /// [`CallError::Stopping`]. Calls that are open at a crash fail with [`CallError::PeerGone`].
     pub fn handle(&self, node: NodeIndex) -> NodeHandle {
         let driver = OnceLock::from(Driver::Simulated(self.port(node)));
-        NodeHandle { slot: Arc::new(Slot { driver, early: Mutex::new(None) }) }
+        NodeHandle { slot: Arc::new(Slot { driver, early: Mutex::new(None) }), tag: None }
     }
 }
 
@@ -217,7 +230,7 @@ pub(super) struct HandleBinding(NodeHandle);
 impl Default for HandleBinding {
     fn default() -> Self {
         let slot = Slot { driver: OnceLock::new(), early: Mutex::new(Some(Default::default())) };
-        HandleBinding(NodeHandle { slot: Arc::new(slot) })
+        HandleBinding(NodeHandle { slot: Arc::new(slot), tag: None })
     }
 }
 

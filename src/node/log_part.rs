@@ -27,6 +27,8 @@ pub(super) struct LogPart {
     balancer: Option<String>,
     #[cfg(feature = "replicated_log")]
     keeps_limits: bool,
+    #[cfg(all(feature = "lab", feature = "replicated_log"))]
+    highest_level: Option<u8>,
     #[cfg(feature = "replicated_log")]
     new_group: Option<replicated_log::NewGroup>,
     #[cfg(any(feature = "documents", feature = "sharing"))]
@@ -75,6 +77,13 @@ impl Node {
         let dir = dir.into();
         let call = format!(".has_replicated_log({dir:?})");
         self.log_at(dir, call)
+    }
+
+    /// Lets the log know no cluster level above `level`, for tests.
+    #[cfg(all(feature = "lab", feature = "replicated_log"))]
+    pub fn highest_level(&mut self, level: u8) -> &mut Self {
+        self.parts.log.highest_level = Some(level);
+        self
     }
 
     /// Adds the log for the builder call `call`.
@@ -175,6 +184,8 @@ impl Part for LogPart {
         let Some(call) = &self.call else { return };
         let config = replicated_log::Config {
             keeps_limits: self.keeps_limits,
+            #[cfg(feature = "lab")]
+            level_max: self.highest_level.unwrap_or(replicated_log::LEVEL_MAX),
             new_group: self.new_group,
             replace_after: node.limits.replace_after,
             forget_after: Some(node.limits.forget_after).filter(|time| !time.is_zero()),
