@@ -59,7 +59,7 @@ mod topic_bytes {
 
 #[cfg(all(test, feature = "actors"))]
 mod actor_bytes {
-    use crate::actor::{Batch, Command, RequestHead, Response, ShardWrite};
+    use crate::actor::{Batch, Command, HeldWrite, RequestHead, Response, ShardWrite};
 
-    crate::codec::pinned::pinned!(actors: Batch, RequestHead, Response, Command, ShardWrite);
+    crate::codec::pinned::pinned!(actors: Batch, RequestHead, Response, Command, ShardWrite, HeldWrite);
 }

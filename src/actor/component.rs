@@ -1,18 +1,23 @@
 //! The component for one type of actors: connects the sender, the owner, the seat and the pool with the node.
 
-use super::LOG;
+use super::arrivals::{ARRIVED_BYTES_MAX, Arrivals, Request};
 use super::definition::{Actor, FullName};
-use super::ledger::Handover;
+use super::holds::{Hold, ScopedKey};
+use super::ledger::{Handover, Usage};
 use super::owner::{Address, MAIL_BYTES_MAX, Owner};
 use super::placement::{HostId, Place, Placement};
 use super::pool::{Pool, SLICE};
-use super::registry::{Command, Registry};
+use super::registry::{ATTEMPT, Command, Registry};
 use super::seat::{Seat, Step};
 use super::sender::{CALL_BYTES_MAX, Ended, Envelope, NO_HOST, Sender};
 use super::settings::Actors;
 use super::storage::{Clock, STAGED_BYTES_MAX};
+use super::suspended::Suspended;
 use super::tells::{TellFailed, Tells};
-use super::wire::{Batch, Outbox, RequestHead, records};
+use super::timers::TimerFailed;
+use super::upkeep::{Chore, RoundChecked, RoundDue, Upkeep};
+use super::wire::{Batch, OpenCalls, Outbox, RequestHead, records};
+use super::{HOLDS_LEVEL, LOG};
 use nodewright::component::{
     Answers, Call, Context, Input, Inspection, Lane, Manifest, NetComponent, PeerChange, Reply, RestartPolicy, RunMode,
     Time, To, Token,
@@ -33,8 +38,6 @@ use std::time::Duration;
 /// The time between two looks at the placement: usually, and while a call or a move waits for a change.
 const TICK: Duration = Duration::from_millis(100);
 const QUICK_TICK: Duration = Duration::from_millis(10);
-/// The timeout of one attempt with the log.
-const ATTEMPT: Duration = Duration::from_secs(3);
 /// The wait for another host's lock begins anew after this time, because that host may no longer be the next.
 const WATCH_TIME: Duration = Duration::from_secs(60);
 /// Tells that follow each other within this time share a batch, up to a number.
@@ -44,6 +47,8 @@ const LINGERING_MAX: usize = 256;
 const UNACKNOWLEDGED_MAX: u64 = 16 << 20;
 /// A hand-over ends when no request has arrived for this time, so that all senders know the new owners.
 const QUIET_TIME: Duration = Duration::from_millis(400);
+
+const TIMERS_FAIL: &str = "timers fail, and are kept: the log of this node names their actors and the cause";
 
 type Cx<'a, 'b, A> = &'a mut Context<'b, ActorHost<A>>;
 type Proposed = Result<Committed<Result<Vec<u16>, String>>, CallError>;
@@ -78,8 +83,8 @@ pub(super) enum Alarm {
 
 pub(super) enum Signal {
     Alarm(Alarm),
-    /// The placement if it has changed, and the size of the ledger.
-    Polled(Result<(Option<Placement>, u64), CallError>),
+    /// The placement if it has changed, the content of the ledger, and the cluster level.
+    Polled(Result<(Option<Placement>, Usage, u8), CallError>),
     Locked(Result<Option<HeldLease>, CallError>),
     /// A command of the seat, or of the storage, with the time of its proposal.
     Seated(Time, Proposed),
@@ -89,6 +94,15 @@ pub(super) enum Signal {
     Opened((u16, u64), Result<(Option<Place>, Handover), CallError>),
     Loaded(Vec<Address>, Option<Vec<Option<Bytes>>>),
     JobEnded(Token, bool),
+    /// Idempotency keys that were old at this time, and are not held.
+    Expired(Time, Vec<(u16, ScopedKey)>),
+    Chore(Chore),
+}
+
+impl From<Chore> for Signal {
+    fn from(chore: Chore) -> Self {
+        Signal::Chore(chore)
+    }
 }
 
 impl From<Alarm> for Signal {
@@ -106,14 +120,18 @@ struct Waiter<A> {
 
 pub(super) struct ActorHost<A: Actor> {
     settings: Arc<Actors<A>>,
-    node: NodeHandle,
+    /// The highest cluster level that this node has seen.
+    level: u8,
     placement: Placement,
     clock: Clock,
     seat: Seat,
     sender: Sender<Waiter<A>>,
     tells: Tells<Reply<Flush<A>>>,
     owner: Owner<A>,
+    arrivals: Arrivals,
     pool: Pool<A>,
+    suspended: Suspended<A>,
+    upkeep: Upkeep<A>,
     unacknowledged: BTreeMap<Incarnation, u64>,
     /// The times of the alarms `Deadline` and `ActorTimer`.
     alarms: [Option<Time>; 2],
@@ -134,10 +152,15 @@ pub(super) struct ActorHost<A: Actor> {
 impl<A: Actor> ActorHost<A> {
     pub(super) fn new(settings: Arc<Actors<A>>, node: NodeHandle) -> Self {
         let limits = settings.limits;
+        // If the call fails, the next tick collects the turns.
+        let wake = |node: &NodeHandle| drop(node.call_later(Wake::<A>(PhantomData), ATTEMPT));
         ActorHost {
             pool: Pool::new(settings.clone(), node.clone()),
+            suspended: Suspended::new(settings.clone(), node, wake),
             settings,
-            node,
+            level: 0,
+            arrivals: Arrivals::default(),
+            upkeep: Upkeep::new(),
             placement: Placement::default(),
             clock: Clock::default(),
             seat: Seat::new(A::NAME, limits),
@@ -170,8 +193,9 @@ impl<A: Actor> ActorHost<A> {
             Signal::Alarm(Alarm::Linger | Alarm::Stall) => {}
             Signal::Polled(polled) => {
                 self.is_polling = false;
-                if let Ok((placement, ledger_bytes)) = polled {
-                    self.owner.tidy(ledger_bytes, now);
+                if let Ok((placement, usage, level)) = polled {
+                    self.level = level.max(self.level);
+                    self.tidy(&usage, cx);
                     placement.into_iter().for_each(|placement| self.adopt(placement, cx));
                 }
                 self.advance_seat(cx);
@@ -195,12 +219,47 @@ impl<A: Actor> ActorHost<A> {
             }
             Signal::Watched(host, false) => {
                 self.seat.watched(host);
-                self.poll(cx);
+                // A log that refuses this node at once would be asked without a pause. A host loses its lease then.
+                if self.seat.tenancy().is_some() {
+                    self.poll(cx);
+                }
             }
             Signal::Opened(epoch, outcome) => self.opened(epoch, outcome, now),
             Signal::Loaded(actors, states) => self.owner.loaded(actors, states),
             Signal::JobEnded(job, is_slow) => self.pool.ended(job, is_slow),
+            Signal::Expired(listed_at, keys) => self.owner.expire(keys, listed_at),
+            Signal::Chore(chore) => self.upkeep.resume(chore, cx),
         }
+    }
+
+    fn tidy(&mut self, usage: &Usage, cx: Cx<'_, '_, A>) {
+        let (now, has_holds) = (cx.now(), self.level >= HOLDS_LEVEL);
+        // At level 2, nothing but a successful call frees these receipts, so they must not fill the budget.
+        let sender_bytes = if has_holds { usage.sender_bytes } else { 0 };
+        self.owner.tidy(usage.bytes + sender_bytes, now);
+        let is_urgent = usage.bytes + 4 * sender_bytes > self.settings.limits.stored_bytes;
+        if sender_bytes > 0 && (is_urgent || self.sender.len() == 0) {
+            self.upkeep.settle(self.sender.floors(), is_urgent, cx);
+        }
+        // At level 2, a sweep may end a key that a handler still needs. So it waits until the room is needed.
+        let sweeps = self.seat.tenancy().is_some() && (has_holds || self.owner.is_full());
+        self.upkeep.sweep(usage, sweeps, self.level, cx);
+        self.upkeep.age_holds(usage, cx);
+        let mut keys = self.owner.old_keys(now);
+        if !keys.is_empty() {
+            let unheld = Read::new(Consistency::Stale, move |it: &Registry<A>| {
+                keys.retain(|(_, key)| !it.ledger().holds().has(*key));
+                keys
+            });
+            cx.call(unheld, now + ATTEMPT, move |keys| Signal::Expired(now, keys.unwrap_or_default()));
+        }
+    }
+
+    /// Returns whether each shard has an owner that seems to be alive.
+    fn is_hosted(&self, cx: &Context<'_, Self>) -> bool {
+        let owner = |place: &Place| self.placement.hosts().get(&place.owner).map(|host| host.incarnation);
+        let places = self.placement.places();
+        !places.is_empty() && places.iter().all(|place| owner(place).is_some_and(|owner| is_alive(owner, cx)))
     }
 
     fn tick(&mut self, cx: Cx<'_, '_, A>) {
@@ -227,6 +286,7 @@ impl<A: Actor> ActorHost<A> {
         let [shards, live, handled, failed] = self.owner.counts();
         let rate = (handled - self.shown.2) as f64 / cx.now().since(self.shown.1).as_secs_f64();
         let is_unhosted = self.placement.hosts().is_empty() && !self.placement.places().is_empty();
+        let failing_timers = self.owner.failing_timers();
         let gauges = Gauges::new("actors", A::NAME)
             .with("shards", shards)
             .with("live", live)
@@ -235,7 +295,13 @@ impl<A: Actor> ActorHost<A> {
             .with("failures_total", failed)
             .with("open_calls", self.sender.len() as u64)
             .with("stored_bytes", self.owner.stored_bytes())
-            .warn(self.seat.last_error().or(is_unhosted.then_some(NO_HOST)));
+            .with("failing_timers", failing_timers as u64)
+            .warn(
+                self.seat
+                    .last_error()
+                    .or(is_unhosted.then_some(NO_HOST))
+                    .or((failing_timers > 0).then_some(TIMERS_FAIL)),
+            );
         if self.shown.0.as_ref() != Some(&gauges) {
             cx.publish(gauges.clone());
         }
@@ -247,10 +313,10 @@ impl<A: Actor> ActorHost<A> {
             return;
         }
         let known = self.placement.version();
-        let read = move |it: &Registry<A>| {
-            ((it.placement().version() > known).then(|| it.placement().clone()), it.ledger().bytes())
+        let read = move |it: &Registry<A>, level: u8| {
+            ((it.placement().version() > known).then(|| it.placement().clone()), it.ledger().usage(), level)
         };
-        cx.call(Read::new(Consistency::Stale, read), cx.now() + ATTEMPT, Signal::Polled);
+        cx.call(Read::with_level(Consistency::Stale, read), cx.now() + ATTEMPT, Signal::Polled);
     }
 
     fn adopt(&mut self, placement: Placement, cx: Cx<'_, '_, A>) {
@@ -277,6 +343,10 @@ impl<A: Actor> ActorHost<A> {
         self.owner.advance_moves(now);
         let closed = me.map_or_else(Vec::new, |me| self.owner.unreleased(&self.placement, me));
         let ttl = self.settings.limits.lease;
+        if let Some((host, lock)) = self.seat.watch(&self.placement, |host| is_alive(host, cx)) {
+            let watched = move |got| Signal::Watched(host, matches!(got, Ok(Some(_))));
+            cx.call(AcquireLease::lock(lock, ttl), now + WATCH_TIME, watched);
+        }
         while let Some(step) = self.seat.step(cx.me(), &self.placement, &closed, now) {
             match step {
                 Step::Lock(name) => cx.call(AcquireLease::try_lock(name, ttl), now + ttl + ATTEMPT, Signal::Locked),
@@ -284,9 +354,6 @@ impl<A: Actor> ActorHost<A> {
                     let propose = Propose::<Registry<A>>::new(&command).fenced(&lease.token());
                     cx.call(propose, now + ATTEMPT, move |outcome| Signal::Seated(now, outcome));
                 }
-                Step::Watch(host, lock) => cx.call(AcquireLease::lock(lock, ttl), now + WATCH_TIME, move |got| {
-                    Signal::Watched(host, matches!(got, Ok(Some(_))))
-                }),
             }
         }
     }
@@ -311,22 +378,57 @@ impl<A: Actor> ActorHost<A> {
         }
     }
 
-    fn receive(&mut self, from: Incarnation, batch: Batch, body: &[u8], now: Time) {
+    fn receive(&mut self, from: Incarnation, batch: Batch, body: &[u8], cx: Cx<'_, '_, A>) {
+        let now = cx.now();
         match batch {
             Batch::Requests => {
                 self.needed_at = now;
                 for (head, key, message) in records::<(RequestHead, &str, &[u8])>(body) {
-                    self.owner.receive(from, head, key, message, now);
+                    self.owner.receive(from, head, key, message, Vec::new(), now);
                 }
             }
             Batch::Responses => records(body).for_each(|response| self.sender.receive(from, response)),
+            Batch::HeldRequests => self.admit(from, body, cx),
+            Batch::Probe => {
+                let mut out = Outbox::default();
+                out.echo(from, &self.sender.echo(from, now));
+                self.transmit(Batch::Echo, out.take(), cx);
+            }
+            Batch::Echo => {
+                let Some(open) = records::<OpenCalls>(body).next() else { return };
+                for Request { head, key, message, holds } in self.arrivals.echoed(from, &open, now) {
+                    self.owner.receive(from, head, &key, &message, holds, now);
+                }
+            }
+        }
+        let probes = self.arrivals.take_probes().into_iter().map(|peer| (peer, Vec::new()));
+        self.transmit(Batch::Probe, probes.collect(), cx);
+    }
+
+    fn admit(&mut self, from: Incarnation, body: &[u8], cx: &Context<'_, Self>) {
+        let now = cx.now();
+        // The sender's replica may be ahead of this one.
+        (self.level, self.needed_at) = (self.level.max(HOLDS_LEVEL), now);
+        let is_recent = from == cx.me() || planted!(self.settings.limits.mutant, OldRequestsPass);
+        for (head, key, message, holds) in records::<(RequestHead, &str, &[u8], Vec<Hold>)>(body) {
+            if is_recent || !self.arrivals.must_wait(from, &head, now) {
+                self.owner.receive(from, head, key, message, holds, now);
+            } else if self.arrivals.is_full() {
+                self.owner.refuse(
+                    from,
+                    head.ticket,
+                    "busy: too many messages reach the actor's node; try again later".into(),
+                );
+            } else {
+                self.arrivals.keep(from, Request { head, key: key.into(), message: message.into(), holds }, now);
+            }
         }
     }
 
     fn transmit(&mut self, batch: Batch, bodies: Vec<(Incarnation, Vec<u8>)>, cx: Cx<'_, '_, A>) {
         for (to, body) in bodies {
             if to == cx.me() {
-                self.receive(to, batch, &body, cx.now());
+                self.receive(to, batch, &body, cx);
             } else if cx.members().current(to).is_some() {
                 *self.unacknowledged.entry(to).or_default() +=
                     cx.send_with(To::Incarnation(to), Lane::Data, &batch, &body);
@@ -343,13 +445,12 @@ impl<A: Actor> ActorHost<A> {
         if tells.is_some_and(|tells| tells > 0) {
             cx.set_timer(Alarm::Linger, LINGER);
         }
-        let (me, members, mut out) = (cx.me(), cx.members(), Outbox::default());
+        let (with_holds, mut out) = (self.level >= HOLDS_LEVEL, Outbox::default());
         let reach = |owner| {
-            let is_alive = owner == me || members.current(owner).is_some_and(|peer| peer.connected && !peer.suspected);
-            (is_alive, self.unacknowledged.get(&owner).is_none_or(|bytes| *bytes < UNACKNOWLEDGED_MAX))
+            (is_alive(owner, cx), self.unacknowledged.get(&owner).is_none_or(|bytes| *bytes < UNACKNOWLEDGED_MAX))
         };
-        self.sender.send(&self.placement, reach, cx.now(), &mut out);
-        self.transmit(Batch::Requests, out.take(), cx);
+        self.sender.send(&self.placement, reach, with_holds, cx.now(), &mut out);
+        self.transmit(if with_holds { Batch::HeldRequests } else { Batch::Requests }, out.take(), cx);
     }
 
     fn run_actors(&mut self, cx: Cx<'_, '_, A>) {
@@ -377,12 +478,18 @@ impl<A: Actor> ActorHost<A> {
     }
 
     fn collect_turns(&mut self, now: Time) {
-        for turn in self.pool.collect() {
-            if let Some(turn) = self.owner.collect(turn, now) {
-                // If the call fails, the next tick collects the turn.
-                let wake = self.node.call_async(Wake::<A>(PhantomData), ATTEMPT);
-                self.pool.suspend(turn, async move { drop(wake.await) });
-            }
+        for turn in self.pool.collect().into_iter().chain(self.suspended.collect()) {
+            self.owner.collect(turn, now).into_iter().for_each(|turn| self.suspended.add(turn));
+        }
+        self.suspended.start();
+    }
+
+    fn report_timers(&mut self, cx: Cx<'_, '_, A>) {
+        for failure in self.owner.take_failed_timers() {
+            let TimerFailed { actor, key, name, why, retry_after } = &failure;
+            let then = retry_after.map_or("is lost with the state".into(), |pause| format!("runs again in {pause:?}"));
+            log::warn!(target: LOG, "the timer '{name}' of the actor {actor} {key:?} has failed, and {then}: {why}");
+            cx.publish(failure);
         }
     }
 
@@ -397,7 +504,7 @@ impl<A: Actor> ActorHost<A> {
                 move |it: &Registry<A>| wanted.iter().map(|(shard, _, key)| it.ledger().state(*shard, key)).collect();
             cx.call(Read::new(Consistency::Stale, read), now + ATTEMPT, |states| Signal::Loaded(actors, states.ok()));
         }
-        if let Some(command) = self.owner.command(self.clock, now) {
+        if let Some(command) = self.owner.command(self.clock, self.level, now) {
             cx.call(Propose::<Registry<A>>::new(&command), now + ATTEMPT, move |outcome| Signal::Stored(now, outcome));
         }
     }
@@ -426,6 +533,11 @@ impl<A: Actor> ActorHost<A> {
             cx.set_timer(alarm, at.since(cx.now()));
         }
     }
+}
+
+/// Returns whether a node seems to be alive.
+fn is_alive<A: Actor>(node: Incarnation, cx: &Context<'_, ActorHost<A>>) -> bool {
+    node == cx.me() || cx.members().current(node).is_some_and(|peer| peer.connected && !peer.suspected)
 }
 
 fn read_handover<A: Actor>((shard, epoch): (u16, u64), cx: Cx<'_, '_, A>) {
@@ -485,7 +597,12 @@ impl<A: Actor> NetComponent for ActorHost<A> {
     fn manifest(&self) -> Manifest {
         Manifest {
             requires: vec!["failure_detector"],
-            subscribes: vec![EventType::of::<Suspicion>(), EventType::of::<ReplicaDisabled>()],
+            subscribes: vec![
+                EventType::of::<Suspicion>(),
+                EventType::of::<ReplicaDisabled>(),
+                EventType::of::<RoundDue>(),
+                EventType::of::<RoundChecked>(),
+            ],
             run_mode: RunMode::Inline,
             // Owners recognise a repeated call by the sender's incarnation and its number.
             restart_policy: RestartPolicy::RestartNode,
@@ -495,7 +612,7 @@ impl<A: Actor> NetComponent for ActorHost<A> {
                 true => "each key is linearizable, and an answered change is as durable as the log",
                 false => "a message is handled at most once; a state is lost when its actor rests, moves or fails",
             },
-            memory_ceiling: Some(|_| (CALL_BYTES_MAX + MAIL_BYTES_MAX + STAGED_BYTES_MAX) as u64),
+            memory_ceiling: Some(|_| (CALL_BYTES_MAX + ARRIVED_BYTES_MAX + MAIL_BYTES_MAX + STAGED_BYTES_MAX) as u64),
             ..Manifest::new(Self::NAME)
         }
     }
@@ -511,15 +628,22 @@ impl<A: Actor> NetComponent for ActorHost<A> {
                 self.seat.expect(start.voters);
                 self.tick(cx);
             }
-            Input::Message { from, head, body } if !from.node.is_client() => self.receive(from, head, &body, cx.now()),
+            Input::Message { from, head, body } if !from.node.is_client() => self.receive(from, head, &body, cx),
             Input::Signal(signal) => self.signal(signal, cx),
             Input::Credit { incarnation, bytes } => {
                 self.unacknowledged.entry(incarnation).and_modify(|open| *open = open.saturating_sub(bytes));
             }
-            Input::Peer(PeerChange::Ended { incarnation, .. }) => _ = self.unacknowledged.remove(incarnation),
+            Input::Peer(PeerChange::Ended { incarnation, .. }) => {
+                self.unacknowledged.remove(incarnation);
+                self.arrivals.forget(*incarnation);
+            }
             Input::Event(event) => {
                 if let Some(disabled) = event.get::<ReplicaDisabled>() {
                     self.log_disabled = Some(disabled.why.clone());
+                } else if let Some(due) = event.get::<RoundDue>().filter(|_| self.is_hosted(cx)) {
+                    self.upkeep.check(due, cx);
+                } else if let Some(checked) = event.get::<RoundChecked>() {
+                    self.upkeep.end_round(checked, cx);
                 }
             }
             Input::Stop => self.owner.close_all(),
@@ -532,6 +656,7 @@ impl<A: Actor> NetComponent for ActorHost<A> {
         self.check_seat(cx.now());
         self.send_requests(cx);
         self.run_actors(cx);
+        self.report_timers(cx);
         self.call_log(cx);
         let responses = self.owner.take_responses();
         self.transmit(Batch::Responses, responses, cx);

@@ -12,6 +12,7 @@ use std::time::Duration;
 /// The state and the behaviour of one key.
 ///
 /// An actor is dropped when it rests, moves or fails, on any thread of its node. So its `Drop` must not block.
+/// After each message, a copy of a durable actor is decoded and dropped, to prove that the state can be loaded.
 pub trait Actor: Sized + Send + 'static {
     /// Names the type in the cluster: 1 to 48 letters, digits, `_` or `-`. It must never change.
     const NAME: &'static str;
@@ -25,7 +26,7 @@ pub trait Actor: Sized + Send + 'static {
     /// Handles one message. Write it as an `async fn`. The next message of this key waits until it has returned.
     ///
     /// Up to its first wait, the function runs on one of the [actors' threads](super::Actors::threads), and may block
-    /// that thread. After a wait, it goes on as a [task of the node](NodeHandle::spawn), and must not block.
+    /// that thread. After a wait, it goes on in a [task of the node](NodeHandle::spawn), and must not block.
     fn handle(
         &mut self,
         message: Self::Message,
@@ -66,7 +67,11 @@ impl<A: Actor> ActorContext<A> {
     /// Identifies the message among those of all actors. If a failure makes a handler run again for one message, it gets the same id.
     ///
     /// Pass it to [`ask_with_key`](super::ActorHandle::ask_with_key), so that a call to another actor has one effect.
-    /// For several calls to one key, use `id ^ 1`, `id ^ 2` and so on.
+    /// For several calls to one key, use `id ^ 1`, `id ^ 2` and so on. From cluster level 3 on, a durable actor keeps
+    /// such a key through an outage of any length.
+    ///
+    /// A new call has a new id, also if it is the caller's second attempt. For an effect outside the cluster, store the
+    /// id and act in a timer: [the guide](nodewright::guide::actors#effects-outside-the-cluster) has the recipe.
     pub fn message_id(&self) -> IdempotencyKey {
         // A caller may use one idempotency key for several actors, and these may all call the same actor.
         wide_hash(&[A::NAME.as_bytes(), self.key.as_bytes(), &self.letter_id.to_le_bytes()])
@@ -75,7 +80,11 @@ impl<A: Actor> ActorContext<A> {
     /// Gives `message` to this actor once, no earlier than `after` from now. Replaces the actor's timer of that name.
     ///
     /// The timers of a durable actor are stored: they survive a rest, a move and a restart of all nodes. After a
-    /// move, the time is as right as the nodes' wall clocks agree. If the message's handler panics, the timer is used up.
+    /// move, the time is as right as the nodes' wall clocks agree.
+    ///
+    /// Such a timer runs only on a stored state, and stays stored until the result of its handler is stored. If the
+    /// handler fails, the node publishes [`TimerFailed`](super::TimerFailed), and tries again after a pause that doubles
+    /// from a second to an hour.
     pub fn set_timer(&mut self, name: &'static str, after: Duration, message: A::Message) {
         self.wishes.timers.retain(|(other, _)| *other != name);
         self.wishes.timers.push((name, Some((after, message))));

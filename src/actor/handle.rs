@@ -2,6 +2,7 @@
 
 use super::component::{ActorHost, Flush, HandOver, Submit};
 use super::definition::Actor;
+use super::origin::Origin;
 use super::registry::Registry;
 use super::sender::Envelope;
 use super::settings::Actors;
@@ -38,11 +39,13 @@ impl<A: Actor> ActorHandle<A> {
     /// overload, a limit, or nobody was reached. `Failed`: the handler has panicked, or its state was not stored.
     /// `TimedOut`, `PeerGone`: no answer came. Use [`ActorHandle::ask_with_key`] to make a retry safe.
     pub fn ask(&self, key: &str, message: A::Message, timeout: Duration) -> Result<A::Answer, CallError> {
-        decoded::<A>(self.submit(envelope::<A>(key, &message, None, false, timeout))?)
+        decoded::<A>(self.submit(envelope::<A>(&self.node, key, &message, None, false, timeout))?)
     }
 
     /// Asks as [`ActorHandle::ask`] does. If the actor has answered a call with this `idempotency_key` in the last
     /// 10 minutes, from any node, the result is that answer. An actor that is not durable forgets them when it moves.
+    ///
+    /// From cluster level 3 on, a durable actor keeps the key of a handler's call while that handler can run again.
     ///
     /// # Errors
     /// As [`ActorHandle::ask`]. `Refused` if the actor has got another message with this idempotency key.
@@ -53,7 +56,7 @@ impl<A: Actor> ActorHandle<A> {
         message: A::Message,
         timeout: Duration,
     ) -> Result<A::Answer, CallError> {
-        decoded::<A>(self.submit(envelope::<A>(key, &message, Some(idempotency_key), false, timeout))?)
+        decoded::<A>(self.submit(envelope::<A>(&self.node, key, &message, Some(idempotency_key), false, timeout))?)
     }
 
     /// Sends a message without waiting for the actor. The message has `timeout` to be handled. If it fails later, this
@@ -65,7 +68,7 @@ impl<A: Actor> ActorHandle<A> {
     /// # Errors
     /// As [`ActorHandle::ask`].
     pub fn tell(&self, key: &str, message: A::Message, timeout: Duration) -> Result<(), CallError> {
-        self.submit(envelope::<A>(key, &message, None, true, timeout)).map(drop)
+        self.submit(envelope::<A>(&self.node, key, &message, None, true, timeout)).map(drop)
     }
 
     /// Waits until all earlier tells of this node to these actors have ended. In a handler that has told its own key,
@@ -94,7 +97,7 @@ impl<A: Actor> ActorHandle<A> {
         message: A::Message,
         timeout: Duration,
     ) -> impl Future<Output = Result<A::Answer, CallError>> + Send + use<A> {
-        let answer = self.submit_async(envelope::<A>(key, &message, None, false, timeout));
+        let answer = self.submit_async(envelope::<A>(&self.node, key, &message, None, false, timeout));
         async move { decoded::<A>(answer.await?) }
     }
 
@@ -106,7 +109,7 @@ impl<A: Actor> ActorHandle<A> {
         message: A::Message,
         timeout: Duration,
     ) -> impl Future<Output = Result<A::Answer, CallError>> + Send + use<A> {
-        let answer = self.submit_async(envelope::<A>(key, &message, Some(idempotency_key), false, timeout));
+        let answer = self.submit_async(envelope::<A>(&self.node, key, &message, Some(idempotency_key), false, timeout));
         async move { decoded::<A>(answer.await?) }
     }
 
@@ -117,7 +120,7 @@ impl<A: Actor> ActorHandle<A> {
         message: A::Message,
         timeout: Duration,
     ) -> impl Future<Output = Result<(), CallError>> + Send + use<A> {
-        let accepted = self.submit_async(envelope::<A>(key, &message, None, true, timeout));
+        let accepted = self.submit_async(envelope::<A>(&self.node, key, &message, None, true, timeout));
         async move { accepted.await.map(drop) }
     }
 
@@ -176,6 +179,7 @@ impl<A: Actor> ActorHandle<A> {
 }
 
 fn envelope<A: Actor>(
+    node: &NodeHandle,
     key: &str,
     message: &A::Message,
     idempotency_key: Option<IdempotencyKey>,
@@ -189,7 +193,9 @@ fn envelope<A: Actor>(
         )));
     }
     let message = to_body::<A>("the message", message).map_err(CallError::Refused)?;
-    Ok(Envelope { key: key.into(), message, idempotency_key, is_tell, timeout: timeout.min(TIMEOUT_MAX) })
+    let (holds, timeout) =
+        if idempotency_key.is_some() { Origin::of_call(node, timeout)? } else { (Vec::new(), timeout) };
+    Ok(Envelope { key: key.into(), message, idempotency_key, holds, is_tell, timeout: timeout.min(TIMEOUT_MAX) })
 }
 
 fn explained<A: Actor>(error: CallError) -> CallError {

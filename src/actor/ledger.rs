@@ -1,15 +1,23 @@
 //! What durable actors have stored. This is replicated state, so no rule here may ever change.
 
+use super::holds::{Hold, Holds, Round, ScopedKey};
 use nodewright::Bytes;
 use nodewright::id::Incarnation;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How long an idempotency key is valid at least.
 pub(super) const KEY_LIFE_MS: u64 = 600_000;
 /// How long the outcomes of a silent sender are kept. A call lasts 10 minutes at most; the rest is for wrong clocks.
 const SENDER_LIFE_MS: u64 = 3_600_000;
+/// The same where a jump of the time does not count.
+const SENDER_RUNNING_LIFE_MS: u64 = 900_000;
 const EXPIRY_EVERY_MS: u64 = 60_000;
+/// From level 3 on, hosts write each minute while there are receipts. So a longer gap is an outage.
+const GAP_MAX_MS: u64 = 2 * EXPIRY_EVERY_MS;
+/// Counted for each receipt of a sender, beside its answer.
+const RECEIPT_BYTES: u64 = 32;
 /// Counted for each record, beside its names and its content.
 pub(super) const RECORD_BYTES: u64 = 96;
 
@@ -29,9 +37,6 @@ pub struct Receipt {
     pub answer: Bytes,
 }
 
-/// An idempotency key, with the hash of the actor's key.
-pub(super) type ScopedKey = (u64, u128);
-
 /// The changes of one shard in one command.
 #[derive(Serialize, Deserialize, Default)]
 pub struct ShardWrite {
@@ -44,6 +49,22 @@ pub struct ShardWrite {
     /// For each sender: its floor, and new receipts by the numbers of their calls.
     pub senders: BTreeMap<Incarnation, (u64, Vec<(u64, Receipt)>)>,
     pub keyed: Vec<(ScopedKey, Receipt)>,
+}
+
+/// A write, with the holds on its idempotency keys.
+pub type HeldWrite = (ShardWrite, Vec<(ScopedKey, Hold)>);
+
+/// What the ledger contains, in sums.
+pub(super) struct Usage {
+    /// The size of all states, timers, idempotency keys and holds.
+    pub(super) bytes: u64,
+    /// The size of the senders' receipts.
+    pub(super) sender_bytes: u64,
+    /// Whether anything can expire.
+    pub(super) has_receipts: bool,
+    pub(super) expired_at_ms: u64,
+    /// See [`Holds::rounds`].
+    pub(super) rounds: Vec<(u64, u64)>,
 }
 
 /// What a new owner needs at once. The states are read one by one.
@@ -61,6 +82,16 @@ struct StoredShard {
     last: (u64, u64),
     states: BTreeMap<String, Bytes>,
     handover: Handover,
+    /// The size of the senders' receipts, unless they have changed since it was read.
+    #[serde(skip)]
+    sender_bytes: OnceCell<u64>,
+}
+
+impl StoredShard {
+    fn sender_bytes(&self) -> u64 {
+        let receipts = self.handover.senders.values().flat_map(|(_, receipts)| receipts.values());
+        *self.sender_bytes.get_or_init(|| receipts.map(|receipt| RECEIPT_BYTES + receipt.answer.len() as u64).sum())
+    }
 }
 
 #[derive(Serialize, Deserialize, Default)]
@@ -69,11 +100,34 @@ pub(super) struct Ledger {
     /// The size of all states, timers and idempotency keys.
     bytes: u64,
     expired_at_ms: u64,
+    /// Unused below level 3, so that those snapshots keep their bytes.
+    #[serde(default, skip_serializing_if = "Holds::is_unused")]
+    holds: Holds,
 }
 
 impl Ledger {
-    pub(super) fn bytes(&self) -> u64 {
-        self.bytes
+    pub(super) fn usage(&self) -> Usage {
+        let has_receipts = |it: &StoredShard| !it.handover.keyed.is_empty() || !it.handover.senders.is_empty();
+        Usage {
+            bytes: self.bytes + self.holds.bytes(),
+            sender_bytes: self.shards.values().map(StoredShard::sender_bytes).sum(),
+            has_receipts: self.shards.values().any(has_receipts),
+            expired_at_ms: self.expired_at_ms,
+            rounds: self.holds.rounds(),
+        }
+    }
+
+    pub(super) fn holds(&self) -> &Holds {
+        &self.holds
+    }
+
+    /// Returns those of the [timers of holds](Hold::timer) that are stored.
+    pub(super) fn stored_timers(&self, wanted: &BTreeSet<u64>) -> BTreeSet<u64> {
+        if wanted.is_empty() {
+            return BTreeSet::new();
+        }
+        let timers = self.shards.values().flat_map(|shard| shard.handover.timers.values());
+        timers.map(|timer| timer.id as u64).filter(|id| wanted.contains(id)).collect()
     }
 
     pub(super) fn state(&self, shard: u16, key: &str) -> Option<Bytes> {
@@ -85,12 +139,14 @@ impl Ledger {
     }
 
     /// Stores a write of the present owner, unless it is stored already.
-    pub(super) fn write(&mut self, write: ShardWrite, now_ms: u64) {
+    pub(super) fn write(&mut self, (write, holds): HeldWrite, now_ms: u64) {
         let shard = self.shards.entry(write.shard).or_default();
         if shard.last >= (write.epoch, write.number) {
             return;
         }
         shard.last = (write.epoch, write.number);
+        shard.sender_bytes.take();
+        holds.into_iter().for_each(|(key, hold)| self.holds.add(key, hold));
         let Handover { timers, senders, keyed } = &mut shard.handover;
         for (key, state) in write.states {
             let names = key.len();
@@ -110,15 +166,45 @@ impl Ledger {
         }
     }
 
-    /// Drops the receipts that no call can ask for any more.
+    pub(super) fn end_round(&mut self, round: &Round) {
+        self.holds.end_round(round);
+    }
+
+    /// Drops the receipts of a sender below its floor in each of these shards.
+    pub(super) fn settle(&mut self, sender: Incarnation, floors: &[(u16, u64)]) {
+        for (shard, floor) in floors {
+            let Some(shard) = self.shards.get_mut(shard) else { continue };
+            shard.handover.senders.entry(sender).and_modify(|(_, receipts)| *receipts = receipts.split_off(floor));
+            shard.sender_bytes.take();
+        }
+    }
+
+    /// Drops the receipts that no call can ask for any more. Nobody could retry during an outage, so it does not count.
     pub(super) fn expire(&mut self, now_ms: u64) {
+        if let Some(outage_ms) = now_ms.checked_sub(self.expired_at_ms + GAP_MAX_MS) {
+            for StoredShard { handover, .. } in self.shards.values_mut() {
+                handover.senders.values_mut().for_each(|(changed_ms, _)| *changed_ms += outage_ms);
+                handover.keyed.values_mut().for_each(|(at_ms, _)| *at_ms += outage_ms);
+            }
+        }
+        self.drop_receipts(now_ms, SENDER_RUNNING_LIFE_MS);
+    }
+
+    /// Drops receipts by the rule of level 2, for which an outage counts.
+    pub(super) fn expire_by_date(&mut self, now_ms: u64) {
+        self.drop_receipts(now_ms, SENDER_LIFE_MS);
+    }
+
+    fn drop_receipts(&mut self, now_ms: u64, sender_life_ms: u64) {
         if now_ms < self.expired_at_ms + EXPIRY_EVERY_MS {
             return;
         }
         self.expired_at_ms = now_ms;
-        for StoredShard { handover, .. } in self.shards.values_mut() {
-            handover.senders.retain(|_, (changed_ms, _)| now_ms <= *changed_ms + SENDER_LIFE_MS);
-            for (_, (_, receipt)) in handover.keyed.extract_if(.., |_, (at_ms, _)| now_ms > *at_ms + KEY_LIFE_MS) {
+        for StoredShard { handover, sender_bytes, .. } in self.shards.values_mut() {
+            sender_bytes.take();
+            handover.senders.retain(|_, (changed_ms, _)| now_ms <= *changed_ms + sender_life_ms);
+            let is_over = |key: ScopedKey, at_ms: u64| now_ms > at_ms + KEY_LIFE_MS && !self.holds.has(key);
+            for (_, (_, receipt)) in handover.keyed.extract_if(.., |key, (at_ms, _)| is_over(*key, *at_ms)) {
                 self.bytes -= RECORD_BYTES + receipt.answer.len() as u64;
             }
         }

@@ -1,8 +1,10 @@
 //! Recognises the calls of one shard that were handled before.
 
-use super::ledger::{Handover, KEY_LIFE_MS, RECORD_BYTES, Receipt, ScopedKey};
-use super::wire::{Outcome, RequestHead, hash, mix};
-use nodewright::Bytes;
+use super::definition::Actor;
+use super::fingerprint;
+use super::holds::ScopedKey;
+use super::ledger::{Handover, KEY_LIFE_MS, RECORD_BYTES, Receipt};
+use super::wire::{Outcome, RequestHead, hash};
 use nodewright::component::Time;
 use nodewright::id::Incarnation;
 use std::collections::BTreeMap;
@@ -28,10 +30,16 @@ impl Memory {
     }
 
     /// Returns the outcome of a call that must not run again.
-    pub(super) fn recall(&self, sender: Incarnation, head: &RequestHead, key: &str, message: &[u8]) -> Option<Outcome> {
+    pub(super) fn recall<A: Actor>(
+        &self,
+        sender: Incarnation,
+        head: &RequestHead,
+        key: &str,
+        message: &[u8],
+    ) -> Option<Outcome> {
         let about = hash(key.as_bytes());
         if let Some((_, receipt)) = head.idempotency_key.and_then(|id| self.keyed.get(&(about, id))) {
-            return Some(match receipt.about == fingerprint(message) {
+            return Some(match fingerprint::fits::<A>(receipt.about, message) {
                 true => Outcome::Done(receipt.answer.clone()),
                 false => Outcome::Refused("this idempotency key was used for another message: choose a new one".into()),
             });
@@ -44,34 +52,33 @@ impl Memory {
         })
     }
 
-    /// Remembers the answer to a call with an idempotency key, and returns the record for the ledger.
-    pub(super) fn remember(
-        &mut self,
-        key: &str,
-        id: u128,
-        message: &[u8],
-        answer: Bytes,
-        now: Time,
-    ) -> (ScopedKey, Receipt) {
-        let (key, receipt) = ((hash(key.as_bytes()), id), Receipt { about: fingerprint(message), answer });
-        self.keep(key, receipt.clone(), now);
-        (key, receipt)
+    /// Remembers the answer to a call with a new idempotency key.
+    pub(super) fn keep(&mut self, key: ScopedKey, receipt: Receipt, now: Time) {
+        self.keyed_bytes += RECORD_BYTES + receipt.answer.len() as u64;
+        let before = self.keyed.insert(key, (now, receipt));
+        debug_assert!(before.is_none(), "a known key runs no handler");
     }
 
-    pub(super) fn expire(&mut self, now: Time) {
-        let is_old = |at: Time| now.since(at) > Duration::from_millis(KEY_LIFE_MS);
-        for (_, (_, receipt)) in self.keyed.extract_if(.., |_, (at, _)| is_old(*at)) {
+    /// Gives a key a new life, and returns its receipt.
+    pub(super) fn renew(&mut self, key: ScopedKey, now: Time) -> Option<Receipt> {
+        let (at, receipt) = self.keyed.get_mut(&key)?;
+        *at = now;
+        Some(receipt.clone())
+    }
+
+    /// Lists the keys whose life is over, unless the ledger holds them.
+    pub(super) fn old_keys(&self, now: Time) -> impl Iterator<Item = ScopedKey> {
+        self.keyed.iter().filter(move |(_, (at, _))| is_old(*at, now)).map(|(key, _)| *key)
+    }
+
+    /// Drops a key, unless it was renewed after [`Memory::old_keys`] listed it at `listed_at`.
+    pub(super) fn expire(&mut self, key: ScopedKey, listed_at: Time) {
+        for (_, (_, receipt)) in self.keyed.extract_if(key..=key, |_, (at, _)| is_old(*at, listed_at)) {
             self.keyed_bytes -= RECORD_BYTES + receipt.answer.len() as u64;
         }
     }
-
-    fn keep(&mut self, key: ScopedKey, receipt: Receipt, now: Time) {
-        self.keyed_bytes += RECORD_BYTES + receipt.answer.len() as u64;
-        self.keyed.insert(key, (now, receipt));
-    }
 }
 
-/// Ignores the order of the bytes, because equal hash maps are encoded in different orders.
-fn fingerprint(message: &[u8]) -> u64 {
-    message.iter().fold(0, |sum, byte| sum.wrapping_add(mix(u64::from(*byte) + 1)))
+fn is_old(at: Time, now: Time) -> bool {
+    now.since(at) > Duration::from_millis(KEY_LIFE_MS)
 }

@@ -6,20 +6,27 @@
 
 // This module uses only the public API of the crate.
 //
-//   handle -> sender --- requests --> owner -> shard -> pool -> turn (the user's code)
-//                ^                      |
-//                +----- responses ------+<- storage <-> registry (placement, ledger) <- seat
+//   handle -> sender -- requests -> arrivals -> owner -> shard -> pool, suspended -> turn (the user's code)
+//                ^                                |
+//                +---------- responses -----------+<- storage <-> registry (placement, ledger) <- seat, upkeep
 //
 // A hash divides the keys into shards. The registry, a state machine on the log, gives each shard an owner and an epoch.
 // The ledger stores a change only with the shard's present epoch, and a durable actor answers only after that. So the
 // safety of durable actors depends on no clock. Leases only decide when the shards of a silent host move.
+//
+// A call has one effect because `memory` recognises its repetition. For the calls of a handler that may run again,
+// `origin` names that handler, `holds` keeps their idempotency keys, and `upkeep` lets them go.
 
+mod arrivals;
 mod component;
 mod contained;
 mod definition;
+mod fingerprint;
 mod handle;
+mod holds;
 mod ledger;
 mod memory;
+mod origin;
 mod owner;
 mod placement;
 mod pool;
@@ -29,21 +36,29 @@ mod sender;
 mod settings;
 mod shard;
 mod storage;
+mod suspended;
 mod tells;
 mod timers;
 mod turn;
+mod upkeep;
 mod wire;
 
 pub use definition::{Actor, ActorContext};
 pub use handle::ActorHandle;
 pub use settings::Actors;
 pub use tells::TellFailed;
+pub use timers::TimerFailed;
 
 #[cfg(test)]
-pub(crate) use {ledger::ShardWrite, registry::Command, wire::Batch, wire::RequestHead, wire::Response};
+pub(crate) use {
+    ledger::HeldWrite, ledger::ShardWrite, registry::Command, wire::Batch, wire::RequestHead, wire::Response,
+};
 
 /// The target of this module's log messages.
 const LOG: &str = "nodewright::actor";
+
+/// From this cluster level on, all nodes know holds, probes, reported floors, and fingerprints of values.
+const HOLDS_LEVEL: u8 = 3;
 
 /// Bugs for the tests to catch.
 #[cfg(feature = "lab")]
@@ -69,4 +84,12 @@ pub enum Mutant {
     TimersEarly,
     /// A message for a busy actor starts another turn.
     TurnsOverlap,
+    /// A timer's handler runs before the timer is stored.
+    TimersUnstored,
+    /// A timer is deleted although its handler has failed.
+    FailedTimersDropped,
+    /// The idempotency keys of a handler's calls expire although the handler can run again.
+    KeysNotHeld,
+    /// A request is handled however long it has been on its way.
+    OldRequestsPass,
 }

@@ -2,16 +2,18 @@
 //!
 //! **Fairness.** Busy actors wait in one queue. After a turn, an actor with more messages goes to its end.
 //!
-//! **Moving.** A shard that must move is *held*: no turn begins. When its last turn has ended and is stored, the shard
+//! **Moving.** A shard that must move is *halted*: no turn begins. When its last turn has ended and is stored, the shard
 //! closes, and the senders take their waiting messages to the next owner. A running turn may wait for an actor that is
-//! held. So the hold is lifted briefly, after times that double.
+//! halted. So the halt is lifted briefly, after times that double.
 
 use super::definition::Actor;
+use super::holds::{Hold, ScopedKey};
 use super::ledger::Handover;
 use super::placement::{HostId, Placement};
 use super::settings::Limits;
 use super::shard::{Letter, Next, Shard, Source};
 use super::storage::{Change, Clock, Storage};
+use super::timers::TimerFailed;
 use super::turn::{Tenure, Turn};
 use super::wire::{Outbox, Outcome, RequestHead, Ticket};
 use nodewright::component::Time;
@@ -26,15 +28,19 @@ use std::time::Duration;
 pub(super) const MAIL_BYTES_MAX: usize = 256 << 20;
 /// Maximum number of turns that wait for a thread, and of states in one read.
 const TURNS_MAX: usize = 1024;
-const FIRST_HOLD: Duration = Duration::from_millis(125);
+/// Further due timers wait for these. So their handlers leave room among the open calls of the node.
+const FIRED_MAX: usize = 1 << 15;
+/// The time between two looks for old idempotency keys.
+const EXPIRE_EVERY: Duration = Duration::from_secs(30);
+const FIRST_HALT: Duration = Duration::from_millis(125);
 const LIFT: Duration = Duration::from_millis(20);
-/// After a hold of this length, the shard closes although turns are running.
-const HOLD_MAX: Duration = Duration::from_secs(16);
+/// After a halt of this length, the shard closes although turns are running.
+const HALT_MAX: Duration = Duration::from_secs(16);
 
 /// Names an actor in one epoch of its shard.
 pub(super) type Address = (u16, u64, Arc<str>);
 
-struct Hold {
+struct Halt {
     is_lifted: bool,
     until: Time,
     span: Duration,
@@ -47,10 +53,12 @@ pub(super) struct Owner<A: Actor> {
     closed: BTreeMap<u16, u64>,
     /// The epochs for which the handover is not asked yet.
     unopened: Vec<(u16, u64)>,
-    holds: BTreeMap<u16, Hold>,
+    halts: BTreeMap<u16, Halt>,
     ready: VecDeque<Address>,
-    /// Busy actors of the shards that are held, or not open yet.
+    /// Busy actors of the shards that are halted, or not open yet.
     parked: BTreeMap<u16, Vec<Address>>,
+    /// Actors whose timers wait until the changes up to this time are stored.
+    unstored: BTreeMap<Time, Vec<Address>>,
     unloaded: Vec<Address>,
     /// Their states could not be read.
     unreadable: Vec<Address>,
@@ -58,6 +66,10 @@ pub(super) struct Owner<A: Actor> {
     live: usize,
     mail_bytes: usize,
     next_timer: Option<Time>,
+    /// The shard whose timers have fired last.
+    fired_last: u16,
+    failed_timers: Vec<TimerFailed>,
+    expired_at: Time,
     rested_at: Time,
     stored_bytes: u64,
     handled: u64,
@@ -69,22 +81,27 @@ pub(super) struct Owner<A: Actor> {
 
 impl<A: Actor> Owner<A> {
     pub(super) fn new(limits: Limits) -> Self {
-        let (shards, closed, unopened, holds, ready, parked, unloaded, unreadable, changes, storage, responses) =
+        let (shards, closed, unopened, halts, ready, parked, unloaded, unreadable, changes, storage, responses) =
             Default::default();
         let (live, mail_bytes, next_timer, rested_at, stored_bytes, handled, failed) = Default::default();
+        let (unstored, fired_last, failed_timers, expired_at) = Default::default();
         Owner {
             limits,
             shards,
             closed,
             unopened,
-            holds,
+            halts,
             ready,
             parked,
+            unstored,
             unloaded,
             unreadable,
             live,
             mail_bytes,
             next_timer,
+            fired_last,
+            failed_timers,
+            expired_at,
             rested_at,
             stored_bytes,
             handled,
@@ -109,8 +126,21 @@ impl<A: Actor> Owner<A> {
         self.stored_bytes
     }
 
+    /// Returns whether the budget of stored bytes is used up.
+    pub(super) fn is_full(&self) -> bool {
+        self.stored_bytes > self.limits.stored_bytes
+    }
+
+    pub(super) fn failing_timers(&self) -> usize {
+        self.shards.iter().flatten().map(|shard| shard.timers().failing()).sum()
+    }
+
+    pub(super) fn take_failed_timers(&mut self) -> Vec<TimerFailed> {
+        std::mem::take(&mut self.failed_timers)
+    }
+
     pub(super) fn is_moving(&self) -> bool {
-        !self.holds.is_empty()
+        !self.halts.is_empty()
     }
 
     pub(super) fn next_timer(&self) -> Option<Time> {
@@ -139,36 +169,47 @@ impl<A: Actor> Owner<A> {
         self.closed.iter().map(|(shard, epoch)| (*shard, *epoch)).filter(|it| is_mine(it.0, it.1)).collect()
     }
 
-    /// Begins, holds and ends epochs as the placement says.
+    /// Begins, halts and ends epochs as the placement says.
     pub(super) fn follow(&mut self, placement: &Placement, me: Option<HostId>, now: Time) {
         for (shard, place) in (0..).zip(placement.places()) {
             if Some(place.owner) != me {
                 // A sender may know a later epoch than this placement.
                 self.close(shard, place.epoch - u64::from(place.epoch > 0));
             } else if self.begin(shard, place.epoch) && place.destination != place.owner {
-                self.holds.entry(shard).or_insert(Hold { is_lifted: false, until: now + FIRST_HOLD, span: FIRST_HOLD });
-            } else if self.holds.remove(&shard).is_some() {
+                self.halts.entry(shard).or_insert(Halt { is_lifted: false, until: now + FIRST_HALT, span: FIRST_HALT });
+            } else if self.halts.remove(&shard).is_some() {
                 self.unpark(shard);
             }
         }
     }
 
-    pub(super) fn receive(&mut self, from: Incarnation, head: RequestHead, key: &str, message: &[u8], now: Time) {
+    pub(super) fn receive(
+        &mut self,
+        from: Incarnation,
+        head: RequestHead,
+        key: &str,
+        message: &[u8],
+        mut holds: Vec<Hold>,
+        now: Time,
+    ) {
         let Ticket { shard, epoch, .. } = head.ticket;
-        let outcome = match self.begin(shard, epoch).then(|| self.refusal(shard, key, head.is_tell, now)) {
-            None => Outcome::Moved { may_be_done: false },
-            Some(Some(why)) => {
-                self.failed += 1;
-                Outcome::Refused(why)
-            }
+        holds.retain(|_| !planted!(self.limits.mutant, KeysNotHeld));
+        match self.begin(shard, epoch).then(|| self.refusal(shard, key, head.is_tell)) {
+            None => self.responses.respond(from, head.ticket, Outcome::Moved { may_be_done: false }),
+            Some(Some(why)) => self.refuse(from, head.ticket, why),
             Some(None) => {
-                let deadline = now + Duration::from_millis(head.timeout_ms.into());
-                let letter = Letter { source: Source::Call((from, head)), message: message.into(), deadline };
+                let (source, deadline) =
+                    (Source::Call((from, head)), now + Duration::from_millis(head.timeout_ms.into()));
+                let letter = Letter { source, message: message.into(), deadline, holds: holds.into() };
                 let busy = self.with(shard, |it, _| it.post(key, letter, now)).flatten();
-                return self.ready.extend(busy.map(|key| (shard, epoch, key)));
+                self.ready.extend(busy.map(|key| (shard, epoch, key)));
             }
-        };
-        self.responses.respond(from, head.ticket, outcome);
+        }
+    }
+
+    pub(super) fn refuse(&mut self, sender: Incarnation, ticket: Ticket, why: String) {
+        self.failed += 1;
+        self.responses.respond(sender, ticket, Outcome::Refused(why));
     }
 
     pub(super) fn open(
@@ -190,7 +231,7 @@ impl<A: Actor> Owner<A> {
         let Some(slot) = self.shards.get_mut(usize::from(number)) else { return };
         let Some(shard) = slot.take_if(|shard| shard.epoch() <= epoch) else { return };
         self.closed.insert(number, shard.epoch());
-        self.holds.remove(&number);
+        self.halts.remove(&number);
         self.parked.remove(&number);
         let (live, mail_bytes) = shard.load();
         (self.live, self.mail_bytes) = (self.live - live, self.mail_bytes - mail_bytes);
@@ -227,20 +268,24 @@ impl<A: Actor> Owner<A> {
 
     /// Returns the turns that can begin, while `queued` turns wait for a thread.
     pub(super) fn turns(&mut self, queued: usize, now: Time) -> VecDeque<Box<Turn<A>>> {
+        while let Some(stored) = self.unstored.first_entry().filter(|it| *it.key() < self.storage.stored_until()) {
+            self.ready.extend(stored.remove());
+        }
         let mut turns = VecDeque::new();
         while queued + turns.len() + self.unloaded.len() < TURNS_MAX
             && !self.storage.is_full()
             && let Some((shard, epoch, key)) = self.ready.pop_front()
         {
             let Some(found) = self.shard(shard).filter(|it| it.epoch() == epoch) else { continue };
-            if !found.is_open() || self.holds.get(&shard).is_some_and(|hold| !hold.is_lifted) {
+            if !found.is_open() || self.halts.get(&shard).is_some_and(|halt| !halt.is_lifted) {
                 self.parked.entry(shard).or_default().push((shard, epoch, key));
                 continue;
             }
-            let is_full = self.stored_bytes > self.limits.stored_bytes;
-            match self.with(shard, |it, changes| it.next(key.clone(), is_full, now, changes)) {
+            let (is_full, stored_until) = (self.is_full(), self.storage.stored_until());
+            match self.with(shard, |it, changes| it.next(key.clone(), is_full, stored_until, now, changes)) {
                 Some(Next::Run(turn)) => turns.push_back(turn),
                 Some(Next::Load) => self.unloaded.push((shard, epoch, key)),
+                Some(Next::Stored(until)) => self.unstored.entry(until).or_default().push((shard, epoch, key)),
                 Some(Next::Nothing) | None => {}
             }
             self.pass_changes(now);
@@ -252,7 +297,8 @@ impl<A: Actor> Owner<A> {
     pub(super) fn collect(&mut self, mut turn: Box<Turn<A>>, now: Time) -> Option<Box<Turn<A>>> {
         let (shard, key) = (turn.place().0, turn.place().1.clone());
         let epoch = self.shard(shard).filter(|it| it.owns(&turn))?.epoch();
-        self.with(shard, |it, changes| it.record(&key, turn.take_handled(), now, changes));
+        let failure = self.with(shard, |it, changes| it.record(&key, turn.take_handled(), now, changes));
+        self.failed_timers.extend(failure.flatten());
         self.pass_changes(now);
         if turn.is_suspended() {
             return Some(turn);
@@ -264,8 +310,8 @@ impl<A: Actor> Owner<A> {
     }
 
     /// Returns the command to propose now. Its outcome goes to [`Owner::stored`].
-    pub(super) fn command(&mut self, clock: Clock, now: Time) -> Option<super::registry::Command> {
-        self.storage.command(clock, now)
+    pub(super) fn command(&mut self, clock: Clock, level: u8, now: Time) -> Option<super::registry::Command> {
+        self.storage.command(clock, level, now)
     }
 
     /// Takes the shards that the ledger has refused, because they have another owner.
@@ -283,21 +329,21 @@ impl<A: Actor> Owner<A> {
         }
     }
 
-    /// Closes the held shards that have become quiet, and lifts the other holds from time to time.
+    /// Closes the halted shards that have become quiet, and lifts the other halts from time to time.
     pub(super) fn advance_moves(&mut self, now: Time) {
-        for (number, mut hold) in std::mem::take(&mut self.holds) {
+        for (number, mut halt) in std::mem::take(&mut self.halts) {
             let is_quiet = !self.shard(number).is_some_and(Shard::has_turns) && !self.storage.has_changes_of(number);
-            if is_quiet || (now >= hold.until && hold.span >= HOLD_MAX && !hold.is_lifted) {
+            if is_quiet || (now >= halt.until && halt.span >= HALT_MAX && !halt.is_lifted) {
                 self.close(number, u64::MAX);
                 continue;
             }
-            if now >= hold.until && hold.is_lifted {
-                hold = Hold { is_lifted: false, until: now + 2 * hold.span, span: 2 * hold.span };
-            } else if now >= hold.until {
-                (hold.is_lifted, hold.until) = (true, now + LIFT);
+            if now >= halt.until && halt.is_lifted {
+                halt = Halt { is_lifted: false, until: now + 2 * halt.span, span: 2 * halt.span };
+            } else if now >= halt.until {
+                (halt.is_lifted, halt.until) = (true, now + LIFT);
                 self.unpark(number);
             }
-            self.holds.insert(number, hold);
+            self.halts.insert(number, halt);
         }
     }
 
@@ -306,12 +352,15 @@ impl<A: Actor> Owner<A> {
         if self.next_timer.take_if(|due| *due <= now).is_none() {
             return;
         }
-        for number in 0..self.shards.len() as u16 {
-            while let Some(shard) = self.shard(number)
+        let mut fired: usize = self.shards.iter().flatten().map(|shard| shard.timers().fired()).sum();
+        // While room is scarce, the shards take turns.
+        for number in (self.fired_last + 1..self.shards.len() as u16).chain(0..=self.fired_last) {
+            while let Some(shard) = self.shard(number).filter(|_| fired < FIRED_MAX)
                 && let Some((key, epoch)) =
                     shard.next_timer().filter(|it| it.1 <= now).map(|it| (it.0.clone(), shard.epoch()))
-                && self.refusal(number, &key, true, now).is_none()
+                && self.refusal(number, &key, true).is_none()
             {
+                (fired, self.fired_last) = (fired + 1, number);
                 let busy = self.with(number, |it, _| it.fire_timer(now)).flatten();
                 self.ready.extend(busy.map(|key| (number, epoch, key)));
             }
@@ -323,13 +372,27 @@ impl<A: Actor> Owner<A> {
 
     /// Takes the size of the ledger, and puts idle actors to rest.
     pub(super) fn tidy(&mut self, ledger_bytes: u64, now: Time) {
-        let keyed_bytes = || self.shards.iter().flatten().map(Shard::keyed_bytes).sum();
+        let keyed_bytes = || self.shards.iter().flatten().map(|shard| shard.memory().keyed_bytes()).sum();
         self.stored_bytes = if self.limits.is_durable { ledger_bytes } else { keyed_bytes() };
         if now.since(self.rested_at) >= (self.limits.rest_after / 4).min(Duration::from_secs(30)) {
             self.rested_at = now;
             let before = (now - self.limits.rest_after).min(self.storage.stored_until());
-            (0..self.shards.len() as u16).for_each(|shard| _ = self.with(shard, |it, _| it.rest(before, now)));
+            (0..self.shards.len() as u16).for_each(|shard| _ = self.with(shard, |it, _| it.rest(before)));
         }
+    }
+
+    /// Lists the old idempotency keys from time to time. Those that the ledger does not hold go to [`Owner::expire`].
+    pub(super) fn old_keys(&mut self, now: Time) -> Vec<(u16, ScopedKey)> {
+        if now.since(self.expired_at) < EXPIRE_EVERY {
+            return Vec::new();
+        }
+        self.expired_at = now;
+        let shards = (0..self.shards.len() as u16).filter_map(|number| Some((number, self.shard(number)?)));
+        shards.flat_map(|(number, shard)| shard.memory().old_keys(now).map(move |key| (number, key))).collect()
+    }
+
+    pub(super) fn expire(&mut self, keys: Vec<(u16, ScopedKey)>, listed_at: Time) {
+        keys.into_iter().for_each(|(shard, key)| _ = self.with(shard, |it, _| it.expire(key, listed_at)));
     }
 
     /// Makes sure that the shard exists in this epoch. Returns `false` if the epoch is over.
@@ -348,7 +411,7 @@ impl<A: Actor> Owner<A> {
     }
 
     /// Returns why a message finds no room. The windows of the senders limit the tells for one key.
-    fn refusal(&mut self, shard: u16, key: &str, is_tell: bool, now: Time) -> Option<String> {
+    fn refusal(&mut self, shard: u16, key: &str, is_tell: bool) -> Option<String> {
         let Limits { mailbox, live, .. } = self.limits;
         match self.shard(shard)?.waiting(key) {
             _ if self.mail_bytes >= MAIL_BYTES_MAX => {
@@ -357,7 +420,7 @@ impl<A: Actor> Owner<A> {
             Some(waiting) if waiting >= mailbox && !is_tell => {
                 Some(format!("busy: {waiting} messages wait for {key:?}; try again later"))
             }
-            None if self.live >= live && !self.make_room(shard, now) => {
+            None if self.live >= live && !self.make_room(shard) => {
                 Some(format!("busy: the node of {key:?} has {live} live actors; add nodes, or raise `Actors::live`"))
             }
             _ => None,
@@ -365,12 +428,12 @@ impl<A: Actor> Owner<A> {
     }
 
     /// Puts the idle durable actors of one shard to rest. Returns whether that has made room.
-    fn make_room(&mut self, first: u16, now: Time) -> bool {
+    fn make_room(&mut self, first: u16) -> bool {
         let (before, count) = (self.storage.stored_until(), self.shards.len() as u16);
         let mut shards = (first..count).chain(0..first);
         self.limits.is_durable
             && shards.any(|shard| {
-                self.with(shard, |it, _| it.has_idle().then(|| it.rest(before, now)));
+                self.with(shard, |it, _| it.has_idle().then(|| it.rest(before)));
                 self.live < self.limits.live
             })
     }

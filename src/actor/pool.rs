@@ -27,7 +27,7 @@ pub(super) struct Pool<A: Actor> {
     is_slow: bool,
 }
 
-/// The lock hands turns between the component, its jobs and its tasks. Nobody holds it while a turn runs.
+/// The lock hands turns between the component and its jobs. Nobody holds it while a turn runs.
 struct Shared<A: Actor> {
     settings: Arc<Actors<A>>,
     node: NodeHandle,
@@ -37,8 +37,6 @@ struct Shared<A: Actor> {
 struct Turns<A: Actor> {
     waiting: VecDeque<Box<Turn<A>>>,
     done: VecDeque<Box<Turn<A>>>,
-    /// Done by tasks.
-    resumed: VecDeque<Box<Turn<A>>>,
 }
 
 impl<A: Actor> Shared<A> {
@@ -49,7 +47,7 @@ impl<A: Actor> Shared<A> {
 
 impl<A: Actor> Pool<A> {
     pub(super) fn new(settings: Arc<Actors<A>>, node: NodeHandle) -> Self {
-        let turns = Mutex::new(Turns { waiting: VecDeque::new(), done: VecDeque::new(), resumed: VecDeque::new() });
+        let turns = Mutex::new(Turns { waiting: VecDeque::new(), done: VecDeque::new() });
         Pool { shared: Arc::new(Shared { settings, node, turns }), jobs: Vec::new(), unsettled: 0, is_slow: false }
     }
 
@@ -61,7 +59,6 @@ impl<A: Actor> Pool<A> {
     pub(super) fn collect(&mut self) -> VecDeque<Box<Turn<A>>> {
         let turns = &mut *self.shared.turns();
         self.unsettled -= turns.done.len();
-        turns.done.append(&mut turns.resumed);
         std::mem::take(&mut turns.done)
     }
 
@@ -110,33 +107,5 @@ impl<A: Actor> Pool<A> {
     pub(super) fn ended(&mut self, job: Token, is_slow: bool) {
         self.jobs.retain(|(other, _)| *other != job);
         self.is_slow = is_slow;
-    }
-
-    /// Continues a suspended turn as a task of the node. Afterwards the turn can be collected, and `wake` runs.
-    pub(super) fn suspend(&self, turn: Box<Turn<A>>, wake: impl Future<Output = ()> + Send + 'static) {
-        let mut parked = Parked { turn: Some(turn), shared: self.shared.clone() };
-        // A refused task is dropped, which returns the turn.
-        let _ = self.shared.node.spawn(async move {
-            if let Parked { turn: Some(turn), shared } = &mut parked {
-                std::future::poll_fn(|cx| turn.poll(&shared.settings, &shared.node, cx)).await;
-            }
-            drop(parked);
-            wake.await;
-        });
-    }
-}
-
-/// Returns a turn to the pool, however its task ends.
-struct Parked<A: Actor> {
-    turn: Option<Box<Turn<A>>>,
-    shared: Arc<Shared<A>>,
-}
-
-impl<A: Actor> Drop for Parked<A> {
-    fn drop(&mut self) {
-        if let Some(mut turn) = self.turn.take() {
-            turn.abort("it had to wait, but its node is stopping or has too many tasks");
-            self.shared.turns().resumed.push_back(turn);
-        }
     }
 }

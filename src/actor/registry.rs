@@ -1,15 +1,22 @@
 //! The state machine of one type of actors: the placement, and the ledger behind its fence.
 
+use super::HOLDS_LEVEL;
 use super::definition::{Actor, FullName};
-use super::ledger::{Ledger, ShardWrite};
+use super::holds::Round;
+use super::ledger::{HeldWrite, Ledger, ShardWrite};
 use super::placement::{Host, HostId, Placement};
 use nodewright::Bytes;
+use nodewright::id::Incarnation;
 use nodewright::machine::{Applied, StateMachine};
 use serde::{Deserialize, Serialize};
 use std::marker::PhantomData;
+use std::time::Duration;
 
-/// Each command is harmless if it is applied twice.
-#[derive(Serialize, Deserialize)]
+/// The timeout of one attempt with the log.
+pub(super) const ATTEMPT: Duration = Duration::from_secs(3);
+
+/// Each command is harmless if it is applied twice. Those after `Store` need level 3.
+#[derive(Serialize, Deserialize, Clone)]
 pub enum Command {
     Join {
         id: HostId,
@@ -24,6 +31,27 @@ pub enum Command {
     Release(Vec<(u16, u64)>),
     /// A list of [`ShardWrite`] in postcard. The log checks a command field by field, so one field is the fastest.
     Store(Bytes),
+    /// As `Store`, with a list of [`HeldWrite`].
+    StoreHeld(Bytes),
+    EndRound(Round),
+    /// The floors of a sender, by shard.
+    Settle {
+        sender: Incarnation,
+        floors: Vec<(u16, u64)>,
+    },
+}
+
+impl Command {
+    /// Returns the command that stores `writes` at this cluster level. It also lets old receipts expire.
+    pub(super) fn storing(writes: Vec<HeldWrite>, level: u8) -> Self {
+        const PLAIN: &str = "writes hold only plain values";
+        if level >= HOLDS_LEVEL {
+            return Command::StoreHeld(postcard::to_stdvec(&writes).expect(PLAIN).into());
+        }
+        debug_assert!(writes.iter().all(|(_, holds)| holds.is_empty()), "a request with holds proves the level");
+        let writes: Vec<ShardWrite> = writes.into_iter().map(|(write, _)| write).collect();
+        Command::Store(postcard::to_stdvec(&writes).expect(PLAIN).into())
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -48,18 +76,28 @@ impl<A> Registry<A> {
         &self.ledger
     }
 
-    /// Returns the shards whose writes come from a former owner, and are not stored.
     fn store(&mut self, writes: &[u8], now_ms: u64) -> Result<Vec<u16>, String> {
         let writes: Vec<ShardWrite> = postcard::from_bytes(writes).map_err(|error| error.to_string())?;
-        let mut fenced = Vec::new();
+        self.ledger.expire_by_date(now_ms);
+        Ok(self.write(writes.into_iter().map(|write| (write, Vec::new())), now_ms))
+    }
+
+    fn store_held(&mut self, writes: &[u8], now_ms: u64) -> Result<Vec<u16>, String> {
+        let writes: Vec<HeldWrite> = postcard::from_bytes(writes).map_err(|error| error.to_string())?;
         self.ledger.expire(now_ms);
-        for write in writes {
+        Ok(self.write(writes, now_ms))
+    }
+
+    /// Returns the shards whose writes come from a former owner, and are not stored.
+    fn write(&mut self, writes: impl IntoIterator<Item = HeldWrite>, now_ms: u64) -> Vec<u16> {
+        let mut fenced = Vec::new();
+        for (write, holds) in writes {
             match self.placement.places().get(usize::from(write.shard)) {
-                Some(place) if place.epoch == write.epoch => self.ledger.write(write, now_ms),
+                Some(place) if place.epoch == write.epoch => self.ledger.write((write, holds), now_ms),
                 _ => fenced.push(write.shard),
             }
         }
-        Ok(fenced)
+        fenced
     }
 }
 
@@ -78,6 +116,9 @@ impl<A: Actor> StateMachine for Registry<A> {
             Command::Depart(id) => self.placement.depart(id, at.index),
             Command::Release(epochs) => self.placement.release(&epochs, at.index),
             Command::Store(writes) => return self.store(&writes, at.time.as_millis() as u64),
+            Command::StoreHeld(writes) => return self.store_held(&writes, at.time.as_millis() as u64),
+            Command::EndRound(round) => self.ledger.end_round(&round),
+            Command::Settle { sender, floors } => self.ledger.settle(sender, &floors),
         }
         Ok(Vec::new())
     }
@@ -86,7 +127,7 @@ impl<A: Actor> StateMachine for Registry<A> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use nodewright::id::{Incarnation, IncarnationNumber, NodeId};
+    use nodewright::id::{IncarnationNumber, NodeId};
 
     #[test]
     fn only_the_present_epoch_stores_and_a_late_copy_changes_nothing() {
@@ -106,5 +147,23 @@ mod tests {
         assert_eq!(store(10, 1, "former owner"), (Ok(vec![0]), None));
         assert_eq!(store(30, 2, "new"), (Ok(vec![]), Some("new".into())));
         assert_eq!(store(30, 1, "late"), (Ok(vec![]), Some("new".into())));
+    }
+
+    #[test]
+    fn an_outage_ages_keys_only_for_the_command_of_level_2() {
+        for (level, last_minute) in [(2, 60), (3, 69)] {
+            let mut registry = Registry::<()>::new();
+            let keyed = vec![((1, 1), super::super::ledger::Receipt { about: 0, answer: Bytes::new() })];
+            registry.ledger.write((ShardWrite { number: 1, keyed, ..ShardWrite::default() }, Vec::new()), 0);
+            let ends_key = |minute: &u64| {
+                let fenced = match Command::storing(Vec::new(), level) {
+                    Command::Store(writes) => registry.store(&writes, minute * 60_000),
+                    Command::StoreHeld(writes) => registry.store_held(&writes, minute * 60_000),
+                    _ => unreachable!("no other command stores"),
+                };
+                fenced.is_ok() && registry.ledger.usage().bytes == 0
+            };
+            assert_eq!((60..80).find(ends_key), Some(last_minute));
+        }
     }
 }

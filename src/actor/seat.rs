@@ -2,6 +2,7 @@
 //!
 //! A host holds a lock with a name of its own, and joins the placement under that lock. Each host also waits for the lock
 //! of the next host, in a ring. Who gets such a lock knows that the other's lease has ended, and reports its departure.
+//! No host can report the last one. So the other nodes wait for a lock too, while they hear from no host.
 
 use super::LOG;
 use super::placement::{Host, HostId, Placement};
@@ -24,8 +25,6 @@ pub(super) enum Step {
     Lock(String),
     /// Propose under the fence of the lease. The outcome goes to [`Seat::committed`].
     Propose(Command, HeldLease),
-    /// Wait for the lock of a host. After the wait, and after the report, call [`Seat::watched`].
-    Watch(HostId, String),
 }
 
 pub(super) struct Seat {
@@ -105,6 +104,24 @@ impl Seat {
         true
     }
 
+    /// Returns the next host to watch, and its lock. After the wait, and after the report, call [`Seat::watched`].
+    pub(super) fn watch(
+        &mut self,
+        placement: &Placement,
+        is_alive: impl Fn(Incarnation) -> bool,
+    ) -> Option<(HostId, String)> {
+        let hosts = placement.hosts();
+        let (next, host) = match self.tenancy() {
+            _ if planted!(self.limits.mutant, NobodyWatches) => None,
+            Some((id, _)) => hosts.range(id + 1..).chain(hosts.range(..id)).next(),
+            None if self.is_retiring && !hosts.values().any(|host| is_alive(host.incarnation)) => {
+                hosts.first_key_value()
+            }
+            None => None,
+        }?;
+        self.watched.insert(*next).then(|| (*next, host.lock.clone()))
+    }
+
     /// Returns the next step. `closed` lists the epochs that this node has ended, but that the log still counts.
     pub(super) fn step(
         &mut self,
@@ -113,12 +130,6 @@ impl Seat {
         closed: &[(u16, u64)],
         now: Time,
     ) -> Option<Step> {
-        if let Some((id, _)) = self.tenancy().filter(|_| !planted!(self.limits.mutant, NobodyWatches))
-            && let Some((next, host)) = placement.hosts().range(id + 1..).chain(placement.hosts().range(..id)).next()
-            && self.watched.insert(*next)
-        {
-            return Some(Step::Watch(*next, host.lock.clone()));
-        }
         self.free_at.filter(|at| *at <= now)?;
         let step = match &self.holding {
             None if self.is_retiring => return None,

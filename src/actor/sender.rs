@@ -3,9 +3,10 @@
 //! **Order.** The calls of one shard form a *lane*, and leave in the order of their numbers. A lane turns to a new owner
 //! only when the former owner has responded to all its calls, or seems to be gone.
 
+use super::holds::Hold;
 use super::placement::Placement;
 use super::settings::Limits;
-use super::wire::{Outbox, Outcome, RequestHead, Response, Ticket, hash};
+use super::wire::{OpenCalls, Outbox, Outcome, RequestHead, Response, Ticket, hash};
 use nodewright::component::Time;
 use nodewright::id::Incarnation;
 use nodewright::{Bytes, CallError};
@@ -26,6 +27,7 @@ pub(super) struct Envelope {
     pub(super) key: Box<str>,
     pub(super) message: Vec<u8>,
     pub(super) idempotency_key: Option<u128>,
+    pub(super) holds: Vec<Hold>,
     pub(super) is_tell: bool,
     pub(super) timeout: Duration,
 }
@@ -65,6 +67,8 @@ struct Lane<W> {
     sent: usize,
     /// Whether the lane is in [`Sender::listed`].
     is_listed: bool,
+    /// A repeated call has timed out, and its owner may not have read the receipts yet.
+    needs_receipts: bool,
 }
 
 pub(super) struct Sender<W> {
@@ -98,10 +102,31 @@ impl<W> Sender<W> {
         std::mem::take(&mut self.ended)
     }
 
+    /// Returns for each shard the number below which no owner needs a receipt.
+    pub(super) fn floors(&self) -> impl Iterator<Item = u64> {
+        self.lanes.iter().map(|lane| if lane.needs_receipts { 0 } else { lane.floor() })
+    }
+
+    /// Returns the answer to a probe of `owner`.
+    pub(super) fn echo(&self, owner: Incarnation, now: Time) -> OpenCalls {
+        let lanes = (0..).zip(&self.lanes).filter(|(_, lane)| lane.route.is_some_and(|route| route.owner == owner));
+        let calls =
+            lanes.flat_map(|(shard, lane)| lane.calls.iter().map(move |(number, call)| ((shard, *number), call)));
+        let twins = calls.filter(|(_, call)| call.may_be_done || call.envelope.idempotency_key.is_some());
+        twins.map(|(name, call)| (name, call.left_ms(now))).collect()
+    }
+
     /// Looks at all lanes again, after a change of the placement.
     pub(super) fn reconsider(&mut self, placement: &Placement) {
-        let lane =
-            || Lane { route: None, calls: BTreeMap::new(), next_number: 0, unsent_from: 0, sent: 0, is_listed: false };
+        let lane = || Lane {
+            route: None,
+            calls: BTreeMap::new(),
+            next_number: 0,
+            unsent_from: 0,
+            sent: 0,
+            is_listed: false,
+            needs_receipts: false,
+        };
         self.lanes.resize_with(placement.places().len(), lane);
         (0..self.lanes.len() as u16).for_each(|shard| self.list(shard));
     }
@@ -145,6 +170,7 @@ impl<W> Sender<W> {
         &mut self,
         placement: &Placement,
         reach: impl Fn(Incarnation) -> (bool, bool),
+        with_holds: bool,
         now: Time,
         out: &mut Outbox,
     ) {
@@ -153,20 +179,20 @@ impl<W> Sender<W> {
             let lane = &mut self.lanes[usize::from(shard)];
             let route = lane.route.filter(|route| is_current && !route.is_closed && reach(route.owner) == (true, true));
             if let Some(route) = route {
-                let floor = lane.calls.keys().next().copied().unwrap_or(lane.next_number);
+                let floor = lane.floor();
                 let mut unsent = lane.calls.range_mut(lane.unsent_from..);
                 let is_reversed = planted!(self.limits.mutant, ResendsReversed);
                 while let Some((number, call)) = if is_reversed { unsent.next_back() } else { unsent.next() } {
-                    let Envelope { key, message, idempotency_key, is_tell, .. } = &call.envelope;
+                    let Envelope { key, message, idempotency_key, holds, is_tell, .. } = &call.envelope;
                     let head = RequestHead {
                         ticket: Ticket { shard, epoch: route.epoch, number: *number },
                         floor,
-                        timeout_ms: call.deadline.since(now).as_micros().div_ceil(1000) as u32,
+                        timeout_ms: call.left_ms(now),
                         is_tell: *is_tell,
                         is_repeat: call.may_be_done,
                         idempotency_key: *idempotency_key,
                     };
-                    out.request(route.owner, &head, key, message);
+                    out.request(route.owner, &head, key, message, with_holds.then_some(&holds[..]));
                     call.is_sent = true;
                     lane.sent += 1;
                 }
@@ -218,7 +244,10 @@ impl<W> Sender<W> {
             return;
         };
         let result = match outcome {
-            Outcome::Done(answer) => Ok(answer),
+            Outcome::Done(answer) => {
+                lane.needs_receipts = false;
+                Ok(answer)
+            }
             Outcome::Refused(why) if lane.calls.get(&number).is_some_and(|it| it.may_be_done) => {
                 Err(CallError::Failed(why))
             }
@@ -237,10 +266,11 @@ impl<W> Sender<W> {
     /// Ends the calls that are overdue, and returns the next deadline.
     pub(super) fn expire(&mut self, now: Time) -> Option<Time> {
         let (mut overdue, mut next) = (Vec::new(), None::<Time>);
-        for (shard, lane) in self.lanes.iter().enumerate() {
+        for (shard, lane) in self.lanes.iter_mut().enumerate() {
             for (number, call) in &lane.calls {
                 match call.deadline {
                     deadline if deadline <= now => {
+                        lane.needs_receipts |= call.may_be_done;
                         overdue.push((shard as u16, *number, call.timeout_error(lane.route)))
                     }
                     deadline => next = Some(next.map_or(deadline, |next| next.min(deadline))),
@@ -272,7 +302,17 @@ impl<W> Sender<W> {
     }
 }
 
+impl<W> Lane<W> {
+    fn floor(&self) -> u64 {
+        self.calls.keys().next().copied().unwrap_or(self.next_number)
+    }
+}
+
 impl<W> Open<W> {
+    fn left_ms(&self, now: Time) -> u32 {
+        self.deadline.since(now).as_micros().div_ceil(1000) as u32
+    }
+
     fn timeout_error(&self, route: Option<Route>) -> CallError {
         let Envelope { key, timeout, .. } = &self.envelope;
         let why = match route {

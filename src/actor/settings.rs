@@ -1,7 +1,9 @@
 //! The settings of one type of actors.
 
+use super::contained::Contained;
 use super::definition::{Actor, NAME_BYTES_MAX};
-use nodewright::{Encoding, EncodingError};
+use nodewright::EncodingError;
+use nodewright::machine::{decode_whole, encode_whole};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt;
@@ -20,8 +22,8 @@ pub struct Actors<A> {
 
 /// Only durable actors need serde, so the functions are chosen where that is known.
 pub(super) struct StateCodec<A> {
-    pub(super) encode: fn(&A) -> Result<Vec<u8>, EncodingError>,
-    pub(super) decode: fn(&[u8]) -> Result<A, EncodingError>,
+    pub(super) encode: fn(&Contained<A>) -> Result<Vec<u8>, EncodingError>,
+    pub(super) decode: fn(&[u8]) -> Result<Contained<A>, EncodingError>,
 }
 
 /// The settings that do not depend on the type.
@@ -66,8 +68,7 @@ impl<A: Actor> Actors<A> {
     where
         A: Serialize + DeserializeOwned,
     {
-        let encode = |state: &A| Encoding::SelfDescribing.to_bytes(state);
-        self.codec = Some(StateCodec { encode, decode: nodewright::machine::decode_whole });
+        self.codec = Some(StateCodec { encode: encode_whole, decode: decode_whole });
         self.limits.is_durable = true;
         self
     }
@@ -122,7 +123,7 @@ impl<A: Actor> Actors<A> {
         self
     }
 
-    /// The budget for the stored states, timers and idempotency keys of this type in the whole cluster. Above it,
+    /// The budget for the stored states, timers, idempotency keys and answers of this type in the cluster. Above it,
     /// messages fail if they would store more, but timers still run. A burst within 100 ms can pass it. Default: 64 MiB.
     pub fn stored_bytes(mut self, bytes: u64) -> Self {
         self.limits.stored_bytes = bytes;

@@ -1,28 +1,36 @@
 //! The actors of one shard in one epoch, with their mailboxes.
 
 use super::definition::Actor;
-use super::ledger::Handover;
+use super::fingerprint;
+use super::holds::{Hold, ScopedKey};
+use super::ledger::{Handover, Receipt};
 use super::memory::Memory;
+use super::origin::Origin;
 use super::settings::Limits;
-use super::storage::{Caller, Change, Clock};
-use super::timers::{Timer, Timers};
-use super::turn::{BUDGET_USED, Handled, Input, State, Tenure, Turn};
-use super::wire::{Outcome, mix};
+use super::storage::{Caller, Change, Clock, UsedKey};
+use super::timers::{Timer, TimerFailed, Timers};
+use super::turn::{BUDGET_USED, Handled, Input, OverBudget, State, Tenure, Turn};
+use super::wire::{Outcome, hash, mix};
 use nodewright::Bytes;
 use nodewright::component::Time;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Maximum number of messages in one turn.
 const TURN_MESSAGES_MAX: usize = 256;
 /// Counted for each waiting message, beside its content.
 const LETTER_BYTES: usize = 192;
+/// The keys of a handler's calls are held for 10 minutes after its message's deadline. One minute is for their way.
+const HELD_AFTER_DEADLINE: Duration = Duration::from_secs(540);
 
 /// A message in a mailbox.
 pub(super) struct Letter {
     pub(super) source: Source,
     pub(super) message: Arc<[u8]>,
     pub(super) deadline: Time,
+    /// The holds for its idempotency key.
+    pub(super) holds: Box<[Hold]>,
 }
 
 pub(super) enum Source {
@@ -34,6 +42,8 @@ pub(super) enum Source {
 pub(super) enum Next<A: Actor> {
     /// Its stored state, for [`Shard::loaded`].
     Load,
+    /// That the changes up to this time are stored.
+    Stored(Time),
     Run(Box<Turn<A>>),
     Nothing,
 }
@@ -95,8 +105,17 @@ impl<A: Actor> Shard<A> {
         (self.actors.len(), self.mail_bytes)
     }
 
-    pub(super) fn keyed_bytes(&self) -> u64 {
-        self.memory.keyed_bytes()
+    pub(super) fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
+    pub(super) fn timers(&self) -> &Timers {
+        &self.timers
+    }
+
+    /// See [`Memory::expire`].
+    pub(super) fn expire(&mut self, key: ScopedKey, listed_at: Time) {
+        self.memory.expire(key, listed_at);
     }
 
     /// Returns the number of waiting messages, or `None` if the actor is not live.
@@ -139,7 +158,8 @@ impl<A: Actor> Shard<A> {
     pub(super) fn fire_timer(&mut self, now: Time) -> Option<Arc<str>> {
         let ((key, name), timer) = self.timers.first()?;
         let (key, source) = (key.clone(), Source::Timer { name: name.clone(), id: timer.id });
-        let letter = Letter { source, message: timer.message[..].into(), deadline: Time(u64::MAX) };
+        let letter =
+            Letter { source, message: timer.message[..].into(), deadline: Time(u64::MAX), holds: Box::default() };
         self.timers.fire_first();
         self.post(&key, letter, now)
     }
@@ -151,7 +171,14 @@ impl<A: Actor> Shard<A> {
     }
 
     /// Prepares the turn of a busy actor. Letters that need no handler become `changes` at once.
-    pub(super) fn next(&mut self, key: Arc<str>, is_full: bool, now: Time, changes: &mut Vec<Change>) -> Next<A> {
+    pub(super) fn next(
+        &mut self,
+        key: Arc<str>,
+        is_full: bool,
+        stored_until: Time,
+        now: Time,
+        changes: &mut Vec<Change>,
+    ) -> Next<A> {
         loop {
             let (Some(slot), Some(tenure)) = (self.actors.get_mut(&key), &self.tenure) else { return Next::Nothing };
             let Some(mailbox) = &mut slot.mailbox else { return Next::Nothing };
@@ -165,7 +192,11 @@ impl<A: Actor> Shard<A> {
                 Some(Letter { source: Source::Call((sender, head)), message, .. }) => {
                     let no_room = || Outcome::Refused(format!("no room for an idempotency key, because {BUDGET_USED}"));
                     let refusal = (is_full && head.idempotency_key.is_some()).then(no_room);
-                    self.memory.recall(*sender, head, &key, message).or(refusal).map(Some)
+                    self.memory.recall::<A>(*sender, head, &key, message).or(refusal).map(Some)
+                }
+                // A crash would undo the timer, or the state that its handler sees, but not what the handler does outside.
+                Some(_) if slot.used_at >= stored_until && !planted!(self.limits.mutant, TimersUnstored) => {
+                    return Next::Stored(slot.used_at);
                 }
                 // The actor has cancelled or replaced the timer since it fired.
                 Some(Letter { source: Source::Timer { id, .. }, .. }) => {
@@ -174,9 +205,16 @@ impl<A: Actor> Shard<A> {
             };
             let Some(outcome) = settled else {
                 // The checks above depend on the letters before, so other letters than plain ones must come first.
-                let plain = mailbox.letters.iter().skip(1).take(TURN_MESSAGES_MAX - 1).take_while(|it| it.is_plain());
-                let inputs: VecDeque<Input> =
-                    mailbox.letters.front().into_iter().chain(plain).map(|it| it.input(is_full)).collect();
+                // So does the check of the budget, which needs the actor's timers.
+                let more = if is_full { 0 } else { TURN_MESSAGES_MAX - 1 };
+                let plain = mailbox.letters.iter().skip(1).take(more).take_while(|it| it.is_plain());
+                let sizes = || self.timers.of(&key).map(|(name, timer)| (name.clone(), timer.message.len())).collect();
+                let input = |letter: &Letter| {
+                    // A timer is an answered promise, and has no caller who could try again.
+                    let over = (is_full && letter.caller().is_some()).then(|| Box::new(OverBudget { timers: sizes() }));
+                    letter.input::<A>(self.limits.is_durable, over, now)
+                };
+                let inputs: VecDeque<Input> = mailbox.letters.front().into_iter().chain(plain).map(input).collect();
                 invariant!(ONE_TURN, mailbox.taken == 0 && self.turns < self.busy, "{key:?} has a turn already");
                 mailbox.taken = inputs.len();
                 self.turns += 1;
@@ -186,7 +224,15 @@ impl<A: Actor> Shard<A> {
             let Some(letter) = mailbox.letters.pop_front() else { continue };
             slot.used_at = now;
             self.mail_bytes -= letter.bytes();
-            changes.extend(outcome.map(|outcome| self.change(&key, letter.caller(), outcome)));
+            let Some(outcome) = outcome else { continue };
+            let mut change = self.change(&key, letter.caller(), outcome);
+            // This run of the calling handler may fail too, so its holds begin now.
+            if matches!(change.outcome, Outcome::Done(_))
+                && let Some(scoped) = letter.scoped_key(&key).filter(|_| !letter.holds.is_empty())
+            {
+                change.keyed = self.memory.renew(scoped, now).map(|receipt| letter.used_key(scoped, receipt));
+            }
+            changes.push(change);
         }
     }
 
@@ -194,29 +240,42 @@ impl<A: Actor> Shard<A> {
         self.tenure.as_ref().is_some_and(|tenure| Arc::ptr_eq(tenure, turn.place().2))
     }
 
-    /// Turns the results of a turn into `changes`.
-    pub(super) fn record(&mut self, key: &Arc<str>, results: Vec<Handled>, now: Time, changes: &mut Vec<Change>) {
-        let Some(mut mailbox) = self.actors.get_mut(key).and_then(|slot| slot.mailbox.take()) else { return };
-        for Handled { outcome, state, forgets, timers } in results {
+    /// Turns the results of a turn into `changes`. Only its first message can be a timer; returns the failure of that.
+    pub(super) fn record(
+        &mut self,
+        key: &Arc<str>,
+        results: Vec<Handled>,
+        now: Time,
+        changes: &mut Vec<Change>,
+    ) -> Option<TimerFailed> {
+        let mut mailbox = self.actors.get_mut(key)?.mailbox.take()?;
+        let mut failure = None;
+        for Handled { outcome, state, forgets, timers, fingerprint } in results {
             let Some(letter) = mailbox.letters.pop_front() else { break };
             mailbox.taken -= 1;
             self.mail_bytes -= letter.bytes();
             let mut change = self.change(key, letter.caller(), outcome);
             change.state = if forgets { Some(None) } else { state.map(Some) };
-            match (letter.source, &change.outcome) {
-                // A corrected program may be able to read the message and the state, so the timer stays stored.
-                (Source::Timer { name, .. }, Outcome::Refused(why)) => {
-                    log::warn!(target: super::LOG, "the timer '{name}' of the actor {} {key:?} waits for a restart: {why}", A::NAME);
+            match (&letter.source, &change.outcome) {
+                (Source::Timer { name, .. }, outcome @ (Outcome::Refused(why) | Outcome::Failed(why))) => {
+                    // An actor that is not durable has lost the state for which the timer was meant.
+                    let is_lost = !self.limits.is_durable && matches!(outcome, Outcome::Failed(_));
+                    let retry_after = if is_lost || planted!(self.limits.mutant, FailedTimersDropped) {
+                        change.timers.push((name.clone(), None));
+                        None
+                    } else {
+                        self.timers.retry((key.clone(), name.clone()), now)
+                    };
+                    let (key, name) = (key.to_string(), name.to_string());
+                    failure = Some(TimerFailed { actor: A::NAME, key, name, why: why.clone(), retry_after });
                 }
-                (Source::Timer { name, .. }, outcome) => {
-                    if let Outcome::Failed(_) = outcome {
-                        log::warn!(target: super::LOG, "the timer '{name}' of the actor {} {key:?} has failed, and is not repeated", A::NAME);
+                (Source::Timer { name, .. }, _) => change.timers.push((name.clone(), None)),
+                (Source::Call(_), Outcome::Done(answer)) => {
+                    if let Some((scoped, about)) = letter.scoped_key(key).zip(fingerprint) {
+                        let receipt = Receipt { about, answer: answer.clone() };
+                        self.memory.keep(scoped, receipt.clone(), now);
+                        change.keyed = Some(letter.used_key(scoped, receipt));
                     }
-                    change.timers.push((name, None));
-                }
-                (Source::Call((_, head)), Outcome::Done(answer)) => {
-                    let remember = |id| self.memory.remember(key, id, &letter.message, answer.clone(), now);
-                    change.keyed = head.idempotency_key.map(remember);
                 }
                 (Source::Call(_), _) => {}
             }
@@ -232,6 +291,7 @@ impl<A: Actor> Shard<A> {
         if let Some(slot) = self.actors.get_mut(key) {
             (slot.mailbox, slot.used_at) = (Some(mailbox), now);
         }
+        failure
     }
 
     /// Ends a turn. Returns whether the actor is still busy.
@@ -248,11 +308,10 @@ impl<A: Actor> Shard<A> {
     }
 
     /// Puts the idle actors to rest that were last used before `before`.
-    pub(super) fn rest(&mut self, before: Time, now: Time) {
+    pub(super) fn rest(&mut self, before: Time) {
         let keeps_timer = |key: &Arc<str>| !self.limits.is_durable && self.timers.of(key).next().is_some();
         self.actors.retain(|key, slot| slot.mailbox.is_some() || slot.used_at >= before || keeps_timer(key));
         self.actors.shrink_to(2 * self.actors.len());
-        self.memory.expire(now);
     }
 
     /// Ends the epoch. Returns the callers that still wait, each with whether its handler may have begun.
@@ -290,7 +349,7 @@ impl<A: Actor> Drop for Shard<A> {
 
 impl Letter {
     fn bytes(&self) -> usize {
-        LETTER_BYTES + self.message.len()
+        LETTER_BYTES + self.message.len() + size_of_val(&*self.holds)
     }
 
     fn caller(&self) -> Option<Caller> {
@@ -299,10 +358,32 @@ impl Letter {
 
     /// Returns whether the letter is surely new.
     fn is_plain(&self) -> bool {
-        matches!(&self.source, Source::Call((_, head)) if !head.is_repeat && head.idempotency_key.is_none())
+        matches!(&self.source, Source::Call((_, head)) if !head.may_have_twin())
     }
 
-    fn input(&self, is_full: bool) -> Input {
+    fn scoped_key(&self, key: &str) -> Option<ScopedKey> {
+        self.caller()?.1.idempotency_key.map(|id| (hash(key.as_bytes()), id))
+    }
+
+    fn used_key(&self, key: ScopedKey, receipt: Receipt) -> Box<UsedKey> {
+        let about_at_level_2 = fingerprint::of_level_2(&self.message);
+        Box::new(UsedKey { key, receipt, about_at_level_2, holds: self.holds.to_vec() })
+    }
+
+    /// Describes how the handler of this letter can come to run again.
+    fn origin<A: Actor>(&self, now: Time) -> Arc<Origin> {
+        let holder = hash(A::NAME.as_bytes());
+        match &self.source {
+            Source::Timer { id, .. } => Origin::new(&[], Hold { holder, timer: Some(*id as u64), minutes: 0 }, None),
+            Source::Call((_, head)) => {
+                let minutes = u8::try_from(self.deadline.since(now).as_secs().div_ceil(60)).unwrap_or(u8::MAX);
+                let safe_until = head.is_repeat.then(|| self.deadline + HELD_AFTER_DEADLINE);
+                Origin::new(&self.holds, Hold { holder, timer: None, minutes }, safe_until)
+            }
+        }
+    }
+
+    fn input<A: Actor>(&self, is_durable: bool, over_budget: Option<Box<OverBudget>>, now: Time) -> Input {
         let (id, wants_answer) = match &self.source {
             Source::Timer { id, .. } => (*id, false),
             Source::Call((sender, head)) => {
@@ -312,9 +393,9 @@ impl Letter {
             }
         };
         let has_idempotency_key = self.caller().is_some_and(|(_, head)| head.idempotency_key.is_some());
-        // A timer is an answered promise, and has no caller who could try again.
-        let is_over_budget = is_full && self.caller().is_some();
+        let is_stored_timer = is_durable && self.caller().is_none();
+        let origin = (is_durable || has_idempotency_key).then(|| self.origin::<A>(now));
         let (message, deadline) = (self.message.clone(), self.deadline);
-        Input { message, id, deadline, wants_answer, has_idempotency_key, is_over_budget }
+        Input { message, id, deadline, wants_answer, has_idempotency_key, is_stored_timer, origin, over_budget }
     }
 }

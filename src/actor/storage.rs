@@ -3,8 +3,10 @@
 //! One command is open at a time, and takes all changes that have arrived meanwhile. An answer without a change goes
 //! through a command too: only the log can confirm that this node still owns the shard.
 
+use super::HOLDS_LEVEL;
 use super::LOG;
-use super::ledger::{Receipt, ScopedKey, ShardWrite, StoredTimer};
+use super::holds::{HOLD_BYTES, Hold, ScopedKey};
+use super::ledger::{HeldWrite, Receipt, ShardWrite, StoredTimer};
 use super::registry::Command;
 use super::timers::Timer;
 use super::wire::{Outcome, RequestHead, hash};
@@ -35,7 +37,16 @@ pub(super) struct Change {
     /// `Some(None)` deletes the state.
     pub(super) state: Option<Option<Bytes>>,
     pub(super) timers: Vec<(Arc<str>, Option<Timer>)>,
-    pub(super) keyed: Option<(ScopedKey, Receipt)>,
+    pub(super) keyed: Option<Box<UsedKey>>,
+}
+
+/// The record of an idempotency key.
+pub(super) struct UsedKey {
+    pub(super) key: ScopedKey,
+    pub(super) receipt: Receipt,
+    /// Replaces the receipt's fingerprint while an older program may become the owner.
+    pub(super) about_at_level_2: u64,
+    pub(super) holds: Vec<Hold>,
 }
 
 /// Converts between this node's time and that of the state machine, in which timers are stored.
@@ -68,7 +79,7 @@ pub(super) struct Storage {
     bytes: usize,
     per_shard: BTreeMap<u16, usize>,
     number: u64,
-    command: Option<Bytes>,
+    command: Option<Command>,
     /// The earliest time for the next attempt.
     retry_at: Time,
     is_proposing: bool,
@@ -110,30 +121,27 @@ impl Storage {
     }
 
     /// Returns the command to propose now. Its outcome goes to [`Storage::stored`] or [`Storage::failed`].
-    pub(super) fn command(&mut self, clock: Clock, now: Time) -> Option<Command> {
+    pub(super) fn command(&mut self, clock: Clock, level: u8, now: Time) -> Option<Command> {
         if self.is_proposing || self.staged.is_empty() || now < self.retry_at {
             return None;
         }
         if self.proposed == 0 {
             self.number += 1;
-            let (mut writes, mut bytes) = (BTreeMap::<u16, ShardWrite>::new(), 0);
+            let (mut writes, mut bytes) = (BTreeMap::<u16, HeldWrite>::new(), 0);
             for (change, _, size) in &self.staged {
                 bytes += size;
                 if bytes > COMMAND_BYTES && self.proposed > 0 {
                     break;
                 }
                 let (shard, epoch, number) = (change.shard, change.epoch, self.number);
-                change.add_to(
-                    writes.entry(shard).or_insert(ShardWrite { shard, epoch, number, ..ShardWrite::default() }),
-                    clock,
-                );
+                let empty = || (ShardWrite { shard, epoch, number, ..ShardWrite::default() }, Vec::new());
+                change.add_to(writes.entry(shard).or_insert_with(empty), clock, level);
                 self.proposed += 1;
             }
-            let writes: Vec<ShardWrite> = writes.into_values().collect();
-            self.command = Some(postcard::to_stdvec(&writes).expect("writes hold only plain values").into());
+            self.command = Some(Command::storing(writes.into_values().collect(), level));
         }
         self.is_proposing = true;
-        self.command.clone().map(Command::Store)
+        self.command.clone()
     }
 
     /// Returns the changes of the command that the log has decided.
@@ -165,10 +173,11 @@ impl Change {
         };
         let answer = if let Outcome::Done(answer) = &self.outcome { answer.len() } else { 0 };
         let state = self.state.as_ref().and_then(Option::as_ref).map_or(0, Bytes::len);
-        160 + self.key.len() + answer + state + self.timers.iter().map(timer).sum::<usize>()
+        let holds = self.keyed.as_ref().map_or(0, |used| 2 * HOLD_BYTES as usize * used.holds.len());
+        160 + holds + self.key.len() + answer + state + self.timers.iter().map(timer).sum::<usize>()
     }
 
-    fn add_to(&self, write: &mut ShardWrite, clock: Clock) {
+    fn add_to(&self, (write, holds): &mut HeldWrite, clock: Clock, level: u8) {
         write.states.extend(self.state.clone().map(|state| (self.key.to_string(), state)));
         for (name, timer) in &self.timers {
             let stored = timer.clone().map(|it| StoredTimer {
@@ -178,7 +187,11 @@ impl Change {
             });
             write.timers.insert((self.key.to_string(), name.to_string()), stored);
         }
-        write.keyed.extend(self.keyed.clone());
+        if let Some(used) = &self.keyed {
+            let about = if level >= HOLDS_LEVEL { used.receipt.about } else { used.about_at_level_2 };
+            write.keyed.push((used.key, Receipt { about, answer: used.receipt.answer.clone() }));
+            holds.extend(used.holds.iter().map(|hold| (used.key, *hold)));
+        }
         let (Some((sender, head)), Outcome::Done(answer)) = (&self.caller, &self.outcome) else { return };
         // A read may simply run again, and its answer can be large.
         if head.is_tell || self.state.is_some() || !self.timers.is_empty() {

@@ -3,12 +3,16 @@
 use super::LOG;
 use super::contained::Contained;
 use super::definition::{Actor, ActorContext, Wishes};
+use super::fingerprint;
+use super::ledger::RECORD_BYTES;
+use super::origin::Origin;
 use super::settings::Actors;
 use super::timers::Timer;
 use super::wire::{BODY_BYTES_MAX, Outcome, wide_hash};
 use nodewright::component::{Time, panic_text};
+use nodewright::machine::{decode_whole, encode_whole};
 use nodewright::map::calls::HeldLease;
-use nodewright::{Bytes, NodeHandle};
+use nodewright::{Bytes, Encoding, EncodingError, NodeHandle};
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -19,7 +23,7 @@ use std::task::{Context, Poll, Waker};
 /// Maximum size of what one message stores: state, answer and timers. A command of the log has 1 MiB.
 pub(super) const CHANGE_BYTES_MAX: usize = 900 << 10;
 pub(super) const BUDGET_USED: &str = "the stored actors have used their budget: raise `Actors::stored_bytes`, forget some with a plain \
-     `ask`, or wait 11 minutes for idempotency keys to expire";
+     `ask`, or wait about 15 minutes for idempotency keys to expire";
 
 /// This node's right to run the actors of one shard, in one epoch.
 pub(super) struct Tenure {
@@ -36,7 +40,7 @@ impl Tenure {
         self.is_over.store(true, Ordering::Relaxed);
     }
 
-    fn is_valid(&self, now: Time) -> bool {
+    pub(super) fn is_valid(&self, now: Time) -> bool {
         !self.is_over.load(Ordering::Relaxed) && self.lease.is_valid(now)
     }
 }
@@ -52,6 +56,8 @@ pub(super) enum State<A: Actor> {
     Live {
         actor: Contained<A>,
         is_stored: bool,
+        /// The encoded actor, if it is stored. It spares the next turn an encoding with its check.
+        saved: Option<Box<Bytes>>,
     },
 }
 
@@ -61,8 +67,25 @@ pub(super) struct Input {
     pub(super) deadline: Time,
     pub(super) wants_answer: bool,
     pub(super) has_idempotency_key: bool,
-    /// The budget of stored bytes is used up, and the message may not store more.
-    pub(super) is_over_budget: bool,
+    pub(super) is_stored_timer: bool,
+    pub(super) origin: Option<Arc<Origin>>,
+    pub(super) over_budget: Option<Box<OverBudget>>,
+}
+
+/// The budget of stored bytes is used up, and a message may not store more than it frees.
+pub(super) struct OverBudget {
+    /// The actor's timers, with the sizes of their messages.
+    pub(super) timers: Vec<(Arc<str>, usize)>,
+}
+
+impl OverBudget {
+    /// Returns the stored bytes that these changes of timers add, and those that they free.
+    fn balance(&self, changes: &[(Arc<str>, Option<Timer>)], forgets: bool) -> (usize, usize) {
+        let size = |name: &str, message: usize| RECORD_BYTES as usize + name.len() + message;
+        let added = changes.iter().filter_map(|(name, timer)| Some(size(name, timer.as_ref()?.message.len())));
+        let freed = self.timers.iter().filter(|(name, _)| forgets || changes.iter().any(|change| change.0 == *name));
+        (added.sum(), freed.map(|(name, message)| size(name, *message)).sum())
+    }
 }
 
 /// The result of one message.
@@ -72,11 +95,13 @@ pub(super) struct Handled {
     pub(super) state: Option<Bytes>,
     pub(super) forgets: bool,
     pub(super) timers: Vec<(Arc<str>, Option<Timer>)>,
+    /// That of a handled message with an idempotency key.
+    pub(super) fingerprint: Option<u64>,
 }
 
 impl From<Outcome> for Handled {
     fn from(outcome: Outcome) -> Self {
-        Handled { outcome, state: None, forgets: false, timers: Vec::new() }
+        Handled { outcome, state: None, forgets: false, timers: Vec::new(), fingerprint: None }
     }
 }
 
@@ -86,8 +111,9 @@ type Returned<A> = (Contained<A>, ActorContext<A>, <A as Actor>::Answer);
 struct Running<A: Actor> {
     future: Pin<Box<dyn Future<Output = Returned<A>> + Send>>,
     wants_answer: bool,
-    has_idempotency_key: bool,
-    is_over_budget: bool,
+    fingerprint: Option<u64>,
+    origin: Option<Arc<Origin>>,
+    over_budget: Option<Box<OverBudget>>,
     is_stored: bool,
 }
 
@@ -108,11 +134,12 @@ impl<A: Actor> Turn<A> {
         shard: u16,
         key: Arc<str>,
         tenure: Arc<Tenure>,
-        state: State<A>,
+        mut state: State<A>,
         inputs: VecDeque<Input>,
     ) -> Self {
         let handled = Vec::with_capacity(inputs.len());
-        Turn { shard, key, tenure, state, saved: None, inputs, running: None, handled }
+        let saved = if let State::Live { saved, .. } = &mut state { saved.take().map(|bytes| *bytes) } else { None };
+        Turn { shard, key, tenure, state, saved, inputs, running: None, handled }
     }
 
     pub(super) fn place(&self) -> (u16, &Arc<str>, &Arc<Tenure>) {
@@ -129,7 +156,10 @@ impl<A: Actor> Turn<A> {
         std::mem::take(&mut self.handled)
     }
 
-    pub(super) fn into_state(self) -> State<A> {
+    pub(super) fn into_state(mut self) -> State<A> {
+        if let State::Live { is_stored: true, saved, .. } = &mut self.state {
+            *saved = self.saved.map(Box::new);
+        }
         self.state
     }
 
@@ -143,7 +173,7 @@ impl<A: Actor> Turn<A> {
                 Ok(running) => self.running = Some(running),
                 Err(why) => self.handled.push(Outcome::Refused(why).into()),
             }
-            let is_pending = self.resume(settings, node, &mut Context::from_waker(Waker::noop())).is_pending();
+            let is_pending = self.resume(settings, node, now, &mut Context::from_waker(Waker::noop())).is_pending();
             stored_bytes += self.saved.as_ref().map_or(0, Bytes::len);
             now = node.now();
             if is_pending || now > until || stored_bytes > CHANGE_BYTES_MAX {
@@ -155,18 +185,13 @@ impl<A: Actor> Turn<A> {
 
     /// Continues a suspended handler, unless the shard has left this node.
     pub(super) fn poll(&mut self, settings: &Actors<A>, node: &NodeHandle, cx: &mut Context<'_>) -> Poll<()> {
-        if self.tenure.is_valid(node.now()) {
-            return self.resume(settings, node, cx);
+        let now = node.now();
+        if self.tenure.is_valid(now) {
+            return self.resume(settings, node, now, cx);
         }
-        self.running = None;
+        // A panic in a destructor would end the task that all waiting handlers share.
+        let _ = catch_unwind(AssertUnwindSafe(|| self.running = None));
         Poll::Ready(())
-    }
-
-    /// Ends a suspended handler that nobody will continue.
-    pub(super) fn abort(&mut self, why: &str) {
-        if let Some(running) = self.running.take() {
-            self.fail(why, running.is_stored);
-        }
     }
 
     fn begin(
@@ -179,9 +204,14 @@ impl<A: Actor> Turn<A> {
         if input.deadline <= now {
             return Err("the actor was busy until the timeout: try again later".into());
         }
-        let message = A::ENCODING.from_bytes(&input.message).map_err(|why| {
+        let message: Result<A::Message, _> = match A::ENCODING {
+            Encoding::SelfDescribing if input.is_stored_timer => decode_whole(&input.message),
+            encoding => encoding.from_bytes(&input.message),
+        };
+        let message = message.map_err(|why| {
             format!("on the actor's node, the message {why}: compare `Message` and `ENCODING` in both programs")
         })?;
+        let fingerprint = input.has_idempotency_key.then(|| fingerprint::of(&input.message, &message));
         // If one of the next steps fails, the state stays as it is.
         match (&self.state, &settings.codec) {
             (State::Live { .. }, _) => {}
@@ -189,29 +219,33 @@ impl<A: Actor> Turn<A> {
                 let actor = (codec.decode)(bytes).map_err(|why| {
                     format!("the stored state is kept, but {why}: run the program that has stored it, or a later one")
                 })?;
-                self.state = State::Live { actor: Contained::new(actor), is_stored: true };
+                self.state = State::Live { actor, is_stored: true, saved: None };
             }
             _ => {
                 let actor = guarded(|| Ok((settings.start)(&self.key)))
                     .map_err(|why| format!("the start function has failed for {} {:?}: {why}", A::NAME, self.key))?;
-                self.state = State::Live { actor: Contained::new(actor), is_stored: false };
+                self.state = State::Live { actor: Contained::new(actor), is_stored: false, saved: None };
             }
         }
         if let (State::Live { actor, .. }, Some(codec), None) = (&self.state, &settings.codec, &self.saved) {
             self.saved = Some((codec.encode)(actor).map_err(|why| format!("the state {why}"))?.into());
         }
-        let State::Live { mut actor, is_stored } = std::mem::take(&mut self.state) else { unreachable!("set above") };
-        let mut cx = ActorContext::new(self.key.clone(), input.id, node.clone());
+        let State::Live { mut actor, is_stored, .. } = std::mem::take(&mut self.state) else {
+            unreachable!("set above")
+        };
+        let node = input.origin.as_ref().map_or_else(|| node.clone(), |origin| origin.handle(node));
+        let mut cx = ActorContext::new(self.key.clone(), input.id, node);
         let future = Box::pin(async move {
             let answer = actor.handle(message, &mut cx).await;
             (actor, cx, answer)
         });
-        let Input { wants_answer, has_idempotency_key, is_over_budget, .. } = input;
-        Ok(Running { future, wants_answer, has_idempotency_key, is_over_budget, is_stored })
+        let Input { wants_answer, origin, over_budget, .. } = input;
+        Ok(Running { future, wants_answer, fingerprint, origin, over_budget, is_stored })
     }
 
-    fn resume(&mut self, settings: &Actors<A>, node: &NodeHandle, cx: &mut Context<'_>) -> Poll<()> {
+    fn resume(&mut self, settings: &Actors<A>, node: &NodeHandle, now: Time, cx: &mut Context<'_>) -> Poll<()> {
         let Some(mut running) = self.running.take() else { return Poll::Ready(()) };
+        let _entered = running.origin.as_ref().map(|origin| origin.enter(now));
         let polled = guarded(|| match running.future.as_mut().poll(cx) {
             Poll::Ready(returned) => self.finish(settings, node, returned, &running).map(Some),
             Poll::Pending => Ok(None),
@@ -233,11 +267,15 @@ impl<A: Actor> Turn<A> {
     ) -> Result<Handled, String> {
         let (actor, cx, answer) = returned;
         let (letter_id, Wishes { forgets, timers: wished }) = cx.into_wishes();
-        let answer = if running.wants_answer { encoded::<A>("the answer", &answer)? } else { Bytes::new() };
+        let answer = if running.wants_answer { to_body::<A>("the answer", &answer)?.into() } else { Bytes::new() };
         let (mut timers, mut timer_bytes) = (Vec::new(), 0);
         for (name, wish) in wished {
             let timer = wish.map(|(after, message)| {
-                let message = encoded::<A>("a timer's message", &message)?;
+                let encoded = match A::ENCODING {
+                    Encoding::SelfDescribing if settings.limits.is_durable => encode_whole(&message),
+                    encoding => encoding.to_bytes(&message),
+                };
+                let message = Bytes::from(limited("a timer's message", encoded)?);
                 timer_bytes += name.len() + message.len();
                 // A handler that runs again for one message gives its timers the same ids.
                 let id = wide_hash(&[&letter_id.to_le_bytes(), name.as_bytes()]);
@@ -250,15 +288,18 @@ impl<A: Actor> Turn<A> {
             let after =
                 if forgets { Vec::new() } else { (codec.encode)(&actor).map_err(|why| format!("the state {why}"))? };
             let has_changed = !forgets && after != *before;
-            let is_written = has_changed || forgets || !timers.is_empty() || running.has_idempotency_key;
+            let is_written = has_changed || forgets || !timers.is_empty() || running.fingerprint.is_some();
             let bytes = after.len() + answer.len() + timer_bytes;
             if is_written && bytes > CHANGE_BYTES_MAX {
                 return Err(format!(
                     "state, answer and timers have {bytes} bytes, and the limit is {CHANGE_BYTES_MAX}: use more keys"
                 ));
             }
-            let is_first = !running.is_stored && (has_changed || timer_bytes > 0);
-            if running.is_over_budget && (is_first || after.len() > before.len()) {
+            let is_first = !running.is_stored && has_changed;
+            let (old_bytes, new_bytes) = if running.is_stored { (before.len(), after.len()) } else { (0, 0) };
+            if let Some((added, freed)) = running.over_budget.as_ref().map(|it| it.balance(&timers, forgets))
+                && (is_first || added + new_bytes > freed + old_bytes)
+            {
                 return Err(BUDGET_USED.into());
             }
             state = has_changed.then(|| Bytes::from(after));
@@ -266,11 +307,11 @@ impl<A: Actor> Turn<A> {
         (self.state, self.saved) = match forgets {
             true => (State::New, None),
             false => (
-                State::Live { actor, is_stored: running.is_stored || state.is_some() },
+                State::Live { actor, is_stored: running.is_stored || state.is_some(), saved: None },
                 state.clone().or(self.saved.take()),
             ),
         };
-        Ok(Handled { outcome: Outcome::Done(answer), state, forgets, timers })
+        Ok(Handled { outcome: Outcome::Done(answer), state, forgets, timers, fingerprint: running.fingerprint })
     }
 
     /// Returns to the state before the message, as far as it is stored.
@@ -288,17 +329,14 @@ pub(super) fn to_body<A: Actor>(
     what: &str,
     value: &(impl serde::Serialize + serde::de::DeserializeOwned),
 ) -> Result<Vec<u8>, String> {
-    match A::ENCODING.to_bytes(value).map_err(|why| format!("{what} {why}"))? {
+    limited(what, A::ENCODING.to_bytes(value))
+}
+
+fn limited(what: &str, encoded: Result<Vec<u8>, EncodingError>) -> Result<Vec<u8>, String> {
+    match encoded.map_err(|why| format!("{what} {why}"))? {
         bytes if bytes.len() <= BODY_BYTES_MAX => Ok(bytes),
         bytes => Err(format!("{what} has {} bytes, and the limit is {BODY_BYTES_MAX}", bytes.len())),
     }
-}
-
-fn encoded<A: Actor>(
-    what: &str,
-    value: &(impl serde::Serialize + serde::de::DeserializeOwned),
-) -> Result<Bytes, String> {
-    to_body::<A>(what, value).map(Bytes::from)
 }
 
 fn guarded<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {

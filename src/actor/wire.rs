@@ -1,8 +1,9 @@
 //! The messages between a sender and an owner.
 //!
 //! A message of the link is a [`Batch`], whose body holds records in postcard. Each request gets exactly one response,
-//! unless one of the two incarnations ends.
+//! unless one of the two incarnations ends, or an echo shows that its call has ended.
 
+use super::holds::Hold;
 use nodewright::Bytes;
 use nodewright::id::Incarnation;
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,16 @@ pub enum Batch {
     /// Pairs of a [`RequestHead`] and its key and message.
     Requests,
     Responses,
+    /// From level 3 on: as `Requests`, each followed by a list of [`Hold`]. Their sender answers a probe.
+    HeldRequests,
+    /// Asks a sender for an echo. It has no body.
+    Probe,
+    /// One record of [`OpenCalls`].
+    Echo,
 }
+
+/// The open calls that [may have a twin](RequestHead::may_have_twin), by shard and number, with their remaining milliseconds.
+pub(super) type OpenCalls = BTreeMap<(u16, u64), u32>;
 
 /// Names one attempt of a call. A sender numbers its calls in each shard.
 #[derive(Serialize, Deserialize, Clone, Copy)]
@@ -38,6 +48,13 @@ pub struct RequestHead {
     /// An earlier owner may have handled the call.
     pub is_repeat: bool,
     pub idempotency_key: Option<u128>,
+}
+
+impl RequestHead {
+    /// Returns whether another request may stand for the same message.
+    pub(super) fn may_have_twin(&self) -> bool {
+        self.is_repeat || self.idempotency_key.is_some()
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -84,8 +101,23 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    pub(super) fn request(&mut self, to: Incarnation, head: &RequestHead, key: &str, message: &[u8]) {
-        self.put(to, &(head, key, Raw(message)));
+    /// With `holds`, the record is one of [`Batch::HeldRequests`].
+    pub(super) fn request(
+        &mut self,
+        to: Incarnation,
+        head: &RequestHead,
+        key: &str,
+        message: &[u8],
+        holds: Option<&[Hold]>,
+    ) {
+        match holds {
+            Some(holds) => self.put(to, &(head, key, Raw(message), holds)),
+            None => self.put(to, &(head, key, Raw(message))),
+        }
+    }
+
+    pub(super) fn echo(&mut self, to: Incarnation, calls: &OpenCalls) {
+        self.put(to, calls);
     }
 
     pub(super) fn respond(&mut self, to: Incarnation, ticket: Ticket, outcome: Outcome) {

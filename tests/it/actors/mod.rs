@@ -1,6 +1,7 @@
 //! Actors by key: in the simulator, and on threads where handlers block or programs are replaced.
 
 mod on_threads;
+mod payments;
 mod simulated;
 
 use nodewright::actor::{Actor, ActorContext, Actors};

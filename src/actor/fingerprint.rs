@@ -1,0 +1,32 @@
+//! Tells whether a message is the one for which an idempotency key was used. Fingerprints are stored, so they never change.
+
+use super::definition::Actor;
+use super::wire::{hash, mix};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+const VALUE_BITS: u64 = u32::MAX as u64;
+
+/// One half stands for the value, because equal hash maps have different bytes. The other half stands for the bytes,
+/// because a later program may decode them to a value with more fields.
+pub(super) fn of(bytes: &[u8], value: &impl serde::Serialize) -> u64 {
+    let of_bytes = hash(bytes);
+    let of_value = nodewright::machine::fingerprint(value).map_or(of_bytes, mix);
+    (of_bytes & !VALUE_BITS) | (of_value & VALUE_BITS)
+}
+
+/// The only fingerprint that all nodes of level 2 know. It ignores the order of the bytes.
+pub(super) fn of_level_2(bytes: &[u8]) -> u64 {
+    bytes.iter().fold(0, |sum, byte| sum.wrapping_add(mix(u64::from(*byte) + 1)))
+}
+
+/// Returns whether a fingerprint of either kind is that of the message `bytes`.
+pub(super) fn fits<A: Actor>(fingerprint: u64, bytes: &[u8]) -> bool {
+    let has_equal_value = || {
+        A::ENCODING
+            .from_bytes::<A::Message>(bytes)
+            .is_ok_and(|value| (fingerprint ^ of(bytes, &value)) & VALUE_BITS == 0)
+    };
+    (fingerprint ^ hash(bytes)) & !VALUE_BITS == 0
+        || fingerprint == of_level_2(bytes)
+        || catch_unwind(AssertUnwindSafe(has_equal_value)).unwrap_or(false)
+}

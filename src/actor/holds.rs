@@ -1,0 +1,123 @@
+//! Keeps the idempotency keys of a handler's calls while that handler can run again. This is replicated state, so no
+//! rule here may ever change.
+//!
+//! A key is *held* by each type of actors in the chain of handlers that has led to its call. A hold ages in *rounds*. A
+//! round is a minute or more, and ends only while its holder has hosts. The hold of a timer that is still stored begins
+//! anew. So no outage and no clock ends a hold.
+
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The first round may be nearly over. The other ten outlast each call that a former run of the handler has left open.
+const ROUNDS: u64 = 11;
+/// Counted for each hold.
+pub(super) const HOLD_BYTES: u64 = 48;
+
+/// An idempotency key, with the hash of the actor's key.
+pub(super) type ScopedKey = (u64, u128);
+
+/// One reason why a call may come again.
+#[derive(Serialize, Deserialize, Clone, Copy)]
+pub struct Hold {
+    /// The hash of the name of the type whose handler may run again.
+    pub holder: u64,
+    /// The low half of the id of that handler's timer.
+    pub timer: Option<u64>,
+    /// How long the sender of that handler's message may still repeat it.
+    pub minutes: u8,
+}
+
+/// A round that is about to end.
+#[derive(Serialize, Deserialize, Clone)]
+pub struct Round {
+    pub holder: u64,
+    pub number: u64,
+    /// The timers whose holds would end with this round, and that may still be stored.
+    pub timers: BTreeSet<u64>,
+}
+
+/// Leaves the timers out, because recordings show each event.
+impl std::fmt::Debug for Round {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "round {} of {:x} with {} timers", self.number, self.holder, self.timers.len())
+    }
+}
+
+/// A holder stays when it has no keys, so that the number of a round never returns.
+#[derive(Serialize, Deserialize, Default)]
+pub(super) struct Holds(BTreeMap<u64, Holder>);
+
+#[derive(Serialize, Deserialize, Default)]
+struct Holder {
+    round: u64,
+    /// For each key and timer, the last round of the hold.
+    keys: BTreeMap<(ScopedKey, Option<u64>), u64>,
+}
+
+impl Holds {
+    pub(super) fn is_unused(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.0.values().map(|holder| HOLD_BYTES * holder.keys.len() as u64).sum()
+    }
+
+    pub(super) fn has(&self, key: ScopedKey) -> bool {
+        self.0.values().any(|holder| holder.keys.range((key, None)..=(key, Some(u64::MAX))).next().is_some())
+    }
+
+    /// Lists the holders that have keys, each with the number of its present round.
+    pub(super) fn rounds(&self) -> Vec<(u64, u64)> {
+        self.0.iter().filter(|(_, it)| !it.keys.is_empty()).map(|(holder, it)| (*holder, it.round)).collect()
+    }
+
+    /// Returns a round, unless it is over.
+    pub(super) fn round(&self, holder: u64, number: u64) -> Option<Round> {
+        let keys = &self.0.get(&holder).filter(|it| it.round == number)?.keys;
+        let timers = keys.iter().filter(|(_, last)| **last <= number).filter_map(|((_, timer), _)| *timer).collect();
+        Some(Round { holder, number, timers })
+    }
+
+    pub(super) fn add(&mut self, key: ScopedKey, hold: Hold) {
+        let holder = self.0.entry(hold.holder).or_default();
+        let last = holder.keys.entry((key, hold.timer)).or_default();
+        *last = (holder.round + ROUNDS - 1 + u64::from(hold.minutes)).max(*last);
+    }
+
+    /// Ends a round, unless it is over. A hold that was added since [`Holds::round`] ends in a later round.
+    pub(super) fn end_round(&mut self, round: &Round) {
+        let Some(holder) = self.0.get_mut(&round.holder).filter(|it| it.round == round.number) else { return };
+        holder.round += 1;
+        holder.keys.retain(|(_, timer), last| {
+            if *last <= round.number && timer.is_some_and(|timer| round.timers.contains(&timer)) {
+                *last = round.number + ROUNDS;
+            }
+            *last > round.number
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_held_until_each_holder_has_let_it_go() {
+        let mut holds = Holds::default();
+        let hold = |holder, timer, minutes| Hold { holder, timer, minutes };
+        let kinds = [hold(1, None, 0), hold(1, None, 3), hold(1, Some(7), 0), hold(1, Some(8), 0), hold(2, None, 0)];
+        (0..).zip(kinds).for_each(|(id, hold)| holds.add((0, id), hold));
+        holds.add((0, 4), kinds[0]);
+        let mut lives = [0; 5];
+        for number in 0..40 {
+            (0..).zip(&mut lives).for_each(|(id, life)| *life += u32::from(holds.has((0, id))));
+            let mut round = holds.round(1, number).expect("the present round");
+            round.timers.retain(|timer| *timer == 7 && number < 25);
+            // Several nodes may propose the same end.
+            holds.end_round(&round);
+            holds.end_round(&round);
+        }
+        assert_eq!((lives, holds.bytes()), ([11, 14, 33, 11, 40], HOLD_BYTES));
+    }
+}

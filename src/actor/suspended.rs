@@ -1,0 +1,153 @@
+//! Continues the handlers that wait. They share one task of the node, so the node's limit of tasks never ends one.
+//!
+//! **Bound.** A live actor has one turn at most, and a turn is among the woken ones at most once.
+
+use super::definition::Actor;
+use super::settings::Actors;
+use super::turn::Turn;
+use nodewright::NodeHandle;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll, Wake, Waker};
+
+/// After so many turns, the task makes way for the other tasks of the node.
+const POLLS_MAX: usize = 64;
+/// After so many new turns, those of shards that have left are ended. Nothing else may ever wake them.
+const PURGE_EVERY: u64 = 1 << 14;
+
+pub(super) struct Suspended<A: Actor> {
+    shared: Arc<Shared<A>>,
+    numbered: u64,
+    has_task: bool,
+}
+
+/// The lock hands turns between the component, the task and the wakers. Nobody holds it while users' code runs.
+struct Shared<A: Actor> {
+    settings: Arc<Actors<A>>,
+    node: NodeHandle,
+    /// Tells the component that turns can be collected.
+    notify: fn(&NodeHandle),
+    queues: Mutex<Queues<A>>,
+}
+
+struct Queues<A: Actor> {
+    /// The numbers of the turns to poll. A new turn comes with its number.
+    woken: VecDeque<(u64, Option<Box<Turn<A>>>)>,
+    ended: VecDeque<Box<Turn<A>>>,
+    /// The waker of the task, while that sleeps.
+    task: Option<Waker>,
+    is_closed: bool,
+}
+
+struct TurnWaker<A: Actor> {
+    number: u64,
+    is_woken: AtomicBool,
+    shared: Weak<Shared<A>>,
+}
+
+type Waiting<A> = BTreeMap<u64, (Box<Turn<A>>, Arc<TurnWaker<A>>)>;
+
+impl<A: Actor> Suspended<A> {
+    pub(super) fn new(settings: Arc<Actors<A>>, node: NodeHandle, notify: fn(&NodeHandle)) -> Self {
+        let queues =
+            Mutex::new(Queues { woken: VecDeque::new(), ended: VecDeque::new(), task: None, is_closed: false });
+        Suspended { shared: Arc::new(Shared { settings, node, notify, queues }), numbered: 0, has_task: false }
+    }
+
+    pub(super) fn add(&mut self, turn: Box<Turn<A>>) {
+        self.numbered += 1;
+        self.shared.change(|queues| queues.woken.push_back((self.numbered, Some(turn))));
+    }
+
+    /// Starts the task once a handler needs it. If the node has no room, the handlers wait for a later call.
+    pub(super) fn start(&mut self) {
+        if !self.has_task && self.numbered > 0 {
+            let (shared, mut waiting) = (self.shared.clone(), Waiting::<A>::new());
+            self.has_task =
+                self.shared.node.spawn(std::future::poll_fn(move |cx| shared.run(&mut waiting, cx))).is_ok();
+        }
+    }
+
+    /// Returns the turns whose handlers have ended.
+    pub(super) fn collect(&self) -> VecDeque<Box<Turn<A>>> {
+        if self.has_task { std::mem::take(&mut self.shared.queues().ended) } else { VecDeque::new() }
+    }
+}
+
+/// The handlers end without a result, so their timers stay stored.
+impl<A: Actor> Drop for Suspended<A> {
+    fn drop(&mut self) {
+        self.shared.change(|queues| queues.is_closed = true);
+    }
+}
+
+impl<A: Actor> Shared<A> {
+    fn queues(&self) -> MutexGuard<'_, Queues<A>> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the queues, and wakes the task.
+    fn change(&self, change: impl FnOnce(&mut Queues<A>)) {
+        let mut queues = self.queues();
+        change(&mut queues);
+        let task = queues.task.take();
+        drop(queues);
+        task.into_iter().for_each(Waker::wake);
+    }
+
+    fn run(self: &Arc<Self>, waiting: &mut Waiting<A>, cx: &Context<'_>) -> Poll<()> {
+        for _ in 0..POLLS_MAX {
+            let mut queues = self.queues();
+            if queues.is_closed {
+                return Poll::Ready(());
+            }
+            let Some((number, new)) = queues.woken.pop_front() else {
+                queues.task = Some(cx.waker().clone());
+                return Poll::Pending;
+            };
+            drop(queues);
+            if let Some(turn) = new {
+                let waker = TurnWaker { number, is_woken: AtomicBool::new(true), shared: Arc::downgrade(self) };
+                waiting.insert(number, (turn, Arc::new(waker)));
+                if number.is_multiple_of(PURGE_EVERY) {
+                    let now = self.node.now();
+                    waiting
+                        .values()
+                        .filter(|(turn, _)| !turn.place().2.is_valid(now))
+                        .for_each(|it| it.1.wake_by_ref());
+                }
+            }
+            self.resume(number, waiting);
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    fn resume(&self, number: u64, waiting: &mut Waiting<A>) {
+        let Some((turn, waker)) = waiting.get_mut(&number) else { return };
+        // Before the poll, so that a wake during the poll is not lost.
+        waker.is_woken.swap(false, Ordering::AcqRel);
+        let waker = Waker::from(waker.clone());
+        if turn.poll(&self.settings, &self.node, &mut Context::from_waker(&waker)).is_pending() {
+            return;
+        }
+        let mut queues = self.queues();
+        let is_first = queues.ended.is_empty();
+        queues.ended.extend(waiting.remove(&number).map(|(turn, _)| turn));
+        drop(queues);
+        if is_first {
+            (self.notify)(&self.node);
+        }
+    }
+}
+
+impl<A: Actor> Wake for TurnWaker<A> {
+    fn wake(self: Arc<Self>) {
+        if !self.is_woken.swap(true, Ordering::AcqRel)
+            && let Some(shared) = self.shared.upgrade()
+        {
+            shared.change(|queues| queues.woken.push_back((self.number, None)));
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Frees the ledger from receipts and holds. No step needs a successful call, so a full budget recovers.
+//!
+//! Only the ledger of a holder knows whether a timer is still stored. Each type is on a majority of the voters, so some
+//! node has both types. There, their components talk through events:
+//!
+//! ```text
+//!   the type with the keys --- RoundDue -----> the holder: has it hosts? which of these timers are stored?
+//!   proposes EndRound      <-- RoundChecked --
+//! ```
+
+use super::definition::Actor;
+use super::holds::Round;
+use super::ledger::Usage;
+use super::registry::{ATTEMPT, Command, Registry};
+use super::wire::{hash, mix};
+use nodewright::component::{Context, NetComponent, Time};
+use nodewright::event::Event;
+use nodewright::machine::{Consistency, Propose, Read};
+use std::collections::BTreeMap;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+/// The shortest round of a hold, and the time between two sweeps.
+const MINUTE: Duration = Duration::from_secs(60);
+/// The time between two reports of an idle sender's floors, while the budget has room.
+const SETTLE_EVERY: Duration = Duration::from_secs(5);
+/// More stored timers would not fit into a command. Their round goes on until some have finished.
+const TIMERS_MAX: usize = 100_000;
+
+/// An event: the type of this name wants to end a round.
+#[derive(Debug)]
+pub(super) struct RoundDue(&'static str, Round);
+
+/// An event: the holder agrees, and has left only its stored timers in the round.
+#[derive(Debug)]
+pub(super) struct RoundChecked(&'static str, Round);
+
+impl Event for RoundDue {
+    const NAME: &'static str = "actor_round_due";
+}
+
+impl Event for RoundChecked {
+    const NAME: &'static str = "actor_round_checked";
+}
+
+/// The outcome of a call to the log, for [`Upkeep::resume`]. What has failed is due again later.
+pub(super) enum Chore {
+    Due(Option<RoundDue>),
+    Checked(Option<RoundChecked>),
+    Settled(Option<Vec<u64>>),
+}
+
+pub(super) struct Upkeep<A> {
+    /// The ledger's time of the last sweep.
+    sweep: Unchanged,
+    /// The number of each holder's round.
+    rounds: BTreeMap<u64, Unchanged>,
+    /// This node's floors, as the ledger has them.
+    settled: Vec<u64>,
+    /// `None` while a report is open.
+    settled_at: Option<Time>,
+    actor: PhantomData<fn(A)>,
+}
+
+/// A number in the ledger, and since when this node sees it.
+#[derive(Default)]
+struct Unchanged(Option<(u64, Time)>);
+
+impl Unchanged {
+    /// Returns `true` once for each minute in which the number has stayed the same.
+    fn is_due<C: NetComponent>(&mut self, number: u64, cx: &Context<'_, C>) -> bool {
+        // The nodes wait for different times, so that mostly one of them acts.
+        let wait = MINUTE + Duration::from_millis(mix(cx.me().node.0 ^ number) % 3000);
+        let since = self.0.filter(|seen| seen.0 == number).map_or(cx.now(), |seen| seen.1);
+        let is_due = cx.now().since(since) > wait;
+        self.0 = Some((number, if is_due { cx.now() } else { since }));
+        is_due
+    }
+}
+
+impl<A: Actor> Upkeep<A> {
+    pub(super) fn new() -> Self {
+        let (sweep, rounds, settled) = Default::default();
+        Upkeep { sweep, rounds, settled, settled_at: Some(Time::ZERO), actor: PhantomData }
+    }
+
+    /// Lets receipts expire if nothing was stored for a minute, all of which this node has `wanted` that.
+    pub(super) fn sweep<C: NetComponent>(&mut self, usage: &Usage, wanted: bool, level: u8, cx: &mut Context<'_, C>) {
+        if !wanted || !usage.has_receipts {
+            self.sweep = Unchanged::default();
+        } else if self.sweep.is_due(usage.expired_at_ms, cx) {
+            cx.call_and_forget(Propose::<Registry<A>>::new(&Command::storing(Vec::new(), level)), cx.now() + ATTEMPT);
+        }
+    }
+
+    /// Reports this node's floors, below which the ledger needs no receipts. A call carries only the floor before it.
+    pub(super) fn settle<C: NetComponent<Signal: From<Chore>>>(
+        &mut self,
+        floors: impl Iterator<Item = u64>,
+        is_urgent: bool,
+        cx: &mut Context<'_, C>,
+    ) {
+        if !self.settled_at.is_some_and(|at| is_urgent || cx.now().since(at) >= SETTLE_EVERY) {
+            return;
+        }
+        let all: Vec<u64> = floors.collect();
+        let has_risen =
+            |(shard, floor): &(u16, u64)| *floor > self.settled.get(usize::from(*shard)).map_or(0, |it| *it);
+        let floors: Vec<(u16, u64)> = (0..).zip(all.iter().copied()).filter(has_risen).collect();
+        self.settled_at = floors.is_empty().then_some(cx.now());
+        if !floors.is_empty() {
+            let propose = Propose::<Registry<A>>::new(&Command::Settle { sender: cx.me(), floors });
+            cx.call(propose, cx.now() + ATTEMPT, move |done| Chore::Settled(done.is_ok().then_some(all)).into());
+        }
+    }
+
+    /// Begins to end the rounds that have lasted a minute.
+    pub(super) fn age_holds<C: NetComponent<Signal: From<Chore>>>(&mut self, usage: &Usage, cx: &mut Context<'_, C>) {
+        for &(holder, number) in &usage.rounds {
+            if self.rounds.entry(holder).or_default().is_due(number, cx) {
+                let read = move |it: &Registry<A>| Some(RoundDue(A::NAME, it.ledger().holds().round(holder, number)?));
+                let read = Read::new(Consistency::Stale, read);
+                cx.call(read, cx.now() + ATTEMPT, |due| Chore::Due(due.ok().flatten()).into());
+            }
+        }
+    }
+
+    /// Checks a round, if these actors are its holder. Call this only while they have hosts.
+    pub(super) fn check<C: NetComponent<Signal: From<Chore>>>(&self, due: &RoundDue, cx: &mut Context<'_, C>) {
+        if due.1.holder != hash(A::NAME.as_bytes()) {
+            return;
+        }
+        let (asker, mut round) = (due.0, due.1.clone());
+        // A timer runs only after it is stored. So a replica that knows its hold knows the timer, or its end.
+        let read = Read::new(Consistency::Stale, move |it: &Registry<A>| {
+            round.timers = it.ledger().stored_timers(&round.timers);
+            RoundChecked(asker, round)
+        });
+        cx.call(read, cx.now() + ATTEMPT, |checked| Chore::Checked(checked.ok()).into());
+    }
+
+    /// Ends a round, if these actors have asked for it.
+    pub(super) fn end_round<C: NetComponent>(
+        &self,
+        RoundChecked(asker, round): &RoundChecked,
+        cx: &mut Context<'_, C>,
+    ) {
+        if *asker == A::NAME && round.timers.len() <= TIMERS_MAX {
+            cx.call_and_forget(Propose::<Registry<A>>::new(&Command::EndRound(round.clone())), cx.now() + ATTEMPT);
+        }
+    }
+
+    pub(super) fn resume<C: NetComponent>(&mut self, chore: Chore, cx: &mut Context<'_, C>) {
+        match chore {
+            Chore::Due(due) => due.into_iter().for_each(|due| cx.publish(due)),
+            Chore::Checked(checked) => checked.into_iter().for_each(|checked| cx.publish(checked)),
+            Chore::Settled(floors) => (self.settled, self.settled_at) = (floors.unwrap_or_default(), Some(cx.now())),
+        }
+    }
+}

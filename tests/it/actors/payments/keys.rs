@@ -1,0 +1,120 @@
+use super::Step::*;
+use super::*;
+use nodewright::actor::Mutant;
+use nodewright::error::Effect;
+
+/// The first node hosts payers and brokers, and the second the shop. Only two nodes know each type.
+fn market(seed: u64, mutant: Option<Mutant>) -> (World, [NodeIndex; 3]) {
+    cluster(seed, |at, node| {
+        if at != 1 {
+            node.has_actors::<Payer>(accounts().hosts(at == 0)).has_actors::<Broker>(accounts().hosts(at == 0));
+        }
+        if at != 2 {
+            node.has_actors::<Shop>(accounts().hosts(at == 1).planted(mutant));
+        }
+        node
+    })
+}
+
+#[test]
+fn the_key_of_a_handler_outlasts_the_outage_of_its_host() {
+    let ways = [
+        (vec![Later(0, vec![Pay, Sleep(2)])], Some(Mutant::KeysNotHeld), 200),
+        (vec![Later(0, vec![Pay, Sleep(2)])], None, 100),
+        (vec![Later(0, vec![PayInTask, Sleep(2)])], None, 100),
+        (vec![Later(0, vec![AskBroker(vec![Pay, Sleep(2)])])], None, 100),
+        (vec![Pay, Sleep(2)], None, 100),
+    ];
+    for (seed, (steps, mutant, sum)) in (0..).zip(ways) {
+        let (mut world, [host, shop, caller]) = market(seed, mutant);
+        begin(&mut world, caller, Some(7), steps.clone());
+        world.run_for(SECOND);
+        assert_eq!(ask::<Shop>(&mut world, shop, vec![]), Ok(100));
+        world.crash(host);
+        pass_minutes(&mut world, 20);
+        world.restart(host, true);
+        assert_eq!(ask_once::<Payer>(&mut world, caller, 7, steps.clone()), Ok(0));
+        world.run_for(5 * SECOND);
+        assert_eq!(ask::<Shop>(&mut world, shop, vec![]), Ok(sum), "{steps:?}");
+    }
+}
+
+#[test]
+fn the_key_of_a_timer_lives_while_the_timer_is_stored_and_then_ends() {
+    let fails = vec![Pay, PanicIfBroken];
+    for (seed, steps) in SEEDS.into_iter().zip([fails.clone(), vec![AskBroker(fails), PanicIfBroken]]) {
+        let (mut world, [host, shop, _]) = market(seed, None);
+        IS_BROKEN.set(true);
+        ask::<Payer>(&mut world, host, vec![Later(0, steps)]).unwrap();
+        // The last pause between two attempts is longer than the life of a key.
+        pass_minutes(&mut world, 45);
+        IS_BROKEN.set(false);
+        [host, shop].into_iter().for_each(|node| restart(&mut world, node));
+        world.run_for(8 * SECOND);
+        assert_eq!(ask::<Shop>(&mut world, shop, vec![]), Ok(100));
+        assert!(gauges::<Shop>(&mut world, shop).get("stored_bytes") > Some(200));
+        pass_minutes(&mut world, 16);
+        assert!(gauges::<Shop>(&mut world, shop).get("stored_bytes") < Some(130), "only the state is left");
+    }
+}
+
+#[test]
+fn a_handler_that_runs_again_too_slowly_gets_an_error() {
+    for seed in SEEDS {
+        let (mut world, [host, shop, caller]) = market(seed, None);
+        begin(&mut world, caller, None, vec![SleepIfBroken(900), Pay, Sleep(2)]);
+        world.run_for(SECOND);
+        IS_BROKEN.set(true);
+        restart(&mut world, host);
+        world.run_for(5 * SECOND);
+        pass_minutes(&mut world, 16);
+        assert_eq!((ask::<Payer>(&mut world, host, vec![]), ask::<Shop>(&mut world, shop, vec![])), (Ok(1), Ok(100)));
+    }
+}
+
+#[test]
+fn a_request_that_has_waited_in_a_cut_link_has_no_second_effect() {
+    for (seed, mutant, sum) in [(1, Some(Mutant::OldRequestsPass), 201), (1, None, 101), (2, None, 101)] {
+        let (mut world, [host, _, cut]) =
+            cluster(seed, |at, node| node.has_actors::<Payer>(accounts().hosts(at == 0).planted(mutant)));
+        ask_once::<Payer>(&mut world, cut, 1, vec![Add(1)]).unwrap();
+        world.partition(&[cut]);
+        begin(&mut world, cut, Some(7), vec![Add(100)]);
+        assert_eq!(ask_once::<Payer>(&mut world, host, 7, vec![Add(100)]), Ok(101));
+        pass_minutes(&mut world, 13);
+        world.heal();
+        assert_eq!(ask_once::<Payer>(&mut world, cut, 8, vec![]), Ok(sum));
+    }
+}
+
+#[test]
+fn a_used_key_answers_only_an_equal_message() {
+    let set = || vec![AddAll((0..40).collect())];
+    for (seed, level) in SEEDS.into_iter().zip([2, 3]) {
+        let (mut world, [node]) = cluster(seed, |_, node| node.highest_level(level).has_actors::<Payer>(accounts()));
+        for has_restarted in [false, true] {
+            assert_eq!(ask_once::<Payer>(&mut world, node, 1, vec![Add(0x0102), Add(3)]), Ok(261));
+            (0..2).for_each(|_| assert_eq!(ask_once::<Payer>(&mut world, node, 2, set()), Ok(1041)));
+            for swapped in [vec![Add(0x0201), Add(3)], vec![Add(3), Add(0x0102)]] {
+                let answer = ask_once::<Payer>(&mut world, node, 1, swapped).map_err(|error| error.effect());
+                // At level 2, the log has the fingerprint that older programs know.
+                assert_eq!(answer, if has_restarted && level == 2 { Ok(261) } else { Err(Effect::NotDone) });
+            }
+            restart(&mut world, node);
+        }
+    }
+}
+
+#[test]
+fn the_crash_of_the_last_host_is_reported() {
+    for seed in SEEDS {
+        let (mut world, [host, other, _]) =
+            cluster(seed, |at, node| node.has_actors::<Payer>(accounts().hosts(at == 0).lease(2 * SECOND)));
+        world.crash(host);
+        world.run_for(8 * SECOND);
+        assert!(gauges::<Payer>(&mut world, other).warning.is_some_and(|it| it.contains("no node hosts")));
+        world.restart(host, true);
+        assert_eq!(ask::<Payer>(&mut world, other, vec![]), Ok(0));
+        assert_eq!(gauges::<Payer>(&mut world, other).warning, None);
+    }
+}

@@ -1,0 +1,77 @@
+use super::Step::*;
+use super::*;
+use nodewright::actor::{Mutant, TimerFailed};
+
+#[test]
+fn a_timer_runs_only_when_it_and_the_state_before_it_are_stored() {
+    let timer = || vec![Later(1, vec![ActOutside])];
+    for mutant in [None, Some(Mutant::TimersUnstored)] {
+        for (seed, (stored, unstored)) in SEEDS.into_iter().zip([(vec![], timer()), (timer(), vec![Add(5)])]) {
+            let (mut world, [host, _, _]) =
+                cluster(seed, |at, node| node.has_actors::<Payer>(accounts().hosts(at == 0).planted(mutant)));
+            ask::<Payer>(&mut world, host, stored).unwrap();
+            world.partition(&[host]);
+            begin(&mut world, host, None, unstored);
+            world.run_for(2 * SECOND);
+            assert_eq!(OUTSIDE.with_borrow(Vec::len), usize::from(mutant.is_some()));
+            world.heal();
+            assert!(world.run_until(|_| OUTSIDE.with_borrow(Vec::len) == 1, T));
+        }
+    }
+}
+
+#[test]
+fn waiting_handlers_need_room_for_one_task_and_wait_for_it() {
+    for seed in SEEDS {
+        let (mut world, [node]) = cluster(seed, |_, node| node.has_actors::<Payer>(accounts()));
+        let handle = world.handle(node);
+        handle.spawn(handle.sleep(5 * SECOND)).unwrap();
+        while handle.spawn(std::future::pending()).is_ok() {}
+        for key in 0..200 {
+            let steps = vec![Later(1, vec![Sleep(10), ActOutside])];
+            world.block_on(handle.actors::<Payer>().tell_async(&key.to_string(), steps, T)).unwrap();
+        }
+        world.run_for(13 * SECOND);
+        assert_eq!((OUTSIDE.take().len(), world.events::<TimerFailed>(node).count()), (200, 0));
+    }
+}
+
+#[test]
+#[ignore = "takes a minute without optimisation"]
+fn more_timers_than_a_node_has_tasks_fall_due_together() {
+    let mut world = World::new(1);
+    let stack = Node::new("alpha", 0, 1).has_replicated_log("data").has_actors::<Payer>(accounts()).stack();
+    let node = world.add_node("alpha", stack.unwrap());
+    let payers = world.handle(node).actors::<Payer>();
+    world.block_on(async {
+        for key in 0..70_000 {
+            payers.tell_async(&key.to_string(), vec![Later(600, vec![Sleep(10), ActOutside])], T).await.unwrap();
+        }
+        payers.flush_async(T).await.unwrap();
+    });
+    world.stop(node);
+    world.run_for(700 * SECOND);
+    world.restart(node, true);
+    world.run_for(T);
+    assert_eq!(OUTSIDE.take().len(), 70_000);
+}
+
+#[test]
+fn a_timer_that_fails_is_kept_reported_and_repeated_with_its_id() {
+    for (seed, (step, cause)) in SEEDS.into_iter().zip([(PanicIfBroken, "my bug"), (OverflowIfBroken, "the limit")]) {
+        let (mut world, [node]) = cluster(seed, |_, node| node.has_actors::<Payer>(accounts()));
+        IS_BROKEN.set(true);
+        ask::<Payer>(&mut world, node, vec![Later(0, vec![ActOutside, Add(1), step])]).unwrap();
+        world.run_for(3 * SECOND);
+        assert!(gauges::<Payer>(&mut world, node).warning.is_some_and(|it| it.contains("timers fail")));
+        let failures = world.events::<TimerFailed>(node).filter(|it| it.2.why.contains(cause));
+        assert_eq!(failures.map(|it| it.2.retry_after.unwrap().as_secs()).collect::<Vec<_>>(), [1, 2, 4]);
+        restart(&mut world, node);
+        assert!(world.run_until(|_| OUTSIDE.with_borrow(Vec::len) == 4, T));
+        IS_BROKEN.set(false);
+        world.run_for(5 * SECOND);
+        assert_eq!((ask::<Payer>(&mut world, node, vec![]), gauges::<Payer>(&mut world, node).warning), (Ok(1), None));
+        let acts = OUTSIDE.take();
+        assert_eq!(acts, [acts[0]; 5]);
+    }
+}
