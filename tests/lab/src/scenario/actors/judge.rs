@@ -16,8 +16,9 @@ pub(super) const ORDER: &str = "order of a sender";
 pub(super) const TIMERS: &str = "timers fire";
 pub(super) const NOT_EARLY: &str = "no timer is early";
 pub(super) const ENDS: &str = "every call ends";
+pub(super) const PAID_ONCE: &str = "one effect outside";
 
-fn check(holds: bool, property: &'static str, what: impl FnOnce() -> String) -> Result<(), Violation> {
+pub(super) fn check(holds: bool, property: &'static str, what: impl FnOnce() -> String) -> Result<(), Violation> {
     if holds { Ok(()) } else { Err(Violation::new(property, what())) }
 }
 

@@ -1,13 +1,16 @@
 //! Durable actors under all faults, while nodes come and go. Each actor is a list that only grows, so its final state
-//! is the order in which all calls took effect.
+//! is the order in which all calls took effect. Bills, a second type, follow the guide's recipes for effects of a handler.
 
+mod bill;
 mod judge;
+mod payments;
 mod tab;
 mod users;
 
 use super::stacks::{NAMES, chosen, millis};
 use super::{Goal, PlantedBug, Scenario, chaos};
-use judge::{DURABLE, ENDS, LINEARIZABLE, NOT_EARLY, ONCE, ORDER, TIMERS};
+use bill::Bill;
+use judge::{DURABLE, ENDS, LINEARIZABLE, NOT_EARLY, ONCE, ORDER, PAID_ONCE, TIMERS};
 use nodewright::Node;
 use nodewright::actor::{Actors, Mutant};
 use nodewright::component::ComponentStack;
@@ -15,6 +18,7 @@ use nodewright::invariants;
 use nodewright::protocol::replicated_log::RemoveMember;
 use nodewright::sim::check::Violation;
 use nodewright::sim::{EventCounts, FaultClass, NodeIndex, RunResult, Setup, World};
+use payments::Payments;
 use std::ops::RangeInclusive;
 use std::task::Poll;
 use std::time::Duration;
@@ -29,7 +33,9 @@ pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
 struct ActorsScenario;
 
 const OUTAGES: &[FaultClass] = &[FaultClass::Crash, FaultClass::Partition];
-const GOALS: [Goal; 12] = [
+const GOALS: [Goal; 14] = [
+    Goal { what: "bills paid", by: &[] },
+    Goal { what: "long outages", by: OUTAGES },
     Goal { what: "changes answered", by: &[] },
     Goal { what: "reads answered", by: &[] },
     Goal { what: "relayed", by: &[] },
@@ -48,7 +54,7 @@ const fn bug(name: &'static str, property: &'static str, about: &'static str) ->
     PlantedBug { name, property, about }
 }
 
-const MUTANTS: [(PlantedBug, Mutant); 10] = [
+const MUTANTS: [(PlantedBug, Mutant); 13] = [
     (bug("answers-early", DURABLE, "the answer leaves before the state is stored"), Mutant::AnswersEarly),
     (bug("outcomes-forgotten", ONCE, "a new owner handles a repeated call again"), Mutant::OutcomesForgotten),
     (bug("keys-forgotten", ONCE, "a new owner does not know the idempotency keys"), Mutant::KeysForgotten),
@@ -59,6 +65,9 @@ const MUTANTS: [(PlantedBug, Mutant); 10] = [
     (bug("reads-trust-lease", LINEARIZABLE, "a former owner answers from its old state"), Mutant::ReadsTrustLease),
     (bug("timers-early", NOT_EARLY, "a timer fires too early after a move"), Mutant::TimersEarly),
     (bug("turns-overlap", invariants::ONE_TURN, "a message for a busy actor starts a turn"), Mutant::TurnsOverlap),
+    (bug("timers-unstored", PAID_ONCE, "a timer runs before it is stored"), Mutant::TimersUnstored),
+    (bug("failed-timers-dropped", TIMERS, "a failure deletes a timer"), Mutant::FailedTimersDropped),
+    (bug("keys-not-held", ONCE, "a key expires while its handler can run again"), Mutant::KeysNotHeld),
 ];
 
 const PLANTED: [PlantedBug; MUTANTS.len()] = super::bugs_of(&MUTANTS);
@@ -97,6 +106,10 @@ impl Scenario for ActorsScenario {
         let mut run = ActorsRun::new(setup, chosen(&MUTANTS, planted));
         run.chaos();
         let result = run.finish().and_then(|lists| judge::judge(run.users.calls(), &lists, &mut run.counts));
+        let result = result.and_then(|()| {
+            run.payments.outage(&mut run.world, setup, &mut run.counts);
+            run.payments.judge(&mut run.world, &mut run.counts)
+        });
         let mut outcome = RunResult::from((run.world, result));
         outcome.counts.append(&mut run.counts);
         outcome
@@ -108,6 +121,7 @@ struct ActorsRun<'a> {
     world: World,
     mutant: Option<Mutant>,
     users: Users,
+    payments: Payments,
     counts: EventCounts,
     /// The node that hands its shards over.
     leaving: Option<(NodeIndex, Awaited<()>)>,
@@ -122,7 +136,17 @@ impl<'a> ActorsRun<'a> {
         let (mut world, users, counts) =
             (World::with_separate_randomness(setup.seed), Users::default(), EventCounts::new());
         let has_jumps = setup.faults.has(FaultClass::Jump) && world.rng().u32(0..3) > 0;
-        let mut run = ActorsRun { setup, world, mutant, users, counts, leaving: None, away: Vec::new(), has_jumps };
+        let mut run = ActorsRun {
+            setup,
+            world,
+            mutant,
+            users,
+            payments: Payments::new(),
+            counts,
+            leaving: None,
+            away: Vec::new(),
+            has_jumps,
+        };
         for name in &NAMES[..FOUNDERS] {
             let stack = run.stack(name);
             run.world.add_node(name, stack);
@@ -142,7 +166,9 @@ impl<'a> ActorsRun<'a> {
         let actors = actors.rest_after(millis([100, 60_000][rng.usize(0..2)])).live([2, 1000, 1000][rng.usize(0..3)]);
         let mut node = Node::new(name, 0, NAMES.len());
         node.has_replicated_log("data").small_snapshots().has_actors(actors.mailbox([3, 1024][rng.usize(0..2)]));
-        node.stack().expect("the settings are right")
+        let hosts_bills = name == NAMES[payments::HOST.0] || (name == NAMES[1] && rng.bool());
+        let bills = Actors::new(|_| Bill::default()).durable().shards(2).lease(millis(2000)).planted(self.mutant);
+        node.has_actors(bills.hosts(hosts_bills)).stack().expect("the settings are right")
     }
 
     fn count(&mut self, what: &'static str) {
@@ -170,6 +196,7 @@ impl<'a> ActorsRun<'a> {
             }
             self.come_and_go();
             self.users.act(&mut self.world, &mut self.counts);
+            self.payments.act(&mut self.world);
             self.wait(1);
         }
     }
