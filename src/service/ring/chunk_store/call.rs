@@ -115,8 +115,13 @@ pub struct PartInfo {
     pub bytes: u64,
     /// The hashes of its blocks.
     pub sums: Vec<Hash>,
-    /// The time of the last scrub, in milliseconds since 1970.
+    /// The time of the last scrub, in milliseconds since 1970; or [`PartInfo::UNREADABLE`].
     pub checked_ms: Option<u64>,
+}
+
+impl PartInfo {
+    /// The last read of the chunk has failed. A download may still try it. Version 0.2.0 decodes no further field.
+    pub const UNREADABLE: Option<u64> = Some(0);
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -182,8 +187,9 @@ pub struct Held {
     pub id: PartId,
     /// Why the chunk is here; `None` for a file whose record is lost.
     pub record: Option<ChunkRecord>,
-    /// Whether the chunk is complete and recorded.
+    /// Whether the chunk is complete and recorded, and has not failed its last read.
     pub is_whole: bool,
+    pub is_unreadable: bool,
     pub mark: Mark,
     /// The time of the last scrub, in milliseconds since 1970. A restart may forget it for a small chunk.
     pub checked_ms: Option<u64>,
@@ -241,6 +247,25 @@ pub enum Tidy {
     Begin,
     /// Visible names that no push has claimed since the start are removed.
     End,
+}
+
+/// Returns the faults of the disk, and the pushes that have lost a chunk or a label since the last call.
+#[derive(Clone, Copy, Debug)]
+pub struct TakeDamage {
+    /// Whether the node has all copies that the catalog gives it. Then it needs nothing from an unreadable pack.
+    pub is_complete: bool,
+}
+
+/// The faults of a disk.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Damage {
+    /// The number of chunks whose last read has failed.
+    pub unreadable: u64,
+    /// Both count from the start of the node.
+    pub read_errors: u64,
+    pub lost_packs: u64,
+    /// Set until all copies are repaired.
+    pub warning: Option<String>,
 }
 
 /// Damages one byte of the n-th chunk, for tests. Returns whether there is such a chunk.

@@ -1,21 +1,17 @@
-//! Frees the space of deleted records: reads the emptiest pack, so that the shelf can copy the rest and delete it.
+//! Frees the space of deleted records: reads the emptiest pack, so that the shelf can copy the rest and delete it. A pack
+//! that has failed a read goes the same way, which finds all its bad records.
 
 use super::disk::{Effects, Waiter};
-use super::packs::pack_path;
-use super::record::scan;
+use super::pack_reader::PackReader;
 use super::shelf::Shelf;
-use crate::component::DiskOp;
 use bytes::Bytes;
-use std::io;
-
-/// Bytes of one read. Other operations of the node's disk wait for it.
-const READ_BYTES: u64 = 1 << 20;
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
 
 /// See the module.
 #[derive(Default)]
 pub(super) struct Compaction {
-    /// The pack that is being read, and its bytes so far.
-    reading: Option<(u32, Vec<u8>)>,
+    reading: Option<PackReader>,
 }
 
 impl Compaction {
@@ -25,23 +21,34 @@ impl Compaction {
             && !shelf.is_compacting()
             && let Some((pack, bytes)) = shelf.packs().worth_compacting()
         {
-            self.read(pack, Vec::with_capacity(bytes as usize), effects);
+            self.read(PackReader::new(pack, bytes), effects);
         }
     }
 
-    fn read(&mut self, pack: u32, bytes: Vec<u8>, effects: &mut Effects) {
-        let read = DiskOp::Read { name: pack_path(pack), offset: bytes.len() as u64, bytes: READ_BYTES };
-        effects.disk(read, Waiter::Compaction);
-        self.reading = Some((pack, bytes));
+    fn read(&mut self, reader: PackReader, effects: &mut Effects) {
+        effects.disk(reader.next_read(), Waiter::Compaction);
+        self.reading = Some(reader);
     }
 
-    /// After an error, the pack stays until the next attempt.
     pub(super) fn disk_done(&mut self, result: io::Result<Bytes>, shelf: &mut Shelf, effects: &mut Effects) {
-        let (Some((pack, mut bytes)), Ok(more)) = (self.reading.take(), result) else { return };
-        bytes.extend_from_slice(&more);
-        if more.len() as u64 == READ_BYTES {
-            return self.read(pack, bytes, effects);
+        let Some(mut reader) = self.reading.take() else { return };
+        let pack = reader.pack();
+        match reader.take(result) {
+            Ok(false) => self.read(reader, effects),
+            Ok(true) => {
+                let read = || BTreeSet::from_iter(reader.records().map(|(place, _)| place));
+                // The error may pass, and the gap may hold a last copy. So the pack stays until its chunks are replaced.
+                match reader.gap().is_some_and(|error| shelf.pack_failed(pack, &read(), error)) {
+                    true => shelf.packs_mut().postpone(pack),
+                    false => shelf.compact(pack, reader.records()),
+                }
+            }
+            Err(error) => {
+                if error.kind() == ErrorKind::PermissionDenied {
+                    shelf.pack_failed(pack, &BTreeSet::new(), &error);
+                }
+                shelf.packs_mut().postpone(pack);
+            }
         }
-        shelf.compact(pack, scan(pack, &bytes));
     }
 }

@@ -5,10 +5,11 @@ use super::ballast::Ballast;
 use super::call::{
     Ask, CatalogOpened, Config, Delete, Held, Inventory, Label, ReadLabels, Relabel, Request, Response, Survey, Tidy,
 };
-use super::call::{StoreCallError, StoreError};
+use super::call::{Damage, StoreCallError, StoreError, TakeDamage};
 use super::compaction::Compaction;
 use super::disk::{Effects, Waiter};
 use super::names::Names;
+use super::packs::PACKS;
 use super::reads::{Reads, read_record};
 use super::record::{Place, Record};
 use super::shelf::Shelf;
@@ -33,6 +34,9 @@ pub const NAME: &str = "ring_holder";
 
 /// Interval of compactions, and of new attempts after a full disk.
 const CHORES_EVERY: Duration = Duration::from_secs(1);
+
+/// The packs are compared with their folder and listed after so many rounds of chores, and one more for each 100 packs.
+const ROLL_CALL_ROUNDS: usize = 5;
 
 /// The component's timers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,6 +69,8 @@ pub struct ChunkStore {
     names: Names,
     compaction: Compaction,
     ballast: Ballast,
+    /// Rounds of chores since the last roll call.
+    rounds: usize,
     effects: Effects,
     waiting: BTreeMap<Token, Waiting>,
 }
@@ -91,7 +97,14 @@ impl ChunkStore {
                 Err(error) if error.kind() != ErrorKind::NotFound => outcome = Err(error),
                 result => self.adoption.disk_done(&result.map(bytes).unwrap_or_default(), shelf, effects)?,
             },
-            Waiter::Nobody => {}
+            // A full disk must not keep the node from deleting. The next roll call tries again.
+            Waiter::PackList if result.is_err() => shelf.packs_mut().list_failed(),
+            Waiter::Nobody | Waiter::PackList => {}
+            Waiter::RollCall => {
+                if let Ok(DiskDone::List(files)) = result {
+                    shelf.packs_mut().roll_call(&files);
+                }
+            }
             Waiter::IfPresent if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) => {}
             Waiter::Required | Waiter::IfPresent => outcome = result.map(drop),
             Waiter::Write(number) => self.writes.disk_done(number, result.map(drop), shelf, effects),
@@ -115,6 +128,13 @@ impl ChunkStore {
         cx.set_timer(Timer::Chores, CHORES_EVERY);
         if self.has_started {
             self.shelf.resume();
+            self.shelf.packs_mut().next_round();
+            self.rounds += 1;
+            if self.rounds >= ROLL_CALL_ROUNDS + self.shelf.packs().len() / 100 {
+                self.rounds = 0;
+                self.shelf.save_list(&mut self.effects);
+                self.effects.disk(DiskOp::List { name: PACKS.into() }, Waiter::RollCall);
+            }
             self.compaction.begin(&self.shelf, &mut self.effects);
             // The ballast would take the room of the compaction.
             if self.ballast.is_gone() && self.shelf.packs().worth_compacting().is_none() {
@@ -173,7 +193,10 @@ impl NetComponent for ChunkStore {
                 (Some(Waiting::Relabel(reply)), _) => reply.send(Ok(()), cx),
                 (Some(Waiting::Label(reply, push, place)), Ok(DiskDone::Read(bytes))) => {
                     let record = Record::read(place.pack, place.offset, &bytes);
-                    let label = if let Some((_, Record::Label(_, label))) = record { Some(label) } else { None };
+                    let label = match record {
+                        Some((_, Record::Label(of, label))) if of == push => Some(label),
+                        _ => None,
+                    };
                     reply.send(Ok(Some((push, label))), cx);
                 }
                 (Some(Waiting::Label(reply, ..)), _) => reply.send(Err(CallError::Failed("a read failed".into())), cx),
@@ -227,6 +250,7 @@ calls! {
     Relabel => (), CallError;
     ReadLabels => Option<(PushId, Option<Label>)>, CallError;
     Tidy => (), CallError;
+    TakeDamage => (Damage, Vec<PushId>), CallError;
 }
 
 impl Answers<Ask> for ChunkStore {
@@ -298,6 +322,16 @@ impl Answers<ReadLabels> for ChunkStore {
             }
             None => reply.send(Ok(None), cx),
         }
+    }
+}
+
+impl Answers<TakeDamage> for ChunkStore {
+    fn answer(&mut self, TakeDamage { is_complete }: TakeDamage, reply: Reply<TakeDamage>, cx: Cx<'_, '_>) {
+        let (damage, harmed) = self.shelf.take_damage(is_complete);
+        if !harmed.is_empty() {
+            self.shelf.save_list(&mut self.effects);
+        }
+        reply.send(Ok((damage, harmed)), cx);
     }
 }
 

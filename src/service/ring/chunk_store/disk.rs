@@ -34,6 +34,10 @@ pub(super) enum Waiter {
     /// The write of a batch of records, and then its sync.
     Batch,
     Compaction,
+    /// The write of the list of packs.
+    PackList,
+    /// A look into the folder of the packs.
+    RollCall,
     Names,
     Ballast,
 }
@@ -62,6 +66,12 @@ impl Effects {
         self.lacks_room |= is_full;
         if is_full { StoreError::Full } else { StoreError::Disk(error.to_string()) }
     }
+}
+
+/// Returns whether a read has failed because of the file's bytes, and not for lack of permission, memory or descriptors.
+pub(super) fn is_damage(error: &io::Error) -> bool {
+    const EIO: i32 = 5;
+    error.raw_os_error() == Some(EIO)
 }
 
 pub(super) fn folder(number: u64) -> String {

@@ -32,6 +32,10 @@ pub(super) struct Index {
     labels: BTreeMap<PushId, IndexedLabel>,
     /// Large chunks whose records are lost, or were never written.
     unrecorded: BTreeSet<PartId>,
+    /// Chunks whose last read has failed. They stay until a good copy replaces them, because the error may pass.
+    unreadable: BTreeSet<PartId>,
+    /// Pushes with a loss that the member has not heard of.
+    harmed: BTreeSet<PushId>,
 }
 
 pub(super) fn parts_of(push: PushId) -> RangeInclusive<PartId> {
@@ -90,7 +94,35 @@ impl Index {
         self.chunks.entry(id).and_modify(|chunk| chunk.checked_ms = at_ms);
     }
 
+    pub(super) fn unreadable(&self) -> &BTreeSet<PartId> {
+        &self.unreadable
+    }
+
+    pub(super) fn set_unreadable(&mut self, id: PartId) {
+        if self.chunks.contains_key(&id) && self.unreadable.insert(id) {
+            self.harmed.insert(id.push);
+        }
+    }
+
+    pub(super) fn set_readable(&mut self, id: PartId) {
+        self.unreadable.remove(&id);
+    }
+
+    pub(super) fn set_harmed(&mut self, push: PushId) {
+        self.harmed.insert(push);
+    }
+
+    pub(super) fn take_harmed(&mut self) -> Vec<PushId> {
+        std::mem::take(&mut self.harmed).into_iter().collect()
+    }
+
+    /// Iterates over the chunks that are recorded in a pack. This reads the whole index.
+    pub(super) fn chunks_in(&self, pack: u32) -> impl Iterator<Item = (PartId, Place)> {
+        self.chunks.iter().map(|(id, chunk)| (*id, chunk.place)).filter(move |(_, place)| place.pack == pack)
+    }
+
     pub(super) fn remove_chunk(&mut self, id: PartId) -> Option<Place> {
+        self.unreadable.remove(&id);
         self.unrecorded.remove(&id);
         self.chunks.remove(&id).map(|chunk| chunk.place)
     }
@@ -101,9 +133,12 @@ impl Index {
 
     /// Forgets the records of a pack that is gone. This reads the whole index.
     pub(super) fn remove_pack(&mut self, pack: u32) {
-        let lost = self.chunks.extract_if(.., |_, chunk| chunk.place.pack == pack);
-        self.unrecorded.extend(lost.filter(|(_, chunk)| chunk.has_file).map(|(id, _)| id));
-        self.labels.retain(|_, label| label.place.pack != pack);
+        for (id, chunk) in self.chunks.extract_if(.., |_, chunk| chunk.place.pack == pack) {
+            self.unrecorded.extend(chunk.has_file.then_some(id));
+            self.unreadable.remove(&id);
+            self.harmed.insert(id.push);
+        }
+        self.harmed.extend(self.labels.extract_if(.., |_, label| label.place.pack == pack).map(|(push, _)| push));
     }
 
     pub(super) fn mark(&self, id: PartId) -> Mark {
@@ -114,11 +149,13 @@ impl Index {
         let recorded = self.chunks.range(parts_of(push)).map(|(&id, chunk)| Held {
             id,
             record: Some(ChunkRecord { part: id, log: chunk.log, since: chunk.since }),
-            is_whole: true,
+            is_whole: !self.unreadable.contains(&id),
+            is_unreadable: self.unreadable.contains(&id),
             mark: Mark(Some((chunk.place.pack, chunk.place.offset))),
             checked_ms: Some(chunk.checked_ms).filter(|at_ms| *at_ms > 0),
         });
-        let without = |&id| Held { id, record: None, is_whole: false, mark: Mark(None), checked_ms: None };
+        let without =
+            |&id| Held { id, record: None, is_whole: false, is_unreadable: false, mark: Mark(None), checked_ms: None };
         recorded.chain(self.unrecorded.range(parts_of(push)).map(without))
     }
 

@@ -2,11 +2,12 @@
 //!
 //! ```text
 //!   ring/FORMAT                    the version of this folder
+//!   ring/EXTENT                    the highest pack number, and the synced length of each pack
 //!   ring/packs/000001.pack         append-only: all records, with the bytes of chunks below 64 KiB
 //!   ring/packs/000001.index        the records of a closed pack without their bytes; can be rebuilt from the pack
 //!   ring/chunks/f/<push>.<part>    larger chunks, in 16 folders
 //!   stage/<push>.<part>            a larger chunk that is being written
-//!   quarantine/<push>.<part>       a larger chunk that was found damaged
+//!   quarantine/<push>.<part>       a larger chunk that was found damaged; also packs that a start could not read
 //!   content/ backup/               chunks under the names of their files; no download reads them
 //!   unlisted/                      parts of the first ring without a record, until a file needs them
 //!   ballast                        reserves space for deletions on a full disk
@@ -16,7 +17,8 @@
 //! the promises of [`DiskOp`](crate::component::DiskOp). All chunks that arrive during one sync share the next.
 //!
 //! **Failures.** On a full disk, chunks are refused until the ballast fits again. A failed write refuses only its chunks.
-//! A failed sync is never repeated: the node restarts, and begins a new pack.
+//! A failed sync is never repeated: the node restarts, and begins a new pack. A chunk that fails two reads counts as no
+//! copy, but stays until a read succeeds or a put replaces it.
 //!
 //! **Bounds.** A chunk needs about 130 bytes of memory. At most 256 chunks are incomplete, and at most 32 MiB wait for a pack.
 //!
@@ -34,6 +36,7 @@
 //! | `writes` `reads` | chunks that arrive; reading and verifying |
 //! | `shelf` `index` `packs` `record` | recorded chunks: the steps of a change, the index in memory, the files, the format |
 //! | `start` `adoption` `compaction` `names` `ballast` | the start; folders of the first ring; freeing space; visible names; the full disk |
+//! | `pack_list` `pack_reader` `findings` | noticing a lost pack; reading past bad sectors; reporting both |
 
 mod component;
 
@@ -54,9 +57,13 @@ mod compaction;
 mod names;
 mod start;
 
+mod findings;
+mod pack_list;
+mod pack_reader;
+
 pub use call::{
-    Ask, CatalogOpened, Config, Delete, Head, Held, Inventory, Label, Labelled, Mark, PartInfo, ReadLabels, Relabel,
-    Request, Response, Seal, StoreCallError, StoreError, Survey, Tidy,
+    Ask, CatalogOpened, Config, Damage, Delete, Head, Held, Inventory, Label, Labelled, Mark, PartInfo, ReadLabels,
+    Relabel, Request, Response, Seal, StoreCallError, StoreError, Survey, TakeDamage, Tidy,
 };
 #[cfg(feature = "lab")]
 pub use call::{Mutant, Rot, ScrubResult};

@@ -93,6 +93,7 @@ impl Names {
         if let Some((place, push, path)) = self.copying.pop_front()
             && self.owners.get(&path) == Some(&push)
             && let Some((_, Record::Chunk(chunk))) = Record::read(place.pack, place.offset, bytes)
+            && chunk.head.id().push == push
         {
             replace(
                 &path,

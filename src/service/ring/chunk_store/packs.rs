@@ -1,15 +1,28 @@
 //! The pack files: appends records, and counts how much of each pack is still needed.
 
 use super::disk::{Effects, Waiter};
-use super::record::{Place, Record, Summary, encode_index};
+use super::pack_list::{PACK_LIST, PackList, Synced};
+use super::record::{Place, Record, Summary, encode_checked};
 use crate::component::DiskOp;
-use std::collections::BTreeMap;
+use crate::service::ring::part_log::PartId;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The folder of the packs.
 pub const PACKS: &str = "ring/packs";
 
 /// The open pack is closed early if most of it, and at least 1/`EARLY` of a full pack, is no longer needed.
 const EARLY: u32 = 64;
+
+/// A pack that cannot be compacted rests for so many rounds of chores, so that the others get their turn.
+const REST_ROUNDS: u8 = 20;
+
+/// Maximum number of unreadable chunks that a restart remembers. The next scrub finds the others again.
+const LISTED_UNREADABLE_MAX: usize = 100_000;
+
+/// Returns the number and the length of each file in [`PACKS`] that has this `ending`.
+pub(super) fn numbered(files: &[(String, u64)], ending: &str) -> BTreeMap<u32, u32> {
+    files.iter().filter_map(|(name, bytes)| Some((name.strip_suffix(ending)?.parse().ok()?, *bytes as u32))).collect()
+}
 
 pub(super) fn pack_path(pack: u32) -> String {
     format!("{PACKS}/{pack:06}.pack")
@@ -19,9 +32,24 @@ pub(super) fn index_path(pack: u32) -> String {
     format!("{PACKS}/{pack:06}.index")
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Condition {
+    #[default]
+    Sound,
+    /// A read has failed, so the pack is compacted however full it is.
+    Suspect,
+    /// The start could not read all of it. The rest may have last copies, so the pack stays.
+    PartlyKnown,
+    /// The same, but the node has all its copies elsewhere. A compaction sets the pack aside.
+    Dispensable,
+}
+
 #[derive(Default)]
 struct Usage {
     bytes: u32,
+    synced: Synced,
+    condition: Condition,
+    rests: u8,
     /// The bytes of the chunks and labels that count.
     live: u32,
     /// The bytes of the deletions that name each other pack.
@@ -43,15 +71,22 @@ pub(super) struct Packs {
     open: u32,
     summaries: Vec<(Place, Summary)>,
     is_named: bool,
+    /// A failed write may have left bytes behind the records of the open pack.
+    has_tail: bool,
+    /// The highest number of a pack that was ever written.
+    highest: u32,
+    /// The list on the disk, if it is known.
+    listed: Option<PackList>,
 }
 
 impl Packs {
-    /// Continues with a new pack behind these, which come with their lengths. An old pack may end in a failed sync.
-    pub(super) fn new(bytes_max: u32, closed: impl Iterator<Item = (u32, u32)>) -> Self {
+    /// Continues behind the `highest` number. The packs come with their lengths. An old pack may end in a failed sync.
+    pub(super) fn new(bytes_max: u32, highest: u32, closed: impl Iterator<Item = (u32, u32)>) -> Self {
         let mut all = BTreeMap::from_iter(closed.map(|(pack, bytes)| (pack, Usage { bytes, ..Usage::default() })));
-        let open = all.last_key_value().map_or(1, |(last, _)| last + 1);
+        debug_assert!(all.keys().all(|pack| *pack <= highest), "no number is used twice");
+        let open = highest + 1;
         all.insert(open, Usage::default());
-        Packs { bytes_max, all, open, ..Packs::default() }
+        Packs { bytes_max, all, open, highest, ..Packs::default() }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -63,7 +98,8 @@ impl Packs {
     }
 
     /// Returns whether the pack is long enough for a record at this place.
-    pub(super) fn covers(&self, place: Place) -> bool {
+    #[cfg(feature = "lab")]
+    fn covers(&self, place: Place) -> bool {
         self.all.get(&place.pack).is_some_and(|usage| place.offset + place.bytes <= usage.bytes)
     }
 
@@ -120,40 +156,133 @@ impl Packs {
         self.summaries.push((place, summary));
     }
 
+    /// Ends a batch, after [`Packs::written`] for each of its records.
+    pub(super) fn batch_ended(&mut self, is_written: bool, is_synced: bool) {
+        self.has_tail |= !is_written;
+        if let Some(usage) = self.all.get_mut(&self.open).filter(|_| is_written && is_synced) {
+            usage.synced.bytes = usage.bytes;
+        }
+    }
+
     /// Begins a new pack if the open one is full, or worth a compaction. No write may be under way.
     pub(super) fn close_if_due(&mut self, effects: &mut Effects) {
         let is_due = |usage: &Usage| {
             let unneeded = usage.bytes - usage.needed();
             usage.bytes >= self.bytes_max || unneeded >= (self.bytes_max / EARLY).max(usage.bytes / 2)
         };
-        if self.all.get(&self.open).is_some_and(is_due) {
-            write_index(self.open, &std::mem::take(&mut self.summaries), effects);
-            (self.open, self.is_named) = (self.open + 1, false);
-            self.all.insert(self.open, Usage::default());
+        let Some(usage) = self.all.get(&self.open).filter(|it| is_due(it) || self.is_open_suspect()) else { return };
+        if std::mem::take(&mut self.has_tail) {
+            // An index counts only for a pack of exactly its length.
+            effects.disk(DiskOp::Allocate { name: pack_path(self.open), bytes: usage.bytes.into() }, Waiter::Nobody);
+        }
+        let index = write_index(self.open, &std::mem::take(&mut self.summaries), effects);
+        // The index of a suspect pack may name records that are gone.
+        self.set_closed(self.open, (!self.is_open_suspect()).then_some(index));
+        (self.open, self.is_named) = (self.open + 1, false);
+        self.all.insert(self.open, Usage::default());
+    }
+
+    /// Notes that a pack is synced to its end, and the checksum of its `index`.
+    pub(super) fn set_closed(&mut self, pack: u32, index: Option<u32>) {
+        self.all.entry(pack).and_modify(|usage| usage.synced = Synced { bytes: usage.bytes, index });
+    }
+
+    // --- the list ---
+
+    /// Takes the number of the open pack for good. Returns whether the list lacks it.
+    pub(super) fn claim_number(&mut self) -> bool {
+        std::mem::replace(&mut self.highest, self.open) != self.open
+    }
+
+    /// Starts to write the list, if it has changed.
+    pub(super) fn save_list(&mut self, unreadable: &BTreeSet<PartId>, effects: &mut Effects) {
+        let packs = self.all.iter().map(|(pack, it)| (*pack, it.synced)).filter(|(_, it)| it.bytes > 0).collect();
+        let unreadable = unreadable.iter().copied().take(LISTED_UNREADABLE_MAX).collect();
+        let list = PackList { highest: self.highest, packs, unreadable };
+        if self.highest > 0 && self.listed.as_ref() != Some(&list) {
+            effects.disk(DiskOp::Replace { name: PACK_LIST.into(), bytes: encode_checked(&list).1 }, Waiter::PackList);
+            self.listed = Some(list);
         }
     }
 
-    /// Returns the emptiest closed pack, if it is half empty or tiny, with its length.
+    pub(super) fn list_failed(&mut self) {
+        self.listed = None;
+    }
+
+    // --- damage ---
+
+    pub(super) fn suspect(&mut self, pack: u32) {
+        if let Some(usage) = self.all.get_mut(&pack).filter(|it| it.condition == Condition::Sound) {
+            usage.condition = Condition::Suspect;
+        }
+    }
+
+    pub(super) fn is_open_suspect(&self) -> bool {
+        self.all.get(&self.open).is_some_and(|usage| usage.condition == Condition::Suspect)
+    }
+
+    /// Suspects each pack that is not among the `files` of the folder, or is too short.
+    pub(super) fn roll_call(&mut self, files: &[(String, u64)]) {
+        let found = numbered(files, ".pack");
+        let short = self.all.iter().filter(|(pack, usage)| found.get(pack).copied().unwrap_or(0) < usage.bytes);
+        Vec::from_iter(short.map(|(pack, _)| *pack)).into_iter().for_each(|pack| self.suspect(pack));
+    }
+
+    pub(super) fn set_partly_known(&mut self, pack: u32) {
+        self.all.entry(pack).and_modify(|usage| usage.condition = Condition::PartlyKnown);
+    }
+
+    /// The node has all its copies, so it needs no record that the start could not read.
+    pub(super) fn dispense_with_unknown(&mut self) {
+        let unknown = self.all.values_mut().filter(|usage| usage.condition == Condition::PartlyKnown);
+        unknown.for_each(|usage| usage.condition = Condition::Dispensable);
+    }
+
+    // --- compaction ---
+
+    pub(super) fn postpone(&mut self, pack: u32) {
+        self.all.entry(pack).and_modify(|usage| usage.rests = REST_ROUNDS);
+    }
+
+    pub(super) fn next_round(&mut self) {
+        self.all.values_mut().for_each(|usage| usage.rests = usage.rests.saturating_sub(1));
+    }
+
+    /// Returns the emptiest closed pack, if it is half empty, tiny or damaged, with its length.
     pub(super) fn worth_compacting(&self) -> Option<(u32, u32)> {
-        let is_worth = |usage: &Usage| usage.needed() <= usage.bytes / 2 || usage.bytes < self.bytes_max / EARLY;
-        let closed = self.all.range(..self.open).filter(|(_, usage)| is_worth(usage));
+        let is_worth = |usage: &Usage| match usage.condition {
+            Condition::Sound => usage.needed() <= usage.bytes / 2 || usage.bytes < self.bytes_max / EARLY,
+            Condition::Suspect | Condition::Dispensable => true,
+            Condition::PartlyKnown => false,
+        };
+        let closed = self.all.range(..self.open).filter(|(_, usage)| usage.rests == 0 && is_worth(usage));
         closed.min_by_key(|(_, usage)| usage.needed()).map(|(pack, usage)| (*pack, usage.bytes))
     }
 
     /// Deletes a pack. Returns whether it had records that still counted.
-    pub(super) fn remove(&mut self, pack: u32, effects: &mut Effects) -> bool {
+    pub(super) fn remove(&mut self, pack: u32, unreadable: &BTreeSet<PartId>, effects: &mut Effects) -> bool {
+        let usage = self.all.remove(&pack).unwrap_or_default();
+        // After a crash, a listed pack without its file would count as lost.
+        self.save_list(unreadable, effects);
         effects.disk(DiskOp::Remove { name: index_path(pack) }, Waiter::Required);
+        if usage.condition == Condition::Dispensable {
+            let to = format!("quarantine/{pack:06}.pack");
+            effects.disk(DiskOp::Rename { from: pack_path(pack), to }, Waiter::Nobody);
+        }
         effects.disk(DiskOp::Remove { name: pack_path(pack) }, Waiter::Required);
         // The deletions that name this pack are dropped from now on, so it must not return.
         effects.disk(DiskOp::SyncDir { name: PACKS.into() }, Waiter::Required);
         self.all.values_mut().for_each(|usage| _ = usage.deletions.remove(&pack));
-        self.all.remove(&pack).is_some_and(|usage| usage.live > 0)
+        usage.live > 0
     }
 }
 
 /// Syncs a pack that gets no more records, and writes its index. Without the index, a start only takes longer.
-pub(super) fn write_index(pack: u32, summaries: &[(Place, Summary)], effects: &mut Effects) {
+/// Returns the checksum of the index.
+pub(super) fn write_index(pack: u32, summaries: &[(Place, Summary)], effects: &mut Effects) -> u32 {
+    let (checksum, bytes) = encode_checked(&summaries);
     effects.disk(DiskOp::Sync { name: pack_path(pack) }, Waiter::Required);
     effects.disk(DiskOp::SyncDir { name: PACKS.into() }, Waiter::Required);
-    effects.disk(DiskOp::Replace { name: index_path(pack), bytes: encode_index(summaries) }, Waiter::Nobody);
+    effects.disk(DiskOp::Replace { name: index_path(pack), bytes }, Waiter::Nobody);
+    checksum
 }

@@ -2,7 +2,7 @@
 
 use super::call::{Ask, Head, Mark, Request, Response};
 use super::call::{PartInfo, ScrubResult, StoreError};
-use super::disk::{Effects, Waiter, chunk_path};
+use super::disk::{Effects, Waiter, chunk_path, is_damage};
 use super::packs::pack_path;
 use super::record::{Chunk, Place, Record};
 use super::shelf::Shelf;
@@ -35,6 +35,8 @@ struct Reading {
     mark: Mark,
     request: Request,
     reply: Reply<Ask>,
+    /// A read has failed, and the request has begun again.
+    is_repeated: bool,
 }
 
 /// See the module. A chunk is pinned while it is verified.
@@ -67,6 +69,25 @@ impl Reading {
         self.end(outcome, shelf, effects);
     }
 
+    /// Keeps the chunk, but lets it count as no copy: the read of this `step` has failed again.
+    fn end_unreadable(self, step: &Step, error: &io::Error, shelf: &mut Shelf, effects: &mut Effects) {
+        let path = match step {
+            Step::Record(place) => {
+                shelf.packs_mut().suspect(place.pack);
+                pack_path(place.pack)
+            }
+            _ => chunk_path(self.id),
+        };
+        shelf.findings_mut().read_failed(&path, error);
+        shelf.set_unreadable(self.id);
+        let why = match self.request {
+            // The member then fetches a good copy, whose put replaces this one.
+            Request::Keep { .. } if is_damage(error) => StoreError::Unknown,
+            _ => StoreError::Disk(error.to_string()),
+        };
+        self.end(Err(why), shelf, effects);
+    }
+
     /// Ends the verification of an intact chunk, whose file is synced.
     fn end_intact(self, mut chunk: Chunk, shelf: &mut Shelf, effects: &mut Effects) {
         let mut response = Response::Done;
@@ -97,10 +118,15 @@ impl Reads {
             Request::Put { head, .. } | Request::Keep { head, .. } => head.id(),
             Request::Has(id) | Request::Read { id, .. } | Request::Scrub { id, .. } => id,
         };
-        let reading = Reading { id, mark: shelf.index().mark(id), request, reply };
+        let reading = Reading { id, mark: shelf.index().mark(id), request, reply, is_repeated: false };
         if reading.verifies() {
             shelf.pin(id);
         }
+        self.first_read(reading, shelf, effects);
+    }
+
+    fn first_read(&mut self, reading: Reading, shelf: &mut Shelf, effects: &mut Effects) {
+        let id = reading.id;
         let chunk = shelf.index().chunk(id);
         let has_file = chunk.map_or(shelf.index().is_unrecorded(id), |chunk| chunk.has_file);
         match (reading.request.clone(), chunk) {
@@ -140,11 +166,19 @@ impl Reads {
         let result = result.or_else(|it| if it.kind() == ErrorKind::NotFound { Ok(Bytes::new()) } else { Err(it) });
         match (step, result) {
             (Step::Sync(chunk), result) => result.map(|_| reading.end_intact(chunk, shelf, effects))?,
-            (_, Err(error)) => reading.end(Err(StoreError::Disk(error.to_string())), shelf, effects),
+            (step, Err(error)) if reading.is_repeated => reading.end_unreadable(&step, &error, shelf, effects),
+            (_, Err(_)) => {
+                // A compaction may have moved the record meanwhile.
+                let mark = shelf.index().mark(reading.id);
+                self.first_read(Reading { mark, is_repeated: true, ..reading }, shelf, effects);
+            }
             (Step::Bytes, Ok(bytes)) => reading.end(Ok((Response::Done, bytes)), shelf, effects),
             (Step::Record(place), Ok(bytes)) => match Record::read(place.pack, place.offset, &bytes) {
-                Some((_, Record::Chunk(chunk))) => self.record_read(reading, chunk, shelf, effects),
+                Some((_, Record::Chunk(chunk))) if chunk.head.id() == reading.id => {
+                    self.record_read(reading, chunk, shelf, effects)
+                }
                 _ => {
+                    shelf.packs_mut().suspect(place.pack);
                     shelf.lose_record(reading.id, reading.mark);
                     reading.end(Err(StoreError::Unknown), shelf, effects);
                 }
@@ -179,6 +213,8 @@ impl Reads {
             }
             Request::Has(_) | Request::Put { .. } => {
                 let checked_ms = shelf.index().chunk(reading.id).map(|it| it.checked_ms).filter(|at_ms| *at_ms > 0);
+                let is_unreadable = shelf.index().unreadable().contains(&reading.id);
+                let checked_ms = if is_unreadable { PartInfo::UNREADABLE } else { checked_ms };
                 let info = PartInfo { bytes: chunk.head.bytes(), sums: chunk.sums, checked_ms };
                 return reading.end(Ok((Response::Held(info), Bytes::new())), shelf, effects);
             }

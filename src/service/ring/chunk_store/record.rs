@@ -111,17 +111,19 @@ pub(super) fn scan(pack: u32, bytes: &[u8]) -> impl Iterator<Item = (Place, Reco
     })
 }
 
-pub(super) fn encode_index(summaries: &[(Place, Summary)]) -> Bytes {
+/// Encodes an index or the list of packs. Also returns the checksum, with which the bytes begin.
+pub(super) fn encode_checked(value: &impl Serialize) -> (u32, Bytes) {
     let mut bytes = vec![0; 4];
-    put_head(&mut bytes, &summaries);
+    put_head(&mut bytes, value);
     let checksum = crc32c::crc32c(&bytes[4..]);
     bytes[..4].copy_from_slice(&checksum.to_le_bytes());
-    bytes.into()
+    (checksum, bytes.into())
 }
 
-pub(super) fn decode_index(bytes: &[u8]) -> Option<Vec<(Place, Summary)>> {
-    let (checksum, summaries) = bytes.split_first_chunk()?;
-    (crc32c::crc32c(summaries).to_le_bytes() == *checksum).then(|| whole(summaries).ok())?
+pub(super) fn decode_checked<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Option<(u32, T)> {
+    let (checksum, value) = bytes.split_first_chunk()?;
+    let checksum = Some(u32::from_le_bytes(*checksum)).filter(|it| *it == crc32c::crc32c(value))?;
+    Some((checksum, whole(value).ok()?))
 }
 
 #[cfg(test)]

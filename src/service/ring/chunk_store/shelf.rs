@@ -5,10 +5,11 @@
 //! ```
 
 use super::call::StoreError;
-use super::call::{Ask, Config, Label, Mark, Response};
+use super::call::{Ask, Config, Damage, Label, Mark, Response};
 use super::disk::{Effects, Waiter, chunk_path, folder, path_in};
+use super::findings::Findings;
 use super::index::Index;
-use super::packs::Packs;
+use super::packs::{Packs, pack_path};
 use super::record::{Chunk, Place, Record, Summary, stamp};
 use crate::component::{DiskOp, Reply};
 use crate::service::ring::durability::Durability;
@@ -49,6 +50,7 @@ struct Batch {
 pub(super) struct Shelf {
     index: Index,
     packs: Packs,
+    findings: Findings,
     queue: Vec<(Record, Purpose)>,
     queued_bytes: usize,
     batch: Option<Batch>,
@@ -79,6 +81,18 @@ impl Shelf {
 
     pub(super) fn packs(&self) -> &Packs {
         &self.packs
+    }
+
+    pub(super) fn packs_mut(&mut self) -> &mut Packs {
+        &mut self.packs
+    }
+
+    pub(super) fn findings_mut(&mut self) -> &mut Findings {
+        &mut self.findings
+    }
+
+    pub(super) fn save_list(&mut self, effects: &mut Effects) {
+        self.packs.save_list(self.index.unreadable(), effects);
     }
 
     /// Adds a record at the start. The records come newest first, so the oldest of a chunk counts in the end.
@@ -152,6 +166,7 @@ impl Shelf {
 
     pub(super) fn set_checked(&mut self, id: PartId, at_ms: u64) {
         self.index.set_checked(id, at_ms);
+        self.index.set_readable(id);
     }
 
     /// Deletes a chunk, unless it was put or confirmed since `mark`, or is about to be.
@@ -175,6 +190,7 @@ impl Shelf {
 
     /// Removes a record that cannot be read. The file of a large chunk may still be intact.
     pub(super) fn lose_record(&mut self, id: PartId, mark: Mark) {
+        self.index.set_harmed(id.push);
         if self.index.mark(id) == mark && self.forget(id) {
             self.index.insert_unrecorded(id);
         }
@@ -187,6 +203,30 @@ impl Shelf {
             self.delete_record(place, Purpose::Other);
         }
         has_file
+    }
+
+    // --- failed reads ---
+
+    pub(super) fn set_unreadable(&mut self, id: PartId) {
+        self.index.set_unreadable(id);
+    }
+
+    /// Marks the chunks of a pack whose records were not `read`. Returns whether there are any.
+    pub(super) fn pack_failed(&mut self, pack: u32, read: &BTreeSet<Place>, error: &io::Error) -> bool {
+        let unread = Vec::from_iter(self.index.chunks_in(pack).filter(|(_, place)| !read.contains(place)));
+        unread.iter().for_each(|(id, _)| self.index.set_unreadable(*id));
+        if !unread.is_empty() {
+            self.findings.read_failed(&pack_path(pack), error);
+        }
+        !unread.is_empty()
+    }
+
+    /// Answers [`TakeDamage`](super::call::TakeDamage).
+    pub(super) fn take_damage(&mut self, is_complete: bool) -> (Damage, Vec<PushId>) {
+        if is_complete {
+            self.packs.dispense_with_unknown();
+        }
+        (self.findings.report(self.index.unreadable().len() as u64, is_complete), self.index.take_harmed())
     }
 
     // --- labels ---
@@ -259,6 +299,10 @@ impl Shelf {
 
     /// Starts the next batch, unless one is under way.
     pub(super) fn flush(&mut self, effects: &mut Effects) {
+        // A repaired copy must not land in the pack that has failed.
+        if self.batch.is_none() && self.packs.is_open_suspect() {
+            self.packs.close_if_due(effects);
+        }
         if self.batch.is_some() || self.is_paused || self.queue.is_empty() && !self.needs_sync {
             return;
         }
@@ -268,6 +312,9 @@ impl Shelf {
         let (mut records, syncs) = (std::mem::take(&mut self.queue), std::mem::take(&mut self.needs_sync));
         self.queued_bytes = 0;
         self.raise_indexes(&mut records);
+        if self.packs.claim_number() {
+            self.save_list(effects);
+        }
         let places = self.packs.write(records.iter().map(|(record, _)| record), effects);
         if syncs {
             self.packs.sync(effects);
@@ -291,10 +338,12 @@ impl Shelf {
     /// Handles the result of a batch's write or sync.
     ///
     /// # Errors
-    /// The sync has failed.
+    /// The sync has failed, or the open pack is gone.
     pub(super) fn disk_done(&mut self, result: io::Result<()>, effects: &mut Effects) -> io::Result<()> {
         let Some(mut batch) = self.batch.take() else { return Ok(()) };
         let written = match (batch.written.take(), result) {
+            // The next write would create the pack again, without the records that the index names.
+            (None, Err(error)) if error.kind() == ErrorKind::NotFound => return Err(error),
             (None, result) if batch.syncs => {
                 batch.written = Some(result.map_err(|error| effects.refusal(&error)));
                 self.batch = Some(batch);
@@ -307,12 +356,16 @@ impl Shelf {
         for ((record, purpose), place) in batch.records.into_iter().zip(batch.places) {
             if let (Record::Chunk(chunk), Purpose::Chunk(_)) = (&record, &purpose) {
                 self.unpin(chunk.head.id());
+                if written.is_ok() {
+                    self.index.set_readable(chunk.head.id());
+                }
             }
             match &written {
                 Ok(()) => self.written(place, record.summary(), purpose, effects),
                 Err(refusal) => self.not_written(record, purpose, refusal, effects),
             }
         }
+        self.packs.batch_ended(written.is_ok(), batch.syncs);
         self.is_paused = written.is_err() && !self.queue.iter().any(|(_, it)| matches!(it, Purpose::Chunk(_)));
         self.packs.close_if_due(effects);
         invariant!(ENTRIES_HAVE_RECORDS, self.packs.hold_exactly(self.index.places()), "the packs count other records");
@@ -337,7 +390,8 @@ impl Shelf {
             }
             (Purpose::Empties(pack), _) => {
                 self.is_compacting = false;
-                if self.packs.remove(pack, effects) {
+                if self.packs.remove(pack, self.index.unreadable(), effects) {
+                    self.findings.pack_lost(pack);
                     self.index.remove_pack(pack);
                 }
             }

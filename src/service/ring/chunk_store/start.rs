@@ -1,20 +1,25 @@
 //! Reads the folder at the start of a node.
 //!
 //! ```text
-//!   FORMAT -> list all folders -> each pack, the newest first: its index, or else the pack itself
+//!   FORMAT -> EXTENT -> list all folders -> each pack, the newest first: its index, or else the pack itself
 //! ```
+//!
+//! An index counts only if `EXTENT` has its checksum and the present length of its pack.
 
 use super::adoption::{self, Adoption, FIRST_LOG};
 use super::call::Config;
 use super::disk::{Effects, FOLDERS, STAGE, Waiter, chunk_id, folder};
 use super::names::{self, Names};
-use super::packs::{PACKS, Packs, index_path, pack_path, write_index};
-use super::record::{Place, Summary, decode_index, scan};
+use super::pack_list::{PACK_LIST, PackList};
+use super::pack_reader::PackReader;
+use super::packs::{PACKS, Packs, index_path, numbered, pack_path, write_index};
+use super::record::{Place, Summary, decode_checked};
 use super::shelf::Shelf;
 use crate::component::{DiskDone, DiskOp};
 use crate::error::Fault;
 use crate::service::ring::name::parse_part_file;
 use crate::service::ring::part_log::PartId;
+use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 
@@ -26,9 +31,15 @@ const VERSION: u32 = 2;
 enum Step {
     #[default]
     Format,
+    /// With the bytes so far.
+    PackList(Vec<u8>),
     List(String),
-    /// The bytes so far of the pack's index, or with `false` of the pack itself.
-    Read(u32, bool, Vec<u8>),
+    Index {
+        pack: u32,
+        length: u32,
+        so_far: Vec<u8>,
+    },
+    Pack(PackReader),
 }
 
 /// The machines of a store that has read its folder.
@@ -44,7 +55,11 @@ pub(super) struct Start {
     config: Config,
     step: Step,
     unlisted: Vec<String>,
-    unread: Vec<u32>,
+    list: PackList,
+    /// The packs with their lengths.
+    unread: BTreeMap<u32, u32>,
+    /// The numbers of the indexes without a pack.
+    orphans: Vec<u32>,
     /// The length of each large chunk's file that no record has claimed yet.
     files: BTreeMap<PartId, u64>,
     /// The files that are named as parts, by their paths, with their lengths.
@@ -58,7 +73,7 @@ pub(super) struct Start {
 
 impl Start {
     pub(super) fn new(config: Config, effects: &mut Effects) -> Self {
-        effects.disk(DiskOp::Read { name: FORMAT.into(), offset: 0, bytes: 100 }, Waiter::Start);
+        effects.disk(Step::Format.operation(), Waiter::Start);
         let named = ["", PACKS].into_iter().chain(adoption::FOLDERS).map(String::from);
         Start { config, unlisted: named.chain((0..FOLDERS).map(folder)).collect(), ..Start::default() }
     }
@@ -72,42 +87,86 @@ impl Start {
         result: io::Result<DiskDone>,
         effects: &mut Effects,
     ) -> Result<Option<Started>, Fault> {
-        let (files, bytes) = match result {
-            Ok(DiskDone::List(files)) => (files, Default::default()),
-            Ok(DiskDone::Read(bytes)) => (Vec::new(), bytes),
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                return Err(Fault::Broken(format!("cannot read the folder of the chunks: {error}")));
-            }
-            _ => Default::default(),
+        let step = std::mem::take(&mut self.step);
+        let Some(next) = self.take(step, result, effects)?.or_else(|| self.next_file()) else {
+            return Ok(Some(std::mem::take(self).finish(effects)));
         };
-        match std::mem::take(&mut self.step) {
-            Step::Format => self.has_format = has_format(&bytes)?,
-            Step::List(folder) => self.listed(&folder, files, effects),
-            Step::Read(pack, is_index, mut all) => {
-                all.extend_from_slice(&bytes);
-                if bytes.len() as u64 == DiskOp::READ_BYTES_MAX {
-                    return Ok(self.read(pack, is_index, all, effects));
-                } else if !is_index {
-                    let summaries = Vec::from_iter(scan(pack, &all).map(|(place, record)| (place, record.summary())));
-                    write_index(pack, &summaries, effects);
-                    self.load(&summaries);
-                } else if let Some(summaries) = decode_index(&all) {
-                    self.load(&summaries);
-                } else {
-                    return Ok(self.read(pack, false, Vec::new(), effects));
+        effects.disk(next.operation(), Waiter::Start);
+        self.step = next;
+        Ok(None)
+    }
+
+    /// Takes the result of a step. Returns the step that must follow it, if there is one.
+    fn take(&mut self, step: Step, result: io::Result<DiskDone>, effects: &mut Effects) -> Result<Option<Step>, Fault> {
+        let (files, bytes) = match result {
+            Ok(DiskDone::List(files)) => (files, Ok(Bytes::new())),
+            Ok(DiskDone::Read(bytes)) => (Vec::new(), Ok(bytes)),
+            Err(error) if error.kind() != ErrorKind::NotFound => (Vec::new(), Err(error)),
+            _ => (Vec::new(), Ok(Bytes::new())),
+        };
+        let broken = |what: &str, error: io::Error| Fault::Broken(format!("cannot read {what}: {error}"));
+        match step {
+            Step::Format => {
+                self.has_format = has_format(&bytes.map_err(|error| broken(FORMAT, error))?)?;
+                return Ok(Some(Step::PackList(Vec::new())));
+            }
+            Step::PackList(mut so_far) => {
+                if append(&mut so_far, bytes) {
+                    return Ok(Some(Step::PackList(so_far)));
                 }
+                self.list = decode_checked(&so_far).map(|(_, list)| list).unwrap_or_default();
+            }
+            Step::List(folder) => {
+                bytes.map_err(|error| broken("the folder of the chunks", error))?;
+                self.listed(&folder, files, effects);
+            }
+            Step::Index { pack, length, mut so_far } => {
+                if append(&mut so_far, bytes) {
+                    return Ok(Some(Step::Index { pack, length, so_far }));
+                }
+                let listed = self.list.packs.get(&pack).filter(|it| it.bytes == length).and_then(|it| it.index);
+                match decode_checked::<Vec<(Place, Summary)>>(&so_far) {
+                    Some((checksum, summaries)) if Some(checksum) == listed => self.load(&summaries),
+                    _ => return Ok(Some(Step::Pack(PackReader::new(pack, length)))),
+                }
+                self.shelf.packs_mut().set_closed(pack, listed);
+            }
+            Step::Pack(mut reader) => {
+                if !reader.take(bytes).map_err(|error| broken(&pack_path(reader.pack()), error))? {
+                    return Ok(Some(Step::Pack(reader)));
+                }
+                self.pack_read(&reader, effects);
             }
         }
-        if let Some(name) = self.unlisted.pop() {
-            effects.disk(DiskOp::List { name: name.clone() }, Waiter::Start);
-            self.step = Step::List(name);
-            return Ok(None);
+        Ok(None)
+    }
+
+    fn next_file(&mut self) -> Option<Step> {
+        let index = |(pack, length)| Step::Index { pack, length, so_far: Vec::new() };
+        self.unlisted.pop().map(Step::List).or_else(|| self.unread.pop_last().map(index))
+    }
+
+    fn pack_read(&mut self, reader: &PackReader, effects: &mut Effects) {
+        let pack = reader.pack();
+        let summaries = Vec::from_iter(reader.records().map(|(place, record)| (place, record.summary())));
+        // A pack with a gap gets no index, so that the next start tries to read it again.
+        let index = reader.gap().is_none().then(|| write_index(pack, &summaries, effects));
+        if let Some(error) = reader.gap() {
+            effects.disk(DiskOp::Sync { name: pack_path(pack) }, Waiter::Nobody);
+            self.shelf.findings_mut().read_failed(&pack_path(pack), error);
+            self.shelf.packs_mut().set_partly_known(pack);
         }
-        if let Some(pack) = self.unread.pop() {
-            return Ok(self.read(pack, true, Vec::new(), effects));
-        }
-        let Start { config, files, parts, has_format, has_first_log, mut shelf, .. } = std::mem::take(self);
+        self.shelf.packs_mut().set_closed(pack, index);
+        self.load(&summaries);
+    }
+
+    fn finish(self, effects: &mut Effects) -> Started {
+        let Start { config, files, parts, has_format, has_first_log, mut shelf, list, orphans, .. } = self;
         files.into_keys().for_each(|id| shelf.load_unrecorded(id));
+        list.unreadable.into_iter().for_each(|id| shelf.set_unreadable(id));
+        // The list takes over the numbers of the orphans. Version 0.2.0 would take such an index for that of a new pack.
+        shelf.save_list(effects);
+        orphans.into_iter().for_each(|pack| effects.disk(DiskOp::Remove { name: index_path(pack) }, Waiter::Nobody));
         let is_visible = |path: &&String| names::FOLDERS.iter().any(|folder| path.starts_with(folder));
         let names = Names::new(config.visible_parts, parts.keys().filter(is_visible).cloned().collect());
         let is_first = has_first_log || !has_format && !parts.is_empty();
@@ -116,23 +175,28 @@ impl Start {
             effects.disk(write_format(), Waiter::Nobody);
         }
         let adoption = Adoption::new(parts, is_first.then_some((has_format, write_format())), effects);
-        Ok(Some(Started { shelf, names, adoption }))
+        Started { shelf, names, adoption }
     }
 
-    fn read<T>(&mut self, pack: u32, is_index: bool, so_far: Vec<u8>, effects: &mut Effects) -> Option<T> {
-        let name = if is_index { index_path(pack) } else { pack_path(pack) };
-        effects.disk(DiskOp::Read { name, offset: so_far.len() as u64, bytes: DiskOp::READ_BYTES_MAX }, Waiter::Start);
-        self.step = Step::Read(pack, is_index, so_far);
-        None
+    fn packs_listed(&mut self, files: &[(String, u64)]) {
+        self.unread = numbered(files, ".pack");
+        self.orphans = numbered(files, ".index").into_keys().filter(|pack| !self.unread.contains_key(pack)).collect();
+        let highest = self.unread.keys().chain(&self.orphans).copied().fold(self.list.highest, u32::max);
+        let packs = Packs::new(self.config.pack_bytes, highest, self.unread.clone().into_iter());
+        self.shelf = Shelf::new(packs, self.config);
+        // A crash within a deletion can leave an orphan too. Only a list tells that from a loss.
+        let lost = if self.list.highest > 0 { self.list.lost(&self.unread) } else { self.orphans.clone() };
+        for pack in lost {
+            self.shelf.findings_mut().pack_lost(pack);
+            // The pack may have had the deletions of damaged records, which the other indexes would bring back.
+            self.list.packs.clear();
+        }
     }
 
     fn listed(&mut self, folder: &str, files: Vec<(String, u64)>, effects: &mut Effects) {
         let files = files.into_iter();
         if folder == PACKS {
-            let pack = |(name, bytes): (String, u64)| Some((name.strip_suffix(".pack")?.parse().ok()?, bytes as u32));
-            let packs = BTreeMap::from_iter(files.filter_map(pack));
-            self.unread = packs.keys().copied().collect();
-            self.shelf = Shelf::new(Packs::new(self.config.pack_bytes, packs.into_iter()), self.config);
+            self.packs_listed(files.as_slice());
         } else if folder.is_empty() {
             self.has_first_log = files.into_iter().any(|(name, _)| name == FIRST_LOG);
         } else if adoption::FOLDERS.contains(&folder) {
@@ -152,8 +216,6 @@ impl Start {
         for &(place, summary) in summaries.iter().rev() {
             match summary {
                 _ if self.deleted.remove(&place) => continue,
-                // The index of a pack that was cut short.
-                _ if !self.shelf.packs().covers(place) => continue,
                 Summary::Deletion(target) if self.shelf.packs().contains(target.pack) => {
                     _ = self.deleted.insert(target)
                 }
@@ -171,6 +233,26 @@ impl Start {
             self.shelf.load(place, summary);
         }
     }
+}
+
+impl Step {
+    fn operation(&self) -> DiskOp {
+        let rest = |name, read: &[u8]| DiskOp::Read { name, offset: read.len() as u64, bytes: DiskOp::READ_BYTES_MAX };
+        match self {
+            Step::Format => DiskOp::Read { name: FORMAT.into(), offset: 0, bytes: 100 },
+            Step::PackList(so_far) => rest(PACK_LIST.into(), so_far),
+            Step::List(name) => DiskOp::List { name: name.clone() },
+            Step::Index { pack, so_far, .. } => rest(index_path(*pack), so_far),
+            Step::Pack(reader) => reader.next_read(),
+        }
+    }
+}
+
+/// Adds the next bytes of a file that a start can do without. Returns whether more may follow.
+fn append(so_far: &mut Vec<u8>, read: io::Result<Bytes>) -> bool {
+    let bytes = read.unwrap_or_default();
+    so_far.extend_from_slice(&bytes);
+    bytes.len() as u64 == DiskOp::READ_BYTES_MAX
 }
 
 fn has_format(bytes: &[u8]) -> Result<bool, Fault> {

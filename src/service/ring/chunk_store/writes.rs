@@ -84,6 +84,7 @@ impl Writes {
             id,
             record: Some(chunk.head.record),
             is_whole: false,
+            is_unreadable: false,
             mark: Mark(Some((0, chunk.attempt as u32))),
             checked_ms: None,
         })
