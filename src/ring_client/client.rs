@@ -103,10 +103,11 @@ impl Client {
     /// [`ClientError::effect`] returns whether the file may have been stored.
     pub fn push(&self, name: &str, content: impl AsRef<[u8]>) -> Result<PushReceipt, ClientError> {
         let content = content.as_ref();
-        self.0.retry(|| self.push_from(name, content, PushOptions::default().size(content.len() as u64)))
+        self.0.retry(|| self.push_from(name, content, PushOptions::default().size(content.len() as u64).once()))
     }
 
-    /// Stores what `input` yields, in little memory. The push is tried once, because the input cannot be read again.
+    /// Stores what `input` yields, in little memory. Waits for a node until the timeout. A push that has begun to read a
+    /// long input is not repeated, because the input cannot be read again.
     ///
     /// # Errors
     /// As for [`push`](Client::push). If the input fails, nothing is stored.
@@ -155,10 +156,12 @@ impl Client {
     /// Iterates over all files whose names start with `prefix`, in the order of their bytes. It reads 1,000 rows at a
     /// time, so it may miss files that change meanwhile. An error is the last item.
     pub fn list(&self, prefix: &str) -> impl Iterator<Item = Result<FileRow, ClientError>> + Send + use<> {
-        self.entries(prefix, "", false).filter_map(|entry| match entry {
-            Ok(FolderEntry::File(row)) => Some(Ok(row)),
-            entry => entry.err().map(Err),
-        })
+        self.entries(prefix, "", false).filter_map(only_file)
+    }
+
+    /// Like [`list`](Client::list), for the deleted files that can still be brought back.
+    pub fn list_deleted(&self, prefix: &str) -> impl Iterator<Item = Result<FileRow, ClientError>> + Send + use<> {
+        self.deleted_entries(prefix, "").filter_map(only_file)
     }
 
     /// Like [`list`](Client::list), for the files and folders directly in a folder such as `photos/2026`. The empty name is
@@ -175,7 +178,25 @@ impl Client {
         version(&self.ask(&RingRequest::Delete(checked(name)?))?.concat())
     }
 
-    /// Brings back the content that was deleted or replaced last, and returns its new version.
+    /// Deletes a file only if it has the `expected` version. The check and the deletion are one step.
+    ///
+    /// # Errors
+    /// The code is `Conflict` if the file has another version or is gone. For other errors, see [`ClientError::effect`].
+    pub fn delete_if_version(&self, name: &str, expected: u64) -> Result<u64, ClientError> {
+        version(&self.ask(&RingRequest::DeleteIf { version: expected, name: checked(name)? })?.concat())
+    }
+
+    /// Brings back a deleted file, and returns its new version. Unlike [`undo`](Client::undo), it never replaces a file.
+    ///
+    /// # Errors
+    /// The code is `Conflict` if the file exists, or if the time for undo is over. A cluster below level 3 refuses. For
+    /// other errors, see [`ClientError::effect`].
+    pub fn undelete(&self, name: &str) -> Result<u64, ClientError> {
+        version(&self.ask(&RingRequest::Undelete(checked(name)?))?.concat())
+    }
+
+    /// Brings back a deleted file, or else the last different content, and returns its new version. A second undo of a
+    /// replacement reverses the first.
     ///
     /// # Errors
     /// The time for undo is over; by default, it is 10 minutes. For other errors, see [`ClientError::effect`].
@@ -211,7 +232,24 @@ impl Client {
         after: &str,
         by_folder: bool,
     ) -> impl Iterator<Item = Result<FolderEntry, ClientError>> + Send + use<> {
-        Listing::new(self.0.clone(), ListRequest { prefix: prefix.into(), after: after.into(), limit: PAGE, by_folder })
+        let first = ListRequest { prefix: prefix.into(), after: after.into(), limit: PAGE, by_folder };
+        Listing::new(self.0.clone(), RingRequest::ListPage, first)
+    }
+
+    /// Iterates over the deleted files behind the name `after`.
+    pub(crate) fn deleted_entries(
+        &self,
+        prefix: &str,
+        after: &str,
+    ) -> impl Iterator<Item = Result<FolderEntry, ClientError>> + Send + use<> {
+        let first = ListRequest { prefix: prefix.into(), after: after.into(), limit: PAGE, by_folder: false };
+        Listing::new(self.0.clone(), RingRequest::ListDeleted, first)
+    }
+
+    /// Returns how many copies a new file should get, if a node says so at once. Version 0.2.0 does not.
+    #[cfg(feature = "cli")]
+    pub(crate) fn wanted_copies(&self) -> Option<u64> {
+        self.ask_once(&RingRequest::Copies).ok()?.concat().strip_prefix("OK wanted=")?.parse().ok()
     }
 
     /// Returns a reader of the rest of a file whose start `hash` has taken.
@@ -233,6 +271,13 @@ pub(crate) fn prefix_of(folder: &str) -> String {
 pub(crate) fn unchanged<T>(read: impl FnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
     let mut attempts = std::iter::repeat_with(read).take(READS_MAX);
     attempts.find(|it| !matches!(it, Err(ClientError::Changed))).unwrap_or(Err(ClientError::Changed))
+}
+
+fn only_file(entry: Result<FolderEntry, ClientError>) -> Option<Result<FileRow, ClientError>> {
+    match entry {
+        Ok(FolderEntry::File(row)) => Some(Ok(row)),
+        entry => entry.err().map(Err),
+    }
 }
 
 fn checked(name: &str) -> Result<FileName, ClientError> {

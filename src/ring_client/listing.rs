@@ -8,17 +8,18 @@ use std::sync::Arc;
 /// The entries of a list, from its first page on. An error is the last item.
 pub(super) struct Listing {
     pool: Arc<Pool>,
+    verb: fn(ListRequest) -> RingRequest,
     entries: std::vec::IntoIter<FolderEntry>,
     next: Option<ListRequest>,
 }
 
 impl Listing {
-    pub(super) fn new(pool: Arc<Pool>, first: ListRequest) -> Self {
-        Listing { pool, entries: Vec::new().into_iter(), next: Some(first) }
+    pub(super) fn new(pool: Arc<Pool>, verb: fn(ListRequest) -> RingRequest, first: ListRequest) -> Self {
+        Listing { pool, verb, entries: Vec::new().into_iter(), next: Some(first) }
     }
 
     fn read_page(&mut self, list: ListRequest) -> Result<(), ClientError> {
-        let request = self.pool.reading(RingRequest::ListPage(list.clone()));
+        let request = self.pool.reading((self.verb)(list.clone()));
         let page = ListPage::read(&self.pool.retry(|| self.pool.with(|connection| connection.ask(&request)))?)?;
         (self.entries, self.next) = (page.entries.into_iter(), page.after.map(|after| ListRequest { after, ..list }));
         Ok(())

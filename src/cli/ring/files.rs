@@ -10,6 +10,7 @@ use crate::cli::terminal::{Colour, Terminal};
 use crate::service::ring::client::FolderEntry;
 use crate::service::ring::text::RingRequest;
 use crate::service::ring::text::client_replies::{FileRow, FileStat, version};
+use crate::service::ring::text::reply::{ErrorCode, error_with_code};
 use serde_json::json;
 
 /// List files
@@ -20,6 +21,7 @@ Examples:
   nodewright ring list photos/ --json
   nodewright ring list --by-folder photos
       Only the files and folders directly in photos/
+  nodewright ring list --deleted photos/
   nodewright ring list --csv > files.csv
   nodewright ring list --after photos/z --limit 100")]
 pub(super) struct ListArgs {
@@ -32,6 +34,9 @@ pub(super) struct ListArgs {
     /// Take the prefix for a folder, and show each folder in it as one row
     #[arg(long, short = 'd')]
     by_folder: bool,
+    /// List the deleted files that `undo` can still restore
+    #[arg(long, conflicts_with = "by_folder")]
+    deleted: bool,
     /// Maximum number of rows to list
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
@@ -49,7 +54,10 @@ pub(super) fn list(args: &ListArgs, terminal: &Terminal) -> Result<(), CliError>
         // Without the byte order mark, Excel misreads all names outside of ASCII.
         terminal.line("\u{feff}name,start,size,version,parts,copies,mtime_ms,root");
     }
-    let entries = target.client.entries(&prefix, &args.after, args.by_folder);
+    let entries: Box<dyn Iterator<Item = _>> = match args.deleted {
+        true => Box::new(target.client.deleted_entries(&prefix, &args.after)),
+        false => Box::new(target.client.entries(&prefix, &args.after, args.by_folder)),
+    };
     for (number, entry) in (0..args.limit.unwrap_or(u64::MAX)).zip(entries).take_while(|_| !terminal.has_failed()) {
         let entry = target.well(entry)?;
         if number == 0 && !args.at.json && !args.csv {
@@ -86,11 +94,15 @@ fn show_file(row: FileRow, args: &ListArgs, terminal: &Terminal) {
 Examples:
   nodewright ring rm photo.jpg
   nodewright ring undo photo.jpg
+  nodewright ring rm photo.jpg --if-version 18
   nodewright ring rm -r photos/2025")]
 pub(super) struct RmArgs {
     /// The names of files, or with -r of folders
     #[arg(required = true)]
     names: Vec<String>,
+    /// Delete the file only if it has this version
+    #[arg(long, value_name = "VERSION", conflicts_with = "recursive")]
+    if_version: Option<u64>,
     #[command(flatten)]
     folder: FolderArgs,
     #[command(flatten)]
@@ -103,9 +115,16 @@ pub(super) fn rm(args: &RmArgs, terminal: &Terminal) -> Result<(), CliError> {
         return rm_folders(args, &target);
     }
     let names = args.names.iter().map(|text| name(text)).collect::<Result<Vec<_>, _>>()?;
+    if args.if_version.is_some() && names.len() > 1 {
+        return Err(CliError::usage("a version belongs to one file (nothing was done): give --if-version one name"));
+    }
     let mut outcomes = Outcomes::new(names.len(), "file");
     for name in names {
-        let deleted = target.change(&RingRequest::Delete(name.clone())).and_then(|line| target.well(version(&line)));
+        let request = match args.if_version {
+            Some(version) => RingRequest::DeleteIf { version, name: name.clone() },
+            None => RingRequest::Delete(name.clone()),
+        };
+        let deleted = target.ask_line(&request).and_then(|line| target.well(version(&line)));
         match outcomes.add(name.as_str(), deleted) {
             Ok(version) => changed(&target, name.as_str(), "deleted", version),
             Err(error) => terminal.complain(&error.message),
@@ -148,21 +167,52 @@ fn changed(target: &RingTarget<'_>, name: &str, what: &str, version: u64) {
 /// Restore a file that was recently deleted or overwritten
 #[derive(clap::Args)]
 #[command(after_help = "\
+A deleted file comes back. A file that exists gets its last different content, and a second undo reverses that.
+With -r, only deleted files come back, so you can repeat the command.
+
 Examples:
-  nodewright ring undo photo.jpg")]
+  nodewright ring undo photo.jpg
+  nodewright ring list --deleted photos/
+  nodewright ring undo -r photos")]
 pub(super) struct UndoArgs {
-    /// The file's name
+    /// The name of a file, or with -r of a folder; . is the whole ring
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     name: String,
+    #[command(flatten)]
+    folder: FolderArgs,
     #[command(flatten)]
     at: RingArgs,
 }
 
 pub(super) fn undo(args: &UndoArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
+    if args.folder.recursive {
+        return undo_folder(args, &target);
+    }
     let name = name(&args.name)?;
-    let line = target.change(&RingRequest::Undo(name.clone()))?;
+    let line = target.ask_line(&RingRequest::Undo(name.clone()))?;
     changed(&target, name.as_str(), "brought back", target.well(version(&line))?);
     Ok(())
+}
+
+fn undo_folder(args: &UndoArgs, target: &RingTarget<'_>) -> Result<(), CliError> {
+    let (prefix, listed) = (folder_prefix(&args.name)?, |(name, stat)| Listed { name, stat });
+    let files: Vec<_> =
+        target.well(target.client.list_deleted(&prefix).map(|row| Ok(listed(row?.into_stat()))).collect())?;
+    if files.is_empty() {
+        let advice = "`nodewright ring list --deleted` shows what can still be restored";
+        let text = format!("no deleted name begins with '{prefix}' (nothing was done): {advice}");
+        return target.well(Err(error_with_code(ErrorCode::NotFound, &text).into()));
+    }
+    parallel::run(
+        (target, &args.folder),
+        (&files, "brought back"),
+        || false,
+        |Listed { name, .. }, _| {
+            let version = target.client.undelete(name)?;
+            Ok(Done::Changed(json!({ "name": name, "done": "brought back", "version": version })))
+        },
+    )
 }
 
 /// Show the size, version and hash of a file
@@ -188,7 +238,8 @@ pub(super) fn stat(args: &StatArgs, terminal: &Terminal) -> Result<(), CliError>
             "copies": copies, "mtime_ms": mtime_ms, "deleted": deleted }));
     } else {
         let state = if deleted { ", deleted" } else { "" };
-        terminal.line(&format!("{name}: {size} bytes, version {version}{state}, {parts} parts in {copies} copies"));
+        let noun = crate::words::form(copies as usize, "copy", "copies");
+        terminal.line(&format!("{name}: {size} bytes, version {version}{state}, {parts} parts in {copies} {noun}"));
         terminal.line(&format!("blake3 {root}"));
     }
     Ok(())

@@ -3,7 +3,7 @@
 use super::target::{RingArgs, RingTarget, name};
 use crate::cli::CliError;
 use crate::cli::terminal::{Colour, Terminal};
-use crate::service::ring::text::RingRequest;
+use crate::service::ring::text::{ClientError, RingRequest};
 use serde_json::{Map, Value, json};
 
 /// Show the order of the nodes in the ring
@@ -41,15 +41,17 @@ pub(super) fn topology(args: &TopologyArgs, terminal: &Terminal) -> Result<(), C
     Ok(())
 }
 
+/// Returns the fields `key=number` of a reply.
+fn numbers(line: &str) -> Map<String, Value> {
+    let fields = line.split(' ').filter_map(|field| field.split_once('='));
+    fields.filter_map(|(key, value)| Some((key.to_owned(), value.parse::<u64>().ok()?.into()))).collect()
+}
+
 /// Prints a one-line reply as text or JSON.
 fn told(target: &RingTarget<'_>, line: &str) {
     let text = line.trim_start_matches("OK").trim();
     if target.json {
-        let fields: Map<String, Value> = text
-            .split(' ')
-            .filter_map(|field| field.split_once('='))
-            .filter_map(|(key, value)| Some((key.to_owned(), value.parse::<u64>().ok()?.into())))
-            .collect();
+        let fields = numbers(text);
         let value = if fields.is_empty() { json!({ "done": text }) } else { Value::Object(fields) };
         target.terminal.json(&value);
     } else {
@@ -60,6 +62,8 @@ fn told(target: &RingTarget<'_>, line: &str) {
 /// Make every node check its stored parts and fetch missing ones
 #[derive(clap::Args)]
 #[command(after_help = "\
+The exit status is 0 once all files have their copies, and 1 if some still lack a copy after 10 s. The repair goes on.
+
 Examples:
   nodewright ring heal")]
 pub(super) struct HealArgs {
@@ -76,7 +80,8 @@ pub(super) fn heal(args: &HealArgs, terminal: &Terminal) -> Result<(), CliError>
 /// Read all copies, of one file or of all, and compare them with their hashes
 #[derive(clap::Args)]
 #[command(after_help = "\
-Corrupt copies are quarantined and replaced. The exit status is 1 if any copy was corrupt.
+Bad copies are replaced: corrupt, missing and unreadable ones. The exit status is 1 if a copy was bad, if its node did
+not answer (silent), or if no node has taken it yet (unplaced). The first 1,000 such copies are named.
 
 Examples:
   nodewright ring scrub --timeout 10m
@@ -90,14 +95,35 @@ pub(super) struct ScrubArgs {
 
 pub(super) fn scrub(args: &ScrubArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    let line = target.ask_line(&RingRequest::Scrub(args.name.as_deref().map(name).transpose()?))?;
-    told(&target, &line);
-    if line.ends_with(" bad=0") { Ok(()) } else { Err(CliError::told()) }
+    let file = args.name.as_deref().map(name).transpose()?;
+    let mut lines = match target.client.ask(&RingRequest::ScrubList(file.clone())) {
+        // Version 0.2.0 only counts.
+        Err(ClientError::Refused(why)) if why.code.is_none() => target.ask(&RingRequest::Scrub(file))?,
+        lines => target.well(lines)?,
+    };
+    let sum = lines.pop().unwrap_or_default();
+    let faults = lines.iter().filter_map(|line| <[&str; 4]>::try_from(Vec::from_iter(line.splitn(4, ' '))).ok());
+    if args.at.json {
+        let describe = |[state, part, port, name]: [&str; 4]| {
+            let part = part.parse::<u64>().ok();
+            json!({ "name": name, "part": part, "port": port, "state": state })
+        };
+        let mut all = numbers(&sum);
+        all.insert("faults".into(), faults.map(describe).collect());
+        terminal.json(&Value::Object(all));
+    } else {
+        for [state, part, port, name] in faults {
+            terminal.line(&format!("{state:<10} {port:>6}  part {part} of {name}"));
+        }
+        told(&target, &sum);
+    }
+    if lines.is_empty() && sum.ends_with(" bad=0") { Ok(()) } else { Err(CliError::told()) }
 }
 
 /// Show how many files would be unreadable if the given nodes were down
 #[derive(clap::Args)]
 #[command(after_help = "\
+Nodes that are down already, and copies that are known to be bad, do not count.
 The exit status is 1 if any file would be unreadable.
 
 Examples:
@@ -175,7 +201,7 @@ pub(super) struct ForgetArgs {
 
 pub(super) fn forget(args: &ForgetArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    told(&target, &target.change(&RingRequest::Forget(args.node.clone()))?);
+    told(&target, &target.ask_line(&RingRequest::Forget(args.node.clone()))?);
     Ok(())
 }
 
@@ -194,6 +220,6 @@ pub(super) struct RebuildArgs {
 
 pub(super) fn rebuild(args: &RebuildArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    told(&target, &target.change(&RingRequest::Rebuild)?);
+    told(&target, &target.ask_line(&RingRequest::Rebuild)?);
     Ok(())
 }

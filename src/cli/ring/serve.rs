@@ -30,6 +30,9 @@ pub(super) struct Args {
     /// Number of copies of each part; default: 2
     #[arg(long)]
     replicas: Option<u8>,
+    /// Store a file even if only one of several nodes can take it; the loss of that node may then lose the file
+    #[arg(long)]
+    allow_one_copy: bool,
     /// Minimum size of a part; small files are split into fewer parts. Default: 0
     #[arg(long, value_name = "BYTES", value_parser = crate::cli::values::size::<u64>)]
     min_part: Option<u64>,
@@ -78,6 +81,7 @@ pub(super) fn run_joining(args: &Args, members: &[String], terminal: &Terminal) 
     }
     config.add_part(&Ring::default());
     config.flag("--replicas", "ring.copies", args.replicas);
+    config.flag("--allow-one-copy", "ring.allow_one_copy", args.allow_one_copy.then_some(true));
     config.flag("--min-part", "ring.min_part", args.min_part);
     config.flag("--exact-split", "ring.exact_split", args.exact_split.then_some(true));
     config.flag("--durability", "ring.durability", args.durability);

@@ -9,13 +9,14 @@ use crate::cli::terminal::{Colour, Terminal};
 use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::service::ring::text::RingRequest;
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Show the nodes of the ring with their states, backups and missing parts
 #[derive(clap::Args)]
 #[command(after_help = "\
-Parts are counted only for the first files (see --files). A part counts as missing if its node does not have it or does
-not answer. The exit status is 1 if a node is dead or a part has no reachable copy.
+Parts are counted only for some files (see --files), first for those with the fewest holders; `nodewright status` counts
+all. A part counts as missing if its node does not have it, cannot read it, or does not answer. The exit status is 1 if
+a node is dead or a part has too few reachable copies.
 
 Examples:
   nodewright ring status
@@ -58,7 +59,8 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let order = order(&hops(&target)?, &map);
     // Use stale reads: the status matters most when no majority is up.
     let found = look(&args.at.find(terminal)?.accepting_older(), args.files)?;
-    let well = map.0.values().all(|status| *status != NodeStatus::Dead) && found.unreadable.is_empty();
+    let well =
+        map.0.values().all(|status| *status != NodeStatus::Dead) && found.unreadable.is_empty() && found.short == 0;
     if args.at.json {
         let nodes: Vec<_> = order
             .iter()
@@ -83,7 +85,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             terminal.line(&line);
         }
         if found.looked_at < found.files {
-            terminal.line(&dark(&format!("parts of the first {} files", found.looked_at)));
+            terminal.line(&dark(&format!("parts of {} files; `nodewright status` counts all", found.looked_at)));
         }
         if found.short > 0 {
             terminal.line(&terminal.paint(Colour::Yellow, &format!("{} parts are short of copies", found.short)));
@@ -112,16 +114,17 @@ fn order(hops: &[(String, String)], map: &Netmap) -> Vec<String> {
 }
 
 fn look(target: &RingTarget<'_>, most: u64) -> Result<FileTotals, CliError> {
-    let (mut found, mut names) = (FileTotals::default(), Vec::new());
+    let (mut found, mut names) = (FileTotals::default(), BTreeSet::new());
     for row in target.client.list("") {
         let row = target.well(row)?;
         found.files += 1;
         found.bytes += row.size;
-        if (names.len() as u64) < most {
-            names.push(row.name);
+        names.insert((row.copies, row.name));
+        if names.len() as u64 > most {
+            names.pop_last();
         }
     }
-    for name in names {
+    for (_, name) in names {
         match copies(target, &name) {
             Ok(copies) => found.count(&name, &copies),
             Err(failure) if failure.status == 5 => {} // deleted since

@@ -5,6 +5,8 @@ use super::super::running::Running;
 use super::messages::{FileAnswer, FileRequest, LOCAL_TIMEOUT, RingNode, encoded};
 use crate::error::CallError;
 use crate::id::NodeId;
+use crate::protocol::replicated_log::Consistency;
+use crate::service::ring::catalog::{self, Answer, Query};
 use crate::service::ring::member::{self, MarkNode, MemberStatus, ReadMemberStatus};
 use crate::service::ring::text::reply::{ErrorCode, RequestError, RingReply};
 use crate::service::ring::text::{RebalanceRate, RingRequest};
@@ -78,12 +80,15 @@ pub(super) fn answer(node: &Running, request: FileRequest, timeout: Duration) ->
     let answer = match request {
         _ if !has_files(node) => FileAnswer::NoRing,
         FileRequest::List { after } => {
-            let (rows, next) = ring.page("", after).map_err(failed)?;
+            let (rows, next) = ring.page(RingRequest::ListPage, "", after).map_err(failed)?;
             FileAnswer::Names { files: rows.into_iter().map(|row| (row.name, row.size)).collect(), next }
         }
         FileRequest::Describe { name } => match ring.stat(&name) {
             Ok(stat) if stat.deleted => FileAnswer::Gone,
-            Ok(stat) => FileAnswer::File { size: stat.size, root: stat.root, copies: stat.copies },
+            Ok(stat) => {
+                let copies = wanted_copies(node, &name)?.unwrap_or(stat.copies);
+                FileAnswer::File { size: stat.size, root: stat.root, copies }
+            }
             Err(error) => unread(error)?,
         },
         FileRequest::Read { name, offset } => {
@@ -102,6 +107,15 @@ pub(super) fn answer(node: &Running, request: FileRequest, timeout: Duration) ->
         }
     };
     Ok(encoded(&answer))
+}
+
+/// Returns the copies that a file should have. A restore must not make a present shortfall last.
+fn wanted_copies(node: &Running, name: &str) -> Result<Option<u64>, CallError> {
+    let query = Query::File(checked(name).map_err(|why| failed(why.into()))?);
+    match catalog::answer(&node.call(catalog::question(&query, Consistency::Stale), LOCAL_TIMEOUT)?.reply) {
+        Answer::File(Some(file)) => Ok(Some(file.copies().into())),
+        _ => Ok(None),
+    }
 }
 
 fn range(replies: Vec<RingReply>) -> FileAnswer {

@@ -97,10 +97,11 @@ mod ring {
     use crate::id::{Incarnation, NodeId};
     use crate::protocol::replicated_log::Consistency;
     use crate::service::overview::{
-        Cx, Fact, FileList, FileSource, InventoryPage, InventoryRequest, ListedFile, RepairProgress, RingFacts, Signal,
+        Cx, Fact, FileList, FileSource, Gauges, InventoryPage, InventoryRequest, ListedFile, RepairProgress, RingFacts,
+        Signal,
     };
     use crate::service::ring::catalog::{self, Answer, File, Query};
-    use crate::service::ring::chunk_store::{Held, Inventory};
+    use crate::service::ring::chunk_store::{Damage, Held, Inventory};
     use crate::service::ring::manifest::PushId;
     use crate::service::ring::member::{MemberStatus, ReadMemberStatus};
     use crate::service::ring::name::FileName;
@@ -119,13 +120,23 @@ mod ring {
             ReadMemberStatus,
             deadline,
             cx,
-            |MemberStatus { members, missing, repaired, repairing_for, pause, .. }| {
+            |MemberStatus { members, missing, repaired, repairing_for, pause, damage, .. }| {
                 let left_ms = (repairing_for.as_millis() as u64 * missing).checked_div(repaired);
                 let repair =
                     (missing > 0).then_some(RepairProgress { done: repaired, total: repaired + missing, left_ms });
-                Some(Fact::Ring(RingFacts { members, repair }, pause))
+                Some(Fact::Ring(RingFacts { members, repair }, pause, disk(&damage)))
             },
         );
+    }
+
+    fn disk(damage: &Damage) -> Option<Gauges> {
+        (*damage != Damage::default()).then(|| {
+            Gauges::new("disk", "ring")
+                .with("unreadable_copies", damage.unreadable)
+                .with("read_errors_total", damage.read_errors)
+                .with("damaged_packs_total", damage.lost_packs)
+                .warn(damage.warning.as_deref())
+        })
     }
 
     fn list(census: u64, after: Option<Bytes>, index: u64, members: BTreeSet<NodeId>, cx: Cx<'_, '_>) {
@@ -146,7 +157,7 @@ mod ring {
             ListedFile {
                 name: name.to_string(),
                 bytes: file.content.size,
-                wanted: usize::from(file.copies()).clamp(1, members.len()),
+                wanted: file.wanted_copies(members.len()).max(1),
                 parts: file.parts().map(locate).collect(),
             }
         };

@@ -134,9 +134,21 @@ impl RingHandle {
     /// # Errors
     /// Too few nodes answer.
     pub fn list(&self, prefix: &str) -> Result<Vec<FileRow>, RingError> {
+        self.rows(RingRequest::ListPage, prefix)
+    }
+
+    /// Like [`list`](RingHandle::list), for the deleted files that can still be brought back.
+    ///
+    /// # Errors
+    /// Too few nodes answer.
+    pub fn list_deleted(&self, prefix: &str) -> Result<Vec<FileRow>, RingError> {
+        self.rows(RingRequest::ListDeleted, prefix)
+    }
+
+    fn rows(&self, verb: fn(ListRequest) -> RingRequest, prefix: &str) -> Result<Vec<FileRow>, RingError> {
         let (mut rows, mut after) = (Vec::new(), Some(Vec::new()));
         while let Some(last) = after.take() {
-            let (page, next) = self.page(prefix, last)?;
+            let (page, next) = self.page(verb, prefix, last)?;
             rows.extend(page);
             after = next;
         }
@@ -146,12 +158,13 @@ impl RingHandle {
     /// Lists the next files behind `after`. Also returns where the list goes on, unless it has ended.
     pub(in crate::node) fn page(
         &self,
+        verb: fn(ListRequest) -> RingRequest,
         prefix: &str,
         after: Vec<u8>,
     ) -> Result<(Vec<FileRow>, Option<Vec<u8>>), RingError> {
         let (mut rows, mut next) = (Vec::new(), None);
         let page = ListRequest { prefix: prefix.as_bytes().to_vec(), after, limit: PAGE, by_folder: false };
-        for reply in self.all(RingRequest::ListPage(page), Bytes::new())? {
+        for reply in self.all(verb(page), Bytes::new())? {
             let RingReply::Listed(lines) = reply else { return Err(unexpected(&reply)) };
             for line in lines {
                 match line {
@@ -172,7 +185,25 @@ impl RingHandle {
         self.version(RingRequest::Delete(checked(name)?))
     }
 
-    /// Brings back the content that was deleted or replaced last, and returns its new version.
+    /// Deletes a file only if it has the `expected` version. The check and the deletion are one step.
+    ///
+    /// # Errors
+    /// The code is `Conflict` if the file has another version or is gone. For other errors, see [`RingError::effect`].
+    pub fn delete_if_version(&self, name: &str, expected: u64) -> Result<u64, RingError> {
+        self.version(RingRequest::DeleteIf { version: expected, name: checked(name)? })
+    }
+
+    /// Brings back a deleted file, and returns its new version. Unlike [`undo`](RingHandle::undo), it never replaces a file.
+    ///
+    /// # Errors
+    /// The code is `Conflict` if the file exists, or if the time for undo is over. A cluster below level 3 refuses. For
+    /// other errors, see [`RingError::effect`].
+    pub fn undelete(&self, name: &str) -> Result<u64, RingError> {
+        self.version(RingRequest::Undelete(checked(name)?))
+    }
+
+    /// Brings back a deleted file, or else the last different content, and returns its new version. A second undo of a
+    /// replacement reverses the first.
     ///
     /// # Errors
     /// There is no content to restore, or the undo time has expired. For other errors, see [`RingError::effect`].

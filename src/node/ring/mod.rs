@@ -31,6 +31,9 @@ settings! {
         dir: PathBuf = "data".into(), from |dir: impl Into<PathBuf>| dir.into();
         /// Number of copies of each part, 1 to 8.
         copies: u8 = 2;
+        /// Stores a file even if only one of several nodes can take it. Until the ring has made a second copy, the loss
+        /// of that node loses the file.
+        allow_one_copy: bool = false;
         /// Smallest part of a file. Small files are stored on fewer nodes then. 0: one part for each node.
         min_part: u64 = 0;
         /// Cuts files into parts of exactly equal size. Otherwise, parts end at whole MiB.
@@ -181,6 +184,7 @@ impl Part for RingPart {
             address: node.reached_at.clone(),
             wall_ms: Arc::new(assembly.driver().wall_ms()),
             copies: ring.copies,
+            allows_one_copy: ring.allow_one_copy,
             min_part: ring.min_part,
             exact: ring.exact_split,
             durability: ring.durability,

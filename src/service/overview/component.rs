@@ -191,7 +191,9 @@ impl ClusterMonitor {
         match fact {
             Some(Fact::Log(log)) => facts.log = Some(log),
             Some(Fact::Rules { conflicts, doubt }) => (facts.conflicts, facts.doubt) = (conflicts, doubt),
-            Some(Fact::Ring(ring, pause)) => (facts.ring, facts.ring_pause) = (Some(ring), pause),
+            Some(Fact::Ring(ring, pause, disk)) => {
+                (facts.ring, facts.ring_pause, facts.ring_disk) = (Some(ring), pause, disk);
+            }
             Some(Fact::Tasks(tasks)) => facts.tasks = Some(tasks),
             Some(Fact::Collections(collections, budget)) => {
                 (facts.collections, facts.budget) = (Some(collections), budget)
@@ -234,6 +236,7 @@ impl ClusterMonitor {
             disk_is_low: shortage.is_some() || machine.disk_free_bytes.is_some_and(|free| free < warning_bytes),
             disk_full_in_ms: machine.disk_free_bytes.and_then(|free| self.history.disk_full_in_ms(free, now)),
             settled_index: self.history.settled_index(),
+            gauges: services.ring_disk.iter().chain(&self.identity.gauges).cloned().collect(),
             machine,
             services,
             ..self.identity.clone()

@@ -72,6 +72,9 @@ values! {
         /// Why files pause. Not sent either.
         #[serde(skip)]
         pub ring_pause: Option<String>,
+        /// The faults of the ring's disk, if it has had any. They travel with the other gauges.
+        #[serde(skip)]
+        pub ring_disk: Option<super::gauges::Gauges>,
         /// Not sent either.
         #[serde(skip)]
         pub budget: BudgetUse,
@@ -128,8 +131,8 @@ pub enum Fact {
         conflicts: Vec<String>,
         doubt: Option<String>,
     },
-    /// With the reason why files pause.
-    Ring(RingFacts, Option<String>),
+    /// With the reason why files pause, and the faults of the disk.
+    Ring(RingFacts, Option<String>, Option<super::gauges::Gauges>),
     Tasks(TaskCounts),
     Collections(Vec<(CollectionOverview, u64)>, BudgetUse),
     Names(BTreeMap<NodeId, String>),

@@ -61,7 +61,8 @@ impl<'r> ReplyLines<'r> {
         self.bytes += line.len() + size_of::<String>();
         let is_last = match self.request {
             _ if self.bytes > REPLY_BYTES_MAX => return Err(ClientError::Unexpected("lines without an end".into())),
-            ListPage(_) => matches!(ListLine::read(&line)?, ListLine::End(_)),
+            RingRequest::ScrubList(_) => line.starts_with(OK),
+            ListPage(_) | RingRequest::ListDeleted(_) => matches!(ListLine::read(&line)?, ListLine::End(_)),
             Push { .. } | PushIf { .. } | PushStream { .. } | Manifest(_) | Explain(_) => line == OK,
             Status | Netmap { .. } | Walk | WhatIf(_) => line == OK,
             _ => true,

@@ -6,6 +6,7 @@
 //! - An acknowledged file is synced in all copies that the acknowledgement names, and committed by a majority of the
 //!   voters. The file survives a crash of any number of nodes, provided that their disks keep synced data.
 //!   At a lower [durability] level, the copies are only written.
+//! - Where more copies are wanted, a push gets at least two, unless the ring has one node or a setting allows one.
 //! - A file is readable as long as one replica node of each part answers.
 //! - A read returns exactly the pushed bytes, or the connection is reset.
 //! - An unacknowledged push is stored either completely or not at all.
@@ -45,7 +46,7 @@
 //! | the entry node, after it | the file is stored, but the client gets no reply |
 //! | a holder, before its answer | the push fails, or takes other nodes |
 //! | a holder, after it | the next start finds the chunk's record |
-//! | a disk is lost, or a chunk is corrupt | the node compares its disk with the catalog, and fetches verified copies |
+//! | a disk or a pack is lost; a chunk is corrupt or unreadable | the node compares its disk with the catalog, and fetches verified copies |
 //! | a node stays dead | the leader gives its chunks to other nodes |
 //! | a majority of the logs is lost | `NODE REBUILD` adds the files from a node's disk; other files are unchanged |
 //! | all nodes at once, after OK | the file is available when a majority is up |

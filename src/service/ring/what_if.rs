@@ -1,6 +1,7 @@
-//! Counts the files that would be unreadable if some nodes were down, provided that each holder has its copies.
+//! Counts the files that would be unreadable if some nodes were down.
 
-use super::catalog::File;
+use super::catalog::{File, FilePart};
+use super::part_log::PartId;
 use crate::id::NodeId;
 
 /// Availability counts over many files.
@@ -17,14 +18,15 @@ pub struct AvailabilitySummary {
 }
 
 impl AvailabilitySummary {
-    /// Adds a file to the counts.
-    pub fn add(&mut self, file: &File, is_up: impl Fn(NodeId) -> bool) {
-        let fewest = file.parts().map(|part| part.chunk.holders.iter().filter(|node| is_up(**node)).count()).min();
+    /// Adds a file of a ring with so many `nodes`.
+    pub fn add(&mut self, file: &File, nodes: usize, serves: impl Fn(NodeId, PartId) -> bool) {
+        let copies = |part: FilePart<'_>| part.chunk.holders.iter().filter(|node| serves(**node, part.id)).count();
+        let fewest = file.parts().map(copies).min();
         self.files += 1;
         if fewest == Some(0) {
             self.unreadable += 1;
             self.unreadable_bytes += file.content.size;
-        } else if fewest < Some(file.copies().into()) {
+        } else if fewest < Some(file.wanted_copies(nodes)) {
             self.degraded += 1;
         }
     }
@@ -40,7 +42,7 @@ mod tests {
         let file = first_ring::file(&manifest("a", 1, 10, &[1, 2, 3, 4, 5]), Default::default());
         let mut tally = AvailabilitySummary::default();
         for down in [&[][..], &[9], &[1], &[1, 3], &[1, 2], &[5, 1]] {
-            tally.add(&file, |node| !down.contains(&node.0));
+            tally.add(&file, 5, |node, _| !down.contains(&node.0));
         }
         assert_eq!(tally, AvailabilitySummary { files: 6, unreadable: 2, unreadable_bytes: 20, degraded: 2 });
     }

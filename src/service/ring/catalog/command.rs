@@ -94,7 +94,15 @@ pub enum Command {
         clock: u64,
         passed: u64,
     },
+    /// As `Undo`, but only while the file is deleted. Needs level 3.
+    Undelete {
+        name: FileName,
+        undo_ms: u64,
+    },
 }
+
+/// The first byte of an encoded [`Command::Undelete`].
+pub(super) const UNDELETE_TAG: u8 = 19;
 
 /// A content of the first ring.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

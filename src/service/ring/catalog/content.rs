@@ -147,6 +147,17 @@ impl File {
         self.extents.first().map_or(0, |extent| extent.copies)
     }
 
+    /// Returns the number of copies that each part can have in a ring of so many `nodes`.
+    pub fn wanted_copies(&self, nodes: usize) -> usize {
+        nodes.min(self.copies().into())
+    }
+
+    /// Returns the fewest holders of any part, without those that have left the ring.
+    pub fn held_copies(&self, has_left: impl Fn(NodeId) -> bool) -> u8 {
+        let held = |part: FilePart<'_>| part.chunk.holders.iter().filter(|node| !has_left(**node)).count();
+        self.parts().map(held).min().map_or(0, |fewest| u8::try_from(fewest).unwrap_or(u8::MAX))
+    }
+
     pub(super) fn is_valid(&self) -> bool {
         let mut pushes = Vec::from_iter(self.extents.iter().map(|extent| extent.push));
         let agrees = pushes == self.content.pushes && size_of(&self.extents) == Some(self.content.size);

@@ -16,6 +16,8 @@ use serde::{Deserialize, Serialize};
 pub(super) enum Displaced {
     Deleted,
     Replaced,
+    /// Replaced by equal bytes. No undo brings it back, but running downloads still read it. From level 3 on.
+    Repeated,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -106,6 +108,22 @@ impl Files {
         gone
     }
 
+    /// As [`Files::put`], but an undo then gives the last different content, also one that was deleted.
+    pub(super) fn supersede(&mut self, name: &FileName, content: &Content, until: Option<u64>) -> Vec<Content> {
+        let mut gone = Vec::new();
+        if let Some(last) = self.take_current(name).or_else(|| self.take_older(key(name), Displaced::Deleted)) {
+            let is_equal = (last.root, last.size, &last.labels) == (content.root, content.size, &content.labels);
+            gone = self.keep(name, if is_equal { Displaced::Repeated } else { Displaced::Replaced }, last, until);
+        }
+        gone.extend(self.put(name, content, until));
+        gone
+    }
+
+    /// Returns whether the newest content of this name is still here, be it deleted.
+    pub(super) fn has_newest(&self, name: &FileName) -> bool {
+        self.current.contains(key(name)) || self.older.contains(&older_key(key(name), Displaced::Deleted))
+    }
+
     /// Deletes the file with this `version`. Its content stays `until` that time, if there is one.
     pub(super) fn delete(
         &mut self,
@@ -170,6 +188,15 @@ impl Files {
         let (key, (_, how)) = self.deadlines.after(&[]).next().filter(|(_, (until, _))| *until <= clock)?;
         let name = key.get(NAME_AT..)?.to_vec();
         self.take_older(&name, how)
+    }
+
+    /// Iterates over the deleted files of a list.
+    pub(super) fn deleted(&self, query: &ListQuery) -> impl Iterator<Item = Found> {
+        let [prefix, after] = [&query.prefix, &query.after].map(|name| older_key(name, Displaced::Deleted));
+        let first = prefix.clone();
+        let rows = self.older.seek(move |key| *key < *first || *key <= *after);
+        rows.take_while(move |(key, _)| key.starts_with(&prefix))
+            .filter_map(|(key, older)| Some(Found::File(FileName::from_bytes(&key[1..]).ok()?, older.content)))
     }
 
     /// Iterates over the files and folders of a list. Each row costs one search, however many files its folder has.

@@ -26,6 +26,10 @@ impl Nodes {
         &self.0
     }
 
+    pub(super) fn has_left(&self, node: NodeId) -> bool {
+        self.0.iter().any(|it| it.node == node && it.state == NodeState::Left)
+    }
+
     /// Returns the position of a node that has not left.
     fn position(&self, node: NodeId) -> Result<usize, Refusal> {
         self.0.iter().position(|it| it.node == node && it.state != NodeState::Left).ok_or(Refusal::NoMember(node))
@@ -38,7 +42,7 @@ impl Nodes {
 
     /// Changes a node that holds or receives so many `parts`.
     pub(super) fn change(&mut self, node: NodeId, change: NodeChange, parts: u64) -> Result<(), Refusal> {
-        let has_left = self.0.iter().any(|it| it.node == node && it.state == NodeState::Left);
+        let has_left = self.has_left(node);
         let at = match (self.position(node), &change) {
             (_, NodeChange::Enter(address)) if address.len() > ADDRESS_BYTES_MAX => return Err(Refusal::Invalid),
             (Err(_), NodeChange::Enter(address)) => return self.add(node, address, has_left),

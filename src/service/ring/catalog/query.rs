@@ -39,6 +39,8 @@ pub enum Query {
     /// What the entries behind this index have changed. The answer waits until there is a change.
     Changes(u64),
     Overview,
+    /// The deleted files that an undo can bring back, as [`Answer::List`] without folders.
+    Deleted(ListQuery),
 }
 
 /// The answer to a [`Query`].

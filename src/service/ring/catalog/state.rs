@@ -3,7 +3,7 @@
 use super::calls::encoded;
 use super::changes::Changes;
 use super::command::{
-    Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement,
+    Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement, UNDELETE_TAG,
 };
 use super::content::{Content, EXTENTS_MAX, Extent, File, Labels, are_valid_holders, size_of};
 use super::extents::Extents;
@@ -36,6 +36,8 @@ pub const BYTES_MAX: &str = "ring.catalog_bytes_max";
 pub const USUAL_BUDGET: u64 = 1 << 30;
 /// The cluster level that all commands need.
 pub const LEVEL: u8 = 2;
+/// From this level on, an undo gives the last different content, and [`Command::Undelete`] exists.
+const UNDO_LEVEL: u8 = 3;
 
 /// Maximum number of parts in one command, and about so many extents expire with one entry.
 const STEP_MAX: usize = 1000;
@@ -87,6 +89,7 @@ pub struct Catalog {
     extents: Extents,
     uploads: Uploads,
     bytes_max: u64,
+    level: u8,
     // The rest is not replicated.
     changes: Changes,
     undecodable: u64,
@@ -110,6 +113,7 @@ impl Default for Catalog {
             extents: Extents::default(),
             uploads: Uploads::default(),
             bytes_max: USUAL_BUDGET,
+            level: LEVEL,
             changes: Changes::default(),
             undecodable: 0,
             refused_for_room: 0,
@@ -161,12 +165,8 @@ impl Catalog {
                 let gone = self.files.delete(&name, version, self.until(undo_ms))?;
                 return Ok(self.file_changed(at, name, version, gone));
             }
-            Command::Undo { name, undo_ms } => {
-                let version = self.files.next_version(&name, None, at)?;
-                self.touch(at, &name);
-                let gone = self.files.undo(&name, version, self.until(undo_ms))?;
-                return Ok(self.file_changed(at, name, version, gone));
-            }
+            Command::Undo { name, undo_ms } => return self.undo(at, name, None, undo_ms),
+            Command::Undelete { name, undo_ms } => return self.undo(at, name, Some(ExpectedVersion::Nothing), undo_ms),
             Command::Restore { name, file } => return self.restore_file(at, name, file),
             Command::BeginUpload { id, name, labels, follows_push } => {
                 check(labels.is_valid() && self.uploads.get(id).is_none(), Refusal::Invalid)?;
@@ -279,7 +279,19 @@ impl Catalog {
         let version = self.files.next_version(&name, expected, at)?;
         let content = Content { version, size, root, mtime_ms, pushes, upload, labels, is_restored: false };
         self.touch(at, &name);
-        let gone = self.files.put(&name, &content, self.until(undo_ms));
+        let gone = match self.level {
+            UNDO_LEVEL.. => self.files.supersede(&name, &content, self.until(undo_ms)),
+            _ => self.files.put(&name, &content, self.until(undo_ms)),
+        };
+        Ok(self.file_changed(at, name, version, gone))
+    }
+
+    fn undo(&mut self, at: u64, name: FileName, expected: Option<ExpectedVersion>, undo_ms: u64) -> Decided {
+        let version = self.files.next_version(&name, expected, at)?;
+        // If the nodes have different times for undo, a deleted content can expire before the one that it has replaced.
+        check(self.level < UNDO_LEVEL || self.files.has_newest(&name), Refusal::NothingBefore)?;
+        self.touch(at, &name);
+        let gone = self.files.undo(&name, version, self.until(undo_ms))?;
         Ok(self.file_changed(at, name, version, gone))
     }
 
@@ -444,6 +456,9 @@ impl Catalog {
             Query::List(list) => {
                 Answer::List(Page::of(self.files.list(list).map(|it| self.listed(it)), list.limit as usize))
             }
+            Query::Deleted(list) => {
+                Answer::List(Page::of(self.files.deleted(list).map(|it| self.listed(it)), list.limit as usize))
+            }
             Query::Extent(push) => Answer::Extent(self.extents.get(*push), self.head.open.contains(*push)),
             Query::Extents(after) => Answer::Extents(Page::of(self.extents.all(*after), PAGE_ROWS_MAX)),
             Query::Upload(id, after) => Answer::Upload(
@@ -498,7 +513,8 @@ impl Catalog {
                 let file = self.file(content);
                 let start = file.parts().next().and_then(|part| part.chunk.holders.first().copied());
                 let Content { version, size, root, mtime_ms, .. } = file.content;
-                let (parts, copies) = (file.parts().count() as u64, file.copies());
+                let (parts, copies) =
+                    (file.parts().count() as u64, file.held_copies(|it| self.head.nodes.has_left(it)));
                 Listed::File { name, version, size, root, mtime_ms, start, parts, copies }
             }
         }
@@ -611,8 +627,12 @@ impl StateMachine for Catalog {
         self.tables().fold(head, |all, table| all.rotate_left(7).wrapping_add(table.hash()))
     }
 
-    fn level_of(&self, _: &[u8]) -> u8 {
-        LEVEL
+    fn level_of(&self, command: &[u8]) -> u8 {
+        if command.first() == Some(&UNDELETE_TAG) { UNDO_LEVEL } else { LEVEL }
+    }
+
+    fn set_level(&mut self, level: u8) {
+        self.level = level;
     }
 
     fn is_absent(&self) -> bool {

@@ -573,3 +573,46 @@ fn damaged_commands_and_snapshots_cause_no_panic() {
     snapshot[1] += 1;
     assert!(ring.catalog.restore(9, &snapshot).unwrap_err().contains("newer version"));
 }
+
+/// Plays steps on one name: a digit pushes a content of that size, `x` deletes, `u` undoes. Returns the size at the end,
+/// or `None` if an undo is refused.
+fn size_after(level: u8, steps: &str) -> Option<u64> {
+    let mut ring = Ring::new();
+    ring.catalog.set_level(level);
+    for step in steps.chars() {
+        match step.to_digit(10) {
+            Some(size) => _ = ring.store("a", size.into()),
+            None => _ = ring.apply(if step == 'x' { delete("a") } else { undo("a") }).ok()?,
+        }
+    }
+    ring.pass(10);
+    assert_eq!(ring.overview().chunks[&NodeId(1)].count, 1, "{steps}: all other contents expire");
+    Some(ring.overview().files.bytes)
+}
+
+#[test]
+fn undo_gives_the_last_different_content_from_level_3_on() {
+    for (steps, before, now) in [
+        ("12x3u", Some(1), Some(2)),
+        ("1x2u", None, Some(1)),
+        ("1222u", Some(2), Some(1)),
+        ("11u", Some(1), None),
+        ("12x2u", Some(1), Some(1)),
+        ("12xuu", Some(1), Some(1)),
+        ("12uu", Some(2), Some(2)),
+    ] {
+        assert_eq!([size_after(2, steps), size_after(3, steps)], [before, now], "{steps}");
+    }
+}
+
+#[test]
+fn undelete_needs_level_3_and_brings_back_only_the_deleted_content() {
+    let (mut ring, undelete) = (Ring::new(), Command::Undelete { name: name("a"), undo_ms: UNDO_MS });
+    assert_eq!([&undo("a"), &undelete].map(|it| ring.catalog.level_of(&proposal(it).command)), [2, 3]);
+    ring.catalog.set_level(3);
+    ring.store("a", 1);
+    ring.store("a", 2);
+    assert!(matches!(ring.apply(undelete.clone()), Err(Refusal::Version(_))));
+    ring.apply(Command::Delete { name: name("a"), expected: None, undo_ms: 0 }).unwrap();
+    assert_eq!(ring.apply(undelete), Err(Refusal::NothingBefore));
+}

@@ -6,6 +6,8 @@ use super::collector::Collector;
 use super::config::Config;
 use super::connections::Output;
 use super::conversion::Conversion;
+use super::copy_counts::CopyCounts;
+use super::disk_watch::DiskWatch;
 use super::env::{Env, Shared, TIMEOUT, time_for, unavailable};
 use super::fetches::{Fetches, Reason};
 use super::file_commands::FileCommands;
@@ -33,7 +35,7 @@ use crate::protocol::replicated_log::{
     Consistency, LogLeader, LogMembers, MembersOverdue, REMOVED, ReadStatus, ReplicaDisabled,
 };
 use crate::service::ring::catalog::{Answer, NodeState, Query, USUAL_BUDGET};
-use crate::service::ring::chunk_store::{self, Ask, Response, StoreCallError, StoreError};
+use crate::service::ring::chunk_store::{self, Ask, Damage, Response, StoreCallError, StoreError};
 use crate::service::ring::text::reply::{RingReply, removed};
 use crate::service::ring::text::{RequestParser, RingRequest};
 use crate::time::Time;
@@ -71,11 +73,13 @@ struct Machines {
     pulls: Pulls,
     file_commands: FileCommands,
     audits: Audits,
+    copy_counts: CopyCounts,
     node_commands: NodeCommands,
     reconciler: Reconciler,
     fetches: Fetches,
     collector: Collector,
     scrubber: Scrubber,
+    disk_watch: DiskWatch,
     moves: Moves,
     steward: Steward,
     conversion: Conversion,
@@ -149,17 +153,18 @@ impl Machines {
             | RingRequest::ListPage(_)
             | RingRequest::Stat(_)
             | RingRequest::Manifest(_)
+            | RingRequest::ListDeleted(_)
             | RingRequest::Delete(_)
+            | RingRequest::DeleteIf { .. }
+            | RingRequest::Undelete(_)
             | RingRequest::Undo(_) => {
                 self.file_commands.begin(id, request, env);
             }
-            RingRequest::Explain(_)
-            | RingRequest::Scrub(_)
-            | RingRequest::Heal
-            | RingRequest::WhatIf(_)
-            | RingRequest::Rebuild => {
+            RingRequest::Explain(_) | RingRequest::Scrub(_) | RingRequest::ScrubList(_) | RingRequest::Rebuild => {
                 self.audits.begin(id, request, env);
             }
+            RingRequest::Heal => self.copy_counts.heal(id, env),
+            RingRequest::WhatIf(ports) => self.copy_counts.what_if(id, &ports, env),
             request => self.node_commands.begin(id, request, env),
         }
     }
@@ -214,6 +219,9 @@ impl Machines {
 
     fn serve(&mut self, source: Source, request: Request, bytes: Bytes, env: Own<'_, '_, '_>) {
         let is_done = match request {
+            _ if request.is_completeness() => {
+                self.reconciler.is_complete(&self.fetches) && self.disk_watch.damage().warning.is_none()
+            }
             Request::Fetch(fetch) => return self.fetches.add(fetch, Reason::Move(source), env),
             Request::Store(request) if self.served < SERVED_MAX => {
                 let (mut touched, mut timeout) = (None, time_for(1 << 40));
@@ -263,6 +271,9 @@ impl Machines {
         match asker {
             Asker::Push(id, number, end) => self.pushes.heard((id, number, end), node, heard, env),
             Asker::Pull(id, Some(asked)) => self.pulls.heard(id, (asked, node, heard), env),
+            Asker::Audit(id, number) if self.copy_counts.is_counting(id) => {
+                self.copy_counts.heard(id, number, &heard, env)
+            }
             Asker::Audit(id, number) => self.audits.heard(id, number, heard, env),
             Asker::NodeCommand(id) => self.node_commands.heard(id, node, &heard, env),
             Asker::Fetch(number, asked) => self.fetches.heard(number, asked, node, heard, env),
@@ -282,7 +293,7 @@ impl Machines {
             Asker::Push(id, number, _) => self.pushes.decided(id, number, decided, env),
             Asker::Entry(first) => self.pushes.registered(first, &decided, env),
             Asker::Settlement => self.pushes.settled(&decided),
-            Asker::FileCommand(id) => FileCommands::decided(id, decided, env),
+            Asker::FileCommand(id) => self.file_commands.decided(id, decided, env),
             Asker::Audit(id, _) => self.audits.decided(id, decided, env),
             Asker::NodeCommand(id) => self.node_commands.decided(id, &decided, env),
             Asker::Move(round, _) => self.moves.decided(round, decided, env),
@@ -304,6 +315,7 @@ impl Machines {
             Asker::Push(id, ..) => self.pushes.found(id, found, env),
             Asker::Pull(id, _) => self.pulls.found(id, found, env),
             Asker::FileCommand(id) => self.file_commands.found(id, found, env),
+            Asker::Audit(id, _) if self.copy_counts.is_counting(id) => self.copy_counts.found(id, found, env),
             Asker::Audit(id, _) => self.audits.found(id, found, env),
             Asker::NodeCommand(id) => self.node_commands.found(id, &found, env),
             Asker::Watch => self.reconciler.watched(found, env),
@@ -340,6 +352,7 @@ impl Machines {
             Signal::Surveyed(held) => self.reconciler.surveyed(held, env),
             Signal::NotDeleted(ids) => self.collector.not_deleted(ids),
             Signal::Unscrubbed(held) => held.into_iter().for_each(|held| self.scrubber.listed(&held, env)),
+            Signal::Damage(found) => self.disk_watch.heard(found, &mut self.reconciler, now),
             Signal::Level(status) => self.conversion.level(status, env),
             Signal::Keys(page) => self.conversion.listed(page, env),
         }
@@ -375,6 +388,12 @@ impl Machines {
         if is_due && !std::mem::replace(&mut self.is_reading_overview, true) {
             env.query(Query::Overview, Consistency::Stale, Asker::Overview);
         }
+        if self.ticks.is_multiple_of(OVERVIEW_TICKS) {
+            self.disk_watch.ask(self.reconciler.is_complete(&self.fetches), env);
+        }
+        if self.voters > 1 && env.it.topology.overview().nodes.is_empty() {
+            env.it.founding_until = now + SOON;
+        }
         self.ticks += 1;
         env.it.nodes.expire(now, |node| env.it.topology.is_suspected(node));
         env.it.clients.tick();
@@ -386,6 +405,7 @@ impl Machines {
         self.pushes.tick(env);
         self.pulls.tick(env);
         self.node_commands.tick(env);
+        self.copy_counts.tick(env);
         self.reconciler.tick(now);
         self.fetches.tick(env);
         if self.reconciler.is_current() {
@@ -558,6 +578,8 @@ pub struct MemberStatus {
     pub repairing_for: Duration,
     /// Why files pause.
     pub pause: Option<String>,
+    /// The faults of this node's disk.
+    pub damage: Damage,
 }
 
 impl Call for ReadMemberStatus {
@@ -578,6 +600,7 @@ impl Answers<ReadMemberStatus> for RingMember {
             repaired: machines.repaired() - machines.last_whole.1,
             repairing_for: cx.now().since(machines.last_whole.0),
             pause: machines.conversion.obstacle().map(String::from),
+            damage: machines.disk_watch.damage().clone(),
         };
         reply.send(Ok(status), cx);
     }

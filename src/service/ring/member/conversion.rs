@@ -105,7 +105,8 @@ impl Conversion {
                 self.fail(Some(why), env.now());
             }
             Some(_) if env.it.leads => {
-                env.cx.call(LevelRequest::Raise { accept_limits: false }, env.cx.now() + 2 * TIMEOUT, Signal::Level);
+                let common = status.nodes.iter().filter_map(|node| node.level_max).min().unwrap_or(LEVEL);
+                env.cx.call(LevelRequest::RaiseTo(common), env.cx.now() + 2 * TIMEOUT, Signal::Level);
             }
             _ => {
                 *self =

@@ -8,9 +8,9 @@ use super::message::Request;
 use super::signal::{Asker, ClientId, Failure, Host, OpenQuery, Signal};
 use super::topology::Topology;
 use crate::component::{Context, Time};
-use crate::error::Effect;
+use crate::error::{CallError, Effect};
 use crate::id::NodeId;
-use crate::protocol::replicated_log::Consistency;
+use crate::protocol::replicated_log::{Consistency, NEEDS_LEVEL};
 use crate::service::ring::catalog::{self, Command, Query};
 use crate::service::ring::chunk_store;
 use crate::service::ring::netmap::NodeStatus;
@@ -33,6 +33,8 @@ pub(super) struct Shared {
     /// The id of the log; 0 until it is known.
     pub(super) log: u64,
     pub(super) leads: bool,
+    /// Until then, a ring of one node may only be waiting for its other founders.
+    pub(super) founding_until: Time,
     pub(super) topology: Topology,
     pub(super) clients: Connections,
     pub(super) memory: Memory,
@@ -76,6 +78,11 @@ impl<C: Host> Env<'_, '_, C> {
         self.status(node) == NodeStatus::Alive
     }
 
+    /// Returns how many copies a new file should get.
+    pub(super) fn wanted_copies(&self) -> usize {
+        self.it.topology.present().count().min(self.it.config.copies.into())
+    }
+
     pub(super) fn ask(&mut self, node: NodeId, request: Request, asker: Asker, timeout: Duration) {
         self.it.nodes.ask(node, (request, Bytes::new()), asker, self.cx.now() + timeout, self.cx);
     }
@@ -106,9 +113,13 @@ impl<C: Host> Env<'_, '_, C> {
 
     /// Proposes a command once. The outcome arrives as [`Signal::Decided`].
     pub(super) fn propose(&mut self, command: &Command, asker: Asker) {
+        let is_new = matches!(command, Command::Undelete { .. });
         self.cx.call(catalog::proposal(command), self.deadline(asker), move |result| {
             let decided = match result {
                 Ok(done) => catalog::outcome(&done.reply).map(|it| (it, done.index)).map_err(Failure::Refused),
+                Err(CallError::Refused(why)) if is_new && why.starts_with(NEEDS_LEVEL) => {
+                    Err(Failure::Unsupported(why))
+                }
                 Err(error) if error.effect() == Effect::NotDone => Err(Failure::NotDone),
                 Err(_) => Err(Failure::Unknown),
             };

@@ -2,9 +2,9 @@
 
 use super::env::{Env, unavailable};
 use super::signal::{Asker, ClientId, Decided, Failure, Found, Host};
-use crate::service::ring::catalog::{Answer, Command, ListQuery, Listed, Outcome, Page, Query};
+use crate::service::ring::catalog::{Answer, Command, ListQuery, Listed, Outcome, Page, Query, Refusal};
 use crate::service::ring::text::client_replies::{FileRow, FileStat, ListLine};
-use crate::service::ring::text::reply::{self, RingReply, hex, not_found, refused};
+use crate::service::ring::text::reply::{self, RingReply, conflict, error, hex, not_found, refused};
 use crate::service::ring::text::{ListRequest, RingRequest};
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 const PAGE: u32 = 500;
 
 enum Running {
+    DeleteIf,
     Stat,
     Manifest,
     List(Listing),
@@ -38,6 +39,15 @@ impl FileCommands {
         let (query, running) = match request {
             RingRequest::Delete(name) => return env.propose(&Command::Delete { name, expected: None, undo_ms }, asker),
             RingRequest::Undo(name) => return env.propose(&Command::Undo { name, undo_ms }, asker),
+            RingRequest::Undelete(name) => return env.propose(&Command::Undelete { name, undo_ms }, asker),
+            RingRequest::DeleteIf { version, name } => {
+                self.0.insert(id, Running::DeleteIf);
+                return env.propose(&Command::Delete { name, expected: Some(version), undo_ms }, asker);
+            }
+            RingRequest::ListDeleted(ListRequest { prefix, after, limit, .. }) => {
+                let query = ListQuery { prefix, after, limit, delimiter: String::new() };
+                (Query::Deleted(query.clone()), list(query, true).1)
+            }
             RingRequest::Stat(name) => (Query::File(name), Running::Stat),
             RingRequest::Manifest(name) => (Query::File(name), Running::Manifest),
             RingRequest::ListPage(ListRequest { prefix, after, limit, by_folder }) => {
@@ -49,9 +59,12 @@ impl FileCommands {
         self.0.insert(id, running);
     }
 
-    pub(super) fn decided(id: ClientId, decided: Decided, env: &mut Env<'_, '_, impl Host>) {
+    pub(super) fn decided(&mut self, id: ClientId, decided: Decided, env: &mut Env<'_, '_, impl Host>) {
+        let is_conditional = matches!(self.0.remove(&id), Some(Running::DeleteIf));
         let reply = match decided {
             Ok((Outcome::Version(version), _)) => RingReply::Version(version),
+            Err(Failure::Unsupported(why)) => error(&format!("{why} (nothing was done)")).into(),
+            Err(Failure::Refused(why @ Refusal::NotFound)) if is_conditional => conflict(&why).into(),
             Err(Failure::Refused(why)) => refused(&why).into(),
             Err(Failure::NotDone) => unavailable("no quorum: nothing was done").into(),
             _ => unavailable("no quorum: it is not known whether it was done").into(),
@@ -69,7 +82,9 @@ impl FileCommands {
                 env.it.clients.write(id, env.unread(id));
                 return env.it.clients.end(id, !list.is_page);
             }
-            (Running::Stat, Some(Answer::File(Some(file)))) => RingReply::Stat(FileStat::of(&file)),
+            (Running::Stat, Some(Answer::File(Some(file)))) => {
+                RingReply::Stat(FileStat::of(&file, file.held_copies(|node| env.it.topology.has_left(node))))
+            }
             (_, Some(Answer::File(Some(file)))) => reply::manifest(&file, |node| env.it.topology.port(node)).into(),
             (_, Some(_)) => not_found().into(),
             (_, None) => env.unread(id).into(),

@@ -9,10 +9,11 @@
 //!
 //! Every request ends with one answer, with the end of the receiving incarnation, or at its deadline.
 
-use crate::id::NodeId;
+use crate::id::{Incarnation, NodeId};
 use crate::service::ring::catalog::Extent;
 use crate::service::ring::chunk_store::{self, Response, StoreError};
 use crate::service::ring::manifest::PushId;
+use crate::service::ring::part_log::PartId;
 use serde::{Deserialize, Serialize};
 
 /// A message between ring members.
@@ -39,6 +40,18 @@ pub enum Request {
     Check(Option<PushId>),
     /// Is refused while the node has chunks of open pushes.
     IsSettled,
+}
+
+impl Request {
+    /// Asks whether a node has all its copies: `Done` or `Busy`. The question is for the part 0, which never exists,
+    /// because version 0.2.0 decodes no new request. That version answers `Unknown`.
+    pub(super) fn completeness(asker: Incarnation) -> Self {
+        Request::Store(chunk_store::Request::Has(PartId { push: PushId { incarnation: asker, number: 0 }, part: 0 }))
+    }
+
+    pub(super) fn is_completeness(&self) -> bool {
+        matches!(self, Request::Store(chunk_store::Request::Has(PartId { part: 0, .. })))
+    }
 }
 
 /// A chunk that a node must get.

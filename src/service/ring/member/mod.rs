@@ -8,6 +8,7 @@
 //! | `pulls` `view` `sources` | sends files; the formats of the replies; reads from the holders |
 //! | `file_commands` `audits` `node_commands` | stat, list, delete; explain, scrub, rebuild; order, drain, rebalance |
 //! | `reconciler` `fetches` `collector` `scrubber` | makes this disk match the catalog: fetches, deletes and verifies chunks |
+//! | `holders` `copy_counts` `copy_report` `disk_watch` | enough copies for a push; what-if and heal; states of copies; faults of this disk |
 //! | `moves` `steward` `conversion` | mostly on the log's leader: new holders; states of nodes; the first ring's files |
 //! | `topology` `chunk_client` `message` | the nodes as this one sees them; requests to them |
 
@@ -21,6 +22,7 @@ mod connections;
 mod memory;
 
 mod entry;
+mod holders;
 mod pushes;
 mod puts;
 mod stream;
@@ -30,10 +32,13 @@ mod sources;
 mod view;
 
 mod audits;
+mod copy_counts;
+mod copy_report;
 mod file_commands;
 mod node_commands;
 
 mod collector;
+mod disk_watch;
 mod fetches;
 mod reconciler;
 mod scrubber;

@@ -13,6 +13,7 @@
 use super::connections::Body;
 use super::entry::Entry;
 use super::env::{Env, TIMEOUT, unavailable};
+use super::holders;
 use super::memory::GRANTED_BYTES_MAX;
 use super::puts::{Length, Puts, WINDOW};
 use super::signal::{Asker, ClientId, Decided, Failure, Found, Heard, Host};
@@ -25,13 +26,19 @@ use crate::service::ring::hashing::Hash;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::ExpectedVersion;
 use crate::service::ring::text::client_replies::PushReceipt;
-use crate::service::ring::text::reply::{ErrorCode, RequestError, RingReply, error, error_with_code, hex, refused};
+use crate::service::ring::text::reply::{
+    ErrorCode, RequestError, RingReply, conflict, error, error_with_code, hex, refused,
+};
 use crate::time::Time;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// A file of at most so many bytes is received whole before its holders are chosen.
 const SMALL_BYTES: u64 = 256 << 10;
+
+/// A push waits for a second holder only while so much of its time is left.
+const TIME_TO_STORE: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
@@ -281,10 +288,6 @@ fn awaits_first_node(env: &Env<'_, '_, impl Host>) -> bool {
     env.it.topology.overview().nodes.is_empty() && !planted!(env.it.config.mutant, PlacesAtOnce)
 }
 
-fn conflict(why: &Refusal) -> RequestError {
-    error_with_code(ErrorCode::Conflict, &why.to_string())
-}
-
 fn aborted() -> RequestError {
     unavailable("the push took too long and was aborted: nothing was stored")
 }
@@ -296,6 +299,11 @@ impl Push {
 
     fn root(&self) -> Hash {
         self.stream.as_ref().map_or(self.root, |stream| stream.root())
+    }
+
+    fn awaits_holder(&self, id: ClientId, until: Time, env: &Env<'_, '_, impl Host>) -> bool {
+        let until = env.it.clients.deadline(id).map_or(until, |own| own.min(until));
+        env.now() + TIME_TO_STORE < until && holders::is_worth_waiting(&self.avoided, env)
     }
 
     /// Gives the present attempt up.
@@ -319,6 +327,7 @@ impl Push {
                     self.complete(id, env).unwrap_or(Stage::Placing(env.now() + TIMEOUT))
                 }
                 Stage::Placing(until) if env.now() < until && awaits_first_node(env) => return Ok(()),
+                Stage::Placing(until) if self.awaits_holder(id, until, env) => return Ok(()),
                 Stage::Placing(until) => match entry.begin(env) {
                     Some(begun) => self.place(id, begun, env).inspect_err(|_| entry.end(begun.0, false))?,
                     None if env.now() < until => return Ok(()),
@@ -381,16 +390,7 @@ impl Push {
         begun: (u64, u64),
         env: &mut Env<'_, '_, impl Host>,
     ) -> Result<Stage, RequestError> {
-        let mut ring = env.it.topology.ring();
-        let own = ring.iter().position(|node| *node == env.me()).unwrap_or(0);
-        ring.rotate_left(own);
-        ring.retain(|node| env.takes(*node) && !self.avoided.contains(node));
-        if ring.is_empty() {
-            return Err(self
-                .last_error
-                .take()
-                .unwrap_or_else(|| unavailable("no node that accepts files is known yet")));
-        }
+        let ring = holders::choose(&self.avoided, self.last_error.take(), env)?;
         let is_small = self.size <= SMALL_BYTES;
         let length = if is_small || self.stream.is_none() { Length::Exactly } else { Length::AtMost };
         let puts = self.puts.insert(Puts::new(id, begun, length(self.size), &ring, env));

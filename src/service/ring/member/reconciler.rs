@@ -95,6 +95,12 @@ impl Reconciler {
         self.confirmed.is_some()
     }
 
+    /// Returns whether the whole disk was compared with the catalog, and no repair is left.
+    pub(super) fn is_complete(&self, fetches: &Fetches) -> bool {
+        let has_scanned = self.is_current() && self.scan.is_none() && self.next_scan.is_none();
+        has_scanned && self.doubtful.len() < BATCH && self.retries.is_empty() && fetches.repairs() == 0
+    }
+
     pub(super) fn has_open_pushes(&self) -> bool {
         !self.open.is_empty()
     }
@@ -314,7 +320,7 @@ impl Reconciler {
                 (Verdict::Garbage, _) => None,
                 // The fetch of an incomplete chunk ends by itself.
                 (Verdict::Surplus(holders), Some(Standing { extent, .. }))
-                    if held.is_whole || held.record.is_none() =>
+                    if held.is_whole || held.is_unreadable || held.record.is_none() =>
                 {
                     let head = Head {
                         record: ChunkRecord { part: held.id, log: env.it.log, since: applied },

@@ -7,7 +7,7 @@ use crate::id::{Incarnation, NodeId};
 use crate::protocol::replicated_log::{Consistency, LevelStatus, ReplicaStatus};
 use crate::protocol::replicated_map::KeyPage;
 use crate::service::ring::catalog::{Answer, Outcome, Query, Refusal};
-use crate::service::ring::chunk_store::{Held, Label, Response, StoreError};
+use crate::service::ring::chunk_store::{Damage, Held, Label, Response, StoreError};
 use crate::service::ring::manifest::PushId;
 use crate::service::ring::part_log::PartId;
 use crate::service::ring::pull;
@@ -67,6 +67,8 @@ pub enum Failure {
     Refused(Refusal),
     /// The log has not taken the command.
     NotDone,
+    /// The log refuses the command with this text, because the cluster level is too low.
+    Unsupported(String),
     Unknown,
 }
 
@@ -121,6 +123,8 @@ pub enum Signal {
     NotDeleted(Vec<PartId>),
     /// The next chunks for the background scrub.
     Unscrubbed(Option<Vec<Held>>),
+    /// The faults of the local disk, and the pushes that they have harmed.
+    Damage(Option<(Damage, Vec<PushId>)>),
     Level(Result<LevelStatus, CallError>),
     /// A page of the first ring's keys; an empty one after a deletion.
     Keys(Option<KeyPage>),

@@ -51,6 +51,11 @@ impl Topology {
         self.get(node).map_or(NodeState::Left, |it| it.state)
     }
 
+    /// Returns false also for a node that is newer than this overview.
+    pub(super) fn has_left(&self, node: NodeId) -> bool {
+        self.get(node).is_some_and(|it| it.state == NodeState::Left)
+    }
+
     /// Returns how many chunks the node holds.
     pub(super) fn chunks(&self, node: NodeId) -> u64 {
         self.overview.chunks.get(&node).map_or(0, |held| held.count)

@@ -20,6 +20,7 @@ pub struct FileStat {
     pub root: String,
     pub version: u64,
     pub parts: u64,
+    /// The fewest members that have stored any one part, whether they answer now or not.
     pub copies: u64,
     pub mtime_ms: u64,
     pub deleted: bool,
@@ -34,6 +35,7 @@ pub struct PushReceipt {
     pub chunks: u64,
     pub root: String,
     pub version: u64,
+    /// The fewest copies that any part has got. This may be less than the ring wants.
     pub copies: u64,
     pub durability: Durability,
 }
@@ -47,6 +49,7 @@ pub struct FileRow {
     pub size: u64,
     pub version: u64,
     pub parts: u64,
+    /// The fewest members that have stored any one part, whether they answer now or not.
     pub copies: u64,
     pub mtime_ms: u64,
     pub root: String,
@@ -109,14 +112,14 @@ fn number(text: &str, line: &str) -> Result<u64, ClientError> {
 }
 
 impl FileStat {
-    /// The state of a file.
-    pub(crate) fn of(file: &File) -> Self {
+    /// The state of a file that has so many `copies`.
+    pub(crate) fn of(file: &File, copies: u8) -> Self {
         FileStat {
             size: file.content.size,
             root: blake3::Hash::from(file.content.root).to_string(),
             version: file.content.version,
             parts: file.parts().count() as u64,
-            copies: file.copies().into(),
+            copies: copies.into(),
             mtime_ms: file.content.mtime_ms,
             deleted: false,
         }
@@ -295,7 +298,7 @@ mod tests {
         }
         let file = manifest("a", 3, 16 << 20, &[1, 2, 3, 4, 5]);
         let file = crate::service::ring::first_ring::file(&file, Default::default());
-        let stat = FileStat::of(&file);
+        let stat = FileStat::of(&file, 2);
         assert_eq!(FileStat::read(stat.to_string().trim_end()), Ok(stat));
         let pushed = PushReceipt {
             size: 9,

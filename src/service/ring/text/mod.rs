@@ -25,7 +25,8 @@
 //! | `NODE PING` | `PONG` |
 //! | `NODE STATUS` | `PORT <host:port>`, `NEXT <host:port>` or `NEXT <unset>`, `OK` |
 //! | `NODE NEXT <address>` | `OK next=<address>` |
-//! | `NODE HEAL` | `OK network healed`, `ERR heal walk canceled`, `ERR heal walk timed out` |
+//! | `NODE HEAL` | `OK network healed` once all files have their copies; `ERR heal walk canceled`; `ERR heal walk timed out: <text>` after 10 to 20 s |
+//! | `NODE COPIES` | `OK wanted=<n>`: the copies that a push at this node should get, at most one for each node |
 //! | `NODE REBUILD` | `OK files=<n>`: the number of files restored from this node's disk, after a majority of the nodes lost their logs. Files that the ring knows are unchanged |
 //! | `NODE WHATIF <port>,<port>` | `files=<n> unreadable=<n> bytes=<n> degraded=<n>`, `OK` |
 //! | `NODE REBALANCE [<bytes per second>\|stop\|status]` | `OK state=<none\|running\|done\|stopped> moved=<files> bytes=<n> left=<files> rate=<n>`: the request is stored, and the log leader moves the files. A moved file keeps its version and its parts |
@@ -38,6 +39,7 @@
 //! | `FILE LIST` | a CSV ([`reply::CSV_HEADER`]), and closes |
 //! | `FILE LIST <prefix> <after> <limit>` | the same CSV, then `OK`, or `OK after=<name>` where more follow. Both names percent-encoded, `-` for none |
 //! | `FILE LIST-DIR [<prefix> <after> <limit>]` | the same page. All names with a further `/` behind the prefix give one row, with the name up to that `/` and empty columns |
+//! | `FILE LIST-DELETED [<prefix> <after> <limit>]` | a page of the deleted files that can be brought back |
 //! | `FILE PUSH <size> <name>`, then the bytes | `FILE <size> bytes split into <n> chunks and distributed`, `STORED <size> <root> v<version> copies=<n> durability=<level>`, `OK` |
 //! | `FILE PUSH-IF <version\|none> <size> <name>`, then the bytes | the same, or `ERR CONFLICT <text>` |
 //! | `stream` in place of `<size>`, then frames | the same. A frame is a line with its length, and so many bytes. The length 0 completes the file. Empty lines before a length are ignored |
@@ -45,9 +47,12 @@
 //! | `FILE GET <offset> <length> <name>` | `OK <length> of <size> v<version>`, then `<length>` bytes |
 //! | `FILE STAT <name>` | `OK <size> <root> v<version> parts=<n> copies=<n> mtime=<ms> state=<state>` |
 //! | `FILE MANIFEST <name>` | `part <n> start=<offset> size=<bytes> digest=<hex> slot=<port>` for each, `OK` |
-//! | `FILE EXPLAIN <name>` | `part <n> <owner\|backup> <port> <state> verified=<ms\|never>` for each copy, `OK` |
+//! | `FILE EXPLAIN <name>` | `part <n> <owner\|backup> <port> <state> verified=<ms\|never>` for each copy, `OK`. States: `there`, `missing`, `unreadable`, `silent`; `unplaced`, with the port `-` |
 //! | `FILE DELETE <name>`, `FILE UNDO <name>` | `OK v<version>` |
-//! | `FILE SCRUB [<name>]` | `OK read=<bytes> bad=<n>` |
+//! | `FILE DELETE-IF <version> <name>` | the same, or `ERR CONFLICT <text>` if the file has another version or is gone |
+//! | `FILE UNDELETE <name>` | as `FILE UNDO`, but `ERR CONFLICT <text>` if the file exists |
+//! | `FILE SCRUB [<name>]` | `OK read=<bytes> bad=<n>`. If there are such copies, `silent=<n>` and `unplaced=<n>` precede `bad` |
+//! | `FILE SCRUB-LIST [<name>]` | the same line, after `<state> <part> <port> <name>` for up to 1,000 faulty copies. A further state is `corrupt` |
 //! | `STALE FILE PULL <name>`, and the same before `GET`, `LIST`, `STAT`, `MANIFEST`, `EXPLAIN` | as without `STALE`, but from what this node knows. The answer may be older than the newest file |
 //! | `FILE GET-CHUNK <chunk>`, `FILE GET-BACKUP-CHUNK <chunk>` | `FILE RESP-CHUNK <next> <size> <chunk>`, then the bytes of the part `<name>.part-001-of-003`, from any node. `<next>` is the address of the next node |
 //! | `FILE GET-CHUNK-FOR-BACKUP <chunk>` | the size as a big-endian number of 8 bytes, then the bytes; or an error, whose first byte is never part of a valid size |

@@ -45,9 +45,10 @@ fn stale(line: &[u8]) -> Parsed {
         request @ (RingRequest::Pull(_) | RingRequest::Get { .. } | RingRequest::List | RingRequest::ListPage(_)) => {
             Ok(RingRequest::Stale(request.into()))
         }
-        request @ (RingRequest::Stat(_) | RingRequest::Manifest(_) | RingRequest::Explain(_)) => {
-            Ok(RingRequest::Stale(request.into()))
-        }
+        request @ (RingRequest::Stat(_)
+        | RingRequest::Manifest(_)
+        | RingRequest::Explain(_)
+        | RingRequest::ListDeleted(_)) => Ok(RingRequest::Stale(request.into())),
         RingRequest::PushStream { .. } => Err(InvalidRequest::close(WRONG)),
         request => Err(InvalidRequest { text: WRONG.into(), then: AfterError::SkipBody(request.body()) }),
     }
@@ -57,6 +58,7 @@ fn node(verb: &[u8], rest: Option<&[u8]>) -> Parsed {
     match verb {
         b"PING" => nothing("NODE PING", rest, RingRequest::Ping),
         b"STATUS" => nothing("NODE STATUS", rest, RingRequest::Status),
+        b"COPIES" => nothing("NODE COPIES", rest, RingRequest::Copies),
         b"HEAL" => nothing("NODE HEAL", rest, RingRequest::Heal),
         b"REBUILD" => nothing("NODE REBUILD", rest, RingRequest::Rebuild),
         b"NEXT" => address("NODE NEXT", rest).map(RingRequest::Next),
@@ -107,8 +109,9 @@ fn topology(verb: &[u8], rest: Option<&[u8]>) -> Parsed {
 fn file(verb: &[u8], rest: Option<&[u8]>) -> Parsed {
     match verb {
         b"LIST" if rest.is_none_or(<[u8]>::is_empty) => Ok(RingRequest::List),
-        b"LIST" => list("FILE LIST", rest, false),
-        b"LIST-DIR" => list("FILE LIST-DIR", rest, true),
+        b"LIST" => list("FILE LIST", rest, false).map(RingRequest::ListPage),
+        b"LIST-DIR" => list("FILE LIST-DIR", rest, true).map(RingRequest::ListPage),
+        b"LIST-DELETED" => list("FILE LIST-DELETED", rest, false).map(RingRequest::ListDeleted),
         b"PUSH" => push("FILE PUSH", rest, None),
         b"PUSH-IF" => {
             let (expected, rest) = field(rest.unwrap_or_default());
@@ -132,9 +135,18 @@ fn file(verb: &[u8], rest: Option<&[u8]>) -> Parsed {
         b"MANIFEST" => named("FILE MANIFEST", rest, 0).map(RingRequest::Manifest),
         b"EXPLAIN" => named("FILE EXPLAIN", rest, 0).map(RingRequest::Explain),
         b"DELETE" => named("FILE DELETE", rest, 0).map(RingRequest::Delete),
+        b"DELETE-IF" => {
+            let (version, rest) = field(rest.unwrap_or_default());
+            let wrong = || InvalidRequest::line("invalid version for FILE DELETE-IF: FILE DELETE-IF <version> <name>");
+            let version = number(version).ok_or_else(wrong)?;
+            Ok(RingRequest::DeleteIf { version, name: named("FILE DELETE-IF", rest, 0)? })
+        }
+        b"UNDELETE" => named("FILE UNDELETE", rest, 0).map(RingRequest::Undelete),
         b"UNDO" => named("FILE UNDO", rest, 0).map(RingRequest::Undo),
         b"SCRUB" if rest.is_none_or(<[u8]>::is_empty) => Ok(RingRequest::Scrub(None)),
         b"SCRUB" => named("FILE SCRUB", rest, 0).map(|name| RingRequest::Scrub(Some(name))),
+        b"SCRUB-LIST" if rest.is_none_or(<[u8]>::is_empty) => Ok(RingRequest::ScrubList(None)),
+        b"SCRUB-LIST" => named("FILE SCRUB-LIST", rest, 0).map(|name| RingRequest::ScrubList(Some(name))),
         b"GET-CHUNK" => chunk("FILE GET-CHUNK", rest).map(RingRequest::GetChunk),
         b"GET-BACKUP-CHUNK" => chunk("FILE GET-BACKUP-CHUNK", rest).map(RingRequest::GetBackupChunk),
         b"GET-CHUNK-FOR-BACKUP" => chunk("FILE GET-CHUNK-FOR-BACKUP", rest).map(RingRequest::GetChunkForBackup),
@@ -144,7 +156,7 @@ fn file(verb: &[u8], rest: Option<&[u8]>) -> Parsed {
     }
 }
 
-fn list(verb: &str, rest: Option<&[u8]>, by_folder: bool) -> Parsed {
+fn list(verb: &str, rest: Option<&[u8]>, by_folder: bool) -> Result<ListRequest, InvalidRequest> {
     let rest = rest.filter(|rest| !rest.is_empty()).unwrap_or(b"-");
     let fields: Vec<&[u8]> = rest.split(|byte| *byte == b' ').collect();
     let name = |at: usize| match fields.get(at).copied() {
@@ -157,9 +169,7 @@ fn list(verb: &str, rest: Option<&[u8]>, by_folder: bool) -> Parsed {
         Some(limit) => number(limit).filter(|limit| *limit > 0).map(|limit| limit.min(LIST_MAX.into()) as u32),
     };
     match (name(0), name(1), limit, fields.len()) {
-        (Some(prefix), Some(after), Some(limit), 1..=3) => {
-            Ok(RingRequest::ListPage(ListRequest { prefix, after, limit, by_folder }))
-        }
+        (Some(prefix), Some(after), Some(limit), 1..=3) => Ok(ListRequest { prefix, after, limit, by_folder }),
         _ => Err(InvalidRequest::line(format!(
             "{verb} expects no arguments, or <prefix> <after> <limit>: names percent-encoded, - for none"
         ))),

@@ -137,6 +137,11 @@ pub fn refused(why: &Refusal) -> RequestError {
     }
 }
 
+/// The answer to a conditional request whose file has another version, or is gone.
+pub fn conflict(why: &Refusal) -> RequestError {
+    error_with_code(ErrorCode::Conflict, &why.to_string())
+}
+
 /// The answer to `NODE DRAIN` while `left` parts lack a copy on another node.
 pub fn parts_left(left: u64) -> RingReply {
     let text = format!(

@@ -60,6 +60,7 @@ pub enum RingRequest {
     Ping,
     Status,
     Next(String),
+    Copies,
     Heal,
     Rebuild,
     WhatIf(Vec<String>),
@@ -73,6 +74,7 @@ pub enum RingRequest {
     Walk,
     List,
     ListPage(ListRequest),
+    ListDeleted(ListRequest),
     Push {
         size: u64,
         name: FileName,
@@ -97,8 +99,14 @@ pub enum RingRequest {
     Manifest(FileName),
     Explain(FileName),
     Delete(FileName),
+    DeleteIf {
+        version: u64,
+        name: FileName,
+    },
     Undo(FileName),
+    Undelete(FileName),
     Scrub(Option<FileName>),
+    ScrubList(Option<FileName>),
     GetChunk(ChunkName),
     GetBackupChunk(ChunkName),
     GetChunkForBackup(ChunkName),
@@ -158,8 +166,11 @@ impl RingRequest {
 
     /// Returns whether the request may be sent again, also to another node, after an unknown outcome.
     pub(crate) fn is_repeatable(&self) -> bool {
-        use RingRequest::{Delete, Drain, Forget, Next, Push, PushIf, PushStream, Rebuild, Undo};
-        let changes_file = matches!(self, Push { .. } | PushIf { .. } | PushStream { .. } | Delete(_) | Undo(_));
+        use RingRequest::{Delete, DeleteIf, Drain, Forget, Next, Push, PushIf, PushStream, Rebuild, Undelete, Undo};
+        let changes_file = matches!(
+            self,
+            Push { .. } | PushIf { .. } | PushStream { .. } | Delete(_) | DeleteIf { .. } | Undo(_) | Undelete(_)
+        );
         !changes_file && !matches!(self, Next(_) | Drain(_) | Forget(_) | Rebuild)
     }
 
@@ -170,7 +181,8 @@ impl RingRequest {
         match self {
             Push { name, .. } | PushIf { name, .. } | PushStream { name, .. } | Get { name, .. } => Some(name),
             Pull(name) | Stat(name) | Manifest(name) | Explain(name) | Delete(name) | Undo(name) => Some(name),
-            Scrub(name) => name.as_ref(),
+            Self::DeleteIf { name, .. } | Self::Undelete(name) => Some(name),
+            Scrub(name) | Self::ScrubList(name) => name.as_ref(),
             Self::GetChunk(chunk) | Self::GetBackupChunk(chunk) | Self::GetChunkForBackup(chunk) => Some(&chunk.name),
             _ => None,
         }
@@ -209,6 +221,7 @@ impl fmt::Display for RingRequest {
             RingRequest::Ping => f.write_str("NODE PING"),
             RingRequest::Status => f.write_str("NODE STATUS"),
             RingRequest::Next(address) => write!(f, "NODE NEXT {address}"),
+            RingRequest::Copies => f.write_str("NODE COPIES"),
             RingRequest::Heal => f.write_str("NODE HEAL"),
             RingRequest::Rebuild => f.write_str("NODE REBUILD"),
             RingRequest::WhatIf(ports) => write!(f, "NODE WHATIF {}", ports.join(",")),
@@ -227,6 +240,9 @@ impl fmt::Display for RingRequest {
                 let verb = if *by_folder { "LIST-DIR" } else { "LIST" };
                 write!(f, "FILE {verb} {} {} {limit}", field(prefix), field(after))
             }
+            RingRequest::ListDeleted(ListRequest { prefix, after, limit, .. }) => {
+                write!(f, "FILE LIST-DELETED {} {} {limit}", field(prefix), field(after))
+            }
             RingRequest::Push { size, name } => write!(f, "FILE PUSH {size} {name}"),
             RingRequest::PushIf { expected, size, name } => write!(f, "FILE PUSH-IF {expected} {size} {name}"),
             RingRequest::PushStream { expected: None, name } => write!(f, "FILE PUSH stream {name}"),
@@ -240,6 +256,10 @@ impl fmt::Display for RingRequest {
             RingRequest::Explain(name) => write!(f, "FILE EXPLAIN {name}"),
             RingRequest::Delete(name) => write!(f, "FILE DELETE {name}"),
             RingRequest::Undo(name) => write!(f, "FILE UNDO {name}"),
+            RingRequest::DeleteIf { version, name } => write!(f, "FILE DELETE-IF {version} {name}"),
+            RingRequest::Undelete(name) => write!(f, "FILE UNDELETE {name}"),
+            RingRequest::ScrubList(None) => f.write_str("FILE SCRUB-LIST"),
+            RingRequest::ScrubList(Some(name)) => write!(f, "FILE SCRUB-LIST {name}"),
             RingRequest::Scrub(None) => f.write_str("FILE SCRUB"),
             RingRequest::Scrub(Some(name)) => write!(f, "FILE SCRUB {name}"),
             RingRequest::GetChunk(chunk) => write!(f, "FILE GET-CHUNK {chunk}"),

@@ -95,6 +95,7 @@ pub(crate) fn explanation(text: &str) -> &'static str {
             ": no node that answers has this part of the file. `nodewright status` says which nodes to start; \
              if all run, the part is lost, and the file must be pushed again"
         }
+        ["unknown", "FILE", "command"] => ": this node is too old for the request (nothing was done); upgrade it",
         _ => "",
     }
 }

@@ -299,7 +299,7 @@ fn answers_are_lines() {
     assert_eq!(ListLine::End(Some(b"-".to_vec())).to_string(), "OK after=%2D\n");
     assert_eq!(RangeHeader::of(5, &file).to_string(), "OK 5 of 16777216 v3\n");
     assert_eq!(reply::chunk("h:1", 7, &chunk("a")), "FILE RESP-CHUNK h:1 7 a.part-002-of-003\n");
-    assert!(FileStat::of(&file).to_string().ends_with(" v3 parts=5 copies=2 mtime=1700000000123 state=live\n"));
+    assert!(FileStat::of(&file, 2).to_string().ends_with(" v3 parts=5 copies=2 mtime=1700000000123 state=live\n"));
     let parts = reply::manifest(&file, |node| format!("{}", 7000 + node.0));
     assert!(parts.starts_with("part 1 start=0 size=4194304 digest=0000") && parts.ends_with("slot=7005\nOK\n"));
     assert_eq!(reply::what_if(&Default::default()), "files=0 unreadable=0 bytes=0 degraded=0\nOK\n");
