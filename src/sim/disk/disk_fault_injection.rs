@@ -103,6 +103,32 @@ impl World {
         }
     }
 
+    /// Uses a component's directory behind its back.
+    ///
+    /// # Errors
+    /// The operation has failed.
+    #[cfg(feature = "lab")]
+    pub fn use_disk(&mut self, node: NodeIndex, component: Kind, op: DiskOp) -> io::Result<crate::component::DiskDone> {
+        self.nodes[node.0].storage.perform(component, op, self.random.of(Source::Disk(node.0)))
+    }
+
+    /// Lets each read of these `bytes` of a file fail, also after [`World::heal`]. An empty range ends that. A new file of
+    /// the same name is healthy.
+    #[cfg(feature = "lab")]
+    pub fn fail_reads(
+        &mut self,
+        node: NodeIndex,
+        component: Kind,
+        file: &str,
+        bytes: std::ops::Range<u64>,
+        errno: i32,
+    ) {
+        let disk = self.nodes[node.0].storage.disk(component);
+        if let Ok(inode) = disk.names.find(file) {
+            disk.unreadable.insert(inode, (bytes, Errno::from_raw_os_error(errno)));
+        }
+    }
+
     /// Performs a component's disk operation.
     pub(in crate::sim) fn disk_op(&mut self, node: usize, cell: usize, token: Token, op: DiskOp) {
         let component = self.nodes[node].cells[cell].kind;

@@ -64,6 +64,8 @@ pub(super) struct SimDisk {
     made: Inode,
     /// Pending faults. Each makes the next operation of its kind fail.
     armed: Vec<DiskFault>,
+    /// The bytes of files whose reads fail, also after a crash.
+    unreadable: BTreeMap<Inode, (std::ops::Range<u64>, Errno)>,
 }
 
 /// A file that a stream reads. The inode and the length are fixed when the file is opened.
@@ -134,6 +136,11 @@ impl SimDisk {
             DiskOp::Read { name, offset, bytes } => {
                 let inode = self.names.find(&name)?;
                 self.strikes(DiskFault::Read)?;
+                if let Some((bad, errno)) = self.unreadable.get(&inode)
+                    && offset.max(bad.start) < offset.saturating_add(bytes).min(bad.end)
+                {
+                    return Err((*errno).into());
+                }
                 let bytes = self.files[&inode].read(offset, bytes.min(DiskOp::READ_BYTES_MAX));
                 return Ok(DiskDone::Read(bytes));
             }

@@ -74,6 +74,11 @@ impl Storage {
         self.disks.values_mut().for_each(|disk| disk.tear_write(directory, rng));
     }
 
+    #[cfg(feature = "lab")]
+    pub(super) fn disk(&mut self, component: Kind) -> &mut SimDisk {
+        self.disks.entry(component).or_default()
+    }
+
     pub(super) fn arm(&mut self, component: Kind, fault: DiskFault) {
         self.disks.entry(component).or_default().arm(fault);
     }

@@ -9,6 +9,7 @@ mod members;
 mod old_verbs;
 mod separate;
 mod slow_clients;
+mod undo;
 mod versions;
 mod web_pages;
 

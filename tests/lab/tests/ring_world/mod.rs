@@ -1,9 +1,12 @@
 //! A ring of nodes in a simulated world, and clients that use its text protocol.
 
+mod bad_disks;
 mod compactions;
 mod conversion;
+mod copies;
 mod damage;
 mod dead;
+mod deletions;
 mod drain;
 mod first_push;
 mod majority;
@@ -72,6 +75,21 @@ impl RingWorld {
         let mut ring = RingWorld { world };
         ring.until_alive(configs.len());
         ring
+    }
+
+    /// Starts nodes as a user's program builds them, with an overview.
+    fn built(seed: u64, nodes: usize, settings: &nodewright::ring::Ring) -> Self {
+        let mut ring = RingWorld { world: World::new(seed) };
+        for name in &NAMES[..nodes] {
+            let stack = nodewright::Node::new(*name, 0, 5).has_ring(settings.clone()).has_overview().stack();
+            ring.world.add_node(name, stack.expect("a valid node"));
+        }
+        ring.until_alive(nodes);
+        ring
+    }
+
+    fn wait(&mut self, seconds: u64) {
+        self.world.run_for(Duration::from_secs(seconds));
     }
 
     /// Adds a node to the running ring.

@@ -1,10 +1,30 @@
 //! Destroys copies, but never all copies of a part.
 //!
-//! At most one disk corrupts data and at most one disk is lost. Both happen only with three copies.
+//! At most one disk corrupts data, loses packs or has bad sectors, and at most one disk is lost.
+//! Both happen only with three copies.
 
 use crate::scenario::stacks::millis;
-use nodewright::service::ring::chunk_store::Rot;
+use nodewright::component::{DiskDone, DiskOp};
+use nodewright::id::Kind;
+use nodewright::service::ring::chunk_store::{NAME, Rot};
 use nodewright::sim::{EventCounts, NodeIndex, SurvivingDisk, World};
+
+/// The component that has the packs.
+pub const STORE: Kind = Kind::of(NAME);
+/// The number of an I/O error.
+pub const EIO: i32 = 5;
+
+/// Returns path and length of those packs, indexes and large chunks of a node whose paths contain `pattern`.
+pub fn stored_files(world: &mut World, node: NodeIndex, pattern: &str) -> Vec<(String, u64)> {
+    let mut all = Vec::new();
+    for folder in (0..16).map(|number| format!("ring/chunks/{number:x}")).chain(["ring/packs".into()]) {
+        if let Ok(DiskDone::List(files)) = world.use_disk(node, STORE, DiskOp::List { name: folder.clone() }) {
+            all.extend(files.into_iter().map(|(name, bytes)| (format!("{folder}/{name}"), bytes)));
+        }
+    }
+    all.retain(|(path, _)| path.contains(pattern));
+    all
+}
 
 /// The damage that one world has done.
 pub struct Damage {
@@ -14,6 +34,8 @@ pub struct Damage {
     lost: Option<NodeIndex>,
     /// Parts that are known to be damaged.
     rotted: u64,
+    packs_lost: u64,
+    bad_sectors: u64,
     /// Whether a part may be damaged. Also set if the node did not answer in time.
     may_be_rotten: bool,
     /// A planted bug: a node that does not answer has damaged nothing.
@@ -23,7 +45,16 @@ pub struct Damage {
 impl Damage {
     /// Creates the record of a world in which each part has so many `copies`.
     pub fn new(copies: u8, rots: NodeIndex) -> Self {
-        Damage { copies, rots, lost: None, rotted: 0, may_be_rotten: false, trusts_silence: false }
+        Damage {
+            copies,
+            rots,
+            lost: None,
+            rotted: 0,
+            packs_lost: 0,
+            bad_sectors: 0,
+            may_be_rotten: false,
+            trusts_silence: false,
+        }
     }
 
     /// Plants the bug, or not.
@@ -42,7 +73,7 @@ impl Damage {
 
     /// Corrupts one byte of a stored part, if that part then keeps a copy.
     pub fn rot(&mut self, world: &mut World) {
-        if self.lost.is_some() && self.copies < 3 || self.lost == Some(self.rots) {
+        if self.must_spare() {
             return;
         }
         let nth = world.rng().usize(0..64);
@@ -52,12 +83,49 @@ impl Damage {
         self.may_be_rotten |= rotted.unwrap_or(!self.trusts_silence);
     }
 
+    /// Removes a pack of a stopped node or cuts it short, and leaves its index.
+    pub(super) fn lose_pack(&mut self, world: &mut World) {
+        if self.must_spare() {
+            return;
+        }
+        world.crash(self.rots);
+        if let Some((name, length)) = self.victim(world, ".pack") {
+            let ops = match world.rng().u32(..3) {
+                0 => [DiskOp::Allocate { name: name.clone(), bytes: length / 2 }, DiskOp::Sync { name }],
+                _ => [DiskOp::Remove { name }, DiskOp::SyncDir { name: "ring/packs".into() }],
+            };
+            ops.into_iter().for_each(|op| _ = world.use_disk(self.rots, STORE, op));
+            self.packs_lost += 1;
+        }
+        world.restart(self.rots, true);
+    }
+
+    /// Makes a sector of a pack, an index or a large chunk unreadable for good.
+    pub(super) fn spoil_sector(&mut self, world: &mut World) {
+        if let Some((name, length)) = self.victim(world, "") {
+            let start = world.rng().u64(..=length) / 4096 * 4096;
+            world.fail_reads(self.rots, STORE, &name, start..length.min(start + 4096), EIO);
+            self.bad_sectors += 1;
+        }
+    }
+
+    fn victim(&mut self, world: &mut World, pattern: &str) -> Option<(String, u64)> {
+        let files = if self.must_spare() { Vec::new() } else { stored_files(world, self.rots, pattern) };
+        self.may_be_rotten |= !files.is_empty();
+        world.rng().choice(files)
+    }
+
+    fn must_spare(&self) -> bool {
+        self.lost.is_some() && self.copies < 3 || self.lost == Some(self.rots)
+    }
+
     /// Returns how many copies of one part the known damage can have destroyed.
     pub(super) fn copies_struck(&self) -> u64 {
-        u64::from(self.lost.is_some()) + u64::from(self.rotted > 0)
+        u64::from(self.lost.is_some()) + u64::from(self.rotted + self.packs_lost + self.bad_sectors > 0)
     }
 
     pub(super) fn count(&self, counts: &mut EventCounts) {
         counts.extend([("disks lost", self.lost.is_some().into()), ("parts rotted", self.rotted)]);
+        counts.extend([("packs lost", self.packs_lost), ("bad sectors", self.bad_sectors)]);
     }
 }

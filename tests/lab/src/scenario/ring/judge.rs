@@ -131,7 +131,7 @@ fn may_be_lost(run: &RingRun<'_>, name: &str) -> bool {
     let struck = run.damage.copies_struck();
     let contents = run.users.contents.get(name).into_iter().flatten();
     contents.filter_map(|content| content.acknowledged).any(|(_, copies)| copies <= struck)
-        || struck > 0 && run.users.unsure.contains(name)
+        || struck > 1 && run.users.unsure.contains(name)
 }
 
 fn readable(run: &mut RingRun<'_>, nodes: &[NodeIndex], rows: &[ListedFile]) -> Result<(), Violation> {

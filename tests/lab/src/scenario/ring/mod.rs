@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `users` | simulated users, their requests and the replies |
 //! | `judge` | the checked properties |
-//! | `damage` | corrupted and lost disks |
+//! | `damage` | corrupted and lost disks, lost packs, bad sectors |
 
 pub mod damage;
 mod judge;
@@ -26,7 +26,7 @@ use nodewright::service::ring::catalog::{self, Catalog};
 use nodewright::service::ring::chunk_store::{self, ChunkStore};
 use nodewright::service::ring::member::{Config, Mutant, RingMember};
 use nodewright::sim::check::Violation;
-use nodewright::sim::{EventCounts, FaultClass, NodeIndex, RunResult, Setup, World};
+use nodewright::sim::{EventCounts, FaultClass, FaultPlan, NodeIndex, RunResult, Setup, World};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 use users::RingUsers;
@@ -40,7 +40,7 @@ struct RingScenario;
 
 const CRASHING: &[FaultClass] = &[FaultClass::Crash];
 
-const GOALS: [Goal; 13] = [
+const GOALS: [Goal; 16] = [
     Goal { what: "log_leader", by: &[] },
     Goal { what: "pushes acknowledged", by: &[] },
     Goal { what: "pushes refused", by: &[FaultClass::Crash, FaultClass::Partition] },
@@ -52,6 +52,9 @@ const GOALS: [Goal; 13] = [
     Goal { what: "brought back", by: &[] },
     Goal { what: "files moved", by: &[] },
     Goal { what: "parts rotted", by: &[] },
+    Goal { what: "bad sectors", by: &[] },
+    Goal { what: "packs lost", by: CRASHING },
+    Goal { what: "long outages", by: CRASHING },
     Goal { what: "disks lost", by: CRASHING },
     Goal { what: "all crashed at once", by: CRASHING },
 ];
@@ -187,6 +190,7 @@ impl Scenario for RingScenario {
 pub(super) struct RingRun<'a> {
     setup: &'a Setup,
     world: World,
+    faults: FaultPlan,
     changes: Changes,
     users: RingUsers,
     counts: EventCounts,
@@ -219,10 +223,11 @@ impl<'a> RingRun<'a> {
         changes.upgrade_all(&mut world);
         let mut users = RingUsers::new(setup.nodes);
         users.first(&mut world, late);
-        world.set_faults(drawn);
+        world.set_faults(drawn.clone());
         RingRun {
             setup,
             world,
+            faults: drawn,
             changes,
             users,
             counts: EventCounts::new(),
@@ -254,10 +259,29 @@ impl<'a> RingRun<'a> {
                     self.damage.lose_disk(&mut self.world, node);
                 }
                 2..=4 => self.damage.rot(&mut self.world),
+                5 | 6 if crashes => self.damage.lose_pack(&mut self.world),
+                7 => self.damage.spoil_sector(&mut self.world),
+                8 if crashes && !self.counts.contains_key("long outages") => self.long_outage(),
                 _ => {}
             }
         }
         chaos::end(&mut self.world);
+    }
+
+    /// Stops the ring for longer than a key lives, and than the usual time for undo. Only now and then a node stays up
+    /// without a majority, because its minutes cost more than the rest of the world.
+    fn long_outage(&mut self) {
+        let survivor = NodeIndex(self.world.rng().usize(..8 * self.setup.nodes));
+        self.world.heal();
+        // Restarts that were planned before would end the outage.
+        for seconds in [1, 4, 25, 630] {
+            self.world.all().filter(|node| *node != survivor).for_each(|node| self.world.crash(node));
+            self.world.run_for(Duration::from_secs(seconds));
+            self.users.collect(&mut self.world);
+        }
+        chaos::end(&mut self.world);
+        self.world.set_faults(self.faults.clone());
+        self.counts.insert("long outages", 1);
     }
 
     fn run_for(&mut self, time: Duration) {

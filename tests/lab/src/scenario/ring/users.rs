@@ -179,6 +179,10 @@ impl RingUsers {
             (RingOperation::Push(nth), true, Some(version)) => {
                 let copies = number("copies=").unwrap_or(0);
                 self.counted("pushes acknowledged");
+                if copies < 2 {
+                    self.wrong
+                        .get_or_insert(Violation::new(super::judge::REDUNDANT, format!("too few copies: {told}")));
+                }
                 if let Some(content) = self.contents.get_mut(asked.file).and_then(|all| all.get_mut(*nth)) {
                     content.acknowledged = Some((version, copies));
                 }

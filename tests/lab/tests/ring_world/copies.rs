@@ -1,0 +1,77 @@
+//! Pushes that get fewer copies than wanted. Once, one copy was stored, and all reports claimed two.
+
+use super::{NAMES, RingWorld, stack};
+use nodewright::ring::Ring;
+use nodewright::service::ring::member::Config;
+use nodewright::sim::{NodeIndex, World};
+use std::time::Duration;
+
+/// Returns a ring in which only the first node has room for a file of some megabytes.
+fn cramped(allows_one_copy: bool) -> RingWorld {
+    let mut ring = RingWorld::start(3, &Config { allows_one_copy, ..Config::default() });
+    (1..3).for_each(|node| ring.world.set_disk_space(NodeIndex(node), Some(2_500_000)));
+    ring
+}
+
+#[test]
+fn one_copy_is_refused_until_there_is_room() {
+    let (mut ring, video) = (cramped(false), vec![1; 4 << 20]);
+    for entry in 0..3 {
+        let answer = ring.push(entry, "video", &video);
+        assert!(answer.starts_with("ERR FULL") && answer.contains("ring.allow_one_copy"), "{answer}");
+    }
+    assert!(ring.text(0, "FILE STAT video\n").starts_with("ERR NOT-FOUND"));
+    ring.world.set_disk_space(NodeIndex(1), None);
+    assert!(ring.push(0, "video", &video).contains(" copies=2 "));
+}
+
+#[test]
+fn a_setting_allows_one_copy() {
+    let mut ring = cramped(true);
+    assert!(ring.push(0, "video", &vec![1; 4 << 20]).contains(" copies=1 "));
+    assert!(ring.text(0, "FILE STAT video\n").contains(" copies=1 "));
+}
+
+#[test]
+fn every_report_shows_a_shortfall_until_its_repair() {
+    for seed in 0..2 {
+        let mut ring = RingWorld::built(seed, 3, &Ring::default().copies(3));
+        ring.store(0, "early", b"content");
+        ring.crash(&[2]);
+        ring.until_alive(2);
+        ring.store(0, "file", b"content");
+        for (request, wanted) in [
+            ("NODE COPIES", "OK wanted=3"),
+            ("FILE STAT file", " copies=2 "),
+            ("FILE LIST file", ",2,2,"),
+            ("FILE EXPLAIN file", "part 1 backup - unplaced "),
+            ("FILE SCRUB", " silent=3 unplaced=2 bad=0"),
+            ("NODE WHATIF alpha,beta", " unreadable=2 "),
+            ("NODE HEAL", "ERR heal walk timed out: 2 files with too few copies"),
+        ] {
+            let answer = ring.text(1, &format!("{request}\n"));
+            assert!(answer.contains(wanted), "{request}: {answer}");
+        }
+        ring.restart(&[2]);
+        ring.until(1, "NODE HEAL\n", |answer| answer.starts_with("OK"));
+        assert!(ring.text(1, "FILE STAT file\n").contains(" copies=3 "));
+    }
+}
+
+#[test]
+fn the_first_founder_is_no_ring_of_one() {
+    for seed in 0..4 {
+        let mut ring = RingWorld { world: World::new(seed) };
+        NAMES[..3].iter().for_each(|name| _ = ring.world.add_node(name, stack(Config::default())));
+        ring.crash(&[1, 2]);
+        ring.wait(7);
+        ring.restart(&[1, 2]);
+        let mut pushes = Vec::new();
+        for _ in 0..60 {
+            pushes.push(ring.begin(0, "FILE PUSH 1 a\nx".into()));
+            ring.world.run_for(Duration::from_millis(50));
+        }
+        let answers = String::from_iter(pushes.iter().map(|push| ring.end(push)));
+        assert!(answers.contains(" copies=2 ") && !answers.contains(" copies=1 "), "{answers}");
+    }
+}
