@@ -41,6 +41,7 @@ struct Applied {
     at: LogId,
     command: Vec<u8>,
     limits: Limits,
+    level: u8,
     /// The reply, and the hash afterwards.
     result: (Bytes, u64),
 }
@@ -52,7 +53,7 @@ impl Ledger {
         for (&channel, make) in machines {
             let (plain, ledger) = (make.clone(), self.clone());
             *make = Arc::new(move || {
-                Box::new(Watched { machine: configured(plain(), local), channel, ledger: ledger.clone() })
+                Box::new(Watched { machine: configured(plain(), local), channel, ledger: ledger.clone(), level: 1 })
             });
         }
     }
@@ -76,6 +77,7 @@ impl Ledger {
             let (mut replayed, mut restored) = (make(), make());
             for (count, live) in records.commands.values().filter(|it| it.channel == *channel).enumerate() {
                 for (how, machine) in [("from the first entry", &mut replayed), ("from a snapshot", &mut restored)] {
+                    machine.set_level(live.level);
                     live.limits.iter().for_each(|(name, value)| _ = machine.set_limit(name, *value));
                     if (machine.apply(live.at, &live.command), machine.hash()) != live.result {
                         return Err(violation(format!("entry {} has another result in a replay {how}", live.at.index)));
@@ -117,6 +119,7 @@ struct Watched {
     machine: Box<dyn StateMachine>,
     channel: Kind,
     ledger: Ledger,
+    level: u8,
 }
 
 impl StateMachine for Watched {
@@ -128,6 +131,7 @@ impl StateMachine for Watched {
             at,
             command: command.into(),
             limits: self.limits(),
+            level: self.level,
             result: result.clone(),
         });
         if first.result != result {
@@ -177,6 +181,7 @@ impl StateMachine for Watched {
     }
 
     fn set_level(&mut self, level: u8) {
+        self.level = level;
         self.machine.set_level(level);
     }
 
