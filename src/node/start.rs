@@ -135,6 +135,14 @@ impl BoundNode {
     /// # Errors
     /// The start failed on this machine, for example because a thread could not be created.
     pub fn start(self) -> Result<Running, StartError> {
+        if cfg!(panic = "abort") {
+            log::warn!(
+                target: "nodewright::node",
+                "this program is built with `panic = \"abort\"`, so a panic in a handler, callback, task, component or \
+                 state machine ends the process, and a stored command or timer repeats that on each node and at each \
+                 start: remove the setting from the profile in Cargo.toml"
+            );
+        }
         let _ = self.reached_at.set(self.local_addr().to_string()); // unless it was advertised
         let ComposedNode { plan, shared, stats, clocks, .. } = self.composed;
         let handle = self.prepared.start_with(|caller| self.binding.to_threads(caller));
