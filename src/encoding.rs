@@ -1,10 +1,33 @@
-//! The encodings of users' values.
+//! The encodings of users' values. A value arrives equal, or it is refused with the cause.
+//!
+//! | file | content |
+//! |---|---|
+//! | `walk` `hash` | the pieces of a serde value; when two values are equal |
+//! | `compact` `described` `cbor` | the two encodings; the items of the second |
+//! | `trial` | the sender decodes each value, and compares |
+//! | `marks` `whole` | stored values between older and newer types: the writer's part, and the reader's |
+//! | `json` | typed documents |
 
-mod shape;
+mod cbor;
+mod compact;
+mod described;
+mod hash;
+mod json;
+mod marks;
 mod trial;
+mod walk;
+mod whole;
 
-pub(crate) use trial::{check_arrival, check_skipped_fields};
+pub(crate) use described::{from_described, to_described};
+pub(crate) use hash::{ValueHash, join};
+pub(crate) use json::check_json;
+pub(crate) use marks::write_marked;
+pub(crate) use trial::check_head;
+pub(crate) use whole::from_whole;
 
+use compact::{CompactWriter, from_compact};
+use described::DescribedWriter;
+use hash::{Compare, Hasher};
 use serde::{Serialize, de::DeserializeOwned};
 
 /// How a value becomes bytes: see [`MessageBody::ENCODING`](crate::MessageBody::ENCODING).
@@ -35,16 +58,24 @@ pub enum EncodingError {
     Decode(String),
 }
 
+/// Why a value has no bytes.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error("{0}")]
+    Unencodable(String),
+    #[error("{0}")]
+    WouldNotArrive(String),
+}
+
 impl Encoding {
-    /// Encodes a value, for components that carry users' values in their own messages.
+    /// Encodes a value, for components that carry users' values in their own messages. The bytes are decoded once,
+    /// and the result is compared with the value.
     ///
     /// # Errors
     /// The value cannot be encoded, or a receiver would decode another value.
     #[inline]
     pub fn to_bytes<T: Serialize + DeserializeOwned>(self, value: &T) -> Result<Vec<u8>, EncodingError> {
-        let bytes = self.encode(value).map_err(EncodingError::Encode)?;
-        check_arrival(self, value, &bytes).map_err(EncodingError::Encode)?;
-        Ok(bytes)
+        self.encode(value).map_err(|why| EncodingError::Encode(why.to_string()))
     }
 
     /// Decodes the result of [`Encoding::to_bytes`].
@@ -56,66 +87,68 @@ impl Encoding {
         self.decode(bytes).map_err(EncodingError::Decode)
     }
 
+    /// Returns bytes that decode to `value`.
     #[inline]
-    pub(crate) fn encode<T: Serialize>(self, value: &T) -> Result<Vec<u8>, String> {
-        match self {
-            Encoding::Compact => postcard::to_stdvec(value).map_err(|error| error.to_string()),
-            Encoding::SelfDescribing => to_described(value),
-        }
+    pub(crate) fn encode<T: Serialize + DeserializeOwned>(self, value: &T) -> Result<Vec<u8>, Refusal> {
+        let tried = match self {
+            Encoding::Compact => {
+                let walkers = (CompactWriter::new(), Hasher::default());
+                let (writer, hasher) = walk::walk(value, walkers).map_err(Refusal::Unencodable)?;
+                let bytes = writer.finish().map_err(Refusal::Unencodable)?;
+                trial::try_compact(value, hasher.finish(), &bytes).map(|()| bytes)
+            }
+            Encoding::SelfDescribing => {
+                let walkers = (DescribedWriter::new(), Hasher::default());
+                let (writer, hasher) = walk::walk(value, walkers).map_err(Refusal::Unencodable)?;
+                let bytes = writer.finish();
+                trial::try_described(value, hasher.finish(), &bytes).map(|()| bytes)
+            }
+        };
+        tried.map_err(Refusal::WouldNotArrive)
     }
 
-    /// A compact value may be followed by more bytes: they are the fields that a newer sender has appended.
     #[inline]
     pub(crate) fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, String> {
         match self {
-            Encoding::Compact => postcard::from_bytes(bytes).map_err(|error| compact_error(&error)),
+            Encoding::Compact => from_compact(bytes),
             Encoding::SelfDescribing => from_described(bytes),
         }
     }
 }
 
-/// Describes why bytes of [`Encoding::Compact`] cannot be decoded.
-fn compact_error(error: &postcard::Error) -> String {
-    match error {
-        postcard::Error::WontImplement => {
-            "the compact encoding cannot carry `serde_json::Value`, or enums with `tag` or `untagged`".into()
-        }
-        postcard::Error::DeserializeUnexpectedEnd => "the bytes end before the last field".into(),
-        postcard::Error::SerdeDeCustom => "the type's `Deserialize` rejects the value".into(),
-        other => format!("the bytes do not match the fields ({other})"),
-    }
+/// Encodes a value that is stored, such as a state, for [`decode_whole`] in this or another version of the program.
+///
+/// The bytes are [self-describing](Encoding::SelfDescribing). They also tell which fields look empty but differ from
+/// their default, such as `Some(0)`. Each such field takes one more byte, or seven if its name has 24 bytes or more.
+///
+/// # Errors
+/// As [`Encoding::to_bytes`].
+pub fn encode_whole<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, EncodingError> {
+    to_whole(value).map_err(EncodingError::Encode)
 }
 
-/// Longest text or byte string that a type can borrow while it is decoded. Owned strings have no limit.
-const BORROWED_BYTES_MAX: usize = 16 << 20;
-
-/// Encodes a value as [`Encoding::SelfDescribing`].
-pub(crate) fn to_described<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::with_capacity(128);
-    match ciborium::into_writer(value, &mut bytes) {
-        Ok(()) => Ok(bytes),
-        Err(ciborium::ser::Error::Value(why)) => Err(why),
-        Err(ciborium::ser::Error::Io(error)) => Err(error.to_string()),
-    }
+/// As [`encode_whole`], with only the cause as its error.
+pub(crate) fn to_whole<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, String> {
+    let (bytes, hash) = marks::to_marked(value)?;
+    trial::try_described(value, hash, &bytes).map(|()| bytes)
 }
 
-/// Decodes exactly one value of [`Encoding::SelfDescribing`].
-pub(crate) fn from_described<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, String> {
-    use ciborium::de::Error;
-    // Types that parse a borrowed string fail if the string does not fit into this buffer.
-    let (mut small, mut large) = ([0; 256], Vec::new());
-    let scratch = if bytes.len() <= small.len() {
-        &mut small[..]
-    } else {
-        large.resize(bytes.len().min(BORROWED_BYTES_MAX), 0);
-        &mut large[..]
-    };
-    match ciborium::de::from_reader_with_buffer(&mut bytes, scratch) {
-        Ok(value) if bytes.is_empty() => Ok(value),
-        Ok(_) => Err(format!("{} bytes follow the value", bytes.len())),
-        Err(Error::Semantic(_, why)) => Err(why),
-        Err(Error::Io(_)) => Err("the bytes end inside the value".into()),
-        Err(Error::Syntax(at)) => Err(format!("byte {at} is not valid CBOR")),
-        Err(Error::RecursionLimitExceeded) => Err("the value has more than 256 levels".into()),
-    }
+/// Decodes a [self-describing](Encoding::SelfDescribing) value that will be stored again, such as a state.
+///
+/// # Errors
+/// The bytes are no value of the type `T`, or have a field or a variant that `T` does not read, not even by an `alias`.
+/// An unknown field passes if it is none, false, zero or without elements, unless [`encode_whole`] has found that this
+/// is not its default.
+pub fn decode_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
+    from_whole(bytes).map_err(EncodingError::Decode)
+}
+
+/// Returns a hash of a value's content, to recognise a repeated request. All machines and versions give the same hash.
+///
+/// The names of types and the order in maps and sets do not count. The hash does not resist deliberate collisions.
+///
+/// # Errors
+/// The value's `Serialize` has failed.
+pub fn fingerprint<T: Serialize + ?Sized>(value: &T) -> Result<u64, EncodingError> {
+    ValueHash::by(Compare::Content, value).map(ValueHash::get).map_err(EncodingError::Encode)
 }

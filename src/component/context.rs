@@ -8,7 +8,7 @@ use super::lost::Unsent;
 use super::members::{Members, Peer};
 use super::timers::NamedTimers;
 use crate::codec;
-use crate::encoding::check_skipped_fields;
+use crate::encoding::check_head;
 use crate::envelope::Envelope;
 use crate::error::CallError;
 use crate::event::{AnyEvent, Event};
@@ -105,8 +105,8 @@ impl<'a, C: NetComponent> Context<'a, C> {
     /// [`super::Input::Credit`] counts for each receiver.
     ///
     /// `head` has the [compact encoding](crate::Encoding::Compact). A receiver that cannot decode it publishes
-    /// [`Undecodable`](super::Undecodable). A message is not sent if it exceeds 16 MiB, or if `skip_serializing_if`
-    /// leaves out a field: the result is 0, and this node publishes [`Unsent`].
+    /// [`Undecodable`](super::Undecodable). A message is not sent if it exceeds 16 MiB, or if `head` would arrive as
+    /// another value: the result is 0, and this node publishes [`Unsent`].
     #[inline]
     pub fn send(&mut self, to: To, lane: Lane, head: &C::Message) -> u64 {
         self.send_with(to, lane, head, &[])
@@ -114,8 +114,11 @@ impl<'a, C: NetComponent> Context<'a, C> {
 
     /// Sends a message with a body, as [`Context::send`].
     pub fn send_with(&mut self, to: To, lane: Lane, head: &C::Message, body: &[u8]) -> u64 {
-        if let Err(why) = check_skipped_fields(head) {
-            self.publish(Unsent { component: C::NAME, why: format!("{why}; remove `skip_serializing_if`") });
+        // The messages of this crate are plain types with pinned bytes, so its fast paths need no trial.
+        if !std::any::type_name::<C>().starts_with("nodewright::")
+            && let Err(why) = check_head(head)
+        {
+            self.publish(Unsent { component: C::NAME, why });
             return 0;
         }
         self.out.show_sent(&|| shown(head));

@@ -29,7 +29,7 @@ impl Event for Undecodable {
     const NAME: &'static str = "undecodable";
 }
 
-/// A component's message was not sent: it is too large, it skips a field, or the node lacks the delivery.
+/// A component's message was not sent: it is too large, it would change on the way, or the node lacks the delivery.
 ///
 /// The node also logs a warning and keeps a [dead letter](crate::Running::dead_letters).
 #[derive(Clone, PartialEq, Eq, Debug)]

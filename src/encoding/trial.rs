@@ -1,153 +1,137 @@
-//! Finds out at the sender whether an encoded value would arrive as it is.
+//! Decodes bytes at their sender, to find out what a receiver would get.
+//!
+//! Each value has its own trial, because decoding can depend on any number or text in it.
 
-use super::shape::Shape;
-use super::{Encoding, compact_error, from_described};
+use super::cbor::{Item, LIST, MAP};
+use super::compact::from_compact;
+use super::described::{from_described, to_described};
+use super::hash::{Compare, ValueHash, with_orders};
 use serde::{Serialize, de::DeserializeOwned};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
 
-/// Hashes of shapes that have passed the trial, so that a sender need not decode each message. A collision
-/// replaces the older shape, which costs one more trial.
-static PASSED: [AtomicU64; 1024] = [const { AtomicU64::new(0) }; 1024];
+/// So many trials make it certain enough that even a hash set of two elements changes its order.
+const ORDER_TRIALS: usize = 100;
+const SKIPS: &str = "it skips a field, so the receiver would take one field for another";
 
-/// Checks that `bytes`, the encoded `value`, decode to that value. The error is the reason why they do not.
+/// Returns the hash of the value that self-describing bytes give, or `None` if the type rejects them.
+pub(super) type Probe = fn(&[u8]) -> Option<u64>;
+
+/// The [`Probe`] of a type. It gets edited bytes, which the user's code need not expect: a panic is a rejection.
+pub(super) fn probe<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<u64> {
+    std::panic::catch_unwind(|| in_any_order(&from_described::<T>(bytes).ok()?)).ok()?
+}
+
+/// Checks that `bytes` decode to `value`, whose hash is `sent`. The error is the reason why they do not.
 #[inline]
-pub(crate) fn check_arrival<T>(encoding: Encoding, value: &T, bytes: &[u8]) -> Result<(), String>
+pub(super) fn try_compact<T>(value: &T, sent: ValueHash, bytes: &[u8]) -> Result<(), String>
 where
     T: Serialize + DeserializeOwned,
 {
-    let Some(shape) = Shape::of(value) else { return Ok(()) };
-    let key = shape.hash() ^ encoding as u64;
-    let slot = &PASSED[(key >> 32) as usize % PASSED.len()];
-    if slot.load(Ordering::Relaxed) == key {
+    compare(value, sent, &|| from_compact(bytes)).map_err(|why| if sent.skips_fields() { SKIPS.into() } else { why })
+}
+
+/// As [`try_compact`].
+#[inline]
+pub(super) fn try_described<T>(value: &T, sent: ValueHash, bytes: &[u8]) -> Result<(), String>
+where
+    T: Serialize + DeserializeOwned,
+{
+    compare(value, sent, &|| from_described(bytes))
+}
+
+/// Checks the head of a component's message for the faults that its receiver would not report.
+pub(crate) fn check_head<T: Serialize + DeserializeOwned>(head: &T) -> Result<(), String> {
+    let mut bytes = Vec::new();
+    crate::codec::put_head(&mut bytes, head);
+    let (sent, take) = (ValueHash::of(head)?, || crate::codec::take_head::<T>(&bytes));
+    let again = || take().map(|(copy, _)| copy);
+    match take() {
+        // Unread bytes would become the start of the body.
+        Some((copy, length)) if length == bytes.len() && is_equal(head, sent, &copy, &again) => Ok(()),
+        _ if sent.skips_fields() => Err(format!("{SKIPS}; remove `skip_serializing_if`")),
+        // Missing bytes would be taken from the body, or reported if there is none.
+        None if !matches!(postcard::take_from_bytes::<T>(&bytes), Err(postcard::Error::DeserializeUnexpectedEnd)) => {
+            Ok(())
+        }
+        _ => Err("it would arrive as another value; remove serde attributes such as `skip` or `flatten`".into()),
+    }
+}
+
+#[inline]
+fn compare<T>(value: &T, sent: ValueHash, decode: &dyn Fn() -> Result<T, String>) -> Result<(), String>
+where
+    T: Serialize + DeserializeOwned,
+{
+    let copy = decode()?;
+    if is_equal(value, sent, &copy, &|| decode().ok()) && !is_twin_variant(value, &copy) {
         return Ok(());
     }
-    let passed = match encoding {
-        Encoding::Compact => try_compact::<T>(shape, bytes)?,
-        Encoding::SelfDescribing => try_described::<T>(shape, bytes)?,
-    };
-    if passed == Passed::Shape {
-        slot.store(key, Ordering::Relaxed);
-    }
-    Ok(())
+    let (ours, theirs) = (to_described(value)?, to_described(&copy)?);
+    let lost_nulls = ValueHash::of(&copy)?.wrapped_nulls() < sent.wrapped_nulls();
+    Err(match Item::root(&ours).zip(Item::root(&theirs)) {
+        Some((ours, theirs)) if ours.hash() != theirs.hash() => difference(ours, theirs, "the value".into()),
+        _ if lost_nulls => "`Some(None)`, `Some(())` or `Some(Value::Null)` would arrive as `None`".into(),
+        _ => "an `untagged` variant would arrive as an earlier one, or a list in another order".into(),
+    })
 }
 
-/// Checks only for the fault of the compact encoding that a receiver may not notice. For a type without
-/// `skip_serializing_if`, the optimiser knows the answer.
 #[inline]
-pub(crate) fn check_skipped_fields<T: Serialize + DeserializeOwned>(value: &T) -> Result<(), String> {
-    match Shape::of(value).filter(|shape| shape.skips_fields()) {
-        Some(shape) => try_compact::<T>(shape, &Encoding::Compact.encode(value)?).map(drop),
-        None => Ok(()),
-    }
+fn is_equal<T: Serialize>(value: &T, sent: ValueHash, copy: &T, again: &dyn Fn() -> Option<T>) -> bool {
+    ValueHash::of(copy).is_ok_and(|arrived| arrived.get() == sent.get()) || is_only_shuffled(value, copy, again)
 }
 
-/// What a successful trial proves.
-#[derive(PartialEq)]
-enum Passed {
-    /// Values of this shape arrive.
-    Shape,
-    /// This value arrives, but other numbers in the same shape may not.
-    Value,
-}
-
+/// A type may turn its hash map into a `Vec`. Equal bytes then give that list different orders, so they mean nothing.
 #[cold]
-fn try_compact<T: Serialize + DeserializeOwned>(shape: Shape, bytes: &[u8]) -> Result<Passed, String> {
-    const SKIPS: &str = "it skips a field, so the receiver would take one field for another";
-    let (copy, unread) = postcard::take_from_bytes::<T>(bytes)
-        .map_err(|error| if shape.skips_fields() { SKIPS.into() } else { compact_error(&error) })?;
-    if !shape.skips_fields() && unread.is_empty() {
-        return Ok(Passed::Shape);
-    }
-    // Skipping is harmless if both sides skip the same field, or if the receiver ignores the last fields.
-    let same_skips = !shape.skips_fields() || Shape::of(&copy).is_some_and(|copy| copy.hash() == shape.hash());
-    let read = &bytes[..bytes.len() - unread.len()];
-    let same_fields = postcard::to_stdvec(&copy).is_ok_and(|again| again.starts_with(read));
-    if same_skips && same_fields { Ok(Passed::Value) } else { Err(SKIPS.into()) }
+fn is_only_shuffled<T: Serialize>(value: &T, copy: &T, again: &dyn Fn() -> Option<T>) -> bool {
+    let Some(((ours, sent), (theirs, arrived))) = with_orders(value).zip(with_orders(copy)) else { return false };
+    let mut reordered: BTreeSet<u64> = sent.difference(&arrived).map(|(list, _)| *list).collect();
+    ours == theirs
+        && (0..ORDER_TRIALS).map_while(|_| with_orders(&again()?)).any(|(_, other)| {
+            other.symmetric_difference(&arrived).for_each(|(list, _)| _ = reordered.remove(list));
+            reordered.is_empty()
+        })
 }
 
-#[cold]
-fn try_described<T: Serialize + DeserializeOwned>(shape: Shape, bytes: &[u8]) -> Result<Passed, String> {
-    let copy = from_described::<T>(bytes)?;
-    if Shape::of(&copy).is_some_and(|copy| copy.wrapped_nulls() < shape.wrapped_nulls()) {
-        return Err("`Some(None)`, `Some(())` or `Some(Value::Null)` would arrive as `None`".into());
-    }
-    Ok(Passed::Shape)
+fn in_any_order<T: Serialize>(value: &T) -> Option<u64> {
+    ValueHash::by(Compare::TypesInAnyOrder, value).ok().map(ValueHash::get)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde::Deserialize;
-    use serde_json::{Value, json};
-    use std::collections::HashMap;
-    use std::sync::atomic::AtomicUsize;
+/// Serde shows no difference between `untagged` variants with equal content. Rust does, for the outermost enum.
+fn is_twin_variant<T: DeserializeOwned>(value: &T, copy: &T) -> bool {
+    // The variants of other enums may be two forms of one value. An untagged enum asks the decoder for "any" value.
+    discriminant(value) != discriminant(copy)
+        && !std::any::type_name::<T>().starts_with("alloc::borrow::Cow<")
+        && matches!(postcard::from_bytes::<T>(&[]), Err(postcard::Error::WontImplement))
+}
 
-    /// Tries twice, because the second answer may come from the cache.
-    fn arrives<T: Serialize + DeserializeOwned>(encoding: Encoding, value: T) -> bool {
-        let Ok(bytes) = encoding.encode(&value) else { return false };
-        let [first, second] = [(); 2].map(|()| check_arrival(encoding, &value, &bytes));
-        assert_eq!(first, second);
-        first.is_ok()
-    }
-
-    #[test]
-    fn a_harmless_value_does_not_vouch_for_other_values_of_its_type() {
-        assert!(arrives(Encoding::Compact, None::<Value>));
-        assert!(!arrives(Encoding::Compact, Some(json!(1))));
-        assert!(arrives(Encoding::Compact, vec![None::<Value>; 3]));
-        assert!(!arrives(Encoding::Compact, vec![None, None, Some(json!(1)), None]));
-        assert!(arrives(Encoding::Compact, 1u64));
-        assert!(!arrives(Encoding::Compact, json!(1u64)));
-        assert!(arrives(Encoding::SelfDescribing, json!(1u64)));
-        assert!(!arrives(Encoding::Compact, json!(1u64)));
-    }
-
-    #[test]
-    fn fields_that_the_receiver_ignores_are_harmless_at_the_end_only() {
-        #[derive(Serialize, Deserialize)]
-        struct Last {
-            kept: u32,
-            #[serde(skip_deserializing)]
-            ignored: u32,
-        }
-        #[derive(Serialize, Deserialize)]
-        struct First {
-            #[serde(skip_deserializing)]
-            ignored: u32,
-            kept: u32,
-        }
-        assert!(arrives(Encoding::Compact, Last { kept: 1, ignored: 2 }));
-        assert!(!arrives(Encoding::Compact, First { ignored: 2, kept: 1 }));
-    }
-
-    #[test]
-    fn the_order_of_a_hash_map_does_not_matter() {
-        let map: HashMap<u32, Option<u32>> = (0..100).map(|key| (key, (key % 3 == 0).then_some(key))).collect();
-        assert!(arrives(Encoding::Compact, map.clone()));
-        assert!(arrives(Encoding::SelfDescribing, map));
-    }
-
-    #[test]
-    fn cbor_cannot_tell_a_wrapped_null_from_none() {
-        assert!(arrives(Encoding::SelfDescribing, Some(Some(1))));
-        assert!(!arrives(Encoding::SelfDescribing, Some(None::<i32>)));
-        assert!(arrives(Encoding::Compact, Some(None::<i32>)));
-    }
-
-    #[test]
-    fn values_of_one_shape_need_no_further_trials() {
-        static DECODED: AtomicUsize = AtomicUsize::new(0);
-        #[derive(Serialize)]
-        struct Counted(Vec<String>);
-        impl<'de> Deserialize<'de> for Counted {
-            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                DECODED.fetch_add(1, Ordering::Relaxed);
-                Vec::deserialize(from).map(Counted)
+/// Names a place where two items differ. The text has no values, because it may reach a log.
+fn difference(sent: Item<'_>, copy: Item<'_>, place: String) -> String {
+    match (sent.major(), copy.major()) {
+        (MAP, MAP) => {
+            let mut copies: BTreeMap<_, _> = copy.entries().map(|entry| (entry.0.hash(), entry)).collect();
+            for (key, value) in sent.entries() {
+                match copies.remove(&key.hash()) {
+                    Some((_, other)) if other.hash() == value.hash() => {}
+                    Some((_, other)) => return difference(value, other, format!("`{}`", key.shown())),
+                    None => {
+                        return format!(
+                            "{place} would arrive without `{}`, as after a skipped variant or in an `untagged` enum",
+                            key.shown()
+                        );
+                    }
+                }
+            }
+            if let Some((key, _)) = copies.values().next() {
+                return format!("`{}` is left out, and would arrive with another value", key.shown());
             }
         }
-        for length in 1..100 {
-            assert!(arrives(Encoding::Compact, Counted(vec!["x".repeat(length); length])));
+        (LIST, LIST) => {
+            if let Some((item, other)) = sent.parts().zip(copy.parts()).find(|(a, b)| a.hash() != b.hash()) {
+                return difference(item, other, place);
+            }
         }
-        assert!(DECODED.load(Ordering::Relaxed) < 10, "other tests may replace the shape, but rarely");
+        _ => {}
     }
+    format!("{place} is another value after decoding, as with `skip_deserializing`, `untagged` or a skipped variant")
 }

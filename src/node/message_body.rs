@@ -1,7 +1,7 @@
 //! Types whose values can be sent, and their form on the wire.
 
 use super::error::SendError;
-use crate::encoding::{Encoding, check_arrival};
+use crate::encoding::{Encoding, Refusal};
 use crate::envelope::Envelope;
 use crate::id::Kind;
 use serde::{Serialize, de::DeserializeOwned};
@@ -23,7 +23,7 @@ use std::fmt::Write;
 /// }
 /// ```
 ///
-/// The sender refuses a value that its encoding cannot carry: [`SendError::WouldNotArrive`].
+/// The sender refuses a value that would arrive as another one: [`SendError::WouldNotArrive`].
 /// [The guide](crate::guide::messages) explains how a type can change in a running cluster.
 pub trait MessageBody: Serialize + DeserializeOwned {
     /// Stable name, unique among the types of a cluster.
@@ -95,11 +95,10 @@ pub(super) const EXPECTED_ANSWER: &str = "answer";
 
 /// Returns the envelope and the encoded value.
 pub(super) fn encode<T: MessageBody>(value: &T) -> Result<(Envelope, Vec<u8>), SendError> {
-    let body = T::ENCODING.encode(value).map_err(|_| SendError::Unencodable(type_name::<T>()))?;
-    check_arrival(T::ENCODING, value, &body).map_err(|why| SendError::WouldNotArrive {
-        type_name: type_name::<T>(),
-        encoding: T::ENCODING,
-        why,
+    let type_name = type_name::<T>();
+    let body = T::ENCODING.encode(value).map_err(|refusal| match refusal {
+        Refusal::Unencodable(_) => SendError::Unencodable(type_name),
+        Refusal::WouldNotArrive(why) => SendError::WouldNotArrive { type_name, encoding: T::ENCODING, why },
     })?;
     Ok((const { BodyType::of::<T>().envelope() }, body))
 }

@@ -1,7 +1,7 @@
 //! The user's machine without a cluster.
 
 use super::recording::Step;
-use crate::encoding::{from_described, to_described};
+use crate::encoding::{from_described, to_whole};
 use crate::protocol::own_machines::{Applied, StateMachine, content_hash, guarded};
 use crate::sim::check::Violation;
 use bytes::Bytes;
@@ -153,10 +153,7 @@ impl<'a, M: StateMachine> Model<'a, M> {
 
 /// Encodes a value that must be equal after decoding.
 fn encoded<T: Serialize + serde::de::DeserializeOwned>(what: &str, value: &T) -> Result<Bytes, Violation> {
-    let checked = to_described(value).and_then(|bytes| {
-        let is_equal = content_hash(&from_described::<T>(&bytes)?)? == content_hash(value)?;
-        if is_equal { Ok(bytes.into()) } else { Err("it is another value after decoding".to_string()) }
-    });
+    let checked = to_whole(value).map(Bytes::from);
     checked.map_err(|why| Violation::new("encoding", format!("{what} {}: {why}", Value::of(value))))
 }
 

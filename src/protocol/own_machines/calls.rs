@@ -1,9 +1,8 @@
 //! The calls with which handles and users' components reach a machine.
 
 use super::digest::Digest;
-use super::fields::try_whole;
 use super::machine::{Applied, StateMachine};
-use crate::encoding::to_described;
+use crate::encoding::to_whole;
 use crate::protocol::replicated_log::{Consistency, FencingToken, IdempotencyKey};
 use std::marker::PhantomData;
 
@@ -20,15 +19,9 @@ pub struct Propose<M> {
 impl<M: StateMachine> Propose<M> {
     /// Encodes `command`. The call is refused if the command would not arrive equal.
     pub fn new(command: &M::Command) -> Self {
-        let checked = || {
-            let (bytes, digest) = (to_described(command)?, Digest::of(command)?.content);
-            // Once it is committed, a command that cannot be decoded would stop the machine.
-            match Digest::of(&try_whole::<M::Command>(&bytes)?)?.content == digest {
-                true => Ok((bytes, digest)),
-                false => Err("it is another value after decoding".to_string()),
-            }
-        };
-        Propose { command: checked(), key: None, fence: None, machine: PhantomData }
+        // Once it is committed, a command that cannot be decoded would stop the machine.
+        let command = to_whole(command).and_then(|bytes| Ok((bytes, Digest::of(command)?.content)));
+        Propose { command, key: None, fence: None, machine: PhantomData }
     }
 
     /// Applies the command once, even if the call is repeated with this key on any node, for at least 10 minutes.
@@ -58,12 +51,19 @@ pub struct Committed<T> {
 #[non_exhaustive]
 pub struct Read<M, R> {
     pub(super) consistency: Consistency,
-    pub(super) read: Box<dyn FnOnce(&M) -> R + Send>,
+    pub(super) read: Reader<M, R>,
 }
+
+type Reader<M, R> = Box<dyn FnOnce(&M, u8) -> R + Send>;
 
 impl<M: StateMachine, R> Read<M, R> {
     /// `read` runs on the thread of the log, so it must be short and must not wait.
     pub fn new(consistency: Consistency, read: impl FnOnce(&M) -> R + Send + 'static) -> Self {
+        Read::with_level(consistency, |state, _| read(state))
+    }
+
+    /// As [`Read::new`]. `read` also gets the cluster level; no later command has a lower [`Applied::level`].
+    pub fn with_level(consistency: Consistency, read: impl FnOnce(&M, u8) -> R + Send + 'static) -> Self {
         Read { consistency, read: Box::new(read) }
     }
 }

@@ -1,6 +1,7 @@
 //! The part of a user's machine that the log alone determines: its time, and the comparison of its replicas.
 
-use super::digest::{Digest, join};
+use super::digest::Digest;
+use crate::encoding::join;
 use crate::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 
 use super::calls::{Committed, Propose, Read};
 use super::digest::Digest;
-use super::entry::{Action, Entry, Outcome, encoded};
+use super::entry::{Action, Entry, FIRST_LEVEL, Outcome, encoded};
 use super::host::MachineHost;
 use super::instance::MachineTypes;
 use super::machine::StateMachine;
@@ -16,6 +16,7 @@ use crate::id::{Kind, NodeId};
 use crate::protocol::membership::VoterSet;
 use crate::protocol::replicated_log::{self as log, Consistency, QueryReply, RequestKey, Visit};
 use crate::time::Time;
+use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -261,13 +262,13 @@ fn stopped(name: &str, stop: &Stop) -> String {
 
 fn committed<M: StateMachine>(index: u64, reply: &[u8]) -> Result<Committed<M::Output>, CallError> {
     let name = M::NAME;
+    let done = |level, time_ms, output: Result<Bytes, String>| match output.and_then(|bytes| from_described(&bytes)) {
+        Ok(output) => Ok(Committed { at: applied(index, level, time_ms), output }),
+        Err(why) => Err(CallError::Failed(format!("'{name}' has applied the command, but its output is lost: {why}"))),
+    };
     match postcard::from_bytes(reply) {
-        Ok(Outcome::Done { time_ms, output }) => match output.and_then(|bytes| from_described(&bytes)) {
-            Ok(output) => Ok(Committed { at: applied(index, time_ms), output }),
-            Err(why) => {
-                Err(CallError::Failed(format!("'{name}' has applied the command, but its output is lost: {why}")))
-            }
-        },
+        Ok(Outcome::Done { time_ms, output }) => done(FIRST_LEVEL, time_ms, output),
+        Ok(Outcome::DoneAt { level, time_ms, output }) => done(level, time_ms, output),
         Ok(Outcome::Kept(why)) => Err(CallError::Failed(format!(
             "the state machine '{name}' {why}. The command is kept at index {index}, and a corrected program applies it"
         ))),

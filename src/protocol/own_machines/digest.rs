@@ -2,6 +2,7 @@
 //!
 //! Digests are stored in the log and compared between versions: the results must never change.
 
+use crate::encoding::join;
 use serde::Deserialize;
 use serde::ser::{self, Serialize};
 use std::collections::BTreeSet;
@@ -32,14 +33,6 @@ impl Digest {
 /// Returns the hash of a value's content.
 pub(crate) fn content_hash(value: &impl Serialize) -> Result<u64, String> {
     Ok(Digest::of(value)?.content)
-}
-
-/// Mixes a word into a hash, with the finaliser of SplitMix64.
-pub(super) fn join(hash: u64, word: u64) -> u64 {
-    let mixed = (hash.rotate_left(23) ^ word).wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
 }
 
 fn of_bytes(bytes: &[u8]) -> u64 {

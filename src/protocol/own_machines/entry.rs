@@ -5,6 +5,10 @@ use crate::id::NodeId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+/// The first cluster level with users' machines. Its replies and journals do not name their level, and it has weaker
+/// checks of commands, outputs and snapshots.
+pub(super) const FIRST_LEVEL: u8 = 2;
+
 /// An entry for the machine `name`.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Entry<'a> {
@@ -32,6 +36,14 @@ pub(super) enum Outcome {
     Kept(String),
     /// Not done, on any replica.
     Refused(String),
+    /// As `Done`, above [`FIRST_LEVEL`].
+    DoneAt { level: u8, time_ms: u64, output: Result<Bytes, String> },
+}
+
+impl Outcome {
+    pub(super) fn done(level: u8, time_ms: u64, output: Result<Bytes, String>) -> Self {
+        if level > FIRST_LEVEL { Outcome::DoneAt { level, time_ms, output } } else { Outcome::Done { time_ms, output } }
+    }
 }
 
 pub(super) fn encoded(value: &impl Serialize) -> Bytes {

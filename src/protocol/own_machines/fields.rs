@@ -1,29 +1,19 @@
-//! Decodes a value unless that drops a field. A replica that ignored a newer program's field would differ silently.
+//! Decodes the commands of cluster level 2. What this code accepts, replicas have applied: it must never get stricter.
 
-use crate::encoding::{EncodingError, from_described, to_described};
+use crate::encoding::{from_described, from_whole, to_described};
 use ciborium::Value;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Decodes a [self-describing](crate::Encoding::SelfDescribing) value that will be stored again, such as a state.
-///
-/// # Errors
-/// The bytes are no value of the type `T`, or have a field that `T` would drop. Unknown fields must be empty: none,
-/// false, zero, or without elements.
-pub fn decode_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
-    try_whole(bytes).map_err(EncodingError::Decode)
-}
-
-/// As [`decode_whole`], with only the cause as its error.
-pub(super) fn try_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+/// Decodes a command, unless it has a field that `T` does not read and that is not empty.
+pub(super) fn from_level_2<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     let value: T = from_described(bytes)?;
     let again = to_described(&value)?;
     // A hash map changes the order of the bytes, but not their sum.
     let sum = |bytes: &[u8]| (bytes.len(), bytes.iter().map(|byte| u64::from(*byte)).sum::<u64>());
-    if sum(&again) != sum(bytes)
-        && let Some(field) = dropped(&from_described(bytes)?, &from_described(&again)?)
-    {
-        return Err(format!("this program does not know the field `{field}`"));
+    if sum(&again) != sum(bytes) && dropped(&from_described(bytes)?, &from_described(&again)?).is_some() {
+        // The field may have an alias.
+        return from_whole(bytes);
     }
     Ok(value)
 }

@@ -1,12 +1,12 @@
 //! The log's state machine that holds all users' machines.
 
-use super::digest::join;
 use super::entry::{Action, Entry, Outcome, encoded};
 use super::instance::{Encoded, MachineTypes, guarded};
 use super::machine::StateMachine;
 use super::slot::{Slot, Stored};
 use crate::codec::put_head;
 use crate::component::with_type;
+use crate::encoding::join;
 use crate::protocol::replicated_log::{
     self as log, FieldPlace, LogId, MachineReader, Pieces, QueryOutcome, SnapshotWork,
 };
@@ -25,6 +25,7 @@ pub struct MachineHost {
     /// The machines that have had a command.
     slots: BTreeMap<String, Slot>,
     undecodable: u64,
+    level: u8,
 }
 
 impl MachineHost {
@@ -38,8 +39,8 @@ impl MachineHost {
         self.types.keys().filter_map(|name| Some((*name, self.slots.get(*name)?)))
     }
 
-    /// Passes the state of `M` to a user's closure.
-    pub(super) fn read<M: StateMachine, R>(&self, read: impl FnOnce(&M) -> R) -> Result<R, String> {
+    /// Passes the state of `M` and the cluster level to a user's closure.
+    pub(super) fn read<M: StateMachine, R>(&self, read: impl FnOnce(&M, u8) -> R) -> Result<R, String> {
         let unused;
         let slot = match self.slots.get(M::NAME) {
             Some(slot) => slot,
@@ -50,7 +51,7 @@ impl MachineHost {
         };
         let state = slot.state().map_err(|stop| stop.to_string())?;
         let state = with_type(state).ok_or("another type has this name")?;
-        guarded("the closure of a read", || Ok(read(state)))
+        guarded("the closure of a read", || Ok(read(state, self.level)))
     }
 
     fn slot(&self, name: &str, stored: Stored, base: Encoded) -> Slot {
@@ -132,7 +133,9 @@ impl log::StateMachine for MachineHost {
             return encoded(&Outcome::Refused(format!("the log has {MACHINES_MAX} state machines already")));
         };
         match action {
-            Action::Command { time_ms, body, .. } => return encoded(&slot.command(at.index, time_ms, body)),
+            Action::Command { time_ms, body, .. } => {
+                return encoded(&slot.command(at.index, self.level, time_ms, body));
+            }
             Action::Check { after, majority } => slot.check(at.index, after, majority),
             Action::Report { check, node, digest, bytes } => slot.report(check, node, digest, bytes),
         }
@@ -143,6 +146,9 @@ impl log::StateMachine for MachineHost {
         match postcard::from_bytes(reply) {
             Ok(Outcome::Done { time_ms, .. }) if reply.len() > SHORT_REPLY_BYTES => {
                 encoded(&Outcome::Done { time_ms, output: Err("too large to remember".into()) })
+            }
+            Ok(Outcome::DoneAt { level, time_ms, .. }) if reply.len() > SHORT_REPLY_BYTES + size_of_val(&level) => {
+                encoded(&Outcome::done(level, time_ms, Err("too large to remember".into())))
             }
             Ok(Outcome::Kept(_)) => encoded(&Outcome::Kept("had stopped".into())),
             _ => reply.clone(),
@@ -196,6 +202,10 @@ impl log::StateMachine for MachineHost {
 
     fn level_of(&self, _: &[u8]) -> u8 {
         2
+    }
+
+    fn set_level(&mut self, level: u8) {
+        self.level = level;
     }
 
     fn can_decode(&self, command: &[u8]) -> bool {

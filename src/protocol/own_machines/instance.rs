@@ -1,10 +1,12 @@
 //! Runs a user's code, with its types erased and its panics caught.
 
 use super::digest::Digest;
-use super::fields::try_whole;
+use super::entry::FIRST_LEVEL;
+use super::fields::from_level_2;
 use super::machine::{Applied, StateMachine};
 use crate::component::{Typed, panic_text};
-use crate::encoding::to_described;
+use crate::encoding::{Encoding, ValueHash, from_whole, to_described};
+use crate::protocol::replicated_log::LEVEL_MAX;
 use bytes::{Buf, Bytes};
 use std::any::TypeId;
 use std::collections::BTreeMap;
@@ -12,7 +14,7 @@ use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// A larger snapshot is not read back as a test, because that needs the memory of a second state.
+/// A larger snapshot is read back only on suspicion, because that needs the memory of a second state.
 const TRIAL_BYTES_MAX: u64 = 64 << 20;
 const PIECE_BYTES: usize = 1 << 20;
 
@@ -50,24 +52,29 @@ impl MachineType {
 
     /// Returns the encoded first state; nothing if that fails, or needs more than `bytes_max`.
     pub(super) fn initial_bytes(&self, bytes_max: u64) -> Vec<u8> {
-        let encoded = self.state(None).and_then(|state| self.encode(state.as_ref())).ok();
+        let encoded = self.state(None).and_then(|state| self.encode(state.as_ref(), LEVEL_MAX)).ok();
         encoded.filter(|(bytes, _)| bytes.len() <= bytes_max).map_or_else(Vec::new, |(bytes, _)| bytes.0.concat())
     }
 
     /// Encodes a state. The commands are dropped later in favour of this snapshot, so it must give the same state.
-    pub(super) fn encode(&self, state: &dyn Instance) -> Result<(Encoded, Digest), String> {
+    pub(super) fn encode(&self, state: &dyn Instance, level: u8) -> Result<(Encoded, Digest), String> {
         let mut writer = PieceWriter::default();
         let digest = guarded("snapshot", || {
             state.write(&mut writer).map_err(|why| format!("cannot write its snapshot: {why}"))?;
             state.digest()
         })?;
         writer.cut();
-        if writer.done.len() <= TRIAL_BYTES_MAX {
+        // The digest takes all empty values for one, so that it survives new fields.
+        let hash =
+            |state: &dyn Instance| guarded("snapshot", || (level > FIRST_LEVEL).then(|| state.hash()).transpose());
+        let own = hash(state)?;
+        if writer.done.len() <= TRIAL_BYTES_MAX || own.is_some_and(|own| own.wrapped_nulls() > 0) {
             let copy = self.state(Some(&writer.done))?;
-            if guarded("snapshot", || copy.digest())?.content != digest.content {
-                return Err(
-                    "its snapshot gives another state when it is read back, as `Some(None)` and `Some(())` do".into()
-                );
+            if guarded("snapshot", || copy.digest())?.content != digest.content
+                || hash(copy.as_ref())?.map(ValueHash::get) != own.map(ValueHash::get)
+            {
+                let causes = "as `Some(None)`, `Some(())` and some `untagged` variants do";
+                return Err(format!("its snapshot gives another state when it is read back, {causes}"));
             }
         }
         Ok((writer.done, digest))
@@ -76,17 +83,22 @@ impl MachineType {
 
 /// The live state of a user's machine.
 pub(super) trait Instance: Typed + Send {
-    /// Applies a command. The inner error means that the command is done, but its output cannot be encoded.
+    /// Applies a command. The inner error means that the command is done, but its output would not arrive.
     fn run(&mut self, at: Applied, command: &[u8]) -> Result<Result<Vec<u8>, String>, String>;
     fn write(&self, out: &mut dyn io::Write) -> io::Result<()>;
     fn digest(&self) -> Result<Digest, String>;
+    fn hash(&self) -> Result<ValueHash, String>;
 }
 
 impl<M: StateMachine> Instance for M {
     fn run(&mut self, at: Applied, command: &[u8]) -> Result<Result<Vec<u8>, String>, String> {
         guarded("apply", || {
-            let command = try_whole(command).map_err(|why| format!("cannot decode the command: {why}"))?;
-            Ok(to_described(&self.apply(at, command)))
+            let undecodable = |why| format!("cannot decode the command: {why}");
+            if at.level == FIRST_LEVEL {
+                return Ok(to_described(&self.apply(at, from_level_2(command).map_err(undecodable)?)));
+            }
+            let output = self.apply(at, from_whole(command).map_err(undecodable)?);
+            Ok(guarded("its serde code", || Encoding::SelfDescribing.encode(&output).map_err(|why| why.to_string())))
         })
     }
 
@@ -96,6 +108,10 @@ impl<M: StateMachine> Instance for M {
 
     fn digest(&self) -> Result<Digest, String> {
         Digest::of(self)
+    }
+
+    fn hash(&self) -> Result<ValueHash, String> {
+        ValueHash::of(self)
     }
 }
 

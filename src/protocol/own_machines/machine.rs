@@ -1,6 +1,7 @@
 //! The trait that users implement.
 
-use super::fields;
+use crate::encoding::{from_whole, write_marked};
+use crate::protocol::replicated_log::LEVEL_MAX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;
@@ -31,7 +32,7 @@ pub trait StateMachine: Serialize + DeserializeOwned + Send + 'static {
     /// # Errors
     /// An error stops the machine on this node.
     fn snapshot(&self, out: &mut dyn io::Write) -> io::Result<()> {
-        ciborium::into_writer(self, out).map_err(io::Error::other)
+        write_marked(self, out)
     }
 
     /// Reads a state that [`StateMachine::snapshot`] of this or an earlier program has written.
@@ -41,7 +42,7 @@ pub trait StateMachine: Serialize + DeserializeOwned + Send + 'static {
     fn restore(snapshot: &mut dyn io::Read) -> io::Result<Self> {
         let mut bytes = Vec::new();
         snapshot.read_to_end(&mut bytes)?;
-        fields::try_whole(&bytes).map_err(io::Error::other)
+        from_whole(&bytes).map_err(io::Error::other)
     }
 }
 
@@ -54,11 +55,13 @@ pub struct Applied {
     /// The time since 1970 on the proposer's wall clock, in whole milliseconds. If the machine's previous command has a
     /// later time, it is that time.
     pub time: Duration,
+    /// The [cluster level](crate::guide::upgrading) at this index: 2 or more. It never falls.
+    pub level: u8,
 }
 
 impl Applied {
-    /// Creates a value for tests that call [`StateMachine::apply`] directly.
+    /// Creates a value for tests that call [`StateMachine::apply`] directly. It has the highest level.
     pub fn new(index: u64, time: Duration) -> Self {
-        Applied { index, time }
+        Applied { index, time, level: LEVEL_MAX }
     }
 }

@@ -17,7 +17,7 @@
 //! | file | content |
 //! |---|---|
 //! | `machine` | the users' trait |
-//! | `instance` `digest` `fields` | runs a user's code; compares states; finds fields of a newer program |
+//! | `instance` `digest` `fields` | runs a user's code; compares states; decodes the commands of level 2 |
 //! | `entry` `checks` | the commands in the log; the state that they determine |
 //! | `slot` `host` | base, journal and live state of one machine; all machines |
 //! | `calls` `component` | proposals and reads of this node; proposes checks and reports |
@@ -32,11 +32,12 @@ mod host;
 mod instance;
 mod machine;
 mod slot;
+#[cfg(test)]
+mod tests;
 
 pub use calls::{Committed, Propose, Read};
 pub use component::{MachineStopped, OwnMachines};
 pub(crate) use digest::content_hash;
-pub use fields::decode_whole;
 pub use host::MachineHost;
 pub(crate) use instance::guarded;
 pub use instance::{MachineType, MachineTypes};

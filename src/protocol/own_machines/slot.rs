@@ -2,7 +2,7 @@
 
 use super::checks::{COMMAND_BYTES, Checks, DIFFERENT};
 use super::digest::Digest;
-use super::entry::Outcome;
+use super::entry::{FIRST_LEVEL, Outcome};
 use super::instance::{Encoded, Instance, MachineType};
 use super::machine::Applied;
 use crate::codec::put_head;
@@ -24,7 +24,25 @@ pub(super) struct Stop {
 struct Kept {
     index: u64,
     time_ms: u64,
+    /// The command. Above the first level, [`LEVEL_FOLLOWS`] and the level come before it.
     body: Bytes,
+}
+
+/// No CBOR value begins with this byte.
+const LEVEL_FOLLOWS: u8 = 0xff;
+
+impl Kept {
+    fn new(index: u64, level: u8, time_ms: u64, command: &[u8]) -> Self {
+        let prefix: &[u8] = if level > FIRST_LEVEL { &[LEVEL_FOLLOWS, level] } else { &[] };
+        Kept { index, time_ms, body: [prefix, command].concat().into() }
+    }
+
+    fn level_and_command(&self) -> (u8, &[u8]) {
+        match &self.body[..] {
+            [LEVEL_FOLLOWS, level, command @ ..] => (*level, command),
+            command => (FIRST_LEVEL, command),
+        }
+    }
 }
 
 /// What a snapshot of the log holds of a machine, besides the bytes of the base.
@@ -61,6 +79,8 @@ pub(super) struct Slot {
     base: Encoded,
     journal_bytes: u64,
     live: Result<Box<dyn Instance>, Stop>,
+    /// The level of the last command in the live state.
+    level: u8,
     /// This replica's state at the last check. The bytes move into the base once the check is confirmed.
     candidate: Option<(Encoded, Digest)>,
 }
@@ -69,7 +89,7 @@ impl Slot {
     pub(super) fn new(kind: Option<MachineType>, stored: Stored, base: Encoded) -> Self {
         let journal_bytes = size(&stored.journal);
         let live = Err(Stop { index: stored.base_index, why: "this node's program lacks the machine".into() });
-        let mut slot = Slot { kind, stored, base, journal_bytes, live, candidate: None };
+        let mut slot = Slot { kind, stored, base, journal_bytes, live, level: FIRST_LEVEL, candidate: None };
         slot.rebuild();
         slot
     }
@@ -80,6 +100,7 @@ impl Slot {
         let (index, check) = (self.stored.base_index, self.stored.checks.last());
         self.live =
             kind.state((index > 0 || self.base.len() > 0).then_some(&self.base)).map_err(|why| Stop { index, why });
+        self.level = FIRST_LEVEL;
         let journal = std::mem::take(&mut self.stored.journal);
         let (before, after) = journal.split_at(journal.partition_point(|kept| kept.index < check));
         before.iter().for_each(|kept| _ = self.run(kept));
@@ -95,8 +116,10 @@ impl Slot {
             Ok(state) => state,
             Err(stop) => return Outcome::Kept(stop.to_string()),
         };
-        match state.run(applied(kept.index, kept.time_ms), &kept.body) {
-            Ok(output) => Outcome::Done { time_ms: kept.time_ms, output: output.map(Bytes::from) },
+        let (level, command) = kept.level_and_command();
+        self.level = level;
+        match state.run(applied(kept.index, level, kept.time_ms), command) {
+            Ok(output) => Outcome::done(level, kept.time_ms, output.map(Bytes::from)),
             Err(why) => {
                 let stop = Stop { index: kept.index, why };
                 let outcome = Outcome::Kept(stop.to_string());
@@ -106,12 +129,12 @@ impl Slot {
         }
     }
 
-    pub(super) fn command(&mut self, index: u64, time_ms: u64, body: &[u8]) -> Outcome {
+    pub(super) fn command(&mut self, index: u64, level: u8, time_ms: u64, body: &[u8]) -> Outcome {
         let time_ms = match self.stored.checks.admit(time_ms, body.len()) {
             Ok(time_ms) => time_ms,
             Err(why) => return Outcome::Refused(why),
         };
-        let kept = Kept { index, time_ms, body: Bytes::copy_from_slice(body) };
+        let kept = Kept::new(index, level, time_ms, body);
         let outcome = self.run(&kept);
         self.journal_bytes += size(std::slice::from_ref(&kept));
         self.stored.journal.push(kept);
@@ -129,7 +152,7 @@ impl Slot {
 
     fn capture(&mut self) {
         if let (Some(kind), Ok(state)) = (&self.kind, &self.live) {
-            match kind.encode(state.as_ref()) {
+            match kind.encode(state.as_ref(), self.level) {
                 Ok(candidate) => self.candidate = Some(candidate),
                 Err(why) => self.live = Err(Stop { index: self.stored.checks.last(), why }),
             }
@@ -200,12 +223,12 @@ impl std::fmt::Display for Stop {
     }
 }
 
-pub(super) fn applied(index: u64, time_ms: u64) -> Applied {
-    Applied::new(index, Duration::from_millis(time_ms))
+pub(super) fn applied(index: u64, level: u8, time_ms: u64) -> Applied {
+    Applied { index, time: Duration::from_millis(time_ms), level }
 }
 
 fn size(journal: &[Kept]) -> u64 {
-    journal.iter().map(|kept| kept.body.len() as u64 + COMMAND_BYTES).sum()
+    journal.iter().map(|kept| kept.level_and_command().1.len() as u64 + COMMAND_BYTES).sum()
 }
 
 #[cfg(test)]

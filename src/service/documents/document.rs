@@ -8,6 +8,7 @@ use super::query::lean::LeanValue;
 use super::query::patch::is_patch_operator;
 use super::query::text::{WantedFields, depth, is_object, members, plain_end};
 use super::query::{DEPTH_MAX, ID, Projection, too_deep};
+use crate::encoding::check_json;
 use serde::de::{Error as _, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
@@ -91,10 +92,13 @@ impl Document {
     /// ```
     ///
     /// # Errors
-    /// As [`Document::new`], and if the value cannot be written as JSON.
+    /// As [`Document::new`], and if JSON cannot hold the value: an infinite number, NaN, `Some(None)`, `Some(())`, or
+    /// two fields with one name.
     pub fn from_fields<T: Serialize + ?Sized>(value: &T) -> Result<Self, StoreError> {
-        let value = serde_json::to_value(value);
-        Document::new(&value.map_err(|error| StoreError::Document(format!("it cannot be written as JSON: {error}")))?)
+        let unwritable = |error| StoreError::Document(format!("it cannot be written as JSON: {error}"));
+        let document = Document::new(&serde_json::to_value(value).map_err(unwritable)?)?;
+        check_json(value).map_err(StoreError::Document)?;
+        Ok(document)
     }
 
     /// Parses a document from JSON text.

@@ -1,0 +1,259 @@
+//! Compares values by a hash of all that serde shows of them. Users' types need no `PartialEq`, and NaN equals NaN.
+
+use super::walk::{Group, Leaf, Name, Order, Part, Variant, Walker, walk};
+use serde::Serialize;
+use std::collections::BTreeSet;
+
+/// What counts as a difference. The order of maps and sets never does.
+#[derive(Copy, Clone, PartialEq, Default)]
+pub(super) enum Compare {
+    /// Also the names of types and the widths of numbers, which tell `untagged` variants apart.
+    #[default]
+    Types,
+    /// The same, but the order of no list.
+    TypesInAnyOrder,
+    /// The content only. These hashes are stored, so they must never change.
+    Content,
+}
+
+/// The hash of a value, and what the value has that an encoding may not carry.
+#[derive(Copy, Clone, Default)]
+pub(crate) struct ValueHash {
+    compare: Compare,
+    hash: u64,
+    skips_fields: bool,
+    is_in_some: bool,
+    wrapped_nulls: usize,
+}
+
+/// A group whose parts are added up, so that their order does not count.
+pub(super) struct Sum {
+    before: u64,
+    parts: u64,
+}
+
+impl ValueHash {
+    /// Hashes `value` for a comparison within this process.
+    pub(crate) fn of<T: Serialize + ?Sized>(value: &T) -> Result<Self, String> {
+        ValueHash::by(Compare::Types, value)
+    }
+
+    pub(super) fn by<T: Serialize + ?Sized>(compare: Compare, value: &T) -> Result<Self, String> {
+        Ok(walk(value, Hasher(ValueHash { compare, ..ValueHash::default() }))?.0)
+    }
+
+    pub(crate) fn get(self) -> u64 {
+        self.hash
+    }
+
+    /// Whether `skip_serializing_if` has left out a field.
+    pub(super) fn skips_fields(self) -> bool {
+        self.skips_fields
+    }
+
+    /// Number of values such as `Some(None)`, which CBOR writes as it writes `None`.
+    pub(crate) fn wrapped_nulls(self) -> usize {
+        self.wrapped_nulls
+    }
+}
+
+/// The walker that makes a [`ValueHash`].
+#[derive(Default)]
+pub(super) struct Hasher(ValueHash);
+
+impl Hasher {
+    pub(super) fn finish(self) -> ValueHash {
+        self.0
+    }
+
+    #[inline]
+    fn add(&mut self, sort: u8, word: u64) {
+        self.0.hash = join(join(self.0.hash, sort.into()), word);
+    }
+
+    #[inline]
+    fn add_type(&mut self, word: u64) {
+        if self.0.compare != Compare::Content {
+            self.0.hash = join(self.0.hash, word);
+        }
+    }
+
+    #[inline]
+    fn add_number(&mut self, sort: u8, size: u128, of_type: u32) {
+        self.add_type(of_type.into());
+        self.add(sort, size as u64);
+        if size >> 64 != 0 {
+            self.add(b'^', (size >> 64) as u64);
+        }
+    }
+
+    #[inline]
+    fn add_float(&mut self, number: f64, bits: u32) {
+        // Processors differ in the bits of NaN.
+        self.add_number(b'.', if number.is_nan() { u64::MAX } else { number.to_bits() }.into(), bits);
+    }
+
+    #[inline]
+    fn add_variant(&mut self, sort: u8, variant: Variant) {
+        self.add_type(of_text(variant.of) ^ u64::from(variant.index));
+        self.add(sort, of_text(variant.name));
+    }
+}
+
+impl Walker for Hasher {
+    type Open = Option<Sum>;
+
+    #[inline]
+    fn leaf(&mut self, leaf: Leaf<'_>) {
+        let is_in_some = std::mem::take(&mut self.0.is_in_some);
+        self.0.wrapped_nulls += usize::from(is_in_some && matches!(leaf, Leaf::None | Leaf::Unit(_)));
+        match leaf {
+            Leaf::Bool(value) => self.add(b'?', value.into()),
+            Leaf::Unsigned(number, bits) => self.add_number(b'+', number, bits),
+            Leaf::Signed(number, bits) => {
+                self.add_number(if number < 0 { b'-' } else { b'+' }, number.unsigned_abs(), bits - 1)
+            }
+            Leaf::F32(number) => self.add_float(number.into(), 32),
+            Leaf::F64(number) => self.add_float(number, 64),
+            Leaf::Char(letter) => self.add(b'c', letter.into()),
+            Leaf::Text(text) | Leaf::Label(text) => self.add(b't', of_text(text)),
+            Leaf::Bytes(bytes) => self.add(b'b', of_bytes(bytes)),
+            Leaf::ByteList(bytes) if self.0.compare == Compare::TypesInAnyOrder => self.add(b'l', sum_of(bytes)),
+            Leaf::ByteList(bytes) => self.add(b'l', of_bytes(bytes)),
+            Leaf::None => self.add(b'n', 0),
+            Leaf::Unit(name) => {
+                self.add_type(of_text(name));
+                self.add(b'u', 0);
+            }
+            Leaf::Variant(variant) => self.add_variant(b'v', variant),
+        }
+    }
+
+    #[inline]
+    fn open(&mut self, group: Group, _: Name) -> Option<Sum> {
+        self.0.is_in_some = matches!(group, Group::Some) || self.0.is_in_some && matches!(group, Group::Newtype(_));
+        if let Group::Newtype(name) | Group::Tuple(name, _) | Group::Struct(name, _) = group {
+            self.add_type(of_text(name));
+        }
+        match group {
+            Group::Some => self.add(b'S', 0),
+            Group::Newtype(_) => self.add(b'N', 0),
+            Group::Variant(variant) => self.add_variant(b'V', variant),
+            Group::List(_, order) => self.add(b'[', (order == Order::Arbitrary).into()),
+            Group::Tuple(..) => self.add(b'(', 0),
+            Group::Map(_) | Group::Struct(..) => self.add(b'{', 0),
+        }
+        let is_sum = match group {
+            Group::Map(_) | Group::Struct(..) | Group::List(_, Order::Arbitrary) => true,
+            Group::List(_, Order::Unknown) => self.0.compare != Compare::Content,
+            Group::List(_, Order::Fixed) => self.0.compare == Compare::TypesInAnyOrder,
+            _ => false,
+        };
+        is_sum.then(|| Sum { before: std::mem::take(&mut self.0.hash), parts: 0 })
+    }
+
+    #[inline]
+    fn before(&mut self, _: &mut Option<Sum>, part: Part) {
+        if let Part::Field(name) = part {
+            self.add(b't', of_text(name));
+        }
+    }
+
+    #[inline]
+    fn after(&mut self, open: &mut Option<Sum>, part: Part) {
+        if let Some(sum) = open
+            && !matches!(part, Part::Key)
+        {
+            sum.parts = sum.parts.wrapping_add(std::mem::take(&mut self.0.hash));
+        }
+    }
+
+    #[inline]
+    fn close(&mut self, open: Option<Sum>) {
+        self.0.hash = open.map_or(join(self.0.hash, 0), |sum| join(sum.before, sum.parts));
+    }
+
+    fn skipped(&mut self) {
+        self.0.skips_fields = true;
+    }
+}
+
+/// The order of each `Vec` in a value: a hash of its elements in any order, and one of their sequence.
+pub(super) type Orders = BTreeSet<(u64, u64)>;
+
+/// Returns the hash by [`Compare::TypesInAnyOrder`], and the orders that it ignores.
+pub(super) fn with_orders<T: Serialize>(value: &T) -> Option<(u64, Orders)> {
+    let hasher = Hasher(ValueHash { compare: Compare::TypesInAnyOrder, ..ValueHash::default() });
+    let OrderHasher { hasher, orders } = walk(value, OrderHasher { hasher, orders: Orders::new() }).ok()?;
+    Some((hasher.0.hash, orders))
+}
+
+struct OrderHasher {
+    hasher: Hasher,
+    orders: Orders,
+}
+
+impl Walker for OrderHasher {
+    /// In a `Vec`, also the hash of the sequence.
+    type Open = (Option<Sum>, Option<u64>);
+
+    fn leaf(&mut self, leaf: Leaf<'_>) {
+        if let Leaf::ByteList(bytes) = leaf {
+            self.orders.insert((sum_of(bytes), of_bytes(bytes)));
+        }
+        self.hasher.leaf(leaf);
+    }
+
+    fn open(&mut self, group: Group, owner: Name) -> Self::Open {
+        (self.hasher.open(group, owner), matches!(group, Group::List(_, Order::Fixed)).then_some(0))
+    }
+
+    fn before(&mut self, (sum, _): &mut Self::Open, part: Part) {
+        self.hasher.before(sum, part);
+    }
+
+    fn after(&mut self, (sum, sequence): &mut Self::Open, part: Part) {
+        *sequence = sequence.map(|sequence| join(sequence, self.hasher.0.hash));
+        self.hasher.after(sum, part);
+    }
+
+    fn close(&mut self, (sum, sequence): Self::Open) {
+        self.orders.extend(sum.as_ref().map(|sum| sum.parts).zip(sequence));
+        self.hasher.close(sum);
+    }
+}
+
+fn sum_of(bytes: &[u8]) -> u64 {
+    bytes.iter().fold(0, |sum, byte| join(0, (*byte).into()).wrapping_add(sum))
+}
+
+/// Mixes a word into a hash, with the finaliser of SplitMix64. Results are stored, so they must never change.
+#[inline]
+pub(crate) fn join(hash: u64, word: u64) -> u64 {
+    let mixed = (hash.rotate_left(23) ^ word).wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    mixed ^ (mixed >> 31)
+}
+
+#[inline]
+pub(super) fn of_text(text: &str) -> u64 {
+    of_bytes(text.as_bytes())
+}
+
+#[inline]
+pub(super) fn of_bytes(bytes: &[u8]) -> u64 {
+    let (words, tail) = bytes.as_chunks::<8>();
+    let (rows, words) = words.as_chunks::<4>();
+    let start = join(if rows.is_empty() { 0 } else { of_rows(rows) }, bytes.len() as u64);
+    let hash = words.iter().fold(start, |hash, word| join(hash, u64::from_le_bytes(*word)));
+    join(hash, tail.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)))
+}
+
+/// Hashes four columns, which the processor works on at the same time.
+fn of_rows(rows: &[[[u8; 8]; 4]]) -> u64 {
+    let add = |hash, word| join(hash, u64::from_le_bytes(word));
+    let columns =
+        rows.iter().fold([0; 4], |[a, b, c, d], row| [add(a, row[0]), add(b, row[1]), add(c, row[2]), add(d, row[3])]);
+    columns.into_iter().fold(0, join)
+}

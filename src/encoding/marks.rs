@@ -1,0 +1,239 @@
+//! Marks the empty fields of a stored value that an older program must not drop.
+//!
+//! A program drops an unknown field that is empty, so that a type can gain fields node by node. But `Some(0)` looks
+//! empty too, and so does a zero whose default is 5. Only the writer has the type that can tell. It decodes the value
+//! without the field, and marks the field if that makes a difference.
+//!
+//! One trial decides a *case*: one field of one type with one empty value.
+
+use super::cbor::{is_empty, mark, with_entries};
+use super::described::DescribedWriter;
+use super::hash::{Hasher, ValueHash, join, of_bytes, of_text};
+use super::trial::{Probe, probe};
+use super::walk::{Group, Leaf, Name, Part, Walker, walk};
+use serde::{Serialize, de::DeserializeOwned};
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, PoisonError, RwLock};
+
+/// Maximum number of cases in one stored type. Further cases are marked without a trial.
+const CASES_MAX: usize = 4096;
+/// The trials of a larger value use only a few elements of each collection.
+const SAMPLE_BYTES: usize = 256 << 10;
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// For each case, whether the field has its default.
+type Cases = Arc<BTreeMap<u64, bool>>;
+
+/// The cases of each stored type, shared by all threads. Names of types are not unique, so the key is the address of
+/// the type's probe. No user's code runs under the lock.
+static KNOWN: RwLock<BTreeMap<usize, Cases>> = RwLock::new(BTreeMap::new());
+
+/// Encodes a value with marks.
+pub(super) fn to_marked<T: Serialize + DeserializeOwned>(value: &T) -> Result<(Vec<u8>, ValueHash), String> {
+    let probe: Probe = probe::<T>;
+    let write = |cases| walk(value, (Marker::new(cases, Goal::Bytes), Hasher::default()));
+    let (mut marker, mut hasher) = write(known(probe))?;
+    if !marker.untried.is_empty() {
+        (marker, hasher) = write(learn(value, probe, marker)?)?;
+    }
+    Ok((marker.writer.finish(), hasher.finish()))
+}
+
+/// Encodes a value with marks, without holding all its bytes.
+pub(crate) fn write_marked<T: Serialize + DeserializeOwned>(value: &T, out: &mut dyn io::Write) -> io::Result<()> {
+    let (probe, mut nowhere): (Probe, _) = (probe::<T>, io::sink());
+    let first = walk(value, Marker::new(known(probe), Goal::Stream(&mut nowhere)));
+    let cases = first.and_then(|first| learn(value, probe, first)).map_err(io::Error::other)?;
+    let mut marker = walk(value, Marker::new(cases, Goal::Stream(out))).map_err(io::Error::other)?;
+    marker.flush();
+    marker.error.map_or(Ok(()), Err)
+}
+
+fn known(probe: Probe) -> Cases {
+    KNOWN.read().unwrap_or_else(PoisonError::into_inner).get(&(probe as usize)).cloned().unwrap_or_default()
+}
+
+/// Decides the cases that `first` has met in `value`, and returns all cases of the type.
+fn learn<T: Serialize>(value: &T, probe: Probe, mut first: Marker<'_>) -> Result<Cases, String> {
+    if first.untried.is_empty() {
+        return Ok(first.cases);
+    }
+    // A type may reject a thin sample, even with a panic.
+    let may_thin = first.position() > SAMPLE_BYTES && cfg!(panic = "unwind");
+    for is_thin in [true, false].into_iter().skip(usize::from(!may_thin)) {
+        if let Some(new) = walk(value, Marker::new(first.cases.clone(), Goal::Sample { is_thin }))?.try_cases(probe) {
+            let mut known = KNOWN.write().unwrap_or_else(PoisonError::into_inner);
+            let cases = known.entry(probe as usize).or_default();
+            Arc::make_mut(cases).extend(new);
+            return Ok(cases.clone());
+        }
+    }
+    Ok(first.cases)
+}
+
+enum Goal<'o> {
+    Bytes,
+    Stream(&'o mut dyn io::Write),
+    /// Bytes for trials. A thin collection keeps its first element, and those with a new case.
+    Sample {
+        is_thin: bool,
+    },
+}
+
+struct Marker<'o> {
+    writer: DescribedWriter,
+    goal: Goal<'o>,
+    cases: Cases,
+    /// The first field of each new case: where its map begins, and its entry. Only a sample has the right positions.
+    untried: BTreeMap<u64, (usize, Range<usize>)>,
+    /// The hash of the part that has just ended, if that part is a label.
+    label: Option<u64>,
+    flushed: usize,
+    error: Option<io::Error>,
+}
+
+/// An open group, and its present entry.
+struct Place {
+    group: Group,
+    owner: Name,
+    needs_end: bool,
+    start: usize,
+    entries: usize,
+    /// A hash of the first field's name and of the tags. They tell the variants of one type apart.
+    variant: u64,
+    /// The hash of the entry's name, if the entry is a field.
+    field: Option<u64>,
+    entry_start: usize,
+    value_start: usize,
+    untried_before: usize,
+}
+
+impl<'o> Marker<'o> {
+    fn new(cases: Cases, goal: Goal<'o>) -> Self {
+        let (writer, untried) = (DescribedWriter::new(), BTreeMap::new());
+        Marker { writer, goal, cases, untried, label: None, flushed: 0, error: None }
+    }
+
+    /// Returns `None` if the type rejects this sample.
+    fn try_cases(self, probe: Probe) -> Option<Vec<(u64, bool)>> {
+        let sample = self.writer.finish();
+        let whole = probe(&sample)?;
+        let is_default = |(map, entry)| probe(&with_entries(&sample, map, entry, &[], -1)) == Some(whole);
+        Some(self.untried.into_iter().map(|(case, field)| (case, is_default(field))).collect())
+    }
+
+    #[inline]
+    fn position(&mut self) -> usize {
+        self.flushed + self.writer.out().len()
+    }
+
+    fn flush(&mut self) {
+        if let Goal::Stream(out) = &mut self.goal {
+            let bytes = self.writer.out();
+            self.error = self.error.take().or_else(|| out.write_all(bytes).err());
+            self.flushed += bytes.len();
+            bytes.clear();
+        }
+    }
+
+    /// Marks the entry that has just ended, if it is empty and may not be its field's default.
+    fn judge(&mut self, place: &Place, type_name: Name) {
+        // Bytes are flushed behind a part, and a value with a part is not empty.
+        let Some(entry_start) = place.entry_start.checked_sub(self.flushed) else { return };
+        let out = self.writer.out();
+        let value = &out[place.value_start - self.flushed..];
+        if !is_empty(value) {
+            return;
+        }
+        let is_default = place.field.is_some_and(|field| {
+            let words = [of_text(place.owner), of_text(type_name), place.variant, field, of_bytes(value)];
+            let case = words.into_iter().fold(0, join);
+            let is_default = self.cases.get(&case).copied();
+            if is_default.is_none() && self.cases.len() + self.untried.len() < CASES_MAX {
+                self.untried.entry(case).or_insert((place.start, entry_start..out.len()));
+            }
+            is_default == Some(true)
+        });
+        if !is_default && !matches!(self.goal, Goal::Sample { .. }) {
+            mark(out, entry_start);
+        }
+    }
+
+    fn thins(&self, group: Group) -> bool {
+        matches!(self.goal, Goal::Sample { is_thin: true })
+            && matches!(group, Group::List(Some(2..), _) | Group::Map(Some(2..)))
+    }
+}
+
+impl Walker for Marker<'_> {
+    type Open = Place;
+
+    #[inline]
+    fn leaf(&mut self, leaf: Leaf<'_>) {
+        self.label = if let Leaf::Label(text) = leaf { Some(of_text(text)) } else { None };
+        self.writer.leaf(leaf);
+    }
+
+    fn open(&mut self, group: Group, owner: Name) -> Place {
+        let written = match group {
+            Group::List(_, order) if self.thins(group) => Group::List(None, order),
+            Group::Map(_) if self.thins(group) => Group::Map(None),
+            _ => group,
+        };
+        let start = self.position();
+        Place {
+            group,
+            owner,
+            needs_end: self.writer.open(written, owner),
+            start,
+            entries: 0,
+            variant: 0,
+            field: None,
+            entry_start: start,
+            value_start: start,
+            untried_before: 0,
+        }
+    }
+
+    #[inline]
+    fn before(&mut self, place: &mut Place, part: Part) {
+        if !matches!(part, Part::Value) {
+            (place.entry_start, place.untried_before) = (self.position(), self.untried.len());
+        }
+        match part {
+            Part::Field(name) => place.field = Some(of_text(name)),
+            Part::Value => place.field = self.label,
+            Part::Item | Part::Key => {}
+        }
+        self.writer.before(&mut place.needs_end, part);
+        place.value_start = self.position();
+    }
+
+    fn after(&mut self, place: &mut Place, part: Part) {
+        match (part, place.group) {
+            (Part::Key, _) => return,
+            (_, Group::Struct(name, _)) => self.judge(place, name),
+            // A type with `flatten` is a map without a length.
+            (_, Group::Map(None)) => self.judge(place, ""),
+            _ => {}
+        }
+        if let Some(field) = place.field.filter(|_| place.entries == 0 || self.label.is_some()) {
+            place.variant = join(join(place.variant, field), self.label.unwrap_or(0));
+        }
+        if self.thins(place.group) && place.entries > 0 && self.untried.len() == place.untried_before {
+            self.writer.out().truncate(place.entry_start);
+        }
+        place.entries += 1;
+        if self.writer.out().len() >= BUFFER_BYTES {
+            self.flush();
+        }
+    }
+
+    #[inline]
+    fn close(&mut self, place: Place) {
+        self.label = None;
+        self.writer.close(place.needs_end);
+    }
+}

@@ -1,0 +1,203 @@
+//! Decodes a stored value, unless the type would drop a part of it.
+//!
+//! The value is encoded again. A part that is missing then may only have another name now. So the type gets the bytes
+//! with nonsense in that place: if it does not notice, it does not read the part. Watching the decoder would not tell,
+//! because serde reads everything into a buffer for `flatten`, `tag` and `untagged`.
+
+use super::cbor::{Item, LIST, MAP, SIMPLE, TAG, TEXT, is_empty, with_entries};
+use super::described::{from_described, to_described};
+use super::hash::{join, of_text};
+use super::trial::{Probe, probe};
+use super::walk::{Group, Leaf, Name, Part, Walker, walk};
+use serde::{Serialize, de::DeserializeOwned};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A text that names no field and no variant, and that text in three lists.
+const NO_NAME: &[u8] = b"\x63\0?\0";
+const NONSENSE: &[u8] = b"\x81\x81\x81\x63\0?\0";
+/// Each trial decodes the whole value. A type needs about two for each field that it has renamed.
+const TRIALS_MAX: usize = 1024;
+
+/// See the module. The error is the cause.
+pub(crate) fn from_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    let value: T = from_described(bytes)?;
+    let again = to_described(&value)?;
+    if again != bytes {
+        let (sent, kept) = Item::root(bytes).zip(Item::root(&again)).ok_or("the value has too many levels")?;
+        if sent.hash() != kept.hash() {
+            let names = walk(&value, Names::default())?;
+            let mut search = Search { bytes, probe: probe::<T>, names, unedited: None, noticed: BTreeMap::new() };
+            search.compare(sent, Some(kept), Path::default())?;
+        }
+    }
+    Ok(value)
+}
+
+/// Hashes of the texts that name something in a value.
+#[derive(Default)]
+struct Names {
+    /// The names of fields and variants.
+    of_type: BTreeSet<u64>,
+    /// The keys of collections.
+    keys: BTreeSet<u64>,
+    is_in_key: bool,
+}
+
+impl Names {
+    fn has(&self, item: Item<'_>) -> bool {
+        item.text().is_some_and(|text| self.of_type.contains(&of_text(text)))
+    }
+
+    fn has_key(&self, item: Item<'_>) -> bool {
+        item.text().is_some_and(|text| self.keys.contains(&of_text(text)))
+    }
+
+    /// Tells maps of different types or variants apart: by their first field, and by its value if that is a tag.
+    fn sort_of(&self, entries: &[Entry<'_>]) -> (u64, Option<u64>) {
+        let first = entries.iter().find(|(key, _)| self.has(*key));
+        first.map_or((0, None), |(key, value)| (key.hash(), self.has(*value).then(|| value.hash())))
+    }
+}
+
+impl Walker for Names {
+    type Open = ();
+
+    fn leaf(&mut self, leaf: Leaf<'_>) {
+        match leaf {
+            Leaf::Text(key) if self.is_in_key => _ = self.keys.insert(of_text(key)),
+            Leaf::Label(name) => _ = self.of_type.insert(of_text(name)),
+            Leaf::Variant(variant) => _ = self.of_type.insert(of_text(variant.name)),
+            _ => {}
+        }
+    }
+
+    fn open(&mut self, group: Group, _: Name) {
+        if let Group::Variant(variant) = group {
+            self.of_type.insert(of_text(variant.name));
+        }
+    }
+
+    fn before(&mut self, _: &mut (), part: Part) {
+        self.is_in_key = matches!(part, Part::Key);
+        if let Part::Field(name) = part {
+            self.of_type.insert(of_text(name));
+        }
+    }
+}
+
+type Entry<'a> = (Item<'a>, Item<'a>);
+
+/// Stands for a place in the type, so that one trial decides for all elements of a collection. It has only the last
+/// steps, because a recursive type has any number of paths.
+#[derive(Copy, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Path([u64; 4]);
+
+impl Path {
+    fn then(self, step: u64) -> Path {
+        let [_, a, b, c] = self.0;
+        Path([a, b, c, step])
+    }
+}
+
+/// Looks for a part of `bytes` that the type does not read.
+struct Search<'a> {
+    bytes: &'a [u8],
+    probe: Probe,
+    names: Names,
+    /// Two probes of `bytes`. They differ if a default is random, or comes from a clock.
+    unedited: Option<[Option<u64>; 2]>,
+    /// The results of the trials, by their place and by the hash of the edited name.
+    noticed: BTreeMap<(Path, Option<u64>), bool>,
+}
+
+impl Search<'_> {
+    /// `kept` is what the type has made of `sent`, if that is known.
+    fn compare(&mut self, sent: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<(), String> {
+        match (sent.major(), kept.filter(|kept| kept.major() == sent.major())) {
+            (_, Some(kept)) if kept.hash() == sent.hash() => Ok(()),
+            (MAP, kept) => self.compare_maps(sent, kept, path),
+            (LIST | TAG, kept) => self.compare_lists(sent, kept, path),
+            // Either an alias, or `#[serde(other)]`.
+            (TEXT, Some(kept)) if self.names.has(kept) && !self.names.has(sent) => {
+                self.must_read("variant", sent, path, sent, NO_NAME)
+            }
+            (SIMPLE, Some(kept)) => match (from_described::<f64>(sent.bytes()), from_described::<f64>(kept.bytes())) {
+                (Ok(sent), Ok(kept)) if sent != kept && f64::from(sent as f32) == kept => {
+                    Err("this program would round an `f64` to an `f32`".into())
+                }
+                _ => Ok(()),
+            },
+            _ => Ok(()),
+        }
+    }
+
+    fn compare_lists(&mut self, sent: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<(), String> {
+        // A hash set has another order now. Its wrong pairs cost trials, which show that the type reads those parts.
+        let (mut kept, mut partner) = (kept.into_iter().flat_map(Item::parts), None);
+        for item in sent.parts() {
+            partner = kept.next().or(partner);
+            self.compare(item, partner, path)?;
+        }
+        Ok(())
+    }
+
+    fn compare_maps(&mut self, map: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<(), String> {
+        let sent: Vec<_> = map.entries().collect();
+        let kept = kept.map(|kept| kept.entries().collect::<Vec<_>>());
+        let (first, tag) = self.names.sort_of(&sent);
+        let path = path.then(join(first, tag.unwrap_or(0)));
+        // The fields of another variant prove nothing.
+        let kept = kept.filter(|kept| {
+            !matches!((self.names.sort_of(kept), tag), ((key, Some(other)), Some(tag)) if key == first && other != tag)
+        });
+        let mut unclaimed: BTreeMap<_, _> = kept.iter().flatten().map(|(key, value)| (key.hash(), *value)).collect();
+        let partners: Vec<_> = sent.iter().map(|(key, _)| unclaimed.remove(&key.hash())).collect();
+        for ((key, value), mut partner) in sent.into_iter().zip(partners) {
+            let mut is_name = self.names.has(key);
+            if partner.is_none() && key.major() == TEXT && (key.is_marked() || !is_empty(value.bytes())) {
+                let at = key.range().start;
+                let one_more =
+                    |bytes: &[u8]| with_entries(bytes, map.range().start, at..at, &[NO_NAME, NONSENSE].concat(), 1);
+                // A struct ignores one more entry. A collection or an enum reads all values, but may merge keys.
+                if !self.notices((path, None), one_more)? {
+                    self.must_read("field", key, path, value, NONSENSE)?;
+                    is_name = true;
+                } else if kept.is_some() && !self.names.has_key(key) {
+                    self.must_read("field", key, path, key, NO_NAME)?;
+                }
+                // The new name probably has the most similar value.
+                let alike = unclaimed.values().take(TRIALS_MAX).filter(|other| other.major() == value.major());
+                let distance = |other: &Item<'_>| other.bytes().len().abs_diff(value.bytes().len());
+                partner = alike.copied().min_by_key(|other| (other.hash() != value.hash(), distance(other)));
+            }
+            if partner.is_none() {
+                self.compare(key, None, path.then(0))?;
+            }
+            self.compare(value, partner, if is_name { path.then(key.hash()) } else { path })?;
+        }
+        Ok(())
+    }
+
+    /// Fails unless the type notices `new` in place of `old`.
+    fn must_read(&mut self, what: &str, name: Item<'_>, path: Path, old: Item<'_>, new: &[u8]) -> Result<(), String> {
+        let edit = |bytes: &[u8]| [&bytes[..old.range().start], new, &bytes[old.range().end..]].concat();
+        match self.notices((path, Some(name.hash())), edit)? {
+            true => Ok(()),
+            false => Err(format!("this program does not know the {what} `{}`", name.shown())),
+        }
+    }
+
+    fn notices(&mut self, trial: (Path, Option<u64>), edit: impl Fn(&[u8]) -> Vec<u8>) -> Result<bool, String> {
+        if let Some(noticed) = self.noticed.get(&trial) {
+            return Ok(*noticed);
+        }
+        if self.noticed.len() == TRIALS_MAX {
+            return Err(format!("this program would drop or change the names in more than {TRIALS_MAX} places"));
+        }
+        let [first, second] = *self.unedited.get_or_insert_with(|| [self.bytes; 2].map(self.probe));
+        let edited = (self.probe)(&edit(self.bytes));
+        let noticed = edited.is_none() || first == second && edited != first;
+        self.noticed.insert(trial, noticed);
+        Ok(noticed)
+    }
+}

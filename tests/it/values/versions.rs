@@ -1,0 +1,223 @@
+//! Stored values pass through an older type and come back equal, or the older type refuses them.
+
+use super::family::five;
+use super::{TIMEOUT, cluster, values};
+use fastrand::Rng;
+use nodewright::actor::{Actor, ActorContext, Actors};
+use nodewright::machine::{Applied, Consistency, StateMachine, decode_whole, encode_whole};
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::json;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::fmt::Debug;
+use std::time::Duration;
+
+values! {
+    #[derive(Default, Eq, Hash)]
+    struct Old { spent: u64 }
+    #[derive(Default, Eq, Hash)]
+    struct New {
+        spent: u64,
+        limit: Option<u64>,
+        a_note_with_a_very_long_name: Option<String>,
+        #[serde(default)] count: u8,
+        #[serde(default)] tags: Vec<u8>,
+    }
+    #[derive(Eq, Hash)]
+    struct Renamed { #[serde(alias = "spent")] cents: u64 }
+
+    #[serde(bound(deserialize = "T: DeserializeOwned + Eq + std::hash::Hash"))]
+    enum Within<T: Eq + std::hash::Hash> {
+        Plain(T),
+        List(Vec<T>),
+        Set(HashSet<T>),
+        Values(HashMap<String, T>),
+        Keys(HashMap<T, u8>),
+        Flat(Flat<T>),
+        Tagged(Tagged<T>),
+        Untagged(Untagged<T>),
+    }
+    struct Flat<T> { id: u8, #[serde(flatten)] inner: T }
+    #[serde(tag = "type")]
+    enum Tagged<T> { Card(T) }
+    #[serde(untagged)]
+    enum Untagged<T> { Number(u8), Card(T) }
+}
+
+impl New {
+    /// Fills at most one of the new fields.
+    fn seeded(seed: u64) -> New {
+        let mut new = New::plain(Rng::with_seed(seed).u64(..3));
+        match seed % 8 {
+            0 => new.limit = Some(0),
+            1 => new.limit = Some(seed),
+            2 => new.a_note_with_a_very_long_name = Some(String::new()),
+            3 => new.count = 1,
+            4 => new.tags = vec![0],
+            _ => {}
+        }
+        new
+    }
+
+    fn plain(spent: u64) -> New {
+        New { spent, ..New::default() }
+    }
+
+    fn is_plain(&self) -> bool {
+        *self == New::plain(self.spent)
+    }
+}
+
+/// Puts `one` into each container, in collections behind others.
+fn within<T: Clone + Eq + std::hash::Hash>(one: T, other: fn(u64) -> T) -> [Within<T>; 8] {
+    let all = || (10..15).map(other).chain([one.clone()]);
+    [
+        Within::Plain(one.clone()),
+        Within::List(all().collect()),
+        Within::Set(all().collect()),
+        Within::Values((0..).map(|key: u8| key.to_string()).zip(all()).collect()),
+        Within::Keys(all().zip(0..).collect()),
+        Within::Flat(Flat { id: 0, inner: one.clone() }),
+        Within::Tagged(Tagged::Card(one.clone())),
+        Within::Untagged(Untagged::Card(one.clone())),
+    ]
+}
+
+fn read_as<B: Serialize + DeserializeOwned>(value: &(impl Serialize + DeserializeOwned)) -> Result<B, String> {
+    decode_whole(&encode_whole(value).expect("it arrives in its own program")).map_err(|why| why.to_string())
+}
+
+#[track_caller]
+fn refuses<B: Serialize + DeserializeOwned + Debug>(value: impl Serialize + DeserializeOwned, name: &str) {
+    let why = read_as::<B>(&value).expect_err("refused");
+    assert!(why.contains(&format!("`{name}`")), "{why}");
+}
+
+#[test]
+fn an_older_type_drops_only_defaults_in_every_container() {
+    for new in (0..64).map(New::seeded) {
+        let renamed = within(Renamed { cents: new.spent }, |cents| Renamed { cents });
+        for (sent, renamed) in within(new.clone(), New::plain).into_iter().zip(renamed) {
+            let back = read_as::<Within<Old>>(&sent).map(|old| read_as::<Within<New>>(&old).unwrap());
+            assert_eq!(back.as_ref().ok(), new.is_plain().then_some(&sent), "{sent:?}: {back:?}");
+            assert_eq!(read_as(&sent).ok(), new.is_plain().then_some(renamed), "{sent:?}");
+        }
+    }
+}
+
+#[test]
+fn an_empty_value_that_is_not_the_default_counts_as_filled() {
+    fn some() -> Option<u8> {
+        Some(1)
+    }
+    values! {
+        struct Zero { spent: u64, #[serde(default = "five")] tries: u8 }
+        struct Unlimited { spent: u64, #[serde(default = "some")] limit: Option<u8> }
+        struct Required { spent: u64, is_open: bool }
+        #[serde(tag = "type")]
+        enum After { A { #[serde(default)] tries: u8 }, B { #[serde(default = "five")] tries: u8 } }
+        #[serde(tag = "type")]
+        enum Before { A {}, B {} }
+    }
+    refuses::<Old>(Zero { spent: 1, tries: 0 }, "tries");
+    refuses::<Old>(Unlimited { spent: 1, limit: None }, "limit");
+    refuses::<Old>(Required { spent: 1, is_open: false }, "is_open");
+    assert_eq!(read_as(&After::A { tries: 0 }), Ok(Before::A {}));
+    refuses::<Before>(After::B { tries: 0 }, "tries");
+}
+
+#[test]
+fn what_a_type_reads_is_known_and_nothing_else() {
+    values! {
+        #[derive(Eq, PartialOrd, Ord)]
+        enum Plan { #[serde(alias = "Free")] Basic, #[serde(other)] Other }
+        enum Event { #[serde(alias = "Paid")] Charged(Old) }
+        struct Retired { #[serde(default, skip_serializing)] cards: BTreeMap<String, Old> }
+        struct Bank { #[serde(alias = "cards")] accounts: BTreeMap<String, Renamed> }
+        struct Anagram { #[serde(default)] tneps: u64 }
+    }
+    assert_eq!(read_as(&json!(["Free", "Other"])), Ok(vec![Plan::Basic, Plan::Other]));
+    refuses::<Vec<Plan>>(json!(["Free", "Gold"]), "Gold");
+    refuses::<BTreeMap<Plan, u8>>(json!({"Gold": 1}), "Gold");
+    assert_eq!(read_as(&json!({"Paid": {"spent": 1}})), Ok(Event::Charged(Old { spent: 1 })));
+    refuses::<Event>(json!({"Paid": {"spent": 1, "limit": 1}}), "limit");
+    refuses::<Anagram>(Old { spent: 0 }, "spent");
+    refuses::<f32>(0.1f64, "f64");
+    assert_eq!(read_as(&0.5f64), Ok(0.5f32));
+    let mut bank = json!({"cards": (0..2000).map(|n| (n.to_string(), Old { spent: n })).collect::<BTreeMap<_, _>>()});
+    assert_eq!(read_as::<Retired>(&bank).map(|it| it.cards.len()), Ok(2000));
+    assert_eq!(read_as::<Bank>(&bank).map(|it| it.accounts["7"].cents), Ok(7));
+    bank["cards"]["999"]["limit"] = json!(1);
+    refuses::<Bank>(bank, "limit");
+}
+
+values! {
+    #[derive(Default)]
+    struct Cards<T>(Vec<T>);
+}
+
+impl<T: Serialize + DeserializeOwned + Send + 'static> StateMachine for Cards<T> {
+    const NAME: &'static str = "cards";
+    type Command = T;
+    type Output = ();
+
+    fn apply(&mut self, _: Applied, card: T) {
+        self.0.push(card);
+    }
+}
+
+impl<T: Serialize + DeserializeOwned + Clone + Send + 'static> Actor for Cards<T> {
+    const NAME: &'static str = "cards";
+    type Message = T;
+    type Answer = T;
+
+    async fn handle(&mut self, card: T, _: &mut ActorContext<Self>) -> T {
+        self.0.push(card);
+        self.0[0].clone()
+    }
+}
+
+#[test]
+fn a_large_snapshot_tells_an_older_type_of_one_filled_field() {
+    for new in [7, 0, 2].map(New::seeded) {
+        let (mut cards, mut bytes) = (Cards((0..5000).map(New::plain).collect()), Vec::new());
+        cards.0.insert(4000, new.clone());
+        cards.snapshot(&mut bytes).unwrap();
+        assert_eq!(Cards::<Old>::restore(&mut &bytes[..]).is_ok(), new.is_plain(), "{new:?}");
+        assert!(Cards::restore(&mut &bytes[..]).is_ok_and(|copy: Cards<New>| copy == cards));
+    }
+}
+
+#[test]
+fn an_older_replica_stops_exactly_at_a_filled_field() {
+    for seed in 0..8 {
+        let (mut world, [alpha, _, gamma]) = cluster(seed, |number, node| match number {
+            2 => node.has_state_machine(Cards::<Old>::default),
+            _ => node.has_state_machine(Cards::<New>::default),
+        });
+        let (new, old) = (world.handle(alpha).machine::<Cards<New>>(), world.handle(gamma).machine::<Cards<Old>>());
+        world.block_on(new.propose_async(New::seeded(seed), TIMEOUT)).unwrap();
+        world.run_for(Duration::from_secs(3));
+        let read = world.block_on(old.read_async(Consistency::Linearizable, |it| it.0.len(), TIMEOUT));
+        assert_eq!(read.ok(), New::seeded(seed).is_plain().then_some(1), "seed {seed}");
+    }
+}
+
+#[test]
+fn actors_move_to_an_older_program_and_back() {
+    let (mut world, [new, old, caller]) = cluster(1, |number, node| match number {
+        1 => node.has_actors(Actors::new(|_| Cards::<Old>::default()).durable().shards(2)),
+        _ => node.has_actors(Actors::new(|_| Cards::<New>::default()).durable().shards(2).hosts(number == 0)),
+    });
+    let cards = world.handle(caller).actors::<Cards<New>>();
+    for stopped in [old, new, old] {
+        world.stop(stopped);
+        world.run_for(Duration::from_secs(20));
+        for seed in 0..16 {
+            let card = New::seeded(seed);
+            let first = world.block_on(cards.ask_async(&seed.to_string(), card.clone(), TIMEOUT));
+            assert_eq!(first.as_ref().ok(), (stopped == old || card.is_plain()).then_some(&card), "{first:?}");
+        }
+        world.restart(stopped, true);
+        world.run_for(Duration::from_secs(10));
+    }
+}
