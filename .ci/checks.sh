@@ -100,7 +100,7 @@ check_nginx() {
     cargo test --test it -- --ignored nginx_
 }
 
-check_threads() { cargo test --test it -- --ignored a_refresh_that; }
+check_threads() { cargo test --test it -- --ignored a_refresh_that more_timers_than; }
 
 # The tests install their packages into the target folder.
 check_python() {

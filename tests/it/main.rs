@@ -43,6 +43,8 @@ mod docs_from_mongodb;
 mod docs_join;
 #[cfg(all(feature = "cli", feature = "http"))]
 mod docs_options;
+#[cfg(all(feature = "cli", feature = "http"))]
+mod docs_tables;
 #[cfg(feature = "cli")]
 mod election_mesh;
 mod examples;
@@ -126,6 +128,8 @@ mod tls;
 mod topics;
 mod transport;
 mod typed_calls;
+#[cfg(all(feature = "actors", feature = "documents"))]
+mod values;
 #[cfg(feature = "documents")]
 mod venv;
 mod wait;
