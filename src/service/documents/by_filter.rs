@@ -21,6 +21,7 @@ use super::collection::{Collection, Collections};
 use super::command::{StoreCommand, Write};
 use super::encoding::encoded;
 use super::error::StoreError;
+use super::misread_paths::Doubts;
 use super::query::{Filter, Sort};
 use super::query_plan::{Candidate, CandidateVisitor, ChosenPlan, choose, id_key};
 use super::search::{Matcher, Search, sort_key};
@@ -31,7 +32,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Maximum number of documents in an atomic write by filter, and in one batch of a longer write.
-pub(super) const WRITTEN_MAX: u64 = 10_000;
+pub(crate) const WRITTEN_MAX: u64 = 10_000;
 /// A batch ends after this many bytes of matching documents.
 pub(super) const WRITTEN_BYTES: u64 = 4 << 20;
 /// The search for a batch ends after this much work, even with few matching documents.
@@ -71,7 +72,8 @@ pub(super) fn select(
     let is_short = move |collection: &Collection, filter: &Filter, sort: &Sort| {
         Search::new(collection, filter, sort, short).first(&mut Work::new(IN_PLACE_BYTES)).is_ok()
     };
-    if let [(Some(collection), Selector::First(filter, sort))] = &selectors[..]
+    if let [(Some(collection), selector @ Selector::First(filter, sort))] = &selectors[..]
+        && Doubts::of_selector(collection, selector).is_empty()
         && is_short(collection, filter, sort)
     {
         return QueryOutcome::Now(encoded(&QueryAnswer::Matched(vec![matched(at, not_searched())])));
@@ -79,16 +81,25 @@ pub(super) fn select(
     QueryOutcome::Later(Box::new(move || {
         let (mut work, mut asked) = (Work::new(QUERY_BYTES_MAX), 0);
         let mut search = |collection: Option<&Collection>, selector: &Selector| {
+            // A refusal passes through the log, so a repeated write still gets the result of its first attempt.
+            let doubts = collection.map(|state| Doubts::of_selector(state, selector)).unwrap_or_default();
+            collection.map_or(Ok(()), |state| doubts.check_all(state))?;
             let (ids, stopped_after) = match (collection, selector) {
                 // Without the collection, the replicas refuse the write when they apply it.
                 (None, _) => (Vec::new(), None),
                 (Some(state), Selector::All(filter)) => select_all(state, filter, &mut work)?,
-                (Some(state), Selector::First(filter, sort)) if is_short(state, filter, sort) => not_searched()?,
+                (Some(state), Selector::First(filter, sort)) if doubts.is_empty() && is_short(state, filter, sort) => {
+                    not_searched()?
+                }
                 (Some(state), Selector::First(filter, sort)) => select_first(state, filter, sort, &mut work)?,
                 (Some(state), Selector::Batch(filter, after, limit)) => {
                     select_batch(state, filter, after, *limit, &mut work)?
                 }
             };
+            if let Some(state) = collection.filter(|_| !doubts.is_empty()) {
+                let written = ids.iter().take(if matches!(selector, Selector::First(..)) { 1 } else { usize::MAX });
+                written.filter_map(|id| state.get(id)).try_for_each(|held| doubts.check_one(&held.document))?;
+            }
             asked += ids.iter().map(|id| id.len() as u64 + 2).sum::<u64>();
             if asked > ID_BYTES_MAX {
                 let what = "bytes of ids match the filters of a write".into();

@@ -6,6 +6,7 @@ use super::document::Document;
 use super::document_key::{DocumentKey, start};
 use super::error::StoreError;
 use super::index::{BuildProgress, Index, IndexKeys};
+use super::odd_names::OddNames;
 use super::query::lean::LeanValue;
 use super::query::text::WantedFields;
 use super::store_query::CollectionStats;
@@ -46,6 +47,7 @@ pub(super) struct Collection {
     pub(super) indexes: Vec<Index>,
     /// Documents ordered by write time. Used only if documents expire.
     by_age: SharedTree<(u64, Arc<str>), ()>,
+    odd_names: OddNames,
     pub(super) bytes: u64,
     hash: u64,
 }
@@ -96,9 +98,14 @@ impl Collection {
             documents: SharedTree::default(),
             indexes: Vec::new(),
             by_age: SharedTree::default(),
+            odd_names: OddNames::default(),
             bytes: 0,
             hash: 0,
         }
+    }
+
+    pub(super) fn odd_names(&self) -> &OddNames {
+        &self.odd_names
     }
 
     pub(super) fn find(&self, id: &str) -> Option<Found<'_>> {
@@ -198,6 +205,7 @@ impl Collection {
             None => self.documents.remove(DocumentKey::search(&id)),
         };
         if let Some(before) = &before {
+            self.odd_names.remove(&before.document);
             self.hash = self.hash.wrapping_sub(hash(&id, before));
             if self.options.expire_after_ms.is_some() && written != Some(before.written) {
                 self.by_age.remove(|(written, it)| (*written, it).cmp(&(before.written, &id)));
@@ -207,6 +215,7 @@ impl Collection {
     }
 
     fn put(&mut self, id: &Arc<str>, held: StoredDocument) -> Option<StoredDocument> {
+        self.odd_names.add(&held.document);
         self.hash = self.hash.wrapping_add(hash(id, &held));
         if self.options.expire_after_ms.is_some() {
             self.by_age.insert((held.written, id.clone()), ());
@@ -322,6 +331,7 @@ impl Collection {
                 self.name
             );
         }
+        invariant!(EQUALS_RECOUNT, self.odd_names == rebuilt.odd_names, "the odd names of '{}'", self.name);
         let [kept, right] = [self, &rebuilt].map(|it| (it.bytes, it.hash, it.by_age.len()));
         invariant!(EQUALS_RECOUNT, kept == right, "bytes, hash and ages of '{}': {kept:?}, not {right:?}", self.name);
     }

@@ -3,7 +3,7 @@
 use super::document::{Document, id_fault};
 use super::error::StoreError;
 use super::filtered_write::{FindAndUpdate, WriteMany};
-use super::query::{Filter, PATTERNS_MAX, Patch};
+use super::query::{Filter, PATTERNS_MAX, Patch, Path};
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize};
 
@@ -246,6 +246,19 @@ impl Serialize for Written {
 }
 
 impl StoreCommand {
+    /// Returns whether a path has the escape `\$`, which needs cluster level 3.
+    pub(super) fn has_dollar_name(&self) -> bool {
+        match self {
+            StoreCommand::Write(steps) => steps.iter().any(|BatchWrite { write, .. }| {
+                write.filter().is_some_and(|it| it.cost().has_dollar_name)
+                    || write.patch().is_some_and(|it| it.cost().has_dollar_name)
+                    || matches!(write, Write::First(it) if it.sort.paths().chain(it.projection.paths()).any(Path::has_dollar_name))
+            }),
+            StoreCommand::CreateIndex(_, spec) => spec.paths().is_ok_and(|it| it.iter().any(Path::has_dollar_name)),
+            _ => false,
+        }
+    }
+
     /// Returns whether a filter or a patch exceeds the limits of cluster level 1.
     pub(super) fn has_large_condition(&self) -> bool {
         let StoreCommand::Write(steps) = self else { return false };
@@ -314,7 +327,7 @@ impl IndexSpec {
         self
     }
 
-    pub(super) fn paths(&self) -> Result<Vec<super::query::Path>, StoreError> {
+    pub(super) fn paths(&self) -> Result<Vec<Path>, StoreError> {
         self.fields.iter().map(|field| unsigned(field).parse().map_err(StoreError::from)).collect()
     }
 }

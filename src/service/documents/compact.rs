@@ -80,6 +80,15 @@ fn written(text: &[u8], bytes_max: usize) -> Result<Output, JsonFault> {
 
 /// Returns the places of the integers in `text` that have more than 64 bits.
 pub(crate) fn long_integers(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
+    numbers(text).filter(|place| {
+        let number = &text[place.clone()];
+        let fits = || str::from_utf8(number).ok().and_then(|text| json::integer(text.parse().ok()?)).is_some();
+        number.len() >= 20 && number[1..].iter().all(u8::is_ascii_digit) && !fits()
+    })
+}
+
+/// Returns the places of the numbers in `text`.
+pub(crate) fn numbers(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
     let mut at = 0;
     std::iter::from_fn(move || {
         loop {
@@ -88,12 +97,7 @@ pub(crate) fn long_integers(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
                 b'"' => at = string_end(text, at + 1),
                 b'-' | b'0'..=b'9' => {
                     at += text[at..].iter().take_while(|byte| byte.is_ascii_digit() || b"+-.eE".contains(byte)).count();
-                    let number = &text[start..at];
-                    let fits =
-                        || str::from_utf8(number).ok().and_then(|text| json::integer(text.parse().ok()?)).is_some();
-                    if number.len() >= 20 && number[1..].iter().all(u8::is_ascii_digit) && !fits() {
-                        return Some(start..at);
-                    }
+                    return Some(start..at);
                 }
                 _ => at += 1,
             }

@@ -39,6 +39,13 @@ pub(super) enum StoreEntry {
         upload: UploadId,
         length: u64,
     },
+    /// A command with the escape `\$` in a path. From cluster level 3 on.
+    DollarName(PreparedCommand),
+    /// Like [`StoreEntry::Assemble`], for a [`StoreEntry::DollarName`]. From cluster level 3 on.
+    AssembleDollarName {
+        upload: UploadId,
+        length: u64,
+    },
 }
 
 /// Identifies the parts of one large entry.
@@ -70,18 +77,26 @@ impl StoreEntry {
     /// Decoding each proposal would copy its documents and compile its patterns once more. That is not needed: only
     /// [`StoreEntry::encode`] makes proposals, and each part of a command exists only if its encoded form is valid.
     pub(super) fn is_marked(bytes: &[u8]) -> bool {
-        matches!(bytes, [FORMAT, 0..=5, _, ..])
+        matches!(bytes, [FORMAT, 0..=7, _, ..])
     }
 
     /// Returns the cluster level that an encoded entry needs.
     pub(super) fn level_of(bytes: &[u8]) -> u8 {
-        if matches!(bytes, [FORMAT, 4 | 5, ..]) { 2 } else { 1 }
+        match bytes {
+            [FORMAT, 4 | 5, ..] => 2,
+            [FORMAT, 6 | 7, ..] => 3,
+            _ => 1,
+        }
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let entry = postcard::from_bytes(bytes.strip_prefix(&[FORMAT])?).ok();
-        // The parsers of level 1 fail at a large condition.
-        entry.filter(|entry| !matches!(entry, StoreEntry::Command(it) if it.command.has_large_condition()))
+        // The parsers of lower levels fail at these commands.
+        entry.filter(|entry| match entry {
+            StoreEntry::Command(it) if it.command.has_large_condition() => false,
+            StoreEntry::Command(it) | StoreEntry::LargeCondition(it) => !it.command.has_dollar_name(),
+            _ => true,
+        })
     }
 }
 
@@ -95,6 +110,7 @@ impl StoreCommand {
 impl From<PreparedCommand> for StoreEntry {
     fn from(prepared: PreparedCommand) -> Self {
         match prepared.command.has_large_condition() {
+            _ if prepared.command.has_dollar_name() => StoreEntry::DollarName(prepared),
             true => StoreEntry::LargeCondition(prepared),
             false => StoreEntry::Command(prepared),
         }
@@ -146,7 +162,9 @@ impl PreparedCommand {
         let entry = StoreEntry::from(self);
         let bytes = entry.encode();
         if bytes.len() > BATCH_BYTES_MAX
-            && let StoreEntry::Command(prepared) | StoreEntry::LargeCondition(prepared) = &entry
+            && let StoreEntry::Command(prepared)
+            | StoreEntry::LargeCondition(prepared)
+            | StoreEntry::DollarName(prepared) = &entry
         {
             let largest = match &prepared.command {
                 StoreCommand::Write(steps) => steps.iter().map(encoded_size).max().unwrap_or(0),

@@ -17,6 +17,7 @@ pub(super) fn check_command(command: &StoreCommand) -> Result<(), (usize, StoreE
 pub(super) fn check_query(query: &StoreQuery) -> Result<(), StoreError> {
     match query {
         StoreQuery::Find(_, find)
+        | StoreQuery::FindHeld(_, find)
         | StoreQuery::Count(_, find)
         | StoreQuery::Explain(_, find)
         | StoreQuery::Distinct(_, find, _)

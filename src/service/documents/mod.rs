@@ -62,6 +62,7 @@
 //! | `entry` `encoding` `upload` | log entries; large entries in parts |
 //! | `first_release` `first_format` | entries of 4a6ecef: by its own rules; in a log that c7e58cf has continued |
 //! | `json` | reads JSON, independently of the features of `serde_json` |
+//! | `odd_names` `misread_paths` | names such as `PM2.5`; the refusal of paths that miss them |
 //! | `change_log` | the newest changes, for watches |
 //! | `transaction` `by_filter` | atomic writes; writes by filter |
 //! | `store` `snapshot` `limits` `work` | the state machine, its snapshots, its limits |
@@ -87,8 +88,10 @@ mod index;
 mod index_scan;
 pub(crate) mod json;
 mod limits;
+mod misread_paths;
 mod mistakes;
 mod named;
+mod odd_names;
 pub mod query;
 mod query_answer;
 mod query_plan;
@@ -102,6 +105,8 @@ mod transaction;
 mod upload;
 mod work;
 
+#[cfg(all(feature = "cli", feature = "http"))]
+pub(crate) use by_filter::WRITTEN_MAX;
 pub use calls::{ReadCommandOutcome, RunCommand, RunQuery};
 pub use command::{
     BatchWrite, COLLECTIONS_MAX, CollectionOptions, CommandOutcome, CommandResult, INDEX_FIELDS_MAX, INDEXES_MAX,

@@ -6,6 +6,7 @@ use super::cursor::{Cursor, HoldEnd};
 use super::document::DOCUMENT_BYTES_MAX;
 use super::encoding::{encoded, encoded_size, encoded_with_capacity};
 use super::error::StoreError;
+use super::misread_paths::Doubts;
 use super::query::{Path, Projection, Sort};
 use super::results::{self, PageStart};
 use super::search::Search;
@@ -27,7 +28,24 @@ type AnswerBuilder = Box<dyn Fn(Search<'_>, &Find, &mut Work) -> Result<QueryAns
 impl DocumentState {
     /// Returns the answer, a job that computes the answer, or `NotYet` if the query has to wait.
     pub(super) fn answer(&self, applied: u64, question: StoreQuery) -> QueryOutcome {
+        let Some((name, doubts)) = Doubts::of_query(&self.collections, &question) else {
+            return self.answer_as_written(applied, question);
+        };
+        let collection = self.collections[name].clone();
+        if collection.bytes <= IN_PLACE_BYTES {
+            return now(doubts.check_all(&collection).map(|()| self.answer_as_written(applied, question)));
+        }
+        let refusal = move || doubts.check_all(&collection).err().map(|why| encoded(&QueryAnswer::Refused(why)));
+        match self.answer_as_written(applied, question) {
+            QueryOutcome::Now(answer) => QueryOutcome::Later(Box::new(move || refusal().unwrap_or(answer))),
+            QueryOutcome::Later(answer) => QueryOutcome::Later(Box::new(move || refusal().unwrap_or_else(answer))),
+            QueryOutcome::NotYet => QueryOutcome::NotYet,
+        }
+    }
+
+    fn answer_as_written(&self, applied: u64, question: StoreQuery) -> QueryOutcome {
         let answered = match question {
+            StoreQuery::CheckNames(..) => Ok(QueryAnswer::Count(0)),
             StoreQuery::Get { collection, ids, projection } => return now(self.get(&collection, ids, projection)),
             StoreQuery::Find(collection, find) => return now(self.find(applied, collection, find, false)),
             StoreQuery::FindHeld(collection, find) => return now(self.find(applied, collection, find, true)),

@@ -13,6 +13,7 @@ use super::first_format;
 use super::first_release::{self, FirstStore};
 use super::index::{BuildProgress, Index};
 use super::limits::StoreLimits;
+use super::misread_paths;
 use super::snapshot::{ContentReader, SnapshotContent};
 use super::store_query::{QueryAnswer, StoreQuery};
 use super::transaction::Transaction;
@@ -50,6 +51,8 @@ pub struct DocumentState {
     refused_for_room: u64,
     /// Whether a large document was stored. Not part of the replicated state.
     had_large_document: bool,
+    /// Whether entries with misread paths are refused: from cluster level 3 on.
+    checks_names: bool,
 }
 
 type StoreResult<T> = Result<T, StoreError>;
@@ -103,17 +106,25 @@ impl DocumentState {
     fn apply_entry(&mut self, at: u64, entry: &[u8]) -> CommandOutcome {
         let (refused, mut work) = (|why| CommandOutcome::Refused { step: 0, why }, Work::new(WRITE_BYTES_MAX));
         match self.decode(entry) {
-            Some(StoreEntry::Command(prepared) | StoreEntry::LargeCondition(prepared)) => {
+            Some(
+                StoreEntry::Command(prepared) | StoreEntry::LargeCondition(prepared) | StoreEntry::DollarName(prepared),
+            ) => {
                 return self.commit(at, prepared, &mut work);
             }
-            Some(StoreEntry::Assemble { upload, length } | StoreEntry::AssembleLargeCondition { upload, length }) => {
-                match self.uploads.assemble(upload, length).and_then(|entry| self.decode(&entry)) {
-                    Some(StoreEntry::Command(prepared) | StoreEntry::LargeCondition(prepared)) => {
-                        return self.commit(at, prepared, &mut work);
-                    }
-                    _ => return refused(StoreError::Interrupted),
+            Some(
+                StoreEntry::Assemble { upload, length }
+                | StoreEntry::AssembleLargeCondition { upload, length }
+                | StoreEntry::AssembleDollarName { upload, length },
+            ) => match self.uploads.assemble(upload, length).and_then(|entry| self.decode(&entry)) {
+                Some(
+                    StoreEntry::Command(prepared)
+                    | StoreEntry::LargeCondition(prepared)
+                    | StoreEntry::DollarName(prepared),
+                ) => {
+                    return self.commit(at, prepared, &mut work);
                 }
-            }
+                _ => return refused(StoreError::Interrupted),
+            },
             Some(StoreEntry::Part { upload, bytes }) => self.uploads.add(at, upload, bytes),
             Some(StoreEntry::Discard(upload)) => _ = self.uploads.remove(upload),
             None => return refused(StoreError::Unreadable),
@@ -131,7 +142,9 @@ impl DocumentState {
 
     fn commit(&mut self, at: u64, prepared: PreparedCommand, work: &mut Work) -> CommandOutcome {
         let PreparedCommand { command, matched, new_ids, unix_ms } = prepared;
-        if let Err((step, why)) = command.check() {
+        let check_names =
+            |()| if self.checks_names { misread_paths::check_command(&self.collections, &command) } else { Ok(()) };
+        if let Err((step, why)) = command.check().and_then(check_names) {
             return CommandOutcome::Refused { step, why };
         }
         let changed = |result: StoreResult<bool>| match result {
@@ -239,7 +252,7 @@ impl DocumentState {
 
     /// Changes documents, and adds the changes to the history.
     fn transact<T>(&mut self, at: u64, work: &mut Work, change: impl FnOnce(&mut Transaction<'_>) -> T) -> T {
-        let DocumentState { collections, bytes, written, history, limits, clock, .. } = self;
+        let DocumentState { collections, bytes, written, history, limits, clock, checks_names, .. } = self;
         let mut transaction = Transaction {
             collections,
             bytes,
@@ -247,6 +260,7 @@ impl DocumentState {
             history,
             limits,
             clock: *clock,
+            checks_names: *checks_names,
             at,
             work,
             changes: Vec::new(),
@@ -354,6 +368,10 @@ impl StateMachine for DocumentState {
 
     fn level_of(&self, command: &[u8]) -> u8 {
         StoreEntry::level_of(command)
+    }
+
+    fn set_level(&mut self, level: u8) {
+        self.checks_names = level >= 3;
     }
 
     fn undecodable(&self) -> u64 {

@@ -58,6 +58,8 @@ pub enum StoreQuery {
     FindHeld(String, Find),
     /// Frees the states that [`StoreQuery::FindHeld`] keeps.
     ReleaseHeld,
+    /// Is refused if a path of the filter misses a field such as `PM2.5`. Answers with the count 0.
+    CheckNames(String, Filter),
 }
 
 /// The documents that a write by filter needs.

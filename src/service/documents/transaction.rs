@@ -32,6 +32,8 @@ pub(super) struct Transaction<'s> {
     pub(super) limits: &'s StoreLimits,
     /// The clock by which documents expire.
     pub(super) clock: u64,
+    /// Whether [`Patch::check_merged_names`] applies.
+    pub(super) checks_names: bool,
     /// The index of the entry.
     pub(super) at: u64,
     pub(super) work: &'s mut Work,
@@ -249,6 +251,9 @@ impl Transaction<'_> {
     fn patched(&mut self, id: &str, before: &Document, patch: &Patch, context: PatchContext) -> StoreResult<Document> {
         self.work.add(patch.cost().of_text(before.len()))?;
         self.work.add(patch.cost().of_elements_in(before.as_bytes()))?;
+        if self.checks_names {
+            patch.check_merged_names(before.as_bytes())?;
+        }
         let after = patch.apply_to_text(context, before.as_bytes()).map_err(|error| StoreError::patch(id, &error))?;
         let after = Document::from_text(after)?;
         self.work.add(after.len() as u64)?;

@@ -64,7 +64,8 @@ impl<T> UploadQueue<T> {
         let next = match (bytes.is_empty(), StoreEntry::level_of(entry)) {
             (false, _) => StoreEntry::Part { upload, bytes },
             (true, 1) => StoreEntry::Assemble { upload, length },
-            (true, _) => StoreEntry::AssembleLargeCondition { upload, length },
+            (true, 2) => StoreEntry::AssembleLargeCondition { upload, length },
+            (true, _) => StoreEntry::AssembleDollarName { upload, length },
         };
         Some((next, caller))
     }

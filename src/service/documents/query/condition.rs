@@ -70,6 +70,20 @@ impl Condition {
         }
     }
 
+    /// Returns all tested paths, also those of elements, as they continue the path `outer`.
+    pub(super) fn paths_below(&self, outer: Option<&Path>) -> Vec<Path> {
+        match self {
+            Self::And(all) | Self::Or(all) => all.iter().flat_map(|it| it.paths_below(outer)).collect(),
+            Self::Not(inner) | Self::Itself(Test::Element(inner)) => inner.paths_below(outer),
+            Self::Field(path, test) => {
+                let path = Path::of_names(outer.into_iter().chain([path]).flat_map(Path::names));
+                let inner = if let Test::Element(inner) = test { inner.paths_below(Some(&path)) } else { Vec::new() };
+                [path].into_iter().chain(inner).collect()
+            }
+            Self::Itself(_) => Vec::new(),
+        }
+    }
+
     /// Returns bytes that the compact text of each matching value contains.
     pub(super) fn needle(&self) -> Option<String> {
         let texts = self.required().into_iter().filter_map(|(_, test)| match test {

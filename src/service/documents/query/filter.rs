@@ -3,7 +3,7 @@
 use super::condition::{Condition, Test};
 use super::filter_parser::{FilterCost, FilterParser};
 use super::lean::{Lean, LeanValue};
-use super::path::Path;
+use super::path::{DOLLAR_NAME, Path};
 use super::{QueryError, as_json, checked};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
@@ -72,7 +72,7 @@ impl Filter {
     pub fn exact(example: &Map<String, Value>) -> Result<Self, QueryError> {
         let literal = |(name, value): (&String, &Value)| (name.clone(), json!({ "$exact": value }));
         if let Some(name) = example.keys().find(|name| name.starts_with('$')) {
-            return Err(QueryError::Path { path: name.clone(), why: "starts with '$', like an operator" });
+            return Err(QueryError::Path { path: name.clone(), why: DOLLAR_NAME });
         }
         Self::parse(&Value::Object(example.iter().map(literal).collect()))
     }
@@ -108,6 +108,11 @@ impl Filter {
     /// Returns the paths that the filter reads.
     pub(crate) fn paths(&self) -> Vec<&Path> {
         self.condition().paths()
+    }
+
+    /// Like [`Filter::paths`], with the paths inside `$elemMatch`, each from the start of the document.
+    pub(crate) fn full_paths(&self) -> Vec<Path> {
+        self.condition().paths_below(None)
     }
 
     /// Returns the fields for which the filter demands one value. An upsert starts with these fields.

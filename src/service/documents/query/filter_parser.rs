@@ -25,6 +25,8 @@ pub(crate) struct FilterCost {
     pub(crate) patterns: u64,
     /// Whether a list or a pattern exceeds the limits of cluster level 1. Replicas of that level cannot read it.
     pub(crate) is_large: bool,
+    /// See [`Path::has_dollar_name`].
+    pub(crate) has_dollar_name: bool,
 }
 
 impl FilterCost {
@@ -95,7 +97,10 @@ impl FilterParser {
             "$or" => self.filters(name, value).map(Condition::Or),
             "$nor" => Ok(Condition::Or(self.filters(name, value)?).negated()),
             "$not" => Ok(self.filter(value)?.negated()),
-            name if is_operator(name) => Err(QueryError::UnknownOperator { operator: name.into(), known: OF_FILTERS }),
+            // `$ net` is no misspelled operator, and the error of its path names the right spelling.
+            name if is_operator(name) && name[1..].starts_with(char::is_lowercase) => {
+                Err(QueryError::UnknownOperator { operator: name.into(), known: OF_FILTERS })
+            }
             name => self.tests(Some(&name.parse()?), value),
         });
         conditions.collect::<Result<_, _>>().map(Condition::And)
@@ -178,6 +183,7 @@ impl FilterParser {
         // Nested conditions have counted their own terms.
         self.count(usize::from(!matches!(test, Test::Size(_) | Test::Element(_))))?;
         self.cost.tests += 1;
+        self.cost.has_dollar_name |= path.is_some_and(Path::has_dollar_name);
         self.cost.passes += match &test {
             Test::In(list) => list.iter().any(is_long).into(),
             Test::Compare { operand, .. } | Test::Exact(operand) => is_long(operand).into(),

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 const ACCUMULATORS: &str = "$count, $sum, $min, $max, $avg";
 /// Maximum number of paths in `by`, and of computed fields.
-const FIELDS_MAX: usize = 32;
+pub(crate) const FIELDS_MAX: usize = 32;
 
 /// Describes groups of documents, and the values to compute for each group. All members are optional.
 ///

@@ -100,7 +100,9 @@ impl Patch {
             false if fields.iter().any(|(name, _)| name == ID) => return Err(QueryError::IdChange),
             false => literal_text(source.clone()).map(|_| None)?,
         };
-        Ok(Self(Arc::new(ParsedPatch { source, updates, cost: conditions.cost() })))
+        let mut cost = conditions.cost();
+        cost.has_dollar_name |= changed_paths(updates.as_deref().unwrap_or_default()).any(Path::has_dollar_name);
+        Ok(Self(Arc::new(ParsedPatch { source, updates, cost })))
     }
 
     pub(super) fn compact(&self) -> &str {
@@ -139,6 +141,38 @@ impl Patch {
         let mut draft = Draft::new(b"{}");
         values.iter().try_for_each(|(path, value)| set(path, &mut draft, Draft::new(value.as_bytes())))?;
         self.apply_to_text(PatchContext { unix_ms, inserts: true }, &draft.text())
+    }
+
+    /// Returns the paths that the operators change or test.
+    pub(crate) fn full_paths(&self) -> Vec<Path> {
+        let updates = self.0.updates.as_deref().unwrap_or_default();
+        let tested = updates.iter().flat_map(|(path, update)| match update {
+            FieldUpdate::Pull(condition) => condition.paths_below(Some(path)),
+            _ => Vec::new(),
+        });
+        changed_paths(updates).cloned().chain(tested).collect()
+    }
+
+    /// Refuses a merge patch with the name `a.b` for a document that has only `b` inside `a`. The patch would miss that
+    /// field. Replicas run this check from cluster level 3 on, so its result must never change.
+    pub(crate) fn check_merged_names(&self, document: &[u8]) -> Result<(), QueryError> {
+        fn field<'t>(object: &'t [u8], name: &str) -> Option<&'t [u8]> {
+            members(object).find(|(found, _)| found == name).map(|(_, value)| value)
+        }
+        /// Each name may read the whole document.
+        const NAMES_MAX: usize = 8;
+        if self.0.updates.is_some() {
+            return Ok(());
+        }
+        let mut dotted = members(&self.0.source).map(|(name, _)| name).filter(|it| it.contains('.')).take(NAMES_MAX);
+        match dotted.find(|name| name.split('.').try_fold(document, field).is_some() && field(document, name).is_none())
+        {
+            Some(name) => Err(QueryError::Path {
+                path: name.chars().take(80).collect(),
+                why: "is one name in a patch without operators, and misses the inner field: use '$set' or '$unset'",
+            }),
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn cost(&self) -> FilterCost {

@@ -2,7 +2,7 @@
 //!
 //! `address.city` is the field `city` of the object `address`; `tags.0` the first
 //! element of the array `tags` (or the field `0` of an object). A dot or a backslash
-//! in a name is written with a backslash before it.
+//! in a name is written with a backslash before it, and so is a `$` at the start of a name.
 //!
 //! In filters, sorts and indexes, a path also looks into arrays: `items.sku` reaches the field `sku` of each object in
 //! the array `items`.
@@ -20,7 +20,14 @@ pub const STEPS_MAX: usize = 32;
 /// Longest path, in bytes.
 pub const PATH_BYTES_MAX: usize = 512;
 
+/// Why a name with an unescaped `$` is refused.
+pub(super) const DOLLAR_NAME: &str = "has a name that starts with '$': write such a field as in '\\$ net' (in JSON: \
+                                      \"\\\\$ net\"), and name an array element by its position, as in 'items.0'";
+
 /// A field's place in a document.
+///
+/// Dots join the names: `address.city`. A backslash stands before a dot or a backslash in a name, and before a `$` at
+/// its start: `PM2\.5`, `\$ net`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Path(Vec<PathSegment>);
 
@@ -99,8 +106,25 @@ impl Path {
         Self(vec![PathSegment::new(ID.into())])
     }
 
+    /// Returns the path through these names, which have no escapes.
+    pub(crate) fn of_names<S: Into<String>>(names: impl IntoIterator<Item = S>) -> Self {
+        let path = Self(names.into_iter().map(|name| PathSegment::new(name.into())).collect());
+        debug_assert!(!path.0.is_empty(), "a path has a name");
+        path
+    }
+
+    /// Returns whether the path needs the escape `\$`, which replicas read from cluster level 3 on.
+    pub(crate) fn has_dollar_name(&self) -> bool {
+        self.names().any(is_operator)
+    }
+
+    /// Tells users how to write this path.
+    pub(crate) fn spelling(&self) -> String {
+        let text = self.to_string();
+        format!("{} in JSON, and '{}' in a list of paths", Value::from(text.as_str()), text.replace(',', r"\,"))
+    }
+
     /// Returns the names of the path, without escapes.
-    #[cfg(all(feature = "cli", feature = "http"))]
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|step| step.name.as_str())
     }
@@ -184,22 +208,32 @@ impl FromStr for Path {
             return refused("is longer than 512 bytes");
         }
         let (mut steps, mut name, mut chars) = (Vec::new(), String::new(), text.chars());
+        let mut escaped_dollars = Vec::new();
         while let Some(c) = chars.next() {
             match c {
                 '\\' => match chars.next() {
                     Some(c @ ('.' | '\\')) => name.push(c),
-                    _ => return refused("has an invalid escape: a backslash must precede a dot or a backslash"),
+                    Some('$') if name.is_empty() => {
+                        escaped_dollars.push(steps.len());
+                        name.push('$');
+                    }
+                    _ => return refused(r"has an invalid escape: write a backslash in a name as \\ (in JSON: \\\\)"),
                 },
                 '.' => steps.push(PathSegment::new(std::mem::take(&mut name))),
                 c => name.push(c),
             }
         }
         steps.push(PathSegment::new(name));
-        if steps.iter().any(|step| step.name.is_empty()) {
+        if text.is_empty() {
             return refused("has an empty name");
+        } else if steps.iter().any(|step| step.name.is_empty()) {
+            return refused(r#"has an empty name: write a dot in a name as in 'No\.' (in JSON: "No\\.")"#);
         }
-        if steps.iter().any(|step| is_operator(&step.name)) {
-            return refused("has a name that starts with '$': name an array element by its position, as in 'items.0'");
+        // With only one spelling for each name, `has_dollar_name` knows whether the text had this escape.
+        match steps.iter().enumerate().find(|(at, step)| is_operator(&step.name) != escaped_dollars.contains(at)) {
+            Some((_, step)) if is_operator(&step.name) => return refused(DOLLAR_NAME),
+            Some(_) => return refused("needs no backslash before '$'"),
+            None => {}
         }
         if steps.len() > STEPS_MAX {
             return refused("has more than 32 steps");
@@ -212,10 +246,22 @@ impl fmt::Display for Path {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, step) in self.0.iter().enumerate() {
             let dot = if at > 0 { "." } else { "" };
-            write!(f, "{dot}{}", step.name.replace('\\', "\\\\").replace('.', "\\."))?;
+            let escape = if is_operator(&step.name) { "\\" } else { "" };
+            write!(f, "{dot}{escape}{}", step.name.replace('\\', "\\\\").replace('.', "\\."))?;
         }
         Ok(())
     }
+}
+
+/// Splits a list at its commas. `\,` is a comma inside an item; all other escapes stay.
+pub(crate) fn split_list(text: &str) -> impl Iterator<Item = String> {
+    let mut is_escaped = false;
+    let items = text.split(move |c| {
+        let separates = c == ',' && !is_escaped;
+        is_escaped = c == '\\' && !is_escaped;
+        separates
+    });
+    items.map(|item| item.replace(r"\,", ","))
 }
 
 impl<'p> FromIterator<&'p Path> for WantedFields<'p> {

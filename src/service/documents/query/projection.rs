@@ -4,7 +4,7 @@
 //! fields. Inclusions and exclusions cannot be mixed, except for `-_id`. A path into an array applies to each
 //! element; numbers are not array positions here.
 
-use super::path::{Path, PathSegment};
+use super::path::{Path, PathSegment, split_list};
 use super::text::{elements, is_object, members, parsed, write_list, write_name};
 use super::{ID, QueryError, TERMS_MAX, as_json, flag};
 use crate::service::documents::json::sorted;
@@ -25,11 +25,12 @@ impl Projection {
     pub fn parse(value: &Value) -> Result<Self, QueryError> {
         let wants = "a list of paths to include, such as [\"name\"], or to leave out, such as [\"-secret\"]";
         let shape = QueryError::Shape { what: "a projection", wants };
+        let listed = Vec::from_iter(value.as_str().into_iter().flat_map(split_list).take(TERMS_MAX + 1));
         let names: Vec<&str> = match value {
             Value::Null => Vec::new(),
-            Value::String(names) => names
-                .split(',')
-                .map(str::trim)
+            Value::String(_) => listed
+                .iter()
+                .map(|name| name.trim())
                 .map(|name| super::check_spelling(name).map(|()| name))
                 .collect::<Result<_, _>>()?,
             Value::Array(list) => list.iter().map(Value::as_str).collect::<Option<_>>().ok_or(shape)?,
@@ -86,6 +87,10 @@ impl Projection {
     pub(crate) fn cost(&self, bytes: usize) -> u64 {
         let paths = self.included.len() + self.excluded.len();
         (bytes as u64).saturating_mul(paths as u64) / 16
+    }
+
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.included.iter().chain(&self.excluded)
     }
 
     /// Returns whether the projection keeps all fields.

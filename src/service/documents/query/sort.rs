@@ -7,7 +7,7 @@
 use super::filter_parser::FilterCost;
 use super::lean::{Lean, LeanValue};
 use super::order::encoded_len;
-use super::path::Path;
+use super::path::{Path, split_list};
 use super::{QueryError, TERMS_MAX, as_json};
 use serde_json::{Value, json};
 use std::cmp::Ordering;
@@ -56,9 +56,10 @@ impl Sort {
     /// Fails if the sort is malformed or too long.
     pub fn parse(value: &Value) -> Result<Self, QueryError> {
         let shape = QueryError::Shape { what: "a sort", wants: "a list of paths, such as [\"-age\", \"name\"]" };
+        let listed = Vec::from_iter(value.as_str().into_iter().flat_map(split_list).take(TERMS_MAX + 1));
         let names: Vec<&str> = match value {
             Value::Null => Vec::new(),
-            Value::String(names) => names.split(',').map(str::trim).collect(),
+            Value::String(_) => listed.iter().map(|name| name.trim()).collect(),
             Value::Array(list) => list.iter().map(Value::as_str).collect::<Option<_>>().ok_or(shape)?,
             Value::Object(fields) if fields.len() <= 1 => {
                 let signed = fields.iter().map(|(name, direction)| match direction.as_i64() {

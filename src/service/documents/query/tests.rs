@@ -241,7 +241,7 @@ fn what_an_operator_cannot_take_is_said() {
     assert!(refused(json!({"a": {"$size": -1}})).starts_with("'$size' expects a count"));
     assert!(refused(json!({"a": {"$gt": 1, "b": 2}})).starts_with("'b' is mixed with operators"));
     assert!(refused(json!([1])).starts_with("a filter must be an object"));
-    assert_eq!(refused(json!({"a..b": 1})), "the path 'a..b' has an empty name");
+    assert!(refused(json!({"a..b": 1})).starts_with("the path 'a..b' has an empty name"));
     assert!(refused(json!({"a": {"$in": vec![0; 100_001]}})).contains("more than 100000 values"));
     let deep = (0..1000).fold(json!(1), |value, _| json!([value]));
     assert_eq!(refused(json!({"a": deep})), "the filter is nested deeper than 64");

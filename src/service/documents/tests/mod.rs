@@ -5,6 +5,7 @@ mod filtered_writes;
 mod large;
 mod large_conditions;
 mod measure;
+mod misread_names;
 mod model;
 mod older_stores;
 mod plain_json;

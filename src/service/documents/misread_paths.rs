@@ -1,0 +1,199 @@
+//! Refuses a path that misses the field which its text names: `PM2.5` means `5` inside `PM2`, not the field `PM2\.5`.
+//!
+//! A path is *misread* in some documents if none of them has it, and one of them has such a *twin*. A request that also
+//! names the twin knows the difference, and passes.
+//!
+//! | request | is checked | in |
+//! |---|---|---|
+//! | a query | where it is answered | all documents |
+//! | the filter and the sort of a write | before the log, at each cluster level | all documents, and each match alone |
+//! | a patch, an index | in the log, from cluster level 3 on | the patched document and the first 64 MiB |
+//!
+//! Because of the last row, other rules need a new level.
+
+use super::collection::{Collection, Collections};
+use super::command::{BatchWrite, StoreCommand, Write};
+use super::document::Document;
+use super::error::StoreError;
+use super::odd_names::OddNames;
+use super::query::text::WantedFields;
+use super::query::{Filter, Path};
+use super::store_query::{Find, Selector, StoreQuery};
+use super::work::{WRITE_BYTES_MAX, Work};
+use memchr::memmem::Finder;
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+/// The most names that a twin joins at once, and the most twins of a path. These bound the work for long paths.
+const JOINED_MAX: usize = 8;
+const TWINS_MAX: usize = 8;
+/// The most paths of one request that cause a search.
+const DOUBTS_MAX: usize = 32;
+
+/// The paths of a request that may be misread, each with a twin.
+#[derive(Default)]
+pub(super) struct Doubts(BTreeSet<(Path, Path)>);
+
+impl Doubts {
+    /// Reads no document. `listed` are the paths that may come from a list with commas, in its order.
+    fn new(odd: &OddNames, single: &[Path], listed: &[Path]) -> Self {
+        let all = BTreeSet::from_iter(single.iter().chain(listed));
+        let mut pairs = Vec::new();
+        for path in &all {
+            pairs.extend(dotted_twins(odd, path).into_iter().map(|twin| (*path, twin)));
+        }
+        for parts in (1..=JOINED_MAX).flat_map(|length| listed.windows(length)) {
+            let texts = Vec::from_iter(parts.iter().map(|path| Vec::from_iter(path.names()).join(".")));
+            // A grouping drops the `$` before a path.
+            let names = if let [text] = &texts[..] {
+                vec![format!("${text}")]
+            } else {
+                vec![texts.join(","), texts.join(", ")]
+            };
+            for name in names.iter().filter(|name| odd.may_have(name)) {
+                pairs.extend(parts.iter().map(|path| (path, Path::of_names([name]))));
+            }
+        }
+        let doubts = pairs.into_iter().filter(|(_, twin)| !all.contains(twin)).take(DOUBTS_MAX);
+        Doubts(doubts.map(|(path, twin)| (path.clone(), twin)).collect())
+    }
+
+    /// Returns the name of a query's collection and the doubts, if there are any.
+    pub(super) fn of_query<'q>(collections: &Collections, query: &'q StoreQuery) -> Option<(&'q str, Self)> {
+        let (StoreQuery::Get { collection: name, .. }
+        | StoreQuery::Find(name, Find { cursor: None, .. })
+        | StoreQuery::FindHeld(name, Find { cursor: None, .. })
+        | StoreQuery::Explain(name, _)
+        | StoreQuery::Count(name, _)
+        | StoreQuery::Distinct(name, ..)
+        | StoreQuery::Group(name, ..)
+        | StoreQuery::CheckNames(name, _)) = query
+        else {
+            return None;
+        };
+        let odd = Some(collections.get(name.as_str())?.odd_names()).filter(|odd| !odd.is_empty())?;
+        let (single, listed): (Vec<Path>, Vec<Path>) = match query {
+            StoreQuery::Get { projection, .. } => (Vec::new(), projection.paths().cloned().collect()),
+            StoreQuery::Find(_, find) | StoreQuery::FindHeld(_, find) | StoreQuery::Explain(_, find) => {
+                (find.filter.full_paths(), find.sort.paths().chain(find.projection.paths()).cloned().collect())
+            }
+            StoreQuery::Count(_, Find { filter, .. }) | StoreQuery::CheckNames(_, filter) => {
+                (filter.full_paths(), Vec::new())
+            }
+            StoreQuery::Distinct(_, find, path) => (find.filter.full_paths(), vec![path.parse().ok()?]),
+            StoreQuery::Group(_, find, grouping) => (find.filter.full_paths(), grouping.paths().cloned().collect()),
+            _ => return None,
+        };
+        let doubts = Doubts::new(odd, &single, &listed);
+        (!doubts.is_empty()).then_some((name.as_str(), doubts))
+    }
+
+    pub(super) fn of_selector(collection: &Collection, selector: &Selector) -> Self {
+        let odd = collection.odd_names();
+        match selector {
+            _ if odd.is_empty() => Doubts::default(),
+            Selector::All(filter) | Selector::Batch(filter, ..) => Doubts::new(odd, &filter.full_paths(), &[]),
+            Selector::First(filter, sort) => {
+                Doubts::new(odd, &filter.full_paths(), &Vec::from_iter(sort.paths().cloned()))
+            }
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Refuses a path that is misread in the collection. May read all documents.
+    pub(super) fn check_all(&self, collection: &Collection) -> Result<(), StoreError> {
+        self.0.iter().try_for_each(|doubt| check(doubt, documents(collection)))
+    }
+
+    /// Refuses a path that is misread in this document.
+    pub(super) fn check_one(&self, document: &Document) -> Result<(), StoreError> {
+        self.0.iter().try_for_each(|doubt| check(doubt, [document]))
+    }
+}
+
+/// Checks the patches, projections and indexes of a log entry. Returns the position of a refused write, and the reason.
+pub(super) fn check_command(collections: &Collections, command: &StoreCommand) -> Result<(), (usize, StoreError)> {
+    let with_odd_names = |name: &str| collections.get(name).filter(|it| !it.odd_names().is_empty());
+    let mut work = Work::new(WRITE_BYTES_MAX);
+    let mut check_in = |collection: &Collection, id: Option<&str>, single: &[Path], listed: &[Path]| {
+        let own = id.and_then(|id| collection.get(id)).map(|held| &held.document);
+        Doubts::new(collection.odd_names(), single, listed).0.iter().try_for_each(|doubt| {
+            let all = own.into_iter().chain(documents(collection));
+            check(doubt, all.take_while(|document| work.add(document.len() as u64).is_ok()))
+        })
+    };
+    match command {
+        StoreCommand::Write(steps) => {
+            steps.iter().enumerate().try_for_each(|(at, BatchWrite { collection, write })| {
+                let has_paths = write.patch().is_some() || matches!(write, Write::First(_));
+                let Some(collection) = has_paths.then(|| with_odd_names(collection)).flatten() else { return Ok(()) };
+                let mut single = write.filter().map(Filter::full_paths).unwrap_or_default();
+                // The filter was checked in all documents. Here, it only shows which twins the request knows.
+                single.retain(|path| dotted_twins(collection.odd_names(), path).is_empty());
+                single.extend(write.patch().into_iter().flat_map(|patch| patch.full_paths()));
+                let (id, listed) = match write {
+                    Write::Patch { id, .. } => (Some(id.as_str()), Vec::new()),
+                    Write::First(write) => (None, write.projection.paths().cloned().collect()),
+                    _ => (None, Vec::new()),
+                };
+                check_in(collection, id, &single, &listed).map_err(|why| (at, why))
+            })
+        }
+        StoreCommand::CreateIndex(name, spec) => match (with_odd_names(name), spec.paths()) {
+            // Programs create their indexes again at each start.
+            (Some(collection), Ok(paths)) if collection.indexes.iter().all(|index| *index.spec != *spec) => {
+                check_in(collection, None, &[], &paths).map_err(|why| (0, why))
+            }
+            _ => Ok(()),
+        },
+        _ => Ok(()),
+    }
+}
+
+fn documents(collection: &Collection) -> impl Iterator<Item = &Document> {
+    collection.documents.iter().map(|(_, held)| &held.document)
+}
+
+/// Returns the paths that take some dots of `path` as parts of odd names.
+fn dotted_twins(odd: &OddNames, path: &Path) -> Vec<Path> {
+    let (mut found, mut next) = (vec![path.clone()], 0);
+    while let Some(path) = found.get(next).cloned() {
+        let names = Vec::from_iter(path.names());
+        for (at, run) in (2..=JOINED_MAX).flat_map(|length| names.windows(length).enumerate()) {
+            let joined = run.join(".");
+            if found.len() <= TWINS_MAX && odd.may_have(&joined) {
+                found.push(Path::of_names([&names[..at], &[joined.as_str()], &names[at + run.len()..]].concat()));
+            }
+        }
+        next += 1;
+    }
+    found.split_off(1)
+}
+
+fn check<'d>((path, twin): &(Path, Path), documents: impl IntoIterator<Item = &'d Document>) -> Result<(), StoreError> {
+    let (has_path, has_twin, mut holder) = (presence(path), presence(twin), None);
+    for document in documents {
+        if has_path(document) {
+            return Ok(());
+        } else if holder.is_none() && has_twin(document) {
+            holder = document.id();
+        }
+    }
+    holder.map_or(Ok(()), |id| {
+        Err(StoreError::Query(format!(
+            "the path '{path}' misses a field of the document '{id}': write that field as {}. If you mean the path as it \
+             is, also name that field in the request, for example with '$exists' or '$unset'",
+            twin.spelling()
+        )))
+    })
+}
+
+/// Returns a test whether a document has `path`. Most documents without the path are not parsed.
+fn presence(path: &Path) -> impl Fn(&Document) -> bool {
+    let name = Finder::new(&format!("{}:", Value::from(path.root()))).into_owned();
+    let wanted = WantedFields::from_iter([path]);
+    move |document: &Document| name.find(document.as_bytes()).is_some() && path.exists(document.fields(&wanted).root())
+}
