@@ -1,7 +1,7 @@
 //! The commands `status`, `members` and `outcome`.
 
+use super::key;
 use super::target::StoreArgs;
-use super::write::key;
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::http::client::{HttpClientRequest, segment};

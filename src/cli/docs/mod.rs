@@ -5,6 +5,11 @@
 //! | `target` | finds the store: by address, by a cluster directory, or by opening it in this process |
 //! | `write` `read` | commands that write and read documents |
 //! | `import` `export` | read and write files of JSON or CSV |
+//! | `format` `export_table` | the formats of files; writes CSV, and reads it back to name what differs |
+//! | `differences` | compares two versions of a document |
+//! | `spelling` | asks the store whether a path misses a field such as `PM2.5` |
+//! | `dry_run` | shows what a write by filter would do |
+//! | `pages` `lists` | reads all pages of a query; options with several values |
 //! | `transfer` | what the commands for whole files share |
 //! | `backup` `restore` | copies a whole store to a file and back |
 //! | `write_first` `write_many` | writes by filter: the first document; many documents in batches |
@@ -18,15 +23,22 @@
 mod aggregate;
 mod backup;
 mod batch;
+mod differences;
+mod dry_run;
 mod export;
+mod export_table;
+mod format;
 mod group;
 #[cfg(not(feature = "lab"))]
 mod import;
 #[cfg(feature = "lab")]
 pub mod import;
+mod lists;
+mod pages;
 mod read;
 mod restore;
 mod serve;
+mod spelling;
 mod target;
 mod transfer;
 pub mod up;
@@ -38,6 +50,7 @@ use super::CliError;
 use super::terminal::Terminal;
 use crate::error::Effect;
 use crate::http::Problem;
+use crate::protocol::replicated_log::IdempotencyKey;
 use crate::service::documents::compact::compact_request;
 use crate::service::documents::json;
 use crate::text::Decoder;
@@ -141,6 +154,15 @@ fn failed(problem: &Problem, json: bool, terminal: &Terminal) -> CliError {
         return CliError { status, message: String::new() };
     }
     CliError { status, message: problem.to_string() }
+}
+
+fn key(text: &str) -> Result<IdempotencyKey, String> {
+    let digits: String = text.chars().filter(|c| *c != '-').collect();
+    let is_key = digits.len() == 32 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_key
+        .then(|| IdempotencyKey::from_str_radix(&digits, 16).ok())
+        .flatten()
+        .ok_or_else(|| format!("'{text}' is not a valid key: use 32 hexadecimal digits, or a UUID"))
 }
 
 /// Maximum bytes of JSON from standard input: the limit of a request.

@@ -1,6 +1,7 @@
 //! Read-only commands.
 
 use super::read_json;
+use super::spelling::check_paths;
 use super::target::StoreArgs;
 use super::transfer::document_text;
 use super::write::of;
@@ -333,7 +334,7 @@ pub(super) struct WatchArgs {
 }
 
 pub(super) fn watch(args: &WatchArgs, terminal: &Terminal) -> Result<(), CliError> {
-    let filter = args.filter.as_ref().map(|text| read_json("the filter", text)).transpose()?.map(|it| it.to_string());
+    let filter = args.filter.as_ref().map(|text| read_json("the filter", text)).transpose()?;
     let mut target = args.at.open_to_read(terminal)?;
     let stats = target.client.collections();
     let stats = target.well(stats)?;
@@ -342,6 +343,11 @@ pub(super) fn watch(args: &WatchArgs, terminal: &Terminal) -> Result<(), CliErro
     {
         return Err(CliError::failed(format!("there is no collection '{name}': `nodewright docs list` shows all")));
     }
+    if let Some(name) = args.collection.as_ref().filter(|_| args.after.is_none()) {
+        let checked = check_paths(&mut target.client, name, &json!({ "filter": filter }));
+        target.well(checked)?;
+    }
+    let filter = filter.map(|it| it.to_string());
     let after = if args.state { None } else { args.after.or(stats["index"].as_u64()) };
     let until = args.time.map(|time| Instant::now() + time);
     let json = args.at.json;

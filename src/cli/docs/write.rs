@@ -1,15 +1,17 @@
 //! Commands that modify the store.
 
 use super::import::Conversions;
+use super::lists::{List, joined};
+use super::spelling::check_paths;
 use super::target::{StoreArgs, StoreTarget};
 use super::write_many::BatchArgs;
-use super::{compact_json, read_argument, read_json};
+use super::{compact_json, key, read_argument, read_json};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::cli::values::duration;
 use crate::http::client::{HttpClientRequest, HttpResponse, segment};
 use crate::protocol::replicated_log::IdempotencyKey;
-use crate::service::documents::query::check_spelling;
+use crate::service::documents::query::{check_spelling, path::split_list};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -19,15 +21,6 @@ pub(super) struct IdempotencyArgs {
     /// Idempotency key (32 hexadecimal digits); repeating a write with the same key has no further effect
     #[arg(long, value_name = "KEY", value_parser = key)]
     key: Option<IdempotencyKey>,
-}
-
-pub(super) fn key(text: &str) -> Result<IdempotencyKey, String> {
-    let digits: String = text.chars().filter(|c| *c != '-').collect();
-    let is_key = digits.len() == 32 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-    is_key
-        .then(|| IdempotencyKey::from_str_radix(&digits, 16).ok())
-        .flatten()
-        .ok_or_else(|| format!("'{text}' is not a valid key: use 32 hexadecimal digits, or a UUID"))
 }
 
 /// Returns the URL path of `collection`, followed by `rest`.
@@ -46,6 +39,18 @@ impl StoreTarget<'_> {
         }
         let reply = self.client.call(request);
         self.well(reply)
+    }
+
+    /// Checks the paths of a new patch. One with a key may be done already, so only the log can refuse it.
+    pub(super) fn check_patch(
+        &mut self,
+        collection: &str,
+        body: &Value,
+        once: &IdempotencyArgs,
+    ) -> Result<(), CliError> {
+        let is_new_patch = once.key.is_none() && body.get("patch").is_some();
+        let checked = if is_new_patch { check_paths(&mut self.client, collection, body) } else { Ok(()) };
+        self.well(checked)
     }
 
     /// Prints the result of a write. `words` builds the human-readable text.
@@ -128,8 +133,8 @@ pub(super) struct IndexArgs {
     /// Name of the index
     index: String,
     /// Fields to index, most significant first; an index serves all directions of a sort
-    #[arg(long, allow_hyphen_values = true, value_name = "PATH", value_delimiter = ',', required_unless_present = "drop", value_parser = indexed)]
-    fields: Vec<String>,
+    #[arg(long, allow_hyphen_values = true, value_name = "PATH", required_unless_present = "drop", value_parser = indexed_list)]
+    fields: Vec<List>,
     /// Reject documents with duplicate values in these fields
     #[arg(long)]
     unique: bool,
@@ -143,6 +148,10 @@ pub(super) struct IndexArgs {
     once: IdempotencyArgs,
     #[command(flatten)]
     at: StoreArgs,
+}
+
+fn indexed_list(text: &str) -> Result<List, String> {
+    split_list(text).map(|path| indexed(path.trim())).collect()
 }
 
 /// Reads the path of an indexed field.
@@ -162,7 +171,7 @@ pub(super) fn index(args: &IndexArgs, terminal: &Terminal) -> Result<(), CliErro
         HttpClientRequest::new("DELETE", path)
     } else {
         HttpClientRequest::new("PUT", path)
-            .json(&json!({ "fields": args.fields, "unique": args.unique, "sparse": args.sparse }))
+            .json(&json!({ "fields": joined(&args.fields), "unique": args.unique, "sparse": args.sparse }))
     };
     let reply = target.write(request, &args.once)?;
     target.show(&reply, |it| {
@@ -202,7 +211,9 @@ pub(super) struct AddArgs {
 pub(super) fn add(args: &AddArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut conversions = Conversions::default();
     let mut read = |argument: &String| {
-        let text = compact_json("a document", &read_argument(argument)?)?;
+        let written = read_argument(argument)?;
+        conversions.count_rounded(&written);
+        let text = compact_json("a document", &written)?;
         Ok(if args.no_convert { text } else { conversions.convert(&text) })
     };
     let documents = args.documents.iter().map(&mut read).collect::<Result<Vec<_>, CliError>>()?;
@@ -265,11 +276,15 @@ pub(super) fn patch(args: &PatchArgs, terminal: &Terminal) -> Result<(), CliErro
         Some(id) => format!("{id} is at revision {}", it["revision"]),
         None => format!("{} matched, {} changed", it["matched"], it["changed"]),
     };
-    let request = match (&args.filter, &args.rest[..]) {
+    let (request, patch) = match (&args.filter, &args.rest[..]) {
         (Some(filter), [patch]) => {
             let (filter, patch) = (read_json("the filter", filter)?, read_json("the patch", patch)?);
             let body = json!({ "filter": filter, "patch": patch, "upsert": args.upsert });
+            if let Some(run) = args.batches.dry_run(&args.collection, &body) {
+                return run.show(&mut args.at.open_to_read(terminal)?);
+            }
             let mut target = args.at.open(terminal)?;
+            target.check_patch(&args.collection, &body, &args.once)?;
             let sum = args.batches.write(&mut target, &of(&args.collection, "/patch"), body, args.once.key)?;
             target.show_result(&sum, describe);
             return Ok(());
@@ -277,13 +292,15 @@ pub(super) fn patch(args: &PatchArgs, terminal: &Terminal) -> Result<(), CliErro
         (None, [id, patch]) => {
             args.batches.refuse_without_filter()?;
             let path = of(&args.collection, &format!("/documents/{}", segment(id)));
-            let request = HttpClientRequest::new("PATCH", path).json(&read_json("the patch", patch)?);
+            let patch = read_json("the patch", patch)?;
+            let request = HttpClientRequest::new("PATCH", path).json(&patch);
             let request = if args.upsert { request.query("upsert", "true") } else { request };
-            at_revision(request, args.revision)
+            (at_revision(request, args.revision), patch)
         }
         _ => return Err(CliError::usage("give either an id and a patch, or --where FILTER and a patch")),
     };
     let mut target = args.at.open(terminal)?;
+    target.check_patch(&args.collection, &Value::from_iter([("patch", patch)]), &args.once)?;
     let reply = target.write(request, &args.once)?;
     target.show(&reply, describe)
 }
@@ -291,7 +308,7 @@ pub(super) fn patch(args: &PatchArgs, terminal: &Terminal) -> Result<(), CliErro
 /// Delete documents by id or by a filter
 #[derive(clap::Args)]
 #[command(
-    after_help = "Examples:\n  nodewright docs delete people ada bo --dir store\n  nodewright docs delete people --where '{\"age\":{\"$lt\":18}}' --dir store\n  nodewright docs delete people --exact '{\"name\":\"Ada\",\"born\":1815}' --dir store"
+    after_help = "Examples:\n  nodewright docs delete people ada bo --dir store\n  nodewright docs delete people --where '{\"age\":{\"$lt\":18}}' --dry-run --dir store\n  nodewright docs delete people --exact '{\"name\":\"Ada\",\"born\":1815}' --dir store"
 )]
 pub(super) struct DeleteArgs {
     /// Name of the collection
@@ -320,6 +337,9 @@ pub(super) fn delete(args: &DeleteArgs, terminal: &Terminal) -> Result<(), CliEr
     let filter = args.filter.as_ref().map(|text| ("filter", text));
     if let Some((name, text)) = filter.or(args.exact.as_ref().map(|text| ("exact", text))) {
         let body = json!({ name: read_json("the filter", text)? });
+        if let Some(run) = args.batches.dry_run(&args.collection, &body) {
+            return run.show(&mut args.at.open_to_read(terminal)?);
+        }
         let mut target = args.at.open(terminal)?;
         let sum = args.batches.write(&mut target, &of(&args.collection, "/delete"), body, args.once.key)?;
         target.show_result(&sum, |it| format!("{} deleted", it["deleted"]));

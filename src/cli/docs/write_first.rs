@@ -68,6 +68,7 @@ fn send(args: &FirstArgs, route: &str, mut body: Value, terminal: &Terminal) -> 
     body["filter"] = read_json("the filter", &args.filter)?;
     (body["sort"], body["projection"]) = (json!(args.sort), json!(args.fields));
     let mut target = args.at.open(terminal)?;
+    target.check_patch(&args.collection, &body, &args.once)?;
     let reply = target.write(HttpClientRequest::new("POST", of(&args.collection, route)).json(&body), &args.once)?;
     let text = target.well(reply.compact())?;
     let parsed = LeanValue::parse(&text);

@@ -1,5 +1,6 @@
 //! Writes by filter in batches, with a progress report and a way to continue.
 
+use super::dry_run::DryRun;
 use super::target::StoreTarget;
 use super::{failed, status_of};
 use crate::cli::serving::stop_requests;
@@ -27,6 +28,9 @@ pub(super) struct BatchArgs {
     /// Write all matching documents or none; at most 10,000 documents
     #[arg(long, conflicts_with_all = ["limit", "after"])]
     atomic: bool,
+    /// Change nothing: count the documents that the filter would write, and show the first
+    #[arg(long, conflicts_with = "key")]
+    dry_run: bool,
 }
 
 /// The state of a write between two batches.
@@ -42,9 +46,16 @@ struct Position {
 impl BatchArgs {
     pub(super) fn refuse_without_filter(&self) -> Result<(), CliError> {
         match self.limit.is_some() || self.after.is_some() {
+            _ if self.dry_run => Err(CliError::usage("--dry-run belongs to --where (nothing was done)")),
             true => Err(CliError::usage("--limit and --after belong to --where (nothing was done)")),
             false => Ok(()),
         }
+    }
+
+    /// Returns what `--dry-run` does instead of the request with `body`.
+    pub(super) fn dry_run<'a>(&'a self, collection: &'a str, body: &'a Value) -> Option<DryRun<'a>> {
+        let is_atomic = self.atomic || body["upsert"] == true;
+        self.dry_run.then_some(DryRun { collection, body, after: self.after.as_deref(), limit: self.limit, is_atomic })
     }
 
     /// Sends `body` to the route `path` until all batches are done, and returns the sums.

@@ -1,9 +1,11 @@
 //! Converts MongoDB's Extended JSON to plain JSON. A value without an exact plain form stays as it is.
 
-use crate::service::documents::compact::long_integers;
+use super::digits::{is_rounded, significant};
+use crate::service::documents::compact::{long_integers, numbers};
 use crate::service::documents::json;
 use crate::service::documents::query::ID;
 use crate::service::documents::query::text::{elements, members, names};
+use crate::words::counted;
 use jiff::civil::{DateTime, datetime};
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
@@ -46,6 +48,11 @@ pub(in crate::cli::docs) struct Conversions {
     /// The entry `_id` counts ids that became strings.
     pub(super) converted: BTreeMap<&'static str, u64>,
     pub(super) kept: BTreeMap<&'static str, u64>,
+    /// Number of documents whose id was null.
+    null_ids: u64,
+    /// Number of numbers that lose digits, and the first of them.
+    rounded: u64,
+    first_rounded: Option<String>,
 }
 
 impl Conversions {
@@ -62,14 +69,33 @@ impl Conversions {
         if quoted.is_empty() { text.into() } else { [&quoted, &text[copied..]].concat().into() }
     }
 
-    /// Makes the id in the compact text of a document a string.
+    /// Counts the numbers in JSON text that have more digits than a double.
+    pub(in crate::cli::docs) fn count_rounded(&mut self, text: &[u8]) {
+        for number in numbers(text).filter_map(|place| str::from_utf8(&text[place]).ok()) {
+            // Doubles keep any 15 digits, and integers have their own check.
+            if (number.len() > 16 && number.contains('.') || number.contains(['e', 'E'])) && is_rounded(number) {
+                self.rounded += 1;
+                self.first_rounded.get_or_insert_with(|| number.chars().take(60).collect());
+            }
+        }
+    }
+
+    /// Makes the id in the compact text of a document a string. Null is no id, so it is removed.
     pub(super) fn quote_id(&mut self, document: Vec<u8>) -> Vec<u8> {
         let id = members(&document).take_while(|(name, _)| **name <= *ID).find(|(name, _)| name == ID);
         let Some((_, id)) = id.filter(|(_, id)| !id.starts_with(b"\"")) else { return document };
+        let start = id.as_ptr().addr() - document.as_ptr().addr();
+        if id == b"null" {
+            self.null_ids += 1;
+            let (before, after) = (&document[..start - r#""_id":"#.len()], &document[start + id.len()..]);
+            return match after.strip_prefix(b",") {
+                Some(after) => [before, after].concat(),
+                None => [before.strip_suffix(b",").unwrap_or(before), after].concat(),
+            };
+        }
         *self.converted.entry(ID).or_default() += 1;
         // For MongoDB, 7.0 and 7 are the same id.
         let quoted = Value::from(String::from_utf8_lossy(id.strip_suffix(b".0").unwrap_or(id))).to_string();
-        let start = id.as_ptr().addr() - document.as_ptr().addr();
         [&document[..start], quoted.as_bytes(), &document[start + id.len()..]].concat()
     }
 
@@ -120,6 +146,9 @@ impl Conversions {
     }
 
     pub(super) fn add(&mut self, other: Conversions) {
+        self.null_ids += other.null_ids;
+        self.rounded += other.rounded;
+        self.first_rounded = self.first_rounded.take().or(other.first_rounded);
         for (totals, counts) in [(&mut self.converted, other.converted), (&mut self.kept, other.kept)] {
             for (name, count) in counts {
                 *totals.entry(name).or_default() += count;
@@ -133,10 +162,21 @@ impl Conversions {
             ("converted to strings and numbers", &self.converted),
             ("kept as objects, because JSON has no exact form", &self.kept),
         ];
-        parts.into_iter().filter(|(_, counts)| !counts.is_empty()).map(|(title, counts)| {
+        let counts = parts.into_iter().filter(|(_, counts)| !counts.is_empty()).map(|(title, counts)| {
             let counts: Vec<String> = counts.iter().map(|(name, count)| format!("{count} {name}")).collect();
             format!("{title}: {}", counts.join(", "))
-        })
+        });
+        counts.chain(self.notes())
+    }
+
+    /// Returns the changes besides those of types.
+    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+        let ids = (self.null_ids > 0)
+            .then(|| format!("new ids for {} whose {ID} is null", counted(self.null_ids, "document")));
+        let rounded = |first| {
+            format!("rounded to a double: {}, first {first}; quotes keep all digits", counted(self.rounded, "number"))
+        };
+        ids.into_iter().chain(self.first_rounded.as_ref().map(rounded))
     }
 }
 
@@ -154,12 +194,8 @@ fn double(content: &Value) -> Option<Value> {
 
 /// Converts a decimal if the resulting number is printed with the same digits.
 fn decimal(content: &Value) -> Option<Value> {
-    let digits = |text: &str| {
-        let mantissa = text.split(['e', 'E']).next().unwrap_or_default();
-        mantissa.replace(['+', '-', '.'], "").trim_matches('0').to_string()
-    };
     let number = integer(content).or_else(|| double(content))?;
-    (digits(&number.to_string()) == digits(content.as_str()?)).then_some(number)
+    (significant(&number.to_string()) == significant(content.as_str()?)).then_some(number)
 }
 
 /// Uses `DateTime`, because `Timestamp` ends before 9999-12-31, a common value for "never".

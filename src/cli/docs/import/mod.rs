@@ -1,30 +1,38 @@
 //! Imports documents from a JSON file, also from the files of `mongoexport`, or from a table.
 
 mod code_page;
+mod digits;
 mod extended_json;
 mod reader;
+mod replacements;
+mod stored_types;
 mod table;
 
 pub(super) use extended_json::Conversions;
 #[cfg(feature = "lab")]
 pub use table::read_for_fuzzing;
+pub(super) use table::{read_plainly, steps};
 
 use super::batch::ImportBatch;
-use super::export::Format;
-use super::status_of;
-use super::target::StoreArgs;
+use super::differences::shortened;
+use super::dry_run::{EXAMPLE_BYTES, EXAMPLES_MAX, UNCHECKED};
+use super::format::Format;
+use super::target::{StoreArgs, StoreTarget};
 use super::transfer::progress;
+use super::{key, status_of};
 use crate::cli::input_file::InputFile;
 use crate::cli::serving::stop_requests;
 use crate::cli::terminal::Terminal;
 use crate::cli::{CliError, INTERRUPTED};
 use crate::error::Effect;
-use crate::http::Problem;
-use crate::http::client::HttpClient;
-use code_page::decoded;
+use crate::http::client::{HttpClient, new_key};
+use crate::protocol::replicated_log::{IdempotencyKey, NumberedKeys};
+use crate::service::documents::check_name;
+use code_page::Decoding;
 use encoding_rs::Encoding;
 use indicatif::ProgressBar;
 use reader::{DocumentReader, Position, ReadDocument};
+use replacements::{Pending, Replacements, SeenIds};
 use serde_json::{Value, json};
 use std::io::{self, Read};
 use std::path::PathBuf;
@@ -44,10 +52,12 @@ A value without an exact form in JSON stays an object. The command reports both 
 
 A table is checked as a whole first. The command finds the delimiter, the header and the type of each column, and reports
 them. A column stays text if a value would lose digits, as 01234 would, or is ambiguous, as 1.234 or 01/02/2024 are.
+The report shows each doubtful guess; --dry-run prints it and changes nothing. In lists, \\, is a comma inside a value.
 
 Examples:
   nodewright docs import people people.ndjson --create --dir store
   nodewright docs import people people.csv --id mail --types zip=text,born=date-dmy --create --dir store
+  nodewright docs import people people.csv --id mail --upsert --dry-run --dir store
   mongoexport -d test -c people | nodewright docs import people - --create --dir store
   zcat people.ndjson.gz | nodewright docs import people - --upsert --no-convert --at 127.0.0.1:8080")]
 pub(super) struct ImportArgs {
@@ -58,16 +68,22 @@ pub(super) struct ImportArgs {
     /// Create the collection if it does not exist
     #[arg(long)]
     create: bool,
-    /// Replace existing documents instead of failing
+    /// Replace existing documents instead of failing; the report names the fields that they lose
     #[arg(long)]
     upsert: bool,
+    /// Change nothing: check the whole input, and show the report and the first documents
+    #[arg(long)]
+    dry_run: bool,
+    /// Idempotency key of the first batch, as the message after an unknown outcome names it
+    #[arg(long, value_name = "KEY", value_parser = key, conflicts_with = "dry_run")]
+    key: Option<IdempotencyKey>,
     /// Maximum number of documents per batch
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     batch: u16,
     /// Begin at this position, counted from 1
     #[arg(long, value_name = "LINE[:COLUMN]", default_value = "1")]
     from: Position,
-    /// Store the documents exactly as they are, without converting MongoDB's types or ids
+    /// Store the documents exactly as they are, without converting MongoDB's types, ids or cells
     #[arg(long)]
     no_convert: bool,
     /// Format of the input; default: by its start and the file's ending
@@ -87,7 +103,8 @@ pub(super) fn import(args: &ImportArgs, terminal: &Terminal) -> Result<(), CliEr
     // Ctrl-C waits for the running batch. Otherwise, nobody would know where to continue.
     let stops = stop_requests(false)?;
     let bar = progress(input.length(), "import", args.at.json);
-    let source = Source::open(input.until(&stops), args, &bar).map_err(|why| match stops.is_empty() {
+    let decoding = Decoding::new(args.encoding);
+    let source = Source::open(input.until(&stops), args, &decoding, &bar).map_err(|why| match stops.is_empty() {
         true => CliError::failed(format!("{}: {why} (nothing was done)", args.file.display())),
         false => CliError::interrupted("interrupted (nothing was done)"),
     });
@@ -96,11 +113,14 @@ pub(super) fn import(args: &ImportArgs, terminal: &Terminal) -> Result<(), CliEr
             terminal.json(&json!({ "imported": 0, "from": args.from.to_json(), "why": error.message }));
         }
     })?;
-    let mut target = args.at.open_collection(&args.collection, args.create, terminal)?;
+    let mut target = open(args, terminal)?;
     let import = Import {
         args,
         terminal,
-        client: &mut target.client,
+        client: target.as_mut().map(|target| &mut target.client),
+        decoding,
+        key: args.key,
+        keys: NumberedKeys::new(new_key() as u64),
         source,
         stops,
         bar,
@@ -108,8 +128,28 @@ pub(super) fn import(args: &ImportArgs, terminal: &Terminal) -> Result<(), CliEr
         pending: Vec::new(),
         done: 0,
         conversions: Conversions::default(),
+        ids: (args.upsert || args.dry_run).then(SeenIds::default),
+        replacements: Replacements::default(),
+        type_notes: Vec::new(),
+        examples: Vec::new(),
     };
     import.run()
+}
+
+/// Opens the store. Returns `None` for a dry run that would create the collection.
+fn open<'t>(args: &ImportArgs, terminal: &'t Terminal) -> Result<Option<StoreTarget<'t>>, CliError> {
+    if !args.dry_run {
+        return args.at.open_collection(&args.collection, args.create, terminal).map(Some);
+    }
+    check_name(&args.collection).map_err(CliError::failed)?;
+    if args.create && !args.at.has_store() {
+        return Ok(None);
+    }
+    let mut target = args.at.open_to_read(terminal)?;
+    match target.client.count(&args.collection, &json!({})) {
+        Err(problem) if args.create && problem.code == "no_collection" => Ok(None),
+        count => target.well(count).map(|_| Some(target)),
+    }
 }
 
 /// The input, in its format.
@@ -119,7 +159,7 @@ enum Source {
 }
 
 impl Source {
-    fn open(mut input: InputFile, args: &ImportArgs, bar: &ProgressBar) -> Result<Self, String> {
+    fn open(mut input: InputFile, args: &ImportArgs, decoding: &Decoding, bar: &ProgressBar) -> Result<Self, String> {
         let unreadable = |error: io::Error| error.to_string();
         let head = input.peek(HEAD_BYTES, |head| first_character(head).is_some()).map_err(unreadable)?;
         code_page::check_is_text(head)?;
@@ -133,11 +173,7 @@ impl Source {
         };
         // A bar with a length counts bytes. A bar without a length counts documents.
         let counted = |input: InputFile| -> Box<dyn Read> {
-            if bar.length().is_some() {
-                decoded(bar.wrap_read(input), args.encoding)
-            } else {
-                decoded(input, args.encoding)
-            }
+            if bar.length().is_some() { decoding.of(bar.wrap_read(input)) } else { decoding.of(input) }
         };
         if is_json && args.table.is_used() {
             return Err("the options for tables have no effect on JSON: leave them out".into());
@@ -145,15 +181,15 @@ impl Source {
             return Ok(Source::Json(DocumentReader::new(counted(input), args.from, !args.no_convert)));
         }
         let mut input = input.with_length().map_err(unreadable)?;
-        let options = args.table.options(args.format == Some(Format::Tsv), args.no_convert);
-        let start = table::sample(decoded(&mut input, args.encoding)).map_err(unreadable)?;
+        let options = args.table.options(args.format, named, args.no_convert);
+        let start = table::sample(decoding.of(&mut input)).map_err(unreadable)?;
         let layout = table::Layout::find(&start, &options)?;
         // Any text is a table of one column, also an error message that has come through a pipe.
         if layout.width() == 1 && args.format.or(named).is_none() && !args.table.is_used() {
             return Err("the file must be JSON or a table; for a table with one column, add --format csv".into());
         }
         input.rewind().map_err(unreadable)?;
-        let table = Table::survey(decoded(&mut input, args.encoding), layout, options)?;
+        let table = Table::survey(decoding.of(&mut input), layout, options)?;
         input.rewind().map_err(unreadable)?;
         Ok(Source::Table(Box::new(TableReader::new(counted(input), table, args.from.line))))
     }
@@ -191,22 +227,34 @@ fn first_character(head: &[u8]) -> Option<u8> {
 struct Import<'a> {
     args: &'a ImportArgs,
     terminal: &'a Terminal,
-    client: &'a mut HttpClient,
+    /// See [`open`].
+    client: Option<&'a mut HttpClient>,
+    decoding: Decoding,
+    /// The key of the next batch, if that batch may be imported already.
+    key: Option<IdempotencyKey>,
+    keys: NumberedKeys,
     source: Source,
     /// Holds a value after Ctrl-C.
     stops: flume::Receiver<()>,
     bar: ProgressBar,
     batch: ImportBatch,
-    /// The start and the conversions of each document in the batch.
-    pending: Vec<(Position, Conversions)>,
+    pending: Vec<Pending>,
     /// Number of documents imported so far.
     done: usize,
     /// Conversions in the documents imported so far.
     conversions: Conversions,
+    /// `None` if the store refuses each id that exists.
+    ids: Option<SeenIds>,
+    replacements: Replacements,
+    /// The columns whose type differs from the collection's.
+    type_notes: Vec<String>,
+    /// The starts of the first documents of a dry run.
+    examples: Vec<String>,
 }
 
 impl Import<'_> {
     fn run(mut self) -> Result<(), CliError> {
+        self.compare_types()?;
         loop {
             match self.source.next() {
                 // After Ctrl-C, the input fails at its next read.
@@ -224,43 +272,106 @@ impl Import<'_> {
         if self.args.at.json {
             self.terminal.json(&self.report(self.source.position()));
         } else {
-            self.terminal.line(&format!("{} documents imported into {}", self.done, self.args.collection));
+            let verb = if self.args.dry_run { "would be imported" } else { "imported" };
+            self.terminal.line(&format!("{} documents {verb} into {}", self.done, self.args.collection));
             self.explain();
+            if self.args.dry_run {
+                self.examples.iter().for_each(|document| self.terminal.line(&format!("+ {document}")));
+                self.terminal.line(UNCHECKED);
+            }
+        }
+        Ok(())
+    }
+
+    fn compare_types(&mut self) -> Result<(), CliError> {
+        let (Some(table), Some(client)) = (self.source.table(), self.client.as_deref_mut()) else { return Ok(()) };
+        match stored_types::compare(table, &self.args.collection, client, &mut self.type_notes) {
+            Err(problem) if ["unreachable", "no_collection"].contains(&problem.code.as_str()) => {
+                return Err(self.stopped(self.args.from, &problem.to_string(), status_of(&problem)));
+            }
+            // A collection may be too large for a scan.
+            Err(problem) => {
+                self.type_notes.push(format!("the types were not compared with the collection: {}", problem.message))
+            }
+            Ok(()) => {}
         }
         Ok(())
     }
 
     /// Prints how the input was understood.
     fn explain(&self) {
+        let replaced = self.replacements.lines(self.done as u64).filter(|_| self.args.upsert);
         let of_table = self.source.table().into_iter().flat_map(Table::lines);
-        self.conversions.lines().chain(of_table).for_each(|line| self.terminal.line(&line));
+        replaced
+            .chain(self.conversions.lines())
+            .chain(of_table)
+            .chain(self.notes())
+            .for_each(|line| self.terminal.line(&line));
     }
 
-    fn add(&mut self, ReadDocument { start, document, conversions }: ReadDocument) -> Result<(), CliError> {
-        let document = document.to_string();
+    fn notes(&self) -> impl Iterator<Item = String> {
+        self.type_notes.iter().cloned().chain(self.decoding.warning())
+    }
+
+    fn add(&mut self, read: ReadDocument) -> Result<(), CliError> {
+        let document = read.document.to_string();
         if !self.batch.has_room(&document) {
             self.send()?;
         }
+        let is_repeated = self.ids.as_mut().map_or(Ok(false), |ids| ids.add(&read));
+        let is_repeated = is_repeated.map_err(|why| self.stopped(read.start, &why, 1))?;
+        if self.args.dry_run && self.examples.len() < EXAMPLES_MAX {
+            self.examples.push(shortened(document.as_bytes(), EXAMPLE_BYTES));
+        }
         let op = if self.args.upsert { "upsert" } else { "insert" };
         self.batch.add(op, &self.args.collection, "document", &document);
-        self.pending.push((start, conversions));
+        self.pending.push(Pending { read, is_repeated });
         if self.pending.len() == usize::from(self.args.batch) { self.send() } else { Ok(()) }
     }
 
-    fn send(&mut self) -> Result<(), CliError> {
-        let Some(&(first, _)) = self.pending.first() else { return Ok(()) };
-        self.done += self.batch.send(self.client).map_err(|problem| {
-            let start = problem.write.and_then(|write| self.pending.get(write)).map_or(first, |(start, _)| *start);
-            let mut why = problem.to_string();
-            if problem.state == Effect::Unknown {
-                // The client's hint names a key, which an import does not take.
-                why = Problem { hint: String::new(), ..problem.clone() }.to_string();
-                why += "\nthe last batch may be imported too: add --upsert when you continue. \
-                        Documents without _id may then exist twice";
+    /// Returns what the batch that starts at `first` would replace.
+    fn look_up(&mut self, first: Position) -> Result<Replacements, CliError> {
+        match Replacements::of(&self.pending, &self.args.collection, self.client.as_deref_mut()) {
+            Ok((_, Some(at))) if !self.args.upsert => {
+                let ReadDocument { start, document, .. } = &self.pending[at].read;
+                let why = format!(
+                    "the id '{}' exists already: --upsert replaces its document",
+                    document.id().unwrap_or_default()
+                );
+                Err(self.stopped(*start, &why, 1))
             }
-            self.stopped(start, &why, status_of(&problem))
-        })?;
-        self.pending.drain(..).for_each(|(_, conversions)| self.conversions.add(conversions));
+            Ok((replacements, _)) => Ok(replacements),
+            Err(problem) => Err(self.stopped(first, &problem.to_string(), status_of(&problem))),
+        }
+    }
+
+    fn write(&mut self, first: Position) -> Result<(), CliError> {
+        let Some(client) = self.client.as_deref_mut().filter(|_| !self.args.dry_run) else {
+            self.batch = ImportBatch::new(usize::from(self.args.batch));
+            return Ok(());
+        };
+        let given = self.key.take();
+        let key = given.or_else(|| self.keys.next_key()).unwrap_or_else(new_key);
+        client.idempotency_key(key);
+        let Err(mut problem) = self.batch.send(client) else { return Ok(()) };
+        if problem.state == Effect::NotDone {
+            // The log remembers a refused write. Any other failure says nothing about an earlier attempt.
+            self.key = given.filter(|_| problem.write.is_none());
+        } else {
+            self.key = Some(key);
+            problem.hint = "the last batch may be imported too; with its key, it takes effect only once".into();
+        }
+        let start = problem.write.and_then(|write| self.pending.get(write)).map_or(first, |it| it.read.start);
+        Err(self.stopped(start, &problem.to_string(), status_of(&problem)))
+    }
+
+    fn send(&mut self) -> Result<(), CliError> {
+        let Some(first) = self.pending.first().map(|it| it.read.start) else { return Ok(()) };
+        let replacements = if self.ids.is_some() { self.look_up(first)? } else { Replacements::default() };
+        self.write(first)?;
+        self.done += self.pending.len();
+        self.replacements.add(replacements);
+        self.pending.drain(..).for_each(|it| self.conversions.add(it.read.conversions));
         match self.bar.length() {
             Some(_) => self.bar.set_message(format!("{} documents", self.done)),
             None => self.bar.set_position(self.done as u64),
@@ -270,8 +381,14 @@ impl Import<'_> {
 
     /// Returns the result for `--json`. All documents before `next` are imported.
     fn report(&self, next: Position) -> Value {
-        let Conversions { converted, kept } = &self.conversions;
+        let Conversions { converted, kept, .. } = &self.conversions;
         let mut report = json!({ "imported": self.done, "from": next.to_json(), "converted": converted, "kept": kept });
+        report["notes"] = self.conversions.notes().chain(self.notes()).collect();
+        self.replacements.report(self.done as u64, &mut report);
+        if self.args.dry_run {
+            (report["imported"], report["from"]) = (json!(0), self.args.from.to_json());
+            (report["dry_run"], report["examples"]) = (json!(true), json!(self.examples));
+        }
         if let Some(table) = self.source.table() {
             report["table"] = table.to_json();
         }
@@ -281,18 +398,26 @@ impl Import<'_> {
     /// Builds the error for an import that stops `at` a document. The error reports the progress and how to continue.
     fn stopped(&self, at: Position, why: &str, status: u8) -> CliError {
         self.bar.finish_and_clear();
-        let (done, next) = (self.done, self.pending.first().map_or(at, |(start, _)| *start));
+        let (done, next) = (self.done, self.pending.first().map_or(at, |it| it.read.start));
+        let key = self.key.map(|key| format!("{key:032x}"));
         if self.args.at.json {
             let mut report = self.report(next);
             report["line"] = at.line.into();
             report["column"] = at.column.into();
             report["why"] = why.into();
+            report["key"] = key.into();
             self.terminal.json(&report);
             return CliError { status, message: String::new() };
         }
         self.explain();
-        let message =
-            format!("line {at}: {why}\n{done} documents before line {next} are imported; continue with --from {next}");
+        let progress = format!("{done} documents before line {next} are imported");
+        let message = match key {
+            _ if self.args.dry_run => format!("line {at}: {why}\ndry run: nothing was changed"),
+            Some(key) => {
+                format!("line {at}: {why}\n{progress}; within 10 minutes, continue with --from {next} --key {key}")
+            }
+            None => format!("line {at}: {why}\n{progress}; continue with --from {next}"),
+        };
         CliError { status, message }
     }
 }

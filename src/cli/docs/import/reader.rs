@@ -1,7 +1,7 @@
 //! Reads the documents of a JSON file, one at a time.
 
 use super::extended_json::Conversions;
-use crate::service::documents::compact::{JsonFault, advice, compact};
+use crate::service::documents::compact::{JsonFault, advice, compact_request};
 use crate::service::documents::{DOCUMENT_BYTES_MAX, Document};
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -151,8 +151,12 @@ impl<R: Read> DocumentReader<R> {
         let (start, length, mut conversions) = (self.position, self.document_length()?, Conversions::default());
         let text = &self.unread()[..length];
         let text = if self.converts { conversions.quote_long_integers(text) } else { text.into() };
-        let mut text = compact(&text, TEXT_BYTES_MAX).map_err(|fault| match fault {
+        conversions.count_rounded(&text);
+        let mut text = compact_request(&text, TEXT_BYTES_MAX).map_err(|fault| match fault {
             JsonFault::Invalid(error, _) => self.invalid(&error),
+            JsonFault::Repeated(name) => {
+                format!("the document has two values for '{name}', so one would be lost: remove one")
+            }
             fault => format!("the document {fault}"),
         })?;
         if self.converts {

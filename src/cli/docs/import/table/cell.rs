@@ -1,5 +1,6 @@
 //! Numbers, dates and truth values, as spreadsheets write them.
 
+use crate::cli::docs::import::digits::{is_rounded, significant};
 use jiff::civil::{Date, Time};
 use serde_json::Number;
 
@@ -38,19 +39,70 @@ pub(super) enum DateOrder {
 
 /// A cell that is a number.
 #[derive(PartialEq, Debug)]
-pub(super) struct Numeral {
+pub(super) struct Numeral<'c> {
     /// `None` for an integer beyond 64 bits, and beyond the range of doubles.
     pub(super) value: Option<Number>,
-    pub(super) has_fraction: bool,
+    /// The digits after the decimal mark.
+    pub(super) fraction: &'c str,
+    /// Whether `value` is another number than the cell.
+    pub(super) is_rounded: bool,
     /// Why the cell may be more than a number. Continues a sentence about the cell.
     pub(super) doubt: Option<&'static str>,
 }
 
-/// Returns whether a cell could be a number, a date or a truth value.
+/// What a cell could be, without a look at its column.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CellKind {
+    Number,
+    Date,
+    Boolean,
+    Text,
+}
+
+/// The first cell of its kind, with its line, as a message quotes it.
+#[derive(Default)]
+pub(super) struct Example(Option<String>);
+
+impl Example {
+    pub(super) fn note(&mut self, holds: bool, cell: &str, line: u64, remark: impl std::fmt::Display) {
+        if holds && self.0.is_none() {
+            self.0 = Some(format!("'{}' in line {line} {remark}", start(cell)));
+        }
+    }
+
+    pub(super) fn get(&self) -> Option<String> {
+        self.0.clone()
+    }
+
+    pub(super) fn is_none(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Fails with the example, if there is one.
+    pub(super) fn forbid(&self) -> Result<(), String> {
+        self.get().map_or(Ok(()), Err)
+    }
+}
+
+/// Returns as much of a cell as a message quotes.
+pub(super) fn start(cell: &str) -> &str {
+    cell.char_indices().nth(60).map_or(cell, |(at, _)| &cell[..at])
+}
+
+pub(super) fn kind(cell: &str) -> CellKind {
+    if [Decimal::Point, Decimal::Comma].iter().any(|decimal| number(cell, *decimal).is_some()) {
+        CellKind::Number
+    } else if [DateOrder::DayFirst, DateOrder::MonthFirst].iter().any(|order| date(cell, *order).is_some()) {
+        CellKind::Date
+    } else if boolean(cell).is_some() {
+        CellKind::Boolean
+    } else {
+        CellKind::Text
+    }
+}
+
 pub(super) fn is_value(cell: &str) -> bool {
-    [Decimal::Point, Decimal::Comma].iter().any(|decimal| number(cell, *decimal).is_some())
-        || [DateOrder::DayFirst, DateOrder::MonthFirst].iter().any(|order| date(cell, *order).is_some())
-        || boolean(cell).is_some()
+    kind(cell) != CellKind::Text
 }
 
 pub(super) fn boolean(cell: &str) -> Option<bool> {
@@ -62,7 +114,7 @@ fn is_digits(text: &str) -> bool {
 }
 
 /// Reads `-1234.5`, `1,234.50`, `1 234,5` or `1.5E+3`. A whole number becomes an integer, however it is written.
-pub(super) fn number(cell: &str, decimal: Decimal) -> Option<Numeral> {
+pub(super) fn number(cell: &str, decimal: Decimal) -> Option<Numeral<'_>> {
     let (mark, other) = if decimal == Decimal::Point { ('.', ',') } else { (',', '.') };
     let unsigned = cell.strip_prefix(['-', '−', '+']).unwrap_or(cell);
     let (mantissa, exponent) = unsigned.split_once(['e', 'E']).map_or((unsigned, None), |it| (it.0, Some(it.1)));
@@ -86,21 +138,23 @@ pub(super) fn number(cell: &str, decimal: Decimal) -> Option<Numeral> {
     };
     // Doubles keep any 15 digits.
     let is_exact = |value: &Number| {
-        let significant = |text: &str| {
-            text.split('e').next().unwrap_or_default().replace(['-', '.'], "").trim_matches('0').to_owned()
-        };
         exponent.is_none() && digits.len() + after.len() <= DIGITS_MAX
             || significant(&value.to_string()) == significant(&format!("{digits}{after}"))
     };
+    let is_exact = value.as_ref().is_some_and(is_exact);
+    let is_rounded = !is_exact && is_rounded(&format!("0{digits}.{after}0e{}", exponent.unwrap_or("0")));
     let doubts = [
         (digits.len() > 1 && digits.starts_with('0'), "has a leading zero"),
         (cell.starts_with('+'), "has a plus sign"),
-        (is_integer && digits.len() > DIGITS_MAX || !value.as_ref().is_some_and(is_exact), "has too many digits"),
-        // Telephone numbers have such spaces, and `12E3` is a part number.
-        (fraction.is_none() && (whole.contains(' ') || exponent.is_some_and(is_digits)), "may be a code"),
+        (is_integer && digits.len() > DIGITS_MAX || !is_exact, "has too many digits"),
+        // Telephone numbers have such spaces, and `12E3` is a part number. No program writes a number as `12E-3`.
+        (
+            fraction.is_none() && (whole.contains(' ') || exponent.is_some_and(|it| is_digits(it) || digits.len() > 1)),
+            "may be a code",
+        ),
     ];
     let doubt = doubts.into_iter().find(|(holds, _)| *holds).map(|(_, doubt)| doubt);
-    Some(Numeral { value, has_fraction: fraction.is_some(), doubt })
+    Some(Numeral { value, fraction: after, is_rounded, doubt })
 }
 
 /// Returns the digits of a whole number without the separators between its thousands.
@@ -116,7 +170,7 @@ fn ungrouped(text: &str, mark: char) -> Option<String> {
 
 /// Returns a date as `2024-02-29`, and one with a time as `2024-02-29T13:45:00`. These sort by time.
 ///
-/// `order` matters only if the year is last, and slashes or dashes separate two numbers.
+/// `order` matters only if the year is last, and the month is a number.
 pub(super) fn date(cell: &str, order: DateOrder) -> Option<String> {
     let (day, time) = match cell.find(':') {
         Some(colon) => cell[..colon]
@@ -134,7 +188,7 @@ pub(super) fn date(cell: &str, order: DateOrder) -> Option<String> {
     let (year, month, day) = match order {
         _ if first.len() == 4 && is_digits(first) => (first, second, third),
         _ if month_number(first).is_some() => (third, first, second),
-        _ if month_number(second).is_some() || day.contains('.') => (third, second, first),
+        _ if month_number(second).is_some() => (third, second, first),
         DateOrder::DayFirst => (third, second, first),
         DateOrder::MonthFirst => (third, first, second),
     };

@@ -2,33 +2,47 @@
 //!
 //! | step | reads | files |
 //! |---|---|---|
-//! | [`Layout::find`] | the first rows, for the delimiter and the header | `layout`, `rows` |
-//! | [`Table::survey`] | all rows, for the type of each column and for mistakes | `column`, `cell` |
+//! | [`Layout::find`] | the first rows, for the delimiter and the header | `layout`, `sample`, `delimiter`, `header`, `rows` |
+//! | [`Table::survey`] | all rows, for the type of each column and for mistakes | `names`, `column`, `numbers`, `dates`, `cell` |
 //! | [`TableReader`] | all rows again, as documents | |
 //!
 //! The types depend on the whole table. So an import that continues in a later line gets the same types.
 
 mod cell;
 mod column;
+mod dates;
+mod delimiter;
+mod header;
 mod layout;
+mod names;
+mod numbers;
 mod options;
 mod rows;
+mod sample;
 #[cfg(test)]
 mod tests;
 
-pub(super) use layout::{Layout, sample};
+pub(super) use layout::Layout;
+pub(in crate::cli::docs) use names::steps;
 pub(super) use options::TableArgs;
+pub(super) use sample::sample;
 
+use crate::cli::docs::format::Format;
 use crate::service::documents::Document;
 use crate::service::documents::query::{ID, Path};
 use crate::words::counted;
+use cell::start;
 use column::{ColumnSurvey, ColumnType, GivenType};
+use numbers::MarkHints;
 use options::Options;
 use rows::Rows;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeSet, HashMap};
-use std::hash::BuildHasher;
+use std::hash::{BuildHasher, Hash};
 use std::io::Read;
+
+/// The most names whose spelling in queries the report shows.
+const SPELLINGS_SHOWN: usize = 5;
 
 /// A table that was read once, and has no mistakes.
 pub(super) struct Table {
@@ -48,12 +62,17 @@ struct Column {
     kind: ColumnType,
     /// False for the padding to the right of a table.
     is_shown: bool,
+    is_empty: bool,
 }
 
 impl Table {
     /// Reads all rows, and decides the types.
     pub(super) fn survey(input: impl Read, layout: Layout, options: Options) -> Result<Self, String> {
-        let names = named(&layout.names)?;
+        let (names, mut rows) = (names::numbered(&layout.names), Rows::new(input, layout.dialect));
+        // A wrong encoding must be reported before the names that it has damaged.
+        if layout.has_header {
+            rows.next()?;
+        }
         let place = |name: &String| {
             let known = || format!("there is no column '{name}', only {}", names.join(", "));
             names.iter().position(|it| it == name).ok_or_else(known)
@@ -63,27 +82,39 @@ impl Table {
         if id.is_some() && names.iter().any(|name| name == ID) {
             return Err(format!("the table has a column '{ID}': leave out --id"));
         }
-        let given =
-            |name: &String| options.types.iter().rfind(|it| it.0 == *name).map(|it| it.1).or(options.other_type);
+        let given = |name: &String| options.types.iter().rfind(|it| it.0 == *name).map(|it| it.1);
         let mut surveys: Vec<_> = names
             .iter()
-            .map(|name| ColumnSurvey::new(if name == ID { Some(GivenType::Text) } else { given(name) }))
+            .map(|name| {
+                ColumnSurvey::new(
+                    if name == ID { Some(GivenType::Text) } else { given(name) },
+                    options.is_verbatim,
+                    names.len(),
+                )
+            })
             .collect();
 
-        let (mut rows, mut short_rows, mut first_short) = (Rows::new(input, layout.dialect), 0, 0);
+        let (mut short_rows, mut first_short, mut is_first) = (0, 0, layout.has_header);
         let mut sum_line = None;
         let mut id_lines = IdLines::default();
         let named_width = layout.names.iter().rposition(|name| !name.is_empty()).map_or(0, |at| at + 1);
-        if layout.has_header {
-            rows.next()?;
-        }
         while let Some((line, cells)) = rows.next()? {
+            let is_below_header = std::mem::take(&mut is_first);
             if let Some(cell) = cells.iter().skip(names.len()).find(|cell| !cell.trim().is_empty()) {
-                let start: String = cell.chars().take(60).collect();
+                let advice = if cells.iter().any(|cell| cell.ends_with('\\')) {
+                    r"add --escape '\' if a backslash protects a delimiter".into()
+                } else if cells.iter().any(|cell| cell.starts_with('\'') && !cell.ends_with('\'')) {
+                    "add --quote \"'\" if apostrophes enclose a cell".into()
+                } else if is_below_header && options.header_line.is_none() && !cells.iter().any(cell::is_value) {
+                    format!("add --header-line {line} if line {} is a title", layout.dialect.first_line)
+                } else {
+                    "name all columns with --columns and --header-line".into()
+                };
                 return Err(format!(
-                    "line {line} has more cells than the {} of the header, such as '{start}': put a text with a \
-                     delimiter in quotes, or correct --delimiter or --header-line",
-                    names.len()
+                    "line {line} has more cells than the {} of the header, such as '{}': {advice}, put a text with a \
+                     delimiter in quotes, or correct --delimiter",
+                    names.len(),
+                    start(cell)
                 ));
             }
             if let Some(at) = id.filter(|at| !cells.get(*at).is_some_and(|cell| options.is_filled(cell))) {
@@ -91,9 +122,9 @@ impl Table {
             }
             if let Some(at) = id.or_else(|| names.iter().position(|name| name == ID))
                 && let Some(cell) = cells.get(at).filter(|cell| options.is_filled(cell))
-                && let Some(first) = id_lines.add(cell, line)
+                && let Some(first) = id_lines.add(&text_type(&options).read(cell), line)
             {
-                let (name, start) = (&names[at], String::from_iter(cell.chars().take(60)));
+                let (name, start) = (&names[at], start(cell));
                 return Err(format!(
                     "lines {first} and {line} both have the id '{start}' in '{name}': change one of them, or take \
                      another column for the ids"
@@ -112,6 +143,14 @@ impl Table {
 
         let mut table = Table { layout, options, columns: Vec::new(), id, notes: Vec::new() };
         table.add_columns(names, &surveys)?;
+        let seen = rows.seen();
+        table.notes.extend(
+            (seen.comments > 0).then(|| format!("skipped between the rows: {}", counted(seen.comments, "comment"))),
+        );
+        table.notes.extend(
+            seen.changed_break
+                .map(|line| format!(r"line breaks in cells become \n, first in line {line}; --no-convert keeps them")),
+        );
         if short_rows > 0 {
             table.notes.push(format!("too few cells in {}, first in line {first_short}", counted(short_rows, "row")));
         }
@@ -127,10 +166,19 @@ impl Table {
             proven().max_by_key(|it| it.has_groups).filter(|usual| proven().all(|it| it.decimal == usual.decimal));
         let filled = names.iter().zip(surveys).filter(|(_, survey)| !survey.is_empty());
         let all: BTreeSet<Vec<String>> = filled.map(|(name, _)| steps(name)).collect();
+        let hints = MarkHints { given: self.options.decimal, usual, delimiter: self.layout.dialect.delimiter };
+        let (mut fields, mut odd_names) = (BTreeSet::new(), Vec::new());
         for ((name, survey), written) in names.into_iter().zip(surveys).zip(&self.layout.names) {
-            let (kind, objection) =
-                survey.decide(self.options.decimal, usual).map_err(|why| format!("column '{name}': {why}"))?;
-            self.notes.extend(objection.map(|why| format!("column '{name}' stays text: {why}")));
+            let (is_empty, is_shown) = (survey.is_empty(), !written.is_empty() || !survey.is_empty());
+            if !written.is_empty() && name != *written {
+                self.notes.push(format!("column '{name}' is numbered, because an earlier column is '{written}'"));
+            } else if written.is_empty() && is_shown && self.layout.has_header {
+                self.notes.push(format!(
+                    "column '{name}' has no name in line {}, the header",
+                    self.layout.dialect.first_line
+                ));
+            }
+            let kind = survey.decide(&name, hints, &mut self.notes)?;
             let mut steps = steps(&name);
             // `size` cannot be a value and also the object around `size.unit`.
             if (1..steps.len()).any(|length| all.contains(&steps[..length])) {
@@ -139,14 +187,29 @@ impl Table {
                 ));
                 steps = vec![name.clone()];
             }
-            self.columns.push(Column { name, steps, kind, is_shown: !written.is_empty() || !survey.is_empty() });
+            let path = Path::of_names(&steps);
+            if !is_empty && !fields.insert(path.clone()) {
+                return Err(format!("the column '{name}' is the same field as an earlier one: rename it"));
+            } else if path.to_string() != name || name.contains(',') {
+                odd_names.push(format!("in queries, column '{name}' is {}", path.spelling()));
+            }
+            self.columns.push(Column { name, steps, kind, is_shown, is_empty });
         }
+        let others = odd_names.len().saturating_sub(SPELLINGS_SHOWN) as u64;
+        self.notes.extend(odd_names.into_iter().take(SPELLINGS_SHOWN));
+        self.notes.extend(
+            (others > 0).then(|| format!("queries need such backslashes for {}", counted(others, "more column"))),
+        );
         Ok(())
     }
 
     fn document(&self, cells: &csv::StringRecord) -> Result<Document, String> {
         let mut document = Value::Object(Map::new());
-        for (column, cell) in self.columns.iter().zip(cells).filter(|(_, cell)| self.options.is_filled(cell)) {
+        let has_value = |(column, cell): &(&Column, &str)| {
+            let keeps_blanks = column.kind == ColumnType::Verbatim && !column.is_empty && column.name != ID;
+            self.options.is_filled(cell) || keeps_blanks && !cell.is_empty() && cell.trim().is_empty()
+        };
+        for (column, cell) in self.columns.iter().zip(cells).filter(has_value) {
             let place = column.steps.iter().try_fold(&mut document, |object, step| {
                 (object.is_object() || object.is_null()).then(|| &mut object[step])
             });
@@ -154,7 +217,7 @@ impl Table {
             let place = place.ok_or_else(|| format!("the column '{}' overlaps another: rename it", column.name))?;
             *place = column.kind.read(cell).ok_or("the file has changed during the import")?;
         }
-        if let Some(id) = self.id.and_then(|at| ColumnType::Text.read(cells.get(at)?)) {
+        if let Some(id) = self.id.and_then(|at| text_type(&self.options).read(cells.get(at)?)) {
             document[ID] = id;
         }
         Document::new(&document).map_err(|error| error.to_string())
@@ -164,18 +227,17 @@ impl Table {
         self.columns.iter().filter(|column| column.is_shown)
     }
 
+    /// Returns the name, the field and the `$type` of each column whose values have one type.
+    pub(super) fn typed_fields(&self) -> impl Iterator<Item = (&str, Path, &'static str)> {
+        let filled = self.columns.iter().filter(|column| !column.is_empty && column.name != ID);
+        filled.filter_map(|it| Some((it.name.as_str(), Path::of_names(&it.steps), it.kind.stored_name()?)))
+    }
+
     /// Returns the report for people.
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {
-        let Layout { dialect, title_rows, .. } = &self.layout;
-        let title = format!(
-            "the header is line {}; skipped above it: {}",
-            dialect.first_line,
-            counted(*title_rows as u64, "row")
-        );
         let columns: Vec<String> =
             self.shown().map(|column| format!("{} ({})", column.name, column.kind.name())).collect();
-        let title = Some(title).filter(|_| *title_rows > 0);
-        title.into_iter().chain([format!("columns: {}", columns.join(", "))]).chain(self.notes.clone())
+        self.layout.notes.iter().cloned().chain([format!("columns: {}", columns.join(", "))]).chain(self.notes.clone())
     }
 
     pub(super) fn to_json(&self) -> Value {
@@ -183,7 +245,8 @@ impl Table {
         let columns: Value =
             self.shown().map(|column| json!({ "name": column.name, "type": column.kind.name() })).collect();
         let (delimiter, header_line) = (char::from(dialect.delimiter), has_header.then_some(dialect.first_line));
-        json!({ "delimiter": delimiter, "header_line": header_line, "columns": columns, "notes": self.notes })
+        let notes = [&self.layout.notes[..], &self.notes].concat();
+        json!({ "delimiter": delimiter, "header_line": header_line, "columns": columns, "notes": notes })
     }
 }
 
@@ -193,8 +256,8 @@ struct IdLines(HashMap<u64, u64>);
 
 impl IdLines {
     /// Returns the earlier line with the same id.
-    fn add(&mut self, id: &str, line: u64) -> Option<u64> {
-        let hash = self.0.hasher().hash_one(id.trim());
+    fn add(&mut self, id: &impl Hash, line: u64) -> Option<u64> {
+        let hash = self.0.hasher().hash_one(id);
         Some(*self.0.entry(hash).or_insert(line)).filter(|first| *first != line)
     }
 }
@@ -203,26 +266,8 @@ fn is_sum_label(cell: &str) -> bool {
     ["total", "totals", "grand total", "sum"].iter().any(|label| cell.trim_end_matches(':').eq_ignore_ascii_case(label))
 }
 
-/// Gives each column a name of its own.
-fn named(written: &[String]) -> Result<Vec<String>, String> {
-    let name =
-        |(name, number): (&String, usize)| if name.is_empty() { format!("column{number}") } else { name.clone() };
-    let (names, mut seen): (Vec<String>, _) = (written.iter().zip(1..).map(name).collect(), BTreeSet::new());
-    match names.iter().find(|name| !seen.insert(*name)) {
-        Some(name) => {
-            Err(format!("two columns have the name '{name}': rename one, or use --columns with --header-line"))
-        }
-        None => Ok(names.clone()),
-    }
-}
-
-/// Splits a name such as `address.city`. `No.` and `approx. size` are no paths.
-fn steps(name: &str) -> Vec<String> {
-    let steps = name.parse::<Path>().map(|path| path.names().map(String::from).collect::<Vec<_>>()).unwrap_or_default();
-    let is_name = |step: &String| step.trim() == step && !step.starts_with(|c: char| c.is_ascii_digit());
-    // A backslash is plain text, unless it stands before a dot as in an export.
-    let is_path = name.contains('.') && !steps.is_empty() && (steps.len() == 1 || steps.iter().all(is_name));
-    if is_path { steps } else { vec![name.into()] }
+fn text_type(options: &Options) -> ColumnType {
+    if options.is_verbatim { ColumnType::Verbatim } else { ColumnType::Text }
 }
 
 /// Returns the rows of a [`Table`] as documents.
@@ -264,6 +309,18 @@ impl<R: Read> TableReader<R> {
     }
 }
 
+/// Returns the documents that an import without options makes of a table. `open` starts the text anew.
+pub(in crate::cli::docs) fn read_plainly<R: Read>(
+    mut open: impl FnMut() -> Result<R, String>,
+    format: Format,
+) -> Result<impl Iterator<Item = Result<Document, String>>, String> {
+    let options = TableArgs::default().options(None, Some(format), false);
+    let layout = Layout::find(&sample(open()?).map_err(|error| error.to_string())?, &options)?;
+    let table = Table::survey(open()?, layout, options)?;
+    let mut reader = TableReader::new(open()?, table, 1);
+    Ok(std::iter::from_fn(move || reader.next().transpose()).map(|read| read.map(|(_, document)| document)))
+}
+
 /// Runs all steps on a table in memory. Returns the documents with their lines, and the report.
 #[cfg(any(test, feature = "lab"))]
 fn read_all(bytes: &[u8], options: Options) -> Result<(Vec<(u64, Document)>, String), String> {
@@ -282,7 +339,7 @@ fn read_all(bytes: &[u8], options: Options) -> Result<(Vec<(u64, Document)>, Str
 pub fn read_for_fuzzing(bytes: &[u8]) {
     use super::reader::{DocumentReader, Position};
     use crate::service::documents::{compact::compact, json};
-    match read_all(bytes, TableArgs::default().options(false, false)) {
+    match read_all(bytes, TableArgs::default().options(None, None, false)) {
         Ok((documents, _)) => assert!(documents.is_sorted_by(|a, b| a.0 < b.0), "lines rise"),
         Err(why) => assert!(!why.contains("has changed during"), "the survey accepts only cells that can be read"),
     }

@@ -2,21 +2,24 @@
 
 use super::cell::Decimal;
 use super::column::GivenType;
+use super::rows::Signs;
+use crate::cli::docs::format::Format;
+use crate::cli::docs::lists::{self, List};
 use clap::ValueEnum;
 
 /// Options for CSV and TSV
 #[derive(clap::Args, Clone, Default, PartialEq)]
 #[command(next_help_heading = "Tables")]
 pub(in crate::cli::docs::import) struct TableArgs {
-    /// Types of columns: text, number, boolean, date, date-dmy, date-mdy or json
-    #[arg(long, value_name = "COLUMN=TYPE", value_delimiter = ',', value_parser = typed)]
-    types: Vec<(String, GivenType)>,
+    /// Types of columns: text, number, rounded, boolean, date, date-dmy, date-mdy or json
+    #[arg(long, value_name = "COLUMN=TYPE", allow_hyphen_values = true, value_parser = typed)]
+    types: Vec<List<(String, GivenType)>>,
     /// Column whose text also becomes the _id; default: the column _id, else new ids
     #[arg(long, value_name = "COLUMN")]
     id: Option<String>,
-    /// Texts that stand for no value, such as NA; an empty cell always does
-    #[arg(long, value_name = "TEXTS", value_delimiter = ',')]
-    missing: Vec<String>,
+    /// Texts that stand for no value, such as NA,-999; an empty cell always does
+    #[arg(long, value_name = "TEXTS", allow_hyphen_values = true, value_parser = lists::texts)]
+    missing: Vec<List>,
     /// Mark before the fraction of numbers
     #[arg(long)]
     decimal: Option<Decimal>,
@@ -27,8 +30,20 @@ pub(in crate::cli::docs::import) struct TableArgs {
     #[arg(long, value_name = "LINE", value_parser = clap::value_parser!(u64).range(1..))]
     header_line: Option<u64>,
     /// Names of the columns, for a table without a header; with --header-line, they replace the header
-    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
-    columns: Vec<String>,
+    #[arg(long, value_name = "NAMES", allow_hyphen_values = true, value_parser = lists::texts)]
+    columns: Vec<List>,
+    /// The first row is data; the columns are column1, column2 and so on
+    #[arg(long, conflicts_with = "header_line")]
+    no_header: bool,
+    /// Character around a cell; default: "
+    #[arg(long, value_name = "CHARACTER", value_parser = sign, conflicts_with = "no_quotes")]
+    quote: Option<u8>,
+    /// Character that makes the next quote, delimiter or line break plain text, such as a backslash
+    #[arg(long, value_name = "CHARACTER", value_parser = sign)]
+    escape: Option<u8>,
+    /// Skip the lines that start with this character, such as '#'
+    #[arg(long, value_name = "CHARACTER", value_parser = sign)]
+    comment: Option<u8>,
     /// Take quotes as plain text
     #[arg(long)]
     no_quotes: bool,
@@ -38,15 +53,18 @@ pub(in crate::cli::docs::import) struct TableArgs {
 #[derive(Clone)]
 pub(in crate::cli::docs::import) struct Options {
     pub(super) types: Vec<(String, GivenType)>,
-    /// The type of the other columns; `None` decides by their cells.
-    pub(super) other_type: Option<GivenType>,
+    /// Whether texts stay exactly as they are, and columns without a given type are text.
+    pub(super) is_verbatim: bool,
     pub(super) id: Option<String>,
     pub(super) missing: Vec<String>,
     pub(super) decimal: Option<Decimal>,
     pub(super) delimiter: Option<u8>,
     pub(super) header_line: Option<u64>,
     pub(super) columns: Vec<String>,
-    pub(super) has_quotes: bool,
+    pub(super) lacks_header: bool,
+    /// Whether the file's ending says TSV.
+    pub(super) is_named_tsv: bool,
+    pub(super) signs: Signs,
 }
 
 impl TableArgs {
@@ -54,10 +72,28 @@ impl TableArgs {
         *self != TableArgs::default()
     }
 
-    pub(in crate::cli::docs::import) fn options(&self, has_tabs: bool, is_all_text: bool) -> Options {
-        let TableArgs { types, id, missing, decimal, delimiter, header_line, columns, no_quotes } = self.clone();
-        let (delimiter, other_type) = (delimiter.or(has_tabs.then_some(b'\t')), is_all_text.then_some(GivenType::Text));
-        Options { types, other_type, id, missing, decimal, delimiter, header_line, columns, has_quotes: !no_quotes }
+    /// `given` is the format of `--format`, and `named` that of the file's ending.
+    pub(in crate::cli::docs::import) fn options(
+        &self,
+        given: Option<Format>,
+        named: Option<Format>,
+        is_verbatim: bool,
+    ) -> Options {
+        let quote = (!self.no_quotes).then_some(self.quote.unwrap_or(b'"'));
+        Options {
+            types: lists::joined(&self.types),
+            is_verbatim,
+            id: self.id.clone(),
+            missing: lists::joined(&self.missing).iter().map(|text| text.trim().into()).collect(),
+            decimal: self.decimal,
+            delimiter: self.delimiter.or((given == Some(Format::Tsv)).then_some(b'\t')),
+            header_line: self.header_line,
+            columns: lists::joined(&self.columns),
+            lacks_header: self.no_header,
+            is_named_tsv: given.or(named) == Some(Format::Tsv),
+            // Two quotes always stand for one.
+            signs: Signs { quote, escape: self.escape.filter(|it| Some(*it) != quote), comment: self.comment },
+        }
     }
 }
 
@@ -68,11 +104,28 @@ impl Options {
     }
 }
 
-fn typed(text: &str) -> Result<(String, GivenType), &'static str> {
-    let typed = text
-        .rsplit_once('=')
-        .and_then(|(name, kind)| Some((name.trim().into(), GivenType::from_str(kind, true).ok()?)));
-    typed.ok_or("write COLUMN=TYPE, with text, number, boolean, date, date-dmy, date-mdy or json")
+/// Only a comma after a type ends an item, so a name may have commas.
+fn typed(text: &str) -> Result<List<(String, GivenType)>, &'static str> {
+    let (mut types, mut item) = (Vec::new(), String::new());
+    for part in lists::texts(text)? {
+        item += &part;
+        match item.rsplit_once('=').map(|(name, kind)| (name.trim().into(), GivenType::from_str(kind.trim(), true))) {
+            Some((name, Ok(kind))) => {
+                types.push((name, kind));
+                item.clear();
+            }
+            _ => item.push(','),
+        }
+    }
+    let advice = "write COLUMN=TYPE, with text, number, rounded, boolean, date, date-dmy, date-mdy or json";
+    if item.is_empty() { Ok(types.into()) } else { Err(advice) }
+}
+
+fn sign(text: &str) -> Result<u8, &'static str> {
+    match text.as_bytes() {
+        &[byte] if byte.is_ascii_graphic() => Ok(byte),
+        _ => Err("write one visible character of ASCII"),
+    }
 }
 
 fn delimiter(text: &str) -> Result<u8, &'static str> {

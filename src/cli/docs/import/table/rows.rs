@@ -1,9 +1,9 @@
 //! Splits a table into rows and cells.
 //!
 //! The crate `csv` accepts any input: a quote without its partner swallows the rest of the file. So the text first passes
-//! a check, which also bounds the memory of a row, and makes all line breaks alike.
+//! a check, which also bounds the memory of a row, ends all rows alike, and resolves comments and escapes.
 
-use crate::cli::docs::export::COLUMNS_MAX;
+use crate::cli::docs::format::COLUMNS_MAX;
 use crate::service::documents::DOCUMENT_BYTES_MAX;
 use csv::StringRecord;
 use std::io::{self, BufRead, BufReader, Read};
@@ -12,21 +12,42 @@ use std::io::{self, BufRead, BufReader, Read};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Dialect {
     pub(super) delimiter: u8,
-    pub(super) quotes: Quotes,
+    pub(super) signs: Signs,
+    /// Whether a quote in the wrong place passes, for a guess at the dialect.
+    pub(super) is_lenient: bool,
+    /// Whether the spaces around a cell and all carriage returns in quotes stay.
+    pub(super) is_verbatim: bool,
     /// The first line to read, counted from 1.
     pub(super) first_line: u64,
 }
 
-/// The meaning of `"` at the start of a cell.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Quotes {
-    /// It is part of the text.
-    Plain,
-    /// It encloses the cell, and a quote in the wrong place is an error.
-    Checked,
-    /// It encloses the cell. For a guess at the dialect.
-    Unchecked,
+/// The characters with a meaning, besides the delimiter.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Signs {
+    pub(super) quote: Option<u8>,
+    pub(super) escape: Option<u8>,
+    pub(super) comment: Option<u8>,
 }
+
+impl Signs {
+    pub(super) fn all(self) -> impl Iterator<Item = u8> {
+        [self.quote, self.escape, self.comment].into_iter().flatten()
+    }
+}
+
+/// What the reader has met besides cells. It reads ahead of the returned rows.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Seen {
+    pub(super) comments: u64,
+    /// Whether a quote stood in the middle of a cell.
+    pub(super) has_stray_quote: bool,
+    /// The first line in which a cell lost a carriage return.
+    pub(super) changed_break: Option<u64>,
+}
+
+/// The next step for a table that is not UTF-8.
+pub(super) const ENCODING_ADVICE: &str = "save the file as \"CSV UTF-8\", or name its encoding. Excel writes --encoding \
+    windows-1252 in Western Europe and America, windows-1250 in Central Europe, and windows-1251 for Cyrillic";
 
 /// The rows of a table. Spaces around a cell are dropped, unless they stand inside its quotes.
 pub(super) struct Rows<R> {
@@ -39,7 +60,7 @@ impl<R: Read> Rows<R> {
         let text =
             CheckedText { input: BufReader::new(input), check: Check::new(dialect), failure: None, is_at_end: false };
         let mut builder = csv::ReaderBuilder::new();
-        builder.delimiter(dialect.delimiter).quoting(dialect.quotes != Quotes::Plain).has_headers(false).flexible(true);
+        builder.delimiter(dialect.delimiter).has_headers(false).flexible(true);
         Rows { reader: builder.from_reader(text), cells: StringRecord::new() }
     }
 
@@ -57,15 +78,13 @@ impl<R: Read> Rows<R> {
                     )));
                 }
                 Err(error) if error.is_io_error() => return Err(error.to_string()),
-                Err(_) => {
-                    return Err(format!(
-                        "line {} is not UTF-8: save the file as \"CSV UTF-8\", or name its encoding. Excel writes \
-                         --encoding windows-1252 in Western Europe and America",
-                        self.next_line() - 1
-                    ));
-                }
+                Err(_) => return Err(format!("line {} is not UTF-8: {ENCODING_ADVICE}", self.next_line() - 1)),
             }
         }
+    }
+
+    pub(super) fn seen(&self) -> Seen {
+        self.reader.get_ref().check.seen
     }
 
     /// Returns the line after the last row.
@@ -107,45 +126,63 @@ enum Place {
     Quoted,
     /// After a quote inside quotes: the end of the cell, or the first of two quotes.
     AfterQuote,
+    Comment,
 }
 
-/// Follows the text byte by byte. In its output, each line ends with one `\n`.
+/// Follows the text byte by byte. In its output, each line ends with one `\n`, and each cell with text stands in `"`.
 struct Check {
     dialect: Dialect,
     place: Place,
     out: std::collections::VecDeque<u8>,
+    /// Whether the output has the first quote of the present cell.
+    is_cell_open: bool,
     /// Spaces that belong to the cell only if more text follows.
     spaces: usize,
     is_after_return: bool,
+    is_after_escape: bool,
+    /// Whether the last row ended in `\n` alone. Then no program has converted the line breaks, and `\r` is text.
+    has_plain_ends: bool,
+    previous: u8,
     line: u64,
     /// The first line of the present row, and its size so far.
     row_line: u64,
     row_bytes: usize,
     row_cells: usize,
+    row_has_backslash_quote: bool,
+    seen: Seen,
 }
 
 impl Check {
     fn new(dialect: Dialect) -> Self {
-        let (place, out) = (Place::CellStart, Default::default());
         Check {
             dialect,
-            place,
-            out,
+            place: Place::CellStart,
+            out: Default::default(),
+            is_cell_open: false,
             spaces: 0,
             is_after_return: false,
+            is_after_escape: false,
+            has_plain_ends: false,
+            previous: 0,
             line: 1,
             row_line: 1,
             row_bytes: 0,
             row_cells: 1,
+            row_has_backslash_quote: false,
+            seen: Seen::default(),
         }
     }
 
     fn add(&mut self, byte: u8) -> Result<(), String> {
-        if std::mem::replace(&mut self.is_after_return, byte == b'\r') && byte == b'\n' {
+        let keeps_return = self.place == Place::Quoted && (self.has_plain_ends || self.dialect.is_verbatim);
+        if std::mem::replace(&mut self.is_after_return, byte == b'\r' && !keeps_return) && byte == b'\n' {
             return Ok(());
         }
-        let byte = if byte == b'\r' { b'\n' } else { byte };
-        if self.line < self.dialect.first_line && byte != b'\n' {
+        if self.is_after_return && self.place == Place::Quoted {
+            self.seen.changed_break.get_or_insert(self.line);
+        }
+        let byte = if self.is_after_return { b'\n' } else { byte };
+        if (self.line < self.dialect.first_line || self.place == Place::Comment) && byte != b'\n' {
             return Ok(());
         }
         self.row_bytes += 1;
@@ -154,45 +191,112 @@ impl Check {
             let limits = format!("{DOCUMENT_BYTES_MAX} bytes or {COLUMNS_MAX} cells");
             return Err(format!("the row in line {} has more than {limits}: is a quote missing?", self.row_line));
         }
-        self.place = match (self.place, byte) {
-            (_, 0) => return Err(format!("line {} has a zero byte: this is no text", self.line)),
-            (Place::Quoted, b'"') => Place::AfterQuote,
-            (Place::Quoted, _) => Place::Quoted,
-            (_, b'\n') => {
-                (self.row_line, self.row_bytes, self.row_cells) = (self.line, 0, 1);
-                Place::CellStart
-            }
-            _ if byte == self.dialect.delimiter => {
-                self.row_cells += 1;
-                Place::CellStart
-            }
-            (place, b' ') => {
-                self.spaces += usize::from(place != Place::CellStart);
+        if std::mem::take(&mut self.is_after_escape) {
+            if byte == b'\n' || byte == self.dialect.delimiter || self.dialect.signs.all().any(|sign| sign == byte) {
+                self.add_text(byte);
                 return Ok(());
             }
-            (Place::CellStart, b'"') if self.dialect.quotes != Quotes::Plain => Place::Quoted,
-            (Place::AfterQuote, b'"') if self.spaces == 0 => Place::Quoted,
-            (Place::AfterQuote, _) if self.dialect.quotes == Quotes::Checked => return Err(self.stray_quote()),
-            _ => {
-                self.out.extend(std::iter::repeat_n(b' ', self.spaces));
-                Place::Bare
-            }
-        };
-        self.spaces = 0;
-        self.out.push_back(byte);
+            self.add_lone_escape();
+        }
+        self.place = self.follow(byte)?;
         Ok(())
     }
 
-    fn end(&mut self) -> Result<(), String> {
+    /// Returns the place after `byte`.
+    fn follow(&mut self, byte: u8) -> Result<Place, String> {
+        let Signs { quote, escape, comment } = self.dialect.signs;
+        let is_quote = Some(byte) == quote;
+        self.row_has_backslash_quote |= std::mem::replace(&mut self.previous, byte) == b'\\' && is_quote;
         match self.place {
-            Place::Quoted => Err(self.stray_quote()),
-            _ if self.row_bytes > 0 => self.add(b'\n'),
-            _ => Ok(()),
+            _ if byte == 0 => return Err(format!("line {} has a zero byte: this is no text", self.line)),
+            Place::CellStart | Place::Bare | Place::Quoted if Some(byte) == escape => self.is_after_escape = true,
+            Place::Quoted if is_quote => return Ok(Place::AfterQuote),
+            Place::Quoted => self.add_text(byte),
+            _ if byte == b'\n' || byte == self.dialect.delimiter => {
+                self.end_cell(byte);
+                return Ok(Place::CellStart);
+            }
+            _ if self.row_bytes == 1 && Some(byte) == comment => {
+                self.seen.comments += 1;
+                return Ok(Place::Comment);
+            }
+            place if byte == b' ' => {
+                self.spaces += usize::from(place != Place::CellStart || self.dialect.is_verbatim);
+                return Ok(place);
+            }
+            Place::CellStart if is_quote => {
+                self.spaces = 0;
+                return Ok(Place::Quoted);
+            }
+            Place::AfterQuote if is_quote && self.spaces == 0 => {
+                self.add_text(byte);
+                return Ok(Place::Quoted);
+            }
+            Place::AfterQuote if !self.dialect.is_lenient => return Err(self.stray_quote()),
+            place => {
+                self.seen.has_stray_quote |= is_quote || place == Place::AfterQuote;
+                self.add_text(byte);
+            }
+        }
+        Ok(if self.place == Place::Quoted { Place::Quoted } else { Place::Bare })
+    }
+
+    fn add_text(&mut self, byte: u8) {
+        if !std::mem::replace(&mut self.is_cell_open, true) {
+            self.out.push_back(b'"');
+        }
+        if self.spaces > 0 {
+            self.out.extend(std::iter::repeat_n(b' ', std::mem::take(&mut self.spaces)));
+        }
+        if byte == b'"' {
+            self.out.push_back(byte);
+        }
+        self.out.push_back(byte);
+    }
+
+    /// An escape before an ordinary character is text, as in `C:\temp`.
+    fn add_lone_escape(&mut self) {
+        if let Some(escape) = self.dialect.signs.escape {
+            self.add_text(escape);
         }
     }
 
+    fn end_cell(&mut self, end: u8) {
+        let spaces = std::mem::take(&mut self.spaces);
+        if self.dialect.is_verbatim && self.place != Place::AfterQuote {
+            (0..spaces).for_each(|_| self.add_text(b' '));
+        }
+        if std::mem::take(&mut self.is_cell_open) {
+            self.out.push_back(b'"');
+        }
+        self.out.push_back(end);
+        self.row_cells += 1;
+        if end == b'\n' {
+            (self.row_line, self.row_bytes, self.row_cells) = (self.line, 0, 1);
+            (self.has_plain_ends, self.row_has_backslash_quote) = (!self.is_after_return, false);
+        }
+    }
+
+    fn end(&mut self) -> Result<(), String> {
+        if std::mem::take(&mut self.is_after_escape) {
+            self.add_lone_escape();
+        }
+        if self.place == Place::Quoted {
+            return Err(self.stray_quote());
+        } else if self.row_bytes > 0 {
+            self.end_cell(b'\n');
+        }
+        Ok(())
+    }
+
     fn stray_quote(&self) -> String {
-        let why = "has a cell that starts with a quote, but does not end with one";
-        format!("the row in line {} {why}: correct it, or add --no-quotes if quotes are plain text", self.row_line)
+        let why = match self.row_has_backslash_quote && self.dialect.signs.escape.is_none() {
+            true => r"has a backslash before a quote: add --escape '\' if that stands for a quote",
+            false => {
+                "has a cell that starts with a quote, but does not end with one: correct it, or add --no-quotes if \
+                 quotes are plain text"
+            }
+        };
+        format!("the row in line {} {why}", self.row_line)
     }
 }

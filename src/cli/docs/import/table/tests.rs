@@ -6,11 +6,16 @@ use fastrand::Rng;
 struct Command {
     #[command(flatten)]
     table: TableArgs,
+    #[arg(long)]
+    no_convert: bool,
+    /// The format of the file's ending.
+    #[arg(long)]
+    named: Option<Format>,
 }
 
 fn read(bytes: impl AsRef<[u8]>, flags: &str) -> Result<(Vec<Value>, String), String> {
-    let args = Command::parse_from(["import"].into_iter().chain(flags.split_whitespace())).table;
-    let (documents, report) = read_all(bytes.as_ref(), args.options(false, false))?;
+    let args = Command::parse_from(["import"].into_iter().chain(flags.split_whitespace()));
+    let (documents, report) = read_all(bytes.as_ref(), args.table.options(None, args.named, args.no_convert))?;
     Ok((documents.iter().map(|(_, document)| document.value()).collect(), report))
 }
 
@@ -117,6 +122,10 @@ fn a_column_gets_one_type_and_stays_text_in_doubt() {
         (&["0.10000000000000001"], "too many digits"),
         (&["1e-999"], "too many digits"),
         (&["12E3"], "may be a code"),
+        (&["12E-3"], "may be a code"),
+        (&["6.1.7601"], "may be a code"),
+        (&["03.14.2024"], "date-mdy"),
+        (&["1.1", "1.10", "2.0"], "another version"),
         (&["555 123 456"], "may be a code"),
         (&["1.234", "12"], "--decimal"),
         (&["192.168.100.200"], "--decimal"),
@@ -167,8 +176,19 @@ fn a_mistake_is_refused_with_its_line_and_its_fix() {
         (b"a\tb\n1\t\"Al\" Y\n", "", "--no-quotes"),
         (b"a,b\n1,2\n1,2\n1,2,3\n", "", "line 4 has more cells"),
         (b"a,b\n1,K\xf6ln\n", "", "line 2 is not UTF-8"),
-        (b"1,Ada\n2,Bo\n", "", "--columns"),
-        (b"a,a\nx,y\n", "", "two columns"),
+        (b"size,1,2\n5,x,y\n", "", "--no-header"),
+        (b"item,town\nsaw,Graz,x,y\nnail,Linz,z,w\n", "", "--header-line 1 or --header-line 2"),
+        (b"Stock\n\nitem,town,,\nsaw,Graz,x,y\nnail,Linz,z,w\n", "", "--header-line 3 or --header-line 4"),
+        (b"item name,\nsaw,\nglue,sold\nfile,new\n", "", "--header-line 1 or --header-line 3"),
+        (b"a,b;c\nx,y;z\n", "", "',' or ';'"),
+        (b"\xc8\xec\xff;\xc4\xee\xec\na;b\n", "--id x", "windows-1251"),
+        (b"Stock in March, by branch\nitem,qty,town\na,1,b\n", "", "--header-line 2 if line 1 is a title"),
+        (b"a,b\n1,\"say \\\"hi\\\", ok\"\n", "", "--escape"),
+        (b"a,b\n1,'x, y'\n", "", "--quote"),
+        (b"a;b\n1;2\n", "--delimiter ; --comment ;", "different characters"),
+        (b"n\n12345678901234567.89\n", "--types n=number", "the type rounded"),
+        (b"n\n1e-999\n", "--types n=number", "becomes 0"),
+        (b"_id,a\n=\"7\",x\n7,y\n", "", "both have the id"),
         (b"a,b\nx,y\n", "--types c=text", "no column 'c'"),
         (b"a,b\nx,y\n", "--types a=number", "'x' in line 2"),
         (b"a,b\n100000000000000000001,y\n", "--types a=number", "too large"),
@@ -180,5 +200,90 @@ fn a_mistake_is_refused_with_its_line_and_its_fix() {
     ] {
         let found = read(text, flags).expect_err(why);
         assert!(found.contains(why), "{found}");
+    }
+}
+
+#[track_caller]
+fn check(text: &str, flags: &str, rows: usize, first: Value, told: &str) {
+    let (documents, report) = read(text, flags).expect(text);
+    assert!(documents.len() == rows && documents[0] == first, "{documents:?}: {report}");
+    assert!(if told.is_empty() { report.lines().count() == 1 } else { report.contains(told) }, "{report}");
+}
+
+#[test]
+fn a_cell_with_two_meanings_stays_text_or_is_shown_before_and_after() {
+    check("v;n\n2.5;1.200\n3.1;950", "", 2, json!({"v": 2.5, "n": "1.200"}), "'n' stays text");
+    check("v,n\n2.5,1.234", "", 1, json!({"v": 2.5, "n": 1.234}), "'n': '1.234' in line 2 becomes 1.234");
+    check("s,p\n\"1,2\",\"1,250\"", "", 1, json!({"s": 1.2, "p": "1,250"}), "'1,2' in line 2 becomes 1.2");
+    check("ip;n\n192.168.100.200;1.234,50", "", 1, json!({"ip": "192.168.100.200", "n": 1234.5}), "IP address");
+    check("v\n1.9\n1.10", "", 2, json!({"v": 1.9}), "'1.10' in line 3 becomes 1.1");
+    check("n\n.5\n0.5", "", 2, json!({"n": 0.5}), "as a different cell in line 2");
+    check("n\n007\n7", "--types n=number", 2, json!({"n": 7}), "as a different cell in line 2");
+    check("room\n2E-3", "", 1, json!({"room": 0.002}), "becomes 0.002");
+    check("price\n19.90\n5.00\n19.90", "", 3, json!({"price": 19.9}), "");
+    check("n\n0.10000000000000001", "--types n=number", 1, json!({"n": 0.1}), "");
+    check("n\n0.5000000000000000001", "--types n=rounded", 1, json!({"n": 0.5}), "becomes 0.5");
+    check("d\n03.04.2024\n03.14.2024", "--types d=date-mdy", 2, json!({"d": "2024-03-04"}), "");
+    check("d\n03.04.2024", "", 1, json!({"d": "2024-04-03"}), "with the day first");
+    check("d\n03.04.2024\n31.12.9999", "", 2, json!({"d": "2024-04-03"}), "");
+    check("v\n2024.1.2", "", 1, json!({"v": "2024-01-02"}), "becomes 2024-01-02");
+    check("a,b\n'@home','=1", "", 1, json!({"a": "'@home'", "b": "=1"}), "becomes '=1'");
+    check("a,b,c\r\n'=1, x ,\"y\r\nz\"", "--no-convert", 1, json!({"a": "'=1", "b": " x ", "c": "y\r\nz"}), "");
+}
+
+#[test]
+fn a_regular_table_keeps_its_rows() {
+    check("item,\nsaw,\nnail,\nglue,sold out\nfile,\ntape,", "", 5, json!({"item": "saw"}), "has no name");
+    check("a,b,,\nc,d,x,y\ne,f,z,w", "", 2, json!({"a": "c", "b": "d", "column3": "x", "column4": "y"}), "column3");
+    check("item name,\nsaw,\nnail,5\nfile,6", "", 3, json!({"item name": "saw"}), "has no name");
+    check("ACME,,\nStaff list,,\na,b,c\nx,y,z", "", 1, json!({"a": "x", "b": "y", "c": "z"}), "2 rows");
+    check("Report,\nDate:,2024-01-01\n,\na,b\nx,y", "", 1, json!({"a": "x", "b": "y"}), "2 rows");
+    check("Staff list,\nname,town\nAl,Graz", "", 1, json!({"name": "Al", "town": "Graz"}), "from 'Staff list' on");
+    check("k\ta,b,c\nx\td,e,f", "--named tsv", 1, json!({"k": "x", "a,b,c": "d,e,f"}), r"'a\,b\,c'");
+    check("a, b\nc, d", "--named tsv", 1, json!({"a, b": "c, d"}), "a, b (text)");
+    check("a,b\nc,d", "--named tsv", 1, json!({"a": "c", "b": "d"}), "has no tabs");
+    check("W, A;P, n\nA, B;1,5", "", 1, json!({"W, A": "A, B", "P, n": 1.5}), "';' is taken");
+    let bars = "x\n|a|b|\n|c|d|\n|e|f|\n|g|h|\ny";
+    check(&format!("k,t\na,\"{bars}\""), "", 1, json!({"k": "a", "t": bars}), "");
+    check(&format!("My notes\nk,t\na,\"{bars}\""), "", 1, json!({"k": "a", "t": bars}), "My notes");
+}
+
+#[test]
+fn equal_and_absent_names_are_numbered() {
+    check("a,a,a_2,a\n1,2,3,4", "", 1, json!({"a": 1, "a_3": 2, "a_2": 3, "a_4": 4}), "'a_3' is numbered");
+    check(",column1\nx,y", "", 1, json!({"column1_2": "x", "column1": "y"}), "column1_2");
+    check("1,Ada\n2,Bo", "", 2, json!({"column1": 1, "column2": "Ada"}), "there is no header");
+    check("x\ny,z\nu,v", "--no-header --id column1", 3, json!({"_id": "x", "column1": "x"}), "");
+}
+
+#[test]
+fn options_take_ordinary_values() {
+    check("a,b\n-999,1", "--missing -999,NA", 1, json!({"b": 1}), "");
+    check("\"a,b\",-c\n1,2", "--types -c=text,a,b=text", 1, json!({"a,b": "1", "-c": "2"}), "a,b (text)");
+    check("1;-9,9", r"--columns a\,b,c --missing -9\,9", 1, json!({"a,b": 1}), "a,b (number)");
+    check("a,b\nC:\\temp,x\\", r"--escape \", 1, json!({"a": r"C:\temp", "b": r"x\"}), "");
+    assert!(Command::try_parse_from(["import", "--missing", "--no-convert"]).is_err());
+}
+
+#[test]
+fn any_text_passes_through_quotes_escapes_and_comments() {
+    for seed in 0..200 {
+        let mut random = Rng::with_seed(seed);
+        let quote = if random.bool() { '"' } else { '\'' };
+        let (mut text, mut documents) = (format!("# a {quote}remark, b\nk,t\n"), Vec::new());
+        for _ in 0..5 {
+            let inner =
+                String::from_iter((0..6).filter_map(|_| random.choice(['"', '\'', '\\', ',', '#', '\n', ' ', 'ä'])));
+            let cell = format!("<{inner}>").replace('\\', r"\\");
+            let cell = match random.u8(..3) {
+                0 => format!("{quote}{}{quote}", cell.replace(quote, &format!("{quote}{quote}"))),
+                1 => format!("{quote}{}{quote}", cell.replace(quote, &format!("\\{quote}"))),
+                _ => cell.replace(',', r"\,").replace('\n', "\\\n"),
+            };
+            text += &format!("\\#,{cell}\n#,{quote}\n");
+            documents.push(json!({"k": "#", "t": format!("<{inner}>")}));
+        }
+        let (found, report) = read(&text, &format!(r"--quote {quote} --escape \ --comment #")).expect(&text);
+        assert!(found == documents && report.contains("5 comments"), "seed {seed}: {text}{found:?}{report}");
     }
 }

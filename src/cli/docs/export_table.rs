@@ -1,0 +1,174 @@
+//! Writes documents as a table. A table has no types, so the import's own reader then shows what would come back changed.
+
+use super::differences::{for_each_difference, has_fields, shortened};
+use super::format::{COLUMNS_MAX, Format};
+use super::import::{read_plainly, steps};
+use super::transfer::{HeldLines, LineOutput};
+use crate::cli::CliError;
+use crate::cli::escape::for_spreadsheet;
+use crate::service::documents::Document;
+use crate::service::documents::query::text::members;
+use crate::service::documents::query::{ID, Path};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufRead, Read};
+
+/// The names that lead to a value.
+type Field = Vec<String>;
+
+/// Documents that wait, because the header needs the fields of all.
+pub(super) struct TableExport {
+    documents: HeldLines,
+    fields: BTreeSet<Field>,
+    format: Format,
+}
+
+impl TableExport {
+    pub(super) fn new(out: &LineOutput, format: Format) -> Result<Self, CliError> {
+        Ok(TableExport { documents: out.hold()?, fields: BTreeSet::new(), format })
+    }
+
+    pub(super) fn add(&mut self, document: &str) -> Result<(), CliError> {
+        for_each_cell(&mut Vec::new(), document.as_bytes(), &mut |field, _| {
+            if self.fields.len() <= COLUMNS_MAX && !self.fields.contains(field) {
+                self.fields.insert(field.into());
+            }
+        });
+        if self.fields.len() > COLUMNS_MAX {
+            let why = format!("the documents have more than {COLUMNS_MAX} different fields");
+            return Err(CliError::failed(format!("{why}: choose some with --fields, or export JSON")));
+        }
+        self.documents.add(document)
+    }
+
+    /// Writes the columns: the id, then those of `first`, then by name. Returns a note for each that an import changes.
+    pub(super) fn write(mut self, first: &[Path], out: &mut LineOutput) -> Result<Vec<String>, CliError> {
+        let delimiter = if self.format == Format::Tsv { "\t" } else { "," };
+        let mut columns = Vec::from_iter(&self.fields);
+        columns.sort_by_cached_key(|field| {
+            let is_in = |path: &Path| path.names().eq(field.iter().take(path.names().count()).map(String::as_str));
+            (field[0] != ID, first.iter().position(is_in).unwrap_or(usize::MAX), field.join("."))
+        });
+        let header = Vec::from_iter(columns.iter().map(|field| for_spreadsheet(&self.name(field)))).join(delimiter);
+        // Without the byte order mark, Excel misreads all text outside of ASCII.
+        out.line(&format!("\u{feff}{header}"))?;
+        let mut rows = out.hold()?;
+        rows.add(&Value::from(header).to_string())?;
+        let places: BTreeMap<&[String], usize> = columns.into_iter().map(Vec::as_slice).zip(0..).collect();
+        for document in self.documents.read()? {
+            let mut row = vec![String::new(); places.len()];
+            for_each_cell(&mut Vec::new(), document?.as_bytes(), &mut |field, value| row[places[field]] = cell(value));
+            let row = row.join(delimiter);
+            out.line(&row)?;
+            rows.add(&Value::from(row).to_string())?;
+        }
+        if self.fields.is_empty() {
+            return Ok(Vec::new());
+        }
+        Ok(self
+            .changes(&mut rows)
+            .unwrap_or_else(|why| vec![format!("an import without options refuses this table: {why}")]))
+    }
+
+    /// Returns the name of a column. It has backslashes only where an import needs them.
+    fn name(&self, field: &[String]) -> String {
+        match field {
+            [name]
+                if steps(name) == field
+                    && !(name.contains('.')
+                        && self.fields.contains(&Field::from_iter(name.split('.').map(String::from)))) =>
+            {
+                name.clone()
+            }
+            _ => escaped(field),
+        }
+    }
+
+    fn changes(&mut self, rows: &mut HeldLines) -> Result<Vec<String>, String> {
+        let message = |error: CliError| error.message;
+        let open = || rows.read().map(|rows| TableText { rows, row: io::Cursor::default() }).map_err(message);
+        let (mut imported, mut notes) = (read_plainly(open, self.format)?, BTreeMap::new());
+        for document in self.documents.read().map_err(message)? {
+            let (document, mut is_blank) = (document.map_err(message)?, true);
+            for_each_cell(&mut Vec::new(), document.as_bytes(), &mut |_, value| {
+                is_blank = is_blank && is_blank_cell(&cell(value))
+            });
+            // An import skips blank rows.
+            let copy = if is_blank { None } else { imported.next().transpose()? };
+            for_each_difference(
+                document.as_bytes(),
+                copy.as_ref().map_or(&[][..], Document::as_bytes),
+                &mut |path, old, new| {
+                    notes
+                        .entry(Field::from_iter(path.names().map(String::from)))
+                        .or_insert_with_key(|field| self.note(field, old, new));
+                },
+            );
+        }
+        Ok(notes.into_values().collect())
+    }
+
+    fn note(&self, field: &[String], old: &[u8], new: Option<&[u8]>) -> String {
+        let (name, before) = (self.name(field), shortened(old, 60));
+        let change = match new {
+            Some(new) => format!("{before} becomes {}", shortened(new, 60)),
+            None if is_blank_cell(&cell(old)) => format!("{before} gives no field"),
+            None => format!("{before} moves to another field"),
+        };
+        let advice = match (old, new) {
+            ([b'"', ..], Some([first, ..])) if *first != b'"' => "give it the type text with --types, or export JSON",
+            ([b'[', ..], Some([b'"', ..])) => "give it the type json with --types, or export JSON",
+            _ => "JSON keeps it",
+        };
+        format!("an import changes column '{name}': {change}; {advice}")
+    }
+}
+
+/// The text of a table whose rows are held as JSON strings, because they may have line breaks.
+struct TableText<I> {
+    rows: I,
+    row: io::Cursor<String>,
+}
+
+impl<I: Iterator<Item = Result<String, CliError>>> Read for TableText<I> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.row.fill_buf()?.is_empty()
+            && let Some(row) = self.rows.next()
+        {
+            let row: String = serde_json::from_str(&row.map_err(|error| io::Error::other(error.message))?)?;
+            self.row = io::Cursor::new(row + "\n");
+        }
+        self.row.read(buffer)
+    }
+}
+
+fn escaped(field: &[String]) -> String {
+    Path::of_names(field).to_string()
+}
+
+/// Calls `visit` with the names and the JSON text of each value of `object` that has no fields of its own.
+fn for_each_cell(names: &mut Field, object: &[u8], visit: &mut impl FnMut(&[String], &[u8])) {
+    for (name, value) in members(object) {
+        names.push(name.into_owned());
+        if has_fields(value) {
+            for_each_cell(names, value, visit)
+        } else {
+            visit(names, value)
+        }
+        names.pop();
+    }
+}
+
+fn is_blank_cell(cell: &str) -> bool {
+    cell.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(cell).trim().is_empty()
+}
+
+fn cell(value: &[u8]) -> String {
+    match value {
+        b"null" | b"{}" => String::new(),
+        [b'"', ..] => for_spreadsheet(&serde_json::from_slice::<String>(value).unwrap_or_default()),
+        [b'[' | b'{', ..] => for_spreadsheet(&String::from_utf8_lossy(value)),
+        // A negative number is no formula.
+        _ => String::from_utf8_lossy(value).into_owned(),
+    }
+}
