@@ -21,11 +21,18 @@ selected=() background=""
 stop_jobs() { kill $(jobs -p) 2>/dev/null || true; }
 trap 'stop_jobs; report || true; rm -rf "$SCRATCH"' EXIT
 
+# summary_line NAME BEGAN RESULT
+summary_line() { printf '%-14s %5d s  %s\n' "$1" $((SECONDS - $2)) "$3"; }
+
 # Prints the output of the steps in the background, and the summary; also if the run is interrupted.
 report() {
     [ ! -e "$SCRATCH/beside" ] || cat "$SCRATCH/beside"
-    printf '\n=== finished steps after %d s ===\n' "$SECONDS"
+    printf '\n=== steps after %d s ===\n' "$SECONDS"
     cat "$SUMMARY"
+    local file
+    for file in "$SCRATCH"/running.*; do
+        [ ! -e "$file" ] || summary_line "${file##*.}" "$(<"$file")" INTERRUPTED
+    done
 }
 
 # Runs only these steps. Without names, all steps run.
@@ -43,6 +50,7 @@ step() {
     local name=$1 minutes=$2 began=$SECONDS status=0 result
     [[ ${#selected[@]} -eq 0 || " ${selected[*]} " == *" $name "* ]] || return 0
     printf '\n=== %s ===\n' "$name"
+    echo "$began" >"$SCRATCH/running.$name"
     # Without job control, a background job would ignore SIGINT, which tests send to their nodes.
     set -m
     timeout --kill-after 30 "${minutes}m" bash .ci/checks.sh "$name" &
@@ -54,7 +62,8 @@ step() {
         124) result="FAILED: no end after $minutes minutes" ;;
         *) result=FAILED ;;
     esac
-    printf '%-14s %5d s  %s\n' "$name" $((SECONDS - began)) "$result" >>"$SUMMARY"
+    summary_line "$name" "$began" "$result" >>"$SUMMARY"
+    rm "$SCRATCH/running.$name"
 }
 
 # Runs a function with steps beside the next steps.
