@@ -106,17 +106,22 @@ impl InputFile {
         self.steady.as_ref().map_or(Ok(()), SteadyFile::check_whole)
     }
 
-    fn check(&self) -> io::Result<()> {
-        // Not `ErrorKind::Interrupted`: readers would try again.
-        let is_stopped = self.stops.as_ref().is_some_and(|stops| !stops.is_empty());
-        if is_stopped { Err(io::Error::other("interrupted")) } else { Ok(()) }
+    /// Runs `read`, which stops at [`InputFile::length`], and has no effect if the input fails. If the file may have both
+    /// changed and grown, the input fails, and `read` runs again with the longer version.
+    #[cfg(feature = "ring")]
+    pub(super) fn read_one_version<T>(&mut self, mut read: impl FnMut(&mut Self) -> T) -> io::Result<T> {
+        self.steady.iter_mut().for_each(SteadyFile::refuse_late);
+        let first = read(self);
+        let Some(steady) = self.steady.as_mut().filter(|steady| steady.has_refused_late()) else { return Ok(first) };
+        self.length = Some(steady.catch_up(|| check(self.stops.as_ref()))?);
+        Ok(read(self))
     }
 
     fn read_file(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let is_ready =
             |file: &File| rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(file, PollFlags::IN)], Some(&LOOK)));
         while self.length.is_none() && is_ready(&self.file)? == 0 {
-            self.check()?;
+            check(self.stops.as_ref())?;
         }
         let length = match &mut self.steady {
             Some(steady) => steady.read(buffer)?,
@@ -126,8 +131,13 @@ impl InputFile {
             // Ctrl-C also ends the writer of a pipe. The handler needs a moment, and the end must not count as complete.
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
-        self.check().map(|()| length)
+        check(self.stops.as_ref()).map(|()| length)
     }
+}
+
+fn check(stops: Option<&flume::Receiver<()>>) -> io::Result<()> {
+    // Not `ErrorKind::Interrupted`: readers would try again.
+    if stops.is_some_and(|stops| !stops.is_empty()) { Err(io::Error::other("interrupted")) } else { Ok(()) }
 }
 
 impl Read for InputFile {
@@ -146,6 +156,24 @@ mod tests {
     use super::*;
     use std::io::Write;
     use std::time::SystemTime;
+
+    #[cfg(feature = "ring")]
+    #[test]
+    fn a_file_that_changes_and_grows_before_its_first_read_is_not_cut_to_its_old_length() {
+        const MIB: usize = 1 << 20;
+        for (old, new) in [(3, 9), (MIB, MIB + 1), (5, 2 * MIB), (2 * MIB + 1, 3 * MIB + 7)] {
+            let (mut file, content) = (scratch_file::temporary().unwrap(), vec![7; new]);
+            let about = file.set_len(old as u64).and_then(|()| file.metadata()).unwrap();
+            file.write_all(&content).unwrap();
+            let steady = Some(SteadyFile::new(file.try_clone().unwrap(), &about).unwrap());
+            let mut input = InputFile { file, length: Some(about.len()), steady, stops: None, peeked: Vec::new() };
+            let read = input.read_one_version(|input| {
+                let mut bytes = vec![0; input.length().unwrap() as usize];
+                input.read_exact(&mut bytes).map(|()| bytes)
+            });
+            assert!(read.unwrap().unwrap() == content, "from {old} to {new} bytes");
+        }
+    }
 
     #[test]
     fn a_file_may_grow_but_not_change_while_it_is_read() {

@@ -5,11 +5,12 @@
 //! mix.
 //!
 //! A file that changes ahead of the reader and also grows would look like a log. So the first and the last block are
-//! hashed at once, and a thread hashes the others ahead of the reader.
+//! hashed at once, and a thread hashes the others ahead of the reader. A block whose first read follows the growth is *late*:
+//! it may belong to the longer version. That harms only a reader that stops at the first length, so such a reader starts again.
 
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -24,6 +25,8 @@ pub(super) struct SteadyFile {
     block: Vec<u8>,
     /// The number of the checked block that `block` holds.
     loaded: Option<u64>,
+    refuses_late: bool,
+    has_refused_late: bool,
 }
 
 impl SteadyFile {
@@ -42,7 +45,7 @@ impl SteadyFile {
             let hash = move |number| version.upgrade()?.read(number, &mut block).ok();
             std::thread::Builder::new().spawn(move || (1..last.min(AHEAD_MAX)).try_for_each(hash))?;
         }
-        Ok(SteadyFile { version, position: 0, block, loaded: None })
+        Ok(SteadyFile { version, position: 0, block, loaded: None, refuses_late: false, has_refused_late: false })
     }
 
     pub(super) fn rewind(&mut self) {
@@ -59,12 +62,63 @@ impl SteadyFile {
     }
 }
 
+#[cfg(feature = "ring")]
+impl SteadyFile {
+    /// Lets reads fail once a block is late.
+    pub(super) fn refuse_late(&mut self) {
+        self.refuses_late = true;
+    }
+
+    pub(super) fn has_refused_late(&self) -> bool {
+        self.has_refused_late
+    }
+
+    /// Hashes the file up to its present end, and returns that length. No block of this version can be late.
+    /// An error of `go_on` ends the work.
+    pub(super) fn catch_up(&mut self, go_on: impl Fn() -> io::Result<()>) -> io::Result<u64> {
+        let (old, mut block) = (&self.version, Vec::new());
+        (0..old.blocks()).try_for_each(|number| go_on().and_then(|()| old.read(number, &mut block)))?;
+        let (mut hashes, mut file) = (old.seen().hashes.clone(), old.file.try_clone()?);
+        file.seek(SeekFrom::Start(old.stamp.length))?;
+        // A writer may be faster than the hash.
+        for number in old.blocks() - 1..old.stamp_now()?.length / BLOCK_BYTES + AHEAD_MAX {
+            go_on()?;
+            (&file).take(BLOCK_BYTES - block.len() as u64).read_to_end(&mut block)?;
+            hashes.insert(number, blake3::hash(&block));
+            if (block.len() as u64) < BLOCK_BYTES {
+                let stamp = Stamp { length: number * BLOCK_BYTES + block.len() as u64, ..old.stamp };
+                self.version = Arc::new(Version { file, stamp, seen: Mutex::new(Seen { hashes, has_late: false }) });
+                self.has_refused_late = false;
+                self.rewind();
+                return Ok(stamp.length);
+            }
+            block.clear();
+        }
+        Err(changed())
+    }
+}
+
+impl Drop for SteadyFile {
+    fn drop(&mut self) {
+        // The next command of a script shares standard input, and must not get these bytes again.
+        let _ = (&self.version.file).seek(SeekFrom::Start(self.position));
+    }
+}
+
+fn changed() -> io::Error {
+    io::Error::other("the file has changed while it was read: wait for its writer, or use a copy")
+}
+
 impl Read for SteadyFile {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = if self.position < self.version.stamp.length {
             let number = self.position / BLOCK_BYTES;
             if self.loaded.take() != Some(number) {
                 self.version.read(number, &mut self.block)?;
+                self.has_refused_late = self.refuses_late && self.version.seen().has_late;
+                if self.has_refused_late {
+                    return Err(changed());
+                }
                 if number + 1 == self.version.blocks() {
                     self.check_whole()?;
                 }
@@ -103,8 +157,15 @@ impl Stamp {
 struct Version {
     file: File,
     stamp: Stamp,
-    /// The hash of each block's first read. Locked, because the reader may overtake the thread.
-    seen: Mutex<BTreeMap<u64, blake3::Hash>>,
+    /// Locked, because the reader may overtake the thread.
+    seen: Mutex<Seen>,
+}
+
+/// The first read of each block.
+#[derive(Default)]
+struct Seen {
+    hashes: BTreeMap<u64, blake3::Hash>,
+    has_late: bool,
 }
 
 impl Version {
@@ -116,7 +177,7 @@ impl Version {
         self.file.metadata().map(|about| Stamp::of(&about))
     }
 
-    fn seen(&self) -> MutexGuard<'_, BTreeMap<u64, blake3::Hash>> {
+    fn seen(&self) -> MutexGuard<'_, Seen> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -138,15 +199,17 @@ impl Version {
         }
         let (hash, mut now) = (blake3::hash(block), self.stamp_now()?);
         let is_overwritten = |now: Stamp| now.length == self.stamp.length && now.modified != self.stamp.modified;
-        let is_first = !self.seen().contains_key(&number);
+        let is_first = !self.seen().hashes.contains_key(&number);
         if is_first && is_overwritten(now) {
             // An append sets the time just before the length.
             std::thread::sleep(std::time::Duration::from_millis(50));
             now = self.stamp_now()?;
         }
         let is_doubtful = now.length < self.stamp.length || is_first && is_overwritten(now);
-        if is_doubtful || *self.seen().entry(number).or_insert(hash) != hash {
-            return Err(io::Error::other("the file has changed while it was read: wait for its writer, or use a copy"));
+        let mut seen = self.seen();
+        seen.has_late |= now.length > self.stamp.length && !seen.hashes.contains_key(&number);
+        if is_doubtful || *seen.hashes.entry(number).or_insert(hash) != hash {
+            return Err(changed());
         }
         Ok(())
     }
@@ -165,7 +228,7 @@ mod tests {
         file.set_len(LENGTH).and_then(|()| file.set_modified(SystemTime::UNIX_EPOCH)).unwrap();
         let mut reader = SteadyFile::new(file.try_clone().unwrap(), &file.metadata().unwrap()).unwrap();
         reader.read_exact(&mut [0]).unwrap();
-        while reader.version.seen().len() < 4 {
+        while reader.version.seen().hashes.len() < 4 {
             std::thread::yield_now();
         }
         (file, reader)
@@ -195,6 +258,13 @@ mod tests {
             file.set_len(length).and_then(|()| file.set_modified(SystemTime::now())).unwrap();
             assert_eq!(reads_rest(&mut reader), is_read, "{length}");
         }
+    }
+
+    #[test]
+    fn a_shared_descriptor_goes_on_behind_the_bytes_that_were_read() {
+        let (mut file, reader) = begun();
+        drop(reader);
+        assert_eq!(file.stream_position().unwrap(), 1);
     }
 
     #[test]

@@ -158,7 +158,8 @@ fn store(
     let pushed = match input.length() {
         Some(_) => repeat(args.at.timeout, stops, || {
             input.rewind().map_err(|error| not_read(name, &error))?;
-            send(target, &mut input, name, (args.size, options.once()))
+            let sent = input.read_one_version(|input| send(target, input, name, (args.size, options.once())));
+            sent.map_err(|error| not_read(name, &error))?
         }),
         None => send(target, &mut input, name, (args.size, options)),
     };

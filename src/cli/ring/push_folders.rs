@@ -152,9 +152,11 @@ fn store(
     }
     let mut first_failure = None;
     loop {
-        let input = open()?;
-        let options = input.length().into_iter().fold(PushOptions::default().once(), PushOptions::size);
-        let error = match client.push_from(name.as_str(), Counted { input, bytes: 0, share }, options) {
+        let sent = open()?.read_one_version(|input| {
+            let options = input.length().into_iter().fold(PushOptions::default().once(), PushOptions::size);
+            client.push_from(name.as_str(), Counted { input, bytes: 0, share }, options)
+        });
+        let error = match sent.map_err(|error| local(&file.path, error))? {
             Ok(receipt) => return Ok(Done::Changed(stored_json(name, &receipt))),
             Err(error) => error,
         };
