@@ -254,6 +254,8 @@ pub enum Tidy {
 pub struct TakeDamage {
     /// Whether the node has all copies that the catalog gives it. Then it needs nothing from an unreadable pack.
     pub is_complete: bool,
+    /// Begins a search for large chunks whose files are gone.
+    pub checks_files: bool,
 }
 
 /// The faults of a disk.
@@ -266,6 +268,8 @@ pub struct Damage {
     pub lost_packs: u64,
     /// Set until all copies are repaired.
     pub warning: Option<String>,
+    /// A search for lost files has not ended.
+    pub is_checking: bool,
 }
 
 /// Damages one byte of the n-th chunk, for tests. Returns whether there is such a chunk.

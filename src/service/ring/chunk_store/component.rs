@@ -8,6 +8,7 @@ use super::call::{
 use super::call::{Damage, StoreCallError, StoreError, TakeDamage};
 use super::compaction::Compaction;
 use super::disk::{Effects, Waiter};
+use super::file_check::FileCheck;
 use super::names::Names;
 use super::packs::PACKS;
 use super::reads::{Reads, read_record};
@@ -69,6 +70,7 @@ pub struct ChunkStore {
     names: Names,
     compaction: Compaction,
     ballast: Ballast,
+    file_check: FileCheck,
     /// Rounds of chores since the last roll call.
     rounds: usize,
     effects: Effects,
@@ -100,6 +102,7 @@ impl ChunkStore {
             // A full disk must not keep the node from deleting. The next roll call tries again.
             Waiter::PackList if result.is_err() => shelf.packs_mut().list_failed(),
             Waiter::Nobody | Waiter::PackList => {}
+            Waiter::FileCheck => self.file_check.disk_done(result, shelf, effects),
             Waiter::RollCall => {
                 if let Ok(DiskDone::List(files)) = result {
                     shelf.packs_mut().roll_call(&files);
@@ -326,12 +329,20 @@ impl Answers<ReadLabels> for ChunkStore {
 }
 
 impl Answers<TakeDamage> for ChunkStore {
-    fn answer(&mut self, TakeDamage { is_complete }: TakeDamage, reply: Reply<TakeDamage>, cx: Cx<'_, '_>) {
+    fn answer(
+        &mut self,
+        TakeDamage { is_complete, checks_files }: TakeDamage,
+        reply: Reply<TakeDamage>,
+        cx: Cx<'_, '_>,
+    ) {
         let (damage, harmed) = self.shelf.take_damage(is_complete);
         if !harmed.is_empty() {
             self.shelf.save_list(&mut self.effects);
         }
-        reply.send(Ok((damage, harmed)), cx);
+        if checks_files {
+            self.file_check.begin(&self.shelf, &mut self.effects);
+        }
+        reply.send(Ok((Damage { is_checking: self.file_check.is_running(), ..damage }, harmed)), cx);
     }
 }
 

@@ -38,6 +38,7 @@ pub(super) enum Waiter {
     PackList,
     /// A look into the folder of the packs.
     RollCall,
+    FileCheck,
     Names,
     Ballast,
 }

@@ -121,6 +121,11 @@ impl Index {
         self.chunks.iter().map(|(id, chunk)| (*id, chunk.place)).filter(move |(_, place)| place.pack == pack)
     }
 
+    /// Iterates over the large chunks. This reads the whole index.
+    pub(super) fn with_files(&self) -> impl Iterator<Item = PartId> {
+        self.chunks.iter().filter(|(_, chunk)| chunk.has_file).map(|(id, _)| *id)
+    }
+
     pub(super) fn remove_chunk(&mut self, id: PartId) -> Option<Place> {
         self.unreadable.remove(&id);
         self.unrecorded.remove(&id);

@@ -36,7 +36,7 @@
 //! | `writes` `reads` | chunks that arrive; reading and verifying |
 //! | `shelf` `index` `packs` `record` | recorded chunks: the steps of a change, the index in memory, the files, the format |
 //! | `start` `adoption` `compaction` `names` `ballast` | the start; folders of the first ring; freeing space; visible names; the full disk |
-//! | `pack_list` `pack_reader` `findings` | noticing a lost pack; reading past bad sectors; reporting both |
+//! | `pack_list` `file_check` `pack_reader` `findings` | noticing a lost pack or file; reading past bad sectors; reporting them |
 
 mod component;
 
@@ -57,6 +57,7 @@ mod compaction;
 mod names;
 mod start;
 
+mod file_check;
 mod findings;
 mod pack_list;
 mod pack_reader;

@@ -219,9 +219,7 @@ impl Machines {
 
     fn serve(&mut self, source: Source, request: Request, bytes: Bytes, env: Own<'_, '_, '_>) {
         let is_done = match request {
-            _ if request.is_completeness() => {
-                self.reconciler.is_complete(&self.fetches) && self.disk_watch.damage().warning.is_none()
-            }
+            _ if request.is_completeness() => self.reconciler.is_complete(&self.fetches) && self.disk_watch.is_sound(),
             Request::Fetch(fetch) => return self.fetches.add(fetch, Reason::Move(source), env),
             Request::Store(request) if self.served < SERVED_MAX => {
                 let (mut touched, mut timeout) = (None, time_for(1 << 40));
@@ -250,6 +248,9 @@ impl Machines {
             Request::Store(_) => false,
             Request::IsSettled => !self.reconciler.has_open_pushes(),
             Request::Check(push) => {
+                if push.is_none() {
+                    self.disk_watch.check_files();
+                }
                 self.reconciler.check(push, env.now());
                 true
             }

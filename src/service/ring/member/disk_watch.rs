@@ -12,6 +12,7 @@ use crate::time::Time;
 pub(super) struct DiskWatch {
     damage: Damage,
     is_asking: bool,
+    wants_check: bool,
 }
 
 impl DiskWatch {
@@ -19,9 +20,21 @@ impl DiskWatch {
         &self.damage
     }
 
+    /// Lets the store search for lost files.
+    pub(super) fn check_files(&mut self) {
+        self.wants_check = true;
+    }
+
+    /// Returns whether no fault is known, and no search is open.
+    pub(super) fn is_sound(&self) -> bool {
+        self.damage.warning.is_none() && !self.damage.is_checking && !self.wants_check
+    }
+
     pub(super) fn ask(&mut self, is_complete: bool, env: &mut Env<'_, '_, impl Host>) {
         if !std::mem::replace(&mut self.is_asking, true) {
-            env.cx.call(TakeDamage { is_complete }, env.cx.now() + time_for(0), |found| Signal::Damage(found.ok()));
+            let take = TakeDamage { is_complete, checks_files: std::mem::take(&mut self.wants_check) };
+            self.damage.is_checking |= take.checks_files;
+            env.cx.call(take, env.cx.now() + time_for(0), |found| Signal::Damage(found.ok()));
         }
     }
 

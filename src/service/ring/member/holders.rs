@@ -54,7 +54,8 @@ pub(super) fn choose(
     }
     let mut why = last_error.unwrap_or_else(|| unavailable("only one node of the ring answers: nothing was stored"));
     why.text += &format!(
-        ". The file could get at most 1 of {} copies. Free space, start or add a node, or set ring.allow_one_copy",
+        ". The file could get at most 1 of {} copies. Free space, start or add a node, remove lost nodes, \
+         or set ring.allow_one_copy",
         env.it.config.copies
     );
     Err(why)

@@ -156,6 +156,18 @@ fn an_unreadable_large_part_is_named_and_replaced() {
 }
 
 #[test]
+fn a_heal_brings_back_the_lost_files_of_large_parts() {
+    for seed in 0..2 {
+        let mut ring = RingWorld::built(seed, 3, &Ring::default());
+        ring.store(0, "photo", &vec![7; 300_000]);
+        ring.wait(2);
+        ring.remove("chunks/");
+        assert_eq!(ring.text(1, "NODE HEAL\n"), "OK network healed\n");
+        assert_eq!(ring.text(1, "FILE SCRUB\n"), "OK read=600000 bad=0\n");
+    }
+}
+
+#[test]
 fn the_last_copy_outlasts_an_error_that_passes() {
     for (seed, is_running) in [(1, false), (2, true)] {
         let mut ring = RingWorld::filled(seed, 1);

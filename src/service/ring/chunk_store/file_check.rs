@@ -1,0 +1,49 @@
+//! Looks whether the file of each large chunk still exists. The record in a pack outlives the loss of that file.
+
+use super::disk::{Effects, FOLDERS, Waiter, chunk_id, folder};
+use super::shelf::Shelf;
+use crate::component::{DiskDone, DiskOp};
+use crate::service::ring::part_log::PartId;
+use std::collections::BTreeSet;
+use std::io;
+
+/// See the module. Lists one folder at a time, because other operations of the disk wait for each list.
+#[derive(Default)]
+pub(super) struct FileCheck {
+    /// The number of the folder that is being listed.
+    listing: Option<u64>,
+    /// The chunks that had a file at the beginning, and were not listed yet.
+    unseen: BTreeSet<PartId>,
+}
+
+impl FileCheck {
+    pub(super) fn is_running(&self) -> bool {
+        self.listing.is_some()
+    }
+
+    pub(super) fn begin(&mut self, shelf: &Shelf, effects: &mut Effects) {
+        if !self.is_running() {
+            self.unseen = shelf.index().with_files().collect();
+            self.list(0, effects);
+        }
+    }
+
+    fn list(&mut self, number: u64, effects: &mut Effects) {
+        self.listing = (number < FOLDERS && !self.unseen.is_empty()).then_some(number);
+        if self.is_running() {
+            effects.disk(DiskOp::List { name: folder(number) }, Waiter::FileCheck);
+        }
+    }
+
+    pub(super) fn disk_done(&mut self, result: io::Result<DiskDone>, shelf: &mut Shelf, effects: &mut Effects) {
+        let Some(number) = self.listing else { return };
+        if let Ok(DiskDone::List(files)) = result {
+            files.iter().filter_map(|(name, _)| chunk_id(name)).for_each(|id| _ = self.unseen.remove(&id));
+        }
+        self.list(number + 1, effects);
+        if !self.is_running() {
+            // The repair reads such a chunk first, so a failed list costs no copy.
+            std::mem::take(&mut self.unseen).into_iter().for_each(|id| shelf.set_unreadable(id));
+        }
+    }
+}
