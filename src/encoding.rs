@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `walk` `hash` | the pieces of a serde value; when two values are equal |
 //! | `compact` `described` `cbor` | the two encodings; the items of the second |
-//! | `trial` | the sender decodes each value, and compares |
+//! | `trial` `unsteady` | the sender decodes each value, and compares; parts that cannot be compared |
 //! | `marks` `whole` | stored values between older and newer types: the writer's part, and the reader's |
 //! | `json` | typed documents |
 
@@ -15,6 +15,7 @@ mod hash;
 mod json;
 mod marks;
 mod trial;
+mod unsteady;
 mod walk;
 mod whole;
 

@@ -39,7 +39,7 @@ impl ValueHash {
     }
 
     pub(super) fn by<T: Serialize + ?Sized>(compare: Compare, value: &T) -> Result<Self, String> {
-        Ok(walk(value, Hasher(ValueHash { compare, ..ValueHash::default() }))?.0)
+        Ok(walk(value, Hasher::by(compare))?.0)
     }
 
     pub(crate) fn get(self) -> u64 {
@@ -62,6 +62,15 @@ impl ValueHash {
 pub(super) struct Hasher(ValueHash);
 
 impl Hasher {
+    pub(super) fn by(compare: Compare) -> Self {
+        Hasher(ValueHash { compare, ..ValueHash::default() })
+    }
+
+    /// Returns the hash of the present entry of a map or a struct, until [`Walker::after`] adds it up.
+    pub(super) fn entry(&self) -> u64 {
+        self.0.hash
+    }
+
     pub(super) fn finish(self) -> ValueHash {
         self.0
     }
@@ -183,14 +192,19 @@ pub(super) type Orders = BTreeSet<(u64, u64)>;
 
 /// Returns the hash by [`Compare::TypesInAnyOrder`], and the orders that it ignores.
 pub(super) fn with_orders<T: Serialize>(value: &T) -> Option<(u64, Orders)> {
-    let hasher = Hasher(ValueHash { compare: Compare::TypesInAnyOrder, ..ValueHash::default() });
-    let OrderHasher { hasher, orders } = walk(value, OrderHasher { hasher, orders: Orders::new() }).ok()?;
+    let hasher = Hasher::by(Compare::TypesInAnyOrder);
+    let OrderHasher { hasher, orders, .. } = walk(value, OrderHasher { hasher, ..OrderHasher::default() }).ok()?;
     Some((hasher.0.hash, orders))
 }
 
+#[derive(Default)]
 struct OrderHasher {
     hasher: Hasher,
     orders: Orders,
+    last_variant: Name,
+    /// The number of open groups within a stand-in that `Serialize` has built. Its lists may come from a hash map with
+    /// a fixed hasher, whose order depends on its history and is the same in each trial.
+    stand_in_depth: usize,
 }
 
 impl Walker for OrderHasher {
@@ -198,14 +212,26 @@ impl Walker for OrderHasher {
     type Open = (Option<Sum>, Option<u64>);
 
     fn leaf(&mut self, leaf: Leaf<'_>) {
-        if let Leaf::ByteList(bytes) = leaf {
+        if let (Leaf::ByteList(bytes), 0) = (leaf, self.stand_in_depth) {
             self.orders.insert((sum_of(bytes), of_bytes(bytes)));
         }
         self.hasher.leaf(leaf);
     }
 
     fn open(&mut self, group: Group, owner: Name) -> Self::Open {
-        (self.hasher.open(group, owner), matches!(group, Group::List(_, Order::Fixed)).then_some(0))
+        if let Group::Variant(variant) = group {
+            self.last_variant = variant.name;
+        }
+        let is_stand_in = match group {
+            // As with `#[serde(into)]`.
+            Group::Struct(name, _) | Group::Newtype(name) => name != self.last_variant && !owner.contains(name),
+            // A value that can be decoded owns its elements.
+            Group::List(..) => owner.trim_start_matches('&').contains('&'),
+            _ => false,
+        };
+        self.stand_in_depth += usize::from(is_stand_in || self.stand_in_depth > 0);
+        let has_order = matches!(group, Group::List(_, Order::Fixed)) && self.stand_in_depth == 0;
+        (self.hasher.open(group, owner), has_order.then_some(0))
     }
 
     fn before(&mut self, (sum, _): &mut Self::Open, part: Part) {
@@ -218,6 +244,7 @@ impl Walker for OrderHasher {
     }
 
     fn close(&mut self, (sum, sequence): Self::Open) {
+        self.stand_in_depth = self.stand_in_depth.saturating_sub(1);
         self.orders.extend(sum.as_ref().map(|sum| sum.parts).zip(sequence));
         self.hasher.close(sum);
     }

@@ -6,6 +6,7 @@ use super::cbor::{Item, LIST, MAP};
 use super::compact::from_compact;
 use super::described::{from_described, to_described};
 use super::hash::{Compare, ValueHash, with_orders};
+use super::unsteady::is_equal_where_steady;
 use serde::{Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
@@ -78,7 +79,9 @@ where
 
 #[inline]
 fn is_equal<T: Serialize>(value: &T, sent: ValueHash, copy: &T, again: &dyn Fn() -> Option<T>) -> bool {
-    ValueHash::of(copy).is_ok_and(|arrived| arrived.get() == sent.get()) || is_only_shuffled(value, copy, again)
+    ValueHash::of(copy).is_ok_and(|arrived| arrived.get() == sent.get())
+        || is_only_shuffled(value, copy, again)
+        || ValueHash::of(value).is_ok_and(|second| second.get() != sent.get()) && is_equal_where_steady(value, copy)
 }
 
 /// A type may turn its hash map into a `Vec`. Equal bytes then give that list different orders, so they mean nothing.

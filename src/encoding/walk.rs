@@ -153,7 +153,9 @@ impl Order {
         if owner.starts_with("alloc::vec::Vec<") || owner.starts_with("alloc::collections::vec_deque::") {
             return Order::Fixed;
         }
-        let path = collection.split(['<', '[']).next().unwrap_or_default();
+        // An adapter such as `map` has the order of its source. `chain` has two sources.
+        let is_adapter = |path: &str| path.starts_with("core::iter::adapters::") && !path.ends_with("Chain");
+        let path = collection.split(['<', '[']).find(|path| !is_adapter(path)).unwrap_or_default();
         let is_hashed = path.contains("::hash::") || path.contains("hashbrown::");
         if is_hashed || path.ends_with("Set") || path.ends_with("BinaryHeap") {
             Order::Arbitrary

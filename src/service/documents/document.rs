@@ -93,7 +93,7 @@ impl Document {
     ///
     /// # Errors
     /// As [`Document::new`], and if JSON cannot hold the value: an infinite number, NaN, `Some(None)`, `Some(())`, or
-    /// two fields with one name.
+    /// two different values under one name.
     pub fn from_fields<T: Serialize + ?Sized>(value: &T) -> Result<Self, StoreError> {
         let unwritable = |error| StoreError::Document(format!("it cannot be written as JSON: {error}"));
         let document = Document::new(&serde_json::to_value(value).map_err(unwritable)?)?;

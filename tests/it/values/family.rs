@@ -41,7 +41,7 @@ values! {
     pub enum Refund { Whole { order: u8 }, Part { order: u8, cents: u8 }, Small(u8), Large(u64) }
     #[serde(tag = "type")]
     pub enum Tagged { Point { x: u8, y: Option<u8> } }
-    pub struct Flat { id: u8, #[serde(flatten)] more: BTreeMap<String, u8> }
+    pub struct Flat { pub id: u8, #[serde(flatten)] pub more: BTreeMap<String, u8> }
     #[serde(from = "Wire", into = "Wire")]
     pub struct Listed(HashSet<u8>);
     struct Wire { items: Vec<u8> }

@@ -1,6 +1,7 @@
 //! A user's value arrives equal on each way, or the call fails. Values that an encoding can carry are not refused.
 
 mod family;
+mod own_code;
 mod versions;
 mod ways;
 

@@ -225,6 +225,7 @@ fn typed_documents() {
         // Only the `Deserialize` of these types changes them, and a write does not know it.
         if sample.has(|it| {
             matches!(it, Sample::Refund(_) | Sample::Sparse { .. } | Sample::Unread { .. } | Sample::Sorted(_))
+                || matches!(it, Sample::Flat(flat) if flat.more.get("id") == Some(&flat.id))
         }) {
             let stored = world.block_on(documents.get_async::<serde_json::Value>("rows", &row._id)).unwrap();
             assert_eq!(stored, written.ok().and(json));
