@@ -479,7 +479,7 @@ impl<A: Actor> ActorHost<A> {
 
     fn collect_turns(&mut self, now: Time) {
         for turn in self.pool.collect().into_iter().chain(self.suspended.collect()) {
-            self.owner.collect(turn, now).into_iter().for_each(|turn| self.suspended.add(turn));
+            self.owner.collect(turn, self.level, now).into_iter().for_each(|turn| self.suspended.add(turn));
         }
         self.suspended.start();
     }
@@ -487,7 +487,7 @@ impl<A: Actor> ActorHost<A> {
     fn report_timers(&mut self, cx: Cx<'_, '_, A>) {
         for failure in self.owner.take_failed_timers() {
             let TimerFailed { actor, key, name, why, retry_after } = &failure;
-            let then = retry_after.map_or("is lost with the state".into(), |pause| format!("runs again in {pause:?}"));
+            let then = retry_after.map_or("is used up".into(), |pause| format!("runs again in {pause:?}"));
             log::warn!(target: LOG, "the timer '{name}' of the actor {actor} {key:?} has failed, and {then}: {why}");
             cx.publish(failure);
         }

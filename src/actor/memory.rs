@@ -59,10 +59,10 @@ impl Memory {
         debug_assert!(before.is_none(), "a known key runs no handler");
     }
 
-    /// Gives a key a new life, and returns its receipt.
-    pub(super) fn renew(&mut self, key: ScopedKey, now: Time) -> Option<Receipt> {
+    /// Gives a key a new life that begins at `from`, and returns its receipt.
+    pub(super) fn renew(&mut self, key: ScopedKey, from: Time) -> Option<Receipt> {
         let (at, receipt) = self.keyed.get_mut(&key)?;
-        *at = now;
+        *at = from.max(*at);
         Some(receipt.clone())
     }
 

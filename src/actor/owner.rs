@@ -294,10 +294,10 @@ impl<A: Actor> Owner<A> {
     }
 
     /// Takes the results of a turn. Returns the turn if it is suspended.
-    pub(super) fn collect(&mut self, mut turn: Box<Turn<A>>, now: Time) -> Option<Box<Turn<A>>> {
+    pub(super) fn collect(&mut self, mut turn: Box<Turn<A>>, level: u8, now: Time) -> Option<Box<Turn<A>>> {
         let (shard, key) = (turn.place().0, turn.place().1.clone());
         let epoch = self.shard(shard).filter(|it| it.owns(&turn))?.epoch();
-        let failure = self.with(shard, |it, changes| it.record(&key, turn.take_handled(), now, changes));
+        let failure = self.with(shard, |it, changes| it.record(&key, turn.take_handled(), level, now, changes));
         self.failed_timers.extend(failure.flatten());
         self.pass_changes(now);
         if turn.is_suspended() {

@@ -1,5 +1,6 @@
 //! The actors of one shard in one epoch, with their mailboxes.
 
+use super::HOLDS_LEVEL;
 use super::definition::Actor;
 use super::fingerprint;
 use super::holds::{Hold, ScopedKey};
@@ -8,7 +9,7 @@ use super::memory::Memory;
 use super::origin::Origin;
 use super::settings::Limits;
 use super::storage::{Caller, Change, Clock, UsedKey};
-use super::timers::{Timer, TimerFailed, Timers};
+use super::timers::{PAUSE_MAX, Timer, TimerFailed, Timers};
 use super::turn::{BUDGET_USED, Handled, Input, OverBudget, State, Tenure, Turn};
 use super::wire::{Outcome, hash, mix};
 use nodewright::Bytes;
@@ -230,7 +231,10 @@ impl<A: Actor> Shard<A> {
             if matches!(change.outcome, Outcome::Done(_))
                 && let Some(scoped) = letter.scoped_key(&key).filter(|_| !letter.holds.is_empty())
             {
-                change.keyed = self.memory.renew(scoped, now).map(|receipt| letter.used_key(scoped, receipt));
+                // No ledger holds the keys of an actor that is not durable, so they must outlast a failing timer's pause.
+                let must_last = !self.limits.is_durable && letter.holds.iter().any(|hold| hold.timer.is_some());
+                let from = if must_last { now + PAUSE_MAX } else { now };
+                change.keyed = self.memory.renew(scoped, from).map(|receipt| letter.used_key(scoped, receipt));
             }
             changes.push(change);
         }
@@ -245,6 +249,7 @@ impl<A: Actor> Shard<A> {
         &mut self,
         key: &Arc<str>,
         results: Vec<Handled>,
+        level: u8,
         now: Time,
         changes: &mut Vec<Change>,
     ) -> Option<TimerFailed> {
@@ -259,7 +264,9 @@ impl<A: Actor> Shard<A> {
             match (&letter.source, &change.outcome) {
                 (Source::Timer { name, .. }, outcome @ (Outcome::Refused(why) | Outcome::Failed(why))) => {
                     // An actor that is not durable has lost the state for which the timer was meant.
-                    let is_lost = !self.limits.is_durable && matches!(outcome, Outcome::Failed(_));
+                    // Without holds, later attempts would outlive their keys, and repeat the handler's calls for ever.
+                    let may_repeat = self.limits.is_durable && level >= HOLDS_LEVEL;
+                    let is_lost = !may_repeat && matches!(outcome, Outcome::Failed(_));
                     let retry_after = if is_lost || planted!(self.limits.mutant, FailedTimersDropped) {
                         change.timers.push((name.clone(), None));
                         None

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// The pause after a failure doubles from the first to the longest.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(3600);
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
 /// An event: the message of a [timer](super::ActorContext::set_timer) was not handled to its end on this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -23,7 +23,8 @@ pub struct TimerFailed {
     pub name: String,
     /// The cause, such as a panic, or a state that cannot be loaded or stored.
     pub why: String,
-    /// The pause before the next attempt. `None` if the actor is not durable, and has lost the timer with its state.
+    /// The pause before the next attempt. `None` if the timer is used up: its actor is not durable, or the cluster
+    /// has level 2.
     pub retry_after: Option<Duration>,
 }
 

@@ -75,3 +75,20 @@ fn a_timer_that_fails_is_kept_reported_and_repeated_with_its_id() {
         assert_eq!(acts, [acts[0]; 5]);
     }
 }
+
+#[test]
+fn a_timer_that_pays_and_panics_pays_once_where_no_ledger_holds_its_key() {
+    let volatile = Actors::new(|_| Shop::default()).shards(2).lease(3600 * SECOND).rest_after(7200 * SECOND);
+    for (seed, (level, shops)) in SEEDS.into_iter().zip([(2, accounts()), (3, volatile)]) {
+        let shops = Cell::new(Some(shops));
+        let (mut world, [node]) = cluster(seed, |_, node| {
+            node.highest_level(level).has_actors::<Payer>(accounts()).has_actors(shops.take().expect("one node"))
+        });
+        IS_BROKEN.set(true);
+        ask::<Payer>(&mut world, node, vec![Later(0, vec![Pay, PanicIfBroken])]).unwrap();
+        world.run_for(SECOND);
+        let is_kept = world.events::<TimerFailed>(node).next().expect("a failure").2.retry_after.is_some();
+        pass_minutes(&mut world, 50);
+        assert_eq!((ask::<Shop>(&mut world, node, vec![]), is_kept), (Ok(100), level == 3));
+    }
+}
