@@ -9,6 +9,7 @@ use image::codecs::webp::{WebPDecoder, WebPEncoder};
 use image::error::ImageError;
 use image::{AnimationDecoder, ColorType, ExtendedColorType, ImageDecoder, ImageEncoder, ImageFormat, ImageReader};
 use std::io::Cursor;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 fn fault(error: ImageError) -> Error {
     match error {
@@ -75,7 +76,10 @@ pub(super) fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Res
     let orientation = decoder.orientation().map_or(1, |orientation| orientation.to_exif());
     let size = usize::try_from(decoder.total_bytes()).map_err(|_| Error::TooManyBytes)?;
     let mut pixels = vec![0; size];
-    decoder.read_image(&mut pixels).map_err(fault)?;
+    // The TIFF decoder panics at a valid file that has its own tiles for each colour.
+    catch_unwind(AssertUnwindSafe(|| decoder.read_image(&mut pixels)))
+        .map_err(|_| Error::Unusable("the decoder fails at this kind of file: save it as PNG or JPEG".into()))?
+        .map_err(fault)?;
     if layout.sample_bytes == 2 && cfg!(target_endian = "little") {
         pixels.chunks_exact_mut(2).for_each(|sample| sample.swap(0, 1));
     }
@@ -119,6 +123,12 @@ pub(super) fn write_webp(cover: &Cover) -> Result<Vec<u8>, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tiff_with_tiles_for_each_colour_is_refused() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/metadata/a-tiff-in-tiled-planes");
+        assert!(matches!(read(&std::fs::read(path).unwrap(), &ImageLimits::default(), false), Err(Error::Unusable(_))));
+    }
 
     #[test]
     fn a_small_tiff_keeps_its_colour_profile_also_as_webp() {
