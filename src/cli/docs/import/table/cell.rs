@@ -147,11 +147,8 @@ pub(super) fn number(cell: &str, decimal: Decimal) -> Option<Numeral<'_>> {
         (digits.len() > 1 && digits.starts_with('0'), "has a leading zero"),
         (cell.starts_with('+'), "has a plus sign"),
         (is_integer && digits.len() > DIGITS_MAX || !is_exact, "has too many digits"),
-        // Telephone numbers have such spaces, and `12E3` is a part number. No program writes a number as `12E-3`.
-        (
-            fraction.is_none() && (whole.contains(' ') || exponent.is_some_and(|it| is_digits(it) || digits.len() > 1)),
-            "may be a code",
-        ),
+        // Telephone numbers have such spaces, and `12E3` is a part number.
+        (fraction.is_none() && (whole.contains(' ') || exponent.is_some_and(is_digits)), "may be a code"),
     ];
     let doubt = doubts.into_iter().find(|(holds, _)| *holds).map(|(_, doubt)| doubt);
     Some(Numeral { value, fraction: after, is_rounded, doubt })

@@ -34,7 +34,8 @@ impl DateSurvey {
             false => self.ambiguous.note(dates[0] != dates[1], cell, line, "is ambiguous"),
         }
         // No code has a time or the name of a month. Databases write these days for "never" and "always".
-        let is_limit = ["9999", "0001"].contains(&&day[..4]) || day.ends_with("99-12-31");
+        let is_turn_of_year = day.ends_with("-12-31") || day.ends_with("-01-01") && (cell.len() == 10 || !has_dots);
+        let is_limit = ["9999", "0001"].contains(&&day[..4]) || is_turn_of_year;
         if !is_limit && !cell.contains(|c: char| c == ':' || c.is_alphabetic()) {
             self.code.note(
                 !("1000".."2200").contains(&&day[..4]),

@@ -29,11 +29,18 @@ pub(super) fn count_title_rows(rows: &[Row]) -> Result<usize, String> {
     let phrases = doubtful.iter().filter(|row| row.filled().any(|cell| cell.contains(' '))).count();
     // Many rows with one cell are a list, even if a later row has a remark.
     let is_short = widest == 1 && doubtful.len() <= 3;
-    let is_phrase = is_short && phrases == doubtful.len();
+    let are_lines = widest == 1 && phrases == doubtful.len();
+    let is_phrase = is_short && are_lines;
     let stands_out = is_short && (header.used() > 2 || !is_regular) && (phrases > 0 || doubtful.len() == 1);
-    let is_typed = may_be_header && names_values(header, body);
-    let may_be_title = is_typed || is_phrase || is_short && is_dense && may_be_header;
-    if is_dense && (is_typed || is_phrase || stands_out) || is_short && phrases > 0 && first.cells.len() == 1 {
+    let is_typed = may_be_header && (names_values(header, body) || names_codes(header, body));
+    // No row of a long and wide table is like these rows.
+    let is_foreign = widest == 1 && header.filled().count() > 2 && narrow_below == 0 && body.len() > 2 * doubtful.len();
+    let may_be_title = is_typed || is_phrase || may_be_header && (stands_out || is_dense && (is_short || are_lines));
+    if is_dense && (is_typed || is_phrase || stands_out)
+        || is_typed && stands_out
+        || is_foreign && may_be_header
+        || is_short && phrases > 0 && first.cells.len() == 1
+    {
         Ok(count)
     } else if marked == 0
         && is_regular
@@ -89,7 +96,25 @@ fn is_year(cell: &str) -> bool {
 
 /// Returns whether each cell of `row` is of the same kind as most cells below it.
 pub(super) fn is_like_body(row: &Row, body: &[Row]) -> bool {
-    !body.is_empty() && !differs(row, body, |cell, below| kind(cell) != kind(below))
+    let is_lone_scale = is_scale(row) && 2 * body.iter().filter(|row| is_scale(row)).count() < body.len();
+    !body.is_empty() && !is_lone_scale && !differs(row, body, |cell, below| kind(cell) != kind(below))
+}
+
+/// Returns whether the integers of a row count up, as the years, months or sizes in a header do.
+fn is_scale(row: &Row) -> bool {
+    let numbers = Vec::from_iter(row.filled().filter_map(|cell| cell.parse::<i32>().ok()).map(i64::from));
+    let steps = Vec::from_iter(numbers.windows(2).map(|pair| pair[1] - pair[0]));
+    steps.iter().all(|step| *step > 0) && (steps.contains(&1) || steps.windows(2).any(|pair| pair[0] == pair[1]))
+}
+
+/// Returns whether plain words stand above a column of texts such as `$5.00`, `1/2/24` or addresses for mail.
+fn names_codes(header: &Row, body: &[Row]) -> bool {
+    let is_code = |cell: &str| cell.contains(|c: char| c.is_ascii_digit() || c == '@');
+    let has_codes = |at: usize| {
+        let below = || body.iter().filter_map(|row| row.cells.get(at)).filter(|cell| !cell.trim().is_empty());
+        below().count() > 2 && below().all(|cell| is_code(cell))
+    };
+    !header.filled().any(is_code) && header.filled().count() == header.used() && (0..header.used()).any(has_codes)
 }
 
 /// Returns whether a name stands above a column of numbers, dates or truth values.

@@ -40,6 +40,11 @@ struct Reading {
     /// The first cell with a point or a comma, and the first such as `1E-3`, each with its value.
     marked: Example,
     bare_exponent: Example,
+    /// The first cell such as `12E-3`. It is a number only beside a cell such as `4.7E-3`.
+    long_mantissa: Example,
+    has_plain_exponent: bool,
+    /// Number of fractions that end in a zero.
+    padded_cells: u64,
     has_groups: bool,
     /// Bit `n` is set if a fraction has `n` digits.
     fraction_lengths: u64,
@@ -63,6 +68,11 @@ impl Reading {
         self.rounded.note(is_rounded, cell, line, becomes);
         self.marked.note(cell.contains(['.', ',']), cell, line, becomes);
         self.bare_exponent.note(fraction.is_empty() && cell.contains(['e', 'E']), cell, line, becomes);
+        if let Some((mantissa, _)) = cell.split_once(['e', 'E']) {
+            self.has_plain_exponent |= !fraction.is_empty();
+            self.long_mantissa.note(mantissa.matches(char::is_numeric).count() > 1, cell, line, "may be a code");
+        }
+        self.padded_cells += u64::from(fraction.ends_with('0'));
         if fraction.ends_with('0') && fraction.len() > self.padded.0 {
             self.padded = (fraction.len(), Example::default());
             self.padded.1.note(true, cell, line, becomes);
@@ -157,6 +167,9 @@ impl NumberSurvey {
         let (decimal, guessed) = self.mark(hints)?;
         let reading = self.reading(decimal);
         reading.doubt.forbid()?;
+        if !reading.has_plain_exponent {
+            reading.long_mantissa.forbid()?;
+        }
         if !self.has_non_address {
             self.address.forbid()?;
         } else if !reading.has_non_version {
@@ -201,7 +214,9 @@ impl NumberSurvey {
             let reading = self.reading(it.decimal);
             // Spreadsheets write semicolons where the decimal mark is a comma.
             let is_unusual = matches!((it.decimal, delimiter), (Decimal::Point, b';') | (Decimal::Comma, b','));
-            let is_round_thousand = reading.has_needless_zero() || is_unusual && reading.padded.0 > 0;
+            // One measurement in ten ends in a zero by chance.
+            let is_round_thousand =
+                reading.has_needless_zero() || is_unusual && 4 * reading.padded_cells > reading.fitting;
             // `1.234` is a thousand only if other columns have such groups, too.
             reading.misfit.is_none() && (it.has_groups || !reading.has_groups && !is_round_thousand)
         };

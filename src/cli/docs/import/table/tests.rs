@@ -249,6 +249,40 @@ fn a_regular_table_keeps_its_rows() {
 }
 
 #[test]
+fn a_title_above_a_table_of_texts_is_skipped() {
+    for (title, row) in [
+        ("ACME,,,\nContacts,,,", "w,x,y,z"),
+        ("ACME Ltd,,,\nAll staff,,,\nIn March,,,\nBy name,,,", "w,x,y,z"),
+        ("ACME\nAll staff\nIn March\nBy name", "w,x,y,z"),
+        ("Sales report,March,,", "w,x,y,$5.00"),
+        ("Report,Staff\nAuthor,HR", "w,x,y,z@example.org"),
+        ("Person,,Contact,", "w,x,y,555-0100"),
+    ] {
+        let text = format!("{title}\na,b,c,d{}", format!("\n{row}").repeat(9));
+        check(&text, "", 9, json!({"a": "w", "b": "x", "c": "y", "d": &row[6..]}), "skipped above it");
+    }
+    check("Table 1,,\na,b,c\nx,1,2\nAll rounded,,", "", 2, json!({"a": "x", "b": 1, "c": 2}), "skipped above it");
+    assert!(read("Guests,,\na,b,c\nx,,\ny,,\nz,v,w", "").expect_err("two headers").contains("--header-line 2"));
+}
+
+#[test]
+fn a_header_that_counts_up_is_not_taken_for_data() {
+    for header in ["land,1800,1801,1802", ",0,1,2", "model,36,38,40", "account,202411,202412,202501"] {
+        assert!(read(format!("{header}\nx,3,0,5\ny,1,2,2"), "").expect_err(header).contains("--header-line 1"));
+    }
+    check("1,2\n3,4", "", 2, json!({"column1": 1, "column2": 2}), "there is no header");
+}
+
+#[test]
+fn the_values_of_instruments_and_databases_keep_their_types() {
+    check("n\n470E-6\n4.7E-6", "", 2, json!({"n": 0.00047}), "");
+    check("d\n31.12.4712\n01.01.3000", "", 2, json!({"d": "4712-12-31"}), "");
+    check("v\n1.1.4322", "", 1, json!({"v": "1.1.4322"}), "may be a code");
+    let rows: String = (0..10).map(|digit| format!("\n2.5;47.07{digit}")).collect();
+    check(&format!("t;n{rows}"), "", 10, json!({"t": 2.5, "n": 47.07}), "becomes 47.07");
+}
+
+#[test]
 fn equal_and_absent_names_are_numbered() {
     check("a,a,a_2,a\n1,2,3,4", "", 1, json!({"a": 1, "a_3": 2, "a_2": 3, "a_4": 4}), "'a_3' is numbered");
     check(",column1\nx,y", "", 1, json!({"column1_2": "x", "column1": "y"}), "column1_2");
