@@ -28,6 +28,7 @@ use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::MemberSet;
 use crate::protocol::ordering::causal::Causal;
+use crate::protocol::ordering::older_ends::OlderEnds;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) type Cx<'a, 'b> = &'a mut Context<'b, Broadcast>;
@@ -50,6 +51,8 @@ pub struct Broadcast {
     /// The most recently retired origins of each node, with their last batch numbers.
     /// All their other state is deleted.
     pub(super) closed: BTreeMap<Incarnation, u64>,
+    /// On a voter: the entries that have left `closed`.
+    pub(super) older_ends: OlderEnds,
     /// Whether an origin has found no room. The next flush then ends this incarnation.
     pub(super) has_missed_origin: bool,
     pub(super) causal: Option<Causal>,
@@ -110,6 +113,7 @@ impl Broadcast {
             lists: PendingVoterSets::default(),
             origins: BTreeMap::new(),
             closed: BTreeMap::new(),
+            older_ends: OlderEnds::default(),
             has_missed_origin: false,
             causal: causal.then(Causal::default),
             joining: JoinState::default(),
@@ -151,6 +155,7 @@ impl Broadcast {
         match mutant {
             super::Mutant::DeliverOnArrival => broadcast.causal = None,
             super::Mutant::LamportForVectors => broadcast.causal = broadcast.causal.map(|_| Causal::by_one_number()),
+            super::Mutant::ForgetsEnds => broadcast.causal = broadcast.causal.map(|_| Causal::forgetting_ends()),
             super::Mutant::CountAcrossLists => broadcast.voters.counts_all = true,
             _ => {}
         }

@@ -118,4 +118,6 @@ pub enum Mutant {
     DropsOrigins,
     /// A vector leaves out older retired origins, although a voter may still hold their batches back.
     OldCausesUnnamed,
+    /// After eight later incarnations, all batches of a retired origin count as delivered.
+    ForgetsEnds,
 }

@@ -18,8 +18,7 @@ use super::voters::stored_by_all;
 use crate::component::{Lane, To};
 use crate::id::{Incarnation, NodeId};
 
-/// Number of retired origins remembered per node, to recognise late messages about them.
-/// The limit keeps memory bounded.
+/// Number of retired origins per node that a state lists. All earlier origins of that node count as retired, too.
 pub(super) const CLOSED_KEPT: usize = 8;
 
 impl Broadcast {
@@ -98,8 +97,12 @@ impl Broadcast {
         self.closed.insert(incarnation, end);
         self.feeds.close(incarnation, end);
         let mut incarnations = self.closed_incarnations(incarnation.node);
-        if let Some(oldest) = incarnations.next().filter(|_| incarnations.count() >= CLOSED_KEPT) {
-            self.closed.remove(&oldest);
+        if let Some(oldest) = incarnations.next().filter(|_| incarnations.count() >= CLOSED_KEPT)
+            && let Some(end) = self.closed.remove(&oldest)
+            && self.voter
+            && !planted!(self.mutant, ForgetsEnds)
+        {
+            self.older_ends.keep(oldest, end);
         }
     }
 
@@ -113,7 +116,7 @@ impl Broadcast {
         incarnations
             .next()
             .filter(|oldest| incarnation < *oldest && incarnations.count() + 1 >= CLOSED_KEPT)
-            .map(|_| None)
+            .map(|_| self.older_ends.get(incarnation))
     }
 
     fn closed_incarnations(&self, node: NodeId) -> impl Iterator<Item = Incarnation> + use<> {

@@ -165,7 +165,7 @@ impl Broadcast {
     pub(super) fn raise_end(&mut self, incarnation: Incarnation, end: u64, why: GapReason, cx: Cx<'_, '_>) {
         if self.causal.is_some()
             && !self.origins.contains_key(&incarnation)
-            && let Some(known) = self.closed.get(&incarnation).copied().filter(|known| *known < end)
+            && let Some(known) = self.closed_at(incarnation).flatten().filter(|known| *known < end)
         {
             self.gap(incarnation, known + 1, end, why, cx);
             self.retire_at(incarnation, end, cx);
@@ -173,7 +173,7 @@ impl Broadcast {
     }
 
     /// Skips origins that a peer has retired and forgotten. Origins are retired in order, and only the last
-    /// `CLOSED_KEPT` per node are remembered. So a full list implies that all earlier origins are retired.
+    /// `CLOSED_KEPT` per node are listed. So a full list implies that all earlier origins are retired.
     /// The peer's broadcasts may depend on these origins without naming them.
     fn adopt_forgotten(&mut self, closed: &[(Incarnation, u64)], cx: Cx<'_, '_>) {
         let full = closed

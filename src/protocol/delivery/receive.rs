@@ -7,12 +7,14 @@ use super::stored_batch::StoredBatch;
 use super::voters::VoterReport;
 use crate::component::PeerRole;
 use crate::id::Incarnation;
+use crate::protocol::ordering::older_ends::OLDER_ENDS_KEPT;
 use bytes::Bytes;
 
 /// Room for origin records, for each member: the current incarnation, and ended ones that retire soon.
 const ORIGINS_PER_VOTER: usize = 16;
 /// Further room. No origin retires while a voter is silent, and a node in a crash loop adds one with each start.
 pub(super) const SPARE_ORIGINS: usize = 4096;
+const _: () = assert!(2 * SPARE_ORIGINS <= OLDER_ENDS_KEPT, "origins that retire together keep their ends");
 
 impl Broadcast {
     pub(super) fn receive(&mut self, from: Incarnation, message: Message, body: Bytes, cx: Cx<'_, '_>) {

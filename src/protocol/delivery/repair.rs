@@ -117,7 +117,9 @@ impl Broadcast {
         if has_answered || planted!(self.mutant, LostCauseSkipped) {
             // The sender runs, and has itself gone on without the cause, as versions before 0.3.0 do. All its further
             // broadcasts name that cause.
-            self.closed.entry(cause).or_insert(0);
+            if self.older_ends.get(cause).is_none() {
+                self.closed.entry(cause).or_insert(0);
+            }
             self.raise_end(cause, count, GapReason::NobodyHolds, cx);
         } else if record.over.is_some() && last > record.delivered {
             // Such an older version has vouched for the batches, or uniform delivery has lost its majority.

@@ -280,6 +280,7 @@ impl Broadcast {
         if !self.lists.leaving {
             self.origins.clear();
             self.closed.clear();
+            self.older_ends.clear();
         }
     }
 
@@ -292,6 +293,7 @@ impl Broadcast {
             self.lists.leaving = false;
             self.origins.clear();
             self.closed.clear();
+            self.older_ends.clear();
         }
     }
 

@@ -11,10 +11,11 @@
 //! causal broadcast); Birman, Schiper, Stephenson, 1991.
 
 use super::dependencies::Dependencies;
+use super::older_ends::OlderEnds;
 use crate::id::{Incarnation, IncarnationNumber, NodeId};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Retired incarnations remembered per node. The limit keeps memory and batches small after many restarts.
+/// Recent retired incarnations per node. An older one that this node has never known is not awaited.
 const CLOSED_KEPT: usize = 8;
 
 /// Maximum number of retired incarnations per node in the dependencies. Only incarnations with broadcasts count.
@@ -38,6 +39,10 @@ pub struct Causal {
     held: BTreeMap<Incarnation, VecDeque<(u64, Dependencies)>>,
     /// The most recent retired incarnations of each node with their final counts, in ascending order.
     closed: BTreeMap<NodeId, VecDeque<(IncarnationNumber, u64)>>,
+    older_ends: OlderEnds,
+    /// The planted bug: `older_ends` stays empty.
+    #[cfg(feature = "lab")]
+    forgets_ends: bool,
     /// The planted bug: only the sum of a vector counts.
     #[cfg(feature = "lab")]
     one_number: bool,
@@ -49,6 +54,12 @@ impl Causal {
     #[cfg(feature = "lab")]
     pub fn by_one_number() -> Self {
         Causal { one_number: true, ..Causal::default() }
+    }
+
+    /// A queue with a planted bug: all batches of an older retired origin count as delivered.
+    #[cfg(feature = "lab")]
+    pub(crate) fn forgetting_ends() -> Self {
+        Causal { forgets_ends: true, ..Causal::default() }
     }
 
     /// Adds batch `seq` of `origin` and appends all deliverable batches to `ready`, in order. The counters are
@@ -81,15 +92,18 @@ impl Causal {
 
     /// Retires `incarnation` with the final `count`: no more batches are expected from it or its predecessors.
     /// Other nodes may retire it later, so each node's most recent retired incarnations stay in the dependencies.
-    /// Older entries are dropped. Appends unblocked batches to `ready`.
+    /// Appends unblocked batches to `ready`.
     pub fn close(&mut self, incarnation: Incarnation, count: u64, ready: &mut Vec<(Incarnation, u64)>) {
         let closed = self.closed.entry(incarnation.node).or_default();
         match closed.binary_search_by_key(&incarnation.number, |(closed, _)| *closed) {
             Ok(at) => closed[at].1 = count.max(closed[at].1),
             Err(at) => closed.insert(at, (incarnation.number, count)),
         }
-        if closed.len() > CLOSED_KEPT {
-            closed.pop_front();
+        if closed.len() > CLOSED_KEPT
+            && let Some((number, end)) = closed.pop_front()
+            && !planted!(self.forgets_ends)
+        {
+            self.older_ends.keep(Incarnation { node: incarnation.node, number }, end);
         }
         self.delivered.remove(&incarnation);
         self.held.remove(&incarnation);
@@ -160,8 +174,10 @@ impl Causal {
         deps.iter().find(|(incarnation, count)| match self.delivered.get(incarnation) {
             Some(delivered) => delivered < count,
             None => !self.closed.get(&incarnation.node).is_some_and(|closed| {
-                let forgotten = closed.len() == CLOSED_KEPT && closed[0].0 > incarnation.number;
-                forgotten || closed.iter().any(|(closed, end)| *closed == incarnation.number && end >= count)
+                if closed.len() == CLOSED_KEPT && closed[0].0 > incarnation.number {
+                    return self.older_ends.get(*incarnation).is_none_or(|end| end >= *count);
+                }
+                closed.iter().any(|(closed, end)| *closed == incarnation.number && end >= count)
             }),
         })
     }

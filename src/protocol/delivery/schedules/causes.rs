@@ -4,6 +4,7 @@ use super::id;
 use crate::component::Lane;
 use crate::id::{MessageId, NodeId};
 use crate::protocol::delivery::cluster::Cluster;
+use crate::protocol::delivery::ended_origins::CLOSED_KEPT;
 use crate::protocol::delivery::{Delivery, GapReason, Mutant};
 use std::time::Duration;
 
@@ -131,5 +132,74 @@ fn a_message_is_lost_with_an_earlier_one_of_its_sender() {
         restart_both(&mut cluster);
         assert_eq!(Vec::from_iter(cluster.of(2).delivered.iter().map(|id| id.batch)), batches);
         all_go_on(&mut cluster);
+    }
+}
+
+/// Starts a crashed node more often than a state lists retired origins.
+fn crash_loop(cluster: &mut Cluster, node: u64, uptime: Duration) {
+    for start in 0..CLOSED_KEPT + 2 {
+        if start > 0 {
+            cluster.crash(node);
+        }
+        cluster.start(node);
+        // First, so that its state offers n2 nothing to pull.
+        cluster.link(NodeId(node), NodeId(2));
+        cluster.run_for(uptime);
+    }
+}
+
+/// The asker keeps restarting while the answerer is down. So all its origins retire at once, before that of the answer.
+#[test]
+fn a_crash_loop_does_not_hide_that_a_question_is_lost() {
+    for via in [Delivery::ReliableCausal, Delivery::UniformCausal] {
+        for (seed, mutant) in (0..10).flat_map(|seed| [(seed, None), (seed, Some(Mutant::ForgetsEnds))]) {
+            let mut cluster = three(via, mutant, seed);
+            let [question, answer] = answer_without_question(&mut cluster);
+            [0, 1].into_iter().for_each(|node| _ = cluster.crash(node));
+            cluster.lose_from(question.origin);
+            cluster.cut.clear();
+            crash_loop(&mut cluster, 0, Duration::from_secs(1));
+            cluster.end_at(2, answer.origin);
+            cluster.start(1);
+            cluster.heal();
+            assert_eq!(cluster.of(2).delivered, Vec::from_iter(mutant.map(|_| answer)), "{via}, seed {seed}");
+            if mutant.is_none() {
+                all_go_on(&mut cluster);
+            }
+        }
+    }
+}
+
+/// Only n2 has the answer of n1, and waits for the question of n3. The others retire n1 without the answer, and many of
+/// its successors. Then n2 gets the question, delivers the answer and comments on it.
+#[test]
+fn a_crash_loop_does_not_hide_a_late_answer() {
+    let via = Delivery::ReliableCausal;
+    for (seed, mutant) in (0..10).flat_map(|seed| [(seed, None), (seed, Some(Mutant::ForgetsEnds))]) {
+        let mut cluster = Cluster::new(via, 4, seed);
+        cluster.mutant = mutant;
+        let nodes = [0, 1, 2, 3].map(|node| cluster.start(node));
+        let [question, answer, comment] = [3, 1, 2].map(|node| id(via, nodes[node], 1));
+        cluster.heal();
+        // No time passes, so n2 pulls nothing.
+        cluster.unheard = vec![(3, 2), (1, 0), (1, 3), (2, 0), (2, 3)];
+        for node in [3, 1] {
+            cluster.broadcast(node, 10);
+            cluster.run_for(Duration::ZERO);
+        }
+        cluster.crash(1);
+        [0, 2, 3].into_iter().for_each(|node| cluster.end_at(node, answer.origin));
+        cluster.run_for(Duration::ZERO);
+        // The report of n2 overtakes its relay.
+        [0, 3].into_iter().for_each(|node| cluster.arrive_on((nodes[2], nodes[node], Lane::Control as u8), 100));
+        cluster.unheard.truncate(1);
+        crash_loop(&mut cluster, 1, Duration::ZERO);
+        cluster.arrive_on((nodes[3], nodes[2], Lane::Data as u8), 100);
+        cluster.unheard.clear();
+        cluster.broadcast(2, 10);
+        cluster.heal();
+        assert_eq!(cluster.of(2).delivered, [question, answer, comment], "seed {seed}");
+        let expected = if mutant.is_none() { vec![question, answer, comment] } else { vec![question, comment] };
+        assert_eq!(cluster.of(0).delivered, expected, "seed {seed}");
     }
 }

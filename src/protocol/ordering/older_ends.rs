@@ -1,0 +1,35 @@
+//! The last batch numbers of the retired origins that messages no longer list.
+//!
+//! A crash loop can retire thousands of origins at once. Without these numbers, a lost or late batch of such an origin
+//! would count as delivered.
+
+use crate::id::{Incarnation, IncarnationNumber, NodeId};
+use std::collections::BTreeMap;
+
+/// Ends remembered per node: more than the origins that can wait for their retirement together.
+pub(crate) const OLDER_ENDS_KEPT: usize = 8192;
+
+/// See the module.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(crate) struct OlderEnds {
+    ends: BTreeMap<NodeId, BTreeMap<IncarnationNumber, u64>>,
+}
+
+impl OlderEnds {
+    pub(crate) fn keep(&mut self, origin: Incarnation, end: u64) {
+        let ends = self.ends.entry(origin.node).or_default();
+        let kept = ends.entry(origin.number).or_default();
+        *kept = end.max(*kept);
+        if ends.len() > OLDER_ENDS_KEPT {
+            ends.pop_first();
+        }
+    }
+
+    pub(crate) fn get(&self, origin: Incarnation) -> Option<u64> {
+        self.ends.get(&origin.node)?.get(&origin.number).copied()
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.ends.clear();
+    }
+}
