@@ -38,6 +38,8 @@ pub struct NodeHistory {
     pub ended_well: bool,
     /// Events in local order.
     pub events: Vec<HistoryEvent>,
+    /// The peers that have connected, each with the number of events before that.
+    pub met: BTreeMap<Incarnation, usize>,
     /// Resource usage, sampled about once per second.
     pub samples: Vec<ProcessSample>,
     /// Number of times the incarnation suspected a peer.
@@ -124,6 +126,9 @@ impl Histories {
         match record {
             HistoryRecord::Sample(sample) => history.samples.push(*sample),
             HistoryRecord::End => history.ended_well = true,
+            HistoryRecord::Peer { incarnation, standing: PeerState::Joined } => {
+                history.met.entry(*incarnation).or_insert(history.events.len());
+            }
             HistoryRecord::Peer { standing: PeerState::Suspected, .. } => history.suspected += 1,
             HistoryRecord::Peer { standing: PeerState::Restored, .. } => history.restored += 1,
             _ => {}
@@ -169,6 +174,7 @@ impl Histories {
             declared: false,
             ended_well: false,
             events: Vec::new(),
+            met: BTreeMap::new(),
             samples: Vec::new(),
             suspected: 0,
             restored: 0,

@@ -123,7 +123,7 @@ pub fn judge(histories: &Histories, expected: Option<usize>) -> (Verdict, Vec<No
         }
     }
     for (history, sorted) in incarnations.iter().zip(&sorted).filter(|(history, _)| has_returned(histories, history)) {
-        for message in missed_at_the_end(incarnations, sorted) {
+        for message in missed_after_restart(incarnations, history, sorted) {
             lost.push(message);
             findings.tell("lost", &history.name, describe(incarnations, message));
         }
@@ -139,7 +139,7 @@ pub fn judge(histories: &Histories, expected: Option<usize>) -> (Verdict, Vec<No
         }
     }
 
-    failed |= created(incarnations, &sorted, &mut findings) | silent(incarnations, &sorted, &mut findings);
+    failed |= created(incarnations, &sorted, &mut findings) | silent(histories, &sorted, &mut findings);
     let totals: Vec<_> = declared().map(|history| totals(history, up_throughout(histories, history))).collect();
     failed |= !lost.is_empty() || duplicated > 0 || late > 0 || totals.is_empty();
     let verdict = Verdict {
@@ -169,15 +169,31 @@ fn has_returned(histories: &Histories, history: &NodeHistory) -> bool {
     history.ended_well && !up_throughout(histories, history) && !histories.incarnations().iter().any(is_later)
 }
 
-/// Returns the broadcasts of each surviving sender that follow its last one in `sorted`. A new incarnation may skip
-/// what was sent before it joined, but must not stop hearing a sender.
-fn missed_at_the_end(incarnations: &[NodeHistory], sorted: &[RecordedMessage]) -> Vec<RecordedMessage> {
+/// Returns the broadcasts of surviving senders that a restarted `receiver` owes. It may begin late. But it must hear each
+/// sender to the end, and without a hole once they are connected.
+fn missed_after_restart(
+    incarnations: &[NodeHistory],
+    receiver: &NodeHistory,
+    sorted: &[RecordedMessage],
+) -> Vec<RecordedMessage> {
     let mut missed = Vec::new();
-    for &(origin, last) in sorted.chunk_by(|one, next| one.0 == next.0).filter_map(<[_]>::last) {
-        let sender = &incarnations[usize::from(origin)];
-        missed.extend(broadcasts(sender).into_iter().filter(|n| sender.ended_well && *n > last).map(|n| (origin, n)));
+    for (origin, sender) in (0..=LifelineNumber::MAX).zip(incarnations).filter(|(_, sender)| sender.ended_well) {
+        let heard = || sorted.iter().filter(|message| message.0 == origin).map(|message| message.1);
+        let (first, last) = (heard().min().unwrap_or(0), heard().max().unwrap_or(u32::MAX));
+        let connected = first_broadcast_to(sender, receiver);
+        let is_due = |n: &u32| *n > last || *n > first && connected.is_some_and(|from| *n >= from);
+        let due = broadcasts(sender).into_iter().filter(is_due).map(|n| (origin, n));
+        missed.extend(due.filter(|message| sorted.binary_search(message).is_err()));
     }
     missed
+}
+
+/// Returns the number of the first broadcast of `sender` after `receiver` has connected to it.
+fn first_broadcast_to(sender: &NodeHistory, receiver: &NodeHistory) -> Option<u32> {
+    sender.events[*sender.met.get(&receiver.incarnation)?..].iter().find_map(|event| match event {
+        HistoryEvent::Broadcast(n) => Some(*n),
+        _ => None,
+    })
 }
 
 fn deliveries(history: &NodeHistory) -> Vec<RecordedMessage> {
@@ -255,16 +271,26 @@ fn created(incarnations: &[NodeHistory], sorted: &[Vec<RecordedMessage>], findin
     any
 }
 
-/// Reports incarnations that ran until the end but delivered nothing, although another surviving incarnation broadcast.
-fn silent(incarnations: &[NodeHistory], sorted: &[Vec<RecordedMessage>], findings: &mut Findings) -> bool {
+/// Reports incarnations that ran until the end but heard no other node, although one of them broadcast and survived.
+fn silent(histories: &Histories, sorted: &[Vec<RecordedMessage>], findings: &mut Findings) -> bool {
+    let incarnations = histories.incarnations();
     let mut any = false;
-    for (history, sorted) in incarnations.iter().zip(sorted) {
-        let others = |other: &&NodeHistory| {
-            other.incarnation != history.incarnation && other.ended_well && !broadcasts(other).is_empty()
+    for (history, sorted) in incarnations.iter().zip(sorted).filter(|(history, _)| history.ended_well) {
+        let is_other = |other: &NodeHistory| other.incarnation.node != history.incarnation.node;
+        // A restarted node may have connected after the last broadcast.
+        let has_rejoined = !up_throughout(histories, history)
+            && incarnations.iter().any(|other| other.met.contains_key(&history.incarnation));
+        let has_sent = |other: &NodeHistory| {
+            if has_rejoined { first_broadcast_to(other, history).is_some() } else { !broadcasts(other).is_empty() }
         };
-        if history.ended_well && sorted.is_empty() && incarnations.iter().find(others).is_some() {
+        let has_heard = sorted.iter().any(|(origin, _)| is_other(&incarnations[usize::from(*origin)]));
+        if !has_heard && incarnations.iter().any(|other| is_other(other) && other.ended_well && has_sent(other)) {
             any = true;
-            findings.tell("silent", &history.name, format!("{} delivered nothing", history.incarnation));
+            findings.tell(
+                "silent",
+                &history.name,
+                format!("{} delivered nothing from other nodes", history.incarnation),
+            );
         }
     }
     any

@@ -5,7 +5,7 @@
 //!   is required (validity). Uniform delivery also requires every message that any incarnation delivered, even a
 //!   killed one. Reliable delivery requires every message that a survivor delivered. Best effort requires every
 //!   delivered message whose origin is a survivor. A survivor that has restarted must hear each surviving sender to the
-//!   end, once it has delivered one of its messages.
+//!   end, once it has delivered one of its messages, or the sender has broadcast after they connected.
 //! - **duplicated**: an incarnation delivered the same message again.
 //! - **out of order**: a message was delivered after a later broadcast of its origin (FIFO), or after a message that
 //!   depends on it (causal). Dependencies are read from the histories, not from the protocol's own clocks.

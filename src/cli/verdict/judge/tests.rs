@@ -222,3 +222,28 @@ fn a_restarted_node_may_begin_late_but_must_not_stop_hearing() {
         assert_eq!(counts(Delivery::Reliable, &run).0, lost);
     }
 }
+
+#[test]
+fn a_restarted_node_owes_what_is_sent_after_it_has_connected() {
+    let again = Incarnation::new(GAMMA.node, 31);
+    // Alpha broadcasts three times, and meets the new gamma after `met_after` of them.
+    let findings = |met_after: Option<usize>, heard: &[u64], speaks: bool| {
+        let ending = |heard: &[u64]| {
+            let delivered = heard.iter().map(|n| d(ALPHA, *n)).chain(speaks.then(|| d(again, 1)));
+            Vec::from_iter(delivered.chain([HistoryRecord::End]))
+        };
+        let mut alpha = [vec![b(1), b(2), b(3)], ending(&[1, 2, 3])].concat();
+        if let Some(at) = met_after {
+            alpha.insert(at, HistoryRecord::Peer { incarnation: again, standing: PeerState::Joined });
+        }
+        let gamma = [Vec::from_iter(speaks.then(|| b(1))), ending(heard)].concat();
+        counts(Delivery::Reliable, &[(ALPHA, alpha), (BETA, ending(&[1, 2, 3])), (GAMMA, vec![]), (again, gamma)]).3
+    };
+    for speaks in [false, true] {
+        assert_eq!(findings(None, &[], speaks), ["silent"]);
+        assert_eq!(findings(Some(2), &[], speaks), ["lost", "silent"]);
+        assert_eq!(findings(Some(0), &[1, 3], speaks), ["lost"]);
+        assert!(findings(Some(3), &[], speaks).is_empty());
+        assert!(findings(Some(1), &[2, 3], speaks).is_empty());
+    }
+}
