@@ -83,8 +83,8 @@ impl<A: Actor> ActorContext<A> {
     /// move, the time is as right as the nodes' wall clocks agree.
     ///
     /// Such a timer runs only on a stored state, and stays stored until the result of its handler is stored. If the
-    /// handler fails, the node publishes [`TimerFailed`](super::TimerFailed), and tries again after a pause that doubles
-    /// from a second to an hour. At cluster level 2, a handler that has begun and fails uses its timer up.
+    /// handler fails, the node publishes [`TimerFailed`](super::TimerFailed). The timer is then used up, unless you
+    /// have chosen [`Actors::retry_timers`](super::Actors::retry_timers).
     pub fn set_timer(&mut self, name: &'static str, after: Duration, message: A::Message) {
         self.wishes.timers.retain(|(other, _)| *other != name);
         self.wishes.timers.push((name, Some((after, message))));

@@ -30,6 +30,7 @@ pub(super) struct StateCodec<A> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     pub(super) is_durable: bool,
+    pub(super) retries_timers: bool,
     pub(super) hosts: bool,
     pub(super) shards: u16,
     pub(super) lease: Duration,
@@ -48,6 +49,7 @@ impl<A: Actor> Actors<A> {
     pub fn new(start: impl Fn(&str) -> A + Send + Sync + 'static) -> Self {
         let limits = Limits {
             is_durable: false,
+            retries_timers: false,
             hosts: true,
             shards: 256,
             lease: Duration::from_secs(5),
@@ -70,6 +72,13 @@ impl<A: Actor> Actors<A> {
     {
         self.codec = Some(StateCodec { encode: encode_whole, decode: decode_whole });
         self.limits.is_durable = true;
+        self
+    }
+
+    /// Whether a durable timer runs again if its handler has begun and fails, as by a panic. Each attempt repeats the
+    /// handler's effects, so they must be safe to repeat. Takes effect from cluster level 3 on. Default: `false`.
+    pub fn retry_timers(mut self, retry: bool) -> Self {
+        self.limits.retries_timers = retry;
         self
     }
 

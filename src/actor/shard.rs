@@ -265,7 +265,7 @@ impl<A: Actor> Shard<A> {
                 (Source::Timer { name, .. }, outcome @ (Outcome::Refused(why) | Outcome::Failed(why))) => {
                     // An actor that is not durable has lost the state for which the timer was meant.
                     // Without holds, later attempts would outlive their keys, and repeat the handler's calls for ever.
-                    let may_repeat = self.limits.is_durable && level >= HOLDS_LEVEL;
+                    let may_repeat = self.limits.retries_timers && self.limits.is_durable && level >= HOLDS_LEVEL;
                     let is_lost = !may_repeat && matches!(outcome, Outcome::Failed(_));
                     let retry_after = if is_lost || planted!(self.limits.mutant, FailedTimersDropped) {
                         change.timers.push((name.clone(), None));

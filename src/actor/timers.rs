@@ -23,8 +23,8 @@ pub struct TimerFailed {
     pub name: String,
     /// The cause, such as a panic, or a state that cannot be loaded or stored.
     pub why: String,
-    /// The pause before the next attempt. `None` if the timer is used up: its actor is not durable, or the cluster
-    /// has level 2.
+    /// The pause before the next attempt. `None` if the timer is used up: see
+    /// [`Actors::retry_timers`](super::Actors::retry_timers).
     pub retry_after: Option<Duration>,
 }
 

@@ -82,7 +82,7 @@ impl<const TYPE: usize> Actor for Account<TYPE> {
 
 /// The lease outlasts the jumps of [`pass_minutes`].
 fn accounts<const TYPE: usize>() -> Actors<Account<TYPE>> {
-    Actors::new(|_| Account::default()).durable().shards(2).lease(3600 * SECOND)
+    Actors::new(|_| Account::default()).durable().retry_timers(true).shards(2).lease(3600 * SECOND)
 }
 
 fn cluster<const N: usize>(seed: u64, compose: impl Fn(usize, &mut Node) -> &mut Node) -> (World, [NodeIndex; N]) {

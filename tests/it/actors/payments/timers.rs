@@ -92,3 +92,15 @@ fn a_timer_that_pays_and_panics_pays_once_where_no_ledger_holds_its_key() {
         assert_eq!((ask::<Shop>(&mut world, node, vec![]), is_kept), (Ok(100), level == 3));
     }
 }
+
+#[test]
+fn by_default_a_timer_that_panics_is_reported_and_has_one_effect() {
+    for seed in SEEDS {
+        let payers = || Actors::new(|_| Payer::default()).durable().shards(2);
+        let (mut world, [node]) = cluster(seed, |_, node| node.has_actors(payers()));
+        IS_BROKEN.set(true);
+        ask::<Payer>(&mut world, node, vec![Later(0, vec![ActOutside, PanicIfBroken])]).unwrap();
+        world.run_for(10 * SECOND);
+        assert_eq!((OUTSIDE.take().len(), world.events::<TimerFailed>(node).count()), (1, 1));
+    }
+}
