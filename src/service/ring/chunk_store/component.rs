@@ -132,6 +132,7 @@ impl ChunkStore {
         if self.has_started {
             self.shelf.resume();
             self.shelf.packs_mut().next_round();
+            self.file_check.next_round(&self.shelf, &mut self.effects);
             self.rounds += 1;
             if self.rounds >= ROLL_CALL_ROUNDS + self.shelf.packs().len() / 100 {
                 self.rounds = 0;

@@ -7,6 +7,9 @@ use crate::service::ring::part_log::PartId;
 use std::collections::BTreeSet;
 use std::io;
 
+/// Rounds of chores between two checks. Each hundred files add a round, which bounds the share of the disk's time.
+const REST_ROUNDS: usize = 30;
+
 /// See the module. Lists one folder at a time, because other operations of the disk wait for each list.
 #[derive(Default)]
 pub(super) struct FileCheck {
@@ -14,6 +17,9 @@ pub(super) struct FileCheck {
     listing: Option<u64>,
     /// The chunks that had a file at the beginning, and were not listed yet.
     unseen: BTreeSet<PartId>,
+    /// The rounds since the last check began, and the number of its files.
+    rounds: usize,
+    files: usize,
 }
 
 impl FileCheck {
@@ -21,9 +27,17 @@ impl FileCheck {
         self.listing.is_some()
     }
 
+    pub(super) fn next_round(&mut self, shelf: &Shelf, effects: &mut Effects) {
+        self.rounds += 1;
+        if self.rounds >= REST_ROUNDS + self.files / 100 {
+            self.begin(shelf, effects);
+        }
+    }
+
     pub(super) fn begin(&mut self, shelf: &Shelf, effects: &mut Effects) {
         if !self.is_running() {
             self.unseen = shelf.index().with_files().collect();
+            (self.rounds, self.files) = (0, self.unseen.len());
             self.list(0, effects);
         }
     }

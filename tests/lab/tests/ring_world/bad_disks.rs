@@ -156,13 +156,16 @@ fn an_unreadable_large_part_is_named_and_replaced() {
 }
 
 #[test]
-fn a_heal_brings_back_the_lost_files_of_large_parts() {
-    for seed in 0..2 {
+fn a_heal_or_a_minute_brings_back_the_lost_files_of_large_parts() {
+    for seed in 0..4 {
         let mut ring = RingWorld::built(seed, 3, &Ring::default());
         ring.store(0, "photo", &vec![7; 300_000]);
         ring.wait(2);
         ring.remove("chunks/");
-        assert_eq!(ring.text(1, "NODE HEAL\n"), "OK network healed\n");
+        match seed % 2 {
+            0 => assert_eq!(ring.text(1, "NODE HEAL\n"), "OK network healed\n"),
+            _ => ring.wait(60),
+        }
         assert_eq!(ring.text(1, "FILE SCRUB\n"), "OK read=600000 bad=0\n");
     }
 }
