@@ -92,6 +92,10 @@ pub struct ReadStatus;
 #[derive(Clone, Copy, Debug)]
 pub struct ReadNames;
 
+/// Asks whether this is the only node in reach with a service, which it names by one of its limits. False if unknown.
+#[derive(Clone, Copy, Debug)]
+pub struct RunsAlone(pub &'static str);
+
 /// Returns the numbers of this node's applied [`Propose`] calls since the last call, by their duration in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct TakeWriteTimes;

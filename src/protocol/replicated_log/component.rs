@@ -5,7 +5,7 @@
 use super::callers::Callers;
 use super::calls::{
     ClientRequest, Consistency, LevelRequest, Propose, Query, ReadNames, ReadOutcome, ReadStatus, RemoveMember,
-    TakeWriteTimes, TransferLeadership,
+    RunsAlone, TakeWriteTimes, TransferLeadership,
 };
 use super::config::Config;
 use super::event::ReplicaDisabled;
@@ -510,6 +510,19 @@ impl Answers<ReadNames> for ReplicatedLog {
     fn answer(&mut self, _: ReadNames, reply: Reply<ReadNames>, cx: Cx<'_, '_>) {
         let names = if let Phase::Running(replica) = &self.phase { Some(replica.names().all()) } else { None };
         reply.send(Ok(names.cloned().unwrap_or_default()), cx);
+    }
+}
+
+impl Call for RunsAlone {
+    type To = ReplicatedLog;
+    type Reply = bool;
+    type Error = CallError;
+}
+
+impl Answers<RunsAlone> for ReplicatedLog {
+    fn answer(&mut self, RunsAlone(limit): RunsAlone, reply: Reply<RunsAlone>, cx: Cx<'_, '_>) {
+        let state = if let Phase::Running(replica) = &self.phase { replica.state() } else { None };
+        reply.send(Ok(state.is_some_and(|state| state.members.len() == 1 || self.peers.all_lack(limit))), cx);
     }
 }
 

@@ -29,6 +29,7 @@ pub(super) struct Group {
     own_name: String,
     level_max: u8,
     settings: Limits,
+    limit_names: Vec<String>,
     own: Option<(ReplicaHello, HelloBody)>,
     /// The hellos of the peers whose version fits.
     hellos: BTreeMap<NodeId, ReplicaHello>,
@@ -73,6 +74,7 @@ impl Group {
             own_name: start.name.to_string(),
             level_max: config.level_max,
             settings: config.settings(),
+            limit_names: config.limits().into_keys().collect(),
             ..Group::default()
         }
     }
@@ -90,8 +92,9 @@ impl Group {
         let version = if level > 1 { VERSION_WITH_LEVELS } else { VERSION };
         let hello = ReplicaHello { version, replica, founders: state.map(|state| state.founders.clone()) };
         let first_rules = state.map(|state| state.first_rules().clone());
-        let (level_max, settings) = (self.level_max, self.settings.clone());
-        self.own = Some((hello, HelloBody { version: PROGRAM.into(), level_max, level, first_rules, settings }));
+        let (level_max, settings, limit_names) = (self.level_max, self.settings.clone(), self.limit_names.clone());
+        let body = HelloBody { version: PROGRAM.into(), level_max, level, first_rules, settings, limit_names };
+        self.own = Some((hello, body));
         for peer in cx.members().possible_voters() {
             if self.misfit(peer.node).is_some() {
                 self.shut_out(peer.node);
@@ -106,7 +109,7 @@ impl Group {
             return;
         }
         if let Some((hello, body)) = &self.own {
-            let body = postcard::to_stdvec(body).unwrap_or_default();
+            let body = postcard::to_stdvec(&(body, &body.limit_names)).unwrap_or_default();
             cx.send_with(To::Incarnation(peer), Lane::Control, &Message(LogMessage::Hello(hello.clone())), &body);
         }
     }
@@ -129,10 +132,12 @@ impl Group {
         if hello.replica == 0 || !hello.founders.as_ref().is_none_or(InitialMembers::is_sound) {
             return false;
         }
-        let program = match (hello.version, postcard::from_bytes(body)) {
+        let program = match (hello.version, postcard::take_from_bytes(body)) {
             (1, _) => Program::FirstRelease,
             (VERSION, _) if body.is_empty() => Program::SecondRelease,
-            (VERSION | VERSION_WITH_LEVELS, Ok(body)) => Program::Later(body),
+            (VERSION | VERSION_WITH_LEVELS, Ok((body, rest))) => {
+                Program::Later(HelloBody { limit_names: postcard::from_bytes(rest).unwrap_or_default(), ..body })
+            }
             _ => return false,
         };
         self.shut_out(from.node);
@@ -274,6 +279,13 @@ impl Group {
             others().all(|node| self.body(*node).is_some_and(|body| body.settings.get(*name) == Some(*value)))
         };
         state.changed_settings().iter().filter(is_common).map(|(name, value)| (name.clone(), *value)).collect()
+    }
+
+    /// Returns whether there are peers, and none has named this limit.
+    pub(super) fn all_lack(&self, limit: &str) -> bool {
+        let lacks =
+            |body: &HelloBody| body.limit_names.iter().all(|it| it != limit) && !body.settings.contains_key(limit);
+        !self.hellos.is_empty() && self.hellos.keys().all(|node| self.body(*node).is_some_and(lacks))
     }
 
     // --- conflicts ---

@@ -151,6 +151,9 @@ pub(super) struct HelloBody {
     pub(super) first_rules: Option<Rules>,
     /// The limits that the sender's configuration asks for.
     pub(super) settings: Limits,
+    /// The names of the limits of all its services. They follow the body, from version 0.3.0 on.
+    #[serde(skip)]
+    pub(super) limit_names: Vec<String>,
 }
 
 impl ReplicaHello {

@@ -125,8 +125,8 @@ mod wal;
 mod wire;
 
 pub use calls::{
-    Consistency, LevelRequest, Propose, Query, ReadNames, ReadOutcome, ReadStatus, RemoveMember, TakeWriteTimes,
-    TransferLeadership,
+    Consistency, LevelRequest, Propose, Query, ReadNames, ReadOutcome, ReadStatus, RemoveMember, RunsAlone,
+    TakeWriteTimes, TransferLeadership,
 };
 pub use component::{ReplicatedLog, route};
 #[cfg(feature = "lab")]

@@ -32,9 +32,9 @@ use crate::id::{Incarnation, NodeId};
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::VoterSet;
 use crate::protocol::replicated_log::{
-    Consistency, LogLeader, LogMembers, MembersOverdue, REMOVED, ReadStatus, ReplicaDisabled,
+    Consistency, LogLeader, LogMembers, MembersOverdue, REMOVED, ReadStatus, ReplicaDisabled, RunsAlone,
 };
-use crate::service::ring::catalog::{Answer, NodeState, Query, USUAL_BUDGET};
+use crate::service::ring::catalog::{Answer, BYTES_MAX, NodeState, Query, USUAL_BUDGET};
 use crate::service::ring::chunk_store::{self, Ask, Damage, Response, StoreCallError, StoreError};
 use crate::service::ring::text::reply::{RingReply, removed};
 use crate::service::ring::text::{RequestParser, RingRequest};
@@ -354,6 +354,7 @@ impl Machines {
             Signal::NotDeleted(ids) => self.collector.not_deleted(ids),
             Signal::Unscrubbed(held) => held.into_iter().for_each(|held| self.scrubber.listed(&held, env)),
             Signal::Damage(found) => self.disk_watch.heard(found, &mut self.reconciler, now),
+            Signal::RunsAlone(is_alone) => env.it.expects_founders &= !is_alone,
             Signal::Level(status) => self.conversion.level(status, env),
             Signal::Keys(page) => self.conversion.listed(page, env),
         }
@@ -392,8 +393,9 @@ impl Machines {
         if self.ticks.is_multiple_of(OVERVIEW_TICKS) {
             self.disk_watch.ask(self.reconciler.is_complete(&self.fetches), env);
         }
-        if self.voters > 1 && env.it.topology.overview().nodes.is_empty() {
-            env.it.founding_until = now + SOON;
+        // The other voters may have no ring, and then never enter it.
+        if env.it.expects_founders && env.it.topology.overview().nodes.len() == 1 {
+            env.cx.call(RunsAlone(BYTES_MAX), now + TICK, |alone| Signal::RunsAlone(alone == Ok(true)));
         }
         self.ticks += 1;
         env.it.nodes.expire(now, |node| env.it.topology.is_suspected(node));
@@ -500,6 +502,7 @@ impl NetComponent for RingMember {
         match input {
             Input::Started(start) => {
                 (env.it.address, machines.started, machines.voters) = (start.name.to_string(), env.now(), start.voters);
+                env.it.expects_founders = start.voters > 1;
                 env.cx.set_timer(Timer::Tick, Duration::ZERO);
             }
             Input::Message { from, head, body } => machines.receive(from, head, body, env),

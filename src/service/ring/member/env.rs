@@ -33,8 +33,8 @@ pub(super) struct Shared {
     /// The id of the log; 0 until it is known.
     pub(super) log: u64,
     pub(super) leads: bool,
-    /// Until then, a ring of one node may only be waiting for its other founders.
-    pub(super) founding_until: Time,
+    /// Whether a ring of one node may only be waiting for its other founders.
+    pub(super) expects_founders: bool,
     pub(super) topology: Topology,
     pub(super) clients: Connections,
     pub(super) memory: Memory,

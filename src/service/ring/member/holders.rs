@@ -14,7 +14,7 @@ fn copies_min(env: &Env<'_, '_, impl Host>) -> usize {
 }
 
 fn is_founding(env: &Env<'_, '_, impl Host>) -> bool {
-    env.it.topology.overview().nodes.len() == 1 && env.now() < env.it.founding_until
+    env.it.topology.overview().nodes.len() == 1 && env.it.expects_founders
 }
 
 /// Returns the nodes that may get chunks, in the order of the ring from this node on.

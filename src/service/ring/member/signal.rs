@@ -125,6 +125,8 @@ pub enum Signal {
     Unscrubbed(Option<Vec<Held>>),
     /// The faults of the local disk, and the pushes that they have harmed.
     Damage(Option<(Damage, Vec<PushId>)>),
+    /// Whether the log knows that no other node has a ring.
+    RunsAlone(bool),
     Level(Result<LevelStatus, CallError>),
     /// A page of the first ring's keys; an empty one after a deletion.
     Keys(Option<KeyPage>),

@@ -1,8 +1,9 @@
 //! Pushes that get fewer copies than wanted. Once, one copy was stored, and all reports claimed two.
 
 use super::{NAMES, RingWorld, stack};
+use nodewright::component::NetComponent;
 use nodewright::ring::Ring;
-use nodewright::service::ring::member::Config;
+use nodewright::service::ring::member::{Config, RingMember};
 use nodewright::sim::{NodeIndex, World};
 use std::time::Duration;
 
@@ -73,5 +74,24 @@ fn the_first_founder_is_no_ring_of_one() {
         }
         let answers = String::from_iter(pushes.iter().map(|push| ring.end(push)));
         assert!(answers.contains(" copies=2 ") && !answers.contains(" copies=1 "), "{answers}");
+    }
+}
+
+#[test]
+fn one_copy_needs_the_word_of_the_other_voters_that_they_have_no_ring() {
+    for (seed, others_have_rings) in [(0, true), (1, true), (2, false), (3, false)] {
+        let mut ring = RingWorld { world: World::new(seed) };
+        for (at, name) in NAMES[..3].iter().enumerate() {
+            let mut node = nodewright::Node::new(*name, 0, 5);
+            let has_ring = at == 0 || others_have_rings;
+            let node = if has_ring { node.has_ring(Ring::default()) } else { node.has_replicated_log("data") };
+            let mut stack = node.stack().expect("a valid node");
+            // Without its member, a founder is late for ever.
+            stack.factories.retain(|factory| at == 0 || factory.manifest().name != RingMember::NAME);
+            ring.world.add_node(name, stack);
+        }
+        ring.wait(20);
+        let answer = ring.push(0, "file", b"content");
+        assert!(answer.contains(if others_have_rings { "at most 1 of 2" } else { " copies=1 " }), "{answer}");
     }
 }
