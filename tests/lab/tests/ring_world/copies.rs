@@ -2,6 +2,7 @@
 
 use super::{NAMES, RingWorld, stack};
 use nodewright::component::NetComponent;
+use nodewright::protocol::replicated_log::TransferLeadership;
 use nodewright::ring::Ring;
 use nodewright::service::ring::member::{Config, RingMember};
 use nodewright::sim::{NodeIndex, World};
@@ -90,6 +91,10 @@ fn one_copy_needs_the_word_of_the_other_voters_that_they_have_no_ring() {
             stack.factories.retain(|factory| at == 0 || factory.manifest().name != RingMember::NAME);
             ring.world.add_node(name, stack);
         }
+        ring.wait(5);
+        // The leader opens a new ring.
+        let to = ring.world.incarnation(NodeIndex(0)).node;
+        ring.world.call(NodeIndex(0), TransferLeadership { to }, Duration::from_secs(10)).expect("a transfer");
         ring.wait(20);
         let answer = ring.push(0, "file", b"content");
         assert!(answer.contains(if others_have_rings { "at most 1 of 2" } else { " copies=1 " }), "{answer}");
