@@ -125,7 +125,7 @@ impl<A: Actor> Upkeep<A> {
         }
     }
 
-    /// Checks a round, if these actors are its holder. Call this only while they have hosts.
+    /// Checks a round, if these actors are its holder. The actor type must have a host.
     pub(super) fn check<C: NetComponent<Signal: From<Chore>>>(&self, due: &RoundDue, cx: &mut Context<'_, C>) {
         if due.1.holder != hash(A::NAME.as_bytes()) {
             return;

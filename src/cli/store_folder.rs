@@ -28,7 +28,7 @@ const LOOK: Duration = Duration::from_millis(20);
 /// How long the nodes of `up` have to start and agree on a leader.
 pub(super) const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The way in which a store lies in its folder.
+/// The kind of store in a folder. Each kind has its own files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Layout {
     Node,
@@ -133,7 +133,7 @@ impl FolderClaim {
         Ok(claim)
     }
 
-    /// Lets the commands go on that wait for the cluster.
+    /// Marks the cluster as ready, so waiting commands continue.
     pub(super) fn ready(&self) {
         if let Some(folder) = &self.folder {
             // After a failure, they go on when their time is over.

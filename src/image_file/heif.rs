@@ -3,7 +3,7 @@
 use super::reader::{FileFault, Reader};
 use std::collections::BTreeSet;
 
-/// The flag of an item that is not meant to be shown by itself.
+/// Marks a hidden item, such as one tile of a larger image.
 const HIDDEN: u8 = 1;
 const METADATA_TYPES: [&[u8; 4]; 4] = [b"Exif", b"mime", b"uri ", b"rgan"];
 /// The names of an alpha channel in HEIC and in AVIF.

@@ -7,7 +7,7 @@
 
 use axum::http::{HeaderMap, Method, StatusCode, header};
 
-/// What a header asks for, and the headers that do so.
+/// Each row names a refused feature, and lists the headers that request the feature.
 const HEADERS: [(&str, &str); 6] = [
     (
         "the check of a checksum",

@@ -6,7 +6,7 @@
 use crate::id::{Incarnation, IncarnationNumber, NodeId};
 use std::collections::BTreeMap;
 
-/// Ends remembered per node: more than the origins that can wait for their retirement together.
+/// Ends remembered per node. The limit exceeds the number of origins that can retire at once.
 pub(crate) const OLDER_ENDS_KEPT: usize = 8192;
 
 /// See the module.

@@ -15,7 +15,7 @@ const REST_ROUNDS: usize = 30;
 pub(super) struct FileCheck {
     /// The number of the folder that is being listed.
     listing: Option<u64>,
-    /// The chunks that had a file at the beginning, and were not listed yet.
+    /// The large chunks whose files the running check has not found yet.
     unseen: BTreeSet<PartId>,
     /// The rounds since the last check began, and the number of its files.
     rounds: usize,
