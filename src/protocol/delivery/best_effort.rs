@@ -10,13 +10,25 @@ use super::broadcast::{Broadcast, Cx};
 use super::message::{BatchHeader, Message};
 use super::stored_batch::StoredBatch;
 use crate::component::{Lane, Target, To};
-use crate::id::Incarnation;
+use crate::id::{Incarnation, NodeId};
+use crate::protocol::ordering::dependencies::Dependencies;
 use bytes::Bytes;
 
+/// Marks a batch for one node. Best effort has no causes, so their place carries the mark; versions before 0.3.0 skip it.
+fn marked_private(held: StoredBatch) -> StoredBatch {
+    held.after(&Dependencies::of([(Incarnation::new(NodeId(0), 0), 1)]))
+}
+
 impl Broadcast {
+    /// Returns whether the batch is for this node alone, so that its observers must not get it.
+    pub(super) fn is_private(&self, held: &StoredBatch) -> bool {
+        !self.stores_batches() && held.run_bytes() < held.body().len()
+    }
+
     pub(super) fn send_best_effort(&mut self, target: Target, first: u64, seq: u64, held: StoredBatch, cx: Cx<'_, '_>) {
         let (channel, messages) = (held.channel, held.count());
         let sent = InFlightBatch::new(channel, target, first, messages, held.run_bytes() as u64);
+        let held = if target == Target::All { held } else { marked_private(held) };
         let message = Message::Data(held.head(seq));
         let to = match target {
             Target::All => Some(To::All),

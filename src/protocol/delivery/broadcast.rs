@@ -26,7 +26,7 @@ use crate::component::{
 use crate::error::Fault;
 use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::protocol::failure_detector::Suspicion;
-use crate::protocol::membership::MemberSet;
+use crate::protocol::membership::{MemberSet, RemovedFromLog};
 use crate::protocol::ordering::causal::Causal;
 use crate::protocol::ordering::older_ends::OlderEnds;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +51,7 @@ pub struct Broadcast {
     /// The most recently retired origins of each node, with their last batch numbers.
     /// All their other state is deleted.
     pub(super) closed: BTreeMap<Incarnation, u64>,
-    /// On a voter: the entries that have left `closed`.
+    /// The entries that have left `closed`.
     pub(super) older_ends: OlderEnds,
     /// Whether an origin has found no room. The next flush then ends this incarnation.
     pub(super) has_missed_origin: bool,
@@ -281,6 +281,8 @@ impl NetComponent for Broadcast {
                     self.suspicion(suspicion, cx);
                 } else if let Some(list) = event.get::<MemberSet>() {
                     self.voter_set_received(list);
+                } else if event.get::<RemovedFromLog>().is_some() && self.config.voters_from_log {
+                    self.removed_from_log(cx);
                 }
             }
             Input::Signal(timer) => self.timer(timer, cx),

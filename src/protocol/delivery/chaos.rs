@@ -2,6 +2,7 @@
 //! they must catch. The public simulator judges whole stacks in the same way.
 
 mod lists;
+mod observers;
 
 use super::cluster::Cluster;
 use super::{Delivery, Guarantee, Mutant, Order};

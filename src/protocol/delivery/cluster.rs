@@ -25,6 +25,8 @@ pub(super) struct History {
     pub(super) delivered: Vec<MessageId>,
     pub(super) bodies: BTreeMap<MessageId, Vec<u8>>,
     pub(super) gaps: Vec<Gap>,
+    /// For each gap, the number of deliveries before it.
+    pub(super) gaps_after: Vec<usize>,
     pub(super) holding: Vec<AckStalled>,
     pub(super) progress: Option<Progress>,
 }
@@ -287,6 +289,7 @@ impl Cluster {
                 ComponentEffect::Publish(event) => {
                     let history = self.history.get_mut(&incarnation).expect("was started");
                     history.gaps.extend(event.get::<Gap>());
+                    history.gaps_after.resize(history.gaps.len(), history.delivered.len());
                     history.holding.extend(event.get::<AckStalled>());
                 }
                 _ => {}

@@ -125,7 +125,9 @@ impl Broadcast {
     pub(super) fn deliver_to_channel(&mut self, incarnation: Incarnation, seq: u64, held: StoredBatch, cx: Cx<'_, '_>) {
         self.config.clocks.observe(&held.stamp, held.count());
         self.pressure.delivered(held.channel, held.run_bytes() as u64);
-        self.feeds.push(incarnation, seq, &held);
+        if !self.is_private(&held) {
+            self.feeds.push(incarnation, seq, &held);
+        }
         let id = MessageId { origin: incarnation, delivery: self.kind, batch: seq, index: 0 };
         let batch = held.batch();
         cx.deliver(held.channel, DeliveredBatch { id, via: self.kind, stamp: held.stamp, batch });
@@ -193,13 +195,11 @@ impl Broadcast {
     pub(super) fn retire_at(&mut self, incarnation: Incarnation, end: u64, cx: Cx<'_, '_>) {
         self.remember_closed(incarnation, end);
         let mut ready = Vec::new();
-        // With reliable delivery, all voters have delivered the batches of a retired origin.
-        let may_be_held_back =
-            self.guarantee == Guarantee::Uniform && self.voter && !planted!(self.mutant, OldCausesUnnamed);
+        let names_old_causes = self.voter && !planted!(self.mutant, OldCausesUnnamed);
         if let Some(causal) = &mut self.causal {
             let before = Vec::from_iter(causal.named_closed(incarnation.node).chain([(incarnation, end)]));
             causal.close(incarnation, end, &mut ready);
-            for (origin, count) in before.into_iter().filter(|(_, count)| may_be_held_back && *count > 0) {
+            for (origin, count) in before.into_iter().filter(|(_, count)| names_old_causes && *count > 0) {
                 if causal.named_closed(origin.node).all(|(named, _)| named != origin) {
                     self.old_causes.keep(origin, count);
                 }

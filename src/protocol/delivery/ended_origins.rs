@@ -18,7 +18,7 @@ use super::voters::stored_by_all;
 use crate::component::{Lane, To};
 use crate::id::{Incarnation, NodeId};
 
-/// Number of retired origins per node that a state lists. All earlier origins of that node count as retired, too.
+/// Number of retired origins per node that a state lists. A new voter asks for the end of an earlier one.
 pub(super) const CLOSED_KEPT: usize = 8;
 
 impl Broadcast {
@@ -99,7 +99,6 @@ impl Broadcast {
         let mut incarnations = self.closed_incarnations(incarnation.node);
         if let Some(oldest) = incarnations.next().filter(|_| incarnations.count() >= CLOSED_KEPT)
             && let Some(end) = self.closed.remove(&oldest)
-            && self.voter
             && !planted!(self.mutant, ForgetsEnds)
         {
             self.older_ends.keep(oldest, end);
@@ -109,14 +108,15 @@ impl Broadcast {
     /// Returns the last batch number of a retired origin. Returns `Some(None)` if that number was
     /// discarded, because many later incarnations of the same node are retired too.
     pub(super) fn closed_at(&self, incarnation: Incarnation) -> Option<Option<u64>> {
-        if let Some(end) = self.closed.get(&incarnation) {
-            return Some(Some(*end));
-        }
-        let mut incarnations = self.closed_incarnations(incarnation.node);
-        incarnations
-            .next()
-            .filter(|oldest| incarnation < *oldest && incarnations.count() + 1 >= CLOSED_KEPT)
-            .map(|_| self.older_ends.get(incarnation))
+        let end = self.closed.get(&incarnation).copied().or_else(|| self.older_ends.get(incarnation));
+        let is_forgotten = self.older_ends.may_have_dropped(incarnation)
+            || (planted!(self.mutant, ForgetsEnds) && self.precedes_listed(incarnation));
+        (end.is_some() || is_forgotten).then_some(end)
+    }
+
+    /// Returns whether `incarnation` is too old for a state to list its end. Such an origin has ended.
+    pub(super) fn precedes_listed(&self, incarnation: Incarnation) -> bool {
+        self.closed_incarnations(incarnation.node).filter(|listed| incarnation < *listed).count() >= CLOSED_KEPT
     }
 
     fn closed_incarnations(&self, node: NodeId) -> impl Iterator<Item = Incarnation> + use<> {
@@ -143,7 +143,8 @@ impl Broadcast {
     pub(super) fn closed_elsewhere(&mut self, slot: usize, origin: Incarnation, end: Option<u64>, cx: Cx<'_, '_>) {
         let Some(record) = self.origins.get(&origin) else { return };
         // The peer may have discarded the last batch number; then it has no more batches to offer.
-        let end = end.unwrap_or(record.vouched_by_any(self.vouches()));
+        // What only others vouch for must not count as released there, or this node could skip it.
+        let end = end.unwrap_or(record.vouched(self.vouches()).max(record.acked_by(slot)));
         self.heard_over(origin, cx);
         if let Some(record) = self.origins.get_mut(&origin) {
             record.ack(slot, end);

@@ -89,6 +89,9 @@ impl Broadcast {
             let voter = &self.voters.slots[slot];
             let Some(incarnation) = voter.incarnation.filter(|_| voter.is_awaited()) else { continue };
             let stuck = too_much && *voter.progress == *voter.progress_seen && self.lags(slot, incarnation);
+            if voter.accused && !voter.linked {
+                continue; // the report stands until the voter connects or ends
+            }
             if stuck && !voter.accused {
                 self.voters.slots[slot].accused = true;
                 cx.publish(AckStalled { incarnation, holding: true });
@@ -101,6 +104,15 @@ impl Broadcast {
         self.pressure.watching = too_much || accused_any;
         if self.pressure.watching {
             cx.set_timer(Timer::Patience, self.config.hold_patience);
+        }
+    }
+
+    /// Reports a voter that only others have met. Stability waits for it, but no failure detector watches it.
+    pub(super) fn report_unmet(&mut self, incarnation: Incarnation, cx: Cx<'_, '_>) {
+        let Some(slot) = self.voters.index_of(incarnation) else { return };
+        let voter = &mut self.voters.slots[slot];
+        if voter.is_awaited() && !voter.linked && !std::mem::replace(&mut voter.accused, true) {
+            cx.publish(AckStalled { incarnation, holding: true });
         }
     }
 

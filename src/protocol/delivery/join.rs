@@ -19,9 +19,8 @@
 //! Revisited*, 4.3).
 
 use super::broadcast::{Broadcast, Cx, Timer};
-use super::ended_origins::CLOSED_KEPT;
 use super::message::{DeliveryState, Message, StoredRange};
-use super::voters::{CONFIGURED, VoterReport, VoterState};
+use super::voters::{CONFIGURED, FormerEntry, VoterReport, VoterState, promised};
 use super::{GapReason, Guarantee};
 use crate::component::{Lane, To};
 use crate::id::Incarnation;
@@ -74,7 +73,7 @@ impl Broadcast {
             round,
             under: self.under(),
             joined: self.joining.under,
-            cold: self.joining.together.clone(),
+            cold: if self.is_removed() { vec![self.me] } else { self.joining.together.clone() },
             incarnations: self.voters.incarnations().filter(|_| named).map(|(_, incarnation)| incarnation).collect(),
             closed: self.closed.iter().map(|(incarnation, end)| (*incarnation, *end)).collect(),
             holdings: self.origins.values().map(|origin| origin.holding(self.vouches())).collect(),
@@ -84,7 +83,12 @@ impl Broadcast {
     pub(super) fn state_arrived(&mut self, from: Incarnation, slot: usize, state: DeliveryState, cx: Cx<'_, '_>) {
         let DeliveryState { round, under, joined, cold, incarnations, closed, holdings } = state;
         let list = under.list;
-        self.joining.cold |= cold.contains(&self.me);
+        let (holdings, unknown): (Vec<_>, Vec<_>) =
+            holdings.into_iter().partition(|it| !self.voters.is_ahead(slot) || self.knows_origin(it.origin));
+        let deferred = promised(unknown, joined);
+        // A majority of an earlier set may be a minority of this one.
+        self.joining.cold |= cold.contains(&self.me) && list >= self.voters.version;
+        let has_left = cold.contains(&from);
         // A peer that has just switched sets may have dropped this node's earlier state, so send it again.
         let first = if self.voters.list.is_some() { 0 } else { CONFIGURED };
         let last = self.voters.slots[slot].report.as_ref().map_or(first, |report| report.list);
@@ -97,11 +101,9 @@ impl Broadcast {
             .collect::<Vec<_>>()
         {
             self.incarnation_seen(incarnation, cx);
+            self.report_unmet(incarnation, cx);
         }
         let (ahead, promises) = (list > self.voters.version, joined > 0);
-        if !ahead {
-            self.adopt_forgotten(&closed, cx);
-        }
         for (incarnation, end) in closed {
             self.adopt_closed(incarnation, end, cx);
             if !ahead {
@@ -119,10 +121,10 @@ impl Broadcast {
                 self.mark_changed(holding.origin);
             }
         }
-        let holdings = if self.joining.joined && !ahead { Vec::new() } else { holdings };
+        let holdings = if self.joining.joined && !ahead && !has_left { Vec::new() } else { holdings };
         let voter = &mut self.voters.slots[slot];
         let round = voter.report.as_ref().map_or(0, |report| report.round).max(round);
-        voter.report = Some(VoterReport { list, joined, round, holdings });
+        voter.report = Some(VoterReport { list, joined, round, has_left, holdings, deferred });
         self.mark_changed(from);
     }
 
@@ -158,6 +160,9 @@ impl Broadcast {
         if self.origins.contains_key(&incarnation) {
             return self.begin_after(incarnation, end, cx);
         }
+        if end > 0 {
+            self.gap(incarnation, 1, end, GapReason::BeforeThisIncarnation, cx);
+        }
         self.retire_at(incarnation, end, cx);
     }
 
@@ -169,23 +174,6 @@ impl Broadcast {
         {
             self.gap(incarnation, known + 1, end, why, cx);
             self.retire_at(incarnation, end, cx);
-        }
-    }
-
-    /// Skips origins that a peer has retired and forgotten. Origins are retired in order, and only the last
-    /// `CLOSED_KEPT` per node are listed. So a full list implies that all earlier origins are retired.
-    /// The peer's broadcasts may depend on these origins without naming them.
-    fn adopt_forgotten(&mut self, closed: &[(Incarnation, u64)], cx: Cx<'_, '_>) {
-        let full = closed
-            .chunk_by(|(one, _), (next, _)| one.node == next.node)
-            .filter(|incarnations| incarnations.len() >= CLOSED_KEPT);
-        for (oldest, _) in full.filter_map(|incarnations| incarnations.iter().min()) {
-            let before = self.origins.range(Incarnation::new(oldest.node, 0)..*oldest);
-            let forgotten: Vec<(Incarnation, u64)> =
-                before.map(|(incarnation, origin)| (*incarnation, Broadcast::known(origin))).collect();
-            for (incarnation, end) in forgotten {
-                self.begin_after(incarnation, end, cx);
-            }
         }
     }
 
@@ -203,6 +191,10 @@ impl Broadcast {
         if self.joining.joined || !self.voter {
             return;
         }
+        if self.joining.under == 0 {
+            self.forget_replaced_voters();
+        }
+        self.request_deferred(cx);
         if self.has_enough_old_voters() || self.has_enough_new_voters() || self.has_heard_all_members() {
             return self.join(cx);
         }
@@ -213,13 +205,14 @@ impl Broadcast {
         let reports = || self.voters.counted().filter_map(|(_, voter)| voter.incarnation.zip(voter.report.as_ref()));
         let told = reports().filter(|(_, report)| report.joined > 0);
         let (told, taken_in) = told.fold((0, 0), |(told, taken_in), (_, report)| {
-            (told + 1, taken_in + usize::from(self.has_taken_in(&report.holdings)))
+            (told + 1, taken_in + usize::from(self.has_taken_in(report)))
         });
         let new: BTreeSet<Incarnation> =
             reports().filter(|(_, report)| report.joined == 0).map(|(incarnation, _)| incarnation).collect();
         let joining = &self.joining;
         let again = reports().filter(|(incarnation, report)| {
             report.joined == 0
+                && report.list <= self.voters.version
                 && joining.round > 0
                 && report.round >= joining.round
                 && joining.asked.contains(incarnation)
@@ -230,8 +223,10 @@ impl Broadcast {
             self.joining.together = again;
         }
         if self.joining.cold {
+            // Added voters can be a majority before they have joined. Then the removed voters are the survivors.
+            let mut removed = self.voters.slots.iter().filter(|voter| voter.linked && voter.leaving.is_some());
             let all_reported = told + new.len() + 1 >= self.voters.configured;
-            if taken_in < told {
+            if taken_in < told || !removed.all(|voter| self.has_heard(voter)) {
                 return; // a survivor's state is still on its way
             }
             if all_reported || self.joining.waited {
@@ -257,7 +252,7 @@ impl Broadcast {
         let version = self.voters.version;
         let joined = |report: &&VoterReport| report.list == version && report.joined >= version;
         let reports = self.voters.counted().filter_map(|(_, voter)| voter.incarnation.and(voter.report.as_ref()));
-        let taken_in = reports.filter(joined).filter(|report| self.has_taken_in(&report.holdings));
+        let taken_in = reports.filter(joined).filter(|report| self.has_taken_in(report));
         taken_in.count() >= self.voters.configured.div_ceil(2)
     }
 
@@ -267,42 +262,91 @@ impl Broadcast {
         let Some(before) = &self.voters.before else { return false };
         let version = self.voters.version;
         let told = before.slots.iter().filter_map(|slot| self.voters.slots[*slot].report.as_ref());
-        let told = told.filter(|report| report.list >= version && report.joined >= before.version);
-        let taken_in = told.filter(|report| self.has_taken_in(&report.holdings)).count();
+        let told = told.filter(|report| report.has_switched(version) && report.joined >= before.version);
+        let taken_in = told.filter(|report| self.has_taken_in(report)).count();
         taken_in + usize::from(before.voted) >= before.voters.div_ceil(2)
     }
 
-    /// Returns whether so many voters of the previous set have left it without having joined, that
+    /// Returns whether so many voters of the previous set have ended, or left it without having joined, that
     /// [`Self::has_enough_old_voters`] can never hold.
     pub(super) fn lacks_old_voters(&self) -> bool {
         let Some(before) = &self.voters.before else { return false };
-        let has_skipped = |report: &VoterReport| report.list >= self.voters.version && report.joined < before.version;
+        let has_skipped = |it: &VoterReport| it.has_switched(self.voters.version) && it.joined < before.version;
         let left =
             before.slots.iter().filter(|slot| !self.voters.slots[**slot].report.as_ref().is_some_and(has_skipped));
-        left.count() + usize::from(before.voted) < before.voters.div_ceil(2)
+        let has_ended = |voter: &VoterState| voter.incarnation.is_none() && voter.over.is_some();
+        let ended = before.slots.iter().filter(|slot| has_ended(&self.voters.slots[**slot])).count();
+        // If half of the voters have ended, the others may lack a delivered batch.
+        let spared = if 2 * ended < before.voters { ended } else { 0 };
+        left.count() + usize::from(before.voted) < before.voters.div_ceil(2) + spared
     }
 
     /// Join rule for a node that has its batches, but no switch that can end: all members that may store a batch have
     /// switched, and this node stores all batches that they reported.
     fn has_heard_all_members(&self) -> bool {
-        let is_heard = |voter: &VoterState| match (voter.incarnation, &voter.report) {
-            (Some(_), Some(report)) => {
-                report.list >= self.voters.version && (report.joined == 0 || self.has_taken_in(&report.holdings))
-            }
-            (Some(_), None) => false,
-            (None, _) => voter.over.is_some() || voter.learns,
+        // A node that has joined under a set has the batches of all voters that were removed up to that set.
+        let is_handed_over = |entry: FormerEntry| {
+            let mut reports = self.voters.holders().filter_map(|(slot, _)| self.voters.slots[slot].report.as_ref());
+            reports.any(|report| report.joined >= entry.until && self.has_taken_in(report))
         };
+        let is_needed = |voter: &&VoterState| voter.listed || voter.leaving.is_some_and(|it| !is_handed_over(it));
         self.joining.under > 0
             && !planted!(self.mutant, SkipperIsNew)
             && (self.voters.before.is_none() || self.lacks_old_voters())
-            && self.voters.slots.iter().filter(|voter| voter.listed || voter.leaving.is_some()).all(is_heard)
+            && self.voters.slots.iter().filter(is_needed).all(|voter| self.has_heard(voter))
     }
 
-    fn has_taken_in(&self, holdings: &[StoredRange]) -> bool {
-        holdings.iter().all(|holding| match self.origins.get(&holding.origin) {
-            Some(origin) => origin.have() >= holding.have,
-            None => true, // a retired origin, or a later incarnation of this node
-        })
+    /// Returns whether `voter` acknowledges nothing more under earlier sets, and this node stores its batches.
+    fn has_heard(&self, voter: &VoterState) -> bool {
+        match (voter.incarnation, &voter.report) {
+            (Some(_), Some(report)) => {
+                let has_switched = match voter.leaving {
+                    None => report.list >= self.voters.version,
+                    // An incarnation that has started after the removal has no entry.
+                    Some(entry) if voter.under.seat.is_none() => report.list >= entry.since,
+                    Some(entry) => report.has_left || report.list >= entry.until,
+                };
+                // A node that has left a later set has passed its batches to voters that this node may not know yet.
+                let is_empty = report.joined == 0 && !(report.has_left && report.list > self.voters.version);
+                has_switched && (is_empty || report.joined > 0 && self.has_taken_in(report))
+            }
+            (Some(_), None) => false,
+            (None, _) => voter.over.is_some() || voter.learns,
+        }
+    }
+
+    /// Stops asking the removed voters whose batches a member has taken over. They release them without a notice.
+    fn forget_replaced_voters(&mut self) {
+        let joined = self.voters.listed().filter_map(|(_, voter)| Some(voter.report.as_ref()?.joined)).max();
+        for slot in 0..self.voters.slots.len() {
+            if self.voters.slots[slot].leaving.take_if(|entry| Some(entry.until) <= joined).is_some() {
+                self.origins.values_mut().for_each(|origin| origin.reset_voter(slot));
+            }
+        }
+    }
+
+    /// Requests the deferred ranges as soon as the log shows that no later voter set adds their origins.
+    fn request_deferred(&mut self, cx: Cx<'_, '_>) {
+        let holders = self.voters.holders().filter(|(_, holder)| self.voters.index_of(*holder).is_some());
+        for (slot, from) in Vec::from_iter(holders) {
+            let Some(report) = &self.voters.slots[slot].report else { continue };
+            let is_due =
+                |range: &StoredRange| self.newest_version() >= report.list && !self.is_added_later(range, report.list);
+            let (due, deferred): (Vec<_>, Vec<_>) = report.deferred.iter().copied().partition(is_due);
+            if let Some(report) = &mut self.voters.slots[slot].report {
+                report.holdings.extend(&due);
+                report.deferred = deferred;
+            }
+            due.into_iter().for_each(|range| self.held_elsewhere(from, slot, range, cx));
+        }
+    }
+
+    fn has_taken_in(&self, report: &VoterReport) -> bool {
+        report.deferred.iter().all(|range| self.is_added_later(range, report.list))
+            && report.holdings.iter().all(|holding| match self.origins.get(&holding.origin) {
+                Some(origin) => origin.have() >= holding.have,
+                None => true, // a retired origin, or a later incarnation of this node
+            })
     }
 
     fn join(&mut self, cx: Cx<'_, '_>) {
@@ -321,7 +365,7 @@ impl Broadcast {
             }
         }
         for voter in &mut self.voters.slots {
-            if let Some(report) = voter.report.as_mut().filter(|report| report.list <= self.voters.version) {
+            if let Some(report) = voter.report.as_mut().filter(|it| it.list <= self.voters.version && !it.has_left) {
                 report.holdings = Vec::new();
             }
         }

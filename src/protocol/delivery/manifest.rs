@@ -5,7 +5,7 @@ use super::{Delivery, Guarantee};
 use crate::component::{Capability, Manifest, RestartPolicy, RunMode};
 use crate::event::EventType;
 use crate::protocol::failure_detector::Suspicion;
-use crate::protocol::membership::MemberSet;
+use crate::protocol::membership::{MemberSet, RemovedFromLog};
 
 /// The manifest of `delivery`'s component.
 pub(super) fn of(delivery: Delivery) -> Manifest {
@@ -19,7 +19,7 @@ pub(super) fn of(delivery: Delivery) -> Manifest {
         provides: vec![delivery.capability()],
         requires,
         wants,
-        subscribes: vec![EventType::of::<Suspicion>(), EventType::of::<MemberSet>()],
+        subscribes: vec![EventType::of::<Suspicion>(), EventType::of::<MemberSet>(), EventType::of::<RemovedFromLog>()],
         run_mode: RunMode::Inline,
         restart_policy: RestartPolicy::RestartNode,
         wants_credit: delivery.guarantee() == Guarantee::BestEffort,

@@ -33,7 +33,7 @@
 //! | `join` | collects state after a restart |
 //! | `repair` | pull and relay |
 //! | `lost_causes` | the proof that no voter has a cause |
-//! | `old_causes` | retired origins that a voter may still hold back |
+//! | `old_causes` | retired origins that a voter may still deliver |
 //! | `ended_origins` | retires ended origins |
 //! | `flow_control` | bounded memory: slow consumers, stalled peers |
 //! | `observers` | observers and their sync sources |

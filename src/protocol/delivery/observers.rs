@@ -3,7 +3,7 @@
 //! A sync source forwards batches in the order in which it delivers them. So they already meet the guarantee
 //! and the order. The stream starts after the last stable batch of each origin. The observer acknowledges
 //! bytes to its sync source only, and stability never waits for an observer. A slow observer loses its oldest
-//! queued batches and reports a gap.
+//! queued batches. It reports each gap before it delivers a later batch of the stream.
 //!
 //! If the sync source ends, the observer asks another voter, which starts after its own stable batches.
 //! The observer drops duplicates by number, and receives the last batch number of origins that ended meanwhile.
@@ -22,6 +22,12 @@ use std::collections::{BTreeMap, VecDeque};
 /// Size of the queue for one observer, in windows. Above this size, the oldest batches are dropped.
 const QUEUED_WINDOWS: u64 = 10;
 
+/// Most queued ends and skips for one observer. Above this number, all batches are dropped, and the other items are sent.
+pub(super) const QUEUED_NOTICES: usize = 1024;
+
+/// The body of a `FeedStart` that stands for dropped batches. Observers before version 0.3.0 ignore the body.
+const DROPPED: &[u8] = &[1];
+
 /// The state of a sync source: one stream per observer.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct ObserverStreams {
@@ -33,6 +39,8 @@ pub(super) struct ObserverStreams {
 struct ObserverStream {
     queue: VecDeque<StreamItem>,
     queued_bytes: u64,
+    /// The number of `End` and `Skip` items in the queue.
+    notices: usize,
     sent: u64,
     acked: u64,
 }
@@ -42,7 +50,25 @@ enum StreamItem {
     Batch(Incarnation, u64, StoredBatch),
     /// The sync source has skipped the origin's batches up to this number.
     Skip(Incarnation, u64),
+    /// The queue was full, and has lost the origin's batches up to this number.
+    Dropped(Incarnation, u64),
     End(Incarnation, u64),
+}
+
+impl ObserverStream {
+    /// Drops the oldest batches until at most `bytes` are queued. One item per origin takes their place.
+    fn shrink_to(&mut self, bytes: u64) {
+        while self.queued_bytes > bytes {
+            let Some(at) = self.queue.iter().position(|item| matches!(item, StreamItem::Batch(..))) else { return };
+            let Some(StreamItem::Batch(origin, seq, held)) = self.queue.remove(at) else { return };
+            self.queued_bytes -= held.cost();
+            let is_same = |item: &StreamItem| matches!(item, StreamItem::Dropped(other, _) if *other == origin);
+            match self.queue.range(..at).position(is_same) {
+                Some(earlier) => self.queue[earlier] = StreamItem::Dropped(origin, seq),
+                None => self.queue.insert(at, StreamItem::Dropped(origin, seq)),
+            }
+        }
+    }
 }
 
 impl ObserverStreams {
@@ -56,6 +82,7 @@ impl ObserverStreams {
     /// Informs the observers that `end` is the last batch of `origin`.
     pub(super) fn close(&mut self, origin: Incarnation, end: u64) {
         for feed in self.feeds.values_mut() {
+            feed.notices += 1;
             feed.queue.push_back(StreamItem::End(origin, end));
         }
     }
@@ -63,6 +90,7 @@ impl ObserverStreams {
     /// Makes the observers skip `origin` up to `base`, as this sync source does.
     pub(super) fn skip(&mut self, origin: Incarnation, base: u64) {
         for feed in self.feeds.values_mut() {
+            feed.notices += 1;
             feed.queue.push_back(StreamItem::Skip(origin, base));
         }
     }
@@ -75,6 +103,7 @@ impl ObserverStreams {
 
     pub(super) fn end(&mut self, observer: Incarnation) {
         self.feeds.remove(&observer);
+        self.asked.retain(|asked| *asked != observer);
     }
 
     pub(super) fn len(&self) -> usize {
@@ -94,30 +123,39 @@ pub(super) struct ObserverState {
 
 impl Broadcast {
     pub(super) fn observer_asked(&mut self, observer: Incarnation) {
-        self.feeds.asked.push(observer);
+        if !self.feeds.asked.contains(&observer) {
+            self.feeds.asked.push(observer);
+        }
     }
 
     /// Sends queued batches as far as the observers' windows allow. On an observer, sends the
     /// acknowledgement. Runs once per flush.
     pub(super) fn feed(&mut self, cx: Cx<'_, '_>) {
-        for observer in std::mem::take(&mut self.feeds.asked) {
-            self.begin_feed(observer, cx);
+        // An observer asks only once, perhaps before the log has listed this node.
+        if self.voter {
+            for observer in std::mem::take(&mut self.feeds.asked) {
+                self.begin_feed(observer, cx);
+            }
         }
         let window = self.config.feed_window_bytes;
+        let reports_gaps = self.stores_batches();
         for (observer, feed) in &mut self.feeds.feeds {
-            while feed.queued_bytes > window * QUEUED_WINDOWS {
-                let oldest = feed.queue.iter().position(|course| matches!(course, StreamItem::Batch(..)));
-                let Some(StreamItem::Batch(_, _, held)) = oldest.and_then(|at| feed.queue.remove(at)) else { break };
-                feed.queued_bytes -= held.cost();
-            }
-            while feed.sent - feed.acked < window {
+            let overflows = feed.notices > QUEUED_NOTICES && feed.sent - feed.acked >= window;
+            feed.shrink_to(if overflows { 0 } else { window * QUEUED_WINDOWS });
+            while overflows || feed.sent - feed.acked < window {
                 let Some(course) = feed.queue.pop_front() else { break };
+                feed.notices -= usize::from(matches!(course, StreamItem::End(..) | StreamItem::Skip(..)));
                 let bytes = match course {
                     StreamItem::End(origin, end) => {
                         cx.send(To::Incarnation(*observer), Lane::Data, &Message::FeedEnd { origin, end })
                     }
                     StreamItem::Skip(origin, base) => {
                         cx.send(To::Incarnation(*observer), Lane::Data, &Message::FeedStart(vec![(origin, base)]))
+                    }
+                    StreamItem::Dropped(..) if !reports_gaps => continue,
+                    StreamItem::Dropped(origin, last) => {
+                        let message = Message::FeedStart(vec![(origin, last)]);
+                        cx.send_with(To::Incarnation(*observer), Lane::Data, &message, DROPPED)
                     }
                     StreamItem::Batch(origin, seq, held) => {
                         feed.queued_bytes -= held.cost();
@@ -148,8 +186,9 @@ impl Broadcast {
         }
         delivered.sort_by_key(|(order, ..)| *order);
         // The observer may have missed the last batches of origins that ended while it had no sync source.
-        let ended = self.closed.iter().map(|(origin, end)| StreamItem::End(*origin, *end));
-        let mut feed = ObserverStream { queue: ended.collect(), ..ObserverStream::default() };
+        let ends = self.older_ends.iter().chain(self.closed.iter().map(|(origin, end)| (*origin, *end)));
+        let queue = VecDeque::from_iter(ends.map(|(origin, end)| StreamItem::End(origin, end)));
+        let mut feed = ObserverStream { notices: queue.len(), queue, ..ObserverStream::default() };
         for (_, origin, seq, held) in delivered {
             feed.queued_bytes += held.cost();
             feed.queue.push_back(StreamItem::Batch(origin, seq, held));
@@ -177,10 +216,37 @@ impl Broadcast {
     }
 
     /// Returns the highest batch number of `origin` that this observer has received or skipped.
-    /// Returns `u64::MAX` for a retired origin whose last number was discarded.
     fn heard_upto(&self, origin: Incarnation) -> u64 {
-        let ended = || self.closed_at(origin).map(|end| end.unwrap_or(u64::MAX));
-        self.listening.marks.get(&origin).copied().or_else(ended).unwrap_or(0)
+        self.listening.marks.get(&origin).copied().or_else(|| self.closed_at(origin).flatten()).unwrap_or(0)
+    }
+
+    /// Gives up the batches of `origin` up to `last`, and reports those that this observer lacks.
+    fn miss_upto(&mut self, origin: Incarnation, last: u64, why: GapReason, cx: Cx<'_, '_>) {
+        let heard = self.heard_upto(origin);
+        if heard < last {
+            self.listening.marks.insert(origin, last);
+            if self.stores_batches() {
+                self.gap(origin, heard + 1, last, why, cx);
+            }
+        }
+    }
+
+    fn receive_fed_batch(&mut self, origin: Incarnation, seq: u64, held: StoredBatch, cx: Cx<'_, '_>) {
+        self.listening.handled += held.cost();
+        if seq <= self.heard_upto(origin) {
+            self.dropped.duplicates += 1;
+            return;
+        }
+        if self.closed_at(origin).flatten().is_none() && self.precedes_listed(origin) {
+            // Batches no longer name so old an origin as their cause, so its effects may be delivered already.
+            return self.miss_upto(origin, seq, GapReason::BeforeThisIncarnation, cx);
+        }
+        // A sync source before version 0.3.0 does not say which batches it has dropped.
+        for (cause, count) in held.deps().iter().chain([(origin, seq - 1)]) {
+            self.miss_upto(cause, count, GapReason::TooSlow, cx);
+        }
+        self.listening.marks.insert(origin, seq);
+        self.deliver_to_channel(origin, seq, held, cx);
     }
 
     pub(super) fn receive_from_sync_source(
@@ -196,47 +262,27 @@ impl Broadcast {
         }
         match message {
             Message::FeedStart(bases) => {
+                let why = if body == DROPPED { GapReason::TooSlow } else { GapReason::BeforeThisIncarnation };
                 for (origin, base) in bases {
-                    let mark = self.heard_upto(origin);
-                    if base > mark {
-                        self.listening.marks.insert(origin, base);
-                        self.gap(origin, mark + 1, base, GapReason::BeforeThisIncarnation, cx);
-                    }
+                    self.miss_upto(origin, base, why, cx);
                 }
             }
             Message::FeedEnd { origin, end } => {
-                let known = self.listening.marks.contains_key(&origin) || self.closed.contains_key(&origin);
+                self.miss_upto(origin, end, GapReason::BeforeThisIncarnation, cx);
                 let heard = self.heard_upto(origin);
                 self.listening.marks.remove(&origin);
-                if known && heard < end && self.stores_batches() {
-                    self.gap(origin, heard + 1, end, GapReason::BeforeThisIncarnation, cx);
-                }
                 // The voters may have retired the origin without batches that an earlier sync source forwarded.
                 // Such batches return if a voter still stores them, so the number must not fall.
-                let end = if planted!(self.mutant, TrustFeedEnd) { end } else { end.max(heard) };
+                let end = if planted!(self.mutant, TrustFeedEnd) { end } else { heard };
                 // Another sync source may still send batches of this origin. Reject them from now on,
                 // because their causal successors may already be delivered.
                 self.remember_closed(origin, end);
                 self.config.clocks.forget(origin);
             }
-            Message::Feed { origin, head } => {
-                let Some(held) = StoredBatch::arrived(&head, body) else {
-                    self.dropped.malformed += 1;
-                    return;
-                };
-                self.listening.handled += held.cost();
-                let heard = self.heard_upto(origin);
-                let mark = self.listening.marks.entry(origin).or_insert(heard);
-                if head.seq <= *mark {
-                    self.dropped.duplicates += 1;
-                    return;
-                }
-                let missing = std::mem::replace(mark, head.seq) + 1;
-                if missing < head.seq && self.stores_batches() {
-                    self.gap(origin, missing, head.seq - 1, GapReason::TooSlow, cx);
-                }
-                self.deliver_to_channel(origin, head.seq, held, cx);
-            }
+            Message::Feed { origin, head } => match StoredBatch::arrived(&head, body) {
+                Some(held) => self.receive_fed_batch(origin, head.seq, held, cx),
+                None => self.dropped.malformed += 1,
+            },
             _ => self.dropped.unknown += 1,
         }
     }

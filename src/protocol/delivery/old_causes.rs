@@ -1,8 +1,8 @@
-//! Uniform causal order: the retired origins that broadcasts must still name.
+//! Causal order: the retired origins that broadcasts must still name.
 //!
 //! An origin retires when all voters *store* its batches, and a vector names only the last retired origins of each node.
-//! But a voter may still hold such a batch back, and could then deliver a later one first. So this node goes on naming an
-//! older origin, until no voter lists it in its answer to a numbered round.
+//! But a voter may still hold such a batch back, or pass it to a restarted voter. Either could then deliver a later one
+//! first. So this node goes on naming an older origin, until no voter lists it in its answer to a numbered round.
 
 use super::lost_causes::Audience;
 use crate::id::Incarnation;

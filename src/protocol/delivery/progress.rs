@@ -1,4 +1,4 @@
-//! Progress of each requester's broadcasts. The counts are cumulative, so merged or lost reports are harmless.
+//! Progress of each requester's broadcasts. The counts are cumulative, but a report names only the last failed range.
 
 use crate::component::{FailedRange, FailureReason, Progress, Target};
 use crate::id::Kind;
@@ -19,6 +19,8 @@ struct DeliveryCounts {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct DeliveryProgress {
     counts: BTreeMap<(Kind, Target), DeliveryCounts>,
+    /// Counts whose failed range was replaced before the next report. Without them, that range would pass as stable.
+    replaced: Vec<((Kind, Target), DeliveryCounts)>,
     dirty: bool,
 }
 
@@ -51,6 +53,7 @@ impl DeliveryProgress {
         bytes: u64,
         why: FailureReason,
     ) {
+        let before = self.counts.get(&(channel, target)).copied().filter(|it| it.dirty && it.failed.is_some());
         let counts = self.mark_changed(channel, target);
         let last = first + u64::from(messages) - 1;
         let joined = counts.failed.filter(|failed| failed.why == why && failed.last + 1 == first);
@@ -58,14 +61,16 @@ impl DeliveryProgress {
         counts.delivered += u64::from(messages);
         counts.stable += u64::from(messages);
         counts.released_bytes += bytes;
+        self.replaced.extend(before.filter(|_| joined.is_none()).map(|before| ((channel, target), before)));
     }
 
-    /// Gives up the next unstable messages. They count as stable if `delivered` is true, and otherwise as failed.
+    /// Gives up the next unstable messages. Their outcome is unknown, even if this node has `delivered` them.
     pub(super) fn lost(&mut self, (channel, target): (Kind, Target), messages: u32, bytes: u64, delivered: bool) {
+        let counts = self.mark_changed(channel, target);
         if delivered {
-            return self.stable(channel, target, messages, bytes);
+            counts.delivered -= u64::from(messages); // `failed` counts them again
         }
-        let first = self.mark_changed(channel, target).stable + 1;
+        let first = counts.stable + 1;
         self.failed((channel, target), first, messages, bytes, FailureReason::Ended);
     }
 
@@ -79,11 +84,11 @@ impl DeliveryProgress {
         if !std::mem::take(&mut self.dirty) {
             return;
         }
-        for ((channel, target), counts) in &mut self.counts {
-            if std::mem::take(&mut counts.dirty) {
-                let DeliveryCounts { delivered, stable, released_bytes, failed, .. } = *counts;
-                report(*channel, Progress { via, target: *target, delivered, stable, released_bytes, failed });
-            }
+        let changed =
+            self.counts.iter_mut().filter_map(|(key, it)| std::mem::take(&mut it.dirty).then_some((*key, *it)));
+        for ((channel, target), counts) in self.replaced.drain(..).chain(changed) {
+            let DeliveryCounts { delivered, stable, released_bytes, failed, .. } = counts;
+            report(channel, Progress { via, target, delivered, stable, released_bytes, failed });
         }
     }
 

@@ -4,7 +4,7 @@ use super::broadcast::{Broadcast, Cx};
 use super::message::{BatchHeader, DeliveryState, Message};
 use super::origin_log::{EARLY_MAX, Insertion, OriginEnd, OriginLog};
 use super::stored_batch::StoredBatch;
-use super::voters::VoterReport;
+use super::voters::{VoterReport, promised};
 use crate::component::PeerRole;
 use crate::id::Incarnation;
 use crate::protocol::ordering::older_ends::OLDER_ENDS_KEPT;
@@ -24,7 +24,7 @@ impl Broadcast {
         {
             self.moved(slot, *under); // first, because the checks below use the sender's voter entry
         }
-        // Here, because the checks below may remove old origins from the state.
+        // Here, because the checks below may drop the state.
         if let Message::State(state) = &message {
             state.holdings.iter().for_each(|holding| self.old_causes.listed(holding.origin));
         }
@@ -36,7 +36,7 @@ impl Broadcast {
                 let hold = self.pressure.withheld;
                 self.window.pause(from, paused, hold, &mut self.receipts);
             }
-            (Message::Listen, Some(PeerRole::Observer)) if self.voter => self.observer_asked(from),
+            (Message::Listen, Some(PeerRole::Observer)) => self.observer_asked(from),
             (Message::FeedAck { bytes }, Some(PeerRole::Observer)) => self.feeds.acked(from, bytes),
             (
                 message @ (Message::FeedStart(_) | Message::Feed { .. } | Message::FeedEnd { .. }),
@@ -44,7 +44,7 @@ impl Broadcast {
             ) if !self.voter => self.receive_from_sync_source(from, message, body, cx),
             (message, Some(PeerRole::Voter | PeerRole::Joiner)) if self.stores_batches() => {
                 match self.voters.index_of(from) {
-                    Some(_) if self.lists.leaving => self.receive_while_leaving(from, message, cx),
+                    _ if self.answers_from_outside() => self.receive_while_leaving(from, message, cx),
                     Some(slot) if self.voter => match self.without_unknown_incarnations(slot, message) {
                         Some(message) => self.receive_from_voter(from, slot, message, body, cx),
                         None => self.dropped.unknown += 1,
@@ -63,29 +63,37 @@ impl Broadcast {
             self.voters.index_of_node(from.node).filter(|slot| self.voters.slots[*slot].incarnation == Some(from));
         match (slot, message) {
             (Some(_), Message::Moved(_)) => {}
-            (Some(slot), Message::State(DeliveryState { under, joined, round, .. })) => {
-                self.voters.slots[slot].report =
-                    Some(VoterReport { list: under.list, joined, round, holdings: Vec::new() });
+            (Some(slot), Message::State(DeliveryState { under, joined, round, cold, holdings, .. })) => {
+                let deferred = promised(holdings, joined);
+                self.voters.slots[slot].report = Some(VoterReport {
+                    list: under.list,
+                    joined,
+                    round,
+                    has_left: cold.contains(&from),
+                    holdings: Vec::new(),
+                    deferred,
+                });
             }
             _ => self.dropped.unknown += 1,
         }
     }
 
-    /// Removes all references to unknown incarnations from `message`. A peer with a newer voter set may
+    /// Returns whether `incarnation` is known under the current voter set or an earlier one.
+    pub(super) fn knows_origin(&self, incarnation: Incarnation) -> bool {
+        incarnation.node == self.me.node
+            || self.origins.contains_key(&incarnation)
+            || self.closed.contains_key(&incarnation)
+            || self.voters.index_of(incarnation).is_some_and(|slot| self.voters.slots[slot].under.seat.is_some())
+    }
+
+    /// Removes the references to unknown incarnations from `message`. A peer with a newer voter set may
     /// mention its new members. The peer sends its state again when this node installs that set.
+    /// Stored ranges stay, because this node may join before that state arrives.
     fn without_unknown_incarnations(&self, slot: usize, message: Message) -> Option<Message> {
         if !self.voters.is_ahead(slot) {
             return Some(message);
         }
-        let seated = |incarnation: &Incarnation| {
-            self.voters.index_of(*incarnation).is_some_and(|slot| self.voters.slots[slot].under.seat.is_some())
-        };
-        let known = |incarnation: &Incarnation| {
-            incarnation.node == self.me.node
-                || self.origins.contains_key(incarnation)
-                || self.closed.contains_key(incarnation)
-                || seated(incarnation)
-        };
+        let known = |incarnation: &Incarnation| self.knows_origin(*incarnation);
         let lacks = |incarnation: &Incarnation, end: u64| {
             self.origins.get(incarnation).is_some_and(|origin| origin.have() < end)
         };
@@ -99,7 +107,6 @@ impl Broadcast {
                     .into_iter()
                     .filter(|(incarnation, end)| known(incarnation) && !lacks(incarnation, *end))
                     .collect(),
-                holdings: state.holdings.into_iter().filter(|holding| known(&holding.origin)).collect(),
                 ..state
             }),
             Message::Relay { origin, .. }
@@ -167,7 +174,7 @@ impl Broadcast {
                 causal.open(incarnation);
             }
             let gone = !self.voters.votes(incarnation.node) || self.voters.over(incarnation);
-            if incarnation.node == self.me.node || gone {
+            if incarnation.node == self.me.node || gone || self.precedes_listed(incarnation) {
                 self.end_origin(incarnation, cx);
             }
         }

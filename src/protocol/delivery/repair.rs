@@ -61,7 +61,7 @@ impl Broadcast {
     fn ask_for_unreported_causes(&mut self, cx: Cx<'_, '_>) {
         for cause in self.causal.as_ref().map(Causal::unknown_causes).unwrap_or_default() {
             let was_me = cause.node == self.me.node && cause < self.me;
-            if was_me || self.voters.over(cause) || self.voters.is_removed(cause) {
+            if was_me || self.voters.over(cause) || self.voters.is_removed(cause) || self.precedes_listed(cause) {
                 self.record(cause, cx);
             }
         }

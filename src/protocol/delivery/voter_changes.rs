@@ -16,6 +16,8 @@
 //! 4. *A node that has skipped a set still has its batches.* The log may change the voters faster than they join, and
 //!    then too few are left for the rules 2 and 3. So such a node also joins once all running members have switched,
 //!    and it stores what they report. A node whose switch can no longer end skips to the newest set, and does the same.
+//! 5. *Removed voters count as members* for rule 4 and for a cold start, until a node has joined without them. So in
+//!    uniform delivery, all connected nodes exchange their states, also those outside of the set.
 //!
 //! By induction, every node that has joined under a set has the batches delivered under earlier sets.
 //! Within a set, the usual majority argument applies. Joint majorities of two sets are unnecessary,
@@ -42,8 +44,8 @@
 
 use super::Guarantee;
 use super::broadcast::{Broadcast, Cx};
-use super::message::{Message, VoterSetRef};
-use super::voters::VoterState;
+use super::message::{Message, StoredRange, VoterSetRef};
+use super::voters::{FormerEntry, VoterState};
 use crate::component::{FailureReason, Lane, Target, To};
 use crate::error::Fault;
 use crate::id::{Incarnation, NodeId};
@@ -79,6 +81,17 @@ impl Broadcast {
         self.voters.version == 0
     }
 
+    /// Returns whether this incarnation has had a voter entry, and has lost it.
+    pub(super) fn is_removed(&self) -> bool {
+        !self.voter && self.lists.seat.is_some()
+    }
+
+    /// Returns whether this node sends its state although it has no entry. It may have had one, perhaps in an earlier
+    /// incarnation. A voter that lags then waits for its batches, or for the word that they are gone.
+    pub(super) fn answers_from_outside(&self) -> bool {
+        !self.voter && self.guarantee == Guarantee::Uniform && self.voters.list.is_some()
+    }
+
     /// Returns the destinations that reach all other voters: `To::All` for configured voters, otherwise
     /// each connected voter. The remaining voters receive the state when they connect.
     pub(super) fn all(&self) -> impl Iterator<Item = To> {
@@ -94,14 +107,37 @@ impl Broadcast {
         }
     }
 
+    /// Returns the version of the last voter set that the log has provided.
+    pub(super) fn newest_version(&self) -> u64 {
+        self.lists.pending.back().map_or(self.voters.version, |list| list.version)
+    }
+
+    /// Returns whether a pending set up to `version` adds the origin of `range`. An ended origin may have had an
+    /// earlier entry of the same node, so it never counts.
+    pub(super) fn is_added_later(&self, range: &StoredRange, version: u64) -> bool {
+        let mut seats = self.lists.pending.iter().filter_map(|list| list.seat(range.origin.node));
+        !range.over && seats.any(|seat| self.voters.version < seat.since && seat.since <= version)
+    }
+
     /// Queues a voter set from the log.
     pub(super) fn voter_set_received(&mut self, list: &MemberSet) {
-        let newest = self.lists.pending.back().map_or(self.voters.version, |list| list.version);
-        if self.config.voters_from_log && list.version > newest {
+        if self.config.voters_from_log && list.version > self.newest_version() {
             if self.lists.pending.len() == PENDING_MAX {
                 self.lists.pending.clear();
             }
             self.lists.pending.push_back(list.clone());
+        }
+    }
+
+    /// Gives up this node's entry if its log has halted before the set that removes it. The voters may wait for that.
+    pub(super) fn removed_from_log(&mut self, cx: Cx<'_, '_>) {
+        if self.voter && self.lists.pending.back().is_none_or(|list| list.seat(self.me.node).is_some()) {
+            self.lists.pending.clear();
+            self.stop_voting();
+            (self.voter, self.voters.before) = (false, None);
+            self.joining.anew(self.lists.leaving);
+            self.begin_under_list(cx);
+            self.announce_voter_set(cx);
         }
     }
 
@@ -149,7 +185,7 @@ impl Broadcast {
     /// Makes `list` the current voter set. `step` is true if this node had joined under the preceding set.
     fn install_voter_set(&mut self, list: MemberSet, step: bool, cx: Cx<'_, '_>) -> Result<(), Fault> {
         let seat = list.seat(self.me.node).map(|seat| seat.since);
-        if self.lists.seat.is_some() && seat.is_some() && seat != self.lists.seat {
+        if self.lists.seat.is_some() && seat.is_some() && (seat != self.lists.seat || self.is_removed()) {
             let why = "this node was removed from the voters and added again, so it restarts";
             return Err(Fault::Excluded(why.into()));
         }
@@ -168,7 +204,7 @@ impl Broadcast {
         });
         let keeps_batches =
             step || self.voter && seat.is_some() && self.joining.under > 0 && !planted!(self.mutant, SkipperIsNew);
-        let removed = self.update_voter_table(&list, keeps_batches, cx);
+        let removed = self.update_voter_table(&list, step || self.voter && seat.is_some(), cx);
         (self.voters.version, self.voters.configured) = (list.version, list.voters().count());
         self.voters.learns = list.learners.contains(&self.me.node);
         self.voters.list = Some(list);
@@ -185,24 +221,26 @@ impl Broadcast {
         Ok(())
     }
 
-    /// Updates the voter table to `list` and returns the removed incarnations. If it `keeps_batches`,
+    /// Updates the voter table to `list` and returns the removed incarnations. If it `takes_over`,
     /// this node can still request batches from removed voters until it has joined under the new set.
-    fn update_voter_table(&mut self, list: &MemberSet, keeps_batches: bool, cx: Cx<'_, '_>) -> Vec<Incarnation> {
-        let (me, asks) = (self.me.node, keeps_batches && self.guarantee == Guarantee::Uniform);
+    fn update_voter_table(&mut self, list: &MemberSet, takes_over: bool, cx: Cx<'_, '_>) -> Vec<Incarnation> {
+        let (me, asks) = (self.me.node, takes_over && self.guarantee == Guarantee::Uniform);
         let mut removed = Vec::new();
         for slot in 0..self.voters.slots.len() {
             let voter = &self.voters.slots[slot];
             let since = list.seat(voter.node).map(|seat| seat.since);
-            let leaving = voter.since.filter(|_| asks && voter.listed && since.is_none());
+            // A voter that an earlier set has removed is still needed if this node has not joined since then.
+            let entry = voter.since.map(|since| FormerEntry { since, until: list.version }).or(voter.leaving);
+            let leaving = entry.filter(|_| asks && since.is_none());
             let spoke = voter.listed && voter.since != since && voter.under.seat == voter.since;
             let over = voter.incarnation.filter(|_| spoke);
             removed.extend(over);
-            if voter.leaving.is_some() || voter.listed && voter.since != since && leaving.is_none() {
+            if leaving.is_none() && (voter.leaving.is_some() || voter.listed && voter.since != since) {
                 self.reset_voter(slot, cx);
             }
             let voter = &mut self.voters.slots[slot];
             voter.removed = voter.removed.max(over.map(|incarnation| incarnation.number));
-            if !voter.listed {
+            if !voter.listed && leaving.is_none() {
                 voter.report = None; // reports from outside the set lack the stored ranges
             }
             (voter.listed, voter.since, voter.leaving) = (since.is_some(), since, leaving);
@@ -228,7 +266,9 @@ impl Broadcast {
             let voter = &mut self.voters.slots[slot];
             voter.linked |= voter.incarnation == Some(incarnation);
         }
-        for (_, incarnation) in self.voters.linked() {
+        // A node outside of this set may wait for this node in an earlier or a later switch.
+        let is_told = |voter: &&VoterState| voter.linked && (voter.listed || self.guarantee == Guarantee::Uniform);
+        for incarnation in self.voters.slots.iter().filter(is_told).filter_map(|voter| voter.incarnation) {
             self.send_own_state(incarnation, cx);
         }
     }
@@ -238,7 +278,7 @@ impl Broadcast {
         if self.stores_batches() && self.lists.seat.is_some() {
             cx.send(To::Incarnation(incarnation), Lane::Data, &Message::Moved(self.under()));
         }
-        if self.stores_batches() && (self.voter || self.lists.leaving) {
+        if self.stores_batches() && (self.voter || self.answers_from_outside()) {
             self.send_state(incarnation, 0, cx);
         }
     }
@@ -264,17 +304,18 @@ impl Broadcast {
     /// Handles a voter set that lacks this node. Queued requests fail. The outcome of
     /// batches that were already sent is unknown: the other nodes may still deliver them.
     fn stop_voting(&mut self) {
+        // Receipts settle in the order of the requests, so the sent batches come first.
+        let own = self.origins.get(&self.me).filter(|_| self.voter);
+        for (_, held) in own.iter().flat_map(|own| own.held_from(0)) {
+            let key = (held.channel, Target::All);
+            self.receipts.lost(key, held.count(), held.run_bytes() as u64, *held.delivered_as > 0);
+        }
         for request in std::mem::take(&mut self.requests) {
             let (key, bytes) = ((request.channel, request.target), request.bytes() as u64);
             self.receipts.failed(key, request.first, request.count(), bytes, FailureReason::NotAVoter);
         }
         if !self.voter {
             return;
-        }
-        let own = self.origins.get(&self.me);
-        for (_, held) in own.iter().flat_map(|own| own.held_from(0)) {
-            let key = (held.channel, Target::All);
-            self.receipts.lost(key, held.count(), held.run_bytes() as u64, *held.delivered_as > 0);
         }
         self.lists.leaving = self.guarantee == Guarantee::Uniform && self.joining.under > 0;
         if !self.lists.leaving {
@@ -289,8 +330,9 @@ impl Broadcast {
         let version = self.voters.version;
         let joined = |voter: &VoterState| voter.report.as_ref().is_some_and(|report| report.joined >= version);
         let joined = self.voters.counted().filter(|(_, voter)| joined(voter)).count();
-        if self.lists.leaving && joined >= self.voters.majority() {
-            self.lists.leaving = false;
+        // Without the set that has removed it, this node cannot tell who has taken over.
+        if self.lists.leaving && !self.voters.votes(self.me.node) && joined >= self.voters.majority() {
+            (self.lists.leaving, self.joining.under) = (false, 0);
             self.origins.clear();
             self.closed.clear();
             self.older_ends.clear();
@@ -300,10 +342,13 @@ impl Broadcast {
     /// Handles a message on a removed node, which still sends its state and answers pulls.
     pub(super) fn receive_while_leaving(&mut self, from: Incarnation, message: Message, cx: Cx<'_, '_>) {
         match message {
-            Message::Pull { origin, from: first, to } => self.pulled(from, origin, first, to, cx),
+            Message::Pull { origin, from: first, to } if self.lists.leaving => self.pulled(from, origin, first, to, cx),
             Message::State(state) => {
-                let last = self.voters.index_of(from).and_then(|slot| self.voters.slots[slot].report.as_ref());
-                if last.is_none_or(|last| last.list < state.under.list) && state.under.list <= self.voters.version {
+                let last =
+                    self.voters.index_of_node(from.node).and_then(|slot| self.voters.slots[slot].report.as_ref());
+                // Two nodes without an entry must not answer each other forever.
+                let has_entry = state.under.seat.is_some() && !state.cold.contains(&from);
+                if has_entry && last.is_none_or(|last| last.list < state.under.list) {
                     self.send_state(from, 0, cx);
                 }
                 self.receive_from_non_voter(from, Message::State(state));

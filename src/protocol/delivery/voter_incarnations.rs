@@ -25,6 +25,7 @@ impl Broadcast {
             return; // an even newer incarnation was announced
         }
         self.voters.slots[slot].linked = true;
+        self.retract(slot, cx);
         if !self.voter {
             self.sync_source_appeared(incarnation, cx);
             self.send_own_state(incarnation, cx); // has an effect only on a removed voter
@@ -33,6 +34,8 @@ impl Broadcast {
                 self.send_to_voters(&Message::NodeRestarted(incarnation), cx);
             }
             self.send_own_state(incarnation, cx);
+        } else if self.guarantee == Guarantee::Uniform && self.voters.list.is_some() {
+            self.send_own_state(incarnation, cx); // a removed voter may still wait in an earlier switch
         }
     }
 

@@ -29,7 +29,7 @@ pub(super) struct VoterState {
     /// Whether the node is listed without a vote.
     pub(super) learns: bool,
     /// The former entry of a removed voter, while this node still needs the voter's batches.
-    pub(super) leaving: Option<u64>,
+    pub(super) leaving: Option<FormerEntry>,
     /// The node's highest incarnation that an installed voter set has removed.
     pub(super) removed: Option<IncarnationNumber>,
     /// The version of the set that added the node, if a log defines the voters.
@@ -66,6 +66,15 @@ impl VoterState {
     }
 }
 
+/// The entry of a removed voter, as versions of voter sets.
+#[derive(Copy, Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct FormerEntry {
+    /// The set that added the voter.
+    pub(super) since: u64,
+    /// The first set without it that this node has installed.
+    pub(super) until: u64,
+}
+
 /// A voter's `State`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct VoterReport {
@@ -75,7 +84,24 @@ pub(super) struct VoterReport {
     pub(super) joined: u64,
     /// The last cold start round that the sender answered.
     pub(super) round: u32,
+    /// Whether the sender knows of its removal. It stores no further batch, and its log provides no further set.
+    pub(super) has_left: bool,
     pub(super) holdings: Vec<StoredRange>,
+    /// Ranges that this node has not requested yet, because their origin or their holder may belong to a later set.
+    pub(super) deferred: Vec<StoredRange>,
+}
+
+impl VoterReport {
+    /// Returns whether the sender acknowledges nothing more under the sets before `version`.
+    pub(super) fn has_switched(&self, version: u64) -> bool {
+        self.list >= version || self.has_left
+    }
+}
+
+/// Returns the ranges with batches that their holder has promised to store. It promises nothing until it has `joined`.
+pub(super) fn promised(mut ranges: Vec<StoredRange>, joined: u64) -> Vec<StoredRange> {
+    ranges.retain(|range| joined > 0 && range.have > range.base);
+    ranges
 }
 
 /// The other voters, in the order in which they were first seen. A voter's
@@ -105,7 +131,7 @@ impl VoterTable {
     /// Returns `None` if the incarnation has announced a different voter entry.
     pub(super) fn index_of(&self, incarnation: Incarnation) -> Option<usize> {
         let speaks = |voter: &VoterState| {
-            let seat = voter.leaving.or(voter.since);
+            let seat = voter.leaving.map(|entry| entry.since).or(voter.since);
             (voter.listed || voter.leaving.is_some()) && (voter.under.seat.is_none() || voter.under.seat == seat)
         };
         self.slots.iter().position(|voter| voter.incarnation == Some(incarnation) && speaks(voter))
@@ -201,7 +227,9 @@ impl VoterTable {
     /// Returns whether stability still waits for voters that have never connected.
     pub(super) fn awaits_absent(&self) -> bool {
         let lacks_learner = || self.listed().any(|(_, voter)| voter.learns && !voter.met);
-        !self.absent_given_up && (self.seen() < self.configured || lacks_learner())
+        // A node that has started behind a partition is itself the absent one. The others still need its batches.
+        let is_cut_off = self.list.is_some() && self.seen() < self.majority();
+        is_cut_off || !self.absent_given_up && (self.seen() < self.configured || lacks_learner())
     }
 
     /// Returns whether the voter has switched to a newer set than this node.

@@ -145,6 +145,7 @@ impl Membership {
         if role == PeerRole::Client {
             return;
         }
+        self.peer_faults.forget(incarnation);
         self.had_sync_source |= role == PeerRole::Voter;
         let reported = role.may_vote() && self.report(incarnation, true, cx);
         let ended = self.ended.incarnations();
@@ -231,6 +232,12 @@ impl Membership {
             MembershipMessage::VotesToExclude { version, incarnations } => {
                 if incarnations.iter().any(|incarnation| self.ended.covers(*incarnation)) {
                     cx.send(To::Incarnation(from), Lane::Control, &MembershipMessage::Ended(self.ended.incarnations()));
+                }
+                // The failure detector watches only the voters that this node has met.
+                for it in incarnations.iter().take(configured).filter(|it| !self.ended.covers(**it)) {
+                    if it.node != cx.me().node && cx.members().get(it.node).is_none() {
+                        self.peer_faults.suspected(*it, true, cx.now());
+                    }
                 }
                 self.exclusion_votes.record_vote(
                     from,

@@ -54,6 +54,7 @@ pub use config::Config;
 pub use config::Mutant;
 pub use message::MembershipMessage;
 pub use view::{Member, PeerEnded, View};
+pub(crate) use voter_set::RemovedFromLog;
 pub use voter_set::{MemberSet, VoterEntry, VoterSet};
 
 use crate::event::Event;

@@ -76,3 +76,11 @@ impl Event for MemberSet {
     const NAME: &'static str = "member_list";
     const RETAINED: bool = true;
 }
+
+/// This node is no member of the log any more. Its last [`MemberSet`] may still list it.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct RemovedFromLog;
+
+impl Event for RemovedFromLog {
+    const NAME: &'static str = "removed_from_log";
+}

@@ -15,7 +15,7 @@ use super::older_ends::OlderEnds;
 use crate::id::{Incarnation, IncarnationNumber, NodeId};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Recent retired incarnations per node. An older one that this node has never known is not awaited.
+/// Recent retired incarnations per node. The ends of earlier ones move to `older_ends`.
 const CLOSED_KEPT: usize = 8;
 
 /// Maximum number of retired incarnations per node in the dependencies. Only incarnations with broadcasts count.
@@ -149,7 +149,11 @@ impl Causal {
 
     /// Returns the origins that held-back batches wait for, and that are neither active nor retired here.
     pub fn unknown_causes(&self) -> Vec<Incarnation> {
-        self.inactive_causes().map(|it| it.cause).filter(|it| !self.is_closed(*it)).collect()
+        // After a crash loop, one batch can name thousands of old origins. Asking for them in turn would take minutes.
+        let named = self.held.values().filter_map(VecDeque::front).flat_map(|(_, deps)| deps.iter());
+        let old = named.map(|(cause, _)| cause).filter(|it| self.is_old(*it) && !self.delivered.contains_key(it));
+        let recent = self.inactive_causes().map(|it| it.cause).filter(|it| !self.is_old(*it));
+        recent.chain(old).filter(|it| !self.is_closed(*it)).collect()
     }
 
     fn inactive_causes(&self) -> impl Iterator<Item = Waiting> {
@@ -158,8 +162,17 @@ impl Causal {
     }
 
     fn is_closed(&self, incarnation: Incarnation) -> bool {
+        if self.is_old(incarnation) {
+            return self.older_ends.get(incarnation).is_some();
+        }
         let last = self.closed.get(&incarnation.node).and_then(VecDeque::back);
         last.is_some_and(|(closed, _)| *closed >= incarnation.number)
+    }
+
+    /// Returns whether the end of `incarnation` belongs in `older_ends`.
+    fn is_old(&self, incarnation: Incarnation) -> bool {
+        let closed = self.closed.get(&incarnation.node);
+        closed.is_some_and(|closed| closed.len() == CLOSED_KEPT && closed[0].0 > incarnation.number)
     }
 
     fn missing(&self, origin: Incarnation, seq: u64, deps: &Dependencies) -> Option<(Incarnation, u64)> {
@@ -173,12 +186,15 @@ impl Causal {
         }
         deps.iter().find(|(incarnation, count)| match self.delivered.get(incarnation) {
             Some(delivered) => delivered < count,
-            None => !self.closed.get(&incarnation.node).is_some_and(|closed| {
-                if closed.len() == CLOSED_KEPT && closed[0].0 > incarnation.number {
-                    return self.older_ends.get(*incarnation).is_none_or(|end| end >= *count);
-                }
-                closed.iter().any(|(closed, end)| *closed == incarnation.number && end >= count)
-            }),
+            None if self.is_old(*incarnation) => match self.older_ends.get(*incarnation) {
+                Some(end) => end < *count,
+                // An origin that this node has never known is awaited, because the named batch may be lost.
+                None => !self.older_ends.may_have_dropped(*incarnation) && !planted!(self.forgets_ends),
+            },
+            None => !self
+                .closed
+                .get(&incarnation.node)
+                .is_some_and(|closed| closed.iter().any(|(closed, end)| *closed == incarnation.number && end >= count)),
         })
     }
 
@@ -241,6 +257,15 @@ mod tests {
         assert!(at_c.is_empty());
         c.offer(incarnation(1), 1, &Dependencies::default(), &mut at_c);
         assert_eq!(at_c, vec![(incarnation(1), 1), (incarnation(2), 2)]);
+    }
+
+    #[test]
+    fn all_old_causes_are_asked_for_at_once() {
+        let (mut c, mut ready) = (Causal::default(), Vec::new());
+        let past = |number| Incarnation::new(NodeId(1), number);
+        (3..).take(CLOSED_KEPT).for_each(|number| c.close(past(number), 0, &mut ready));
+        c.offer(incarnation(2), 1, &Dependencies::of([(past(1), 1), (past(2), 1)]), &mut ready);
+        assert_eq!(c.unknown_causes(), [past(1), past(2)]);
     }
 
     #[test]

@@ -29,6 +29,18 @@ impl OlderEnds {
         self.ends.get(&origin.node)?.get(&origin.number).copied()
     }
 
+    /// Returns whether the limit may have pushed out the end of `origin`.
+    pub(crate) fn may_have_dropped(&self, origin: Incarnation) -> bool {
+        let full = self.ends.get(&origin.node).filter(|ends| ends.len() >= OLDER_ENDS_KEPT);
+        full.and_then(BTreeMap::first_key_value).is_some_and(|(oldest, _)| origin.number < *oldest)
+    }
+
+    /// Returns the ends, the oldest of each node first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Incarnation, u64)> {
+        let by_node = self.ends.iter();
+        by_node.flat_map(|(&node, ends)| ends.iter().map(move |(&number, &end)| (Incarnation { node, number }, end)))
+    }
+
     pub(crate) fn clear(&mut self) {
         self.ends.clear();
     }

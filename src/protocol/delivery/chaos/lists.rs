@@ -295,13 +295,3 @@ fn planted_bugs_of_the_lists_are_caught() {
         assert!(seed.is_some(), "{mutant:?} was not caught");
     }
 }
-
-#[test]
-fn a_restart_ends_a_switch_whose_old_majority_has_lost_its_memory() {
-    for (seed, has_learners) in [(2057, false), (2746, false), (1520, true)] {
-        let mut run = Run { has_learners, ..Run::new(Delivery::UniformCausal, None, seed) };
-        run.chaos();
-        assert!(run.has_waiting_voter() && run.has_lost_majority, "seed {seed} no longer shows the case");
-        run.judge().unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
-    }
-}

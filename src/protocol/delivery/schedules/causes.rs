@@ -171,35 +171,130 @@ fn a_crash_loop_does_not_hide_that_a_question_is_lost() {
 }
 
 /// Only n2 has the answer of n1, and waits for the question of n3. The others retire n1 without the answer, and many of
-/// its successors. Then n2 gets the question, delivers the answer and comments on it.
+/// its successors. Then n2 gets the question, and delivers the answer. Its comment is not sent yet.
+fn late_answer(mutant: Option<Mutant>, seed: u64) -> (Cluster, [MessageId; 3]) {
+    let via = Delivery::ReliableCausal;
+    let mut cluster = Cluster::new(via, 4, seed);
+    cluster.mutant = mutant;
+    let nodes = [0, 1, 2, 3].map(|node| cluster.start(node));
+    let [question, answer, comment] = [3, 1, 2].map(|node| id(via, nodes[node], 1));
+    cluster.heal();
+    // No time passes, so n2 pulls nothing.
+    cluster.unheard = vec![(3, 2), (1, 0), (1, 3), (2, 0), (2, 3)];
+    for node in [3, 1] {
+        cluster.broadcast(node, 10);
+        cluster.run_for(Duration::ZERO);
+    }
+    cluster.crash(1);
+    [0, 2, 3].into_iter().for_each(|node| cluster.end_at(node, answer.origin));
+    cluster.run_for(Duration::ZERO);
+    // The report of n2 overtakes its relay.
+    [0, 3].into_iter().for_each(|node| cluster.arrive_on((nodes[2], nodes[node], Lane::Control as u8), 100));
+    cluster.unheard.truncate(1);
+    crash_loop(&mut cluster, 1, Duration::ZERO);
+    cluster.arrive_on((nodes[3], nodes[2], Lane::Data as u8), 100);
+    (cluster, [question, answer, comment])
+}
+
 #[test]
 fn a_crash_loop_does_not_hide_a_late_answer() {
-    let via = Delivery::ReliableCausal;
     for (seed, mutant) in (0..10).flat_map(|seed| [(seed, None), (seed, Some(Mutant::ForgetsEnds))]) {
-        let mut cluster = Cluster::new(via, 4, seed);
-        cluster.mutant = mutant;
-        let nodes = [0, 1, 2, 3].map(|node| cluster.start(node));
-        let [question, answer, comment] = [3, 1, 2].map(|node| id(via, nodes[node], 1));
-        cluster.heal();
-        // No time passes, so n2 pulls nothing.
-        cluster.unheard = vec![(3, 2), (1, 0), (1, 3), (2, 0), (2, 3)];
-        for node in [3, 1] {
-            cluster.broadcast(node, 10);
-            cluster.run_for(Duration::ZERO);
-        }
-        cluster.crash(1);
-        [0, 2, 3].into_iter().for_each(|node| cluster.end_at(node, answer.origin));
-        cluster.run_for(Duration::ZERO);
-        // The report of n2 overtakes its relay.
-        [0, 3].into_iter().for_each(|node| cluster.arrive_on((nodes[2], nodes[node], Lane::Control as u8), 100));
-        cluster.unheard.truncate(1);
-        crash_loop(&mut cluster, 1, Duration::ZERO);
-        cluster.arrive_on((nodes[3], nodes[2], Lane::Data as u8), 100);
+        let (mut cluster, [question, answer, comment]) = late_answer(mutant, seed);
         cluster.unheard.clear();
         cluster.broadcast(2, 10);
         cluster.heal();
         assert_eq!(cluster.of(2).delivered, [question, answer, comment], "seed {seed}");
         let expected = if mutant.is_none() { vec![question, answer, comment] } else { vec![question, comment] };
         assert_eq!(cluster.of(0).delivered, expected, "seed {seed}");
+    }
+}
+
+/// Restarts n1 while nobody hears n2. So n1 learns only of the last retired origins, and not of the late answer.
+fn restart_unaware(cluster: &mut Cluster) {
+    cluster.unheard = vec![(2, 0), (2, 1), (2, 3)];
+    cluster.crash(1);
+    cluster.start(1);
+    cluster.run_for(Duration::ZERO);
+}
+
+fn n0_hears_of_the_answer(cluster: &mut Cluster) {
+    cluster.arrive_on((cluster.incarnation(2), cluster.incarnation(0), Lane::Control as u8), 1000);
+}
+
+#[test]
+fn a_state_without_its_origin_does_not_hide_a_late_answer() {
+    for seed in 0..5 {
+        let (mut cluster, [question, answer, _]) = late_answer(None, seed);
+        n0_hears_of_the_answer(&mut cluster);
+        cluster.cut.insert((NodeId(0), NodeId(1)));
+        cluster.cut.insert((NodeId(0), NodeId(3)));
+        restart_unaware(&mut cluster);
+        cluster.heal();
+        cluster.unheard.clear();
+        cluster.heal();
+        assert_eq!(cluster.of(0).delivered, [question, answer], "seed {seed}");
+    }
+}
+
+/// n1 tells n0 that the origin is retired, without its end, as versions before 0.3.0 do. n2 passes the answer only to n3,
+/// and crashes.
+#[test]
+fn a_voter_that_knows_no_end_does_not_hide_a_late_answer() {
+    for seed in 0..5 {
+        let (mut cluster, [question, answer, _]) = late_answer(None, seed);
+        cluster.mutant = Some(Mutant::ForgetsEnds);
+        restart_unaware(&mut cluster);
+        n0_hears_of_the_answer(&mut cluster);
+        cluster.unheard = vec![(2, 0), (3, 0)];
+        cluster.heal();
+        let holder = cluster.crash(2);
+        [0, 1, 3].into_iter().for_each(|node| cluster.end_at(node, holder));
+        cluster.heal();
+        cluster.unheard.clear();
+        cluster.heal();
+        for node in [3, 0] {
+            assert_eq!(cluster.of(node).delivered, [question, answer], "n{node}, seed {seed}");
+            assert!(!cluster.core(node).origins.contains_key(&answer.origin), "retired at n{node}, seed {seed}");
+        }
+    }
+}
+
+/// The restarted n1 gets the comment, which names an origin that no state lists. The answer is lost if n2 crashes.
+#[test]
+fn a_restarted_voter_waits_for_a_cause_that_no_state_lists() {
+    for (seed, is_lost) in (0..5).flat_map(|seed| [(seed, true), (seed, false)]) {
+        let (mut cluster, [_, answer, comment]) = late_answer(None, seed);
+        restart_unaware(&mut cluster);
+        cluster.broadcast(2, 10);
+        cluster.arrive_on((comment.origin, cluster.incarnation(1), Lane::Data as u8), 100);
+        if is_lost {
+            cluster.crash(2);
+            [0, 1, 3].into_iter().for_each(|node| cluster.end_at(node, comment.origin));
+        }
+        cluster.unheard.clear();
+        cluster.heal();
+        for node in [0, 1, 3] {
+            let delivered = cluster.of(node).delivered.iter().copied().filter(|id| [answer, comment].contains(id));
+            let expected = if is_lost { vec![] } else { vec![answer, comment] };
+            assert_eq!(Vec::from_iter(delivered), expected, "n{node}, seed {seed}");
+            assert_eq!(cluster.core(node).held_bytes(), 0, "n{node}, seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn a_restarted_voter_reports_the_messages_of_a_retired_origin() {
+    for via in [Delivery::ReliableFifo, Delivery::UniformCausal] {
+        let mut cluster = three(via, None, 0);
+        let sender = cluster.incarnation(0);
+        cluster.broadcast(0, 10);
+        for node in [0, 2] {
+            cluster.heal();
+            cluster.crash(node);
+            cluster.start(node);
+        }
+        cluster.heal();
+        let gaps = Vec::from_iter(cluster.of(2).gaps.iter().map(|gap| (gap.origin, gap.from, gap.to)));
+        assert_eq!(gaps, [(sender, 1, 1)], "{via}");
     }
 }

@@ -92,3 +92,33 @@ fn a_cause_is_named_until_all_voters_have_delivered_it() {
         assert!((0..5).all(|node| cluster.core(node).old_causes.len() == 0), "the vectors are short again");
     }
 }
+
+/// n2 does not hear n3, so it keeps the question of n1, whose origin n0 retires. A restarted n4 reaches only n2, and
+/// pulls both the question and the answer of n0.
+#[test]
+fn a_cause_is_named_while_a_restarted_voter_can_get_it() {
+    let via = Delivery::ReliableCausal;
+    let mut cluster = Cluster::started(via, 5, 0);
+    let [question, answer] = [1, 0].map(|node| id(via, cluster.incarnation(node), 1));
+    cluster.unheard = vec![(3, 2)];
+    for _ in 0..3 {
+        cluster.broadcast(1, 10);
+        cluster.run_for(Duration::from_secs(1));
+        cluster.crash(1);
+        cluster.start(1);
+    }
+    for _ in 0..8 {
+        cluster.run_for(Duration::from_secs(1));
+        cluster.crash(1);
+        cluster.start(1);
+    }
+    cluster.run_for(Duration::from_secs(1));
+    cluster.broadcast(0, 10);
+    cluster.run_for(Duration::from_secs(1));
+    cluster.crash(4);
+    cluster.cut.extend([0, 1, 3].map(|node| (NodeId(node), NodeId(4))));
+    cluster.start(4);
+    cluster.run_for(Duration::from_secs(1));
+    let delivered = cluster.of(4).delivered.iter().copied().filter(|id| [question, answer].contains(id));
+    assert_eq!(Vec::from_iter(delivered), [question, answer]);
+}

@@ -7,8 +7,10 @@ use crate::id::{Incarnation, NodeId};
 use crate::protocol::delivery::cluster::{CHANNEL, Cluster};
 use crate::protocol::delivery::ended_origins::CLOSED_KEPT;
 use crate::protocol::delivery::message::Message;
+use crate::protocol::delivery::observers::QUEUED_NOTICES;
 use crate::protocol::delivery::stored_batch::StoredBatch;
 use crate::protocol::delivery::{Delivery, Mutant};
+use crate::protocol::ordering::dependencies::Dependencies;
 use std::time::Duration;
 
 #[test]
@@ -166,6 +168,10 @@ impl Fed {
         self.feed(&Message::FeedEnd { origin, end }, &[]);
     }
 
+    fn gaps(&self) -> Vec<(Incarnation, u64, u64)> {
+        self.cluster.of(9).gaps.iter().map(|gap| (gap.origin, gap.from, gap.to)).collect()
+    }
+
     fn delivered(&self) -> Vec<u64> {
         self.cluster.of(9).delivered.iter().map(|id| id.batch).collect()
     }
@@ -175,7 +181,7 @@ fn past(incarnation_number: u64) -> Incarnation {
     Incarnation::new(NodeId(0), 100 + incarnation_number)
 }
 
-/// An observer has forgotten the last batch number of an origin, because many later incarnations have ended.
+/// States no longer list an origin, because many later incarnations have ended.
 /// The observer must drop that origin's batches if a sync source sends them again.
 #[test]
 fn what_an_observer_has_heard_and_forgotten_does_not_come_again() {
@@ -212,6 +218,74 @@ fn an_observer_is_told_when_the_end_of_a_retired_origin_rises() {
     fed.batch(past(0), 1);
     fed.end(past(0), 1);
     fed.end(past(0), 3);
-    let gaps: Vec<_> = fed.cluster.of(9).gaps.iter().map(|gap| (gap.origin, gap.from, gap.to)).collect();
-    assert_eq!(gaps, [(past(0), 2, 3)]);
+    assert_eq!(fed.gaps(), [(past(0), 2, 3)]);
+}
+
+#[test]
+fn an_observer_reports_a_cause_that_an_older_sync_source_has_dropped() {
+    let mut fed = Fed::new(Delivery::ReliableCausal, None);
+    fed.held = fed.held.clone().after(&Dependencies::of([(past(0), 2)]));
+    fed.batch(past(1), 1);
+    assert_eq!((fed.gaps(), &fed.cluster.of(9).gaps_after[..]), (vec![(past(0), 1, 2)], &[0][..]));
+    fed.batch(past(0), 2);
+    assert_eq!(fed.delivered(), [1]);
+}
+
+#[test]
+fn an_observer_reports_the_batches_of_an_origin_that_is_too_old_to_order() {
+    let mut fed = Fed::new(Delivery::ReliableCausal, None);
+    (1..=CLOSED_KEPT as u64).for_each(|number| fed.end(past(number), 0));
+    (1..=2).for_each(|seq| fed.batch(past(0), seq));
+    assert_eq!((fed.delivered(), fed.gaps()), (vec![], vec![(past(0), 1, 1), (past(0), 2, 2)]));
+}
+
+#[test]
+fn an_observer_gets_no_private_message_of_its_sync_source() {
+    for delivery in [Delivery::BestEffort, Delivery::BestEffortFifo] {
+        let mut cluster = Fed::new(delivery, None).cluster;
+        let source = cluster.core(9).listening.sync_source.expect("has one").node;
+        for node in 0..3 {
+            cluster.request(node, Target::Node(source), 10, 1);
+            cluster.request(node, Target::All, 10, 2);
+        }
+        cluster.heal();
+        assert_eq!(cluster.of(source.0).delivered.len(), 6);
+        assert_eq!(Vec::from_iter(cluster.of(9).delivered.iter().map(|id| id.batch)), [2, 2, 2], "{delivery}");
+    }
+}
+
+#[test]
+fn the_ends_of_a_crash_loop_do_not_pile_up_for_a_stalled_observer() {
+    let mut cluster = Cluster::new(Delivery::Reliable, 2, 0);
+    cluster.config.feed_window_bytes = 64;
+    let source = cluster.start(0);
+    cluster.start_as(9, PeerRole::Observer);
+    cluster.run_for(Duration::ZERO);
+    cluster.unheard = vec![(9, 0)];
+    (0..2).for_each(|_| cluster.broadcast(0, 100));
+    (0..=QUEUED_NOTICES as u64).for_each(|number| cluster.end_at(0, Incarnation::new(NodeId(1), number + 1)));
+    cluster.heal();
+    assert_eq!(Vec::from_iter(cluster.of(9).gaps.iter().map(|gap| (gap.origin, gap.from, gap.to))), [(source, 2, 2)]);
+    cluster.unheard.clear();
+    cluster.broadcast(0, 100);
+    cluster.heal();
+    assert_eq!(Vec::from_iter(cluster.of(9).delivered.iter().map(|id| id.batch)), [1, 3]);
+}
+
+/// No later batch, cause or end shows that the batch of n1 is missing.
+#[test]
+fn an_observer_reports_the_dropped_last_batch_of_a_running_origin() {
+    let mut cluster = Cluster::new(Delivery::ReliableFifo, 3, 0);
+    cluster.config.feed_window_bytes = 64;
+    (0..3).for_each(|node| _ = cluster.start(node));
+    cluster.start_as(9, PeerRole::Observer);
+    cluster.heal();
+    cluster.unheard = (0..3).map(|voter| (9, voter)).collect();
+    for node in [0, 1].into_iter().chain([0; 10]) {
+        cluster.broadcast(node, 100);
+        cluster.heal();
+    }
+    cluster.unheard.clear();
+    cluster.heal();
+    assert!(cluster.of(9).gaps.iter().any(|gap| gap.origin == cluster.incarnation(1)));
 }

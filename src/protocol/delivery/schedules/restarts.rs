@@ -142,10 +142,10 @@ fn two_simultaneous_restarts_neither_block_nor_lose_what_the_third_holds() {
     }
 }
 
-/// n1 still stores an old origin of n2, which is unknown to the restarted n0. n2 has retired and forgotten
-/// that origin. New broadcasts from n2 may depend on the origin without naming it, so n0 must skip its batches.
+/// n1 still stores an old origin of n2, which is unknown to the restarted n0. The state of n2 no longer lists that
+/// origin. It may have retired there without the batch, so n0 may skip the batch only if a state names that end.
 #[test]
-fn what_a_peer_has_closed_and_forgotten_is_not_owed_to_a_new_incarnation() {
+fn a_new_incarnation_skips_only_to_an_end_that_it_was_told() {
     use crate::codec::{put_head, put_item};
     use crate::protocol::delivery::ended_origins::CLOSED_KEPT;
     use crate::protocol::delivery::message::{Message, StoredRange};
@@ -171,9 +171,9 @@ fn what_a_peer_has_closed_and_forgotten_is_not_owed_to_a_new_incarnation() {
     };
     let closed: Vec<(Incarnation, u64)> =
         (2..2 + CLOSED_KEPT as u64).map(|incarnation_number| (past(incarnation_number), 0)).collect();
-    let few = state(closed[1..].to_vec(), vec![]);
+    let told = state(vec![(past(1), 1)], vec![]);
     for (from, message, skipped) in
-        [(1, state(vec![], vec![forgotten]), false), (2, few, false), (2, state(closed, vec![]), true)]
+        [(1, state(vec![], vec![forgotten]), false), (2, state(closed, vec![]), false), (2, told, true)]
     {
         let mut block = Vec::new();
         put_item(&mut block, |out| put_head(out, &message));

@@ -26,7 +26,11 @@ impl Membership {
         if !self.is_voter() {
             return false;
         }
-        let accused: BTreeSet<Incarnation> = self.overdue_peers(PeerRole::Voter, cx.now(), members).collect();
+        let mut accused: BTreeSet<Incarnation> = self.overdue_peers(PeerRole::Voter, cx.now(), members).collect();
+        // A voter that has died before this incarnation began is no peer, but its exclusion may need this vote.
+        accused.extend(self.peer_faults.lasting(self.config.exclude_after, cx.now()).filter(|it| {
+            members.get(it.node).is_none() && self.list.as_ref().is_none_or(|list| list.seat(it.node).is_some())
+        }));
         if accused == self.said {
             return false;
         }

@@ -1,0 +1,118 @@
+//! Broadcasts of whole nodes, mostly with voters from a real log.
+
+use nodewright::component::ComponentStack;
+use nodewright::id::Kind;
+use nodewright::protocol::replicated_log::{RemoveMember, ReplicaDisabled};
+use nodewright::sim::{NodeIndex, SimTraceEvent, World};
+use nodewright::{Delivery, Node};
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);
+const FIRST: NodeIndex = NodeIndex(0);
+const LAST: NodeIndex = NodeIndex(2);
+
+/// Leaves the callbacks out, so that the simulator is the user.
+fn stack(node: &mut Node) -> ComponentStack {
+    let mut stack = node.stack().expect("a valid node");
+    stack.factories.retain(|factory| factory.manifest().kind() != Kind::of("app"));
+    stack
+}
+
+fn worlds() -> impl Iterator<Item = (World, Delivery)> {
+    (0..).zip([Delivery::ReliableCausal, Delivery::UniformCausal].repeat(8)).map(|(seed, delivery)| {
+        let mut world = World::new(seed);
+        for name in ["a", "b", "c"] {
+            world.add_node(name, stack(Node::new(name, 0, 8).has_delivery(delivery).has_replicated_log("data")));
+        }
+        (world, delivery)
+    })
+}
+
+#[test]
+fn an_observer_that_asks_before_its_voter_is_listed_gets_the_messages() {
+    for (mut world, delivery) in worlds() {
+        let observer = world.add_observer("o", stack(Node::new("o", 0, 8).has_delivery(delivery)), LAST);
+        for count in 1..=2 {
+            world.run_for(4 * SECOND);
+            world.broadcast(FIRST, delivery.kind(), "news");
+            world.run_for(SECOND);
+            assert_eq!(world.delivered(observer).count(), count, "{delivery}");
+            world.crash(LAST);
+            world.restart(LAST, true);
+        }
+    }
+}
+
+#[test]
+fn a_voter_that_restarts_behind_a_partition_keeps_its_messages_for_the_others() {
+    for (mut world, delivery) in worlds() {
+        world.run_for(4 * SECOND);
+        world.partition(&[LAST]);
+        world.crash(LAST);
+        world.restart(LAST, true);
+        world.run_for(SECOND);
+        world.broadcast(LAST, delivery.kind(), "question");
+        world.run_for(20 * SECOND);
+        world.heal();
+        world.run_for(4 * SECOND);
+        assert_eq!(world.delivered(FIRST).count(), 1, "{delivery}");
+    }
+}
+
+#[test]
+fn a_removed_node_calls_no_message_stable_that_the_others_lack() {
+    for (mut world, delivery) in worlds() {
+        world.run_for(4 * SECOND);
+        world.partition(&[LAST]);
+        world.call(FIRST, RemoveMember { node: world.incarnation(LAST).node }, 10 * SECOND).unwrap();
+        world.run_for(SECOND);
+        world.broadcast(LAST, delivery.kind(), "cut off");
+        world.run_for(SECOND / 10);
+        world.heal();
+        assert!(world.run_until(|world| world.events::<ReplicaDisabled>(LAST).count() > 0, 10 * SECOND));
+        world.broadcast(LAST, delivery.kind(), "too late");
+        world.run_for(3 * SECOND);
+        let has_failed = world.trace().records().iter().any(|record| {
+            matches!(&record.what, SimTraceEvent::Progressed(it) if it.failed.is_some_and(|range| range.first == 1))
+        });
+        assert!(has_failed || world.delivered(FIRST).count() > 0, "{delivery}");
+    }
+}
+
+fn running(delivery: Delivery, voters: usize, has_log: bool) -> World {
+    let mut world = World::new(voters as u64 + u64::from(has_log));
+    for name in &["a", "b", "c", "d", "e"][..voters] {
+        let mut node = Node::new(*name, 0, 8);
+        if has_log {
+            node.has_replicated_log("data");
+        }
+        world.add_node(name, stack(node.has_delivery(delivery)));
+    }
+    world.run_for(4 * SECOND);
+    world
+}
+
+/// The first voter dies, and `restarts` others restart before they have excluded it.
+fn becomes_stable(delivery: Delivery, voters: usize, has_log: bool, restarts: usize) -> bool {
+    let mut world = running(delivery, voters, has_log);
+    world.crash(FIRST);
+    for node in (1..=restarts).map(NodeIndex) {
+        world.stop(node);
+        world.restart(node, true);
+        world.run_for(3 * SECOND);
+    }
+    world.broadcast(LAST, delivery.kind(), "news");
+    world.run_for(80 * SECOND);
+    world.progress(LAST, delivery.kind()).is_some_and(|it| it.stable == 1)
+}
+
+#[test]
+fn restarted_voters_exclude_a_dead_one_that_they_have_never_met() {
+    let stable = [
+        becomes_stable(Delivery::ReliableCausal, 3, false, 1),
+        becomes_stable(Delivery::ReliableCausal, 3, true, 1),
+        becomes_stable(Delivery::ReliableCausal, 3, true, 2),
+        becomes_stable(Delivery::UniformCausal, 5, true, 2),
+    ];
+    assert_eq!(stable, [true; 4]);
+}
