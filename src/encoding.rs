@@ -2,7 +2,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `walk` `hash` | the pieces of a serde value; when two values are equal |
+//! | `walk` `hash` `outline` | the pieces of a serde value; when two values are equal; when their types are |
 //! | `compact` `described` `cbor` | the two encodings; the items of the second |
 //! | `trial` `unsteady` | the sender decodes each value, and compares; parts that cannot be compared |
 //! | `marks` `whole` | stored values between older and newer types: the writer's part, and the reader's |
@@ -14,6 +14,7 @@ mod described;
 mod hash;
 mod json;
 mod marks;
+mod outline;
 mod trial;
 mod unsteady;
 mod walk;
@@ -23,12 +24,13 @@ pub(crate) use described::{from_described, to_described};
 pub(crate) use hash::{ValueHash, join};
 pub(crate) use json::check_json;
 pub(crate) use marks::write_marked;
-pub(crate) use trial::check_head;
+pub(crate) use outline::outline;
+pub(crate) use trial::{check_head, try_json};
 pub(crate) use whole::from_whole;
 
 use compact::{CompactWriter, from_compact};
 use described::DescribedWriter;
-use hash::{Compare, Hasher};
+use hash::{ContentHasher, Hasher};
 use serde::{Serialize, de::DeserializeOwned};
 
 /// How a value becomes bytes: see [`MessageBody::ENCODING`](crate::MessageBody::ENCODING).
@@ -151,5 +153,5 @@ pub fn decode_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, 
 /// # Errors
 /// The value's `Serialize` has failed.
 pub fn fingerprint<T: Serialize + ?Sized>(value: &T) -> Result<u64, EncodingError> {
-    ValueHash::by(Compare::Content, value).map(ValueHash::get).map_err(EncodingError::Encode)
+    walk::walk(value, ContentHasher::default()).map(|hasher| hasher.finish().get()).map_err(EncodingError::Encode)
 }

@@ -31,7 +31,9 @@ pub(super) fn put_head(out: &mut Vec<u8>, major: u8, number: u64) {
         _ => {
             let width = (number.ilog2() / 8 + 1).next_power_of_two();
             out.push(major | (24 + width.ilog2() as u8));
-            out.extend_from_slice(&number.to_be_bytes()[8 - width as usize..]);
+            // A copy of constant length needs no call.
+            out.extend_from_slice(&(number << (64 - 8 * width)).to_be_bytes());
+            out.truncate(out.len() - 8 + width as usize);
         }
     }
 }
@@ -165,6 +167,23 @@ impl<'a> Item<'a> {
     pub(super) fn parts(self) -> impl Iterator<Item = Self> {
         let mut at = if matches!(self.major(), LIST | MAP | TAG) { self.head.end } else { self.end };
         std::iter::from_fn(move || Item::at(&self.all[..self.end], at, DEPTH_MAX).inspect(|part| at = part.end))
+    }
+
+    /// Lists the texts at all depths.
+    pub(super) fn texts(self) -> impl Iterator<Item = Self> {
+        let mut at = self.start;
+        std::iter::from_fn(move || {
+            while at < self.end {
+                match Head::at(self.all, at) {
+                    Some(Head { major: TEXT | BYTES, .. }) => {
+                        return Item::at(self.all, at, DEPTH_MAX).inspect(|string| at = string.end);
+                    }
+                    head => at = head.map_or(at + 1, |head| head.end),
+                }
+            }
+            None
+        })
+        .filter(|string| string.major() == TEXT)
     }
 
     pub(super) fn entries(self) -> impl Iterator<Item = (Self, Self)> {

@@ -27,7 +27,7 @@ impl CompactWriter {
 impl Walker for CompactWriter {
     type Open = ();
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn leaf(&mut self, leaf: Leaf<'_>) {
         let out = &mut self.out;
         match leaf {
@@ -38,8 +38,8 @@ impl Walker for CompactWriter {
             Leaf::Signed(number, 128) => put_head(out, &number),
             Leaf::Unsigned(number, _) => put_head(out, &(number as u64)),
             Leaf::Signed(number, _) => put_head(out, &(number as i64)),
-            Leaf::F32(number) => put_head(out, &number),
-            Leaf::F64(number) => put_head(out, &number),
+            Leaf::F32(number) => out.extend_from_slice(&number.to_le_bytes()),
+            Leaf::F64(number) => out.extend_from_slice(&number.to_le_bytes()),
             Leaf::Char(letter) => put_head(out, &letter),
             Leaf::Text(text) | Leaf::Label(text) => put_head(out, text),
             Leaf::Bytes(bytes) | Leaf::ByteList(bytes) => {
@@ -52,7 +52,7 @@ impl Walker for CompactWriter {
         }
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn open(&mut self, group: Group, _: Name) {
         match group {
             Group::Some => self.out.push(1),

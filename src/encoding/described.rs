@@ -3,9 +3,16 @@
 use super::cbor::{BYTES, END, FALSE, LIST, MAP, NEGATIVE, NO_LENGTH, NULL, POSITIVE, TAG, TEXT, put_head};
 use super::walk::{Group, Leaf, Name, Part, Variant, Walker, walk};
 use serde::{Serialize, de::DeserializeOwned};
+use std::cell::Cell;
 
 /// Longest text or byte string that a type can borrow while it is decoded. Owned strings have no limit.
 const BORROWED_BYTES_MAX: usize = 16 << 20;
+const KEPT_BYTES_MAX: usize = 128 << 10;
+
+thread_local! {
+    /// The decoder's buffer. The page faults of a fresh one cost more than decoding a long text.
+    static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// Encodes a value without any check.
 pub(crate) fn to_described<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, String> {
@@ -20,10 +27,15 @@ pub(crate) fn from_described<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T,
     let scratch = if bytes.len() <= small.len() {
         &mut small[..]
     } else {
+        large = SCRATCH.try_with(Cell::take).unwrap_or_default();
         large.resize(bytes.len().min(BORROWED_BYTES_MAX), 0);
         &mut large[..]
     };
-    match ciborium::de::from_reader_with_buffer(&mut bytes, scratch) {
+    let decoded = ciborium::de::from_reader_with_buffer(&mut bytes, scratch);
+    if (1..=KEPT_BYTES_MAX).contains(&large.capacity()) {
+        let _ = SCRATCH.try_with(|kept| kept.set(large)); // fails only while the thread ends
+    }
+    match decoded {
         Ok(value) if bytes.is_empty() => Ok(value),
         Ok(_) => Err(format!("{} bytes follow the value", bytes.len())),
         Err(Error::Semantic(_, why)) => Err(why),
@@ -54,7 +66,7 @@ impl DescribedWriter {
         self.out
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn put_string(&mut self, major: u8, bytes: &[u8]) {
         put_head(&mut self.out, major, bytes.len() as u64);
         self.out.extend_from_slice(bytes);
@@ -70,7 +82,7 @@ impl Walker for DescribedWriter {
     /// Whether the group needs an end.
     type Open = bool;
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn leaf(&mut self, leaf: Leaf<'_>) {
         match leaf {
             Leaf::Bool(value) => self.out.push(FALSE + u8::from(value)),
@@ -95,7 +107,7 @@ impl Walker for DescribedWriter {
         }
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn open(&mut self, group: Group, _: Name) -> bool {
         match group {
             Group::Some | Group::Newtype(_) => {}
@@ -114,7 +126,7 @@ impl Walker for DescribedWriter {
         matches!(group, Group::List(None, _) | Group::Map(None))
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn before(&mut self, _: &mut bool, part: Part) {
         if let Part::Field(name) = part {
             self.put_string(TEXT, name.as_bytes());

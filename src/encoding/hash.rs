@@ -4,16 +4,17 @@ use super::walk::{Group, Leaf, Name, Order, Part, Variant, Walker, walk};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
+/// An arbitrary odd number with well-mixed bits.
+const FACTOR: u64 = 0xec1f_d2a9_4e87_b35b;
+
 /// What counts as a difference. The order of maps and sets never does.
 #[derive(Copy, Clone, PartialEq, Default)]
 pub(super) enum Compare {
-    /// Also the names of types and the widths of numbers, which tell `untagged` variants apart.
+    /// The content, and also the names of types and the widths of numbers, which tell `untagged` variants apart.
     #[default]
     Types,
     /// The same, but the order of no list.
     TypesInAnyOrder,
-    /// The content only. These hashes are stored, so they must never change.
-    Content,
 }
 
 /// The hash of a value, and what the value has that an encoding may not carry.
@@ -58,14 +59,20 @@ impl ValueHash {
 }
 
 /// The walker that makes a [`ValueHash`].
+pub(super) type Hasher = HashWalker<false>;
+/// Hashes the content only. These hashes are stored, so they must never change.
+pub(super) type ContentHasher = HashWalker<true>;
+
 #[derive(Default)]
-pub(super) struct Hasher(ValueHash);
+pub(super) struct HashWalker<const IS_STORED: bool>(ValueHash);
 
 impl Hasher {
     pub(super) fn by(compare: Compare) -> Self {
-        Hasher(ValueHash { compare, ..ValueHash::default() })
+        HashWalker(ValueHash { compare, ..ValueHash::default() })
     }
+}
 
+impl<const IS_STORED: bool> HashWalker<IS_STORED> {
     /// Returns the hash of the present entry of a map or a struct, until [`Walker::after`] adds it up.
     pub(super) fn entry(&self) -> u64 {
         self.0.hash
@@ -75,19 +82,27 @@ impl Hasher {
         self.0
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn add(&mut self, sort: u8, word: u64) {
-        self.0.hash = join(join(self.0.hash, sort.into()), word);
+        self.0.hash = match IS_STORED {
+            true => join(join(self.0.hash, sort.into()), word),
+            false => fold(self.0.hash ^ join(1, sort.into()) ^ word, FACTOR),
+        };
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn add_bytes(&mut self, sort: u8, bytes: &[u8]) {
+        self.add(sort, if IS_STORED { of_bytes(bytes) } else { of_bytes_quickly(bytes) });
+    }
+
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn add_type(&mut self, word: u64) {
-        if self.0.compare != Compare::Content {
-            self.0.hash = join(self.0.hash, word);
+        if !IS_STORED {
+            self.0.hash = self.0.hash.wrapping_add(join(0, word));
         }
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn add_number(&mut self, sort: u8, size: u128, of_type: u32) {
         self.add_type(of_type.into());
         self.add(sort, size as u64);
@@ -96,23 +111,23 @@ impl Hasher {
         }
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn add_float(&mut self, number: f64, bits: u32) {
         // Processors differ in the bits of NaN.
         self.add_number(b'.', if number.is_nan() { u64::MAX } else { number.to_bits() }.into(), bits);
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn add_variant(&mut self, sort: u8, variant: Variant) {
         self.add_type(of_text(variant.of) ^ u64::from(variant.index));
         self.add(sort, of_text(variant.name));
     }
 }
 
-impl Walker for Hasher {
+impl<const IS_STORED: bool> Walker for HashWalker<IS_STORED> {
     type Open = Option<Sum>;
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn leaf(&mut self, leaf: Leaf<'_>) {
         let is_in_some = std::mem::take(&mut self.0.is_in_some);
         self.0.wrapped_nulls += usize::from(is_in_some && matches!(leaf, Leaf::None | Leaf::Unit(_)));
@@ -125,10 +140,10 @@ impl Walker for Hasher {
             Leaf::F32(number) => self.add_float(number.into(), 32),
             Leaf::F64(number) => self.add_float(number, 64),
             Leaf::Char(letter) => self.add(b'c', letter.into()),
-            Leaf::Text(text) | Leaf::Label(text) => self.add(b't', of_text(text)),
-            Leaf::Bytes(bytes) => self.add(b'b', of_bytes(bytes)),
+            Leaf::Text(text) | Leaf::Label(text) => self.add_bytes(b't', text.as_bytes()),
+            Leaf::Bytes(bytes) => self.add_bytes(b'b', bytes),
             Leaf::ByteList(bytes) if self.0.compare == Compare::TypesInAnyOrder => self.add(b'l', sum_of(bytes)),
-            Leaf::ByteList(bytes) => self.add(b'l', of_bytes(bytes)),
+            Leaf::ByteList(bytes) => self.add_bytes(b'l', bytes),
             Leaf::None => self.add(b'n', 0),
             Leaf::Unit(name) => {
                 self.add_type(of_text(name));
@@ -138,7 +153,7 @@ impl Walker for Hasher {
         }
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn open(&mut self, group: Group, _: Name) -> Option<Sum> {
         self.0.is_in_some = matches!(group, Group::Some) || self.0.is_in_some && matches!(group, Group::Newtype(_));
         if let Group::Newtype(name) | Group::Tuple(name, _) | Group::Struct(name, _) = group {
@@ -154,35 +169,37 @@ impl Walker for Hasher {
         }
         let is_sum = match group {
             Group::Map(_) | Group::Struct(..) | Group::List(_, Order::Arbitrary) => true,
-            Group::List(_, Order::Unknown) => self.0.compare != Compare::Content,
+            Group::List(_, Order::Unknown) => !IS_STORED,
             Group::List(_, Order::Fixed) => self.0.compare == Compare::TypesInAnyOrder,
             _ => false,
         };
         is_sum.then(|| Sum { before: std::mem::take(&mut self.0.hash), parts: 0 })
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn before(&mut self, _: &mut Option<Sum>, part: Part) {
         if let Part::Field(name) = part {
             self.add(b't', of_text(name));
         }
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn after(&mut self, open: &mut Option<Sum>, part: Part) {
         if let Some(sum) = open
             && !matches!(part, Part::Key)
         {
-            sum.parts = sum.parts.wrapping_add(std::mem::take(&mut self.0.hash));
+            // One `fold` is nearly linear, so the differences of two parts could cancel out.
+            let part = std::mem::take(&mut self.0.hash);
+            sum.parts = sum.parts.wrapping_add(if IS_STORED { part } else { join(0, part) });
         }
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn close(&mut self, open: Option<Sum>) {
         self.0.hash = open.map_or(join(self.0.hash, 0), |sum| join(sum.before, sum.parts));
     }
 
-    fn skipped(&mut self) {
+    fn skipped(&mut self, _: &mut Option<Sum>, _: Name) {
         self.0.skips_fields = true;
     }
 }
@@ -190,10 +207,12 @@ impl Walker for Hasher {
 /// The order of each `Vec` in a value: a hash of its elements in any order, and one of their sequence.
 pub(super) type Orders = BTreeSet<(u64, u64)>;
 
-/// Returns the hash by [`Compare::TypesInAnyOrder`], and the orders that it ignores.
-pub(super) fn with_orders<T: Serialize>(value: &T) -> Option<(u64, Orders)> {
+/// Returns the hash by [`Compare::TypesInAnyOrder`], and the orders that it ignores. With `in_texts`, texts and byte
+/// strings count as lists of bytes.
+pub(super) fn with_orders<T: Serialize>(value: &T, in_texts: bool) -> Option<(u64, Orders)> {
     let hasher = Hasher::by(Compare::TypesInAnyOrder);
-    let OrderHasher { hasher, orders, .. } = walk(value, OrderHasher { hasher, ..OrderHasher::default() }).ok()?;
+    let OrderHasher { hasher, orders, .. } =
+        walk(value, OrderHasher { hasher, in_texts, ..OrderHasher::default() }).ok()?;
     Some((hasher.0.hash, orders))
 }
 
@@ -201,6 +220,7 @@ pub(super) fn with_orders<T: Serialize>(value: &T) -> Option<(u64, Orders)> {
 struct OrderHasher {
     hasher: Hasher,
     orders: Orders,
+    in_texts: bool,
     last_variant: Name,
     /// The number of open groups within a stand-in that `Serialize` has built. Its lists may come from a hash map with
     /// a fixed hasher, whose order depends on its history and is the same in each trial.
@@ -212,10 +232,14 @@ impl Walker for OrderHasher {
     type Open = (Option<Sum>, Option<u64>);
 
     fn leaf(&mut self, leaf: Leaf<'_>) {
-        if let (Leaf::ByteList(bytes), 0) = (leaf, self.stand_in_depth) {
-            self.orders.insert((sum_of(bytes), of_bytes(bytes)));
-        }
-        self.hasher.leaf(leaf);
+        let bytes = match leaf {
+            Leaf::ByteList(bytes) if self.stand_in_depth == 0 => bytes,
+            Leaf::Bytes(bytes) if self.in_texts => bytes,
+            Leaf::Text(text) if self.in_texts => text.as_bytes(),
+            _ => return self.hasher.leaf(leaf),
+        };
+        self.orders.insert((sum_of(bytes), of_bytes(bytes)));
+        self.hasher.leaf(Leaf::ByteList(bytes));
     }
 
     fn open(&mut self, group: Group, owner: Name) -> Self::Open {
@@ -255,7 +279,7 @@ fn sum_of(bytes: &[u8]) -> u64 {
 }
 
 /// Mixes a word into a hash, with the finaliser of SplitMix64. Results are stored, so they must never change.
-#[inline]
+#[cfg_attr(not(debug_assertions), inline(always))]
 pub(crate) fn join(hash: u64, word: u64) -> u64 {
     let mixed = (hash.rotate_left(23) ^ word).wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -263,18 +287,44 @@ pub(crate) fn join(hash: u64, word: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-#[inline]
+#[cfg_attr(not(debug_assertions), inline(always))]
 pub(super) fn of_text(text: &str) -> u64 {
     of_bytes(text.as_bytes())
 }
 
-#[inline]
+#[cfg_attr(not(debug_assertions), inline(always))]
 pub(super) fn of_bytes(bytes: &[u8]) -> u64 {
     let (words, tail) = bytes.as_chunks::<8>();
     let (rows, words) = words.as_chunks::<4>();
     let start = join(if rows.is_empty() { 0 } else { of_rows(rows) }, bytes.len() as u64);
     let hash = words.iter().fold(start, |hash, word| join(hash, u64::from_le_bytes(*word)));
     join(hash, tail.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)))
+}
+
+/// Mixes two words in less time than [`join`].
+#[inline]
+fn fold(a: u64, b: u64) -> u64 {
+    let product = u128::from(a) * u128::from(b);
+    product as u64 ^ (product >> 64) as u64
+}
+
+/// Hashes 16 bytes with each multiplication. The results are not stored.
+fn of_bytes_quickly(bytes: &[u8]) -> u64 {
+    let add = |hash: u64, pair: [u8; 16]| {
+        let pair = u128::from_le_bytes(pair);
+        let (a, b) = (pair as u64 ^ FACTOR, (pair >> 64) as u64 ^ hash);
+        // A product of zero must not erase the hash.
+        fold(a, b).wrapping_add(b)
+    };
+    let (rows, _) = bytes.as_chunks::<16>().0.as_chunks::<4>();
+    let rest = of_bytes(&bytes[size_of_val(rows)..]);
+    if rows.is_empty() {
+        return rest;
+    }
+    let columns = rows.iter().fold([join(0, bytes.len() as u64); 4], |[a, b, c, d], row| {
+        [add(a, row[0]), add(b, row[1]), add(c, row[2]), add(d, row[3])]
+    });
+    columns.into_iter().fold(rest, join)
 }
 
 /// Hashes four columns, which the processor works on at the same time.

@@ -1,13 +1,13 @@
 //! Finds what JSON would change silently. A typed document need not have `Deserialize`, so it can have no trial.
 
-use super::hash::{Compare, Hasher, Sum};
+use super::hash::{ContentHasher, Sum};
 use super::walk::{Group, Leaf, Name, Part, Walker, walk};
 use serde::Serialize;
 use std::ops::Range;
 
 /// Checks that the JSON of `value` holds all of it. The error names the field and the fix.
 pub(crate) fn check_json<T: Serialize + ?Sized>(value: &T) -> Result<(), String> {
-    walk(value, JsonCheck { hasher: Hasher::by(Compare::Content), ..JsonCheck::default() })?.fault.map_or(Ok(()), Err)
+    walk(value, JsonCheck::default())?.fault.map_or(Ok(()), Err)
 }
 
 #[derive(Default)]
@@ -15,7 +15,7 @@ struct JsonCheck {
     /// The names in all open objects, as ranges of `letters`, each with the hash of its entry. The last one is that of
     /// the present field.
     names: Vec<(Range<usize>, u64)>,
-    hasher: Hasher,
+    hasher: ContentHasher,
     letters: String,
     is_in_key: bool,
     is_in_some: bool,
@@ -41,8 +41,8 @@ impl Walker for JsonCheck {
 
     fn leaf(&mut self, leaf: Leaf<'_>) {
         const NOT_FINITE: &str = "is infinite or NaN, which JSON lacks: store a text or `None` instead";
-        const NULL: &str =
-            "is `Some(None)`, `Some(())` or `Some(Value::Null)`, and would be read as `None`: use an enum";
+        const NULL: &str = "is `Some(None)`, `Some(())` or `Some(Value::Null)`, and would be read as `None`: use an enum, or \
+             `Document::from_typed` if your `Deserialize` tells them apart";
         let is_in_some = std::mem::take(&mut self.is_in_some);
         self.hasher.leaf(leaf);
         match leaf {

@@ -4,7 +4,7 @@
 //! empty too, and so does a zero whose default is 5. Only the writer has the type that can tell. It decodes the value
 //! without the field, and marks the field if that makes a difference.
 //!
-//! One trial decides a *case*: one field of one type with one empty value.
+//! A *case* is a type, a field and an empty value. Each case is tried only once.
 
 use super::cbor::{is_empty, mark, with_entries};
 use super::described::DescribedWriter;
@@ -101,7 +101,8 @@ struct Place {
     needs_end: bool,
     start: usize,
     entries: usize,
-    /// A hash of the first field's name and of the tags. They tell the variants of one type apart.
+    /// A hash of the earlier fields' names and of the tags. They tell the variants of one type apart. With `flatten`,
+    /// only the first name counts, because serde does not report the fields that it skips there.
     variant: u64,
     /// The hash of the entry's name, if the entry is a field.
     field: Option<u64>,
@@ -170,7 +171,7 @@ impl<'o> Marker<'o> {
 impl Walker for Marker<'_> {
     type Open = Place;
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn leaf(&mut self, leaf: Leaf<'_>) {
         self.label = if let Leaf::Label(text) = leaf { Some(of_text(text)) } else { None };
         self.writer.leaf(leaf);
@@ -197,7 +198,7 @@ impl Walker for Marker<'_> {
         }
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn before(&mut self, place: &mut Place, part: Part) {
         if !matches!(part, Part::Value) {
             (place.entry_start, place.untried_before) = (self.position(), self.untried.len());
@@ -219,8 +220,9 @@ impl Walker for Marker<'_> {
             (_, Group::Map(None)) => self.judge(place, ""),
             _ => {}
         }
-        if let Some(field) = place.field.filter(|_| place.entries == 0 || self.label.is_some()) {
-            place.variant = join(join(place.variant, field), self.label.unwrap_or(0));
+        let counts = matches!(part, Part::Field(_)) || place.entries == 0 || self.label.is_some();
+        if let Some(field) = place.field.filter(|_| counts) {
+            place.variant = join(place.variant, self.label.map_or(field, |tag| join(field, tag)));
         }
         if self.thins(place.group) && place.entries > 0 && self.untried.len() == place.untried_before {
             self.writer.out().truncate(place.entry_start);
@@ -235,5 +237,9 @@ impl Walker for Marker<'_> {
     fn close(&mut self, place: Place) {
         self.label = None;
         self.writer.close(place.needs_end);
+    }
+
+    fn skipped(&mut self, place: &mut Place, name: Name) {
+        place.variant = join(place.variant, of_text(name));
     }
 }

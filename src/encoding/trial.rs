@@ -41,9 +41,14 @@ where
     compare(value, sent, &|| from_described(bytes))
 }
 
+/// Checks that `json` is read as `value`.
+pub(crate) fn try_json<T: Serialize + DeserializeOwned>(value: &T, json: &[u8]) -> Result<(), String> {
+    compare(value, ValueHash::of(value)?, &|| serde_json::from_slice(json).map_err(|error| error.to_string()))
+}
+
 /// Checks the head of a component's message for the faults that its receiver would not report.
 pub(crate) fn check_head<T: Serialize + DeserializeOwned>(head: &T) -> Result<(), String> {
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(128);
     crate::codec::put_head(&mut bytes, head);
     let (sent, take) = (ValueHash::of(head)?, || crate::codec::take_head::<T>(&bytes));
     let again = || take().map(|(copy, _)| copy);
@@ -80,19 +85,21 @@ where
 #[inline]
 fn is_equal<T: Serialize>(value: &T, sent: ValueHash, copy: &T, again: &dyn Fn() -> Option<T>) -> bool {
     ValueHash::of(copy).is_ok_and(|arrived| arrived.get() == sent.get())
-        || is_only_shuffled(value, copy, again)
+        || [false, true].into_iter().any(|in_texts| is_only_shuffled(value, copy, again, in_texts))
         || ValueHash::of(value).is_ok_and(|second| second.get() != sent.get()) && is_equal_where_steady(value, copy)
 }
 
-/// A type may turn its hash map into a `Vec`. Equal bytes then give that list different orders, so they mean nothing.
+/// A type may turn its hash map into a `Vec` or a text. Equal bytes then give different orders, which mean nothing.
 #[cold]
-fn is_only_shuffled<T: Serialize>(value: &T, copy: &T, again: &dyn Fn() -> Option<T>) -> bool {
+fn is_only_shuffled<T: Serialize>(value: &T, copy: &T, again: &dyn Fn() -> Option<T>, in_texts: bool) -> bool {
+    let with_orders = |value: &T| with_orders(value, in_texts);
     let Some(((ours, sent), (theirs, arrived))) = with_orders(value).zip(with_orders(copy)) else { return false };
     let mut reordered: BTreeSet<u64> = sent.difference(&arrived).map(|(list, _)| *list).collect();
     ours == theirs
         && (0..ORDER_TRIALS).map_while(|_| with_orders(&again()?)).any(|(_, other)| {
             other.symmetric_difference(&arrived).for_each(|(list, _)| _ = reordered.remove(list));
-            reordered.is_empty()
+            // Texts such as "12" and "21" may have changed places.
+            reordered.is_empty() && (!in_texts || other != arrived)
         })
 }
 

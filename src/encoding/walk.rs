@@ -1,4 +1,7 @@
 //! Walks through a serde value. Encoders, hashes and checks are [`Walker`]s, so they all see the same value.
+//!
+//! Optimised builds inline each step into the user's `Serialize`, where the sort of a piece and the hashes of its names
+//! are constants. Debug builds do not, because their stack frames would grow.
 
 use serde::de::value::Error;
 use serde::ser::{self, Serialize, Serializer};
@@ -76,17 +79,17 @@ pub(super) trait Walker {
     fn after(&mut self, _: &mut Self::Open, _: Part) {}
     fn close(&mut self, _: Self::Open) {}
     /// `skip_serializing_if` has left out a field.
-    fn skipped(&mut self) {}
+    fn skipped(&mut self, _: &mut Self::Open, _: Name) {}
 }
 
 /// Leads `walker` through `value`. The error is that of the value's `Serialize`.
-#[inline]
+#[cfg_attr(not(debug_assertions), inline(always))]
 pub(super) fn walk<T: Serialize + ?Sized, W: Walker>(value: &T, mut walker: W) -> Result<W, String> {
     enter(value, &mut walker).map_err(|error| error.to_string())?;
     Ok(walker)
 }
 
-#[inline]
+#[cfg_attr(not(debug_assertions), inline(always))]
 fn enter<T: Serialize + ?Sized, W: Walker>(value: &T, walker: &mut W) -> Result<(), Error> {
     value.serialize(Walk { walker, owner: type_name::<T>() })
 }
@@ -95,38 +98,38 @@ fn enter<T: Serialize + ?Sized, W: Walker>(value: &T, walker: &mut W) -> Result<
 impl<A: Walker, B: Walker> Walker for (A, B) {
     type Open = (A::Open, B::Open);
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn leaf(&mut self, leaf: Leaf<'_>) {
         self.0.leaf(leaf);
         self.1.leaf(leaf);
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn open(&mut self, group: Group, owner: Name) -> Self::Open {
         (self.0.open(group, owner), self.1.open(group, owner))
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn before(&mut self, open: &mut Self::Open, part: Part) {
         self.0.before(&mut open.0, part);
         self.1.before(&mut open.1, part);
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn after(&mut self, open: &mut Self::Open, part: Part) {
         self.0.after(&mut open.0, part);
         self.1.after(&mut open.1, part);
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn close(&mut self, open: Self::Open) {
         self.0.close(open.0);
         self.1.close(open.1);
     }
 
-    fn skipped(&mut self) {
-        self.0.skipped();
-        self.1.skipped();
+    fn skipped(&mut self, open: &mut Self::Open, name: Name) {
+        self.0.skipped(&mut open.0, name);
+        self.1.skipped(&mut open.1, name);
     }
 }
 
@@ -136,7 +139,7 @@ struct Byte(u8);
 impl Walker for Byte {
     type Open = ();
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn leaf(&mut self, leaf: Leaf<'_>) {
         if let Leaf::Unsigned(number, _) = leaf {
             self.0 = number as u8;
@@ -147,12 +150,25 @@ impl Walker for Byte {
 }
 
 impl Order {
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn of(collection: Name, owner: Name) -> Order {
         let owner = owner.strip_prefix('&').unwrap_or(owner);
         if owner.starts_with("alloc::vec::Vec<") || owner.starts_with("alloc::collections::vec_deque::") {
             return Order::Fixed;
         }
+        // The optimiser decides these comparisons, but not the search.
+        if collection.starts_with("&alloc::vec::Vec<") || collection.starts_with("&[") {
+            Order::Unknown
+        } else if collection.starts_with("&std::collections::hash::")
+            || collection.starts_with("&alloc::collections::btree::set::BTreeSet<")
+        {
+            Order::Arbitrary
+        } else {
+            Order::search(collection)
+        }
+    }
+
+    fn search(collection: Name) -> Order {
         // An adapter such as `map` has the order of its source. `chain` has two sources.
         let is_adapter = |path: &str| path.starts_with("core::iter::adapters::") && !path.ends_with("Chain");
         let path = collection.split(['<', '[']).find(|path| !is_adapter(path)).unwrap_or_default();
@@ -178,7 +194,7 @@ struct Parts<'w, W: Walker> {
 }
 
 impl<'w, W: Walker> Walk<'w, W> {
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn wrap<T: Serialize + ?Sized>(self, group: Group, value: &T) -> Result<(), Error> {
         let open = self.walker.open(group, self.owner);
         enter(value, self.walker)?;
@@ -186,7 +202,7 @@ impl<'w, W: Walker> Walk<'w, W> {
         Ok(())
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn parts(self, variant: Option<Variant>, group: Group) -> Parts<'w, W> {
         let variant = variant.map(|variant| self.walker.open(Group::Variant(variant), self.owner));
         Parts { variant, open: self.walker.open(group, self.owner), walker: self.walker }
@@ -194,7 +210,7 @@ impl<'w, W: Walker> Walk<'w, W> {
 }
 
 impl<W: Walker> Parts<'_, W> {
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn part<T: Serialize + ?Sized>(&mut self, part: Part, value: &T) -> Result<(), Error> {
         self.walker.before(&mut self.open, part);
         enter(value, self.walker)?;
@@ -202,7 +218,7 @@ impl<W: Walker> Parts<'_, W> {
         Ok(())
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn finish(self) -> Result<(), Error> {
         self.walker.close(self.open);
         if let Some(variant) = self.variant {
@@ -214,7 +230,7 @@ impl<W: Walker> Parts<'_, W> {
 
 macro_rules! leaves {
     ($($method:ident($($name:ident: $type:ty),*) => $leaf:expr;)*) => {$(
-        #[inline]
+        #[cfg_attr(not(debug_assertions), inline(always))]
         fn $method(self, $($name: $type),*) -> Result<(), Error> {
             self.walker.leaf($leaf);
             Ok(())
@@ -224,7 +240,7 @@ macro_rules! leaves {
 
 macro_rules! groups {
     ($($method:ident($($name:ident: $type:ty),*) => $variant:expr, $group:expr;)*) => {$(
-        #[inline]
+        #[cfg_attr(not(debug_assertions), inline(always))]
         fn $method(self, $($name: $type),*) -> Result<Parts<'w, W>, Error> {
             Ok(self.parts($variant, $group))
         }
@@ -276,24 +292,24 @@ impl<'w, W: Walker> Serializer for Walk<'w, W> {
             Some(Variant { of, index, name }), Group::Struct(name, length);
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn serialize_str(self, text: &str) -> Result<(), Error> {
         // No field can have the type `str`, so such a text is a literal of the derived code.
         self.walker.leaf(if self.owner == "str" { Leaf::Label(text) } else { Leaf::Text(text) });
         Ok(())
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
         self.wrap(Group::Some, value)
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: Name, value: &T) -> Result<(), Error> {
         self.wrap(Group::Newtype(name), value)
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn serialize_newtype_variant<T>(self, of: Name, index: u32, name: Name, value: &T) -> Result<(), Error>
     where
         T: Serialize + ?Sized,
@@ -327,17 +343,17 @@ macro_rules! parts {
             type Ok = ();
             type Error = Error;
 
-            $(#[inline]
+            $(#[cfg_attr(not(debug_assertions), inline(always))]
             fn $method<T: Serialize + ?Sized>(&mut self, $($name: Name,)? value: &T) -> Result<(), Error> {
                 self.part($part, value)
             })+
 
-            $(fn $skip(&mut self, _: Name) -> Result<(), Error> {
-                self.walker.skipped();
+            $(fn $skip(&mut self, name: Name) -> Result<(), Error> {
+                self.walker.skipped(&mut self.open, name);
                 Ok(())
             })?
 
-            #[inline]
+            #[cfg_attr(not(debug_assertions), inline(always))]
             fn end(self) -> Result<(), Error> {
                 self.finish()
             }

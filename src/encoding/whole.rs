@@ -25,7 +25,8 @@ pub(crate) fn from_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Resul
     if again != bytes {
         let (sent, kept) = Item::root(bytes).zip(Item::root(&again)).ok_or("the value has too many levels")?;
         if sent.hash() != kept.hash() {
-            let names = walk(&value, Names::default())?;
+            let mut names = walk(&value, Names::default())?;
+            names.count_losses(sent, kept);
             let mut search = Search { bytes, probe: probe::<T>, names, unedited: None, noticed: BTreeMap::new() };
             search.compare(sent, Some(kept), Path::default())?;
         }
@@ -40,10 +41,31 @@ struct Names {
     of_type: BTreeSet<u64>,
     /// The keys of collections.
     keys: BTreeSet<u64>,
+    /// The variants that are keys of collections.
+    variant_keys: BTreeSet<u64>,
+    /// How much rarer a name or a key has become, by the hash of its item.
+    losses: BTreeMap<u64, i64>,
     is_in_key: bool,
 }
 
 impl Names {
+    fn count_losses(&mut self, sent: Item<'_>, kept: Item<'_>) {
+        for (text, loss) in sent.texts().map(|text| (text, 1)).chain(kept.texts().map(|text| (text, -1))) {
+            if self.has(text) || self.has_key(text) {
+                *self.losses.entry(text.hash()).or_default() += loss;
+            }
+        }
+    }
+
+    /// One part of the type may know a name that another part drops. So only a name without losses is surely known.
+    fn is_kept(&self, hash: u64) -> bool {
+        self.losses.get(&hash).is_some_and(|loss| *loss <= 0)
+    }
+
+    fn has_variant_key(&self, item: Item<'_>) -> bool {
+        item.text().is_some_and(|text| self.variant_keys.contains(&of_text(text)))
+    }
+
     fn has(&self, item: Item<'_>) -> bool {
         item.text().is_some_and(|text| self.of_type.contains(&of_text(text)))
     }
@@ -66,7 +88,10 @@ impl Walker for Names {
         match leaf {
             Leaf::Text(key) if self.is_in_key => _ = self.keys.insert(of_text(key)),
             Leaf::Label(name) => _ = self.of_type.insert(of_text(name)),
-            Leaf::Variant(variant) => _ = self.of_type.insert(of_text(variant.name)),
+            Leaf::Variant(variant) => {
+                self.of_type.insert(of_text(variant.name));
+                self.variant_keys.extend(self.is_in_key.then(|| of_text(variant.name)));
+            }
             _ => {}
         }
     }
@@ -118,7 +143,7 @@ impl Search<'_> {
             (MAP, kept) => self.compare_maps(sent, kept, path),
             (LIST | TAG, kept) => self.compare_lists(sent, kept, path),
             // Either an alias, or `#[serde(other)]`.
-            (TEXT, Some(kept)) if self.names.has(kept) && !self.names.has(sent) => {
+            (TEXT, Some(kept)) if self.names.has(kept) && !self.names.is_kept(sent.hash()) => {
                 self.must_read("variant", sent, path, sent, NO_NAME)
             }
             (SIMPLE, Some(kept)) => match (from_described::<f64>(sent.bytes()), from_described::<f64>(kept.bytes())) {
@@ -132,11 +157,13 @@ impl Search<'_> {
     }
 
     fn compare_lists(&mut self, sent: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<(), String> {
+        let variant = kept.into_iter().flat_map(Item::parts).find(|item| self.names.has(*item));
         // A hash set has another order now. Its wrong pairs cost trials, which show that the type reads those parts.
         let (mut kept, mut partner) = (kept.into_iter().flat_map(Item::parts), None);
         for item in sent.parts() {
             partner = kept.next().or(partner);
-            self.compare(item, partner, path)?;
+            let is_astray = item.major() == TEXT && partner.is_some_and(|partner| partner.major() != TEXT);
+            self.compare(item, if is_astray { variant } else { partner }, path)?;
         }
         Ok(())
     }
@@ -147,22 +174,27 @@ impl Search<'_> {
         let (first, tag) = self.names.sort_of(&sent);
         let path = path.then(join(first, tag.unwrap_or(0)));
         // The fields of another variant prove nothing.
+        let tag = tag.filter(|tag| self.names.is_kept(*tag));
         let kept = kept.filter(|kept| {
             !matches!((self.names.sort_of(kept), tag), ((key, Some(other)), Some(tag)) if key == first && other != tag)
         });
         let mut unclaimed: BTreeMap<_, _> = kept.iter().flatten().map(|(key, value)| (key.hash(), *value)).collect();
         let partners: Vec<_> = sent.iter().map(|(key, _)| unclaimed.remove(&key.hash())).collect();
+        let has_variant_keys = kept.iter().flatten().any(|(key, _)| self.names.has_variant_key(*key));
         for ((key, value), mut partner) in sent.into_iter().zip(partners) {
             let mut is_name = self.names.has(key);
-            if partner.is_none() && key.major() == TEXT && (key.is_marked() || !is_empty(value.bytes())) {
+            let is_filled = key.is_marked() || !is_empty(value.bytes());
+            if partner.is_none() && key.major() == TEXT && (is_filled || has_variant_keys) {
                 let at = key.range().start;
                 let one_more =
                     |bytes: &[u8]| with_entries(bytes, map.range().start, at..at, &[NO_NAME, NONSENSE].concat(), 1);
                 // A struct ignores one more entry. A collection or an enum reads all values, but may merge keys.
                 if !self.notices((path, None), one_more)? {
-                    self.must_read("field", key, path, value, NONSENSE)?;
+                    if is_filled {
+                        self.must_read("field", key, path, value, NONSENSE)?;
+                    }
                     is_name = true;
-                } else if kept.is_some() && !self.names.has_key(key) {
+                } else if kept.is_some() && !self.names.is_kept(key.hash()) {
                     self.must_read("field", key, path, key, NO_NAME)?;
                 }
                 // The new name probably has the most similar value.

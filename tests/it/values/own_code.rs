@@ -94,3 +94,59 @@ fn a_document_may_repeat_a_field_with_its_value() {
     assert!(fits(json!([1, {"a": 2}])));
     assert!(!fits(json!([1, {"a": 3}])) && !fits(json!([{"a": 2}, 1])));
 }
+
+#[test]
+fn a_hash_set_arrives_inside_a_text() {
+    fn as_json<S: Serializer>(set: &HashSet<u32>, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(&json!(set))
+    }
+    fn from_json<'de, D: Deserializer<'de>>(from: D) -> Result<HashSet<u32>, D::Error> {
+        serde_json::from_str(&String::deserialize(from)?).map_err(serde::de::Error::custom)
+    }
+    fn reversed<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+        Ok(String::deserialize(from)?.chars().rev().collect())
+    }
+    values! {
+        struct Tags(#[serde(serialize_with = "as_json", deserialize_with = "from_json")] HashSet<u32>);
+        struct Reversed(#[serde(deserialize_with = "reversed")] String);
+    }
+    for length in 0..12 {
+        let tags = || Tags((0..length).collect());
+        arrives((tags(), tags()));
+        assert!(encode_whole(&(tags(), Reversed("12".into()))).is_err());
+    }
+    assert!(encode_whole(&["12", "21"].map(|text| Reversed(text.into()))).is_err());
+}
+
+#[test]
+fn one_changed_letter_is_found_in_each_place_of_a_long_text() {
+    fn lowered<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+        Ok(String::deserialize(from)?.to_lowercase())
+    }
+    values! { struct Lowered(#[serde(deserialize_with = "lowered")] String); }
+    for at in 0..=300 {
+        let text = Lowered((0..300).map(|place| if place == at { 'X' } else { '\0' }).collect());
+        assert_eq!(Encoding::SelfDescribing.to_bytes(&text).is_ok(), at == 300);
+    }
+}
+
+#[test]
+fn a_typed_document_is_refused_exactly_if_a_read_would_change_it() {
+    fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Option<u8>>, D::Error> {
+        Option::deserialize(from).map(Some)
+    }
+    values! {
+        #[serde(untagged)]
+        enum Refund { Whole { order: u8 }, Part { order: u8, cents: u8 } }
+        struct Plain { limit: Option<Option<u8>> }
+        struct Edit {
+            #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+            limit: Option<Option<u8>>,
+        }
+    }
+    assert!(Document::from_typed(&Refund::Whole { order: 1 }).is_ok());
+    assert!(Document::from_typed(&Refund::Part { order: 1, cents: 5 }).is_err());
+    assert!(Document::from_typed(&Plain { limit: Some(None) }).is_err());
+    let edit = Document::from_typed(&Edit { limit: Some(None) }).unwrap();
+    assert_eq!(Document::from_fields(&edit).unwrap().to_string(), r#"{"limit":null}"#);
+}

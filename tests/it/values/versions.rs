@@ -7,7 +7,7 @@ use nodewright::actor::{Actor, ActorContext, Actors};
 use nodewright::machine::{Applied, Consistency, StateMachine, decode_whole, encode_whole};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt::Debug;
 use std::time::Duration;
 
@@ -219,5 +219,74 @@ fn actors_move_to_an_older_program_and_back() {
         }
         world.restart(stopped, true);
         world.run_for(Duration::from_secs(10));
+    }
+}
+
+values! {
+    #[derive(Eq, PartialOrd, Ord)]
+    enum Tier { Trial(u8), #[serde(alias = "Free")] Basic, #[serde(other)] Other }
+    enum Medal { Gold }
+}
+
+#[test]
+fn a_variant_is_unknown_even_if_another_type_has_its_name() {
+    values! {
+        #[serde(tag = "type")]
+        enum Offer { #[serde(other)] Other }
+    }
+    refuses::<(Tier, Medal)>(json!(["Gold", "Gold"]), "Gold");
+    refuses::<(Offer, Medal)>(json!([{"type": "Gold"}, "Gold"]), "Gold");
+    refuses::<(BTreeMap<Tier, u8>, BTreeMap<String, u8>)>(json!([{"Gold": 1}, {"Gold": 1}]), "Gold");
+    assert_eq!(read_as(&json!(["Free", "Gold"])), Ok((Tier::Basic, Medal::Gold)));
+}
+
+#[test]
+fn an_unknown_variant_is_found_as_the_key_of_an_empty_value() {
+    refuses::<BTreeMap<Tier, u8>>(json!({"Other": 5, "Silver": 0}), "Silver");
+    assert_eq!(read_as(&json!({"Free": 0})), Ok(BTreeMap::from([(Tier::Basic, 0)])));
+}
+
+#[test]
+fn an_unknown_variant_is_found_in_a_set_with_another_order() {
+    refuses::<BTreeSet<Tier>>(json!(["Gold", {"Trial": 1}]), "Gold");
+    assert_eq!(read_as::<BTreeSet<Tier>>(&json!(["Other", "Free", {"Trial": 1}])).map(|set| set.len()), Ok(3));
+}
+
+#[test]
+fn untagged_variants_have_their_own_defaults() {
+    values! {
+        #[serde(untagged)]
+        enum After { Card { id: u8, pin: u8, #[serde(default)] limit: u8 }, Loan { id: u8, rate: u8, limit: Option<u8> } }
+        #[serde(untagged)]
+        enum Before { Card { id: u8, pin: u8 }, Loan { id: u8, rate: u8 } }
+    }
+    assert_eq!(read_as(&After::Card { id: 1, pin: 1, limit: 0 }), Ok(Before::Card { id: 1, pin: 1 }));
+    refuses::<Before>(After::Loan { id: 1, rate: 1, limit: Some(0) }, "limit");
+}
+
+#[test]
+fn a_used_key_tells_empty_values_apart() {
+    let (mut world, [node]) = cluster(1, |_, node| node.has_state_machine(Cards::<serde_json::Value>::default));
+    let cards = world.handle(node).machine::<Cards<serde_json::Value>>();
+    for value in [json!(0), json!(null), json!(false), json!(""), json!([]), json!({}), json!(0)] {
+        let done = world.block_on(cards.propose_with_key_async(7, json!({"limit": value}), TIMEOUT));
+        assert_eq!(done.is_ok(), value == 0, "{value}: {done:?}");
+    }
+}
+
+#[test]
+fn a_key_fits_only_its_command_in_an_older_program_and_on_a_stopped_machine() {
+    let (mut world, [alpha, _, gamma]) = cluster(1, |number, node| match number {
+        2 => node.has_state_machine(Cards::<Old>::default),
+        _ => node.has_state_machine(Cards::<New>::default),
+    });
+    let (new, old) = (world.handle(alpha).machine::<Cards<New>>(), world.handle(gamma).machine::<Cards<Old>>());
+    world.block_on(new.propose_with_key_async(7, New::plain(100), TIMEOUT)).unwrap();
+    for is_stopped in [false, true] {
+        world.block_on(old.propose_with_key_async(7, Old { spent: 100 }, TIMEOUT)).unwrap();
+        let other = world.block_on(old.propose_with_key_async(7, Old { spent: 900 }, TIMEOUT));
+        assert!(other.is_err_and(|why| why.to_string().contains("another request")), "stopped: {is_stopped}");
+        world.block_on(new.propose_async(New::seeded(1), TIMEOUT)).unwrap();
+        world.run_for(Duration::from_secs(3));
     }
 }
