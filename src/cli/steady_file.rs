@@ -7,6 +7,10 @@
 //! A file that changes ahead of the reader and also grows would look like a log. So the first and the last block are
 //! hashed at once, and a thread hashes the others ahead of the reader. A block whose first read follows the growth is *late*:
 //! it may belong to the longer version. That harms only a reader that stops at the first length, so such a reader starts again.
+//!
+//! A write through a memory map, and the rest of a long write, change no time. So in a file that is hashed ahead as a whole,
+//! each block is compared after the first reads of all blocks, whatever the times say. So is a larger file in tmpfs. Any other
+//! is synced first: Linux then protects its mapped pages, and the next write to one of them changes the times.
 
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
@@ -17,6 +21,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 const BLOCK_BYTES: u64 = 1 << 20;
 /// Number of blocks that are hashed ahead. They stay in the system's cache, so the disk reads them only once.
 const AHEAD_MAX: u64 = 1024;
+/// The type of Linux's file system in memory.
+const TMPFS: i128 = 0x0102_1994;
+/// More than one step of the clock that gives files their times.
+const CLOCK_STEP: std::time::Duration = std::time::Duration::from_millis(20);
 
 /// See the module. Bytes behind the length that the file had at first are read without a check.
 pub(super) struct SteadyFile {
@@ -25,6 +33,10 @@ pub(super) struct SteadyFile {
     block: Vec<u8>,
     /// The number of the checked block that `block` holds.
     loaded: Option<u64>,
+    /// So many blocks were returned while others had no hash yet.
+    early_blocks: u64,
+    /// Whether unchanged times spare the comparison of those blocks.
+    trusts_times: bool,
     refuses_late: bool,
     has_refused_late: bool,
 }
@@ -34,6 +46,13 @@ impl SteadyFile {
     pub(super) fn new(file: File, about: &Metadata) -> io::Result<Self> {
         debug_assert!(about.len() > 0, "the file has a last block");
         let version = Arc::new(Version { file, stamp: Stamp::of(about), seen: Mutex::default() });
+        let is_in_memory = || rustix::fs::fstatfs(&version.file).is_ok_and(|it| i128::from(it.f_type) == TMPFS);
+        let trusts_times = version.blocks() > AHEAD_MAX && !is_in_memory();
+        if trusts_times {
+            // A write after the sync must not get the time of the stamp.
+            std::thread::sleep(CLOCK_STEP);
+            let _ = version.file.sync_data(); // a read-only file system may refuse it
+        }
         let (last, mut block) = (version.blocks() - 1, Vec::new());
         version.read(0, &mut block)?;
         if last > 0 {
@@ -45,7 +64,16 @@ impl SteadyFile {
             let hash = move |number| version.upgrade()?.read(number, &mut block).ok();
             std::thread::Builder::new().spawn(move || (1..last.min(AHEAD_MAX)).try_for_each(hash))?;
         }
-        Ok(SteadyFile { version, position: 0, block, loaded: None, refuses_late: false, has_refused_late: false })
+        Ok(SteadyFile {
+            version,
+            position: 0,
+            block,
+            loaded: None,
+            early_blocks: 0,
+            trusts_times,
+            refuses_late: false,
+            has_refused_late: false,
+        })
     }
 
     pub(super) fn rewind(&mut self) {
@@ -55,10 +83,8 @@ impl SteadyFile {
     /// Fails unless the file still starts with the bytes that it had at first.
     pub(super) fn check_whole(&self) -> io::Result<()> {
         let (version, mut block) = (&self.version, Vec::new());
-        if version.stamp_now()? == version.stamp {
-            return Ok(());
-        }
-        (0..version.blocks()).try_for_each(|number| version.read(number, &mut block))
+        let doubtful = if version.stamp_now()? == version.stamp { self.early_blocks } else { version.blocks() };
+        (0..doubtful).try_for_each(|number| version.read(number, &mut block))
     }
 }
 
@@ -114,6 +140,10 @@ impl Read for SteadyFile {
         let read = if self.position < self.version.stamp.length {
             let number = self.position / BLOCK_BYTES;
             if self.loaded.take() != Some(number) {
+                let (hashed, blocks) = (self.version.seen().hashes.len() as u64, self.version.blocks());
+                if hashed < blocks && !self.trusts_times {
+                    self.early_blocks = number + 1;
+                }
                 self.version.read(number, &mut self.block)?;
                 self.has_refused_late = self.refuses_late && self.version.seen().has_late;
                 if self.has_refused_late {
@@ -248,6 +278,45 @@ mod tests {
                 file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
             }
             assert!(!reads_rest(&mut reader), "at {at}, {growth} longer");
+        }
+    }
+
+    #[test]
+    fn a_write_that_changes_no_time_does_not_mix_two_versions() {
+        let (file, mut reader) = begun();
+        let unstamped = |seen| {
+            let stamp = Stamp::of(&file.metadata().unwrap());
+            Arc::new(Version { file: file.try_clone().unwrap(), stamp, seen: Mutex::new(seen) })
+        };
+        // No thread hashes this version, so the reader is ahead.
+        reader.version = unstamped(Seen::default());
+        reader.rewind();
+        reader.read_exact(&mut [0]).unwrap();
+        file.write_all_at(&vec![1; LENGTH as usize], 0).unwrap();
+        let seen = std::mem::take(&mut *reader.version.seen());
+        reader.version = unstamped(seen);
+        assert!(!reads_rest(&mut reader));
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    #[ignore = "needs python3; .ci/run runs it"]
+    fn python_maps_a_large_file_and_its_write_is_noticed() {
+        use std::process::{Command, Stdio};
+        // Rust has no safe memory map. The script's standard error is the file.
+        const WRITER: &str =
+            "import mmap, os; m = mmap.mmap(2, 1); m[0] = 1; os.write(1, b'.'); os.read(0, 1); m[0] = 2";
+        let in_memory = rustix::fs::memfd_create("large", rustix::fs::MemfdFlags::CLOEXEC).unwrap();
+        for file in [crate::cli::scratch_file::temporary().unwrap(), File::from(in_memory)] {
+            file.set_len((AHEAD_MAX + 2) * BLOCK_BYTES).unwrap();
+            let mut python = Command::new("python3");
+            python.args(["-c", WRITER]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(file.try_clone().unwrap());
+            let mut writer = python.spawn().unwrap();
+            writer.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+            let mut reader = SteadyFile::new(file.try_clone().unwrap(), &file.metadata().unwrap()).unwrap();
+            reader.read_exact(&mut [0]).unwrap();
+            assert!(writer.wait().unwrap().success());
+            assert!(reader.check_whole().is_err());
         }
     }
 

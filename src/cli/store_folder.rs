@@ -16,6 +16,7 @@ use crate::protocol::replicated_log;
 use crate::transport::private;
 use rustix::fs::FlockOperation::{self, NonBlockingLockExclusive, NonBlockingLockShared};
 use std::fs::{self, File};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -118,10 +119,7 @@ impl FolderClaim {
         let began = Instant::now();
         while is_barred(&folder, if is_node { NonBlockingLockShared } else { NonBlockingLockExclusive }) {
             if began.elapsed() > GLANCE_MAX {
-                return Err(CliError::failed(format!(
-                    "the nodes of {} are running already (nothing was started): stop them, or choose another --dir",
-                    dir.display()
-                )));
+                return Err(running_already(dir));
             }
             std::thread::sleep(LOOK);
         }
@@ -154,6 +152,64 @@ impl Drop for FolderClaim {
 /// the check of the layout protects those.
 fn is_barred(folder: &File, lock: FlockOperation) -> bool {
     rustix::fs::flock(folder, lock) == Err(rustix::io::Errno::WOULDBLOCK)
+}
+
+fn running_already(dir: &Path) -> CliError {
+    CliError::failed(format!(
+        "the nodes of {} are running already (nothing was started): stop them, or choose another --dir",
+        dir.display()
+    ))
+}
+
+/// Returns whether a node runs in the folder `node`, or `None` if its lock does not tell.
+fn is_running(node: &Path) -> Option<bool> {
+    match File::open(node.join("lock")).ok()?.try_lock_shared() {
+        Ok(()) => Some(false),
+        Err(error) => matches!(error, fs::TryLockError::WouldBlock).then_some(true),
+    }
+}
+
+/// Refuses a cluster while one of these `nodes` runs. A claim does not show that: earlier releases take none, and a node can
+/// be started by hand.
+pub(super) fn check_stopped(dir: &Path, nodes: impl Iterator<Item = String>) -> Result<(), CliError> {
+    let began = Instant::now();
+    for node in nodes {
+        // The nodes of a killed `up` end a moment after it.
+        while is_running(&dir.join(&node)) == Some(true) {
+            if began.elapsed() > GLANCE_MAX {
+                return Err(running_already(dir));
+            }
+            std::thread::sleep(LOOK);
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether `dir` has nodes, and none of them runs.
+fn is_stopped(dir: &Path) -> bool {
+    let Ok(folder) = File::open(dir) else { return false };
+    // A look at the lock of a starting node would fail its start. The shared lock makes `up` wait.
+    if is_barred(&folder, NonBlockingLockExclusive) || is_barred(&folder, NonBlockingLockShared) {
+        return false;
+    }
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.filter_map(|entry| is_running(&entry.path())).max() == Some(false)
+}
+
+/// Refuses the `addresses` of a stopped cluster if something listens there: the request would reach another store.
+pub(super) fn check_addresses(dir: &Path, addresses: &[String]) -> Result<(), CliError> {
+    if !is_stopped(dir) {
+        return Ok(());
+    }
+    let listens = |text: &&String| text.parse().is_ok_and(|at| TcpStream::connect_timeout(&at, HEAD_START).is_ok());
+    // The cluster may have started meanwhile.
+    let Some(address) = addresses.iter().find(listens).filter(|_| is_stopped(dir)) else { return Ok(()) };
+    let message = format!(
+        "the nodes of {} are not running, and another program has their address {address} (nothing was done): \
+         start them, or reach that program with --at",
+        dir.display()
+    );
+    Err(CliError { status: 4, message })
 }
 
 /// Waits up to `timeout` while `up` starts a cluster in `dir`. Read the cluster's addresses only afterwards.

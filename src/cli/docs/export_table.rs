@@ -9,9 +9,7 @@ use crate::cli::escape::for_spreadsheet;
 use crate::service::documents::Document;
 use crate::service::documents::query::text::members;
 use crate::service::documents::query::{ID, Path};
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, BufRead, Read};
 
 /// The names that lead to a value.
 type Field = Vec<String>;
@@ -53,14 +51,14 @@ impl TableExport {
         // Without the byte order mark, Excel misreads all text outside of ASCII.
         out.line(&format!("\u{feff}{header}"))?;
         let mut rows = out.hold()?;
-        rows.add(&Value::from(header).to_string())?;
+        rows.add(&header)?;
         let places: BTreeMap<&[String], usize> = columns.into_iter().map(Vec::as_slice).zip(0..).collect();
         for document in self.documents.read()? {
             let mut row = vec![String::new(); places.len()];
             for_each_cell(&mut Vec::new(), document?.as_bytes(), &mut |field, value| row[places[field]] = cell(value));
             let row = row.join(delimiter);
             out.line(&row)?;
-            rows.add(&Value::from(row).to_string())?;
+            rows.add(&row)?;
         }
         if self.fields.is_empty() {
             return Ok(Vec::new());
@@ -86,15 +84,12 @@ impl TableExport {
 
     fn changes(&mut self, rows: &mut HeldLines) -> Result<Vec<String>, String> {
         let message = |error: CliError| error.message;
-        let open = || rows.read().map(|rows| TableText { rows, row: io::Cursor::default() }).map_err(message);
+        let open = || rows.text().map_err(message);
         let (mut imported, mut notes) = (read_plainly(open, self.format)?, BTreeMap::new());
         for document in self.documents.read().map_err(message)? {
-            let (document, mut is_blank) = (document.map_err(message)?, true);
-            for_each_cell(&mut Vec::new(), document.as_bytes(), &mut |_, value| {
-                is_blank = is_blank && is_blank_cell(&cell(value))
-            });
+            let document = document.map_err(message)?;
             // An import skips blank rows.
-            let copy = if is_blank { None } else { imported.next().transpose()? };
+            let copy = if is_blank(document.as_bytes()) { None } else { imported.next().transpose()? };
             for_each_difference(
                 document.as_bytes(),
                 copy.as_ref().map_or(&[][..], Document::as_bytes),
@@ -112,7 +107,7 @@ impl TableExport {
         let (name, before) = (self.name(field), shortened(old, 60));
         let change = match new {
             Some(new) => format!("{before} becomes {}", shortened(new, 60)),
-            None if is_blank_cell(&cell(old)) => format!("{before} gives no field"),
+            None if is_blank(old) => format!("{before} gives no field"),
             None => format!("{before} moves to another field"),
         };
         let advice = match (old, new) {
@@ -121,24 +116,6 @@ impl TableExport {
             _ => "JSON keeps it",
         };
         format!("an import changes column '{name}': {change}; {advice}")
-    }
-}
-
-/// The text of a table whose rows are held as JSON strings, because they may have line breaks.
-struct TableText<I> {
-    rows: I,
-    row: io::Cursor<String>,
-}
-
-impl<I: Iterator<Item = Result<String, CliError>>> Read for TableText<I> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.row.fill_buf()?.is_empty()
-            && let Some(row) = self.rows.next()
-        {
-            let row: String = serde_json::from_str(&row.map_err(|error| io::Error::other(error.message))?)?;
-            self.row = io::Cursor::new(row + "\n");
-        }
-        self.row.read(buffer)
     }
 }
 
@@ -159,8 +136,13 @@ fn for_each_cell(names: &mut Field, object: &[u8], visit: &mut impl FnMut(&[Stri
     }
 }
 
-fn is_blank_cell(cell: &str) -> bool {
-    cell.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(cell).trim().is_empty()
+/// Returns whether all cells of a value are blank.
+fn is_blank(value: &[u8]) -> bool {
+    if has_fields(value) {
+        return members(value).all(|(_, inner)| is_blank(inner));
+    }
+    let cell = cell(value);
+    cell.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(&cell).trim().is_empty()
 }
 
 fn cell(value: &[u8]) -> String {

@@ -2,7 +2,7 @@
 
 use crate::cli::CliError;
 use crate::cli::origins::OriginArgs;
-use crate::cli::serving::{ReadyMessage, Server, ServerArgs, list, listens};
+use crate::cli::serving::{ReadyMessage, Server, ServerArgs, list, listens, no_documents};
 use crate::cli::terminal::Terminal;
 use crate::node::{Documents, Http};
 use serde_json::json;
@@ -52,7 +52,10 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     config.flag("--leader-by-load", "balance_log_leader", args.leader_by_load.then_some(true));
     args.origins.apply(&mut config);
     args.server.serve_documents(&mut config);
-    Server::of_service(config)?.serve(args.server.supervised, args.json, terminal, |running| {
+    let adds_to_service = config.has_part("ring") || config.has_part("stego_service");
+    let server = Server::of_service(config)?;
+    server.node.log_dir().filter(|_| !adds_to_service).map_or(Ok(()), no_documents::check)?;
+    server.serve(args.server.supervised, args.json, terminal, |running| {
         let http = running.http_addr().map(|address| address.to_string()).unwrap_or_default();
         let line =
             format!("answers at {}://{http} and listens for peers at {}", running.web_scheme(), listens(running));

@@ -2,13 +2,16 @@
 
 use super::failed;
 use crate::cli::CliError;
-use crate::cli::store_folder::{FolderClaim, Layout, await_cluster};
+use crate::cli::serving::no_documents;
+use crate::cli::store_folder::{FolderClaim, Layout, await_cluster, check_addresses};
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::ClientTlsArgs;
 use crate::cli::values::duration;
 use crate::http::{BearerToken, HttpClient, Problem, client};
 use crate::node::{Http, Node, Running};
-use crate::protocol::replicated_log::{Consistency, GroupFounded, LogLeader, LogLoading, NewGroup, ReplicaStatus};
+use crate::protocol::replicated_log::{
+    Consistency, GroupFounded, GroupSource, LogLeader, LogLoading, NewGroup, ReplicaStatus,
+};
 use crate::tls::Endpoint;
 use crate::transport::private;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
@@ -182,7 +185,9 @@ impl StoreArgs {
             Some(dir) => match ClusterFile::load(dir)? {
                 Some(cluster) => {
                     Layout::Docs.check(dir)?;
-                    cluster.nodes.into_iter().map(|node| node.http).collect()
+                    let addresses = Vec::from_iter(cluster.nodes.into_iter().map(|node| node.http));
+                    check_addresses(dir, &addresses)?;
+                    addresses
                 }
                 None => return self.open_here(dir, only_reads, terminal),
             },
@@ -215,8 +220,10 @@ impl StoreArgs {
         if only_reads {
             node.dir_unchanged();
             if crate::node::has_group(dir) {
-                node.opens_any_log(dir).founds(NewGroup { index: None });
+                node.opens_any_log(dir).founds(NewGroup { index: None, source: GroupSource::Log, replaces: None });
             }
+        } else {
+            no_documents::check(dir)?;
         }
         let running =
             node.has_http(Http::from("127.0.0.1:0").token(token.clone())).start().map_err(CliError::failed)?;
@@ -238,7 +245,7 @@ impl StoreArgs {
         if !only_reads && target.embedded.as_ref().is_some_and(|node| serves_others_only(node, self.timeout)) {
             return Err(CliError::failed(format!(
                 "{} belongs to another service, such as a ring, which would not start with documents in its log \
-                 (nothing was done): choose another directory",
+                 (nothing was done): choose another directory, or reach a running cloud with --at",
                 dir.display()
             )));
         }

@@ -74,8 +74,12 @@ impl HeldLines {
 
     /// Returns all lines. No line may be added afterwards.
     pub(super) fn read(&mut self) -> Result<impl Iterator<Item = Result<String, CliError>> + use<>, CliError> {
-        let file = self.0.rewind().and_then(|()| self.0.get_ref().try_clone()).map_err(not_held)?;
-        Ok(BufReader::new(file).lines().map(|line| line.map_err(not_held)))
+        Ok(BufReader::new(self.text()?).lines().map(|line| line.map_err(not_held)))
+    }
+
+    /// As [`HeldLines::read`], but as one text.
+    pub(super) fn text(&mut self) -> Result<File, CliError> {
+        self.0.rewind().and_then(|()| self.0.get_ref().try_clone()).map_err(not_held)
     }
 }
 

@@ -4,7 +4,7 @@ use super::target::{ClusterFile, ClusterNode};
 use crate::cli::CliError;
 use crate::cli::origins::OriginArgs;
 use crate::cli::pages::{self, ChildPage};
-use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT};
+use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT, check_stopped};
 use crate::cli::supervise::{self, ChildEvent, LOOK, Restart, Supervisor, keep};
 use crate::cli::terminal::Terminal;
 use crate::http::HttpClient;
@@ -64,6 +64,7 @@ impl DocsCluster {
             let (count, dir) = (before.nodes.len(), dir.display());
             return Err(CliError::usage(format!("{dir} is a cluster of {count} nodes: use --nodes {count}")));
         }
+        check_stopped(dir, (1..=nodes).map(|number| format!("n{number}")))?;
         let secret = dir.join("cluster.secret");
         if !secret.exists() {
             ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(CliError::failed)?;

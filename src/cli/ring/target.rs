@@ -1,7 +1,7 @@
 //! Makes the client of a command, and turns its errors into exit statuses.
 
 use crate::cli::CliError;
-use crate::cli::store_folder::await_cluster;
+use crate::cli::store_folder::{await_cluster, check_addresses};
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::ClientTlsArgs;
 use crate::cli::token::token;
@@ -86,7 +86,9 @@ impl RingArgs {
                 let found = RingFile::load(dir)?;
                 let none = || CliError::usage(format!("{} is not a ring directory: no {RING_FILE}", dir.display()));
                 let RingFile { nodes, gateway } = found.ok_or_else(none)?;
-                gateway.into_iter().chain(nodes).collect()
+                let addresses = Vec::from_iter(gateway.into_iter().chain(nodes));
+                check_addresses(dir, &addresses)?;
+                addresses
             }
             None if self.at.is_empty() => vec!["127.0.0.1:8000".into(), "127.0.0.1:7000".into()],
             None => self.at.clone(),

@@ -2,10 +2,11 @@
 
 use super::{files, refused};
 use crate::cli::CliError;
+use crate::cli::terminal::Terminal;
 use crate::image_file::{heif::Heif, note_on_further_images};
 use crate::node::converters::{Converters, ForeignFormat};
 use crate::service::stego::Error;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// A file that the library can read.
 pub(super) struct CoverFile {
@@ -29,7 +30,33 @@ pub(super) fn read(path: &Path, first_frame: bool) -> Result<CoverFile, CliError
     Ok(CoverFile { bytes, notes })
 }
 
-/// Like [`read`], for a command that needs all its covers. The error names the file.
+/// Reads the `covers` that `arguments` stand for. A folder's HEIC or AVIF file that cannot be converted is left out with
+/// a note, as it is without a converter. At least one cover remains.
+pub(super) fn read_all(
+    arguments: &[PathBuf],
+    covers: Vec<PathBuf>,
+    first_frame: bool,
+    terminal: &Terminal,
+) -> Result<Vec<(PathBuf, CoverFile)>, CliError> {
+    let mut usable = Vec::new();
+    for cover in covers {
+        let is_from_folder = !arguments.contains(&cover) && arguments.iter().any(|it| cover.parent() == Some(it));
+        let is_optional = is_from_folder && files::needs_converter(&cover);
+        match read_named(&cover, first_frame) {
+            Err(error) if is_optional => terminal.note(&format!("left out: {}", error.message)),
+            Ok(file) if is_optional && image::guess_format(&file.bytes).is_err() => {
+                terminal.note(&format!("left out: {}: this is no image", files::shown(&cover)));
+            }
+            file => usable.push((cover, file?)),
+        }
+    }
+    match usable.is_empty() {
+        true => Err(CliError::usage("no image could be converted (nothing was done): export one as JPEG or PNG")),
+        false => Ok(usable),
+    }
+}
+
+/// Like [`read`], but the error names the file.
 pub(super) fn read_named(path: &Path, first_frame: bool) -> Result<CoverFile, CliError> {
     let name = files::shown(path);
     read(path, first_frame).map_err(|error| match error.message.contains(&name) {

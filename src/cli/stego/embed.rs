@@ -181,7 +181,10 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             check(&place, &hidden).and_then(|()| finish(cover, &place, &hidden, args.json, terminal))
         });
     }
-    let read = covers.iter().map(|cover| covers::read_named(cover, args.first_frame)).collect::<Result<Vec<_>, _>>()?;
+    let planned = covers.clone().into_iter().zip(places);
+    let (covers, read): (Vec<_>, Vec<_>) =
+        covers::read_all(&args.covers, covers, args.first_frame, terminal)?.into_iter().unzip();
+    let places = Vec::from_iter(planned.filter(|(cover, _)| covers.contains(cover)).map(|(_, place)| place));
     let images: Vec<&[u8]> = read.iter().map(|file| &file.bytes[..]).collect();
     let mut hidden = embed_over(&images, &payload, &options, session.as_mut(), &mut random).map_err(|error| {
         let mut failure = explained(&error, &images, &options);

@@ -67,15 +67,13 @@ pub(super) fn expand(arguments: &[PathBuf], wanted: Wanted, terminal: &Terminal)
 
 /// Returns the images of a folder, and names its other files in notes.
 fn images_in(folder: &Path, wanted: Wanted, terminal: &Terminal) -> Result<Vec<PathBuf>, CliError> {
-    let is = |endings: &[&str], path: &Path| {
-        path.extension().is_some_and(|it| endings.iter().any(|end| it.eq_ignore_ascii_case(end)))
-    };
-    let (mut images, others): (Vec<_>, Vec<_>) = listed(folder, &|_| true)?.into_iter().partition(|it| is(&IMAGES, it));
+    let (mut images, others): (Vec<_>, Vec<_>) =
+        listed(folder, &|_| true)?.into_iter().partition(|it| has_ending(it, &IMAGES));
     let mut stems: BTreeSet<_> = images.iter().map(|path| path.with_extension("")).collect();
     let (mut left_out, has_converter) = (BTreeMap::<&str, Vec<String>>::new(), ForeignFormat::Heic.has_converter());
     for path in others {
-        let reason = match is(&CONVERTED_IMAGES, &path) {
-            false if !is(&RARE_IMAGES, &path) => "their endings name no supported format",
+        let reason = match needs_converter(&path) {
+            false if !has_ending(&path, &RARE_IMAGES) => "their endings name no supported format",
             true if wanted == Wanted::Payloads => "no payload survives in HEIC or AVIF",
             true if !has_converter => "HEIC and AVIF need heif-convert or ImageMagick",
             _ if !stems.insert(path.with_extension("")) => "another image has the same name",
@@ -94,6 +92,14 @@ fn images_in(folder: &Path, wanted: Wanted, terminal: &Terminal) -> Result<Vec<P
     }
     images.sort();
     Ok(images)
+}
+
+pub(super) fn needs_converter(path: &Path) -> bool {
+    has_ending(path, &CONVERTED_IMAGES)
+}
+
+fn has_ending(path: &Path, endings: &[&str]) -> bool {
+    path.extension().is_some_and(|it| endings.iter().any(|end| it.eq_ignore_ascii_case(end)))
 }
 
 fn listed(folder: &Path, wanted: &dyn Fn(&str) -> bool) -> Result<Vec<PathBuf>, CliError> {

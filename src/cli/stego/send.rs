@@ -141,13 +141,15 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
 
 /// Reads the images of a folder, or the one image.
 fn images(path: &Path, terminal: &Terminal) -> Result<Vec<(String, Bytes)>, CliError> {
-    let read = |path: &PathBuf| {
-        let (name, file) = (files::shown(path), covers::read_named(path, false)?);
+    let arguments = [path.to_path_buf()];
+    let found = files::expand(&arguments, files::Wanted::Covers, terminal)?;
+    let images = covers::read_all(&arguments, found, false, terminal)?.into_iter().map(|(path, file)| {
+        let name = files::shown(&path);
         let notes = file.notes.into_iter().chain(note_on_further_images(&file.bytes));
         notes.for_each(|note| terminal.note(&format!("{name}: {note}")));
-        Ok((name, file.bytes.into()))
-    };
-    files::expand(&[path.to_path_buf()], files::Wanted::Covers, terminal)?.iter().map(read).collect()
+        (name, file.bytes.into())
+    });
+    Ok(images.collect())
 }
 
 impl SendPlan<'_> {

@@ -3,7 +3,7 @@
 use crate::cli::CliError;
 use crate::cli::pages::{self, ChildPage};
 use crate::cli::serving::stop_requests;
-use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT};
+use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT, check_stopped};
 use crate::cli::supervise::{self, ChildEvent, LOOK, Restart, Supervisor, keep};
 use crate::cli::terminal::Terminal;
 use crate::node::StegoClient;
@@ -91,6 +91,7 @@ impl StegoCluster {
         pace: PollInterval,
     ) -> Result<Self, CliError> {
         let claim = FolderClaim::take(dir, Layout::Stego)?;
+        check_stopped(dir, (1..=servers).map(|number| format!("server{number}")))?;
         let secret = dir.join("cluster.secret");
         if !secret.exists() {
             ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(CliError::failed)?;

@@ -14,7 +14,7 @@ const HEADERS: [(&str, &str); 6] = [
         "content-md5 content-sha* content-crc* digest content-digest repr-digest etag \
         oc-checksum x-checksum* x-content-sha* trailer",
     ),
-    ("a condition", "if if-range if-schedule-tag-match lock-token overwrite x-if-*"),
+    ("a condition", "if if-range if-schedule-tag-match lock-token overwrite override x-upsert x-if-*"),
     (
         "a write of one part",
         "range x-update-range x-content-range upload-* tus-* x-upload-content-* oc-chunk* \
@@ -27,7 +27,8 @@ const HEADERS: [(&str, &str); 6] = [
         "x-amz-* x-goog-* x-oss-* x-cos-* x-obs-* x-bz-* x-minio-* x-object-meta-* \
         x-explode-archive* dropbox-api-arg x-ms-blob-* x-ms-copy-* x-ms-source-* x-ms-rename-* x-ms-range* x-ms-page-* \
         x-ms-write x-ms-type x-ms-content-* x-ms-structured-* x-ms-lease-* x-ms-if-* x-ms-delete-* x-ms-meta-* x-ms-tags \
-        x-ms-encryption-* x-ms-immutability-* x-ms-legal-hold x-ms-expiry-* x-ms-access-tier x-ms-acl x-ms-permissions",
+        x-ms-encryption-* x-ms-immutability-* x-ms-legal-hold x-ms-expiry-* x-ms-access-tier x-ms-acl x-ms-permissions \
+        x-remove-object-meta-*",
     ),
 ];
 
@@ -38,7 +39,7 @@ const HARMLESS: &str = "x-amz-date x-amz-user-agent x-amz-security-token x-amz-a
 
 /// Query parameters of other protocols.
 #[cfg(all(feature = "http", feature = "ring"))]
-const PARAMETERS: [&str; 5] = [
+const PARAMETERS: [&str; 6] = [
     // S3 and its relatives.
     "acl tagging uploads uploadid partnumber versionid versions versioning retention legal-hold object-lock restore \
      select select-type torrent attributes renameobject delete policy cors lifecycle encryption website logging \
@@ -50,6 +51,8 @@ const PARAMETERS: [&str; 5] = [
     "uploadtype upload_id generation ifgeneration* ifmetageneration* predefinedacl contentencoding kmskeyname compose",
     // Swift, WebHDFS, and the uploaders of web pages.
     "multipart-manifest extract-archive bulk-delete version-id op offset chunk chunks resumablechunk* flowchunk* dzchunk*",
+    // SeaweedFS, Artifactory, OBS, Consul and etcd.
+    "mv.from cp.from properties metadata version_id cas prevexist previndex prevvalue",
     // Conditions, trial runs and other methods.
     "if-* if_* ifmatch ifnonematch version revision rev dryrun dry-run dry_run recursive ttl checksum md5 sha256 _method",
 ];
@@ -89,7 +92,7 @@ fn asked_by(name: &str, value: &[u8]) -> Option<&'static str> {
         | "idempotency-key" | "user-agent" => return None,
         "x-amz-content-sha256" => b"unsigned-payload",
         "x-ms-blob-type" => b"blockblob",
-        "overwrite" if value.eq_ignore_ascii_case(b"true") => return None,
+        "overwrite" | "override" | "x-upsert" if value.eq_ignore_ascii_case(b"true") => return None,
         "overwrite" => b"t",
         // Apple's systems offer to resume each upload, and mark a whole one in this way.
         "upload-complete" => b"?1",

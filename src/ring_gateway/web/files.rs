@@ -35,10 +35,11 @@ pub(super) fn tag(root: &str) -> String {
     format!("\"{root}\"")
 }
 
-/// Whether a line of the header `name` names this tag.
+/// Whether a line of the header `name` names this tag. Clients also quote a `*`, or leave out the quotes of a tag. If
+/// those named nothing, `If-None-Match` would protect nothing.
 fn names(headers: &HeaderMap, name: header::HeaderName, tag: &str) -> bool {
     let mut given = headers.get_all(name).into_iter().flat_map(|line| line.to_str().unwrap_or_default().split(','));
-    given.any(|one| one.trim() == "*" || one.trim().trim_start_matches("W/") == tag)
+    given.any(|one| ["*", tag.trim_matches('"')].contains(&one.trim().trim_start_matches("W/").trim_matches('"')))
 }
 
 fn check_match(headers: &HeaderMap, tag: &str) -> Result<(), GatewayProblem> {

@@ -6,6 +6,7 @@ use super::super::state::GatewayState;
 use super::files::{expected, stat, tag};
 use super::problem::{GatewayProblem, HttpResult};
 use super::replies::json;
+use crate::http::server::meaning::check_headers;
 use crate::service::ring::client::{broken, frame_head};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::{PushReceipt, accepted};
@@ -15,7 +16,7 @@ use axum::body::{Body, HttpBody};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::header::{self, HeaderMap};
-use hyper::{Request, StatusCode};
+use hyper::{Method, Request, StatusCode};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,6 +122,10 @@ async fn next(body: &mut Body, within: Duration) -> Result<Option<Bytes>, Client
             Ok(None) => return Ok(None),
             Ok(Some(Err(error))) => return Err(ClientError::Local(format!("cannot read the body: {error}"))),
             Ok(Some(Ok(frame))) => {
+                // A checksum may follow the body without a `Trailer` header.
+                if let Some(Err(other)) = frame.trailers_ref().map(|fields| check_headers(&Method::PUT, fields)) {
+                    return Err(ClientError::Local(format!("{}: {}", other.cause, other.remedy)));
+                }
                 if let Some(bytes) = frame.into_data().ok().filter(|bytes| !bytes.is_empty()) {
                     return Ok(Some(bytes));
                 }

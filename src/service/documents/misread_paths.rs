@@ -1,7 +1,7 @@
 //! Refuses a path that misses the field which its text names: `PM2.5` means `5` inside `PM2`, not the field `PM2\.5`.
 //!
-//! A path is *misread* in some documents if none of them has it, and one of them has such a *twin*. A request that also
-//! names the twin knows the difference, and passes.
+//! The field `PM2\.5` is a *twin* of the path `PM2.5`. A path is *misread* if no checked document has the path, but one
+//! has a twin. A request that names both the path and the twin passes, because its author knows the difference.
 //!
 //! | request | is checked | in |
 //! |---|---|---|

@@ -350,6 +350,11 @@ impl StateMachine for DocumentState {
         self.collections.values().for_each(|collection| collection.check_invariants());
     }
 
+    fn begin_history(&mut self, index: u64) {
+        self.history = ChangeLog::default();
+        self.history.from = index;
+    }
+
     fn hash(&self) -> u64 {
         self.collections.values().fold(self.clock ^ self.uploads.hash(), |all, collection| mix(all ^ collection.hash()))
     }

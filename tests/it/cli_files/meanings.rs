@@ -56,6 +56,14 @@ fn a_write_with_another_meaning_is_refused_and_a_harmless_addition_is_not() {
             check_http(gateway, &format!("{method} /files/note?{query}"), "", 400, "the parameter");
         }
     }
+    for request in ["?mv.from=/a", "?properties=a", "?override=false", "?cas=0", "|x-upsert: false"] {
+        check_http(gateway, &format!("POST /files/note{request}"), "", 400, "not_done");
+    }
+    for tag in ["\"*\"", blake3::hash(b"kept").to_hex().as_str()] {
+        check_http(gateway, &format!("PUT /files/note|if-none-match: {tag}"), "x", 412, "not_done");
+    }
+    let late_checksum = "1\r\nx\r\n0\r\ncontent-md5: AAAA\r\n\r\n";
+    check_http(gateway, "PUT /files/note|transfer-encoding: chunked", late_checksum, 400, "checksum");
     check_http(desk.docs, "DELETE /v1/members/n9|if-match: \"1\"", "", 400, "one document");
     check_http(gateway, "PUT /files/note|content-encoding: identity\r\ncontent-encoding: gzip", "x", 415, "");
     check_http(gateway, "PUT /files/note|idempotency-key: 1", "x", 400, "If-Match");

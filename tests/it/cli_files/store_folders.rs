@@ -80,3 +80,59 @@ fn a_folder_with_own_state_machines_says_that_it_lacks_their_outputs() {
     check(&site, "cluster backup saved --dir n1", 0, "not the outputs");
     check(&site, "cluster recover --dir n1 --dry-run --json", 0, r#""lacks_outputs":true"#);
 }
+
+/// Returns the lock of a node's folder, as a running node holds it.
+fn node_lock(site: &Site, node: &str) -> fs::File {
+    fs::create_dir_all(site.0.path(node)).expect("the test owns the folder");
+    let lock = fs::File::create(site.0.path(&format!("{node}/lock"))).expect("the test owns the folder");
+    lock.lock().expect("the test owns the folder");
+    lock
+}
+
+#[test]
+fn up_writes_no_new_addresses_while_the_nodes_of_an_earlier_release_run() {
+    for (command, node) in [("docs", "s/n2"), ("stego", "s/server2")] {
+        let site = Site::new();
+        let _running = node_lock(&site, node);
+        check(&site, &format!("{command} up --dir s"), 1, "running already");
+        assert_eq!(fs::read_dir(site.0.path("s")).unwrap().count(), 1);
+    }
+}
+
+#[test]
+fn the_folder_of_a_stopped_cluster_does_not_lead_to_another_store_at_its_address() {
+    let (site, other) = (Site::new(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let at = other.local_addr().unwrap();
+    for node in ["d/n1", "r/7000"] {
+        node_lock(&site, node).unlock().unwrap();
+    }
+    site.write("d/cluster.json", &format!(r#"{{"nodes":[{{"name":"n1","http":"{at}","listen":"{at}"}}]}}"#));
+    site.write("r/ring.json", &format!(r#"{{"nodes":["{at}"]}}"#));
+    check(&site, "docs create c --dir d", 4, "another program");
+    check(&site, "ring rm a --dir r", 4, "another program");
+}
+
+#[test]
+fn a_document_does_not_lock_another_service_out_of_its_folder() {
+    for service in ["ring", "stego"] {
+        let site = Site::new();
+        let is_marked = || fs::exists(site.0.path("s/no-documents")).unwrap();
+        let mut server = site.start(&format!("{service} serve --dir s --listen 127.0.0.1:0"));
+        crate::wait::eventually("the folder is marked", is_marked);
+        server.0.kill().and_then(|()| server.0.wait()).unwrap();
+        check(&site, "docs create c --dir s", 1, "belongs to another service");
+        check(&site, "docs serve --dir s --http 127.0.0.1:0", 1, "belongs to another service");
+        let _cloud = site.start("cloud serve --dir s --listen 127.0.0.1:0");
+        crate::wait::eventually("the cloud allows documents", || !is_marked());
+    }
+}
+
+#[test]
+fn a_stopped_node_with_files_and_documents_takes_its_first_collection() {
+    let (site, port) = (Site::new(), Port::keep());
+    site.write("both.toml", "[documents]");
+    let mut node = site.start(&format!("ring serve --config both.toml --dir s --listen {}", port.address));
+    site.until(&format!("ring push both.toml --at {}", port.address), 0, "stored");
+    node.0.kill().and_then(|()| node.0.wait()).unwrap();
+    check(&site, "docs create c --dir s --timeout 90s", 0, "created");
+}

@@ -140,6 +140,18 @@ fn the_stego_commands_do_the_work_or_name_the_cause() {
     check("embed pictures --text rice --matching --over --out matched", 1, "was not replaced");
     scene.picture("pictures/a.jfif", 30);
     check("embed pictures --text milk --matching --over --out matched", 1, "was not replaced");
-    scene.shell("rm bin/heif-convert");
+    scene.write("pictures/cut.heic", &heic(false)[..60]);
+    scene.write(
+        "sender.toml",
+        b"[client]\nname = 'a'\nserver_addresses = ['127.0.0.1:0']\n\
+          [requests]\ntotal_requests = 1\nmin_delay_ms = 0\nmax_delay_ms = 0",
+    );
+    check("send -c sender.toml --count 0 --image pictures", 0, "left out: pictures/cut.heic");
+    check("send -c sender.toml --count 0 --image pictures/cut.heic", 2, "ends before its picture");
+    check("embed pictures --text milk --over --out rest", 0, "left out: pictures/cut.heic");
+    check("extract rest/a.png rest/two.png --over", 0, "milk");
+    scene.write("pictures/cut.heic", b"");
+    check("embed pictures --text milk --over --out others", 0, "left out: pictures/cut.heic");
+    scene.shell("rm pictures/cut.heic bin/heif-convert");
     check("capacity pictures", 0, "need heif-convert or ImageMagick: two.heic");
 }

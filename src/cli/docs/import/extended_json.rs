@@ -1,7 +1,7 @@
 //! Converts MongoDB's Extended JSON to plain JSON. A value without an exact plain form stays as it is.
 
-use super::digits::{is_rounded, significant};
-use crate::service::documents::compact::{long_integers, numbers};
+use super::digits::{rounded_numbers, significant};
+use crate::service::documents::compact::long_integers;
 use crate::service::documents::json;
 use crate::service::documents::query::ID;
 use crate::service::documents::query::text::{elements, members, names};
@@ -71,12 +71,9 @@ impl Conversions {
 
     /// Counts the numbers in JSON text that have more digits than a double.
     pub(in crate::cli::docs) fn count_rounded(&mut self, text: &[u8]) {
-        for number in numbers(text).filter_map(|place| str::from_utf8(&text[place]).ok()) {
-            // Doubles keep any 15 digits, and integers have their own check.
-            if (number.len() > 16 && number.contains('.') || number.contains(['e', 'E'])) && is_rounded(number) {
-                self.rounded += 1;
-                self.first_rounded.get_or_insert_with(|| number.chars().take(60).collect());
-            }
+        for number in rounded_numbers(text) {
+            self.rounded += 1;
+            self.first_rounded.get_or_insert_with(|| number.chars().take(60).collect());
         }
     }
 

@@ -117,6 +117,15 @@ fn is_digits(text: &str) -> bool {
 pub(super) fn number(cell: &str, decimal: Decimal) -> Option<Numeral<'_>> {
     let (mark, other) = if decimal == Decimal::Point { ('.', ',') } else { (',', '.') };
     let unsigned = cell.strip_prefix(['-', '−', '+']).unwrap_or(cell);
+    // Most cells are words or plain integers, and need none of the work below.
+    match unsigned.as_bytes() {
+        [b'1'..=b'9', ..] if cell.len() <= DIGITS_MAX && is_digits(cell) => {
+            let value = cell.parse::<u64>().ok().map(Number::from);
+            return Some(Numeral { value, fraction: "", is_rounded: false, doubt: None });
+        }
+        [b'0'..=b'9' | b'.' | b',', ..] => {}
+        _ => return None,
+    }
     let (mantissa, exponent) = unsigned.split_once(['e', 'E']).map_or((unsigned, None), |it| (it.0, Some(it.1)));
     let (whole, fraction) = mantissa.split_once(mark).map_or((mantissa, None), |it| (it.0, Some(it.1)));
     let (digits, after) = (ungrouped(whole, other)?, fraction.unwrap_or_default());

@@ -3,6 +3,7 @@
 use super::cell::{DateOrder, Decimal, Example, boolean, date, has_short_year, number, start};
 use super::dates::DateSurvey;
 use super::numbers::{MarkHints, Notation, NumberSurvey};
+use crate::cli::docs::import::digits::rounded_numbers;
 use crate::cli::escape::from_spreadsheet;
 use crate::service::documents::compact::compact_request;
 use crate::service::documents::{DOCUMENT_BYTES_MAX, json};
@@ -88,6 +89,7 @@ pub(super) struct ColumnSurvey {
     booleans: u64,
     no_boolean: Example,
     no_json: Example,
+    rounded_json: Example,
     short_year: Example,
     marked_text: Example,
 }
@@ -121,12 +123,17 @@ impl ColumnSurvey {
         }
         match self.given {
             Some(GivenType::Text) => {}
-            Some(GivenType::Json) => self.no_json.note(
-                ColumnType::Json.read(cell).is_none(),
-                cell,
-                line,
-                "is not JSON, or would lose a value",
-            ),
+            Some(GivenType::Json) => {
+                self.no_json.note(
+                    ColumnType::Json.read(cell).is_none(),
+                    cell,
+                    line,
+                    "is not JSON, or would lose a value",
+                );
+                if let Some(number) = rounded_numbers(cell.as_bytes()).next() {
+                    self.rounded_json.note(true, number, line, "is rounded; the type text keeps its digits");
+                }
+            }
             _ => {
                 let cell = cell.trim();
                 self.dates.add(cell, line, self.numbers.add(cell, line));
@@ -172,7 +179,7 @@ impl ColumnSurvey {
                 .confirm(hints, given == GivenType::Rounded)
                 .map(|(mark, note)| (ColumnType::Number(mark), note)),
             GivenType::Boolean => self.no_boolean.forbid().map(|()| (ColumnType::Boolean, None)),
-            GivenType::Json => self.no_json.forbid().map(|()| (ColumnType::Json, None)),
+            GivenType::Json => self.no_json.forbid().map(|()| (ColumnType::Json, self.rounded_json.get())),
             GivenType::Date => dates(None),
             GivenType::DateDmy => dates(Some(DateOrder::DayFirst)),
             GivenType::DateMdy => dates(Some(DateOrder::MonthFirst)),

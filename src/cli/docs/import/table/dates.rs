@@ -3,6 +3,8 @@
 use super::cell::{DateOrder, Example, date};
 
 const ORDERS: [DateOrder; 2] = [DateOrder::DayFirst, DateOrder::MonthFirst];
+/// The fewest digits of a date, as in `1 May 2024`.
+const DIGITS_MIN: usize = 5;
 const ORDER_ADVICE: &str = "give the type date-dmy or date-mdy with --types";
 
 /// Collects the evidence for dates in one column.
@@ -14,6 +16,9 @@ pub(super) struct DateSurvey {
     /// The first date that depends on the order, and the first such date with dots.
     ambiguous: Example,
     dotted: Example,
+    /// For slashes and for dashes: whether a date fits only one order, and the first date that depends on the order.
+    /// A date of another form may come from another writer, so it proves nothing.
+    forms: [(bool, Example); 2],
     /// The first cell such as `6.1.7601`, which is no likely date.
     code: Example,
     /// The first cell such as `2024.1.2` or `16.1.1200`, which is a likely date and a likely version.
@@ -22,16 +27,22 @@ pub(super) struct DateSurvey {
 
 impl DateSurvey {
     pub(super) fn add(&mut self, cell: &str, line: u64, is_number: bool) {
-        let dates = ORDERS.map(|order| if is_number { None } else { date(cell, order) });
+        let may_be_date = !is_number && cell.bytes().filter(u8::is_ascii_digit).count() >= DIGITS_MIN;
+        let dates = ORDERS.map(|order| if may_be_date { date(cell, order) } else { None });
         for (at, date) in dates.iter().enumerate() {
             self.fitting[at] += u64::from(date.is_some());
             self.misfits[at].note(date.is_none(), cell, line, "is no date like the others");
         }
         let Some(day) = dates.iter().flatten().next().filter(|day| *day != cell) else { return };
         let (becomes, has_dots) = (format_args!("becomes {day}"), cell.contains('.'));
-        match has_dots {
-            true => self.dotted.note(dates[0] != dates[1], cell, line, becomes),
-            false => self.ambiguous.note(dates[0] != dates[1], cell, line, "is ambiguous"),
+        if has_dots {
+            self.dotted.note(dates[0] != dates[1], cell, line, becomes);
+        } else {
+            let (is_proven, first) = &mut self.forms[usize::from(cell.contains('-'))];
+            *is_proven |= dates.contains(&None);
+            for example in [first, &mut self.ambiguous] {
+                example.note(dates[0] != dates[1], cell, line, "is ambiguous");
+            }
         }
         // No code has a time or the name of a month. Databases write these days for "never" and "always".
         let is_turn_of_year = day.ends_with("-12-31") || day.ends_with("-01-01") && (cell.len() == 10 || !has_dots);
@@ -66,8 +77,12 @@ impl DateSurvey {
     pub(super) fn confirm(&self, given: Option<DateOrder>) -> Result<(DateOrder, Option<String>), String> {
         let order = given.unwrap_or(ORDERS[usize::from(self.fitting[1] > self.fitting[0])]);
         self.misfits[order as usize].forbid()?;
-        if given.is_some() || !self.misfits.iter().all(Example::is_none) {
+        if given.is_some() {
             return Ok((order, None));
+        } else if !self.misfits.iter().all(Example::is_none) {
+            let note = |cell| format!("{cell}, and takes the order of dates in another form; the type text keeps it");
+            let unproven = self.forms.iter().find_map(|(is_proven, first)| first.get().filter(|_| !is_proven));
+            return Ok((order, unproven.map(note)));
         }
         self.ambiguous.forbid().map_err(|why| format!("{why}; {ORDER_ADVICE}"))?;
         Ok((

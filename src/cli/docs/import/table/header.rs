@@ -89,6 +89,11 @@ pub(super) fn first_data(header: &Row) -> Option<&str> {
     header.filled().find(|cell| is_value(cell) && (!is_year(cell) || is_alone)).filter(|_| header.cells[0] != ID)
 }
 
+/// Returns whether a year stands above years, or an address for mail above others.
+pub(super) fn may_be_data(header: &Row, body: &[Row]) -> bool {
+    differs(header, body, |cell, below| is_year(cell) && is_year(below) || cell.contains('@') && below.contains('@'))
+}
+
 /// Years are usual names of columns.
 fn is_year(cell: &str) -> bool {
     cell.len() == 4 && cell.parse().is_ok_and(|year: u16| (1900..2200).contains(&year))

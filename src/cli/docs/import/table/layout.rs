@@ -84,7 +84,16 @@ impl Layout {
                 counted(title_rows as u64, "row"),
                 start(rows[0].filled().next().unwrap_or_default())
             )),
+            None if is_guess && header::may_be_data(first, &rows[1..]) => {
+                notes.push(format!("line {line} is taken as the header, but looks like data: --no-header imports it"));
+            }
             None => {}
+        }
+        // The survey starts behind these lines, and a header such as `#id,name` may be among them.
+        let above = sample.lines().take(line as usize - 1).skip(first_line as usize - 1);
+        if let Some(last) = above.filter(|it| signs.comment.is_some_and(|sign| it.starts_with(char::from(sign)))).last()
+        {
+            notes.push(format!("skipped above line {line}: comments, up to '{}'", start(last)));
         }
         dialect.first_line = line;
         let has_header = data.is_none() && !options.lacks_header;

@@ -151,6 +151,9 @@ impl Table {
             seen.changed_break
                 .map(|line| format!(r"line breaks in cells become \n, first in line {line}; --no-convert keeps them")),
         );
+        table.notes.extend(seen.lone_escape.map(|line| {
+            format!(r"an escape before an ordinary character stays text, first in line {line}; \n is no line break")
+        }));
         if short_rows > 0 {
             table.notes.push(format!("too few cells in {}, first in line {first_short}", counted(short_rows, "row")));
         }

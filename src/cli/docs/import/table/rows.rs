@@ -43,6 +43,8 @@ pub(super) struct Seen {
     pub(super) has_stray_quote: bool,
     /// The first line in which a cell lost a carriage return.
     pub(super) changed_break: Option<u64>,
+    /// The first line with an escape that protects nothing.
+    pub(super) lone_escape: Option<u64>,
 }
 
 /// The next step for a table that is not UTF-8.
@@ -257,6 +259,7 @@ impl Check {
     /// An escape before an ordinary character is text, as in `C:\temp`.
     fn add_lone_escape(&mut self) {
         if let Some(escape) = self.dialect.signs.escape {
+            self.seen.lone_escape.get_or_insert(self.line);
             self.add_text(escape);
         }
     }

@@ -211,6 +211,25 @@ fn check(text: &str, flags: &str, rows: usize, first: Value, told: &str) {
 }
 
 #[test]
+fn a_rounded_number_in_json_is_shown() {
+    check("a\n[0.50000000000000000001]", "--types a=json", 1, json!({"a": [0.5]}), "01' in line 2 is rounded");
+}
+
+#[test]
+fn dates_of_one_form_do_not_prove_the_order_of_other_dates() {
+    check("a\n03-04-2024\n04/13/2024", "", 2, json!({"a": "2024-03-04"}), "'03-04-2024' in line 2 is ambiguous");
+    check("a\n03/04/2024\n13.04.2024", "", 2, json!({"a": "2024-04-03"}), "'03/04/2024' in line 2 is ambiguous");
+    check("a\n03/04/2024\n13/04/2024", "", 2, json!({"a": "2024-04-03"}), "");
+}
+
+#[test]
+fn a_row_that_may_be_lost_to_the_header_is_shown() {
+    check("ada,1990\nbob,1985", "", 1, json!({"ada": "bob", "1990": 1985}), "--no-header");
+    check("ada,a@x\nbob,b@x", "", 1, json!({"ada": "bob", "a@x": "b@x"}), "--no-header");
+    check("#id,name\nx,ada\ny,bob", "--comment #", 1, json!({"x": "y", "ada": "bob"}), "up to '#id,name'");
+}
+
+#[test]
 fn a_cell_with_two_meanings_stays_text_or_is_shown_before_and_after() {
     check("v;n\n2.5;1.200\n3.1;950", "", 2, json!({"v": 2.5, "n": "1.200"}), "'n' stays text");
     check("v,n\n2.5,1.234", "", 1, json!({"v": 2.5, "n": 1.234}), "'n': '1.234' in line 2 becomes 1.234");
@@ -295,7 +314,7 @@ fn options_take_ordinary_values() {
     check("a,b\n-999,1", "--missing -999,NA", 1, json!({"b": 1}), "");
     check("\"a,b\",-c\n1,2", "--types -c=text,a,b=text", 1, json!({"a,b": "1", "-c": "2"}), "a,b (text)");
     check("1;-9,9", r"--columns a\,b,c --missing -9\,9", 1, json!({"a,b": 1}), "a,b (number)");
-    check("a,b\nC:\\temp,x\\", r"--escape \", 1, json!({"a": r"C:\temp", "b": r"x\"}), "");
+    check("a,b\nC:\\temp,x\\", r"--escape \", 1, json!({"a": r"C:\temp", "b": r"x\"}), "stays text, first in line 2");
     assert!(Command::try_parse_from(["import", "--missing", "--no-convert"]).is_err());
 }
 
