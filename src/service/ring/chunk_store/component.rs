@@ -73,6 +73,8 @@ pub struct ChunkStore {
     file_check: FileCheck,
     /// Rounds of chores since the last roll call.
     rounds: usize,
+    /// A heal waits for the result of a roll call.
+    awaits_roll_call: bool,
     effects: Effects,
     waiting: BTreeMap<Token, Waiting>,
 }
@@ -104,8 +106,14 @@ impl ChunkStore {
             Waiter::Nobody | Waiter::PackList => {}
             Waiter::FileCheck => self.file_check.disk_done(result, shelf, effects),
             Waiter::RollCall => {
+                self.awaits_roll_call = false;
                 if let Ok(DiskDone::List(files)) = result {
                     shelf.packs_mut().roll_call(&files);
+                }
+            }
+            Waiter::PackEnd(pack) => {
+                if result.map(bytes).map_or_else(|error| error.kind() == ErrorKind::NotFound, |last| last.is_empty()) {
+                    shelf.packs_mut().suspect(pack);
                 }
             }
             Waiter::IfPresent if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) => {}
@@ -135,9 +143,7 @@ impl ChunkStore {
             self.file_check.next_round(&self.shelf, &mut self.effects);
             self.rounds += 1;
             if self.rounds >= ROLL_CALL_ROUNDS + self.shelf.packs().len() / 100 {
-                self.rounds = 0;
-                self.shelf.save_list(&mut self.effects);
-                self.effects.disk(DiskOp::List { name: PACKS.into() }, Waiter::RollCall);
+                self.begin_roll_call();
             }
             self.compaction.begin(&self.shelf, &mut self.effects);
             // The ballast would take the room of the compaction.
@@ -145,6 +151,12 @@ impl ChunkStore {
                 self.ballast.create(&mut self.effects);
             }
         }
+    }
+
+    fn begin_roll_call(&mut self) {
+        self.rounds = 0;
+        self.shelf.save_list(&mut self.effects);
+        self.effects.disk(DiskOp::List { name: PACKS.into() }, Waiter::RollCall);
     }
 
     fn perform_effects(&mut self, cx: Cx<'_, '_>) {
@@ -341,9 +353,13 @@ impl Answers<TakeDamage> for ChunkStore {
             self.shelf.save_list(&mut self.effects);
         }
         if checks_files {
+            self.awaits_roll_call = true;
+            self.begin_roll_call();
             self.file_check.begin(&self.shelf, &mut self.effects);
         }
-        reply.send(Ok((Damage { is_checking: self.file_check.is_running(), ..damage }, harmed)), cx);
+        // Only the compaction of a suspect pack shows which records it has lost.
+        let is_checking = self.file_check.is_running() || self.awaits_roll_call || self.shelf.packs().has_suspect();
+        reply.send(Ok((Damage { is_checking, ..damage }, harmed)), cx);
     }
 }
 

@@ -38,6 +38,8 @@ pub(super) enum Waiter {
     PackList,
     /// A look into the folder of the packs.
     RollCall,
+    /// The read of the last byte of this pack.
+    PackEnd(u32),
     FileCheck,
     Names,
     Ballast,
@@ -67,12 +69,6 @@ impl Effects {
         self.lacks_room |= is_full;
         if is_full { StoreError::Full } else { StoreError::Disk(error.to_string()) }
     }
-}
-
-/// Returns whether a read has failed because of the file's bytes, and not for lack of permission, memory or descriptors.
-pub(super) fn is_damage(error: &io::Error) -> bool {
-    const EIO: i32 = 5;
-    error.raw_os_error() == Some(EIO)
 }
 
 pub(super) fn folder(number: u64) -> String {

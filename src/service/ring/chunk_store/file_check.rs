@@ -1,4 +1,4 @@
-//! Looks whether the file of each large chunk still exists. The record in a pack outlives the loss of that file.
+//! Looks whether the file of each large chunk still exists at its length. The record in a pack outlives the loss of that file.
 
 use super::disk::{Effects, FOLDERS, Waiter, chunk_id, folder};
 use super::shelf::Shelf;
@@ -15,8 +15,8 @@ const REST_ROUNDS: usize = 30;
 pub(super) struct FileCheck {
     /// The number of the folder that is being listed.
     listing: Option<u64>,
-    /// The large chunks whose files the running check has not found yet.
-    unseen: BTreeSet<PartId>,
+    /// The large chunks whose files the running check has not found yet, with their lengths.
+    unseen: BTreeSet<(PartId, u64)>,
     /// The rounds since the last check began, and the number of its files.
     rounds: usize,
     files: usize,
@@ -52,12 +52,13 @@ impl FileCheck {
     pub(super) fn disk_done(&mut self, result: io::Result<DiskDone>, shelf: &mut Shelf, effects: &mut Effects) {
         let Some(number) = self.listing else { return };
         if let Ok(DiskDone::List(files)) = result {
-            files.iter().filter_map(|(name, _)| chunk_id(name)).for_each(|id| _ = self.unseen.remove(&id));
+            let found = files.iter().filter_map(|(name, bytes)| Some((chunk_id(name)?, *bytes)));
+            found.for_each(|file| _ = self.unseen.remove(&file));
         }
         self.list(number + 1, effects);
         if !self.is_running() {
             // The repair reads such a chunk first, so a failed list costs no copy.
-            std::mem::take(&mut self.unseen).into_iter().for_each(|id| shelf.set_unreadable(id));
+            std::mem::take(&mut self.unseen).into_iter().for_each(|(id, _)| shelf.set_unreadable(id));
         }
     }
 }

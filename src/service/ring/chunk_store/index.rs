@@ -13,6 +13,8 @@ use std::ops::RangeInclusive;
 pub(super) struct IndexedChunk {
     pub(super) place: Place,
     pub(super) has_file: bool,
+    /// The length of that file.
+    file_bytes: u64,
     pub(super) log: u64,
     pub(super) since: u64,
     pub(super) checked_ms: u64,
@@ -73,7 +75,8 @@ impl Index {
         match summary {
             Summary::Chunk { record: ChunkRecord { part, log, since }, checked_ms, file_bytes } => {
                 self.unrecorded.remove(&part);
-                let chunk = IndexedChunk { place, has_file: file_bytes.is_some(), log, since, checked_ms };
+                let (has_file, file_bytes) = (file_bytes.is_some(), file_bytes.unwrap_or(0));
+                let chunk = IndexedChunk { place, has_file, file_bytes, log, since, checked_ms };
                 self.chunks.insert(part, chunk).map(|before| before.place)
             }
             Summary::Label { push, log, stamp } => {
@@ -121,9 +124,9 @@ impl Index {
         self.chunks.iter().map(|(id, chunk)| (*id, chunk.place)).filter(move |(_, place)| place.pack == pack)
     }
 
-    /// Iterates over the large chunks. This reads the whole index.
-    pub(super) fn with_files(&self) -> impl Iterator<Item = PartId> {
-        self.chunks.iter().filter(|(_, chunk)| chunk.has_file).map(|(id, _)| *id)
+    /// Iterates over the large chunks, with their lengths. This reads the whole index.
+    pub(super) fn with_files(&self) -> impl Iterator<Item = (PartId, u64)> {
+        self.chunks.iter().filter(|(_, chunk)| chunk.has_file).map(|(id, chunk)| (*id, chunk.file_bytes))
     }
 
     pub(super) fn remove_chunk(&mut self, id: PartId) -> Option<Place> {

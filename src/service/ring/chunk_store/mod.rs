@@ -20,7 +20,7 @@
 //! A failed sync is never repeated: the node restarts, and begins a new pack. A chunk that fails two reads counts as no
 //! copy, but stays until a read succeeds or a put replaces it.
 //!
-//! **Bounds.** A chunk needs about 130 bytes of memory. At most 256 chunks are incomplete, and at most 32 MiB wait for a pack.
+//! **Bounds.** A chunk needs about 145 bytes of memory. At most 256 chunks are incomplete, and at most 32 MiB wait for a pack.
 //!
 //! # Decisions
 //!

@@ -1,9 +1,8 @@
 //! Reads a whole pack. A bad sector costs only the records near it.
 
-use super::disk::is_damage;
 use super::packs::pack_path;
 use super::record::{Place, Record, scan};
-use crate::component::DiskOp;
+use crate::component::{DiskOp, is_damage};
 use bytes::Bytes;
 use std::io::{self, ErrorKind};
 

@@ -134,6 +134,10 @@ impl Packs {
     pub(super) fn write<'r>(&self, records: impl Iterator<Item = &'r Record>, effects: &mut Effects) -> Vec<Place> {
         let (mut bytes, end) = (Vec::new(), self.all.get(&self.open).map_or(0, |usage| usage.bytes));
         let places = records.map(|record| record.put(self.open, end, &mut bytes)).collect();
+        // The write would fill a pack that was cut short with zeros, and so hide the loss from the roll call.
+        if let Some(offset) = u64::from(end).checked_sub(1) {
+            effects.disk(DiskOp::Read { name: pack_path(self.open), offset, bytes: 1 }, Waiter::PackEnd(self.open));
+        }
         let write = DiskOp::WriteAt { name: pack_path(self.open), offset: end.into(), bytes: bytes.into() };
         effects.disk(write, Waiter::Batch);
         places
@@ -215,6 +219,10 @@ impl Packs {
         if let Some(usage) = self.all.get_mut(&pack).filter(|it| it.condition == Condition::Sound) {
             usage.condition = Condition::Suspect;
         }
+    }
+
+    pub(super) fn has_suspect(&self) -> bool {
+        self.all.values().any(|usage| usage.condition == Condition::Suspect)
     }
 
     pub(super) fn is_open_suspect(&self) -> bool {

@@ -2,11 +2,11 @@
 
 use super::call::{Ask, Head, Mark, Request, Response};
 use super::call::{PartInfo, ScrubResult, StoreError};
-use super::disk::{Effects, Waiter, chunk_path, is_damage};
+use super::disk::{Effects, Waiter, chunk_path};
 use super::packs::pack_path;
 use super::record::{Chunk, Place, Record};
 use super::shelf::Shelf;
-use crate::component::{DiskOp, Reply};
+use crate::component::{DiskOp, Reply, is_damage};
 use crate::service::ring::durability::Durability;
 use crate::service::ring::hashing::{Hash, PartHasher, part_digest};
 use crate::service::ring::part_layout::BLOCK_BYTES;

@@ -7,6 +7,7 @@ use super::config::Config;
 use super::connections::Output;
 use super::conversion::Conversion;
 use super::copy_counts::CopyCounts;
+use super::deputy::Deputy;
 use super::disk_watch::DiskWatch;
 use super::env::{Env, Shared, TIMEOUT, time_for, unavailable};
 use super::fetches::{Fetches, Reason};
@@ -83,6 +84,7 @@ struct Machines {
     moves: Moves,
     steward: Steward,
     conversion: Conversion,
+    deputy: Deputy,
     /// Requests that wait until this node knows the ring, each with the end of its wait.
     early: Vec<(ClientId, RingRequest, Time)>,
     started: Time,
@@ -93,7 +95,6 @@ struct Machines {
     is_reading_overview: bool,
     /// This node has applied its own removal from the log.
     is_removed: bool,
-    knows_leader: bool,
     /// The last time without missing copies, and the number of repaired and moved copies then.
     last_whole: (Time, u64),
 }
@@ -118,7 +119,8 @@ impl Machines {
         let (is_open, needs_ring) =
             (topology.overview().is_open, !matches!(request, RingRequest::Ping | RingRequest::Status));
         // After a restart, a replica may not know of its removal: it only finds no leader.
-        if self.is_removed || !self.knows_leader && topology.get(env.me()).is_some_and(|it| it.state == NodeState::Left)
+        if self.is_removed
+            || !self.deputy.knows_leader() && topology.get(env.me()).is_some_and(|it| it.state == NodeState::Left)
         {
             return env.it.clients.answer(id, removed());
         }
@@ -364,7 +366,8 @@ impl Machines {
         if let Some(Suspicion { incarnation, suspected, .. }) = event.get() {
             env.it.topology.suspect(incarnation.node, suspected.then_some(env.cx.now()));
         } else if let Some(leader) = event.get::<LogLeader>() {
-            (env.it.leads, self.knows_leader) = (leader.node == Some(env.me()), leader.node.is_some());
+            self.deputy.follow(leader.node, env.now());
+            env.it.leads = leader.node == Some(env.me());
         } else if let Some(voters) = event.get::<VoterSet>() {
             self.steward.follow_voters(voters.seats.iter().map(|seat| seat.node));
         } else if let Some(members) = event.get::<LogMembers>() {
@@ -398,6 +401,7 @@ impl Machines {
             env.cx.call(RunsAlone(BYTES_MAX), now + TICK, |alone| Signal::RunsAlone(alone == Ok(true)));
         }
         self.ticks += 1;
+        env.it.leads = !self.is_removed && self.deputy.leads(self.conversion.obstacle().is_some(), env);
         env.it.nodes.expire(now, |node| env.it.topology.is_suspected(node));
         env.it.clients.tick();
         for (id, request, until) in std::mem::take(&mut self.early) {

@@ -32,6 +32,7 @@ pub(super) struct Shared {
     pub(super) address: String,
     /// The id of the log; 0 until it is known.
     pub(super) log: u64,
+    /// Whether this node leads the log, or is the deputy of a leader without a ring.
     pub(super) leads: bool,
     /// Whether a ring of one node may only be waiting for its other founders.
     pub(super) expects_founders: bool,

@@ -9,7 +9,7 @@
 //! | `file_commands` `audits` `node_commands` | stat, list, delete; explain, scrub, rebuild; order, drain, rebalance |
 //! | `reconciler` `fetches` `collector` `scrubber` | makes this disk match the catalog: fetches, deletes and verifies chunks |
 //! | `holders` `copy_counts` `copy_report` `disk_watch` | enough copies for a push; what-if and heal; states of copies; faults of this disk |
-//! | `moves` `steward` `conversion` | mostly on the log's leader: new holders; states of nodes; the first ring's files |
+//! | `moves` `steward` `conversion` `deputy` | mostly on the log's leader: new holders; states of nodes; the first ring's files; a leader without a ring |
 //! | `topology` `chunk_client` `message` | the nodes as this one sees them; requests to them |
 
 mod component;
@@ -44,6 +44,7 @@ mod reconciler;
 mod scrubber;
 
 mod conversion;
+mod deputy;
 mod moves;
 mod steward;
 

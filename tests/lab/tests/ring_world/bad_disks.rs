@@ -171,6 +171,30 @@ fn a_heal_or_a_minute_brings_back_the_lost_files_of_large_parts() {
 }
 
 #[test]
+fn a_heal_replaces_files_and_packs_that_were_cut_short() {
+    for (seed, (pattern, bytes)) in (0..).zip([("chunks/", 0), ("chunks/", 99_999), (".pack", 0), (".pack", 70_000)]) {
+        let mut ring = RingWorld::filled(seed, 3);
+        ring.store(0, "photo", &vec![7; 300_000]);
+        ring.wait(1);
+        ring.paths(pattern).into_iter().for_each(|name| _ = ring.disk(DiskOp::Allocate { name, bytes }));
+        assert_eq!(ring.text(1, "NODE HEAL\n"), "OK network healed\n");
+        assert_eq!(ring.text(1, "FILE SCRUB\n"), "OK read=1800000 bad=0\n", "{pattern} with {bytes} bytes");
+    }
+}
+
+#[test]
+fn a_write_does_not_hide_that_the_open_pack_was_cut_short() {
+    for (seed, bytes) in [(0, 0), (1, 70_000)] {
+        let mut ring = RingWorld::filled(seed, 3);
+        ring.paths(".pack").into_iter().for_each(|name| _ = ring.disk(DiskOp::Allocate { name, bytes }));
+        ring.store(0, "later", &vec![7; SMALL]);
+        assert_eq!(ring.text(1, "NODE HEAL\n"), "OK network healed\n");
+        assert_eq!(ring.text(1, "FILE SCRUB\n"), "OK read=1300000 bad=0\n", "{bytes} bytes");
+        ring.assert_repaired();
+    }
+}
+
+#[test]
 fn the_last_copy_outlasts_an_error_that_passes() {
     for (seed, is_running) in [(1, false), (2, true)] {
         let mut ring = RingWorld::filled(seed, 1);

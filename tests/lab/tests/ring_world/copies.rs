@@ -91,12 +91,32 @@ fn one_copy_needs_the_word_of_the_other_voters_that_they_have_no_ring() {
             stack.factories.retain(|factory| at == 0 || factory.manifest().name != RingMember::NAME);
             ring.world.add_node(name, stack);
         }
-        ring.wait(5);
-        // The leader opens a new ring.
-        let to = ring.world.incarnation(NodeIndex(0)).node;
-        ring.world.call(NodeIndex(0), TransferLeadership { to }, Duration::from_secs(10)).expect("a transfer");
         ring.wait(20);
         let answer = ring.push(0, "file", b"content");
         assert!(answer.contains(if others_have_rings { "at most 1 of 2" } else { " copies=1 " }), "{answer}");
+    }
+}
+
+#[test]
+fn a_ring_repairs_and_frees_space_while_a_node_without_a_ring_leads() {
+    const LEADER: usize = 3;
+    for dead in 0..3 {
+        let mut ring = RingWorld { world: World::new(dead as u64) };
+        let soon = Duration::from_secs(5);
+        for (at, name) in NAMES[..=LEADER].iter().enumerate() {
+            let mut stack = stack(Config { repair_after: Some(soon), undo: soon, ..Config::default() });
+            stack.factories.retain(|factory| at != LEADER || factory.manifest().name != RingMember::NAME);
+            ring.world.add_node(name, stack);
+        }
+        ring.until_alive(3);
+        let to = ring.world.incarnation(NodeIndex(LEADER)).node;
+        ring.world.call(NodeIndex(LEADER), TransferLeadership { to }, 2 * soon).expect("a transfer");
+        ring.store(0, "photo", &vec![7; 300_000]);
+        ring.crash(&[dead]);
+        let entry = (dead + 1) % 3;
+        ring.until(entry, "NODE HEAL\n", |answer| answer.starts_with("OK"));
+        assert!(ring.text(entry, "FILE DELETE photo\n").starts_with("OK"));
+        ring.until(entry, "FILE LIST-DELETED\n", |answer| !answer.contains("photo"));
+        assert!(ring.log(LEADER).leads);
     }
 }

@@ -1,0 +1,47 @@
+//! Chooses a member for the leader's work while a node without a ring leads the log.
+//!
+//! The deputy is the first live node of the ring. A catalog that is not open has no nodes, so every member tries to open it.
+//! A wrong choice is as harmless as a former leader that still acts: the catalog refuses outdated commands.
+
+use super::env::Env;
+use super::signal::Host;
+use crate::id::NodeId;
+use crate::service::ring::netmap::NodeStatus;
+use crate::time::Time;
+use std::time::Duration;
+
+/// Time in which a leader with a ring enters it, or imports more files of the first ring.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Deputy {
+    leader: Option<NodeId>,
+    /// Since when the leader has shown no sign of a ring.
+    idle_since: Time,
+    catalog_bytes: u64,
+}
+
+impl Deputy {
+    pub(super) fn follow(&mut self, leader: Option<NodeId>, now: Time) {
+        (self.leader, self.idle_since) = (leader, now);
+    }
+
+    pub(super) fn knows_leader(&self) -> bool {
+        self.leader.is_some()
+    }
+
+    /// Returns whether this node does the leader's work. While the conversion `is_blocked`, no leader can show its ring.
+    pub(super) fn leads(&mut self, is_blocked: bool, env: &Env<'_, '_, impl Host>) -> bool {
+        let (topology, overview) = (&env.it.topology, env.it.topology.overview());
+        if self.leader.is_none_or(|leader| leader == env.me() || topology.get(leader).is_some()) {
+            return self.leader == Some(env.me());
+        }
+        let has_grown = std::mem::replace(&mut self.catalog_bytes, overview.bytes) < overview.bytes;
+        if !overview.is_open && !env.it.leads && (has_grown || is_blocked) {
+            self.idle_since = env.now();
+        }
+        let first = topology.present().map(|it| it.node).find(|node| env.status(*node) != NodeStatus::Dead);
+        env.now().since(self.idle_since) >= PATIENCE && (!overview.is_open || first == Some(env.me()))
+    }
+}
