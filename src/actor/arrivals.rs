@@ -4,8 +4,7 @@
 //! forgotten. So the owner sends a *probe*, and the sender *echoes* the calls that are still open. A link keeps the
 //! order, so all requests behind an echo are younger than its probe. No two clocks are compared.
 
-use super::holds::Hold;
-use super::wire::{OpenCalls, RequestHead};
+use super::wire::{Chain, OpenCalls, RequestHead};
 use nodewright::component::Time;
 use nodewright::id::Incarnation;
 use std::collections::BTreeMap;
@@ -20,7 +19,7 @@ pub(super) struct Request {
     pub(super) head: RequestHead,
     pub(super) key: Box<str>,
     pub(super) message: Box<[u8]>,
-    pub(super) holds: Vec<Hold>,
+    pub(super) chain: Chain,
 }
 
 #[derive(Default)]
@@ -65,7 +64,7 @@ impl Arrivals {
         std::mem::take(&mut self.probes)
     }
 
-    /// Returns the requests that may pass. Nobody waits for a response to the others.
+    /// Returns the waiting requests of `from`. Drops a possible duplicate without a response if its call has already ended.
     pub(super) fn echoed(&mut self, from: Incarnation, open: &OpenCalls, now: Time) -> Vec<Request> {
         let Some(peer) = self.peers.get_mut(&from).filter(|peer| !peer.waiting.is_empty()) else { return Vec::new() };
         if now.since(peer.probed_at) > TRUST_TIME {
@@ -92,6 +91,6 @@ impl Arrivals {
 
 impl Request {
     fn bytes(&self) -> usize {
-        size_of::<Self>() + self.key.len() + self.message.len() + size_of_val(&self.holds[..])
+        size_of::<Self>() + self.key.len() + self.message.len() + size_of_val(&self.chain.holds[..])
     }
 }

@@ -2,7 +2,7 @@
 
 use super::arrivals::{ARRIVED_BYTES_MAX, Arrivals, Request};
 use super::definition::{Actor, FullName};
-use super::holds::{Hold, ScopedKey};
+use super::holds::ScopedKey;
 use super::ledger::{Handover, Usage};
 use super::owner::{Address, MAIL_BYTES_MAX, Owner};
 use super::placement::{HostId, Place, Placement};
@@ -13,10 +13,11 @@ use super::sender::{CALL_BYTES_MAX, Ended, Envelope, NO_HOST, Sender};
 use super::settings::Actors;
 use super::storage::{Clock, STAGED_BYTES_MAX};
 use super::suspended::Suspended;
-use super::tells::{TellFailed, Tells};
+use super::tells::{Report, TellFailed, Tells, Unflushed};
+use super::tenure::Tenure;
 use super::timers::TimerFailed;
 use super::upkeep::{Chore, RoundChecked, RoundDue, Upkeep};
-use super::wire::{Batch, OpenCalls, Outbox, RequestHead, records};
+use super::wire::{Batch, Chain, OpenCalls, Outbox, RequestHead, records};
 use super::{HOLDS_LEVEL, LOG};
 use nodewright::component::{
     Answers, Call, Context, Input, Inspection, Lane, Manifest, NetComponent, PeerChange, Reply, RestartPolicy, RunMode,
@@ -25,7 +26,7 @@ use nodewright::component::{
 use nodewright::error::Fault;
 use nodewright::event::EventType;
 use nodewright::id::Incarnation;
-use nodewright::machine::{Committed, Consistency, Propose, Read};
+use nodewright::machine::{Committed, Consistency, Propose, Read, ReadTime};
 use nodewright::map::ReplicaDisabled;
 use nodewright::map::calls::{AcquireLease, HeldLease};
 use nodewright::overview::Gauges;
@@ -47,10 +48,14 @@ const LINGERING_MAX: usize = 256;
 const UNACKNOWLEDGED_MAX: u64 = 16 << 20;
 /// A hand-over ends when no request has arrived for this time, so that all senders know the new owners.
 const QUIET_TIME: Duration = Duration::from_millis(400);
+/// A larger step of the cluster's time moves the inherited timers.
+const JUMP_MS: u64 = 1000;
 
 const TIMERS_FAIL: &str = "timers fail, and are kept: the log of this node names their actors and the cause";
 
 type Cx<'a, 'b, A> = &'a mut Context<'b, ActorHost<A>>;
+/// The place and the handover of a shard, and the time of the state machine.
+type Opening = Result<(Option<Place>, Handover, Duration), CallError>;
 type Proposed = Result<Committed<Result<Vec<u16>, String>>, CallError>;
 
 /// Defines a call of [`ActorHost`].
@@ -68,9 +73,9 @@ macro_rules! call {
 }
 
 call! { #[doc = "Asks or tells. The reply is the encoded answer."] Submit(Envelope) -> Bytes }
-call! { #[doc = "Waits for the tells so far."] Flush() -> () }
+call! { #[doc = "Waits for the tells so far."] Flush() -> Option<Report> }
 call! { #[doc = "Ends this node's time as a host."] HandOver() -> () }
-call! { #[doc = "A task has finished a turn."] Wake() -> () }
+call! { #[doc = "Does nothing but cause a flush, which collects the finished turns."] Wake() -> () }
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Alarm {
@@ -89,9 +94,11 @@ pub(super) enum Signal {
     /// A command of the seat, or of the storage, with the time of its proposal.
     Seated(Time, Proposed),
     Stored(Time, Proposed),
+    /// The cluster's time, with the time of the question.
+    Dated(Time, Option<Duration>),
     /// The wait for a host's lock has ended; with `true`, its lease has ended.
     Watched(HostId, bool),
-    Opened((u16, u64), Result<(Option<Place>, Handover), CallError>),
+    Opened((u16, u64), Opening),
     Loaded(Vec<Address>, Option<Vec<Option<Bytes>>>),
     JobEnded(Token, bool),
     /// Idempotency keys that were old at this time, and are not held.
@@ -120,6 +127,7 @@ struct Waiter<A> {
 
 pub(super) struct ActorHost<A: Actor> {
     settings: Arc<Actors<A>>,
+    node: NodeHandle,
     /// The highest cluster level that this node has seen.
     level: u8,
     placement: Placement,
@@ -150,14 +158,15 @@ pub(super) struct ActorHost<A: Actor> {
 }
 
 impl<A: Actor> ActorHost<A> {
-    pub(super) fn new(settings: Arc<Actors<A>>, node: NodeHandle) -> Self {
+    pub(super) fn new(settings: Arc<Actors<A>>, node: NodeHandle, unflushed: Unflushed) -> Self {
         let limits = settings.limits;
         // If the call fails, the next tick collects the turns.
         let wake = |node: &NodeHandle| drop(node.call_later(Wake::<A>(PhantomData), ATTEMPT));
         ActorHost {
             pool: Pool::new(settings.clone(), node.clone()),
-            suspended: Suspended::new(settings.clone(), node, wake),
+            suspended: Suspended::new(settings.clone(), node.clone(), wake),
             settings,
+            node,
             level: 0,
             arrivals: Arrivals::default(),
             upkeep: Upkeep::new(),
@@ -165,7 +174,7 @@ impl<A: Actor> ActorHost<A> {
             clock: Clock::default(),
             seat: Seat::new(A::NAME, limits),
             sender: Sender::new(limits),
-            tells: Tells::new(),
+            tells: Tells::new(unflushed),
             owner: Owner::new(limits),
             unacknowledged: BTreeMap::new(),
             alarms: [None; 2],
@@ -212,6 +221,11 @@ impl<A: Actor> ActorHost<A> {
             Signal::Stored(proposed_at, outcome) => {
                 self.set_clock(proposed_at, &outcome, now);
                 self.owner.stored(outcome.and_then(|done| done.output.map_err(CallError::Refused)), now);
+            }
+            Signal::Dated(proposed_at, date) => {
+                if let Some(machine) = date.filter(|it| it.as_millis() as u64 > self.clock.reached_ms(now) + JUMP_MS) {
+                    self.adopt_clock(Clock { machine, proposed_at, decided_at: now, ..self.clock }, now);
+                }
             }
             Signal::Watched(host, true) => {
                 let depart = Propose::<Registry<A>>::new(&Command::Depart(host));
@@ -277,6 +291,9 @@ impl<A: Actor> ActorHost<A> {
         }
         if now.since(self.shown.1) >= Duration::from_secs(1) {
             self.show(cx);
+            if self.settings.limits.is_durable && self.level >= HOLDS_LEVEL {
+                cx.call(ReadTime::default(), now + ATTEMPT, move |date| Signal::Dated(now, date.ok()));
+            }
         }
         let is_waiting = self.sender.is_waiting() || self.owner.is_moving();
         cx.set_timer(Alarm::Tick, if is_waiting { QUICK_TICK } else { TICK });
@@ -361,17 +378,26 @@ impl<A: Actor> ActorHost<A> {
     fn set_clock(&mut self, proposed_at: Time, outcome: &Proposed, now: Time) {
         if let Ok(done) = outcome {
             let decided_at = if planted!(self.settings.limits.mutant, TimersEarly) { proposed_at } else { now };
-            self.clock = Clock { machine: done.at.time, proposed_at, decided_at };
+            self.adopt_clock(Clock { machine: done.at.time, logged: done.at.time, proposed_at, decided_at }, now);
         }
     }
 
-    fn opened(&mut self, (shard, epoch): (u16, u64), outcome: Result<(Option<Place>, Handover), CallError>, now: Time) {
-        let Ok((place, handover)) = outcome else {
+    fn adopt_clock(&mut self, clock: Clock, now: Time) {
+        if self.level >= HOLDS_LEVEL && clock.reached_ms(now) > self.clock.reached_ms(now) + JUMP_MS {
+            self.owner.catch_up(clock, now);
+        }
+        self.clock = clock;
+    }
+
+    fn opened(&mut self, (shard, epoch): (u16, u64), outcome: Opening, now: Time) {
+        let Ok((place, handover, time)) = outcome else {
             return self.reopen.extend(self.owner.has(shard, epoch).then_some((shard, epoch)));
         };
         match (place.filter(|place| place.epoch == epoch), self.seat.tenancy()) {
             (Some(place), Some((me, lease))) if place.owner == me => {
-                self.owner.open((shard, epoch), lease, handover, self.clock, now)
+                let tenure = Tenure::new(lease.clone(), self.node.clone());
+                // After a slow command, the clock lags. A timer that the former owner has begun must still be overdue.
+                self.owner.open((shard, epoch), tenure, handover, self.clock.at_least(time, now), now)
             }
             (Some(place), None) if self.seat.is_joining_as(place.owner) => self.reopen.push((shard, epoch)),
             _ => self.owner.close(shard, epoch),
@@ -384,7 +410,7 @@ impl<A: Actor> ActorHost<A> {
             Batch::Requests => {
                 self.needed_at = now;
                 for (head, key, message) in records::<(RequestHead, &str, &[u8])>(body) {
-                    self.owner.receive(from, head, key, message, Vec::new(), now);
+                    self.owner.receive(from, head, key, message, Chain::default(), now);
                 }
             }
             Batch::Responses => records(body).for_each(|response| self.sender.receive(from, response)),
@@ -396,8 +422,8 @@ impl<A: Actor> ActorHost<A> {
             }
             Batch::Echo => {
                 let Some(open) = records::<OpenCalls>(body).next() else { return };
-                for Request { head, key, message, holds } in self.arrivals.echoed(from, &open, now) {
-                    self.owner.receive(from, head, &key, &message, holds, now);
+                for Request { head, key, message, chain } in self.arrivals.echoed(from, &open, now) {
+                    self.owner.receive(from, head, &key, &message, chain, now);
                 }
             }
         }
@@ -410,9 +436,9 @@ impl<A: Actor> ActorHost<A> {
         // The sender's replica may be ahead of this one.
         (self.level, self.needed_at) = (self.level.max(HOLDS_LEVEL), now);
         let is_recent = from == cx.me() || planted!(self.settings.limits.mutant, OldRequestsPass);
-        for (head, key, message, holds) in records::<(RequestHead, &str, &[u8], Vec<Hold>)>(body) {
+        for (head, key, message, chain) in records::<(RequestHead, &str, &[u8], Chain)>(body) {
             if is_recent || !self.arrivals.must_wait(from, &head, now) {
-                self.owner.receive(from, head, key, message, holds, now);
+                self.owner.receive(from, head, key, message, chain, now);
             } else if self.arrivals.is_full() {
                 self.owner.refuse(
                     from,
@@ -420,7 +446,7 @@ impl<A: Actor> ActorHost<A> {
                     "busy: too many messages reach the actor's node; try again later".into(),
                 );
             } else {
-                self.arrivals.keep(from, Request { head, key: key.into(), message: message.into(), holds }, now);
+                self.arrivals.keep(from, Request { head, key: key.into(), message: message.into(), chain }, now);
             }
         }
     }
@@ -458,7 +484,7 @@ impl<A: Actor> ActorHost<A> {
         self.collect_turns(now);
         self.owner.fire_timers(now);
         self.owner.advance_moves(now);
-        let turns = self.owner.turns(self.pool.waiting(), now);
+        let turns = self.owner.turns(self.pool.waiting(), self.clock, now);
         self.pool.submit(turns);
         if self.settings.limits.threads == 0 && self.pool.waiting() > 0 {
             self.pool.job()();
@@ -479,9 +505,19 @@ impl<A: Actor> ActorHost<A> {
 
     fn collect_turns(&mut self, now: Time) {
         for turn in self.pool.collect().into_iter().chain(self.suspended.collect()) {
-            self.owner.collect(turn, self.level, now).into_iter().for_each(|turn| self.suspended.add(turn));
+            if self.settings.limits.is_durable && turn.has_failed() && self.is_stopping() {
+                continue;
+            }
+            self.owner.collect(turn, self.clock, self.level, now).into_iter().for_each(|turn| self.suspended.add(turn));
         }
         self.suspended.start();
+    }
+
+    /// Returns whether the node refuses calls, which begins before [`Input::Stop`] arrives.
+    ///
+    /// A handler may have failed or given up for that reason alone. Its result is dropped, so the next owner runs it again.
+    fn is_stopping(&self) -> bool {
+        matches!(self.node.call_later(Wake::<A>(PhantomData), ATTEMPT).try_take(), Some(Err(CallError::Stopping)))
     }
 
     fn report_timers(&mut self, cx: Cx<'_, '_, A>) {
@@ -504,7 +540,9 @@ impl<A: Actor> ActorHost<A> {
                 move |it: &Registry<A>| wanted.iter().map(|(shard, _, key)| it.ledger().state(*shard, key)).collect();
             cx.call(Read::new(Consistency::Stale, read), now + ATTEMPT, |states| Signal::Loaded(actors, states.ok()));
         }
-        if let Some(command) = self.owner.command(self.clock, self.level, now) {
+        if let Some(command) = self.owner.command(self.level, now)
+            && !self.is_stopping()
+        {
             cx.call(Propose::<Registry<A>>::new(&command), now + ATTEMPT, move |outcome| Signal::Stored(now, outcome));
         }
     }
@@ -522,7 +560,7 @@ impl<A: Actor> ActorHost<A> {
         self.tells
             .complete(|reply| reply.deadline() < now)
             .into_iter()
-            .for_each(|(reply, result)| reply.send(result, cx));
+            .for_each(|(reply, report)| reply.send(Ok(report), cx));
     }
 
     /// Lets an alarm ring at `at`, unless it rings earlier.
@@ -541,8 +579,9 @@ fn is_alive<A: Actor>(node: Incarnation, cx: &Context<'_, ActorHost<A>>) -> bool
 }
 
 fn read_handover<A: Actor>((shard, epoch): (u16, u64), cx: Cx<'_, '_, A>) {
-    let read =
-        move |it: &Registry<A>| (it.placement().places().get(usize::from(shard)).copied(), it.ledger().handover(shard));
+    let read = move |it: &Registry<A>| {
+        (it.placement().places().get(usize::from(shard)).copied(), it.ledger().handover(shard), it.time())
+    };
     cx.call(Read::new(Consistency::AtLeast(epoch), read), cx.now() + ATTEMPT, move |it| {
         Signal::Opened((shard, epoch), it)
     });
@@ -554,7 +593,8 @@ impl<A: Actor> Answers<Submit<A>> for ActorHost<A> {
             return reply
                 .send(Err(CallError::Refused(format!("this node cannot find actors without its log: {why}"))), cx);
         }
-        let (is_tell, deadline, mut is_accepted) = (envelope.is_tell, reply.deadline(), false);
+        let deadline = envelope.safe_until.map_or(reply.deadline(), |until| until.min(reply.deadline()));
+        let (is_tell, mut is_accepted) = (envelope.is_tell, false);
         let opened = self.sender.open(envelope, deadline, |must_wait| {
             is_accepted = is_tell && !must_wait;
             Waiter { reply: (!is_accepted).then(|| reply.clone()), tell: is_tell.then(|| self.tells.begin()) }

@@ -73,8 +73,7 @@ impl<A: Actor> ActorContext<A> {
     /// A new call has a new id, also if it is the caller's second attempt. For an effect outside the cluster, store the
     /// id and act in a timer: [the guide](nodewright::guide::actors#effects-outside-the-cluster) has the recipe.
     pub fn message_id(&self) -> IdempotencyKey {
-        // A caller may use one idempotency key for several actors, and these may all call the same actor.
-        wide_hash(&[A::NAME.as_bytes(), self.key.as_bytes(), &self.letter_id.to_le_bytes()])
+        message_id::<A>(&self.key, self.letter_id)
     }
 
     /// Gives `message` to this actor once, no earlier than `after` from now. Replaces the actor's timer of that name.
@@ -114,6 +113,11 @@ impl<A: Actor> fmt::Debug for ActorContext<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "ActorContext({} {:?})", A::NAME, self.key)
     }
+}
+
+pub(super) fn message_id<A: Actor>(key: &str, letter_id: u128) -> IdempotencyKey {
+    // A caller may use one idempotency key for several actors, and these may all call the same actor.
+    wide_hash(&[A::NAME.as_bytes(), key.as_bytes(), &letter_id.to_le_bytes()])
 }
 
 pub(super) const NAME_BYTES_MAX: usize = 48;

@@ -6,7 +6,9 @@ use super::origin::Origin;
 use super::registry::Registry;
 use super::sender::Envelope;
 use super::settings::Actors;
+use super::tells::{Report, Unflushed};
 use super::turn::to_body;
+use super::wire::Chain;
 use nodewright::machine::{Consistency, IdempotencyKey, Read};
 use nodewright::{Bytes, CallError, Node, NodeHandle};
 use std::fmt;
@@ -75,9 +77,10 @@ impl<A: Actor> ActorHandle<A> {
     /// this can only time out.
     ///
     /// # Errors
-    /// The error of the first tell that has failed since the last flush, or the timeout.
+    /// The error of the first tell that has failed since the last flush, or the timeout. `PeerGone` if this node
+    /// has restarted by itself, as after an exclusion, and may have lost tells.
     pub fn flush(&self, timeout: Duration) -> Result<(), CallError> {
-        self.node.call(Flush::<A>(PhantomData), timeout).map_err(explained::<A>)
+        self.node.call(Flush::<A>(PhantomData), timeout).map_err(explained::<A>).and_then(Report::deliver)
     }
 
     /// Moves the shards of this node to the other hosts, without a failed call. Until its next start, the node then only
@@ -127,7 +130,7 @@ impl<A: Actor> ActorHandle<A> {
     /// The future of [`ActorHandle::flush`].
     pub fn flush_async(&self, timeout: Duration) -> impl Future<Output = Result<(), CallError>> + Send + use<A> {
         let flushed = self.node.call_async(Flush::<A>(PhantomData), timeout);
-        async move { flushed.await.map_err(explained::<A>) }
+        async move { flushed.await.map_err(explained::<A>).and_then(Report::deliver) }
     }
 
     /// The future of [`ActorHandle::hand_over`].
@@ -144,8 +147,9 @@ impl<A: Actor> ActorHandle<A> {
     pub(crate) fn add(settings: Actors<A>, node: &mut Node) {
         settings.mistakes().for_each(|(call, problem, fix)| _ = node.reject(call, problem, fix));
         let (hosts, settings, handle) = (settings.limits.hosts, Arc::new(settings), node.handle());
+        let unflushed = Unflushed::default();
         node.has_state_machine(Registry::<A>::new)
-            .has_component(move || ActorHost::new(settings.clone(), handle.clone()));
+            .has_component(move || ActorHost::new(settings.clone(), handle.clone(), unflushed.clone()));
         node.before_leave(move |node, timeout| {
             let (actors, until) = (Self::new(node.clone()), node.now() + timeout);
             // The component takes no call before the first host has joined, and that may never happen.
@@ -154,14 +158,14 @@ impl<A: Actor> ActorHandle<A> {
                 return Ok(());
             }
             actors.hand_over(timeout)?;
-            // Failed tells are reported as events, and are no reason to stay.
-            let _ = actors.flush(until.since(node.now()));
+            // Failed tells are no reason to stay. If the node stays anyway, the next flush reports them.
+            let _ = node.call(Flush::<A>(PhantomData), until.since(node.now()));
             Ok(())
         });
     }
 
     fn submit(&self, envelope: Result<Envelope, CallError>) -> Result<Bytes, CallError> {
-        let envelope = envelope?;
+        let envelope = with_deadline::<A>(&self.node, envelope?)?;
         let timeout = envelope.timeout;
         self.node.call(Submit::<A>(envelope, PhantomData), timeout).map_err(explained::<A>)
     }
@@ -170,11 +174,12 @@ impl<A: Actor> ActorHandle<A> {
         &self,
         envelope: Result<Envelope, CallError>,
     ) -> impl Future<Output = Result<Bytes, CallError>> + Send + use<A> {
-        let call = envelope.map(|envelope| {
+        let node = self.node.clone();
+        async move {
+            let envelope = with_deadline::<A>(&node, envelope?)?;
             let timeout = envelope.timeout;
-            self.node.call_async(Submit::<A>(envelope, PhantomData), timeout)
-        });
-        async move { call?.await.map_err(explained::<A>) }
+            node.call_async(Submit::<A>(envelope, PhantomData), timeout).await.map_err(explained::<A>)
+        }
     }
 }
 
@@ -195,7 +200,18 @@ fn envelope<A: Actor>(
     let message = to_body::<A>("the message", message).map_err(CallError::Refused)?;
     let (holds, timeout) =
         if idempotency_key.is_some() { Origin::of_call(node, timeout)? } else { (Vec::new(), timeout) };
-    Ok(Envelope { key: key.into(), message, idempotency_key, holds, is_tell, timeout: timeout.min(TIMEOUT_MAX) })
+    let (chain, timeout) = (Chain { holds, grace_ms: None }, timeout.min(TIMEOUT_MAX));
+    Ok(Envelope { key: key.into(), message, idempotency_key, chain, is_tell, timeout, safe_until: None })
+}
+
+/// Runs when the call leaves, because a handler may block between creating a future and awaiting it.
+fn with_deadline<A: Actor>(node: &NodeHandle, mut envelope: Envelope) -> Result<Envelope, CallError> {
+    if let Some(key) = envelope.idempotency_key
+        && let Some((deadline, grace)) = Origin::deadline(node, (A::NAME, &envelope.key), key, envelope.timeout)?
+    {
+        (envelope.safe_until, envelope.chain.grace_ms) = (Some(deadline), Some(grace.as_millis() as u32));
+    }
+    Ok(envelope)
 }
 
 fn explained<A: Actor>(error: CallError) -> CallError {

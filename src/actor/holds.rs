@@ -1,15 +1,17 @@
 //! Keeps the idempotency keys of a handler's calls while that handler can run again. This is replicated state, so no
 //! rule here may ever change.
 //!
-//! A key is *held* by each type of actors in the chain of handlers that has led to its call. A hold ages in *rounds*. A
-//! round is a minute or more, and ends only while its holder has hosts. The hold of a timer that is still stored begins
-//! anew. So no outage and no clock ends a hold.
+//! A key is *held* by each type of actors in the chain of handlers that has led to its call. A hold expires after a number
+//! of *rounds*. A round lasts at least a minute, and cannot end while the calling type has no host. A timer's hold is
+//! renewed as long as the timer is stored. So an outage or a wrong wall clock cannot make a hold expire.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The first round may be nearly over. The other ten outlast each call that a former run of the handler has left open.
 const ROUNDS: u64 = 11;
+/// A call of a timer may stay open for 10 minutes after the timer has ended, and its handler may call for 10 more.
+const ROUNDS_AFTER_TIMER: u64 = 20;
 /// Counted for each hold.
 pub(super) const HOLD_BYTES: u64 = 48;
 
@@ -89,12 +91,18 @@ impl Holds {
     pub(super) fn end_round(&mut self, round: &Round) {
         let Some(holder) = self.0.get_mut(&round.holder).filter(|it| it.round == round.number) else { return };
         holder.round += 1;
-        holder.keys.retain(|(_, timer), last| {
+        let mut released = Vec::new();
+        holder.keys.retain(|(key, timer), last| {
             if *last <= round.number && timer.is_some_and(|timer| round.timers.contains(&timer)) {
                 *last = round.number + ROUNDS;
             }
+            released.extend((*last <= round.number && timer.is_some()).then_some(*key));
             *last > round.number
         });
+        for key in released {
+            let last = holder.keys.entry((key, None)).or_default();
+            *last = (round.number + ROUNDS_AFTER_TIMER).max(*last);
+        }
     }
 }
 
@@ -110,7 +118,7 @@ mod tests {
         (0..).zip(kinds).for_each(|(id, hold)| holds.add((0, id), hold));
         holds.add((0, 4), kinds[0]);
         let mut lives = [0; 5];
-        for number in 0..40 {
+        for number in 0..60 {
             (0..).zip(&mut lives).for_each(|(id, life)| *life += u32::from(holds.has((0, id))));
             let mut round = holds.round(1, number).expect("the present round");
             round.timers.retain(|timer| *timer == 7 && number < 25);
@@ -118,6 +126,6 @@ mod tests {
             holds.end_round(&round);
             holds.end_round(&round);
         }
-        assert_eq!((lives, holds.bytes()), ([11, 14, 33, 11, 40], HOLD_BYTES));
+        assert_eq!((lives, holds.bytes()), ([11, 14, 53, 31, 60], HOLD_BYTES));
     }
 }

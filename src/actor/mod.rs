@@ -38,6 +38,7 @@ mod shard;
 mod storage;
 mod suspended;
 mod tells;
+mod tenure;
 mod timers;
 mod turn;
 mod upkeep;

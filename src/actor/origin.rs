@@ -1,22 +1,35 @@
 //! Tells a call with an idempotency key which handler makes it, so that the key gets that handler's holds.
 //!
-//! A key is a plain number, so the origin travels beside it, on two ways. The thread knows it while it runs the handler,
-//! whichever handle that uses. The handle of the context carries it into other tasks.
+//! A key is a plain number, and does not name its handler. So a call reads the origin from a thread-local, which is set
+//! while a handler runs. A call from another task reads the holds from a tag on the handle that `cx.node()` returns.
 
 use super::holds::Hold;
+use super::tenure::Tenure;
+use super::wire::wide_hash;
 use nodewright::component::Time;
 use nodewright::id::Kind;
 use nodewright::{CallError, NodeHandle};
 use std::cell::RefCell;
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// The tag of a handle that has a list of holds, in postcard.
+/// The tag of a handle that has a [`Tag`], in postcard.
 const HOLDS: Kind = Kind::of("actor.holds");
+/// The keys of a handler's calls are held for 10 minutes after the call, and after the deadline of the handler's message.
+/// One minute is for their way.
+pub(super) const SURELY_HELD: Duration = Duration::from_secs(540);
+const LATE_TASK: &str =
+    "this task uses the id of a message so late that the key may have expired: call from the handler itself";
+const LATE_RETRY: &str = "this handler repeats a call so late that its idempotency key may have expired: ask the actor \
+     what it has done, and retry in the handler of a timer";
+
+/// The holds of a handler, the high half of its message's id, and the time until which a task may use that id as a key.
+type Tag = (Vec<Hold>, u64, u64);
 
 thread_local! {
-    /// The origin of the handler that this thread runs, and the time of its node.
-    static PRESENT: RefCell<Option<(Arc<Origin>, Time)>> = const { RefCell::new(None) };
+    /// The handler that this thread runs.
+    static PRESENT: RefCell<Option<Present>> = const { RefCell::new(None) };
 }
 
 /// One run of a handler that may have other runs.
@@ -24,10 +37,20 @@ pub(super) struct Origin {
     holds: Vec<Hold>,
     /// The keys of an earlier run may expire at this time.
     safe_until: Option<Time>,
+    /// When this run has first used each key for an actor. Stays empty if the run has another limit, or needs none.
+    first_uses: Mutex<BTreeMap<u128, Time>>,
 }
 
 /// Ends [`Origin::enter`] when it is dropped.
-pub(super) struct Entered(Option<(Arc<Origin>, Time)>);
+pub(super) struct Entered(Option<Present>);
+
+#[derive(Clone)]
+struct Present {
+    origin: Arc<Origin>,
+    tenure: Arc<Tenure>,
+    /// The tenure was valid at this time, so the next owner's run begins later.
+    entered_at: Time,
+}
 
 impl Origin {
     /// Joins the holds that came with a message, and that of its handler. Each holder appears once.
@@ -37,38 +60,90 @@ impl Origin {
             (own.timer, own.minutes) = (own.timer.or(same.timer), own.minutes.max(same.minutes));
         }
         holds.push(own);
-        Arc::new(Origin { holds, safe_until })
+        Arc::new(Origin { holds, safe_until, first_uses: Mutex::default() })
+    }
+
+    /// Notes a call. If this run has made it before, returns the time until which its key is surely held.
+    fn repeatable_until(&self, (name, actor): (&str, &str), key: u128, now: Time) -> Option<Time> {
+        let own = self.holds.last().filter(|own| own.timer.is_none() && self.safe_until.is_none())?;
+        let call = wide_hash(&[name.as_bytes(), actor.as_bytes(), &key.to_le_bytes()]);
+        let first = *self.first_uses.lock().unwrap_or_else(PoisonError::into_inner).entry(call).or_insert(now);
+        (first < now).then(|| first + Duration::from_secs(60 * u64::from(own.minutes)) + SURELY_HELD)
     }
 
     /// Returns the handle for the handler's context.
-    pub(super) fn handle(&self, node: &NodeHandle) -> NodeHandle {
-        let holds = postcard::to_extend(&self.holds, Vec::<u8>::with_capacity(32)).expect("holds are plain values");
-        node.tagged(HOLDS, holds.into())
+    pub(super) fn handle(&self, node: &NodeHandle, message_id: u128, now: Time) -> NodeHandle {
+        let until = self.safe_until.into_iter().fold(now + SURELY_HELD, Time::min);
+        let tag = (&self.holds, (message_id >> 64) as u64, until.0);
+        node.tagged(HOLDS, postcard::to_extend(&tag, Vec::<u8>::with_capacity(64)).expect("plain values").into())
     }
 
-    pub(super) fn enter(self: &Arc<Self>, now: Time) -> Entered {
-        Entered(PRESENT.replace(Some((self.clone(), now))))
+    pub(super) fn enter(self: &Arc<Self>, tenure: &Arc<Tenure>, now: Time) -> Entered {
+        Entered(PRESENT.replace(Some(Present { origin: self.clone(), tenure: tenure.clone(), entered_at: now })))
     }
 
     /// Returns the holds for a call through `node`, and its timeout.
     ///
     /// # Errors
-    /// An earlier run of the handler may have made this call, and its key may have expired.
+    /// Another run of the handler may have made this call, and its key may have expired.
     pub(super) fn of_call(node: &NodeHandle, timeout: Duration) -> Result<(Vec<Hold>, Duration), CallError> {
-        let Some((origin, now)) = PRESENT.try_with(|it| it.borrow().clone()).ok().flatten() else {
-            // A task may keep the handle for unrelated calls, so no time limit applies.
-            return Ok((
-                node.tag(HOLDS).and_then(|holds| postcard::from_bytes(holds).ok()).unwrap_or_default(),
-                timeout,
-            ));
+        let Some(present) = Present::get() else {
+            return Ok((tag_of(node).unwrap_or_default().0, timeout));
         };
-        match origin.safe_until.map(|until| until.since(now)) {
+        Ok((present.origin.holds.clone(), present.limit(timeout)?))
+    }
+
+    /// Returns the time of `node` by which a handler's call must end, also if the process is paused before it sends.
+    /// Also returns for how much longer the called handler may use keys, so that no chain outlasts the limit of its start.
+    ///
+    /// # Errors
+    /// As [`Origin::of_call`].
+    pub(super) fn deadline(
+        node: &NodeHandle,
+        actor: (&str, &str),
+        key: u128,
+        timeout: Duration,
+    ) -> Result<Option<(Time, Duration)>, CallError> {
+        // The clock is read before the check, so a pause between the two cannot extend the call.
+        let (now, most) = (node.now(), timeout + SURELY_HELD);
+        let left = match Present::get() {
+            Some(present) => match present.origin.repeatable_until(actor, key, present.tenure.now()) {
+                Some(until) if until <= present.tenure.now() => return Err(CallError::Failed(LATE_RETRY.into())),
+                Some(until) => present.limit(until.since(present.tenure.now()).min(most))?,
+                None => present.limit(most)?,
+            },
+            // A task may keep the handle for unrelated calls, so only the keys from the message's id have a time limit.
+            None => match tag_of(node).filter(|(_, id, _)| *id == (key >> 64) as u64) {
+                Some((_, _, until)) if Time(until) <= now => return Err(CallError::Failed(LATE_TASK.into())),
+                Some((_, _, until)) => Time(until).since(now).min(most),
+                None => return Ok(None),
+            },
+        };
+        Ok(Some((now + left.min(timeout), left.saturating_sub(timeout))))
+    }
+}
+
+fn tag_of(node: &NodeHandle) -> Option<Tag> {
+    postcard::from_bytes(node.tag(HOLDS)?).ok()
+}
+
+impl Present {
+    fn get() -> Option<Self> {
+        PRESENT.try_with(|it| it.borrow().clone()).ok().flatten()
+    }
+
+    /// Cuts a timeout to the time for which the keys of the handler's other runs are surely held.
+    fn limit(&self, timeout: Duration) -> Result<Duration, CallError> {
+        // A handler that blocks or is paused goes on after any time, also if its actor has moved.
+        let now = self.tenure.now();
+        let after_move = (!self.tenure.is_valid(now)).then(|| self.entered_at + SURELY_HELD);
+        match self.origin.safe_until.into_iter().chain(after_move).min().map(|until| until.since(now)) {
             Some(Duration::ZERO) => Err(CallError::Failed(
-                "this handler runs again after a failure, and so late that the idempotency keys of its first run may \
-                 have expired: ask the actor what it has done, and move long work into the handler of a timer"
+                "this handler may run twice after a failure or a move, and this run is so late that the idempotency keys \
+                 of the other may have expired: ask the actor what it has done, and do long work in the handler of a timer"
                     .into(),
             )),
-            left => Ok((origin.holds.clone(), left.map_or(timeout, |left| left.min(timeout)))),
+            left => Ok(left.map_or(timeout, |left| left.min(timeout))),
         }
     }
 }
@@ -76,5 +151,37 @@ impl Origin {
 impl Drop for Entered {
     fn drop(&mut self) {
         PRESENT.set(self.0.take());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nodewright::Node;
+    use nodewright::map::calls::AcquireLease;
+    use nodewright::sim::World;
+
+    #[test]
+    fn a_handler_that_has_blocked_for_the_life_of_a_key_calls_only_if_it_has_no_other_run() {
+        let minute = Duration::from_secs(60);
+        for (lease_minutes, is_repeat, may_call) in [(60, false, true), (1, false, false), (60, true, false)] {
+            let mut world = World::new(1);
+            let stack = Node::new("alpha", 0, 1).has_replicated_log("data").stack().expect("a valid node");
+            let index = world.add_node("alpha", stack);
+            let node = world.handle(index);
+            let lease = world.block_on(node.call_async(AcquireLease::try_lock("a", lease_minutes * minute), minute));
+            let tenure = Tenure::new(lease.expect("a leader").expect("a free lock"), node.clone());
+            let hold = Hold { holder: 1, timer: None, minutes: 0 };
+            let _entered =
+                Origin::new(&[], hold, is_repeat.then(|| node.now() + SURELY_HELD)).enter(&tenure, node.now());
+            for expected in [true, may_call] {
+                world.advance_clock(index, 5 * minute);
+                world.run_for(minute / 60);
+                assert_eq!(
+                    [Origin::of_call(&node, minute).is_ok(), Origin::deadline(&node, ("a", "a"), 0, minute).is_ok()],
+                    [expected; 2]
+                );
+            }
+        }
     }
 }

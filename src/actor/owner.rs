@@ -7,18 +7,18 @@
 //! halted. So the halt is lifted briefly, after times that double.
 
 use super::definition::Actor;
-use super::holds::{Hold, ScopedKey};
+use super::holds::ScopedKey;
 use super::ledger::Handover;
 use super::placement::{HostId, Placement};
 use super::settings::Limits;
 use super::shard::{Letter, Next, Shard, Source};
 use super::storage::{Change, Clock, Storage};
+use super::tenure::Tenure;
 use super::timers::TimerFailed;
-use super::turn::{Tenure, Turn};
-use super::wire::{Outbox, Outcome, RequestHead, Ticket};
+use super::turn::Turn;
+use super::wire::{Chain, Outbox, Outcome, RequestHead, Ticket};
 use nodewright::component::Time;
 use nodewright::id::Incarnation;
-use nodewright::map::calls::HeldLease;
 use nodewright::{Bytes, CallError};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -189,7 +189,7 @@ impl<A: Actor> Owner<A> {
         head: RequestHead,
         key: &str,
         message: &[u8],
-        mut holds: Vec<Hold>,
+        Chain { mut holds, grace_ms }: Chain,
         now: Time,
     ) {
         let Ticket { shard, epoch, .. } = head.ticket;
@@ -200,7 +200,7 @@ impl<A: Actor> Owner<A> {
             Some(None) => {
                 let (source, deadline) =
                     (Source::Call((from, head)), now + Duration::from_millis(head.timeout_ms.into()));
-                let letter = Letter { source, message: message.into(), deadline, holds: holds.into() };
+                let letter = Letter { source, message: message.into(), deadline, holds: holds.into(), grace_ms };
                 let busy = self.with(shard, |it, _| it.post(key, letter, now)).flatten();
                 self.ready.extend(busy.map(|key| (shard, epoch, key)));
             }
@@ -215,13 +215,13 @@ impl<A: Actor> Owner<A> {
     pub(super) fn open(
         &mut self,
         (shard, epoch): (u16, u64),
-        lease: &HeldLease,
+        tenure: Arc<Tenure>,
         handover: Handover,
         clock: Clock,
         now: Time,
     ) {
         if self.shard(shard).is_some_and(|it| it.epoch() == epoch && !it.is_open()) {
-            self.with(shard, |it, _| it.open(Tenure::new(lease.clone()), handover, clock, now));
+            self.with(shard, |it, _| it.open(tenure, handover, clock, now));
             self.unpark(shard);
         }
     }
@@ -267,7 +267,7 @@ impl<A: Actor> Owner<A> {
     }
 
     /// Returns the turns that can begin, while `queued` turns wait for a thread.
-    pub(super) fn turns(&mut self, queued: usize, now: Time) -> VecDeque<Box<Turn<A>>> {
+    pub(super) fn turns(&mut self, queued: usize, clock: Clock, now: Time) -> VecDeque<Box<Turn<A>>> {
         while let Some(stored) = self.unstored.first_entry().filter(|it| *it.key() < self.storage.stored_until()) {
             self.ready.extend(stored.remove());
         }
@@ -281,11 +281,15 @@ impl<A: Actor> Owner<A> {
                 self.parked.entry(shard).or_default().push((shard, epoch, key));
                 continue;
             }
-            let (is_full, stored_until) = (self.is_full(), self.storage.stored_until());
-            match self.with(shard, |it, changes| it.next(key.clone(), is_full, stored_until, now, changes)) {
+            let (bytes, stored_until) = (self.stored_bytes, self.storage.stored_until());
+            match self.with(shard, |it, changes| it.next(key.clone(), bytes, stored_until, clock, now, changes)) {
                 Some(Next::Run(turn)) => turns.push_back(turn),
                 Some(Next::Load) => self.unloaded.push((shard, epoch, key)),
                 Some(Next::Stored(until)) => self.unstored.entry(until).or_default().push((shard, epoch, key)),
+                Some(Next::Store(change)) => {
+                    self.storage.stage(*change, now);
+                    self.unstored.entry(now).or_default().push((shard, epoch, key));
+                }
                 Some(Next::Nothing) | None => {}
             }
             self.pass_changes(now);
@@ -294,10 +298,17 @@ impl<A: Actor> Owner<A> {
     }
 
     /// Takes the results of a turn. Returns the turn if it is suspended.
-    pub(super) fn collect(&mut self, mut turn: Box<Turn<A>>, level: u8, now: Time) -> Option<Box<Turn<A>>> {
+    pub(super) fn collect(
+        &mut self,
+        mut turn: Box<Turn<A>>,
+        clock: Clock,
+        level: u8,
+        now: Time,
+    ) -> Option<Box<Turn<A>>> {
         let (shard, key) = (turn.place().0, turn.place().1.clone());
-        let epoch = self.shard(shard).filter(|it| it.owns(&turn))?.epoch();
-        let failure = self.with(shard, |it, changes| it.record(&key, turn.take_handled(), level, now, changes));
+        // After its tenure, a turn may have dropped a running handler. Its letters stay taken until the shard closes.
+        let epoch = self.shard(shard).filter(|it| it.owns(&turn) && turn.place().2.is_valid(now))?.epoch();
+        let failure = self.with(shard, |it, changes| it.record(&key, turn.take_handled(), clock, level, now, changes));
         self.failed_timers.extend(failure.flatten());
         self.pass_changes(now);
         if turn.is_suspended() {
@@ -310,8 +321,8 @@ impl<A: Actor> Owner<A> {
     }
 
     /// Returns the command to propose now. Its outcome goes to [`Owner::stored`].
-    pub(super) fn command(&mut self, clock: Clock, level: u8, now: Time) -> Option<super::registry::Command> {
-        self.storage.command(clock, level, now)
+    pub(super) fn command(&mut self, level: u8, now: Time) -> Option<super::registry::Command> {
+        self.storage.command(level, now)
     }
 
     /// Takes the shards that the ledger has refused, because they have another owner.
@@ -345,6 +356,11 @@ impl<A: Actor> Owner<A> {
             }
             self.halts.insert(number, halt);
         }
+    }
+
+    /// See [`Shard::catch_up`].
+    pub(super) fn catch_up(&mut self, clock: Clock, now: Time) {
+        (0..self.shards.len() as u16).for_each(|shard| _ = self.with(shard, |it, _| it.catch_up(clock, now)));
     }
 
     /// Posts the messages of the timers that are due.
@@ -387,8 +403,10 @@ impl<A: Actor> Owner<A> {
             return Vec::new();
         }
         self.expired_at = now;
+        // The ledger does not know the holds of a key that still waits to be stored.
+        let until = now.min(self.storage.stored_until());
         let shards = (0..self.shards.len() as u16).filter_map(|number| Some((number, self.shard(number)?)));
-        shards.flat_map(|(number, shard)| shard.memory().old_keys(now).map(move |key| (number, key))).collect()
+        shards.flat_map(|(number, shard)| shard.memory().old_keys(until).map(move |key| (number, key))).collect()
     }
 
     pub(super) fn expire(&mut self, keys: Vec<(u16, ScopedKey)>, listed_at: Time) {

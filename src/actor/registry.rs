@@ -59,13 +59,25 @@ impl Command {
 pub(super) struct Registry<A> {
     placement: Placement,
     ledger: Ledger,
+    /// The time of the last command. Zero below level 3, so that those snapshots keep their bytes.
+    #[serde(default, skip_serializing_if = "Duration::is_zero")]
+    time: Duration,
+    /// The same below level 3. It is zero after a snapshot was loaded, so `apply` must not read it.
+    #[serde(skip)]
+    time_at_level_2: Duration,
     #[serde(skip)]
     actor: PhantomData<fn(A)>,
 }
 
 impl<A> Registry<A> {
     pub(super) fn new() -> Self {
-        Registry { placement: Placement::default(), ledger: Ledger::default(), actor: PhantomData }
+        Registry {
+            placement: Placement::default(),
+            ledger: Ledger::default(),
+            time: Duration::ZERO,
+            time_at_level_2: Duration::ZERO,
+            actor: PhantomData,
+        }
     }
 
     pub(super) fn placement(&self) -> &Placement {
@@ -74,6 +86,10 @@ impl<A> Registry<A> {
 
     pub(super) fn ledger(&self) -> &Ledger {
         &self.ledger
+    }
+
+    pub(super) fn time(&self) -> Duration {
+        self.time.max(self.time_at_level_2)
     }
 
     fn store(&mut self, writes: &[u8], now_ms: u64) -> Result<Vec<u16>, String> {
@@ -107,6 +123,7 @@ impl<A: Actor> StateMachine for Registry<A> {
     type Output = Result<Vec<u16>, String>;
 
     fn apply(&mut self, at: Applied, command: Command) -> Self::Output {
+        *(if at.level >= HOLDS_LEVEL { &mut self.time } else { &mut self.time_at_level_2 }) = at.time;
         match command {
             Command::Join { id, host, shards, expected } => {
                 self.placement.join(id, host, shards, expected, at.index)?

@@ -3,10 +3,9 @@
 //! **Order.** The calls of one shard form a *lane*, and leave in the order of their numbers. A lane turns to a new owner
 //! only when the former owner has responded to all its calls, or seems to be gone.
 
-use super::holds::Hold;
 use super::placement::Placement;
 use super::settings::Limits;
-use super::wire::{OpenCalls, Outbox, Outcome, RequestHead, Response, Ticket, hash};
+use super::wire::{Chain, OpenCalls, Outbox, Outcome, RequestHead, Response, Ticket, hash};
 use nodewright::component::Time;
 use nodewright::id::Incarnation;
 use nodewright::{Bytes, CallError};
@@ -27,9 +26,11 @@ pub(super) struct Envelope {
     pub(super) key: Box<str>,
     pub(super) message: Vec<u8>,
     pub(super) idempotency_key: Option<u128>,
-    pub(super) holds: Vec<Hold>,
+    pub(super) chain: Chain,
     pub(super) is_tell: bool,
     pub(super) timeout: Duration,
+    /// See [`Origin::deadline`](super::origin::Origin::deadline).
+    pub(super) safe_until: Option<Time>,
 }
 
 /// A call that has ended, with its waiter `W`.
@@ -183,7 +184,7 @@ impl<W> Sender<W> {
                 let mut unsent = lane.calls.range_mut(lane.unsent_from..);
                 let is_reversed = planted!(self.limits.mutant, ResendsReversed);
                 while let Some((number, call)) = if is_reversed { unsent.next_back() } else { unsent.next() } {
-                    let Envelope { key, message, idempotency_key, holds, is_tell, .. } = &call.envelope;
+                    let Envelope { key, message, idempotency_key, chain, is_tell, .. } = &call.envelope;
                     let head = RequestHead {
                         ticket: Ticket { shard, epoch: route.epoch, number: *number },
                         floor,
@@ -192,7 +193,7 @@ impl<W> Sender<W> {
                         is_repeat: call.may_be_done,
                         idempotency_key: *idempotency_key,
                     };
-                    out.request(route.owner, &head, key, message, with_holds.then_some(&holds[..]));
+                    out.request(route.owner, &head, key, message, with_holds.then_some(chain));
                     call.is_sent = true;
                     lane.sent += 1;
                 }

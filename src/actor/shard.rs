@@ -4,13 +4,14 @@ use super::HOLDS_LEVEL;
 use super::definition::Actor;
 use super::fingerprint;
 use super::holds::{Hold, ScopedKey};
-use super::ledger::{Handover, Receipt};
+use super::ledger::{Handover, Receipt, StoredTimer};
 use super::memory::Memory;
-use super::origin::Origin;
+use super::origin::{Origin, SURELY_HELD};
 use super::settings::Limits;
 use super::storage::{Caller, Change, Clock, UsedKey};
+use super::tenure::Tenure;
 use super::timers::{PAUSE_MAX, Timer, TimerFailed, Timers};
-use super::turn::{BUDGET_USED, Handled, Input, OverBudget, State, Tenure, Turn};
+use super::turn::{BUDGET_USED, Handled, Input, OverBudget, State, Turn};
 use super::wire::{Outcome, hash, mix};
 use nodewright::Bytes;
 use nodewright::component::Time;
@@ -22,8 +23,10 @@ use std::time::Duration;
 const TURN_MESSAGES_MAX: usize = 256;
 /// Counted for each waiting message, beside its content.
 const LETTER_BYTES: usize = 192;
-/// The keys of a handler's calls are held for 10 minutes after its message's deadline. One minute is for their way.
-const HELD_AFTER_DEADLINE: Duration = Duration::from_secs(540);
+/// A caller may retry with its idempotency key for 10 minutes, and that call may last 10 more.
+const RETRY_MINUTES: u8 = 20;
+/// A retry that begins in time may wait for its whole timeout before its key is looked up. One minute is for its way.
+const WAITING_MINUTES: u8 = 11;
 
 /// A message in a mailbox.
 pub(super) struct Letter {
@@ -32,6 +35,8 @@ pub(super) struct Letter {
     pub(super) deadline: Time,
     /// The holds for its idempotency key.
     pub(super) holds: Box<[Hold]>,
+    /// See [`Chain::grace_ms`](super::wire::Chain::grace_ms).
+    pub(super) grace_ms: Option<u32>,
 }
 
 pub(super) enum Source {
@@ -45,6 +50,8 @@ pub(super) enum Next<A: Actor> {
     Load,
     /// That the changes up to this time are stored.
     Stored(Time),
+    /// That this change is stored, which is the result of no message.
+    Store(Box<Change>),
     Run(Box<Turn<A>>),
     Nothing,
 }
@@ -114,6 +121,11 @@ impl<A: Actor> Shard<A> {
         &self.timers
     }
 
+    /// See [`Timers::catch_up`].
+    pub(super) fn catch_up(&mut self, clock: Clock, now: Time) {
+        self.timers.catch_up(clock, now);
+    }
+
     /// See [`Memory::expire`].
     pub(super) fn expire(&mut self, key: ScopedKey, listed_at: Time) {
         self.memory.expire(key, listed_at);
@@ -128,10 +140,14 @@ impl<A: Actor> Shard<A> {
         handover.senders.retain(|_, _| !planted!(self.limits.mutant, OutcomesForgotten));
         handover.keyed.retain(|_, _| !planted!(self.limits.mutant, KeysForgotten));
         handover.timers.retain(|_, _| !planted!(self.limits.mutant, TimersForgotten));
-        for ((key, name), timer) in std::mem::take(&mut handover.timers) {
-            let timer = Timer { id: timer.id, due: clock.to_local(timer.due_ms), message: timer.message };
-            self.timers.set((key.into(), name.into()), Some(timer));
+        let mut timers = Vec::from_iter(std::mem::take(&mut handover.timers));
+        timers.sort_by_key(|(_, timer)| timer.due_ms);
+        for (rank, ((key, name), StoredTimer { id, due_ms, message })) in (0..).zip(timers) {
+            // This node's clock cannot name a time before its start, so ranks keep the order of overdue timers.
+            let due = Some(clock.to_local(due_ms)).filter(|due| *due > now).unwrap_or(Time(rank).min(now));
+            self.timers.set((key.into(), name.into()), Some(Timer { id, due, due_ms, is_inherited: true, message }));
         }
+        Vec::from_iter(self.actors.keys().cloned()).iter().for_each(|key| self.put_timers_first(key, 0, now));
         (self.tenure, self.memory) = (Some(tenure), Memory::of(handover, now));
     }
 
@@ -143,11 +159,25 @@ impl<A: Actor> Shard<A> {
             return planted!(self.limits.mutant, TurnsOverlap).then(|| key.into());
         }
         let key: Arc<str> = key.into();
+        let earlier_timers = usize::from(letter.caller().is_none());
         let state = (!self.limits.is_durable).then_some(State::New);
         let slot = self.actors.entry(key.clone()).or_insert(Slot { state, mailbox: None, used_at: now });
         slot.mailbox = Some(Box::new(Mailbox { letters: [letter].into(), taken: 0 }));
         self.busy += 1;
+        self.put_timers_first(&key, earlier_timers, now);
         Some(key)
+    }
+
+    /// Inserts the due timers of a busy actor into its mailbox, behind `earlier_timers` and before all calls.
+    ///
+    /// A former owner may have run such a timer. A call that cancelled or replaced it would hide the effects of that run.
+    fn put_timers_first(&mut self, key: &Arc<str>, earlier_timers: usize, now: Time) {
+        for (at, (name, timer)) in (earlier_timers..).zip(self.timers.fire(key, now)) {
+            let mailbox = self.actors.get_mut(key).and_then(|slot| slot.mailbox.as_mut());
+            let letter = Letter::of_timer(name, &timer);
+            self.mail_bytes += letter.bytes();
+            mailbox.expect("the actor has got a letter, and no turn since").letters.insert(at, letter);
+        }
     }
 
     /// Returns the key and the time of the next timer.
@@ -158,9 +188,7 @@ impl<A: Actor> Shard<A> {
     /// Posts the message of the next timer, as [`Shard::post`] does.
     pub(super) fn fire_timer(&mut self, now: Time) -> Option<Arc<str>> {
         let ((key, name), timer) = self.timers.first()?;
-        let (key, source) = (key.clone(), Source::Timer { name: name.clone(), id: timer.id });
-        let letter =
-            Letter { source, message: timer.message[..].into(), deadline: Time(u64::MAX), holds: Box::default() };
+        let (key, letter) = (key.clone(), Letter::of_timer(name.clone(), timer));
         self.timers.fire_first();
         self.post(&key, letter, now)
     }
@@ -175,14 +203,20 @@ impl<A: Actor> Shard<A> {
     pub(super) fn next(
         &mut self,
         key: Arc<str>,
-        is_full: bool,
+        stored_bytes: u64,
         stored_until: Time,
+        clock: Clock,
         now: Time,
         changes: &mut Vec<Change>,
     ) -> Next<A> {
         loop {
             let (Some(slot), Some(tenure)) = (self.actors.get_mut(&key), &self.tenure) else { return Next::Nothing };
             let Some(mailbox) = &mut slot.mailbox else { return Next::Nothing };
+            // A timer frees its room only after its calls have succeeded, so these always get room for their keys, and
+            // a second budget for states.
+            let is_of_timer =
+                mailbox.letters.front().is_some_and(|it| it.holds.iter().any(|hold| hold.timer.is_some()));
+            let is_full = stored_bytes > self.limits.stored_bytes.saturating_mul(1 + u64::from(is_of_timer));
             let settled = match mailbox.letters.front() {
                 _ if slot.state.is_none() => return Next::Load,
                 None => {
@@ -192,7 +226,7 @@ impl<A: Actor> Shard<A> {
                 Some(letter) if letter.is_plain() => None,
                 Some(Letter { source: Source::Call((sender, head)), message, .. }) => {
                     let no_room = || Outcome::Refused(format!("no room for an idempotency key, because {BUDGET_USED}"));
-                    let refusal = (is_full && head.idempotency_key.is_some()).then(no_room);
+                    let refusal = (is_full && !is_of_timer && head.idempotency_key.is_some()).then(no_room);
                     self.memory.recall::<A>(*sender, head, &key, message).or(refusal).map(Some)
                 }
                 // A crash would undo the timer, or the state that its handler sees, but not what the handler does outside.
@@ -205,9 +239,19 @@ impl<A: Actor> Shard<A> {
                 }
             };
             let Some(outcome) = settled else {
+                // After a crash, this timer must run again before anything changes the state that it has seen.
+                if let Some(Letter { source: Source::Timer { name, .. }, .. }) = mailbox.letters.front()
+                    && self.limits.is_durable
+                    && !planted!(self.limits.mutant, TimersUnstored)
+                    && let Some(timer) = self.timers.promote(&key, name, clock.logged.as_millis() as u64)
+                {
+                    let timers = vec![(name.clone(), Some(timer))];
+                    let change = self.change(&key, None, Outcome::Done(Bytes::new()));
+                    return Next::Store(Box::new(Change { timers, ..change }));
+                }
                 // The checks above depend on the letters before, so other letters than plain ones must come first.
                 // So does the check of the budget, which needs the actor's timers.
-                let more = if is_full { 0 } else { TURN_MESSAGES_MAX - 1 };
+                let more = if stored_bytes > self.limits.stored_bytes { 0 } else { TURN_MESSAGES_MAX - 1 };
                 let plain = mailbox.letters.iter().skip(1).take(more).take_while(|it| it.is_plain());
                 let sizes = || self.timers.of(&key).map(|(name, timer)| (name.clone(), timer.message.len())).collect();
                 let input = |letter: &Letter| {
@@ -249,6 +293,7 @@ impl<A: Actor> Shard<A> {
         &mut self,
         key: &Arc<str>,
         results: Vec<Handled>,
+        clock: Clock,
         level: u8,
         now: Time,
         changes: &mut Vec<Change>,
@@ -280,8 +325,15 @@ impl<A: Actor> Shard<A> {
                 (Source::Call(_), Outcome::Done(answer)) => {
                     if let Some((scoped, about)) = letter.scoped_key(key).zip(fingerprint) {
                         let receipt = Receipt { about, answer: answer.clone() };
-                        self.memory.keep(scoped, receipt.clone(), now);
-                        change.keyed = Some(letter.used_key(scoped, receipt));
+                        // No ledger holds the keys of an actor that is not durable.
+                        let minutes = if self.limits.is_durable { 0 } else { u64::from(WAITING_MINUTES) };
+                        self.memory.keep(scoped, receipt.clone(), now + Duration::from_secs(60 * minutes));
+                        let mut used = letter.used_key(scoped, receipt);
+                        if used.holds.is_empty() && level >= HOLDS_LEVEL && !planted!(self.limits.mutant, KeysNotHeld) {
+                            let holder = hash(A::NAME.as_bytes());
+                            used.holds.push(Hold { holder, timer: None, minutes: WAITING_MINUTES });
+                        }
+                        change.keyed = Some(used);
                     }
                 }
                 (Source::Call(_), _) => {}
@@ -290,7 +342,10 @@ impl<A: Actor> Shard<A> {
                 change.timers.extend(self.timers.of(key).map(|(name, _)| (name.clone(), None)));
             }
             change.timers.extend(timers);
-            for (name, timer) in &change.timers {
+            for (name, timer) in &mut change.timers {
+                if let Some(timer) = timer {
+                    timer.due_ms = self.timers.stored_time(key, name, timer.due, clock.to_machine_ms(timer.due));
+                }
                 self.timers.set((key.clone(), name.clone()), timer.clone());
             }
             changes.push(change);
@@ -355,6 +410,12 @@ impl<A: Actor> Drop for Shard<A> {
 }
 
 impl Letter {
+    fn of_timer(name: Arc<str>, timer: &Timer) -> Self {
+        let source = Source::Timer { name, id: timer.id };
+        let message = timer.message[..].into();
+        Letter { source, message, deadline: Time(u64::MAX), holds: Box::default(), grace_ms: None }
+    }
+
     fn bytes(&self) -> usize {
         LETTER_BYTES + self.message.len() + size_of_val(&*self.holds)
     }
@@ -384,7 +445,11 @@ impl Letter {
             Source::Timer { id, .. } => Origin::new(&[], Hold { holder, timer: Some(*id as u64), minutes: 0 }, None),
             Source::Call((_, head)) => {
                 let minutes = u8::try_from(self.deadline.since(now).as_secs().div_ceil(60)).unwrap_or(u8::MAX);
-                let safe_until = head.is_repeat.then(|| self.deadline + HELD_AFTER_DEADLINE);
+                let is_from_outside = head.idempotency_key.is_some() && self.holds.is_empty();
+                let minutes = minutes.saturating_add(if is_from_outside { RETRY_MINUTES } else { 0 });
+                let grace = self.grace_ms.map_or(SURELY_HELD, |ms| Duration::from_millis(ms.into()));
+                // A retry with an idempotency key looks like a first call.
+                let safe_until = head.may_have_twin().then(|| self.deadline + grace);
                 Origin::new(&self.holds, Hold { holder, timer: None, minutes }, safe_until)
             }
         }

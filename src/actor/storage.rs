@@ -56,16 +56,29 @@ pub(super) struct UsedKey {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Clock {
     pub(super) machine: Duration,
+    /// The time of this node's last command. No later owner starts before it, whatever the wall clocks say.
+    pub(super) logged: Duration,
     pub(super) proposed_at: Time,
     pub(super) decided_at: Time,
 }
 
 impl Clock {
+    /// Returns a clock for [`Clock::to_local`] that knows that the machine has reached `machine` at `now`.
+    pub(super) fn at_least(self, machine: Duration, now: Time) -> Self {
+        let is_behind = self.machine + now.since(self.decided_at) < machine;
+        if is_behind { Clock { machine, decided_at: now, ..self } } else { self }
+    }
+
     pub(super) fn to_local(self, machine_ms: u64) -> Time {
         self.decided_at + Duration::from_millis(machine_ms).saturating_sub(self.machine)
     }
 
-    fn to_machine_ms(self, local: Time) -> u64 {
+    /// Returns a time that the machine has reached at `now`.
+    pub(super) fn reached_ms(self, now: Time) -> u64 {
+        (self.machine + now.since(self.decided_at)).as_millis() as u64
+    }
+
+    pub(super) fn to_machine_ms(self, local: Time) -> u64 {
         // The time of the machine is rounded down, and a timer must not fire early.
         (self.machine + local.since(self.proposed_at)).as_millis() as u64 + 2
     }
@@ -121,7 +134,7 @@ impl Storage {
     }
 
     /// Returns the command to propose now. Its outcome goes to [`Storage::stored`] or [`Storage::failed`].
-    pub(super) fn command(&mut self, clock: Clock, level: u8, now: Time) -> Option<Command> {
+    pub(super) fn command(&mut self, level: u8, now: Time) -> Option<Command> {
         if self.is_proposing || self.staged.is_empty() || now < self.retry_at {
             return None;
         }
@@ -135,7 +148,7 @@ impl Storage {
                 }
                 let (shard, epoch, number) = (change.shard, change.epoch, self.number);
                 let empty = || (ShardWrite { shard, epoch, number, ..ShardWrite::default() }, Vec::new());
-                change.add_to(writes.entry(shard).or_insert_with(empty), clock, level);
+                change.add_to(writes.entry(shard).or_insert_with(empty), level);
                 self.proposed += 1;
             }
             self.command = Some(Command::storing(writes.into_values().collect(), level));
@@ -177,14 +190,10 @@ impl Change {
         160 + holds + self.key.len() + answer + state + self.timers.iter().map(timer).sum::<usize>()
     }
 
-    fn add_to(&self, (write, holds): &mut HeldWrite, clock: Clock, level: u8) {
+    fn add_to(&self, (write, holds): &mut HeldWrite, level: u8) {
         write.states.extend(self.state.clone().map(|state| (self.key.to_string(), state)));
         for (name, timer) in &self.timers {
-            let stored = timer.clone().map(|it| StoredTimer {
-                id: it.id,
-                due_ms: clock.to_machine_ms(it.due),
-                message: it.message,
-            });
+            let stored = timer.clone().map(|it| StoredTimer { id: it.id, due_ms: it.due_ms, message: it.message });
             write.timers.insert((self.key.to_string(), name.to_string()), stored);
         }
         if let Some(used) = &self.keyed {

@@ -2,6 +2,8 @@
 
 use nodewright::CallError;
 use nodewright::event::Event;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Maximum number of flushes that wait.
 const FLUSHES_MAX: usize = 1024;
@@ -22,13 +24,42 @@ impl Event for TellFailed {
     const NAME: &'static str = "tell_failed";
 }
 
+/// Serial numbers of tells. All incarnations of a node share them.
+#[derive(Clone, Default)]
+pub(super) struct Unflushed(Arc<Marks>);
+
+#[derive(Default)]
+struct Marks {
+    begun: AtomicU64,
+    /// No later tell is open or has failed.
+    doubtful: AtomicU64,
+    /// The caller of a flush has got an error for the tells up to this one.
+    reported: AtomicU64,
+}
+
+/// The failure that a flush has found. Later flushes find it too, until [`Report::deliver`].
+pub(super) struct Report {
+    error: CallError,
+    last: u64,
+    unflushed: Unflushed,
+}
+
+impl Report {
+    pub(super) fn deliver(report: Option<Self>) -> Result<(), CallError> {
+        let Some(Report { error, last, unflushed }) = report else { return Ok(()) };
+        unflushed.0.reported.fetch_max(last, Ordering::Relaxed);
+        Err(error)
+    }
+}
+
 /// Counts open tells for the flushes `W` that wait for them.
 pub(super) struct Tells<W> {
     begun: u64,
     open: u64,
-    /// The first failure that no flush has reported.
-    failure: Option<CallError>,
+    /// The first failure, and that of the latest tell, by rising serial numbers.
+    failures: Vec<(u64, CallError)>,
     flushes: Vec<Flush<W>>,
+    unflushed: Unflushed,
 }
 
 struct Flush<W> {
@@ -39,28 +70,37 @@ struct Flush<W> {
 }
 
 impl<W> Tells<W> {
-    pub(super) fn new() -> Self {
-        Tells { begun: 0, open: 0, failure: None, flushes: Vec::new() }
+    pub(super) fn new(unflushed: Unflushed) -> Self {
+        let why = "this node has restarted, so its earlier tells may be lost: ask the actors what they have handled";
+        let failures = vec![(unflushed.0.doubtful.load(Ordering::Relaxed), CallError::PeerGone(why.into()))];
+        Tells { begun: unflushed.0.begun.load(Ordering::Relaxed), open: 0, failures, flushes: Vec::new(), unflushed }
     }
 
     /// Returns the serial number of a new tell.
     pub(super) fn begin(&mut self) -> u64 {
         self.open += 1;
         self.begun += 1;
+        self.unflushed.0.begun.store(self.begun, Ordering::Relaxed);
+        self.unflushed.0.doubtful.store(self.begun, Ordering::Relaxed);
         self.begun
     }
 
     pub(super) fn end(&mut self, serial: u64, failure: Option<&CallError>) {
         self.open -= 1;
-        let mut is_reported = false;
         for flush in self.flushes.iter_mut().filter(|flush| serial <= flush.last) {
             flush.open -= 1;
             flush.failure = flush.failure.take().or(failure.cloned());
-            is_reported = true;
         }
-        if !is_reported && self.failure.is_none() {
-            self.failure = failure.cloned();
+        if let Some(failure) = failure.filter(|_| self.failures.last().is_none_or(|latest| latest.0 < serial)) {
+            self.drop_reported();
+            self.failures.truncate(1);
+            self.failures.push((serial, failure.clone()));
         }
+    }
+
+    fn drop_reported(&mut self) {
+        let reported = self.unflushed.0.reported.load(Ordering::Relaxed);
+        self.failures.retain(|(serial, _)| *serial > reported);
     }
 
     /// Adds a flush, or returns it if too many wait.
@@ -68,16 +108,20 @@ impl<W> Tells<W> {
         if self.flushes.len() >= FLUSHES_MAX {
             return Err(waiter);
         }
-        self.flushes.push(Flush { waiter, last: self.begun, open: self.open, failure: self.failure.take() });
+        self.drop_reported();
+        let failure = self.failures.first().map(|(_, error)| error.clone());
+        self.flushes.push(Flush { waiter, last: self.begun, open: self.open, failure });
         Ok(())
     }
 
-    /// Removes the flushes that are complete. The failures of those that `is_gone` stay for the next flush.
-    pub(super) fn complete(&mut self, is_gone: impl Fn(&W) -> bool) -> Vec<(W, Result<(), CallError>)> {
-        for flush in self.flushes.extract_if(.., |flush| is_gone(&flush.waiter)) {
-            self.failure = self.failure.take().or(flush.failure);
+    /// Removes the flushes that are complete, and drops those that `is_gone`.
+    pub(super) fn complete(&mut self, is_gone: impl Fn(&W) -> bool) -> Vec<(W, Option<Report>)> {
+        self.flushes.retain(|flush| !is_gone(&flush.waiter));
+        if self.open == 0 {
+            self.unflushed.0.doubtful.store(self.failures.last().map_or(0, |latest| latest.0), Ordering::Relaxed);
         }
+        let report = |error, last| Report { error, last, unflushed: self.unflushed.clone() };
         let complete = self.flushes.extract_if(.., |flush| flush.open == 0);
-        complete.map(|flush| (flush.waiter, flush.failure.map_or(Ok(()), Err))).collect()
+        complete.map(|flush| (flush.waiter, flush.failure.map(|error| report(error, flush.last)))).collect()
     }
 }

@@ -1,5 +1,6 @@
 //! The timers of the actors in one shard.
 
+use super::storage::Clock;
 use nodewright::Bytes;
 use nodewright::component::Time;
 use nodewright::event::Event;
@@ -10,6 +11,8 @@ use std::time::Duration;
 /// The pause after a failure doubles from the first to the longest.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(3600);
+/// How far the stored time of a running timer may lie ahead. A takeover after a crash needs longer.
+const DELAY_MAX_MS: u64 = 100;
 
 /// An event: the message of a [timer](super::ActorContext::set_timer) was not handled to its end on this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,6 +43,10 @@ pub(super) struct Timer {
     /// The id of the timer's message. A replaced timer and its successor have different ids.
     pub(super) id: u128,
     pub(super) due: Time,
+    /// The stored time, by which the next owner orders the timers. A new timer gets it from [`Timers::stored_time`].
+    pub(super) due_ms: u64,
+    /// Whether `due` was computed from the stored time.
+    pub(super) is_inherited: bool,
     pub(super) message: Bytes,
 }
 
@@ -65,10 +72,37 @@ impl Timers {
         }
     }
 
+    /// Returns the time to store for a new timer. `estimate_ms` is too coarse to keep it behind the actor's earlier ones.
+    pub(super) fn stored_time(&self, key: &Arc<str>, name: &Arc<str>, due: Time, estimate_ms: u64) -> u64 {
+        let earlier = self.of(key).filter(|(other, timer)| *other != name && (timer.due, *other) < (due, name));
+        earlier.map(|(_, timer)| timer.due_ms + 1).fold(estimate_ms, u64::max).min(estimate_ms + DELAY_MAX_MS)
+    }
+
+    /// Makes sure that the next owner would find a due timer overdue, and first. Returns the timer if that has changed it.
+    pub(super) fn promote(&mut self, key: &Arc<str>, name: &Arc<str>, now_ms: u64) -> Option<Timer> {
+        let (first_name, first) = self.of(key).min_by_key(|(_, timer)| timer.due_ms)?;
+        if first_name == name && first.due_ms <= now_ms + DELAY_MAX_MS {
+            return None;
+        }
+        let due_ms = first.due_ms.checked_sub(1)?.min(now_ms);
+        let timer = self.table.get_mut(&(key.clone(), name.clone()))?;
+        timer.due_ms = due_ms;
+        Some(timer.clone())
+    }
+
+    /// Brings the inherited timers forward, after the cluster's time has jumped ahead.
+    pub(super) fn catch_up(&mut self, clock: Clock, now: Time) {
+        let unfired = self.unfired.iter().map(|(_, name)| (name.clone(), self.table[name].clone()));
+        for (rank, (name, timer)) in (0..).zip(Vec::from_iter(unfired.filter(|(_, timer)| timer.is_inherited))) {
+            let due = Some(clock.to_local(timer.due_ms)).filter(|due| *due > now).unwrap_or(Time(rank).min(now));
+            self.set(name, Some(Timer { due: due.min(timer.due), ..timer }));
+        }
+    }
+
     /// Lets a fired timer fire again, with the same id. Returns the pause until then.
     pub(super) fn retry(&mut self, name: Name, now: Time) -> Option<Duration> {
         let pause = self.pauses.get(&name).map_or(FIRST_PAUSE, |last| (2 * *last).min(PAUSE_MAX));
-        let timer = Timer { due: now + pause, ..self.table.get(&name)?.clone() };
+        let timer = Timer { due: now + pause, is_inherited: false, ..self.table.get(&name)?.clone() };
         self.set(name.clone(), Some(timer));
         self.pauses.insert(name, pause);
         Some(pause)
@@ -97,5 +131,17 @@ impl Timers {
 
     pub(super) fn fire_first(&mut self) {
         self.unfired.pop_first();
+    }
+
+    /// Fires the timers of one actor that are due, and returns them with the earliest first.
+    pub(super) fn fire(&mut self, key: &Arc<str>, now: Time) -> Vec<(Arc<str>, Timer)> {
+        if self.unfired.first().is_none_or(|(due, _)| *due > now) {
+            return Vec::new();
+        }
+        let due = self.of(key).filter(|(_, timer)| timer.due <= now);
+        let mut due: Vec<_> = due.map(|(name, timer)| (name.clone(), timer.clone())).collect();
+        due.retain(|(name, timer)| self.unfired.remove(&(timer.due, (key.clone(), name.clone()))));
+        due.sort_by_key(|(_, timer)| timer.due);
+        due
     }
 }

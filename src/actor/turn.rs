@@ -2,48 +2,27 @@
 
 use super::LOG;
 use super::contained::Contained;
-use super::definition::{Actor, ActorContext, Wishes};
+use super::definition::{Actor, ActorContext, Wishes, message_id};
 use super::fingerprint;
 use super::ledger::RECORD_BYTES;
 use super::origin::Origin;
 use super::settings::Actors;
+use super::tenure::Tenure;
 use super::timers::Timer;
 use super::wire::{BODY_BYTES_MAX, Outcome, wide_hash};
 use nodewright::component::{Time, panic_text};
 use nodewright::machine::{decode_whole, encode_whole};
-use nodewright::map::calls::HeldLease;
 use nodewright::{Bytes, Encoding, EncodingError, NodeHandle};
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 
 /// Maximum size of what one message stores: state, answer and timers. A command of the log has 1 MiB.
 pub(super) const CHANGE_BYTES_MAX: usize = 900 << 10;
 pub(super) const BUDGET_USED: &str = "the stored actors have used their budget: raise `Actors::stored_bytes`, forget some with a plain \
-     `ask`, or wait about 15 minutes for idempotency keys to expire";
-
-/// This node's right to run the actors of one shard, in one epoch.
-pub(super) struct Tenure {
-    lease: HeldLease,
-    is_over: AtomicBool,
-}
-
-impl Tenure {
-    pub(super) fn new(lease: HeldLease) -> Arc<Self> {
-        Arc::new(Tenure { lease, is_over: AtomicBool::new(false) })
-    }
-
-    pub(super) fn end(&self) {
-        self.is_over.store(true, Ordering::Relaxed);
-    }
-
-    pub(super) fn is_valid(&self, now: Time) -> bool {
-        !self.is_over.load(Ordering::Relaxed) && self.lease.is_valid(now)
-    }
-}
+     `ask`, or wait 15 to 45 minutes for idempotency keys to expire";
 
 /// The state of an actor between two turns.
 #[derive(Default)]
@@ -56,9 +35,9 @@ pub(super) enum State<A: Actor> {
     Live {
         actor: Contained<A>,
         is_stored: bool,
-        /// The encoded actor, if it is stored. It spares the next turn an encoding with its check.
-        saved: Option<Box<Bytes>>,
     },
+    /// A live actor and its stored bytes, which spare the next turn an encoding. A turn unpacks this to `Live`.
+    Saved(Box<(Contained<A>, Bytes)>),
 }
 
 pub(super) struct Input {
@@ -134,11 +113,17 @@ impl<A: Actor> Turn<A> {
         shard: u16,
         key: Arc<str>,
         tenure: Arc<Tenure>,
-        mut state: State<A>,
+        state: State<A>,
         inputs: VecDeque<Input>,
     ) -> Self {
         let handled = Vec::with_capacity(inputs.len());
-        let saved = if let State::Live { saved, .. } = &mut state { saved.take().map(|bytes| *bytes) } else { None };
+        let (state, saved) = match state {
+            State::Saved(both) => {
+                let (actor, bytes) = *both;
+                (State::Live { actor, is_stored: true }, Some(bytes))
+            }
+            other => (other, None),
+        };
         Turn { shard, key, tenure, state, saved, inputs, running: None, handled }
     }
 
@@ -151,16 +136,20 @@ impl<A: Actor> Turn<A> {
         self.running.is_some()
     }
 
+    pub(super) fn has_failed(&self) -> bool {
+        self.handled.iter().any(|it| matches!(it.outcome, Outcome::Failed(_)))
+    }
+
     /// Returns the results so far, in the order of the inputs.
     pub(super) fn take_handled(&mut self) -> Vec<Handled> {
         std::mem::take(&mut self.handled)
     }
 
-    pub(super) fn into_state(mut self) -> State<A> {
-        if let State::Live { is_stored: true, saved, .. } = &mut self.state {
-            *saved = self.saved.map(Box::new);
+    pub(super) fn into_state(self) -> State<A> {
+        match (self.state, self.saved) {
+            (State::Live { actor, is_stored: true }, Some(bytes)) => State::Saved(Box::new((actor, bytes))),
+            (other, _) => other,
         }
-        self.state
     }
 
     /// Handles inputs until one waits or `until` has passed. Returns the present time.
@@ -219,21 +208,22 @@ impl<A: Actor> Turn<A> {
                 let actor = (codec.decode)(bytes).map_err(|why| {
                     format!("the stored state is kept, but {why}: run the program that has stored it, or a later one")
                 })?;
-                self.state = State::Live { actor, is_stored: true, saved: None };
+                self.state = State::Live { actor, is_stored: true };
             }
             _ => {
                 let actor = guarded(|| Ok((settings.start)(&self.key)))
                     .map_err(|why| format!("the start function has failed for {} {:?}: {why}", A::NAME, self.key))?;
-                self.state = State::Live { actor: Contained::new(actor), is_stored: false, saved: None };
+                self.state = State::Live { actor: Contained::new(actor), is_stored: false };
             }
         }
         if let (State::Live { actor, .. }, Some(codec), None) = (&self.state, &settings.codec, &self.saved) {
             self.saved = Some((codec.encode)(actor).map_err(|why| format!("the state {why}"))?.into());
         }
-        let State::Live { mut actor, is_stored, .. } = std::mem::take(&mut self.state) else {
-            unreachable!("set above")
-        };
-        let node = input.origin.as_ref().map_or_else(|| node.clone(), |origin| origin.handle(node));
+        let State::Live { mut actor, is_stored } = std::mem::take(&mut self.state) else { unreachable!("set above") };
+        let node = input
+            .origin
+            .as_ref()
+            .map_or_else(|| node.clone(), |origin| origin.handle(node, message_id::<A>(&self.key, input.id), now));
         let mut cx = ActorContext::new(self.key.clone(), input.id, node);
         let future = Box::pin(async move {
             let answer = actor.handle(message, &mut cx).await;
@@ -245,7 +235,7 @@ impl<A: Actor> Turn<A> {
 
     fn resume(&mut self, settings: &Actors<A>, node: &NodeHandle, now: Time, cx: &mut Context<'_>) -> Poll<()> {
         let Some(mut running) = self.running.take() else { return Poll::Ready(()) };
-        let _entered = running.origin.as_ref().map(|origin| origin.enter(now));
+        let _entered = running.origin.as_ref().map(|origin| origin.enter(&self.tenure, now));
         let polled = guarded(|| match running.future.as_mut().poll(cx) {
             Poll::Ready(returned) => self.finish(settings, node, returned, &running).map(Some),
             Poll::Pending => Ok(None),
@@ -279,7 +269,7 @@ impl<A: Actor> Turn<A> {
                 timer_bytes += name.len() + message.len();
                 // A handler that runs again for one message gives its timers the same ids.
                 let id = wide_hash(&[&letter_id.to_le_bytes(), name.as_bytes()]);
-                Ok::<_, String>(Timer { id, due: node.now() + after, message })
+                Ok::<_, String>(Timer { id, due: node.now() + after, due_ms: 0, is_inherited: false, message })
             });
             timers.push((name.into(), timer.transpose()?));
         }
@@ -307,7 +297,7 @@ impl<A: Actor> Turn<A> {
         (self.state, self.saved) = match forgets {
             true => (State::New, None),
             false => (
-                State::Live { actor, is_stored: running.is_stored || state.is_some(), saved: None },
+                State::Live { actor, is_stored: running.is_stored || state.is_some() },
                 state.clone().or(self.saved.take()),
             ),
         };

@@ -19,7 +19,7 @@ pub enum Batch {
     /// Pairs of a [`RequestHead`] and its key and message.
     Requests,
     Responses,
-    /// From level 3 on: as `Requests`, each followed by a list of [`Hold`]. Their sender answers a probe.
+    /// From level 3 on: as `Requests`, each followed by a [`Chain`]. Their sender answers a probe.
     HeldRequests,
     /// Asks a sender for an echo. It has no body.
     Probe,
@@ -55,6 +55,14 @@ impl RequestHead {
     pub(super) fn may_have_twin(&self) -> bool {
         self.is_repeat || self.idempotency_key.is_some()
     }
+}
+
+/// What a call with an idempotency key inherits from the handlers that have led to it.
+#[derive(Serialize, Deserialize, Default)]
+pub struct Chain {
+    pub holds: Vec<Hold>,
+    /// How long after the call's deadline the keys of their other runs are surely held. `None` if they set no limit.
+    pub grace_ms: Option<u32>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -101,17 +109,17 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    /// With `holds`, the record is one of [`Batch::HeldRequests`].
+    /// With `chain`, the record is one of [`Batch::HeldRequests`].
     pub(super) fn request(
         &mut self,
         to: Incarnation,
         head: &RequestHead,
         key: &str,
         message: &[u8],
-        holds: Option<&[Hold]>,
+        chain: Option<&Chain>,
     ) {
-        match holds {
-            Some(holds) => self.put(to, &(head, key, Raw(message), holds)),
+        match chain {
+            Some(chain) => self.put(to, &(head, key, Raw(message), chain)),
             None => self.put(to, &(head, key, Raw(message))),
         }
     }

@@ -1,6 +1,7 @@
 //! The calls with which handles and users' components reach a machine.
 
 use super::digest::Digest;
+use super::echo::Echo;
 use super::machine::{Applied, StateMachine};
 use crate::encoding::to_whole;
 use crate::protocol::replicated_log::{Consistency, FencingToken, IdempotencyKey};
@@ -9,8 +10,8 @@ use std::marker::PhantomData;
 /// A [call](crate::component::Call) that applies a command to the machine `M`. The answer is a [`Committed`].
 #[non_exhaustive]
 pub struct Propose<M> {
-    /// The encoded command and the hash of its content, or why it cannot be stored.
-    pub(super) command: Result<(Vec<u8>, u64), String>,
+    /// The encoded command and the hashes of its content, or why it cannot be stored.
+    pub(super) command: Result<(Vec<u8>, u64, Echo), String>,
     pub(super) key: Option<IdempotencyKey>,
     pub(super) fence: Option<FencingToken>,
     machine: PhantomData<fn(M)>,
@@ -20,7 +21,7 @@ impl<M: StateMachine> Propose<M> {
     /// Encodes `command`. The call is refused if the command would not arrive equal.
     pub fn new(command: &M::Command) -> Self {
         // Once it is committed, a command that cannot be decoded would stop the machine.
-        let command = to_whole(command).and_then(|bytes| Ok((bytes, Digest::of(command)?.content)));
+        let command = to_whole(command).and_then(|bytes| Ok((bytes, Digest::of(command)?.content, Echo::of(command)?)));
         Propose { command, key: None, fence: None, machine: PhantomData }
     }
 
@@ -67,3 +68,11 @@ impl<M: StateMachine, R> Read<M, R> {
         Read { consistency, read: Box::new(read) }
     }
 }
+
+/// A [call](crate::component::Call) that returns the cluster's time since 1970, without a write.
+///
+/// A command would get this [`Applied::time`] now, unless its machine is ahead. The answer can go back when clocks are
+/// corrected. After a start or a pause, the call is refused if no leader is in reach by its deadline.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct ReadTime {}

@@ -1,8 +1,9 @@
 //! The component: passes this node's proposals and reads to the log, and keeps the checks of its machines going.
 
-use super::calls::{Committed, Propose, Read};
+use super::calls::{Committed, Propose, Read, ReadTime};
 use super::digest::Digest;
-use super::entry::{Action, Entry, FIRST_LEVEL, Outcome, encoded};
+use super::echo::Echo;
+use super::entry::{Action, Entry, FIRST_LEVEL, Outcome, encoded, with_echo};
 use super::host::MachineHost;
 use super::instance::MachineTypes;
 use super::machine::StateMachine;
@@ -14,10 +15,11 @@ use crate::error::{CallError, Fault};
 use crate::event::{Event, EventType};
 use crate::id::{Kind, NodeId};
 use crate::protocol::membership::VoterSet;
-use crate::protocol::replicated_log::{self as log, Consistency, QueryReply, RequestKey, Visit};
+use crate::protocol::replicated_log::{self as log, Consistency, RequestKey, Visit};
 use crate::time::Time;
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Time between two looks at the machines.
@@ -58,8 +60,6 @@ impl Event for MachineStopped {
 #[non_exhaustive]
 pub struct OwnMachines {
     types: MachineTypes,
-    /// Returns milliseconds since 1970.
-    clock: fn(Time) -> u64,
     majority: u32,
     /// Whether this incarnation has seen all that was committed before its start.
     has_caught_up: bool,
@@ -145,9 +145,9 @@ fn then(run: impl FnOnce(&mut OwnMachines, Cx<'_, '_>) + Send + 'static) -> Sign
 }
 
 impl OwnMachines {
-    /// Creates the component. `clock` returns milliseconds since 1970.
-    pub(crate) fn new(types: MachineTypes, clock: fn(Time) -> u64) -> Self {
-        OwnMachines { types, clock, majority: 0, has_caught_up: false, watched: BTreeMap::new() }
+    /// Creates the component.
+    pub(crate) fn new(types: MachineTypes) -> Self {
+        OwnMachines { types, majority: 0, has_caught_up: false, watched: BTreeMap::new() }
     }
 
     fn look(&self, cx: Cx<'_, '_>) {
@@ -220,9 +220,9 @@ impl OwnMachines {
         Err(CallError::Refused(format!("this node {why} '{}': add it with .has_state_machine(..)", M::NAME)))
     }
 
-    fn proposal<M: StateMachine>(&mut self, call: Propose<M>, now: Time) -> Result<log::Propose, CallError> {
+    fn proposal<M: StateMachine>(&mut self, call: Propose<M>) -> Result<(log::ProposeDated, Echo), CallError> {
         self.requires::<M>()?;
-        let (body, content) = call.command.map_err(|why| {
+        let (body, content, echo) = call.command.map_err(|why| {
             CallError::Refused(format!("a command of '{}' cannot be stored ({why}): correct its type", M::NAME))
         })?;
         // A repeated call has another time, and its hash maps have another order.
@@ -230,9 +230,13 @@ impl OwnMachines {
         let first_state =
             || self.types.get(M::NAME).map(|kind| kind.initial_bytes(INITIAL_BYTES_MAX)).unwrap_or_default();
         let initial = self.watched.entry(M::NAME).or_default().initial.get_or_insert_with(first_state);
-        let action = Action::Command { time_ms: (self.clock)(now), body: &body, initial };
-        let command = encoded(&Entry { name: M::NAME, action });
-        Ok(log::Propose { channel: CHANNEL, command, key }.fenced(call.fence.as_ref()))
+        let (bytes, initial) = ((body.len() + initial.len()) as u64, initial.clone());
+        let make = Arc::new(move |time_ms: u64| {
+            let action = Action::Command { time_ms, body: &body, initial: &initial };
+            let command = with_echo(&Entry { name: M::NAME, action }, if key.is_some() { echo.bytes() } else { &[] });
+            log::Propose { channel: CHANNEL, command, key }.fenced(call.fence.as_ref())
+        });
+        Ok((log::ProposeDated { bytes, make }, echo))
     }
 }
 
@@ -250,23 +254,27 @@ fn describe(sides: &[Vec<NodeId>], cx: &Context<'_, OwnMachines>) -> String {
     )
 }
 
-/// Answers a repeated proposal with the outcome that the log remembers. A new one gets `refusal`.
-fn remembered<M: StateMachine>(found: QueryReply, refusal: CallError) -> Result<Committed<M::Output>, CallError> {
-    let Some(index) = found.reply.get(8..).and_then(<[u8]>::first_chunk) else { return Err(refusal) };
-    committed::<M>(u64::from_le_bytes(*index), &found.reply[16..])
-}
-
 fn stopped(name: &str, stop: &Stop) -> String {
     format!("the state machine '{name}' {stop}. Its commands are kept: restart the node with a corrected program")
 }
 
-fn committed<M: StateMachine>(index: u64, reply: &[u8]) -> Result<Committed<M::Output>, CallError> {
+fn commit<M: StateMachine>(propose: log::ProposeDated, echo: Echo, reply: Reply<Propose<M>>, cx: Cx<'_, '_>) {
+    cx.call(propose, reply.deadline(), move |done| {
+        then(move |_, cx| reply.send(done.and_then(|done| committed::<M>(done.index, &done.reply, echo)), cx))
+    });
+}
+
+fn committed<M: StateMachine>(index: u64, reply: &[u8], echo: Echo) -> Result<Committed<M::Output>, CallError> {
     let name = M::NAME;
     let done = |level, time_ms, output: Result<Bytes, String>| match output.and_then(|bytes| from_described(&bytes)) {
         Ok(output) => Ok(Committed { at: applied(index, level, time_ms), output }),
         Err(why) => Err(CallError::Failed(format!("'{name}' has applied the command, but its output is lost: {why}"))),
     };
-    match postcard::from_bytes(reply) {
+    let decoded = postcard::take_from_bytes::<Outcome>(reply);
+    if decoded.as_ref().is_ok_and(|(_, echoed)| echo.contradicts(echoed)) {
+        return Err(CallError::Refused(log::KEY_REUSED.into()));
+    }
+    match decoded.map(|(outcome, _)| outcome) {
         Ok(Outcome::Done { time_ms, output }) => done(FIRST_LEVEL, time_ms, output),
         Ok(Outcome::DoneAt { level, time_ms, output }) => done(level, time_ms, output),
         Ok(Outcome::Kept(why)) => Err(CallError::Failed(format!(
@@ -285,20 +293,24 @@ impl<M: StateMachine> Call for Propose<M> {
 
 impl<M: StateMachine> Answers<Propose<M>> for OwnMachines {
     fn answer(&mut self, call: Propose<M>, reply: Reply<Propose<M>>, cx: Cx<'_, '_>) {
-        if let Some(stop) = self.watched.get(M::NAME).and_then(|watched| watched.stop.as_ref()) {
-            let refusal = CallError::Refused(stopped(M::NAME, stop));
-            let Some(key) = call.key else { return reply.send(Err(refusal), cx) };
-            // The first attempt may be among the kept commands. "Not done" would be wrong then.
-            return cx.call(log::ReadOutcome { key }, reply.deadline(), move |found| {
-                then(move |_, cx| reply.send(found.and_then(|found| remembered::<M>(found, refusal)), cx))
-            });
-        }
-        match self.proposal(call, cx.now()) {
-            Ok(propose) => cx.call(propose, reply.deadline(), move |done| {
-                then(move |_, cx| reply.send(done.and_then(|done| committed::<M>(done.index, &done.reply)), cx))
-            }),
-            Err(error) => reply.send(Err(error), cx),
-        }
+        let key = call.key;
+        let (propose, echo) = match self.proposal(call) {
+            Ok(proposal) => proposal,
+            Err(error) => return reply.send(Err(error), cx),
+        };
+        let Some(stop) = self.watched.get(M::NAME).and_then(|watched| watched.stop.as_ref()) else {
+            return commit(propose, echo, reply, cx);
+        };
+        let refusal = CallError::Refused(stopped(M::NAME, stop));
+        let Some(key) = key else { return reply.send(Err(refusal), cx) };
+        // The first attempt may be among the kept commands. "Not done" would be wrong then.
+        cx.call(log::ReadOutcome { key }, reply.deadline(), move |found| {
+            then(move |_, cx| match found {
+                // Only a proposal shows whether the key was used for this command. It is not applied again.
+                Ok(found) if !found.reply.is_empty() => commit(propose, echo, reply, cx),
+                found => reply.send(found.and(Err(refusal)), cx),
+            })
+        });
     }
 }
 
@@ -317,6 +329,20 @@ impl<M: StateMachine, R: Send + 'static> Answers<Read<M, R>> for OwnMachines {
         cx.call(visit, reply.deadline(), move |answer| {
             let refused = |why| CallError::Refused(format!("the state machine '{}': {why}", M::NAME));
             then(move |_, cx| reply.send(result.take(answer).and_then(|read| read.map_err(refused)), cx))
+        });
+    }
+}
+
+impl Call for ReadTime {
+    type To = OwnMachines;
+    type Reply = Duration;
+    type Error = CallError;
+}
+
+impl Answers<ReadTime> for OwnMachines {
+    fn answer(&mut self, _: ReadTime, reply: Reply<ReadTime>, cx: Cx<'_, '_>) {
+        cx.call(log::ReadDate, reply.deadline(), move |date| {
+            then(move |_, cx| reply.send(date.map(Duration::from_millis), cx))
         });
     }
 }

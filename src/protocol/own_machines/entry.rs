@@ -47,8 +47,16 @@ impl Outcome {
 }
 
 pub(super) fn encoded(value: &impl Serialize) -> Bytes {
+    with_echo(value, &[])
+}
+
+/// Encodes an entry or a reply, and appends an [echo](super::echo).
+pub(super) fn with_echo(value: &impl Serialize, echo: &[u8]) -> Bytes {
     // Encoding plain values into memory cannot fail.
-    postcard::to_stdvec(value).unwrap_or_default().into()
+    let mut bytes = postcard::to_stdvec(value).unwrap_or_default();
+    bytes.reserve_exact(echo.len());
+    bytes.extend_from_slice(echo);
+    bytes.into()
 }
 
 #[cfg(test)]

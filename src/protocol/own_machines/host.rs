@@ -1,6 +1,7 @@
 //! The log's state machine that holds all users' machines.
 
-use super::entry::{Action, Entry, Outcome, encoded};
+use super::echo::ECHO_BYTES;
+use super::entry::{Action, Entry, FIRST_LEVEL, Outcome, encoded, with_echo};
 use super::instance::{Encoded, MachineTypes, guarded};
 use super::machine::StateMachine;
 use super::slot::{Slot, Stored};
@@ -120,7 +121,7 @@ impl MachineReader for HostReader {
 
 impl log::StateMachine for MachineHost {
     fn apply(&mut self, at: LogId, command: &[u8]) -> Bytes {
-        let Ok(Entry { name, action }) = postcard::from_bytes(command) else {
+        let Ok((Entry { name, action }, rest)) = postcard::take_from_bytes(command) else {
             self.undecodable += 1;
             return Bytes::new();
         };
@@ -134,7 +135,8 @@ impl log::StateMachine for MachineHost {
         };
         match action {
             Action::Command { time_ms, body, .. } => {
-                return encoded(&slot.command(at.index, self.level, time_ms, body));
+                let echo = rest.get(..ECHO_BYTES).filter(|_| self.level > FIRST_LEVEL).unwrap_or_default();
+                return with_echo(&slot.command(at.index, self.level, time_ms, body), echo);
             }
             Action::Check { after, majority } => slot.check(at.index, after, majority),
             Action::Report { check, node, digest, bytes } => slot.report(check, node, digest, bytes),
@@ -143,16 +145,19 @@ impl log::StateMachine for MachineHost {
     }
 
     fn short_reply(&self, reply: &Bytes) -> Bytes {
-        match postcard::from_bytes(reply) {
-            Ok(Outcome::Done { time_ms, .. }) if reply.len() > SHORT_REPLY_BYTES => {
-                encoded(&Outcome::Done { time_ms, output: Err("too large to remember".into()) })
+        let Ok((outcome, echo)) = postcard::take_from_bytes(reply) else { return reply.clone() };
+        let (length, output) = (reply.len() - echo.len(), Err("too large to remember".into()));
+        let short = match outcome {
+            Outcome::Done { time_ms, .. } if length > SHORT_REPLY_BYTES => Outcome::Done { time_ms, output },
+            Outcome::DoneAt { level, time_ms, .. } if length > SHORT_REPLY_BYTES + size_of_val(&level) => {
+                Outcome::done(level, time_ms, output)
             }
-            Ok(Outcome::DoneAt { level, time_ms, .. }) if reply.len() > SHORT_REPLY_BYTES + size_of_val(&level) => {
-                encoded(&Outcome::done(level, time_ms, Err("too large to remember".into())))
-            }
-            Ok(Outcome::Kept(_)) => encoded(&Outcome::Kept("had stopped".into())),
-            _ => reply.clone(),
-        }
+            Outcome::Kept(_) => Outcome::Kept("had stopped".into()),
+            // Short replies must never fill the memory for keys: a stopped replica has others, and would disagree.
+            _ if reply.len() > SHORT_REPLY_BYTES => return Bytes::copy_from_slice(&reply[..length]),
+            _ => return reply.clone(),
+        };
+        encoded(&short)
     }
 
     fn keeps_key(&self, reply: &Bytes) -> bool {

@@ -52,8 +52,8 @@ pub trait StateMachine: Serialize + DeserializeOwned + Send + 'static {
 pub struct Applied {
     /// The log index. It rises with each command, but has gaps.
     pub index: u64,
-    /// The time since 1970 on the proposer's wall clock, in whole milliseconds. If the machine's previous command has a
-    /// later time, it is that time.
+    /// The cluster's time since 1970 at the proposal, in whole milliseconds. If the machine's previous command has a
+    /// later time, it is that time. From level 3 on, no minority of the voters' wall clocks can move it.
     pub time: Duration,
     /// The [cluster level](crate::guide::upgrading) at this index: 2 or more. It never falls.
     pub level: u8,

@@ -18,7 +18,7 @@
 //! |---|---|
 //! | `machine` | the users' trait |
 //! | `instance` `digest` `fields` | runs a user's code; compares states; decodes the commands of level 2 |
-//! | `entry` `checks` | the commands in the log; the state that they determine |
+//! | `entry` `echo` `checks` | the commands in the log; when two are the same; the state that they determine |
 //! | `slot` `host` | base, journal and live state of one machine; all machines |
 //! | `calls` `component` | proposals and reads of this node; proposes checks and reports |
 
@@ -26,6 +26,7 @@ mod calls;
 mod checks;
 mod component;
 mod digest;
+mod echo;
 mod entry;
 mod fields;
 mod host;
@@ -35,7 +36,7 @@ mod slot;
 #[cfg(test)]
 mod tests;
 
-pub use calls::{Committed, Propose, Read};
+pub use calls::{Committed, Propose, Read, ReadTime};
 pub use component::{MachineStopped, OwnMachines};
 pub(crate) use digest::content_hash;
 pub use host::MachineHost;

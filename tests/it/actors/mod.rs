@@ -2,7 +2,9 @@
 
 mod on_threads;
 mod payments;
+mod restarting;
 mod simulated;
+mod stopping;
 
 use nodewright::actor::{Actor, ActorContext, Actors};
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,8 @@ use nodewright::actor::{Actor, ActorContext, Actors};
 use nodewright::error::Effect;
 use nodewright::{Node, Running, start_together};
 use serde::{Deserialize, Serialize};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 fn node<A: Actor>(name: &str, dirs: &Directories, actors: Actors<A>) -> Node {
     Node::new(name, 0, 8).has_replicated_log(dirs.path().join(name)).has_actors(actors).take()
@@ -194,5 +195,41 @@ fn status_the_page_and_the_metrics_show_the_actors_of_each_node() {
     };
     shows(&|| status(&[]), "list gamma 8 ");
     shows(&|| status(&["--json"]), r#""node":"gamma""#);
+    nodes.iter().for_each(Running::stop);
+}
+
+/// One handler blocks the component until the lease has ended. Meanwhile, the task gives the other one up.
+#[test]
+fn a_call_that_the_end_of_the_lease_interrupts_is_not_sent_again_as_new() {
+    static RUNS: AtomicUsize = AtomicUsize::new(0);
+    struct Worker;
+
+    impl Actor for Worker {
+        const NAME: &str = "worker";
+        type Message = ();
+        type Answer = ();
+
+        async fn handle(&mut self, (): (), cx: &mut ActorContext<Self>) {
+            if cx.key() == "blocks" {
+                std::thread::sleep(Duration::from_secs(3));
+            } else if RUNS.fetch_add(1, Ordering::Relaxed) == 0 {
+                loop {
+                    cx.node().sleep(Duration::from_millis(10)).await;
+                }
+            }
+        }
+    }
+
+    let dirs = Directories::new();
+    let workers = |hosts| Actors::new(|_| Worker).shards(1).threads(0).lease(Duration::from_secs(2)).hosts(hosts);
+    let start = |name| node(name, &dirs, workers(name == "alpha"));
+    let nodes = start_together(NAMES.map(start)).unwrap();
+    let (near, far) = (nodes[0].actors::<Worker>(), nodes[1].actors::<Worker>());
+    near.tell("waits", (), T).unwrap();
+    wait::eventually("the handler runs", || RUNS.load(Ordering::Relaxed) == 1);
+    nodes[2].stop();
+    _ = far.ask("blocks", (), T);
+    let flushed = near.flush(T).map_err(|error| error.effect());
+    assert_eq!((flushed, RUNS.load(Ordering::Relaxed)), (Err(Effect::Unknown), 1));
     nodes.iter().for_each(Running::stop);
 }

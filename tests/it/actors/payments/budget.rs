@@ -10,7 +10,7 @@ fn a_budget_full_of_keys_recovers_without_a_successful_call() {
         world.run_for(SECOND);
         pass_minutes(&mut world, 9);
         assert!(ask_once::<Payer>(&mut world, node, 99, vec![]).unwrap_err().to_string().contains("budget"));
-        pass_minutes(&mut world, 2);
+        pass_minutes(&mut world, if level == 2 { 2 } else { 17 });
         assert_eq!(ask_once::<Payer>(&mut world, node, 99, vec![]), Ok(0));
     }
 }
@@ -37,5 +37,20 @@ fn stored_answers_count_until_their_sender_has_no_earlier_open_call() {
         assert!(gauges::<Payer>(&mut world, node).get("stored_bytes") > Some(3000));
         world.run_for(15 * SECOND);
         assert!(gauges::<Payer>(&mut world, node).get("stored_bytes") < Some(130));
+    }
+}
+
+#[test]
+fn timers_that_fill_the_budget_can_still_call_their_own_type() {
+    for seed in SEEDS {
+        let (mut world, [node]) = cluster(seed, |_, node| node.has_actors::<Shop>(accounts().stored_bytes(2000)));
+        let shops = world.handle(node).actors::<Shop>();
+        let is_taken = |key: &u32| {
+            world.run_for(SECOND);
+            world.block_on(shops.ask_async(&key.to_string(), vec![Later(60, vec![Pay])], T)).is_ok()
+        };
+        let timers = (0..50).take_while(is_taken).count() as u64;
+        pass_minutes(&mut world, 2);
+        assert!(timers < 50 && ask::<Shop>(&mut world, node, vec![]) == Ok(100 * timers), "{timers} timers");
     }
 }

@@ -53,7 +53,7 @@ fn the_key_of_a_timer_lives_while_the_timer_is_stored_and_then_ends() {
         world.run_for(8 * SECOND);
         assert_eq!(ask::<Shop>(&mut world, shop, vec![]), Ok(100));
         assert!(gauges::<Shop>(&mut world, shop).get("stored_bytes") > Some(200));
-        pass_minutes(&mut world, 16);
+        pass_minutes(&mut world, 36);
         assert!(gauges::<Shop>(&mut world, shop).get("stored_bytes") < Some(130), "only the state is left");
     }
 }
@@ -81,7 +81,7 @@ fn a_request_that_has_waited_in_a_cut_link_has_no_second_effect() {
         world.partition(&[cut]);
         begin(&mut world, cut, Some(7), vec![Add(100)]);
         assert_eq!(ask_once::<Payer>(&mut world, host, 7, vec![Add(100)]), Ok(101));
-        pass_minutes(&mut world, 13);
+        pass_minutes(&mut world, 27);
         world.heal();
         assert_eq!(ask_once::<Payer>(&mut world, cut, 8, vec![]), Ok(sum));
     }
@@ -116,5 +116,135 @@ fn the_crash_of_the_last_host_is_reported() {
         world.restart(host, true);
         assert_eq!(ask::<Payer>(&mut world, other, vec![]), Ok(0));
         assert_eq!(gauges::<Payer>(&mut world, other).warning, None);
+    }
+}
+
+#[test]
+fn a_key_does_not_expire_while_it_waits_for_a_majority() {
+    for seed in SEEDS {
+        let (mut world, [host, _, _]) = cluster(seed, |at, node| {
+            node.has_actors::<Payer>(accounts().hosts(at == 0)).has_actors::<Shop>(accounts().hosts(at == 0))
+        });
+        ask::<Payer>(&mut world, host, vec![Later(1, vec![Pay, Sleep(800), Pay])]).unwrap();
+        world.partition(&[host]);
+        world.run_for(2 * SECOND);
+        pass_minutes(&mut world, 15);
+        world.heal();
+        assert_eq!(ask::<Shop>(&mut world, host, vec![]), Ok(100));
+    }
+}
+
+#[test]
+fn a_slow_retry_with_the_key_of_the_caller_has_one_effect() {
+    for (pause_minutes, work_seconds, errors) in [(8, 300, 0), (0, 900, 1)] {
+        let (mut world, [host, shop, _]) = market(1, None);
+        let steps = vec![SleepIfBroken(work_seconds), Pay, Sleep(2)];
+        begin(&mut world, host, Some(7), steps.clone());
+        world.run_for(SECOND);
+        IS_BROKEN.set(true);
+        restart(&mut world, host);
+        world.run_for(5 * SECOND);
+        pass_minutes(&mut world, pause_minutes);
+        begin(&mut world, host, Some(7), steps);
+        world.run_for(SECOND);
+        pass_minutes(&mut world, 16);
+        assert_eq!(ask::<Shop>(&mut world, shop, vec![]), Ok(100));
+        assert_eq!(ask::<Payer>(&mut world, host, vec![]), Ok(errors));
+    }
+}
+
+#[test]
+fn the_task_of_a_handler_has_no_second_effect_after_a_long_pause() {
+    for at in 0..2 {
+        let (mut world, nodes @ [_, _, shop]) = cluster(1, |at, node| {
+            node.has_actors::<Payer>(accounts().lease(5 * T).hosts(at < 2))
+                .has_actors::<Shop>(accounts().hosts(at == 2))
+        });
+        ask::<Payer>(&mut world, shop, vec![Later(0, vec![PayInTaskAfter(2), Sleep(4)])]).unwrap();
+        world.run_for(SECOND);
+        world.pause(nodes[at]);
+        world.run_for(5 * SECOND);
+        pass_minutes(&mut world, 25);
+        world.resume(nodes[at]);
+        world.run_for(10 * SECOND);
+        assert_eq!(ask::<Shop>(&mut world, shop, vec![]), Ok(100));
+    }
+}
+
+#[test]
+fn a_handler_that_outlasts_the_timer_that_has_called_it_has_one_effect() {
+    let (mut world, [host, shop, _]) = market(1, None);
+    let steps = vec![SleepIfBroken(1080), AskBroker(vec![SleepIfBroken(450), Pay, Sleep(2)])];
+    ask::<Payer>(&mut world, host, vec![Later(0, steps)]).unwrap();
+    world.run_for(SECOND);
+    IS_BROKEN.set(true);
+    restart(&mut world, host);
+    world.run_for(5 * SECOND);
+    pass_minutes(&mut world, 30);
+    assert_eq!(ask::<Shop>(&mut world, shop, vec![]), Ok(100));
+}
+
+#[test]
+fn the_slow_handlers_of_a_chain_share_one_time_limit() {
+    for (seconds, errors) in [(200, 0), (480, 1)] {
+        let (mut world, [host, shop, caller]) = market(1, None);
+        let steps = vec![SleepIfBroken(seconds), AskBroker(vec![SleepIfBroken(seconds), Pay, Sleep(2)])];
+        begin(&mut world, caller, None, steps);
+        world.run_for(SECOND);
+        IS_BROKEN.set(true);
+        restart(&mut world, host);
+        world.run_for(5 * SECOND);
+        pass_minutes(&mut world, 20);
+        assert_eq!(ask::<Shop>(&mut world, shop, vec![]), Ok(100));
+        assert_eq!(ask::<Broker>(&mut world, host, vec![]), Ok(errors));
+    }
+}
+
+#[test]
+fn a_retry_that_begins_in_time_may_wait_behind_a_long_handler() {
+    for (seed, is_durable) in (0..).zip([true, false].repeat(2)) {
+        let in_memory = || Actors::new(|_| Account::default()).lease(3600 * SECOND);
+        let (mut world, [node]) =
+            cluster(seed, |_, node| node.has_actors::<Payer>(if is_durable { accounts() } else { in_memory() }));
+        let steps = vec![Add(100), Later(1, vec![Sleep(14 * 64)])];
+        assert_eq!(ask_once::<Payer>(&mut world, node, 7, steps.clone()), Ok(100));
+        pass_minutes(&mut world, 8);
+        let retry = world.handle(node).actors::<Payer>().ask_with_key_async("a", 7, steps, 600 * SECOND);
+        let (answer, answered) = std::sync::mpsc::channel();
+        world.spawn(async move { answer.send(retry.await).unwrap() });
+        world.run_for(SECOND);
+        pass_minutes(&mut world, 8);
+        assert_eq!(answered.try_recv(), Ok(Ok(100)), "durable: {is_durable}");
+    }
+}
+
+#[test]
+fn a_first_run_cannot_repeat_its_own_call_after_the_life_of_the_key() {
+    for (seed, minutes, errors) in [(1, 20, 1), (2, 20, 1), (3, 5, 0)] {
+        let (mut world, [node]) =
+            cluster(seed, |_, node| node.has_actors::<Payer>(accounts()).has_actors::<Shop>(accounts()));
+        begin(&mut world, node, None, vec![Pay, Sleep(u64::from(minutes) * 64), Pay]);
+        world.run_for(SECOND);
+        pass_minutes(&mut world, minutes + 1);
+        assert_eq!(
+            [ask::<Payer>(&mut world, node, vec![]), ask::<Shop>(&mut world, node, vec![])],
+            [Ok(errors), Ok(100)]
+        );
+    }
+}
+
+#[test]
+fn a_fast_wall_clock_fires_no_timer_and_ends_no_key() {
+    for seed in 0..3 {
+        let (mut world, nodes) = cluster::<3>(seed, |_, node| node.has_actors::<Payer>(accounts().lease(2 * SECOND)));
+        let steps = vec![Add(100), Later(3600, vec![Add(1)])];
+        assert_eq!(ask_once::<Payer>(&mut world, nodes[0], 7, steps.clone()), Ok(100));
+        world.set_wall_clock(nodes[seed as usize], 7_200_000, 0.0);
+        for node in nodes {
+            restart(&mut world, node);
+            world.run_for(5 * SECOND);
+        }
+        assert_eq!(ask_once::<Payer>(&mut world, nodes[0], 7, steps), Ok(100));
+        assert_eq!(ask::<Payer>(&mut world, nodes[0], vec![]), Ok(100));
     }
 }

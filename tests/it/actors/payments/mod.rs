@@ -1,6 +1,8 @@
 //! A payment has one effect or an error: through failures, full budgets and long outages, in virtual time.
 
 mod budget;
+mod clocks;
+mod flushes;
 mod keys;
 mod timers;
 mod values;
@@ -40,11 +42,16 @@ enum Step {
     AddAll(HashSet<u64>),
     /// Sets a timer of so many seconds.
     Later(u64, Vec<Step>),
+    /// The same with a second timer, whose name sorts first. It is a microsecond longer.
+    Also(u64, Vec<Step>),
     Sleep(u64),
+    /// Ends the handler unless the balance is 0.
+    IfZero,
     ActOutside,
     /// Adds 100 at the shop, with the message's id as the key. An error adds 1 here.
     Pay,
     PayInTask,
+    PayInTaskAfter(u64),
     AskBroker(Vec<Step>),
     PanicIfBroken,
     OverflowIfBroken,
@@ -64,6 +71,9 @@ impl<const TYPE: usize> Actor for Account<TYPE> {
                 Step::Add(amount) => self.balance += amount,
                 Step::AddAll(amounts) => self.balance += amounts.iter().sum::<u64>(),
                 Step::Later(seconds, steps) => cx.set_timer("later", Duration::from_secs(seconds), steps),
+                Step::Also(seconds, steps) => cx.set_timer("also", Duration::new(seconds, 1000), steps),
+                Step::IfZero if self.balance > 0 => break,
+                Step::IfZero => {}
                 Step::PanicIfBroken | Step::OverflowIfBroken | Step::SleepIfBroken(_) if !IS_BROKEN.get() => {}
                 Step::Sleep(seconds) | Step::SleepIfBroken(seconds) => {
                     cx.node().sleep(Duration::from_secs(seconds)).await
@@ -71,6 +81,14 @@ impl<const TYPE: usize> Actor for Account<TYPE> {
                 Step::ActOutside => OUTSIDE.with_borrow_mut(|acts| acts.push((id, self.balance))),
                 Step::Pay => self.balance += u64::from(pay().await.is_err()),
                 Step::PayInTask => cx.node().spawn(async move { _ = pay().await }).expect("room for a task"),
+                Step::PayInTaskAfter(seconds) => {
+                    let pause = cx.node().sleep(Duration::from_secs(seconds));
+                    let task = async move {
+                        pause.await;
+                        _ = pay().await
+                    };
+                    cx.node().spawn(task).expect("room for a task")
+                }
                 Step::AskBroker(steps) => _ = cx.node().actors::<Broker>().ask_with_key_async("a", id, steps, T).await,
                 Step::PanicIfBroken => panic!("my bug"),
                 Step::OverflowIfBroken => self.note = "x".repeat(1 << 20),

@@ -104,3 +104,134 @@ fn by_default_a_timer_that_panics_is_reported_and_has_one_effect() {
         assert_eq!((OUTSIDE.take().len(), world.events::<TimerFailed>(node).count()), (1, 1));
     }
 }
+
+#[test]
+fn no_message_replaces_a_timer_that_has_paid_before_a_crash() {
+    let pay_soon = || vec![Later(0, vec![IfZero, Pay, Sleep(2), Add(100)])];
+    for seed in 0..4 {
+        let (mut world, [host, shop, _]) = cluster(seed, |at, node| {
+            node.has_actors::<Payer>(accounts().hosts(at == 0)).has_actors::<Shop>(accounts().hosts(at == 1))
+        });
+        ask::<Payer>(&mut world, shop, pay_soon()).unwrap();
+        world.run_for(SECOND);
+        restart(&mut world, host);
+        ask::<Payer>(&mut world, if seed % 2 == 0 { host } else { shop }, pay_soon()).unwrap();
+        world.run_for(5 * SECOND);
+        assert_eq!(ask::<Shop>(&mut world, shop, vec![]), Ok(100));
+    }
+}
+
+#[test]
+fn timers_that_fall_due_in_an_outage_keep_their_order() {
+    for (seed, idle, second) in [(1, 5, 20), (2, 0, 20), (3, 0, 10)] {
+        let (mut world, [node]) = cluster(seed, |_, node| node.has_actors::<Payer>(accounts()));
+        ask::<Payer>(&mut world, node, vec![Later(10, vec![IfZero, Add(100)]), Also(second, vec![Add(1)])]).unwrap();
+        world.crash(node);
+        world.run_for(30 * SECOND);
+        world.restart(node, true);
+        world.run_for(idle * SECOND);
+        assert_eq!(ask::<Payer>(&mut world, node, vec![]), Ok(101));
+    }
+}
+
+#[test]
+fn an_interrupted_timer_runs_again_before_an_earlier_one_that_has_failed() {
+    for seed in SEEDS {
+        let (mut world, [node]) = cluster(seed, |_, node| node.has_actors::<Payer>(accounts()));
+        IS_BROKEN.set(true);
+        let timers = vec![Also(0, vec![PanicIfBroken, Add(1)]), Later(2, vec![ActOutside, SleepIfBroken(60)])];
+        ask::<Payer>(&mut world, node, timers).unwrap();
+        world.run_for(5 * SECOND);
+        IS_BROKEN.set(false);
+        restart(&mut world, node);
+        assert_eq!(ask::<Payer>(&mut world, node, vec![]), Ok(1));
+        let runs = OUTSIDE.take();
+        assert_eq!(runs, [runs[0]; 2]);
+    }
+}
+
+/// The owner converts times by its last command. If other hosts have overtaken that one, it stores timers too late.
+#[test]
+fn a_timer_that_was_set_after_a_short_cut_is_overdue_after_a_quick_restart() {
+    let pay_soon = || vec![Later(0, vec![IfZero, Pay, Sleep(2), Add(100)])];
+    for at in 0..2 {
+        let (mut world, nodes @ [_, _, shop]) = cluster(2, |at, node| {
+            node.has_actors::<Payer>(accounts().hosts(at < 2)).has_actors::<Shop>(accounts().hosts(at == 2))
+        });
+        world.partition(&[nodes[at]]);
+        let payers = world.handle(nodes[at]).actors::<Payer>();
+        world.spawn(async move {
+            _ = payers.ask_async("b", vec![], T).await;
+            _ = payers.ask_async("b", pay_soon(), T).await;
+        });
+        world.run_for(SECOND * 11 / 10);
+        for key in ["a", "c", "d", "e", "f", "g", "h"] {
+            _ = world.block_on(world.handle(shop).actors::<Payer>().ask_async(key, vec![], SECOND / 50));
+        }
+        world.heal();
+        assert!((0..10_000).any(|_| ask::<Shop>(&mut world, shop, vec![]) == Ok(100)));
+        restart(&mut world, nodes[at]);
+        world.block_on(world.handle(nodes[at]).actors::<Payer>().ask_async("b", pay_soon(), T)).unwrap();
+        world.run_for(5 * SECOND);
+        assert_eq!(ask::<Shop>(&mut world, shop, vec![]), Ok(100));
+    }
+}
+
+/// The cut delays a command of the host of "k1". That host gets "k0" when the other one restarts.
+#[test]
+fn an_interrupted_timer_is_overdue_for_an_owner_whose_last_command_was_slow() {
+    let pay_soon = || vec![Later(0, vec![IfZero, Pay, Sleep(2), Add(100)])];
+    for at in 0..2 {
+        let (mut world, nodes @ [_, _, shop]) = cluster(2, |at, node| {
+            node.has_actors::<Payer>(accounts().shards(3).lease(5 * SECOND).hosts(at < 2))
+                .has_actors::<Shop>(accounts().hosts(at == 2))
+        });
+        let payers = world.handle(nodes[1 - at]).actors::<Payer>();
+        world.partition(&[nodes[1 - at]]);
+        let slow = payers.ask_async("k1", vec![], T);
+        world.spawn(async move { _ = slow.await });
+        world.run_for(SECOND / 2);
+        world.heal();
+        world.run_for(3 * SECOND);
+        world.block_on(payers.ask_async("k0", pay_soon(), T)).unwrap();
+        world.run_for(SECOND / 10);
+        restart(&mut world, nodes[at]);
+        world.block_on(payers.ask_async("k0", pay_soon(), T)).unwrap();
+        world.run_for(6 * SECOND);
+        assert_eq!(ask::<Shop>(&mut world, shop, vec![]), Ok(100));
+    }
+}
+
+/// The first pause delays a command of the next owner. After the second, it learns of its new shard from a snapshot.
+#[test]
+fn an_interrupted_timer_is_overdue_for_an_owner_that_has_loaded_a_snapshot() {
+    let pay_soon = || vec![Later(0, vec![IfZero, Pay, Sleep(2), Add(100)])];
+    for seed in [2, 4] {
+        let (mut world, [shop, next, former]) = cluster(seed, |at, node| {
+            node.has_actors::<Payer>(accounts().shards(3).hosts(at > 0)).has_actors::<Shop>(accounts().hosts(at == 0))
+        });
+        let slow = world.handle(next).actors::<Payer>().ask_async("k1", vec![], T);
+        world.partition(&[next]);
+        world.spawn(async move { _ = slow.await });
+        world.run_for(SECOND / 100);
+        world.heal();
+        world.pause(next);
+        world.run_for(SECOND * 29 / 10);
+        world.resume(next);
+        world.run_for(3 * SECOND);
+        let payers = world.handle(shop).actors::<Payer>();
+        world.block_on(payers.ask_async("k0", pay_soon(), T)).unwrap();
+        world.run_for(SECOND / 10);
+        world.pause(next);
+        restart(&mut world, former);
+        world.run_for(SECOND * 17 / 10);
+        for _ in 0..70 {
+            ask::<Shop>(&mut world, shop, vec![Later(999, vec![IfZero; 3000])]).unwrap();
+        }
+        world.run_for(SECOND / 20);
+        world.resume(next);
+        world.block_on(payers.ask_async("k0", pay_soon(), T)).unwrap();
+        world.run_for(6 * SECOND);
+        assert_eq!(ask::<Shop>(&mut world, shop, vec![]), Ok(100));
+    }
+}
