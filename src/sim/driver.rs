@@ -208,6 +208,7 @@ impl World {
     fn run_component(&mut self, node: usize, cell: usize, taken: usize, clock: Time) {
         let mut recorder = std::mem::take(&mut self.recorder);
         recorder.bytes.clear();
+        recorder.wall_error_ms = self.nodes[node].wall_clock.error_ms(self.now);
         std::mem::swap(&mut recorder.heard, &mut self.nodes[node].heard);
         let incarnation = self.nodes[node].incarnation();
         let it = &mut self.nodes[node].cells[cell];

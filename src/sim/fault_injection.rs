@@ -56,7 +56,7 @@ impl World {
     }
 
     /// Plans the restart of a node that has crashed.
-    fn plan_restart(&mut self, node: NodeIndex, restart: Restart) {
+    pub(super) fn plan_restart(&mut self, node: NodeIndex, restart: Restart) {
         // The crash of a paused node comes late, perhaps after the planned restart.
         let at = restart.at.max(self.now + DOWN_MIN);
         let run = self.nodes[node.0].run;
@@ -229,6 +229,9 @@ impl World {
         let (shortest, longest) = self.faults.delay;
         self.faults =
             FaultPlan { delay: (shortest.min(HEALED_DELAY_MAX), longest.min(HEALED_DELAY_MAX)), ..FaultPlan::none() };
+        if let Some(node) = self.faulty_machine {
+            self.set_wall_clock(node, 0, 0.0);
+        }
         self.network.unblock_all();
         self.network.partitions.clear();
         for node in 0..self.nodes.len() {
@@ -303,7 +306,7 @@ impl World {
     }
 
     fn plan_strike(&mut self, class: InjectedFault) {
-        if let Some(every) = self.faults.every(class) {
+        if let Some(every) = self.faults.every(class).or_else(|| self.faulty_every(class)) {
             let wait = every.mul_f64(2.0 * self.rng_of(class).f64()) + Duration::from_millis(1);
             self.queue.plan(self.now + wait, SimEvent::Chaos { class: class as u8, phase: self.phase });
         }
@@ -340,11 +343,13 @@ impl World {
             InjectedFault::DiskSync => self.strike_disk(node, DiskFault::Sync),
             InjectedFault::DiskRead => self.strike_disk(node, DiskFault::Read),
             InjectedFault::DiskFull => self.fill_disk(node),
+            InjectedFault::Damage => self.strike_file(),
+            InjectedFault::WallClock => self.strike_wall_clock(),
         }
         self.plan_strike(class);
     }
 
-    fn rng_of(&mut self, class: InjectedFault) -> &mut fastrand::Rng {
+    pub(super) fn rng_of(&mut self, class: InjectedFault) -> &mut fastrand::Rng {
         self.random.of(Source::Fault(class))
     }
 

@@ -147,10 +147,12 @@ pub(super) enum InjectedFault {
     DiskSync,
     DiskRead,
     DiskFull,
+    Damage,
+    WallClock,
 }
 
 impl InjectedFault {
-    pub(super) const ALL: [InjectedFault; 9] = [
+    pub(super) const ALL: [InjectedFault; 11] = [
         InjectedFault::Cut,
         InjectedFault::Partition,
         InjectedFault::Pause,
@@ -160,6 +162,8 @@ impl InjectedFault {
         InjectedFault::DiskSync,
         InjectedFault::DiskRead,
         InjectedFault::DiskFull,
+        InjectedFault::Damage,
+        InjectedFault::WallClock,
     ];
 
     /// Returns whether this is a disk fault. Disk faults use a separate random generator.
@@ -184,6 +188,7 @@ impl FaultPlan {
             InjectedFault::DiskSync => self.disk.sync_errors,
             InjectedFault::DiskRead => self.disk.read_errors,
             InjectedFault::DiskFull => self.disk.full.map(|spell| spell.every),
+            InjectedFault::Damage | InjectedFault::WallClock => None,
         }
     }
 }

@@ -127,6 +127,7 @@ mod disk;
 mod driver;
 mod fault_injection;
 mod faults;
+mod faulty_machine;
 mod futures;
 mod network;
 mod node;
@@ -151,6 +152,7 @@ mod stream;
 mod tasks;
 mod trace;
 mod transcript;
+mod wall_clock;
 mod world;
 
 pub use crate::deprecated::sim::*;

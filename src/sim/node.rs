@@ -4,6 +4,7 @@ use super::disk::{Storage, SurvivingDisk};
 use super::queue::SimEvent;
 use super::simulated_user::SimulatedUser;
 use super::stream::SimStreams;
+use super::wall_clock::WallClock;
 use crate::component::{
     AnyComponent, ComponentStack, Erased, ErasedInput, LoadSample, Members, PeerRole, ReplyTo, TimerId,
 };
@@ -96,6 +97,7 @@ pub(super) struct SimNode {
     pub(super) load: Option<LoadSample>,
     /// How far its clock has jumped, in nanoseconds.
     pub(super) skew: u64,
+    pub(super) wall_clock: WallClock,
     pub(super) cells: Vec<SimCell>,
     pub(super) sides: Vec<Option<LinkHalf>>,
     /// For each peer, the highest incarnation number that this node refuses.
@@ -137,6 +139,7 @@ impl SimNode {
             doom: None,
             load: None,
             skew: 0,
+            wall_clock: WallClock::default(),
             cells: Vec::new(),
             sides: Vec::new(),
             refused: BTreeMap::new(),

@@ -141,8 +141,9 @@ impl World {
                     DiskOp::Replace { .. } => 2, // the file, and its directory
                     _ => 0,
                 };
-                let delay = Duration::from_micros(self.random.of(Source::Node(node)).u64(20..2000))
-                    + self.nodes[node].sync_time * syncs;
+                let micros =
+                    if op.as_confirmation().is_some() { 5 } else { self.random.of(Source::Node(node)).u64(20..2000) };
+                let delay = Duration::from_micros(micros) + self.nodes[node].sync_time * syncs;
                 let free_at = &mut self.nodes[node].cells[cell].disk_free_at;
                 *free_at = self.now.max(*free_at) + delay;
                 let event = SimEvent::Disk { node: node as u16, run, cell: cell as u16, op: Box::new((token, op)) };

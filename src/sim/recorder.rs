@@ -33,6 +33,8 @@ pub struct EffectRecorder {
     pub acts: Vec<RecordedEffect>,
     pub bytes: Vec<u8>,
     pub heard: BTreeMap<Incarnation, Time>,
+    /// How far the node's wall clock is ahead.
+    pub wall_error_ms: i64,
     /// Whether messages are shown in the transcript.
     pub shows: bool,
     /// The text of the message that is sent next.
@@ -107,6 +109,9 @@ impl Outbox for EffectRecorder {
     }
     fn exclude(&mut self, incarnation: Incarnation) {
         self.acts.push(RecordedEffect::Exclude(incarnation));
+    }
+    fn wall_ms(&self, now: Time) -> u64 {
+        (now.0 / 1_000_000).saturating_add_signed(self.wall_error_ms)
     }
     fn last_heard(&self, incarnation: Incarnation) -> Option<Time> {
         self.heard.get(&incarnation).copied()

@@ -68,6 +68,9 @@ pub struct World {
     by_id: BTreeMap<NodeId, usize>,
     pub(super) network: SimNetwork,
     pub(super) faults: FaultPlan,
+    /// The node of the faulty machine, until its file is damaged.
+    pub(super) awaits_damage: Option<NodeIndex>,
+    pub(super) faulty_machine: Option<NodeIndex>,
     /// Increases whenever a chaos phase starts or ends. Random faults are injected while this is odd.
     pub(super) phase: u32,
     pub(super) trace: SimTrace,
@@ -101,6 +104,8 @@ impl World {
             nodes: Vec::new(),
             by_id: BTreeMap::new(),
             faults: FaultPlan::none(),
+            awaits_damage: None,
+            faulty_machine: None,
             phase: 0,
             trace: SimTrace::default(),
             recorder: EffectRecorder::default(),

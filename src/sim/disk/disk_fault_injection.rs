@@ -85,11 +85,38 @@ impl World {
         flipped
     }
 
+    /// Damages one random file of the node, after all its writes have reached the disk. The file is shortened, removed,
+    /// changed in one byte, put back to its state at the node's last start, or gets a byte whose reads always fail.
+    /// [`World::heal`] does not undo that. Returns false if nothing was damaged, because the file had no data.
+    pub fn damage_file(&mut self, node: NodeIndex) -> bool {
+        self.ensure_started();
+        let damage = self.nodes[node.0].storage.damage(self.random.of(Source::Disk(node.0)));
+        if let Some((name, fault)) = &damage {
+            self.count(fault);
+            self.tell_of_disk(node.0, format!("{fault}: {name}"));
+        }
+        damage.is_some()
+    }
+
     /// Puts a durable file into a component's directory, as an earlier program would have left it.
     #[cfg(feature = "lab")]
     pub fn write_file(&mut self, node: NodeIndex, component: Kind, file: &str, bytes: Vec<u8>) -> bool {
         let write = DiskOp::Replace { name: file.into(), bytes: bytes.into() };
         self.nodes[node.0].storage.perform(component, write, self.random.of(Source::Disk(node.0))).is_ok()
+    }
+
+    /// Removes a component's file, and counts that as damage. Returns false if the disk has failed.
+    #[cfg(feature = "lab")]
+    pub fn remove_file(&mut self, node: NodeIndex, component: Kind, file: &str) -> bool {
+        self.count("files missing");
+        self.use_disk(node, component, DiskOp::Remove { name: file.into() }).is_ok()
+    }
+
+    /// Cuts a component's file to `bytes` bytes. Returns whether that has worked.
+    #[cfg(feature = "lab")]
+    pub fn shorten_file(&mut self, node: NodeIndex, component: Kind, file: &str, bytes: u64) -> bool {
+        self.count("files shortened");
+        self.use_disk(node, component, DiskOp::Allocate { name: file.into(), bytes }).is_ok()
     }
 
     /// Removes the files in one folder of a component, as an operator's mistake would. `""` is the component's directory.

@@ -34,6 +34,7 @@
 //! New directories are durable at once, as in the runtime.
 
 mod content;
+mod damage;
 mod disk_fault_injection;
 mod faults;
 mod file;
@@ -46,7 +47,7 @@ pub(super) use faults::CrashLoss;
 pub use faults::{DiskFault, DiskFaults, SurvivingDisk};
 pub(super) use storage::Storage;
 
-use crate::component::{DiskDone, DiskOp, check_name};
+use crate::component::{DiskDone, DiskOp, Successes, check_name, file_to_read};
 use bytes::Bytes;
 use fastrand::Rng;
 use file::SimFile;
@@ -66,6 +67,9 @@ pub(super) struct SimDisk {
     armed: Vec<DiskFault>,
     /// The bytes of files whose reads fail, also after a crash.
     unreadable: BTreeMap<Inode, (std::ops::Range<u64>, Errno)>,
+    successes: Successes,
+    /// The file with the component's confirmations. No sync follows their writes.
+    confirmations: Option<Inode>,
 }
 
 /// A file that a stream reads. The inode and the length are fixed when the file is opened.
@@ -89,6 +93,16 @@ impl SimDisk {
     /// # Errors
     /// The same errors as the disk of [`crate::runtime`]; EIO if a fault is pending, ENOSPC if the disk is full.
     pub(super) fn perform(&mut self, op: DiskOp, room: Option<u64>, rng: &mut Rng) -> io::Result<DiskDone> {
+        if let Some((file, _)) = op.as_confirmation() {
+            self.confirmations = self.names.find(file).ok();
+        }
+        let mut successes = self.successes;
+        let result = successes.perform(op, |op| self.perform_plain(op, room, rng));
+        self.successes = successes;
+        result
+    }
+
+    fn perform_plain(&mut self, op: DiskOp, room: Option<u64>, rng: &mut Rng) -> io::Result<DiskDone> {
         op.check()?;
         if let Some((from, to)) = op.as_link() {
             self.strikes(DiskFault::Write)?;
@@ -134,7 +148,7 @@ impl SimDisk {
             }
             DiskOp::SyncDir { name } => self.sync_directory(&name, rng)?,
             DiskOp::Read { name, offset, bytes } => {
-                let inode = self.names.find(&name)?;
+                let inode = self.names.find(file_to_read(&name).0)?;
                 self.strikes(DiskFault::Read)?;
                 if let Some((bad, errno)) = self.unreadable.get(&inode)
                     && offset.max(bad.start) < offset.saturating_add(bytes).min(bad.end)
@@ -190,9 +204,9 @@ impl SimDisk {
         Ok(read)
     }
 
-    /// Returns whether any file has unsynced writes.
+    /// Returns whether any file has writes that wait for a sync.
     pub(super) fn has_unsynced_writes(&self) -> bool {
-        self.files.values().any(SimFile::has_unsynced_writes)
+        self.files.iter().any(|(inode, file)| file.has_unsynced_writes() && Some(*inode) != self.confirmations)
     }
 
     /// Returns a file of `directory` with an unsynced write.

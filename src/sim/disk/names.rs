@@ -208,6 +208,11 @@ impl Names {
         self.seen.values().copied()
     }
 
+    /// Lists the paths of all files.
+    pub(super) fn paths(&self) -> impl Iterator<Item = &str> {
+        self.seen.keys().map(String::as_str)
+    }
+
     fn enter(&self, directory: &str) -> io::Result<()> {
         let above = directory.match_indices('/').map(|(at, _)| &directory[..at]);
         for directory in above.chain([directory]).filter(|directory| !directory.is_empty()) {

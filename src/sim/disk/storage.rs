@@ -98,6 +98,15 @@ impl Storage {
         self.disks.get_mut(&component).is_some_and(|disk| disk.flip(name, bit))
     }
 
+    /// Damages a random file. Returns its name and that of the fault.
+    pub(super) fn damage(&mut self, rng: &mut Rng) -> Option<(String, &'static str)> {
+        self.disks.values_mut().for_each(SimDisk::write_back);
+        let files = self.disks.iter().flat_map(|(component, disk)| disk.targets().map(|name| (*component, name)));
+        let (component, name) = rng.choice(Vec::from_iter(files)).map(|(it, name)| (it, name.to_owned()))?;
+        let fault = self.disks.get_mut(&component)?.damage(&name, self.older.get(&component), rng)?;
+        Some((name, fault))
+    }
+
     /// Simulates a machine crash and returns the damage.
     pub(in crate::sim) fn crash(&mut self, faults: &DiskFaults, rng: &mut Rng) -> CrashLoss {
         let mut loss = CrashLoss::default();

@@ -152,9 +152,9 @@ impl Scenario for BankScenario {
             Some(BankMutant::Log(mutant)) => (None, Some(mutant)),
             None => (None, None),
         };
-        machine::check(move || Bank::new(in_bank), transfer)
+        let check = machine::check(move || Bank::new(in_bank), transfer)
             .invariant(MONEY_STAYS, |bank| bank.balances.values().sum::<u64>() == u64::from(ACCOUNTS) * OPENING_BALANCE)
-            .log_mutant(in_log)
-            .run_one(setup)
+            .log_mutant(in_log);
+        if super::chaos::has_faulty_machine(setup, setup.nodes) { check.faulty_machine() } else { check }.run_one(setup)
     }
 }

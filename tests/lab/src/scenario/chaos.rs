@@ -1,6 +1,16 @@
 //! Helpers for scenarios that inject faults in addition to the random fault plan, and end the chaos phase.
 
-use nodewright::sim::{EventCounts, NodeIndex, World};
+use nodewright::sim::{EventCounts, FaultClass, NodeIndex, Setup, World};
+
+/// In a third of the worlds, gives one of the first `voters` nodes a faulty machine. All others must keep their disks.
+pub(super) fn faulty_machine(world: &mut World, setup: &Setup, voters: usize) -> Option<NodeIndex> {
+    let node = NodeIndex(fastrand::Rng::with_seed(setup.seed).usize(..voters));
+    has_faulty_machine(setup, voters).then_some(node).inspect(|node| world.set_faulty_machine(*node))
+}
+
+pub(super) fn has_faulty_machine(setup: &Setup, voters: usize) -> bool {
+    voters >= 3 && setup.faults.has(FaultClass::Crash) && setup.seed % 3 == 2
+}
 
 /// Crashes all nodes at the same moment and restarts them with their disks.
 pub(super) fn crash_all(world: &mut World, counts: &mut EventCounts) {

@@ -102,6 +102,7 @@ impl Scenario for LocksScenario {
         faults.jumps = faults.jumps.filter(|_| world.rng().bool());
         let mut users = LockUsers { has_true_clocks: faults.jumps.is_none(), ..LockUsers::default() };
         world.run_for(millis(4000));
+        super::chaos::faulty_machine(&mut world, setup, setup.nodes);
         world.set_faults(faults);
         for _ in 0..setup.calls {
             users.act_for(&mut world, setup.chaos(millis(400)));

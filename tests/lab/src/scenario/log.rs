@@ -1,7 +1,7 @@
-//! The replicated log under all faults, disks among them.
+//! The replicated log under faults of the network, the nodes and their disks.
 //!
 //! Users propose, broadcast and read on all nodes. Meanwhile the network partitions, and any number of nodes pause
-//! and crash. Disks tear, lose and reject writes, and are sometimes wiped. In half of the worlds, one or two new
+//! and crash. Disks tear, lose and reject writes, and one may be wiped or damaged. In half of the worlds, one or two new
 //! nodes join and crash like the initial members. Then the faults stop, and the cluster must recover.
 //!
 //! The state machine is a *register* that appends each command to a list.
@@ -14,12 +14,13 @@ use super::changes::{Changes, older_copies};
 use super::stacks::{NAMES, chosen, millis};
 use super::{Goal, PlantedBug, Scenario, chaos};
 use bytes::Bytes;
-use nodewright::component::ComponentStack;
+use nodewright::component::{ComponentStack, DiskDone, DiskOp};
 use nodewright::error::CallError;
 use nodewright::id::{Kind, NodeId};
 use nodewright::invariants;
 use nodewright::protocol::replicated_log::{
-    Config, Consistency, Mutant, Propose, Query, ReadStatus, RemoveMember, ReplicaStatus, SnapshotInstalled, VOTERS_MAX,
+    Config, Consistency, LevelRequest, Mutant, NAME, Propose, Query, ReadDate, ReadStatus, RemoveMember, ReplicaStatus,
+    SnapshotInstalled, VOTERS_MAX,
 };
 use nodewright::sim::check::Violation;
 use nodewright::sim::{
@@ -38,9 +39,20 @@ pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
 
 struct LogScenario;
 
+const ONE_TIME: &str = "one time";
+
 const CRASHING: &[FaultClass] = &[FaultClass::Crash];
 
-const GOALS: [Goal; 20] = [
+const GOALS: [Goal; 29] = [
+    Goal { what: "wall clocks set", by: CRASHING },
+    Goal { what: "dates read", by: CRASHING },
+    Goal { what: "files rotten", by: CRASHING },
+    Goal { what: "files unreadable", by: CRASHING },
+    Goal { what: "files missing", by: CRASHING },
+    Goal { what: "files put back", by: CRASHING },
+    Goal { what: "files shortened", by: CRASHING },
+    Goal { what: "log_file_damaged", by: CRASHING },
+    Goal { what: "needed copies damaged", by: CRASHING },
     Goal { what: "levels raised", by: CRASHING },
     Goal { what: "levels mixed", by: &[] },
     Goal { what: "disks older", by: CRASHING },
@@ -63,7 +75,15 @@ const GOALS: [Goal; 20] = [
     Goal { what: "partitions", by: &[FaultClass::Partition] },
 ];
 
-const MUTANTS: [(PlantedBug, Mutant); 10] = [
+const MUTANTS: [(PlantedBug, Mutant); 12] = [
+    (
+        PlantedBug { name: "own-clock-trusted", property: ONE_TIME, about: "one wall clock is the cluster's time" },
+        Mutant::OwnClockTrusted,
+    ),
+    (
+        PlantedBug { name: "extent-ignored", property: "durability", about: "a shortened log counts as a torn write" },
+        Mutant::ExtentIgnored,
+    ),
     (
         PlantedBug {
             name: "sync-dropped",
@@ -207,8 +227,7 @@ impl Scenario for LogScenario {
 
     fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut run = LogRun::new(setup, chosen(&MUTANTS, planted));
-        run.chaos();
-        let settled = run.settle();
+        let settled = run.chaos().and_then(|()| run.settle());
         let result = judge::judge(&run.world, &run.operations, &run.wiped).and(settled);
         let mut result = result.and_then(|()| run.changes.judge(&mut run.world, &mut run.counts));
         if setup.faults.has(FaultClass::Crash) && run.world.len() <= VOTERS_MAX && run.world.rng().u32(..4) == 0 {
@@ -227,8 +246,9 @@ struct LogRun<'a> {
     operations: Vec<LogOperation>,
     next: u64,
     counts: EventCounts,
-    /// Nodes whose disk was wiped.
+    /// Nodes whose disk is wiped or damaged.
     wiped: Vec<NodeIndex>,
+    faulty: Option<NodeIndex>,
     /// A node that is being removed.
     leaving: Option<NodeIndex>,
     mutant: Option<Mutant>,
@@ -246,18 +266,23 @@ impl<'a> LogRun<'a> {
         }
         let drawn = faults(setup, &mut drawn);
         world.run_for(millis(4000));
+        let faulty = chaos::faulty_machine(&mut world, setup, setup.nodes);
         world.set_faults(drawn);
         let mut joins = Vec::new();
         if world.rng().bool() {
             joins = (0..world.rng().usize(1..=2)).map(|_| world.rng().usize(0..=setup.calls)).collect();
         }
-        let (counts, wiped, operations) = (EventCounts::new(), Vec::new(), Vec::new());
-        LogRun { setup, world, changes, operations, next: 1, counts, wiped, leaving: None, mutant, joins }
+        let (counts, wiped, operations) = (EventCounts::new(), Vec::from_iter(faulty), Vec::new());
+        LogRun { setup, world, changes, operations, next: 1, counts, wiped, faulty, leaving: None, mutant, joins }
     }
 
-    fn chaos(&mut self) {
+    fn chaos(&mut self) -> Result<(), Violation> {
         let longest = self.setup.chaos(millis(600)).as_nanos() as u64;
         let crashes = self.setup.faults.has(FaultClass::Crash);
+        // A world may lose only one disk, and later on another fault has mostly taken it.
+        if crashes && self.world.rng().u32(..3) == 0 {
+            self.damage_needed_copy();
+        }
         for call in 0..self.setup.calls {
             self.join(call);
             self.changes.strike(&mut self.world, self.setup);
@@ -275,13 +300,37 @@ impl<'a> LogRun<'a> {
                 2 if crashes => self.remove(),
                 3 | 4 if crashes => self.crash_before_sync(),
                 5 if crashes => self.crash_while_log_is_replaced(),
+                6 if crashes => self.damage_needed_copy(),
                 _ => {}
             }
             self.replace();
+            self.check_date()?;
         }
         self.join(self.setup.calls);
         self.changes.finish_upgrade(&mut self.world, self.setup);
         chaos::end(&mut self.world);
+        Ok(())
+    }
+
+    /// Checks that the date on the faulty machine is at most 2 s ahead of the fastest right clock.
+    fn check_date(&mut self) -> Result<(), Violation> {
+        let Some(node) = self.faulty.filter(|node| self.world.is_up(*node) && !self.world.is_paused(*node)) else {
+            return Ok(());
+        };
+        let incarnation = self.world.incarnation(node);
+        let level = self.world.call(node, LevelRequest::Read, millis(100)).ok().and_then(|status| status.level);
+        let date = self.world.call(node, ReadDate, millis(100)).ok();
+        let Some(date_ms) = date.filter(|_| level >= Some(3) && self.world.incarnation(node) == incarnation) else {
+            return Ok(());
+        };
+        *self.counts.entry("dates read").or_insert(0) += 1;
+        let records = self.world.trace().records().iter();
+        let jumped: u64 = records.map(|it| if let SimTraceEvent::Jumped(nanos) = it.what { nanos } else { 0 }).sum();
+        let latest_ms = (self.world.now().0 + jumped) / 1_000_000 + 2000;
+        if date_ms > latest_ms {
+            return Err(Violation::new(ONE_TIME, format!("{node:?} has the date {date_ms} ms, after {latest_ms} ms")));
+        }
+        Ok(())
     }
 
     /// Adds the nodes that are scheduled to join before this call.
@@ -344,6 +393,49 @@ impl<'a> LogRun<'a> {
             self.world.crash(node);
             self.world.restart_with(node, SurvivingDisk::Nothing);
         }
+    }
+
+    /// Writes with a bare majority, and damages one of its nodes. That node then meets only those that lack the writes.
+    fn damage_needed_copy(&mut self) {
+        if !self.wiped.is_empty() || self.setup.nodes < 3 {
+            return;
+        }
+        let mut nodes = Vec::from_iter(self.world.all());
+        self.world.rng().shuffle(&mut nodes);
+        let (absent, writers) = nodes.split_at((nodes.len() - 1) / 2);
+        self.wiped.push(writers[0]);
+        absent.iter().for_each(|node| self.world.crash(*node));
+        self.world.run_for(millis(1500));
+        (0..3).for_each(|_| self.append(writers[0]));
+        self.world.run_for(millis(500));
+        self.collect();
+        // The last second before a power cut is outside the promise.
+        if self.world.is_up(writers[0]) && (self.shorten_log(writers[0]) || self.world.damage_file(writers[0])) {
+            self.counts.insert("needed copies damaged", 1);
+        }
+        writers.iter().for_each(|node| self.world.crash(*node));
+        nodes[..=absent.len()].iter().for_each(|node| self.world.restart(*node, true));
+        self.world.run_for(millis(2500));
+        self.append(writers[0]);
+        self.world.run_for(millis(300));
+        self.read(writers[0]);
+        self.world.run_for(millis(300));
+        self.collect();
+        nodes.iter().for_each(|node| self.world.restart(*node, true));
+    }
+
+    /// Stops the node and removes the end of its log, in most calls. A random file is seldom that one.
+    fn shorten_log(&mut self, node: NodeIndex) -> bool {
+        let (log, folder) = (Kind::of(NAME), DiskOp::List { name: "log".into() });
+        let Ok(DiskDone::List(mut segments)) = self.world.use_disk(node, log, folder) else { return false };
+        let Some((newest, _)) = segments.pop().filter(|_| self.world.rng().u32(..4) > 0) else { return false };
+        self.world.stop(node);
+        let name = format!("log/{newest}");
+        if segments.is_empty() || self.world.rng().bool() {
+            let bytes = self.world.rng().u64(70..300); // the header stays
+            return self.world.shorten_file(node, log, &name, bytes);
+        }
+        self.world.remove_file(node, log, &name)
     }
 
     /// Requests the removal of a node from the group. Its disk is wiped later.

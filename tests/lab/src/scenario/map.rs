@@ -217,6 +217,7 @@ impl MapUsers {
     fn drive(&mut self, world: &mut World, setup: &Setup) -> Result<(), Violation> {
         let faults = setup.draw(&mut world.rng().fork(), setup.nodes);
         world.run_for(millis(4000));
+        super::chaos::faulty_machine(world, setup, setup.nodes);
         world.set_faults(faults);
         let longest = setup.chaos(millis(400)).as_nanos() as u64;
         for _ in 0..2 * setup.calls {

@@ -154,6 +154,7 @@ impl<'a> ActorsRun<'a> {
         let mut faults = setup.draw(&mut run.world.rng().fork(), 2);
         faults.jumps = faults.jumps.filter(|_| has_jumps);
         run.world.run_for(millis(3000));
+        super::chaos::faulty_machine(&mut run.world, setup, FOUNDERS);
         run.world.set_faults(faults);
         run
     }
@@ -275,7 +276,9 @@ impl<'a> ActorsRun<'a> {
         // The timers that were due during the last move.
         self.world.run_for(millis(2000));
         let early_us = self.ask_all(Order::Earliness)?.concat();
-        if !self.has_jumps && early_us.iter().any(|us| *us > 0) {
+        // A wall clock counts as right while it is within 2 s of the others.
+        let allowed_us = if super::chaos::has_faulty_machine(self.setup, FOUNDERS) { 2_000_000 } else { 0 };
+        if !self.has_jumps && early_us.iter().any(|us| *us > allowed_us) {
             return Err(Violation::new(NOT_EARLY, format!("the keys' timers were early by {early_us:?} us")));
         }
         self.ask_all(Order::List)

@@ -64,6 +64,7 @@ impl Changes {
         operator.levels[node] = config.level_max;
         config.snapshot_bytes = config.snapshot_bytes * operator.rng.u64(2..=6) / 4;
         config.segment_bytes = config.segment_bytes * operator.rng.u64(2..=6) / 4;
+        config.scrub_every = millis(3000);
         let local = match operator.rng.u32(..4) {
             0 if is_founded => LocalLimits::AllAt(operator.rng.u64(1..2000)),
             1 | 2 if is_founded => LocalLimits::Doubled,

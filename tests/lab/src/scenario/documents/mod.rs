@@ -238,6 +238,7 @@ impl<'a> DocumentsRun<'a> {
         world.run_for(millis(4000));
         let mut users = StoreUsers::new(setup.nodes);
         users.open(&mut world);
+        let faulty = chaos::faulty_machine(&mut world, setup, setup.nodes);
         world.set_faults(drawn);
         DocumentsRun {
             setup,
@@ -246,7 +247,7 @@ impl<'a> DocumentsRun<'a> {
             users,
             watcher: Watcher::default(),
             counts: EventCounts::new(),
-            wiped: Vec::new(),
+            wiped: Vec::from_iter(faulty),
         }
     }
 

@@ -2,7 +2,9 @@
 
 use super::{LogOperation, UserCall};
 use nodewright::error::CallError;
-use nodewright::protocol::replicated_log::{LogApplied, LogLeader, LogVote, ReplicaDisabled, StateDiverged};
+use nodewright::protocol::replicated_log::{
+    FileDamaged, LogApplied, LogLeader, LogVote, ReplicaDisabled, StateDiverged,
+};
 use nodewright::sim::check::Violation;
 use nodewright::sim::{NodeIndex, World};
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,10 +102,18 @@ fn terms_only_rise(world: &World, wiped: &[NodeIndex]) -> Result<(), Violation> 
     Ok(())
 }
 
-/// Checks that only removed replicas are disabled. An empty disk, or a disk that keeps its synced data, must work.
+/// Checks that only removed and damaged replicas are disabled. An empty disk, or a disk that keeps its synced data,
+/// must work, and must never count as damaged.
 fn damage(world: &World, wiped: &[NodeIndex]) -> Result<(), Violation> {
     for node in world.all() {
-        let removed = |it: &ReplicaDisabled| wiped.contains(&node) && it.why.starts_with("it was removed");
+        let is_damaged = wiped.contains(&node) && world.counts().keys().any(|what| what.starts_with("files "));
+        if let Some((_, incarnation, file)) = world.events::<FileDamaged>(node).next().filter(|_| !is_damaged) {
+            return Err(Violation::new("honest disks serve", format!("{incarnation} calls {} damaged", file.name)));
+        }
+        let removed = |it: &ReplicaDisabled| {
+            wiped.contains(&node) && it.why.starts_with("it was removed")
+                || is_damaged && it.why.contains("repairs itself")
+        };
         if let Some((_, incarnation, unusable)) = world.events::<ReplicaDisabled>(node).find(|(_, _, it)| !removed(it))
         {
             return Err(Violation::new("honest disks serve", format!("{incarnation}: {}", unusable.why)));

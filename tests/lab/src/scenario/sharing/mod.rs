@@ -107,6 +107,7 @@ fn run(world: &mut World, setup: &Setup, mutants: Mutants, counts: &mut EventCou
     let invitation =
         stacks::start_cluster(world, &changes, setup.nodes, |time| time.0 / 5787, mutants.0).map_err(stuck)?;
     let mut users = SharingUsers::start(world, &invitation, mutants.1).map_err(stuck)?;
+    super::chaos::faulty_machine(world, setup, setup.nodes);
     world.set_faults(plan);
     for _ in 0..setup.calls {
         users.change_something(world);
@@ -153,6 +154,7 @@ fn strike(world: &mut World, setup: &Setup, users: &SharingUsers, counts: &mut E
         8 => (device, SurvivingDisk::Nothing),
         9 => (users.owner, SurvivingDisk::All),
         10 => (node, SurvivingDisk::All),
+        11 if super::chaos::has_faulty_machine(setup, setup.nodes) => return world.run_for(pause),
         11 if counts.insert("disks lost", 1).is_none() => (node, SurvivingDisk::Nothing),
         _ => return world.run_for(pause),
     };

@@ -25,7 +25,8 @@ pub(super) fn judge(world: &World, clients: &SimulatedClients) -> Result<(), Vio
 /// Checks that no component failed, except a log whose disk failed.
 fn no_fault(world: &World) -> Result<(), Violation> {
     let mut faults = world.all().flat_map(|node| world.component_faults(node));
-    match faults.find(|(_, fault)| !fault.to_string().contains("the log's disk failed")) {
+    let is_of_disk = |why: String| why.contains("the log's disk failed") || why.contains("its damaged replica");
+    match faults.find(|(_, fault)| !is_of_disk(fault.to_string())) {
         Some((incarnation, fault)) => Err(Violation::new("no fault", format!("{incarnation}: {fault}"))),
         None => Ok(()),
     }

@@ -201,6 +201,7 @@ impl<'a> StegoRun<'a> {
             StegoRun { setup, world, clients: SimulatedClients::new(setup.nodes), counts: EventCounts::new() };
         run.world.all().for_each(|node| run.load(node));
         run.world.run_for(millis(3000));
+        super::chaos::faulty_machine(&mut run.world, setup, setup.nodes);
         run.world.set_faults(faults);
         run
     }
