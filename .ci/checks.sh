@@ -21,6 +21,28 @@ not_tested() {
     exit $((failed ? 1 : 77))
 }
 
+# matching COMMAND.. -- ARGUMENT..: runs tests, and fails if a filter matches none. The test harness calls that a success.
+matching() {
+    local command=() filters=() filter status=0
+    while [ "$1" != -- ]; do command+=("$1") && shift; done
+    while [ $# -gt 0 ]; do
+        case $1 in
+            --skip) command+=("$1" "$2") && shift ;;
+            -*) command+=("$1") ;;
+            *) filters+=("$1") ;;
+        esac
+        shift
+    done
+    "${command[@]}" "${filters[@]}" || return
+    for filter in "${filters[@]}"; do
+        if [[ "$("${command[@]}" --list "$filter")" != *": test"* ]]; then
+            echo "no test matches '$filter', so it has checked nothing: correct the name in $0" >&2
+            status=1
+        fi
+    done
+    return "$status"
+}
+
 # --- sources ---
 
 clippy() { cargo clippy --locked "$@" -- --deny warnings; }
@@ -92,15 +114,15 @@ need_chromium() { need_programs chromium chromium fonts-dejavu-core || not_teste
 
 check_pages() {
     need_chromium
-    cargo test --test it -- --ignored browser
+    matching cargo test --test it -- --ignored browser
 }
 
 check_nginx() {
     need_programs nginx nginx curl openssl || true
-    cargo test --test it -- --ignored nginx_
+    matching cargo test --test it -- --ignored nginx_
 }
 
-check_threads() { cargo test --test it -- --ignored a_refresh_that more_timers_than; }
+check_threads() { matching cargo test --test it -- --ignored a_refresh_that more_timers_than; }
 
 # The tests install their packages into the target folder.
 check_python() {
@@ -113,7 +135,7 @@ check_python() {
         env --chdir "$folder" "$ruff" check --no-cache
         env --chdir "$folder" "$ruff" format --no-cache --check --line-length 120
     done
-    cargo test --test it -- --ignored --nocapture python_
+    matching cargo test --lib --test it -- --ignored --nocapture python_
 }
 
 # The command with the features of the tests, so that the library is not compiled once more.
@@ -167,7 +189,7 @@ check_package() {
 check_package_tests() {
     unpack
     ln -s "$PWD/tests" "$PACKAGE/tests" # the stored data of the unit tests
-    env --chdir "$PACKAGE" cargo test --locked --target-dir "$TARGET" --lib \
+    matching env --chdir "$PACKAGE" cargo test --locked --target-dir "$TARGET" --lib \
         --features lab,serde_json/raw_value,serde_json/preserve_order,serde_json/arbitrary_precision \
         -- service::documents http::
 }
@@ -202,7 +224,7 @@ build_lab() { lab_cargo build "$1" --example nodewright-lab || exit; }
 
 lab_tests() {
     build_lab "$1"
-    lab_cargo test "$1" -- "${@:2}"
+    matching lab_cargo test "$1" -- "${@:2}"
 }
 
 check_optimised() { build_lab worlds; }

@@ -79,7 +79,7 @@ impl NetComponent for Counter {
     }
 }
 
-/// Increments the counter under all faults except crashes, then checks that every node has the full total.
+/// Increments the counter under random faults without crashes, then checks that every node has the full total.
 fn run(setup: &Setup, bug: bool) -> (World, Result<(), Violation>) {
     let mut world = World::new(setup.seed);
     let stack = || ComponentStack::new(move || Counter { bug, ..Counter::default() });

@@ -108,13 +108,13 @@ pub mod overview {
 ///
 /// Implement [`StateMachine`](machine::StateMachine), add it with [`Node::has_state_machine`], and use it through
 /// [`Running::machine`]. [The guide](guide::state_machines) has a complete program, and
-/// [`check`](machine::check) tests a machine under all faults. Needs the feature `replicated_log`.
+/// [`check`](machine::check) tests a machine under random faults. Needs the feature `replicated_log`.
 #[cfg(feature = "replicated_log")]
 pub mod machine {
     pub use crate::encoding::{decode_whole, encode_whole, fingerprint};
     pub use crate::inside::node::{MachineCheck, MachineHandle, check_machine as check};
     pub use crate::inside::protocol::own_machines::{
-        Applied, Committed, MachineStopped, OwnMachines, Propose, Read, StateMachine,
+        Applied, Committed, MachineStopped, OwnMachines, Propose, Read, ReadTime, StateMachine,
     };
     pub use crate::inside::protocol::replicated_log::{Consistency, IdempotencyKey};
 }

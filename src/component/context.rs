@@ -93,6 +93,24 @@ impl<'a, C: NetComponent> Context<'a, C> {
         self.out.perform_effects();
     }
 
+    /// See [`Outbox::wall_ms`].
+    #[cfg(feature = "replicated_log")]
+    pub(crate) fn wall_ms(&self) -> u64 {
+        self.out.wall_ms(self.now)
+    }
+
+    /// See [`Outbox::announce`].
+    #[cfg(feature = "replicated_log")]
+    pub(crate) fn announce(&mut self, claim: &super::ClusterClaim) {
+        self.out.announce(claim);
+    }
+
+    /// See [`Outbox::restart_above`].
+    #[cfg(feature = "replicated_log")]
+    pub(crate) fn restart_above(&mut self, earlier: Incarnation) {
+        self.out.restart_above(earlier);
+    }
+
     /// Returns the component's seeded random number generator.
     ///
     /// The type is [`fastrand::Rng`](https://docs.rs/fastrand/2/fastrand/struct.Rng.html): for example `u64(0..10)`,

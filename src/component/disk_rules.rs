@@ -1,6 +1,7 @@
 //! Validates disk operations. Every driver runs these checks first, so the simulator and a real machine apply the
 //! same rules.
 
+use super::DiskDone;
 use super::effect::DiskOp;
 use std::io::{self, ErrorKind};
 
@@ -14,6 +15,41 @@ pub(crate) const RESERVED: char = '~';
 
 /// Ends the old name of a [`DiskOp::Rename`] that keeps this name. The enum is public, and cannot get a variant.
 const KEPT: &str = "/kept~";
+/// Ends the name of a [`DiskOp::Read`] that avoids the page cache.
+const UNCACHED: &str = "/uncached~";
+/// Ends the name of a [`DiskOp::WriteAt`] that confirms earlier operations. Their number precedes it, behind a slash.
+const CONFIRMS: &str = "-confirmed~";
+
+/// Counts how many of a directory's last operations have succeeded, and so decides about confirmations.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Successes(usize);
+
+impl Successes {
+    /// Passes `op` to `perform`, unless it would confirm an operation that has failed.
+    pub(crate) fn perform(
+        &mut self,
+        op: DiskOp,
+        perform: impl FnOnce(DiskOp) -> io::Result<DiskDone>,
+    ) -> io::Result<DiskDone> {
+        // A file that could not be allocated grows with its writes.
+        let may_fail = matches!(op, DiskOp::Allocate { .. });
+        let result = match (op.as_confirmation().map(|(file, count)| (file.len(), count)), op) {
+            (Some((_, count)), _) if count > self.0 => return Ok(DiskDone::Ok),
+            (Some((length, _)), DiskOp::WriteAt { mut name, offset, bytes }) => {
+                name.truncate(length);
+                perform(DiskOp::WriteAt { name, offset, bytes })
+            }
+            (_, op) => perform(op),
+        };
+        self.0 = if result.is_ok() || may_fail { self.0.saturating_add(1) } else { 0 };
+        result
+    }
+}
+
+/// Returns the file that a [`DiskOp::Read`] names, and whether the read avoids the page cache.
+pub(crate) fn file_to_read(name: &str) -> (&str, bool) {
+    name.strip_suffix(UNCACHED).map_or((name, false), |file| (file, true))
+}
 
 impl DiskOp {
     /// Maximum number of bytes that one [`DiskOp::Read`] returns. Read longer files in several operations with
@@ -35,6 +71,27 @@ impl DiskOp {
         Some((from.strip_suffix(KEPT)?, to))
     }
 
+    /// Returns a write that happens only if the `count` operations before it have succeeded. So a component can record
+    /// a sync without waiting for its result. A skipped write answers `Ok`.
+    #[cfg(feature = "replicated_log")]
+    pub(crate) fn confirm(count: usize, name: &str, offset: u64, bytes: bytes::Bytes) -> Self {
+        DiskOp::WriteAt { name: format!("{name}/{count}{CONFIRMS}"), offset, bytes }
+    }
+
+    /// Returns the file and the number of confirmed operations, if this operation is a confirmation.
+    pub(crate) fn as_confirmation(&self) -> Option<(&str, usize)> {
+        let DiskOp::WriteAt { name, .. } = self else { return None };
+        let (file, count) = name.strip_suffix(CONFIRMS)?.rsplit_once('/')?;
+        Some((file, count.parse().ok()?))
+    }
+
+    /// Returns a read of what the device stores. The page cache would hide its damage until the machine restarts.
+    /// The reads of a file must begin at offset 0.
+    #[cfg(feature = "replicated_log")]
+    pub(crate) fn read_uncached(name: &str, offset: u64, bytes: u64) -> Self {
+        DiskOp::Read { name: format!("{name}{UNCACHED}"), offset, bytes }
+    }
+
     /// Checks the names and sizes of the operation.
     ///
     /// # Errors
@@ -45,8 +102,8 @@ impl DiskOp {
             DiskOp::Append { name, .. }
             | DiskOp::Sync { name }
             | DiskOp::Replace { name, .. }
-            | DiskOp::Read { name, .. }
             | DiskOp::Remove { name } => check_name(name),
+            DiskOp::Read { name, .. } => check_name(file_to_read(name).0),
             DiskOp::WriteAt { name, offset, bytes } => {
                 check_name(name)?;
                 check_length(offset.saturating_add(bytes.len() as u64))
@@ -85,4 +142,11 @@ pub(crate) fn check_name(name: &str) -> io::Result<()> {
 
 fn check_length(bytes: u64) -> io::Result<()> {
     if bytes <= DiskOp::FILE_BYTES_MAX { Ok(()) } else { Err(ErrorKind::FileTooLarge.into()) }
+}
+
+/// Returns whether a read has failed because of the file's bytes, and not for lack of permission, memory or descriptors.
+#[cfg(feature = "replicated_log")]
+pub(crate) fn is_damage(error: &io::Error) -> bool {
+    const EIO: i32 = 5;
+    error.raw_os_error() == Some(EIO)
 }

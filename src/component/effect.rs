@@ -215,6 +215,17 @@ pub trait Outbox {
     /// time ignore it.
     #[cfg_attr(not(feature = "replicated_log"), allow(dead_code, reason = "only the log works for long"))]
     fn perform_effects(&mut self) {}
+    /// Returns the wall clock in milliseconds since 1970. Virtual time begins in 1970.
+    #[cfg_attr(not(feature = "replicated_log"), allow(dead_code, reason = "only the log needs it"))]
+    fn wall_ms(&self, now: Time) -> u64 {
+        now.0 / 1_000_000
+    }
+    /// Sets what this node's handshakes say about its cluster. Drivers without handshakes ignore it.
+    #[cfg_attr(not(feature = "replicated_log"), allow(dead_code, reason = "only the log needs it"))]
+    fn announce(&mut self, _: &super::ClusterClaim) {}
+    /// Restarts the node with a higher number than that of `earlier`. Drivers that take no numbers from a clock ignore it.
+    #[cfg_attr(not(feature = "replicated_log"), allow(dead_code, reason = "only the log needs it"))]
+    fn restart_above(&mut self, _earlier: Incarnation) {}
     /// Shows the message that is sent next, for transcripts of the simulator. Other drivers ignore it.
     fn show_sent(&mut self, text: &dyn Fn() -> Option<String>) {
         let _ = text;

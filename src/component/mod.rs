@@ -18,6 +18,7 @@
 
 mod adapter;
 pub(crate) mod call;
+mod claim;
 mod context;
 mod disk_rules;
 pub(crate) mod effect;
@@ -46,7 +47,9 @@ pub(crate) use call::CallResult;
 pub use call::{Answers, Call, Reply, SLACK};
 pub use context::Context;
 pub(crate) use context::SENT_BYTES_MAX;
-pub(crate) use disk_rules::{RESERVED, check_name};
+#[cfg(feature = "replicated_log")]
+pub(crate) use disk_rules::is_damage;
+pub(crate) use disk_rules::{RESERVED, Successes, check_name, file_to_read};
 pub use effect::{DiskOp, StreamId, StreamOp, Token};
 pub use input::{
     Delivered, DeliveredBatch, DiskDone, FailedRange, FailureReason, Input, Lane, LoadSample, Progress, RequestNumber,
@@ -71,6 +74,7 @@ pub use {
 internal! {
     use adapter::{Adapter, AnyComponent};
     use call::AnyCall;
+    use claim::{ClusterClaim, ClusterMet};
     use effect::{Erased, Outbox, ReplyTo};
     use item::ErasedInput;
     use modelled::{ModelState, NotCompared};

@@ -25,6 +25,7 @@ pub(super) struct LogPart {
     is_shared: bool,
     /// The call that added the balancer.
     balancer: Option<String>,
+    cluster: Option<u64>,
     #[cfg(feature = "replicated_log")]
     keeps_limits: bool,
     #[cfg(all(feature = "lab", feature = "replicated_log"))]
@@ -77,6 +78,19 @@ impl Node {
         let dir = dir.into();
         let call = format!(".has_replicated_log({dir:?})");
         self.log_at(dir, call)
+    }
+
+    /// Binds the node to the cluster with this id, which `nodewright cluster members` shows.
+    ///
+    /// With an empty directory, the node then waits for that cluster and never founds one. With the directory of another
+    /// cluster, it serves nothing. A recovery or restore gives a cluster a new id. Needs a replicated log.
+    pub fn cluster_id(&mut self, id: &str) -> &mut Self {
+        self.parts.log.cluster = u64::from_str_radix(id, 16).ok().filter(|_| id.len() == 16);
+        if self.parts.log.cluster.is_none() {
+            let fix = "copy the id from `nodewright cluster members`";
+            self.bad(format!(".cluster_id({id:?})"), "an id has 16 hexadecimal digits", fix);
+        }
+        self
     }
 
     /// Lets the log know no cluster level above `level`, for tests.
@@ -163,6 +177,13 @@ impl Part for LogPart {
         if let (Some(call), None) = (&self.balancer, &self.call) {
             wrong.push(Wrong::new(call, "there is no replicated log whose leader could move", add_log));
         }
+        if let (Some(id), None) = (self.cluster, &self.call) {
+            wrong.push(Wrong::new(
+                format!(".cluster_id(\"{id:016x}\")"),
+                "only a replicated log has such an id",
+                add_log,
+            ));
+        }
         if let (Some(call), None) = (&node.total, &self.call) {
             wrong.push(Wrong::new(call, "total order needs a replicated log, and this node has none", add_log));
         }
@@ -182,7 +203,12 @@ impl Part for LogPart {
     #[cfg(feature = "replicated_log")]
     fn add_components(&self, node: &Node, assembly: &mut Assembly<'_>) {
         let Some(call) = &self.call else { return };
+        // Only at a fixed port can a cluster look for a member. Without a secret, the node is a local experiment.
+        let has_fixed_port = node.listen.as_ref().map_or(node.port != 0, |address| !address.ends_with(":0"));
+        let may_be_missed = has_fixed_port && node.secret.is_some() && assembly.driver() == Driver::Threads;
         let config = replicated_log::Config {
+            cluster: self.cluster,
+            claim_wait: std::time::Duration::from_secs(if may_be_missed { 3 } else { 0 }),
             keeps_limits: self.keeps_limits,
             #[cfg(feature = "lab")]
             level_max: self.highest_level.unwrap_or(replicated_log::LEVEL_MAX),

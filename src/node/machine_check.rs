@@ -34,7 +34,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(300);
 /// After the faults, the clients must finish within so many seconds.
 const SETTLING_SECONDS: u32 = 120;
 
-/// Prepares a check of the machine that `initial` returns, under all faults of the [simulator](crate::sim).
+/// Prepares a check of the machine that `initial` returns, under random faults of the [simulator](crate::sim).
 ///
 /// `command` draws a random command. Let it choose among few names and small numbers, so that commands meet.
 ///
@@ -88,6 +88,7 @@ pub fn check<M: StateMachine>(
         initial: Arc::new(initial),
         command: Box::new(command),
         invariants: Vec::new(),
+        has_faulty_machine: false,
         #[cfg(feature = "lab")]
         log_mutant: None,
     }
@@ -102,6 +103,7 @@ pub struct MachineCheck<M: StateMachine> {
     initial: Arc<dyn Fn() -> M + Send + Sync>,
     command: Draw<M::Command>,
     invariants: Vec<model::Invariant<M>>,
+    has_faulty_machine: bool,
     #[cfg(feature = "lab")]
     log_mutant: Option<crate::protocol::replicated_log::Mutant>,
 }
@@ -111,6 +113,11 @@ impl<M: StateMachine> MachineCheck<M> {
     pub fn invariant(mut self, name: &'static str, holds: impl Fn(&M) -> bool + Send + Sync + 'static) -> Self {
         self.invariants.push((name, Box::new(holds)));
         self
+    }
+
+    /// Gives one node a [faulty machine](World::set_faulty_machine), in each world of at least three nodes.
+    pub fn faulty_machine(self) -> Self {
+        MachineCheck { has_faulty_machine: true, ..self }
     }
 
     /// Plants a bug into the log.
@@ -173,6 +180,9 @@ impl<M: StateMachine> MachineCheck<M> {
         let mut rng = world.rng().fork();
         let faults = setup.draw(&mut rng, setup.nodes);
         world.run_for(FOUNDING);
+        if self.has_faulty_machine && setup.nodes >= 3 {
+            world.set_faulty_machine(NodeIndex(rng.usize(..setup.nodes)));
+        }
         world.set_faults(faults);
         for (number, command) in (0..).zip(model.commands()) {
             clients.propose::<M>(world, number, command.clone());

@@ -95,8 +95,8 @@ impl Part for MachinesPart {
 
     fn add_components(&self, node: &Node, assembly: &mut Assembly<'_>) {
         if !self.types.is_empty() && node.has_log() {
-            let (types, clock) = (self.types.clone(), assembly.driver().wall_ms());
-            assembly.add(Factory::new(move || OwnMachines::new(types.clone(), clock)), CALL);
+            let types = self.types.clone();
+            assembly.add(Factory::new(move || OwnMachines::new(types.clone())), CALL);
         }
     }
 }

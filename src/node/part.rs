@@ -14,7 +14,7 @@ use crate::protocol::replicated_log;
 use crate::protocol::request;
 use crate::service::overview::Composition;
 use crate::settings::{Section, Wrong};
-#[cfg(feature = "replicated_log")]
+#[cfg(any(feature = "documents", feature = "ring"))]
 use crate::time::Time;
 use std::path::Path;
 
@@ -86,22 +86,13 @@ pub(super) enum Driver {
     Simulator,
 }
 
-#[cfg(feature = "replicated_log")]
+#[cfg(any(feature = "documents", feature = "ring"))]
 impl Driver {
     /// Returns the wall clock, in milliseconds since 1970. In the simulator, virtual time begins in 1970.
     pub(super) fn wall_ms(self) -> fn(Time) -> u64 {
         match self {
             Driver::Threads => |_| std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64,
             Driver::Simulator => |now| now.since(Time::ZERO).as_millis() as u64,
-        }
-    }
-
-    /// Returns the same clock in seconds.
-    #[cfg(feature = "sharing")]
-    pub(super) fn wall_seconds(self) -> fn(Time) -> u64 {
-        match self {
-            Driver::Threads => |now| Driver::Threads.wall_ms()(now) / 1000,
-            Driver::Simulator => |now| Driver::Simulator.wall_ms()(now) / 1000,
         }
     }
 }
@@ -179,9 +170,8 @@ mod tests {
     #[test]
     fn only_the_simulator_takes_the_date_from_the_virtual_time() {
         let now = Time::ZERO + Duration::from_millis(2500);
-        assert_eq!((Driver::Simulator.wall_ms()(now), Driver::Simulator.wall_seconds()(now)), (2500, 2));
+        assert_eq!(Driver::Simulator.wall_ms()(now), 2500);
         let year_2020 = 1_577_836_800;
         assert!(Driver::Threads.wall_ms()(now) > year_2020 * 1000);
-        assert!((year_2020..year_2020 * 100).contains(&Driver::Threads.wall_seconds()(now)));
     }
 }

@@ -70,6 +70,7 @@ impl Node {
             let certificate = self.parts.web.in_use.get().cloned();
             links.client_cipher = certificate.map(|it| Arc::new(crate::tls::PortCipher::new(it)) as _);
         }
+        links.has_cluster = self.has_log();
         links.advertise = advertise;
         links.peers = self.peers;
         links.members_file = self.dir.as_ref().map(|dir| dir.join(MEMBERS));

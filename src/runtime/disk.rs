@@ -15,7 +15,7 @@
 //! replaces a file may use the node's [`Reserve`]. `Allocate` and the growth of a file never do.
 
 use super::disk_reserve::{Reserve, lacks_room};
-use crate::component::{DiskDone, DiskOp, RESERVED, check_name};
+use crate::component::{DiskDone, DiskOp, RESERVED, check_name, file_to_read};
 use crate::transport::private;
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
@@ -193,7 +193,12 @@ impl OpenFiles {
                 sync_dir(&self.dir.join(name))?;
             }
             DiskOp::Read { name, offset, bytes } => {
-                return read(&open(&self.dir, &name)?, offset, bytes).map(DiskDone::Read);
+                let (name, is_uncached) = file_to_read(&name);
+                let file = open(&self.dir, name)?;
+                if is_uncached && offset == 0 {
+                    drop_cached_pages(&file);
+                }
+                return read(&file, offset, bytes).map(DiskDone::Read);
             }
             DiskOp::List { name } => return list(&self.dir.join(name)).map(DiskDone::List),
             DiskOp::Remove { name } => {
@@ -261,6 +266,12 @@ fn allocate(file: &File, bytes: u64) -> io::Result<()> {
         }
     }
     file.set_len(bytes)
+}
+
+/// Makes the next reads of the file go to the device. That is only advice, and other systems than Linux lack it.
+fn drop_cached_pages(_file: &File) {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::fs::fadvise(_file, 0, None, rustix::fs::Advice::DontNeed);
 }
 
 /// Reads at most `bytes` from `offset`; less only at the end of the file.

@@ -23,7 +23,8 @@ impl DiskRefusals {
         perform: impl FnOnce(DiskOp) -> io::Result<DiskDone>,
     ) -> io::Result<DiskDone> {
         use DiskOp::{Allocate, Append, Replace, WriteAt};
-        let needs_room = matches!(op, Allocate { .. } | Append { .. } | Replace { .. } | WriteAt { .. });
+        let needs_room = matches!(op, Allocate { .. } | Append { .. } | Replace { .. } | WriteAt { .. })
+            && op.as_confirmation().is_none();
         let result = perform(op);
         if needs_room {
             let mut refused = self.0.lock().unwrap_or_else(PoisonError::into_inner);

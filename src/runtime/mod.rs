@@ -241,12 +241,6 @@ impl BoundRuntime {
 
     /// Starts the node. `announce` gets the way to call the node before any component runs.
     pub(crate) fn start_with(self, announce: impl FnOnce(Caller)) -> Result<Handle, RuntimeStartError> {
-        if cfg!(panic = "abort") {
-            log::warn!(
-                target: "nodewright::runtime",
-                "built with panic = \"abort\": there is no supervision, a panic ends the process"
-            );
-        }
         let BoundRuntime { stack, options, incarnation_counter, first } = self;
         let name = options.name.clone();
         let (node, notices) = NodeShared::new(stack, options, &first).map_err(RuntimeStartError::Thread)?;

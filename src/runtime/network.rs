@@ -4,7 +4,8 @@ use super::active_incarnation::ActiveIncarnation;
 use super::counters::count;
 use super::node::SupervisorEvent;
 use super::streams::STREAM;
-use crate::component::{ErasedInput, Lane, PeerChange, To};
+use crate::component::{ClusterMet, ErasedInput, Lane, PeerChange, To};
+use crate::event::AnyEvent;
 use crate::id::{Incarnation, Kind};
 use crate::time::Time;
 use crate::transport::ClientConnection;
@@ -101,6 +102,12 @@ impl LinkEvents for LinkSink {
     fn dialect(&self, component: Kind, connection: ClientConnection, first: Vec<u8>) {
         if let Some(live) = self.live.upgrade() {
             live.dialect(component, connection, first);
+        }
+    }
+
+    fn met(&self, met: ClusterMet) {
+        if let Some(live) = self.live.upgrade() {
+            live.publish(AnyEvent::new(met));
         }
     }
 

@@ -14,7 +14,7 @@ use super::pool::Pool;
 use super::recorder::TraceRecorder;
 use super::tasks::Tasks;
 use super::{FirstStart, RuntimeOptions, Stopped};
-use crate::component::{ComponentName, ComponentStack, DiskDone, DiskOp, Manifest, Token};
+use crate::component::{ComponentName, ComponentStack, DiskDone, DiskOp, Manifest, Successes, Token};
 use crate::error::Fault;
 use crate::id::Incarnation;
 use std::collections::BTreeMap;
@@ -79,7 +79,7 @@ pub(super) struct NodeShared {
     pub(super) files: Pool,
     /// The components' files, by index in the stack. Only the disk thread uses them; the lock exists to satisfy
     /// the compiler.
-    open: Mutex<BTreeMap<usize, Directory>>,
+    open: Mutex<BTreeMap<usize, (Directory, Successes)>>,
     pub(super) refusals: DiskRefusals,
     pub(super) supervisor: flume::Sender<SupervisorEvent>,
     /// Read by every user call; written when an incarnation starts or ends. The read lock costs about 20 ns.
@@ -205,10 +205,14 @@ impl NodeShared {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let manifest = self.stack.factories[me].manifest();
         if let (None, Some(dir), Some(node_dir)) = (open.get(&me), self.component_dir(manifest), &self.options.dir) {
-            open.insert(me, Directory::new(dir, Reserve::of(node_dir), self.options.dir_unchanged));
+            let directory = Directory::new(dir, Reserve::of(node_dir), self.options.dir_unchanged);
+            open.insert(me, (directory, Successes::default()));
         }
         let missing = || io::Error::new(io::ErrorKind::Unsupported, "this node has no directory");
-        let mut perform = |op| open.get_mut(&me).ok_or_else(missing)?.perform(op);
+        let mut perform = |op: DiskOp| {
+            let (directory, successes) = open.get_mut(&me).ok_or_else(missing)?;
+            successes.perform(op, |op| directory.perform(op))
+        };
         ops.into_iter().map(|(token, op)| (token, self.refusals.watch(me, op, &mut perform))).collect()
     }
 

@@ -9,12 +9,13 @@
 //! [`super::cell`].
 
 use super::active_incarnation::ActiveIncarnation;
+use super::node::SupervisorEvent;
 use super::request_totals::RequestTotals;
 use super::timers::{Deadline, Timers};
 use crate::codec::{BatchBuilder, put_item};
 use crate::component::{
-    AnyCall, DeliveredBatch, DiskOp, Erased, ErasedInput, Lane, Outbox, Progress, ReplyTo, SENT_BYTES_MAX, SLACK,
-    StreamId, StreamOp, Target, TimerId, To, Token, Unsent, effect::ErasedJob,
+    AnyCall, ClusterClaim, DeliveredBatch, DiskOp, Erased, ErasedInput, Lane, Outbox, Progress, ReplyTo,
+    SENT_BYTES_MAX, SLACK, StreamId, StreamOp, Target, TimerId, To, Token, Unsent, effect::ErasedJob,
 };
 use crate::error::CallError;
 use crate::event::AnyEvent;
@@ -334,6 +335,22 @@ impl Outbox for ComponentOutbox<'_> {
 
     fn perform_effects(&mut self) {
         self.state.perform(self.live);
+    }
+
+    fn wall_ms(&self, _: Time) -> u64 {
+        std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
+    }
+
+    fn announce(&mut self, claim: &ClusterClaim) {
+        if let Some(links) = self.live.network().links() {
+            links.announce(claim.clone());
+        }
+    }
+
+    fn restart_above(&mut self, earlier: Incarnation) {
+        let why = format!("the log knows its earlier run {earlier}, whose clock was ahead of today's");
+        let (incarnation, at_least) = (self.live.me, earlier.number.0.saturating_add(1));
+        self.live.node.notify(SupervisorEvent::Superseded { incarnation, at_least, why });
     }
 
     fn last_heard(&self, incarnation: Incarnation) -> Option<Time> {

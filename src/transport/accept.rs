@@ -95,7 +95,7 @@ fn welcome(
                 .map_err(HandshakeFailure::Io)
                 .and_then(|()| handshake::accept(&stream, &first, &shared.security, deadline))
                 .and_then(|dialler| half_open.proven(id).map(|()| dialler))
-                .and_then(|dialler| dialler.answer(&shared.mine, judge, members))
+                .and_then(|dialler| dialler.answer(&shared.hello(), judge, members))
         }
         ConnectionKind::Dialect(component) => {
             half_open.leave(id);

@@ -9,19 +9,19 @@ use super::config::{Config, FrameObserver, PeerAddr, Security, TransportLimits};
 use super::hello::{HandshakeError, HandshakeHello, HelloRole, MemberAddress, NAME_BYTES_MAX, PROVIDES_MAX};
 use super::keys::PublicKey;
 use super::peer::{PeerIdentity, PeerLink};
-use crate::component::PeerRole;
+use crate::component::{ClusterClaim, PeerRole};
 use crate::id::{Incarnation, IncarnationNumber, NodeId};
 use crate::time::Time;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// An incarnation that sent data within this time counts as running. The same node id at another address is then
 /// a name clash, not a move.
 const RUNNING_TIMEOUT: Duration = Duration::from_secs(2);
-/// How far an incarnation number may be ahead of the clock: one day, in milliseconds.
-const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+/// Incarnation numbers begin at the wall clock, in milliseconds. Even a wrong clock stays below this, the year 10889.
+pub(super) const INCARNATION_MAX: u64 = 1 << 48;
 /// Maximum number of member addresses sent to a joining node in one handshake.
 const TOLD_MAX: usize = 256;
 
@@ -52,6 +52,8 @@ struct KnownPeer {
     key: Option<PublicKey>,
     listen: Option<SocketAddr>,
     client: bool,
+    /// The cluster that the peer named in its handshake, unless it is fenced.
+    cluster: Option<u64>,
 }
 
 /// All peers known to this node.
@@ -61,6 +63,7 @@ pub(super) struct PeerRegistry {
     /// For each node: all incarnations up to this number have ended.
     ended: BTreeMap<NodeId, IncarnationNumber>,
     mine: HandshakeHello,
+    awaits_claim: bool,
     security: Security,
     limits: TransportLimits,
     max_peers: usize,
@@ -84,6 +87,7 @@ impl PeerRegistry {
             known: BTreeMap::new(),
             ended: BTreeMap::new(),
             mine,
+            awaits_claim: config.has_cluster,
             security: config.security.clone(),
             limits: config.limits,
             max_peers: config.max_peers,
@@ -92,6 +96,43 @@ impl PeerRegistry {
             clock,
             stopping: false,
         }
+    }
+
+    /// Returns this node's hello, with its present claim.
+    pub(super) fn hello(&self) -> &HandshakeHello {
+        &self.mine
+    }
+
+    pub(super) fn announce(&mut self, claim: ClusterClaim) {
+        (self.mine.claim, self.awaits_claim) = (Some(claim), false);
+    }
+
+    /// Returns whether the log has yet to say which cluster its directory belongs to.
+    pub(super) fn awaits_claim(&self) -> bool {
+        self.awaits_claim
+    }
+
+    pub(super) fn is_other_cluster(&self, cluster: Option<u64>) -> bool {
+        self.mine.claim.as_ref().is_some_and(|own| own.differs_from(&ClusterClaim { cluster, ..Default::default() }))
+    }
+
+    /// Returns whether the cluster has other members, and all are connected. No further address can be a member's then.
+    pub(super) fn has_all_members(&self) -> bool {
+        let is_linked = |node: &&NodeId| self.known.get(node).is_some_and(|known| known.peer.linked());
+        let members = self.mine.claim.as_ref().map_or(&[][..], |own| &own.members);
+        members.len() > 1 && members.iter().filter(is_linked).count() + 1 == members.len()
+    }
+
+    fn links_with(&self, hello: &HandshakeHello, via: ConnectionOrigin) -> bool {
+        let Some((own, theirs)) = self.mine.claim.as_ref().zip(hello.claim.as_ref()) else { return true };
+        if via != ConnectionOrigin::SeedNode {
+            // With a link, a trial would keep a member from its name or its slot.
+            return !theirs.is_trial_of(own);
+        }
+        // A new node dials the addresses from its seed node before its log has heard of that node's cluster.
+        let mut present = self.known.values().filter(|known| known.peer.linked() || known.peer.who().is_none());
+        let cluster = own.cluster.or_else(|| present.find_map(|known| known.cluster));
+        ClusterClaim { cluster, ..own.clone() }.links_with(hello.incarnation.node, theirs)
     }
 
     /// Returns the known peers ordered by id, followed by the unbound slots.
@@ -115,7 +156,7 @@ impl PeerRegistry {
     pub(super) fn members(&self) -> Vec<MemberAddress> {
         let met = self.known.iter().filter_map(|(node, known)| {
             let role = known.peer.who()?.role;
-            let member = matches!(role, PeerRole::Voter | PeerRole::Joiner);
+            let member = matches!(role, PeerRole::Voter | PeerRole::Joiner) && !self.is_other_cluster(known.cluster);
             known.listen.filter(|_| member).map(|address| MemberAddress { address, node: Some(*node) })
         });
         let met: Vec<MemberAddress> = met.collect();
@@ -182,7 +223,10 @@ impl PeerRegistry {
         if let (Security::Secured(credentials), Some(key)) = (&self.security, &key) {
             credentials.admits(&hello.name, incarnation.node, key)?;
         }
-        if incarnation.number.0 > incarnation_max().max(self.mine.incarnation.number.0.saturating_add(DAY_MS)) {
+        if !self.links_with(hello, via) {
+            return Err(HandshakeError::OtherCluster);
+        }
+        if incarnation.number.0 > INCARNATION_MAX {
             return Err(HandshakeError::IncarnationAhead { incarnation_number: incarnation.number.0 });
         }
         if let Some(ended) = self.ended.get(&incarnation.node).filter(|ended| **ended >= incarnation.number) {
@@ -204,8 +248,11 @@ impl PeerRegistry {
             (HelloRole::Voter, via) => (self.voter(hello, via, listen, remote)?, PeerRole::Voter),
         };
         let client = role == PeerRole::Client;
+        let cluster = hello.claim.as_ref().and_then(|claim| claim.cluster.filter(|_| claim.fenced_by.is_none()));
         let configured = role == PeerRole::Voter && self.mine.role != HelloRole::Joiner;
-        if configured && hello.voters != self.mine.voters && !self.known.contains_key(&incarnation.node) {
+        // An observer may know only some of the voters.
+        let counts_differ = self.mine.role == HelloRole::Voter && hello.voters != self.mine.voters;
+        if configured && counts_differ && !self.known.contains_key(&incarnation.node) {
             log::warn!(
                 target: "nodewright::link",
                 "{} at {remote} counts {} voters, this node {}: give all nodes the same has_peers",
@@ -214,7 +261,7 @@ impl PeerRegistry {
         }
         self.known.insert(
             incarnation.node,
-            KnownPeer { peer: peer.clone(), incarnation, boot: hello.boot, key, listen, client },
+            KnownPeer { peer: peer.clone(), incarnation, boot: hello.boot, key, listen, client, cluster },
         );
         let who = PeerIdentity {
             incarnation,
@@ -338,13 +385,6 @@ impl PeerRegistry {
             .or_else(|| by(&|slot| slot.configured.name.as_deref() == Some(hello.name.as_str())))
             .or_else(|| by(&|slot| slot.addresses.iter().any(|at| Some(*at) == listen || Some(*at) == seen)))
     }
-}
-
-/// The highest incarnation number that any node can have by now, if its clock is less than a day ahead:
-/// numbers are taken from the wall clock, in milliseconds.
-pub(super) fn incarnation_max() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or(u64::MAX).saturating_add(DAY_MS)
 }
 
 /// Replaces an unspecified listen IP with the source IP of the connection.

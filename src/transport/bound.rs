@@ -5,10 +5,11 @@ use super::config::{Config, LinkStartError, PeerAddr, Security};
 use super::hello::{HandshakeHello, HelloRole, NAME_BYTES_MAX, PROVIDES_MAX};
 use super::keys;
 use super::links::Links;
+use super::peer::lock;
 use super::planted::Mutant;
 use crate::protocol::link::BLOCK_BYTES_MAX;
 use std::collections::BTreeSet;
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 
 /// Links with a bound port that have not started to accept or dial.
 #[derive(Debug)]
@@ -44,14 +45,25 @@ impl BoundLinks {
         let mut mine = vec![self.local];
         mine.extend(self.config.advertise);
         let any = self.local.ip().is_unspecified();
+        let is_own = |address: &SocketAddr| {
+            mine.contains(address) || (any && address.port() == self.local.port() && is_local(address.ip()))
+        };
+        // A single entry may lead to another node each time, as that of a load balancer does.
+        let (answered, has_others) = (lock(&self.config.own_entries).clone(), self.config.peers.len() > 1);
+        let mut ambiguous = None;
         self.config.peers.retain(|peer| {
             let addresses = peer.resolve();
-            let own = addresses.iter().any(|address| {
-                mine.contains(address) || (any && address.port() == self.local.port() && is_local(*address))
-            });
+            let own = addresses.iter().find(|address| is_own(address));
+            // An IPv4 and an IPv6 address may be one machine.
+            let mut alike = addresses.iter().filter(|it| own.is_some_and(|own| own.is_ipv4() == it.is_ipv4()));
+            if let Some(other) = alike.find(|it| !is_own(it) && !is_local(it.ip())) {
+                ambiguous = Some(LinkStartError::SeveralMachines(peer.clone(), other.ip()));
+            }
+            let own = own.is_some() || has_others && answered.contains(peer);
             let first = addresses.iter().map(|address| seen.insert(*address)).fold(addresses.is_empty(), |a, b| a | b);
             !own && first
         });
+        ambiguous.map_or(Ok(()), Err)?;
         let others = self.config.peers.len();
         self.voter = self.config.join.is_empty();
         self.voters = match (self.voter, others) {
@@ -111,10 +123,14 @@ pub(super) fn hello(config: &Config, local: SocketAddr, voters: usize) -> Result
         block_bytes_max: BLOCK_BYTES_MAX as u32,
         voters: voters as u32,
         provides,
+        claim: config.has_cluster.then(Default::default),
     })
 }
 
-/// Returns whether the address belongs to this machine, by trying to bind it.
-fn is_local(address: SocketAddr) -> bool {
-    UdpSocket::bind((address.ip(), 0)).is_ok()
+/// Returns whether an interface of this machine has the address. Binding proves nothing: a host may allow any address.
+fn is_local(ip: IpAddr) -> bool {
+    let ip = ip.to_canonical();
+    ip.is_loopback()
+        || ip.is_unspecified()
+        || if_addrs::get_if_addrs().is_ok_and(|all| all.iter().any(|it| it.ip() == ip))
 }

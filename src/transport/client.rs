@@ -126,6 +126,7 @@ impl ClientLink {
             block_bytes_max: BLOCK_BYTES_MAX as u32,
             voters: 0,
             provides: Vec::new(),
+            claim: None,
         };
         let agreed = handshake::dial(&socket, security, &mine, deadline, |hello, key| {
             if let (Security::Secured(credentials), Some(key)) = (security, &key) {

@@ -13,7 +13,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::str::FromStr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use thiserror::Error;
 
@@ -34,6 +34,10 @@ pub struct Config {
     pub join: Vec<PeerAddr>,
     /// Whether this node is a joining node, which connects to all members instead of one seed node. Requires `join`.
     pub joiner: bool,
+    /// Whether the node has a log, which [names its cluster](super::Links::announce). A joining node waits for that.
+    pub has_cluster: bool,
+    /// The entries of `peers` at which this node has reached itself. Shared by all its incarnations.
+    pub own_entries: Arc<Mutex<BTreeSet<PeerAddr>>>,
     /// File in which a joining node stores the members' addresses. Read by [`super::known_members`].
     pub members_file: Option<PathBuf>,
     /// Maximum number of connected peers, excluding clients. Further peers are rejected with an error, unless
@@ -103,6 +107,8 @@ impl Config {
             peers: Vec::new(),
             join: Vec::new(),
             joiner: false,
+            has_cluster: false,
+            own_entries: Arc::default(),
             members_file: None,
             max_peers: 64,
             security: Security::LoopbackOnly,
@@ -329,6 +335,9 @@ pub enum LinkStartError {
         /// The limit.
         max: usize,
     },
+    /// One entry of the peers stands for this node and for others, so the voters cannot be counted.
+    #[error("the peer {0} names this machine and also {1}: list each voter by a name or an address of its own")]
+    SeveralMachines(PeerAddr, IpAddr),
     /// A member's id has the bit that marks clients.
     #[error("{0} is a client's id, not a member's")]
     ClientId(NodeId),

@@ -54,6 +54,10 @@ pub(super) fn slot_loop(shared: &Arc<TransportState>, slot: usize) {
             }
         }
         let pause = match dial(shared, &configured, ConnectionOrigin::Slot { slot, sessions }, &mut None) {
+            DialResult::Myself if lock(&shared.own_entries).insert(configured.clone()) => {
+                // The components have started with one voter too many.
+                return shared.sink.superseded(0, format!("the peer {configured} is this node itself"));
+            }
             DialResult::Myself => {
                 log::error!(
                     target: "nodewright::link",
@@ -124,7 +128,7 @@ pub(super) fn dial(
             failure = HandshakeFailure::Io(io::Error::other(unsecured.to_string()));
             continue;
         }
-        match attempt(shared, address, via, met) {
+        match attempt(shared, to, address, via, met) {
             Ok(lasted) => return DialResult::Session { lasted },
             Err(
                 HandshakeFailure::Refusing(HandshakeError::Myself) | HandshakeFailure::Refused(HandshakeError::Myself),
@@ -138,6 +142,7 @@ pub(super) fn dial(
 /// Connects, performs the handshake and reads until the session ends.
 fn attempt(
     shared: &Arc<TransportState>,
+    to: &PeerAddr,
     address: SocketAddr,
     via: ConnectionOrigin,
     met: &mut Option<NodeId>,
@@ -147,13 +152,21 @@ fn attempt(
     configure_link(&stream, shared)?;
     let dialling = Dialling::begin(shared, via);
     let deadline = Instant::now() + shared.limits.handshake_timeout;
-    let mut judged = None;
-    let agreed = handshake::dial(&stream, &shared.security, &shared.mine, deadline, |hello, key| {
+    let (mut judged, mut is_foreign) = (None, false);
+    let agreed = handshake::dial(&stream, &shared.security, &shared.hello(), deadline, |hello, key| {
         (judged, *met) = (Some(hello.incarnation), Some(hello.incarnation.node));
+        is_foreign = shared.is_foreign(&hello);
         shared.judge(&hello, key, via, address)
     });
+    // A member may have started with the wrong directory, and return with the right one.
+    let is_certain = if is_foreign { lock(&shared.registry).has_all_members() } else { agreed.is_ok() };
+    if is_certain {
+        shared.member_addresses.set_foreign(to, is_foreign);
+    }
     let attached = agreed.map(|mut agreed| {
-        member_addresses::told(shared, std::mem::take(&mut agreed.told));
+        if !is_foreign {
+            member_addresses::told(shared, std::mem::take(&mut agreed.told));
+        }
         shared.attach(stream, agreed)
     });
     drop(dialling);

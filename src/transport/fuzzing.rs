@@ -191,6 +191,7 @@ fn hello(id: u64) -> HandshakeHello {
     let (incarnation, name) = (Incarnation::new(NodeId(id), 1), id.to_string());
     let provides = Vec::new();
     HandshakeHello {
+        claim: None,
         incarnation,
         name,
         boot: id,

@@ -17,6 +17,7 @@ use super::keys::{PublicKey, resolver};
 use super::planted::Mutant;
 use super::record_cipher::{DecryptError, RecordCipher};
 use super::wire::DeadlineSocket;
+use crate::component::ClusterClaim;
 use serde::{Serialize, de::DeserializeOwned};
 use snow::params::NoiseParams;
 use snow::{Builder, HandshakeState};
@@ -142,14 +143,14 @@ pub(super) fn dial<T>(
         OTHER_SECRET => return Err(HandshakeFailure::Refused(HandshakeError::WrongSecret)),
         _ => return Err(HandshakeFailure::Refused(HandshakeError::Version { theirs: WIRE_VERSION, ours: answer[4] })),
     }
-    let theirs: HandshakeHello = noise.read(&next_message(&mut wire, MESSAGE_BYTES_MAX)?)?;
-    let judged = judge(theirs, noise.remote_key());
+    let (theirs, claim) = noise.read(&next_message(&mut wire, MESSAGE_BYTES_MAX)?)?;
+    let judged = judge(HandshakeHello { claim, ..theirs }, noise.remote_key());
     let third = match &judged {
         Ok(_) => DialerAnswer::Hello(mine.clone()),
         Err(refusal) => DialerAnswer::Refused(mine.clone(), refusal.clone()),
     };
     let mut message = Vec::new();
-    put_message(&mut message, &noise.write(&encode(&third))?);
+    put_message(&mut message, &noise.write(&with_claim(&third, mine))?);
     wire.write(&message)?;
     let judged = judged.map_err(HandshakeFailure::Refusing)?;
 
@@ -214,15 +215,16 @@ impl Dialler<'_> {
     ) -> Result<HandshakeResult<T>, HandshakeFailure> {
         let Dialler { mut wire, mut noise } = self;
         let mut second = preamble(GO_ON).to_vec();
-        put_message(&mut second, &noise.write(&encode(mine))?);
+        put_message(&mut second, &noise.write(&with_claim(mine, mine))?);
         wire.write(&second)?;
 
-        let (theirs, refused) = match noise.read(&next_message(&mut wire, MESSAGE_BYTES_MAX)?)? {
+        let (answer, claim) = noise.read(&next_message(&mut wire, MESSAGE_BYTES_MAX)?)?;
+        let (theirs, refused) = match answer {
             DialerAnswer::Hello(theirs) => (theirs, None),
             DialerAnswer::Refused(theirs, refusal) => (theirs, Some(refusal)),
         };
         let joins = theirs.role == HelloRole::Joiner;
-        let judged = judge(theirs, noise.remote_key());
+        let judged = judge(HandshakeHello { claim, ..theirs }, noise.remote_key());
         if let Some(refusal) = refused {
             // A refusal can make this node restart, so it counts only if it comes from an admitted peer.
             return Err(judged.map_or_else(HandshakeFailure::Refusing, |_| HandshakeFailure::Refused(refusal)));
@@ -254,6 +256,10 @@ fn preamble(last: u8) -> [u8; PREAMBLE] {
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     // Hellos and errors are plain data, so encoding cannot fail.
     postcard::to_stdvec(value).unwrap_or_default()
+}
+
+fn with_claim<T: Serialize>(message: &T, mine: &HandshakeHello) -> Vec<u8> {
+    mine.claim.as_ref().map_or_else(|| encode(message), |claim| encode(&(message, claim)))
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecryptError> {
@@ -316,8 +322,10 @@ impl HandshakeCipher {
         Ok(payload)
     }
 
-    fn read<T: DeserializeOwned>(&mut self, message: &[u8]) -> Result<T, DecryptError> {
-        decode(&self.read_bytes(message)?)
+    fn read<T: DeserializeOwned>(&mut self, message: &[u8]) -> Result<(T, Option<ClusterClaim>), DecryptError> {
+        let payload = self.read_bytes(message)?;
+        let (message, rest) = postcard::take_from_bytes(&payload).map_err(|_| DecryptError)?;
+        Ok((message, decode(rest).ok()))
     }
 
     fn remote_key(&self) -> Option<PublicKey> {

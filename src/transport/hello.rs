@@ -8,6 +8,7 @@
 //!                                      <-  HandshakeAnswer: decision of the accepting side
 //! ```
 
+use crate::component::ClusterClaim;
 use crate::id::{Incarnation, Kind, NodeId};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -51,6 +52,9 @@ pub(super) struct HandshakeHello {
     /// Number of voters in the sender's configuration.
     pub(super) voters: u32,
     pub(super) provides: Vec<(Kind, String)>,
+    /// `None` for a node without a log, and before version 0.3.0. It follows the message, where those versions ignore it.
+    #[serde(skip)]
+    pub(super) claim: Option<ClusterClaim>,
 }
 
 /// The dialling side's last message. A refusal names its sender too: the accepting side believes
@@ -186,13 +190,16 @@ pub enum HandshakeError {
     Stopping,
     /// The incarnation number cannot be right. If it were accepted, no later run of the node could connect.
     #[error(
-        "the incarnation number {incarnation_number} is more than a day ahead of the clock of the refusing node: set both \
+        "the incarnation number {incarnation_number} is too far ahead of the clock of the refusing node: set both \
          clocks; if the number itself is wrong, delete the file 'incarnation' in the refused node's directory"
     )]
     IncarnationAhead {
         /// The refused number.
         incarnation_number: u64,
     },
+    /// The nodes are not in one cluster. Only nodes that have sent a claim get this answer.
+    #[error("the two nodes are not in one cluster: an address may have a new owner")]
+    OtherCluster,
 }
 
 impl HandshakeError {
@@ -217,6 +224,7 @@ impl HandshakeError {
             HandshakeError::OtherDial => "other dial goes on",
             HandshakeError::Stopping => "stopping",
             HandshakeError::IncarnationAhead { .. } => "incarnation ahead of the clock",
+            HandshakeError::OtherCluster => "other cluster",
         }
     }
 }

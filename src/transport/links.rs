@@ -8,7 +8,7 @@ use super::peer::{PeerLink, lock};
 use super::state::{EndNotice, HandshakeCounts, TransportState};
 use super::thread_group::ThreadGroup;
 use super::{LinkEvents, accept, dial};
-use crate::component::{EndReason, Lane, To};
+use crate::component::{ClusterClaim, EndReason, Lane, To};
 use crate::id::{Incarnation, Kind};
 use crate::time::Time;
 use bytes::Bytes;
@@ -126,9 +126,15 @@ impl Links {
             end_notifier: Mutex::new(Some(end_notifier)),
             superseded: AtomicBool::new(false),
             member_addresses: MemberAddresses::new(config.members_file, config.max_peers),
+            own_entries: config.own_entries,
         });
         let links = Arc::new(Links { shared, local, stopped: AtomicBool::new(false) });
         Ok(Prepared { links, listener, join: config.join, joiner: config.joiner, ends })
+    }
+
+    /// Sets what the handshakes say about this node's cluster.
+    pub fn announce(&self, claim: ClusterClaim) {
+        lock(&self.shared.registry).announce(claim);
     }
 
     /// Returns the listen address.

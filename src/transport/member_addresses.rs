@@ -7,7 +7,8 @@
 //! also find each other: a member that accepts both sends the earlier node's address to the later node.
 //!
 //! The addresses are stored in a file, so the next start needs no seed node. Each address is dialled as long as
-//! the node runs. A member that moves is dialled at both its old and its new address.
+//! the node runs. A member that moves is dialled at both its old and its new address. An address may get a new
+//! owner, so a connection stays only if it leads to this node's cluster.
 
 use super::admission::ConnectionOrigin;
 use super::config::PeerAddr;
@@ -18,7 +19,7 @@ use super::private;
 use super::state::TransportState;
 use crate::component::PeerRole;
 use crate::id::NodeId;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -27,6 +28,8 @@ use std::time::Duration;
 
 /// Between two joining nodes, the node with the lower id waits this long before it redials.
 const COURTESY: Duration = Duration::from_secs(1);
+/// Time between two looks at whether the log has named its cluster.
+const CLAIM_POLL: Duration = Duration::from_millis(10);
 /// Longest file of addresses that is read.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -34,7 +37,8 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 #[derive(Debug)]
 pub(super) struct MemberAddresses {
     /// Locked, because every dialling thread may add addresses.
-    addresses: Mutex<BTreeSet<PeerAddr>>,
+    /// An address with `true` leads to another cluster, and is not stored.
+    addresses: Mutex<BTreeMap<PeerAddr, bool>>,
     file: Option<PathBuf>,
     max: usize,
 }
@@ -48,19 +52,31 @@ impl MemberAddresses {
     /// Adds an address. Returns false if it is already known or the set is full.
     fn add(&self, address: &PeerAddr) -> bool {
         let mut addresses = lock(&self.addresses);
-        let added = addresses.len() < self.max && addresses.insert(address.clone());
-        if let (true, Some(file)) = (added, &self.file)
-            && let Err(error) = keep(file, &addresses)
+        let is_new = addresses.len() < self.max && !addresses.contains_key(address);
+        if is_new {
+            addresses.insert(address.clone(), false);
+            self.store(&addresses);
+        }
+        is_new
+    }
+
+    /// Records whether a node of another cluster answers at a known address.
+    pub(super) fn set_foreign(&self, address: &PeerAddr, is_foreign: bool) {
+        let mut addresses = lock(&self.addresses);
+        if addresses.get_mut(address).is_some_and(|was| std::mem::replace(was, is_foreign) != is_foreign) {
+            self.store(&addresses);
+        }
+    }
+
+    /// Replaces the file's content with the addresses, one per line.
+    fn store(&self, addresses: &BTreeMap<PeerAddr, bool>) {
+        let lines = addresses.iter().filter(|(_, is_foreign)| !**is_foreign).map(|(address, _)| format!("{address}\n"));
+        if let Some(file) = &self.file
+            && let Err(error) = private::replace(file, String::from_iter(lines).as_bytes())
         {
             log::warn!(target: "nodewright::link", "{}: {error}: the next start needs a seed node", file.display());
         }
-        added
     }
-}
-
-/// Replaces the file's content with the addresses, one per line.
-fn keep(file: &Path, addresses: &BTreeSet<PeerAddr>) -> io::Result<()> {
-    private::replace(file, String::from_iter(addresses.iter().map(|address| format!("{address}\n"))).as_bytes())
 }
 
 /// Reads the member addresses stored by an earlier incarnation. A missing file gives an empty list.
@@ -102,6 +118,11 @@ pub(super) fn told(shared: &Arc<TransportState>, told: Vec<MemberAddress>) {
 fn keep_linked(shared: &Arc<TransportState>, address: &PeerAddr, mut node: Option<NodeId>) {
     let salt = address.host.bytes().fold(u64::from(address.port), |salt, byte| salt.rotate_left(7) ^ u64::from(byte));
     let mut pauses = DialBackoff::new(shared, salt);
+    while lock(&shared.registry).awaits_claim() {
+        if !shared.thread_group.pause(CLAIM_POLL) {
+            return;
+        }
+    }
     loop {
         let peer = node.and_then(|node| lock(&shared.registry).peer(node));
         if let Some(peer) = peer.filter(|peer| peer.linked()) {
@@ -127,6 +148,7 @@ fn keep_linked(shared: &Arc<TransportState>, address: &PeerAddr, mut node: Optio
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeSet;
 
     #[test]
     fn addresses_are_kept_read_again_and_bounded() {

@@ -55,7 +55,7 @@ pub use member_addresses::known_members;
 #[cfg(feature = "lab")]
 pub use {counters::PeerInfo, links::Disconnect};
 
-use crate::component::{Lane, PeerChange};
+use crate::component::{ClusterMet, Lane, PeerChange};
 use crate::id::{Incarnation, Kind};
 use bytes::Bytes;
 
@@ -72,6 +72,8 @@ pub trait LinkEvents: Send + Sync + 'static {
     /// The peers reject this incarnation, because a majority excluded it or they know a newer incarnation.
     /// The node must restart with an incarnation number of at least `at_least`.
     fn superseded(&self, at_least: u64, why: String);
+    /// A handshake has shown a node of another cluster, whether or not a link results.
+    fn met(&self, _: ClusterMet) {}
 }
 
 /// A block from a peer.

@@ -1,9 +1,9 @@
 //! State shared by all link threads of a node.
 
 use super::LinkEvents;
-use super::admission::{ConnectionOrigin, PeerRegistry, incarnation_max};
+use super::admission::{ConnectionOrigin, INCARNATION_MAX, PeerRegistry};
 use super::client_cipher::ClientCipher;
-use super::config::{Security, TransportLimits};
+use super::config::{PeerAddr, Security, TransportLimits};
 use super::handshake::{HandshakeFailure, HandshakeResult};
 use super::hello::{HandshakeError, HandshakeHello};
 use super::keys::PublicKey;
@@ -12,9 +12,9 @@ use super::peer::{PeerIdentity, PeerLink, SecuredConnection, lock};
 use super::planted::PlantedMutant;
 use super::reader::SessionReader;
 use super::thread_group::ThreadGroup;
-use crate::component::{EndReason, PeerChange};
+use crate::component::{ClusterMet, EndReason, PeerChange};
 use crate::id::{Incarnation, Kind};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -85,6 +85,7 @@ pub(super) struct TransportState {
     pub(super) end_notifier: Mutex<Option<flume::Sender<EndNotice>>>,
     pub(super) superseded: AtomicBool,
     pub(super) member_addresses: MemberAddresses,
+    pub(super) own_entries: Arc<Mutex<BTreeSet<PeerAddr>>>,
 }
 
 impl TransportState {
@@ -100,7 +101,26 @@ impl TransportState {
         via: ConnectionOrigin,
         remote: SocketAddr,
     ) -> Result<(Arc<PeerLink>, PeerIdentity), HandshakeError> {
-        lock(&self.registry).authorize(hello, key, via, remote)
+        use HandshakeError::{Ended, NotAPeer, OtherCluster, SlotTaken, Superseded};
+        let judged = lock(&self.registry).authorize(hello, key, via, remote);
+        // A claim can fence this node, so it counts only after the check of the key.
+        if let Ok(_) | Err(OtherCluster | NotAPeer { .. } | SlotTaken { .. } | Ended { .. } | Superseded { .. }) =
+            judged
+            && let Some(claim) = hello.claim.clone().filter(|_| self.is_foreign(hello))
+        {
+            let (node, name) = (hello.incarnation.node, hello.name.clone());
+            self.sink.met(ClusterMet { node, name, claim, was_dialled: via != ConnectionOrigin::Accepted });
+        }
+        judged
+    }
+
+    /// Returns whether the sender of `hello` is known to belong to another cluster.
+    pub(super) fn is_foreign(&self, hello: &HandshakeHello) -> bool {
+        hello.claim.as_ref().is_some_and(|claim| lock(&self.registry).is_other_cluster(claim.cluster))
+    }
+
+    pub(super) fn hello(&self) -> HandshakeHello {
+        lock(&self.registry).hello().clone()
     }
 
     /// Starts a session after a successful handshake, reports the peer changes and returns the session's reader.
@@ -212,11 +232,10 @@ impl TransportState {
     /// the node, once, that it has to restart with a number of at least `at_least`.
     fn superseded(&self, at_least: u64, refusal: &HandshakeError, remote: &dyn std::fmt::Display) {
         // The node would store a number that is too high, and could never start again.
-        if at_least > incarnation_max().max(self.mine.incarnation.number.0.saturating_add(1)) {
+        if at_least > INCARNATION_MAX {
             log::error!(
                 target: "nodewright::link",
-                "{remote} asks for the incarnation number {at_least}, which is more than a day ahead of this clock: \
-                 ignored; check the clocks of both machines, then restart that node"
+                "{remote} asks for the incarnation number {at_least}, which no clock gives: ignored; restart that node"
             );
         } else if !self.superseded.swap(true, Ordering::Relaxed) {
             self.sink.superseded(at_least, format!("{remote}: {refusal}"));
@@ -246,6 +265,8 @@ impl TransportState {
             HandshakeError::OtherDial | HandshakeError::Myself | HandshakeError::Stopping => log::Level::Debug,
             // A node that leaves may dial once more. A true exclusion is logged when the node restarts.
             HandshakeError::Ended { .. } => log::Level::Debug,
+            // Two new nodes may meet before both know their cluster.
+            HandshakeError::OtherCluster if count < 16 => log::Level::Debug,
             _ if !count.is_power_of_two() => log::Level::Debug, // strangers must not flood the log
             HandshakeError::NameClash { .. } => log::Level::Error,
             _ => log::Level::Warn,

@@ -1,5 +1,7 @@
 //! `nodewright cluster` on real processes: members, backups, restores and recoveries.
 
+mod identity;
+
 use crate::cli_serving::{Server, Site, said};
 use crate::process::{DEADLINE, Port};
 use nodewright::machine::{Applied, StateMachine};
@@ -199,7 +201,7 @@ fn a_backup_of_a_ring_becomes_a_new_ring_with_all_copies() {
 }
 
 #[test]
-fn a_lone_survivor_gives_up_its_documents_and_ignores_the_old_members() {
+fn a_lone_survivor_gives_up_its_documents_and_fences_the_old_members() {
     let nodes = Nodes::new("docs");
     let servers: Vec<Server> = (0..3).map(|node| nodes.founder(node)).collect();
     let add = |node, id: &str| format!(r#"docs add notes {{"_id":"{id}"}} {}"#, nodes.http(node));
@@ -219,8 +221,9 @@ fn a_lone_survivor_gives_up_its_documents_and_ignores_the_old_members() {
 
     // The worst case: all three start as before, and the old members have a majority.
     let mut servers: Vec<Server> = (0..3).map(|node| nodes.founder(node)).collect();
-    nodes.site.until(&add(1, "old"), 0, "");
-    nodes.site.until(&format!("status {}", nodes.at(0)), 1, "from before the recovery");
+    nodes.site.until(&format!("health --addr {}", nodes.ports[1][0].address), 1, "fenced");
+    nodes.expect(&add(1, "old"), 4, "fenced");
+    nodes.site.until(&format!("status {}", nodes.at(0)), 1, "replaced this one by a recovery");
     nodes.site.until(&add(0, "after"), 0, "");
     servers.truncate(1);
     nodes.remove("n1");
@@ -269,4 +272,34 @@ fn a_backup_holds_the_map_and_the_machines_of_a_program() -> Result<(), Box<dyn 
     assert!(version(&new, "later")? > lost, "no version is given out twice");
     new.stop();
     Ok(())
+}
+
+#[test]
+fn a_shortened_log_is_refused_until_a_recovery_which_also_ends_old_watches() {
+    let nodes = Nodes::new("docs");
+    let (server, at) = (nodes.start(0, ""), nodes.http(0));
+    nodes.site.until(&format!("docs list {at}"), 0, "");
+    nodes.expect(&format!("docs create c {at}"), 0, "");
+    for id in ["kept", "gone"] {
+        nodes.expect(&format!(r#"docs add c {{"_id":"{id}"}} {at}"#), 0, "added");
+    }
+    drop(server);
+    let segment = nodes.site.0.path("n0/replicated_log/log/0000000000000001");
+    let mut bytes = std::fs::read(&segment).unwrap();
+    bytes.truncate(bytes.windows(4).position(|word| word == b"gone").unwrap());
+    std::fs::write(&segment, &bytes).unwrap();
+
+    nodes.expect("cluster backup saved --dir n0", 1, "the log is corrupt");
+    nodes.expect("cluster recover --dir n0 --dry-run", 0, "Lost: at least the last");
+    assert_eq!(nodes.json("cluster recover --dir n0", 0)["collections"], json!({"c": 1}));
+    let aside = std::fs::read_dir(nodes.site.0.path("n0/replicated_log/damaged")).unwrap().next().unwrap().unwrap();
+    assert_eq!(std::fs::read(aside.path().join("log/0000000000000001")).unwrap(), bytes);
+
+    let _server = nodes.start(0, "");
+    nodes.site.until(&format!("docs get c kept {at}"), 0, "kept");
+    let mut watch = std::net::TcpStream::connect(nodes.ports[0][1].address).unwrap();
+    let request = b"GET /v1/changes?after=4 HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+    std::io::Write::write_all(&mut watch, request).unwrap();
+    let answer = std::io::read_to_string(watch).unwrap();
+    assert!(answer.starts_with("HTTP/1.1 410"), "{answer}");
 }

@@ -34,9 +34,9 @@ fn a_node_that_cannot_serve_is_alive_but_not_healthy() {
     site.until(&health(a, "secret"), 0, "is healthy");
 
     drop(server_c);
-    site.write("c/replicated_log/IDENTITY", "damaged");
+    site.write("c/replicated_log/FORMAT", "nodewright replicated log, version 200");
     let _c = start(c, "c", "secret");
-    is_only_alive(c, "secret", "its replica is disabled: IDENTITY is damaged");
+    is_only_alive(c, "secret", "its replica is disabled: the directory is of version 200");
 
     drop(server_b);
     is_only_alive(a, "secret", "no majority");

@@ -3,7 +3,8 @@
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-const DEADLINE: Duration = Duration::from_secs(60);
+/// One example simulates 2,000 worlds in a debug build, which takes minutes on a busy machine.
+const DEADLINE: Duration = Duration::from_secs(600);
 
 #[track_caller]
 fn check(name: &str, shows: &str) {

@@ -241,6 +241,9 @@ fn reads_continue_on_a_full_disk_and_writes_do_when_there_is_room() {
     small.grow("17600k");
     let node = Node::new("alpha", 0, 5).has_documents(&dir).start().expect("it starts");
     let (documents, incarnation) = (node.documents().timeout(DEADLINE), node.incarnation());
+    // The write that begins a segment may use the node's reserve.
+    documents.get_with_revision("people", "007").expect("the node leads");
+    let _ = documents.timeout(Duration::from_secs(2)).insert("people", json!({"text": "x".repeat(300_000)}));
     for _ in 0..4 {
         assert!(documents.get_with_revision("people", "007").expect("reads continue").value.is_some());
         let large = json!({"text": "x".repeat(300_000)});

@@ -42,7 +42,7 @@ fn a_program_asks_who_leads_also_in_a_callback() {
     let nodes = names.map(|name| {
         let sender = sender.clone();
         Node::new(name, 0, 3)
-            .has_failure_detector(wait::HANG, Duration::from_millis(100))
+            .has_failure_detector(wait::SILENCE, Duration::from_millis(100))
             .has_election(LeaderElection::from(RankBy::Id).timeout(timeout))
             .on_event(move |elected: &LeaderElected| drop(sender.send((name, elected.name.to_string()))))
             .take()

@@ -105,7 +105,7 @@ fn a_callback_that_runs_before_start_returns_can_send() {
 #[test]
 fn one_event_lists_all_nodes_that_are_online() {
     let mesh =
-        mesh(["beta", "alpha", "gamma"], |node| node.has_failure_detector(wait::HANG, Duration::from_millis(100)));
+        mesh(["beta", "alpha", "gamma"], |node| node.has_failure_detector(wait::SILENCE, Duration::from_millis(100)));
     let lists = mesh.0[0].events::<Online>();
     let until = |wanted: &str| {
         let found = std::iter::from_fn(|| lists.next_timeout(DEADLINE)).find(|online| online.to_string() == wanted);

@@ -7,6 +7,10 @@ use std::time::{Duration, Instant};
 /// Ends a test that hangs. No test may rely on this value: a slow and busy machine stays far below it.
 pub(crate) const HANG: Duration = Duration::from_secs(120);
 
+/// A detector timeout that suspects no running node. It is below [`HANG`], because a node that stops while it
+/// connects cannot say so.
+pub(crate) const SILENCE: Duration = Duration::from_secs(40);
+
 /// Calls `look` until it returns `Ok`, and returns that value. `Err` describes the present state.
 ///
 /// # Panics

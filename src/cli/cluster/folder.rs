@@ -6,7 +6,7 @@ use crate::error::CallError;
 use crate::node::{Node, Running, StartError, has_group};
 use crate::protocol::own_machines::{self, MachineHost};
 use crate::protocol::replicated_log::{
-    self as log, Consistency, GroupFounded, NewGroup, ReadOutcome, StateMachine, Visit,
+    self as log, Consistency, GroupFounded, GroupSource, NewGroup, ReadOutcome, StateMachine, Visit,
 };
 use crate::service::ring::chunk_store;
 use std::path::Path;
@@ -14,6 +14,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 /// Time for a request to the node. Only the local disk can delay the answer.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
+
+/// More entries than a cluster is assumed to have taken after its backup.
+const LOST_ENTRIES_MAX: u64 = 1 << 36;
 
 /// What a folder with users' state machines loses in this program. The log holds commands, and outputs come from running them.
 pub(super) const OUTPUTS_LOST: &str = "This program cannot run your own state machines. Their commands are all kept, but \
@@ -25,14 +28,27 @@ pub(super) struct OpenFolder(Running);
 
 /// Returns a new group whose indexes lie above those of every earlier one: no log takes an entry each microsecond.
 /// JavaScript's numbers hold such indexes exactly until the year 2255.
-pub(super) fn new_group() -> NewGroup {
-    NewGroup { index: Some(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64) }
+///
+/// A wrong clock may have put an earlier group ahead of today. The new one then begins far above `last`, the highest
+/// known index.
+pub(super) fn new_group(source: GroupSource, last: u64, replaces: Option<u64>) -> NewGroup {
+    let clock = UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
+    NewGroup { index: Some(if last < clock { clock } else { last.saturating_add(LOST_ENTRIES_MAX) }), source, replaces }
 }
 
 impl OpenFolder {
     /// Opens the directory without changing it, with its documents and its files.
     pub(super) fn unchanged(dir: &Path) -> Result<Self, CliError> {
-        if !has_group(dir) {
+        OpenFolder::read(dir, GroupSource::Log)
+    }
+
+    /// As [`OpenFolder::unchanged`], but also opens what is left of a damaged log.
+    pub(super) fn salvaged(dir: &Path) -> Result<Self, CliError> {
+        OpenFolder::read(dir, GroupSource::Remains)
+    }
+
+    fn read(dir: &Path, source: GroupSource) -> Result<Self, CliError> {
+        if !has_group(dir) && !dir.join(log::NAME).join(log::IDENTITY).exists() {
             return Err(CliError::failed(format!(
                 "{} holds no data of a cluster (nothing was done): name the directory of one node, which contains {}/",
                 dir.display(),
@@ -41,7 +57,7 @@ impl OpenFolder {
         }
         Layout::Node.check(dir)?;
         OpenFolder::open(dir, |node| {
-            node.dir_unchanged().founds(NewGroup { index: None });
+            node.dir_unchanged().founds(NewGroup { index: None, source, replaces: None });
             #[cfg(feature = "documents")]
             node.has_documents(dir);
             if [chunk_store::FORMAT, chunk_store::PACKS, chunk_store::FIRST_LOG]
@@ -76,6 +92,11 @@ impl OpenFolder {
         let (visit, found) =
             Visit::new(own_machines::CHANNEL, Consistency::Linearizable, |host: &MachineHost| !host.is_absent());
         found.take(self.0.call(visit, TIMEOUT))
+    }
+
+    /// Stops the node, and returns a group that continues its directory.
+    pub(super) fn into_successor(self, replaces: Option<u64>) -> Result<NewGroup, CallError> {
+        Ok(new_group(GroupSource::Log, self.0.call(log::ReadStatus, TIMEOUT)?.applied, replaces))
     }
 
     pub(super) fn address(&self) -> String {

@@ -91,7 +91,9 @@ fn to_json(it: &ClusterMember) -> Value {
 }
 
 pub(super) fn list(args: &ListArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
-    let (remote, members) = Remote::connect(&args.cluster.locate()?, false)?;
+    let (mut remote, members) = Remote::connect(&args.cluster.locate()?, false)?;
+    // Earlier versions refuse the request.
+    let id = remote.ask::<u64>(&ClusterRequest::Id).ok().filter(|id| *id != 0).map(|id| format!("{id:016x}"));
     let address = |it: &ClusterMember| it.address.clone().unwrap_or("-".into());
     let names = members.iter().map(|it| it.name.chars().count()).fold(4, usize::max);
     let addresses = members.iter().map(|it| address(it).len()).fold(7, usize::max);
@@ -109,8 +111,9 @@ pub(super) fn list(args: &ListArgs, json: bool, terminal: &Terminal) -> Result<(
     if !members.iter().any(|it| it.leads) {
         text += &format!("\n{} knows no leader, so this list may be outdated.", remote.name());
     }
+    text.extend(id.iter().map(|id| format!("\nThe cluster's id is {id}.")));
     let rows: Vec<Value> = members.iter().map(to_json).collect();
-    terminal.report(json, &json!({ "members": rows, "asked": remote.name() }), &text);
+    terminal.report(json, &json!({ "members": rows, "asked": remote.name(), "cluster": id }), &text);
     Ok(())
 }
 

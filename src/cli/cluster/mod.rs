@@ -7,6 +7,7 @@ mod members;
 mod recover;
 mod remote;
 mod restore;
+mod unfence;
 
 use super::CliError;
 use super::terminal::Terminal;
@@ -40,6 +41,7 @@ enum ClusterCommand {
     Backup(backup::Args),
     Restore(restore::Args),
     Recover(recover::Args),
+    Unfence(unfence::Args),
 }
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
@@ -51,6 +53,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         ClusterCommand::Backup(args) => backup::run(args, json, terminal),
         ClusterCommand::Restore(args) => restore::run(args, json, terminal),
         ClusterCommand::Recover(args) => recover::run(args, json, terminal),
+        ClusterCommand::Unfence(args) => unfence::run(args, json, terminal),
     };
     terminal.progress_done();
     if let Some(error) = result.as_ref().err().filter(|error| json && !error.message.is_empty()) {

@@ -5,7 +5,7 @@ use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::error::CallError;
 use crate::node::{MEMBERS, Running};
-use crate::protocol::replicated_log::{self as log, Consistency, GroupFounded};
+use crate::protocol::replicated_log::{self as log, Consistency, GroupFounded, GroupSource};
 use crate::service::ring::catalog::{self, Answer, Query};
 use crate::service::ring::chunk_store::{self, Inventory};
 use crate::words::{ago, counted, list};
@@ -21,8 +21,11 @@ const NAMES_SHOWN: usize = 20;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Stop the node first. If several directories survive, run the dry run on each, and take the one with the highest entry.
-Then start the node without --peers and --join, and let other nodes join it with empty directories. The new cluster
-ignores the old members, but cannot stop them: keep them off.
+Then start the node without --peers and --join, and let other nodes join it with empty directories. Of a damaged log,
+the new cluster gets what precedes the damage.
+
+Keep the old members off. If they start again and find this node at its old address, they stop serving. But if the old
+cluster still takes writes, this node stops.
 
 Examples:
   nodewright cluster recover --dir data --dry-run
@@ -53,7 +56,16 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     let (idle_ms, survey) = (idle_ms(dir), survey(dir)?);
     if !args.dry_run {
         terminal.progress("founding the new cluster");
-        drop(OpenFolder::open(dir, |node| _ = node.founds(new_group()))?);
+        let source = if survey.founded.damage.is_some() { GroupSource::Remains } else { GroupSource::Log };
+        let group = new_group(source, survey.founded.last, Some(survey.founded.predecessor));
+        if group.source == GroupSource::Remains {
+            let aside = dir.join(log::NAME).join(log::DAMAGED).join(format!("{:016x}", group.index.unwrap_or(0)));
+            keep_files(&dir.join(log::NAME), &aside).map_err(|error| {
+                let why = format!("the damaged files cannot be kept in {} ({error})", aside.display());
+                CliError::failed(format!("{why}, so nothing was done: copy the directory to a sound disk first"))
+            })?;
+        }
+        drop(OpenFolder::open(dir, |node| _ = node.founds(group))?);
         // With these addresses, the node would dial the old members.
         let _ = fs::remove_file(dir.join(MEMBERS));
     }
@@ -63,6 +75,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         "recovered": !args.dry_run, "last_entry": founded.last, "unconfirmed_entries": founded.unconfirmed,
         "last_write_ms_ago": idle_ms, "old_members": founded.others, "collections": collections,
         "whole_files": whole_files, "partial_files": partial_files, "lacks_outputs": lacks_outputs,
+        "damage": founded.damage, "lost_entries": if founded.damage.is_some() { founded.lost } else { Some(0) },
     });
     let end = match args.dry_run {
         true => "Nothing was changed. Without --dry-run, this directory becomes the only member of a new cluster.",
@@ -73,6 +86,19 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     Ok(())
 }
 
+/// Keeps the segments and snapshots of the log in `from`, because the new cluster removes them.
+fn keep_files(from: &Path, to: &Path) -> std::io::Result<()> {
+    for folder in ["log", log::SNAPSHOTS].into_iter().filter(|folder| from.join(folder).is_dir()) {
+        crate::transport::private::create_dir_all(&to.join(folder))?;
+        for file in fs::read_dir(from.join(folder))? {
+            let (file, kept) = file.map(|file| (file.path(), to.join(folder).join(file.file_name())))?;
+            // A link needs no room, and does not read a bad sector.
+            fs::hard_link(&file, &kept).or_else(|_| fs::copy(&file, &kept).map(drop))?;
+        }
+    }
+    fs::copy(from.join(log::IDENTITY), to.join(log::IDENTITY)).map(drop)
+}
+
 /// Returns the time since the log was last written.
 fn idle_ms(dir: &Path) -> Option<u64> {
     let segments = fs::read_dir(dir.join(log::NAME).join("log")).ok()?.flatten();
@@ -81,8 +107,9 @@ fn idle_ms(dir: &Path) -> Option<u64> {
 }
 
 fn survey(dir: &Path) -> Result<Survey, CliError> {
-    let folder = OpenFolder::unchanged(dir)?;
-    let Some(founded) = folder.founded().filter(|founded| !founded.others.is_empty()) else {
+    let folder = OpenFolder::salvaged(dir)?;
+    let Some(founded) = folder.founded().filter(|founded| !founded.others.is_empty() || founded.damage.is_some())
+    else {
         return Err(CliError::failed(format!(
             "{} is the only member of its cluster, and needs no recovery (nothing was done): start the node without \
              --peers and --join",
@@ -143,7 +170,18 @@ fn describe(Survey { founded, collections, whole_files, partial_files, .. }: &Su
     let documents = counted(collections.values().sum(), "document");
     text += &format!("\n  {documents} in {}", counted(collections.len() as u64, "collection"));
     text += &format!("\n  {} with all parts", counted(*whole_files, "file"));
-    text += &format!("\nMay be missing: writes that only {} received.", list(&founded.others, "and"));
+    if let Some(damage) = &founded.damage {
+        let loss = match founded.lost {
+            Some(0) => "All entries up to its recorded end are left".into(),
+            Some(lost) => format!("Lost: at least the last {lost} of its entries"),
+            None => "It is unknown whether entries are lost".into(),
+        };
+        let kept = format!("A recovery keeps the old files in {}/{}", log::NAME, log::DAMAGED);
+        text += &format!("\nThe log is corrupt ({damage}). {loss}. {kept}.");
+    }
+    if !founded.others.is_empty() {
+        text += &format!("\nMay be missing: writes that only {} received.", list(&founded.others, "and"));
+    }
     if founded.unconfirmed > 0 {
         text += &format!(
             "\nKept, although their writers may have got no answer: the last {} of the log.",

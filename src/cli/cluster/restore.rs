@@ -8,7 +8,7 @@ use crate::cli::terminal::Terminal;
 use crate::error::CallError;
 use crate::id::NodeId;
 use crate::node::{Ring, Running};
-use crate::protocol::replicated_log::{self as log, Consistency, ImageHead};
+use crate::protocol::replicated_log::{self as log, Consistency, GroupSource, ImageHead};
 use crate::protocol::replicated_map::{Transaction, TxnOutcome};
 use crate::ring_client::{Client, PushOptions};
 use crate::runtime::UNFINISHED_RESTORE;
@@ -27,11 +27,11 @@ use std::time::UNIX_EPOCH;
 Run this on one machine, before any node starts. Then start that node, and start the others with empty directories: they
 copy the data, and the files get their copies. The first machine needs room for one copy of all files.
 
-The new cluster ignores the nodes of the old one. All versions and fencing tokens that it gives out are higher than the
-old ones. Files get a new version and a new time, and deleted files cannot be brought back.
+Without --replace, the restore is a trial: it never stops the old cluster. The new versions and fencing tokens are higher
+than the old ones. Files get a new version and a new time, and deleted files cannot be brought back.
 
 Examples:
-  nodewright cluster restore monday.nwc --dir data --name alpha
+  nodewright cluster restore monday.nwc --dir data --name alpha --replace
   nodewright cluster restore monday.nwc --dry-run
       Only check the backup")]
 pub(super) struct Args {
@@ -43,6 +43,12 @@ pub(super) struct Args {
     /// The name with which the node will start; for a server without --name, its address
     #[arg(long, required_unless_present = "dry_run")]
     name: Option<String>,
+    /// Declare the old cluster lost: if its nodes start again and find the new cluster, they stop serving
+    #[arg(long)]
+    replace: bool,
+    /// Give out only versions above this one; needed if a wrong clock has given the old cluster versions of the future
+    #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(u64).range(..1 << 59))]
+    above: Option<u64>,
     /// Check the backup, and write nothing
     #[arg(long)]
     dry_run: bool,
@@ -73,10 +79,11 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     }
     if let Some((dir, name)) = target {
         let unfinished = dir.join(UNFINISHED_RESTORE);
-        let restored = build(file, &backup, &unfinished, NodeId::from_name(name), json, terminal).and_then(|()| {
-            input.check_unchanged().map_err(unreadable)?;
-            publish(&unfinished, dir).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))
-        });
+        let restored =
+            build(args, file, &backup, &unfinished, NodeId::from_name(name), json, terminal).and_then(|()| {
+                input.check_unchanged().map_err(unreadable)?;
+                publish(&unfinished, dir).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))
+            });
         restored.map_err(|error| {
             // The empty folder stays, so that no node starts here without the data.
             let _ = fs::remove_dir_all(&unfinished).and_then(|()| fs::create_dir(&unfinished));
@@ -114,6 +121,7 @@ fn check_empty(dir: &Path) -> Result<(), CliError> {
 }
 
 fn build(
+    args: &Args,
     file: &File,
     backup: &Verified,
     dir: &Path,
@@ -126,13 +134,17 @@ fn build(
     terminal.progress("loading the state");
     write_log(&mut reader, &head.image, dir, node)
         .map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))?;
-    let folder = OpenFolder::open(dir, |node| _ = node.founds(new_group()))?;
-    forget_ring(folder.node()).map_err(|error| folder_failed(dir, &error))?;
-    drop(folder);
+    let failed = |error: CallError| folder_failed(dir, &error);
+    let group = new_group(GroupSource::Backup, head.image.index.max(args.above.unwrap_or(0)), None);
+    let folder = OpenFolder::open(dir, |node| _ = node.founds(group))?;
+    let founded = folder.founded().ok_or_else(|| CliError::failed("the node has restarted after a disk error"))?;
+    let replaces = args.replace.then_some(founded.predecessor);
+    forget_ring(folder.node()).map_err(failed)?;
+    let group = folder.into_successor(replaces).map_err(failed)?;
 
     // A second founding puts the deletions into the snapshot. Otherwise each start would first see the old ring.
     let folder = OpenFolder::open(dir, |node| {
-        node.founds(new_group());
+        node.founds(group);
         if backup.totals.files > 0 {
             node.has_ring(Ring::from(dir).copies(backup.copies.clamp(1, 8) as u8));
         }
@@ -145,6 +157,11 @@ fn build(
         if stored.map_err(|why| CliError::failed(format!("{}: {why}", file.name)))?.root != file.root {
             return Err(CliError::failed(format!("{:?} has another hash than in the backup", file.name)));
         }
+    }
+    if backup.totals.files > 0 {
+        // Otherwise these pushes would count as writes of clients, for which a trial is never fenced.
+        let group = folder.into_successor(replaces).map_err(failed)?;
+        OpenFolder::open(dir, |node| _ = node.founds(group))?;
     }
     Ok(())
 }

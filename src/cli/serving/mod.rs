@@ -5,6 +5,8 @@
 //!                                       '--> Server --> Running
 //! ```
 
+#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+pub(super) mod no_documents;
 mod options;
 mod server;
 #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]

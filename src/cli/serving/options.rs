@@ -50,6 +50,9 @@ pub(in crate::cli) struct ServerArgs {
     /// Join a running cluster through these members; they are saved in the node's directory
     #[arg(long, value_name = "HOST:PORT,...", conflicts_with = "peers")]
     join: Vec<String>,
+    /// The cluster's id, from `nodewright cluster members`; with an empty directory, the node then never founds a new one
+    #[arg(long, value_name = "ID")]
+    cluster: Option<String>,
     /// File with the cluster secret; required unless the node listens on loopback only
     #[arg(long, value_name = "FILE")]
     secret_file: Option<String>,
@@ -126,6 +129,7 @@ impl ServerArgs {
             ("--advertise", "advertise", &self.advertise),
             ("--peers", "has_peers", &list(&self.peers)),
             ("--join", "join", &list(&self.join)),
+            ("--cluster", "cluster_id", &self.cluster),
             ("--secret-file", "secret_file", &self.secret_file),
             ("--key-file", "key_file", &self.key_file),
             ("--allow-keys", "allow_keys", &self.allow_keys),

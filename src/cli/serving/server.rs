@@ -10,6 +10,8 @@ pub(in crate::cli) struct Server {
     /// The command may add callbacks before the start.
     pub(in crate::cli) node: Node,
     wording: Wording,
+    #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+    has_documents: bool,
     #[cfg(feature = "replicated_log")]
     _claim: Option<FolderClaim>,
 }
@@ -33,6 +35,8 @@ impl Server {
         Ok(Server {
             node,
             wording: config.wording(),
+            #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+            has_documents: config.has_part("documents"),
             #[cfg(feature = "replicated_log")]
             _claim: None,
         })
@@ -50,7 +54,14 @@ impl Server {
         if let Some(dir) = self.node.log_dir() {
             self._claim = Some(FolderClaim::take(dir, Layout::Node)?);
         }
-        self.node.start().map_err(|error| self.refused(&error))
+        #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+        let dir = self.node.log_dir().map(std::path::PathBuf::from);
+        let running = self.node.start().map_err(|error| self.refused(&error))?;
+        #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+        if let Some(dir) = dir {
+            super::no_documents::update(&running, &dir, self.has_documents);
+        }
+        Ok(running)
     }
 
     /// A wrong configuration is wrong usage; everything else is a failure.

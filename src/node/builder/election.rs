@@ -59,7 +59,7 @@ impl Node {
     /// the least loaded one ([`RankBy::Load`] needs the feature `load`, which is on by default).
     ///
     /// With a replicated log (*safe mode*), a leader needs a majority, and an
-    /// [`Epoch`](crate::protocol::election::Epoch) has at most one leader under all faults.
+    /// [`Epoch`](crate::protocol::election::Epoch) has at most one leader, also during partitions.
     /// Without a log (*textbook mode*), each side of a partition elects a leader. The event
     /// [`LeaderElected`](crate::protocol::election::LeaderElected) reports every change. Receivers of a
     /// leader's commands reject earlier epochs with a [`Fence`](crate::protocol::election::Fence).

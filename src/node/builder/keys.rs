@@ -68,6 +68,8 @@ const CALLS: &[Key<Node>] = calls! {
     /// Members of a running cluster that this node joins. With a replicated log it becomes a member, else an observer
     /// without a vote.
     join: Vec<String> = "[]" => |node, members| node.join(members);
+    /// The id that `nodewright cluster members` shows. With it, an empty directory never becomes a new cluster.
+    cluster_id: String, as "\"5f0c2a9e71d4b386\"" => |node, id| node.cluster_id(&id);
     /// The node's directory, also for all its parts. Without one, the node loses its state at every restart.
     dir: PathBuf, as "\"data/alpha\"" => |node, dir| node.dir(dir);
     /// File with the token that clients of documents, files and image tasks must send, unless their table names one.

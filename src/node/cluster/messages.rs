@@ -31,6 +31,8 @@ pub enum ClusterRequest {
     ReadImage(u64),
     /// A [`FileAnswer`].
     Files(FileRequest),
+    /// The cluster's id; 0 if the node has none.
+    Id,
 }
 
 /// A copy of the replicated state that a node keeps for one reader.

@@ -36,6 +36,7 @@ fn answer(node: &Running, images: &Images, request: &Request) -> Result<Vec<u8>,
         ClusterRequest::Admit(id) => files::mark(node, id, false).map(|()| Vec::new())?,
         ClusterRequest::OpenImage => encoded(&images.open(node, timeout)?),
         ClusterRequest::ReadImage(number) => encoded(&images.read(number, timeout)?),
+        ClusterRequest::Id => encoded(&node.call(crate::protocol::replicated_log::ReadStatus, timeout)?.group),
         ClusterRequest::Files(request) => files::answer(node, request, timeout)?,
     })
 }

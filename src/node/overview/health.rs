@@ -32,14 +32,19 @@ pub(in crate::node) fn obstacle(node: &Handle, timeout: Duration) -> Option<Stri
 /// Reads as a client does. The read succeeds only if a leader has a majority and this replica has caught up.
 #[cfg(feature = "replicated_log")]
 fn of_log(node: &Handle, timeout: Duration) -> Option<String> {
-    use crate::protocol::replicated_log::{Consistency, ReadStatus};
+    use crate::protocol::replicated_log::{Consistency, LevelRequest, ReadStatus};
     use crate::protocol::replicated_map::Get;
-    node.call(Get { keys: Vec::new(), level: Consistency::Linearizable }, timeout).err()?;
+    let read = node.call(Get { keys: Vec::new(), level: Consistency::Linearizable }, timeout);
+    let mut peers = node.call(LevelRequest::Read, timeout / 4).unwrap_or_default();
+    if read.is_ok() {
+        return peers.rival;
+    }
     Some(match node.call(ReadStatus, timeout / 4) {
         Ok(status) => match (status.unusable, status.leader) {
             (Some(why), _) => format!("its replica is disabled: {why}"),
             (None, None) => {
-                format!("it reaches no majority of the voters, so reads and writes fail: {CHECK_THE_OTHERS}")
+                let cause = peers.conflicts.pop().unwrap_or(CHECK_THE_OTHERS.into());
+                format!("it reaches no majority of the voters, so reads and writes fail: {cause}")
             }
             (None, Some(_)) => "a read has not ended in time, because the node is catching up or has just lost the \
                                 majority: see `nodewright status`"

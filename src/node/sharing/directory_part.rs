@@ -64,7 +64,7 @@ impl Part for DirectoryPart {
         let Some((settings, entropy, call)) = &self.added else { return };
         let config = Config {
             entropy: entropy.clone(),
-            clock: assembly.driver().wall_seconds(),
+            clock: |date| date.0 / 1_000_000_000,
             copies: node.parts.ring.is_added().then_some(copies_in_ring),
             copy_bytes_per_person: settings.space_per_person,
             channels_max: settings.max_connections,

@@ -167,6 +167,11 @@ impl Applier {
         self.events.joined(index);
     }
 
+    /// See [`MemberEvents::replay_until`].
+    pub(super) fn replay_until(&mut self, index: u64) {
+        self.events.replay_until(index);
+    }
+
     /// Publishes the members if they have changed.
     pub(super) fn publish_members(&mut self, cx: &mut Context<'_, impl Host>) {
         if let Some(state) = &self.state {

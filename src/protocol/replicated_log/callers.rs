@@ -1,6 +1,7 @@
 //! The open requests of this node. Requests may arrive before the log is loaded, and outlive a disabled replica.
 
 use super::broadcasts::Broadcasts;
+use super::dates::DatedCalls;
 use super::message::ProposalReply;
 use super::proposals::{Proposal, Proposals, Proposer};
 use super::reads::Reads;
@@ -15,6 +16,7 @@ pub(super) struct Callers {
     pub(super) proposals: Proposals,
     pub(super) broadcasts: Broadcasts,
     pub(super) reads: Reads,
+    pub(super) dated: DatedCalls,
     pub(super) reconfigurations: Reconfigurations,
 }
 
@@ -49,6 +51,7 @@ impl Callers {
             reply.send(Err(if is_loading { CallError::NotReady } else { CallError::TimedOut(timeout) }), cx);
         }
         let why = conflict.unwrap_or("is a majority of the voters up?");
+        self.dated.expire(why, cx);
         for (reply, timeout, not_done) in self.proposals.overdue(cx.now()) {
             let error = match not_done {
                 // The call has used up its time before it reached the log.

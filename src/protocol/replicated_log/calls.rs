@@ -4,6 +4,7 @@ use super::entry::{IdempotencyKey, RequestKey};
 use crate::id::{Kind, NodeId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// Appends a command for the state machine of a channel.
 #[derive(Clone, Debug)]
@@ -15,6 +16,20 @@ pub struct Propose {
     /// Idempotency key. Repeating the request with the same key, through any node, does it once.
     pub key: Option<RequestKey>,
 }
+
+/// As [`Propose`], for a command that contains the cluster's time.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct ProposeDated {
+    /// About the size of the command.
+    pub bytes: u64,
+    /// Gets the time in milliseconds since 1970.
+    pub make: Arc<dyn Fn(u64) -> Propose + Send + Sync>,
+}
+
+/// Reads the cluster's time, in milliseconds since 1970. No minority of the voters' clocks can move it.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadDate;
 
 /// Reads the outcome of the proposal with an idempotency key. The reply is empty if no outcome
 /// is stored; otherwise it has term and index, 8 bytes each, and the reply of the machine.

@@ -4,33 +4,42 @@
 
 use super::callers::Callers;
 use super::calls::{
-    ClientRequest, Consistency, LevelRequest, Propose, Query, ReadNames, ReadOutcome, ReadStatus, RemoveMember,
-    RunsAlone, TakeWriteTimes, TransferLeadership,
+    ClientRequest, Consistency, LevelRequest, Propose, ProposeDated, Query, ReadDate, ReadNames, ReadOutcome,
+    ReadStatus, RemoveMember, RunsAlone, TakeWriteTimes, TransferLeadership,
 };
+use super::cluster_time::{ClusterTime, Moment};
 use super::config::Config;
+use super::dates::DatedCall;
 use super::event::ReplicaDisabled;
+use super::extent::Extent;
 use super::fence;
 use super::first_writes::FirstWrites;
-use super::group::Group;
+use super::folder_marks::write_format;
+use super::group::{Group, name};
+use super::identity::{IDENTITY, write_identity};
 use super::level::RULES;
 use super::level_status::LevelStatus;
-use super::load_directory::{DirectoryLoader, LoadAction, LoadedDirectory, make};
+use super::load_directory::{DirectoryLoader, LoadAction, LoadedDirectory};
 use super::message::{LogMessage, Message, ProposalReply, QueryReply, ReplicaStatus};
 use super::proposals::{Proposal, Proposer};
 use super::reads::ReadRequest;
 use super::reconfiguration::ReconfigRequest;
+use super::repair::Repair;
 use super::replica::{Replica, TICKS_PER_ROUND};
+use super::rivals::Rivals;
 use super::signal::{Halt, Host, Signal, Timer};
 use super::state_machine::StateMachine;
 use super::upgrade::Upgrade;
 use super::visit::Visit;
 use super::{DISABLED, NAME, NEEDS_LEVEL, NO_MACHINE, REMOVED};
 use crate::component::{
-    Answers, AnyCall, Call, Context, Input, Inspection, Manifest, NetComponent, PeerChange, Reply, RequestNumber,
-    RequestState, RestartPolicy, RunMode, StreamInput, StreamOp, Token,
+    Answers, AnyCall, Call, ClusterClaim, ClusterMet, Context, Input, Inspection, Lane, Manifest, NetComponent,
+    PeerChange, Reply, RequestNumber, RequestState, RestartPolicy, RunMode, StreamInput, StreamOp, To, Token,
 };
 use crate::error::{CallError, Fault};
+use crate::event::EventType;
 use crate::id::{Incarnation, Kind, NodeId};
+use crate::protocol::membership::RemovedFromLog;
 use crate::protocol::request::{ComponentRoute, HandlerReply};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -44,7 +53,13 @@ pub struct ReplicatedLog {
     phase: Phase,
     peers: Group,
     callers: Callers,
+    rivals: Rivals,
+    time: ClusterTime,
+    /// Whether the next flush must judge the rivals and the clocks again.
+    has_evidence: bool,
     upgrade: Option<Upgrade>,
+    /// The way out for a replica that is disabled by damage.
+    repair: Option<Repair>,
     /// An empty state machine for each channel. They check commands, also before the log is loaded.
     checkers: BTreeMap<Kind, Box<dyn StateMachine>>,
     /// The status whose conflicts and warnings were logged last.
@@ -59,8 +74,8 @@ enum Phase {
     Idle,
     /// Reading the directory.
     Loading(Box<DirectoryLoader>),
-    /// A new directory's identity is on its way to the disk.
-    Making(u64, Token),
+    /// The small files that the directory lacks are on their way to the disk.
+    Making(u64, Token, Box<LoadedDirectory>),
     /// A large snapshot is written before the replica starts.
     Saving(Box<(Replica, FirstWrites)>),
     Running(Box<Replica>),
@@ -76,7 +91,21 @@ impl ReplicatedLog {
         let (peers, callers) = (Group::default(), Callers::default());
         let checkers = config.machines.iter().map(|(channel, make)| (*channel, make())).collect();
         let logged = LevelStatus::default();
-        ReplicatedLog { config, phase: Phase::Idle, peers, callers, upgrade: None, checkers, logged, ticks: 0, junk: 0 }
+        ReplicatedLog {
+            config,
+            phase: Phase::Idle,
+            peers,
+            callers,
+            rivals: Rivals::default(),
+            time: ClusterTime::default(),
+            has_evidence: true,
+            upgrade: None,
+            repair: None,
+            checkers,
+            logged,
+            ticks: 0,
+            junk: 0,
+        }
     }
 
     fn dispatch(&mut self, input: Input<'_, Self>, cx: Cx<'_, '_>) -> Result<(), Halt> {
@@ -100,13 +129,21 @@ impl ReplicatedLog {
                     }
                 }
                 LoadAction::Refused(why) => return Err(Halt::Disabled(why)),
-                LoadAction::Loaded(loaded) => self.loaded(*loaded, cx)?,
-            },
-            (Input::Disk { token, result }, &mut Phase::Making(id, last)) => {
-                result?;
-                if token == last {
-                    self.run(id, LoadedDirectory::default(), cx)?;
+                LoadAction::Damaged(why, damage) => {
+                    self.repair = Some(Repair::new(damage, cx));
+                    return Err(Halt::Disabled(why));
                 }
+                LoadAction::Loaded(loaded) => self.loaded(loaded, cx)?,
+            },
+            (Input::Disk { token, result }, Phase::Making(id, last, loaded)) => {
+                result?;
+                if token == *last {
+                    let (id, loaded) = (*id, std::mem::take(&mut **loaded));
+                    self.run(id, loaded, cx)?;
+                }
+            }
+            (Input::Disk { result, .. }, Phase::Disabled(_)) => {
+                self.repair.as_mut().map_or(Ok(()), |repair| repair.disk_done(result, cx))?;
             }
             (Input::Disk { token, result }, Phase::Saving(waiting)) => {
                 waiting.1.disk_done(token, result, cx)?;
@@ -133,7 +170,11 @@ impl ReplicatedLog {
             (Input::Signal(Signal::Done(job, result)), Phase::Running(replica)) => replica.query_done(job, result, cx),
             (Input::Signal(Signal::Encoded(job, state)), Phase::Running(replica)) => replica.encoded(job, state, cx)?,
             (Input::Signal(Signal::Timer(Timer::Gather)), Phase::Running(replica)) => replica.gathered(),
-            (Input::Signal(Signal::Timer(Timer::Tick)), _) => self.tick(cx),
+            (Input::Signal(Signal::Timer(Timer::Tick)), _) => self.tick(cx)?,
+            (Input::Event(event), _) => {
+                event.get::<ClusterMet>().into_iter().for_each(|met| self.rivals.met(met.clone(), cx.now()));
+                self.has_evidence = true;
+            }
             (Input::Signal(Signal::UpgradeStep(outcome)), _) => {
                 if let Some(upgrade) = &mut self.upgrade {
                     upgrade.step_done(outcome, cx.now());
@@ -149,13 +190,14 @@ impl ReplicatedLog {
         Ok(())
     }
 
-    fn tick(&mut self, cx: Cx<'_, '_>) {
+    fn tick(&mut self, cx: Cx<'_, '_>) -> Result<(), Halt> {
         cx.set_timer(Timer::Tick, self.config.tick);
         self.ticks += 1;
+        self.has_evidence |= self.time.date(moment(cx)).is_none() || self.ticks.is_multiple_of(TICKS_PER_ROUND);
         match &mut self.phase {
             Phase::Running(replica) => {
                 self.callers.expire(false, self.logged.conflicts.first().map(String::as_str), cx);
-                replica.tick(self.ticks, &self.peers, &mut self.callers, cx);
+                replica.tick(self.ticks, &mut self.peers, &mut self.callers, cx)?;
             }
             Phase::Disabled(why) => self.callers.expire(false, Some(why), cx),
             _ => self.callers.expire(true, None, cx),
@@ -163,7 +205,79 @@ impl ReplicatedLog {
         self.advance_upgrade(cx);
         if self.ticks.is_multiple_of(TICKS_PER_ROUND) {
             self.log_news(cx);
+            if let Some(repair) = &self.repair {
+                repair.ask(self.ticks / TICKS_PER_ROUND, &self.peers, cx);
+            }
         }
+        Ok(())
+    }
+
+    /// Runs the replica until nothing moves, and then judges new evidence with its newest members.
+    fn settle(&mut self, cx: Cx<'_, '_>) -> Result<(), Halt> {
+        let Phase::Running(replica) = &mut self.phase else { return Ok(()) };
+        replica.run_until_idle(&mut self.peers, &mut self.callers, cx)?;
+        if !std::mem::take(&mut self.has_evidence) && self.callers.dated.is_empty() {
+            return Ok(());
+        }
+        if let Some(earlier) = replica.state().and_then(|state| state.above(cx.me())) {
+            cx.restart_above(earlier);
+        }
+        let voters: Vec<NodeId> = replica.state().into_iter().flat_map(|state| state.voting()).collect();
+        let entering = || self.peers.entering(|node| self.rivals.is_fenced(node), cx);
+        let claim = replica.claim().unwrap_or_else(|| ClusterClaim { cluster: entering(), ..ClusterClaim::default() });
+        if !planted!(self.config.mutant, RivalsIgnored) {
+            self.rivals.review(claim, &voters, cx)?;
+        }
+        self.time.date(moment(cx));
+        // Before that, the list of voters may be an old one, such as this node alone.
+        if replica.has_leader() {
+            self.time.review(cx.me().node, &voters);
+        }
+        self.exchange_evidence(&voters, cx);
+        match (self.serve_dated(cx), &mut self.phase) {
+            (true, Phase::Running(replica)) => replica.run_until_idle(&mut self.peers, &mut self.callers, cx),
+            _ => Ok(()),
+        }
+    }
+
+    fn exchange_evidence(&mut self, voters: &[NodeId], cx: Cx<'_, '_>) {
+        for peer in self.peers.of_level_3(cx) {
+            let asks = voters.contains(&peer.node) && self.time.asks(peer.node, cx.now());
+            let claim = self.rivals.news_for(peer.node).map(LogMessage::Claim);
+            for message in claim.into_iter().chain(asks.then_some(LogMessage::AskDate(cx.now()))) {
+                cx.send(To::Incarnation(peer), Lane::Control, &Message(message));
+            }
+        }
+    }
+
+    /// Serves the calls that wait for the cluster's time, if it is known. Returns whether there were any.
+    fn serve_dated(&mut self, cx: Cx<'_, '_>) -> bool {
+        let (false, Phase::Running(replica)) = (self.callers.dated.is_empty(), &self.phase) else { return false };
+        let moment = moment(cx);
+        // Older programs do not tell their clocks.
+        let lacks_witnesses = replica.state().is_some_and(|state| state.rules().level < 3)
+            && (self.peers.has_older_program() || self.time.has_waited());
+        let date = match self.time.date(moment) {
+            _ if planted!(self.config.mutant, OwnClockTrusted) => moment.wall_ms,
+            Some(date) => date,
+            None if lacks_witnesses => moment.wall_ms,
+            None => return false,
+        };
+        while let Some(call) = self.callers.dated.take() {
+            match call {
+                DatedCall::Read(reply) => reply.send(Ok(date), cx),
+                DatedCall::Propose(call, reply) => self.propose((call.make)(date), false, reply, cx),
+            }
+        }
+        true
+    }
+
+    fn add_dated(&mut self, call: DatedCall, cx: Cx<'_, '_>) {
+        if let Phase::Disabled(why) = &self.phase {
+            return call.refuse(disabled(why), cx);
+        }
+        self.callers.dated.add(call, self.config.proposed_bytes_max, cx);
+        self.serve_dated(cx);
     }
 
     fn advance_upgrade(&mut self, cx: Cx<'_, '_>) {
@@ -185,26 +299,41 @@ impl ReplicatedLog {
         for text in now.texts().filter(|text| self.logged.texts().all(|logged| logged != *text)) {
             log::warn!(target: "nodewright::replicated_log", "{text}");
         }
+        if let Some(why) = now.wrong_clock.as_ref().filter(|_| self.logged.wrong_clock.is_none()) {
+            log::warn!(target: "nodewright::replicated_log", "{why}: compare the clocks of the machines");
+        }
         self.logged = now;
     }
 
     fn level_status(&self, cx: &Context<'_, Self>) -> LevelStatus {
-        match &self.phase {
-            Phase::Running(replica) => replica.level_status(&self.peers, cx),
-            _ => LevelStatus::default(),
-        }
+        let Phase::Running(replica) = &self.phase else { return LevelStatus::default() };
+        let mut status = replica.level_status(&self.peers, cx);
+        status.conflicts = self.rivals.conflicts().chain(status.conflicts).collect();
+        LevelStatus { wrong_clock: self.time.warning(self.peers.own_name()), rival: self.rivals.split(), ..status }
     }
 
-    fn loaded(&mut self, loaded: LoadedDirectory, cx: Cx<'_, '_>) -> Result<(), Halt> {
-        let id = match loaded.replica {
-            Some(id) if loaded.recovered.is_some() => return self.run(id, loaded, cx),
-            // Write the identity again, because its earlier sync may have failed. No data depends on it yet.
-            Some(id) => id,
-            None => cx.rng().u64(1..),
-        };
-        let [format, identity] = make(cx.me().node, id);
-        cx.disk(format);
-        self.phase = Phase::Making(id, cx.disk(identity));
+    fn loaded(&mut self, loaded: Box<LoadedDirectory>, cx: Cx<'_, '_>) -> Result<(), Halt> {
+        let group = loaded.state.as_ref().map(|loaded| loaded.state.founders.group());
+        if let Some((wanted, group)) = self.config.cluster.zip(group).filter(|(wanted, group)| wanted != group) {
+            self.rivals.retire(Some(group), cx);
+            return Err(Halt::Disabled(format!(
+                "its directory belongs to the cluster {group:016x}, not to {wanted:016x} (nothing was changed): use the \
+                 right directory, or correct `cluster_id`. A recovery or restore gives a cluster a new id"
+            )));
+        }
+        // A fenced directory can still be read, backed up and recovered.
+        self.rivals.load(loaded.fence.clone().filter(|_| self.config.new_group.is_none()), group)?;
+        let id = loaded.replica.unwrap_or_else(|| cx.rng().u64(1..));
+        let extent = loaded.extent.unwrap_or(Extent::new(id, None));
+        if !extent.needs_creation() {
+            return self.run(id, *loaded, cx);
+        }
+        // Files that exist are written again, because their earlier sync may have failed. No data depends on them yet.
+        if loaded.recovered.is_none() {
+            cx.disk(write_format(1));
+            cx.disk(write_identity(IDENTITY, cx.me().node, id));
+        }
+        self.phase = Phase::Making(id, cx.disk(extent.create()), loaded);
         Ok(())
     }
 
@@ -242,6 +371,7 @@ impl ReplicatedLog {
     }
 
     fn forget(&mut self, peer: Incarnation) {
+        self.rivals.forget(peer.node);
         if let (Some(id), Phase::Running(replica)) = (self.peers.forget(peer.node), &mut self.phase) {
             replica.forget(id);
         }
@@ -251,7 +381,14 @@ impl ReplicatedLog {
         if !cx.members().current(from).is_some_and(|peer| peer.role.may_vote()) {
             return Ok(());
         }
+        self.has_evidence |= matches!(message, LogMessage::Hello(_) | LogMessage::Date(_) | LogMessage::Claim(_));
         match (message, &mut self.phase) {
+            (LogMessage::AskDate(asked), _) => {
+                let reading = self.time.answer(asked, moment(cx));
+                cx.send(To::Incarnation(from), Lane::Control, &Message(LogMessage::Date(reading)));
+            }
+            (LogMessage::Date(reading), _) => self.time.record(from.node, reading, cx.now()),
+            (LogMessage::Claim(claim), _) => self.rivals.heard(from.node, name(from.node, cx), claim, cx.now()),
             (LogMessage::Hello(hello), phase) => {
                 let met = hello.replica;
                 if !self.peers.meet(from, hello, body) {
@@ -274,6 +411,11 @@ impl ReplicatedLog {
             (LogMessage::Engine(_, message), Phase::Disabled(why)) if why == REMOVED => {
                 self.peers.request(ReconfigRequest::Remove(message.to), cx);
             }
+            (LogMessage::Engine(group, message), Phase::Disabled(_)) => {
+                if let Some(repair) = &mut self.repair {
+                    repair.addressed(group, message.to, cx);
+                }
+            }
             _ => {}
         }
         Ok(())
@@ -293,9 +435,16 @@ impl ReplicatedLog {
         log::log!(target: "nodewright::replicated_log", level, "{}: {DISABLED}: {why}", cx.me());
         leaving.into_iter().for_each(|reply| reply.send(Ok(()), cx));
         cx.publish(ReplicaDisabled { why: why.clone() });
+        if why == REMOVED {
+            cx.publish(RemovedFromLog);
+        }
         for reply in self.callers.reads.take_all() {
             reply.send(Err(disabled(&why)), cx);
         }
+        while let Some(call) = self.callers.dated.take() {
+            call.refuse(disabled(&why), cx);
+        }
+        self.rivals.retire(self.repair.as_ref().and_then(Repair::group).or(self.config.cluster), cx);
         if let Some(upgrade) = self.upgrade.take() {
             upgrade.into_caller().send(Err(CallError::Failed(format!("{DISABLED}: {why}"))), cx);
         }
@@ -384,6 +533,10 @@ fn disabled(why: &str) -> CallError {
     CallError::Refused(format!("{DISABLED}: {why}"))
 }
 
+fn moment(cx: &Context<'_, ReplicatedLog>) -> Moment {
+    Moment { now: cx.now(), wall_ms: cx.wall_ms() }
+}
+
 impl Host for ReplicatedLog {}
 
 impl NetComponent for ReplicatedLog {
@@ -394,6 +547,7 @@ impl NetComponent for ReplicatedLog {
     fn manifest(&self) -> Manifest {
         Manifest {
             provides: vec!["replicated_log", "delivery.total"],
+            subscribes: vec![EventType::of::<ClusterMet>()],
             run_mode: RunMode::Inline,
             restart_policy: RestartPolicy::RestartNode,
             guarantee: "acknowledged entries are synced on a majority, and all nodes deliver them in one order; never \
@@ -416,13 +570,11 @@ impl NetComponent for ReplicatedLog {
 
     /// All inputs of a run share one round of the engine, one write, one sync.
     fn flush(&mut self, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
-        if let Phase::Running(replica) = &mut self.phase {
-            match replica.run_until_idle(&mut self.peers, &mut self.callers, cx) {
-                Ok(()) => return Ok(()),
-                Err(halt) => self.halt(halt, cx)?,
-            }
+        self.settle(cx).or_else(|halt| self.halt(halt, cx))?;
+        if !matches!(self.phase, Phase::Running(_)) {
+            self.callers.broadcasts.report(cx);
+            self.exchange_evidence(&[], cx);
         }
-        self.callers.broadcasts.report(cx);
         Ok(())
     }
 
@@ -535,6 +687,30 @@ impl Call for TakeWriteTimes {
 impl Answers<Propose> for ReplicatedLog {
     fn answer(&mut self, propose: Propose, reply: Reply<Propose>, cx: Cx<'_, '_>) {
         self.propose(propose, false, reply, cx);
+    }
+}
+
+impl Call for ProposeDated {
+    type To = ReplicatedLog;
+    type Reply = ProposalReply;
+    type Error = CallError;
+}
+
+impl Answers<ProposeDated> for ReplicatedLog {
+    fn answer(&mut self, call: ProposeDated, reply: Reply<ProposeDated>, cx: Cx<'_, '_>) {
+        self.add_dated(DatedCall::Propose(call, reply.cast()), cx);
+    }
+}
+
+impl Call for ReadDate {
+    type To = ReplicatedLog;
+    type Reply = u64;
+    type Error = CallError;
+}
+
+impl Answers<ReadDate> for ReplicatedLog {
+    fn answer(&mut self, _: ReadDate, reply: Reply<ReadDate>, cx: Cx<'_, '_>) {
+        self.add_dated(DatedCall::Read(reply), cx);
     }
 }
 

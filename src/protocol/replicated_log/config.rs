@@ -31,9 +31,15 @@ pub struct Config {
     pub replace_after: Duration,
     /// Time after which a member that is down is removed, as long as three voters stay. Default: never.
     pub forget_after: Option<Duration>,
+    /// Time between two readings of all files that a start needs. Default: one hour.
+    pub scrub_every: Duration,
     /// Whether a service keeps data of its own on the members. The leader then only publishes
     /// [`MembersOverdue`](super::MembersOverdue), and the service removes them.
     pub asks_before_forgetting: bool,
+    /// The id of the only group that the replica may belong to. It then never founds one.
+    pub cluster: Option<u64>,
+    /// How long a lone replica without a write waits at its start, so that a group that misses it can reach it.
+    pub claim_wait: Duration,
     /// Makes the replica the only member of a new group, with the data in its directory.
     pub new_group: Option<NewGroup>,
     /// Whether nobody has chosen the limits of the machines, so that they never replace the limits of an existing group.
@@ -54,6 +60,22 @@ pub struct NewGroup {
     /// that the earlier group has used, also those that the directory lacks. `None` serves to read a
     /// directory without changing it: the indexes go on, and a group of one stays as it is.
     pub index: Option<u64>,
+    /// What the directory must hold.
+    pub source: GroupSource,
+    /// The id of the earlier group that the operator has declared lost. Its members stop when they meet the new one.
+    pub replaces: Option<u64>,
+}
+
+/// The data with which a [`NewGroup`] begins.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum GroupSource {
+    /// A log without damage.
+    Log,
+    /// A log, or what is left of a damaged one.
+    Remains,
+    /// The snapshot of a backup, which has no log.
+    Backup,
 }
 
 impl Default for Config {
@@ -67,7 +89,10 @@ impl Default for Config {
             unhandled_bytes_max: 8 << 20,
             replace_after: Duration::from_secs(10),
             forget_after: None,
+            scrub_every: Duration::from_secs(3600),
             asks_before_forgetting: false,
+            cluster: None,
+            claim_wait: Duration::ZERO,
             new_group: None,
             keeps_limits: false,
             level_max: LEVEL_MAX,
@@ -89,6 +114,10 @@ impl Config {
     /// Returns whether the replica only serves to read its directory. Its writes stay in memory, so it takes no snapshots.
     pub(super) fn only_reads(&self) -> bool {
         self.new_group.is_some_and(|group| group.index.is_none())
+    }
+
+    pub(super) fn starts_from(&self, source: GroupSource) -> bool {
+        self.new_group.is_some_and(|group| group.source == source)
     }
 
     /// Returns the configured limits of all state machines.
@@ -134,4 +163,10 @@ pub enum Mutant {
     VotesEarly,
     /// The empty entry of a new leader is not applied.
     EmptyEntriesDropped,
+    /// A log that ends before its synced end counts as torn.
+    ExtentIgnored,
+    /// Each node takes its own wall clock for the cluster's time.
+    OwnClockTrusted,
+    /// No cluster stops for another one that claims its place.
+    RivalsIgnored,
 }

@@ -36,6 +36,11 @@ impl EntryCache {
         self.base.0 + self.entries.len() as u64
     }
 
+    /// Returns the entries behind `index`, unless some of them were dropped.
+    pub(super) fn after(&self, index: u64) -> Option<impl Iterator<Item = &Entry>> {
+        Some(self.entries.iter().skip(index.checked_sub(self.base.0)? as usize))
+    }
+
     /// Whether a newer snapshot was asked for.
     pub(super) fn wants_snapshot(&self) -> bool {
         self.wanted.take()

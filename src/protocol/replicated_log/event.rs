@@ -58,12 +58,18 @@ impl Event for LogMembers {
 /// This replica has founded a [`NewGroup`](super::NewGroup) from its directory. The event is retained.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupFounded {
+    /// The id of the earlier group.
+    pub predecessor: u64,
     /// The index of the last entry of the earlier group that the directory held.
     pub last: u64,
     /// So many of the last entries were not known to be committed.
     pub unconfirmed: u64,
     /// The names of the earlier group's other members.
     pub others: Vec<String>,
+    /// What was wrong with the directory, if it was salvaged.
+    pub damage: Option<String>,
+    /// At least so many synced entries were lost by that damage. `None` if that is unknown.
+    pub lost: Option<u64>,
 }
 
 impl Event for GroupFounded {
@@ -99,6 +105,18 @@ pub struct TornTail;
 
 impl Event for TornTail {
     const NAME: &'static str = "log_torn_tail";
+}
+
+/// The running replica has found a damaged file, and writes its files anew.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct FileDamaged {
+    /// The file's path in the log's directory.
+    pub name: String,
+}
+
+impl Event for FileDamaged {
+    const NAME: &'static str = "log_file_damaged";
 }
 
 /// This replica is disabled: it neither votes nor answers. The event is retained.

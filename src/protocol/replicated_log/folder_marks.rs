@@ -44,6 +44,11 @@ pub(super) fn write_format(level: u8) -> DiskOp {
     DiskOp::Replace { name: FORMAT.into(), bytes: format!("nodewright replicated log, version {level}\n").into() }
 }
 
+/// Returns the level in the content of the file `FORMAT`; `None` if it is damaged.
+pub(super) fn format_level(bytes: &[u8]) -> Option<u32> {
+    std::str::from_utf8(bytes).ok()?.trim().rsplit(' ').next()?.parse().ok()
+}
+
 /// Returns the write of the file `LIMITS`.
 pub(super) fn write_limits<'a>(lines: impl Iterator<Item = (&'a str, u64)>) -> DiskOp {
     let text: String = lines.map(|(name, value)| format!("{name} = {value}\n")).collect();
@@ -53,9 +58,8 @@ pub(super) fn write_limits<'a>(lines: impl Iterator<Item = (&'a str, u64)>) -> D
 impl FolderMarks {
     /// Reads `FORMAT`, or returns why a program that knows the levels up to `level_max` cannot use the directory.
     pub(super) fn read_format(&mut self, bytes: &[u8], level_max: u8) -> Result<(), String> {
-        let text = std::str::from_utf8(bytes).unwrap_or_default();
-        let level = text.trim().rsplit(' ').next().and_then(|number| number.parse::<u32>().ok());
-        let level = level.ok_or(format!("{FORMAT} is damaged: copy that file from a backup or from another node"))?;
+        let level = format_level(bytes)
+            .ok_or(format!("{FORMAT} is damaged: copy that file from a backup or from another node"))?;
         self.found_level = u8::try_from(level).ok().filter(|level| *level <= level_max).ok_or(format!(
             "the directory is of version {level}, this program reads up to {level_max}: use a newer program"
         ))?;
@@ -81,6 +85,11 @@ impl FolderMarks {
         }
         self.replay_from = self.limits.remove(REPLAY_FROM);
         Ok(())
+    }
+
+    /// Returns the level that `FORMAT` had at the start, or with which it is marked since.
+    pub(super) fn level(&self) -> u8 {
+        self.found_level.max(self.synced_level).max(self.marking.map_or(1, |(_, level)| level))
     }
 
     /// Returns the recorded limits of level 1.

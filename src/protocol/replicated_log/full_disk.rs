@@ -26,17 +26,23 @@ pub(super) struct LastWrite {
 }
 
 impl LastWrite {
-    /// Hands the disk to `write` and remembers the batch that it writes, if any.
-    pub(super) fn perform(&mut self, cx: &mut Context<'_, impl Host>, write: impl FnOnce(DiskSubmit<'_>)) {
+    /// Hands the disk to `write` and remembers the batch that it writes. Returns whether there is such a batch.
+    pub(super) fn perform(&mut self, cx: &mut Context<'_, impl Host>, write: impl FnOnce(DiskSubmit<'_>)) -> bool {
         let mut operations = Vec::new();
         write(&mut |operation| {
             let token = cx.disk(operation.clone());
             operations.push((token, operation));
             token
         });
-        if let Some((token, _)) = operations.last() {
-            *self = LastWrite { awaited: Some(*token), operations, ..LastWrite::default() };
-        }
+        let Some((token, _)) = operations.last() else { return false };
+        *self = LastWrite { awaited: Some(*token), operations, ..LastWrite::default() };
+        true
+    }
+
+    /// Ends a new batch with the operation that `confirm` makes from the number of its operations.
+    pub(super) fn confirm(&mut self, cx: &mut Context<'_, impl Host>, confirm: impl FnOnce(usize) -> DiskOp) {
+        let operation = confirm(self.operations.len());
+        self.operations.push((cx.disk(operation.clone()), operation));
     }
 
     /// An operation has ended. Returns the token by which the log knows it, or `None` if
@@ -65,11 +71,6 @@ impl LastWrite {
     /// Returns whether the batch waits for room.
     pub(super) fn lacks_room(&self) -> bool {
         self.refused
-    }
-
-    /// Discards the pending write, because the log is being replaced.
-    pub(super) fn forget(&mut self) {
-        *self = LastWrite::default();
     }
 
     /// Writes the batch again if the disk had no room for it, and returns whether that is so.

@@ -26,6 +26,8 @@ const PROGRAM: &str = env!("CARGO_PKG_VERSION");
 pub(super) struct Group {
     /// The number of configured voters, if this node is one of them.
     configured_voters: Option<usize>,
+    /// The only group that this replica may enter.
+    wanted: Option<u64>,
     own_name: String,
     level_max: u8,
     settings: Limits,
@@ -58,6 +60,10 @@ pub(super) fn name(node: NodeId, cx: &Context<'_, impl Host>) -> String {
     }
 }
 
+fn is_connected(node: NodeId, cx: &Context<'_, impl Host>) -> bool {
+    cx.members().get(node).is_some_and(|peer| peer.connected)
+}
+
 /// The next step of a replica without a group.
 pub(super) enum Entrance {
     /// Start as one of these initial members.
@@ -71,6 +77,7 @@ impl Group {
     pub(super) fn new(start: &StartInfo, config: &Config) -> Self {
         Group {
             configured_voters: start.voter.then_some(start.voters),
+            wanted: config.cluster,
             own_name: start.name.to_string(),
             level_max: config.level_max,
             settings: config.settings(),
@@ -88,13 +95,7 @@ impl Group {
     /// Tells all peers this replica's id, group and level. A disabled replica keeps its last hello, so that peers
     /// that start later still learn of its log.
     pub(super) fn introduce(&mut self, replica: u64, state: Option<&ReplicatedState>, cx: &mut Context<'_, impl Host>) {
-        let level = state.map_or(1, |state| state.rules().level);
-        let version = if level > 1 { VERSION_WITH_LEVELS } else { VERSION };
-        let hello = ReplicaHello { version, replica, founders: state.map(|state| state.founders.clone()) };
-        let first_rules = state.map(|state| state.first_rules().clone());
-        let (level_max, settings, limit_names) = (self.level_max, self.settings.clone(), self.limit_names.clone());
-        let body = HelloBody { version: PROGRAM.into(), level_max, level, first_rules, settings, limit_names };
-        self.own = Some((hello, body));
+        self.own = Some(self.describe(replica, state));
         for peer in cx.members().possible_voters() {
             if self.misfit(peer.node).is_some() {
                 self.shut_out(peer.node);
@@ -103,14 +104,36 @@ impl Group {
         }
     }
 
+    fn describe(&self, replica: u64, state: Option<&ReplicatedState>) -> (ReplicaHello, HelloBody) {
+        let level = state.map_or(1, |state| state.rules().level);
+        let version = if level > 1 { VERSION_WITH_LEVELS } else { VERSION };
+        let hello = ReplicaHello { version, replica, founders: state.map(|state| state.founders.clone()) };
+        let first_rules = state.map(|state| state.first_rules().clone());
+        let (level_max, settings, limit_names) = (self.level_max, self.settings.clone(), self.limit_names.clone());
+        (hello, HelloBody { version: PROGRAM.into(), level_max, level, first_rules, settings, limit_names })
+    }
+
+    /// Asks the members of the `wanted` group, or of any group, to add a replica that does not run yet. Peers without
+    /// a group get no hello, because they would count it as a founder.
+    pub(super) fn ask_to_join(&self, replica: u64, wanted: Option<u64>, cx: &mut Context<'_, impl Host>) {
+        let (hello, join) =
+            (self.describe(replica, None), ReconfigRequest::Join(GroupMember { replica, node: cx.me().node }));
+        for peer in cx.members().possible_voters() {
+            let group = self.hello(peer.node).and_then(ReplicaHello::group);
+            if let Some(group) = group.filter(|group| wanted.is_none_or(|wanted| wanted == *group)) {
+                send_hello(&hello, peer, cx);
+                cx.send(To::Incarnation(peer), Lane::Control, &Message(LogMessage::Wish(group, join)));
+            }
+        }
+    }
+
     /// Sends this replica's hello to one peer.
     pub(super) fn greet(&self, peer: Incarnation, cx: &mut Context<'_, impl Host>) {
         if planted!(self.loses_hellos) {
             return;
         }
-        if let Some((hello, body)) = &self.own {
-            let body = postcard::to_stdvec(&(body, &body.limit_names)).unwrap_or_default();
-            cx.send_with(To::Incarnation(peer), Lane::Control, &Message(LogMessage::Hello(hello.clone())), &body);
+        if let Some(own) = &self.own {
+            send_hello(own, peer, cx);
         }
     }
 
@@ -142,7 +165,8 @@ impl Group {
         };
         self.shut_out(from.node);
         self.programs.insert(from.node, program);
-        if self.misfit(from.node).is_none() {
+        let is_unwanted = self.wanted.zip(hello.group()).is_some_and(|(wanted, group)| wanted != group);
+        if self.misfit(from.node).is_none() && !is_unwanted {
             self.incarnations.insert(hello.replica, from);
             self.hellos.insert(from.node, hello);
         }
@@ -203,6 +227,23 @@ impl Group {
         }
     }
 
+    /// Lists the connected peers whose programs know the messages of level 3.
+    pub(super) fn of_level_3(&self, cx: &Context<'_, impl Host>) -> Vec<Incarnation> {
+        let knows = |node: NodeId| self.program(node).is_some_and(|(_, level_max)| level_max >= 3);
+        cx.members().possible_voters().filter(|peer| knows(peer.node) && is_connected(peer.node, cx)).collect()
+    }
+
+    /// Returns whether this program or that of a peer is older than level 3.
+    pub(super) fn has_older_program(&self) -> bool {
+        self.level_max < 3 || self.programs.keys().filter_map(|node| self.program(*node)).any(|it| it.1 < 3)
+    }
+
+    /// Returns the group that a replica without one is entering.
+    pub(super) fn entering(&self, is_fenced: impl Fn(NodeId) -> bool, cx: &Context<'_, impl Host>) -> Option<u64> {
+        let mut connected = self.hellos.iter().filter(|(node, _)| is_connected(**node, cx) && !is_fenced(**node));
+        self.wanted.or_else(|| connected.find_map(|(_, hello)| hello.group()))
+    }
+
     pub(super) fn own_name(&self) -> &str {
         &self.own_name
     }
@@ -254,6 +295,9 @@ impl Group {
         }
         if groups().next().is_some() {
             return Entrance::Join;
+        }
+        if self.wanted.is_some() {
+            return Entrance::Wait;
         }
         let configured = |node| cx.members().get(node).is_some_and(|peer| peer.role == PeerRole::Voter);
         let met = || self.hellos.iter().filter(|(node, _)| configured(**node));
@@ -361,6 +405,12 @@ impl Group {
                     self.own_name
                 )
             }));
+        } else if let Some(wanted) = self.wanted.filter(|_| self.hellos.values().all(|it| it.group().is_none())) {
+            conflicts.push(format!(
+                "the directory of {} is empty, and no member of its cluster {wanted:016x} is connected: check that the \
+                 disk is mounted, or name a member with --join",
+                self.own_name
+            ));
         }
         conflicts
     }
@@ -384,6 +434,11 @@ impl Group {
             None
         }
     }
+}
+
+fn send_hello((hello, body): &(ReplicaHello, HelloBody), peer: Incarnation, cx: &mut Context<'_, impl Host>) {
+    let body = postcard::to_stdvec(&(body, &body.limit_names)).unwrap_or_default();
+    cx.send_with(To::Incarnation(peer), Lane::Control, &Message(LogMessage::Hello(hello.clone())), &body);
 }
 
 fn another_log(peer: &str, me: &str) -> String {

@@ -20,6 +20,10 @@ pub struct LevelStatus {
     pub doubt: Option<String>,
     /// Other things that an operator should read.
     pub warnings: Vec<String>,
+    /// Set while this node's wall clock differs from the cluster's time by 5 s or more.
+    pub wrong_clock: Option<String>,
+    /// Set while a second cluster claims the place of this one. The text is also among the conflicts.
+    pub rival: Option<String>,
 }
 
 impl LevelStatus {

@@ -1,19 +1,23 @@
 //! Loads a replica from its data directory, one file at a time.
 //!
 //! ```text
-//!   FORMAT -> LIMITS -> NAMES -> IDENTITY -> list log, snapshot -> snapshots -> headers -> segments
+//!   FORMAT -> LIMITS -> NAMES -> FENCE -> IDENTITY -> EXTENT -> list log, snapshot -> snapshots -> headers -> segments
 //! ```
 //!
 //! `FORMAT` contains the version of the files as a line of text. Older versions are accepted, newer versions
-//! are rejected. `IDENTITY` contains the replica's random id and its node. So a node detects another node's
-//! directory, and an emptied directory becomes a new replica.
+//! are rejected.
 
-use super::config::Config;
+use super::config::{Config, GroupSource};
 use super::event::LogLoading;
-use super::folder_marks::{FORMAT, FolderMarks, LIMITS, write_format};
+use super::extent::{EXTENT, EXTENT_LEVEL, Extent, LogEnd};
+use super::folder_marks::{FORMAT, FolderMarks, LIMITS, format_level};
+use super::identity::{IDENTITY, read_identity};
 use super::loaded_state::LoadedState;
 use super::names::{NAMES, Names};
+use super::read_errors::{ReadErrors, Reading};
 use super::recovery::{HEADER_BYTES, RecoveredLog, Recovery};
+use super::rivals::{ClusterFence, FENCE};
+use super::salvage::Salvage;
 use super::snapshot::{Decoder, is_newer};
 use super::snapshot_meta::SnapshotMeta;
 use super::state::SnapshotContent;
@@ -22,10 +26,8 @@ use super::{MOVE_ASIDE, wal};
 use crate::component::{DiskDone, DiskOp};
 use crate::id::NodeId;
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io;
 
-/// The file in the log's directory that names the node and the replica.
-pub const IDENTITY: &str = "IDENTITY";
 /// The directory of the snapshots.
 pub const SNAPSHOTS: &str = "snapshot";
 /// A snapshot under construction.
@@ -44,12 +46,19 @@ pub(super) struct DirectoryLoader {
     node: NodeId,
     config: Config,
     asked: LoadStep,
+    /// The operation that is under way.
+    operation: DiskOp,
+    errors: ReadErrors,
+    /// The first proof that synced data is lost. The snapshots are still read, because they name the group.
+    damage: Option<String>,
+    extent: Option<Extent>,
     marks: FolderMarks,
     names: Names,
+    fence: Option<ClusterFence>,
     replica: Option<u64>,
     /// The first bytes of each segment.
     starts: BTreeMap<u64, wal::SegmentBytes>,
-    recovery: Option<Recovery>,
+    segments: Segments,
     /// The indexes of all snapshot files, the oldest first.
     snapshots: Vec<u64>,
     /// The intact snapshots that recovery may choose, the best first.
@@ -72,7 +81,9 @@ enum LoadStep {
     Format,
     Limits,
     Names,
+    Fence,
     Identity,
+    Extent,
     Logs,
     Snapshots,
     File,
@@ -86,6 +97,13 @@ enum LogFile {
     Snapshot(u64),
 }
 
+/// Who takes the bytes of the segments.
+enum Segments {
+    Unread,
+    Recovering(Box<Recovery>),
+    Salvaging(Box<Salvage>),
+}
+
 /// The next action of the loader.
 pub(super) enum LoadAction {
     /// Perform this operation and pass the result to [`DirectoryLoader::done`].
@@ -94,6 +112,17 @@ pub(super) enum LoadAction {
     Loaded(Box<LoadedDirectory>),
     /// The directory cannot be used, for this reason.
     Refused(String),
+    /// The directory has lost synced data, and its group may replace it. The text names the cause and the remedy.
+    Damaged(String, Damage),
+}
+
+/// What is known of a damaged directory.
+pub(super) struct Damage {
+    pub(super) replica: Option<u64>,
+    /// `None` if the replica has never had a group.
+    pub(super) group: Option<u64>,
+    /// Its segments and snapshots.
+    pub(super) files: Vec<String>,
 }
 
 /// A directory as it was found.
@@ -101,6 +130,9 @@ pub(super) enum LoadAction {
 pub(super) struct LoadedDirectory {
     /// Its replica; `None` for a new directory.
     pub(super) replica: Option<u64>,
+    pub(super) extent: Option<Extent>,
+    /// What was wrong with a salvaged directory.
+    pub(super) damage: Option<String>,
     pub(super) recovered: Option<RecoveredLog>,
     /// The state that the recovered entries follow.
     pub(super) state: Option<LoadedState>,
@@ -108,6 +140,7 @@ pub(super) struct LoadedDirectory {
     pub(super) snapshots: Vec<u64>,
     pub(super) marks: FolderMarks,
     pub(super) names: Names,
+    pub(super) fence: Option<ClusterFence>,
 }
 
 impl DirectoryLoader {
@@ -116,12 +149,17 @@ impl DirectoryLoader {
         let loader = DirectoryLoader {
             node,
             asked: LoadStep::Format,
+            operation: read(FORMAT.into(), 0),
+            errors: ReadErrors::default(),
+            damage: None,
+            extent: None,
             config: config.clone(),
             marks: FolderMarks::default(),
             names: Names::default(),
+            fence: None,
             replica: None,
             starts: BTreeMap::new(),
-            recovery: None,
+            segments: Segments::Unread,
             snapshots: Vec::new(),
             whole: Vec::new(),
             state: None,
@@ -138,58 +176,114 @@ impl DirectoryLoader {
     /// Handles the result of a disk operation.
     ///
     /// # Errors
-    /// Returns any disk error except a missing file.
+    /// Returns the disk errors that prove no damage.
     pub(super) fn done(&mut self, result: io::Result<DiskDone>) -> io::Result<LoadAction> {
-        let done = match result {
-            Err(error) if error.kind() == ErrorKind::NotFound => None,
-            other => Some(other?),
+        let done = match self.errors.judge(result)? {
+            Reading::Done(done) => Some(done),
+            Reading::Missing => None,
+            Reading::Again => return Ok(LoadAction::Ask(self.operation.clone())),
+            // An empty list and empty limits are valid. The checks of all other files notice what is missing.
+            Reading::Unreadable(error)
+                if matches!(self.asked, LoadStep::Limits | LoadStep::Fence | LoadStep::Logs | LoadStep::Snapshots) =>
+            {
+                return Err(error);
+            }
+            Reading::Unreadable(_) => {
+                // An earlier segment may be obsolete. A later one may hold more than the extent knows.
+                if let Some(LogFile::Header(number) | LogFile::Segment(number)) = self.files.last()
+                    && self.synced().is_none_or(|end| end.position.segment <= *number)
+                {
+                    self.damage.get_or_insert(format!("reading segment {number:016x} gives I/O errors"));
+                }
+                Some(DiskDone::Read(wal::SegmentBytes::new()))
+            }
         };
+        let action = self.step(done).unwrap_or_else(LoadAction::Refused);
+        if let LoadAction::Ask(operation) = &action {
+            self.operation = operation.clone();
+        }
+        Ok(action)
+    }
+
+    /// Takes what the disk has, or returns why the directory cannot be used.
+    fn step(&mut self, done: Option<DiskDone>) -> Result<LoadAction, String> {
         let bytes = match &done {
             Some(DiskDone::Read(bytes)) => Some(bytes.clone()),
             _ => None,
         };
-        Ok(match self.asked {
+        let (step, operation) = match self.asked {
             LoadStep::Format => {
-                self.asked = LoadStep::Limits;
-                let fault = bytes.and_then(|bytes| self.marks.read_format(&bytes, self.config.level_max).err());
-                fault.map_or(LoadAction::Ask(read(LIMITS.into(), 0)), LoadAction::Refused)
+                match bytes.map(|bytes| (self.marks.read_format(&bytes, self.config.level_max), format_level(&bytes))) {
+                    Some((Err(why), None)) => self.damage = Some(why),
+                    Some((result, _)) => result?,
+                    None => {}
+                }
+                (LoadStep::Limits, read(LIMITS.into(), 0))
             }
             LoadStep::Limits => {
-                self.asked = LoadStep::Names;
-                let fault = bytes.and_then(|bytes| self.marks.read_limits(&bytes).err());
-                fault.map_or(LoadAction::Ask(read(NAMES.into(), 0)), LoadAction::Refused)
+                self.marks.read_limits(&bytes.unwrap_or_default())?;
+                (LoadStep::Names, read(NAMES.into(), 0))
             }
             LoadStep::Names => {
-                (self.asked, self.names) = (LoadStep::Identity, Names::read(&bytes.unwrap_or_default()));
-                LoadAction::Ask(read(IDENTITY.into(), 0))
+                self.names = Names::read(&bytes.unwrap_or_default());
+                (LoadStep::Fence, read(FENCE.into(), 0))
             }
-            LoadStep::Identity => match bytes.as_deref().map(|bytes| self.identity(bytes)) {
-                Some(Err(fault)) => LoadAction::Refused(fault),
-                there => {
-                    self.replica = there.and_then(Result::ok);
-                    self.asked = LoadStep::Logs;
-                    LoadAction::Ask(DiskOp::List { name: wal::DIR.into() })
+            LoadStep::Fence => {
+                self.fence = bytes.as_deref().and_then(ClusterFence::read);
+                (LoadStep::Identity, read(IDENTITY.into(), 0))
+            }
+            LoadStep::Identity => {
+                bytes.map_or(Ok(()), |bytes| self.identity(&bytes))?;
+                (LoadStep::Extent, read(EXTENT.into(), 0))
+            }
+            LoadStep::Extent => {
+                self.extent = bytes.as_deref().and_then(Extent::read);
+                if bytes.is_some() && self.extent.is_none() {
+                    log::warn!(target: "nodewright::replicated_log", "{EXTENT} is damaged: check this disk");
                 }
-            },
+                (LoadStep::Logs, DiskOp::List { name: wal::DIR.into() })
+            }
             LoadStep::Logs => {
                 self.list(done, |name| wal::number(name).map(LogFile::Segment));
-                self.asked = LoadStep::Snapshots;
-                LoadAction::Ask(DiskOp::List { name: SNAPSHOTS.into() })
+                (LoadStep::Snapshots, DiskOp::List { name: SNAPSHOTS.into() })
             }
             LoadStep::Snapshots => {
                 self.list(done, |name| wal::number(name).map(LogFile::Snapshot));
                 self.asked = LoadStep::File;
                 self.total_bytes = self.sizes.values().sum();
-                match self.replica {
-                    Some(_) => self.next(),
-                    None if self.files.is_empty() => LoadAction::Loaded(Box::default()),
-                    None => LoadAction::Refused(format!(
-                        "{IDENTITY} is missing, and there is a log: restore that file from a backup. {MOVE_ASIDE}"
-                    )),
-                }
+                self.damage = self.damage.take().or_else(|| self.mismatch());
+                return self.next();
             }
-            LoadStep::File => self.file(&bytes.unwrap_or_default()).map_or_else(LoadAction::Refused, |()| self.next()),
-        })
+            LoadStep::File => {
+                self.file(&bytes.unwrap_or_default())?;
+                return self.next();
+            }
+        };
+        self.asked = step;
+        Ok(LoadAction::Ask(operation))
+    }
+
+    /// Returns why the small files do not fit each other, or the list of the large ones.
+    fn mismatch(&self) -> Option<String> {
+        let used = self.extent.filter(|extent| extent.group().is_some() || extent.end().is_some());
+        // A restored backup has only its snapshot.
+        let has_log = self.files.iter().any(|file| matches!(file, LogFile::Header(_)));
+        if self.replica.is_none() && (used.is_some() || !self.files.is_empty()) {
+            Some(format!("{IDENTITY} is missing: restore that file from a backup"))
+        } else if used.is_some() && self.own_extent().is_none() {
+            Some(format!("{IDENTITY} and {EXTENT} belong to different replicas"))
+        } else {
+            (has_log && self.own_extent().is_none() && self.marks.level() >= EXTENT_LEVEL)
+                .then(|| format!("{EXTENT} is missing or damaged, so the log may be incomplete"))
+        }
+    }
+
+    fn own_extent(&self) -> Option<Extent> {
+        self.extent.filter(|extent| Some(extent.replica()) == self.replica)
+    }
+
+    fn synced(&self) -> Option<LogEnd> {
+        self.own_extent()?.end().filter(|_| !planted!(self.config.mutant, ExtentIgnored))
     }
 
     /// Returns how far the files are read, if there is so much that people notice the wait.
@@ -206,22 +300,30 @@ impl DirectoryLoader {
         }
     }
 
-    fn next(&mut self) -> LoadAction {
-        if self.files.is_empty() && self.recovery.is_none() {
-            let recovery = self.recovery.insert(Recovery::new(self.replica.unwrap_or(0), &self.starts));
+    fn next(&mut self) -> Result<LoadAction, String> {
+        if self.files.is_empty() && matches!(self.segments, Segments::Unread) && self.damage.is_none() {
+            let recovery = Recovery::new(self.replica.unwrap_or(0), &self.starts).reaching(self.synced());
             self.files = recovery.order().into_iter().rev().map(LogFile::Segment).collect();
+            self.segments = Segments::Recovering(Box::new(recovery));
         }
-        LoadAction::Ask(match self.files.last() {
+        Ok(LoadAction::Ask(match self.files.last() {
             Some(LogFile::Header(number)) => DiskOp::Read { name: wal::name(*number), offset: 0, bytes: HEADER_BYTES },
-            Some(LogFile::Segment(number)) => read(wal::name(*number), self.offset),
+            Some(LogFile::Segment(number)) => {
+                DiskOp::Read { name: wal::name(*number), offset: self.offset, bytes: self.read_bytes() }
+            }
             Some(LogFile::Snapshot(index)) => read(snapshot_name(*index), self.offset),
-            None => return self.loaded().map_or_else(LoadAction::Refused, |it| LoadAction::Loaded(Box::new(it))),
-        })
+            None => return self.finish(),
+        }))
+    }
+
+    /// Returns the size of a read. A bad sector fails its whole read, so a salvage reads page by page.
+    fn read_bytes(&self) -> u64 {
+        if matches!(self.segments, Segments::Salvaging(_)) { 4096 } else { DiskOp::READ_BYTES_MAX }
     }
 
     /// Takes the next bytes of the present file, or returns why the directory cannot be used.
     fn file(&mut self, bytes: &wal::SegmentBytes) -> Result<(), String> {
-        let (Some(&file), mut is_done) = (self.files.last(), (bytes.len() as u64) < DiskOp::READ_BYTES_MAX) else {
+        let (Some(&file), mut is_done) = (self.files.last(), (bytes.len() as u64) < self.read_bytes()) else {
             return Ok(());
         };
         match file {
@@ -265,8 +367,15 @@ impl DirectoryLoader {
 
     /// Adds a segment to the log, and frees the entries that the state no longer needs.
     fn segment_read(&mut self, number: u64) -> Result<(), String> {
-        let Some(recovery) = &mut self.recovery else { return Ok(()) };
-        recovery.read(number, std::mem::take(&mut self.segment).into()).map_err(corrupt)?;
+        let bytes = std::mem::take(&mut self.segment).into();
+        if let Segments::Salvaging(salvage) = &mut self.segments {
+            salvage.read(number, &bytes);
+        }
+        let Segments::Recovering(recovery) = &mut self.segments else { return Ok(()) };
+        self.damage = self.damage.take().or_else(|| recovery.read(number, bytes).err());
+        if self.damage.is_some() {
+            return Ok(());
+        }
         let best = self.state.as_ref().map(LoadedState::meta).or(self.whole.first().map(|(meta, _)| meta.clone()));
         let Some(best) = best.filter(|_| self.marks.replay_from().is_none()) else { return Ok(()) };
         let old = recovery.old_entries(LogId { index: best.index, term: best.term }, self.config.snapshot_bytes);
@@ -281,57 +390,91 @@ impl DirectoryLoader {
         Ok(())
     }
 
-    fn loaded(&mut self) -> Result<LoadedDirectory, String> {
-        let (mut state, whole) = (self.state.take(), std::mem::take(&mut self.whole));
-        let metas = state.iter().map(LoadedState::meta).chain(whole.iter().map(|(meta, _)| meta.clone()));
+    /// Judges the directory after its last file.
+    fn finish(&mut self) -> Result<LoadAction, String> {
+        let metas = self.state.iter().map(LoadedState::meta).chain(self.whole.iter().map(|(meta, _)| meta.clone()));
         let mut metas: Vec<_> = metas.collect();
-        let recovered = match self.recovery.take() {
-            // A snapshot without a log is enough, because a new group starts from it.
-            Some(recovery) if self.config.new_group.is_none() || !self.starts.is_empty() => {
-                recovery.finish(metas).map_err(corrupt)?
+        let is_backup = self.config.starts_from(GroupSource::Backup) && self.starts.is_empty();
+        let recovered = match (std::mem::replace(&mut self.segments, Segments::Unread), self.damage.clone()) {
+            (Segments::Salvaging(salvage), _) => {
+                // The directory must stay damaged if the recovery is interrupted.
+                if let (None, Some(replica)) = (self.synced(), self.replica) {
+                    self.extent = Some(Extent::demanding(replica, self.starts.keys().max().map_or(1, |last| last + 1)));
+                }
+                // The new segment must lie behind the recorded end, even if that end's segment is missing.
+                let synced = self.synced().map(|end| end.position.segment);
+                Some(salvage.finish(self.starts.keys().copied().chain(synced).collect()))
             }
+            (_, Some(cause)) => return self.damaged(cause),
+            (Segments::Recovering(recovery), None) if !is_backup => match recovery.finish(metas) {
+                Ok(recovered) => recovered,
+                Err(cause) => return self.damaged(cause),
+            },
+            // A snapshot without a log is enough, because a new group starts from it.
             _ => Some(RecoveredLog { snapshot: metas.drain(..).next(), ..RecoveredLog::empty() }),
         };
-        let chosen = recovered.as_ref().and_then(|log| log.snapshot.as_ref());
-        if state.is_none()
-            && let Some((meta, content)) = whole.into_iter().find(|(meta, _)| Some(meta) == chosen)
+        self.restore(recovered.as_ref().and_then(|log| log.snapshot.as_ref()))?;
+        Ok(LoadAction::Loaded(Box::new(LoadedDirectory {
+            replica: self.replica,
+            extent: self.own_extent(),
+            damage: self.damage.take(),
+            recovered,
+            state: self.state.take(),
+            snapshots: std::mem::take(&mut self.snapshots),
+            marks: std::mem::take(&mut self.marks),
+            names: std::mem::take(&mut self.names),
+            fence: self.fence.take(),
+        })))
+    }
+
+    /// Restores the state from the `chosen` snapshot, unless there is a state already.
+    fn restore(&mut self, chosen: Option<&SnapshotMeta>) -> Result<(), String> {
+        if self.state.is_none()
+            && let Some((meta, content)) = self.whole.drain(..).find(|(meta, _)| Some(meta) == chosen)
         {
-            state = Some(LoadedState::restored(meta, content, self.marks.limits(), &self.config)?);
+            self.state = Some(LoadedState::restored(meta, content, self.marks.limits(), &self.config)?);
         }
-        let (marks, names) = (std::mem::take(&mut self.marks), std::mem::take(&mut self.names));
-        let snapshots = std::mem::take(&mut self.snapshots);
-        Ok(LoadedDirectory { replica: self.replica, recovered, state, snapshots, marks, names })
+        Ok(())
     }
 
-    /// Returns the replica id in the file `IDENTITY`, or why this node cannot use the directory.
-    fn identity(&self, bytes: &[u8]) -> Result<u64, String> {
-        match read_identity(bytes) {
-            Some((node, replica)) if node == self.node => Ok(replica),
-            Some((node, _)) => {
-                Err(format!("this directory belongs to {node}, not to {}: were two exchanged?", self.node))
+    /// Chooses the way out for a directory that has lost synced data.
+    fn damaged(&mut self, cause: String) -> Result<LoadAction, String> {
+        self.restore(self.whole.first().map(|(meta, _)| meta.clone()).as_ref())?;
+        let salvage = self.replica.zip(self.state.as_ref()).map(|(replica, state)| Salvage::new(replica, state.meta()));
+        let last_resort = match salvage {
+            Some(salvage) if self.config.starts_from(GroupSource::Remains) => {
+                (self.segments, self.damage) = (Segments::Salvaging(Box::new(salvage)), Some(cause));
+                self.files = self.starts.keys().rev().copied().map(LogFile::Segment).collect();
+                return self.next();
             }
-            None => Err(format!("{IDENTITY} is damaged: restore that file from a backup. {MOVE_ASIDE}")),
+            Some(_) => "stop the node, and see with `nodewright cluster recover --dry-run` what is left",
+            None => "restore a backup elsewhere",
+        };
+        let group = self.state.as_ref().map(|it| it.state.founders.group()).or_else(|| self.extent?.group());
+        // Without its group, the replica could give way to a stranger's data. An intact extent proves that it had none.
+        if self.config.new_group.is_some() || group.is_none() && self.extent.is_none() {
+            return Err(format!("the log is corrupt ({cause}). {MOVE_ASIDE}. Otherwise {last_resort}"));
         }
+        let why = format!(
+            "the log is corrupt ({cause}). Keep this directory, and check its disk. The node repairs itself as soon as \
+             a majority of the voters runs without it. If there are too few for that, {last_resort}"
+        );
+        let segments = self.starts.keys().copied().map(wal::name);
+        let files = segments.chain(self.snapshots.iter().copied().map(snapshot_name)).collect();
+        Ok(LoadAction::Damaged(why, Damage { replica: self.replica, group, files }))
     }
-}
 
-fn corrupt(why: String) -> String {
-    format!("the log is corrupt ({why}). {MOVE_ASIDE}. Otherwise restore a backup elsewhere")
-}
-
-/// Returns the node and the replica id in the content of the file [`IDENTITY`]; `None` if it is damaged.
-pub fn read_identity(bytes: &[u8]) -> Option<(NodeId, u64)> {
-    let (said, sum) = std::str::from_utf8(bytes).ok()?.split_once("sum ")?;
-    let mut numbers = said.lines().filter_map(|line| u64::from_str_radix(line.split_once(' ')?.1, 16).ok());
-    let identity = (NodeId(numbers.next()?), numbers.next()?);
-    (sum.trim() == format!("{:08x}", crc32c::crc32c(said.as_bytes()))).then_some(identity)
-}
-
-/// Returns the writes that initialise a directory for this replica. The identity is written last.
-pub(super) fn make(node: NodeId, replica: u64) -> [DiskOp; 2] {
-    let said = format!("node {:016x}\nreplica {replica:016x}\n", node.0);
-    let sum = crc32c::crc32c(said.as_bytes());
-    [write_format(1), DiskOp::Replace { name: IDENTITY.into(), bytes: format!("{said}sum {sum:08x}\n").into() }]
+    /// Reads the file `IDENTITY`, or returns why this node cannot use the directory.
+    fn identity(&mut self, bytes: &[u8]) -> Result<(), String> {
+        match read_identity(bytes) {
+            Some((node, replica)) if node == self.node => self.replica = Some(replica),
+            Some((node, _)) => {
+                return Err(format!("this directory belongs to {node}, not to {}: were two exchanged?", self.node));
+            }
+            None => self.damage = Some(format!("{IDENTITY} is damaged: restore that file from a backup")),
+        }
+        Ok(())
+    }
 }
 
 fn read(name: String, offset: u64) -> DiskOp {
@@ -351,13 +494,13 @@ mod tests {
 
     #[test]
     fn trap_5_an_exchanged_and_a_damaged_directory_are_recognised() {
-        let [_, identity] = make(NodeId(1), 77).map(|op| bytes(&op));
-        let (mine, _) = DirectoryLoader::new(NodeId(1), &Config { level_max: 1, ..Config::default() });
-        let (other, _) = DirectoryLoader::new(NodeId(2), &Config { level_max: 1, ..Config::default() });
-        assert_eq!(mine.identity(&identity), Ok(77));
+        let identity = bytes(&super::super::identity::write_identity(IDENTITY, NodeId(1), 77));
+        let (mut mine, _) = DirectoryLoader::new(NodeId(1), &Config { level_max: 1, ..Config::default() });
+        let (mut other, _) = DirectoryLoader::new(NodeId(2), &Config { level_max: 1, ..Config::default() });
+        assert_eq!((mine.identity(&identity), mine.replica), (Ok(()), Some(77)));
         assert!(other.identity(&identity).is_err_and(|why| why.contains("exchanged")));
         let mut damaged = identity.to_vec();
         damaged[30] ^= 1;
-        assert!(mine.identity(&damaged).is_err_and(|why| why.contains("damaged")));
+        assert!(mine.identity(&damaged).is_ok() && mine.damage.is_some_and(|why| why.contains("damaged")));
     }
 }

@@ -13,6 +13,8 @@ pub(super) struct MemberEvents {
     listed: u64,
     nodes: Vec<NodeId>,
     joined_at: Option<u64>,
+    /// The index of the last committed change that the directory had at the start.
+    last_change: u64,
 }
 
 impl MemberEvents {
@@ -21,12 +23,19 @@ impl MemberEvents {
         self.joined_at = Some(index);
     }
 
+    /// Keeps the sets before `index` from the broadcasts. In an old set of one voter, they would join alone.
+    pub(super) fn replay_until(&mut self, index: u64) {
+        self.last_change = index;
+    }
+
     /// Publishes the sets that have changed.
     pub(super) fn publish(&mut self, state: &ReplicatedState, cx: &mut Context<'_, impl Host>) {
         if std::mem::replace(&mut self.voters, state.seats.version) < state.seats.version {
             cx.publish(state.seats.list());
         }
-        if std::mem::replace(&mut self.listed, state.listed_version()) < state.listed_version() {
+        if state.applied >= self.last_change
+            && std::mem::replace(&mut self.listed, state.listed_version()) < state.listed_version()
+        {
             cx.publish(state.listed());
         }
         if !self.nodes.iter().eq(state.members.values()) {

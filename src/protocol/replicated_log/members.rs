@@ -31,6 +31,17 @@ impl InitialMembers {
         InitialMembers(members)
     }
 
+    /// Returns the founder of a recovered or restored group. Nothing else reads its node, so that field holds the id of
+    /// a replaced group, where all versions keep it.
+    pub(super) fn of_successor(replica: u64, node: NodeId, replaces: Option<u64>) -> Self {
+        InitialMembers(vec![GroupMember { replica, node: replaces.map_or(node, NodeId) }])
+    }
+
+    /// Returns which of the group's `predecessors` it replaces.
+    pub(super) fn replaced(&self, predecessors: &[u64]) -> Option<u64> {
+        self.0.first().map(|founder| founder.node.0).filter(|id| predecessors.contains(id))
+    }
+
     pub(super) fn members(&self) -> &[GroupMember] {
         &self.0
     }

@@ -1,8 +1,10 @@
 //! Messages between replicas, and the answers of a replica.
 
+use super::cluster_time::ClockReading;
 use super::members::{GroupMember, ReplicaHello};
 use super::reconfiguration::ReconfigRequest;
 use super::wire::{Fingerprint, WireMessage};
+use crate::component::ClusterClaim;
 use crate::id::NodeId;
 use crate::time::Time;
 use bytes::Bytes;
@@ -22,6 +24,8 @@ use serde::{Deserialize, Serialize};
 ///   Prepare(level)         ->  <-  Prepared   before the level rises
 ///   Behind(yes or no)      ->                 while a consumer of broadcasts is slow
 ///   Removed(index)         <-                 from the leader, which sends a former member no entries
+///   AskDate                ->  <-  Date       to each voter, every few seconds
+///   Claim(..)              -><-               after each change, also between different groups
 /// ```
 #[derive(Serialize, Deserialize)]
 pub struct Message(pub(super) LogMessage);
@@ -55,6 +59,11 @@ pub(super) enum LogMessage {
     Behind(u64, bool),
     /// The receiver is no member of the group at this index.
     Removed(u64, u64),
+    // The releases of level 2 do not know the following messages.
+    /// Asks for the wall clock, at this time of the sender.
+    AskDate(Time),
+    Date(ClockReading),
+    Claim(ClusterClaim),
 }
 
 /// The end of a replica's history. See [`super::histories`].
@@ -80,7 +89,11 @@ impl LogMessage {
     /// Returns the id of the group that the message is meant for.
     pub(super) fn group(&self) -> Option<u64> {
         match self {
-            LogMessage::Hello(_) | LogMessage::HelloRequest => None,
+            LogMessage::Hello(_)
+            | LogMessage::HelloRequest
+            | LogMessage::AskDate(_)
+            | LogMessage::Date(_)
+            | LogMessage::Claim(_) => None,
             LogMessage::Engine(group, _)
             | LogMessage::Propose(group, _)
             | LogMessage::Wish(group, _)

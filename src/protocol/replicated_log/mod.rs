@@ -46,8 +46,10 @@
 //! | file | content |
 //! |---|---|
 //! | `component` `signal` | the phases of a replica, and its inputs |
-//! | `load_directory` `loaded_state` `first_writes` | reading the directory at the start, and the first writes |
+//! | `load_directory` `identity` `loaded_state` `first_writes` | reading the directory at the start, and the first writes |
 //! | `group` `members` | hellos; founding and joining |
+//! | `rivals` | two clusters in one place |
+//! | `cluster_time` `dates` | the date on which the voters agree, and the calls that need it |
 //! | `attendance` `member_events` `names` | silent members; events about the members; their names |
 //! | `new_group` `state_image` | recovery from one directory; backups |
 //! | `calls` `callers` `proposals` `broadcasts` `reads` `reconfiguration` | open requests of this node |
@@ -55,6 +57,7 @@
 //! | `engine` `entry_cache` `pace` | wrapper of the consensus engine; its election timer |
 //! | `leadership` `leader_clock` `proposal_batcher` | the way of a proposal into the engine |
 //! | `persist_queue` `wal` `record` `recovery` `full_disk` | the log on disk |
+//! | `extent` `scrubber` `read_errors` `repair` `salvage` | lost data: noticing it, and the ways out |
 //! | `back_pressure` | slow consumers of broadcasts |
 //! | `snapshots` `snapshot` `snapshot_file` `snapshot_meta` `pieces` `fields` `state_reader` `snapshot_transfer` | snapshots: files, format and streams |
 //! | `applier` `queries` `state` `state_machine` `outcomes` `fence` `visit` | the replicated state |
@@ -70,12 +73,15 @@ mod back_pressure;
 mod broadcasts;
 mod callers;
 mod calls;
+mod cluster_time;
 mod component;
 mod config;
+mod dates;
 mod engine;
 mod entry;
 mod entry_cache;
 mod event;
+mod extent;
 mod fence;
 mod fields;
 mod first_release;
@@ -84,6 +90,7 @@ mod folder_marks;
 mod full_disk;
 mod group;
 mod histories;
+mod identity;
 mod leader_clock;
 mod leadership;
 mod level;
@@ -103,11 +110,16 @@ mod pieces;
 mod proposal_batcher;
 mod proposals;
 mod queries;
+mod read_errors;
 mod reads;
 mod reconfiguration;
 mod record;
 mod recovery;
+mod repair;
 mod replica;
+mod rivals;
+mod salvage;
+mod scrubber;
 mod signal;
 mod snapshot;
 mod snapshot_file;
@@ -125,28 +137,30 @@ mod wal;
 mod wire;
 
 pub use calls::{
-    Consistency, LevelRequest, Propose, Query, ReadNames, ReadOutcome, ReadStatus, RemoveMember, RunsAlone,
-    TakeWriteTimes, TransferLeadership,
+    Consistency, LevelRequest, Propose, ProposeDated, Query, ReadDate, ReadNames, ReadOutcome, ReadStatus,
+    RemoveMember, RunsAlone, TakeWriteTimes, TransferLeadership,
 };
 pub use component::{ReplicatedLog, route};
 #[cfg(feature = "lab")]
 pub use config::Mutant;
-pub use config::{Config, Machines, NewGroup};
+pub use config::{Config, GroupSource, Machines, NewGroup};
 pub use entry::{IdempotencyKey, RequestKey};
 pub use event::{
-    EntriesSkipped, GroupFounded, LogApplied, LogLeader, LogLoading, LogMembers, LogVote, MembersOverdue,
+    EntriesSkipped, FileDamaged, GroupFounded, LogApplied, LogLeader, LogLoading, LogMembers, LogVote, MembersOverdue,
     ReplicaDisabled, SnapshotInstalled, StateDiverged, TornTail,
 };
 pub use fence::FencingToken;
 pub use fields::{FieldPlace, Fields};
 pub use folder_marks::LIMITS;
+pub use identity::{IDENTITY, read_identity};
 pub use level::LEVEL_MAX;
 pub use level_status::{LevelStatus, NodeVersion};
-pub use load_directory::{IDENTITY, SNAPSHOTS, read_identity};
+pub use load_directory::SNAPSHOTS;
 pub use members::GroupMember;
 pub use message::{Message, ProposalReply, QueryReply, ReplicaStatus};
 pub use outcomes::{KEY_BYTES_MAX, KEYS_MAX, NumberedKeys};
 pub use pieces::Pieces;
+pub use rivals::{ClusterFence, FENCE};
 pub use signal::Timer;
 pub use state_image::{ImageHead, StateImage};
 pub use state_machine::{LogId, MachineReader, QueryOutcome, SnapshotWork, StateMachine, read_items};
@@ -156,6 +170,8 @@ pub use visit::Visit;
 pub const NAME: &str = "replicated_log";
 /// Name of the clients' request whose body is a [`LevelRequest`], and whose answer is a [`LevelStatus`], both in JSON.
 pub const REQUEST: &str = "nodewright.level";
+/// The folder in the log's directory that keeps damaged files.
+pub const DAMAGED: &str = "damaged";
 /// The remedy for a directory that its group cannot use. The directory may be the only copy of some data.
 const MOVE_ASIDE: &str = "Keep this directory. If a majority of the other nodes serves the right data, move the \
                           directory aside, and start this node again: it then copies their data";

@@ -9,6 +9,7 @@
 use super::config::NewGroup;
 use super::engine::DurableState;
 use super::event::GroupFounded;
+use super::folder_marks::write_format;
 use super::load_directory::LoadedDirectory;
 use super::loaded_state::LoadedState;
 use super::members::{GroupMember, InitialMembers};
@@ -27,7 +28,7 @@ use crate::component::{Context, DiskOp};
 /// # Errors
 /// The directory holds no state, or this program cannot reach its last state.
 pub(super) fn found(
-    NewGroup { index }: NewGroup,
+    NewGroup { index, replaces, .. }: NewGroup,
     replica: u64,
     loaded: &mut LoadedDirectory,
     cx: &mut Context<'_, impl Host>,
@@ -38,7 +39,7 @@ pub(super) fn found(
         Some(index) => meta.index >= index, // an earlier incarnation of this node has founded the group
         None => meta.conf.voters == [replica] && log.entries.iter().all(|entry| entry.kind == EntryKind::Normal),
     };
-    if log.snapshot.as_ref().is_some_and(is_done) {
+    if log.snapshot.as_ref().is_some_and(is_done) && loaded.damage.is_none() {
         return Ok(Vec::new());
     }
     let (meta, LoadedState { mut state, .. }) = log.snapshot.take().zip(loaded.state.take()).ok_or(EMPTY)?;
@@ -49,11 +50,19 @@ pub(super) fn found(
     let others = state.members.values().filter(|other| **other != node);
     let mut others: Vec<String> = others.map(|other| loaded.names.of(*other)).collect();
     others.sort();
+    let (last, damage) = (state.applied, loaded.damage.take());
+    // After an interrupted recovery, the extent and the state belong to different groups.
+    let extent = loaded.extent.filter(|extent| extent.group() == Some(state.founders.group()));
+    let lost = extent.and_then(|extent| extent.end()).map(|end| end.last.saturating_sub(last));
+    let predecessor = state.founders.group();
     let founded =
-        GroupFounded { last: state.applied, unconfirmed: state.applied.saturating_sub(log.hard.commit), others };
+        GroupFounded { predecessor, last, unconfirmed: last.saturating_sub(log.hard.commit), others, damage, lost };
     // The group's id follows from its founders. No directory has this founder's id, so none can found the group again.
-    let founders = InitialMembers::new(vec![GroupMember { replica: cx.rng().u64(1..), node }]);
+    let founders = InitialMembers::of_successor(cx.rng().u64(1..), node, replaces);
     state.refound(founders, GroupMember { replica, node }, index.unwrap_or(0).max(state.applied + 2))?;
+    if index.is_some() {
+        state.begin_history();
+    }
     if state.rules().level == 1 && may_lack_limits && state.refused_for_room() > 0 {
         return Err("replaying the log refused writes for lack of room, and the version that wrote the log did not \
             record its limits (nothing was changed): write the limit that the node had into replicated_log/LIMITS, \
@@ -64,8 +73,9 @@ pub(super) fn found(
     begin_after(log, &meta);
     loaded.snapshots.push(meta.index);
     log.snapshot = Some(meta.clone());
+    let format = founded.damage.is_some().then(|| write_format(loaded.marks.level().max(state.reader_level())));
     cx.publish(founded);
-    let guards = loaded.marks.adopt(&state);
+    let guards = format.into_iter().chain(loaded.marks.adopt(&state)).collect();
     loaded.state = Some(LoadedState::unsaved(state, meta));
     Ok(guards)
 }

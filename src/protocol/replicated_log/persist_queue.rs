@@ -3,10 +3,11 @@
 use super::config::Config;
 use super::engine::{DurableState, Engine};
 use super::event::LogVote;
+use super::extent::Extent;
 use super::full_disk::LastWrite;
 use super::record::WalRecord;
 use super::signal::Host;
-use super::wal::{Start, Wal};
+use super::wal::{DiskSubmit, Start, Wal};
 use super::wire::{WireEntry, WireMessage};
 use crate::component::{Context, DiskDone, DiskOp, Token};
 use std::collections::VecDeque;
@@ -19,6 +20,7 @@ const STALLED_TICKS: u32 = 400;
 pub(super) struct PersistQueue {
     config: Config,
     wal: Wal,
+    extent: Extent,
     last_write: LastWrite,
     /// Each round with the number of records that must be durable first.
     waiting: VecDeque<(u64, Round)>,
@@ -26,6 +28,8 @@ pub(super) struct PersistQueue {
     hard: DurableState,
     /// The newest durable term. A restart recovers at least this term.
     durable_term: u64,
+    /// The engine's newest round that is durable.
+    durable_round: u64,
     /// The ticks that the present write has taken so far, and those of the write before it.
     write_ticks: (u32, u32),
     /// What each write backs, with its number. The invariant must not rely on `waiting`, which it checks.
@@ -44,19 +48,21 @@ pub(super) struct Round {
 }
 
 impl PersistQueue {
-    /// `live` lists the segments of the log, each with its highest index.
-    pub(super) fn new(replica: u64, config: Config, live: Vec<(u64, u64)>, hard: DurableState) -> Self {
-        let wal = Wal::new(replica, config.segment_bytes, live, hard);
+    /// `live` lists the segments of the log, each with its highest index. The log ends at the index `last`.
+    pub(super) fn new(extent: Extent, config: Config, live: Vec<(u64, u64)>, last: u64, hard: DurableState) -> Self {
+        let wal = Wal::new(extent.replica(), config.segment_bytes, live, hard).ending_at(last);
         #[cfg(feature = "lab")]
         let wal = wal.tearing(planted!(config.mutant, SegmentTorn));
         let (last_write, waiting) = (LastWrite::default(), VecDeque::new());
         PersistQueue {
             config,
             wal,
+            extent,
             last_write,
             waiting,
             hard,
             durable_term: 0,
+            durable_round: 0,
             write_ticks: (0, 0),
             #[cfg(feature = "lab")]
             backed: VecDeque::new(),
@@ -65,11 +71,31 @@ impl PersistQueue {
 
     /// Performs `first`, continues the log at `start`, and then removes the segments `dead`. All rounds wait for this.
     pub(super) fn start(&mut self, first: Vec<DiskOp>, start: Start, dead: Vec<u64>, cx: &mut Context<'_, impl Host>) {
-        self.last_write.perform(cx, |disk| {
+        self.perform(cx, |wal, disk| {
             first.into_iter().for_each(|op| _ = disk(op));
-            self.wal.start(start, dead, disk);
+            wal.start(start, dead, disk);
         });
         self.waiting.push_back((self.wal.wanted(), Round { hard: Some(self.hard), ..Round::default() }));
+    }
+
+    /// Performs a batch of the log, and records its end before anything is acknowledged.
+    fn perform(&mut self, cx: &mut Context<'_, impl Host>, write: impl FnOnce(&mut Wal, DiskSubmit<'_>)) {
+        if self.last_write.perform(cx, |disk| write(&mut self.wal, disk)) {
+            self.last_write.confirm(cx, |count| self.extent.confirm(self.wal.end(), count));
+        }
+    }
+
+    pub(super) fn wal(&self) -> &Wal {
+        &self.wal
+    }
+
+    pub(super) fn extent(&self) -> &Extent {
+        &self.extent
+    }
+
+    /// Records the replica's group with the next write.
+    pub(super) fn set_group(&mut self, group: u64) {
+        self.extent.set_group(group);
     }
 
     pub(super) fn hard(&self) -> DurableState {
@@ -80,15 +106,23 @@ impl PersistQueue {
         self.durable_term
     }
 
+    pub(super) fn durable_round(&self) -> u64 {
+        self.durable_round
+    }
+
     pub(super) fn segments(&self) -> usize {
         self.wal.segments()
     }
 
     /// Counts a tick, and returns how many ticks a write takes at present.
-    pub(super) fn tick(&mut self) -> u32 {
+    pub(super) fn tick(&mut self, cx: &mut Context<'_, impl Host>) -> u32 {
         let (present, last) = &mut self.write_ticks;
         *present = present.saturating_add(u32::from(self.wal.wanted() > self.wal.durable()));
-        (*present).max(*last)
+        let write_ticks = (*present).max(*last);
+        if let Some(sync) = self.extent.tick(write_ticks) {
+            cx.disk(sync);
+        }
+        write_ticks
     }
 
     /// Returns whether the disk is more than slow: it is full, or hangs.
@@ -134,7 +168,7 @@ impl PersistQueue {
 
     /// Begins the next write, if none is under way.
     pub(super) fn write(&mut self, cx: &mut Context<'_, impl Host>) {
-        self.last_write.perform(cx, |disk| self.wal.write(disk));
+        self.perform(cx, Wal::write);
     }
 
     /// Repeats a write for which the disk had no room. Returns whether there was such a write.
@@ -174,6 +208,7 @@ impl PersistQueue {
         let mut moved = false;
         while let Some((_, round)) = self.waiting.pop_front_if(|(wanted, _)| *wanted <= durable) {
             engine.persisted(round.number);
+            self.durable_round = round.number;
             if let Some(DurableState { term, vote, .. }) = round.hard {
                 self.durable_term = term;
                 if self.config.traced {
@@ -200,8 +235,14 @@ impl PersistQueue {
 
     /// Starts a new log behind a leader's snapshot, which is durable now.
     pub(super) fn restart(&mut self, index: u64, cx: &mut Context<'_, impl Host>) {
-        self.last_write.forget();
-        self.wal.restart(index, &mut |op| cx.disk(op));
+        self.perform(cx, |wal, disk| wal.restart(index, disk));
+    }
+
+    /// Replaces all segments. `entries` are all that follow the durable snapshot at `index`.
+    pub(super) fn rewrite(&mut self, index: u64, entries: Vec<WireEntry>, cx: &mut Context<'_, impl Host>) {
+        self.wal.forget();
+        self.wal.push_round(Some(self.hard), entries, true);
+        self.restart(index, cx);
     }
 
     /// Deletes the segments that have no entries after `index`.

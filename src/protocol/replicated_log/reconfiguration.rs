@@ -172,6 +172,11 @@ fn act(wish: &ReconfigRequest, me: u64, state: &ReplicatedState, engine: &Engine
             if removed.contains(&me) {
                 return ReconfigAction::Nothing; // the leader's own replica cannot be replaced
             }
+            // Such a change would wait in the log. If the old replica returned, it would commit its own removal.
+            let others = state.conf.voters.iter().filter(|id| !removed.contains(id)).count();
+            if 2 * others <= state.conf.voters.len() {
+                return ReconfigAction::Nothing;
+            }
             let members_max = if state.rules().level == 1 { super::FIRST_MEMBERS_MAX } else { super::MEMBERS_MAX };
             if state.members.len() >= members_max {
                 return ReconfigAction::Nothing;

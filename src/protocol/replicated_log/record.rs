@@ -132,6 +132,11 @@ pub(super) fn farthest_mark(bytes: &Bytes, at: usize, replica: u64, segment: u64
     farthest
 }
 
+/// Returns where the first batch behind the offset `at` may begin.
+pub(super) fn next_batch(bytes: &[u8], at: usize) -> Option<usize> {
+    Some(at + 1 + find(bytes.get(at + 1 + HEAD_BYTES..)?, MARK)?)
+}
+
 /// Returns the offset behind the last byte that is not zero.
 pub(super) fn used_length(mut bytes: &[u8]) -> usize {
     // A segment is allocated in advance, so it may end in megabytes of zeros.

@@ -2,12 +2,13 @@
 //!
 //! Segments form a chain: each header names the end of the previous segment. Invalid data at or after the
 //! highest known durable position is a torn tail, even if valid records follow. Invalid data before that
-//! position is corruption. So a flipped bit in the very last batch is treated as a torn write. Records after
-//! that position may exist only in the page cache, so the next start writes them again, at the same offset.
+//! position is corruption. Marks, headers and the file `EXTENT` name such positions. Records after
+//! the highest one may exist only in the page cache, so the next start writes them again, at the same offset.
 //!
 //! The segments are read one at a time, so that the caller can apply and forget old entries on the way.
 
 use super::engine::DurableState;
+use super::extent::LogEnd;
 use super::record::{SegmentHeader, WalPosition, WalRecord, farthest_mark, take, used_length};
 use super::snapshot_meta::SnapshotMeta;
 use super::state_machine::LogId;
@@ -55,6 +56,7 @@ pub(super) struct Recovery {
     chain: Vec<(u64, SegmentHeader)>,
     /// The highest position that is known to be durable.
     known: Option<WalPosition>,
+    synced: Option<LogEnd>,
     log: ReplayedLog,
     live: Vec<(u64, u64)>,
     tail: Option<Tail>,
@@ -97,7 +99,13 @@ impl Recovery {
         let mut chain: Vec<_> = std::iter::successors(tail, before).collect();
         chain.reverse();
         let (segments, known) = (starts.keys().copied().collect(), tail.and_then(|(_, header)| header.after));
-        Recovery { replica, segments, chain, known, log: ReplayedLog::default(), live: Vec::new(), tail: None }
+        let log = ReplayedLog::default();
+        Recovery { replica, segments, chain, known, synced: None, log, live: Vec::new(), tail: None }
+    }
+
+    /// Demands that the log reaches the end that was `synced`.
+    pub(super) fn reaching(self, synced: Option<LogEnd>) -> Self {
+        Recovery { known: self.known.max(synced.map(|end| end.position)), synced, ..self }
     }
 
     /// Returns the segments in the order in which [`Recovery::read`] needs them. The tail is the last, because the
@@ -126,6 +134,9 @@ impl Recovery {
         {
             records.push(record);
             whole += length as u64;
+        }
+        if let Some(later) = self.known.filter(|known| end.is_none() && known.segment > segment) {
+            return Err(format!("segment {:016x} is missing, or has lost its beginning", later.segment));
         }
         if end.map_or(self.known > Some(WalPosition { segment, offset: whole }), |end| end != whole) {
             return Err(format!("segment {segment:016x} is damaged at byte {whole}, which was durable"));
@@ -170,7 +181,7 @@ impl Recovery {
     /// # Errors
     /// Returns a description of the corruption.
     pub(super) fn finish(self, snapshots: Vec<SnapshotMeta>) -> Result<Option<RecoveredLog>, String> {
-        let Recovery { segments, chain, known, mut log, mut live, .. } = self;
+        let Recovery { segments, chain, known, synced, mut log, mut live, .. } = self;
         let (Some(tail), Some(&(number, header))) = (self.tail, chain.last()) else {
             // An incomplete first segment counts as an empty log. A mark or a snapshot proves that data was lost.
             let is_lost = known.is_some() || !snapshots.is_empty();
@@ -185,7 +196,7 @@ impl Recovery {
                 Start::Begin { segment: next, header, records: tail.records }
             }
         };
-        let snapshot = connect(snapshots, &log)?;
+        let (snapshot, is_empty) = (connect(snapshots, &log)?, log.entries.is_empty());
         let (index, term) = snapshot.as_ref().map_or((0, 0), |meta| (meta.index, meta.term));
         if !log.follows(index, term) {
             // the leader's snapshot took the place of this log
@@ -196,6 +207,14 @@ impl Recovery {
         }
         log.entries.retain(|entry| entry.index > index);
         let last = log.entries.last().map_or(index, |entry| entry.index);
+        // Without entries, nothing else shows whether a missing segment had some behind the snapshot.
+        if let Some((end, before)) = synced.zip(chain[0].1.after)
+            && is_empty
+            && end.position >= before
+            && end.last > last
+        {
+            return Err(format!("the entries behind {last} are missing"));
+        }
         let mut hard = log.hard;
         if hard.term < term {
             hard = DurableState { term, vote: 0, commit: index };

@@ -8,14 +8,16 @@ use super::callers::Callers;
 use super::config::Config;
 use super::engine::{DurableState, Engine, EngineReady};
 use super::entry::EntryHeader;
-use super::event::{LogApplied, SnapshotInstalled, StateDiverged, TornTail};
+use super::event::{FileDamaged, LogApplied, SnapshotInstalled, StateDiverged, TornTail};
+use super::extent::Extent;
 use super::first_writes::FirstWrites;
-use super::folder_marks::FolderMarks;
+use super::folder_marks::{FolderMarks, write_format};
 use super::group::{Entrance, Group, name};
 use super::histories::Histories;
+use super::identity::{IDENTITY, write_identity};
 use super::leader_clock::LeaderClock;
 use super::leadership::{Leadership, send_clock};
-use super::level::{Rules, difference};
+use super::level::{RULES, Rules, difference};
 use super::level_status::LevelStatus;
 use super::load_directory::{LoadedDirectory, SNAPSHOTS, snapshot_name};
 use super::loaded_state::LoadedState;
@@ -30,6 +32,7 @@ use super::queries::Queries;
 use super::reads::Reads;
 use super::reconfiguration::{self, Backlog, ReconfigRequest, Reconfigurations};
 use super::recovery::RecoveredLog;
+use super::scrubber::{NeededFile, Scrubber};
 use super::signal::{Halt, Host};
 use super::snapshot_meta::SnapshotMeta;
 use super::snapshot_transfer::{ReceivedSnapshot, SnapshotTransfers, TransferEnd, Unreadable};
@@ -37,8 +40,8 @@ use super::snapshots::{AfterSnapshot, DurableSnapshot, Snapshots};
 use super::state::ReplicatedState;
 use super::state_hashes::StateHashes;
 use super::wal::Start;
-use super::wire::{EntryKind, WireMessage};
-use crate::component::{Context, DiskDone, DiskOp, Inspection, Lane, StreamId, StreamInput, To, Token};
+use super::wire::{EntryKind, WireEntry, WireMessage};
+use crate::component::{ClusterClaim, Context, DiskDone, DiskOp, Inspection, Lane, StreamId, StreamInput, To, Token};
 use crate::error::Fault;
 use crate::id::{Incarnation, NodeId};
 use bytes::Bytes;
@@ -65,6 +68,7 @@ pub(super) struct Replica {
     snapshots: Snapshots,
     transfers: SnapshotTransfers,
     marks: FolderMarks,
+    scrubber: Scrubber,
     histories: Histories,
     hashes: StateHashes,
     leadership: Leadership,
@@ -78,6 +82,12 @@ pub(super) struct Replica {
     /// A leader's snapshot that the engine has yet to accept.
     arrived: Option<LoadedState>,
     has_new_hellos: bool,
+    /// The ticks for which a lone replica without a write still waits: see [`Config::claim_wait`].
+    claim_ticks: u128,
+    /// The term at the start, and whether a write of a later term has been applied.
+    writes: (u64, bool),
+    /// The engine's last round in which one of two voters committed a change of the members.
+    changing_round: u64,
     /// Messages of the engine that leave at the end of the flush.
     outgoing: Vec<WireMessage>,
 }
@@ -133,11 +143,17 @@ impl Replica {
             if (is_doubtful || begins_log) && (stored.is_some() || meta == file) {
                 first.add_snapshot(file.clone(), encoded(stored, &state), config, cx);
             }
+            let last_change = entries.iter().rfind(|it| it.kind == EntryKind::Change && it.index <= hard.commit);
+            applier.replay_until(last_change.map_or(0, |entry| entry.index));
             // The state may be ahead of its file.
             engine.insert(Engine::new(id, seed, hard, meta, &entries)?).compact(file, 0);
             applier.replace(state, cx);
         }
-        let log = PersistQueue::new(id, config.clone(), live, hard);
+        let (extent, last) = (loaded.extent.unwrap_or(Extent::new(id, None)), engine.as_ref().map_or(0, Engine::last));
+        let mut log = PersistQueue::new(extent, config.clone(), live, last, hard);
+        if let Some(state) = applier.state() {
+            log.set_group(state.founders.group());
+        }
         *reads = std::mem::take(reads).of(id, seed);
         let replica = Replica {
             id,
@@ -149,6 +165,7 @@ impl Replica {
             pressure: BackPressure::default(),
             snapshots: Snapshots::new(config.clone(), newest, state_bytes, applied_bytes, files),
             marks,
+            scrubber: Scrubber::new(id, config),
             histories: Histories::default(),
             transfers: SnapshotTransfers::new(config.clone()),
             hashes: StateHashes::default(),
@@ -161,6 +178,9 @@ impl Replica {
             is_removed: false,
             arrived: None,
             has_new_hellos: false,
+            claim_ticks: config.claim_wait.as_nanos() / config.tick.as_nanos(),
+            writes: (hard.term, false),
+            changing_round: 0,
             outgoing: Vec::new(),
         };
         Ok((replica, first))
@@ -197,7 +217,11 @@ impl Replica {
             return Ok(());
         }
         match peers.entrance(self.id, self.engine.is_some(), self.config.limits(), cx) {
+            // A repaired directory is empty, but its cluster exists.
+            Entrance::Found(founders, _) if self.log.extent().group().is_some_and(|own| own != founders.group()) => {}
+            Entrance::Found(founders, _) if self.claim_ticks > 0 && founders.members().len() == 1 => {}
             Entrance::Found(founders, rules) => {
+                self.log.set_group(founders.group());
                 self.found(founders, rules, cx)?;
                 self.introduce(peers, cx);
             }
@@ -281,7 +305,12 @@ impl Replica {
             // A leader that lags may not know yet that this replica was added.
             LogMessage::Removed(_, index) => self.is_removed |= self.state().is_some_and(|own| own.applied <= index),
             LogMessage::Behind(_, is_behind) => self.pressure.record(sender.replica, is_behind),
-            LogMessage::Hello(_) | LogMessage::HelloRequest | LogMessage::Prepared(..) => {}
+            LogMessage::Hello(_)
+            | LogMessage::HelloRequest
+            | LogMessage::Prepared(..)
+            | LogMessage::AskDate(_)
+            | LogMessage::Date(_)
+            | LogMessage::Claim(_) => {}
         }
         true
     }
@@ -362,6 +391,12 @@ impl Replica {
             self.snapshot_read(token, result, cx);
             return Ok(());
         }
+        if self.scrubber.is_reading(token) {
+            if let Some(file) = self.scrubber.read_done(result, self.log.wal(), self.snapshots.newest()) {
+                self.repair(file, cx);
+            }
+            return Ok(());
+        }
         let kept = self.marks.replay_from();
         if !self.marks.finished(token, &result)
             && !self.names.finished(token)
@@ -371,7 +406,14 @@ impl Replica {
             && let Some(engine) = &mut self.engine
         {
             match then {
-                AfterSnapshot::Truncate => {
+                AfterSnapshot::Rewrite if kept.is_none() => {
+                    match engine.store().after(meta.index) {
+                        Some(entries) => self.log.rewrite(meta.index, entries.map(WireEntry::of).collect(), cx),
+                        None => self.snapshots.repair(None),
+                    }
+                    engine.compact(meta, obsolete);
+                }
+                AfterSnapshot::Truncate | AfterSnapshot::Rewrite => {
                     engine.compact(meta, obsolete);
                     self.log.truncate(kept.unwrap_or(obsolete), cx);
                 }
@@ -380,6 +422,20 @@ impl Replica {
             }
         }
         Ok(())
+    }
+
+    /// Writes the directory anew from memory.
+    fn repair(&mut self, file: NeededFile, cx: &mut Context<'_, impl Host>) {
+        let name = file.name();
+        log::error!(target: "nodewright::replicated_log", "{name} is damaged, and is written anew: check this disk");
+        cx.publish(FileDamaged { name });
+        let level = self.marks.level().max(self.state().map_or(1, ReplicatedState::reader_level));
+        self.snapshots.repair(match file {
+            NeededFile::Format => Some(write_format(level)),
+            NeededFile::Identity => Some(write_identity(IDENTITY, cx.me().node, self.id)),
+            NeededFile::Extent => Some(self.log.extent().create()),
+            NeededFile::Snapshot(_) | NeededFile::Segment(_) => None,
+        });
     }
 
     fn snapshot_read(&mut self, token: Token, result: io::Result<DiskDone>, cx: &mut Context<'_, impl Host>) {
@@ -422,9 +478,25 @@ impl Replica {
     }
 
     /// Advances the engine's clock, and repeats what may have been lost. `ticks` counts from the start of the node.
-    pub(super) fn tick(&mut self, ticks: u64, peers: &Group, callers: &mut Callers, cx: &mut Context<'_, impl Host>) {
-        let waits = self.state().is_some_and(|state| peers.awaits_voters(state));
-        let sync_ticks = self.log.tick();
+    pub(super) fn tick(
+        &mut self,
+        ticks: u64,
+        peers: &mut Group,
+        callers: &mut Callers,
+        cx: &mut Context<'_, impl Host>,
+    ) -> Result<(), Halt> {
+        let mut waits = self.state().is_some_and(|state| peers.awaits_voters(state));
+        if self.claim_ticks > 0 {
+            self.claim_ticks -= 1;
+            waits |= self.claim().is_some_and(|claim| claim.is_alone && claim.is_unused);
+            if self.claim_ticks == 0 && self.engine.is_none() {
+                self.meet(&[], peers, cx)?;
+            }
+        }
+        let sync_ticks = self.log.tick(cx);
+        if self.snapshots.newest() > 0 && self.config.new_group.is_none() {
+            self.scrubber.tick(self.log.wal(), self.snapshots.newest(), cx);
+        }
         if let Some(engine) = self.engine.as_mut().filter(|engine| !waits || engine.leads())
             && self.pace.ticks(engine, sync_ticks)
         {
@@ -436,7 +508,7 @@ impl Replica {
             if let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) {
                 self.attendance.review(self.id, &self.config, state, engine, cx);
                 self.names.update(state.members.values().copied(), peers.own_name(), cx);
-                if engine.leads() {
+                if engine.leads() && self.changing_round <= self.log.durable_round() {
                     peers.tell_removed(state, cx);
                 }
                 send_clock(engine, state, peers, cx);
@@ -456,6 +528,7 @@ impl Replica {
         {
             reconfiguration::hand_over(self.id, state, engine);
         }
+        Ok(())
     }
 
     /// Sends the pending reconfiguration requests to all members. A leader also handles them locally.
@@ -569,7 +642,15 @@ impl Replica {
         callers: &mut Callers,
         cx: &mut Context<'_, impl Host>,
     ) -> Result<(), Fault> {
-        self.outgoing.extend(ready.messages);
+        let changes_members = ready.committed.iter().any(|entry| matches!(entry.kind, EntryKind::Change));
+        if changes_members && self.state().is_some_and(|state| state.conf.voters.len() == 2) {
+            self.changing_round = ready.number;
+        }
+        // A voter stops when it learns of its removal. If a crash made this replica forget it, no majority would be left.
+        match self.changing_round > self.log.durable_round() {
+            true => ready.messages_after_sync.extend(ready.messages),
+            false => self.outgoing.extend(ready.messages),
+        }
         // A slow disk must not look like a lost follower. But each answer brings more entries, so a stalled one must.
         if !self.log.is_stalled() {
             self.outgoing.extend(ready.messages_after_sync.extract_if(.., |message| message.answers_heartbeat()));
@@ -585,7 +666,6 @@ impl Replica {
         let installs = ready.install.map(|meta| meta.index);
         // The commit index is otherwise written only with later entries. After a restart without it, a new voter would
         // count as a learner again, and a majority of the voters might be unable to elect a leader.
-        let changes_members = ready.committed.iter().any(|entry| matches!(entry.kind, EntryKind::Change));
         let hard = ready.hard.or(changes_members.then(|| self.log.hard()));
         let round = Round { number: ready.number, messages: ready.messages_after_sync, installs, hard };
         self.log.push(round, ready.entries, ready.must_sync || changes_members);
@@ -611,6 +691,7 @@ impl Replica {
             return Err(Fault::Broken(format!("the engine took a snapshot at {index} that did not arrive")));
         };
         self.snapshots.adopt(meta, encoded(stored, &state), AfterSnapshot::Restart, self.marks.adopt(&state), cx);
+        self.log.set_group(state.founders.group());
         let (done, is_news) = (state.done(cx.me()), self.state().is_none_or(|own| own.rules() != state.rules()));
         cx.publish(SnapshotInstalled { index });
         log::info!(target: "nodewright::replicated_log", "received the leader's snapshot at index {index}");
@@ -641,6 +722,7 @@ impl Replica {
             && let Some(entry) = self.applier.next_entry()
         {
             self.snapshots.count(&entry);
+            self.writes.1 = self.writes.1 || entry.term > self.writes.0 && is_write(&entry);
             let (outcome, state) = self.applier.apply(&entry, engine, cx)?;
             if self.config.traced {
                 let (index, term, hard) = (entry.index, entry.term, (self.log.durable_term(), engine.commit()));
@@ -751,6 +833,20 @@ impl Replica {
         self.applier.state()
     }
 
+    /// Returns what this replica knows about its cluster; `None` until it has one.
+    pub(super) fn claim(&self) -> Option<ClusterClaim> {
+        let (engine, state) = self.engine.as_ref().zip(self.state())?;
+        let claim = state.claim();
+        // After a restart, the last acknowledged entries are not known to be committed.
+        let is_unused = claim.is_unused
+            && engine.store().after(state.applied).is_some_and(|rest| !rest.map(WireEntry::of).any(|it| is_write(&it)));
+        Some(ClusterClaim { is_unused, has_written: self.writes.1, ..claim })
+    }
+
+    pub(super) fn has_leader(&self) -> bool {
+        self.engine.as_ref().is_some_and(|engine| engine.leader() != 0)
+    }
+
     fn group(&self) -> Option<u64> {
         self.state().map(|state| state.founders.group())
     }
@@ -802,7 +898,7 @@ impl Replica {
         }
         let mut nodes: Vec<_> = state.members.values().map(|node| peers.version_of(*node, &self.names, cx)).collect();
         nodes.sort_by(|one, other| one.name.cmp(&other.name));
-        LevelStatus { level: Some(level), limits, nodes, conflicts, doubt, warnings }
+        LevelStatus { level: Some(level), limits, nodes, conflicts, doubt, warnings, ..LevelStatus::default() }
     }
 
     pub(super) fn inspect(&self, reads: &Reads, into: &mut Inspection) {
@@ -839,6 +935,12 @@ impl Replica {
             unusable: None,
         }
     }
+}
+
+/// Returns whether an entry is for a service, and not for the log itself.
+fn is_write(entry: &WireEntry) -> bool {
+    entry.kind == EntryKind::Normal
+        && EntryHeader::decode(&entry.payload).is_some_and(|(head, _)| head.number > 0 && head.channel != RULES)
 }
 
 /// Returns the bytes for the snapshot that `state` comes from. A large state is encoded again, piece by piece.

@@ -37,6 +37,10 @@ pub(super) struct Snapshots {
     is_requested: bool,
     /// Writes that must be durable before the next snapshot.
     guards: Vec<DiskOp>,
+    /// Set while a file is damaged. Holds the writes of the small files among them.
+    repairs: Option<Vec<DiskOp>>,
+    /// What follows the own snapshot that is under way.
+    then: AfterSnapshot,
 }
 
 struct PendingSnapshot {
@@ -54,6 +58,8 @@ struct PendingSnapshot {
 pub(super) enum AfterSnapshot {
     /// Delete old log entries.
     Truncate,
+    /// Write the rest of the log anew, because a file was damaged.
+    Rewrite,
     /// Start a new log after the snapshot.
     Restart,
     /// The log of a new group may be written.
@@ -72,7 +78,19 @@ impl Snapshots {
     /// `state_bytes` is the size of the state in the snapshot `newest`. `applied_bytes` of entries were applied since.
     pub(super) fn new(config: Config, newest: u64, state_bytes: u64, applied_bytes: u64, files: Vec<u64>) -> Self {
         let (encoding, writing, guards) = (None, None, Vec::new());
-        Snapshots { config, newest, files, encoding, writing, applied_bytes, state_bytes, is_requested: false, guards }
+        Snapshots {
+            config,
+            newest,
+            files,
+            encoding,
+            writing,
+            applied_bytes,
+            state_bytes,
+            is_requested: false,
+            guards,
+            repairs: None,
+            then: AfterSnapshot::Truncate,
+        }
     }
 
     /// Returns the bytes of entries between two snapshots.
@@ -99,6 +117,12 @@ impl Snapshots {
         self.is_requested = true;
     }
 
+    /// Makes a snapshot due that replaces damaged files. `write` repairs a small one.
+    pub(super) fn repair(&mut self, write: Option<DiskOp>) {
+        let repairs = self.repairs.get_or_insert_default();
+        repairs.extend(write.filter(|write| !repairs.contains(write)));
+    }
+
     /// Takes a snapshot once enough was applied, or if a new member needs one.
     pub(super) fn take_if_due(
         &mut self,
@@ -114,18 +138,19 @@ impl Snapshots {
             return;
         }
         let wanted = engine.store().wants_snapshot() && state.applied > self.newest;
-        if self.applied_bytes < self.interval() && !wanted && !self.is_requested {
+        if self.applied_bytes < self.interval() && !wanted && !self.is_requested && self.repairs.is_none() {
             return;
         }
         let Some(term) = engine.term_at(state.applied) else { return };
         let meta = SnapshotMeta { index: state.applied, term, conf: state.conf.clone() };
         (self.applied_bytes, self.is_requested) = (0, false);
-        self.guards = marks.guard(state).into_iter().collect();
+        self.then = if self.repairs.is_some() { AfterSnapshot::Rewrite } else { AfterSnapshot::Truncate };
+        self.guards = self.repairs.take().into_iter().flatten().chain(marks.guard(state)).collect();
         let (state, is_long) = state.snapshot();
         if is_long {
             self.encoding = Some((cx.job(state, Signal::Encoded), meta));
         } else {
-            self.begin(state(), meta, AfterSnapshot::Truncate, cx);
+            self.begin(state(), meta, self.then, cx);
         }
     }
 
@@ -140,7 +165,7 @@ impl Snapshots {
         let state = state.ok_or_else(|| Fault::Broken("a snapshot of the state panicked".into()))?;
         // At an equal index, this snapshot replaces a damaged file.
         if self.writing.is_none() && meta.index >= self.newest {
-            self.begin(state, meta, AfterSnapshot::Truncate, cx);
+            self.begin(state, meta, self.then, cx);
         }
         Ok(())
     }

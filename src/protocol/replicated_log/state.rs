@@ -24,6 +24,7 @@ use super::snapshot_meta::{GroupConfig, SnapshotMeta};
 use super::state_machine::{LogId, MachineReader, QueryOutcome, SnapshotWork, StateMachine};
 use super::wire::WireEntry;
 use crate::codec::{Batch, Items, put_head, put_item, take_head};
+use crate::component::ClusterClaim;
 use crate::id::{Incarnation, IncarnationNumber, Kind, NodeId};
 use crate::protocol::membership::MemberSet;
 use bytes::Bytes;
@@ -353,6 +354,25 @@ impl ReplicatedState {
         self.sessions.get(&origin.node).filter(|(it, _)| *it == origin.number).map_or(0, |(_, last)| *last)
     }
 
+    /// Returns an incarnation of the same node with a higher number. The proposals of `origin` are then ignored.
+    pub(super) fn above(&self, origin: Incarnation) -> Option<Incarnation> {
+        let (number, _) = *self.sessions.get(&origin.node)?;
+        (number > origin.number).then_some(Incarnation { number, ..origin })
+    }
+
+    /// Returns the part of a replica's claim that follows from the log.
+    pub(super) fn claim(&self) -> ClusterClaim {
+        ClusterClaim {
+            cluster: Some(self.founders.group()),
+            members: self.members.values().copied().collect(),
+            predecessors: self.predecessors.iter().rev().take(MEMBERS_MAX).copied().collect(),
+            replaces: self.founders.replaced(&self.predecessors),
+            is_alone: self.members.len() == 1 && self.seats.list().previous == 0,
+            is_unused: self.sessions.is_empty(),
+            ..ClusterClaim::default()
+        }
+    }
+
     /// Returns a hash of all broadcasts so far; zero before the first.
     pub(super) fn broadcasts_hash(&self) -> u64 {
         self.delivered
@@ -417,11 +437,15 @@ impl ReplicatedState {
         self.seats = VoterEntries::alone(me.node, index);
         self.listed = self.seats.clone();
         self.sessions.clear();
-        self.machines.values_mut().for_each(|machine| machine.begin_history(index));
         Ok(())
     }
 
-    fn voting(&self) -> BTreeSet<NodeId> {
+    /// See [`StateMachine::begin_history`].
+    pub(super) fn begin_history(&mut self) {
+        self.machines.values_mut().for_each(|machine| machine.begin_history(self.applied));
+    }
+
+    pub(super) fn voting(&self) -> BTreeSet<NodeId> {
         self.conf.voters.iter().filter_map(|replica| self.members.get(replica)).copied().collect()
     }
 

@@ -1,8 +1,9 @@
 //! A copy of the replicated state for a backup, and the directory that a [`NewGroup`](super::NewGroup) starts from.
 
 use super::folder_marks::{write_format, write_limits};
+use super::identity::{IDENTITY, write_identity};
 use super::level::Limits;
-use super::load_directory::{make, snapshot_name};
+use super::load_directory::snapshot_name;
 use super::pieces::Pieces;
 use super::snapshot::Encoder;
 use super::snapshot_meta::SnapshotMeta;
@@ -56,7 +57,7 @@ impl ImageHead {
 
     /// Returns the other files of the directory of a new replica, each with its content.
     pub fn other_files(&self, node: NodeId, replica: u64) -> Vec<(String, Bytes)> {
-        let [_, identity] = make(node, replica);
+        let identity = write_identity(IDENTITY, node, replica);
         let limits = self.limits.iter().map(|(name, value)| (name.as_str(), *value));
         let content = |write| if let DiskOp::Replace { name, bytes } = write { Some((name, bytes)) } else { None };
         [write_format(self.level), write_limits(limits), identity].into_iter().filter_map(content).collect()

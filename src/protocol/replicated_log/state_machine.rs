@@ -134,7 +134,7 @@ pub trait StateMachine: Typed + Send {
     }
 
     /// A new group continues this state at `index`. Clients may have seen later states of the earlier group, so a
-    /// machine must invalidate the positions that it hands out, unless they are indexes.
+    /// machine must invalidate the positions from which watches continue, if its snapshot keeps them.
     fn begin_history(&mut self, _index: u64) {}
 
     /// Returns a hash of the state, which replicas compare. This must be cheap, so update the hash in

@@ -15,6 +15,7 @@
 //!   a later successful sync. So each start rewrites the records after the last mark ([`Start`]).
 
 use super::engine::DurableState;
+use super::extent::LogEnd;
 use super::record::{SegmentHeader, WalPosition, WalRecord, put};
 use super::wire::WireEntry;
 use crate::component::{DiskOp, Token};
@@ -65,6 +66,10 @@ pub(super) struct Wal {
     segment_bytes: u64,
     /// Where the next batch goes.
     end: WalPosition,
+    /// The last index before that position.
+    last: u64,
+    /// The end of the last durable batch.
+    synced: WalPosition,
     /// Segments that are there, and the highest index in each.
     live: Vec<(u64, u64)>,
     /// The newest hard state among the written records. A waiting one may commit entries that are not written yet.
@@ -94,6 +99,8 @@ impl Wal {
             replica,
             segment_bytes,
             end: WalPosition::default(),
+            last: 0,
+            synced: WalPosition::default(),
             live,
             hard,
             waiting: VecDeque::new(),
@@ -106,6 +113,25 @@ impl Wal {
             #[cfg(feature = "lab")]
             tears: false,
         }
+    }
+
+    /// Sets the last index of the recovered log.
+    pub(super) fn ending_at(self, last: u64) -> Self {
+        Wal { last, ..self }
+    }
+
+    /// Returns the end of the log, once the present batch is durable.
+    pub(super) fn end(&self) -> LogEnd {
+        LogEnd { position: self.end, last: self.last }
+    }
+
+    /// Returns the end of the last durable batch.
+    pub(super) fn synced(&self) -> WalPosition {
+        self.synced
+    }
+
+    pub(super) fn has_segment(&self, segment: u64) -> bool {
+        self.live.iter().any(|(live, _)| *live == segment)
     }
 
     /// Switches the mutant that writes every segment in place.
@@ -245,7 +271,7 @@ impl Wal {
                 self.hard = *hard;
             }
             if let (WalRecord::Entry(entry), Some((_, highest))) = (&record, self.live.last_mut()) {
-                *highest = entry.index.max(*highest);
+                (*highest, self.last) = (entry.index.max(*highest), entry.index);
             }
         }
     }
@@ -254,6 +280,7 @@ impl Wal {
     pub(super) fn done(&mut self, token: Token, disk: DiskSubmit<'_>) -> bool {
         let Some(batch) = self.syncing.take_if(|batch| batch.token == token) else { return false };
         self.durable += batch.records;
+        self.synced = self.end;
         for segment in self.obsolete.drain(..) {
             disk(DiskOp::Remove { name: name(segment) });
         }
@@ -290,10 +317,10 @@ impl Wal {
         self.held = false;
     }
 
-    /// Starts a new log after `base`, because a leader's snapshot has replaced the old log.
+    /// Starts a new log after `base`, because a snapshot has replaced the old log.
     /// Keeps the records that were pushed since then.
     pub(super) fn restart(&mut self, base: u64, disk: DiskSubmit<'_>) {
-        self.held = false;
+        (self.held, self.last) = (false, base);
         let records = std::mem::take(&mut self.waiting).into();
         let obsolete = self.live.drain(..).map(|(segment, _)| segment).collect();
         self.begin(self.end.segment + 1, SegmentHeader { after: None, base }, records, obsolete, disk);

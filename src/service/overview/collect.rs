@@ -178,7 +178,13 @@ impl ClusterMonitor {
         let body = match &message.content {
             Content::Report { report, .. } => {
                 let warnings = (report.shortage, &report.certificate_warning);
-                postcard::to_stdvec(&(warnings, &report.gauges, &report.peer_limit_warning)).ok()
+                postcard::to_stdvec(&(
+                    warnings,
+                    &report.gauges,
+                    &report.peer_limit_warning,
+                    &report.services.wrong_clock,
+                ))
+                .ok()
             }
             _ => None,
         };

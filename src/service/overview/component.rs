@@ -190,7 +190,9 @@ impl ClusterMonitor {
         facts.missing -= usize::from(fact.is_some());
         match fact {
             Some(Fact::Log(log)) => facts.log = Some(log),
-            Some(Fact::Rules { conflicts, doubt }) => (facts.conflicts, facts.doubt) = (conflicts, doubt),
+            Some(Fact::Rules { conflicts, doubt, wrong_clock }) => {
+                (facts.conflicts, facts.doubt, facts.wrong_clock) = (conflicts, doubt, wrong_clock);
+            }
             Some(Fact::Ring(ring, pause, disk)) => {
                 (facts.ring, facts.ring_pause, facts.ring_disk) = (Some(ring), pause, disk);
             }
@@ -339,8 +341,10 @@ impl NetComponent for ClusterMonitor {
                 if let Content::Report { report, .. } = &mut head.content {
                     let (warnings, rest) = postcard::take_from_bytes(&body).unwrap_or_default();
                     (report.shortage, report.certificate_warning) = warnings;
-                    let gauges: Vec<Gauges>;
-                    (gauges, report.peer_limit_warning) = postcard::from_bytes(rest).unwrap_or_default();
+                    let (gauges, rest): (Vec<Gauges>, _) = postcard::take_from_bytes(rest).unwrap_or_default();
+                    let (peer_limit, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+                    report.peer_limit_warning = peer_limit;
+                    report.services.wrong_clock = postcard::from_bytes(rest).unwrap_or_default();
                     report.gauges = gauges.iter().take(GAUGES_MAX).map(Gauges::limited).collect();
                 }
                 self.receive(from.node, head, cx);

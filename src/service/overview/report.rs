@@ -37,7 +37,7 @@ values! {
         /// Follows in the body.
         #[serde(skip)]
         pub gauges: Vec<super::gauges::Gauges>,
-        /// The last part of the body.
+        /// Follows in the body.
         #[serde(skip)]
         pub peer_limit_warning: Option<String>,
     }
@@ -69,6 +69,9 @@ values! {
         /// Why the replica may lack old writes. Not sent either.
         #[serde(skip)]
         pub doubt: Option<String>,
+        /// How far the node's wall clock is off. The last part of the body.
+        #[serde(skip)]
+        pub wrong_clock: Option<String>,
         /// Why files pause. Not sent either.
         #[serde(skip)]
         pub ring_pause: Option<String>,
@@ -130,6 +133,7 @@ pub enum Fact {
     Rules {
         conflicts: Vec<String>,
         doubt: Option<String>,
+        wrong_clock: Option<String>,
     },
     /// With the reason why files pause, and the faults of the disk.
     Ring(RingFacts, Option<String>, Option<super::gauges::Gauges>),

@@ -27,6 +27,7 @@ pub(super) fn verdict(survey: &Survey<'_>, files: Option<&FileTally>, rows: &[No
         Evidence::budget_used,
         Evidence::peer_limit,
         Evidence::service_warns,
+        Evidence::wrong_clock,
         Evidence::certificate,
         Evidence::catching_up,
         Evidence::unanswered,
@@ -277,6 +278,14 @@ impl Evidence<'_> {
         let headline = format!("The service {} '{}' needs a look.", gauges.kind, gauges.name);
         let reason = format!("{name} reports: {why}.");
         Some(stated(Situation::NearlyFull, std::slice::from_ref(name), [&headline, &reason, "", ""]))
+    }
+
+    fn wrong_clock(&self) -> Option<ClusterVerdict> {
+        let (name, why) =
+            self.survey.all().find_map(|node| Some((&node.name, node.report()?.services.wrong_clock.as_ref()?)))?;
+        let (headline, reason) = (format!("{name}'s clock differs from the others."), format!("It reports: {why}."));
+        let (consequence, action) = ("Timers and grants follow the majority.", "Compare the clocks, and set them.");
+        Some(stated(Situation::NearlyFull, std::slice::from_ref(name), [&headline, &reason, consequence, action]))
     }
 
     fn certificate(&self) -> Option<ClusterVerdict> {

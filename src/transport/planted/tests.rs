@@ -9,7 +9,7 @@ use super::{Mutant, PlantedMutant};
 use crate::component::{Lane, PeerChange};
 use crate::id::{Incarnation, Kind, NodeId};
 use crate::protocol::link::{FrameHeader, FrameKind};
-use crate::transport::admission::{ConnectionOrigin, incarnation_max};
+use crate::transport::admission::{ConnectionOrigin, INCARNATION_MAX};
 use crate::transport::client::ClientLink;
 use crate::transport::handshake::{self, HandshakeFailure, HandshakeResult};
 use crate::transport::hello::{HandshakeError, HandshakeHello, HelloRole};
@@ -191,6 +191,7 @@ fn another_key_than_the_pinned_one_is_refused() {
 /// The hello of an incarnation of beta, which is no voter.
 fn hello_of_beta(incarnation_number: u64) -> HandshakeHello {
     HandshakeHello {
+        claim: None,
         incarnation: Incarnation::new(NodeId::from_name("beta"), incarnation_number),
         name: "beta".into(),
         boot: incarnation_number,
@@ -231,11 +232,11 @@ fn a_refused_stranger_cannot_make_a_node_restart() {
 }
 
 #[test]
-fn a_node_never_restarts_with_a_number_far_ahead_of_the_clock() {
-    for far in [u64::MAX, incarnation_max() + 60_000] {
+fn a_node_never_restarts_with_a_number_that_no_clock_gives() {
+    for far in [u64::MAX, INCARNATION_MAX + 60_000] {
         assert_eq!(restart_after_claim(|_| {}, "life outlived", far), None);
     }
-    let soon = incarnation_max() - 60_000;
+    let soon = INCARNATION_MAX - 60_000;
     assert_eq!(restart_after_claim(|_| {}, "life outlived", soon), Some(soon));
 }
 

@@ -357,6 +357,21 @@ fn a_node_that_meets_itself_lets_go() {
 }
 
 #[test]
+fn a_peer_that_proves_to_be_this_node_counts_no_more_at_the_next_start() {
+    let first = config("alpha", &secured(&secret()));
+    let ((mut a, incarnation), (mut next, _)) = (bind(first.clone()), bind(first.clone()));
+    let (proxy, other) = (Proxy::to(a.local_addr()), TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let peers = vec![proxy.address.into(), other.local_addr().expect("bound").into()];
+    a.set_peers(peers.clone()).expect("two");
+    assert_eq!(a.voters, 3);
+    start(a, incarnation).sink.wait("the restart", |seen| seen.superseded.is_some());
+    next.set_peers(peers).expect("one");
+    assert_eq!(next.voters, 2);
+    next.set_peers(vec![proxy.address.into()]).expect("one");
+    assert_eq!(next.voters, 2, "it may be a load balancer, so the node must not found a cluster alone");
+}
+
+#[test]
 fn what_cannot_start_says_what_mends_it() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let mut config = Config::new(incarnation("alpha", 1), "alpha", taken.local_addr().expect("bound"));

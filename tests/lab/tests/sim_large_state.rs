@@ -4,7 +4,7 @@
 use nodewright::component::{ComponentStack, Factory};
 use nodewright::protocol::replicated_log::Consistency;
 use nodewright::protocol::replicated_log::{
-    Config, NAME, NewGroup, ReadStatus, RemoveMember, ReplicaStatus, ReplicatedLog, SnapshotInstalled,
+    Config, GroupSource, NAME, NewGroup, ReadStatus, RemoveMember, ReplicaStatus, ReplicatedLog, SnapshotInstalled,
 };
 use nodewright::protocol::replicated_map::{CHANNEL, Commit, List, MapState, ReplicatedMap, Transaction};
 use nodewright::sim::{DiskFaults, FaultPlan, NodeIndex, World};
@@ -134,7 +134,7 @@ fn a_crash_after_each_disk_operation_of_a_recovery_loses_nothing() {
     let crashes = (1..).take_while(|operations| {
         let mut cluster = Cluster::new(4);
         (0..3).for_each(|_| cluster.put());
-        cluster.new_group.get_or_init(|| NewGroup { index: Some(INDEX) });
+        cluster.new_group.get_or_init(|| NewGroup { index: Some(INDEX), source: GroupSource::Log, replaces: None });
         cluster.crash_after(ALPHA, 0);
         let is_reached = cluster.crash_after(ALPHA, *operations);
         cluster.assert_nothing_is_lost(ALPHA);

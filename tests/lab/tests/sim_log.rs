@@ -5,7 +5,7 @@ use nodewright::component::{ComponentStack, Factory};
 use nodewright::error::CallError;
 use nodewright::id::Kind;
 use nodewright::protocol::replicated_log::{
-    Config, LogLeader, Mutant, NAME, Propose, ReadOutcome, ReadStatus, RemoveMember, ReplicaDisabled, ReplicaStatus,
+    Config, Mutant, NAME, Propose, ReadOutcome, ReadStatus, RemoveMember, ReplicaDisabled, ReplicaStatus,
     ReplicatedLog, SnapshotInstalled, TransferLeadership,
 };
 use nodewright::sim::{DiskFault, DiskFaults, FaultPlan, NodeIndex, RecurringFault, Setup, SurvivingDisk, World};
@@ -184,24 +184,6 @@ fn leadership_moves_where_it_is_asked_to() {
     let moved = world.call(NODES[0], TransferLeadership { to: node }, seconds(30));
     assert_eq!(moved, Ok(()));
     assert_eq!(leader(&mut world), to);
-}
-
-#[test]
-fn a_flipped_bit_in_the_middle_of_the_log_is_told_and_the_replica_does_not_serve() {
-    let mut world = world(9, Config::default);
-    for n in 0..5 {
-        world.broadcast(NODES[0], log(), format!("m{n}"));
-        world.run_for(Duration::from_millis(200));
-    }
-    world.crash(NODES[0]);
-    assert!(world.flip_bit(NODES[0], log(), "log/0000000000000001", 8 * 200));
-    world.restart(NODES[0], true);
-    world.run_for(seconds(3));
-    let why = status(&mut world, NODES[0]).unusable.expect("it does not serve");
-    assert!(why.contains("damaged at byte"), "{why}");
-    let refused = world.call(NODES[0], ReadOutcome { key: 1 }, seconds(1));
-    assert!(matches!(refused, Err(CallError::Refused(_))), "{refused:?}");
-    assert!(world.events::<LogLeader>(NODES[1]).last().is_some_and(|(_, _, it)| it.node.is_some()), "the others go on");
 }
 
 #[test]
@@ -504,4 +486,18 @@ fn nodes_join_a_small_group_while_everything_fails() {
     if let Err(failure) = batch.start_with(setup, scenario.smallest()).explore(|setup| scenario.run(setup, None)) {
         panic!("{failure}");
     }
+}
+
+#[test]
+fn a_replay_gives_the_broadcasts_only_its_last_set() {
+    let mut world = world(3, Config::default);
+    let node = world.incarnation(NODES[2]).node;
+    world.call(NODES[0], RemoveMember { node }, seconds(10)).expect("a majority");
+    world.run_for(seconds(1));
+    world.crash(NODES[0]);
+    world.restart(NODES[0], true);
+    world.run_for(seconds(1));
+    let sets = world.events::<nodewright::protocol::membership::MemberSet>(NODES[0]);
+    let sets = sets.filter(|(_, by, _)| *by == world.incarnation(NODES[0]));
+    assert_eq!(Vec::from_iter(sets.map(|(_, _, set)| set.seats.len())), [2]);
 }

@@ -5,7 +5,7 @@ use crate::component::{Answers, Call, Context, Input, Inspection, Manifest, NetC
 use crate::error::{CallError, Fault};
 use crate::event::EventType;
 use crate::id::Kind;
-use crate::protocol::replicated_log::{Consistency, LogLeader, NEEDS_LEVEL, Propose, Query};
+use crate::protocol::replicated_log::{Consistency, LogLeader, NEEDS_LEVEL, Propose, Query, ReadDate};
 use crate::service::sharing::channel::PROTOCOL;
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::{ExchangeKey, PersonId, PictureId, Signed};
@@ -55,7 +55,7 @@ pub enum CopyJob {
 #[derive(Clone)]
 pub struct Config {
     pub entropy: Entropy,
-    /// Converts the node's time into seconds since 1970.
+    /// Converts the cluster's time since 1970 into seconds. Tests let days pass quickly.
     pub clock: fn(Time) -> u64,
     pub copies: Option<CopyStore>,
     pub copy_bytes_per_person: u64,
@@ -84,7 +84,23 @@ pub enum AfterLog {
     CleanedUp,
 }
 
+/// A step that needs the cluster's time.
+#[derive(Clone)]
+pub enum Dated {
+    Propose(DirectoryChange, AfterLog),
+    CheckAdmission(Requester, Box<Introduction>),
+    SendChanges(Requester, PeerResponse),
+    FindDueWork,
+}
+
+impl Dated {
+    fn deadline(&self, now: Time) -> Time {
+        if let Dated::Propose(_, AfterLog::CircleCreated(reply)) = self { reply.deadline() } else { now + LOG_TIMEOUT }
+    }
+}
+
 pub enum Signal {
+    Date(Box<Dated>, Result<u64, CallError>),
     Tick,
     Log(AfterLog, Result<Bytes, CallError>),
     /// The content of the file that was read, or no bytes. `None` if the operation failed.
@@ -120,13 +136,31 @@ impl Directory {
         Directory { config, listener, cluster: None, awaits_key: false, leads: false, is_cleaning: false }
     }
 
-    fn propose(&self, change: DirectoryChange, then: AfterLog, cx: Cx<'_, '_>) {
-        let copy_quota = self.config.copies.map(|_| self.config.copy_bytes_per_person);
-        let command = encode(&DirectoryEntry { now: (self.config.clock)(cx.now()), copy_quota, change }).into();
-        let deadline =
-            if let AfterLog::CircleCreated(reply) = &then { reply.deadline() } else { cx.now() + LOG_TIMEOUT };
-        let propose = Propose { channel: CHANNEL, command, key: None };
-        cx.call(propose, deadline, |answer| Signal::Log(then, answer.map(|answer| answer.reply)));
+    fn dated(&mut self, step: Dated, date_ms: Result<u64, CallError>, cx: Cx<'_, '_>) {
+        let deadline = step.deadline(cx.now());
+        match (step, date_ms.map(|ms| (self.config.clock)(Time(ms.saturating_mul(1_000_000))))) {
+            (Dated::Propose(change, then), Ok(now)) => {
+                let copy_quota = self.config.copies.map(|_| self.config.copy_bytes_per_person);
+                let command = encode(&DirectoryEntry { now, copy_quota, change }).into();
+                let propose = Propose { channel: CHANNEL, command, key: None };
+                cx.call(propose, deadline, |answer| Signal::Log(then, answer.map(|answer| answer.reply)));
+            }
+            (Dated::Propose(_, then), Err(error)) => self.log_answered(then, Err(error), cx),
+            (Dated::CheckAdmission(from, peer), Ok(now)) => {
+                let check = DirectoryQuery::CheckAdmission { peer: peer.clone(), now };
+                query(&check, Consistency::Linearizable, AfterLog::Attach(from, peer), cx);
+            }
+            (Dated::SendChanges(to, PeerResponse::Changes(page, _)), Ok(now)) => {
+                self.listener.respond(to, &PeerResponse::Changes(page, now), cx);
+            }
+            (Dated::CheckAdmission(to, _) | Dated::SendChanges(to, _), _) => {
+                self.respond(to, PeerResponse::Unavailable, cx)
+            }
+            (Dated::FindDueWork, Ok(now)) => {
+                query(&DirectoryQuery::DueWork { now }, Consistency::Stale, AfterLog::CleanUp, cx)
+            }
+            (Dated::FindDueWork, Err(_)) => self.is_cleaning = false,
+        }
     }
 
     fn request(&mut self, from: Requester, request: PeerRequest, cx: Cx<'_, '_>) {
@@ -138,11 +172,10 @@ impl Directory {
                     return self.respond(from, PeerResponse::Refused(Refusal::BadSignature), cx);
                 }
                 // A read comes first, so that a stranger cannot make the log grow.
-                let check = DirectoryQuery::CheckAdmission { peer: peer.clone(), now: (self.config.clock)(cx.now()) };
-                query(&check, Consistency::Linearizable, AfterLog::Attach(from, peer), cx);
+                with_date(Dated::CheckAdmission(from, peer), cx);
             }
             PeerRequest::Command(command) if self.cluster.is_some_and(|key| is_genuine(&command, person, key)) => {
-                self.propose(DirectoryChange::Command(circle, person, command.value), AfterLog::Respond(from), cx);
+                propose(DirectoryChange::Command(circle, person, command.value), AfterLog::Respond(from), cx);
             }
             PeerRequest::Command(_) => {
                 self.respond(from, PeerResponse::Outcome { outcome: Err(Refusal::BadSignature), position: 0 }, cx);
@@ -167,9 +200,9 @@ impl Directory {
         }
     }
 
-    fn respond(&mut self, to: Requester, mut response: PeerResponse, cx: Cx<'_, '_>) {
-        if let PeerResponse::Changes(_, now) = &mut response {
-            *now = (self.config.clock)(cx.now());
+    fn respond(&mut self, to: Requester, response: PeerResponse, cx: Cx<'_, '_>) {
+        if let PeerResponse::Changes(..) = response {
+            return with_date(Dated::SendChanges(to, response), cx);
         }
         #[cfg(feature = "lab")]
         if let PeerResponse::Outcome { outcome: Ok(Some(reserved)), .. } = &response {
@@ -206,7 +239,7 @@ impl Directory {
                 self.respond(to, decode(answer).unwrap_or(PeerResponse::Unavailable), cx);
             }
             AfterLog::Attach(to, peer) => match objection(answer) {
-                None => self.propose(DirectoryChange::Attach(peer), AfterLog::Respond(to), cx),
+                None => propose(DirectoryChange::Attach(peer), AfterLog::Respond(to), cx),
                 Some(response) => self.respond(to, response, cx),
             },
             AfterLog::AccessPiece(to, picture, index, operation) => {
@@ -218,7 +251,7 @@ impl Directory {
             }
             AfterLog::CleanUp => match decode(answer).unwrap_or_default() {
                 DueWork { has_expired_records: true, .. } => {
-                    self.propose(DirectoryChange::CleanUp(None), AfterLog::CleanedUp, cx);
+                    propose(DirectoryChange::CleanUp(None), AfterLog::CleanedUp, cx);
                 }
                 DueWork { copy: Some((circle, picture, pieces)), .. } => self.delete_copy(circle, picture, pieces, cx),
                 _ => self.is_cleaning = false,
@@ -252,15 +285,14 @@ impl Directory {
 
     fn delete_copy(&mut self, circle: CircleId, picture: PictureId, pieces_left: u32, cx: Cx<'_, '_>) {
         let Some(index) = pieces_left.checked_sub(1) else {
-            return self.propose(DirectoryChange::CleanUp(Some((circle, picture))), AfterLog::CleanedUp, cx);
+            return propose(DirectoryChange::CleanUp(Some((circle, picture))), AfterLog::CleanedUp, cx);
         };
         self.access_copy((circle, picture, index), CopyOperation::Delete, CopyJob::Delete(circle, picture, index), cx);
     }
 
     fn clean_up(&mut self, cx: Cx<'_, '_>) {
         self.is_cleaning = true;
-        let due = DirectoryQuery::DueWork { now: (self.config.clock)(cx.now()) };
-        query(&due, Consistency::Stale, AfterLog::CleanUp, cx);
+        with_date(Dated::FindDueWork, cx);
     }
 
     fn await_key(&mut self, cx: Cx<'_, '_>) {
@@ -289,6 +321,14 @@ fn is_genuine(command: &Signed<Command>, person: PersonId, cluster: ExchangeKey)
     has_genuine_grant && command.value.cluster == cluster && command.is_from(person)
 }
 
+fn propose(change: DirectoryChange, then: AfterLog, cx: Cx<'_, '_>) {
+    with_date(Dated::Propose(change, then), cx);
+}
+
+fn with_date(step: Dated, cx: Cx<'_, '_>) {
+    cx.call(ReadDate, step.deadline(cx.now()), |date| Signal::Date(Box::new(step), date));
+}
+
 fn query(query: &DirectoryQuery, level: Consistency, then: AfterLog, cx: Cx<'_, '_>) {
     let query = Query { channel: CHANNEL, query: encode(query).into(), level };
     cx.call(query, cx.now() + LOG_TIMEOUT, |answer| Signal::Log(then, answer.map(|answer| answer.reply)));
@@ -315,7 +355,7 @@ fn objection(answer: Result<Bytes, CallError>) -> Option<PeerResponse> {
 impl Answers<CreateCircle> for Directory {
     fn answer(&mut self, CreateCircle(terms): CreateCircle, reply: Reply<CreateCircle>, cx: Cx<'_, '_>) {
         let key = self.config.entropy.secret();
-        self.propose(DirectoryChange::CreateCircle(terms, key), AfterLog::CircleCreated(reply), cx);
+        propose(DirectoryChange::CreateCircle(terms, key), AfterLog::CircleCreated(reply), cx);
     }
 }
 
@@ -339,6 +379,7 @@ impl NetComponent for Directory {
         match input {
             Input::Started(_) | Input::Signal(Signal::Tick) => self.tick(cx),
             Input::Signal(Signal::Log(then, answer)) => self.log_answered(then, answer, cx),
+            Input::Signal(Signal::Date(step, date)) => self.dated(*step, date, cx),
             Input::Signal(Signal::Copied(job, content)) => self.copied(job, content, cx),
             Input::Stream { id, input } => {
                 for (from, request) in self.listener.handle(id, input, cx) {

@@ -1,0 +1,71 @@
+//! What a node says about its cluster. The secret proves only that a node is no stranger: many clusters may share it.
+
+use crate::event::Event;
+use crate::id::NodeId;
+use serde::{Deserialize, Serialize};
+
+/// A node's view of its cluster. The log makes it, and each handshake carries it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClusterClaim {
+    /// The id of the cluster that the node belongs to, or is entering.
+    pub(crate) cluster: Option<u64>,
+    pub(crate) members: Vec<NodeId>,
+    /// The clusters from whose data this one was recovered or restored.
+    pub(crate) predecessors: Vec<u64>,
+    /// The predecessor that the operator has declared lost.
+    pub(crate) replaces: Option<u64>,
+    /// The cluster has never had another member than this node.
+    pub(crate) is_alone: bool,
+    /// The cluster has taken no write since it was founded, recovered or restored.
+    pub(crate) is_unused: bool,
+    /// The cluster has taken a write since all of its nodes were last down.
+    pub(crate) has_written: bool,
+    pub(crate) has_majority: bool,
+    /// The cluster for which this node has stopped serving.
+    pub(crate) fenced_by: Option<u64>,
+    /// The cluster for which it never stops, because the operator has lifted that fence.
+    pub(crate) ignores: Option<u64>,
+}
+
+impl ClusterClaim {
+    /// Returns whether both nodes have a cluster, and not the same one.
+    pub(crate) fn differs_from(&self, other: &ClusterClaim) -> bool {
+        self.cluster.zip(other.cluster).is_some_and(|(own, other)| own != other)
+    }
+
+    /// Returns whether this cluster was recovered or restored from `other`.
+    pub(crate) fn succeeds(&self, other: &ClusterClaim) -> bool {
+        other.cluster.is_some_and(|id| self.predecessors.contains(&id))
+    }
+
+    /// Returns whether this cluster is a copy of `other` that must not disturb it.
+    pub(crate) fn is_trial_of(&self, other: &ClusterClaim) -> bool {
+        self.succeeds(other) && self.replaces.is_none()
+    }
+
+    /// Returns whether this node keeps a connection that it has opened to a seed node or a learned address. The
+    /// address may have a new owner, and a node without a cluster enters the first one that it meets.
+    pub(crate) fn links_with(&self, node: NodeId, theirs: &ClusterClaim) -> bool {
+        // A lone node that is sent to another cluster must meet it, so that it stops serving its own data.
+        self.cluster.is_none()
+            || self.is_alone
+            || self.cluster == theirs.cluster
+            || theirs.cluster.is_none() && self.members.contains(&node)
+    }
+}
+
+/// A handshake has shown a node of another cluster. It repeats with each attempt to connect.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct ClusterMet {
+    pub(crate) node: NodeId,
+    pub(crate) name: String,
+    pub(crate) claim: ClusterClaim,
+    /// Whether this node has opened the connection.
+    pub(crate) was_dialled: bool,
+}
+
+impl Event for ClusterMet {
+    const NAME: &'static str = "cluster_met";
+}

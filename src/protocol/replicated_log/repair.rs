@@ -1,0 +1,92 @@
+//! Replaces a replica that has lost synced data. It has forgotten promises, so it must never vote again.
+//!
+//! ```text
+//!   ask the old group to add a new replica id -> its leader sends to that id -> move the files aside -> restart
+//! ```
+//!
+//! The leader's message proves that the others have committed the change without this node. Until then no file
+//! changes, because `cluster recover` may need them. No file is ever deleted.
+
+use super::extent::Extent;
+use super::folder_marks::{FORMAT, LIMITS};
+use super::group::Group;
+use super::identity::{IDENTITY, write_identity};
+use super::load_directory::{Damage, SNAPSHOTS};
+use super::signal::{Halt, Host};
+use super::{DAMAGED, NAME, wal};
+use crate::component::{Context, DiskDone, DiskOp};
+use crate::error::Fault;
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind};
+
+/// See the module.
+pub(super) struct Repair {
+    damage: Damage,
+    /// The id of the new replica.
+    replica: u64,
+    /// The remaining operations, once the files are being moved.
+    steps: Option<VecDeque<DiskOp>>,
+}
+
+impl Repair {
+    pub(super) fn new(damage: Damage, cx: &mut Context<'_, impl Host>) -> Self {
+        Repair { damage, replica: cx.rng().u64(1..), steps: None }
+    }
+
+    pub(super) fn group(&self) -> Option<u64> {
+        self.damage.group
+    }
+
+    /// Repeats the request for the new replica.
+    pub(super) fn ask(&self, round: u64, peers: &Group, cx: &mut Context<'_, impl Host>) {
+        peers.request_hellos(round, cx);
+        peers.ask_to_join(self.replica, self.damage.group, cx);
+    }
+
+    /// Returns the folder for the damaged files.
+    fn aside(&self) -> String {
+        format!("{DAMAGED}/{:016x}", self.damage.replica.unwrap_or(self.replica))
+    }
+
+    /// Handles a message that the engine of a member of `group` has sent to the replica `to`.
+    pub(super) fn addressed(&mut self, group: u64, to: u64, cx: &mut Context<'_, impl Host>) {
+        if to != self.replica || self.steps.is_some() {
+            return;
+        }
+        // This comes first and the identity last. After a crash in between, their mismatch starts the repair again.
+        cx.disk(Extent::new(self.replica, Some(group)).create());
+        let (aside, node) = (self.aside(), cx.me().node);
+        let mut steps = VecDeque::new();
+        steps.extend(self.damage.replica.map(|old| write_identity(&format!("{aside}/{IDENTITY}"), node, old)));
+        let files = self.damage.files.iter().map(String::as_str).chain([FORMAT, LIMITS]);
+        steps.extend(files.map(|file| DiskOp::Rename { from: file.into(), to: format!("{aside}/{file}") }));
+        let folders = [wal::DIR, SNAPSHOTS].into_iter().flat_map(|it| [format!("{aside}/{it}"), it.into()]);
+        steps.extend(folders.chain([aside.clone()]).map(|name| DiskOp::SyncDir { name }));
+        steps.push_back(write_identity(IDENTITY, node, self.replica));
+        self.steps = Some(steps);
+    }
+
+    /// Performs the next operation.
+    ///
+    /// # Errors
+    /// The node must restart, because the disk has failed or because the directory is ready for the new replica.
+    pub(super) fn disk_done(
+        &mut self,
+        result: io::Result<DiskDone>,
+        cx: &mut Context<'_, impl Host>,
+    ) -> Result<(), Halt> {
+        match result {
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            other => _ = other?,
+        }
+        let Some(step) = self.steps.as_mut().and_then(VecDeque::pop_front) else {
+            return Err(Halt::Fault(Fault::Excluded(format!(
+                "they have replaced its damaged replica, and the node now copies their data. Check this disk. The \
+                 damaged files are in {NAME}/{}, and may be deleted once the node is healthy",
+                self.aside()
+            ))));
+        };
+        cx.disk(step);
+        Ok(())
+    }
+}

@@ -1,0 +1,228 @@
+//! Two clusters are *rivals* if one finds the other in the place of one of its members. At most one of them may serve.
+//!
+//! | side | is fenced if |
+//! |---|---|
+//! | a cluster that was declared lost | it finds its successor, and has taken no write since its last full stop |
+//! | a cluster that has never taken a write | a cluster with a majority looks for its member there |
+//!
+//! So a fence never stops a cluster that is being written to. If both sides are, both report it and the operator
+//! chooses. A fenced replica serves nothing and keeps its data. The file `FENCE` makes that last over restarts.
+
+use super::signal::{Halt, Host};
+use crate::component::{ClusterClaim, ClusterMet, Context, DiskOp};
+use crate::id::NodeId;
+use crate::time::Time;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The file in the log's directory that records a fence.
+pub const FENCE: &str = "FENCE";
+/// Nodes dial each second, so a handshake that is not repeated within this time is outdated.
+const MEETING_LIFE: Duration = Duration::from_secs(5);
+
+/// The content of the file [`FENCE`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct ClusterFence {
+    cluster: u64,
+    rival: u64,
+    /// The cause; `None` once the fence is lifted.
+    cause: Option<String>,
+}
+
+impl ClusterFence {
+    /// Reads the file: both ids in the first line, and then the cause.
+    pub fn read(bytes: &[u8]) -> Option<Self> {
+        let (ids, cause) = std::str::from_utf8(bytes).ok()?.split_once('\n')?;
+        let mut ids = ids.split(' ').map(|id| u64::from_str_radix(id, 16).ok());
+        let cause = Some(cause.trim_end().to_owned()).filter(|cause| cause != "lifted");
+        Some(ClusterFence { cluster: ids.next()??, rival: ids.next()??, cause })
+    }
+
+    /// Lifts the fence for good. Returns its cause, unless it was lifted before.
+    pub fn lift(&mut self) -> Option<String> {
+        self.cause.take()
+    }
+
+    /// Returns the text of the file.
+    pub fn text(&self) -> String {
+        format!("{:016x} {:016x}\n{}\n", self.cluster, self.rival, self.cause.as_deref().unwrap_or("lifted"))
+    }
+}
+
+/// How this node has learned of a claim.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Contact {
+    Dialled,
+    Accepted,
+    Linked,
+}
+
+struct Meeting {
+    name: String,
+    claim: ClusterClaim,
+    at: Time,
+}
+
+/// Returns whether the cluster `own` stops for `other`. The flags say which has found a member's place taken.
+fn yields(own: &ClusterClaim, other: &ClusterClaim, own_finds: bool, other_finds: bool) -> bool {
+    if own.ignores == other.cluster || other.fenced_by.is_some() {
+        return false;
+    }
+    if other.succeeds(own) {
+        // Only a majority knows whether the cluster has written: a node that has just restarted does not.
+        return own_finds && other.replaces == own.cluster && own.has_majority && !own.has_written;
+    }
+    other_finds && own.is_unused && other.has_majority && (own.replaces.is_none() || other.has_written)
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Rivals {
+    /// `None` until the directory is loaded.
+    own: Option<ClusterClaim>,
+    /// The peers that have this claim.
+    told: BTreeSet<NodeId>,
+    meetings: BTreeMap<(NodeId, Contact), Meeting>,
+    fence: Option<ClusterFence>,
+    conflicts: Vec<String>,
+    split: Option<String>,
+}
+
+impl Rivals {
+    /// Takes the file of a directory that holds the data of `cluster`.
+    ///
+    /// # Errors
+    /// The replica is fenced.
+    pub(super) fn load(&mut self, fence: Option<ClusterFence>, cluster: Option<u64>) -> Result<(), Halt> {
+        self.fence = fence.filter(|fence| Some(fence.cluster) == cluster);
+        let Some(cause) = self.fence.as_ref().and_then(|fence| fence.cause.as_ref()) else { return Ok(()) };
+        Err(Halt::Disabled(format!(
+            "it is fenced, because {cause}. Its data is kept. To join the other cluster, stop the node, move its \
+             directory aside, and start it with --join. To serve this data, see `nodewright cluster unfence --help`"
+        )))
+    }
+
+    pub(super) fn met(&mut self, ClusterMet { node, name, claim, was_dialled }: ClusterMet, at: Time) {
+        let contact = if was_dialled { Contact::Dialled } else { Contact::Accepted };
+        if self.meetings.len() < 3 * super::MEMBERS_MAX {
+            self.meetings.insert((node, contact), Meeting { name, claim, at });
+        }
+    }
+
+    /// Records the claim that a connected peer has sent. It is newer than that of its handshake.
+    pub(super) fn heard(&mut self, node: NodeId, name: String, claim: ClusterClaim, at: Time) {
+        self.meetings.retain(|(met, _), _| *met != node);
+        self.meetings.insert((node, Contact::Linked), Meeting { name, claim, at });
+    }
+
+    /// Forgets a peer that has ended.
+    pub(super) fn forget(&mut self, node: NodeId) {
+        self.meetings.remove(&(node, Contact::Linked));
+        self.told.remove(&node);
+    }
+
+    /// Returns this node's claim if `peer` lacks it, and counts it as sent.
+    pub(super) fn news_for(&mut self, peer: NodeId) -> Option<ClusterClaim> {
+        self.own.as_ref().filter(|_| self.told.insert(peer)).cloned()
+    }
+
+    /// Completes the claim of a running replica with what its peers know, and judges each meeting.
+    ///
+    /// # Errors
+    /// The replica is fenced now.
+    pub(super) fn review(
+        &mut self,
+        mut own: ClusterClaim,
+        voters: &[NodeId],
+        cx: &mut Context<'_, impl Host>,
+    ) -> Result<(), Halt> {
+        let (me, now, peers) = (cx.me().node, cx.now(), cx.members());
+        self.meetings.retain(|(_, contact), met| *contact == Contact::Linked || now.since(met.at) < MEETING_LIFE);
+        let is_present = |(node, contact): &(NodeId, Contact)| {
+            *contact != Contact::Linked || peers.get(*node).is_some_and(|peer| peer.connected)
+        };
+        let present = || self.meetings.iter().filter(|(key, _)| is_present(key));
+        let fellows =
+            || present().filter(|((_, how), met)| *how == Contact::Linked && met.claim.cluster == own.cluster);
+        let replicas =
+            fellows().filter(|((node, _), met)| met.claim.members.contains(node)).map(|((node, _), _)| *node);
+        own.has_majority = 2 * replicas.chain([me]).filter(|node| voters.contains(node)).count() > voters.len();
+        own.has_written |= fellows().map(|(_, met)| &met.claim).chain(&self.own).any(|claim| claim.has_written);
+        own.ignores = self.fence.as_ref().map(|fence| fence.rival);
+
+        let mut fence = fellows().find_map(|(_, met)| {
+            let rival = met.claim.fenced_by.filter(|rival| own.ignores != Some(*rival) && !own.has_written)?;
+            Some((rival, format!("{} has met a cluster that serves in the place of this one", met.name)))
+        });
+        let misses_member = own.members.is_empty() || fellows().count() + 1 < own.members.len();
+        (self.conflicts, self.split) = (Vec::new(), None);
+        for ((node, contact), Meeting { name, claim, .. }) in present().filter(|(_, met)| own.differs_from(&met.claim))
+        {
+            let finds = own.members.contains(node) && *contact != Contact::Accepted;
+            let is_found = claim.members.contains(&me) && *contact != Contact::Dialled;
+            if yields(&own, claim, finds, is_found) {
+                fence = claim.cluster.zip(Some(match claim.replaces == own.cluster {
+                    true => {
+                        format!("{name} belongs to the cluster that has replaced this one by a recovery or restore")
+                    }
+                    false => format!("{name} counts this node as a member of a running cluster with other data"),
+                }));
+            } else if (finds || is_found) && own.has_majority && claim.has_majority && !claim.is_trial_of(&own) {
+                self.split = self.split.take().or((!yields(claim, &own, is_found, finds)).then(|| both_serve(name)));
+            } else if is_found && own.is_alone && own.predecessors.is_empty() {
+                self.split = Some(format!(
+                    "{name} misses this node in a cluster with other data: check that this node's disk is mounted"
+                ));
+            } else if *contact == Contact::Dialled
+                && (misses_member || claim.members.contains(&me) && own.is_trial_of(claim))
+            {
+                self.conflicts.push(format!(
+                    "{name} belongs to another cluster, and is ignored: correct the address, or move the directory of \
+                     the node with the wrong data aside"
+                ));
+            }
+        }
+        let cluster = own.cluster.filter(|_| own.members.contains(&me));
+        self.announce(own, cx);
+        let Some((cluster, (rival, cause))) = cluster.zip(fence) else { return Ok(()) };
+        let fence = ClusterFence { cluster, rival, cause: Some(cause) };
+        cx.disk(DiskOp::Replace { name: FENCE.into(), bytes: fence.text().into() });
+        self.load(Some(fence), Some(cluster))
+    }
+
+    /// Reduces the claim to that of a replica that serves nothing. `cluster` is its id, if it has not told one.
+    pub(super) fn retire(&mut self, cluster: Option<u64>, cx: &mut Context<'_, impl Host>) {
+        let fence = self.fence.as_ref().filter(|fence| fence.cause.is_some());
+        let cluster = self.own.as_ref().and_then(|own| own.cluster).or(fence.map(|fence| fence.cluster)).or(cluster);
+        self.announce(ClusterClaim { cluster, fenced_by: fence.map(|it| it.rival), ..ClusterClaim::default() }, cx);
+    }
+
+    fn announce(&mut self, own: ClusterClaim, cx: &mut Context<'_, impl Host>) {
+        if self.own.as_ref() != Some(&own) {
+            cx.announce(&own);
+            (self.own, self.told) = (Some(own), BTreeSet::new());
+        }
+    }
+
+    pub(super) fn is_fenced(&self, peer: NodeId) -> bool {
+        self.meetings.get(&(peer, Contact::Linked)).is_some_and(|met| met.claim.fenced_by.is_some())
+    }
+
+    /// Describes the rivals.
+    pub(super) fn conflicts(&self) -> impl Iterator<Item = String> {
+        self.split.iter().chain(&self.conflicts).cloned()
+    }
+
+    /// Describes a rival because of which clients must not trust this node.
+    pub(super) fn split(&self) -> Option<String> {
+        self.split.clone()
+    }
+}
+
+fn both_serve(name: &str) -> String {
+    format!(
+        "{name} and this node hold different logs, and both clusters take writes: choose the one that stays, back up \
+         the other, and stop its nodes"
+    )
+}

@@ -1,0 +1,126 @@
+//! Clusters that share a secret and addresses, and numbers from a wrong clock.
+
+use super::*;
+
+impl Nodes {
+    fn create(&self, node: usize, collection: &str) {
+        self.site.until(&format!("docs create {collection} {}", self.http(node)), 0, "");
+    }
+
+    fn health(&self, node: usize, status: i32, text: &str) {
+        self.site.until(&format!("health --addr {}", self.ports[node][0].address), status, text);
+    }
+
+    fn members(&self, node: usize) -> Value {
+        self.json(&format!("cluster members {}", self.at(node)), 0)
+    }
+}
+
+#[test]
+fn a_new_node_at_a_removed_member_s_address_is_not_drawn_into_the_cluster() {
+    let nodes = Nodes::new("docs");
+    let (first, second) = (nodes.start(0, ""), nodes.joiner(3, 0));
+    nodes.create(0, "old");
+    nodes.site.until(&format!("cluster add n3 {}", nodes.at(0)), 0, "with a vote");
+    nodes.site.until(&format!("cluster remove n0 {}", nodes.at(3)), 0, "");
+    drop((first, second));
+    nodes.remove("n0");
+
+    // n3 dials its seed node as soon as it starts, while that one waits for its peers.
+    let mut servers = vec![nodes.founder(0)];
+    nodes.health(0, 1, "no majority");
+    servers.push(nodes.joiner(3, 0));
+    nodes.create(3, "older");
+    servers.extend([nodes.founder(1), nodes.founder(2)]);
+    nodes.create(0, "new");
+    nodes.health(3, 0, "");
+    assert_eq!([0, 3].map(|node| nodes.members(node)["members"].as_array().map(Vec::len)), [Some(3), Some(1)]);
+}
+
+#[test]
+fn old_members_stop_for_their_successor_without_a_link_until_the_fence_is_lifted() {
+    let nodes = Nodes::new("docs");
+    let servers = [0, 1, 2].map(|node| nodes.founder(node));
+    (0..3).for_each(|node| nodes.create(node, &format!("c{node}")));
+    nodes.expect(&format!("cluster backup all.nwc {}", nodes.at(0)), 0, "");
+    drop(servers);
+    nodes.remove("n0");
+    nodes.expect("cluster restore all.nwc --dir n0 --name n0 --replace", 0, "Restored");
+    let successor = nodes.start(0, "");
+    nodes.create(0, "new");
+    let old = [nodes.founder(1), nodes.founder(2)];
+    (1..3).for_each(|node| nodes.health(node, 1, "fenced"));
+    nodes.health(0, 0, "");
+
+    nodes.expect("cluster unfence --dir n0", 1, "has no fence");
+    (1..3).for_each(|node| _ = nodes.site.until(&format!("cluster unfence --dir n{node}"), 0, "lifted"));
+    drop(old);
+    let _old = [nodes.founder(1), nodes.founder(2)];
+    (0..2).for_each(|node| nodes.health(node, 1, "both clusters take writes"));
+    drop(successor);
+    nodes.health(1, 0, "");
+}
+
+#[test]
+fn a_node_with_a_cluster_id_serves_only_that_cluster() {
+    let nodes = Nodes::new("docs");
+    let server = nodes.start(0, "");
+    nodes.create(0, "c");
+    let own = format!("--cluster {}", nodes.members(0)["cluster"].as_str().unwrap());
+    drop(server);
+    for (node, option, status, text) in
+        [(0, "--cluster 0123456789012345", 1, "not to 0123456789012345"), (0, &own, 0, ""), (1, &own, 1, "is mounted")]
+    {
+        let _server = nodes.start(node, option);
+        nodes.health(node, status, text);
+    }
+}
+
+#[test]
+fn an_incarnation_from_a_fast_clock_locks_no_node_out() {
+    let nodes = Nodes::new("docs");
+    std::fs::create_dir(nodes.site.0.path("n2")).unwrap();
+    nodes.site.write("n2/incarnation", "9000000000000");
+    for collection in ["ahead", "after"] {
+        let servers = [0, 1, 2].map(|node| nodes.founder(node));
+        nodes.create(2, collection);
+        drop(servers);
+        nodes.remove("n2");
+    }
+}
+
+#[test]
+fn versions_rise_in_the_restore_of_a_cluster_that_was_ahead_of_the_clock() {
+    let (nodes, mut last) = (Nodes::new("docs"), 0);
+    for (round, above) in ["--above 8000000000000000", "", ""].into_iter().enumerate() {
+        let server = nodes.start(0, "");
+        nodes.create(0, &format!("c{round}"));
+        let index = nodes.json(&format!("docs add c0 {{}} {}", nodes.http(0)), 0)["receipt"]["index"].as_u64().unwrap();
+        assert!(index > last, "{index} after {last}");
+        last = (index + 1_000_000).max(8_000_000_000_000_000);
+        nodes.expect(&format!("cluster backup {round}.nwc {}", nodes.at(0)), 0, "");
+        drop(server);
+        nodes.remove("n0");
+        nodes.expect(&format!("cluster restore {round}.nwc --dir n0 --name n0 {above}"), 0, "Restored");
+    }
+}
+
+#[test]
+fn a_member_keeps_the_address_of_a_first_node_that_has_started_without_its_disk() {
+    let nodes = Nodes::new("docs");
+    let servers = [nodes.start(0, ""), nodes.joiner(1, 0)];
+    nodes.site.until(&format!("cluster add n1 {}", nodes.at(0)), 0, "with a vote");
+    nodes.create(1, "c");
+    drop(servers);
+    let rename = |from, to| std::fs::rename(nodes.site.0.path(from), nodes.site.0.path(to)).unwrap();
+    rename("n0", "unmounted");
+    let empty = nodes.start(0, "");
+    nodes.health(0, 0, "");
+    let member = nodes.start(1, "");
+    nodes.health(0, 1, "is mounted");
+    drop((empty, member));
+    nodes.remove("n0");
+    rename("unmounted", "n0");
+    let _servers = [nodes.start(0, ""), nodes.start(1, "")];
+    nodes.health(1, 0, "");
+}
