@@ -7,10 +7,12 @@ use nodewright::actor::{Actor, ActorContext, Actors};
 use nodewright::machine::{Applied, Consistency, StateMachine};
 use nodewright::map::{FencingToken, Lease, Transaction};
 use nodewright::{CallError, Encoding, Node, Running, start_together};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::marker::PhantomData;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -45,6 +47,52 @@ enum Note {
     Forget,
 }
 
+/// A state machine with the faults that only level 2 lets pass. Its snapshot and its output read back as other values,
+/// and all nodes but the third have an older type of its command.
+#[derive(Serialize, Deserialize, Default)]
+struct Till<C> {
+    bookings: Vec<Booking>,
+    #[serde(skip)]
+    command: PhantomData<C>,
+}
+
+#[derive(Serialize, Deserialize, Debug)]
+#[serde(untagged)]
+enum Booking {
+    Charge(u64),
+    Refund(u64),
+}
+
+#[derive(Serialize, Deserialize, Default)]
+struct Payment {
+    plan: String,
+    limit: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize, Default)]
+struct OlderPayment {
+    plan: OlderPlan,
+}
+
+#[derive(Serialize, Deserialize, Default)]
+enum OlderPlan {
+    #[default]
+    Basic,
+    #[serde(other)]
+    Other,
+}
+
+impl<C: Serialize + DeserializeOwned + Send + 'static> StateMachine for Till<C> {
+    const NAME: &'static str = "till";
+    type Command = C;
+    type Output = Option<()>;
+
+    fn apply(&mut self, at: Applied, _: C) -> Option<()> {
+        self.bookings.push(Booking::Refund(at.index));
+        Some(())
+    }
+}
+
 impl StateMachine for Journal {
     const NAME: &str = "journal";
     type Command = String;
@@ -77,8 +125,12 @@ impl<const IS_COMPACT: bool> Actor for Notes<IS_COMPACT> {
 impl MachineUser {
     pub fn start(dir: &Path, count: usize) -> Result<Self, Box<dyn Error>> {
         let node = |name: String| {
-            Node::new(&name, 0, 4)
-                .has_replicated_log(dir.join(&name))
+            let mut node = Node::new(&name, 0, 4);
+            match name.as_str() {
+                "n3" => node.has_state_machine(Till::<Payment>::default),
+                _ => node.has_state_machine(Till::<OlderPayment>::default),
+            };
+            node.has_replicated_log(dir.join(&name))
                 .has_state_machine(Journal::default)
                 .has_actors(Actors::new(|_| Notes::<true>::default()).durable().shards(8))
                 .has_actors(Actors::new(|_| Notes::<false>::default()).durable().shards(8))
@@ -140,6 +192,22 @@ impl MachineUser {
             }
             ["cancel", actor] => self.ask(actor, None, Note::Cancel),
             ["forget", actor] => self.ask(actor, None, Note::Forget),
+            ["pay", plan, limit, key] => {
+                let (till, limit) = (self.nodes[2].machine::<Till<Payment>>(), limit.parse().ok());
+                Ok(format!("{:?}", till.propose_with_key(key.parse()?, Payment { plan: plan.into(), limit }, TIMEOUT)?))
+            }
+            ["refunds"] => {
+                let till = self.nodes[0].machine::<Till<OlderPayment>>();
+                Ok(till.read(Consistency::Linearizable, |it| format!("{:?}", it.bookings), TIMEOUT)?)
+            }
+            ["hash"] => match self.nodes[0].log_status()? {
+                log if log.applied == log.commit && log.applied > 1 => Ok(format!("{:x} at {}", log.hash, log.applied)),
+                _ => Err(CallError::Failed("the replay has not ended".into()).into()),
+            },
+            ["wait", seconds] => {
+                std::thread::sleep(Duration::from_secs(seconds.parse()?));
+                Ok("done".into())
+            }
             ["pad"] => {
                 let padding = (0..15).fold(Transaction::default(), |write, _| write.put("pad", vec![0; 64 << 10]));
                 map.commit(padding.delete("pad"), TIMEOUT)?;

@@ -67,6 +67,8 @@ archives! {
         cloud_backup_1_stopped "cloud_backup-1-stopped",
         docs_1_stopped_snapshot "docs-1-stopped-snapshot",
         docs_3_killed "docs-3-killed",
+        faults_3_killed "faults-3-killed",
+        machine_faults_3_killed "machine_faults-3-killed",
         machines_1_killed_snapshot "machines-1-killed-snapshot",
         machines_3_killed "machines-3-killed",
         machines_backup_1_killed "machines_backup-1-killed",

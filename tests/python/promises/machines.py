@@ -35,6 +35,12 @@ ASK_TIMERS = "show @due until [a rung]; show @distant -> []; show @cancelled -> 
 WRITE_KEYS = "add @keyed a 1 -> [a]; add @keyed b 2 -> [a b]"
 ASK_KEYS = "add @keyed a 1 -> [a]; add @keyed c 2 -> refused; add @keyed c 3 -> [a b c]; show @keyed -> [a b c]"
 
+# `ba` passes for `ab`, because it has the same bytes. An outage ends the key, so `ab` is added again.
+WRITE_BEFORE_OUTAGE = "add @keyed ab 1 -> [ab]; add @keyed ba 1 -> [ab]; add-later @due rung 1"
+WRITE_AFTER_OUTAGE = "show @due until [rung]; add @keyed c 2 -> [ab c]"
+ASK_AFTER_OUTAGE = "add @keyed ab 1 -> [ab c ab]; show @due -> [rung]"
+PAY = "pay Basic none 11 -> None; pay Basic 0 12 -> None; pay Gold none 13 -> None"
+
 # The orders for the data of one period: 1 is before the snapshot, and 2 is in the log.
 Script = Callable[[int], list[str]]
 
@@ -101,3 +107,18 @@ def actor_keys(case: Recording) -> None:
     write(case, lambda it: actor_orders(WRITE_KEYS, it), 100, b"about")
     case.freeze()
     ask_twice(case, lambda it: actor_orders(ASK_KEYS, it))
+
+
+def level_2_faults(case: Recording) -> None:
+    """Level 3 refuses these payments, and keeps keys through an outage. The entries of level 2 keep their results."""
+    write(case, lambda it: actor_orders(WRITE_BEFORE_OUTAGE, it), -10, b"")
+    # The replicas put the digests of their states into the log, and a replay stops if its own state differs.
+    payments = f"{PAY}; wait 5; append @a 21; append @b 22"
+    write(case, lambda it: actor_orders(WRITE_AFTER_OUTAGE, it) + orders(payments, it), -9, b"")
+    case.freeze()
+    with case.library_user("machine", alone=True) as obey:
+        obey(["hash"])
+    # Only the log has the refunds. Each snapshot of level 2, also that of the upgrade, reads back as charges.
+    with case.library_user("machine") as obey:
+        obey(["refunds"])
+    ask_twice(case, lambda it: orders(PAY, it) + actor_orders(ASK_AFTER_OUTAGE, it))

@@ -15,6 +15,7 @@ from typing import Any
 
 import cloud
 import documents
+import level_2
 import machines
 import releases
 from cloud import PEOPLE, SECRET, Addresses
@@ -248,6 +249,27 @@ def ring_and_docs(case: Recording) -> None:
     rounds(case, processes, files.ask, lambda name: files.push(name, f"written {name} the upgrade"))
 
 
+def level_2_faults(case: Recording) -> None:
+    processes, files = {name: ["node", "--config", f"{name}.toml"] for name in case.nodes.names}, Files(case)
+    for name, link, http in zip(processes, case.nodes.links, case.nodes.https, strict=True):
+        settings = {"name": name, "listen": link, "has_peers": case.nodes.links, "has_http": http}
+        settings |= {"has_documents": name, "has_ring_store": name, "ring_undo": "0s" if name == "n3" else "10m"}
+        (case.path / f"{name}.toml").write_text("".join(f"{key} = {value!r}\n" for key, value in settings.items()))
+    case.start_all(processes)
+    level_2.write_misread_paths(case)
+    files.names = dict.fromkeys(level_2.write_undos(case))
+    # A node stores its commit index with a later entry, and the hash must cover all faults.
+    documents.write_by_id(case, "by_id")
+    case.freeze()
+
+    def ask() -> None:
+        documents.ask_everything(case)
+        files.ask()
+
+    ask_state_hash(case, processes)
+    rounds(case, processes, ask, lambda name: documents.write_new(case, name))
+
+
 def image_tasks(case: Recording) -> None:
     servers = list(enumerate(case.nodes.links, 1))
     for number, address in servers:
@@ -418,6 +440,8 @@ CASES = {
         "machines_backup-1-killed": machines.machines_backup,
         "actor_keys-1-stopped": machines.actor_keys,
         "actor_keys-1-killed-snapshot": machines.actor_keys,
+        "faults-3-killed": level_2_faults,
+        "machine_faults-3-killed": machines.level_2_faults,
     },
 }
 

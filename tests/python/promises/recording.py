@@ -117,9 +117,15 @@ class Recording(Folder):
             obey(orders)
 
     @contextlib.contextmanager
-    def library_user(self, name: str, kill: bool = False, **variables: str) -> Iterator[Callable[[list[str]], None]]:
-        """Runs the program of `NAME_user.rs`, and yields a function for orders. `ORDER -> ANSWER` checks the answer."""
-        command = [releases.program(self.commit, name), str(len(self.nodes.names))]
+    def library_user(
+        self, name: str, kill: bool = False, alone: bool = False, **variables: str
+    ) -> Iterator[Callable[[list[str]], None]]:
+        """Runs the program of `NAME_user.rs`, and yields a function for orders. `ORDER -> ANSWER` checks the answer.
+
+        With `alone`, only the first node starts.
+        """
+        count = 1 if alone else len(self.nodes.names)
+        command = [releases.program(self.commit, name), str(count)]
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         orders, answers = [], []
 
@@ -137,4 +143,4 @@ class Recording(Folder):
             yield obey
             if kill:
                 user.kill()
-        self.expect({name: [len(self.nodes.names), orders]}, answers)
+        self.expect({name: [count, orders]}, answers)
