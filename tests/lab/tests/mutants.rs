@@ -58,6 +58,7 @@ const PROPERTIES: &[&str] = &[
     "catalog: without a loss, each holder has its copy",
     "catalog: in calm, only the holders have copies",
     "log: durability",
+    "log: one time",
     "log: no duplication",
     "log: linearizability",
     "log: votes are kept",
