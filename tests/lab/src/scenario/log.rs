@@ -433,9 +433,12 @@ impl<'a> LogRun<'a> {
         let name = format!("log/{newest}");
         if segments.is_empty() || self.world.rng().bool() {
             let bytes = self.world.rng().u64(70..300); // the header stays
-            return self.world.shorten_file(node, log, &name, bytes);
+            // Without the sync, the next crash could bring the lost bytes back.
+            return self.world.shorten_file(node, log, &name, bytes)
+                && self.world.use_disk(node, log, DiskOp::Sync { name }).is_ok();
         }
         self.world.remove_file(node, log, &name)
+            && self.world.use_disk(node, log, DiskOp::SyncDir { name: "log".into() }).is_ok()
     }
 
     /// Requests the removal of a node from the group. Its disk is wiped later.
