@@ -7,7 +7,7 @@
 //! The leader's message proves that the others have committed the change without this node. Until then no file
 //! changes, because `cluster recover` may need them. No file is ever deleted.
 
-use super::extent::Extent;
+use super::extent::{EXTENT, Extent};
 use super::folder_marks::{FORMAT, LIMITS};
 use super::group::Group;
 use super::identity::{IDENTITY, write_identity};
@@ -24,13 +24,17 @@ pub(super) struct Repair {
     damage: Damage,
     /// The id of the new replica.
     replica: u64,
+    /// Whether the sync of the old extent is under way.
+    is_syncing: bool,
     /// The remaining operations, once the files are being moved.
     steps: Option<VecDeque<DiskOp>>,
 }
 
 impl Repair {
     pub(super) fn new(damage: Damage, cx: &mut Context<'_, impl Host>) -> Self {
-        Repair { damage, replica: cx.rng().u64(1..), steps: None }
+        // Otherwise a power cut could take the proof of the damage, and the next start would see a torn write.
+        cx.disk(DiskOp::Sync { name: EXTENT.into() });
+        Repair { damage, replica: cx.rng().u64(1..), is_syncing: true, steps: None }
     }
 
     pub(super) fn group(&self) -> Option<u64> {
@@ -50,7 +54,7 @@ impl Repair {
 
     /// Handles a message that the engine of a member of `group` has sent to the replica `to`.
     pub(super) fn addressed(&mut self, group: u64, to: u64, cx: &mut Context<'_, impl Host>) {
-        if to != self.replica || self.steps.is_some() {
+        if to != self.replica || self.is_syncing || self.steps.is_some() {
             return;
         }
         // This comes first and the identity last. After a crash in between, their mismatch starts the repair again.
@@ -75,6 +79,9 @@ impl Repair {
         result: io::Result<DiskDone>,
         cx: &mut Context<'_, impl Host>,
     ) -> Result<(), Halt> {
+        if std::mem::take(&mut self.is_syncing) {
+            return Ok(()); // the extent may be the damaged file, so its failure must not prevent the repair
+        }
         match result {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             other => _ = other?,
