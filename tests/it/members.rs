@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const NAMES: [&str; 5] = ["alpha", "beta", "gamma", "delta", "epsilon"];
+const SHORT: Duration = Duration::from_millis(400);
 const LONG: Duration = Duration::from_secs(10);
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -280,7 +281,7 @@ fn chaos(seed: u64, detector: failure_detector::Config) -> World {
     let voters = drawn.usize(3..=5);
     let faults = FaultPlan::draw(&mut drawn, (voters - 1) / 2);
     // A short exclusion timeout, so that pauses and partitions cause exclusions.
-    let (mut world, nodes) = excluding(seed, voters, detector, Duration::from_millis(400));
+    let (mut world, nodes) = excluding(seed, voters, detector, SHORT);
     world.run_for(secs(5));
     world.set_faults(faults);
     world.run_for(secs(40));
@@ -299,12 +300,18 @@ fn chaos(seed: u64, detector: failure_detector::Config) -> World {
     world
 }
 
-/// Checks that a majority suspected each excluded incarnation.
+/// Checks that a majority had lost touch with each excluded incarnation.
+///
+/// A detector watches only the incarnations that its node has met. So a voter also counts if it has been running for the whole
+/// timeout without meeting the accused. Otherwise voters that restart could never exclude a dead one.
 fn check_decisions(world: &World, voters: usize, context: &str) {
     let mut suspecting: BTreeMap<Incarnation, BTreeMap<NodeId, Incarnation>> = BTreeMap::new();
     let mut decided = BTreeSet::new();
+    let (mut started, mut met) = (BTreeMap::new(), BTreeSet::new());
     for record in world.trace().records() {
         match &record.what {
+            SimTraceEvent::Started => _ = started.insert(record.incarnation.node, (record.incarnation, record.at)),
+            SimTraceEvent::Joined(peer) => _ = met.insert((record.incarnation, *peer)),
             SimTraceEvent::Published(event) => {
                 if let Some(suspicion) = event.get::<Suspicion>().filter(|suspicion| suspicion.suspected) {
                     suspecting
@@ -318,7 +325,11 @@ fn check_decisions(world: &World, voters: usize, context: &str) {
                 let succeeded = world.trace().records().iter().any(
                     |other| matches!(&other.what, SimTraceEvent::Ended(over, why) if over == incarnation && *why != EndReason::Excluded),
                 );
-                let opinions = suspecting.get(incarnation).map_or(0, BTreeMap::len);
+                let suspects = |node| suspecting.get(incarnation).is_some_and(|nodes| nodes.contains_key(node));
+                let misses = |voter, since| !met.contains(&(voter, *incarnation)) && record.at.since(since) >= SHORT;
+                let others = started.iter().filter(|(node, _)| **node != incarnation.node);
+                let opinions =
+                    others.filter(|(node, (voter, since))| suspects(*node) || misses(*voter, *since)).count();
                 assert!(
                     succeeded || opinions > voters / 2,
                     "{context}: {incarnation} was ended by {opinions} of {voters}"

@@ -141,7 +141,10 @@ impl Broadcast {
                     self.acked(slot, origin, upto, cx);
                 }
             }
-            Message::NodeRestarted(incarnation) => self.incarnation_seen(incarnation, cx),
+            Message::NodeRestarted(incarnation) => {
+                self.incarnation_seen(incarnation, cx);
+                self.report_unmet(incarnation, cx);
+            }
             Message::Join { round } => self.send_state(from, round, cx),
             Message::State(state) => self.state_arrived(from, slot, state, cx),
             Message::Moved(_) => {}

@@ -38,6 +38,8 @@ pub struct Membership {
     /// The voter set, if a replicated log defines the voters.
     list: Option<VoterSet>,
     peer_faults: PeerFaults,
+    /// The faults of incarnations that only other voters have met. An earlier incarnation may still be a peer here.
+    unmet_faults: PeerFaults,
     exclusion_votes: ExclusionVotes,
     /// The incarnations that this node voted to exclude in its latest message.
     said: BTreeSet<Incarnation>,
@@ -70,6 +72,7 @@ impl Membership {
             start_info: None,
             list: None,
             peer_faults: PeerFaults::default(),
+            unmet_faults: PeerFaults::default(),
             exclusion_votes: ExclusionVotes::default(),
             said: BTreeSet::new(),
             version: 0,
@@ -146,6 +149,7 @@ impl Membership {
             return;
         }
         self.peer_faults.forget(incarnation);
+        self.unmet_faults.forget(incarnation);
         self.had_sync_source |= role == PeerRole::Voter;
         let reported = role.may_vote() && self.report(incarnation, true, cx);
         let ended = self.ended.incarnations();
@@ -182,6 +186,7 @@ impl Membership {
     fn forget(&mut self, incarnation: Incarnation) {
         self.exclusion_votes.forget(incarnation);
         self.peer_faults.forget(incarnation);
+        self.unmet_faults.forget(incarnation);
         self.said.retain(|said| said.node != incarnation.node || said.number > incarnation.number);
     }
 
@@ -235,8 +240,8 @@ impl Membership {
                 }
                 // The failure detector watches only the voters that this node has met.
                 for it in incarnations.iter().take(configured).filter(|it| !self.ended.covers(**it)) {
-                    if it.node != cx.me().node && cx.members().get(it.node).is_none() {
-                        self.peer_faults.suspected(*it, true, cx.now());
+                    if it.node != cx.me().node && is_unmet(*it, cx.members()) {
+                        self.unmet_faults.suspected(*it, true, cx.now());
                     }
                 }
                 self.exclusion_votes.record_vote(
@@ -262,7 +267,9 @@ impl Membership {
         } else if let Some(holding) =
             event.get::<AckStalled>().filter(|holding| !self.ended.covers(holding.incarnation))
         {
-            self.peer_faults.holding_back(holding.incarnation, holding.holding, now);
+            let faults =
+                if is_unmet(holding.incarnation, members) { &mut self.unmet_faults } else { &mut self.peer_faults };
+            faults.holding_back(holding.incarnation, holding.holding, now);
         } else if let Some(Joining { delivery, waiting }) = event.get() {
             self.joining.remove(delivery);
             self.joining.extend(waiting.then_some(delivery));
@@ -275,6 +282,7 @@ impl Membership {
 
     fn restart_fault_timers(&mut self, now: Time) {
         self.peer_faults.restart_fault_timers(now);
+        self.unmet_faults.restart_fault_timers(now);
         self.alone = self.alone.map(|_| now);
     }
 
@@ -300,6 +308,11 @@ impl Membership {
         }
         Ok(())
     }
+}
+
+/// Returns whether neither `incarnation` nor a later one of its node is a peer.
+fn is_unmet(incarnation: Incarnation, members: &Members) -> bool {
+    members.get(incarnation.node).is_none_or(|peer| peer.incarnation < incarnation)
 }
 
 fn why_text(why: EndReason) -> &'static str {

@@ -20,14 +20,14 @@ struct PeerFault {
 impl PeerFaults {
     /// Records whether the failure detector suspects `incarnation`.
     pub(super) fn suspected(&mut self, incarnation: Incarnation, yes: bool, now: Time) {
-        let grievance = self.of(incarnation);
+        let Some(grievance) = self.of(incarnation) else { return };
         grievance.suspected = yes.then(|| grievance.suspected.unwrap_or(now));
         self.drop_settled();
     }
 
     /// Records whether `incarnation` stalls a broadcast.
     pub(super) fn holding_back(&mut self, incarnation: Incarnation, yes: bool, now: Time) {
-        let grievance = self.of(incarnation);
+        let Some(grievance) = self.of(incarnation) else { return };
         grievance.holding_back = yes.then(|| grievance.holding_back.unwrap_or(now));
         self.drop_settled();
     }
@@ -64,13 +64,14 @@ impl PeerFaults {
         })
     }
 
-    fn of(&mut self, incarnation: Incarnation) -> &mut PeerFault {
+    /// Returns `None` if a later incarnation has a fault.
+    fn of(&mut self, incarnation: Incarnation) -> Option<&mut PeerFault> {
         let fresh = || PeerFault { incarnation, suspected: None, holding_back: None };
         let grievance = self.held.entry(incarnation.node).or_insert_with(fresh);
-        if grievance.incarnation != incarnation {
+        if grievance.incarnation < incarnation {
             *grievance = fresh();
         }
-        grievance
+        (grievance.incarnation == incarnation).then_some(grievance)
     }
 
     fn drop_settled(&mut self) {

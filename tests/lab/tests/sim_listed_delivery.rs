@@ -116,3 +116,44 @@ fn restarted_voters_exclude_a_dead_one_that_they_have_never_met() {
     ];
     assert_eq!(stable, [true; 4]);
 }
+
+/// The first voter restarts, meets only the next `met` voters, and dies.
+fn after_a_short_life(delivery: Delivery, voters: usize, has_log: bool, met: usize) -> World {
+    let mut world = running(delivery, voters, has_log);
+    for node in (met + 1..voters).map(NodeIndex) {
+        world.block(FIRST, node);
+        world.block(node, FIRST);
+    }
+    world.crash(FIRST);
+    world.restart(FIRST, true);
+    world.run_for(SECOND);
+    world.crash(FIRST);
+    world.heal();
+    world
+}
+
+fn next_broadcast_is_stable(mut world: World, delivery: Delivery) -> bool {
+    world.broadcast(LAST, delivery.kind(), "news");
+    world.run_for(100 * SECOND);
+    world.progress(LAST, delivery.kind()).is_some_and(|it| it.stable == 1)
+}
+
+#[test]
+fn voters_exclude_a_dead_one_of_which_they_know_different_incarnations() {
+    for delivery in [Delivery::ReliableCausal, Delivery::UniformCausal] {
+        for (voters, has_log) in [(3, false), (3, true), (5, false), (5, true)] {
+            let world = after_a_short_life(delivery, voters, has_log, voters / 2);
+            assert!(next_broadcast_is_stable(world, delivery), "{delivery}, {voters} voters, log: {has_log}");
+        }
+    }
+}
+
+#[test]
+fn voters_exclude_a_dead_incarnation_that_was_only_announced() {
+    for has_log in [false, true] {
+        let mut world = after_a_short_life(Delivery::UniformCausal, 5, has_log, 1);
+        world.crash(NodeIndex(1));
+        world.restart(NodeIndex(1), true);
+        assert!(next_broadcast_is_stable(world, Delivery::UniformCausal), "log: {has_log}");
+    }
+}

@@ -14,7 +14,7 @@ impl Membership {
         let linked = self.linked_voters(members).count() + usize::from(self.is_voter());
         into.row("connected voters", format!("{linked} of {}, majority {}", self.configured(), self.majority()));
         into.row("exclude after", format!("{:?}", self.config.exclude_after));
-        for (incarnation, what) in self.peer_faults.describe() {
+        for (incarnation, what) in self.peer_faults.describe().chain(self.unmet_faults.describe()) {
             into.row(format!("{} {incarnation}", self.name(incarnation.node, members)), what);
         }
         for accused in self.exclusion_votes.accused() {

@@ -1,6 +1,6 @@
 //! Sends this node's exclusion votes to all voters.
 
-use super::{Membership, TICKS};
+use super::{Membership, TICKS, is_unmet};
 use crate::component::{Context, Lane, Members, PeerRole, To};
 use crate::id::Incarnation;
 use crate::protocol::membership::MembershipMessage;
@@ -27,10 +27,12 @@ impl Membership {
             return false;
         }
         let mut accused: BTreeSet<Incarnation> = self.overdue_peers(PeerRole::Voter, cx.now(), members).collect();
-        // A voter that has died before this incarnation began is no peer, but its exclusion may need this vote.
-        accused.extend(self.peer_faults.lasting(self.config.exclude_after, cx.now()).filter(|it| {
-            members.get(it.node).is_none() && self.list.as_ref().is_none_or(|list| list.seat(it.node).is_some())
-        }));
+        // An incarnation that has died before it met this one is no peer, but its exclusion may need this vote.
+        accused.extend(
+            self.unmet_faults.lasting(self.config.exclude_after, cx.now()).filter(|it| {
+                is_unmet(*it, members) && self.list.as_ref().is_none_or(|list| list.seat(it.node).is_some())
+            }),
+        );
         if accused == self.said {
             return false;
         }
