@@ -1,6 +1,7 @@
 //! The component for one type of actors: connects the sender, the owner, the seat and the pool with the node.
 
 use super::arrivals::{ARRIVED_BYTES_MAX, Arrivals, Request};
+use super::clock::Clock;
 use super::definition::{Actor, FullName};
 use super::holds::ScopedKey;
 use super::ledger::{Handover, Usage};
@@ -11,7 +12,7 @@ use super::registry::{ATTEMPT, Command, Registry};
 use super::seat::{Seat, Step};
 use super::sender::{CALL_BYTES_MAX, Ended, Envelope, NO_HOST, Sender};
 use super::settings::Actors;
-use super::storage::{Clock, STAGED_BYTES_MAX};
+use super::storage::STAGED_BYTES_MAX;
 use super::suspended::Suspended;
 use super::tells::{Report, TellFailed, Tells, Unflushed};
 use super::tenure::Tenure;

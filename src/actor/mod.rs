@@ -18,6 +18,7 @@
 // `origin` names that handler, `holds` keeps their idempotency keys, and `upkeep` lets them go.
 
 mod arrivals;
+mod clock;
 mod component;
 mod contained;
 mod definition;

@@ -6,15 +6,16 @@
 //! closes, and the senders take their waiting messages to the next owner. A running turn may wait for an actor that is
 //! halted. So the halt is lifted briefly, after times that double.
 
+use super::clock::Clock;
 use super::definition::Actor;
 use super::holds::ScopedKey;
 use super::ledger::Handover;
 use super::placement::{HostId, Placement};
 use super::settings::Limits;
 use super::shard::{Letter, Next, Shard, Source};
-use super::storage::{Change, Clock, Storage};
+use super::storage::{Change, Storage};
 use super::tenure::Tenure;
-use super::timers::TimerFailed;
+use super::timers::{DELAY_MAX_MS, TimerFailed};
 use super::turn::Turn;
 use super::wire::{Chain, Outbox, Outcome, RequestHead, Ticket};
 use nodewright::component::Time;
@@ -46,6 +47,16 @@ struct Halt {
     span: Duration,
 }
 
+/// An epoch that opens when all timers are due that the former owner may have begun.
+struct Opening {
+    at: Time,
+    shard: u16,
+    epoch: u64,
+    tenure: Arc<Tenure>,
+    handover: Handover,
+    clock: Clock,
+}
+
 pub(super) struct Owner<A: Actor> {
     limits: Limits,
     shards: Vec<Option<Shard<A>>>,
@@ -53,6 +64,7 @@ pub(super) struct Owner<A: Actor> {
     closed: BTreeMap<u16, u64>,
     /// The epochs for which the handover is not asked yet.
     unopened: Vec<(u16, u64)>,
+    openings: Vec<Opening>,
     halts: BTreeMap<u16, Halt>,
     ready: VecDeque<Address>,
     /// Busy actors of the shards that are halted, or not open yet.
@@ -90,6 +102,7 @@ impl<A: Actor> Owner<A> {
             shards,
             closed,
             unopened,
+            openings: Vec::new(),
             halts,
             ready,
             parked,
@@ -144,7 +157,7 @@ impl<A: Actor> Owner<A> {
     }
 
     pub(super) fn next_timer(&self) -> Option<Time> {
-        self.next_timer
+        self.openings.iter().map(|it| it.at).chain(self.next_timer).min()
     }
 
     pub(super) fn take_responses(&mut self) -> Vec<(Incarnation, Vec<u8>)> {
@@ -220,9 +233,21 @@ impl<A: Actor> Owner<A> {
         clock: Clock,
         now: Time,
     ) {
-        if self.shard(shard).is_some_and(|it| it.epoch() == epoch && !it.is_open()) {
-            self.with(shard, |it, _| it.open(tenure, handover, clock, now));
-            self.unpark(shard);
+        // The machine's time may have stood still since the former owner's last command.
+        let begun_ms = clock.reached_ms(now) + DELAY_MAX_MS;
+        let begun = handover.timers.values().filter(|timer| timer.due_ms <= begun_ms);
+        let at = begun.map(|timer| clock.to_local(timer.due_ms)).fold(now, Time::max);
+        self.openings.push(Opening { at, shard, epoch, tenure, handover, clock });
+        self.open_due(now);
+    }
+
+    fn open_due(&mut self, now: Time) {
+        let due = Vec::from_iter(self.openings.extract_if(.., |it| it.at <= now));
+        for Opening { shard, epoch, tenure, handover, clock, .. } in due {
+            if self.shard(shard).is_some_and(|it| it.epoch() == epoch && !it.is_open()) {
+                self.with(shard, |it, _| it.open(tenure, handover, clock, now));
+                self.unpark(shard);
+            }
         }
     }
 
@@ -360,11 +385,13 @@ impl<A: Actor> Owner<A> {
 
     /// See [`Shard::catch_up`].
     pub(super) fn catch_up(&mut self, clock: Clock, now: Time) {
+        self.openings.iter_mut().for_each(|it| it.clock = it.clock.at_least(clock.machine, now));
         (0..self.shards.len() as u16).for_each(|shard| _ = self.with(shard, |it, _| it.catch_up(clock, now)));
     }
 
     /// Posts the messages of the timers that are due.
     pub(super) fn fire_timers(&mut self, now: Time) {
+        self.open_due(now);
         if self.next_timer.take_if(|due| *due <= now).is_none() {
             return;
         }

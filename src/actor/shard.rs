@@ -1,6 +1,7 @@
 //! The actors of one shard in one epoch, with their mailboxes.
 
 use super::HOLDS_LEVEL;
+use super::clock::Clock;
 use super::definition::Actor;
 use super::fingerprint;
 use super::holds::{Hold, ScopedKey};
@@ -8,7 +9,7 @@ use super::ledger::{Handover, Receipt, StoredTimer};
 use super::memory::Memory;
 use super::origin::{Origin, SURELY_HELD};
 use super::settings::Limits;
-use super::storage::{Caller, Change, Clock, UsedKey};
+use super::storage::{Caller, Change, UsedKey};
 use super::tenure::Tenure;
 use super::timers::{PAUSE_MAX, Timer, TimerFailed, Timers};
 use super::turn::{BUDGET_USED, Handled, Input, OverBudget, State, Turn};

@@ -1,6 +1,6 @@
 //! The timers of the actors in one shard.
 
-use super::storage::Clock;
+use super::clock::Clock;
 use nodewright::Bytes;
 use nodewright::component::Time;
 use nodewright::event::Event;
@@ -11,8 +11,8 @@ use std::time::Duration;
 /// The pause after a failure doubles from the first to the longest.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(3600);
-/// How far the stored time of a running timer may lie ahead. A takeover after a crash needs longer.
-const DELAY_MAX_MS: u64 = 100;
+/// How far the stored time of a running timer may lie ahead. The next owner waits for such timers.
+pub(super) const DELAY_MAX_MS: u64 = 100;
 
 /// An event: the message of a [timer](super::ActorContext::set_timer) was not handled to its end on this node.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -43,3 +43,18 @@ fn a_timer_that_is_set_after_a_slow_clock_was_outvoted_is_not_early() {
         assert_eq!(ask::<Payer>(&mut world, nodes[1], vec![]), Ok(0));
     }
 }
+
+#[test]
+fn an_interrupted_timer_runs_before_a_waiting_call_although_the_time_has_stood_still() {
+    for seed in [14, 18, 27, 35, 38] {
+        let (mut world, nodes @ [slow, host, _]) =
+            cluster(seed, |at, node| node.has_actors::<Payer>(accounts().shards(1).lease(5 * SECOND).hosts(at == 1)));
+        ask::<Payer>(&mut world, host, vec![Later(0, vec![ActOutside, Sleep(3), Add(100)])]).unwrap();
+        assert!(world.run_until(|_| OUTSIDE.with_borrow(|acts| acts.len() == 1), T));
+        nodes.into_iter().for_each(|node| world.crash(node));
+        world.run_for(3600 * SECOND);
+        world.set_wall_clock(slow, -3_700_000, 0.0);
+        [slow, host].into_iter().for_each(|node| world.restart(node, true));
+        assert_eq!(ask::<Payer>(&mut world, host, vec![Later(9000, vec![])]), Ok(100), "seed {seed}");
+    }
+}

@@ -125,10 +125,13 @@ fn a_key_does_not_expire_while_it_waits_for_a_majority() {
         let (mut world, [host, _, _]) = cluster(seed, |at, node| {
             node.has_actors::<Payer>(accounts().hosts(at == 0)).has_actors::<Shop>(accounts().hosts(at == 0))
         });
-        ask::<Payer>(&mut world, host, vec![Later(1, vec![Pay, Sleep(800), Pay])]).unwrap();
+        ask::<Payer>(&mut world, host, vec![Later(0, vec![Sleep(2), Pay, Sleep(800), ActOutside, Pay])]).unwrap();
+        // A timer needs a majority to begin.
+        world.run_for(SECOND);
         world.partition(&[host]);
         world.run_for(2 * SECOND);
         pass_minutes(&mut world, 15);
+        assert_eq!(OUTSIDE.take().len(), 1, "the second payment has begun without a majority");
         world.heal();
         assert_eq!(ask::<Shop>(&mut world, host, vec![]), Ok(100));
     }
