@@ -230,6 +230,12 @@ impl DirectoryLoader {
             }
             LoadStep::Fence => {
                 self.fence = bytes.as_deref().and_then(ClusterFence::read);
+                if bytes.is_some() && self.fence.is_none() {
+                    return Err(format!(
+                        "{FENCE} is damaged, so another cluster may serve in the place of this one (nothing was \
+                         changed): copy that file from another node, or delete it to serve this data"
+                    ));
+                }
                 (LoadStep::Identity, read(IDENTITY.into(), 0))
             }
             LoadStep::Identity => {

@@ -1,4 +1,4 @@
-//! Two clusters are *rivals* if one finds the other in the place of one of its members. At most one of them may serve.
+//! Two clusters are *rivals* if a node of one answers at a member's address of the other. At most one may serve.
 //!
 //! | side | is fenced if |
 //! |---|---|
@@ -81,7 +81,7 @@ fn yields(own: &ClusterClaim, other: &ClusterClaim, own_finds: bool, other_finds
 pub(super) struct Rivals {
     /// `None` until the directory is loaded.
     own: Option<ClusterClaim>,
-    /// The peers that have this claim.
+    /// The peers to which the present claim was sent.
     told: BTreeSet<NodeId>,
     meetings: BTreeMap<(NodeId, Contact), Meeting>,
     fence: Option<ClusterFence>,

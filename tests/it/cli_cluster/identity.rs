@@ -55,10 +55,15 @@ fn old_members_stop_for_their_successor_without_a_link_until_the_fence_is_lifted
     nodes.expect("cluster unfence --dir n0", 1, "has no fence");
     (1..3).for_each(|node| _ = nodes.site.until(&format!("cluster unfence --dir n{node}"), 0, "lifted"));
     drop(old);
-    let _old = [nodes.founder(1), nodes.founder(2)];
+    let old = [nodes.founder(1), nodes.founder(2)];
     (0..2).for_each(|node| nodes.health(node, 1, "both clusters take writes"));
     drop(successor);
     nodes.health(1, 0, "");
+
+    drop(old);
+    std::fs::write(nodes.site.0.path("n1/replicated_log/FENCE"), "").unwrap();
+    let _old = [nodes.founder(1), nodes.founder(2)];
+    nodes.health(1, 1, "FENCE is damaged");
 }
 
 #[test]
