@@ -113,6 +113,11 @@ impl<Q: Call> Reply<Q> {
         self.deadline
     }
 
+    /// Brings the deadline forward to `limit`, if there is an earlier one.
+    pub(crate) fn limited(self, limit: Option<Time>) -> Self {
+        Reply::new(self.to, limit.map_or(self.deadline, |limit| limit.min(self.deadline)))
+    }
+
     /// Sends the answer. An answer that is more than [`SLACK`] late is dropped.
     pub fn send<C: NetComponent>(self, answer: Result<Q::Reply, Q::Error>, cx: &mut Context<'_, C>) {
         cx.out.reply(self.to, Box::new(answer));

@@ -53,6 +53,7 @@ const NEIGHBOURS: &[(&str, &str)] = &[
     ("ring_gateway", "http"),
     ("ring_gateway", "tls"),
     ("http", "tls"),
+    ("http", "transport"),
     ("tls", "transport"),
 ];
 

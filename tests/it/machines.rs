@@ -320,3 +320,21 @@ fn a_machine_is_added_node_by_node_and_gains_fields() {
         }
     });
 }
+
+#[test]
+fn a_retry_that_begins_in_time_does_not_outlast_its_key() {
+    for (seed, begin, cut) in [(1, 540, 150), (2, 1, 1100)] {
+        let (mut world, [first, _, second]) = world(seed);
+        let add =
+            |world: &World, node| world.handle(node).machine::<Sum>().propose_with_key_async(7, Step::Add(100), 30 * T);
+        assert_eq!(world.block_on(add(&world, first)), Ok(100));
+        world.run_for(Duration::from_secs(begin));
+        world.partition(&[second]);
+        let retry = add(&world, second);
+        world.spawn(async move { _ = retry.await });
+        world.run_for(Duration::from_secs(cut));
+        world.heal();
+        world.run_for(T);
+        assert_eq!(total(&mut world, first), Ok(100));
+    }
+}

@@ -293,6 +293,7 @@ impl<M: StateMachine> Call for Propose<M> {
 
 impl<M: StateMachine> Answers<Propose<M>> for OwnMachines {
     fn answer(&mut self, call: Propose<M>, reply: Reply<Propose<M>>, cx: Cx<'_, '_>) {
+        let reply = reply.limited(call.key.map(|_| cx.now() + log::KEYED_TIMEOUT_MAX));
         let key = call.key;
         let (propose, echo) = match self.proposal(call) {
             Ok(proposal) => proposal,

@@ -686,6 +686,7 @@ impl Call for TakeWriteTimes {
 
 impl Answers<Propose> for ReplicatedLog {
     fn answer(&mut self, propose: Propose, reply: Reply<Propose>, cx: Cx<'_, '_>) {
+        let reply = reply.limited(propose.key.map(|_| cx.now() + super::KEYED_TIMEOUT_MAX));
         self.propose(propose, false, reply, cx);
     }
 }

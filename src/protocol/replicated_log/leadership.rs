@@ -111,8 +111,8 @@ impl Leadership {
 
     /// Appends an entry for each period in which this replica led, while there are keys to be forgotten.
     pub(super) fn count_period(&mut self, engine: &Engine, state: &ReplicatedState, me: Incarnation, now: Time) {
-        if engine.leads() && self.periods.has_ended(engine.term(), now) && state.has_outcomes() && !state.is_undecided()
-        {
+        let has_ended = engine.leads() && self.periods.has_ended(engine.term(), state.rules().level, now);
+        if has_ended && state.has_outcomes() && !state.is_undecided() {
             self.batcher.add(EntryHeader::period(me).encode(state.rules().level, &[]), engine);
         }
     }

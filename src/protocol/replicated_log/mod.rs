@@ -158,6 +158,7 @@ pub use level_status::{LevelStatus, NodeVersion};
 pub use load_directory::SNAPSHOTS;
 pub use members::GroupMember;
 pub use message::{Message, ProposalReply, QueryReply, ReplicaStatus};
+pub(crate) use outcomes::KEYED_TIMEOUT_MAX;
 pub use outcomes::{KEY_BYTES_MAX, KEYS_MAX, NumberedKeys};
 pub use pieces::Pieces;
 pub use rivals::{ClusterFence, FENCE};

@@ -3,18 +3,20 @@
 //!
 //! **Guarantee.** A key is remembered for at least 10 minutes after its request was
 //! applied. While the table is full, new requests with a key are refused; no key is
-//! forgotten early.
+//! forgotten early. A retry that begins within that time may wait for [`KEYED_TIMEOUT_MAX`].
+//! So from level 3 on, keys stay for 16 minutes.
 //!
 //! **Numbered keys.** A client that makes one write at a time can number its keys: see [`NumberedKeys`]. The table then
 //! has only that client's newest outcome, so such clients never fill it. This needs cluster level 2.
 //!
 //! **Time.** All replicas must forget a key at the same entry, so no replica's clock
-//! decides. The leader appends an entry for each [`PERIOD`] that has passed since it
+//! decides. The leader appends an entry for each period that has passed since it
 //! began to lead ([`PeriodClock`]). Periods of two leaders never overlap. So the log's
 //! time is never faster than real time. It is slower while the group has no leader or
 //! leaders change often; keys then live longer.
 
 use super::entry::{IdempotencyKey, RequestKey};
+use super::level::LEVEL_MAX;
 use super::mix::mix;
 use super::state_machine::LogId;
 use crate::time::Time;
@@ -25,19 +27,28 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Most idempotency keys that are remembered: 1,048,576. That is enough for 1,700 new
+/// Most idempotency keys that are remembered below level 3: 1,048,576. That is enough for 1,700 new
 /// keys a second, not counting [`NumberedKeys`].
 pub const KEYS_MAX: usize = 1 << 20;
-/// Most bytes of replies that are remembered with the keys: 64 MiB.
+/// Most bytes of replies that are remembered with the keys below level 3: 64 MiB.
 pub const KEY_BYTES_MAX: usize = 64 << 20;
 /// Memory of a full table, estimated.
-pub(super) const MEMORY_MAX: u64 = (KEYS_MAX * 160 + KEY_BYTES_MAX) as u64;
+pub(super) const MEMORY_MAX: u64 = at_level(KEYS_MAX * 160 + KEY_BYTES_MAX, LEVEL_MAX) as u64;
 
-/// Length of a period.
-const PERIOD: Duration = Duration::from_secs(30);
+/// Longer timeouts of requests with a key are cut, so that no retry waits until its key is forgotten.
+pub(crate) const KEYED_TIMEOUT_MAX: Duration = Duration::from_secs(300);
+
+/// Length of a period below level 3.
+const PERIOD_SECONDS: usize = 30;
 /// Number of stored periods, including the current period. A key may arrive at the very end
 /// of its period, so 20 whole periods must follow.
 const PERIODS: usize = 21;
+
+/// Scales the length of a period, or the size of the table. Both grow alike, so each level takes as many keys a second.
+const fn at_level(value: usize, level: u8) -> usize {
+    // A key must last for the promised 10 minutes, a retry's 5, and one more for its way to the leader.
+    if level < 3 { value } else { value * 8 / 5 }
+}
 
 /// The keys of a client that makes one write at a time: a mark of 32 bits, 64 random bits, and a number of 32 bits.
 ///
@@ -65,8 +76,8 @@ impl NumberedKeys {
         })
     }
 
-    pub(super) fn has_form(key: IdempotencyKey) -> bool {
-        key >> 96 == Self::MARK
+    pub(super) fn is_numbered(key: IdempotencyKey, level: u8) -> bool {
+        level > 1 && key >> 96 == Self::MARK
     }
 
     /// Returns all keys of the client that has `key`.
@@ -95,7 +106,7 @@ impl KeyRefusal {
             KeyRefusal::Fenced => super::LOCK_LOST,
             KeyRefusal::Superseded => super::KEY_SUPERSEDED,
             KeyRefusal::Full => {
-                "too many idempotency keys were used in the last 10 minutes, and none may be forgotten yet (nothing was \
+                "too many idempotency keys were used lately, and none may be forgotten yet (nothing was \
                  changed): repeat the request later, or send it without a key"
             }
         }
@@ -147,11 +158,8 @@ impl Outcomes {
     ///
     /// # Errors
     /// The request must not be applied.
-    pub(super) fn repeated(
-        &self,
-        request: &RequestKey,
-        is_numbered: bool,
-    ) -> Result<Option<(LogId, Bytes)>, KeyRefusal> {
+    pub(super) fn repeated(&self, request: &RequestKey, level: u8) -> Result<Option<(LogId, Bytes)>, KeyRefusal> {
+        let is_numbered = NumberedKeys::is_numbered(request.key, level);
         match self.find(request.key) {
             Some(first) if first.request.zip(request.request).is_some_and(|(first, this)| first != this) => {
                 Err(KeyRefusal::OtherRequest)
@@ -159,7 +167,7 @@ impl Outcomes {
             Some(_) => Ok(self.get(request.key)),
             None => match is_numbered.then(|| self.newest_of_client(request.key)).flatten() {
                 Some(newest) if newest > request.key => Err(KeyRefusal::Superseded),
-                None if self.is_full() => Err(KeyRefusal::Full),
+                None if self.is_full(level) => Err(KeyRefusal::Full),
                 // The new outcome takes the place of the client's last one.
                 _ => Ok(None),
             },
@@ -186,14 +194,14 @@ impl Outcomes {
         self.periods.iter().map(|period| period.reply_bytes).sum()
     }
 
-    fn is_full(&self) -> bool {
-        self.len() >= KEYS_MAX || self.reply_bytes() >= KEY_BYTES_MAX
+    fn is_full(&self, level: u8) -> bool {
+        self.len() >= at_level(KEYS_MAX, level) || self.reply_bytes() >= at_level(KEY_BYTES_MAX, level)
     }
 
     /// Returns whether a whole reply may be remembered. Half of the memory is reserved for short replies, so that a few
     /// long replies cannot block all requests with a key.
-    pub(super) fn has_spare_room(&self, reply: &Bytes) -> bool {
-        reply.len() <= KEY_BYTES_MAX / 64 && self.reply_bytes() + reply.len() <= KEY_BYTES_MAX / 2
+    pub(super) fn has_spare_room(&self, reply: &Bytes, level: u8) -> bool {
+        reply.len() <= KEY_BYTES_MAX / 64 && self.reply_bytes() + reply.len() <= at_level(KEY_BYTES_MAX, level) / 2
     }
 
     /// Remembers the outcome of a new request.
@@ -248,9 +256,10 @@ impl PeriodClock {
     /// Whether a period has ended while this replica led in `term`. Called again and
     /// again by the leader. The time before a term does not count: another leader may
     /// have counted it.
-    pub(super) fn has_ended(&mut self, term: u64, now: Time) -> bool {
+    pub(super) fn has_ended(&mut self, term: u64, level: u8, now: Time) -> bool {
+        let period = Duration::from_secs(at_level(PERIOD_SECONDS, level) as u64);
         let ended = match self.present {
-            Some((of, began)) if of == term && now.since(began) < PERIOD => return false,
+            Some((of, began)) if of == term && now.since(began) < period => return false,
             Some((of, _)) => of == term,
             None => false,
         };
@@ -273,18 +282,18 @@ mod tests {
     const AT: LogId = LogId { index: 7, term: 2 };
 
     #[test]
-    fn a_key_is_remembered_for_ten_minutes_however_many_newer_ones_follow() {
+    fn a_key_is_remembered_for_sixteen_minutes_however_many_newer_ones_follow() {
         let mut outcomes = Outcomes::default();
         outcomes.insert(&request(42, b"first"), AT, "done".into());
         let mut clock = PeriodClock::default();
         let (mut next, mut periods) = (100, 0);
         // the leader looks at its clock four times a second
-        for quarter in 0..4 * 600 {
+        for quarter in 0..4 * 960 {
             for _ in 0..5 {
                 outcomes.insert(&request(next, b"another"), AT, Bytes::new());
                 next += 1;
             }
-            if clock.has_ended(1, Time(quarter * 250_000_000)) {
+            if clock.has_ended(1, 3, Time(quarter * 250_000_000)) {
                 periods += 1;
                 outcomes.end_period();
             }
@@ -299,11 +308,11 @@ mod tests {
     fn a_new_leader_counts_only_the_time_of_its_own_term() {
         let mut clock = PeriodClock::default();
         let seconds = |n: u64| Time(n * 1_000_000_000);
-        assert!(!clock.has_ended(1, seconds(100)) && !clock.has_ended(1, seconds(129)));
-        assert!(clock.has_ended(1, seconds(130)));
-        assert!(!clock.has_ended(4, seconds(1000)), "another node led meanwhile");
-        assert!(!clock.has_ended(4, seconds(1029)) && clock.has_ended(4, seconds(5000)));
-        assert!(!clock.has_ended(4, seconds(5001)), "a long pause counts as one period");
+        assert!(!clock.has_ended(1, 3, seconds(100)) && !clock.has_ended(1, 3, seconds(147)));
+        assert!(clock.has_ended(1, 3, seconds(148)));
+        assert!(!clock.has_ended(4, 3, seconds(1000)), "another node led meanwhile");
+        assert!(!clock.has_ended(4, 3, seconds(1029)) && clock.has_ended(4, 3, seconds(5000)));
+        assert!(!clock.has_ended(4, 3, seconds(5001)), "a long pause counts as one period");
     }
 
     #[test]
@@ -311,7 +320,7 @@ mod tests {
         let (mut outcomes, mut clients, mut keys) = (Outcomes::default(), [1, 2].map(NumberedKeys::new), Vec::new());
         for turn in 0..100 {
             let key = request(clients[turn % 2].next_key().unwrap(), b"x");
-            assert_eq!(outcomes.repeated(&key, true), Ok(None));
+            assert_eq!(outcomes.repeated(&key, 2), Ok(None));
             outcomes.forget_earlier(key.key);
             outcomes.insert(&key, AT, "done".into());
             keys.push(key);
@@ -320,10 +329,10 @@ mod tests {
             }
         }
         assert_eq!((outcomes.len(), outcomes.reply_bytes()), (2, 8));
-        assert!(keys[98..].iter().all(|key| outcomes.repeated(key, true) == Ok(Some((AT, "done".into())))));
-        assert!(keys[..98].iter().all(|key| outcomes.repeated(key, true) == Err(KeyRefusal::Superseded)));
+        assert!(keys[98..].iter().all(|key| outcomes.repeated(key, 2) == Ok(Some((AT, "done".into())))));
+        assert!(keys[..98].iter().all(|key| outcomes.repeated(key, 2) == Err(KeyRefusal::Superseded)));
         outcomes.insert(&request(1, b"x"), AT, vec![0; KEY_BYTES_MAX].into());
-        assert_eq!(outcomes.repeated(&request(clients[0].next_key().unwrap(), b"x"), true), Ok(None), "although full");
+        assert_eq!(outcomes.repeated(&request(clients[0].next_key().unwrap(), b"x"), 2), Ok(None), "although full");
         assert_eq!(NumberedKeys { last: keys[0].key | NumberedKeys::NUMBER }.next_key(), None);
     }
 
@@ -331,9 +340,10 @@ mod tests {
     fn a_full_table_refuses_new_keys_and_still_answers_for_the_old_ones() {
         let mut outcomes = Outcomes::default();
         outcomes.insert(&request(1, b"x"), AT, vec![0; KEY_BYTES_MAX].into());
-        assert_eq!(outcomes.repeated(&request(2, b"x"), false), Err(KeyRefusal::Full));
-        assert!(outcomes.repeated(&request(1, b"x"), false).is_ok_and(|first| first.is_some()));
+        assert_eq!(outcomes.repeated(&request(2, b"x"), 1), Err(KeyRefusal::Full));
+        assert_eq!(outcomes.repeated(&request(2, b"x"), 3), Ok(None), "keys that live longer get more room");
+        assert!(outcomes.repeated(&request(1, b"x"), 1).is_ok_and(|first| first.is_some()));
         (0..PERIODS).for_each(|_| outcomes.end_period());
-        assert_eq!(outcomes.repeated(&request(2, b"x"), false), Ok(None), "there is room again");
+        assert_eq!(outcomes.repeated(&request(2, b"x"), 1), Ok(None), "there is room again");
     }
 }

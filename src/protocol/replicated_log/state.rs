@@ -271,9 +271,9 @@ impl ReplicatedState {
         body: &[u8],
     ) -> Result<ApplyOutcome, String> {
         let Some((token, channel, body)) = fence::unwrap(channel, body) else { return self.undecodable() };
+        let level = self.rules.level;
         // The key comes first: a repeated request gets its outcome, even if the lock has ended since.
-        let is_numbered = key.as_ref().is_some_and(|key| self.rules.level > 1 && NumberedKeys::has_form(key.key));
-        match key.as_ref().map_or(Ok(None), |key| self.outcomes.repeated(key, is_numbered)) {
+        match key.as_ref().map_or(Ok(None), |key| self.outcomes.repeated(key, level)) {
             Ok(None) => {}
             Ok(Some((at, reply))) => return Ok(ApplyOutcome::Replied(at, reply)),
             Err(why) => return Ok(ApplyOutcome::Refused(why)),
@@ -287,8 +287,9 @@ impl ReplicatedState {
         let undecodable = machine.undecodable();
         let reply = machine.apply(at, body);
         if let Some(key) = key.as_ref().filter(|_| machine.keeps_key(&reply)) {
-            let kept = if self.outcomes.has_spare_room(&reply) { reply.clone() } else { machine.short_reply(&reply) };
-            if is_numbered {
+            let kept =
+                if self.outcomes.has_spare_room(&reply, level) { reply.clone() } else { machine.short_reply(&reply) };
+            if NumberedKeys::is_numbered(key.key, level) {
                 self.outcomes.forget_earlier(key.key);
             }
             self.outcomes.insert(key, at, kept);

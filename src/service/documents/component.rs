@@ -379,6 +379,7 @@ impl DocumentStore {
 
 impl Answers<RunCommand> for DocumentStore {
     fn answer(&mut self, call: RunCommand, reply: Reply<RunCommand>, cx: Cx<'_, '_>) {
+        let reply = reply.limited(call.key.map(|_| cx.now() + log::KEYED_TIMEOUT_MAX));
         let Some((call, reply)) = self.named.hold_command(call, reply) else { return };
         self.asked += 1;
         let RunCommand { command, key, fence } = call;

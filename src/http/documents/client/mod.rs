@@ -36,9 +36,11 @@ use super::{IDEMPOTENCY_KEY, RECEIPT, body};
 use crate::error::Effect;
 use crate::http::server::auth::BearerToken;
 use crate::http::server::limits::HttpLimits;
-use crate::protocol::replicated_log::{IdempotencyKey, NumberedKeys};
+use crate::protocol::replicated_log::{IdempotencyKey, KEYED_TIMEOUT_MAX, NumberedKeys};
 use crate::service::documents::json;
+use crate::time::Time;
 use crate::tls::{Endpoint, HandshakeError, TrustedRoots};
+use crate::transport::TransportClock;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use bytes::Bytes;
 use connection::{ConnectionError, HttpConnection};
@@ -237,6 +239,7 @@ impl HttpClient {
     }
 
     /// Sets the timeout of each call, including retries. Default: 10 s. Each whole MiB of a body adds one second.
+    /// A write is sent only in the first 5 minutes, so that it does not outlast its idempotency key.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
@@ -284,9 +287,13 @@ impl HttpClient {
         let (mut tried, mut unknown): (usize, Option<Problem>) = (0, None);
         // Attempts in a row that failed at TLS or at another program. One bad address must not stop the client.
         let mut hopeless: usize = 0;
+        // Unlike `Instant`, this clock counts the time in suspend.
+        let clock = TransportClock::start();
+        let sendable =
+            || if request.reads { Duration::MAX } else { (Time::ZERO + KEYED_TIMEOUT_MAX).since(clock.now()) };
         loop {
             let left = until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-            let attempt = self.attempt(request, key, left);
+            let attempt = self.attempt(request, key, left, sendable);
             let is_foreign = matches!(attempt, HttpAttempt::Foreign(_));
             let problem = match attempt {
                 HttpAttempt::Answered(reply) => return Ok(reply),
@@ -307,7 +314,7 @@ impl HttpClient {
             self.at = (self.at + 1) % self.addresses.len().max(1);
             tried += 1;
             hopeless = if is_foreign || problem.code == TLS { hopeless + 1 } else { 0 };
-            let over = Instant::now() + PAUSE >= until;
+            let over = Instant::now() + PAUSE >= until || sendable().is_zero();
             if over || hopeless >= self.addresses.len() {
                 return Err(match unknown {
                     Some(unknown) if !request.reads => with_key(unknown, key),
@@ -330,13 +337,21 @@ impl HttpClient {
             return true;
         }
         let request = HttpClientRequest::new("GET", format!("/v1/outcome/{key:032x}"));
-        match self.attempt(&request, key, until.saturating_duration_since(Instant::now()).max(PAUSE)) {
+        let left = until.saturating_duration_since(Instant::now()).max(PAUSE);
+        match self.attempt(&request, key, left, || Duration::MAX) {
             HttpAttempt::Answered(reply) => reply.value().is_ok_and(|outcome| outcome["state"] == "not_done"),
             _ => false,
         }
     }
 
-    fn attempt(&mut self, request: &HttpClientRequest, key: IdempotencyKey, left: Duration) -> HttpAttempt {
+    /// `sendable` returns for how much longer the request may reach the log.
+    fn attempt(
+        &mut self,
+        request: &HttpClientRequest,
+        key: IdempotencyKey,
+        left: Duration,
+        sendable: impl Fn() -> Duration,
+    ) -> HttpAttempt {
         if self.addresses.is_empty() {
             return HttpAttempt::Refused(nobody("no address is known", "name one"));
         }
@@ -359,7 +374,7 @@ impl HttpClient {
             put(header::HeaderName::from_static(name), value);
         }
         let separator = if request.query.is_empty() { '?' } else { '&' };
-        let timeout = left.min(Duration::from_secs(290)).as_millis().max(1);
+        let timeout = left.min(sendable()).min(Duration::from_secs(290)).as_millis().max(1);
         let target = format!("{}{}{separator}within={timeout}ms", request.path, request.query);
         let kept = self.connection.take().filter(HttpConnection::is_open);
         let asked = self.runtime.block_on(async {
@@ -367,6 +382,10 @@ impl HttpClient {
                 Some(connection) => connection,
                 None => HttpConnection::open(&endpoint, left).await?,
             };
+            // The process may have been paused for any time.
+            if sendable().is_zero() {
+                return Err(ConnectionError::NotSent("the 5 minutes for a write are over".into()));
+            }
             let reply = connection.ask(request.method, &target, headers, request.body.clone(), left + GRACE).await?;
             Ok((connection, reply))
         });
@@ -482,6 +501,15 @@ impl std::fmt::Debug for HttpClient {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_write_is_not_sent_when_its_key_may_have_expired() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = HttpClient::new([server.local_addr().unwrap().to_string()]);
+        let attempt =
+            client.attempt(&HttpClientRequest::new("PUT", "/v1/collections/a"), 7, TIMEOUT, || Duration::ZERO);
+        assert!(matches!(attempt, HttpAttempt::Elsewhere(_)));
+    }
 
     #[test]
     fn a_read_leaves_the_idempotency_key_for_the_next_write() {
