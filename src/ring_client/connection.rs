@@ -49,6 +49,8 @@ impl Connection {
         // The system refuses a timeout of zero.
         let (socket, timeout) = (connected?, Some(timeout.max(Duration::from_millis(1))));
         socket.set_nodelay(true)?;
+        // Closing sends a reset, also if this process is killed. A paused node then drops the request that waits for it.
+        socket2::SockRef::from(&socket).set_linger(Some(Duration::ZERO))?;
         socket.set_read_timeout(timeout)?;
         socket.set_write_timeout(timeout)?;
         let stream = BufReader::with_capacity(BLOCK_BYTES / 8, endpoint.prepare(socket.try_clone()?)?);

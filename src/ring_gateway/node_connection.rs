@@ -33,6 +33,8 @@ impl NodeConnection {
             Err(_) => return Err(format!("no connection within {:?}", limits.connect_timeout)),
         };
         let _ = stream.set_nodelay(true); // a failure only adds latency
+        // Closing sends a reset, so that a paused node drops the request that waits for it.
+        socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).map_err(|error| error.to_string())?;
         let mut link =
             NodeConnection { node: node.into(), stream, read: BytesMut::new(), stall_timeout: limits.stall_timeout };
         let proved = async {

@@ -310,7 +310,9 @@ fn read_loop(
     credit: &Credit,
     mut first: Bytes,
 ) {
-    let mut connection = PlainBytes(&connection.socket, connection.session.as_deref());
+    // Only an accepted connection comes with first bytes.
+    let (socket, is_accepted) = (&connection.socket, !first.is_empty());
+    let mut connection = PlainBytes(socket, connection.session.as_deref());
     let mut buffer = Vec::new();
     while let Some(granted) = credit.wait() {
         let wanted = granted.min(READ_BYTES) as usize;
@@ -326,6 +328,10 @@ fn read_loop(
             Ok(first.split_to(wanted.min(first.len())))
         };
         let Some(live) = live.upgrade() else { return };
+        // The system delivers the bytes before a reset at any later time. Their client may have written newer data since.
+        if is_accepted && let Ok(Some(error)) = socket.take_error() {
+            return live.client_cut(key, &error);
+        }
         match chunk {
             Ok(chunk) if chunk.is_empty() => return live.client_finished(key, true),
             Ok(chunk) => {

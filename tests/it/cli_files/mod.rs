@@ -4,6 +4,7 @@ mod input;
 mod limits;
 mod meanings;
 mod output;
+mod pauses;
 mod receipts;
 mod store_folders;
 mod transfers;
