@@ -3,6 +3,7 @@
 use super::connections::{AcceptedConnection, Connections};
 use super::handshake;
 use super::limits::HttpLimits;
+use super::pauses::{LOOK_EVERY, Pauses};
 use super::socket::Socket;
 use crate::tls::{Acceptor, ServerCertificate};
 use std::io;
@@ -67,7 +68,16 @@ pub(crate) async fn serve(
 ) {
     let (connections, mut tasks) = (Connections::new(rules.connections_max), JoinSet::new());
     let acceptor = rules.certificate.map(Acceptor::start);
-    while let Some((stream, from)) = accept(&listener, &mut stopping).await {
+    let (pauses, mut pause_count) = (Arc::new(Pauses::new()), 0);
+    while let Some(accepted) = tokio::time::timeout(LOOK_EVERY, accept(&listener, &mut stopping)).await.transpose() {
+        if pauses.count() != pause_count {
+            pause_count = pauses.count();
+            tasks.abort_all();
+            // The system has taken these connections during the pause.
+            while socket2::SockRef::from(&listener).accept().is_ok() {}
+            continue;
+        }
+        let Ok((stream, from)) = accepted else { continue };
         while tasks.try_join_next().is_some() {} // remove finished tasks
         if !front.admits(from, &stream) {
             continue;
@@ -81,8 +91,10 @@ pub(crate) async fn serve(
             stopping: stopping.clone(),
         };
         let serve = open(stream, client, acceptor.clone(), rules.handshake_timeout, front.clone());
+        let pauses = pauses.clone();
         tasks.spawn(async move {
-            match connection.serve(serve).await {
+            // After a pause, this task may run before the loop does.
+            match connection.serve(pauses.until_next(pause_count, serve)).await {
                 Some(Ok(())) => {}
                 Some(Err(error)) => log::debug!(target: "nodewright::http", "the connection of {from} broke: {error}"),
                 None => log::debug!(target: "nodewright::http", "the connection of {from} made room for another one"),

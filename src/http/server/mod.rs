@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `thread` | the thread that runs all connections of one port |
 //! | `listener` | the connection loop, which hands each connection to a [`Front`](listener::Front) |
+//! | `pauses` | ends all connections after the process has stood still |
 //! | `handshake` | TLS on a new connection; the reply to a client without TLS |
 //! | `exchange` `unread` | HTTP/1.1 on one connection; keeps the connection usable after a refused request |
 //! | `socket` `write_timeout` | a client's connection; closes it if the client stops reading |
@@ -23,6 +24,7 @@ pub(crate) mod limits;
 pub(crate) mod listener;
 pub(crate) mod meaning;
 pub(crate) mod origins;
+mod pauses;
 #[cfg(feature = "http")]
 pub(crate) mod rate;
 pub(crate) mod socket;

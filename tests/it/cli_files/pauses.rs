@@ -4,6 +4,8 @@ use super::Desk;
 use crate::cli_serving::Server;
 use nodewright::ring::Client;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
+use std::io::Write;
+use std::net::TcpStream;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -29,4 +31,21 @@ fn a_ring_drops_the_requests_that_were_given_up() {
         desk.check("echo late > late; ring push late --name note --timeout 1s", 3, "not known");
     });
     desk.check("ring pull note --output -", 0, "kept");
+}
+
+#[test]
+fn a_store_drops_the_requests_that_have_waited_through_a_pause() {
+    let desk = Desk::new();
+    let connect = || TcpStream::connect(desk.docs).expect("it listens");
+    let mut streams = vec![connect()];
+    // The server accepts in order, so it has the first connection afterwards.
+    desk.check("docs export notes -", 0, "kept");
+    while_paused(&desk.servers[1], || {
+        streams.extend([connect(), connect()]);
+        for stream in &mut streams {
+            stream.write_all(b"DELETE /v1/collections/notes HTTP/1.1\r\nhost: localhost\r\n\r\n").expect("is sent");
+        }
+        sleep(11 * SECOND);
+    });
+    desk.check("docs export notes -", 0, "kept");
 }

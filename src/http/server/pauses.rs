@@ -1,0 +1,46 @@
+//! Notices that the server has stood still, as in a paused container or a suspended machine.
+//!
+//! Requests wait in the sockets meanwhile, and their timeouts begin only when they are read. Such a write could outlast
+//! its idempotency key, or replace newer data. So a pause ends all connections.
+
+use crate::time::Time;
+use crate::transport::TransportClock;
+use std::future::poll_fn;
+use std::io;
+use std::sync::{Mutex, PoisonError};
+use std::task::Poll;
+use std::time::Duration;
+
+/// The longest time between two calls of [`Pauses::count`] while the server runs.
+pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A longer time between two calls is a pause. By default, clients wait no longer.
+const GAP_MAX: Duration = Duration::from_secs(10);
+
+pub(super) struct Pauses {
+    clock: TransportClock,
+    /// The time of the last look, and the number of pauses until then. Only the server thread locks it.
+    seen: Mutex<(Time, u64)>,
+}
+
+impl Pauses {
+    pub(super) fn new() -> Self {
+        Pauses { clock: TransportClock::start(), seen: Mutex::new((Time::ZERO, 0)) }
+    }
+
+    /// Returns the number of pauses so far.
+    pub(super) fn count(&self) -> u64 {
+        let (mut seen, now) = (self.seen.lock().unwrap_or_else(PoisonError::into_inner), self.clock.now());
+        *seen = (now, seen.1 + u64::from(now.since(seen.0) > GAP_MAX));
+        seen.1
+    }
+
+    /// Runs `serve` while the number of pauses is `count`.
+    pub(super) async fn until_next(&self, count: u64, serve: impl Future<Output = io::Result<()>>) -> io::Result<()> {
+        let mut serve = std::pin::pin!(serve);
+        poll_fn(|cx| match self.count() == count {
+            true => serve.as_mut().poll(cx),
+            false => Poll::Ready(Err(io::Error::other("the server was paused"))),
+        })
+        .await
+    }
+}
