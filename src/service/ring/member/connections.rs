@@ -37,6 +37,9 @@ const LINE_CREDIT: u64 = 64 << 10;
 const STALLED_AFTER: Duration = Duration::from_secs(30);
 /// Time after which an idle client is disconnected.
 const IDLE_AFTER: Duration = Duration::from_secs(600);
+/// A longer time without any input, not even a tick, means that this node was paused.
+const GAP_MAX: Duration = Duration::from_secs(10);
+
 /// Where the replies to a client go.
 enum Wire {
     Stream(StreamId, ConnectionId),
@@ -174,7 +177,15 @@ impl Connections {
     }
 
     /// Sets the time of all calls that follow.
+    ///
+    /// A pause ends all connections. Their clients may have stored newer files elsewhere, and a suspended machine misses
+    /// their resets.
     pub(super) fn set_time(&mut self, now: Time) {
+        if now.since(self.now) > GAP_MAX {
+            for number in Vec::from_iter(self.streams.values().copied()) {
+                self.reset(number, "this node was paused");
+            }
+        }
         self.now = now;
     }
 
@@ -484,4 +495,21 @@ impl Connections {
 fn call_ends(caller: Caller, cut: Option<&str>) -> Output {
     let (form, ending) = caller.end(cut);
     Output::Call(form, ending)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_ends_the_requests_in_progress() {
+        let (mut clients, access) = (Connections::default(), ClientAccess::default());
+        clients.stream(StreamId(1), StreamInput::Opened { peer: None, name: "127.0.0.1:9".into() }, &access);
+        clients.stream(StreamId(1), StreamInput::Chunk(Bytes::from_static(b"FILE PUSH 3 a\nold")), &access);
+        let (id, _) = clients.next_request(&access).expect("a push");
+        (1..=3).for_each(|gaps| clients.set_time(Time::ZERO + GAP_MAX * gaps));
+        assert!(clients.is_open(id));
+        clients.set_time(Time::ZERO + GAP_MAX * 5);
+        assert!(!clients.is_open(id) && clients.next_woken() == Some(id));
+    }
 }
