@@ -3,7 +3,7 @@
 
 use super::delivery::{Delivery, Gap, GapReason};
 use super::failure_detector::Suspicion;
-use super::membership::AckStalled;
+use super::membership::{AckStalled, NeverMet};
 use crate::event::AnyEvent;
 use crate::trace::TraceEvent;
 
@@ -18,6 +18,10 @@ pub fn record(event: &AnyEvent) -> TraceEvent {
     }
     if let Some(AckStalled { incarnation, holding }) = event.get() {
         return TraceEvent::HoldingBack { peer: *incarnation, holding: *holding };
+    }
+    // The checks need each reason for a vote, and older programs must be able to read the record.
+    if let Some(NeverMet(peer)) = event.get() {
+        return TraceEvent::HoldingBack { peer: *peer, holding: true };
     }
     // A gap of the total order counts log entries, not the batches of one origin.
     if let Some(Gap { delivery, origin, from, to, .. }) =

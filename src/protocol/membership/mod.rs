@@ -60,6 +60,14 @@ pub use voter_set::{MemberSet, VoterEntry, VoterSet};
 use crate::event::Event;
 use crate::id::{Incarnation, Kind};
 
+/// This node votes to exclude an incarnation that it has never met. No failure detector reports such a silence.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(crate) struct NeverMet(pub(crate) Incarnation);
+
+impl Event for NeverMet {
+    const NAME: &'static str = "never_met";
+}
+
 /// A delivery component stores more than its limit, because `incarnation` does not acknowledge.
 /// Counts as a peer fault while `holding` is true. The latest event for each node is retained.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]

@@ -4,7 +4,7 @@ use crate::event::{AnyEvent, Event};
 use crate::id::Incarnation;
 use crate::protocol::delivery::{Delivery, Gap};
 use crate::protocol::failure_detector::Suspicion;
-use crate::protocol::membership::AckStalled;
+use crate::protocol::membership::{AckStalled, NeverMet};
 use crate::sim::check::Passed;
 use std::ops::RangeInclusive;
 
@@ -27,8 +27,10 @@ pub fn missing(event: &AnyEvent) -> Option<(Incarnation, RangeInclusive<u64>)> {
     event.get::<Gap>().filter(|gap| gap.delivery != Delivery::Total).map(|gap| (gap.origin, gap.from..=gap.to))
 }
 
-/// Returns the incarnation that the event reports as suspected or stalled (`true`), or as recovered (`false`).
+/// Returns the incarnation that the event reports as suspected, stalled or never met (`true`), or as recovered (`false`).
 pub fn against(event: &AnyEvent) -> Option<(Incarnation, bool)> {
     let suspicion = event.get::<Suspicion>().map(|it| (it.incarnation, it.suspected));
-    suspicion.or_else(|| event.get::<AckStalled>().map(|it| (it.incarnation, it.holding)))
+    suspicion
+        .or_else(|| event.get::<AckStalled>().map(|it| (it.incarnation, it.holding)))
+        .or_else(|| event.get::<NeverMet>().map(|it| (it.0, true)))
 }

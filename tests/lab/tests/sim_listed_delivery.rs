@@ -3,6 +3,7 @@
 use nodewright::component::ComponentStack;
 use nodewright::id::Kind;
 use nodewright::protocol::replicated_log::{RemoveMember, ReplicaDisabled};
+use nodewright::sim::recorded::against;
 use nodewright::sim::{NodeIndex, SimTraceEvent, World};
 use nodewright::{Delivery, Node};
 use std::time::Duration;
@@ -135,6 +136,7 @@ fn after_a_short_life(delivery: Delivery, voters: usize, has_log: bool, met: usi
 fn next_broadcast_is_stable(mut world: World, delivery: Delivery) -> bool {
     world.broadcast(LAST, delivery.kind(), "news");
     world.run_for(100 * SECOND);
+    assert_eq!(nodewright::sim::check::decided_by_majority(world.trace(), &world.voters(), &against), Ok(()));
     world.progress(LAST, delivery.kind()).is_some_and(|it| it.stable == 1)
 }
 

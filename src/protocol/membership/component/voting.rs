@@ -3,7 +3,7 @@
 use super::{Membership, TICKS, is_unmet};
 use crate::component::{Context, Lane, Members, PeerRole, To};
 use crate::id::Incarnation;
-use crate::protocol::membership::MembershipMessage;
+use crate::protocol::membership::{MembershipMessage, NeverMet};
 use crate::time::Time;
 use std::collections::BTreeSet;
 
@@ -40,6 +40,7 @@ impl Membership {
             let verb = if accused.contains(incarnation) { "votes to exclude" } else { "withdraws its vote to exclude" };
             log::info!(target: "nodewright::membership", "{verb} {} ({incarnation})", self.name(incarnation.node, members));
         }
+        accused.difference(&self.said).filter(|it| is_unmet(**it, members)).for_each(|it| cx.publish(NeverMet(*it)));
         self.said = accused;
         self.version += 1;
         self.withdrawing = if self.said.is_empty() { TICKS } else { 0 };

@@ -144,7 +144,7 @@ impl Scenario for DetectorScenario {
             hang(&mut world, fallen);
         }
         let trace = world.trace();
-        let result = check::decided_by_majority(trace, &world.voters(), &opinion)
+        let result = check::decided_by_majority(trace, &world.voters(), &super::stacks::against)
             .and_then(|()| check::completeness(trace, &opinion))
             .and_then(|()| check::eventual_accuracy(trace, &opinion, peace));
         (world, result).into()

@@ -58,7 +58,7 @@ pub fn joined(world: &mut World, node: NodeIndex, rung: Delivery) -> bool {
     }
 }
 
-/// Opens the blocked link between two nodes just until `node` knows `peer`. A node votes only against peers that it knows.
+/// Opens the blocked link between two nodes just until `node` knows `peer`. Its detector watches only peers that it knows.
 pub fn meet_briefly(world: &mut World, node: NodeIndex, peer: NodeIndex) {
     let (from, me, other) = (world.trace().records().len(), world.incarnation(node), world.incarnation(peer));
     world.unblock(node, peer);
