@@ -371,6 +371,11 @@ impl HttpClient {
             put(header::HeaderName::from_static(IDEMPOTENCY_KEY), &format!("{key:032x}"));
         }
         for (name, value) in &request.headers {
+            // Without its header, a conditional write would become an unconditional one.
+            if HeaderValue::from_str(value).is_err() {
+                let why = format!("the header {name} has a control character (nothing was sent)");
+                return HttpAttempt::Refused(Problem::new(StatusCode::BAD_REQUEST, "bad_header", why, "remove it"));
+            }
             put(header::HeaderName::from_static(name), value);
         }
         let separator = if request.query.is_empty() { '?' } else { '&' };
@@ -509,6 +514,16 @@ mod tests {
         let attempt =
             client.attempt(&HttpClientRequest::new("PUT", "/v1/collections/a"), 7, TIMEOUT, || Duration::ZERO);
         assert!(matches!(attempt, HttpAttempt::Elsewhere(_)));
+    }
+
+    #[test]
+    fn a_request_is_not_sent_without_one_of_its_headers() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = HttpClient::new([server.local_addr().unwrap().to_string()]);
+        let mut request = HttpClientRequest::new("DELETE", "/v1/collections/a");
+        request.headers.push(("if-match", "7\n".into()));
+        let attempt = client.attempt(&request, 7, TIMEOUT, || TIMEOUT);
+        assert!(matches!(attempt, HttpAttempt::Refused(problem) if problem.code == "bad_header"));
     }
 
     #[test]
