@@ -1,4 +1,6 @@
 //! `nodewright ring push -r`: stores the files of folders that the ring does not have yet.
+//!
+//! Each push names the version that it replaces. So an attempt that was given up cannot replace a later version.
 
 use super::parallel::{self, Done, FolderArgs, Job, Share};
 use super::target::RingTarget;
@@ -12,6 +14,7 @@ use crate::service::ring::client::AGAIN_AFTER;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::ClientError;
 use crate::service::ring::text::client_replies::FileStat;
+use crate::service::ring::text::reply::ErrorCode;
 use serde_json::json;
 use std::borrow::Cow;
 use std::fs::{self, Metadata};
@@ -28,6 +31,8 @@ struct Found {
     bytes: u64,
     /// The ring's file of that name, if it has the same size.
     stored: Option<Box<FileStat>>,
+    /// The version of the ring's file of that name.
+    version: Option<u64>,
 }
 
 impl Job for Found {
@@ -104,14 +109,14 @@ fn walk(top: (PathBuf, PathBuf, io::Result<Metadata>), files: &mut Vec<Found>, t
             }
             Err(error) => (Err(error.to_string()), 0),
         };
-        files.push(Found { path, name: name.map_err(Into::into), bytes, stored: None });
+        files.push(Found { path, name: name.map_err(Into::into), bytes, stored: None, version: None });
         if files.len().is_multiple_of(10_000) && !target.json {
             target.terminal.progress(&format!("{} files found", files.len()));
         }
     }
 }
 
-/// Notes which of the sorted `files` the ring has with the same size. Warns of names that become both file and folder.
+/// Notes which of the sorted `files` the ring has. Warns of names that become both file and folder.
 fn compare(prefix: &str, files: &mut [Found], target: &RingTarget<'_>) -> Result<(), CliError> {
     let named = files.partition_point(|file| file.name.is_ok());
     for row in target.client.list(prefix) {
@@ -125,10 +130,9 @@ fn compare(prefix: &str, files: &mut [Found], target: &RingTarget<'_>) -> Result
                 "`pull -r` cannot restore a file and a folder of one name: delete it with `nodewright ring rm`";
             target.terminal.note(&format!("the ring keeps '{name}', which this folder no longer has. {effect}"));
         }
-        if let Ok(at) = find(&name)
-            && files[at].bytes == stat.size
-        {
-            files[at].stored = Some(stat.into());
+        if let Ok(at) = find(&name) {
+            files[at].version = Some(stat.version);
+            files[at].stored = (files[at].bytes == stat.size).then(|| stat.into());
         }
     }
     Ok(())
@@ -150,26 +154,32 @@ fn store(
     {
         return Ok(Done::Equal(skipped_json(name, stat)));
     }
-    let mut first_failure = None;
+    let (mut first_failure, mut version) = (None, file.version);
     loop {
+        let once = PushOptions::default().once();
+        let options = version.map_or(once.if_absent(), |version| once.if_version(version));
         let sent = open()?.read_one_version(|input| {
-            let options = input.length().into_iter().fold(PushOptions::default().once(), PushOptions::size);
+            let options = input.length().into_iter().fold(options, PushOptions::size);
             client.push_from(name.as_str(), Counted { input, bytes: 0, share }, options)
         });
         let error = match sent.map_err(|error| local(&file.path, error))? {
             Ok(receipt) => return Ok(Done::Changed(stored_json(name, &receipt))),
             Err(error) => error,
         };
-        if !error.is_temporary() || first_failure.get_or_insert_with(Instant::now).elapsed() >= timeout {
+        let is_conflict = error.code() == Some(ErrorCode::Conflict);
+        if !(is_conflict || error.is_temporary()) || first_failure.get_or_insert_with(Instant::now).elapsed() >= timeout
+        {
             return Err(error);
         }
         std::thread::sleep(AGAIN_AFTER);
         // A second version of the same bytes would displace the content that an undo can bring back.
-        if error.effect() == Effect::Unknown {
+        if is_conflict || error.effect() == Effect::Unknown {
             match client.stat(name.as_str()) {
                 Ok(stat) if is_equal(&stat)? && is_readable(client, name, &stat)? => {
                     return Ok(Done::Equal(skipped_json(name, &stat)));
                 }
+                Ok(stat) => version = Some(stat.version),
+                Err(gone) if gone.code() == Some(ErrorCode::NotFound) => version = None,
                 Err(silent) if silent.is_temporary() => return Err(error),
                 _ => {}
             }

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 /// The longest time between two calls of [`Pauses::count`] while the server runs.
 pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// A longer time between two calls is a pause. By default, clients wait no longer.
-const GAP_MAX: Duration = Duration::from_secs(10);
+/// A longer time between two calls is a pause. The life of a key allows a minute for a request's way.
+const GAP_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Pauses {
     clock: TransportClock,

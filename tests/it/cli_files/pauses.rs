@@ -4,8 +4,9 @@ use super::Desk;
 use crate::cli_serving::Server;
 use nodewright::ring::Client;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
-use std::io::Write;
-use std::net::TcpStream;
+use std::io::{Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, OnceLock};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -45,7 +46,46 @@ fn a_store_drops_the_requests_that_have_waited_through_a_pause() {
         for stream in &mut streams {
             stream.write_all(b"DELETE /v1/collections/notes HTTP/1.1\r\nhost: localhost\r\n\r\n").expect("is sent");
         }
-        sleep(11 * SECOND);
+        sleep(31 * SECOND);
     });
     desk.check("docs export notes -", 0, "kept");
+}
+
+/// Starts a proxy that keeps the first push for itself, and cuts that connection.
+fn keeping_a_push(ring: SocketAddr, kept: Arc<OnceLock<Vec<u8>>>) -> SocketAddr {
+    let proxy = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = proxy.local_addr().expect("an address");
+    let relay = move |client: TcpStream| {
+        let (node, mut block) = (TcpStream::connect(ring).expect("it listens"), [0; 4096]);
+        std::thread::scope(|scope| {
+            scope.spawn(|| std::io::copy(&mut &node, &mut &client));
+            while let Ok(length @ 1..) = (&client).read(&mut block)
+                && !(block.starts_with(b"FILE PUSH") && kept.set(block[..length].to_vec()).is_ok())
+                && (&node).write_all(&block[..length]).is_ok()
+            {}
+            _ = node.shutdown(Shutdown::Both);
+        });
+    };
+    std::thread::spawn(move || {
+        std::thread::scope(|scope| proxy.incoming().flatten().for_each(|client| _ = scope.spawn(|| relay(client))))
+    });
+    address
+}
+
+#[test]
+fn a_late_attempt_of_a_folder_push_replaces_no_newer_file() {
+    let desk = Desk::new();
+    for (old, new) in [("first", "second"), ("third", "fourth")] {
+        let kept = Arc::new(OnceLock::new());
+        let proxy = keeping_a_push(desk.ring, kept.clone());
+        desk.check(&format!("mkdir -p f; echo {old} > f/a; nodewright ring push -r f --at {proxy}"), 0, "1 file");
+        desk.check(&format!("echo {new} > f/a; ring push -r f"), 0, "1 file");
+
+        let (mut late, mut reply) = (TcpStream::connect(desk.ring).unwrap(), String::new());
+        late.write_all(kept.get().unwrap()).unwrap();
+        late.shutdown(Shutdown::Write).unwrap();
+        late.read_to_string(&mut reply).unwrap();
+        assert!(reply.contains("CONFLICT"), "{reply}");
+        desk.check("ring pull f/a --output -", 0, new);
+    }
 }
