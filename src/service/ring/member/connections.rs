@@ -39,6 +39,8 @@ const STALLED_AFTER: Duration = Duration::from_secs(30);
 const IDLE_AFTER: Duration = Duration::from_secs(600);
 /// A longer time without any input, not even a tick, means that this node was paused.
 const GAP_MAX: Duration = Duration::from_secs(10);
+/// Time after a pause in which new connections may be old ones: the system has accepted them meanwhile.
+const BACKLOG_TIME: Duration = Duration::from_secs(3);
 
 /// Where the replies to a client go.
 enum Wire {
@@ -104,6 +106,8 @@ pub(super) struct Connections {
     woken: BTreeSet<ClientId>,
     outputs: Vec<Output>,
     now: Time,
+    /// Until then, clients on connections can change nothing: see [`BACKLOG_TIME`].
+    backlog_until: Time,
 }
 
 impl Default for Connections {
@@ -117,6 +121,7 @@ impl Default for Connections {
             woken: BTreeSet::new(),
             outputs: Vec::new(),
             now: Time::ZERO,
+            backlog_until: Time::ZERO,
         }
     }
 }
@@ -181,7 +186,9 @@ impl Connections {
     /// A pause ends all connections. Their clients may have stored newer files elsewhere, and a suspended machine misses
     /// their resets.
     pub(super) fn set_time(&mut self, now: Time) {
-        if now.since(self.now) > GAP_MAX {
+        // The time before the first input is no pause.
+        if self.now > Time::ZERO && now.since(self.now) > GAP_MAX {
+            self.backlog_until = now + BACKLOG_TIME;
             for number in Vec::from_iter(self.streams.values().copied()) {
                 self.reset(number, "this node was paused");
             }
@@ -359,6 +366,11 @@ impl Connections {
                     return None;
                 }
             }
+            // A port forwarder turns the reset of a client that has given up into an ordinary close.
+            if self.now < self.backlog_until && !request.is_repeatable() {
+                self.answer(id, error_with_code(ErrorCode::Busy, "this node was paused: nothing was done, try again"));
+                return None;
+            }
         }
         Some((id, request))
     }
@@ -511,5 +523,22 @@ mod tests {
         assert!(clients.is_open(id));
         clients.set_time(Time::ZERO + GAP_MAX * 5);
         assert!(!clients.is_open(id) && clients.next_woken() == Some(id));
+    }
+
+    #[test]
+    fn a_connection_that_has_waited_through_a_pause_changes_nothing() {
+        let (mut clients, access) = (Connections::default(), ClientAccess::default());
+        let mut runs = |stream, now, request: &'static str| {
+            clients.set_time(now);
+            clients.stream(StreamId(stream), StreamInput::Opened { peer: None, name: "127.0.0.1:9".into() }, &access);
+            clients.stream(StreamId(stream), StreamInput::Chunk(Bytes::from_static(request.as_bytes())), &access);
+            clients.next_request(&access).is_some()
+        };
+        let (push, start) = ("FILE PUSH-IF none 3 a\nold", Time::ZERO + GAP_MAX * 2);
+        let awake = start + GAP_MAX * 2;
+        assert!(runs(1, start, push));
+        assert!(!runs(2, awake, push));
+        assert!(runs(3, awake, "FILE STAT a\n"));
+        assert!(runs(4, awake + BACKLOG_TIME, push));
     }
 }
