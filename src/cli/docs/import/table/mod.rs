@@ -95,7 +95,7 @@ impl Table {
             .collect();
 
         let (mut short_rows, mut first_short, mut is_first) = (0, 0, layout.has_header);
-        let mut sum_line = None;
+        let (mut sum_line, mut joined_line) = (None, None);
         let mut id_lines = IdLines::default();
         let named_width = layout.names.iter().rposition(|name| !name.is_empty()).map_or(0, |at| at + 1);
         while let Some((line, cells)) = rows.next()? {
@@ -131,6 +131,10 @@ impl Table {
                 ));
             }
             sum_line = cells.iter().find(|cell| !cell.is_empty()).filter(|first| is_sum_label(first)).map(|_| line);
+            if layout.dialect.signs.quote.is_some() && may_be_several_rows(cells, layout.dialect.delimiter, names.len())
+            {
+                joined_line.get_or_insert(line);
+            }
             if cells.len() < named_width {
                 (short_rows, first_short) = (short_rows + 1, if short_rows == 0 { line } else { first_short });
             }
@@ -153,6 +157,9 @@ impl Table {
         );
         table.notes.extend(seen.lone_escape.map(|line| {
             format!(r"an escape before an ordinary character stays text, first in line {line}; \n is no line break")
+        }));
+        table.notes.extend(joined_line.map(|line| {
+            format!("quotes join lines that look like rows, first in line {line}; --no-quotes keeps them apart")
         }));
         if short_rows > 0 {
             table.notes.push(format!("too few cells in {}, first in line {first_short}", counted(short_rows, "row")));
@@ -263,6 +270,13 @@ impl IdLines {
         let hash = self.0.hasher().hash_one(id);
         Some(*self.0.entry(hash).or_insert(line)).filter(|first| *first != line)
     }
+}
+
+/// Returns whether a row has several lines, and the delimiters for a full row in each. Two ditto marks cause that.
+fn may_be_several_rows(cells: &csv::StringRecord, delimiter: u8, width: usize) -> bool {
+    let count = |sign: u8| cells.as_slice().matches(char::from(sign)).count();
+    let breaks = count(b'\n');
+    breaks > 0 && cells.len() + count(delimiter) + breaks == (breaks + 1) * width
 }
 
 fn is_sum_label(cell: &str) -> bool {

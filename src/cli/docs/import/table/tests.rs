@@ -211,6 +211,14 @@ fn check(text: &str, flags: &str, rows: usize, first: Value, told: &str) {
 }
 
 #[test]
+fn rows_between_two_plain_quotes_are_shown() {
+    let (text, first) = ("name\ttown\nAda\tGraz\nBo\t\"\nCy\t\"\nDi\tLinz\n", json!({"name": "Ada", "town": "Graz"}));
+    check(text, "", 3, first.clone(), "look like rows, first in line 3");
+    check(text, "--no-quotes", 4, first.clone(), "");
+    check("name\ttown\nAda\tGraz\nBo\t\"Bad\nIschl\"\n", "", 2, first, "");
+}
+
+#[test]
 fn a_rounded_number_in_json_is_shown() {
     check("a\n[0.50000000000000000001]", "--types a=json", 1, json!({"a": [0.5]}), "01' in line 2 is rounded");
 }
