@@ -75,7 +75,10 @@ pub(super) fn run(
     }
     target.terminal.progress_done();
     let stops = stop_requests(false)?;
-    let work = |file: &Found, share: &Share<'_>| store(&target.client, file, (&stops, timeout), share);
+    let work = |file: &Found, share: &Share<'_>| {
+        let mut unknown = None;
+        store(&target.client, file, (&stops, timeout), share, &mut unknown).map_err(|last| unknown.unwrap_or(last))
+    };
     parallel::run((target, args), (&files, "stored"), || !stops.is_empty(), work)
 }
 
@@ -138,11 +141,13 @@ fn compare(prefix: &str, files: &mut [Found], target: &RingTarget<'_>) -> Result
     Ok(())
 }
 
+/// `unknown` gets the error of an attempt that may still take effect. No later failure disproves it.
 fn store(
     client: &Client,
     file: &Found,
     (stops, timeout): (&flume::Receiver<()>, Duration),
     share: &Share<'_>,
+    unknown: &mut Option<ClientError>,
 ) -> Result<Done, ClientError> {
     let name = file.name.as_ref().map_err(|why| local(&file.path, why))?;
     let open =
@@ -166,6 +171,9 @@ fn store(
             Ok(receipt) => return Ok(Done::Changed(stored_json(name, &receipt))),
             Err(error) => error,
         };
+        if error.effect() == Effect::Unknown {
+            *unknown = Some(error.clone());
+        }
         let is_conflict = error.code() == Some(ErrorCode::Conflict);
         if !(is_conflict || error.is_temporary()) || first_failure.get_or_insert_with(Instant::now).elapsed() >= timeout
         {

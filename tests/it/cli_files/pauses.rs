@@ -51,8 +51,9 @@ fn a_store_drops_the_requests_that_have_waited_through_a_pause() {
     desk.check("docs export notes -", 0, "kept");
 }
 
-/// Starts a proxy that keeps the first push for itself, and cuts that connection.
-fn keeping_a_push(ring: SocketAddr, kept: Arc<OnceLock<Vec<u8>>>) -> SocketAddr {
+/// Starts a proxy that keeps the first push for itself, and cuts that connection. It answers later pushes with
+/// `refusal`, if that is given.
+fn keeping_a_push(ring: SocketAddr, kept: Arc<OnceLock<Vec<u8>>>, refusal: Option<&'static str>) -> SocketAddr {
     let proxy = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = proxy.local_addr().expect("an address");
     let relay = move |client: TcpStream| {
@@ -61,7 +62,10 @@ fn keeping_a_push(ring: SocketAddr, kept: Arc<OnceLock<Vec<u8>>>) -> SocketAddr 
             scope.spawn(|| std::io::copy(&mut &node, &mut &client));
             while let Ok(length @ 1..) = (&client).read(&mut block)
                 && !(block.starts_with(b"FILE PUSH") && kept.set(block[..length].to_vec()).is_ok())
-                && (&node).write_all(&block[..length]).is_ok()
+                && match refusal.filter(|_| block.starts_with(b"FILE PUSH")) {
+                    Some(refusal) => (&client).write_all(refusal.as_bytes()).is_ok(),
+                    None => (&node).write_all(&block[..length]).is_ok(),
+                }
             {}
             _ = node.shutdown(Shutdown::Both);
         });
@@ -73,11 +77,18 @@ fn keeping_a_push(ring: SocketAddr, kept: Arc<OnceLock<Vec<u8>>>) -> SocketAddr 
 }
 
 #[test]
+fn a_refused_retry_leaves_the_outcome_of_a_folder_push_unknown() {
+    let desk = Desk::new();
+    let proxy = keeping_a_push(desk.ring, Arc::default(), Some("ERR FULL no room: nothing was stored\n"));
+    desk.check(&format!("mkdir f; echo a > f/a; nodewright ring push -r f --at {proxy}"), 3, "not known");
+}
+
+#[test]
 fn a_late_attempt_of_a_folder_push_replaces_no_newer_file() {
     let desk = Desk::new();
     for (old, new) in [("first", "second"), ("third", "fourth")] {
         let kept = Arc::new(OnceLock::new());
-        let proxy = keeping_a_push(desk.ring, kept.clone());
+        let proxy = keeping_a_push(desk.ring, kept.clone(), None);
         desk.check(&format!("mkdir -p f; echo {old} > f/a; nodewright ring push -r f --at {proxy}"), 0, "1 file");
         desk.check(&format!("echo {new} > f/a; ring push -r f"), 0, "1 file");
 
