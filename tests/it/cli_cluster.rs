@@ -223,7 +223,7 @@ fn a_lone_survivor_gives_up_its_documents_and_fences_the_old_members() {
     let mut servers: Vec<Server> = (0..3).map(|node| nodes.founder(node)).collect();
     nodes.site.until(&format!("health --addr {}", nodes.ports[1][0].address), 1, "fenced");
     nodes.expect(&add(1, "old"), 4, "fenced");
-    nodes.site.until(&format!("status {}", nodes.at(0)), 1, "replaced this one by a recovery");
+    nodes.site.until(&format!("status {}", nodes.at(0)), 1, "it is fenced, because");
     nodes.site.until(&add(0, "after"), 0, "");
     servers.truncate(1);
     nodes.remove("n1");

@@ -1,6 +1,7 @@
 //! `nodewright ring push -r`: stores the files of folders that the ring does not have yet.
 //!
 //! Each push names the version that it replaces. So an attempt that was given up cannot replace a later version.
+//! A deleted name has no version, so only the node's guard against pauses keeps such an attempt from bringing it back.
 
 use super::parallel::{self, Done, FolderArgs, Job, Share};
 use super::target::RingTarget;
