@@ -1,7 +1,7 @@
 //! Notices that the server has stood still, as in a paused container or a suspended machine.
 //!
-//! Requests wait in the sockets meanwhile, and their timeouts begin only when they are read. Such a write could outlast
-//! its idempotency key, or replace newer data. So a pause ends all connections.
+//! Requests wait in the sockets meanwhile, and their timeouts begin only when they are read. A write that runs late could
+//! outlast its idempotency key, or replace newer data. So a pause ends all connections.
 
 use crate::time::Time;
 use crate::transport::TransportClock;
