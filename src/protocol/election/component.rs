@@ -238,6 +238,8 @@ impl Election {
             }
             Some(name) if !leads => {
                 log::info!(target: "nodewright::election", "{name} no longer leads, as far as this node knows (epoch {})", epoch.number);
+                // Elections during an earlier, false suspicion of this leader must not delay the next one.
+                self.failed = 0;
                 cx.publish(LeaderLost { epoch, leader, name });
             }
             unchanged => self.announced = unchanged,

@@ -98,6 +98,21 @@ fn a_better_one_that_answers_and_then_dies_is_not_waited_for_for_ever() {
 }
 
 #[test]
+fn false_suspicions_do_not_delay_the_next_election() {
+    let mut driven = node(Config::default());
+    let did = driven.message(incarnation(3), &coordinator(of(1, 3)), &[]);
+    written(&mut driven, &did);
+    for round in 0..20 {
+        suspect(&mut driven, 3, true);
+        let sent = messages(&driven.run_for(Config::default().start_delay));
+        let [(_, Message::Election { number, .. })] = sent[..] else { panic!("round {round}: {sent:?}") };
+        driven.message(incarnation(3), &Message::Answer { number }, &[]);
+        suspect(&mut driven, 3, false);
+        driven.run_for(millis(3000));
+    }
+}
+
+#[test]
 fn a_worse_one_that_seeks_is_answered_and_displaced() {
     let mut driven = node(Config::default());
     let did = driven.message(incarnation(1), &seeks(4, 1, None), &[]);
