@@ -17,6 +17,7 @@ impl Broadcast {
             let sync_source =
                 self.listening.sync_source.map_or_else(|| "none".into(), |incarnation| self.name(incarnation));
             into.row("observer, sync source", sync_source);
+            into.row("stream has begun", self.listening.has_begun());
             for (origin, mark) in &self.listening.marks {
                 into.row(format!("received from {}", self.name(*origin)), mark);
             }

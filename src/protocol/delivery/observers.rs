@@ -115,10 +115,18 @@ impl ObserverStreams {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct ObserverState {
     pub(super) sync_source: Option<Incarnation>,
+    /// The last sync source from which anything has arrived.
+    answered: Option<Incarnation>,
     /// The highest batch number received or skipped, per origin.
     pub(super) marks: BTreeMap<Incarnation, u64>,
     handled: u64,
     told: u64,
+}
+
+impl ObserverState {
+    pub(super) fn has_begun(&self) -> bool {
+        self.answered.is_some() && self.answered == self.sync_source
+    }
 }
 
 impl Broadcast {
@@ -260,6 +268,7 @@ impl Broadcast {
             self.dropped.unknown += 1;
             return;
         }
+        self.listening.answered = Some(from);
         match message {
             Message::FeedStart(bases) => {
                 let why = if body == DROPPED { GapReason::TooSlow } else { GapReason::BeforeThisIncarnation };

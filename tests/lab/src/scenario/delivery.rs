@@ -309,12 +309,19 @@ impl<'a> DeliveryRun<'a> {
                 continue;
             }
             self.world.run_for(self.exclude_after + millis(1500));
-            if self.all_joined() {
+            if self.all_joined() && self.is_observer_served() {
                 last_words(&mut self.world, self.setup.nodes, self.via);
                 return Ok(());
             }
         }
         Err(Violation::new("termination", "after all faults stopped, not everyone joins"))
+    }
+
+    /// An observer is owed messages from the arrival of its request on. After many losses, its link may pause for seconds
+    /// before it sends the request again. A request that never arrives violates the termination.
+    fn is_observer_served(&mut self) -> bool {
+        let Some((observer, _)) = self.observer else { return true };
+        self.world.inspect_row(observer, self.rung.name(), "stream has begun").is_some_and(|row| row == "true")
     }
 
     fn all_joined(&mut self) -> bool {
