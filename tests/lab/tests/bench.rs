@@ -47,6 +47,13 @@ fn rates_stand_beside_their_rooflines() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs a release build")]
+fn two_programs_stand_side_by_side() {
+    let figures = bench(&["earlier", "--earlier", &nodewright_lab::built().to_string_lossy()]);
+    assert_eq!(figures.iter().filter(|figure| figure["ratio"].as_f64() > Some(0.0)).count(), 16);
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "needs a release build")]
 fn actors_stand_beside_requests_messages_and_machines() {
     let figures = bench(&["actors", "--actors", "50000"]);
     check(&figures[0], "actors 64 B ask", "us");

@@ -62,6 +62,7 @@ mod cluster;
 mod docs;
 mod docs_index;
 mod docs_node;
+mod earlier;
 pub mod figure;
 mod machine;
 mod node;
@@ -111,6 +112,8 @@ enum BenchCommand {
     Uniform,
     /// Round-trip time of a request; the gain of concurrent requests; the cost of the self-describing encoding.
     Request,
+    /// The figures of `request`, `log`, `machine` and `actors`, compared with those of `--earlier`.
+    Earlier,
     /// Overhead of recording a trace.
     Trace,
     /// Total-order broadcasts per second from 1, 16 and 64 clients of one node, synced on two of three disks.
@@ -192,7 +195,7 @@ pub struct Args {
     /// Number of documents for `docs-find`, `growth` and `snapshot`, and for the newest ten in `docs`
     #[arg(long, default_value_t = 1_000_000)]
     documents: u64,
-    /// The command `nodewright-lab` of an earlier version, as a baseline of `request`, `growth`, `growth-writes`, `ring-peers` and `ring-refill`
+    /// The command `nodewright-lab` of an earlier version, as a baseline of `earlier`, `request`, `growth`, `growth-writes`, `ring-peers` and `ring-refill`
     #[arg(long, value_name = "PROGRAM")]
     earlier: Option<std::path::PathBuf>,
     /// Number of live actors for `actors`
@@ -306,6 +309,10 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
                 for comparison in requests::COMPARISONS {
                     show(bench.request_rates(size, comparison)?);
                 }
+            }
+            BenchCommand::Earlier => {
+                let earlier = args.earlier.as_ref().ok_or_else(|| io::Error::other("name a program with --earlier"))?;
+                bench.beside_earlier(earlier, (size, args.size.unwrap_or(256) as usize), &show)?;
             }
             BenchCommand::Trace => {
                 show(bench.traced(args.nodes.into(), size)?);

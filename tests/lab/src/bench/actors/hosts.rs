@@ -5,8 +5,10 @@ use super::super::cluster::MeshCluster;
 use super::node::Work;
 use std::ffi::OsString;
 use std::io;
+use std::path::{Path, PathBuf};
 
-pub(super) struct Hosts {
+pub(in crate::bench) struct Hosts {
+    program: PathBuf,
     pub(super) cluster: MeshCluster,
     /// The arguments of a node, before and after its number.
     arguments: (Vec<OsString>, Vec<OsString>),
@@ -16,20 +18,30 @@ pub(super) struct Hosts {
 impl Hosts {
     /// Starts the first voters, and waits until the shards have their owners.
     pub(super) fn start(work: Work, voters: usize, size: usize) -> io::Result<Self> {
+        Hosts::start_program(&std::env::current_exe()?, work, voters, size)
+    }
+
+    /// As [`Hosts::start`], with the laboratory of any version.
+    pub(in crate::bench) fn start_program(program: &Path, work: Work, voters: usize, size: usize) -> io::Result<Self> {
         let (cluster, ports) = MeshCluster::prepare(voters)?;
         let (name, hosts) = if work == Work::Echo { ("echo", 1) } else { ("carts", voters) };
         let before = vec!["actors".into(), name.into(), size.to_string().into(), cluster.secret().into()];
         let arguments = (before, ports.iter().map(|port| port.to_string().into()).collect());
-        let mut started = Hosts { cluster, arguments, started: 0 };
+        let mut started = Hosts { program: program.into(), cluster, arguments, started: 0 };
         (0..voters).try_for_each(|_| started.add())?;
         started.settle(hosts)?;
         started.cluster.nodes[0].ask("lead")?;
         Ok(started)
     }
 
+    pub(in crate::bench) fn into_cluster(self) -> MeshCluster {
+        self.cluster
+    }
+
     pub(super) fn add(&mut self) -> io::Result<()> {
         let (before, after) = self.arguments.clone();
-        self.cluster.nodes.push(Child::start([before, vec![self.started.to_string().into()], after].concat())?);
+        let arguments = [before, vec![self.started.to_string().into()], after].concat();
+        self.cluster.nodes.push(Child::spawn_program(&self.program, arguments, &[])?.ready()?);
         self.started += 1;
         Ok(())
     }

@@ -6,17 +6,19 @@ pub(super) mod node;
 mod shoppers;
 mod simulated;
 
+use super::children::Child;
 use super::clients::ClientLoad;
 use super::cluster::{ClusterOptions, MeshCluster};
 use super::figure::Measurement;
 use super::process_use::ProcessUse;
-use super::rounds::{Measure, Measured, RoundTrip, Throughput};
+use super::rounds::{Measure, Measured, RoundTrip, Throughput, TimedSample};
 use super::{Bench, bytes};
-use hosts::Hosts;
+pub(super) use hosts::Hosts;
 use node::Work;
 use nodewright::Delivery;
 use std::cell::RefCell;
 use std::io;
+use std::time::Duration;
 
 /// The state of each measured actor: one pointer.
 const STATE_BYTES: f64 = 8.0;
@@ -63,11 +65,7 @@ impl Bench<'_> {
 
         let asker = &RefCell::new(&mut tells.cluster.nodes[1]);
         let askers = |kind: &'static str, clients: usize| {
-            Measure(move |time: std::time::Duration| {
-                let [_, _, done, nanos] =
-                    asker.borrow_mut().numbers(&format!("{kind} {clients} {}", time.as_millis()))?;
-                Ok(super::rounds::TimedSample { value: done as f64 / (nanos as f64 / 1e9), p99_us: None })
-            })
+            Measure(move |time| ask_rate(&mut asker.borrow_mut(), kind, clients, time))
         };
         for (name, kind) in [("clients", "askers"), ("tasks", "tasks")] {
             let figure = format!("actors {} ask, 64 {name}", bytes(size));
@@ -115,6 +113,12 @@ impl Bench<'_> {
             ..single(format!("actors memory, {count} live"), "B", value, tenth, 2)
         })
     }
+}
+
+/// Measures the asks per second of so many `clients`. Their `kind` is `askers` for threads, or `tasks`.
+pub(super) fn ask_rate(node: &mut Child, kind: &str, clients: usize, time: Duration) -> io::Result<TimedSample> {
+    let [_, _, done, nanos] = node.numbers(&format!("{kind} {clients} {}", time.as_millis()))?;
+    Ok(TimedSample { value: done as f64 / (nanos as f64 / 1e9), p99_us: None })
 }
 
 /// Returns a figure that was measured once.

@@ -21,7 +21,7 @@ const KEYS: usize = 64;
 
 /// What a node runs.
 #[derive(Copy, Clone, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Work {
+pub(in crate::bench) enum Work {
     /// Actors that are not durable, on the first node; also requests and messages.
     Echo,
     /// Durable carts on all nodes.
