@@ -1,7 +1,8 @@
 //! `nodewright ring push -r`: stores the files of folders that the ring does not have yet.
 //!
 //! Each push names the version that it replaces. So an attempt that was given up cannot replace a later version.
-//! A deleted name has no version, so only the node's guard against pauses keeps such an attempt from bringing it back.
+//! A deleted name has no version, so such an attempt for a new name could bring back a deleted file. The command ends only
+//! when each node has run or dropped these attempts, and names them, because a proxy might keep one for longer.
 
 use super::parallel::{self, Done, FolderArgs, Job, Share};
 use super::target::RingTarget;
@@ -23,6 +24,18 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+
+/// A node drops its requests after a pause of 10 s. It then needs at most 8 s to place a file, and 8 s for the log.
+const LATE_MAX: Duration = Duration::from_secs(26);
+
+/// The attempts of one file that may still take effect.
+#[derive(Default)]
+struct Unanswered {
+    /// The last one's error. No later failure disproves it.
+    error: Option<ClientError>,
+    /// The end of the last one that needs only the absence of its name.
+    for_new_name: Option<Instant>,
+}
 
 /// A local file, or a folder that cannot be read.
 struct Found {
@@ -76,11 +89,25 @@ pub(super) fn run(
     }
     target.terminal.progress_done();
     let stops = stop_requests(false)?;
+    let (late, repeated) = flume::bounded(files.len());
     let work = |file: &Found, share: &Share<'_>| {
-        let mut unknown = None;
-        store(&target.client, file, (&stops, timeout), share, &mut unknown).map_err(|last| unknown.unwrap_or(last))
+        let mut unanswered = Unanswered::default();
+        let done = store(&target.client, file, (&stops, timeout), share, &mut unanswered);
+        if let (Some(at), Ok(_)) = (unanswered.for_new_name, &done) {
+            let _ = late.send((at, file.name().into_owned())); // each file has a place
+        }
+        done.map_err(|last| unanswered.error.unwrap_or(last))
     };
-    parallel::run((target, args), (&files, "stored"), || !stops.is_empty(), work)
+    let outcome = parallel::run((target, args), (&files, "stored"), || !stops.is_empty(), work);
+    let (times, names): (Vec<Instant>, Vec<String>) = repeated.drain().unzip();
+    if let Some(last) = times.into_iter().max() {
+        target.terminal.note(&format!(
+            "an attempt got no answer for {}. Waiting up to {LATE_MAX:?}, so that it cannot undo a later deletion",
+            names.join(", ")
+        ));
+        let _ = stops.recv_deadline(last + LATE_MAX); // Ctrl-C ends the wait
+    }
+    outcome
 }
 
 /// Adds all regular files below a path. Links are not followed: they could lead out of the folder, or in a circle.
@@ -142,13 +169,12 @@ fn compare(prefix: &str, files: &mut [Found], target: &RingTarget<'_>) -> Result
     Ok(())
 }
 
-/// `unknown` gets the error of an attempt that may still take effect. No later failure disproves it.
 fn store(
     client: &Client,
     file: &Found,
     (stops, timeout): (&flume::Receiver<()>, Duration),
     share: &Share<'_>,
-    unknown: &mut Option<ClientError>,
+    unanswered: &mut Unanswered,
 ) -> Result<Done, ClientError> {
     let name = file.name.as_ref().map_err(|why| local(&file.path, why))?;
     let open =
@@ -173,7 +199,8 @@ fn store(
             Err(error) => error,
         };
         if error.effect() == Effect::Unknown {
-            *unknown = Some(error.clone());
+            unanswered.error = Some(error.clone());
+            unanswered.for_new_name = version.is_none().then(Instant::now).or(unanswered.for_new_name);
         }
         let is_conflict = error.code() == Some(ErrorCode::Conflict);
         if !(is_conflict || error.is_temporary()) || first_failure.get_or_insert_with(Instant::now).elapsed() >= timeout

@@ -100,3 +100,11 @@ fn a_late_attempt_of_a_folder_push_replaces_no_newer_file() {
         desk.check("ring pull f/a --output -", 0, new);
     }
 }
+
+#[test]
+fn a_folder_push_outwaits_an_attempt_that_could_undo_a_deletion() {
+    let desk = Desk::new();
+    let (proxy, began) = (keeping_a_push(desk.ring, Arc::default(), None), std::time::Instant::now());
+    desk.check(&format!("mkdir f; echo a > f/a; nodewright ring push -r f --at {proxy}"), 0, "no answer for f/a");
+    assert!(began.elapsed() > 10 * SECOND, "a node survives a pause of that length with its requests");
+}
