@@ -27,7 +27,7 @@ pub(super) struct DistinctArgs {
 }
 
 pub(super) fn distinct(args: &DistinctArgs, terminal: &Terminal) -> Result<(), CliError> {
-    let mut body = args.query.body()?;
+    let mut body = args.query.body(terminal)?;
     body["field"] = json!(args.field);
     let answer = ask(args.query.request(&args.collection, "/distinct", &body), &args.at, terminal)?;
     show_rows(&answer, "values", &args.at, terminal);
@@ -81,7 +81,7 @@ fn path_list(text: &str) -> Result<List, String> {
 }
 
 pub(super) fn group(args: &GroupArgs, terminal: &Terminal) -> Result<(), CliError> {
-    let mut body = args.query.body()?;
+    let mut body = args.query.body(terminal)?;
     let by = joined(&args.by);
     body["by"] = if by.len() > 1 { json!(by) } else { json!(by.first()) };
     (body["unwind"], body["sort"], body["limit"]) = (json!(args.unwind), json!(args.sort), json!(args.limit));

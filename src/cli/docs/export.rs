@@ -49,7 +49,7 @@ pub(super) struct ExportArgs {
 }
 
 pub(super) fn export(args: &ExportArgs, terminal: &Terminal) -> Result<(), CliError> {
-    let filter = read_json("the filter", &args.filter)?;
+    let filter = read_json("the filter", &args.filter, terminal)?;
     let mut target = args.at.open_to_read(terminal)?;
     let path = args.file.as_deref().unwrap_or(Path::new("-"));
     let ending = path.extension().unwrap_or_default().to_string_lossy().to_ascii_lowercase();

@@ -169,8 +169,11 @@ fn key(text: &str) -> Result<IdempotencyKey, String> {
 const INPUT_BYTES_MAX: usize = 64 << 20;
 
 /// Parses JSON from an argument, or from standard input if the argument is `-`.
-fn read_json(what: &str, argument: &str) -> Result<Value, CliError> {
-    let text = compact_json(what, &read_argument(argument)?)?;
+fn read_json(what: &str, argument: &str, terminal: &Terminal) -> Result<Value, CliError> {
+    let (written, mut conversions) = (read_argument(argument)?, import::Conversions::default());
+    let text = compact_json(what, &written)?;
+    conversions.count_rounded(&written);
+    conversions.lines().for_each(|line| terminal.note(&format!("in {what}: {line}")));
     json::parse(&text).map_err(|error| CliError::usage(format!("{what} is not valid JSON: {error} (nothing was done)")))
 }
 

@@ -152,8 +152,8 @@ pub(super) struct QueryArgs {
 }
 
 impl QueryArgs {
-    pub(super) fn body(&self) -> Result<Value, CliError> {
-        let mut body = json!({ "filter": read_json("the filter", &self.filter)? });
+    pub(super) fn body(&self, terminal: &Terminal) -> Result<Value, CliError> {
+        let mut body = json!({ "filter": read_json("the filter", &self.filter, terminal)? });
         if self.require_index {
             body["require_index"] = json!(true);
         }
@@ -206,7 +206,7 @@ pub(super) struct FindArgs {
 }
 
 pub(super) fn find(args: &FindArgs, terminal: &Terminal) -> Result<(), CliError> {
-    let mut body = args.query.body()?;
+    let mut body = args.query.body(terminal)?;
     body["sort"] = json!(args.sort);
     body["limit"] = json!(args.limit);
     body["skip"] = json!(args.skip);
@@ -259,7 +259,7 @@ pub(super) struct CountArgs {
 }
 
 pub(super) fn count(args: &CountArgs, terminal: &Terminal) -> Result<(), CliError> {
-    let body = args.query.body()?;
+    let body = args.query.body(terminal)?;
     let mut target = args.at.open_to_read(terminal)?;
     let reply = target.client.call(args.query.request(&args.collection, "/count", &body));
     let value = target.well(reply.and_then(|reply| reply.value()))?;
@@ -292,7 +292,7 @@ pub(super) struct ExplainArgs {
 }
 
 pub(super) fn explain(args: &ExplainArgs, terminal: &Terminal) -> Result<(), CliError> {
-    let mut body = args.query.body()?;
+    let mut body = args.query.body(terminal)?;
     body["sort"] = json!(args.sort);
     body["limit"] = json!(args.limit);
     let mut target = args.at.open_to_read(terminal)?;
@@ -334,7 +334,7 @@ pub(super) struct WatchArgs {
 }
 
 pub(super) fn watch(args: &WatchArgs, terminal: &Terminal) -> Result<(), CliError> {
-    let filter = args.filter.as_ref().map(|text| read_json("the filter", text)).transpose()?;
+    let filter = args.filter.as_ref().map(|text| read_json("the filter", text, terminal)).transpose()?;
     let mut target = args.at.open_to_read(terminal)?;
     let stats = target.client.collections();
     let stats = target.well(stats)?;

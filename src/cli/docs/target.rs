@@ -139,8 +139,11 @@ impl StoreArgs {
             return self.open(terminal);
         }
         let mut target = self.open_or_create(terminal)?;
-        let created = target.client.create_collection(collection);
-        target.well(created).map(|_| target)
+        match target.client.create_collection(collection) {
+            // It exists, with options.
+            Err(problem) if problem.code == "differs" => Ok(target),
+            created => target.well(created).map(|_| target),
+        }
     }
 
     fn await_cluster(&self) {

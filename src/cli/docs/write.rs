@@ -278,7 +278,8 @@ pub(super) fn patch(args: &PatchArgs, terminal: &Terminal) -> Result<(), CliErro
     };
     let (request, patch) = match (&args.filter, &args.rest[..]) {
         (Some(filter), [patch]) => {
-            let (filter, patch) = (read_json("the filter", filter)?, read_json("the patch", patch)?);
+            let (filter, patch) =
+                (read_json("the filter", filter, terminal)?, read_json("the patch", patch, terminal)?);
             let body = json!({ "filter": filter, "patch": patch, "upsert": args.upsert });
             if let Some(run) = args.batches.dry_run(&args.collection, &body) {
                 return run.show(&mut args.at.open_to_read(terminal)?);
@@ -292,7 +293,7 @@ pub(super) fn patch(args: &PatchArgs, terminal: &Terminal) -> Result<(), CliErro
         (None, [id, patch]) => {
             args.batches.refuse_without_filter()?;
             let path = of(&args.collection, &format!("/documents/{}", segment(id)));
-            let patch = read_json("the patch", patch)?;
+            let patch = read_json("the patch", patch, terminal)?;
             let request = HttpClientRequest::new("PATCH", path).json(&patch);
             let request = if args.upsert { request.query("upsert", "true") } else { request };
             (at_revision(request, args.revision), patch)
@@ -336,7 +337,7 @@ pub(super) struct DeleteArgs {
 pub(super) fn delete(args: &DeleteArgs, terminal: &Terminal) -> Result<(), CliError> {
     let filter = args.filter.as_ref().map(|text| ("filter", text));
     if let Some((name, text)) = filter.or(args.exact.as_ref().map(|text| ("exact", text))) {
-        let body = json!({ name: read_json("the filter", text)? });
+        let body = json!({ name: read_json("the filter", text, terminal)? });
         if let Some(run) = args.batches.dry_run(&args.collection, &body) {
             return run.show(&mut args.at.open_to_read(terminal)?);
         }

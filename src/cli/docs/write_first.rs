@@ -56,7 +56,8 @@ pub(super) struct UpdateFirstArgs {
 }
 
 pub(super) fn update(args: &UpdateFirstArgs, terminal: &Terminal) -> Result<(), CliError> {
-    let (patch, returns) = (read_json("the patch", &args.patch)?, if args.before { "before" } else { "after" });
+    let (patch, returns) =
+        (read_json("the patch", &args.patch, terminal)?, if args.before { "before" } else { "after" });
     send(&args.first, "/find_and_update", json!({ "patch": patch, "upsert": args.upsert, "return": returns }), terminal)
 }
 
@@ -65,7 +66,7 @@ pub(super) fn delete(args: &FirstArgs, terminal: &Terminal) -> Result<(), CliErr
 }
 
 fn send(args: &FirstArgs, route: &str, mut body: Value, terminal: &Terminal) -> Result<(), CliError> {
-    body["filter"] = read_json("the filter", &args.filter)?;
+    body["filter"] = read_json("the filter", &args.filter, terminal)?;
     (body["sort"], body["projection"]) = (json!(args.sort), json!(args.fields));
     let mut target = args.at.open(terminal)?;
     target.check_patch(&args.collection, &body, &args.once)?;

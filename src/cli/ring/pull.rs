@@ -57,7 +57,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         None if own().as_os_str() == "-" => "./-".into(),
         None => own(),
     };
-    let target = find(args, terminal)?;
+    let (target, replaces) = (find(args, terminal)?, args.output.is_none() && output.is_file());
     let unusable = |error| CliError::failed(format!("{}: {error} (nothing was done)", output.display()));
     let stat = match Destination::open(&output).map_err(unusable)? {
         Destination::Stream(stream) => fill_stream(&target, &name, OutputFile::stream(stream), &output)?,
@@ -67,6 +67,9 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             download(&target.client, (&name, &stat), &path, |bytes| bar.set_position(bytes)).map(|()| stat)
         }))?,
     };
+    if replaces {
+        terminal.note(&format!("the earlier {} is replaced; with `--output .`, no file is", output.display()));
+    }
     if output.as_os_str() != "-" {
         let FileStat { size, root, version, .. } = &stat;
         let text = format!("{} fetched: {size} bytes, version {version}, {root}", output.display());

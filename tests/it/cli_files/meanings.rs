@@ -98,3 +98,24 @@ fn of_a_put_and_a_delete_with_one_condition_only_one_succeeds() {
         assert_eq!(lines, ["HTTP/1.1 200", "HTTP/1.1 412"]);
     }
 }
+
+#[test]
+fn doubtful_rows_positions_and_numbers_are_shown_or_refused() {
+    let desk = Desk::new();
+    for (text, flags, status, said) in [
+        (r"name,price,note\nlamp,950,old\nsofa,1,200,\nbed,700,\n", "", 0, "line 3 has more cells"),
+        (r#"name,city,note\nAda,Graz,a\nBo,",b\n\nCy,Wien\nDi,",d\n"#, "", 0, "look like rows"),
+        (r"_id,name\nDE,Germany\n,Nowhere\n", "", 0, "get new ids, first in line 3"),
+        (r"_id,name\nDE,Germany\n,Nowhere\n", "--id _id", 1, "no value in '_id'"),
+        (r"name,n\na,1\n", "--from 9", 1, "no such position"),
+        (r"[\n{},\n{}\n]", "--from 1:5", 1, "no such position"),
+        (r"{}\n", "--from 9", 1, "no such position"),
+    ] {
+        desk.check(&format!("printf '{text}' | docs import notes - --dry-run {flags}"), status, said);
+    }
+    let import = format!("echo '{{}} {{}} {{}}' | docs import brief - --create --batch 1 --key {}", "ab".repeat(16));
+    desk.check(&format!("docs create brief --expire-after 1h && {import} && {import}"), 0, "");
+    desk.check("docs count brief --json", 0, r#""count":3"#);
+    desk.check(r#"docs delete brief --where '{"n":9007199254740993.0}'"#, 0, "in the filter");
+    desk.check("ring pull note", 0, "is replaced");
+}

@@ -27,7 +27,7 @@ use crate::cli::{CliError, INTERRUPTED};
 use crate::error::Effect;
 use crate::http::client::{HttpClient, new_key};
 use crate::protocol::replicated_log::{IdempotencyKey, NumberedKeys};
-use crate::service::documents::check_name;
+use crate::service::documents::{check_name, next_batch_key};
 use code_page::Decoding;
 use encoding_rs::Encoding;
 use indicatif::ProgressBar;
@@ -74,7 +74,7 @@ pub(super) struct ImportArgs {
     /// Change nothing: check the whole input, and show the report and the first documents
     #[arg(long)]
     dry_run: bool,
-    /// Idempotency key of the first batch, as the message after an unknown outcome names it
+    /// Idempotency key, as the message after an unknown outcome names it; the keys of later batches follow from it
     #[arg(long, value_name = "KEY", value_parser = key, conflicts_with = "dry_run")]
     key: Option<IdempotencyKey>,
     /// Maximum number of documents per batch
@@ -172,13 +172,13 @@ impl Source {
             (None, Some(first)) => named.map_or(first == b'[', |format| format == Format::Json),
         };
         // A bar with a length counts bytes. A bar without a length counts documents.
-        let counted = |input: InputFile| -> Box<dyn Read> {
+        let counted = |input: Box<dyn Read>| -> Box<dyn Read> {
             if bar.length().is_some() { decoding.of(bar.wrap_read(input)) } else { decoding.of(input) }
         };
         if is_json && args.table.is_used() {
             return Err("the options for tables have no effect on JSON: leave them out".into());
         } else if is_json {
-            return Ok(Source::Json(DocumentReader::new(counted(input), args.from, !args.no_convert)));
+            return Ok(Source::Json(DocumentReader::new(counted(Box::new(input)), args.from, !args.no_convert)));
         }
         let mut input = input.with_length().map_err(unreadable)?;
         let options = args.table.options(args.format, named, args.no_convert);
@@ -189,8 +189,11 @@ impl Source {
             return Err("the file must be JSON or a table; for a table with one column, add --format csv".into());
         }
         input.rewind().map_err(unreadable)?;
-        let table = Table::survey(decoding.of(&mut input), layout, options)?;
+        let mut first_pass = (&mut input).take(u64::MAX);
+        let table = Table::survey(decoding.of(&mut first_pass), layout, options)?;
+        let left = u64::MAX - first_pass.limit();
         input.rewind().map_err(unreadable)?;
+        let input = Box::new(Surveyed { input, left });
         Ok(Source::Table(Box::new(TableReader::new(counted(input), table, args.from.line))))
     }
 
@@ -215,6 +218,21 @@ impl Source {
 
     fn table(&self) -> Option<&Table> {
         if let Source::Table(reader) = self { Some(reader.table()) } else { None }
+    }
+}
+
+/// The second pass over a table. It fails at bytes that the first pass has not checked.
+struct Surveyed {
+    input: InputFile,
+    left: u64,
+}
+
+impl Read for Surveyed {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.input.read(buffer)?;
+        let grown = || io::Error::other("the table has grown since its check: wait for its writer, or import a copy");
+        self.left = self.left.checked_sub(read as u64).ok_or_else(grown)?;
+        Ok(read)
     }
 }
 
@@ -353,7 +371,10 @@ impl Import<'_> {
         let given = self.key.take();
         let key = given.or_else(|| self.keys.next_key()).unwrap_or_else(new_key);
         client.idempotency_key(key);
-        let Err(mut problem) = self.batch.send(client) else { return Ok(()) };
+        let Err(mut problem) = self.batch.send(client) else {
+            self.key = given.map(next_batch_key);
+            return Ok(());
+        };
         if problem.state == Effect::NotDone {
             // The log remembers a refused write. Any other failure says nothing about an earlier attempt.
             self.key = given.filter(|_| problem.write.is_none());

@@ -23,6 +23,8 @@ pub(super) struct ReadDocument {
     pub(super) conversions: Conversions,
 }
 
+pub(super) const NO_SUCH_POSITION: &str = "the input has no such position: after an edit above it, correct --from";
+
 /// A place in the input, counted from 1. The column counts bytes. A line alone is not enough, because `mongoexport`
 /// writes a whole array into one line.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -77,6 +79,7 @@ pub(super) struct DocumentReader<R> {
     position: Position,
     /// Documents before this position are skipped.
     from: Position,
+    has_met_from: bool,
     in_array: bool,
     /// Whether MongoDB's types, ids and long integers are converted.
     converts: bool,
@@ -90,6 +93,7 @@ impl<R: Read> DocumentReader<R> {
             consumed: 0,
             position: Position::START,
             from,
+            has_met_from: from == Position::START,
             in_array: false,
             converts,
         }
@@ -97,13 +101,14 @@ impl<R: Read> DocumentReader<R> {
 
     /// Returns the position of the first unread byte. After an error, the faulty document starts there.
     pub(super) fn position(&self) -> Position {
-        self.position
+        if self.has_met_from { self.position } else { self.from }
     }
 
     /// Returns the next document; `None` at the end of the input.
     pub(super) fn next(&mut self) -> Result<Option<ReadDocument>, String> {
         while let Some(byte) = self.peek()? {
             match byte {
+                _ if self.position > self.from && !self.has_met_from => break,
                 b' ' | b'\t' | b'\r' | b'\n' => {}
                 b'[' if !self.in_array => self.in_array = true,
                 _ if self.position < self.from => {
@@ -123,6 +128,10 @@ impl<R: Read> DocumentReader<R> {
                 }
             }
             self.consume(1);
+        }
+        // A last line without a line break can be skipped, too.
+        if !self.has_met_from && self.from != (Position { line: self.position.line + 1, column: 1 }) {
+            return Err(NO_SUCH_POSITION.into());
         }
         if self.in_array { Err("the array has no ']': the file is incomplete".into()) } else { Ok(None) }
     }
@@ -214,6 +223,7 @@ impl<R: Read> DocumentReader<R> {
     fn consume(&mut self, length: usize) {
         self.position.advance(&self.buffer[self.consumed..][..length]);
         self.consumed += length;
+        self.has_met_from |= self.position == self.from;
     }
 
     fn peek(&mut self) -> Result<Option<u8>, String> {

@@ -27,6 +27,7 @@ pub(in crate::cli::docs) use names::steps;
 pub(super) use options::TableArgs;
 pub(super) use sample::sample;
 
+use super::reader::NO_SUCH_POSITION;
 use crate::cli::docs::format::Format;
 use crate::service::documents::Document;
 use crate::service::documents::query::{ID, Path};
@@ -95,7 +96,9 @@ impl Table {
             .collect();
 
         let (mut short_rows, mut first_short, mut is_first) = (0, 0, layout.has_header);
-        let (mut sum_line, mut joined_line) = (None, None);
+        let (mut sum_line, mut joined_line, mut idless_line) = (None, None, None);
+        let (mut narrowest, mut widest) = (usize::MAX, (0, 0));
+        let id_column = id.or_else(|| names.iter().position(|name| name == ID));
         let mut id_lines = IdLines::default();
         let named_width = layout.names.iter().rposition(|name| !name.is_empty()).map_or(0, |at| at + 1);
         while let Some((line, cells)) = rows.next()? {
@@ -117,10 +120,17 @@ impl Table {
                     start(cell)
                 ));
             }
-            if let Some(at) = id.filter(|at| !cells.get(*at).is_some_and(|cell| options.is_filled(cell))) {
-                return Err(format!("line {line} has no value in '{}', the column of --id", names[at]));
+            if let Some(at) = id_column.filter(|at| !cells.get(*at).is_some_and(|cell| options.is_filled(cell))) {
+                if options.id.is_some() {
+                    return Err(format!("line {line} has no value in '{}', the column of --id", names[at]));
+                }
+                idless_line.get_or_insert(line);
             }
-            if let Some(at) = id.or_else(|| names.iter().position(|name| name == ID))
+            narrowest = narrowest.min(cells.len());
+            if cells.len() > widest.0 {
+                widest = (cells.len(), line);
+            }
+            if let Some(at) = id_column
                 && let Some(cell) = cells.get(at).filter(|cell| options.is_filled(cell))
                 && let Some(first) = id_lines.add(&text_type(&options).read(cell), line)
             {
@@ -161,6 +171,10 @@ impl Table {
         table.notes.extend(joined_line.map(|line| {
             format!("quotes join lines that look like rows, first in line {line}; --no-quotes keeps them apart")
         }));
+        table.notes.extend(idless_line.map(|line| format!("rows without '{ID}' get new ids, first in line {line}")));
+        if widest.0 > narrowest.max(table.columns.len()) {
+            table.notes.push(format!("line {} has more cells than other rows: a value may need quotes", widest.1));
+        }
         if short_rows > 0 {
             table.notes.push(format!("too few cells in {}, first in line {first_short}", counted(short_rows, "row")));
         }
@@ -272,11 +286,15 @@ impl IdLines {
     }
 }
 
-/// Returns whether a row has several lines, and the delimiters for a full row in each. Two ditto marks cause that.
+/// Returns whether a row has several lines, and the delimiters for a full row in two. Two ditto marks cause that.
 fn may_be_several_rows(cells: &csv::StringRecord, delimiter: u8, width: usize) -> bool {
     let count = |sign: u8| cells.as_slice().matches(char::from(sign)).count();
     let breaks = count(b'\n');
-    breaks > 0 && cells.len() + count(delimiter) + breaks == (breaks + 1) * width
+    breaks > 0 && {
+        let text = Vec::from_iter(cells).join(&char::from(delimiter).to_string());
+        let full_lines = text.lines().filter(|line| line.split(char::from(delimiter)).count() == width).count();
+        full_lines > 1 || cells.len() + count(delimiter) + breaks == (breaks + 1) * width
+    }
 }
 
 fn is_sum_label(cell: &str) -> bool {
@@ -314,7 +332,7 @@ impl<R: Read> TableReader<R> {
                 return Ok(Some((line, document)));
             }
         }
-        Ok(None)
+        if self.from > self.rows.next_line() + 1 { Err(NO_SUCH_POSITION.into()) } else { Ok(None) }
     }
 
     pub(super) fn line(&self) -> u64 {
