@@ -84,6 +84,10 @@ fn answer(client: UnixStream, peer: &Peer) -> io::Result<()> {
         return socket::send(&client, &ControlMessage::End(2, problem.into()));
     };
     let execution = Execution::new(peer, timeout, dir, client);
+    // A request may have waited through a pause. If its client has given up, it could undo later commands.
+    if execution.send_progress().is_err() {
+        return Ok(());
+    }
     thread::scope(|scope| {
         let (_running, ended) = flume::bounded::<()>(0);
         let execution = &execution;

@@ -214,8 +214,15 @@ fn store(
                 Ok(stat) if is_equal(&stat)? && is_readable(client, name, &stat)? => {
                     return Ok(Done::Equal(skipped_json(name, &stat)));
                 }
+                // Another writer may have seen an unanswered attempt, so a repetition would undo that writer's work.
+                Ok(stat) if unanswered.error.is_some() && version != Some(stat.version) && !is_equal(&stat)? => {
+                    return Err(error);
+                }
                 Ok(stat) => version = Some(stat.version),
-                Err(gone) if gone.code() == Some(ErrorCode::NotFound) => version = None,
+                Err(gone) if gone.code() == Some(ErrorCode::NotFound) => match version.and(unanswered.error.as_ref()) {
+                    Some(_) => return Err(error),
+                    None => version = None,
+                },
                 Err(silent) if silent.is_temporary() => return Err(error),
                 _ => {}
             }

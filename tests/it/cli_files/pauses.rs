@@ -108,3 +108,38 @@ fn a_folder_push_outwaits_an_attempt_that_could_undo_a_deletion() {
     desk.check(&format!("mkdir f; echo a > f/a; nodewright ring push -r f --at {proxy}"), 0, "no answer for f/a");
     assert!(began.elapsed() > 10 * SECOND, "a node survives a pause of that length with its requests");
 }
+
+#[test]
+fn a_folder_push_does_not_undo_what_has_followed_its_unanswered_attempt() {
+    let desk = Desk::new();
+    for (later, status, text) in [("ring push note --name f/a", 0, "kept"), ("ring rm f/a", 5, "not found")] {
+        desk.check("mkdir -p f; echo new > f/a; ring push note --name f/a", 0, "");
+        let (kept, refusal) = (Arc::new(OnceLock::new()), "ERR CONFLICT not yet\n");
+        let proxy = keeping_a_push(desk.ring, kept.clone(), Some(refusal));
+        std::thread::scope(|scope| {
+            // A command that adopted the new version would repeat its push beyond the desk's deadline.
+            scope.spawn(|| desk.check(&format!("nodewright ring push -r f --at {proxy} --timeout 200s"), 3, "known"));
+            crate::wait::eventually("the first attempt is made", || kept.get().is_some());
+            desk.check(later, 0, "");
+        });
+        desk.check("ring pull f/a --output -", status, text);
+    }
+}
+
+#[test]
+fn rows_that_are_appended_after_the_check_of_a_table_are_refused() {
+    let (desk, proxy) = (Desk::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let import = format!("nodewright docs import notes t.csv --timeout 60s --at {}", proxy.local_addr().unwrap());
+    let (docs, path) = (desk.docs, desk.site.0.path("t.csv"));
+    // The command connects between its two passes.
+    std::thread::spawn(move || {
+        for client in proxy.incoming().flatten().map(Arc::new) {
+            std::fs::File::options().append(true).open(&path).unwrap().write_all(b"b,01067\n").unwrap();
+            let node = Arc::new(TcpStream::connect(docs).unwrap());
+            for (from, to) in [(client.clone(), node.clone()), (node, client)] {
+                std::thread::spawn(move || std::io::copy(&mut &*from, &mut &*to));
+            }
+        }
+    });
+    desk.check(&format!(r"printf 'name,zip\na,10115\n' > t.csv; {import}"), 1, "has grown");
+}

@@ -85,6 +85,19 @@ fn a_typing_error_and_a_stolen_name_are_noticed() {
 }
 
 #[test]
+fn a_peer_drops_a_command_that_was_given_up_during_its_pause() {
+    let scene = Scene::new("paused-peer");
+    let (_cloud, invitation, _) = scene.cloud(1);
+    let [owner, _viewer] = ["owner", "viewer"].map(|name| scene.peer(name, &invitation));
+    scene.share("--views 1");
+    owner.signal(Signal::STOP);
+    scene.expect("owner revoke a.png viewer --timeout 1s", 3, "");
+    owner.signal(Signal::CONT);
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    scene.expect("viewer view a.png --out b.png", 0, "View 1 of 1");
+}
+
+#[test]
 fn without_a_majority_lists_are_old_and_nothing_is_counted_or_deleted() {
     let scene = Scene::new("minority");
     let (_cloud, invitation, nodes) = scene.cloud(3);
