@@ -284,3 +284,19 @@ fn every_png_passes_pngcheck() {
         }
     }
 }
+
+#[test]
+fn a_cover_loses_its_earlier_payload() {
+    let (folder, secret) = (Folder::new("again"), "the code is 4711");
+    let (cover, first, second) = (folder.cover("cover.png", 60, 60), folder.path("1.png"), folder.path("2.png"));
+    let shows_secret = |path: &str| {
+        let pixels = nodewright::service::stego::Cover::read(&std::fs::read(path).unwrap(), &Default::default(), false)
+            .unwrap()
+            .pixels;
+        let low_bits = Vec::from_iter(pixels.chunks(8).map(|it| it.iter().fold(0, |byte, it| byte << 1 | it & 1)));
+        String::from_utf8_lossy(&low_bits).contains(secret)
+    };
+    check(&["embed", &cover, "--text", secret, "--out", &first], 0, "");
+    check(&["embed", &first, "--text", "new", "--format", "raw", "--out", &second], 0, "held a payload");
+    assert!(shows_secret(&first) && !shows_secret(&second));
+}

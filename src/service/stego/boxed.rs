@@ -76,6 +76,24 @@ pub(super) fn write(
     Ok(())
 }
 
+/// Overwrites the part that these carriers hold with noise. Returns whether there was one.
+pub(super) fn wipe(carriers: &mut [u8], colours: usize) -> bool {
+    let Some((head, rest)) = carriers.split_at_mut_checked(HEADER) else { return false };
+    let mut header = [0; HEADER_BYTES];
+    lsb::extract(head, &mut header, Bits::ONE);
+    let found = Bits::new(header[6]).zip(Channels::from_bits(header[7])).filter(|_| header[..4] == MAGIC);
+    let Some((bits, channels)) = found else { return false };
+    let length = u32::from_be_bytes([header[28], header[29], header[30], header[31]]) as usize;
+    let mut noise = fastrand::Rng::with_seed(0);
+    head.iter_mut().for_each(|carrier| *carrier = *carrier & !1 | noise.u8(..2));
+    let carries = |at: usize| channels.count(colours) == colours || channels.has(at % colours);
+    let (chosen, mask) = (rest.iter_mut().enumerate().filter(|(at, _)| carries(*at)), u8::MAX >> (8 - bits.get()));
+    for (_, carrier) in chosen.take(lsb::carriers_for(length + TAG_BYTES, bits)) {
+        *carrier = *carrier & !mask | noise.u8(..=mask);
+    }
+    true
+}
+
 /// A parsed header.
 pub(super) struct BoxHeader {
     header: [u8; HEADER_BYTES],

@@ -70,22 +70,40 @@ struct PreparedCover {
 }
 
 fn prepare(bytes: &[u8], options: &EmbedOptions) -> Result<PreparedCover, Error> {
-    let mut cover = Cover::read_whole(bytes, &options.limits, options.first_frame)?;
+    let cover = Cover::read_whole(bytes, &options.limits, options.first_frame)?;
     let view = if options.format == Format::Raw { CarrierView::Raw } else { CarrierView::Native };
     if options.output == Output::Webp && cover.layout.sample_bytes == 2 && view == CarrierView::Native {
         return Err(Error::Options("WebP has 8 bits per sample, but the cover has 16: write a PNG"));
     }
-    if view == CarrierView::Raw || options.output == Output::Webp {
-        cover = cover.into_rgb8();
+    let mut native = PreparedCover::new(cover, CarrierView::Native);
+    native.wipe();
+    if view == CarrierView::Native && options.output != Output::Webp {
+        return Ok(native);
     }
-    let mut carriers = Vec::new();
-    if !cover.layout.is_flat() {
-        view.gather(cover.layout, &cover.pixels, &mut carriers);
-    }
-    Ok(PreparedCover { cover, carriers, view })
+    drop(native.carriers);
+    Ok(PreparedCover::new(native.cover.into_rgb8(), view))
 }
 
 impl PreparedCover {
+    fn new(cover: Cover, view: CarrierView) -> Self {
+        let mut carriers = Vec::new();
+        if !cover.layout.is_flat() {
+            view.gather(cover.layout, &cover.pixels, &mut carriers);
+        }
+        PreparedCover { cover, carriers, view }
+    }
+
+    /// An earlier payload could be extracted instead of the new one, or stay readable beside a sealed one.
+    fn wipe(&mut self) {
+        let (layout, pixels) = (self.cover.layout, &mut self.cover.pixels);
+        if boxed::wipe(if layout.is_flat() { pixels } else { &mut self.carriers }, layout.colours) {
+            if !layout.is_flat() {
+                layout.scatter(&self.carriers, false, pixels);
+            }
+            self.cover.notes.push("the cover held a payload, which the new image does not have");
+        }
+    }
+
     fn count(&self) -> usize {
         if self.cover.layout.is_flat() { self.cover.pixels.len() } else { self.carriers.len() }
     }
