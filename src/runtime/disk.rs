@@ -77,7 +77,7 @@ pub(super) fn replace(path: &Path, bytes: &[u8], reserve: &Reserve) -> io::Resul
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(RESERVED.encode_utf8(&mut [0; 4]));
     let new = path.with_file_name(name);
-    let written = reserve.lend(|| {
+    reserve.lend_to_replace(path, bytes.len() as u64, || {
         let written = private::file_options().write(true).create(true).truncate(true).open(&new);
         match written.and_then(|file| write_synced(&file, bytes)).and_then(|()| fs::rename(&new, path)) {
             Err(error) if lacks_room(&error) => {
@@ -86,10 +86,7 @@ pub(super) fn replace(path: &Path, bytes: &[u8], reserve: &Reserve) -> io::Resul
             }
             result => result,
         }
-    });
-    // The old content has made room.
-    reserve.refill();
-    written?;
+    })?;
     sync_dir(path.parent().unwrap_or(path))
 }
 

@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 /// The folder in the node's directory. No component can use a name that ends in `~`.
 const FOLDER: &str = "reserve~";
 const FILES: usize = 16;
+/// So many files stay for operations that give them back, as those of a start do.
+const KEPT_FILES: usize = 4;
 const FILE_BYTES: u64 = 64 << 10;
 
 /// The reserve of one node's directory. The files are its only state, so it also survives a crash.
@@ -25,8 +27,26 @@ impl Reserve {
     }
 
     /// Repeats `act` with more and more of the reserve, as long as `act` lacks room.
-    pub(super) fn lend<T>(&self, mut act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-        let mut numbers = 0..FILES;
+    pub(super) fn lend<T>(&self, act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        self.lend_files(FILES - KEPT_FILES, act)
+    }
+
+    /// Like [`Reserve::lend`], for an `act` that replaces the file `path` by so many `bytes`.
+    pub(super) fn lend_to_replace(
+        &self,
+        path: &Path,
+        bytes: u64,
+        act: impl FnMut() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let gives_back = fs::metadata(path).is_ok_and(|old| bytes <= old.len().next_multiple_of(512).min(FILE_BYTES));
+        let done = if gives_back { self.lend_files(FILES, act) } else { self.lend(act) };
+        // The old content has made room.
+        self.refill();
+        done
+    }
+
+    fn lend_files<T>(&self, files: usize, mut act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        let mut numbers = 0..files;
         loop {
             match act() {
                 Err(error) if lacks_room(&error) && numbers.any(|it| fs::remove_file(self.file(it)).is_ok()) => {}
@@ -84,7 +104,11 @@ mod tests {
         assert!(reserve.refill());
         assert_eq!((needs(1, ErrorKind::PermissionDenied), left()), (false, FILES));
         assert_eq!((needs(2, ErrorKind::QuotaExceeded), left()), (true, FILES - 2));
-        assert_eq!((needs(FILES + 1, ErrorKind::StorageFull), left()), (false, 0));
+        assert_eq!((needs(FILES + 1, ErrorKind::StorageFull), left()), (false, KEPT_FILES));
+        let needs_all = || if left() == 0 { Ok(()) } else { Err(ErrorKind::StorageFull.into()) };
+        fs::write(dir.join("file"), "old").expect("is written");
+        assert!(reserve.lend_to_replace(&dir.join("file"), 5000, needs_all).is_err());
+        assert!(reserve.lend_to_replace(&dir.join("file"), 4, needs_all).is_ok());
         assert_eq!((reserve.refill(), left()), (true, FILES));
         fs::remove_dir_all(&dir).expect("is removed");
         assert!(reserve.refill() && !dir.exists());
