@@ -96,6 +96,7 @@ pub mod prelude {
 /// [`Running::overview`] returns the [`Overview`](overview::Overview) of a node with [`Node::has_overview`].
 /// [The guide](guide::overview) explains the values.
 pub mod overview {
+    pub use crate::component::Proof;
     pub use crate::inside::service::overview::{
         ClusterHistory, ClusterVerdict, CollectionOverview, ComponentOverview, CopiesPage, DocumentsOverview,
         FileCopies, FileCounts, FilesOverview, Gauges, Health, Hearing, HistoryPoint, HistorySpan, MachineUsage,
@@ -127,8 +128,8 @@ pub mod machine {
 pub mod map {
     pub use crate::inside::node::{Lease, MapHandle};
     pub use crate::inside::protocol::replicated_log::{
-        Consistency, FencingToken, GroupMember, IdempotencyKey, LEVEL_MAX, LevelStatus, LogLeader, NodeVersion,
-        ReplicaDisabled, ReplicaStatus,
+        Consistency, DisksFull, FencingToken, GroupMember, IdempotencyKey, LEVEL_MAX, LevelStatus, LogLeader,
+        NodeVersion, ReplicaDisabled, ReplicaStatus,
     };
     pub use crate::inside::protocol::replicated_map::{
         Condition, KeyChange, KeyPage, KeyValue, MapChanges, Operation, ReadResult, Transaction, TxnError, TxnOutcome,

@@ -28,9 +28,9 @@ use nodewright::error::Fault;
 use nodewright::event::EventType;
 use nodewright::id::Incarnation;
 use nodewright::machine::{Committed, Consistency, Propose, Read, ReadTime};
-use nodewright::map::ReplicaDisabled;
 use nodewright::map::calls::{AcquireLease, HeldLease};
-use nodewright::overview::Gauges;
+use nodewright::map::{DisksFull, ReplicaDisabled};
+use nodewright::overview::{Gauges, Proof};
 use nodewright::{Bytes, CallError, NodeHandle, Suspicion};
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -324,6 +324,18 @@ impl<A: Actor> ActorHost<A> {
             cx.publish(gauges.clone());
         }
         self.shown = (Some(gauges), cx.now(), handled);
+        cx.publish(self.proof(cx));
+    }
+
+    fn proof(&self, cx: &Context<'_, Self>) -> Proof {
+        let service = format!("actor type '{}'", A::NAME);
+        let mut hosts = self.placement.hosts().values().filter(|host| !host.is_leaving).peekable();
+        let is_only_host = hosts.peek().is_some() && hosts.all(|host| host.incarnation == cx.me());
+        let proof = match self.owner.is_full() {
+            true => Proof::warns(&service, "its budget is used up", "Raise `Actors::stored_bytes`, or forget actors."),
+            false => Proof::works(&service),
+        };
+        proof.needs_this_node(is_only_host)
     }
 
     fn poll(&mut self, cx: Cx<'_, '_, A>) {
@@ -641,6 +653,7 @@ impl<A: Actor> NetComponent for ActorHost<A> {
             subscribes: vec![
                 EventType::of::<Suspicion>(),
                 EventType::of::<ReplicaDisabled>(),
+                EventType::of::<DisksFull>(),
                 EventType::of::<RoundDue>(),
                 EventType::of::<RoundChecked>(),
             ],
@@ -681,6 +694,8 @@ impl<A: Actor> NetComponent for ActorHost<A> {
             Input::Event(event) => {
                 if let Some(disabled) = event.get::<ReplicaDisabled>() {
                     self.log_disabled = Some(disabled.why.clone());
+                } else if let Some(disks) = event.get::<DisksFull>() {
+                    self.owner.set_disks_full(disks.are_full);
                 } else if let Some(due) = event.get::<RoundDue>().filter(|_| self.is_hosted(cx)) {
                     self.upkeep.check(due, cx);
                 } else if let Some(checked) = event.get::<RoundChecked>() {

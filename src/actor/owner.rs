@@ -84,6 +84,7 @@ pub(super) struct Owner<A: Actor> {
     expired_at: Time,
     rested_at: Time,
     stored_bytes: u64,
+    are_disks_full: bool,
     handled: u64,
     failed: u64,
     changes: Vec<Change>,
@@ -117,6 +118,7 @@ impl<A: Actor> Owner<A> {
             expired_at,
             rested_at,
             stored_bytes,
+            are_disks_full: false,
             handled,
             failed,
             changes,
@@ -137,6 +139,15 @@ impl<A: Actor> Owner<A> {
 
     pub(super) fn stored_bytes(&self) -> u64 {
         self.stored_bytes
+    }
+
+    pub(super) fn set_disks_full(&mut self, are_full: bool) {
+        self.are_disks_full = are_full && self.limits.is_durable;
+    }
+
+    /// Returns the bytes that count against the budget. Full disks use it up.
+    fn counted_bytes(&self) -> u64 {
+        self.stored_bytes.max(if self.are_disks_full { self.limits.stored_bytes.saturating_add(1) } else { 0 })
     }
 
     /// Returns whether the budget of stored bytes is used up.
@@ -306,7 +317,7 @@ impl<A: Actor> Owner<A> {
                 self.parked.entry(shard).or_default().push((shard, epoch, key));
                 continue;
             }
-            let (bytes, stored_until) = (self.stored_bytes, self.storage.stored_until());
+            let (bytes, stored_until) = (self.counted_bytes(), self.storage.stored_until());
             match self.with(shard, |it, changes| it.next(key.clone(), bytes, stored_until, clock, now, changes)) {
                 Some(Next::Run(turn)) => turns.push_back(turn),
                 Some(Next::Load) => self.unloaded.push((shard, epoch, key)),

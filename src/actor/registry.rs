@@ -122,6 +122,11 @@ impl<A: Actor> StateMachine for Registry<A> {
     type Command = Command;
     type Output = Result<Vec<u16>, String>;
 
+    /// One command has the reads, deletions and writes of many actors. So their owner refuses the writes.
+    fn needs_room(_: &Command) -> bool {
+        false
+    }
+
     fn apply(&mut self, at: Applied, command: Command) -> Self::Output {
         *(if at.level >= HOLDS_LEVEL { &mut self.time } else { &mut self.time_at_level_2 }) = at.time;
         match command {

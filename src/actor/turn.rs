@@ -22,7 +22,7 @@ use std::task::{Context, Poll, Waker};
 /// Maximum size of what one message stores: state, answer and timers. A command of the log has 1 MiB.
 pub(super) const CHANGE_BYTES_MAX: usize = 900 << 10;
 pub(super) const BUDGET_USED: &str = "the stored actors have used their budget: raise `Actors::stored_bytes`, forget some with a plain \
-     `ask`, or wait 15 to 45 minutes for idempotency keys to expire";
+     `ask`, or wait 15 to 45 minutes for idempotency keys to expire. Full disks leave no budget: see `nodewright status`";
 
 /// The state of an actor between two turns.
 #[derive(Default)]

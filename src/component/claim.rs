@@ -69,3 +69,6 @@ pub struct ClusterMet {
 impl Event for ClusterMet {
     const NAME: &'static str = "cluster_met";
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(cluster_claim: ClusterClaim);

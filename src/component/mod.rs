@@ -30,6 +30,7 @@ mod members;
 mod modelled;
 mod parked;
 mod plan;
+mod proof;
 pub(crate) mod resolve;
 pub(crate) mod stack;
 mod task;
@@ -38,6 +39,7 @@ mod tests;
 mod timers;
 mod typed;
 mod wiring;
+mod zones;
 
 pub use crate::codec::Batch;
 pub use crate::deprecated::component::*;
@@ -60,11 +62,14 @@ pub use lost::{Undecodable, Unsent};
 pub use manifest::{Capability, ComponentConflict, ComponentName, Manifest, RestartPolicy, RunMode};
 pub use members::{EndReason, Members, Peer, PeerChange, PeerRole, Suspicion};
 pub use plan::{InclusionReason, Plan, Planned};
+pub(crate) use proof::Finding;
+pub use proof::Proof;
 pub use stack::ComponentStack;
 pub(crate) use task::{BoxedTask, TaskLimit};
 pub use typed::panic_text;
 pub(crate) use typed::{Typed, with_type};
 pub use wiring::{WiringFault, WiringReport};
+pub(crate) use zones::Zones;
 
 #[cfg(feature = "lab")]
 pub use {

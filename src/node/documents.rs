@@ -232,7 +232,7 @@ impl DocumentsHandle {
     ///
     /// A write that is repeated with the same key, on any node, is applied once and returns the first outcome. The key
     /// is valid for at least 10 minutes. Use a new random key for each write: a different write with the same key is
-    /// refused.
+    /// refused. The timeout is cut to 5 minutes, so that the key outlasts the call.
     #[must_use]
     pub fn key(&self, key: IdempotencyKey) -> Self {
         DocumentsHandle { key: Some(key), ..self.clone() }

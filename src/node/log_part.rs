@@ -26,6 +26,7 @@ pub(super) struct LogPart {
     /// The call that added the balancer.
     balancer: Option<String>,
     cluster: Option<u64>,
+    zone: Option<String>,
     #[cfg(feature = "replicated_log")]
     keeps_limits: bool,
     #[cfg(all(feature = "lab", feature = "replicated_log"))]
@@ -91,6 +92,34 @@ impl Node {
             self.bad(format!(".cluster_id({id:?})"), "an id has 16 hexadecimal digits", fix);
         }
         self
+    }
+
+    /// Names the nodes that may fail together, such as those of one rack: 1 to 64 bytes. Needs a replicated log.
+    ///
+    /// The copies of a file spread over zones, and so do the five votes of a larger cluster. The default is the host of the
+    /// node's address. In the simulator, each node is a zone of its own.
+    pub fn zone(&mut self, name: &str) -> &mut Self {
+        if !(1..=64).contains(&name.len()) || name.contains(char::is_control) {
+            self.bad(
+                format!(".zone({name:?})"),
+                "a zone has 1 to 64 bytes, and no control character",
+                ".zone(\"rack-1\")",
+            );
+        }
+        self.parts.log.zone = Some(name.into());
+        self
+    }
+
+    /// Returns the host of this node's address, or the machine's name if each machine has that address.
+    #[cfg(feature = "replicated_log")]
+    fn host(&self) -> String {
+        let address = self.advertise.as_deref().or(self.listen.as_deref()).unwrap_or_default();
+        match address.rsplit_once(':').map_or(address, |(host, _)| host) {
+            "" | "0.0.0.0" | "[::]" | "127.0.0.1" | "[::1]" | "localhost" => {
+                std::fs::read_to_string("/proc/sys/kernel/hostname").map_or("localhost".into(), |it| it.trim().into())
+            }
+            host => host.into(),
+        }
     }
 
     /// Lets the log know no cluster level above `level`, for tests.
@@ -184,6 +213,9 @@ impl Part for LogPart {
                 add_log,
             ));
         }
+        if let (Some(zone), None) = (&self.zone, &self.call) {
+            wrong.push(Wrong::new(format!(".zone({zone:?})"), "only a replicated log uses zones", add_log));
+        }
         if let (Some(call), None) = (&node.total, &self.call) {
             wrong.push(Wrong::new(call, "total order needs a replicated log, and this node has none", add_log));
         }
@@ -208,6 +240,7 @@ impl Part for LogPart {
         let may_be_missed = has_fixed_port && node.secret.is_some() && assembly.driver() == Driver::Threads;
         let config = replicated_log::Config {
             cluster: self.cluster,
+            zone: self.zone.clone().or_else(|| (assembly.driver() == Driver::Threads).then(|| node.host())),
             claim_wait: std::time::Duration::from_secs(if may_be_missed { 3 } else { 0 }),
             keeps_limits: self.keeps_limits,
             #[cfg(feature = "lab")]

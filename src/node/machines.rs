@@ -137,6 +137,7 @@ impl<M: StateMachine> MachineHandle<M> {
 
     /// Applies a command once, even if the call is repeated with the same key on any node. A repeated call returns the
     /// first output. The key is valid for at least 10 minutes; another command with the same key is refused.
+    /// `timeout` is cut to 5 minutes, so that the key outlasts the call.
     ///
     /// # Errors
     /// As [`MachineHandle::propose`].

@@ -104,7 +104,7 @@ impl MapHandle {
 
     /// Commits a transaction once, even if the call is repeated with the same key, on any
     /// node. The key is valid for at least 10 minutes; another transaction with the same
-    /// key is refused.
+    /// key is refused. `timeout` is cut to 5 minutes, so that the key outlasts the call.
     ///
     /// # Errors
     /// As [`MapHandle::commit`].

@@ -16,7 +16,7 @@ impl World {
     /// After about three seconds of chaos, [one of its files is damaged](World::damage_file). In most worlds the node
     /// also restarts then. A service with a replicated log survives that if it has three voters, and the others keep
     /// their disks. Its [wall clock](World::set_wall_clock) steps by up to 50 days and drifts, until [`World::heal`].
-    /// A world has at most one such machine.
+    /// In some worlds its disk also becomes full, and stays so until then. A world has at most one such machine.
     pub fn set_faulty_machine(&mut self, node: NodeIndex) {
         (self.faulty_machine, self.awaits_damage) = (Some(node), Some(node));
     }
@@ -58,6 +58,10 @@ impl World {
             return;
         }
         self.awaits_damage = None;
+        if self.rng_of(InjectedFault::Damage).u32(..4) == 0 {
+            self.nodes[node.0].storage.fill_until_healed();
+            self.count("disks that stay full");
+        }
         if self.rng_of(InjectedFault::Damage).u32(..4) > 0 {
             self.crash(node);
             self.plan_restart(node, Restart { at: self.now, kept: SurvivingDisk::All });

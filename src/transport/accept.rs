@@ -119,7 +119,7 @@ fn welcome(
             if let HandshakeFailure::Io(_) = failure {
                 shared.counters.refused("broken-off handshake");
             }
-            shared.failed(&failure, &remote);
+            shared.failed(&failure, &remote, false);
             None
         }
     };

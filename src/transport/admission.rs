@@ -43,6 +43,16 @@ pub(super) struct VoterSlot {
     pub(super) peer: Arc<PeerLink>,
     /// Whether an outgoing handshake is in progress.
     pub(super) dialling: bool,
+    /// Whether the voter has ever named the configured address as its own. Behind a forwarded port, it never does.
+    was_at_address: bool,
+    has_moved: bool,
+}
+
+impl VoterSlot {
+    fn has_address_of(&self, hello: &HandshakeHello, listen: Option<SocketAddr>, remote: SocketAddr) -> bool {
+        let seen = hello.listen.map(|listen| SocketAddr::new(remote.ip(), listen.port()));
+        self.addresses.iter().any(|at| Some(*at) == listen || Some(*at) == seen)
+    }
 }
 
 struct KnownPeer {
@@ -81,6 +91,8 @@ impl PeerRegistry {
             bound: None,
             peer: Arc::new(PeerLink::new(config.link, clock, config.watch.clone())),
             dialling: false,
+            was_at_address: false,
+            has_moved: false,
         });
         PeerRegistry {
             slots: slots.collect(),
@@ -373,17 +385,28 @@ impl PeerRegistry {
             _ => {}
         }
         // The limit is not checked: nodes that came earlier must not keep the configured voters apart.
-        self.slots[at].bound = Some(node);
-        Ok(self.slots[at].peer.clone())
+        let slot = &mut self.slots[at];
+        let is_at_address = slot.has_address_of(hello, listen, remote);
+        slot.bound = Some(node);
+        slot.was_at_address |= is_at_address;
+        slot.has_moved = slot.was_at_address && !is_at_address && via == ConnectionOrigin::Accepted;
+        Ok(slot.peer.clone())
+    }
+
+    /// Describes a connected voter that a new incarnation of this node would find no slot for.
+    pub(super) fn moved_voter(&self) -> Option<String> {
+        // A node's name finds its slot at any address, and a host's name may have moved with it.
+        let is_fixed = |address: &PeerAddr| address.name.is_none() && address.host.parse::<IpAddr>().is_ok();
+        let slot = self.slots.iter().find(|slot| slot.has_moved && is_fixed(&slot.configured) && slot.peer.linked())?;
+        slot.peer.who().map(|who| format!("{} is at {}, and no longer at {}", who.name, who.address, slot.configured))
     }
 
     /// Finds the slot of a voter that dialled this node: first by bound node id, then by name, then by address.
     fn slot_of(&self, hello: &HandshakeHello, listen: Option<SocketAddr>, remote: SocketAddr) -> Option<usize> {
-        let seen = hello.listen.map(|listen| SocketAddr::new(remote.ip(), listen.port()));
         let by = |fits: &dyn Fn(&VoterSlot) -> bool| self.slots.iter().position(fits);
         by(&|slot| slot.bound == Some(hello.incarnation.node))
             .or_else(|| by(&|slot| slot.configured.name.as_deref() == Some(hello.name.as_str())))
-            .or_else(|| by(&|slot| slot.addresses.iter().any(|at| Some(*at) == listen || Some(*at) == seen)))
+            .or_else(|| by(&|slot| slot.has_address_of(hello, listen, remote)))
     }
 }
 

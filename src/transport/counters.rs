@@ -89,6 +89,16 @@ impl Links {
         self.shared.counters.peer_limit(self.shared.limits.redial_after_max)
     }
 
+    /// Describes the handshakes that still end with a refusal.
+    pub(crate) fn refusals(&self) -> Vec<String> {
+        self.shared.counters.refusals.within(3 * self.shared.limits.redial_after_max)
+    }
+
+    /// Describes a voter that only this incarnation admits, because it has met the voter at its configured address.
+    pub(crate) fn moved_voter(&self) -> Option<String> {
+        lock(&self.shared.registry).moved_voter()
+    }
+
     /// Counts since the start.
     pub fn counters(&self) -> TransportCounters {
         let counts = &self.shared.counters;

@@ -136,7 +136,7 @@ pub(super) fn dial(
             Err(error) => failure = error,
         }
     }
-    DialResult::Failed { soon: shared.failed(&failure, to), why: failure.to_string() }
+    DialResult::Failed { soon: shared.failed(&failure, to, true), why: failure.to_string() }
 }
 
 /// Connects, performs the handshake and reads until the session ends.

@@ -34,6 +34,7 @@ mod planted;
 pub mod private;
 mod reader;
 mod record_cipher;
+mod refusals;
 mod state;
 mod thread_group;
 mod wire;

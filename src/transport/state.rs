@@ -11,6 +11,7 @@ use super::member_addresses::MemberAddresses;
 use super::peer::{PeerIdentity, PeerLink, SecuredConnection, lock};
 use super::planted::PlantedMutant;
 use super::reader::SessionReader;
+use super::refusals::Refusals;
 use super::thread_group::ThreadGroup;
 use crate::component::{ClusterMet, EndReason, PeerChange};
 use crate::id::{Incarnation, Kind};
@@ -29,6 +30,7 @@ pub(super) struct HandshakeCounts {
     pub(super) impostors: Mutex<BTreeMap<String, u64>>,
     /// The last refusal for too many peers, by either side.
     peer_limit: Mutex<Option<(Instant, String)>>,
+    pub(super) refusals: Refusals,
     pub(super) malformed: AtomicU64,
     pub(super) sessions: AtomicU64,
 }
@@ -244,7 +246,7 @@ impl TransportState {
 
     /// Counts and logs why a handshake failed. Notifies the node if the peer reports that this incarnation has ended.
     /// Returns whether another attempt may succeed at once.
-    pub(super) fn failed(&self, failure: &HandshakeFailure, remote: &dyn std::fmt::Display) -> bool {
+    pub(super) fn failed(&self, failure: &HandshakeFailure, remote: &dyn std::fmt::Display, was_dialled: bool) -> bool {
         let (refusal, by_us) = match failure {
             HandshakeFailure::Io(error) => {
                 log::debug!(target: "nodewright::link", "{remote}: {error}");
@@ -271,7 +273,9 @@ impl TransportState {
             HandshakeError::NameClash { .. } => log::Level::Error,
             _ => log::Level::Warn,
         };
-        log::log!(target: "nodewright::link", level, "{} {side} {remote}: {refusal}", self.mine.name);
+        let text = format!("{} {side} {remote}: {refusal}", self.mine.name);
+        log::log!(target: "nodewright::link", level, "{text}");
+        self.counters.refusals.note(was_dialled.then(|| remote.to_string()), refusal, &text);
         if let (false, HandshakeError::Ended { at_least } | HandshakeError::Superseded { at_least }) = (by_us, refusal)
             && *at_least > self.mine.incarnation.number.0
         {

@@ -308,8 +308,8 @@ fn a_read_changes_no_file_of_a_store_and_a_store_does_not_grow_with_each_command
     }
     assert_eq!(at(&["count", "people"])[0]["count"], 5);
     let bytes: usize = files(store.as_ref()).values().map(Vec::len).sum();
-    // One log segment has 16 MiB, and the reserve for a full disk 1 MiB.
-    assert!(bytes < 18 << 20, "{bytes} bytes for 5 documents");
+    // One log segment has 16 MiB, the ballast 5 MiB, and the reserve for a full disk 1 MiB.
+    assert!(bytes < 23 << 20, "{bytes} bytes for 5 documents");
 }
 
 #[test]

@@ -30,7 +30,8 @@ fn a_node_that_cannot_serve_is_alive_but_not_healthy() {
 
     drop(server_c);
     let server_c = start(c, "c", "other");
-    is_only_alive(c, "other", "the same secret");
+    is_only_alive(c, "other", "the cluster secrets differ");
+    site.until(&format!("status --at {a} --secret-file secret"), 1, &format!("{c}: the cluster secrets differ"));
     site.until(&health(a, "secret"), 0, "is healthy");
 
     drop(server_c);
@@ -40,6 +41,18 @@ fn a_node_that_cannot_serve_is_alive_but_not_healthy() {
 
     drop(server_b);
     is_only_alive(a, "secret", "no majority");
+}
+
+#[test]
+fn a_voter_at_an_address_that_a_restart_would_forget_is_not_green() {
+    let (site, ports) = (Site::new(), [(); 3].map(|()| Port::keep()));
+    let [a, b, moved] = ports.each_ref().map(|port| port.address);
+    let start = |name, at, peer| site.start(&format!("node --name {name} --dir {name} --listen {at} --peers {peer}"));
+    let _a = start("a", a, b);
+    for (at, status, text) in [(b, 0, "All is well"), (moved, 1, "a would refuse it"), (b, 0, "All is well")] {
+        let _b = start("b", at, a);
+        site.until(&format!("status --at {at}"), status, text);
+    }
 }
 
 #[test]
@@ -187,4 +200,30 @@ fn a_node_on_a_full_disk_says_so_starts_and_deletes() {
         site.until(&format!("health --addr {at}"), 0, "is healthy");
     };
     std::thread::scope(|scope| [true, false].into_iter().for_each(|inodes| _ = scope.spawn(move || check(inodes))));
+}
+
+#[test]
+fn a_store_that_has_filled_its_disk_reads_and_makes_room() {
+    let (site, ports) = (Site::new(), [Port::keep(), Port::keep()]);
+    let Some(disk) = SmallDisk::mount(&site, "size=24m") else {
+        return println!("not tried: `unshare -Urm` cannot mount a file system here");
+    };
+    let ([at, http], dir) = (ports.each_ref().map(|port| port.address), disk.path("data"));
+    let start =
+        || site.start(&format!("docs serve --dir {} --listen {at} --http {http} --collections c", dir.display()));
+    let (server, import) = (start(), format!("docs import c large.jsonl --at {http}"));
+    site.write("large.jsonl", &format!("{{\"text\":\"{}\"}}", "x".repeat(500_000)));
+    site.until(&import, 1, "disks of the cluster are full");
+    site.until(&format!("status --at {at}"), 1, "disk is full");
+    drop(server);
+    let _server = start();
+    site.until(&format!("cluster backup all.backup --at {at}"), 0, "");
+    site.until(&format!("docs delete c --where {{}} --at {http}"), 0, "");
+    site.until(&import, 0, "");
+    site.until(&format!("health --addr {at}"), 0, "is healthy");
+
+    // Expiry makes room, too.
+    site.until(&format!("docs create brief --expire-after 20s --at {http}"), 0, "");
+    site.until(&import.replace(" c ", " brief "), 1, "disks of the cluster are full");
+    site.until(&import, 0, "");
 }

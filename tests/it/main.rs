@@ -99,6 +99,7 @@ mod private_files;
 mod process;
 #[cfg(all(feature = "cli", feature = "cloud"))]
 mod promises;
+mod proofs;
 mod proxy;
 #[cfg(all(feature = "cli", feature = "http"))]
 mod python_mongodb;

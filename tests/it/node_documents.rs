@@ -224,9 +224,9 @@ fn reads_continue_on_a_full_disk_and_writes_do_when_there_is_room() {
         let document = json!({"_id": format!("{n:03}"), "text": "x".repeat(50_000)});
         documents.timeout(Duration::from_secs(within)).insert("people", document)
     };
-    // The first hundred must fit, however slow the machine is.
-    let written = (0..1000).take_while(|n| write(*n, if *n < 100 { DEADLINE.as_secs() } else { 5 }).is_ok()).count();
-    assert!((100..1000).contains(&written), "a disk of 17 MiB takes {written} documents of 50 kB");
+    // The first 40 must fit beside the ballast, however slow the machine is.
+    let written = (0..1000).take_while(|n| write(*n, if *n < 40 { DEADLINE.as_secs() } else { 5 }).is_ok()).count();
+    assert!((40..1000).contains(&written), "a disk of 17 MiB takes {written} documents of 50 kB");
     // A node that restarted after every failed write would give up long before this loop ends.
     for n in 0..8 {
         write(written + 1 + n, 2).expect_err("the disk is full");
@@ -241,9 +241,9 @@ fn reads_continue_on_a_full_disk_and_writes_do_when_there_is_room() {
     small.grow("17600k");
     let node = Node::new("alpha", 0, 5).has_documents(&dir).start().expect("it starts");
     let (documents, incarnation) = (node.documents().timeout(DEADLINE), node.incarnation());
-    // The write that begins a segment may use the node's reserve.
+    // Some writes may fit into the added space.
     documents.get_with_revision("people", "007").expect("the node leads");
-    let _ = documents.timeout(Duration::from_secs(2)).insert("people", json!({"text": "x".repeat(300_000)}));
+    assert!((0..10).any(|_| documents.insert("people", json!({"text": "x".repeat(300_000)})).is_err()));
     for _ in 0..4 {
         assert!(documents.get_with_revision("people", "007").expect("reads continue").value.is_some());
         let large = json!({"text": "x".repeat(300_000)});
@@ -251,7 +251,7 @@ fn reads_continue_on_a_full_disk_and_writes_do_when_there_is_room() {
     }
     assert_eq!(node.incarnation(), incarnation, "the node has not restarted");
     small.grow("200m");
-    documents.insert("people", json!({"_id": "more"})).expect("there is room again");
+    crate::wait::eventually("there is room again", || documents.insert("people", json!({"_id": "more"})).is_ok());
     node.stop();
 }
 

@@ -204,7 +204,8 @@ fn a_full_disk_stops_the_replica_and_what_it_acknowledged_is_there_when_there_is
         eprintln!("NOT CHECKED: a full disk needs the right to mount a small file system");
         return;
     };
-    let (node, _) = alone(&dir);
+    // From level 3 on, a snapshot makes room for further broadcasts.
+    let node = Node::new("alpha", 0, 5).has_replicated_log(&dir).highest_level(2).start().unwrap();
     let body = "x".repeat(50_000);
     let mut acknowledged = 0;
     while let Ok(receipt) = node.broadcast(Delivery::Total, &body)

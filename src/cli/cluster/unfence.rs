@@ -28,7 +28,9 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     let failed = |error: Error| CliError::failed(format!("{}: {error} (nothing was done)", file.display()));
     let fence = match std::fs::read(&file) {
         Err(error) if error.kind() == ErrorKind::NotFound => None,
-        read => ClusterFence::read(&read.map_err(failed)?),
+        read => Some(ClusterFence::read(&read.map_err(failed)?).ok_or_else(|| {
+            failed(Error::other("it is damaged: copy it from another node, or delete it to serve this data"))
+        })?),
     };
     let Some(mut fence) = fence else {
         return Err(CliError::failed(format!(

@@ -208,8 +208,9 @@ pub(super) fn forget(args: &ForgetArgs, terminal: &Terminal) -> Result<(), CliEr
 /// Restore files from a node's disk after the ring has lost its logs
 #[derive(clap::Args)]
 #[command(after_help = "\
-Use this if a majority of the nodes lost their logs but still have their parts. Run it once for each node, and
-name the node itself, not a gateway. Files that the ring knows stay as they are, and deleted files stay deleted.
+Use this if the nodes have lost their logs but still have their parts. The ring must have a leader: if a minority
+still has its log, run `nodewright cluster recover` there first. Run this once for each node, and name the node
+itself, not a gateway. Files that the ring knows stay as they are, and deleted files stay deleted.
 
 Examples:
   nodewright ring rebuild --at 127.0.0.1:7000")]
@@ -220,6 +221,12 @@ pub(super) struct RebuildArgs {
 
 pub(super) fn rebuild(args: &RebuildArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    told(&target, &target.ask_line(&RingRequest::Rebuild)?);
+    // Without a leader, a node that still has its log would find nothing missing. A list needs a majority.
+    let listed = target.well(target.client.list("").next().transpose());
+    let line = listed.and_then(|_| target.ask_line(&RingRequest::Rebuild)).map_err(|mut error| {
+        error.message += ". If only a minority of the nodes has its log, run `nodewright cluster recover` first";
+        error
+    })?;
+    told(&target, &line);
     Ok(())
 }

@@ -43,6 +43,8 @@ struct StoredParts {
 #[derive(Default)]
 struct FileTotals {
     nodes: BTreeMap<String, StoredParts>,
+    /// For each node, how many parts of each other node it backs.
+    backed: BTreeMap<String, BTreeMap<String, u64>>,
     files: u64,
     bytes: u64,
     looked_at: u64,
@@ -67,7 +69,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             .enumerate()
             .map(|(at, port)| {
                 let StoredParts { owned, backed, missing } = found.nodes.get(port).cloned().unwrap_or_default();
-                let (status, backs) = (map.0.get(port).map(ToString::to_string), &order[(at + 1) % order.len()]);
+                let (status, backs) = (map.0.get(port).map(ToString::to_string), found.backs(&order, at));
                 json!({ "port": port, "state": status, "backs": backs, "parts": owned, "backups": backed,
                     "missing": missing })
             })
@@ -136,6 +138,13 @@ fn look(target: &RingTarget<'_>, most: u64) -> Result<FileTotals, CliError> {
 }
 
 impl FileTotals {
+    /// Returns the node that `order[at]` backs: the next one, unless zones or moves have given it only parts of others.
+    fn backs<'a>(&'a self, order: &'a [String], at: usize) -> &'a String {
+        let next = &order[(at + 1) % order.len()];
+        let owners = self.backed.get(&order[at]).filter(|owners| !owners.contains_key(next));
+        owners.into_iter().flatten().max_by_key(|(_, parts)| **parts).map_or(next, |(owner, _)| owner)
+    }
+
     fn count(&mut self, name: &str, copies: &[PartCopy]) {
         let mut parts: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
         for copy in copies {
@@ -148,6 +157,11 @@ impl FileTotals {
                 (true, true) => node.owned += 1,
                 (true, false) => node.backed += 1,
                 (false, _) => node.missing += 1,
+            }
+        }
+        for (owner, backups) in copies.chunk_by(|one, other| one.part == other.part).filter_map(<[_]>::split_first) {
+            for backup in backups {
+                *self.backed.entry(backup.port.clone()).or_default().entry(owner.port.clone()).or_default() += 1;
             }
         }
         for (part, (there, wanted)) in parts {
@@ -182,7 +196,7 @@ fn picture(order: &[String], map: &Netmap, found: &FileTotals, terminal: &Termin
             missing => terminal.paint(Colour::Red, &format!(", {missing} missing")),
         };
         let state = terminal.paint(paint, &format!("{dot} {:<7}", status.to_string()));
-        let backs = &order[(at + 1) % order.len()];
+        let backs = found.backs(order, at);
         format!("  {edge} {port:>width$} {state} backs {backs:<width$}  {owned} parts, {backed} backups{lacks}")
     };
     order.iter().enumerate().map(line).collect()

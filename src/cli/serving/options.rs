@@ -53,6 +53,9 @@ pub(in crate::cli) struct ServerArgs {
     /// The cluster's id, from `nodewright cluster members`; with an empty directory, the node then never founds a new one
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
+    /// A name for the nodes that may fail together; copies and votes spread over zones. The default is the host
+    #[arg(long, value_name = "NAME")]
+    zone: Option<String>,
     /// File with the cluster secret; required unless the node listens on loopback only
     #[arg(long, value_name = "FILE")]
     secret_file: Option<String>,
@@ -130,6 +133,7 @@ impl ServerArgs {
             ("--peers", "has_peers", &list(&self.peers)),
             ("--join", "join", &list(&self.join)),
             ("--cluster", "cluster_id", &self.cluster),
+            ("--zone", "zone", &self.zone),
             ("--secret-file", "secret_file", &self.secret_file),
             ("--key-file", "key_file", &self.key_file),
             ("--allow-keys", "allow_keys", &self.allow_keys),

@@ -3,7 +3,7 @@
 use crate::error::Effect;
 use crate::http::server::auth::AccessError;
 use crate::http::server::meaning::OtherMeaning;
-use crate::protocol::replicated_log::{DISABLED, KEY_SUPERSEDED};
+use crate::protocol::replicated_log::{DISABLED, KEY_SUPERSEDED, NO_ROOM};
 use crate::service::documents::query::QueryError;
 use crate::service::documents::{DocumentError, StoreError};
 use axum::http::{HeaderValue, StatusCode, header};
@@ -126,6 +126,12 @@ impl From<DocumentError> for Problem {
                 let (status, hint) = of_refusal(why);
                 (status, why.code(), hint, Some(*step).filter(|step| *step > 0))
             }
+            DocumentError::NotDone(why) if why.ends_with(NO_ROOM) => (
+                StatusCode::INSUFFICIENT_STORAGE,
+                "disk_full",
+                "keep the idempotency key: an earlier attempt may be done",
+                None,
+            ),
             DocumentError::NotDone(why) if why.contains(DISABLED) => (
                 StatusCode::SERVICE_UNAVAILABLE,
                 "unavailable",

@@ -2,7 +2,7 @@
 
 use super::host::disk_shortage;
 use crate::runtime::Handle;
-use crate::service::overview::{ReadOverview, Shortage, Situation};
+use crate::service::overview::{ReadOverview, ReadOwnFailure, Shortage, Situation};
 use std::time::Duration;
 
 const CHECK_THE_OTHERS: &str = "check that the other nodes run, and that all have the same secret and list of peers";
@@ -11,6 +11,9 @@ const CHECK_THE_OTHERS: &str = "check that the other nodes run, and that all hav
 pub(in crate::node) fn obstacle(node: &Handle, timeout: Duration) -> Option<String> {
     if disk_shortage(node) == Some(Shortage::DiskFull) {
         return Some("its disk is out of space, inodes or quota, so it stores nothing new: make room".into());
+    }
+    if let Ok(Some(failure)) = node.call(ReadOwnFailure, timeout) {
+        return Some(failure);
     }
     #[cfg(feature = "replicated_log")]
     if node.mailboxes().iter().any(|(name, ..)| *name == crate::protocol::replicated_log::NAME) {
@@ -21,12 +24,17 @@ pub(in crate::node) fn obstacle(node: &Handle, timeout: Duration) -> Option<Stri
     let (own, others): (Vec<_>, Vec<_>) = overview.nodes.iter().partition(|it| it.name == overview.seen_from);
     let has_peers = overview.voters > 1 || own.iter().any(|it| !it.votes);
     if overview.verdict.situation == Situation::MajorityLost {
-        Some(format!("it reaches no majority of the voters, so uniform broadcasts wait: {CHECK_THE_OTHERS}"))
+        Some(format!("it reaches no majority of the voters, so uniform broadcasts wait: {}", why_alone(node)))
     } else if has_peers && others.iter().all(|it| it.health == crate::service::overview::Health::Down) {
-        Some(format!("it reaches none of its peers: {CHECK_THE_OTHERS}"))
+        Some(format!("it reaches none of its peers: {}", why_alone(node)))
     } else {
         None
     }
+}
+
+fn why_alone(node: &Handle) -> String {
+    let refusals = node.links().map(|links| links.refusals()).unwrap_or_default();
+    refusals.into_iter().chain([CHECK_THE_OTHERS.into()]).collect::<Vec<String>>().join("; ")
 }
 
 /// Reads as a client does. The read succeeds only if a leader has a majority and this replica has caught up.
@@ -43,7 +51,7 @@ fn of_log(node: &Handle, timeout: Duration) -> Option<String> {
         Ok(status) => match (status.unusable, status.leader) {
             (Some(why), _) => format!("its replica is disabled: {why}"),
             (None, None) => {
-                let cause = peers.conflicts.pop().unwrap_or(CHECK_THE_OTHERS.into());
+                let cause = peers.conflicts.pop().unwrap_or_else(|| why_alone(node));
                 format!("it reaches no majority of the voters, so reads and writes fail: {cause}")
             }
             (None, Some(_)) => "a read has not ended in time, because the node is catching up or has just lost the \

@@ -1,7 +1,7 @@
 //! Measures the process and its machine for the overview.
 
 use crate::runtime::Handle;
-use crate::service::overview::{ComponentOverview, Host, MachineUsage, Shortage};
+use crate::service::overview::{ComponentOverview, Host, LinkFacts, MachineUsage, Shortage};
 use crate::tls::ServerCertificate;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -42,6 +42,13 @@ impl Host for ThisMachine {
 
     fn peer_limit_warning(&self) -> Option<String> {
         self.runtime.get()?.links()?.peer_limit_warning()
+    }
+
+    fn links(&self) -> LinkFacts {
+        let links = self.runtime.get().and_then(Handle::links);
+        links
+            .map(|links| LinkFacts { refusals: links.refusals(), moved_voter: links.moved_voter() })
+            .unwrap_or_default()
     }
 
     fn delivered(&self) -> u64 {

@@ -135,6 +135,8 @@ mod ring {
                 .with("unreadable_copies", damage.unreadable)
                 .with("read_errors_total", damage.read_errors)
                 .with("damaged_packs_total", damage.lost_packs)
+                .with("deleted_bytes", damage.deleted_bytes)
+                .with("quarantine_bytes", damage.quarantine_bytes)
                 .warn(damage.warning.as_deref())
         })
     }

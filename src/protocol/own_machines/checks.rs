@@ -38,12 +38,17 @@ impl Checks {
         if let Some(index) = self.diverged {
             return Err(format!("stopped at index {index}: {DIFFERENT}"));
         }
-        if self.bytes - self.confirmed_bytes > self.journal_bytes_max() {
+        if self.is_full() {
             return Err("too many commands wait for a majority of the voters to run this machine: add it there".into());
         }
         self.bytes += bytes as u64 + COMMAND_BYTES;
         self.time_ms = self.time_ms.max(time_ms);
         Ok(self.time_ms)
+    }
+
+    /// Returns whether too many commands wait for a confirmed check.
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes - self.confirmed_bytes > self.journal_bytes_max()
     }
 
     /// Begins a check at `index`. Returns false if another node's check came first.

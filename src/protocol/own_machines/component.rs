@@ -9,7 +9,7 @@ use super::instance::MachineTypes;
 use super::machine::StateMachine;
 use super::slot::{Slot, Stop, applied};
 use super::{CHANNEL, NAME};
-use crate::component::{Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Reply, RunMode};
+use crate::component::{Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Proof, Reply, RunMode};
 use crate::encoding::from_described;
 use crate::error::{CallError, Fault};
 use crate::event::{Event, EventType};
@@ -24,6 +24,7 @@ use std::time::Duration;
 
 /// Time between two looks at the machines.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+const PROVE_EVERY: Duration = Duration::from_secs(1);
 const CALL_TIME: Duration = Duration::from_secs(5);
 /// A check blocks the log while it encodes the state. So checks are a second apart, plus a second for so many bytes.
 const BYTES_PER_SECOND: u64 = 256 << 10;
@@ -75,6 +76,9 @@ struct Watched {
     /// A check that had found a difference before this incarnation began. This program may be the corrected one.
     to_repeat: Option<u64>,
     is_proposing: bool,
+    is_full: bool,
+    /// The last proof, and its time.
+    proven: Option<(Proof, Time)>,
     /// The first state for the next command. Empty once the machine is known to exist.
     initial: Option<Vec<u8>>,
 }
@@ -89,6 +93,7 @@ struct Look {
     /// The nodes with equal states, if the last check has found a difference.
     sides: Vec<Vec<NodeId>>,
     is_confirmed: bool,
+    is_full: bool,
     unchecked_bytes: u64,
     state_bytes: u64,
     unreported: Option<(Digest, u64)>,
@@ -105,6 +110,7 @@ impl Look {
             disagrees: slot.disagrees(),
             sides: if checks.diverged() == Some(checks.last()) { checks.sides() } else { Vec::new() },
             is_confirmed: checks.is_confirmed(),
+            is_full: checks.is_full(),
             unchecked_bytes: checks.unchecked_bytes(),
             state_bytes: checks.state_bytes(),
             unreported: slot.unreported(me),
@@ -161,6 +167,7 @@ impl OwnMachines {
                 if let Ok(looks) = result.take(answer) {
                     looks.into_iter().for_each(|look| this.looked(look, cx));
                     this.has_caught_up = true;
+                    this.prove(cx);
                 }
                 cx.set_timer(LookTimer, LOOK_EVERY);
             })
@@ -195,6 +202,7 @@ impl OwnMachines {
             _ => {}
         }
         watched.stop.clone_from(&look.stop);
+        watched.is_full = look.is_full;
         let action = match look.unreported {
             _ if watched.is_proposing || self.majority == 0 => return,
             Some((digest, bytes)) => Action::Report { check, node: cx.me().node, digest, bytes },
@@ -209,6 +217,28 @@ impl OwnMachines {
         cx.call(propose, cx.now() + CALL_TIME, move |_| {
             then(move |this, _| this.watched.entry(name).or_default().is_proposing = false)
         });
+    }
+
+    /// Tells the overview what the last look has found.
+    fn prove(&mut self, cx: Cx<'_, '_>) {
+        for name in self.types.keys() {
+            let (watched, service) = (self.watched.entry(name).or_default(), format!("state machine '{name}'"));
+            let proof = match &watched.stop {
+                _ if !self.has_caught_up => Proof::pending(&service),
+                Some(stop) => {
+                    let next_step = "Its commands are kept: restart the node with a corrected program.";
+                    Proof::fails(&service, &format!("it {stop}"), next_step)
+                }
+                None if watched.is_full => {
+                    Proof::fails(&service, "no majority of the voters runs it", "Add it to the other nodes.")
+                }
+                None => Proof::works(&service),
+            };
+            if watched.proven.as_ref().is_none_or(|(last, at)| *last != proof || cx.now().since(*at) >= PROVE_EVERY) {
+                watched.proven = Some((proof.clone(), cx.now()));
+                cx.publish(proof);
+            }
+        }
     }
 
     fn requires<M: StateMachine>(&self) -> Result<(), CallError> {
@@ -367,7 +397,11 @@ impl NetComponent for OwnMachines {
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         match input {
-            Input::Started(_) | Input::Signal(Signal(Step::Timer)) => self.look(cx),
+            Input::Started(_) => {
+                self.prove(cx);
+                self.look(cx);
+            }
+            Input::Signal(Signal(Step::Timer)) => self.look(cx),
             Input::Signal(Signal(Step::Run(run))) => run(self, cx),
             Input::Event(event) => {
                 if let Some(voters) = event.get::<VoterSet>() {

@@ -205,6 +205,13 @@ impl log::StateMachine for MachineHost {
         self.slots.is_empty()
     }
 
+    fn needs_room(&self, command: &[u8]) -> bool {
+        let Ok(Entry { name, action: Action::Command { body, .. } }) = postcard::from_bytes(command) else {
+            return false;
+        };
+        self.types.get(name).is_none_or(|kind| kind.needs_room(body))
+    }
+
     fn level_of(&self, _: &[u8]) -> u8 {
         2
     }

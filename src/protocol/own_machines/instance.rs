@@ -27,6 +27,7 @@ pub struct MachineType {
     id: TypeId,
     initial: Arc<dyn Fn() -> Box<dyn Instance> + Send + Sync>,
     restore: fn(&mut dyn Read) -> io::Result<Box<dyn Instance>>,
+    needs_room: fn(&[u8]) -> Result<bool, String>,
 }
 
 impl MachineType {
@@ -36,11 +37,16 @@ impl MachineType {
             id: TypeId::of::<M>(),
             initial: Arc::new(move || Box::new(initial())),
             restore: |snapshot| Ok(Box::new(M::restore(snapshot)?)),
+            needs_room: |command| Ok(M::needs_room(&from_whole(command)?)),
         }
     }
 
     pub(super) fn is<M: StateMachine>(&self) -> bool {
         self.id == TypeId::of::<M>()
+    }
+
+    pub(super) fn needs_room(&self, command: &[u8]) -> bool {
+        guarded("needs_room", || (self.needs_room)(command)).unwrap_or(true)
     }
 
     /// Returns the state of `snapshot`, or the first state.

@@ -27,6 +27,12 @@ pub trait StateMachine: Serialize + DeserializeOwned + Send + 'static {
     /// `HashMap`. After a panic, or if replicas differ, the machine [stops](super::MachineStopped) and loses nothing.
     fn apply(&mut self, at: Applied, command: Self::Command) -> Self::Output;
 
+    /// Returns whether `command` may make the state larger; by default, each may. While the cluster's disks are full,
+    /// such commands are refused. Return `false` for deletions, so that they can make room.
+    fn needs_room(_command: &Self::Command) -> bool {
+        true
+    }
+
     /// Writes the state. The default uses serde. Replace it together with [`StateMachine::restore`].
     ///
     /// # Errors

@@ -2,11 +2,13 @@
 
 use super::broadcasts::Broadcasts;
 use super::dates::DatedCalls;
-use super::message::ProposalReply;
+use super::message::{ProposalReply, Room};
 use super::proposals::{Proposal, Proposals, Proposer};
 use super::reads::Reads;
 use super::reconfiguration::Reconfigurations;
 use super::signal::Host;
+use super::state::ReplicatedState;
+use super::{NO_ROOM, fence};
 use crate::component::Context;
 use crate::error::CallError;
 
@@ -42,6 +44,27 @@ impl Callers {
             Proposer::Call(reply, _) => reply.send(outcome, cx),
             Proposer::Broadcast => self.broadcasts.done(&proposal),
             Proposer::Gone => {}
+        }
+    }
+
+    /// Holds or refuses the commands that need more `room` than the voters have.
+    pub(super) fn screen(&mut self, room: Room, state: &ReplicatedState, cx: &mut Context<'_, impl Host>) {
+        let needs_room = |proposal: &Proposal| {
+            let command = fence::unwrap(proposal.channel, &proposal.body);
+            // The repetition of a write that is done must get its outcome, and not "not done".
+            proposal.key.is_none_or(|key| state.outcome(key.key).is_none())
+                && command
+                    .is_some_and(|(_, channel, body)| state.machine(channel).is_some_and(|it| it.needs_room(body)))
+        };
+        for reply in self.proposals.screen(room, cx.now(), needs_room) {
+            reply.send(Err(CallError::Refused(NO_ROOM.into())), cx);
+        }
+    }
+
+    /// Refuses the new commands of a replica that stores no entries, and so would never learn their outcomes.
+    pub(super) fn refuse_commands(&mut self, cx: &mut Context<'_, impl Host>) {
+        for reply in self.proposals.screen(Room::None, cx.now(), |_| true) {
+            reply.send(Err(CallError::Refused("this node's disk is full: ask another node, or enlarge it".into())), cx);
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Proposals and reads that arrive before the log is loaded wait for it. [`ReadStatus`] is always answered at once.
 
+use super::ballast::remove_ballast;
 use super::callers::Callers;
 use super::calls::{
     ClientRequest, Consistency, LevelRequest, Propose, ProposeDated, Query, ReadDate, ReadNames, ReadOutcome,
@@ -28,6 +29,7 @@ use super::repair::Repair;
 use super::replica::{Replica, TICKS_PER_ROUND};
 use super::rivals::Rivals;
 use super::signal::{Halt, Host, Signal, Timer};
+use super::snapshot_file::remove_unfinished;
 use super::state_machine::StateMachine;
 use super::upgrade::Upgrade;
 use super::visit::Visit;
@@ -116,6 +118,7 @@ impl ReplicatedLog {
         match (input, &mut self.phase) {
             (Input::Started(start), _) => {
                 self.peers = Group::new(start, &self.config);
+                self.peers.publish_zones(cx);
                 let (loader, first) = DirectoryLoader::new(start.me.node, &self.config);
                 cx.disk(first);
                 self.phase = Phase::Loading(Box::new(loader));
@@ -332,6 +335,10 @@ impl ReplicatedLog {
         if loaded.recovered.is_none() {
             cx.disk(write_format(1));
             cx.disk(write_identity(IDENTITY, cx.me().node, id));
+        } else {
+            // A crash has torn the file, perhaps on a full disk.
+            cx.disk(remove_unfinished());
+            cx.disk(remove_ballast());
         }
         self.phase = Phase::Making(id, cx.disk(extent.create()), loaded);
         Ok(())
@@ -396,6 +403,7 @@ impl ReplicatedLog {
                 } else if let Phase::Running(replica) = phase {
                     replica.meet(&[met], &mut self.peers, cx)?;
                 }
+                self.peers.publish_zones(cx);
             }
             (LogMessage::Prepared(_, answer), _) => {
                 if let (Some(upgrade), Some(hello)) = (&mut self.upgrade, self.peers.hello(from.node)) {
@@ -607,6 +615,7 @@ impl NetComponent for ReplicatedLog {
         let waits_for = match (status.unusable, status.leader) {
             (Some(why), _) => format!("{DISABLED}: {why}"),
             (None, None) => "the replicated log has no leader: a majority of its voters must be connected".into(),
+            _ if matches!(&self.phase, Phase::Running(replica) if replica.lacks_room()) => super::NO_ROOM.into(),
             (None, Some(_)) if self.callers.proposals.held() > 0 => {
                 "a node is slow to handle the messages in total order: new messages wait until it has caught up".into()
             }

@@ -36,6 +36,8 @@ pub struct Config {
     /// Whether a service keeps data of its own on the members. The leader then only publishes
     /// [`MembersOverdue`](super::MembersOverdue), and the service removes them.
     pub asks_before_forgetting: bool,
+    /// The name that this node shares with the nodes that may fail together with it.
+    pub zone: Option<String>,
     /// The id of the only group that the replica may belong to. It then never founds one.
     pub cluster: Option<u64>,
     /// How long a lone replica without a write waits at its start, so that a group that misses it can reach it.
@@ -91,6 +93,7 @@ impl Default for Config {
             forget_after: None,
             scrub_every: Duration::from_secs(3600),
             asks_before_forgetting: false,
+            zone: None,
             cluster: None,
             claim_wait: Duration::ZERO,
             new_group: None,
@@ -169,4 +172,6 @@ pub enum Mutant {
     OwnClockTrusted,
     /// No cluster stops for another one that claims its place.
     RivalsIgnored,
+    /// New data may take the last bytes of a disk.
+    NoBallast,
 }

@@ -106,6 +106,11 @@ impl EntryHeader {
         let (head, at) = take_head(&entry[mark..])?;
         Some((head, entry.slice(mark + at..)))
     }
+
+    /// Returns the origin and the number of an entry.
+    pub(super) fn id_of(entry: &[u8]) -> Option<(Incarnation, u64)> {
+        take_head::<EntryHeader>(&entry[take_mark(entry).1..]).map(|(head, _)| (head.origin, head.number))
+    }
 }
 
 #[cfg(test)]

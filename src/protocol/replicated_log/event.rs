@@ -119,6 +119,21 @@ impl Event for FileDamaged {
     const NAME: &'static str = "log_file_damaged";
 }
 
+/// Whether the log lacks a majority of voters with room on their disks. Published at each change, and retained.
+///
+/// New data then waits for a compaction, or is refused. Reads and deletions go on.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct DisksFull {
+    /// `false` once there is room again.
+    pub are_full: bool,
+}
+
+impl Event for DisksFull {
+    const NAME: &'static str = "log_disks_full";
+    const RETAINED: bool = true;
+}
+
 /// This replica is disabled: it neither votes nor answers. The event is retained.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReplicaDisabled {

@@ -1,12 +1,12 @@
 //! A disk without room: the replica writes the same again until there is room.
 //!
 //! Until then nothing that depends on the write is acknowledged, and reads continue: the
-//! replica still has its state. If it leads, it hands the leadership to another voter.
+//! replica still has its state. If it leads, it hands the leadership to a voter with room.
 //! All other errors of the disk end the node's incarnation, as does a failed sync for
 //! lack of room: the content of the file is unknown after it.
 
 use super::signal::Host;
-use super::wal::DiskSubmit;
+use super::wal::{DIR, DiskSubmit};
 use crate::component::{Context, DiskOp, Token};
 use std::io::{self, ErrorKind};
 
@@ -57,7 +57,8 @@ impl LastWrite {
         let is_full = result.as_ref().is_err_and(|error| error.kind() == ErrorKind::StorageFull);
         match (&self.operations[at].1, result) {
             // The file is not allocated in advance: it grows with each write, as long as there is room.
-            (DiskOp::Allocate { .. }, Err(_)) if is_full => {}
+            // A second attempt would take the room that the ballast has made, so a read takes its place in the batch.
+            (DiskOp::Allocate { .. }, Err(_)) if is_full => self.operations[at].1 = DiskOp::List { name: DIR.into() },
             (DiskOp::WriteAt { .. } | DiskOp::Replace { .. }, Err(_)) if is_full => self.refused = true,
             // The file could not be created, so it cannot be synced either.
             (_, Err(error)) if self.refused && error.kind() == ErrorKind::NotFound => {}

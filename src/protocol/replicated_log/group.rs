@@ -11,7 +11,7 @@ use super::names::Names;
 use super::reconfiguration::ReconfigRequest;
 use super::signal::Host;
 use super::state::ReplicatedState;
-use crate::component::{Context, Lane, PeerRole, StartInfo, To};
+use crate::component::{Context, Lane, PeerRole, StartInfo, To, Zones};
 use crate::id::{Incarnation, NodeId};
 use std::collections::BTreeMap;
 
@@ -32,6 +32,8 @@ pub(super) struct Group {
     level_max: u8,
     settings: Limits,
     limit_names: Vec<String>,
+    own_zone: Option<String>,
+    zones: Zones,
     own: Option<(ReplicaHello, HelloBody)>,
     /// The hellos of the peers whose version fits.
     hellos: BTreeMap<NodeId, ReplicaHello>,
@@ -82,6 +84,7 @@ impl Group {
             level_max: config.level_max,
             settings: config.settings(),
             limit_names: config.limits().into_keys().collect(),
+            own_zone: config.zone.clone(),
             ..Group::default()
         }
     }
@@ -110,7 +113,8 @@ impl Group {
         let hello = ReplicaHello { version, replica, founders: state.map(|state| state.founders.clone()) };
         let first_rules = state.map(|state| state.first_rules().clone());
         let (level_max, settings, limit_names) = (self.level_max, self.settings.clone(), self.limit_names.clone());
-        (hello, HelloBody { version: PROGRAM.into(), level_max, level, first_rules, settings, limit_names })
+        let zone = self.own_zone.clone();
+        (hello, HelloBody { version: PROGRAM.into(), level_max, level, first_rules, settings, limit_names, zone })
     }
 
     /// Asks the members of the `wanted` group, or of any group, to add a replica that does not run yet. Peers without
@@ -159,7 +163,8 @@ impl Group {
             (1, _) => Program::FirstRelease,
             (VERSION, _) if body.is_empty() => Program::SecondRelease,
             (VERSION | VERSION_WITH_LEVELS, Ok((body, rest))) => {
-                Program::Later(HelloBody { limit_names: postcard::from_bytes(rest).unwrap_or_default(), ..body })
+                let (limit_names, zone) = postcard::from_bytes(rest).unwrap_or_default();
+                Program::Later(HelloBody { limit_names, zone, ..body })
             }
             _ => return false,
         };
@@ -242,6 +247,20 @@ impl Group {
     pub(super) fn entering(&self, is_fenced: impl Fn(NodeId) -> bool, cx: &Context<'_, impl Host>) -> Option<u64> {
         let mut connected = self.hellos.iter().filter(|(node, _)| is_connected(**node, cx) && !is_fenced(**node));
         self.wanted.or_else(|| connected.find_map(|(_, hello)| hello.group()))
+    }
+
+    /// Publishes the zones of this node and of its peers, if they have changed.
+    pub(super) fn publish_zones(&mut self, cx: &mut Context<'_, impl Host>) {
+        let told = self.hellos.keys().filter_map(|node| Some((*node, self.body(*node)?.zone.clone()?)));
+        let zones: Zones = told.chain(self.own_zone.clone().map(|zone| (cx.me().node, zone))).collect();
+        if zones != self.zones {
+            cx.publish(zones.clone());
+            self.zones = zones;
+        }
+    }
+
+    pub(super) fn zones(&self) -> &Zones {
+        &self.zones
     }
 
     pub(super) fn own_name(&self) -> &str {
@@ -437,7 +456,7 @@ impl Group {
 }
 
 fn send_hello((hello, body): &(ReplicaHello, HelloBody), peer: Incarnation, cx: &mut Context<'_, impl Host>) {
-    let body = postcard::to_stdvec(&(body, &body.limit_names)).unwrap_or_default();
+    let body = postcard::to_stdvec(&(body, &body.limit_names, &body.zone)).unwrap_or_default();
     cx.send_with(To::Incarnation(peer), Lane::Control, &Message(LogMessage::Hello(hello.clone())), &body);
 }
 

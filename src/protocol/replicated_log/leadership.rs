@@ -51,7 +51,7 @@ impl Leadership {
         let clock = self.clock.as_ref().filter(|clock| Some(clock.leader) == leader);
         proposals.send(cx.me(), state.rules().level, (engine.leader(), engine.term()), cx.now(), |entry, deadline| {
             if engine.leads() {
-                return self.batcher.add(entry, engine);
+                return self.batcher.add(entry, engine, state);
             }
             let Some(leader) = leader else { return false };
             // A proposal with a deadline waits until the leader's time is known. A new leader sends its time at once.
@@ -89,8 +89,8 @@ impl Leadership {
     }
 
     /// Takes a peer's proposal, if this replica leads.
-    pub(super) fn accept(&mut self, entry: &[u8], engine: &Engine) {
-        self.batcher.add(entry.to_vec(), engine);
+    pub(super) fn accept(&mut self, entry: &[u8], engine: &Engine, state: &ReplicatedState) {
+        self.batcher.add(entry.to_vec(), engine, state);
     }
 
     /// Passes the next batch to the engine, when it is due.
@@ -113,7 +113,7 @@ impl Leadership {
     pub(super) fn count_period(&mut self, engine: &Engine, state: &ReplicatedState, me: Incarnation, now: Time) {
         let has_ended = engine.leads() && self.periods.has_ended(engine.term(), state.rules().level, now);
         if has_ended && state.has_outcomes() && !state.is_undecided() {
-            self.batcher.add(EntryHeader::period(me).encode(state.rules().level, &[]), engine);
+            self.batcher.add(EntryHeader::period(me).encode(state.rules().level, &[]), engine, state);
         }
     }
 

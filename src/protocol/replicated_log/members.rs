@@ -165,6 +165,9 @@ pub(super) struct HelloBody {
     /// The names of the limits of all its services. They follow the body, from version 0.3.0 on.
     #[serde(skip)]
     pub(super) limit_names: Vec<String>,
+    /// It follows those names.
+    #[serde(skip)]
+    pub(super) zone: Option<String>,
 }
 
 impl ReplicaHello {

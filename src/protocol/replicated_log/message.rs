@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 ///   Removed(index)         <-                 from the leader, which sends a former member no entries
 ///   AskDate                ->  <-  Date       to each voter, every few seconds
 ///   Claim(..)              -><-               after each change, also between different groups
+///   Room(..)               ->                 after each change, and while the disk lacks room
 /// ```
 #[derive(Serialize, Deserialize)]
 pub struct Message(pub(super) LogMessage);
@@ -64,6 +65,7 @@ pub(super) enum LogMessage {
     AskDate(Time),
     Date(ClockReading),
     Claim(ClusterClaim),
+    Room(u64, Room),
 }
 
 /// The end of a replica's history. See [`super::histories`].
@@ -103,6 +105,7 @@ impl LogMessage {
             | LogMessage::Differs(group, _)
             | LogMessage::Prepare(group, _)
             | LogMessage::Behind(group, _)
+            | LogMessage::Room(group, _)
             | LogMessage::Removed(group, _)
             | LogMessage::Prepared(group, _) => Some(*group),
         }
@@ -158,6 +161,17 @@ pub struct ReplicaStatus {
     pub hash: u64,
     /// The reason why the replica is disabled, if any.
     pub unusable: Option<String>,
+}
+
+/// The room on a disk. A greater value is worse.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(super) enum Room {
+    #[default]
+    Enough,
+    /// A compaction may make room, so new data waits.
+    Short,
+    /// New data is refused.
+    None,
 }
 
 #[cfg(test)]

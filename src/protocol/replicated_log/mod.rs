@@ -55,8 +55,10 @@
 //! | `calls` `callers` `proposals` `broadcasts` `reads` `reconfiguration` | open requests of this node |
 //! | `replica` | connects the engine with the machines below |
 //! | `engine` `entry_cache` `pace` | wrapper of the consensus engine; its election timer |
-//! | `leadership` `leader_clock` `proposal_batcher` | the way of a proposal into the engine |
-//! | `persist_queue` `wal` `record` `recovery` `full_disk` | the log on disk |
+//! | `leadership` `leader_clock` `proposal_batcher` `copies` | the way of a proposal into the engine |
+//! | `persist_queue` `wal` `record` `recovery` | the log on disk |
+//! | `ballast` `room` `full_disk` | full disks: the way out; refusing new data; writing again |
+//! | `condition` | the proof for the overview |
 //! | `extent` `scrubber` `read_errors` `repair` `salvage` | lost data: noticing it, and the ways out |
 //! | `back_pressure` | slow consumers of broadcasts |
 //! | `snapshots` `snapshot` `snapshot_file` `snapshot_meta` `pieces` `fields` `state_reader` `snapshot_transfer` | snapshots: files, format and streams |
@@ -70,12 +72,15 @@
 mod applier;
 mod attendance;
 mod back_pressure;
+mod ballast;
 mod broadcasts;
 mod callers;
 mod calls;
 mod cluster_time;
 mod component;
+mod condition;
 mod config;
+mod copies;
 mod dates;
 mod engine;
 mod entry;
@@ -118,6 +123,7 @@ mod recovery;
 mod repair;
 mod replica;
 mod rivals;
+mod room;
 mod salvage;
 mod scrubber;
 mod signal;
@@ -146,8 +152,8 @@ pub use config::Mutant;
 pub use config::{Config, GroupSource, Machines, NewGroup};
 pub use entry::{IdempotencyKey, RequestKey};
 pub use event::{
-    EntriesSkipped, FileDamaged, GroupFounded, LogApplied, LogLeader, LogLoading, LogMembers, LogVote, MembersOverdue,
-    ReplicaDisabled, SnapshotInstalled, StateDiverged, TornTail,
+    DisksFull, EntriesSkipped, FileDamaged, GroupFounded, LogApplied, LogLeader, LogLoading, LogMembers, LogVote,
+    MembersOverdue, ReplicaDisabled, SnapshotInstalled, StateDiverged, TornTail,
 };
 pub use fence::FencingToken;
 pub use fields::{FieldPlace, Fields};
@@ -180,6 +186,8 @@ const MOVE_ASIDE: &str = "Keep this directory. If a majority of the other nodes 
 pub const DISABLED: &str = "this replica is disabled";
 /// The start of the reason why a command is refused until the cluster is upgraded.
 pub const NEEDS_LEVEL: &str = "this needs cluster level";
+/// The text of [`CallError::Refused`](crate::error::CallError) for new data that no majority has room for.
+pub const NO_ROOM: &str = "too many disks of the cluster are full: delete data, or enlarge the disks";
 /// The reason for which the replica of a former member is disabled.
 pub const REMOVED: &str = "it was removed from the group: to rejoin, move its directory aside and start it again";
 const NO_MACHINE: &str = "no state machine of this log has that channel";

@@ -125,6 +125,20 @@ impl PersistQueue {
         write_ticks
     }
 
+    /// Returns whether a write waits for room.
+    pub(super) fn lacks_room(&self) -> bool {
+        self.last_write.lacks_room()
+    }
+
+    pub(super) fn set_segment_bytes(&mut self, bytes: u64) {
+        self.wal.set_segment_bytes(bytes);
+    }
+
+    /// See [`Wal::close_segment`].
+    pub(super) fn close_segment(&mut self) {
+        self.wal.close_segment();
+    }
+
     /// Returns whether the disk is more than slow: it is full, or hangs.
     pub(super) fn is_stalled(&self) -> bool {
         self.last_write.lacks_room() || self.write_ticks.0 >= STALLED_TICKS

@@ -8,7 +8,10 @@
 //! proposals waits briefly, about as long as their callers need to wake up. A single caller never waits,
 //! and large entries are proposed immediately.
 
+use super::copies::Copies;
 use super::engine::Engine;
+use super::entry::EntryHeader;
+use super::state::ReplicatedState;
 use std::time::Duration;
 
 /// A batch of this size is proposed even while another batch is in flight.
@@ -30,6 +33,7 @@ pub(super) struct ProposalBatcher {
     /// Expected size of the next batch: the last batch plus the entries that arrived during its commit.
     expected: u32,
     wait: BatchWait,
+    copies: Copies,
 }
 
 /// Whether the present batch has waited for others.
@@ -42,11 +46,15 @@ enum BatchWait {
 }
 
 impl ProposalBatcher {
-    /// Queues an entry. Returns false unless this replica leads and the queue has room.
-    pub(super) fn add(&mut self, entry: Vec<u8>, engine: &Engine) -> bool {
+    /// Queues an entry, unless it is a large copy. Returns false unless this replica leads and the queue has room.
+    pub(super) fn add(&mut self, entry: Vec<u8>, engine: &Engine, state: &ReplicatedState) -> bool {
         self.forget(engine);
         let taken = engine.leads() && self.bytes + entry.len() <= BYTES_MAX;
-        if taken {
+        if self.entries.is_empty() && state.applied == engine.last() {
+            // The state knows better, if an entry has not counted.
+            self.copies = Copies::default();
+        }
+        if taken && EntryHeader::id_of(&entry).is_none_or(|id| self.copies.admit(id, entry.len(), state.done(id.0))) {
             self.bytes += entry.len();
             self.entries.push(entry);
         }
@@ -77,7 +85,8 @@ impl ProposalBatcher {
         // The engine refuses during a leadership transfer, or with too many uncommitted bytes.
         if engine.propose(&self.entries) {
             let flying = self.flying + self.entries.len() as u32;
-            *self = ProposalBatcher { term: self.term, flying, ..ProposalBatcher::default() };
+            let copies = std::mem::take(&mut self.copies);
+            *self = ProposalBatcher { term: self.term, flying, copies, ..ProposalBatcher::default() };
         }
         None
     }

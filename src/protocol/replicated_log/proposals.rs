@@ -10,6 +10,7 @@
 
 use super::calls::Propose;
 use super::entry::{EntryHeader, NO_EFFECT, RequestKey};
+use super::message::Room;
 use crate::component::Reply;
 use crate::id::{Incarnation, Kind};
 use crate::time::Time;
@@ -60,6 +61,8 @@ pub(super) struct Proposals {
     waiting: VecDeque<Proposal>,
     /// Broadcasts that wait for a slow consumer, while there is one. Commands overtake them.
     held: Option<VecDeque<Proposal>>,
+    /// Commands that wait for room on the disks, and the later ones of their channels.
+    roomless: VecDeque<Proposal>,
     /// The first has the number `first`.
     open: VecDeque<Proposal>,
     first: u64,
@@ -101,6 +104,37 @@ impl Proposals {
         }
     }
 
+    /// Holds or removes the calls without a number that need more `room` than there is. Returns the removed ones.
+    pub(super) fn screen(
+        &mut self,
+        room: Room,
+        now: Time,
+        needs_room: impl Fn(&Proposal) -> bool,
+    ) -> Vec<Reply<Propose>> {
+        if room != Room::Short {
+            self.roomless.drain(..).rev().for_each(|proposal| self.waiting.push_front(proposal));
+        }
+        if room == Room::Enough {
+            return Vec::new();
+        }
+        for proposal in std::mem::take(&mut self.waiting) {
+            // A deletion must not overtake the write that it deletes.
+            let is_behind = room == Room::Short && self.roomless.iter().any(|it| it.channel == proposal.channel);
+            let must_wait = proposal.deadline().is_some() && (is_behind || needs_room(&proposal));
+            (if must_wait { &mut self.roomless } else { &mut self.waiting }).push_back(proposal);
+        }
+        let mut refused = Vec::new();
+        self.roomless.retain(|proposal| match &proposal.asker {
+            Proposer::Call(reply, _) if room == Room::None || reply.deadline() <= now => {
+                self.bytes -= proposal.body.len() as u64;
+                refused.push(reply.clone());
+                false
+            }
+            _ => true,
+        });
+        refused
+    }
+
     /// Returns the number of held broadcasts.
     pub(super) fn held(&self) -> usize {
         self.held.as_ref().map_or(0, VecDeque::len)
@@ -122,7 +156,12 @@ impl Proposals {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.waiting.len() + self.held() + self.open.len()
+        self.waiting.len() + self.held() + self.roomless.len() + self.open.len()
+    }
+
+    /// Returns the size of the proposals that have a number, and no outcome yet.
+    pub(super) fn open_bytes(&self) -> u64 {
+        self.open_bytes
     }
 
     /// Sends the open proposals to the leader of this term. `send` gets an entry and its

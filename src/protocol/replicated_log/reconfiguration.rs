@@ -8,7 +8,7 @@ use super::calls::RemoveMember;
 use super::engine::Engine;
 use super::members::{ConfChange, GroupMember};
 use super::state::ReplicatedState;
-use crate::component::Reply;
+use crate::component::{Reply, Zones};
 use crate::id::NodeId;
 use crate::time::Time;
 use serde::{Deserialize, Serialize};
@@ -94,7 +94,7 @@ impl Backlog {
     }
 
     /// Goes on with the waiting requests, until a change begins. Returns whether the engine may have new work.
-    pub(super) fn resume(&mut self, me: u64, state: &ReplicatedState, engine: &mut Engine) -> bool {
+    pub(super) fn resume(&mut self, me: u64, zones: &Zones, state: &ReplicatedState, engine: &mut Engine) -> bool {
         if !engine.leads() {
             self.0.clear();
         }
@@ -102,7 +102,7 @@ impl Backlog {
             return false;
         }
         // Otherwise a row of removals would leave the data on few voters, although learners are ready.
-        promote(state, engine);
+        promote(zones, state, engine);
         while !engine.is_changing()
             && let Some(request) = self.0.pop_front()
         {
@@ -124,16 +124,17 @@ pub(super) fn perform(request: &ReconfigRequest, me: u64, state: &ReplicatedStat
 }
 
 /// Promotes a learner that has caught up, or leaves a joint configuration that remains from an earlier leader.
-pub(super) fn promote(state: &ReplicatedState, engine: &mut Engine) {
+pub(super) fn promote(zones: &Zones, state: &ReplicatedState, engine: &mut Engine) {
     if engine.leads()
         && !engine.is_changing()
-        && let Some(change) = state.conf.auto_leave.then(ConfChange::default).or_else(|| promotable(state, engine))
+        && let Some(change) =
+            state.conf.auto_leave.then(ConfChange::default).or_else(|| promotable(zones, state, engine))
     {
         engine.propose_change(&change, state.rules().level);
     }
 }
 
-/// Takes the vote of a silent voter, if a learner is ready to get it. Two changes of one vote each keep the majorities
+/// Takes the vote of a voter, if a learner is ready to get it. Two changes of one vote each keep the majorities
 /// of consecutive voter sets overlapping.
 pub(super) fn make_room(replica: u64, me: u64, state: &ReplicatedState, engine: &mut Engine) {
     if !engine.is_changing()
@@ -147,9 +148,26 @@ pub(super) fn make_room(replica: u64, me: u64, state: &ReplicatedState, engine: 
     }
 }
 
-/// Passes the leadership to the most up-to-date of the other active voters, if the replica `me` leads.
-pub(super) fn hand_over(me: u64, state: &ReplicatedState, engine: &mut Engine) {
-    let others = state.conf.voters.iter().filter(|id| **id != me && engine.is_active(**id));
+/// Takes a vote from a zone that has two more than the zone of a learner, if the replica `me` leads and all voters answer.
+pub(super) fn spread_votes(me: u64, zones: &Zones, state: &ReplicatedState, engine: &mut Engine) {
+    let others = || state.conf.voters.iter().copied().filter(|id| *id != me);
+    // Older programs name no zone.
+    let is_calm = engine.leads() && state.rules().level >= 3 && others().all(|id| has_caught_up(id, engine));
+    if is_calm
+        && state.conf.voters.len() == VOTERS_MAX
+        && let Some((fewest, _)) = best_learner(zones, state, engine)
+        && let voters = Vec::from_iter(state.voting())
+        && let Some((most, voter)) =
+            others().filter_map(|id| Some((zones.beside(*state.members.get(&id)?, &voters), id))).max()
+        && most >= fewest + 2
+    {
+        make_room(voter, me, state, engine);
+    }
+}
+
+/// Passes the leadership to the most up-to-date of the active voters that `may_lead`, if this replica leads.
+pub(super) fn hand_over(may_lead: impl Fn(u64) -> bool, state: &ReplicatedState, engine: &mut Engine) {
+    let others = state.conf.voters.iter().filter(|id| may_lead(**id) && engine.is_active(**id));
     if let Some(successor) = others.max_by_key(|id| engine.matched(**id)) {
         engine.transfer(*successor);
     }
@@ -225,11 +243,17 @@ fn has_caught_up(id: u64, engine: &Engine) -> bool {
 }
 
 /// Returns the change that promotes a learner that has caught up, if the group has room for a voter.
-fn promotable(state: &ReplicatedState, engine: &Engine) -> Option<ConfChange> {
+fn promotable(zones: &Zones, state: &ReplicatedState, engine: &Engine) -> Option<ConfChange> {
     if state.conf.voters.len() >= VOTERS_MAX || !state.conf.voters_outgoing.is_empty() {
         return None;
     }
-    let replica = *state.conf.learners.iter().find(|id| has_caught_up(**id, engine))?;
-    let node = *state.members.get(&replica)?;
-    Some(ConfChange { voters: vec![GroupMember { replica, node }], ..ConfChange::default() })
+    Some(ConfChange { voters: vec![best_learner(zones, state, engine)?.1], ..ConfChange::default() })
+}
+
+/// Returns the learner that has caught up and has the fewest voters in its zone, with their number.
+fn best_learner(zones: &Zones, state: &ReplicatedState, engine: &Engine) -> Option<(usize, GroupMember)> {
+    let voters = Vec::from_iter(state.voting());
+    let ready = state.conf.learners.iter().filter(|id| has_caught_up(**id, engine));
+    let members = ready.filter_map(|id| Some(GroupMember { replica: *id, node: *state.members.get(id)? }));
+    members.map(|member| (zones.beside(member.node, &voters), member)).min_by_key(|(beside, _)| *beside)
 }

@@ -4,7 +4,9 @@ use super::MOVE_ASIDE;
 use super::applier::Applier;
 use super::attendance::Attendance;
 use super::back_pressure::BackPressure;
+use super::ballast::{Ballast, Indexes};
 use super::callers::Callers;
+use super::condition;
 use super::config::Config;
 use super::engine::{DurableState, Engine, EngineReady};
 use super::entry::EntryHeader;
@@ -22,7 +24,7 @@ use super::level_status::LevelStatus;
 use super::load_directory::{LoadedDirectory, SNAPSHOTS, snapshot_name};
 use super::loaded_state::LoadedState;
 use super::members::{GroupMember, InitialMembers};
-use super::message::{LogMessage, Message, ProposalReply, Readiness, ReplicaStatus};
+use super::message::{LogMessage, Message, ProposalReply, Readiness, ReplicaStatus, Room};
 use super::names::Names;
 use super::new_group;
 use super::pace::Pace;
@@ -32,6 +34,7 @@ use super::queries::Queries;
 use super::reads::Reads;
 use super::reconfiguration::{self, Backlog, ReconfigRequest, Reconfigurations};
 use super::recovery::RecoveredLog;
+use super::room::{ROOM_LEVEL, Rooms};
 use super::scrubber::{NeededFile, Scrubber};
 use super::signal::{Halt, Host};
 use super::snapshot_meta::SnapshotMeta;
@@ -65,6 +68,8 @@ pub(super) struct Replica {
     log: PersistQueue,
     applier: Applier,
     pressure: BackPressure,
+    ballast: Ballast,
+    rooms: Rooms,
     snapshots: Snapshots,
     transfers: SnapshotTransfers,
     marks: FolderMarks,
@@ -163,6 +168,8 @@ impl Replica {
             log,
             applier,
             pressure: BackPressure::default(),
+            ballast: Ballast::new(config),
+            rooms: Rooms::default(),
             snapshots: Snapshots::new(config.clone(), newest, state_bytes, applied_bytes, files),
             marks,
             scrubber: Scrubber::new(id, config),
@@ -284,7 +291,7 @@ impl Replica {
             LogMessage::Engine(_, message) => {
                 let is_expired = message.answers_read().is_some_and(|context| !reads.expects(context));
                 // The leader notices the missing entries at a later heartbeat, and sends them again.
-                let must_wait = message.carries_entries() && self.applier.is_full();
+                let must_wait = message.carries_entries() && (self.applier.is_full() || self.log.lacks_room());
                 return message.from == sender.replica && (is_expired || must_wait || self.step(&message));
             }
             LogMessage::Propose(_, deadline) => {
@@ -292,8 +299,10 @@ impl Replica {
                     return false;
                 }
                 let deadline = deadline.filter(|_| !planted!(self.config.mutant, DeadlineIgnored));
-                if let Some(engine) = self.engine.as_ref().filter(|_| deadline.is_none_or(|end| cx.now() < end)) {
-                    self.leadership.accept(body, engine);
+                if let Some(engine) = self.engine.as_ref().filter(|_| deadline.is_none_or(|end| cx.now() < end))
+                    && let Some(state) = self.applier.state()
+                {
+                    self.leadership.accept(body, engine, state);
                 }
             }
             LogMessage::Wish(_, ReconfigRequest::Join(member)) if member != sender => return false,
@@ -305,6 +314,7 @@ impl Replica {
             // A leader that lags may not know yet that this replica was added.
             LogMessage::Removed(_, index) => self.is_removed |= self.state().is_some_and(|own| own.applied <= index),
             LogMessage::Behind(_, is_behind) => self.pressure.record(sender.replica, is_behind),
+            LogMessage::Room(_, room) => self.rooms.record(sender.replica, room),
             LogMessage::Hello(_)
             | LogMessage::HelloRequest
             | LogMessage::Prepared(..)
@@ -376,6 +386,7 @@ impl Replica {
     pub(super) fn forget(&mut self, replica: u64) {
         self.histories.forget(replica);
         self.pressure.record(replica, false);
+        self.rooms.record(replica, Room::Enough);
         if let Some(engine) = &mut self.engine {
             engine.forget_progress(replica);
         }
@@ -400,6 +411,7 @@ impl Replica {
         let kept = self.marks.replay_from();
         if !self.marks.finished(token, &result)
             && !self.names.finished(token)
+            && !self.ballast.finished(token, &result, &mut self.log, cx)
             && !self.snapshots.was_refused(token, &result, cx)
             && let Some(token) = self.log.finished(token, result, cx)?
             && let Some(DurableSnapshot { meta, then, obsolete }) = self.snapshots.performed(token, kept, cx)
@@ -416,6 +428,10 @@ impl Replica {
                 AfterSnapshot::Truncate | AfterSnapshot::Rewrite => {
                     engine.compact(meta, obsolete);
                     self.log.truncate(kept.unwrap_or(obsolete), cx);
+                }
+                AfterSnapshot::Compact => {
+                    self.log.truncate(kept.unwrap_or(meta.index), cx);
+                    engine.compact(meta, obsolete);
                 }
                 AfterSnapshot::Restart => self.log.restart(meta.index, cx),
                 AfterSnapshot::Begin => self.log.resume(),
@@ -517,7 +533,11 @@ impl Replica {
                 self.histories.compare(.., engine, state, peers, cx);
                 self.histories.count_round(engine);
                 self.pressure.count_round(state.founders.group(), peers, cx);
+                self.rooms.repeat(state, peers, cx);
             }
+        }
+        if ticks.is_multiple_of(WRITE_AGAIN_TICKS) {
+            cx.publish(condition::proof(self.ballast.room(), &self.log, &self.snapshots, &self.scrubber, self.state()));
         }
         if ticks.is_multiple_of(SNAPSHOT_AGAIN_TICKS) {
             self.snapshots.write_again(cx);
@@ -526,7 +546,8 @@ impl Replica {
             && self.log.write_again(cx)
             && let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state())
         {
-            reconfiguration::hand_over(self.id, state, engine);
+            // A voter without room could not even store its own vote.
+            reconfiguration::hand_over(|id| id != self.id && !self.rooms.peer_lacks_room(id), state, engine);
         }
         Ok(())
     }
@@ -549,7 +570,8 @@ impl Replica {
             peers.request(request, cx);
         }
         if let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) {
-            reconfiguration::promote(state, engine);
+            reconfiguration::promote(peers.zones(), state, engine);
+            reconfiguration::spread_votes(self.id, peers.zones(), state, engine);
         }
     }
 
@@ -594,7 +616,7 @@ impl Replica {
             }
             moved |= self.apply(peers, callers, cx)?;
             if let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) {
-                moved |= self.backlog.resume(self.id, state, engine);
+                moved |= self.backlog.resume(self.id, peers.zones(), state, engine);
             }
         }
         // The engine has ignored a snapshot that is still here.
@@ -605,21 +627,40 @@ impl Replica {
         {
             self.queries.answer(&mut callers.reads, state, cx);
         }
+        self.keep_room(cx);
         self.log.write(cx);
         callers.broadcasts.report(cx);
         self.applier.publish_members(cx);
         Ok(())
     }
 
+    fn keep_room(&mut self, cx: &mut Context<'_, impl Host>) {
+        let is_kept = self.config.new_group.is_none() && !planted!(self.config.mutant, NoBallast);
+        let state = self.state().filter(|state| is_kept && state.rules().level >= ROOM_LEVEL);
+        let indexes =
+            state.zip(self.engine.as_ref()).map(|(it, engine)| Indexes { last: engine.last(), applied: it.applied });
+        self.ballast.advance(indexes, &mut self.log, &mut self.snapshots, cx);
+    }
+
     fn ask_leader(&mut self, peers: &Group, callers: &mut Callers, cx: &mut Context<'_, impl Host>) {
         let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) else { return };
         let (unhandled, max) = (self.applier.unhandled_bytes(), self.config.unhandled_bytes_max);
         self.pressure.update(unhandled, max, state.founders.group(), peers, cx);
-        callers.proposals.hold_broadcasts(self.pressure.holds());
+        self.rooms.update((self.id, self.ballast.room()), state, peers, cx);
+        callers.proposals.hold_broadcasts(self.pressure.holds() || self.rooms.of_majority() != Room::Enough);
+        callers.screen(self.rooms.of_majority(), state, cx);
+        if self.ballast.is_used_up() && self.log.lacks_room() {
+            callers.refuse_commands(cx);
+        }
         if engine.leader() == 0 {
             return;
         }
-        self.leadership.forward(&mut callers.proposals, engine, state, peers, cx);
+        // Copies of large proposals would take the last room. Only the applied log shows which of them are lost.
+        let is_applied = || state.applied == engine.last() && engine.term_at(state.applied) == Some(engine.term());
+        let is_tight = self.log.lacks_room() || self.rooms.of_majority() != Room::Enough && !is_applied();
+        if !is_tight || callers.proposals.open_bytes() < self.config.segment_bytes / 256 {
+            self.leadership.forward(&mut callers.proposals, engine, state, peers, cx);
+        }
         if planted!(self.config.mutant, AckBeforeMajority) && engine.leads() {
             let done = ProposalReply { term: engine.term(), index: engine.last(), synced: 1, reply: Bytes::new() };
             callers.proposals.believe().into_iter().for_each(|reply| reply.send(Ok(done.clone()), cx));
@@ -652,7 +693,8 @@ impl Replica {
             false => self.outgoing.extend(ready.messages),
         }
         // A slow disk must not look like a lost follower. But each answer brings more entries, so a stalled one must.
-        if !self.log.is_stalled() {
+        // A full one takes no entries, and answers if reads need it for their majority.
+        if !self.log.is_stalled() || self.log.lacks_room() && self.rooms.of_majority() != Room::Enough {
             self.outgoing.extend(ready.messages_after_sync.extract_if(.., |message| message.answers_heartbeat()));
         }
         #[cfg(feature = "lab")]
@@ -841,6 +883,10 @@ impl Replica {
         let is_unused = claim.is_unused
             && engine.store().after(state.applied).is_some_and(|rest| !rest.map(WireEntry::of).any(|it| is_write(&it)));
         Some(ClusterClaim { is_unused, has_written: self.writes.1, ..claim })
+    }
+
+    pub(super) fn lacks_room(&self) -> bool {
+        self.rooms.of_majority() != Room::Enough
     }
 
     pub(super) fn has_leader(&self) -> bool {

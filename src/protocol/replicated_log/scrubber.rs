@@ -51,6 +51,8 @@ pub(super) struct Scrubber {
     files: Vec<NeededFile>,
     progress: Progress,
     reading: Option<Token>,
+    /// Why a file of the last round could not be read.
+    unchecked: Option<String>,
 }
 
 /// How far the present file is checked.
@@ -66,20 +68,33 @@ struct Progress {
 impl Scrubber {
     pub(super) fn new(replica: u64, config: &Config) -> Self {
         let pause_ticks = config.scrub_every.as_nanos() / config.tick.as_nanos().max(1);
-        Scrubber { replica, pause_ticks, idle_ticks: 0, files: vec![], progress: Progress::default(), reading: None }
+        Scrubber {
+            replica,
+            pause_ticks,
+            idle_ticks: 0,
+            files: vec![],
+            progress: Progress::default(),
+            reading: None,
+            unchecked: None,
+        }
     }
 
     /// Begins the next read, if one is due. `snapshot` is the index of the newest one.
     pub(super) fn tick(&mut self, wal: &Wal, snapshot: u64, cx: &mut Context<'_, impl Host>) {
         self.idle_ticks += u128::from(self.files.is_empty());
-        if self.idle_ticks > self.pause_ticks {
+        // A warning must end soon after its cause.
+        if self.idle_ticks > self.pause_ticks / if self.unchecked.is_some() { 60 } else { 1 } {
             use NeededFile::{Extent, Format, Identity, Segment, Snapshot};
-            self.idle_ticks = 0;
+            (self.idle_ticks, self.unchecked) = (0, None);
             self.files = vec![Snapshot(snapshot), Segment(wal.synced()), Extent, Identity, Format];
         }
         if let Some(file) = self.files.last().filter(|_| self.reading.is_none()) {
             self.reading = Some(cx.disk(DiskOp::read_uncached(&file.name(), self.progress.offset, READ_BYTES)));
         }
+    }
+
+    pub(super) fn unchecked(&self) -> Option<&str> {
+        self.unchecked.as_deref()
     }
 
     pub(super) fn is_reading(&self, token: Token) -> bool {
@@ -101,7 +116,8 @@ impl Scrubber {
             Ok(Reading::Done(DiskDone::Read(bytes))) => !self.is_whole(file, &bytes)?,
             Ok(_) => true,
             Err(error) => {
-                log::warn!(target: "nodewright::replicated_log", "{} was not checked: {error}", file.name());
+                let why = self.unchecked.insert(format!("{} was not checked: {error}", file.name()));
+                log::warn!(target: "nodewright::replicated_log", "{why}");
                 false
             }
         };

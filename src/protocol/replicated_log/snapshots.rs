@@ -8,7 +8,7 @@
 use super::config::Config;
 use super::engine::Engine;
 use super::folder_marks::FolderMarks;
-use super::load_directory::snapshot_name;
+use super::load_directory::{SNAPSHOTS, snapshot_name};
 use super::pieces::Pieces;
 use super::signal::{Host, Signal};
 use super::snapshot::Encoder;
@@ -34,7 +34,10 @@ pub(super) struct Snapshots {
     applied_bytes: u64,
     /// The size of the state in the last snapshot.
     state_bytes: u64,
+    /// What the machines estimated at the last snapshot, and now. See [`ReplicatedState::estimated_bytes`].
+    estimates: Option<(u64, u64)>,
     is_requested: bool,
+    is_compaction_due: bool,
     /// Writes that must be durable before the next snapshot.
     guards: Vec<DiskOp>,
     /// Set while a file is damaged. Holds the writes of the small files among them.
@@ -58,6 +61,8 @@ struct PendingSnapshot {
 pub(super) enum AfterSnapshot {
     /// Delete old log entries.
     Truncate,
+    /// Also delete the previous snapshot and its entries, because the disk lacks room.
+    Compact,
     /// Write the rest of the log anew, because a file was damaged.
     Rewrite,
     /// Start a new log after the snapshot.
@@ -86,7 +91,9 @@ impl Snapshots {
             writing,
             applied_bytes,
             state_bytes,
+            estimates: None,
             is_requested: false,
+            is_compaction_due: false,
             guards,
             repairs: None,
             then: AfterSnapshot::Truncate,
@@ -94,7 +101,7 @@ impl Snapshots {
     }
 
     /// Returns the bytes of entries between two snapshots.
-    fn interval(&self) -> u64 {
+    pub(super) fn interval(&self) -> u64 {
         self.config.snapshot_bytes.max(self.state_bytes / 2)
     }
 
@@ -105,6 +112,44 @@ impl Snapshots {
 
     pub(super) fn newest(&self) -> u64 {
         self.newest
+    }
+
+    /// Returns the size of the state when it was last encoded.
+    pub(super) fn state_bytes(&self) -> u64 {
+        self.state_bytes
+    }
+
+    /// Estimates the room that the next snapshot needs. One that is being written frees as much as it takes.
+    pub(super) fn expected_bytes(&self) -> u64 {
+        let growth = self.estimates.map_or(0, |(before, now)| now.saturating_sub(before));
+        self.applied_bytes.max(growth) + if self.is_writing() { 0 } else { self.state_bytes }
+    }
+
+    pub(super) fn is_writing(&self) -> bool {
+        self.writing.as_ref().is_some_and(|it| it.steps.is_some())
+    }
+
+    /// Returns whether the disk has refused the last snapshot.
+    pub(super) fn lacks_room(&self) -> bool {
+        self.writing.is_some() && !self.is_writing()
+    }
+
+    /// Makes a snapshot due that replaces all earlier files. A leader's snapshot that was refused comes first.
+    pub(super) fn compact(&mut self, cx: &mut Context<'_, impl Host>) {
+        self.write_again(cx);
+        self.is_compaction_due = true;
+    }
+
+    pub(super) fn is_compacting(&self) -> bool {
+        !self.lacks_room() && (self.is_compaction_due || self.is_under_way(AfterSnapshot::Compact))
+    }
+
+    pub(super) fn is_repairing(&self) -> bool {
+        self.repairs.is_some() || self.is_under_way(AfterSnapshot::Rewrite)
+    }
+
+    fn is_under_way(&self, then: AfterSnapshot) -> bool {
+        self.encoding.is_some() && self.then == then || self.writing.as_ref().is_some_and(|it| it.then == then)
     }
 
     /// Counts an applied entry.
@@ -131,20 +176,26 @@ impl Snapshots {
         marks: &FolderMarks,
         cx: &mut Context<'_, impl Host>,
     ) {
+        let estimate = state.estimated_bytes();
+        self.estimates.get_or_insert((estimate, estimate)).1 = estimate;
         if self.writing.is_some() || self.encoding.is_some() || state.is_undecided() {
             return; // includes a leader's snapshot that is being written
         }
         if self.config.only_reads() {
             return;
         }
-        let wanted = engine.store().wants_snapshot() && state.applied > self.newest;
+        let wanted = engine.store().wants_snapshot() && state.applied > self.newest || self.is_compaction_due;
         if self.applied_bytes < self.interval() && !wanted && !self.is_requested && self.repairs.is_none() {
             return;
         }
         let Some(term) = engine.term_at(state.applied) else { return };
         let meta = SnapshotMeta { index: state.applied, term, conf: state.conf.clone() };
-        (self.applied_bytes, self.is_requested) = (0, false);
-        self.then = if self.repairs.is_some() { AfterSnapshot::Rewrite } else { AfterSnapshot::Truncate };
+        (self.applied_bytes, self.estimates, self.is_requested) = (0, Some((estimate, estimate)), false);
+        self.then = match self.repairs {
+            Some(_) => AfterSnapshot::Rewrite,
+            None if std::mem::take(&mut self.is_compaction_due) => AfterSnapshot::Compact,
+            None => AfterSnapshot::Truncate,
+        };
         self.guards = self.repairs.take().into_iter().flatten().chain(marks.guard(state)).collect();
         let (state, is_long) = state.snapshot();
         if is_long {
@@ -179,7 +230,7 @@ impl Snapshots {
         guards: Vec<DiskOp>,
         cx: &mut Context<'_, impl Host>,
     ) {
-        (self.applied_bytes, self.is_requested) = (0, false);
+        (self.applied_bytes, self.estimates, self.is_requested) = (0, None, false);
         self.guards = guards;
         self.begin(state, meta, then, cx);
     }
@@ -190,7 +241,8 @@ impl Snapshots {
     }
 
     fn write(&mut self, bytes: Encoder, meta: SnapshotMeta, then: AfterSnapshot, cx: &mut Context<'_, impl Host>) {
-        let (token, again) = (cx.disk(remove_unfinished()), (then != AfterSnapshot::Truncate).then(|| bytes.clone()));
+        let is_own = matches!(then, AfterSnapshot::Truncate | AfterSnapshot::Compact);
+        let (token, again) = (cx.disk(remove_unfinished()), (!is_own).then(|| bytes.clone()));
         let steps = Some(SnapshotFile::new(meta.index, self.guards.clone(), bytes));
         self.writing = Some(PendingSnapshot { token, steps, again, meta, then });
     }
@@ -215,6 +267,7 @@ impl Snapshots {
     pub(super) fn write_again(&mut self, cx: &mut Context<'_, impl Host>) {
         match self.writing.take_if(|it| it.steps.is_none()) {
             Some(PendingSnapshot { again: Some(bytes), meta, then, .. }) => self.write(bytes, meta, then, cx),
+            Some(PendingSnapshot { then: AfterSnapshot::Compact, .. }) => self.is_compaction_due = true,
             Some(_) => self.request(),
             None => {}
         }
@@ -245,8 +298,13 @@ impl Snapshots {
         // Keep the previous snapshot and the log after it, in case the new snapshot gets damaged.
         let obsolete = if planted!(self.config.mutant, SnapshotUnsynced) { meta.index } else { self.newest };
         self.newest = meta.index;
-        for index in self.files.extract_if(.., |index| *index < obsolete && Some(*index) != kept) {
+        let oldest = if then == AfterSnapshot::Compact { meta.index } else { obsolete };
+        for index in self.files.extract_if(.., |index| *index < oldest && Some(*index) != kept) {
             cx.disk(DiskOp::Remove { name: snapshot_name(index) });
+        }
+        if then == AfterSnapshot::Compact {
+            // The ballast takes the room of these files, so no crash may bring them back.
+            cx.disk(DiskOp::SyncDir { name: SNAPSHOTS.into() });
         }
         Some(DurableSnapshot { meta, then, obsolete })
     }

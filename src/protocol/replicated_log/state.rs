@@ -450,6 +450,17 @@ impl ReplicatedState {
         self.conf.voters.iter().filter_map(|replica| self.members.get(replica)).copied().collect()
     }
 
+    /// Returns the sum of [`StateMachine::estimated_bytes`].
+    pub(super) fn estimated_bytes(&self) -> u64 {
+        self.machines.values().map(|machine| machine.estimated_bytes()).sum()
+    }
+
+    /// Returns the name of a memory budget of which less than a twentieth is left.
+    pub(super) fn tight_budget(&self) -> Option<&'static str> {
+        let mut budgets = self.machines.values().filter_map(|machine| machine.budget());
+        budgets.find(|(_, used, max)| *used > max - max / 20).map(|(name, ..)| name)
+    }
+
     pub(super) fn machine(&self, channel: Kind) -> Option<&dyn StateMachine> {
         self.machines.get(&channel).map(Box::as_ref)
     }

@@ -88,6 +88,21 @@ pub trait StateMachine: Typed + Send {
         1
     }
 
+    /// Returns whether `command` may need more room. The log asks only while disks are full, and refuses such commands.
+    fn needs_room(&self, _command: &[u8]) -> bool {
+        true
+    }
+
+    /// Estimates the size of a snapshot. Only needed if the state can grow faster than the log.
+    fn estimated_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Returns the name of a memory budget, with its used and its allowed bytes, for the warning before its end.
+    fn budget(&self) -> Option<(&'static str, u64, u64)> {
+        None
+    }
+
     /// Tells the cluster level of the entries that follow. The log calls this on a new or restored machine, and when
     /// the level rises. All replicas have the same level at an entry, so results may depend on it.
     fn set_level(&mut self, _level: u8) {}

@@ -83,6 +83,8 @@ pub(super) struct Wal {
     /// Segments to be removed once the present batch is durable.
     obsolete: Vec<u64>,
     held: bool,
+    /// The next batch begins a segment.
+    is_closing: bool,
     #[cfg(feature = "lab")]
     tears: bool,
 }
@@ -110,6 +112,7 @@ impl Wal {
             syncing: None,
             obsolete: Vec::new(),
             held: false,
+            is_closing: false,
             #[cfg(feature = "lab")]
             tears: false,
         }
@@ -224,7 +227,7 @@ impl Wal {
             bytes += size(record);
             count += 1;
         }
-        if self.end.offset + bytes > self.segment_bytes {
+        if std::mem::take(&mut self.is_closing) || self.end.offset + bytes > self.segment_bytes {
             let header = SegmentHeader { after: Some(self.end), base: 0 };
             return self.roll(self.end.segment + 1, header, count, disk);
         }
@@ -291,7 +294,7 @@ impl Wal {
     pub(super) fn remove_through(&mut self, index: u64, disk: DiskSubmit<'_>) {
         let removable = self.live.iter().take_while(|(_, highest)| *highest <= index).count();
         // The running write may be the first of its segment. If it fails, only the segment before it has the vote.
-        let needed = 1 + usize::from(self.syncing.is_some());
+        let needed = 1 + usize::from(self.syncing.is_some() && self.synced.segment != self.end.segment);
         let removable = removable.min(self.live.len().saturating_sub(needed));
         if removable > 0 {
             for (segment, _) in self.live.drain(..removable) {
@@ -299,6 +302,19 @@ impl Wal {
             }
             disk(DiskOp::SyncDir { name: DIR.into() });
         }
+    }
+
+    pub(super) fn set_segment_bytes(&mut self, bytes: u64) {
+        self.segment_bytes = bytes;
+    }
+
+    /// Begins a new segment, so that a snapshot can replace the present one.
+    pub(super) fn close_segment(&mut self) {
+        self.is_closing = true;
+        if self.waiting.is_empty() {
+            self.push(WalRecord::Hard(self.hard), true);
+        }
+        self.wanted = self.pushed;
     }
 
     /// Pauses writing until a snapshot is durable. Otherwise the disk might reject the snapshot

@@ -397,6 +397,20 @@ impl StateMachine for MapState {
         self.leases.holds(token.key(), token.number()) || planted!(self.mutant, FenceIgnored)
     }
 
+    /// Leases are few, and actors need them to read and to delete.
+    fn needs_room(&self, command: &[u8]) -> bool {
+        let transaction: Option<Transaction> = match LeaseCommand::decode(command) {
+            Some(LeaseCommand::Commit(_, transaction)) => Some(transaction),
+            Some(_) => None,
+            None => postcard::from_bytes(command).ok(),
+        };
+        transaction.is_some_and(|it| it.operations.iter().any(|operation| matches!(operation, Operation::Put(..))))
+    }
+
+    fn budget(&self) -> Option<(&'static str, u64, u64)> {
+        Some((BYTES_MAX_NAME, self.bytes as u64, self.bytes_max as u64))
+    }
+
     fn level_of(&self, command: &[u8]) -> u8 {
         if LeaseCommand::is_marked(command) { LEASE_LEVEL } else { 1 }
     }

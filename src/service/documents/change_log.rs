@@ -69,6 +69,10 @@ pub(super) struct ChangeLog {
     changes: VecDeque<LoggedChange>,
     bytes: usize,
     large_bytes: usize,
+    /// The index of the last change that holds a document.
+    last_put: u64,
+    /// The same at the last deletion, and the index of that deletion.
+    last_deletion: (u64, u64),
     /// All changes after this index are stored.
     pub(super) from: u64,
 }
@@ -77,6 +81,10 @@ impl ChangeLog {
     /// Appends a change without dropping older changes.
     pub(super) fn append(&mut self, told: LoggedChange) {
         *self.counter(&told) += told.bytes();
+        match told.what {
+            LoggedChangeKind::Put(..) => self.last_put = told.index,
+            _ => self.last_deletion = (self.last_put, told.index),
+        }
         self.changes.push_back(told);
     }
 
@@ -88,11 +96,33 @@ impl ChangeLog {
         {
             // Drop the changes of one index together, so that a watch never sees a partial batch.
             let Some(index) = self.changes.front().map(|told| told.index) else { break };
-            while let Some(gone) = self.changes.pop_front_if(|told| told.index == index) {
-                *self.counter(&gone) -= gone.bytes();
-            }
-            self.from = index;
+            self.drop_through(index);
         }
+    }
+
+    /// Returns the index of the last deletion, if an earlier change still holds a document.
+    pub(super) fn deletion_after_documents(&self) -> Option<u64> {
+        let (put, deletion) = self.last_deletion;
+        (put > self.from).then_some(deletion)
+    }
+
+    /// Drops the changes up to the last one before an index that holds a document.
+    pub(super) fn forget_documents(&mut self, before: u64) {
+        let holds_document = |told: &&LoggedChange| matches!(told.what, LoggedChangeKind::Put(..));
+        if let Some(last) = self.changes.iter().filter(holds_document).rfind(|told| told.index < before) {
+            self.drop_through(last.index);
+        }
+    }
+
+    fn drop_through(&mut self, index: u64) {
+        while let Some(gone) = self.changes.pop_front_if(|told| told.index <= index) {
+            *self.counter(&gone) -= gone.bytes();
+        }
+        self.from = index;
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes + self.large_bytes
     }
 
     fn counter(&mut self, change: &LoggedChange) -> &mut usize {

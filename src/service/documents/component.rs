@@ -22,7 +22,7 @@ use crate::error::{CallError, Fault};
 use crate::event::EventType;
 use crate::id::{Incarnation, Kind};
 use crate::lifetime::{Measured, Stopwatch};
-use crate::protocol::replicated_log::{self as log, Consistency, FencingToken, LogLeader, RequestKey};
+use crate::protocol::replicated_log::{self as log, Consistency, DisksFull, FencingToken, LogLeader, RequestKey};
 use crate::time::Time;
 use bytes::Bytes;
 use std::time::Duration;
@@ -111,6 +111,8 @@ pub struct DocumentStore {
     given: u64,
     leads: bool,
     busy: bool,
+    /// While the disks are full: when the history may be shortened next.
+    next_forgetting: Option<Time>,
     /// When the states of abandoned exports are freed.
     holds_end: Option<Time>,
     stopwatch: Stopwatch,
@@ -132,6 +134,7 @@ impl DocumentStore {
             given: 0,
             leads: false,
             busy: false,
+            next_forgetting: None,
             holds_end: None,
             stopwatch: Stopwatch::default(),
             uploads: UploadQueue::new(),
@@ -364,6 +367,12 @@ impl DocumentStore {
 
     /// Proposes [`StoreCommand::Pass`] if documents expire or indexes are being built.
     fn chores(&mut self, chores: MaintenanceNeeded, cx: Cx<'_, '_>) {
+        // Snapshots hold the history, so a deleted document takes room until its copies there are gone.
+        if let Some(deletion) = chores.deletion.filter(|_| self.next_forgetting.is_some_and(|at| at <= cx.now())) {
+            self.next_forgetting = Some(cx.now() + CHORES_TIMEOUT);
+            let command = StoreEntry::ForgetDocuments { before: deletion + 1 }.encode();
+            cx.call_and_forget(log::Propose { channel: CHANNEL, command, key: None }, cx.now() + CHORES_TIMEOUT);
+        }
         let measured = self.stopwatch.measure(chores.clock_ms, cx.now());
         // The answers to two checks may be a little closer to each other than the checks.
         let is_due = u128::from(measured.passed) >= CHORES_EVERY.as_millis() / 2;
@@ -479,7 +488,7 @@ impl NetComponent for DocumentStore {
         Manifest {
             provides: vec![NAME],
             requires: vec!["replicated_log"],
-            subscribes: vec![EventType::of::<LogLeader>()],
+            subscribes: vec![EventType::of::<LogLeader>(), EventType::of::<DisksFull>()],
             run_mode: RunMode::Inline,
             restart_policy: RestartPolicy::RestartComponent,
             guarantee: "a write is one log entry, applied atomically on all voters and synced on a majority before \
@@ -501,6 +510,8 @@ impl NetComponent for DocumentStore {
             Input::Event(event) => {
                 if let Some(LogLeader { node, .. }) = event.get::<LogLeader>() {
                     self.leads = *node == Some(cx.me().node);
+                } else if let Some(disks) = event.get::<DisksFull>() {
+                    self.next_forgetting = disks.are_full.then_some(cx.now());
                 }
             }
             Input::Signal(Signal::Timer(Timer::Chores)) => {

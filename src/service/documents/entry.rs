@@ -46,6 +46,10 @@ pub(super) enum StoreEntry {
         upload: UploadId,
         length: u64,
     },
+    /// Drops the history's copies of documents, so that a deletion makes room on full disks. From cluster level 3 on.
+    ForgetDocuments {
+        before: u64,
+    },
 }
 
 /// Identifies the parts of one large entry.
@@ -77,16 +81,28 @@ impl StoreEntry {
     /// Decoding each proposal would copy its documents and compile its patterns once more. That is not needed: only
     /// [`StoreEntry::encode`] makes proposals, and each part of a command exists only if its encoded form is valid.
     pub(super) fn is_marked(bytes: &[u8]) -> bool {
-        matches!(bytes, [FORMAT, 0..=7, _, ..])
+        matches!(bytes, [FORMAT, 0..=8, _, ..])
     }
 
     /// Returns the cluster level that an encoded entry needs.
     pub(super) fn level_of(bytes: &[u8]) -> u8 {
         match bytes {
             [FORMAT, 4 | 5, ..] => 2,
-            [FORMAT, 6 | 7, ..] => 3,
+            [FORMAT, 6..=8, ..] => 3,
             _ => 1,
         }
+    }
+
+    /// Returns whether the entry stores or changes documents.
+    pub(super) fn needs_room(&self) -> bool {
+        let (Self::Command(prepared) | Self::LargeCondition(prepared) | Self::DollarName(prepared)) = self else {
+            return !matches!(self, Self::Discard(_) | Self::ForgetDocuments { .. });
+        };
+        let stores = |write: &Write| {
+            write.patch().is_some() || matches!(write, Write::Insert(_) | Write::Replace(..) | Write::Upsert(_))
+        };
+        // Programs create their collections and indexes at each start, and a snapshot has only their descriptions.
+        matches!(&prepared.command, StoreCommand::Write(writes) if writes.iter().any(|it| stores(&it.write)))
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {

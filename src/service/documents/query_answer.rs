@@ -204,6 +204,7 @@ impl DocumentState {
         MaintenanceNeeded {
             building: self.collections.values().any(|collection| collection.is_building()),
             expiring: self.collections.values().any(expires),
+            deletion: self.history.deletion_after_documents(),
             clock_ms: self.clock,
         }
     }

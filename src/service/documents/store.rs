@@ -127,6 +127,7 @@ impl DocumentState {
             },
             Some(StoreEntry::Part { upload, bytes }) => self.uploads.add(at, upload, bytes),
             Some(StoreEntry::Discard(upload)) => _ = self.uploads.remove(upload),
+            Some(StoreEntry::ForgetDocuments { before }) => self.history.forget_documents(before),
             None => return refused(StoreError::Unreadable),
         }
         CommandOutcome::Done(CommandResult::Changed(false))
@@ -369,6 +370,14 @@ impl StateMachine for DocumentState {
 
     fn can_decode(&self, command: &[u8]) -> bool {
         StoreEntry::is_marked(command)
+    }
+
+    fn needs_room(&self, command: &[u8]) -> bool {
+        StoreEntry::decode(command).is_none_or(|entry| entry.needs_room())
+    }
+
+    fn estimated_bytes(&self) -> u64 {
+        self.bytes + self.history.bytes() as u64
     }
 
     fn level_of(&self, command: &[u8]) -> u8 {

@@ -420,6 +420,8 @@ pub struct MaintenanceNeeded {
     pub building: bool,
     /// There are documents that will expire.
     pub expiring: bool,
+    /// The index of the last deletion, if the history has older documents.
+    pub deletion: Option<u64>,
     /// The time that the store's clock shows, in milliseconds.
     pub clock_ms: u64,
 }

@@ -4,7 +4,7 @@ use super::component::{ClusterMonitor, Cx, NAME};
 use super::elapsed_ms;
 use super::gauges::NodeGauges;
 use super::values::{ClusterHistory, CopiesPage, HistorySpan, Overview};
-use crate::component::{Answers, AnyCall, Call, Reply};
+use crate::component::{Answers, AnyCall, Call, Finding, Proof, Reply};
 use crate::error::CallError;
 use crate::id::Kind;
 use crate::protocol::request::{ComponentRoute, HandlerReply, Request};
@@ -21,6 +21,9 @@ pub struct ReadOverview;
 
 /// Reads the gauges of the last collection.
 pub struct ReadGauges;
+
+/// Describes a failure that should keep clients from this node: of its log, or of a service that works elsewhere.
+pub struct ReadOwnFailure;
 
 /// Reads the local samples.
 pub struct ReadHistory(pub HistorySpan);
@@ -49,7 +52,7 @@ macro_rules! calls {
 }
 
 calls!(ReadOverview => Overview, ReadHistory => ClusterHistory, ReadCopies => CopiesPage, ClientRequest => HandlerReply);
-calls!(ReadGauges => Vec<NodeGauges>);
+calls!(ReadGauges => Vec<NodeGauges>, ReadOwnFailure => Option<String>);
 
 impl ClusterMonitor {
     fn after_collection<Q: Call<Error = CallError>>(
@@ -78,6 +81,24 @@ impl ClusterMonitor {
 impl Answers<ReadOverview> for ClusterMonitor {
     fn answer(&mut self, _: ReadOverview, reply: Reply<ReadOverview>, cx: Cx<'_, '_>) {
         self.after_collection(reply, cx, |_, overview, _| Ok(overview.clone()));
+    }
+}
+
+impl Answers<ReadOwnFailure> for ClusterMonitor {
+    fn answer(&mut self, _: ReadOwnFailure, reply: Reply<ReadOwnFailure>, cx: Cx<'_, '_>) {
+        let mut failures = self.proofs.report(cx.now());
+        failures.retain(|proof| proof.finding == Finding::Fails);
+        if failures.is_empty() {
+            return reply.send(Ok(None), cx);
+        }
+        self.after_collection(reply, cx, move |monitor, _, cx| {
+            let survey = monitor.survey(cx);
+            let counts = |it: &&Proof| it.service == Proof::LOG || survey.all().any(|node| node.serves(&it.service));
+            Ok(failures
+                .iter()
+                .find(counts)
+                .map(|it| format!("its {} fails: {}. {}", it.service, it.cause, it.next_step)))
+        });
     }
 }
 

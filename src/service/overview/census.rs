@@ -118,6 +118,8 @@ pub(super) struct FileTally {
     pub depend_on: BTreeMap<NodeId, Dependence>,
     /// For each silent node, the number of unreachable parts that the node should store.
     pub missed: BTreeMap<NodeId, u64>,
+    /// The number of parts with several copies, all in one zone.
+    pub parts_in_one_zone: u64,
 }
 
 impl Census {
@@ -291,6 +293,8 @@ impl FileTally {
         let copies = known(part, survey).count();
         self.counts.parts += group.files;
         self.counts.short_parts += group.files * u64::from(copies < group.wanted);
+        let zones = survey.zones.count(known(part, survey).map(|copy| copy.node));
+        self.parts_in_one_zone += group.files * u64::from(copies > 1 && zones == 1);
         for copy in part.iter().filter(|copy| copies == 0 && !survey.has_answered(copy.node)) {
             *self.missed.entry(copy.node).or_default() += group.files;
         }

@@ -175,20 +175,8 @@ impl ClusterMonitor {
             _ => Lane::Probe,
         };
         self.messages_sent += 1;
-        let body = match &message.content {
-            Content::Report { report, .. } => {
-                let warnings = (report.shortage, &report.certificate_warning);
-                postcard::to_stdvec(&(
-                    warnings,
-                    &report.gauges,
-                    &report.peer_limit_warning,
-                    &report.services.wrong_clock,
-                ))
-                .ok()
-            }
-            _ => None,
-        };
-        cx.send_with(To::Incarnation(peer.incarnation), lane, message, &body.unwrap_or_default());
+        let body = if let Content::Report { report, .. } = &message.content { report.body() } else { Vec::new() };
+        cx.send_with(To::Incarnation(peer.incarnation), lane, message, &body);
     }
 
     pub(super) fn receive(&mut self, sender: NodeId, message: Message, cx: Cx<'_, '_>) {

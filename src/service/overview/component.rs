@@ -5,13 +5,16 @@ use super::contacts::Contacts;
 use super::elapsed_ms;
 use super::gauges::{GAUGES_MAX, Gauges, NodeGauges};
 use super::history::{HISTORY_BYTES_MAX, History, Totals};
+use super::proofs::Proofs;
 use super::report::{
-    Content, Fact, InventoryPage, InventoryRequest, Message, NodeReport, Route, ServiceFacts, Shortage,
+    Content, Fact, InventoryPage, InventoryRequest, LinkFacts, Message, NodeReport, Route, ServiceFacts, Shortage,
 };
 use super::round::Round;
 use super::survey::Composition;
 use super::values::{ComponentOverview, Health, MachineUsage, Overview, Situation, TimelineEvent};
-use crate::component::{Context, EndReason, Input, Inspection, Manifest, NetComponent, PeerChange, Suspicion};
+use crate::component::{
+    Context, EndReason, Input, Inspection, Manifest, NetComponent, PeerChange, Proof, Suspicion, Zones,
+};
 use crate::error::Fault;
 use crate::event::{AnyEvent, EventType};
 use crate::id::{Incarnation, NodeId};
@@ -59,6 +62,7 @@ pub trait Host: Send + Sync {
     fn certificate_warning(&self) -> Option<String>;
     /// Returns which limit of peers keeps this node from another one.
     fn peer_limit_warning(&self) -> Option<String>;
+    fn links(&self) -> LinkFacts;
     /// Returns the number of broadcast messages that the user has received.
     fn delivered(&self) -> u64;
     fn components(&self) -> Vec<ComponentOverview>;
@@ -118,6 +122,7 @@ pub struct ClusterMonitor {
     probing: Option<Probing>,
     pinged_at: Option<Time>,
     pub(super) contacts: Contacts,
+    pub(super) proofs: Proofs,
     pub(super) history: History,
     pub(super) callers: Vec<Caller>,
     pub(super) round: Round,
@@ -232,6 +237,8 @@ impl ClusterMonitor {
             shortage,
             certificate_warning: self.config.host.as_ref().and_then(|host| host.certificate_warning()),
             peer_limit_warning: self.config.host.as_ref().and_then(|host| host.peer_limit_warning()),
+            links: self.config.host.as_ref().map(|host| host.links()).unwrap_or_default(),
+            proofs: Some(self.proofs.report(now)),
             up_for_ms: elapsed_ms(self.started, now),
             steady_ms: elapsed_ms(self.contacts.changed_at.max(self.started), now),
             contacts: self.contacts.report(),
@@ -270,6 +277,12 @@ impl ClusterMonitor {
     }
 
     fn event(&mut self, event: &AnyEvent, cx: Cx<'_, '_>) {
+        if let Some(proof) = event.get::<Proof>().filter(|_| !planted!(self.config.has.mutant, ProofsIgnored)) {
+            return self.proofs.add(proof, cx.now());
+        }
+        if let Some(zones) = event.get::<Zones>() {
+            return self.identity.zone = zones.of(cx.me().node).map(String::from);
+        }
         if let Some(new) = event.get::<Gauges>().map(Gauges::limited) {
             let own = &mut self.identity.gauges;
             own.retain(|old| (&old.kind, &old.name) != (&new.kind, &new.name));
@@ -319,6 +332,8 @@ impl NetComponent for ClusterMonitor {
                 EventType::of::<LeaderElected>(),
                 EventType::of::<LeaderLost>(),
                 EventType::of::<Gauges>(),
+                EventType::of::<Proof>(),
+                EventType::of::<Zones>(),
             ],
             guarantee: "answers within 500 ms; votes and copies count only if their node has answered",
             memory_ceiling: Some(|_| HISTORY_BYTES_MAX),
@@ -339,13 +354,7 @@ impl NetComponent for ClusterMonitor {
             }
             Input::Message { from, mut head, body, .. } if !from.node.is_client() => {
                 if let Content::Report { report, .. } = &mut head.content {
-                    let (warnings, rest) = postcard::take_from_bytes(&body).unwrap_or_default();
-                    (report.shortage, report.certificate_warning) = warnings;
-                    let (gauges, rest): (Vec<Gauges>, _) = postcard::take_from_bytes(rest).unwrap_or_default();
-                    let (peer_limit, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-                    report.peer_limit_warning = peer_limit;
-                    report.services.wrong_clock = postcard::from_bytes(rest).unwrap_or_default();
-                    report.gauges = gauges.iter().take(GAUGES_MAX).map(Gauges::limited).collect();
+                    report.read_body(&body);
                 }
                 self.receive(from.node, head, cx);
             }

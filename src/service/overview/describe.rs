@@ -8,6 +8,7 @@ use super::values::{
     TaskCounts, TasksOverview,
 };
 use super::{elapsed_ms, stop, verdict};
+use crate::component::Finding;
 use crate::words::{counted, duration, form, list, number};
 
 /// Returns all parts of an overview that follow from the reports.
@@ -69,11 +70,17 @@ fn node_state<'a>(survey: &Survey<'a>, node: &SurveyedNode<'a>) -> (Health, &'st
         _ if node.is_disabled() => (Health::Look, "Disabled"),
         _ if node.is_unknown() => (Health::Unknown, "No answer yet"),
         _ if node.report().is_some_and(|report| report.shortage == Some(Shortage::DiskFull)) => (Health::Look, "Full"),
+        _ if let Some(proof) = node.first_proof(Finding::Fails) => {
+            return (Health::Look, "Fails", format!("in its {}", proof.service));
+        }
         _ if node.report().is_some_and(|report| report.disk_is_low) => (Health::Look, "Nearly full"),
         _ if node.report().is_some_and(|it| it.certificate_warning.is_some()) => {
             (Health::Look, "Check its certificate")
         }
         _ if survey.is_catching_up(node) => (Health::Busy, "Catching up"),
+        _ if let Some(proof) = node.first_proof(Finding::Unknown) => {
+            return (Health::Unknown, "No answer yet", format!("from its {}", proof.service));
+        }
         _ => (Health::Well, "Well"),
     };
     (health, state, String::new())

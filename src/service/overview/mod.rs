@@ -17,7 +17,7 @@
 //! | `report` | the facts that nodes exchange |
 //! | `component` `calls` | inputs and callers |
 //! | `collect` `round` `census` | the steps of a collection; the reports; the copies of files |
-//! | `contacts` `history` | local observations: peers, the timeline, samples |
+//! | `contacts` `proofs` `history` | local observations: peers, services, the timeline, samples |
 //! | `survey` | all reports together: who runs, who votes, who reaches whom |
 //! | `stop` `verdict` `describe` | pure functions from a survey to the results |
 
@@ -29,6 +29,7 @@ mod contacts;
 mod describe;
 mod gauges;
 mod history;
+mod proofs;
 mod report;
 mod round;
 mod stop;
@@ -36,11 +37,11 @@ mod survey;
 mod values;
 mod verdict;
 
-pub use calls::{REQUEST, ReadCopies, ReadGauges, ReadHistory, ReadOverview, route};
+pub use calls::{REQUEST, ReadCopies, ReadGauges, ReadHistory, ReadOverview, ReadOwnFailure, route};
 pub use census::{FileList, ListedFile};
 pub use component::{ClusterMonitor, Config, Cx, FileSource, Host, NAME, Probe, Signal, Sources};
 pub use gauges::{GaugeTable, Gauges, NodeGauges};
-pub use report::{BudgetUse, Fact, InventoryPage, InventoryRequest, LogFacts, RingFacts, Shortage};
+pub use report::{BudgetUse, Fact, InventoryPage, InventoryRequest, LinkFacts, LogFacts, RingFacts, Shortage};
 pub use survey::Composition;
 pub use values::{
     ClusterHistory, ClusterVerdict, CollectionOverview, ComponentOverview, CopiesPage, DocumentsOverview, FileCopies,
@@ -68,4 +69,6 @@ pub enum Mutant {
     SpareVoterNeeded,
     /// During a change of the voters, only the new ones count.
     OldVotersIgnored,
+    /// Each service counts as working, whatever its proofs say.
+    ProofsIgnored,
 }

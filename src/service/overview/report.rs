@@ -1,6 +1,8 @@
 //! The facts that nodes exchange. Messages contain ages instead of times, because the clocks of nodes differ.
 
+use super::gauges::{GAUGES_MAX, Gauges};
 use super::values::{CollectionOverview, MachineUsage, RepairProgress, TaskCounts, values};
+use crate::component::Proof;
 use crate::id::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +42,21 @@ values! {
         /// Follows in the body.
         #[serde(skip)]
         pub peer_limit_warning: Option<String>,
+        /// Follow in the body. `None` before version 0.3.0.
+        #[serde(skip)]
+        pub proofs: Option<Vec<Proof>>,
+        #[serde(skip)]
+        pub links: LinkFacts,
+        #[serde(skip)]
+        pub zone: Option<String>,
+    }
+
+    /// What the handshakes of a node have shown.
+    pub struct LinkFacts {
+        /// The last refusal for each address.
+        pub refusals: Vec<String>,
+        /// Why a connected voter would be refused after a restart of this node.
+        pub moved_voter: Option<String>,
     }
 
     /// A node's view of one peer.
@@ -63,16 +80,16 @@ values! {
         /// Each collection with the index of its last change. Only the local node needs the list.
         #[serde(skip)]
         pub collections: Option<Vec<(CollectionOverview, u64)>>,
-        /// Why the replica does not work with some peers. Not sent, because older versions decode this struct.
+        /// Why the replica does not work with some peers. In the body, because older versions decode this struct.
         #[serde(skip)]
         pub conflicts: Vec<String>,
-        /// Why the replica may lack old writes. Not sent either.
+        /// Why the replica may lack old writes. In the body.
         #[serde(skip)]
         pub doubt: Option<String>,
-        /// How far the node's wall clock is off. The last part of the body.
+        /// How far the node's wall clock is off. In the body.
         #[serde(skip)]
         pub wrong_clock: Option<String>,
-        /// Why files pause. Not sent either.
+        /// Why files pause. Not sent.
         #[serde(skip)]
         pub ring_pause: Option<String>,
         /// The faults of the ring's disk, if it has had any. They travel with the other gauges.
@@ -107,6 +124,27 @@ values! {
     pub struct RingFacts {
         pub members: BTreeSet<NodeId>,
         pub repair: Option<RepairProgress>,
+    }
+}
+
+impl NodeReport {
+    /// Encodes the fields that older versions lack. Each version reads as many as it knows.
+    pub(super) fn body(&self) -> Vec<u8> {
+        let ServiceFacts { wrong_clock, conflicts, doubt, .. } = &self.services;
+        let of_level_2 = (self.shortage, &self.certificate_warning, &self.gauges, &self.peer_limit_warning);
+        let of_level_3 = (wrong_clock, conflicts.first(), doubt, &self.proofs, &self.links, &self.zone);
+        postcard::to_stdvec(&(of_level_2, of_level_3)).unwrap_or_default()
+    }
+
+    pub(super) fn read_body(&mut self, mut rest: &[u8]) {
+        let (gauges, conflict): (Vec<Gauges>, Option<String>);
+        ((self.shortage, self.certificate_warning), rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+        (gauges, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+        (self.peer_limit_warning, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+        (self.services.wrong_clock, conflict, self.services.doubt, self.proofs, self.links, self.zone) =
+            postcard::from_bytes(rest).unwrap_or_default();
+        self.gauges = gauges.iter().take(GAUGES_MAX).map(Gauges::limited).collect();
+        self.services.conflicts = Vec::from_iter(conflict);
     }
 }
 

@@ -3,13 +3,18 @@
 //! | service | needs after the stop |
 //! |---|---|
 //! | log, documents, uniform broadcast | a majority of the voters, all linked with each other |
-//! | files, shared pictures | that majority, and a copy of each part on a linked node |
+//! | files, shared pictures | that majority, a copy of each part on a linked node, and two nodes with room |
+//! | each service with proofs | a proof from each other node, and a node on which it works |
 //! | image tasks | that majority, and no node with broken links; the clients submit interrupted tasks again |
 
 use super::census::FileTally;
+use super::report::Shortage;
 use super::survey::{Standing, Survey, SurveyedNode};
 use super::values::{MayStop, StopAdvice};
+use crate::component::{Finding, Proof};
+use crate::id::NodeId;
 use crate::words::{counted, form, list, sentences};
+use std::collections::BTreeSet;
 
 /// A voter with less free disk space may be unable to acknowledge writes.
 const VOTER_FREE_BYTES_MIN: u64 = 1 << 20;
@@ -60,8 +65,14 @@ pub(super) fn advice<'a>(survey: &Survey<'a>, files: Option<&FileTally>, node: &
         (MayStop::No, format!("{lost} would have no copy within reach."))
     } else if dependence.files > 0 {
         (MayStop::NotYet, format!("{lost} must get another copy first."))
+    } else if ring.is_some_and(|ring| has_last_room(node, &ring.members, survey)) {
+        (MayStop::No, "New files need its room for their second copy.".into())
     } else if needs_joiners {
         (MayStop::NotYet, format!("{} must get a vote first.", list(&joining, "and")))
+    } else if let Some(note) = survey.all().filter(|other| other.id != node.id).find_map(unproven) {
+        (MayStop::Unknown, note)
+    } else if let Some(proof) = node.proofs().find(|proof| ends_with(node, proof, survey)) {
+        (MayStop::No, format!("The {} needs it.", proof.service))
     } else if survey.has.tasks && !unsteady.is_empty() {
         // A stop can move a leader. Tasks stall if the elected node then cannot reach the leader of the log.
         (MayStop::Unknown, format!("Image tasks may stall until the links of {} work.", list(&unsteady, "and")))
@@ -71,11 +82,35 @@ pub(super) fn advice<'a>(survey: &Survey<'a>, files: Option<&FileTally>, node: &
     StopAdvice { answer, note, writes_stop, files_lost: dependence.files, tasks_moved }
 }
 
+/// Names a service of `node` whose proof is missing.
+pub(super) fn unproven(node: &SurveyedNode<'_>) -> Option<String> {
+    let service = &node.first_proof(Finding::Unknown)?.service;
+    Some(format!("The {service} of {} has not shown that it works.", node.name))
+}
+
+/// Returns whether the service of this proof works now, and may not without `node`.
+fn ends_with(node: &SurveyedNode<'_>, proof: &Proof, survey: &Survey<'_>) -> bool {
+    let others = || survey.all().filter(|other| other.id != node.id && other.standing == Standing::Linked);
+    // Without trust in older versions, no upgrade could go on.
+    let serving = others().filter(|other| other.serves(&proof.service) || other.is_older()).count();
+    let failing = others().filter(|other| other.finding(&proof.service) == Some(Finding::Fails)).count();
+    // The votes decide about the log. Another service may need a majority of its own, as a state machine does.
+    proof.serves() && proof.service != Proof::LOG && (proof.needs_node || serving <= failing + failing.min(1))
+}
+
+/// Returns whether fewer than two of the ring's `members` have room without `node`, because another one is full.
+fn has_last_room(node: &SurveyedNode<'_>, members: &BTreeSet<NodeId>, survey: &Survey<'_>) -> bool {
+    let is_full = |it: &&SurveyedNode<'_>| it.report().is_some_and(|it| it.shortage == Some(Shortage::DiskFull));
+    let linked = survey.all().filter(|it| members.contains(&it.id) && it.standing == Standing::Linked);
+    let (full, others): (Vec<_>, Vec<_>) = linked.partition(is_full);
+    !full.is_empty() && others.len() <= 2 && others.iter().any(|it| it.id == node.id)
+}
+
 fn can_acknowledge(node: &SurveyedNode<'_>) -> bool {
     let free_bytes = node.report().and_then(|report| report.machine.disk_free_bytes);
     let has_room = free_bytes.is_none_or(|free| free >= VOTER_FREE_BYTES_MIN);
     let log_works = node.log().is_none_or(|log| log.disabled.is_none() && !log.voters.is_empty() && has_room);
-    node.votes && node.standing == Standing::Linked && log_works
+    node.votes && node.standing == Standing::Linked && log_works && node.finding(Proof::LOG) != Some(Finding::Fails)
 }
 
 fn stopped_services(survey: &Survey<'_>) -> String {

@@ -4,6 +4,7 @@ use super::NODES_MAX;
 use super::report::{BudgetUse, Contact, LogFacts, NodeReport};
 use super::round::{Received, Round};
 use super::values::RepairProgress;
+use crate::component::{Finding, Proof, Zones};
 use crate::id::NodeId;
 #[cfg(feature = "replicated_log")]
 use crate::protocol::replicated_log::{REMOVED, VOTERS_MAX};
@@ -73,6 +74,28 @@ impl<'a> SurveyedNode<'a> {
         self.standing == Standing::Unanswered || lacks_answers && !self.is_disabled()
     }
 
+    /// Lists the proofs of this round. Those of a disabled replica would only repeat that fact.
+    pub fn proofs(&self) -> impl Iterator<Item = &'a Proof> + use<'a> {
+        self.report().filter(|_| !self.is_disabled()).and_then(|report| report.proofs.as_ref()).into_iter().flatten()
+    }
+
+    pub fn first_proof(&self, finding: Finding) -> Option<&'a Proof> {
+        self.proofs().find(|proof| proof.finding == finding)
+    }
+
+    pub fn finding(&self, service: &str) -> Option<Finding> {
+        self.proofs().find(|proof| proof.service == service).map(|proof| proof.finding)
+    }
+
+    pub fn serves(&self, service: &str) -> bool {
+        self.proofs().any(|proof| proof.service == service && proof.serves())
+    }
+
+    /// Returns whether the node runs a version that gives no proofs.
+    pub fn is_older(&self) -> bool {
+        self.report().is_some_and(|report| report.proofs.is_none())
+    }
+
     pub fn is_disabled(&self) -> bool {
         self.log().is_some_and(|log| log.disabled.is_some())
     }
@@ -103,6 +126,7 @@ pub(super) struct Survey<'a> {
     pub has: &'a Composition,
     pub nodes: BTreeMap<NodeId, SurveyedNode<'a>>,
     pub voters: usize,
+    pub zones: Zones,
     /// The highest [`NodeReport::settled_index`].
     pub settled_index: u64,
 }
@@ -120,6 +144,7 @@ impl<'a> Survey<'a> {
             has,
             nodes: BTreeMap::new(),
             voters: seats.map_or(configured, <[_]>::len),
+            zones: round.fresh().filter_map(|it| Some((it.route.node, it.report.zone.clone()?))).collect(),
             settled_index: reports().map(|report| report.settled_index).max().unwrap_or(0),
         };
         survey.list_nodes(round, seats);

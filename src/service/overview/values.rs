@@ -57,14 +57,14 @@ pub enum Situation {
     /// The log has no leader.
     NobodyLeads,
     /// Something runs out: a disk, inodes, file descriptors, peers, the budget of the documents, or a certificate.
-    /// Or a service warns.
+    /// Or a service warns or fails.
     NearlyFull,
     /// A node is copying file parts or log entries.
     CatchingUp,
     /// Answers are missing, although no node is suspected.
     #[default]
     Unanswered,
-    /// Files have too few copies, and no repair is running.
+    /// Files have too few copies, and no repair is running. Or all copies are in one of several zones.
     ShortOfCopies,
     /// The cluster has one node.
     Alone,

@@ -2,13 +2,18 @@
 
 use super::census::FileTally;
 use super::report::Shortage;
-use super::stop::writes;
+use super::stop::{unproven, writes};
 use super::survey::{Standing, Survey, SurveyedNode};
 use super::values::{ClusterVerdict, Health, MayStop, NodeOverview, Situation};
+use crate::component::{Finding, Proof};
+use crate::id::NodeId;
 use crate::words::{counted, duration, form, list, number, sentences, size, spelled};
 
 /// Nodes that fall silent within this time probably have a common cause.
 const TOGETHER_MS: u64 = 2000;
+
+/// A longer cause stands below the headline.
+const HEADLINE_CAUSE_BYTES: usize = 60;
 
 /// Returns the verdict of the first rule that applies.
 pub(super) fn verdict(survey: &Survey<'_>, files: Option<&FileTally>, rows: &[NodeOverview]) -> ClusterVerdict {
@@ -22,16 +27,21 @@ pub(super) fn verdict(survey: &Survey<'_>, files: Option<&FileTally>, rows: &[No
         Evidence::nodes_down,
         Evidence::log_disabled,
         Evidence::limits_in_doubt,
+        Evidence::disk_full,
+        Evidence::service_fails,
         Evidence::nobody_leads,
         Evidence::nearly_full,
         Evidence::budget_used,
         Evidence::peer_limit,
         Evidence::service_warns,
+        Evidence::proof_warns,
+        Evidence::voter_moved,
         Evidence::wrong_clock,
         Evidence::certificate,
         Evidence::catching_up,
         Evidence::unanswered,
         Evidence::short_of_copies,
+        Evidence::short_of_zones,
     ];
     let (gone, unknown) = (survey.names(&|node| node.is_gone()), survey.names(&|node| node.is_unknown()));
     let evidence = Evidence { survey, files, rows, gone, unknown };
@@ -121,6 +131,7 @@ impl Evidence<'_> {
             }
             None => "Start the other nodes, and check their addresses.".into(),
         };
+        let (reason, action) = self.or_refused(&reason, &action);
         Some(stated(Situation::MajorityLost, &self.gone, [&headline, &reason, consequence, &action]))
     }
 
@@ -191,10 +202,64 @@ impl Evidence<'_> {
             let reason = "Messages stopped on an open connection: a pause, a power cut or the network.";
             (format!("{are} silent."), reason, format!("Check on {them}."))
         } else {
-            (format!("{are} down."), "", format!("Start {them}, or check the network."))
+            let state = if self.refusals().is_empty() { "down" } else { "refused or down" };
+            (format!("{are} {state}."), "", format!("Start {them}, or check the network."))
         };
+        let (reason, action) = self.or_refused(reason, &action);
         let action = self.and_keep_running(&action);
-        Some(stated(Situation::NodesDown, gone, [&headline, reason, &self.writes_now(), &action]))
+        Some(stated(Situation::NodesDown, gone, [&headline, &reason, &self.writes_now(), &action]))
+    }
+
+    /// Returns the refusals of one node, this one if it has any. The others mostly repeat them.
+    fn refusals(&self) -> &[String] {
+        let nodes = self.survey.nodes.get(&self.survey.me).into_iter().chain(self.survey.all());
+        nodes.filter_map(|node| Some(&node.report()?.links.refusals[..])).find(|it| !it.is_empty()).unwrap_or_default()
+    }
+
+    /// Adds the refusals to the texts about missing nodes. A refusal may also be that of a stranger.
+    fn or_refused(&self, reason: &str, action: &str) -> (String, String) {
+        match self.refusals() {
+            [] => (reason.into(), action.into()),
+            refusals => (
+                sentences(&[reason, &format!("{}.", refusals.join(". "))]),
+                "Correct the cause of each refusal, and start the nodes that do not run.".into(),
+            ),
+        }
+    }
+
+    /// A full disk can also be the reason why nobody leads.
+    fn disk_full(&self) -> Option<ClusterVerdict> {
+        self.survey.all().filter_map(|node| node.report()).find(|it| it.shortage == Some(Shortage::DiskFull))?;
+        self.nearly_full()
+    }
+
+    fn service_fails(&self) -> Option<ClusterVerdict> {
+        self.of_proof(Finding::Fails, "fails")
+    }
+
+    fn proof_warns(&self) -> Option<ClusterVerdict> {
+        self.of_proof(Finding::Warns, "needs a look")
+    }
+
+    fn of_proof(&self, finding: Finding, verb: &str) -> Option<ClusterVerdict> {
+        let (name, Proof { service, cause, next_step, .. }) =
+            self.survey.all().find_map(|node| Some((&node.name, node.first_proof(finding)?)))?;
+        let names = self.survey.names(&|node| node.finding(service) == Some(finding));
+        let headline = format!("The {service} {verb} on {}", list(&names, "and"));
+        let (headline, reason) = match cause.len() <= HEADLINE_CAUSE_BYTES {
+            true => (format!("{headline}: {cause}."), String::new()),
+            false => (format!("{headline}."), format!("{name} reports: {cause}.")),
+        };
+        Some(stated(Situation::NearlyFull, &names, [&headline, &reason, "", &self.and_keep_running(next_step)]))
+    }
+
+    fn voter_moved(&self) -> Option<ClusterVerdict> {
+        let why = self.survey.all().find_map(|node| node.report()?.links.moved_voter.as_ref())?;
+        let names = self.survey.names(&|node| node.report().is_some_and(|report| report.links.moved_voter.is_some()));
+        let consequence = format!("After a restart, {} would refuse it.", list(&names, "and"));
+        let texts =
+            ["A voter has a new address.", &format!("{why}."), &consequence, "Correct --peers there, and restart."];
+        Some(stated(Situation::NearlyFull, &names, texts))
     }
 
     fn log_disabled(&self) -> Option<ClusterVerdict> {
@@ -318,7 +383,7 @@ impl Evidence<'_> {
         let headline = match self.unknown.is_empty() {
             false => format!("{} not answered yet.", subject(&self.unknown, "has", "have")),
             true if self.survey.has.files && self.files.is_none() => "The copies of files are being counted.".into(),
-            true => return None,
+            true => self.survey.all().find_map(unproven)?,
         };
         let texts = [&headline, "No node is suspected.", "Some values are unknown.", "Stop no node until then."];
         Some(stated(Situation::Unanswered, &self.unknown, texts))
@@ -334,6 +399,27 @@ impl Evidence<'_> {
             &[],
             [&headline, "No repair is running.", "All files can be read.", &action],
         ))
+    }
+
+    fn short_of_zones(&self) -> Option<ClusterVerdict> {
+        let parts = self.files.map(|files| files.parts_in_one_zone).filter(|parts| *parts > 0)?;
+        let members = &self.survey.nodes.get(&self.survey.me)?.report()?.services.ring.as_ref()?.members;
+        let zones = &self.survey.zones;
+        (zones.count(members.iter().copied().filter(|node| zones.of(*node).is_some())) > 1).then(|| {
+            let headline = format!("All copies of {} are in one zone.", counted(parts, "file part"));
+            let action = "The ring moves them. If this lasts, make room in the other zones.";
+            stated(Situation::ShortOfCopies, &[], [&headline, "", "They are out of reach if that zone fails.", action])
+        })
+    }
+
+    /// Names one of several zones, if it has so many votes that the others are no majority.
+    fn needed_zone(&self) -> Option<String> {
+        let Survey { zones, voters, .. } = self.survey;
+        let voting: Vec<NodeId> = self.survey.all().filter(|node| node.votes).map(|node| node.id).collect();
+        let node = voting.iter().find(|node| 2 * zones.beside(**node, &voting) >= (*voters).max(4))?;
+        let zone = zones.of(*node)?;
+        let has_others = self.survey.all().any(|other| zones.of(other.id).is_some_and(|other| other != zone));
+        has_others.then(|| format!("Writes stop if the zone {zone} fails."))
     }
 
     fn well(&self) -> ClusterVerdict {
@@ -355,7 +441,12 @@ impl Evidence<'_> {
             [] => "Any one node may stop without a loss.".into(),
             needed => format!("{} to keep running.", subject(needed, "has", "have")),
         };
-        stated(Situation::Well, &[], [&headline, "", &sentences(&[open, &spare]), ""])
+        let reason = match &self.survey.names(&|node| node.is_older())[..] {
+            [] => String::new(),
+            older => format!("{} an older version, whose services give no proofs.", subject(older, "runs", "run")),
+        };
+        let consequence = sentences(&[open, &spare, &self.needed_zone().unwrap_or_default()]);
+        stated(Situation::Well, &[], [&headline, &reason, &consequence, ""])
     }
 
     fn lacks_leader(&self) -> bool {

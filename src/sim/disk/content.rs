@@ -19,6 +19,11 @@ impl FileContent {
         self.bytes
     }
 
+    /// Returns whether no byte was written.
+    pub(super) fn is_blank(&self) -> bool {
+        self.pages.is_empty()
+    }
+
     /// Writes at `offset` and extends the content if necessary.
     pub(super) fn write(&mut self, offset: u64, mut bytes: &[u8]) {
         let mut at = offset;

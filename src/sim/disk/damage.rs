@@ -8,11 +8,13 @@ use rustix::io::Errno;
 
 /// People edit this file, so it has no checksum.
 const EDITED: &str = "LIMITS";
+/// This file has no data.
+const BALLAST: &str = "ballast";
 
 impl SimDisk {
     /// Lists the files that may be damaged.
     pub(super) fn targets(&self) -> impl Iterator<Item = &str> {
-        self.names.paths().filter(|path| *path != EDITED)
+        self.names.paths().filter(|path| ![EDITED, BALLAST].contains(path))
     }
 
     /// Stores all writes, as the kernel does after some seconds.

@@ -126,7 +126,8 @@ impl SimFile {
     }
 
     pub(super) fn has_unsynced_writes(&self) -> bool {
-        !self.unsynced.is_empty()
+        // The length of a file that only reserves space needs no sync.
+        !(self.unsynced.is_empty() || self.seen.is_blank() && self.durable.is_blank())
     }
 
     /// Returns whether the last unsynced change writes data.

@@ -83,6 +83,11 @@ impl Storage {
         self.disks.entry(component).or_default().arm(fault);
     }
 
+    /// Begins a disk-full period for which no end is planned.
+    pub(in crate::sim) fn fill_until_healed(&mut self) {
+        self.full += 1 + self.full % 2;
+    }
+
     /// Cancels pending faults and ends a disk-full period. The test's capacity limit stays.
     pub(in crate::sim) fn heal(&mut self) {
         self.disks.values_mut().for_each(SimDisk::disarm);

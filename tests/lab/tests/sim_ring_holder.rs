@@ -283,6 +283,19 @@ fn a_full_disk_refuses_serves_on_and_can_be_emptied() {
     }
 }
 
+#[test]
+fn deleting_a_few_small_chunks_makes_room_on_a_full_disk() {
+    for every in [3, 8] {
+        let mut world = world(1, Config { ballast_bytes: 110_000, pack_bytes: 100_000, ..Config::default() });
+        world.set_disk_space(NODE, Some(600_000));
+        let chunks = Vec::from_iter((1..).map(|number| Chunk::new(number, 3000)).take_while(|it| it.store(&mut world)));
+        chunks.iter().step_by(every).for_each(|chunk| assert!(chunk.delete(&mut world)));
+        world.run_for(millis(10_000));
+        assert!((900..910).all(|number| Chunk::new(number, 3000).store(&mut world)), "there is room again");
+        chunks.chunks(every).flat_map(|it| &it[1..]).for_each(|chunk| chunk.judge(&mut world).expect("is still there"));
+    }
+}
+
 /// Disk usage depends on the stored chunks, regardless of the number of past changes, and no deleted chunk returns.
 #[test]
 fn chunks_that_come_and_go_do_not_fill_the_disk() {

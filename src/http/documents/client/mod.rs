@@ -288,10 +288,14 @@ impl HttpClient {
         // Attempts in a row that failed at TLS or at another program. One bad address must not stop the client.
         let mut hopeless: usize = 0;
         // Unlike `Instant`, this clock counts the time in suspend.
-        let clock = TransportClock::start();
-        let sendable =
-            || if request.reads { Duration::MAX } else { (Time::ZERO + KEYED_TIMEOUT_MAX).since(clock.now()) };
+        let mut clock = TransportClock::start();
         loop {
+            // The key's life begins with the first attempt that may be in the log.
+            if unknown.is_none() {
+                clock = TransportClock::start();
+            }
+            let sendable =
+                || if request.reads { Duration::MAX } else { (Time::ZERO + KEYED_TIMEOUT_MAX).since(clock.now()) };
             let left = until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
             let attempt = self.attempt(request, key, left, sendable);
             let is_foreign = matches!(attempt, HttpAttempt::Foreign(_));
@@ -314,7 +318,7 @@ impl HttpClient {
             self.at = (self.at + 1) % self.addresses.len().max(1);
             tried += 1;
             hopeless = if is_foreign || problem.code == TLS { hopeless + 1 } else { 0 };
-            let over = Instant::now() + PAUSE >= until || sendable().is_zero();
+            let over = Instant::now() + PAUSE >= until || unknown.is_some() && sendable().is_zero();
             if over || hopeless >= self.addresses.len() {
                 return Err(match unknown {
                     Some(unknown) if !request.reads => with_key(unknown, key),

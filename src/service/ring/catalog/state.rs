@@ -627,6 +627,14 @@ impl StateMachine for Catalog {
         self.tables().fold(head, |all, table| all.rotate_left(7).wrapping_add(table.hash()))
     }
 
+    fn needs_room(&self, command: &[u8]) -> bool {
+        matches!(whole(command), Ok(Command::Store { .. } | Command::AddExtent { .. }))
+    }
+
+    fn budget(&self) -> Option<(&'static str, u64, u64)> {
+        Some((BYTES_MAX, self.bytes(), self.bytes_max))
+    }
+
     fn level_of(&self, command: &[u8]) -> u8 {
         if command.first() == Some(&UNDELETE_TAG) { UNDO_LEVEL } else { LEVEL }
     }

@@ -270,6 +270,9 @@ pub struct Damage {
     pub warning: Option<String>,
     /// A search for lost files has not ended.
     pub is_checking: bool,
+    /// While room is short: the bytes of deleted chunks that are not freed yet.
+    pub deleted_bytes: u64,
+    pub quarantine_bytes: u64,
 }
 
 /// Damages one byte of the n-th chunk, for tests. Returns whether there is such a chunk.

@@ -11,6 +11,7 @@ use super::disk::{Effects, Waiter};
 use super::file_check::FileCheck;
 use super::names::Names;
 use super::packs::PACKS;
+use super::quarantine::Quarantine;
 use super::reads::{Reads, read_record};
 use super::record::{Place, Record};
 use super::shelf::Shelf;
@@ -70,6 +71,7 @@ pub struct ChunkStore {
     names: Names,
     compaction: Compaction,
     ballast: Ballast,
+    quarantine: Quarantine,
     file_check: FileCheck,
     /// Rounds of chores since the last roll call.
     rounds: usize,
@@ -130,7 +132,15 @@ impl ChunkStore {
             Waiter::Compaction => self.compaction.disk_done(result.map(bytes), shelf, effects),
             Waiter::Names => self.names.disk_done(&result.map(bytes).unwrap_or_default(), effects),
             Waiter::Ballast if result.is_ok() => self.ballast.created(),
-            Waiter::Ballast => self.ballast.give_up(effects),
+            Waiter::Ballast => {
+                shelf.packs_mut().room_is_short();
+                self.ballast.give_up(effects);
+            }
+            Waiter::Quarantine => {
+                if let Ok(DiskDone::List(files)) = result {
+                    self.quarantine.listed(files);
+                }
+            }
         }
         outcome.map_err(|error| Fault::Broken(format!("the disk of the chunks has failed: {error}")))
     }
@@ -143,6 +153,7 @@ impl ChunkStore {
             self.file_check.next_round(&self.shelf, &mut self.effects);
             self.rounds += 1;
             if self.rounds >= ROLL_CALL_ROUNDS + self.shelf.packs().len() / 100 {
+                self.quarantine.review(self.shelf.packs().is_room_short(), &mut self.effects);
                 self.begin_roll_call();
             }
             self.compaction.begin(&self.shelf, &mut self.effects);
@@ -161,6 +172,7 @@ impl ChunkStore {
 
     fn perform_effects(&mut self, cx: Cx<'_, '_>) {
         if std::mem::take(&mut self.effects.lacks_room) {
+            self.shelf.packs_mut().room_is_short();
             self.ballast.give_up(&mut self.effects);
         }
         for (op, waiter) in self.effects.operations.drain(..) {
@@ -359,7 +371,12 @@ impl Answers<TakeDamage> for ChunkStore {
         }
         // Only the compaction of a suspect pack shows which records it has lost.
         let is_checking = self.file_check.is_running() || self.awaits_roll_call || self.shelf.packs().has_suspect();
-        reply.send(Ok((Damage { is_checking, ..damage }, harmed)), cx);
+        if !is_complete {
+            self.quarantine.node_lacks_copies();
+        }
+        let (packs, quarantine_bytes) = (self.shelf.packs(), self.quarantine.bytes());
+        let deleted_bytes = if packs.is_room_short() { packs.unneeded_bytes() } else { 0 };
+        reply.send(Ok((Damage { is_checking, deleted_bytes, quarantine_bytes, ..damage }, harmed)), cx);
     }
 }
 

@@ -43,6 +43,7 @@ pub(super) enum Waiter {
     FileCheck,
     Names,
     Ballast,
+    Quarantine,
 }
 
 /// See the module.

@@ -42,6 +42,6 @@ impl Findings {
         let before_start = || (unreadable > 0).then(|| format!("{} cannot be read", counted(unreadable, "file part")));
         let advice = "Check its disk. Until their repair, these copies do not count";
         let warning = self.last.clone().or_else(before_start).map(|cause| format!("{cause}. {advice}"));
-        Damage { unreadable, read_errors: self.read_errors, lost_packs: self.lost_packs, warning, is_checking: false }
+        Damage { unreadable, read_errors: self.read_errors, lost_packs: self.lost_packs, warning, ..Damage::default() }
     }
 }

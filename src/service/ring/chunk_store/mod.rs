@@ -36,7 +36,7 @@
 //! | `writes` `reads` | chunks that arrive; reading and verifying |
 //! | `shelf` `index` `packs` `record` | recorded chunks: the steps of a change, the index in memory, the files, the format |
 //! | `start` `adoption` `compaction` `names` `ballast` | the start; folders of the first ring; freeing space; visible names; the full disk |
-//! | `pack_list` `file_check` `pack_reader` `findings` | noticing a lost pack or file; reading past bad sectors; reporting them |
+//! | `pack_list` `file_check` `pack_reader` `findings` `quarantine` | noticing a lost pack or file; reading past bad sectors; reporting and keeping them |
 
 mod component;
 
@@ -48,6 +48,7 @@ mod writes;
 
 mod index;
 mod packs;
+mod quarantine;
 mod record;
 mod shelf;
 

@@ -2,6 +2,7 @@
 
 use super::disk::{Effects, Waiter};
 use super::pack_list::{PACK_LIST, PackList, Synced};
+use super::quarantine::QUARANTINE;
 use super::record::{Place, Record, Summary, encode_checked};
 use crate::component::DiskOp;
 use crate::service::ring::part_log::PartId;
@@ -12,6 +13,12 @@ pub const PACKS: &str = "ring/packs";
 
 /// The open pack is closed early if most of it, and at least 1/`EARLY` of a full pack, is no longer needed.
 const EARLY: u32 = 64;
+
+/// While room is short, a pack is compacted if 1/`THRIFT` of it is no longer needed.
+const THRIFT: u32 = 32;
+
+/// Room counts as short for so many rounds of chores after a refusal: a day.
+const SHORT_ROUNDS: u32 = 86_400;
 
 /// A pack that cannot be compacted rests for so many rounds of chores, so that the others get their turn.
 const REST_ROUNDS: u8 = 20;
@@ -77,6 +84,7 @@ pub(super) struct Packs {
     highest: u32,
     /// The list on the disk, if it is known.
     listed: Option<PackList>,
+    short_rounds: u32,
 }
 
 impl Packs {
@@ -172,7 +180,7 @@ impl Packs {
     pub(super) fn close_if_due(&mut self, effects: &mut Effects) {
         let is_due = |usage: &Usage| {
             let unneeded = usage.bytes - usage.needed();
-            usage.bytes >= self.bytes_max || unneeded >= (self.bytes_max / EARLY).max(usage.bytes / 2)
+            usage.bytes >= self.bytes_max || unneeded >= (self.bytes_max / EARLY).max(self.slack(usage))
         };
         let Some(usage) = self.all.get(&self.open).filter(|it| is_due(it) || self.is_open_suspect()) else { return };
         if std::mem::take(&mut self.has_tail) {
@@ -248,18 +256,40 @@ impl Packs {
 
     // --- compaction ---
 
+    /// The disk has refused a chunk or the ballast.
+    pub(super) fn room_is_short(&mut self) {
+        self.short_rounds = SHORT_ROUNDS;
+    }
+
+    pub(super) fn is_room_short(&self) -> bool {
+        self.short_rounds > 0
+    }
+
+    /// Returns the unneeded bytes that make a pack worth its compaction.
+    fn slack(&self, usage: &Usage) -> u32 {
+        usage.bytes.div_ceil(if self.is_room_short() { THRIFT } else { 2 })
+    }
+
+    /// Returns the bytes of deleted records that no compaction has freed yet.
+    pub(super) fn unneeded_bytes(&self) -> u64 {
+        self.all.values().map(|usage| u64::from(usage.bytes - usage.needed())).sum()
+    }
+
     pub(super) fn postpone(&mut self, pack: u32) {
         self.all.entry(pack).and_modify(|usage| usage.rests = REST_ROUNDS);
     }
 
     pub(super) fn next_round(&mut self) {
+        self.short_rounds = self.short_rounds.saturating_sub(1);
         self.all.values_mut().for_each(|usage| usage.rests = usage.rests.saturating_sub(1));
     }
 
-    /// Returns the emptiest closed pack, if it is half empty, tiny or damaged, with its length.
+    /// Returns the emptiest closed pack, if it is empty enough, tiny or damaged, with its length.
     pub(super) fn worth_compacting(&self) -> Option<(u32, u32)> {
         let is_worth = |usage: &Usage| match usage.condition {
-            Condition::Sound => usage.needed() <= usage.bytes / 2 || usage.bytes < self.bytes_max / EARLY,
+            Condition::Sound => {
+                usage.bytes - usage.needed() >= self.slack(usage) || usage.bytes < self.bytes_max / EARLY
+            }
             Condition::Suspect | Condition::Dispensable => true,
             Condition::PartlyKnown => false,
         };
@@ -274,7 +304,7 @@ impl Packs {
         self.save_list(unreadable, effects);
         effects.disk(DiskOp::Remove { name: index_path(pack) }, Waiter::Required);
         if usage.condition == Condition::Dispensable {
-            let to = format!("quarantine/{pack:06}.pack");
+            let to = format!("{QUARANTINE}/{pack:06}.pack");
             effects.disk(DiskOp::Rename { from: pack_path(pack), to }, Waiter::Nobody);
         }
         effects.disk(DiskOp::Remove { name: pack_path(pack) }, Waiter::Required);

@@ -10,6 +10,7 @@ use super::disk::{Effects, Waiter, chunk_path, folder, path_in};
 use super::findings::Findings;
 use super::index::Index;
 use super::packs::{Packs, pack_path};
+use super::quarantine::QUARANTINE;
 use super::record::{Chunk, Place, Record, Summary, stamp};
 use crate::component::{DiskOp, Reply};
 use crate::service::ring::durability::Durability;
@@ -184,7 +185,7 @@ impl Shelf {
     /// Removes a damaged chunk, unless it was put again since `mark`. The caller holds one pin.
     pub(super) fn quarantine(&mut self, id: PartId, mark: Mark, effects: &mut Effects) {
         if self.index.mark(id) == mark && self.pinned.get(&id) == Some(&1) && self.forget(id) {
-            effects.disk(DiskOp::Rename { from: chunk_path(id), to: path_in("quarantine", id) }, Waiter::Nobody);
+            effects.disk(DiskOp::Rename { from: chunk_path(id), to: path_in(QUARANTINE, id) }, Waiter::Nobody);
         }
     }
 
@@ -299,8 +300,8 @@ impl Shelf {
 
     /// Starts the next batch, unless one is under way.
     pub(super) fn flush(&mut self, effects: &mut Effects) {
-        // A repaired copy must not land in the pack that has failed.
-        if self.batch.is_none() && self.packs.is_open_suspect() {
+        // A repaired copy must not land in the pack that has failed. And a full disk gets no batch that closes a pack.
+        if self.batch.is_none() && (self.packs.is_open_suspect() || self.packs.is_room_short()) {
             self.packs.close_if_due(effects);
         }
         if self.batch.is_some() || self.is_paused || self.queue.is_empty() && !self.needs_sync {

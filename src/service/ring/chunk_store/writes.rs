@@ -207,6 +207,7 @@ impl Writes {
         match (step, result) {
             (step, _) if !is_current => effects.answer(step.into_reply(), Err(StoreError::Unknown)),
             (Step::Allocation(put), Err(error)) if lacks_room(&error) && put.head.bytes() > BLOCK_BYTES => {
+                shelf.packs_mut().room_is_short();
                 self.wait(id, allocate(BLOCK_BYTES), Step::Probe(put.reply), effects);
             }
             (step, Err(error)) => {

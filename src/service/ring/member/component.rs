@@ -25,7 +25,7 @@ use super::steward::Steward;
 use super::view::RingView;
 use crate::component::{
     Answers, Call, Context, Input, Inspection, Lane, Manifest, NetComponent, PeerChange, PeerRole, Reply,
-    RestartPolicy, To,
+    RestartPolicy, To, Zones,
 };
 use crate::error::{CallError, Fault};
 use crate::event::{AnyEvent, EventType};
@@ -372,6 +372,9 @@ impl Machines {
             self.steward.follow_voters(voters.seats.iter().map(|seat| seat.node));
         } else if let Some(members) = event.get::<LogMembers>() {
             self.steward.follow(members);
+        } else if let Some(zones) = event.get::<Zones>() {
+            env.it.zones = zones.clone();
+            self.moves.repair_again();
         } else if let Some(MembersOverdue(nodes)) = event.get() {
             self.steward.overdue(nodes, env);
         } else if event.get::<ReplicaDisabled>().is_some_and(|disabled| disabled.why == REMOVED) {
@@ -486,6 +489,7 @@ impl NetComponent for RingMember {
                 EventType::of::<LogLeader>(),
                 EventType::of::<VoterSet>(),
                 EventType::of::<LogMembers>(),
+                EventType::of::<Zones>(),
                 EventType::of::<MembersOverdue>(),
                 EventType::of::<ReplicaDisabled>(),
             ],

@@ -6,11 +6,12 @@ use super::connections::Connections;
 use super::memory::Memory;
 use super::message::Request;
 use super::signal::{Asker, ClientId, Failure, Host, OpenQuery, Signal};
+use super::spread::is_crowded;
 use super::topology::Topology;
-use crate::component::{Context, Time};
+use crate::component::{Context, Time, Zones};
 use crate::error::{CallError, Effect};
 use crate::id::NodeId;
-use crate::protocol::replicated_log::{Consistency, NEEDS_LEVEL};
+use crate::protocol::replicated_log::{Consistency, NEEDS_LEVEL, NO_ROOM};
 use crate::service::ring::catalog::{self, Command, Query};
 use crate::service::ring::chunk_store;
 use crate::service::ring::netmap::NodeStatus;
@@ -37,6 +38,7 @@ pub(super) struct Shared {
     /// Whether a ring of one node may only be waiting for its other founders.
     pub(super) expects_founders: bool,
     pub(super) topology: Topology,
+    pub(super) zones: Zones,
     pub(super) clients: Connections,
     pub(super) memory: Memory,
     pub(super) nodes: ChunkClient,
@@ -77,6 +79,11 @@ impl<C: Host> Env<'_, '_, C> {
     /// Returns whether new chunks may be placed on `node`.
     pub(super) fn takes(&self, node: NodeId) -> bool {
         self.status(node) == NodeStatus::Alive
+    }
+
+    /// Returns whether a chunk with these holders could be in more zones now.
+    pub(super) fn is_crowded(&self, holders: &[NodeId]) -> bool {
+        is_crowded(holders, self.it.topology.present().map(|it| it.node).filter(|it| self.takes(*it)), &self.it.zones)
     }
 
     /// Returns how many copies a new file should get.
@@ -121,6 +128,7 @@ impl<C: Host> Env<'_, '_, C> {
                 Err(CallError::Refused(why)) if is_new && why.starts_with(NEEDS_LEVEL) => {
                     Err(Failure::Unsupported(why))
                 }
+                Err(CallError::Refused(why)) if why == NO_ROOM => Err(Failure::NoRoom),
                 Err(error) if error.effect() == Effect::NotDone => Err(Failure::NotDone),
                 Err(_) => Err(Failure::Unknown),
             };

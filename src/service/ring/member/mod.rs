@@ -10,7 +10,7 @@
 //! | `reconciler` `fetches` `collector` `scrubber` | makes this disk match the catalog: fetches, deletes and verifies chunks |
 //! | `holders` `copy_counts` `copy_report` `disk_watch` | enough copies for a push; what-if and heal; states of copies; faults of this disk |
 //! | `moves` `steward` `conversion` `deputy` | mostly on the log's leader: new holders; states of nodes; the first ring's files; a leader without a ring |
-//! | `topology` `chunk_client` `message` | the nodes as this one sees them; requests to them |
+//! | `topology` `spread` `chunk_client` `message` | the nodes as this one sees them; their zones; requests to them |
 
 mod component;
 mod config;
@@ -29,6 +29,7 @@ mod stream;
 
 mod pulls;
 mod sources;
+mod spread;
 mod view;
 
 mod audits;

@@ -7,6 +7,7 @@
 //! | cause | chunks that move | targets |
 //! |---|---|---|
 //! | a holder drains, has left, or is away; a push got too few copies | those with one reachable copy, then the others | the next live nodes without a copy |
+//! | two copies share a zone | one of the two | a live node in a zone without a copy |
 //! | `NODE REBALANCE` | those whose holder has more bytes than another node, even after the move | the node with the fewest bytes |
 //!
 //! Without a source or a target, the holders stay. Nothing moves while half of the nodes are away, and a rebalance pauses
@@ -15,6 +16,8 @@
 use super::env::{Env, time_for};
 use super::message::{Fetch, Request};
 use super::signal::{Asker, Decided, Found, Host};
+use super::spread::spread;
+use crate::component::Zones;
 use crate::id::NodeId;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::ring::catalog::{Answer, Command, Extent, NodeState, Outcome, Page, PartMove, Query};
@@ -324,7 +327,7 @@ impl Pass {
         let mut changes = Vec::new();
         for (part, chunk) in (1..).zip(&extent.chunks) {
             let to = match self.kind {
-                Kind::Rebalance => self.balanced(&chunk.holders, extent.layout.bytes(part)),
+                Kind::Rebalance => self.balanced(&chunk.holders, extent.layout.bytes(part), &env.it.zones),
                 kind => repaired(&chunk.holders, extent, kind == Kind::Urgent, env),
             };
             let change = |to| PartMove { part: PartId { push: extent.push, part }, from: chunk.holders.clone(), to };
@@ -333,13 +336,19 @@ impl Pass {
         changes
     }
 
-    /// Moves one copy to the node with the fewest bytes, if that makes the loads more even.
-    fn balanced(&mut self, holders: &[NodeId], bytes: u64) -> Option<Vec<NodeId>> {
-        let (&target, &least) =
-            self.loads.iter().filter(|(node, _)| !holders.contains(node)).min_by_key(|(_, load)| **load)?;
-        let at = holders
-            .iter()
-            .position(|node| self.loads.get(node).is_some_and(|load| bytes > 0 && *load > least + bytes))?;
+    /// Moves one copy to the node with the fewest bytes, if that makes the loads more even and costs the chunk no zone.
+    fn balanced(&mut self, holders: &[NodeId], bytes: u64, zones: &Zones) -> Option<Vec<NodeId>> {
+        let gives_way = |node: NodeId, target: NodeId, least: u64| {
+            let after = holders.iter().map(|holder| if *holder == node { target } else { *holder });
+            self.loads.get(&node).is_some_and(|load| bytes > 0 && *load > least + bytes)
+                && zones.count(after) >= zones.count(holders.iter().copied())
+        };
+        let targets = self.loads.iter().filter(|(node, _)| !holders.contains(node));
+        let (least, target, at) = targets
+            .filter_map(|(&target, &load)| {
+                Some((load, target, holders.iter().position(|it| gives_way(*it, target, load))?))
+            })
+            .min()?;
         self.loads.entry(holders[at]).and_modify(|load| *load -= bytes);
         self.loads.insert(target, least + bytes);
         Some([&holders[..at], &[target], &holders[at + 1..]].concat())
@@ -357,7 +366,8 @@ fn repaired(
     let wanted = topology.present().count().min(extent.copies.into());
     let mut to = Vec::from_iter(holders.iter().copied().filter(|node| topology.state(*node) == NodeState::Member));
     let reachable = holders.iter().filter(|node| env.status(**node) != NodeStatus::Dead).count();
-    if to.len() == holders.len() && to.len() >= wanted || reachable == 0 || only_urgent && reachable > 1 {
+    let is_whole = to.len() == holders.len() && to.len() >= wanted;
+    if is_whole && !env.is_crowded(holders) || reachable == 0 || only_urgent && reachable > 1 {
         return None;
     }
     // Each push begins its search at another node, so that the chunks of one node spread over all others.
@@ -366,7 +376,8 @@ fn repaired(
     let first = (extent.push.number as usize).checked_rem(ring.len()).unwrap_or(0);
     ring.rotate_left(first);
     let missing = wanted.saturating_sub(to.len());
-    to.extend(ring.into_iter().take(missing));
+    to.extend(ring.iter().take(missing));
+    let mut to = spread(to, &ring, extent.push.number, &env.it.zones);
     // A copy that finds no new place stays where it is.
     let stays = holders.iter().filter(|node| matches!(topology.state(**node), NodeState::Away | NodeState::Draining));
     let missing = wanted.saturating_sub(to.len());

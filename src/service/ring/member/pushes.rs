@@ -19,7 +19,7 @@ use super::puts::{Length, Puts, WINDOW};
 use super::signal::{Asker, ClientId, Decided, Failure, Found, Heard, Host};
 use super::stream::Stream;
 use crate::id::NodeId;
-use crate::protocol::replicated_log::Consistency;
+use crate::protocol::replicated_log::{Consistency, NO_ROOM};
 use crate::service::ring::catalog::{Answer, Command, Labels, NewFile, Outcome, Query, Refusal};
 use crate::service::ring::chunk_store::StoreError;
 use crate::service::ring::hashing::Hash;
@@ -248,6 +248,7 @@ impl Pushes {
             Err(Failure::Refused(Refusal::NoUpload)) => aborted().into(),
             Err(Failure::Refused(why @ (Refusal::Version(_) | Refusal::NotFound))) => conflict(&why).into(),
             Err(Failure::Refused(why)) => refused(&why).into(),
+            Err(Failure::NoRoom) => error_with_code(ErrorCode::Full, &format!("{NO_ROOM} (nothing was stored)")).into(),
             // Whatever became of an extent, the upload ends.
             Err(failure) if failure == Failure::NotDone || push.stage == Stage::Adding => {
                 unavailable("no quorum: nothing was stored").into()

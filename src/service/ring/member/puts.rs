@@ -2,6 +2,7 @@
 
 use super::env::{Env, time_for};
 use super::signal::{Asker, ClientId, Host};
+use super::spread::{interleave, spread};
 use crate::id::NodeId;
 use crate::service::ring::catalog::{Chunk, ChunkRecord, Extent};
 use crate::service::ring::chunk_store::{Head, Request, Seal};
@@ -49,7 +50,7 @@ impl Puts {
         ring: &[NodeId],
         env: &Env<'_, '_, impl Host>,
     ) -> Self {
-        let config = &env.it.config;
+        let (config, ring) = (&env.it.config, &interleave(ring, &env.it.zones));
         let parts = match length {
             Length::Exactly(size) => PartLayout::part_count(size, ring.len() as u16, config.min_part),
             Length::AtMost(_) => 1,
@@ -63,7 +64,13 @@ impl Puts {
             Length::AtMost(size) => PartLayout::new(size, 1, false),
         };
         let all = slots.iter().copied().collect();
-        let chunk = |part| Chunk { digest: Hash::default(), holders: replica_nodes(&slots, part, config.copies, &all) };
+        let chunk = |part: u16| {
+            let neighbours = replica_nodes(&slots, part, config.copies, &all);
+            Chunk {
+                digest: Hash::default(),
+                holders: spread(neighbours, ring, number + u64::from(part), &env.it.zones),
+            }
+        };
         let (push, chunks) = (PushId { incarnation: env.cx.me(), number }, (1..=layout.parts()).map(chunk).collect());
         let extent = Extent { push, layout, chunks, copies: config.copies };
         Puts { client, extent, since, sums: FileHasher::new(layout), open: BTreeMap::new(), written: 0 }

@@ -110,7 +110,7 @@ impl Reconciler {
         self.retries.values().filter(|retry| retry.at.is_some()).map(|retry| retry.missing).sum()
     }
 
-    /// Returns whether an extent with too few holders was seen since the last call.
+    /// Returns whether an extent with too few holders or zones was seen since the last call.
     pub(super) fn take_short_extent(&mut self) -> bool {
         std::mem::take(&mut self.has_seen_short_extent)
     }
@@ -362,7 +362,8 @@ impl Reconciler {
         let (topology, mut wanted) = (&env.it.topology, Vec::new());
         let copies = topology.present().count().min(extent.copies.into());
         for (part, chunk) in (1..).zip(&extent.chunks) {
-            self.has_seen_short_extent |= chunk.holders.len() < copies;
+            self.has_seen_short_extent |=
+                chunk.holders.len() < copies || env.it.leads && env.is_crowded(&chunk.holders);
             let found = here.iter().find(|(held, _)| held.id == PartId { push, part } && held.is_whole);
             let is_holder = chunk.holders.contains(&env.me()) && topology.state(env.me()) != NodeState::Left;
             // A surplus file without a record may be the last copy. Only a verified chunk is served.

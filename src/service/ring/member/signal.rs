@@ -69,6 +69,8 @@ pub enum Failure {
     NotDone,
     /// The log refuses the command with this text, because the cluster level is too low.
     Unsupported(String),
+    /// The log has no room for the command.
+    NoRoom,
     Unknown,
 }
 

@@ -289,6 +289,11 @@ impl StateMachine for DirectoryState {
         Some(false) // that release had no directory
     }
 
+    /// A peer sends its commands in order, so a refused one would hold up a revocation. The ring refuses the pictures.
+    fn needs_room(&self, _: &[u8]) -> bool {
+        false
+    }
+
     fn level_of(&self, command: &[u8]) -> u8 {
         match postcard::from_bytes(command).map(|entry: DirectoryEntry| entry.change) {
             Ok(DirectoryChange::Command(.., Command { action: Action::HandOver(_), .. })) => HAND_OVER_LEVEL,

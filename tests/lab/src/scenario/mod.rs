@@ -12,6 +12,8 @@
 //! | `election` | one leader, in textbook and in safe mode |
 //! | `link` | perfect links between incarnations |
 //! | `log` | the replicated log on faulty disks |
+//! | `full_disks` | the way out of full disks |
+//! | `rivals` | a second cluster in a member's place |
 //! | `documents` | the document store on it: users, sessions, watches, pages |
 //! | `ring` | the ring's file store: pushes, reads, repair |
 //! | `bank` | a user's state machine, by `machine::check` |
@@ -42,6 +44,7 @@ mod detector;
 mod documents;
 mod election;
 mod exclusions;
+mod full_disks;
 mod leader_balancer;
 mod link;
 mod locks;
@@ -49,6 +52,7 @@ mod log;
 mod map;
 pub mod overview;
 pub mod ring;
+mod rivals;
 pub mod sharing;
 mod slow;
 pub mod stacks;
@@ -153,6 +157,8 @@ pub fn scenarios() -> Vec<Box<dyn Scenario>> {
     all.extend(link::scenarios());
     all.extend(election::scenarios());
     all.extend(log::scenarios());
+    all.extend(full_disks::scenarios());
+    all.extend(rivals::scenarios());
     all.extend(documents::scenarios());
     all.extend(bank::scenarios());
     all.extend(map::scenarios());

@@ -17,6 +17,7 @@ mod room;
 mod settings;
 mod streams;
 mod votes;
+mod zones;
 
 use bytes::Bytes;
 use nodewright::component::{ComponentStack, Factory};

@@ -7,6 +7,7 @@
 //! cases are compared.
 
 pub mod cluster;
+mod services;
 
 use super::stacks::{NAMES, chosen, millis};
 use super::stego::clients::SimulatedClients;
@@ -19,7 +20,7 @@ use nodewright::sim::{EventCounts, FaultClass, NodeIndex, RunResult, Setup, Worl
 use std::ops::RangeInclusive;
 
 pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
-    vec![Box::new(OverviewScenario)]
+    vec![Box::new(OverviewScenario), Box::new(services::ServicesScenario)]
 }
 
 struct OverviewScenario;

@@ -40,6 +40,8 @@ pub struct Damage {
     may_be_rotten: bool,
     /// A planted bug: a node that does not answer has damaged nothing.
     trusts_silence: bool,
+    /// Whether any file of `rots` may be damaged, also its log. No other node may lose its log then.
+    is_faulty: bool,
 }
 
 impl Damage {
@@ -54,7 +56,13 @@ impl Damage {
             bad_sectors: 0,
             may_be_rotten: false,
             trusts_silence: false,
+            is_faulty: false,
         }
+    }
+
+    /// Leaves all damage to the world's faulty machine, if it has one.
+    pub(super) fn beside(self, faulty: Option<NodeIndex>) -> Self {
+        Damage { rots: faulty.unwrap_or(self.rots), is_faulty: faulty.is_some(), ..self }
     }
 
     /// Plants the bug, or not.
@@ -64,7 +72,7 @@ impl Damage {
 
     /// Empties the disk of `node`, if each part then keeps a copy.
     pub fn lose_disk(&mut self, world: &mut World, node: NodeIndex) {
-        if self.lost.is_none() && (self.copies > 2 && node != self.rots || !self.may_be_rotten) {
+        if self.lost.is_none() && !self.is_faulty && (self.copies > 2 && node != self.rots || !self.may_be_rotten) {
             self.lost = Some(node);
             world.crash(node);
             world.restart_with(node, SurvivingDisk::Nothing);
@@ -121,7 +129,8 @@ impl Damage {
 
     /// Returns how many copies of one part the known damage can have destroyed.
     pub(super) fn copies_struck(&self) -> u64 {
-        u64::from(self.lost.is_some()) + u64::from(self.rotted + self.packs_lost + self.bad_sectors > 0)
+        u64::from(self.lost.is_some())
+            + u64::from(self.is_faulty || self.rotted + self.packs_lost + self.bad_sectors > 0)
     }
 
     pub(super) fn count(&self, counts: &mut EventCounts) {

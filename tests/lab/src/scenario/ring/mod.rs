@@ -223,6 +223,7 @@ impl<'a> RingRun<'a> {
         changes.upgrade_all(&mut world);
         let mut users = RingUsers::new(setup.nodes);
         users.first(&mut world, late);
+        let faulty = chaos::faulty_machine(&mut world, setup, setup.nodes);
         world.set_faults(drawn.clone());
         RingRun {
             setup,
@@ -231,7 +232,7 @@ impl<'a> RingRun<'a> {
             changes,
             users,
             counts: EventCounts::new(),
-            damage: Damage::new(copies, rots),
+            damage: Damage::new(copies, rots).beside(faulty),
             late,
             short_undo,
         }

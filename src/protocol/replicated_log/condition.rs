@@ -1,0 +1,32 @@
+//! What a running replica proves to the overview. The overview itself sees whether a majority has a leader.
+
+use super::message::Room;
+use super::persist_queue::PersistQueue;
+use super::scrubber::Scrubber;
+use super::snapshots::Snapshots;
+use super::state::ReplicatedState;
+use crate::component::Proof;
+
+/// Returns the worst finding about a replica whose disk has this `room`.
+pub(super) fn proof(
+    room: Room,
+    log: &PersistQueue,
+    snapshots: &Snapshots,
+    scrubber: &Scrubber,
+    state: Option<&ReplicatedState>,
+) -> Proof {
+    if room == Room::None || log.lacks_room() {
+        Proof::fails(Proof::LOG, "the disk is full", "Delete data, or enlarge the disk.")
+    } else if log.is_stalled() {
+        Proof::fails(Proof::LOG, "a write has waited for 10 s", "Check the disk.")
+    } else if room == Room::Short || snapshots.is_repairing() {
+        Proof::pending(Proof::LOG)
+    } else if let Some(why) = scrubber.unchecked() {
+        Proof::warns(Proof::LOG, why, "Correct that before the node restarts.")
+    } else if let Some(budget) = state.and_then(ReplicatedState::tight_budget) {
+        let next_step = format!("Delete data, or run `nodewright limits --set {budget}=SIZE`.");
+        Proof::warns(Proof::LOG, &format!("{budget} is nearly or wholly used up"), &next_step)
+    } else {
+        Proof::works(Proof::LOG)
+    }
+}
