@@ -9,7 +9,7 @@ pub(super) fn interleave(ring: &[NodeId], zones: &Zones) -> Vec<NodeId> {
         Vec::from_iter(ring.iter().enumerate().map(|(at, node)| (zones.beside(*node, &ring[..at]), *node)));
     // Nodes of older versions name no zone, although they may share one.
     if ring.iter().all(|node| zones.of(*node).is_some()) {
-        ranked.sort_by_key(|(rank, _)| *rank);
+        ranked.sort_by_cached_key(|(rank, node)| (*rank, ring.iter().position(|it| zones.of(*it) == zones.of(*node))));
     }
     ranked.into_iter().map(|(_, node)| node).collect()
 }
