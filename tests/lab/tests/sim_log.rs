@@ -417,7 +417,7 @@ fn the_traffic_of_the_log_grows_with_the_learners_and_not_with_their_square() {
         world.run_for(seconds(4));
         assert_eq!(members(&mut world), nodes);
         let before = world.counts()["frames"];
-        for _ in 0..5 {
+        for _ in 0..20 {
             (0..64).for_each(|_| _ = world.broadcast(NODES[0], log(), "news"));
             world.run_for(Duration::from_millis(450));
         }

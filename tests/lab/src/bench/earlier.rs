@@ -35,7 +35,8 @@ impl Bench<'_> {
         let compare = |both: &mut [MeshCluster; 2], name: String, unit: &'static str, sample: Sampler<'_>| {
             let nodes = both[0].nodes.len();
             let [mut ours, mut theirs] = both.each_mut().map(|it| Measure(move |time| sample(&mut it.nodes, time)));
-            self.pair(&name, &mut ours, &mut theirs).map(|paired| show(self.figure(name, unit, nodes, &paired)))
+            let figure = self.pair(&name, &mut ours, &mut theirs).map(|paired| self.figure(name, unit, nodes, &paired));
+            figure.map(|it| show(Measurement { p50_us: it.p50_us.filter(|_| unit == "us"), ..it }))
         };
         let round_trip: Sampler<'_> =
             &|nodes, time| RoundTrip { asker: &mut nodes[1], question: "ask go", times: 1.0 }.measure(time);

@@ -137,6 +137,12 @@ impl FullRun<'_> {
         }
         let node = self.any_node();
         self.world.run_until(|world| world.has_unsynced_writes(node), millis(1500));
+        // No file system gives a block to two files. The simulated one would, if a crash undid a release of the ballast.
+        for node in self.world.all() {
+            for op in [DiskOp::Sync { name: "ballast".into() }, DiskOp::SyncDir { name: String::new() }] {
+                let _ = self.world.use_disk(node, Kind::of(log::NAME), op); // it may be used up
+            }
+        }
         if self.world.rng().bool() {
             return chaos::crash_all(&mut self.world, &mut self.counts);
         }

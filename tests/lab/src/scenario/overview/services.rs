@@ -203,6 +203,8 @@ impl ServicesRun {
 
     fn judge(&mut self) -> Result<(), Violation> {
         let worked = [self.works_somewhere(Service::Machine)?, self.works_somewhere(Service::Actor)?];
+        // A node that got the earlier commands in a snapshot meets its bug only now.
+        self.world.run_for(millis(2000));
         let (overview, node) = (self.overview(), self.any_running());
         let is_well = overview.verdict.health == Health::Well;
         if is_well {
