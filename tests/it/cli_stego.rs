@@ -296,7 +296,9 @@ fn a_cover_loses_its_earlier_payload() {
         let low_bits = Vec::from_iter(pixels.chunks(8).map(|it| it.iter().fold(0, |byte, it| byte << 1 | it & 1)));
         String::from_utf8_lossy(&low_bits).contains(secret)
     };
-    check(&["embed", &cover, "--text", secret, "--out", &first], 0, "");
-    check(&["embed", &first, "--text", "new", "--format", "raw", "--out", &second], 0, "held a payload");
-    assert!(shows_secret(&first) && !shows_secret(&second));
+    for format in ["boxed", "raw"] {
+        check(&["embed", &cover, "--text", &format!("Note: {secret}"), "--format", format, "--out", &first], 0, "");
+        check(&["embed", &first, "--text", "new", "--format", "raw", "--out", &second], 0, "held a payload");
+        assert!(shows_secret(&first) && !shows_secret(&second));
+    }
 }

@@ -70,13 +70,15 @@ struct PreparedCover {
 }
 
 fn prepare(bytes: &[u8], options: &EmbedOptions) -> Result<PreparedCover, Error> {
-    let cover = Cover::read_whole(bytes, &options.limits, options.first_frame)?;
+    let mut cover = Cover::read_whole(bytes, &options.limits, options.first_frame)?;
     let view = if options.format == Format::Raw { CarrierView::Raw } else { CarrierView::Native };
     if options.output == Output::Webp && cover.layout.sample_bytes == 2 && view == CarrierView::Native {
         return Err(Error::Options("WebP has 8 bits per sample, but the cover has 16: write a PNG"));
     }
-    let mut native = PreparedCover::new(cover, CarrierView::Native);
-    native.wipe();
+    if cover.layout.colours == 3 && cover.layout.sample_bytes == 1 {
+        cover = PreparedCover::new(cover, CarrierView::Raw).wiped().cover;
+    }
+    let native = PreparedCover::new(cover, CarrierView::Native).wiped();
     if view == CarrierView::Native && options.output != Output::Webp {
         return Ok(native);
     }
@@ -94,14 +96,18 @@ impl PreparedCover {
     }
 
     /// An earlier payload could be extracted instead of the new one, or stay readable beside a sealed one.
-    fn wipe(&mut self) {
+    fn wiped(mut self) -> Self {
         let (layout, pixels) = (self.cover.layout, &mut self.cover.pixels);
-        if boxed::wipe(if layout.is_flat() { pixels } else { &mut self.carriers }, layout.colours) {
+        let (carriers, is_raw) =
+            (if layout.is_flat() { &mut *pixels } else { &mut self.carriers }, self.view == CarrierView::Raw);
+        let was_wiped = if is_raw { raw::wipe_text(carriers) } else { boxed::wipe(carriers, layout.colours) };
+        if was_wiped {
             if !layout.is_flat() {
-                layout.scatter(&self.carriers, false, pixels);
+                layout.scatter(&self.carriers, is_raw, pixels);
             }
             self.cover.notes.push("the cover held a payload, which the new image does not have");
         }
+        self
     }
 
     fn count(&self) -> usize {

@@ -21,6 +21,27 @@ pub(super) fn encode(payload: &[u8], carriers: usize) -> Result<Vec<u8>, Error> 
     Ok([&length.to_be_bytes(), payload].concat())
 }
 
+/// Overwrites a text in these carriers with noise. Returns whether there was one. Any image may seem to hold other bytes.
+pub(super) fn wipe_text(carriers: &mut [u8]) -> bool {
+    let Some((head, rest)) = carriers.split_at_checked(LENGTH_BYTES * 8) else { return false };
+    let mut length = [0; LENGTH_BYTES];
+    lsb::extract(head, &mut length, Bits::ONE);
+    let length = u32::from_be_bytes(length) as usize;
+    if length > rest.len() / 8 {
+        return false;
+    }
+    let mut bytes = vec![0; length];
+    lsb::extract(rest, &mut bytes, Bits::ONE);
+    let is_text = str::from_utf8(&bytes).is_ok_and(|it| it.chars().all(|it| !it.is_control() || it.is_whitespace()));
+    let is_found = is_text && length >= 4;
+    if is_found {
+        let mut noise = vec![0; LENGTH_BYTES + length];
+        fastrand::Rng::with_seed(0).fill(&mut noise);
+        lsb::embed(carriers, &noise, Bits::ONE);
+    }
+    is_found
+}
+
 /// Reads the payload, after checking its length against the image's capacity.
 pub(super) fn read(source: &mut Source<'_>) -> Result<Vec<u8>, Error> {
     let length = declared(source)?;
