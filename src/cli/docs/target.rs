@@ -275,6 +275,11 @@ fn loading_bar(total: u64, is_hidden: bool) -> ProgressBar {
 }
 
 impl StoreTarget<'_> {
+    /// Returns whether the store runs only as long as this command.
+    pub(super) fn is_embedded(&self) -> bool {
+        self.embedded.is_some()
+    }
+
     /// If the store was opened in this process, waits until its single node leads, and has applied its log. Loading
     /// does not count against `timeout`.
     fn led(&self, timeout: Duration) -> Result<(), CliError> {

@@ -97,6 +97,9 @@ pub(super) fn create(args: &CreateArgs, terminal: &Terminal) -> Result<(), CliEr
         None => json!({}),
     };
     let reply = target.write(HttpClientRequest::new("PUT", of(&args.collection, "")).json(&options), &args.once)?;
+    if args.expire_after.is_some() && target.is_embedded() {
+        terminal.note("documents grow older only while `nodewright docs serve` or a program runs this store");
+    }
     target.show(&reply, |it| {
         format!("{} {}", args.collection, if it["changed"] == true { "created" } else { "already exists" })
     })

@@ -79,7 +79,14 @@ impl BatchArgs {
             match result {
                 Ok(batch) => position.advance(batch),
                 Err(problem) if position.sum.is_null() => return Err(failed(&problem, target.json, target.terminal)),
-                Err(problem) => return Err(position.stopped(Some(&problem), target)),
+                Err(mut problem) => {
+                    if problem.effect() == Effect::Unknown {
+                        // Its key without its position would write the earlier batches again.
+                        problem.hint =
+                            "it may be written too; with the options below, it takes effect only once".into();
+                    }
+                    return Err(position.stopped(Some(&problem), target));
+                }
             }
             if position.after.is_none() || position.limit == Some(0) {
                 if !target.json
@@ -132,7 +139,9 @@ impl Position {
         // needs a new key, because the log remembers the rejection.
         let status = problem.map_or(INTERRUPTED, status_of);
         let effect = problem.map_or(Effect::NotDone, Problem::effect);
-        let options = self.options(status != REJECTED || effect != Effect::NotDone);
+        let is_of_store = |it: &Problem| matches!(it.status, 400 | 404 | 409 | 412 | 413 | 422) || it.code == "full";
+        let options =
+            self.options(status != REJECTED || effect != Effect::NotDone || !problem.is_some_and(is_of_store));
         if target.json {
             target.terminal.json(&json!({ "problem": problem, "progress": self.sum, "continue": options }));
             return CliError { status, message: String::new() };

@@ -107,6 +107,7 @@ fn doubtful_rows_positions_and_numbers_are_shown_or_refused() {
         (r#"name,city,note\nAda,Graz,a\nBo,",b\n\nCy,Wien\nDi,",d\n"#, "", 0, "look like rows"),
         (r"_id,name\nDE,Germany\n,Nowhere\n", "", 0, "get new ids, first in line 3"),
         (r"_id,name\nDE,Germany\n,Nowhere\n", "--id _id", 1, "no value in '_id'"),
+        (r"name,town\nAda,Graz\ntown,name\nLinz,Bo\n", "", 0, "line 3 looks like a header"),
         (r"name,n\na,1\n", "--from 9", 1, "no such position"),
         (r"[\n{},\n{}\n]", "--from 1:5", 1, "no such position"),
         (r"{}\n", "--from 9", 1, "no such position"),
@@ -115,6 +116,7 @@ fn doubtful_rows_positions_and_numbers_are_shown_or_refused() {
     }
     let import = format!("echo '{{}} {{}} {{}}' | docs import brief - --create --batch 1 --key {}", "ab".repeat(16));
     desk.check(&format!("docs create brief --expire-after 1h && {import} && {import}"), 0, "");
+    desk.check(&import.replacen("{}", r#"{"n":1}"#, 1), 1, "which may be imported");
     desk.check("docs count brief --json", 0, r#""count":3"#);
     desk.check(r#"docs delete brief --where '{"n":9007199254740993.0}'"#, 0, "in the filter");
     desk.check("ring pull note", 0, "is replaced");

@@ -375,7 +375,12 @@ impl Import<'_> {
             self.key = given.map(next_batch_key);
             return Ok(());
         };
-        if problem.state == Effect::NotDone {
+        if problem.code == "key_reused" {
+            self.key = Some(key);
+            problem.hint = "an earlier run has sent another batch with this key, which may be imported: use its input \
+                            and its --batch, or see `nodewright docs outcome KEY`"
+                .into();
+        } else if problem.state == Effect::NotDone {
             // The log remembers a refused write. Any other failure says nothing about an earlier attempt.
             self.key = given.filter(|_| problem.write.is_none());
         } else {
@@ -434,6 +439,7 @@ impl Import<'_> {
         let progress = format!("{done} documents before line {next} are imported");
         let message = match key {
             _ if self.args.dry_run => format!("line {at}: {why}\ndry run: nothing was changed"),
+            _ if why == reader::NO_SUCH_POSITION => format!("line {at}: {why} (nothing was imported)"),
             Some(key) => {
                 format!("line {at}: {why}\n{progress}; within 10 minutes, continue with --from {next} --key {key}")
             }

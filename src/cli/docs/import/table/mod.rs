@@ -96,7 +96,7 @@ impl Table {
             .collect();
 
         let (mut short_rows, mut first_short, mut is_first) = (0, 0, layout.has_header);
-        let (mut sum_line, mut joined_line, mut idless_line) = (None, None, None);
+        let (mut sum_line, mut joined_line, mut idless_line, mut header_line) = (None, None, None, None);
         let (mut narrowest, mut widest) = (usize::MAX, (0, 0));
         let id_column = id.or_else(|| names.iter().position(|name| name == ID));
         let mut id_lines = IdLines::default();
@@ -125,6 +125,11 @@ impl Table {
                     return Err(format!("line {line} has no value in '{}', the column of --id", names[at]));
                 }
                 idless_line.get_or_insert(line);
+            }
+            let is_name =
+                |cell: &str| layout.names.iter().any(|name| name == cell.trim_start_matches('\u{feff}').trim());
+            if layout.has_header && cells.len() == names.len() && cells.iter().all(is_name) {
+                header_line.get_or_insert(line);
             }
             narrowest = narrowest.min(cells.len());
             if cells.len() > widest.0 {
@@ -172,6 +177,7 @@ impl Table {
             format!("quotes join lines that look like rows, first in line {line}; --no-quotes keeps them apart")
         }));
         table.notes.extend(idless_line.map(|line| format!("rows without '{ID}' get new ids, first in line {line}")));
+        table.notes.extend(header_line.map(|line| format!("line {line} looks like a header; it is a document too")));
         if widest.0 > narrowest.max(table.columns.len()) {
             table.notes.push(format!("line {} has more cells than other rows: a value may need quotes", widest.1));
         }
