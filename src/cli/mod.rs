@@ -7,6 +7,8 @@
 mod absent;
 mod arguments;
 mod escape;
+#[cfg(any(feature = "ring", feature = "stego"))]
+mod free_name;
 #[cfg(any(feature = "http", feature = "ring"))]
 mod input_file;
 #[cfg(feature = "http")]

@@ -66,6 +66,9 @@ pub(super) fn folder_of(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
+/// [`publish`], or a function like it that replaces nothing.
+pub(super) type Publish<T = ()> = fn(&File, &Path, &Path) -> io::Result<T>;
+
 /// Syncs `file`, which is open at `partial`, and moves it to `path`. It inherits the permissions of a file there.
 pub(super) fn publish(file: &File, partial: &Path, path: &Path) -> io::Result<()> {
     if let Ok(replaced) = fs::metadata(path) {
@@ -148,18 +151,24 @@ impl OutputFile {
         self.unfinished.as_ref().map_or_else(scratch_file::temporary, |it| scratch_file::unlinked(folder_of(&it.path)))
     }
 
-    pub(super) fn finish(mut self) -> io::Result<()> {
+    pub(super) fn finish(self) -> io::Result<()> {
+        self.finish_with(publish).map(drop)
+    }
+
+    /// Lets `publish` give the name. Returns `None` for a stream.
+    pub(super) fn finish_with<T>(mut self, publish: Publish<T>) -> io::Result<Option<T>> {
         self.out.flush()?;
+        let mut published = None;
         if let Some(Unfinished { path, partial, is_named }) = &mut self.unfinished {
             if !*is_named {
                 // A crash during the slow first sync then leaves nothing behind.
                 self.out.get_ref().sync_data()?;
                 (*partial, *is_named) = (scratch_file::name(self.out.get_ref(), partial)?, true);
             }
-            publish(self.out.get_ref(), partial, path)?;
+            published = Some(publish(self.out.get_ref(), partial, path)?);
         }
         self.unfinished = None;
-        Ok(())
+        Ok(published)
     }
 }
 

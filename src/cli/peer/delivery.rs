@@ -7,6 +7,7 @@
 //! | gives up the view | shows the picture | the view is spent |
 
 use super::screen::{Drawing, Screen};
+use crate::cli::free_name;
 use crate::cli::output_file::OutputFile;
 use crate::cli::terminal::Terminal;
 use crate::cli::{CliError, INTERRUPTED};
@@ -100,7 +101,8 @@ impl Delivery {
         const SPENT: &str = "the view was counted";
         self.write(SPENT, |file| file.write_all(&self.rest))?;
         let file = lock(&self.shared).file.take();
-        file.map(OutputFile::finish).transpose().map_err(|error| self.unwritten(&error, SPENT))?;
+        let saved = file.map_or(Ok(None), |file| file.finish_with(free_name::take_next));
+        self.path = saved.map_err(|error| self.unwritten(&error, SPENT))?.or(self.path.take());
         self.screen = self.drawing.take().map(|drawing| Screen::show(&drawing, caption));
         lock(&self.shared).step = Step::Shown;
         Ok(self.path.as_deref())

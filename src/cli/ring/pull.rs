@@ -64,7 +64,8 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         Destination::File(path) => target.well(unchanged(|| {
             let stat = target.client.stat(name.as_str())?;
             let bar = progress(Some(stat.size), &name, target.json);
-            download(&target.client, (&name, &stat), &path, |bytes| bar.set_position(bytes)).map(|()| stat)
+            let to = (&*path, replaces || args.output.as_ref() == Some(&output));
+            download(&target.client, (&name, &stat), to, |bytes| bar.set_position(bytes)).map(|()| stat)
         }))?,
     };
     if replaces {

@@ -80,7 +80,7 @@ impl TargetFolder<'_> {
                 let mut listed = Some(file.stat.clone());
                 unchanged(|| {
                     let stat = listed.take().map_or_else(|| client.stat(name.as_str()), Ok)?;
-                    download(client, (&name, &stat), &path, |bytes| share.reach(bytes))?;
+                    download(client, (&name, &stat), (&path, self.overwrites), |bytes| share.reach(bytes))?;
                     Ok(Done::Changed(told(&stat)))
                 })
             }

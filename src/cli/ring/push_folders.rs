@@ -180,6 +180,10 @@ fn store(
     let open =
         || InputFile::open(&file.path).map(|input| input.until(stops)).map_err(|it| ClientError::Local(it.message));
     let is_equal = |stat: &FileStat| has_root(open()?, &stat.root).map_err(|error| local(&file.path, error));
+    // The file may have grown since the attempt.
+    let is_own = |stat: &FileStat| -> Result<bool, ClientError> {
+        Ok(stat.size >= file.bytes && has_root(open()?.take(stat.size), &stat.root).is_ok_and(|it| it))
+    };
     if let Some(stat) = &file.stored
         && is_equal(stat)?
         && is_readable(client, name, stat)?
@@ -215,7 +219,7 @@ fn store(
                     return Ok(Done::Equal(skipped_json(name, &stat)));
                 }
                 // Another writer may have seen an unanswered attempt, so a repetition would undo that writer's work.
-                Ok(stat) if unanswered.error.is_some() && version != Some(stat.version) && !is_equal(&stat)? => {
+                Ok(stat) if unanswered.error.is_some() && version != Some(stat.version) && !is_own(&stat)? => {
                     return Err(error);
                 }
                 Ok(stat) => version = Some(stat.version),

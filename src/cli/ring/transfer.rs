@@ -2,8 +2,8 @@
 
 use super::part_copy::PartCopy;
 use super::target::RingTarget;
-use crate::cli::output_file::publish;
 use crate::cli::scratch_file;
+use crate::cli::{free_name, output_file};
 use crate::ring_client::Client;
 use crate::service::ring::client::BLOCK_BYTES;
 use crate::service::ring::name::FileName;
@@ -63,9 +63,10 @@ pub(super) fn has_root(input: impl Read, root: &str) -> io::Result<bool> {
 pub(super) fn download(
     client: &Client,
     (name, stat): (&FileName, &FileStat),
-    output: &Path,
+    (output, replaces): (&Path, bool),
     mut arrived: impl FnMut(u64),
 ) -> Result<(), ClientError> {
+    let publish = if replaces { output_file::publish } else { free_name::take };
     // The text comes from a server, and becomes part of a path.
     let root = String::from_iter(stat.root.chars().filter(char::is_ascii_hexdigit).take(16));
     let shared = scratch_file::with_ending(output, &format!(".{root}.partial"));

@@ -178,7 +178,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
                 let (results, places) = (std::slice::from_mut(&mut hidden), std::slice::from_ref(&place));
                 earlier_results::keep(results, places, &payload, &options, session.as_mut());
             }
-            check(&place, &hidden).and_then(|()| finish(cover, &place, &hidden, args.json, terminal))
+            check(&place, &hidden).and_then(|()| finish(cover, (&place, keeps_earlier), &hidden, args.json, terminal))
         });
     }
     let planned = covers.clone().into_iter().zip(places);
@@ -203,7 +203,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     // Only all parts together are of use.
     places.iter().zip(&hidden).try_for_each(|(place, hidden)| check(place, hidden))?;
     for ((cover, place), hidden) in covers.iter().zip(&places).zip(&hidden) {
-        terminal.line(&finish(cover, place, hidden, args.json, terminal)?);
+        terminal.line(&finish(cover, (place, keeps_earlier), hidden, args.json, terminal)?);
     }
     Ok(())
 }
@@ -224,12 +224,13 @@ fn explained(error: &Error, covers: &[&[u8]], options: &EmbedOptions) -> CliErro
 /// Writes a result image, and returns the summary.
 fn finish(
     cover: &Path,
-    place: &Path,
+    (place, keeps_earlier): (&Path, bool),
     hidden: &StegoImage,
     json: bool,
     terminal: &Terminal,
 ) -> Result<String, CliError> {
-    files::write(place, &hidden.image)?;
+    let write = if keeps_earlier { files::write_new } else { files::write };
+    write(place, &hidden.image)?;
     let (name, out) = (files::shown(cover), place.display().to_string());
     if json {
         let object = json!({

@@ -120,13 +120,12 @@ fn finish(args: &Args, image: &Path, found: Extracted, place: Option<PathBuf>) -
     };
     let bytes = payload.bytes().len();
     match place.as_ref().filter(|place| !files::is_pipe(place)) {
-        Some(place) => {
-            // The sender has chosen the name.
-            if !args.force && args.out.as_ref() != Some(place) {
-                files::check_free(place, payload.bytes())?;
-            }
-            files::write(place, payload.bytes())?;
+        // The sender has chosen the name.
+        Some(place) if !args.force && args.out.as_ref() != Some(place) => {
+            files::check_free(place, payload.bytes())?;
+            files::write_new(place, payload.bytes())?;
         }
+        Some(place) => files::write(place, payload.bytes())?,
         None if args.json => {}
         None => {
             files::to_stdout(place.as_ref(), is_text)?;

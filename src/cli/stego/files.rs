@@ -1,7 +1,8 @@
 //! Files, folders, patterns and pipes.
 
 use crate::cli::CliError;
-use crate::cli::output_file::{OutputFile, unwritten};
+use crate::cli::free_name;
+use crate::cli::output_file::{OutputFile, Publish, publish, unwritten};
 use crate::cli::terminal::Terminal;
 use crate::node::converters::ForeignFormat;
 use std::collections::{BTreeMap, BTreeSet};
@@ -152,10 +153,19 @@ pub(super) fn to_stdout(out: Option<&PathBuf>, is_text: bool) -> Result<bool, Cl
 
 /// Writes to a path that the user has typed. A regular file is replaced atomically.
 pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
+    write_with(publish, path, bytes)
+}
+
+/// Writes to a path that has passed [`check_free`].
+pub(super) fn write_new(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
+    write_with(free_name::take, path, bytes)
+}
+
+pub(super) fn write_with<T>(publish: Publish<T>, path: &Path, bytes: &[u8]) -> Result<(), CliError> {
     let partial = |path: &Path| path.with_file_name(format!(".nodewright-{}.partial", std::process::id()));
-    let written =
-        OutputFile::create(path, partial).and_then(|mut out| out.write_all(bytes).and_then(|()| out.finish()));
-    written.map_err(|error| unwritten(path, &error))
+    let written = OutputFile::create(path, partial)
+        .and_then(|mut out| out.write_all(bytes).and_then(|()| out.finish_with(publish)));
+    written.map(drop).map_err(|error| unwritten(path, &error))
 }
 
 /// Fails if a path that the user has not typed holds anything but `bytes`. Equal bytes make a command safe to repeat.

@@ -216,7 +216,7 @@ impl SendPlan<'_> {
 
     fn keep(&self, number: u64, embedded: crate::node::TaskImage) -> super::send_report::SentRequest {
         let place = files::free_name(&self.args.out.join(super::serve::file_name(&self.name, number)));
-        match files::write(&place, &embedded.image) {
+        match files::write_with(crate::cli::free_name::take_next, &place, &embedded.image) {
             Ok(()) => Ok(embedded),
             Err(failure) => Err(TaskError::Failed(failure.message)),
         }
