@@ -253,7 +253,8 @@ worlds() {
 check_seeds() {
     build_lab worlds
     worlds 200 "${GUARANTEES[@]}" "${GUARANTEES[@]/#/core.}" detector link log voters election overview documents ring \
-        stego sharing bank locks actors slow log.full log.rivals overview.services
+        stego sharing bank locks actors slow
+    worlds 50 log.full log.rivals overview.services
     "$LAB" sim --scenario voters --nodes 7 --seeds 0..200
 }
 

@@ -80,7 +80,6 @@ pub(super) struct Ballast {
     open: Option<(Token, Purpose, u64)>,
     next_attempt: Time,
     was_refused: bool,
-    is_lent: bool,
     /// The start of the last lack of room, while segments are small.
     short_since: Option<Time>,
     room: Room,
@@ -95,7 +94,6 @@ impl Ballast {
             open: None,
             next_attempt: Time::ZERO,
             was_refused: false,
-            is_lent: false,
             short_since: None,
             room: Room::Enough,
         }
@@ -186,11 +184,10 @@ impl Ballast {
         if self.short_since.take_if(|since| cx.now().since(*since) > SMALL_SEGMENTS_FOR).is_some() {
             log.set_segment_bytes(self.segment_bytes);
         }
+        // An ordinary snapshot gets no ballast: it keeps the older files, so a compaction would need the room again.
         let expected = snapshots.expected_bytes();
-        if !std::mem::replace(&mut self.is_lent, snapshots.is_writing()) && self.is_lent {
-            // Otherwise each snapshot would need its room twice. The limit frees the ballast of a state that has shrunk.
-            let rest = self.held.saturating_sub(snapshots.state_bytes()).min(self.wanted(snapshots.interval()));
-            self.resize(rest, Purpose::Release, cx);
+        if self.held > self.wanted(expected + 2 * snapshots.interval()) {
+            self.resize(self.wanted(expected), Purpose::Release, cx);
         } else if self.held < self.needed(expected) && cx.now() >= self.next_attempt {
             self.resize(self.wanted(expected), Purpose::Whole, cx);
         }

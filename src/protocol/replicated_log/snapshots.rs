@@ -119,13 +119,13 @@ impl Snapshots {
         self.state_bytes
     }
 
-    /// Estimates the room that the next snapshot needs. One that is being written frees as much as it takes.
+    /// Estimates the room that the next snapshot needs.
     pub(super) fn expected_bytes(&self) -> u64 {
         let growth = self.estimates.map_or(0, |(before, now)| now.saturating_sub(before));
-        self.applied_bytes.max(growth) + if self.is_writing() { 0 } else { self.state_bytes }
+        self.applied_bytes.max(growth) + self.state_bytes
     }
 
-    pub(super) fn is_writing(&self) -> bool {
+    fn is_writing(&self) -> bool {
         self.writing.as_ref().is_some_and(|it| it.steps.is_some())
     }
 

@@ -89,6 +89,8 @@ impl FullRun<'_> {
         let mut failures = 0;
         for write in 0.. {
             if outsider_comes == Some(write) {
+                // A compaction sets the ballast free. A program that takes it at that moment is outside the promise.
+                self.world.run_for(millis(3000));
                 *self.counts.entry("disks filled from outside").or_default() += 1;
                 self.as_outsider(&DiskOp::Append { name: "file".into(), bytes: vec![1; 1 << 20].into() });
             }
