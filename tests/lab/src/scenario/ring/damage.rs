@@ -79,6 +79,17 @@ impl Damage {
         }
     }
 
+    /// A node refuses a folder whose format it cannot read. Its operator then gives it a new disk.
+    pub(super) fn replace_refused_disk(&self, world: &mut World) {
+        let read = DiskOp::Read { name: "ring/FORMAT".into(), offset: 0, bytes: 100 };
+        let sound = NodeIndex(usize::from(self.rots.0 == 0));
+        let mut format = |node: NodeIndex| format!("{:?}", world.use_disk(node, STORE, read.clone()));
+        if self.is_faulty && format(self.rots) != format(sound) {
+            world.crash(self.rots);
+            world.restart_with(self.rots, SurvivingDisk::Nothing);
+        }
+    }
+
     /// Corrupts one byte of a stored part, if that part then keeps a copy.
     pub fn rot(&mut self, world: &mut World) {
         if self.must_spare() {

@@ -292,6 +292,7 @@ impl<'a> RingRun<'a> {
     /// After the faults have stopped, lets pending requests, rebalancing and cleanup finish.
     fn settle(&mut self) -> Result<(), Violation> {
         let nodes: Vec<NodeIndex> = self.world.all().collect();
+        self.damage.replace_refused_disk(&mut self.world);
         for _ in 0..20 {
             self.run_for(millis(1000));
             for node in &nodes {
