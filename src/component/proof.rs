@@ -1,4 +1,4 @@
-//! How a service shows that it works.
+//! The event with which a service reports its health.
 
 use crate::event::Event;
 use crate::id::Kind;
@@ -51,7 +51,7 @@ impl Proof {
         Proof::new(service, Finding::Warns, cause, next_step)
     }
 
-    /// The service refuses its work here. If it works on another node, `nodewright health` fails for this one.
+    /// The service refuses its work here. `nodewright health` then fails, if another node can do that work.
     pub fn fails(service: &str, cause: &str, next_step: &str) -> Self {
         Proof::new(service, Finding::Fails, cause, next_step)
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 const REPORTED_MAX: usize = 4;
 const TEXT_CHARS_MAX: usize = 400;
 
-/// By the address that this node has dialled. All accepted connections share the key `None`, so strangers add no rows.
+/// The key is the dialled address. All accepted connections share the key `None`, so strangers add no rows.
 /// Each dialling and accepting thread writes, and the overview reads.
 #[derive(Debug, Default)]
 pub(super) struct Refusals(Mutex<BTreeMap<Option<String>, (Instant, String)>>);

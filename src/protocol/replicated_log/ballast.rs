@@ -121,7 +121,7 @@ impl Ballast {
         self.needed(snapshot) + (self.floor() / 2).max(snapshot / 16)
     }
 
-    /// Takes the next step. Without `indexes`, the replica keeps no ballast, and only gives an earlier one back.
+    /// Takes the next step. If `indexes` is `None`, the only possible step is to release an earlier ballast.
     pub(super) fn advance(
         &mut self,
         indexes: Option<Indexes>,

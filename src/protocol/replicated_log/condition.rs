@@ -1,4 +1,4 @@
-//! What a running replica proves to the overview. The overview itself sees whether a majority has a leader.
+//! Builds the proof of a running replica. The overview itself sees whether a majority has a leader.
 
 use super::message::Room;
 use super::persist_queue::PersistQueue;
