@@ -3,7 +3,7 @@
 use super::disk;
 use super::disk_reserve::Reserve;
 use crate::id::IncarnationNumber;
-use crate::transport::private;
+use crate::transport::{FileLock, private};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ pub(super) struct IncarnationCounter {
     last: u64,
     has_counted: bool,
     /// Locked while the node runs, so that two processes cannot share the directory.
-    _lock: Option<File>,
+    _lock: Option<FileLock>,
 }
 
 /// Why a node's directory cannot be used.
@@ -98,9 +98,9 @@ impl IncarnationCounter {
 }
 
 /// The lock file of `dir`, locked by this process.
-fn locked(lock: File, dir: &Path) -> Result<File, DirError> {
-    match lock.try_lock() {
-        Ok(()) => Ok(lock),
+fn locked(lock: File, dir: &Path) -> Result<FileLock, DirError> {
+    match FileLock::take(lock) {
+        Ok(lock) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(DirError::InUse(dir.to_owned())),
         Err(TryLockError::Error(error)) => Err(DirError::Io { dir: dir.to_owned(), error }),
     }

@@ -5,8 +5,8 @@ use crate::service::sharing::error::SharingError;
 use crate::service::sharing::invitation::{checked, with_checksum};
 use crate::service::sharing::peer::{MIRROR, Profile};
 use crate::service::sharing::secret::encode;
-use crate::transport::private;
-use std::fs::{self, File};
+use crate::transport::{FileLock, private};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -18,20 +18,20 @@ const FORMAT: &[u8] = b"NWPROFILE1";
 #[derive(Debug)]
 pub(super) struct ProfileFolder {
     dir: PathBuf,
-    lock: File,
+    lock: FileLock,
 }
 
 impl ProfileFolder {
     pub(super) fn lock(dir: &Path) -> Result<Self, SharingError> {
         let open = |()| private::file_options().create(true).append(true).open(dir.join("peer.lock"));
         let lock = private::create_dir_all(dir).and_then(open).map_err(|error| problem(dir, error))?;
-        lock.try_lock()
+        let lock = FileLock::take(lock)
             .map_err(|_| problem(dir, "another peer is running with this profile: use another --profile"))?;
         Ok(ProfileFolder { dir: dir.into(), lock })
     }
 
     pub(super) fn unlock(&self) {
-        let _ = self.lock.unlock(); // closing the file also unlocks it
+        self.lock.release();
     }
 
     /// Returns the directory for a cluster that belongs to this profile.
