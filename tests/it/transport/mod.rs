@@ -34,6 +34,8 @@ struct Told {
     /// Incarnations from which something arrived before they joined or after they ended.
     out_of_turn: Vec<Incarnation>,
     linked: BTreeSet<Incarnation>,
+    /// Receivers of blocks that no test has sent.
+    other_components: Vec<Kind>,
 }
 
 #[derive(Default)]
@@ -63,6 +65,7 @@ impl Recorder {
             assert!(!left.is_zero(), "waited for {what}: {:?} {:?}", told.changes, told.superseded);
             told = self.change.wait_timeout(told, left).expect("no panic in a sink").0;
         }
+        assert_eq!(told.other_components, []);
         told
     }
 
@@ -79,7 +82,7 @@ impl LinkEvents for Recorder {
                 told.out_of_turn.push(from);
             }
             for inbound in blocks.drain(..) {
-                assert_eq!(inbound.component, TALK);
+                told.other_components.extend(Some(inbound.component).filter(|it| *it != TALK));
                 told.received.entry((from, inbound.lane)).or_default().push(inbound.block);
             }
             *told.credits.entry(from).or_default() += credits.iter().map(|(_, bytes)| bytes).sum::<u64>();
