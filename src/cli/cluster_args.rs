@@ -39,13 +39,14 @@ impl ClusterArgs {
             }
             None => (self.at.clone(), self.secret_file.clone()),
         };
-        let security = match secret_file {
-            Some(path) => ClientLink::credentials(ClusterSecret::load(&path).map_err(CliError::usage)?)
-                .map_err(CliError::failed)?,
-            None => Security::LoopbackOnly,
-        };
-        Ok((addresses, security))
+        Ok((addresses, security_of(secret_file.as_deref())?))
     }
+}
+
+/// Returns the credentials of a client that has this file.
+pub(super) fn security_of(secret_file: Option<&Path>) -> Result<Security, CliError> {
+    let Some(path) = secret_file else { return Ok(Security::LoopbackOnly) };
+    ClientLink::credentials(ClusterSecret::load(path).map_err(CliError::usage)?).map_err(CliError::failed)
 }
 
 pub(super) fn unanswered(error: &CallError) -> String {

@@ -71,6 +71,7 @@ impl Node {
             links.client_cipher = certificate.map(|it| Arc::new(crate::tls::PortCipher::new(it)) as _);
         }
         links.has_cluster = self.has_log();
+        links.last_addresses_in = self.dir.clone().filter(|_| links.has_cluster && !self.dir_unchanged);
         links.advertise = advertise;
         links.peers = self.peers;
         links.members_file = self.dir.as_ref().map(|dir| dir.join(MEMBERS));

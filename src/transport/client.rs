@@ -93,6 +93,23 @@ impl ClientLink {
         Err(last)
     }
 
+    /// Returns whether the node at `address` admits this client, or `None` if no node answers there.
+    #[cfg(all(feature = "cli", feature = "ring"))]
+    pub(crate) fn is_admitted(address: SocketAddr, security: &Security, timeout: Duration) -> Option<bool> {
+        let security = match security {
+            // A node also shows itself by refusing a secret.
+            Security::LoopbackOnly if !address.ip().is_loopback() => {
+                &Self::credentials(keys::ClusterSecret::generate().ok()?).ok()?
+            }
+            security => security,
+        };
+        match Self::connect_to(address, security, Instant::now() + timeout) {
+            Ok(_) => Some(true),
+            Err(HandshakeFailure::Refused(_)) => Some(false),
+            Err(HandshakeFailure::Io(_) | HandshakeFailure::Refusing(_)) => None,
+        }
+    }
+
     /// Combines the cluster secret with a new key. This is sufficient for nodes without a list of allowed keys.
     ///
     /// # Errors

@@ -40,6 +40,8 @@ pub struct Config {
     pub own_entries: Arc<Mutex<BTreeSet<PeerAddr>>>,
     /// File in which a joining node stores the members' addresses. Read by [`super::known_members`].
     pub members_file: Option<PathBuf>,
+    /// Directory in which the node notes where it has last met each peer.
+    pub last_addresses_in: Option<PathBuf>,
     /// Maximum number of connected peers, excluding clients. Further peers are rejected with an error, unless
     /// they are configured voters.
     pub max_peers: usize,
@@ -110,6 +112,7 @@ impl Config {
             has_cluster: false,
             own_entries: Arc::default(),
             members_file: None,
+            last_addresses_in: None,
             max_peers: 64,
             security: Security::LoopbackOnly,
             limits: TransportLimits::default(),

@@ -3,6 +3,7 @@
 use super::admission::PeerRegistry;
 use super::bound::{BoundLinks, hello};
 use super::config::{LinkStartError, PeerAddr};
+use super::last_addresses::LastAddresses;
 use super::member_addresses::{self, MemberAddresses};
 use super::peer::{PeerLink, lock};
 use super::state::{EndNotice, HandshakeCounts, TransportState};
@@ -126,6 +127,7 @@ impl Links {
             end_notifier: Mutex::new(Some(end_notifier)),
             superseded: AtomicBool::new(false),
             member_addresses: MemberAddresses::new(config.members_file, config.max_peers),
+            last_addresses: config.last_addresses_in.as_deref().map(LastAddresses::open),
             own_entries: config.own_entries,
         });
         let links = Arc::new(Links { shared, local, stopped: AtomicBool::new(false) });

@@ -22,11 +22,13 @@ mod clock;
 mod config;
 mod counters;
 mod dial;
+mod file_lock;
 #[cfg(feature = "lab")]
 pub mod fuzzing;
 mod handshake;
 mod hello;
 pub mod keys;
+mod last_addresses;
 mod links;
 mod member_addresses;
 mod peer;
@@ -50,7 +52,10 @@ pub use config::{
     TransportLimits,
 };
 pub use counters::TransportCounters;
+pub(crate) use file_lock::FileLock;
 pub use hello::HandshakeError;
+#[cfg(all(feature = "cli", feature = "ring"))]
+pub(crate) use last_addresses::last_addresses;
 pub use links::{Links, Prepared};
 pub use member_addresses::known_members;
 #[cfg(feature = "lab")]

@@ -7,6 +7,7 @@ use super::config::{PeerAddr, Security, TransportLimits};
 use super::handshake::{HandshakeFailure, HandshakeResult};
 use super::hello::{HandshakeError, HandshakeHello};
 use super::keys::PublicKey;
+use super::last_addresses::LastAddresses;
 use super::member_addresses::MemberAddresses;
 use super::peer::{PeerIdentity, PeerLink, SecuredConnection, lock};
 use super::planted::PlantedMutant;
@@ -87,6 +88,7 @@ pub(super) struct TransportState {
     pub(super) end_notifier: Mutex<Option<flume::Sender<EndNotice>>>,
     pub(super) superseded: AtomicBool,
     pub(super) member_addresses: MemberAddresses,
+    pub(super) last_addresses: Option<LastAddresses>,
     pub(super) own_entries: Arc<Mutex<BTreeSet<PeerAddr>>>,
 }
 
@@ -164,6 +166,11 @@ impl TransportState {
         }
         self.sink.peer(PeerChange::Connected(who.incarnation));
         drop(gate);
+        if let Some(addresses) = &self.last_addresses
+            && who.role.may_vote()
+        {
+            addresses.record(&who.name, who.address);
+        }
         let reading = SessionReader {
             socket,
             seal,

@@ -201,6 +201,33 @@ fn a_backup_of_a_ring_becomes_a_new_ring_with_all_copies() {
 }
 
 #[test]
+fn no_node_is_recovered_while_the_others_have_a_majority() {
+    for (secret, first_answer) in [("", "still works"), ("--secret-file secret", "may still work")] {
+        let nodes = Nodes::new("docs");
+        nodes.expect("keygen --secret secret", 0, "");
+        // The first node has no configured address of the others.
+        let (first, join) = (nodes.start(0, secret), format!("{secret} --join {}", nodes.ports[0][0].address));
+        nodes.site.until(&format!("docs create notes {}", nodes.http(0)), 0, "");
+        let mut others = vec![nodes.start(1, &join), nodes.start(2, &join)];
+        for node in 1..3 {
+            nodes.site.until(&format!("cluster add n{node} {} {secret}", nodes.at(0)), 0, "with a vote");
+        }
+        nodes.site.until(&format!("docs add notes {{}} {}", nodes.http(0)), 0, "");
+        drop(first);
+        nodes.site.until(&format!("docs add notes {{}} {}", nodes.http(1)), 0, "");
+
+        nodes.expect("cluster recover --dir n0", 1, first_answer);
+        nodes.expect(&format!("cluster recover --dir n0 {secret}"), 1, "still works");
+        nodes.expect("cluster recover --dir n0 --dry-run", 0, "A recovery is refused now");
+        nodes.expect("cluster recover --dir n0 --dry-run --force", 0, "Not asked whether they still run: n1 and n2");
+        // One running member is no majority.
+        others.pop();
+        let done = nodes.json("cluster recover --dir n0", 0);
+        assert_eq!((&done["recovered"], &done["unasked_members"]), (&json!(true), &json!([])));
+    }
+}
+
+#[test]
 fn a_lone_survivor_gives_up_its_documents_and_fences_the_old_members() {
     let nodes = Nodes::new("docs");
     let servers: Vec<Server> = (0..3).map(|node| nodes.founder(node)).collect();

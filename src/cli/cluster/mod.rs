@@ -4,6 +4,7 @@ mod archive;
 mod backup;
 mod folder;
 mod members;
+mod old_members;
 mod recover;
 mod remote;
 mod restore;

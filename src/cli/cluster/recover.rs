@@ -1,6 +1,7 @@
 //! `nodewright cluster recover`: makes a new cluster from the directory of one surviving node.
 
 use super::folder::{OUTPUTS_LOST, OpenFolder, TIMEOUT, folder_failed, new_group};
+use super::old_members::OldMembers;
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::error::CallError;
@@ -24,8 +25,9 @@ Stop the node first. If several directories survive, run the dry run on each, an
 Then start the node without --peers and --join, and let other nodes join it with empty directories. Of a damaged log,
 the new cluster gets what precedes the damage.
 
-Keep the old members off. If they start again and find this node at its old address, they stop serving. But if the old
-cluster still takes writes, this node stops.
+The command asks the other members at their last addresses, and refuses while a majority of them works. Keep them off
+afterwards. If they start again and find this node at its old address, they stop serving. But if the old cluster still
+takes writes, this node stops.
 
 Examples:
   nodewright cluster recover --dir data --dry-run
@@ -37,6 +39,12 @@ pub(super) struct Args {
     /// Say what the new cluster would have and what may be missing, and change nothing
     #[arg(long)]
     dry_run: bool,
+    /// File with the cluster secret, for asking the other members
+    #[arg(long, env = "NODEWRIGHT_SECRET_FILE", value_name = "FILE")]
+    secret_file: Option<PathBuf>,
+    /// Do not ask the other members; if they still work, there are two clusters afterwards
+    #[arg(long)]
+    force: bool,
 }
 
 /// The log, documents and files in the surviving node's directory.
@@ -54,7 +62,15 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     let dir = &args.dir;
     terminal.progress("reading the directory");
     let (idle_ms, survey) = (idle_ms(dir), survey(dir)?);
+    terminal.progress("asking the other members");
+    let ask = || OldMembers::ask(dir, &survey.founded, args.secret_file.as_deref());
+    let old = (!args.force).then(ask).transpose()?;
+    let objection = old.as_ref().and_then(OldMembers::objection);
+    let unasked = old.as_ref().map_or_else(|| survey.founded.others.clone(), OldMembers::unasked);
     if !args.dry_run {
+        if let Some(why) = objection {
+            return Err(CliError::failed(format!("{why} (nothing was done). --force recovers all the same")));
+        }
         terminal.progress("founding the new cluster");
         let source = if survey.founded.damage.is_some() { GroupSource::Remains } else { GroupSource::Log };
         let group = new_group(source, survey.founded.last, Some(survey.founded.predecessor));
@@ -75,14 +91,20 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         "recovered": !args.dry_run, "last_entry": founded.last, "unconfirmed_entries": founded.unconfirmed,
         "last_write_ms_ago": idle_ms, "old_members": founded.others, "collections": collections,
         "whole_files": whole_files, "partial_files": partial_files, "lacks_outputs": lacks_outputs,
+        "objection": objection, "unasked_members": unasked,
         "damage": founded.damage, "lost_entries": if founded.damage.is_some() { founded.lost } else { Some(0) },
     });
     let end = match args.dry_run {
         true => "Nothing was changed. Without --dry-run, this directory becomes the only member of a new cluster.",
         false => "Recovered. Start this node without --peers and --join, and let others join with empty directories.",
     };
-    let outputs = if *lacks_outputs { format!("\n{OUTPUTS_LOST}") } else { String::new() };
-    terminal.report(json, &result, &format!("{}{outputs}\n{end}", describe(&survey, idle_ms)));
+    let mut text = describe(&survey, idle_ms);
+    text.extend(lacks_outputs.then(|| format!("\n{OUTPUTS_LOST}")));
+    if !unasked.is_empty() {
+        text += &format!("\nNot asked whether they still run: {}. Keep them off.", list(&unasked, "and"));
+    }
+    text.extend(objection.map(|why| format!("\nA recovery is refused now, because {why}.")));
+    terminal.report(json, &result, &format!("{text}\n{end}"));
     Ok(())
 }
 

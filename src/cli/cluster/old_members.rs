@@ -1,0 +1,88 @@
+//! Asks the other members of a stopped node's cluster whether that cluster still works.
+
+use super::remote::Remote;
+use crate::cli::CliError;
+use crate::cli::cluster_args::security_of;
+use crate::node::cluster::messages::ClusterRequest;
+use crate::protocol::replicated_log::{GroupFounded, VOTERS_MAX};
+use crate::transport::client::ClientLink;
+use crate::transport::{Security, last_addresses};
+use crate::words::list;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+/// Time for a handshake, and for the answer of a majority.
+const PATIENCE: Duration = Duration::from_secs(4);
+
+/// What is at the last address of a member.
+#[derive(Clone, Copy, PartialEq)]
+enum Found {
+    /// The directory has no address.
+    Unknown,
+    /// Nothing that could take a write of this cluster.
+    Nothing,
+    /// A node that does not admit this command.
+    Closed,
+    /// A member, and a majority behind it.
+    Majority,
+}
+
+/// The answers of the members, by name.
+pub(super) struct OldMembers(Vec<(String, Found)>);
+
+impl OldMembers {
+    /// Asks all members at the same time.
+    pub(super) fn ask(dir: &Path, cluster: &GroupFounded, secret_file: Option<&Path>) -> Result<Self, CliError> {
+        let (addresses, security) = (&last_addresses(dir), &security_of(secret_file)?);
+        let found = std::thread::scope(|scope| {
+            let start = |name: &String| {
+                let address = addresses.get(name).copied();
+                scope.spawn(move || address.map_or(Found::Unknown, |at| visit(at, security, cluster.predecessor)))
+            };
+            let threads = Vec::from_iter(cluster.others.iter().map(start));
+            Vec::from_iter(threads.into_iter().map(|thread| thread.join().unwrap_or(Found::Unknown)))
+        });
+        Ok(OldMembers(cluster.others.iter().cloned().zip(found).collect()))
+    }
+
+    fn names(&self, wanted: Found) -> Vec<String> {
+        self.0.iter().filter(|(_, found)| *found == wanted).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Returns the members that could not be asked.
+    pub(super) fn unasked(&self) -> Vec<String> {
+        self.names(Found::Unknown)
+    }
+
+    /// Says why a recovery could give two clusters, and what to do instead.
+    pub(super) fn objection(&self) -> Option<String> {
+        let (working, closed) = (self.names(Found::Majority), self.names(Found::Closed));
+        if let Some(name) = working.first() {
+            return Some(format!(
+                "the cluster still works: {name} has a majority. Start this node as before, or stop the others first"
+            ));
+        }
+        (2 * closed.len() > (self.0.len() + 1).min(VOTERS_MAX)).then(|| {
+            format!(
+                "the cluster may still work: nodes run at the addresses of {}, and do not admit this command. Stop \
+                 them first, or let the command ask them with the cluster's --secret-file",
+                list(&closed, "and")
+            )
+        })
+    }
+}
+
+fn visit(address: SocketAddr, security: &Security, cluster: u64) -> Found {
+    match ClientLink::is_admitted(address, security, PATIENCE) {
+        None => Found::Nothing,
+        Some(false) => Found::Closed,
+        Some(true) => {
+            let nodes = (vec![address.to_string()], security.clone());
+            let Ok((mut remote, _)) = Remote::connect_within(&nodes, true, PATIENCE) else { return Found::Nothing };
+            // Earlier versions tell no id.
+            let is_other = remote.ask::<u64>(&ClusterRequest::Id).is_ok_and(|id| id != cluster);
+            if is_other { Found::Nothing } else { Found::Majority }
+        }
+    }
+}
