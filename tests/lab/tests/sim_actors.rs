@@ -1,4 +1,4 @@
-//! Durable actors under all faults, in virtual time.
+//! Durable actors under random faults, in virtual time.
 
 use crate::worlds::worlds;
 use nodewright::sim::Setup;

@@ -1,4 +1,4 @@
-//! Tests each delivery guarantee under all faults, on whole stacks and in isolation.
+//! Tests each delivery guarantee under random faults, on whole stacks and in isolation.
 //! The scenarios come from the lab library, and `mutants.rs` lists the mutants that they must detect.
 
 use crate::worlds::worlds;

@@ -1,4 +1,4 @@
-//! Tests links, failure detectors and membership under all faults: completeness, eventual accuracy,
+//! Tests links, failure detectors and membership under random faults: completeness, eventual accuracy,
 //! and that only a majority excludes a peer.
 
 use crate::sim_delivery::{holds, millis};

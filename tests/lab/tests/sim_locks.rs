@@ -1,4 +1,4 @@
-//! Leases and locks under all faults, in virtual time.
+//! Leases and locks under random faults, in virtual time.
 
 use crate::worlds::worlds;
 use nodewright::sim::Setup;

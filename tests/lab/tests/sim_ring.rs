@@ -1,4 +1,4 @@
-//! The ring's file store under all faults, in virtual time.
+//! The ring's file store under random faults, in virtual time.
 
 use crate::worlds::worlds;
 use nodewright::sim::Setup;

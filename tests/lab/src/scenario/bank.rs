@@ -1,4 +1,4 @@
-//! A user's state machine under all faults. The scenario is the public `machine::check`, applied to a bank.
+//! A user's state machine under random faults. The scenario is the public `machine::check`, applied to a bank.
 
 use super::stacks::chosen;
 use super::{Goal, PlantedBug, Scenario};

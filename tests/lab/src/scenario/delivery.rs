@@ -1,4 +1,4 @@
-//! Tests one delivery guarantee under all faults.
+//! Tests one delivery guarantee under random faults.
 //!
 //! Nodes broadcast during a chaos phase. Then the faults stop, crashed nodes restart without their state,
 //! and each voter broadcasts once more. In a third of the worlds an observer joins, and half of these observers

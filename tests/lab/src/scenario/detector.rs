@@ -1,4 +1,4 @@
-//! Tests failure detectors and membership under all faults: completeness, eventual accuracy, and that only
+//! Tests failure detectors and membership under random faults: completeness, eventual accuracy, and that only
 //! a majority excludes a peer.
 //!
 //! A calm phase follows the chaos phase. In half of the worlds, frames stay slow, below a bound that is unknown

@@ -1,4 +1,4 @@
-//! Election of a leader under all faults, in textbook and in safe mode.
+//! Election of a leader under random faults, in textbook and in safe mode.
 //!
 //! The leader sends commands to the other nodes, which check its fencing token. Meanwhile the network partitions,
 //! nodes pause and crash, and loads change. When the faults stop, all nodes must agree on a leader within three

@@ -1,4 +1,4 @@
-//! Tests leases and locks under all faults. One user on each node takes a lock, writes with its token, and gives the
+//! Tests leases and locks under random faults. One user on each node takes a lock, writes with its token, and gives the
 //! lock up. Users also write long after they have lost the lock, as a paused process would.
 
 use super::stacks::{NAMES, chosen, millis};

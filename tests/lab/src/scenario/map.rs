@@ -1,4 +1,4 @@
-//! Tests the replicated map under all faults. Users compare-and-set, read and list a few keys on all nodes.
+//! Tests the replicated map under random faults. Users compare-and-set, read and list a few keys on all nodes.
 //! The results must be linearizable.
 //!
 //! Each write has a unique value and is conditional on the value that its user saw last.

@@ -6,7 +6,7 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `delivery` | each delivery guarantee under all faults, on whole stacks |
+//! | `delivery` | each delivery guarantee under random faults, on whole stacks |
 //! | `core` | the same guarantees in isolation, over perfect queues, with a scripted detector: many seeds |
 //! | `detector` | detectors and membership |
 //! | `election` | one leader, in textbook and in safe mode |

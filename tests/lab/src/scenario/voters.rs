@@ -1,4 +1,4 @@
-//! The voters of a delivery change as entries of the log, under all faults.
+//! The voters of a delivery change as entries of the log, under random faults.
 //!
 //! The cluster starts with three nodes, and up to four others join during the run, so two may stay without a vote. They
 //! take the votes of silent voters. Sometimes a member is removed and added again with an empty disk. Meanwhile all

@@ -1,4 +1,4 @@
-//! Durable actors under all faults, while nodes come and go. Each actor is a list that only grows, so its final state
+//! Durable actors under random faults, while nodes come and go. Each actor is a list that only grows, so its final state
 //! is the order in which all calls took effect. Bills, a second type, follow the guide's recipes for effects of a handler.
 
 mod bill;

@@ -1,4 +1,4 @@
-//! Tests the document store under all faults. Users write, read, page, watch and retry on all nodes, during
+//! Tests the document store under random faults. Users write, read, page, watch and retry on all nodes, during
 //! partitions, crashes and torn disk writes. Then the faults stop, and the cluster must recover.
 //!
 //! | file | what |

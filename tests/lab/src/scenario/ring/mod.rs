@@ -1,4 +1,4 @@
-//! Tests the file ring under all faults. Users push, read, delete, restore and list files on all nodes.
+//! Tests the file ring under random faults. Users push, read, delete, restore and list files on all nodes.
 //! Meanwhile the network partitions, nodes crash, and disks tear writes, fill up and corrupt data.
 //! Then the faults stop, and the ring must recover.
 //!

@@ -1,4 +1,4 @@
-//! Picture sharing under all faults. One viewer looks on three machines, while the owner grants, changes and revokes.
+//! Picture sharing under random faults. One viewer looks on three machines, while the owner grants, changes and revokes.
 //!
 //! Besides the random faults, the scenario strikes at the worst moment: while a peer opens a view. Viewers also restart with
 //! an old or empty disk, and one node of the cluster may lose its disk. Some looks go in steps, as on the page and in

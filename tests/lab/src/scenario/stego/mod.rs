@@ -1,4 +1,4 @@
-//! Tests the steganography service under all faults. Clients submit payloads, verify the results and acknowledge them.
+//! Tests the steganography service under random faults. Clients submit payloads, verify the results and acknowledge them.
 //! Meanwhile the network partitions, and servers pause, crash and restart. Sometimes the leader and the assigned
 //! server crash together. Then the faults stop, one server stays down, and every task must finish correctly.
 //!
