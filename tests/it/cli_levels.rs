@@ -35,7 +35,8 @@ fn store(dir: &str, bytes_max: u64) -> Running {
 /// Inserts documents of 300 kB until one is refused or five are stored. Returns the number of all documents.
 fn fill(node: &Running) -> u64 {
     let documents = node.documents().timeout(DEADLINE);
-    (0..5).take_while(|_| documents.insert("c", json!({ "text": "x".repeat(300_000) })).is_ok()).for_each(drop);
+    let refusal = (0..5).find_map(|_| documents.insert("c", json!({ "text": "x".repeat(300_000) })).err());
+    assert!(refusal.as_ref().is_none_or(|why| why.to_string().contains("no room")), "{refusal:?}");
     let count = documents.count("c", Filter::default()).expect("a count").value;
     node.stop();
     count
@@ -49,7 +50,8 @@ fn a_restart_with_another_budget_changes_only_later_writes() {
     assert_eq!(fill(&store(&path, 8 << 20)), 8);
     assert_eq!(fill(&store(&path, 1 << 20)), 8);
     // Commands without the setting keep the budget.
-    refused(&["add", "c", "{}", "--dir", &path], 1, "nodewright limits --set documents.bytes_max=");
+    let add = ["add", "c", "{}", "--timeout", "90s", "--dir", &path];
+    refused(&add, 1, "nodewright limits --set documents.bytes_max=");
     assert_eq!(levels(&["limits", "--dir", &path])["limits"][BUDGET], 1 << 20);
     assert_eq!(levels(&["limits", "--set", "documents.bytes_max=8MiB", "--dir", &path])["limits"][BUDGET], 8 << 20);
     assert_eq!(fill(&store(&path, 1 << 20)), 13);
