@@ -152,7 +152,7 @@ impl Membership {
         self.unmet_faults.forget(incarnation);
         self.had_sync_source |= role == PeerRole::Voter;
         let reported = role.may_vote() && self.report(incarnation, true, cx);
-        let ended = self.ended.incarnations();
+        let ended = self.ends_to_tell(cx.members());
         if !reported && !ended.is_empty() {
             cx.send(To::Incarnation(incarnation), Lane::Control, &MembershipMessage::Ended(ended));
         }
@@ -213,9 +213,19 @@ impl Membership {
         Ok(())
     }
 
+    /// Returns the ended set for peers that have not asked for it.
+    fn ends_to_tell(&self, members: &Members) -> Vec<Incarnation> {
+        let mut ended = self.ended.incarnations();
+        // A new peer would stop waiting for a voter that has returned since. With a log, it hears of that return.
+        if self.list.is_none() && !planted!(self.mutant, OutdatedEndsTold) {
+            ended.retain(|end| members.get(end.node).is_none_or(|peer| peer.incarnation.number <= end.number));
+        }
+        ended
+    }
+
     fn tell_ended(&mut self, cx: &mut Context<'_, Self>) {
         if std::mem::take(&mut self.ended_untold) {
-            let claims = MembershipMessage::Ended(self.ended.incarnations());
+            let claims = MembershipMessage::Ended(self.ends_to_tell(cx.members()));
             for peer in cx.members().iter() {
                 cx.send(To::Incarnation(peer.incarnation), Lane::Control, &claims);
             }

@@ -44,4 +44,6 @@ pub enum Mutant {
     VotesEndAtOnce,
     /// A voter that has not joined confirms claims.
     UnjoinedWitness,
+    /// A new peer hears of a voter's end, although that voter has returned since.
+    OutdatedEndsTold,
 }

@@ -41,6 +41,40 @@ fn a_dead_minority_is_excluded_and_returns_in_every_mix_of_versions() {
 
 /// Alpha and gamma deliver a message that beta lacks. Alpha restarts, and cannot join without gamma.
 /// If alpha and beta excluded gamma now, gamma would restart too, and the message would be gone.
+/// Returns whether a voter that has once left gets what is sent while it is cut off, and while another one restarts.
+fn catches_up(seed: u64, rung: Delivery, voters: usize, mutant: Option<Mutant>) -> bool {
+    let (restarting, returned, sender) = (NodeIndex(0), NodeIndex(1), NodeIndex(2));
+    let mut world = World::new(seed);
+    for name in &NAMES[..voters] {
+        world.add_node(name, stack_with(rung, None, mutant, millis(60_000)));
+    }
+    world.run_for(millis(2000));
+    world.stop(returned);
+    world.restart(returned, true);
+    world.run_for(millis(3000));
+    world.partition(&[returned]);
+    world.crash(restarting);
+    world.restart(restarting, true);
+    world.run_for(millis(500));
+    world.broadcast(sender, rung.kind(), "during the cut");
+    world.run_for(millis(2000));
+    world.unblock(restarting, returned);
+    world.unblock(returned, restarting);
+    world.run_for(millis(1500));
+    world.heal();
+    world.run_for(millis(5000));
+    world.delivered(returned).count() == 1
+}
+
+#[test]
+fn a_new_voter_waits_for_one_that_has_left_and_returned() {
+    for (rung, voters) in [(Delivery::ReliableCausal, 3), (Delivery::Reliable, 4), (Delivery::UniformCausal, 5)] {
+        let caught_up = |mutant| (0..8).filter(|seed| catches_up(*seed, rung, voters, mutant)).count();
+        assert_eq!(caught_up(None), 8, "{rung}");
+        assert!(caught_up(Some(Mutant::OutdatedEndsTold)) < 4, "{rung}");
+    }
+}
+
 #[test]
 fn a_voter_that_cannot_join_does_not_help_to_exclude_the_last_copy() {
     let [alpha, beta, gamma] = [0, 1, 2].map(NodeIndex);

@@ -57,7 +57,8 @@ impl Membership {
         let Some(report) = self.claims.report(peer, self.may_witness(), greeting) else { return false };
         let mut body = Vec::new();
         put_head(&mut body, &report);
-        cx.send_with(To::Incarnation(peer), Lane::Control, &MembershipMessage::Ended(self.ended.incarnations()), &body);
+        let ended = MembershipMessage::Ended(self.ends_to_tell(cx.members()));
+        cx.send_with(To::Incarnation(peer), Lane::Control, &ended, &body);
         true
     }
 
