@@ -146,6 +146,11 @@ fn status_of(problem: &Problem) -> u8 {
     }
 }
 
+/// Returns whether the store has judged the write itself, so that the same key would get the same refusal.
+fn is_of_store(problem: &Problem) -> bool {
+    matches!(problem.status, 400 | 404 | 409 | 412 | 413 | 422) || problem.code == "full"
+}
+
 /// Converts `problem` to an error. With `json`, prints the problem as JSON and leaves the message empty.
 fn failed(problem: &Problem, json: bool, terminal: &Terminal) -> CliError {
     let status = status_of(problem);

@@ -139,9 +139,8 @@ impl Position {
         // needs a new key, because the log remembers the rejection.
         let status = problem.map_or(INTERRUPTED, status_of);
         let effect = problem.map_or(Effect::NotDone, Problem::effect);
-        let is_of_store = |it: &Problem| matches!(it.status, 400 | 404 | 409 | 412 | 413 | 422) || it.code == "full";
         let options =
-            self.options(status != REJECTED || effect != Effect::NotDone || !problem.is_some_and(is_of_store));
+            self.options(status != REJECTED || effect != Effect::NotDone || !problem.is_some_and(super::is_of_store));
         if target.json {
             target.terminal.json(&json!({ "problem": problem, "progress": self.sum, "continue": options }));
             return CliError { status, message: String::new() };

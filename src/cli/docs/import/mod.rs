@@ -370,7 +370,11 @@ impl Import<'_> {
         };
         let given = self.key.take();
         let key = given.or_else(|| self.keys.next_key()).unwrap_or_else(new_key);
-        client.idempotency_key(key);
+        if given.is_some() {
+            client.idempotency_key(key)
+        } else {
+            client.unused_key(key)
+        }
         let Err(mut problem) = self.batch.send(client) else {
             self.key = given.map(next_batch_key);
             return Ok(());
@@ -382,7 +386,7 @@ impl Import<'_> {
                 .into();
         } else if problem.state == Effect::NotDone {
             // The log remembers a refused write. Any other failure says nothing about an earlier attempt.
-            self.key = given.filter(|_| problem.write.is_none());
+            self.key = given.filter(|_| problem.write.is_none() && !super::is_of_store(&problem));
         } else {
             self.key = Some(key);
             problem.hint = "the last batch may be imported too; with its key, it takes effect only once".into();

@@ -25,6 +25,7 @@
 
 mod connection;
 mod events;
+mod key_life;
 mod proof;
 mod typed;
 
@@ -36,14 +37,13 @@ use super::{IDEMPOTENCY_KEY, RECEIPT, body};
 use crate::error::Effect;
 use crate::http::server::auth::BearerToken;
 use crate::http::server::limits::HttpLimits;
-use crate::protocol::replicated_log::{IdempotencyKey, KEYED_TIMEOUT_MAX, NumberedKeys};
+use crate::protocol::replicated_log::{IdempotencyKey, NumberedKeys};
 use crate::service::documents::json;
-use crate::time::Time;
 use crate::tls::{Endpoint, HandshakeError, TrustedRoots};
-use crate::transport::TransportClock;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use bytes::Bytes;
 use connection::{ConnectionError, HttpConnection};
+use key_life::KeyLife;
 use proof::Proof;
 use serde_json::Value;
 use std::fmt::Write;
@@ -67,7 +67,8 @@ pub struct HttpClient {
     token: Option<BearerToken>,
     roots: Option<TrustedRoots>,
     timeout: Duration,
-    key: Option<IdempotencyKey>,
+    /// With `true`, an earlier call may have sent this key.
+    key: Option<(IdempotencyKey, bool)>,
     numbered: NumberedKeys,
     runtime: tokio::runtime::Runtime,
     connection: Option<HttpConnection>,
@@ -248,7 +249,13 @@ impl HttpClient {
 
     /// Sets the idempotency key of the next call. Use this to retry a write whose outcome is unknown.
     pub fn idempotency_key(&mut self, key: IdempotencyKey) {
-        self.key = Some(key);
+        self.key = Some((key, true));
+    }
+
+    /// Like [`HttpClient::idempotency_key`], for a key that nobody has sent yet.
+    #[cfg(feature = "cli")]
+    pub(crate) fn unused_key(&mut self, key: IdempotencyKey) {
+        self.key = Some((key, false));
     }
 
     /// The address in use, or to be tried next.
@@ -266,10 +273,11 @@ impl HttpClient {
     /// [`Problem::state`] says whether the request took effect.
     pub fn call(&mut self, request: HttpClientRequest) -> Result<HttpResponse, Problem> {
         if request.reads {
-            return self.call_with_key(&request, 0);
+            return self.call_with_key(&request, 0, KeyLife::new(false));
         }
-        let key = self.key.take().or_else(|| self.numbered.next_key()).unwrap_or_else(new_key);
-        let outcome = self.call_with_key(&request, key);
+        let (key, may_be_used) =
+            self.key.take().unwrap_or_else(|| (self.numbered.next_key().unwrap_or_else(new_key), false));
+        let outcome = self.call_with_key(&request, key, KeyLife::new(may_be_used));
         // The caller may ask for this key, so the next write must not replace its outcome.
         if outcome.as_ref().is_err_and(|problem| problem.state != Effect::NotDone) {
             self.numbered = NumberedKeys::new(new_key() as u64);
@@ -277,7 +285,12 @@ impl HttpClient {
         outcome
     }
 
-    fn call_with_key(&mut self, request: &HttpClientRequest, key: IdempotencyKey) -> Result<HttpResponse, Problem> {
+    fn call_with_key(
+        &mut self,
+        request: &HttpClientRequest,
+        key: IdempotencyKey,
+        mut life: KeyLife,
+    ) -> Result<HttpResponse, Problem> {
         // The server would close the connection during the upload, and the outcome would seem unknown.
         let bytes_max = HttpLimits::default().body_bytes;
         if request.body.len() > bytes_max {
@@ -287,15 +300,9 @@ impl HttpClient {
         let (mut tried, mut unknown): (usize, Option<Problem>) = (0, None);
         // Attempts in a row that failed at TLS or at another program. One bad address must not stop the client.
         let mut hopeless: usize = 0;
-        // Unlike `Instant`, this clock counts the time in suspend.
-        let mut clock = TransportClock::start();
         loop {
-            // The key's life begins with the first attempt that may be in the log.
-            if unknown.is_none() {
-                clock = TransportClock::start();
-            }
-            let sendable =
-                || if request.reads { Duration::MAX } else { (Time::ZERO + KEYED_TIMEOUT_MAX).since(clock.now()) };
+            life.begin_attempt();
+            let sendable = || if request.reads { Duration::MAX } else { life.left() };
             let left = until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
             let attempt = self.attempt(request, key, left, sendable);
             let is_foreign = matches!(attempt, HttpAttempt::Foreign(_));
@@ -318,7 +325,10 @@ impl HttpClient {
             self.at = (self.at + 1) % self.addresses.len().max(1);
             tried += 1;
             hopeless = if is_foreign || problem.code == TLS { hopeless + 1 } else { 0 };
-            let over = Instant::now() + PAUSE >= until || unknown.is_some() && sendable().is_zero();
+            if unknown.is_some() {
+                life.mark_used();
+            }
+            let over = Instant::now() + PAUSE >= until || !request.reads && life.is_over();
             if over || hopeless >= self.addresses.len() {
                 return Err(match unknown {
                     Some(unknown) if !request.reads => with_key(unknown, key),
@@ -535,7 +545,7 @@ mod tests {
         let mut client = HttpClient::new(Vec::<String>::new());
         client.idempotency_key(7);
         assert!(client.call(HttpClientRequest::new("GET", "/v1/status")).is_err());
-        assert_eq!(client.key, Some(7));
+        assert_eq!(client.key, Some((7, true)));
         assert!(client.call(HttpClientRequest::new("PUT", "/v1/collections/a")).is_err());
         assert_eq!(client.key, None);
     }
