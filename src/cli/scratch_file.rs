@@ -65,13 +65,19 @@ fn at_free_name<T>(wanted: &Path, make: impl Fn(&Path) -> io::Result<T>) -> io::
 /// Opens the file at `path` for appending, as its only writer. Returns `None` if that cannot be ensured.
 #[cfg(feature = "ring")]
 pub(super) fn resume(path: &Path) -> io::Result<Option<File>> {
-    use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+    use std::os::unix::fs::OpenOptionsExt;
     let no_link = OFlags::NOFOLLOW.bits() as i32;
     let file = File::options().read(true).append(true).create(true).custom_flags(no_link).open(path)?;
-    let opened = file.metadata()?;
     // The previous writer may have given the file its final name between the opening and the lock.
-    let is_there = || path.symlink_metadata().is_ok_and(|it| (it.dev(), it.ino()) == (opened.dev(), opened.ino()));
-    Ok((file.try_lock().is_ok() && is_there()).then_some(file))
+    Ok((file.try_lock().is_ok() && is_at(&file, path)).then_some(file))
+}
+
+/// Returns whether `path` still names the open `file`.
+#[cfg(feature = "ring")]
+pub(super) fn is_at(file: &File, path: &Path) -> bool {
+    use std::os::unix::fs::MetadataExt;
+    let identity = |about: io::Result<std::fs::Metadata>| about.ok().map(|it| (it.dev(), it.ino()));
+    identity(file.metadata()).is_some_and(|open| identity(path.symlink_metadata()) == Some(open))
 }
 
 /// Appends `ending` to the name of a file. If the result would be too long, a checksum replaces the end of the name.

@@ -65,7 +65,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             let stat = target.client.stat(name.as_str())?;
             let bar = progress(Some(stat.size), &name, target.json);
             let to = (&*path, replaces || args.output.as_ref() == Some(&output));
-            download(&target.client, (&name, &stat), to, |bytes| bar.set_position(bytes)).map(|()| stat)
+            download(&target.client, (&name, &stat), to, |_| false, |bytes| bar.set_position(bytes)).map(|()| stat)
         }))?,
     };
     if replaces {

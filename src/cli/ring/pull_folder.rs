@@ -31,27 +31,32 @@ pub(super) fn run(target: &RingTarget<'_>, folder: &TargetFolder<'_>, args: &Fol
     target.well(fs::create_dir_all(folder.path).map_err(unusable))?;
     let (hasty, has_waited) = (target.client.clone().without_waiting_for_parts(), AtomicBool::new(false));
     let fetch = |file: &Listed, share: &Share<'_>| {
-        if is_also_folder(&file.name, &files) {
+        if has_prefix(&format!("{}/", file.name), &files) {
             let advice = "pull it alone with --output FILE, or delete one of them";
             return Err(ClientError::Local(format!("'{}' is also a folder in the ring: {advice}", file.name)));
         }
         // Nodes that were missing for a whole timeout are not awaited again for each further file.
         let client = if has_waited.load(Ordering::Relaxed) { &hasty } else { &target.client };
         folder
-            .fetch(client, file, share)
+            .fetch(client, (file, &files), share)
             .inspect_err(|error| _ = has_waited.fetch_or(error.lacks_part(), Ordering::Relaxed))
     };
     // Ctrl-C needs no handler: a repeated command continues the partial files.
     parallel::run((target, args), (&files, "fetched"), || false, fetch)
 }
 
-fn is_also_folder(name: &str, sorted: &[Listed]) -> bool {
-    let prefix = format!("{name}/");
-    sorted.get(sorted.partition_point(|file| file.name < prefix)).is_some_and(|next| next.name.starts_with(&prefix))
+fn has_prefix(prefix: &str, sorted: &[Listed]) -> bool {
+    let next = sorted.get(sorted.partition_point(|file| file.name.as_str() < prefix));
+    next.is_some_and(|next| next.name.starts_with(prefix))
 }
 
 impl TargetFolder<'_> {
-    fn fetch(&self, client: &Client, file: &Listed, share: &Share<'_>) -> Result<Done, ClientError> {
+    fn fetch(
+        &self,
+        client: &Client,
+        (file, all): (&Listed, &[Listed]),
+        share: &Share<'_>,
+    ) -> Result<Done, ClientError> {
         let name = FileName::from_bytes(file.name.as_bytes())?;
         let path = self.prepare(&name)?;
         let told = |stat: &FileStat| fetched_json(&name, &path, stat);
@@ -77,10 +82,14 @@ impl TargetFolder<'_> {
                 Err(local(&path, "it has other content, and stays: --overwrite replaces it"))
             }
             _ => {
+                let folder = file.name.rfind('/').map_or("", |end| &file.name[..=end]);
+                let is_wanted = |scratch: &Path| {
+                    has_prefix(&format!("{folder}{}", scratch.file_name().unwrap_or_default().display()), all)
+                };
                 let mut listed = Some(file.stat.clone());
                 unchanged(|| {
                     let stat = listed.take().map_or_else(|| client.stat(name.as_str()), Ok)?;
-                    download(client, (&name, &stat), (&path, self.overwrites), |bytes| share.reach(bytes))?;
+                    download(client, (&name, &stat), (&path, self.overwrites), is_wanted, |bytes| share.reach(bytes))?;
                     Ok(Done::Changed(told(&stat)))
                 })
             }

@@ -59,21 +59,31 @@ pub(super) fn has_root(input: impl Read, root: &str) -> io::Result<bool> {
 }
 
 /// Downloads one version of a file, and gives it the name `output` when its hash is right. Continues an earlier download.
-/// `arrived` gets the number of bytes that are on the disk.
+/// `arrived` gets the number of bytes that are on the disk. `is_wanted` says whether the path of another download
+/// begins with its argument.
 pub(super) fn download(
     client: &Client,
     (name, stat): (&FileName, &FileStat),
     (output, replaces): (&Path, bool),
+    is_wanted: impl Fn(&Path) -> bool,
     mut arrived: impl FnMut(u64),
 ) -> Result<(), ClientError> {
     let publish = if replaces { output_file::publish } else { free_name::take };
     // The text comes from a server, and becomes part of a path.
     let root = String::from_iter(stat.root.chars().filter(char::is_ascii_hexdigit).take(16));
-    let shared = scratch_file::with_ending(output, &format!(".{root}.partial"));
+    let beside = |ending: &str| {
+        let (mut path, mut number) = (scratch_file::with_ending(output, ending), 0_u64);
+        while is_wanted(&path) {
+            number += 1;
+            path = scratch_file::with_ending(output, &format!(".{number}{ending}"));
+        }
+        path
+    };
+    let shared = beside(&format!(".{root}.partial"));
     let (mut file, partial) = match scratch_file::resume(&shared).map_err(|error| local(&shared, error))? {
         Some(file) => (file, shared.clone()),
         // The other download may be suspended, so this one does not wait for it.
-        None => scratch_file::create(&scratch_file::with_ending(output, ".partial")).map_err(|it| local(output, it))?,
+        None => scratch_file::create(&beside(".partial")).map_err(|it| local(output, it))?,
     };
     let here = |error| local(&partial, error);
     let mut hash = blake3::Hasher::new();
@@ -90,6 +100,9 @@ pub(super) fn download(
             next => next,
         };
         match next {
+            Ok(0) if !scratch_file::is_at(&file, &partial) => {
+                return Err(local(&partial, "another program has removed or replaced this file: repeat the command"));
+            }
             Ok(0) => return publish(&file, &partial, output).map_err(|error| local(output, error)),
             Ok(read) => {
                 file.write_all(&block[..read]).map_err(here)?;

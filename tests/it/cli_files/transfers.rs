@@ -27,3 +27,13 @@ fn a_partial_file_has_one_writer_and_a_folder_is_no_name_for_a_file() {
         desk.check(script, status, text);
     }
 }
+
+#[test]
+fn a_folder_comes_back_whole_with_the_partial_file_of_another_download() {
+    let (desk, video) = (super::Desk::new(), "frame".repeat(1 << 20));
+    let partial = format!("home/video.{}.partial", &blake3::hash(video.as_bytes()).to_hex()[..16]);
+    desk.check("mkdir home", 0, "");
+    desk.site.write("home/video", &video);
+    desk.site.write(&partial, &video[..1000]);
+    desk.check("ring push -r home && mv home kept && ring pull -r home --overwrite && diff -r home kept", 0, "");
+}
