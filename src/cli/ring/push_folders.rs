@@ -223,15 +223,24 @@ fn store(
                     return Err(error);
                 }
                 Ok(stat) => version = Some(stat.version),
-                Err(gone) if gone.code() == Some(ErrorCode::NotFound) => match version.and(unanswered.error.as_ref()) {
-                    Some(_) => return Err(error),
-                    None => version = None,
-                },
+                Err(gone) if gone.code() == Some(ErrorCode::NotFound) => {
+                    if unanswered.error.is_some() && (version.is_some() || may_be_deleted(client, name)) {
+                        return Err(error);
+                    }
+                    version = None;
+                }
                 Err(silent) if silent.is_temporary() => return Err(error),
                 _ => {}
             }
         }
     }
+}
+
+/// Returns false if the ring says that it keeps no deleted file of this name.
+fn may_be_deleted(client: &Client, name: &FileName) -> bool {
+    // A name precedes all longer names that begin with it.
+    let first = client.list_deleted(name.as_str()).next();
+    first.is_some_and(|row| row.ok().is_none_or(|row| row.into_stat().0 == name.as_str()))
 }
 
 /// Shows on the progress bar how much of an input was read.

@@ -127,6 +127,37 @@ fn a_folder_push_does_not_undo_what_has_followed_its_unanswered_attempt() {
 }
 
 #[test]
+fn a_folder_push_does_not_bring_back_a_new_file_that_was_deleted_after_its_unanswered_attempt() {
+    let (desk, proxy) = (Desk::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let (ring, address) = (desk.ring, proxy.local_addr().unwrap());
+    std::thread::spawn(move || {
+        let deleted = Arc::new(OnceLock::new());
+        for client in proxy.incoming().flatten().map(Arc::new) {
+            let (node, deleted) = (Arc::new(TcpStream::connect(ring).unwrap()), deleted.clone());
+            let (from, to) = (client.clone(), node.clone());
+            std::thread::spawn(move || std::io::copy(&mut &*from, &mut &*to));
+            std::thread::spawn(move || {
+                let mut block = [0; 4096];
+                while let Ok(read @ 1..) = (&*node).read(&mut block) {
+                    // The first answer after the file has appeared is the receipt.
+                    let is_lost = deleted.get().is_none() && Client::new([ring.to_string()]).delete("f/a").is_ok();
+                    if is_lost && deleted.set(()).is_ok() || (&*client).write_all(&block[..read]).is_err() {
+                        break;
+                    }
+                }
+                client.shutdown(Shutdown::Both)
+            });
+        }
+    });
+    desk.check(
+        &format!("mkdir f; echo new > f/a; nodewright ring push -r f --at {address} --timeout 200s"),
+        3,
+        "known",
+    );
+    desk.check("ring pull f/a --output -", 5, "not found");
+}
+
+#[test]
 fn rows_that_are_appended_after_the_check_of_a_table_are_refused() {
     let (desk, proxy) = (Desk::new(), TcpListener::bind("127.0.0.1:0").unwrap());
     let import = format!("nodewright docs import notes t.csv --timeout 60s --at {}", proxy.local_addr().unwrap());
