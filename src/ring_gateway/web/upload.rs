@@ -95,6 +95,11 @@ fn check_plain(headers: &HeaderMap) -> Result<(), GatewayProblem> {
 
 /// Returns the body length, if the client declared it.
 fn declared(headers: &HeaderMap, body: &Body) -> Result<Option<u64>, GatewayProblem> {
+    // HTTP calls such a request empty, but its client may have sent a body all the same.
+    if !["content-length", "transfer-encoding", "x-file-size"].iter().any(|name| headers.contains_key(*name)) {
+        let why = "send Content-Length, also for an empty file, or a chunked body";
+        return Err(GatewayProblem::new(StatusCode::LENGTH_REQUIRED, "size", why));
+    }
     let told = headers.get("x-file-size").map(|value| {
         let number = value.to_str().ok().and_then(|text| text.parse::<u64>().ok());
         number.ok_or_else(|| GatewayProblem::new(StatusCode::BAD_REQUEST, "size", "X-File-Size: a number of bytes"))

@@ -2,6 +2,7 @@
 
 use super::{Desk, check_http};
 use crate::process::Port;
+use std::io::{Read, Write};
 
 const HEADERS: [&str; 17] = [
     "x-amz-copy-source: /files/other",
@@ -62,6 +63,10 @@ fn a_write_with_another_meaning_is_refused_and_a_harmless_addition_is_not() {
     for tag in ["\"*\"", blake3::hash(b"kept").to_hex().as_str()] {
         check_http(gateway, &format!("PUT /files/note|if-none-match: {tag}"), "x", 412, "not_done");
     }
+    let mut without_length = std::net::TcpStream::connect(gateway).unwrap();
+    let (request, mut status) = (b"PUT /files/note HTTP/1.1\r\nhost: localhost\r\n\r\n", [0; 12]);
+    without_length.write_all(request).and_then(|()| without_length.read_exact(&mut status)).unwrap();
+    assert_eq!(&status, b"HTTP/1.1 411");
     let late_checksum = "1\r\nx\r\n0\r\ncontent-md5: AAAA\r\n\r\n";
     check_http(gateway, "PUT /files/note|transfer-encoding: chunked", late_checksum, 400, "checksum");
     check_http(desk.docs, "DELETE /v1/members/n9|if-match: \"1\"", "", 400, "one document");
