@@ -284,6 +284,10 @@ impl MeshRun<'_> {
                 Ok(MeshInput::Interrupt) => self.interrupted = true,
                 Err(_) => return,
             }
+            // The receiver does not look at the deadline while events wait, and they may never end.
+            if Instant::now() >= deadline {
+                return;
+            }
         }
     }
 
