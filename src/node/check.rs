@@ -84,12 +84,21 @@ impl Node {
             return Ok(());
         };
         let file = dir.join(MEMBERS);
-        let kept = transport::known_members(&file).map_err(|why| {
-            let fix = "name a member with .join([..]) and remove the file";
-            refused(&self.name, format!("{}: {why}: {fix}", file.display()))
-        })?;
+        let kept = match transport::known_members(&file) {
+            Ok(kept) => kept,
+            Err(why) if self.joins.is_empty() => {
+                let fix = "name a member with .join([..])";
+                return Err(refused(&self.name, format!("{}: {why}: {fix}", file.display())));
+            }
+            Err(why) => {
+                log::warn!(target: "nodewright::link", "{}: {why}: check this disk", file.display());
+                Vec::new()
+            }
+        };
         if !self.joins.is_empty()
             && kept.is_empty()
+            // A node that has met members has only lost their list.
+            && transport::last_addresses(dir).is_empty()
             && let Some(why) = self.parts.iter().find_map(|part| part.objection_to_joining(dir))
         {
             return Err(refused(&self.name, why));

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 /// The file in a node's directory. It holds one JSON object, from names to addresses.
-const FILE: &str = "last_addresses";
+pub(crate) const LAST_ADDRESSES: &str = "last_addresses";
 /// Twice the members of the largest log.
 const ROWS_MAX: usize = 512;
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -25,7 +25,7 @@ pub(super) struct LastAddresses {
 
 impl LastAddresses {
     pub(super) fn open(dir: &Path) -> Self {
-        LastAddresses { file: dir.join(FILE), rows: Mutex::new(last_addresses(dir)) }
+        LastAddresses { file: dir.join(LAST_ADDRESSES), rows: Mutex::new(last_addresses(dir)) }
     }
 
     pub(super) fn record(&self, name: &str, address: SocketAddr) {
@@ -56,6 +56,7 @@ impl LastAddresses {
 /// Returns the addresses that a node's directory holds, by name. A missing or damaged file holds none.
 pub(crate) fn last_addresses(dir: &Path) -> BTreeMap<String, SocketAddr> {
     let mut bytes = Vec::new();
-    let read = std::fs::File::open(dir.join(FILE)).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+    let read = std::fs::File::open(dir.join(LAST_ADDRESSES))
+        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
     read.ok().and_then(|_| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
 }

@@ -55,6 +55,7 @@ pub use counters::TransportCounters;
 pub(crate) use file_lock::FileLock;
 pub use hello::HandshakeError;
 #[cfg(all(feature = "cli", feature = "ring"))]
+pub(crate) use last_addresses::LAST_ADDRESSES;
 pub(crate) use last_addresses::last_addresses;
 pub use links::{Links, Prepared};
 pub use member_addresses::known_members;

@@ -228,6 +228,45 @@ fn no_node_is_recovered_while_the_others_have_a_majority() {
 }
 
 #[test]
+fn a_replica_that_keeps_only_its_identity_never_votes_again() {
+    let nodes = Nodes::new("docs");
+    let mut servers: Vec<Server> = (0..3).map(|node| nodes.founder(node)).collect();
+    nodes.site.until(&format!("docs create notes {}", nodes.http(2)), 0, "");
+    servers.pop();
+    nodes.site.until(&format!(r#"docs add notes {{"text":"kept"}} {}"#, nodes.http(1)), 0, "");
+    drop(servers);
+    ["n1/replicated_log/log", "n1/replicated_log/snapshot"].into_iter().for_each(|dir| nodes.remove(dir));
+    let lose = |file| std::fs::remove_file(nodes.site.0.path(&format!("n1/replicated_log/{file}"))).unwrap();
+    lose("EXTENT");
+    let (_behind, emptied) = (nodes.founder(2), nodes.founder(1));
+    nodes.site.until(&format!("health --addr {}", nodes.ports[1][0].address), 1, "EXTENT is missing");
+
+    // Without this file, nothing shows that the folder was ever used.
+    drop(emptied);
+    lose("FORMAT");
+    let _emptied = nodes.founder(1);
+    let late = nodes.site.run(&format!("docs add notes {{}} --timeout 5s {}", nodes.http(2)));
+    assert!(!late.status.success(), "{late:?}");
+    let _whole = nodes.founder(0);
+    for node in 0..3 {
+        nodes.site.until(&format!("docs export notes {}", nodes.http(node)), 0, "kept");
+    }
+}
+
+#[test]
+fn a_joined_node_returns_without_its_list_of_members() {
+    let nodes = Nodes::new("docs");
+    let _first = nodes.start(0, "");
+    nodes.site.until(&format!("docs create notes {}", nodes.http(0)), 0, "");
+    for damage in ["", "\0\0\0\0", ""] {
+        let joined = nodes.joiner(1, 0);
+        nodes.site.until(&format!("docs add notes {{}} {}", nodes.http(1)), 0, "");
+        drop(joined);
+        nodes.site.write("n1/members", damage);
+    }
+}
+
+#[test]
 fn a_lone_survivor_gives_up_its_documents_and_fences_the_old_members() {
     let nodes = Nodes::new("docs");
     let servers: Vec<Server> = (0..3).map(|node| nodes.founder(node)).collect();

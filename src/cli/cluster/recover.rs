@@ -9,6 +9,7 @@ use crate::node::{MEMBERS, Running};
 use crate::protocol::replicated_log::{self as log, Consistency, GroupFounded, GroupSource};
 use crate::service::ring::catalog::{self, Answer, Query};
 use crate::service::ring::chunk_store::{self, Inventory};
+use crate::transport::LAST_ADDRESSES;
 use crate::words::{ago, counted, list};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,6 +85,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         drop(OpenFolder::open(dir, |node| _ = node.founds(group))?);
         // With these addresses, the node would dial the old members.
         let _ = fs::remove_file(dir.join(MEMBERS));
+        let _ = fs::remove_file(dir.join(LAST_ADDRESSES));
     }
     terminal.progress_done();
     let Survey { founded, collections, whole_files, partial_files, lacks_outputs } = &survey;

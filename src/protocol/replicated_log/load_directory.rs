@@ -258,6 +258,10 @@ impl DirectoryLoader {
                 self.asked = LoadStep::File;
                 self.total_bytes = self.sizes.values().sum();
                 self.damage = self.damage.take().or_else(|| self.mismatch());
+                if self.damage.is_none() && self.files.is_empty() && self.own_extent().is_none() {
+                    // Nothing proves that this id has never voted.
+                    self.replica = None;
+                }
                 return self.next();
             }
             LoadStep::File => {
@@ -279,7 +283,8 @@ impl DirectoryLoader {
         } else if used.is_some() && self.own_extent().is_none() {
             Some(format!("{IDENTITY} and {EXTENT} belong to different replicas"))
         } else {
-            (has_log && self.own_extent().is_none() && self.marks.level() >= EXTENT_LEVEL)
+            let needs_extent = has_log || self.replica.is_some() && self.files.is_empty();
+            (needs_extent && self.own_extent().is_none() && self.marks.level() >= EXTENT_LEVEL)
                 .then(|| format!("{EXTENT} is missing or damaged, so the log may be incomplete"))
         }
     }
