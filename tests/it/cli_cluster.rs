@@ -204,7 +204,6 @@ fn a_backup_of_a_ring_becomes_a_new_ring_with_all_copies() {
 fn no_node_is_recovered_while_the_others_have_a_majority() {
     for (secret, first_answer) in [("", "still works"), ("--secret-file secret", "may still work")] {
         let nodes = Nodes::new("docs");
-        nodes.expect("keygen --secret secret", 0, "");
         // The first node has no configured address of the others.
         let (first, join) = (nodes.start(0, secret), format!("{secret} --join {}", nodes.ports[0][0].address));
         nodes.site.until(&format!("docs create notes {}", nodes.http(0)), 0, "");

@@ -179,14 +179,16 @@ fn an_accusers_new_incarnation_voids_what_its_earlier_one_said() {
 }
 
 #[test]
-fn an_ended_node_comes_back_as_a_new_incarnation_and_is_told_what_ended() {
+fn new_peers_are_told_of_an_end_until_its_node_comes_back_as_a_new_incarnation() {
     let mut driven = linked(3);
     driven.message(incarnation(2, 1), &MembershipMessage::Ended(vec![incarnation(3, 1)]), b"");
     let over = driven.ended(incarnation(3, 1), EndReason::Excluded);
     let event = PeerEnded { incarnation: incarnation(3, 1), name: "node 3".into(), why: EndReason::Excluded };
     assert_eq!(over.events::<PeerEnded>(), [event]);
+    let early = driven.joined(incarnation(8, 1), PeerRole::Observer, "node 8");
+    assert_eq!(said(&early, Lane::Control), [(incarnation(8, 1), MembershipMessage::Ended(vec![incarnation(3, 1)]))]);
     let back = driven.joined(incarnation(3, 2), PeerRole::Voter, "node 3");
-    assert_eq!(said(&back, Lane::Control), [(incarnation(3, 2), MembershipMessage::Ended(vec![incarnation(3, 1)]))]);
+    assert_eq!(said(&back, Lane::Control), []);
     let view = back.events::<View>().pop().expect("a new view");
     assert_eq!(
         view.voters.iter().map(|member| member.incarnation).collect::<Vec<_>>(),
