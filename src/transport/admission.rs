@@ -62,6 +62,7 @@ struct KnownPeer {
     key: Option<PublicKey>,
     listen: Option<SocketAddr>,
     client: bool,
+    may_vote: bool,
     /// The cluster that the peer named in its handshake, unless it is fenced.
     cluster: Option<u64>,
 }
@@ -167,12 +168,11 @@ impl PeerRegistry {
     /// Returns the addresses of the configured members and of the members that joined later.
     pub(super) fn members(&self) -> Vec<MemberAddress> {
         let met = self.known.iter().filter_map(|(node, known)| {
-            let role = known.peer.who()?.role;
-            let member = matches!(role, PeerRole::Voter | PeerRole::Joiner) && !self.is_other_cluster(known.cluster);
+            // A node counts from its admission on. Otherwise, two that join at once would never hear of each other.
+            let member = known.may_vote && !self.is_other_cluster(known.cluster);
             known.listen.filter(|_| member).map(|address| MemberAddress { address, node: Some(*node) })
         });
         let met: Vec<MemberAddress> = met.collect();
-        // A voter in the middle of its first handshake has a bound slot, but no identity yet.
         let unmet = self.slots.iter().filter(|slot| met.iter().all(|member| member.node != slot.bound));
         let unmet = unmet.filter_map(|slot| slot.addresses.first());
         let unmet: Vec<_> = unmet.map(|address| MemberAddress { address: *address, node: None }).collect();
@@ -259,7 +259,7 @@ impl PeerRegistry {
             (HelloRole::Observer, _) => (self.without_slot(incarnation.node)?, PeerRole::Observer),
             (HelloRole::Voter, via) => (self.voter(hello, via, listen, remote)?, PeerRole::Voter),
         };
-        let client = role == PeerRole::Client;
+        let (client, may_vote) = (role == PeerRole::Client, role.may_vote());
         let cluster = hello.claim.as_ref().and_then(|claim| claim.cluster.filter(|_| claim.fenced_by.is_none()));
         let configured = role == PeerRole::Voter && self.mine.role != HelloRole::Joiner;
         // An observer may know only some of the voters.
@@ -273,7 +273,7 @@ impl PeerRegistry {
         }
         self.known.insert(
             incarnation.node,
-            KnownPeer { peer: peer.clone(), incarnation, boot: hello.boot, key, listen, client, cluster },
+            KnownPeer { peer: peer.clone(), incarnation, boot: hello.boot, key, listen, client, may_vote, cluster },
         );
         let who = PeerIdentity {
             incarnation,
