@@ -207,11 +207,15 @@ fn no_node_is_recovered_while_the_others_have_a_majority() {
         // The first node has no configured address of the others.
         let (first, join) = (nodes.start(0, secret), format!("{secret} --join {}", nodes.ports[0][0].address));
         nodes.site.until(&format!("docs create notes {}", nodes.http(0)), 0, "");
-        let mut others = vec![nodes.start(1, &join), nodes.start(2, &join)];
+        let mut others = Vec::new();
         for node in 1..3 {
+            others.push(nodes.start(node, &join));
             nodes.site.until(&format!("cluster add n{node} {} {secret}", nodes.at(0)), 0, "with a vote");
         }
-        nodes.site.until(&format!("docs add notes {{}} {}", nodes.http(0)), 0, "");
+        // A write through each node shows that it knows the voters.
+        for node in [1, 2, 0] {
+            nodes.site.until(&format!("docs add notes {{}} {}", nodes.http(node)), 0, "");
+        }
         drop(first);
         nodes.site.until(&format!("docs add notes {{}} {}", nodes.http(1)), 0, "");
 
