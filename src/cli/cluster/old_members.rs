@@ -15,14 +15,14 @@ use std::time::Duration;
 /// Time for a handshake, and for the answer of a majority.
 const PATIENCE: Duration = Duration::from_secs(4);
 
-/// What is at the last address of a member.
+/// The result of a visit to the last address of a member.
 #[derive(Clone, Copy, PartialEq)]
 enum Found {
     /// The directory has no address.
     Unknown,
     /// Nothing that could take a write of this cluster.
     Nothing,
-    /// A node that does not admit this command.
+    /// A node answers, but refuses the handshake.
     Closed,
     /// A member, and a majority behind it.
     Majority,
