@@ -8,8 +8,8 @@
 use super::best_effort_window::BestEffortWindow;
 use super::config::Config;
 use super::flow_control::FlowControl;
+use super::inquiry::{Hole, Inquiry};
 use super::join::JoinState;
-use super::lost_causes::Inquiry;
 use super::message::Message;
 use super::observers::{ObserverState, ObserverStreams};
 use super::old_causes::OldCauses;
@@ -27,7 +27,7 @@ use crate::error::Fault;
 use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::{MemberSet, RemovedFromLog};
-use crate::protocol::ordering::causal::Causal;
+use crate::protocol::ordering::causal::{Causal, Waiting};
 use crate::protocol::ordering::older_ends::OlderEnds;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,7 +72,10 @@ pub struct Broadcast {
     pub(super) already: BTreeSet<(Incarnation, u64)>,
     pub(super) scratch: NotCompared<Vec<u64>>,
     pub(super) repair_set: bool,
-    pub(super) inquiry: Inquiry,
+    /// The last question about causes beyond the known end of a retired origin.
+    pub(super) lost_causes: Inquiry<Waiting>,
+    /// The last question about batches that a peer has released.
+    pub(super) holes: Inquiry<Hole>,
     pub(super) old_causes: OldCauses,
     pub(super) requests: Vec<BroadcastRequest>,
     pub(super) next_seq: u64,
@@ -129,7 +132,8 @@ impl Broadcast {
             already: BTreeSet::new(),
             scratch: NotCompared::default(),
             repair_set: false,
-            inquiry: Inquiry::default(),
+            lost_causes: Inquiry::default(),
+            holes: Inquiry::default(),
             old_causes: OldCauses::default(),
             requests: Vec::new(),
             next_seq: 1,

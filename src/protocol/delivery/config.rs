@@ -120,4 +120,6 @@ pub enum Mutant {
     OldCausesUnnamed,
     /// After eight later incarnations, all batches of a retired origin count as delivered.
     ForgetsEnds,
+    /// A node skips what one peer has released, although a silent peer keeps it.
+    SkipsInSilence,
 }

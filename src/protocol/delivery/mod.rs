@@ -32,7 +32,8 @@
 //! | `voter_changes` | switches between the log's voter sets |
 //! | `join` | collects state after a restart |
 //! | `repair` | pull and relay |
-//! | `lost_causes` | the proof that no voter has a cause |
+//! | `skip` | when a new incarnation gives up released batches |
+//! | `inquiry` | the proof that no voter has a batch |
 //! | `old_causes` | retired origins that a voter may still deliver |
 //! | `ended_origins` | retires ended origins |
 //! | `flow_control` | bounded memory: slow consumers, stalled peers |
@@ -60,8 +61,8 @@ mod flow_control;
 #[cfg(feature = "lab")]
 pub mod fuzzing;
 mod guarantees;
+mod inquiry;
 mod join;
-mod lost_causes;
 mod manifest;
 mod message;
 mod observers;
@@ -73,6 +74,7 @@ mod repair;
 mod requests;
 #[cfg(test)]
 mod schedules;
+mod skip;
 mod stored_batch;
 mod voter_changes;
 mod voter_incarnations;

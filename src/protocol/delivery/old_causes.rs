@@ -4,7 +4,7 @@
 //! But a voter may still hold such a batch back, or pass it to a restarted voter. Either could then deliver a later one
 //! first. So this node goes on naming an older origin, until no voter lists it in its answer to a numbered round.
 
-use super::lost_causes::Audience;
+use super::inquiry::Audience;
 use crate::id::Incarnation;
 use crate::protocol::ordering::dependencies::Dependencies;
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,7 +7,7 @@
 //! (eager-on-suspicion: Cachin, Guerraoui, Rodrigues, Algorithm 3.2).
 
 use super::broadcast::{Broadcast, Cx, Timer};
-use super::lost_causes::Inquiry;
+use super::inquiry::Inquiry;
 use super::message::Message;
 use super::origin_log::BatchPull;
 use super::{GapReason, Guarantee};
@@ -34,7 +34,7 @@ impl Broadcast {
             return;
         }
         let incarnations: Vec<Incarnation> = self.origins.keys().copied().collect();
-        let mut lacking = false;
+        let (mut lacking, mut holes) = (false, Vec::new());
         for incarnation in incarnations {
             let Some(origin) = self.origins.get_mut(&incarnation) else { continue };
             if Broadcast::known(origin) <= origin.have() {
@@ -43,10 +43,11 @@ impl Broadcast {
             }
             lacking = true;
             if origin.have() == origin.seen_have {
-                self.begin_where_possible(incarnation, cx);
+                holes.extend(self.skip_if_proven(incarnation, cx));
                 self.pull(incarnation, cx);
             }
         }
+        self.ask_about_holes(holes, cx);
         self.ask_for_unreported_causes(cx);
         self.ask_for_retired_causes(cx);
         self.ask_about_old_causes(cx);
@@ -72,12 +73,16 @@ impl Broadcast {
     fn ask_for_retired_causes(&mut self, cx: Cx<'_, '_>) {
         let waiting = self.causal.as_ref().map(Causal::waits_for_closed).unwrap_or_default();
         if waiting.is_empty() || !self.joining.joined {
-            self.inquiry = Inquiry::default();
-        } else if !self.inquiry.covers(&waiting, &self.voters.audience()) {
-            let round = self.ask_for_states(cx);
-            self.inquiry = Inquiry::new(round, waiting, self.voters.audience());
-        } else if self.voters.have_answered(self.inquiry.round()) {
-            waiting.into_iter().for_each(|waiting| self.cause_is_lost(waiting, cx));
+            self.lost_causes = Inquiry::default();
+            return;
+        }
+        let audience = self.voters.audience();
+        match self.lost_causes.round_for(&waiting, &audience) {
+            Some(round) if self.voters.have_answered(round) => {
+                waiting.into_iter().for_each(|waiting| self.cause_is_lost(waiting, cx));
+            }
+            Some(_) => {}
+            None => self.lost_causes = Inquiry::new(self.ask_for_states(cx), waiting, audience),
         }
     }
 
@@ -98,7 +103,7 @@ impl Broadcast {
     }
 
     /// Asks all connected voters for their state, and returns the number of that round.
-    fn ask_for_states(&mut self, cx: Cx<'_, '_>) -> u32 {
+    pub(super) fn ask_for_states(&mut self, cx: Cx<'_, '_>) -> u32 {
         let round = self.joining.next_round();
         for (_, voter) in self.voters.linked() {
             cx.send(To::Incarnation(voter), Lane::Control, &Message::Join { round });
@@ -199,38 +204,6 @@ impl Broadcast {
             self.pull(incarnation, cx);
         }
         self.watch_repair(cx);
-    }
-
-    /// Records that a voter has released the batches of `incarnation` up to `base`. Missing batches must
-    /// come from another voter. Voters that already knew this node's incarnation still store them.
-    pub(super) fn released_elsewhere(&mut self, slot: usize, incarnation: Incarnation, base: u64, cx: Cx<'_, '_>) {
-        let pulls = !planted!(self.mutant, NoRelayNoPull);
-        let Some(origin) = self.origins.get_mut(&incarnation) else { return };
-        origin.note_base(slot, base);
-        if origin.untouched() || !pulls {
-            self.begin_where_possible(incarnation, cx);
-        } else if base > origin.have() {
-            self.watch_repair(cx);
-        }
-    }
-
-    /// Skips to the lowest released batch number if no connected peer can supply the next batch of `incarnation`.
-    fn begin_where_possible(&mut self, incarnation: Incarnation, cx: Cx<'_, '_>) {
-        let Some(origin) = self.origins.get(&incarnation) else { return };
-        let have = origin.have();
-        let (mut gives, mut least) = (false, u64::MAX);
-        let pulls = !planted!(self.mutant, NoRelayNoPull);
-        for (slot, _) in self.voters.holders() {
-            let base = origin.base_of(slot);
-            gives |= pulls && base <= have && origin.acked_by(slot) > have;
-            // A peer whose newer voter set lacks this node has released the batches without counting it.
-            if base > have && (!self.voters.is_ahead(slot) || self.stays_until(self.voters.slots[slot].under.list)) {
-                least = base.min(least);
-            }
-        }
-        if !gives {
-            self.begin_after(incarnation, least, cx);
-        }
     }
 
     /// Reliable delivery: relays the stored batches of `incarnation` to the peers that lack them,

@@ -182,6 +182,17 @@ impl Broadcast {
             && !planted!(self.mutant, AwaitsReleased)
     }
 
+    /// Returns whether the set `version`, which `voter` uses, may list both that voter and this node.
+    pub(super) fn shares_set(&self, voter: &VoterState, version: u64) -> bool {
+        let Some(seat) = self.lists.seat else { return true };
+        let lists_both = |list: &MemberSet| {
+            let since = |node: NodeId| list.seat(node).map(|it| it.since);
+            since(self.me.node) == Some(seat) && since(voter.node) == voter.under.seat
+        };
+        let later = self.lists.pending.iter().find(|list| self.voters.version < version && version <= list.version);
+        seat <= version && voter.under.seat.is_some() && later.is_none_or(lists_both)
+    }
+
     /// Makes `list` the current voter set. `step` is true if this node had joined under the preceding set.
     fn install_voter_set(&mut self, list: MemberSet, step: bool, cx: Cx<'_, '_>) -> Result<(), Fault> {
         let seat = list.seat(self.me.node).map(|seat| seat.since);

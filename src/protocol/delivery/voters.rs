@@ -8,7 +8,7 @@
 //! voters. But no majority counts a learner. And until a learner has announced its entry, stability waits for it only
 //! as for an absent voter: it may need long to copy the log, and no majority would exclude it.
 
-use super::lost_causes::Audience;
+use super::inquiry::Audience;
 use super::message::{StoredRange, VoterSetRef};
 use super::voter_changes::PreviousVoters;
 use crate::component::NotCompared;
@@ -249,7 +249,9 @@ impl VoterTable {
     }
 
     pub(super) fn audience(&self) -> Audience {
-        (self.version, self.linked().map(|(slot, voter)| (voter, self.slots[slot].under.list)).collect())
+        // A voter that has not sent its state may have had no set yet, and drops questions then.
+        let list = |voter: &VoterState| voter.report.as_ref().map_or(0, |_| voter.under.list);
+        (self.version, self.linked().map(|(slot, voter)| (voter, list(&self.slots[slot]))).collect())
     }
 
     /// Returns whether each voter has sent its state for `round`, under the current voter set.

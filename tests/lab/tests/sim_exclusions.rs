@@ -39,10 +39,9 @@ fn a_dead_minority_is_excluded_and_returns_in_every_mix_of_versions() {
     }
 }
 
-/// Alpha and gamma deliver a message that beta lacks. Alpha restarts, and cannot join without gamma.
-/// If alpha and beta excluded gamma now, gamma would restart too, and the message would be gone.
 /// Returns whether a voter that has once left gets what is sent while it is cut off, and while another one restarts.
-fn catches_up(seed: u64, rung: Delivery, voters: usize, mutant: Option<Mutant>) -> bool {
+/// If the restarted voter `is_last_holder`, the others restart before the cut ends.
+fn catches_up(seed: u64, rung: Delivery, voters: usize, mutant: Option<Mutant>, is_last_holder: bool) -> bool {
     let (restarting, returned, sender) = (NodeIndex(0), NodeIndex(1), NodeIndex(2));
     let mut world = World::new(seed);
     for name in &NAMES[..voters] {
@@ -58,6 +57,10 @@ fn catches_up(seed: u64, rung: Delivery, voters: usize, mutant: Option<Mutant>) 
     world.run_for(millis(500));
     world.broadcast(sender, rung.kind(), "during the cut");
     world.run_for(millis(2000));
+    for node in (sender.0..voters).map(NodeIndex).filter(|_| is_last_holder) {
+        world.crash(node);
+        world.restart(node, true);
+    }
     world.unblock(restarting, returned);
     world.unblock(returned, restarting);
     world.run_for(millis(1500));
@@ -68,13 +71,23 @@ fn catches_up(seed: u64, rung: Delivery, voters: usize, mutant: Option<Mutant>) 
 
 #[test]
 fn a_new_voter_waits_for_one_that_has_left_and_returned() {
-    for (rung, voters) in [(Delivery::ReliableCausal, 3), (Delivery::Reliable, 4), (Delivery::UniformCausal, 5)] {
-        let caught_up = |mutant| (0..8).filter(|seed| catches_up(*seed, rung, voters, mutant)).count();
+    for (rung, voters) in [(Delivery::ReliableCausal, 3), (Delivery::Reliable, 4)] {
+        let caught_up = |mutant| (0..8).filter(|seed| catches_up(*seed, rung, voters, mutant, true)).count();
         assert_eq!(caught_up(None), 8, "{rung}");
         assert!(caught_up(Some(Mutant::OutdatedEndsTold)) < 4, "{rung}");
     }
 }
 
+/// Voters of version 0.2.0 tell such ends, and so does a voter that has missed the return.
+#[test]
+fn an_outdated_end_costs_no_message_of_a_sender_that_knows_better() {
+    for (rung, voters) in [(Delivery::ReliableCausal, 3), (Delivery::Reliable, 4), (Delivery::UniformCausal, 5)] {
+        assert!((0..8).all(|seed| catches_up(seed, rung, voters, Some(Mutant::OutdatedEndsTold), false)), "{rung}");
+    }
+}
+
+/// Alpha and gamma deliver a message that beta lacks. Alpha restarts, and cannot join without gamma.
+/// If alpha and beta excluded gamma now, gamma would restart too, and the message would be gone.
 #[test]
 fn a_voter_that_cannot_join_does_not_help_to_exclude_the_last_copy() {
     let [alpha, beta, gamma] = [0, 1, 2].map(NodeIndex);

@@ -6,6 +6,7 @@ use nodewright::protocol::replicated_log::{RemoveMember, ReplicaDisabled};
 use nodewright::sim::recorded::against;
 use nodewright::sim::{NodeIndex, SimTraceEvent, World};
 use nodewright::{Delivery, Node};
+use std::ops::Range;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -13,7 +14,7 @@ const FIRST: NodeIndex = NodeIndex(0);
 const LAST: NodeIndex = NodeIndex(2);
 
 /// Leaves the callbacks out, so that the simulator is the user.
-fn stack(node: &mut Node) -> ComponentStack {
+pub(crate) fn stack(node: &mut Node) -> ComponentStack {
     let mut stack = node.stack().expect("a valid node");
     stack.factories.retain(|factory| factory.manifest().kind() != Kind::of("app"));
     stack
@@ -157,5 +158,47 @@ fn voters_exclude_a_dead_incarnation_that_was_only_announced() {
         world.crash(NodeIndex(1));
         world.restart(NodeIndex(1), true);
         assert!(next_broadcast_is_stable(world, Delivery::UniformCausal), "log: {has_log}");
+    }
+}
+
+/// The last voter leaves, and returns to the `first` voters only. It loses them, and meets the others, which have
+/// released the first voter's messages. Returns how many of these it delivers.
+fn delivered_after_return(mut world: World, delivery: Delivery, first: usize, before_the_cut: usize) -> usize {
+    let returned = NodeIndex(world.len() - 1);
+    let link = |world: &mut World, peers: Range<usize>, change: fn(&mut World, NodeIndex, NodeIndex)| {
+        for peer in peers.map(NodeIndex) {
+            change(world, peer, returned);
+            change(world, returned, peer);
+        }
+    };
+    let send = |world: &mut World, count: usize| {
+        for _ in 0..count {
+            world.broadcast(FIRST, delivery.kind(), "news");
+            world.run_for(SECOND / 5);
+        }
+    };
+    world.stop(returned);
+    world.run_for(SECOND);
+    link(&mut world, first..returned.0, World::block);
+    world.restart(returned, true);
+    world.run_for(3 * SECOND);
+    send(&mut world, before_the_cut);
+    link(&mut world, 0..first, World::block);
+    send(&mut world, 5);
+    link(&mut world, first..returned.0, World::unblock);
+    world.run_for(3 * SECOND);
+    world.heal();
+    world.run_for(10 * SECOND);
+    world.delivered(returned).count()
+}
+
+#[test]
+fn a_returned_voter_skips_nothing_that_a_silent_sender_keeps_for_it() {
+    let meshes = [(Delivery::ReliableCausal, 3, 1), (Delivery::Reliable, 4, 2), (Delivery::UniformCausal, 5, 3)];
+    for (delivery, voters, first) in meshes {
+        for (has_log, before_the_cut) in [(false, 0), (false, 5), (true, 0), (true, 5)] {
+            let delivered = delivered_after_return(running(delivery, voters, has_log), delivery, first, before_the_cut);
+            assert_eq!(delivered, before_the_cut + 5, "{delivery}, log: {has_log}");
+        }
     }
 }

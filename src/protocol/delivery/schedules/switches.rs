@@ -72,6 +72,7 @@ fn a_learner_that_gets_a_vote_skips_what_a_later_set_has_released() {
         assert_eq!((cluster.core(0).origins[&sender].released, cluster.core(3).origins[&sender].have()), (2, 1));
         cluster.crash(2);
         cluster.lose_from(sender);
+        cluster.suspect(3, sender, true);
 
         let (four, five) = (cluster.list(&[0, 1, 2, 3]), cluster.list(&[0, 1, 2, 3, 4]));
         apply(&mut cluster, &four, &[0, 1, 3]);

@@ -15,11 +15,14 @@ use super::exclusions::{a_majority_remains, is_being_excluded};
 use super::stacks::{NAMES, against, chosen, joined, last_words, millis, missing, no_fault, stack_with};
 use super::{Goal, PlantedBug, Scenario};
 use nodewright::component::ComponentStack;
-use nodewright::id::Kind;
+use nodewright::id::{Incarnation, Kind};
 use nodewright::protocol::delivery::{Delivery, Guarantee, Mutant, Order};
 use nodewright::protocol::membership;
 use nodewright::sim::check::{self, DeliveryHistory, Violation};
-use nodewright::sim::{EventCounts, FaultClass, FaultPlan, NodeIndex, RecurringFault, RunResult, Setup, World};
+use nodewright::sim::{
+    EventCounts, FaultClass, FaultPlan, NodeIndex, RecurringFault, RunResult, Setup, SimTrace, SimTraceEvent, World,
+};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -124,6 +127,11 @@ const CAUSE_SKIPPED: PlantedBug = PlantedBug {
     property: "causal order",
     about: "delivers a message whose cause is lost",
 };
+const SKIPS: PlantedBug = PlantedBug {
+    name: "skips-in-silence",
+    property: "no gap after meeting",
+    about: "skips what one peer has released, although a silent peer keeps it",
+};
 const OFFERS_AGAIN: PlantedBug = PlantedBug {
     name: "offers-again",
     property: nodewright::invariants::WATERMARKS_RISE,
@@ -156,6 +164,7 @@ pub(super) fn mutant(planted: Option<&PlantedBug>) -> Option<Mutant> {
         "lamport-for-vectors" => Mutant::LamportForVectors,
         "feed-end-trusted" => Mutant::TrustFeedEnd,
         "lost-cause-skipped" => Mutant::LostCauseSkipped,
+        "skips-in-silence" => Mutant::SkipsInSilence,
         "offers-again" => Mutant::OffersAgain,
         _ => return None,
     })
@@ -204,7 +213,7 @@ impl Scenario for DeliveryScenario {
     fn mutants(&self) -> &'static [PlantedBug] {
         // The scenarios `core.*` have no observers and no membership, so they lack these mutants.
         match self.rung {
-            Delivery::Reliable => &[NO_RELAY, DEDUPE, INCARNATION, FEED_END, OFFERS_AGAIN],
+            Delivery::Reliable => &[NO_RELAY, DEDUPE, INCARNATION, FEED_END, OFFERS_AGAIN, SKIPS],
             Delivery::Uniform => &[FIRST_COPY, AMNESIAC, DEDUPE, INCARNATION, UNCONFIRMED, UNJOINED],
             Delivery::ReliableCausal => &[NO_RELAY, DEDUPE, INCARNATION, ARRIVAL_CAUSAL, LAMPORT, CAUSE_SKIPPED],
             rung => planted(rung),
@@ -334,7 +343,11 @@ impl<'a> DeliveryRun<'a> {
         let trace = self.world.trace();
         let told = self.rung.guarantee() != Guarantee::BestEffort;
         let history = DeliveryHistory::of(trace, self.via).reporting(trace, &missing);
-        judge(self.rung, &history.listening(self.world.observers(), told))?;
+        let history = history.listening(self.world.observers(), told);
+        judge(self.rung, &history)?;
+        if told {
+            no_gap_after_meeting(trace, &history)?;
+        }
         check::decided_by_majority(trace, &self.world.voters(), &against)?;
         if self.rung.guarantee() == Guarantee::Uniform { a_majority_remains(&self.world) } else { Ok(()) }
     }
@@ -355,6 +368,27 @@ pub(super) fn judge(rung: Delivery, history: &DeliveryHistory) -> Result<(), Vio
         Guarantee::Uniform | Guarantee::UniformAllAck => check::uniform_agreement(history)?,
     }
     check::validity(history)
+}
+
+/// Checks that a voter delivers what another one has broadcast after they had met, if both stay up. A gap is no excuse.
+fn no_gap_after_meeting(trace: &SimTrace, history: &DeliveryHistory) -> Result<(), Violation> {
+    let mut met = BTreeMap::new();
+    for (at, record) in trace.records().iter().enumerate() {
+        if let SimTraceEvent::Joined(peer) = record.what {
+            met.entry((record.incarnation, peer)).or_insert(at);
+        }
+    }
+    let voters = Vec::from_iter(history.judged().filter(|it| !history.is_observer(*it)));
+    for (m, sent) in history.broadcasts.iter().enumerate().filter(|(_, sent)| voters.contains(&sent.origin)) {
+        let had_met = |pair| met.get(&pair).is_some_and(|at| *at < sent.at);
+        let is_owed = |voter: Incarnation| had_met((voter, sent.origin)) && had_met((sent.origin, voter));
+        if let Some(voter) = voters.iter().find(|voter| is_owed(**voter) && !history.delivered(**voter, m)) {
+            let (voter, origin) = (history.name(*voter), history.name(sent.origin));
+            let text = DeliveryHistory::text(&sent.body);
+            return Err(Violation::new(SKIPS.property, format!("{voter} had met {origin}, and skips its '{text}'")));
+        }
+    }
+    Ok(())
 }
 
 /// Draws a plan of faults that the delivery guarantee tolerates.

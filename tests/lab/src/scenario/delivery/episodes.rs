@@ -53,6 +53,35 @@ impl DeliveryRun<'_> {
             }
         }
         self.world.heal();
+        if self.setup.faults.has(FaultClass::Crash) && self.world.rng().bool() {
+            self.pause(500..2500);
+            self.returns_to_one(&voters);
+            self.world.heal();
+        }
+    }
+
+    /// A voter leaves, and meets only some voters when it returns. Then it loses those, and meets the others, which have
+    /// released what was sent in between.
+    fn returns_to_one(&mut self, voters: &[NodeIndex]) {
+        if self.has_failed_voter(voters) {
+            return;
+        }
+        let returned = voters[voters.len() - 1];
+        let (first, later) = voters[..voters.len() - 1].split_at(self.world.rng().usize(1..voters.len() - 1));
+        self.world.stop(returned);
+        self.pause(20..200);
+        self.part(returned, later);
+        self.world.restart(returned, true);
+        self.pause(50..450);
+        if self.world.rng().bool() {
+            self.say(first[0], "before the cut");
+            self.pause(20..100);
+        }
+        self.part(returned, first);
+        self.say(first[0], "kept for a returned voter");
+        self.pause(20..200);
+        self.mend(returned, later);
+        self.pause(200..1200);
     }
 
     /// A bare majority delivers a message. Then each voter is alone until it votes against all others, and the

@@ -1,0 +1,83 @@
+//! Decides when a node skips batches that a peer has released.
+//!
+//! A peer releases a batch once all voters that it has met store the batch. A new incarnation meets the voters one by
+//! one. So one peer may release a batch that another one, and most often the origin, keeps for this node. A skipped batch
+//! counts as stored, and its origin then reports it as stable. So each peer that may keep the batch must first say that it
+//! lacks it ([`super::inquiry`]). For a silent peer, the node waits until that peer answers or ends.
+
+use super::broadcast::{Broadcast, Cx};
+use super::inquiry::{Hole, Inquiry};
+use super::origin_log::OriginLog;
+use super::voters::VoterState;
+use crate::id::Incarnation;
+
+impl Broadcast {
+    /// Records that a voter has released the batches of `incarnation` up to `base`.
+    pub(super) fn released_elsewhere(&mut self, slot: usize, incarnation: Incarnation, base: u64, cx: Cx<'_, '_>) {
+        let pulls = !planted!(self.mutant, NoRelayNoPull);
+        let Some(origin) = self.origins.get_mut(&incarnation) else { return };
+        origin.note_base(slot, base);
+        let waits = match origin.untouched() || !pulls {
+            true => self.skip_if_proven(incarnation, cx).is_some(),
+            false => base > origin.have(),
+        };
+        if waits {
+            self.watch_repair(cx);
+        }
+    }
+
+    /// Skips the next batches of `incarnation` if no peer can supply them. Returns the hole if a peer has yet to say so.
+    pub(super) fn skip_if_proven(&mut self, incarnation: Incarnation, cx: Cx<'_, '_>) -> Option<Hole> {
+        let origin = self.origins.get(&incarnation)?;
+        let base = self.base_beyond_reach(origin)?;
+        let hole = Hole { origin: incarnation, after: origin.have() };
+        let round = self.holes.round_for(&[hole], &self.voters.audience());
+        let is_open = |(slot, voter): (usize, &VoterState)| {
+            let has_answered = voter.report.as_ref().zip(round).is_some_and(|(report, round)| report.round >= round);
+            origin.base_of(slot) <= hole.after && self.may_keep(voter, incarnation) && !has_answered
+        };
+        let hurries = planted!(self.mutant, SkipsInSilence) || planted!(self.mutant, NoRelayNoPull);
+        if self.voters.listed().any(is_open) && !hurries {
+            return Some(hole);
+        }
+        self.begin_after(incarnation, base, cx);
+        None
+    }
+
+    /// Asks the voters for their states, unless they were asked about these `holes`.
+    pub(super) fn ask_about_holes(&mut self, holes: Vec<Hole>, cx: Cx<'_, '_>) {
+        let audience = self.voters.audience();
+        if holes.is_empty() {
+            self.holes = Inquiry::default();
+        } else if self.holes.round_for(&holes, &audience).is_none() {
+            self.holes = Inquiry::new(self.ask_for_states(cx), holes, audience);
+        }
+    }
+
+    /// Returns the lowest batch up to which a peer has released, if no peer is known to store the next batch.
+    fn base_beyond_reach(&self, origin: &OriginLog) -> Option<u64> {
+        let have = origin.have();
+        let slots = || self.voters.holders().map(|(slot, _)| slot);
+        let gives = |slot| origin.base_of(slot) <= have && origin.acked_by(slot) > have;
+        if slots().any(gives) && !planted!(self.mutant, NoRelayNoPull) {
+            return None;
+        }
+        // A peer whose newer voter set lacks this node has released the batches without counting it.
+        let counts =
+            |slot: &usize| !self.voters.is_ahead(*slot) || self.stays_until(self.voters.slots[*slot].under.list);
+        slots().filter(counts).map(|slot| origin.base_of(slot)).filter(|base| *base > have).min()
+    }
+
+    /// Returns whether `voter` may keep batches of `origin` for this node. Such a voter also answers its questions.
+    fn may_keep(&self, voter: &VoterState, origin: Incarnation) -> bool {
+        // A node in a switch cannot help to exclude a voter, so the wait for a crashed one could stop the whole cluster.
+        let switches = !self.joining.joined && self.joining.under > 0;
+        voter.linked
+            && !(switches && voter.suspected)
+            && match &voter.report {
+                Some(report) => !report.has_left && self.shares_set(voter, report.list),
+                None if voter.incarnation != Some(origin) => false,
+                None => voter.under.seat.is_none() || self.shares_set(voter, voter.under.list),
+            }
+    }
+}
