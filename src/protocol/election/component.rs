@@ -52,6 +52,8 @@ pub(super) struct Leadership {
     pub(super) since: Time,
     /// The leader has said that it cannot work.
     pub(super) has_resigned: bool,
+    /// Safe mode: a program has deleted or overwritten the key that named this leader.
+    pub(super) is_revoked: bool,
 }
 
 /// Counters for `inspect`.
@@ -149,7 +151,7 @@ impl Election {
 
     /// Whether this incarnation leads now.
     pub(super) fn leads(&self, now: Time) -> bool {
-        self.known.is_some_and(|known| known.incarnation == self.me) && self.lease_lasts(now)
+        self.known.is_some_and(|known| known.incarnation == self.me && !known.is_revoked) && self.lease_lasts(now)
     }
 
     fn lease_lasts(&self, now: Time) -> bool {
@@ -163,7 +165,7 @@ impl Election {
 
     /// Returns whether the known leader is this node, or a connected peer that can work and is not suspected.
     pub(super) fn is_led(&self, members: &Members) -> bool {
-        self.known.is_some_and(|known| {
+        self.known.filter(|known| !known.is_revoked).is_some_and(|known| {
             let is_able = !known.has_resigned && !self.standing.is_outside(known.incarnation.node);
             known.incarnation == self.me
                 || is_able && members.current(known.incarnation).is_some_and(|peer| !peer.suspected)
@@ -172,7 +174,7 @@ impl Election {
 
     /// Follows the leader of a higher epoch, which is stored durably.
     pub(super) fn follow(&mut self, epoch: Epoch, incarnation: Incarnation, cx: Cx<'_, '_>) {
-        self.known = Some(Leadership { epoch, incarnation, since: cx.now(), has_resigned: false });
+        self.known = Some(Leadership { epoch, incarnation, since: cx.now(), has_resigned: false, is_revoked: false });
         self.announced = None;
         self.advantage = None;
         self.rest(cx);
@@ -481,6 +483,10 @@ impl NetComponent for Election {
         });
         into.row("leader", leader);
         into.row("mode", self.mode_text());
+        #[cfg(feature = "replicated_log")]
+        if self.map.is_foreign() {
+            into.row("no elections", super::safe::FOREIGN);
+        }
         into.row("election", format!("{:?}", self.phase));
         if self.config.by == RankBy::Load {
             let score = self.score.map_or("no candidate".to_string(), |it| format!("{:.1}", f64::from(it) / 10.0));

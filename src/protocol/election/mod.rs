@@ -28,7 +28,8 @@
 //! The leader confirms its key with linearizable reads. Each read renews the lease, measured from the
 //! request on the leader's monotonic clock. The lease only *shortens* the time in which a replaced leader
 //! still acts; the fence makes its commands harmless. All members of the log take part, also those that joined later.
-//! A leader that has been without the log's leader for [`Config::timeout`] resigns.
+//! A leader that has been without the log's leader for [`Config::timeout`] resigns. Deleting the key starts an election.
+//! If a program stores its own value there, that value is kept, and nobody leads until the key is deleted.
 //!
 //! **Textbook mode** (without a log, or by choice). Applies Garcia-Molina's rules to the suspicions of the
 //! failure detector. In a partition, each side elects its own leader with its own epoch. When the partition

@@ -18,6 +18,9 @@ use std::time::Duration;
 
 /// The map key that stores the leader's incarnation.
 pub const KEY: &str = "leader";
+/// Why nobody is elected while the key has a program's value.
+pub(super) const FOREIGN: &str = "the key 'leader' of the replicated map has a value that no election wrote. The value is \
+    kept, and nobody is elected. Store it under another key, and delete this one";
 /// Timeout of one watch call.
 const WATCH: Duration = Duration::from_secs(10);
 
@@ -58,6 +61,10 @@ impl LeaseState {
         self.through.is_some() && !self.foreign
     }
 
+    pub(super) fn is_foreign(&self) -> bool {
+        self.foreign
+    }
+
     pub(super) fn lease_lasts(&self, now: Time) -> bool {
         self.lease.is_some_and(|until| now < until)
     }
@@ -76,6 +83,14 @@ impl LeaseState {
 /// Returns the events that [`Election::log_event`] needs.
 pub(super) fn log_events() -> Vec<EventType> {
     vec![EventType::of::<LogLeader>(), EventType::of::<LogMembers>(), EventType::of::<ReplicaDisabled>()]
+}
+
+/// Returns the incarnation that a claim has written as `value`. Almost any bytes begin with two numbers, so the value
+/// must be exactly their encoding. Two letters are such an encoding, but no clock gives so low an incarnation number.
+fn claimant(value: &[u8]) -> Option<Incarnation> {
+    let incarnation: Incarnation = postcard::from_bytes(value).ok()?;
+    let is_text = value.iter().all(|byte| (b' '..=b'~').contains(byte));
+    (!is_text && postcard::to_stdvec(&incarnation).is_ok_and(|again| again == value)).then_some(incarnation)
 }
 
 impl Election {
@@ -150,7 +165,7 @@ impl Election {
                 match answer {
                     Ok(got) => {
                         self.map.through = Some(got.applied);
-                        self.entry(got.value.into_iter().next().flatten(), cx);
+                        self.entry(got.value.into_iter().next().flatten(), got.applied, cx);
                         self.look(cx);
                         self.review(cx);
                     }
@@ -160,7 +175,7 @@ impl Election {
             MapAnswer::Confirmed(at, Ok(got)) => {
                 let entry = got.value.into_iter().next().flatten();
                 let version = entry.as_ref().map(|entry| entry.version);
-                self.entry(entry, cx);
+                self.entry(entry, got.applied, cx);
                 if self.known.is_some_and(|known| known.incarnation == self.me && Some(known.epoch.number) == version) {
                     self.renew(at, cx);
                     self.review(cx);
@@ -180,7 +195,7 @@ impl Election {
             Ok(ReadResult { value: map::MapChanges::Changes { changes, through }, .. }) => {
                 for change in changes.into_iter().filter(|change| change.key == KEY.as_bytes()) {
                     let entry = change.value.map(|value| KeyValue { key: change.key, value, version: change.index });
-                    self.entry(entry, cx);
+                    self.entry(entry, change.index, cx);
                 }
                 self.map.through = self.map.through.max(Some(through));
                 self.watch(cx);
@@ -195,22 +210,22 @@ impl Election {
         }
     }
 
-    /// Handles the current value of the leader key.
-    fn entry(&mut self, entry: Option<KeyValue>, cx: Cx<'_, '_>) {
-        let Some(entry) = entry else {
-            self.map.version = None;
-            return;
-        };
-        self.map.version = Some(entry.version);
-        let incarnation = postcard::from_bytes::<Incarnation>(&entry.value).ok();
-        if incarnation.is_none() && !self.map.foreign {
-            log::error!(
-            target: "nodewright::election",
-            "the key '{KEY}' of the replicated map was not written by an election: delete it to allow elections"
-                    );
+    /// Handles the value that the leader key had at the log index `at`.
+    fn entry(&mut self, entry: Option<KeyValue>, at: u64, cx: Cx<'_, '_>) {
+        self.map.version = entry.as_ref().map(|entry| entry.version);
+        let incarnation = entry.as_ref().and_then(|entry| claimant(&entry.value));
+        let is_foreign = entry.is_some() && incarnation.is_none();
+        if is_foreign && !self.map.foreign {
+            log::error!(target: "nodewright::election", "{FOREIGN}");
         }
-        self.map.foreign = incarnation.is_none();
-        let Some(incarnation) = incarnation else { return };
+        self.map.foreign = is_foreign;
+        let Some((entry, incarnation)) = entry.zip(incarnation) else {
+            // A late answer says nothing about a leader that was elected after it.
+            if let Some(known) = self.known.as_mut().filter(|known| known.epoch.number < at) {
+                known.is_revoked = true;
+            }
+            return self.review(cx);
+        };
         let epoch = Epoch { number: entry.version, leader: incarnation.node };
         let lower = self.known.is_some_and(|known| epoch.number <= known.epoch.number);
         if !lower {
@@ -236,7 +251,9 @@ impl Election {
                 cx.set_timer(Timer::Again, self.config.lease / 3);
             }
             Ok(TxnOutcome::Failed { found, .. }) => {
-                self.entry(found, cx);
+                // This answer does not tell when the key was deleted. The watch or the next read does.
+                let at = found.as_ref().map_or(0, |found| found.version);
+                self.entry(found, at, cx);
                 self.claim_failed(cx);
             }
             Ok(TxnOutcome::Refused(why)) => {

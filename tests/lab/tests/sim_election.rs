@@ -1,6 +1,15 @@
 //! Election in the simulator: batches of whole runs, in both modes.
 
 use crate::sim_delivery::holds;
+use crate::sim_listed_delivery::stack;
+use nodewright::Node;
+use nodewright::protocol::election::{RankBy, ReadElectionStatus};
+use nodewright::protocol::replicated_log::Consistency;
+use nodewright::protocol::replicated_map::{Commit, Get, Transaction};
+use nodewright::sim::{NodeIndex, World};
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(30);
 
 #[test]
 fn textbook_mode() {
@@ -10,4 +19,44 @@ fn textbook_mode() {
 #[test]
 fn safe_mode() {
     holds("sim_election::safe_mode", "election.safe", 40);
+}
+
+fn elected(seed: u64) -> World {
+    let mut world = World::new(seed);
+    for name in ["a", "b", "c"] {
+        world.add_node(name, stack(Node::new(name, 0, 8).has_replicated_log("data").has_election(RankBy::Id)));
+    }
+    world.run_for(PATIENCE);
+    world
+}
+
+/// Commits, waits, and returns the epoch of the leader that each node knows then.
+fn epochs_after(world: &mut World, transaction: Transaction) -> Vec<Option<u64>> {
+    world.call(NodeIndex(0), Commit { transaction, key: None }, PATIENCE).expect("a majority");
+    world.run_for(PATIENCE);
+    let leader = |node| world.call(NodeIndex(node), ReadElectionStatus, PATIENCE).expect("an election").leader;
+    (0..3).map(leader).map(|leader| leader.map(|it| it.epoch.number)).collect()
+}
+
+#[test]
+fn deleting_the_leader_key_starts_an_election() {
+    for mut world in (0..4).map(elected) {
+        let before = epochs_after(&mut world, Transaction::default().put("other", "value"))[0];
+        let after = epochs_after(&mut world, Transaction::default().delete("leader"));
+        assert!(before.is_some() && after[0] > before && after == [after[0]; 3], "{before:?}, then {after:?}");
+    }
+}
+
+#[test]
+fn a_value_of_a_program_in_the_leader_key_is_kept() {
+    let values: [&'static [u8]; 5] = [b"the north team", b"n1", br#"{"name":"a"}"#, &[7, 0, 0, 0], b""];
+    for (seed, value) in (0..).zip(values) {
+        let mut world = elected(seed);
+        assert_eq!(epochs_after(&mut world, Transaction::default().put("leader", value)), [None; 3]);
+        let get = Get { keys: vec!["leader".into()], level: Consistency::Linearizable };
+        assert_eq!(world.call(NodeIndex(1), get, PATIENCE).unwrap().value[0].as_ref().unwrap().value, value);
+        assert!(world.inspect_row(NodeIndex(2), "election", "no elections").is_some());
+        let after = epochs_after(&mut world, Transaction::default().delete("leader"));
+        assert!(after[0].is_some() && after == [after[0]; 3], "{after:?}");
+    }
 }
