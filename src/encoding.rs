@@ -26,7 +26,7 @@ pub(crate) use json::check_json;
 pub(crate) use marks::write_marked;
 pub(crate) use outline::outline;
 pub(crate) use trial::{check_head, try_json};
-pub(crate) use whole::from_whole;
+pub(crate) use whole::{encode_again, from_unsealed, from_whole};
 
 use compact::{CompactWriter, from_compact};
 use described::DescribedWriter;
@@ -123,6 +123,7 @@ impl Encoding {
 ///
 /// The bytes are [self-describing](Encoding::SelfDescribing). They also tell which fields look empty but differ from
 /// their default, such as `Some(0)`. Each such field takes one more byte, or seven if its name has 24 bytes or more.
+/// Up to seven more bytes record that the writer's type has read the value back.
 ///
 /// # Errors
 /// As [`Encoding::to_bytes`].
@@ -141,7 +142,8 @@ pub(crate) fn to_whole<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec
 /// # Errors
 /// The bytes are no value of the type `T`, or have a field or a variant that `T` does not read, not even by an `alias`.
 /// An unknown field passes if it is none, false, zero or without elements, unless [`encode_whole`] has found that this
-/// is not its default.
+/// is not its default. It is also an error if `T` puts a fallback in place of a value from [`encode_whole`], as with
+/// `skip_deserializing` or a lenient `deserialize_with`.
 pub fn decode_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     from_whole(bytes).map_err(EncodingError::Decode)
 }

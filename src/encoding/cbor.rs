@@ -1,7 +1,7 @@
 //! The items of CBOR (RFC 8949, section 3), read in place.
 //!
 //! CBOR allows a length in more bytes than it needs, and all decoders read both forms alike. The long form on the name
-//! of a field is its [mark](super::marks).
+//! of a field is its [mark](super::marks). The long form at the start of a value is its [`seal`].
 
 use super::hash::{join, of_bytes};
 use std::ops::Range;
@@ -56,6 +56,39 @@ pub(super) fn mark(out: &mut Vec<u8>, at: usize) {
         }
         _ => {}
     }
+}
+
+/// Records that the writer's type reads `value` back unchanged. Only the start of the value is needed.
+///
+/// A list or a map gets a longer length. A map without a length gets it on its first key, in two forms that no mark uses.
+pub(super) fn seal(value: &mut Vec<u8>) {
+    let (at, head, size) = match Head::at(value, 0) {
+        Some(head @ Head { major: LIST | MAP, number: Some(0..24), .. }) => (0, head, 24),
+        Some(head @ Head { major: LIST | MAP, number: Some(..0x1_0000_0000), .. }) => (0, head, 27),
+        Some(Head { major: MAP, number: None, end }) => match Head::at(value, end) {
+            Some(key @ Head { major: TEXT, number: Some(0..256), .. }) => {
+                (end, key, 25 + u8::from(is_mark(&value[end..])))
+            }
+            _ => return,
+        },
+        _ => return,
+    };
+    let length = head.number.unwrap_or(0).to_be_bytes();
+    let digits = length[8 - (1 << (size - 24))..].iter().copied();
+    value.splice(at..head.end, [head.major | size].into_iter().chain(digits));
+}
+
+/// See [`seal`].
+#[inline]
+pub(super) fn is_sealed(value: &[u8]) -> bool {
+    matches!(
+        value,
+        [0x98 | 0xb8, 0..24, ..] | [0x9b | 0xbb, 0, 0, 0, 0, ..] | [0xbf, 0x79, 0, ..] | [0xbf, 0x7a, 0, 0, 0, ..]
+    )
+}
+
+fn is_mark(key: &[u8]) -> bool {
+    matches!(key, [0x78, 0..24, ..] | [0x7a, 0, 0, 0, ..] | [0x7b, ..])
 }
 
 /// Returns `bytes` with `new` in place of `old`, a range in the map that begins at `map`. The map gains `more` entries.
@@ -150,6 +183,11 @@ impl<'a> Item<'a> {
         &self.all[self.range()]
     }
 
+    /// Returns the value of a number that is not negative.
+    pub(super) fn number(self) -> Option<u64> {
+        self.head.number.filter(|_| self.major() == POSITIVE)
+    }
+
     pub(super) fn text(self) -> Option<&'a str> {
         (self.major() == TEXT).then(|| str::from_utf8(&self.all[self.head.end..self.end]).ok())?
     }
@@ -160,7 +198,7 @@ impl<'a> Item<'a> {
     }
 
     pub(super) fn is_marked(self) -> bool {
-        matches!(self.bytes(), [0x78, 0..24, ..] | [0x7b, ..])
+        is_mark(self.bytes())
     }
 
     /// Lists the items in a list or behind a tag; of a map, keys and values in turn.

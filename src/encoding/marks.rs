@@ -6,7 +6,7 @@
 //!
 //! A *case* is a type, a field and an empty value. Each case is tried only once.
 
-use super::cbor::{is_empty, mark, with_entries};
+use super::cbor::{is_empty, mark, seal, with_entries};
 use super::described::DescribedWriter;
 use super::hash::{Hasher, ValueHash, join, of_bytes, of_text};
 use super::trial::{Probe, probe};
@@ -30,7 +30,7 @@ type Cases = Arc<BTreeMap<u64, bool>>;
 /// the type's probe. No user's code runs under the lock.
 static KNOWN: RwLock<BTreeMap<usize, Cases>> = RwLock::new(BTreeMap::new());
 
-/// Encodes a value with marks.
+/// Encodes a value with marks and a seal. The caller checks that the value is read back.
 pub(super) fn to_marked<T: Serialize + DeserializeOwned>(value: &T) -> Result<(Vec<u8>, ValueHash), String> {
     let probe: Probe = probe::<T>;
     let write = |cases| walk(value, (Marker::new(cases, Goal::Bytes), Hasher::default()));
@@ -38,10 +38,12 @@ pub(super) fn to_marked<T: Serialize + DeserializeOwned>(value: &T) -> Result<(V
     if !marker.untried.is_empty() {
         (marker, hasher) = write(learn(value, probe, marker)?)?;
     }
-    Ok((marker.writer.finish(), hasher.finish()))
+    let mut bytes = marker.writer.finish();
+    seal(&mut bytes);
+    Ok((bytes, hasher.finish()))
 }
 
-/// Encodes a value with marks, without holding all its bytes.
+/// As [`to_marked`], without holding all its bytes.
 pub(crate) fn write_marked<T: Serialize + DeserializeOwned>(value: &T, out: &mut dyn io::Write) -> io::Result<()> {
     let (probe, mut nowhere): (Probe, _) = (probe::<T>, io::sink());
     let first = walk(value, Marker::new(known(probe), Goal::Stream(&mut nowhere)));
@@ -133,8 +135,12 @@ impl<'o> Marker<'o> {
     fn flush(&mut self) {
         if let Goal::Stream(out) = &mut self.goal {
             let bytes = self.writer.out();
+            let length = bytes.len();
+            if self.flushed == 0 {
+                seal(bytes);
+            }
             self.error = self.error.take().or_else(|| out.write_all(bytes).err());
-            self.flushed += bytes.len();
+            self.flushed += length;
             bytes.clear();
         }
     }

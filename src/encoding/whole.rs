@@ -3,8 +3,13 @@
 //! The value is encoded again. A part that is missing then may only have another name now. So the type gets the bytes
 //! with nonsense in that place: if it does not notice, it does not read the part. Watching the decoder would not tell,
 //! because serde reads everything into a buffer for `flatten`, `tag` and `untagged`.
+//!
+//! A part may also come back as another value. Without a [`seal`], the writer's own type may have done that, and the
+//! value must still open. With a seal, the same trials tell a migration from a type that does not read the part.
 
-use super::cbor::{Item, LIST, MAP, SIMPLE, TAG, TEXT, is_empty, with_entries};
+use super::cbor::{
+    END, Item, LIST, MAP, NO_LENGTH, POSITIVE, SIMPLE, TAG, TEXT, is_empty, is_sealed, put_head, seal, with_entries,
+};
 use super::described::{from_described, to_described};
 use super::hash::{join, of_text};
 use super::trial::{Probe, probe};
@@ -17,17 +22,38 @@ const NO_NAME: &[u8] = b"\x63\0?\0";
 const NONSENSE: &[u8] = b"\x81\x81\x81\x63\0?\0";
 /// Each trial decodes the whole value. A type needs about two for each field that it has renamed.
 const TRIALS_MAX: usize = 1024;
+/// A number below this may be a code for a variant. A larger one may be a time, which a type can move to the present.
+const CODES_MAX: u64 = 1 << 16;
 
 /// See the module. The error is the cause.
 pub(crate) fn from_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    decode(bytes, is_sealed(bytes))
+}
+
+/// As [`from_whole`] for a value without a seal.
+pub(crate) fn from_unsealed<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    decode(bytes, false)
+}
+
+/// Encodes the `value` that `bytes` have given. The result mostly equals `bytes`, if the type has changed nothing.
+pub(crate) fn encode_again<T: Serialize>(value: &T, bytes: &[u8]) -> Result<Vec<u8>, String> {
+    let mut again = to_described(value)?;
+    if is_sealed(bytes) {
+        seal(&mut again);
+    }
+    Ok(again)
+}
+
+fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8], is_sealed: bool) -> Result<T, String> {
     let value: T = from_described(bytes)?;
-    let again = to_described(&value)?;
+    let again = encode_again(&value, bytes)?;
     if again != bytes {
         let (sent, kept) = Item::root(bytes).zip(Item::root(&again)).ok_or("the value has too many levels")?;
         if sent.hash() != kept.hash() {
             let mut names = walk(&value, Names::default())?;
             names.count_losses(sent, kept);
-            let mut search = Search { bytes, probe: probe::<T>, names, unedited: None, noticed: BTreeMap::new() };
+            let (probe, noticed): (Probe, _) = (probe::<T>, BTreeMap::new());
+            let mut search = Search { bytes, is_sealed, probe, names, unedited: None, noticed };
             search.compare(sent, Some(kept), Path::default())?;
         }
     }
@@ -124,9 +150,22 @@ impl Path {
     }
 }
 
+/// The trials on a value that has changed. The first such value of a place decides for the others.
+#[derive(Copy, Clone)]
+enum Edit {
+    Nonsense,
+    Neighbour,
+    OneMore,
+}
+
+fn replaced(bytes: &[u8], old: Item<'_>, new: &[u8]) -> Vec<u8> {
+    [&bytes[..old.range().start], new, &bytes[old.range().end..]].concat()
+}
+
 /// Looks for a part of `bytes` that the type does not read.
 struct Search<'a> {
     bytes: &'a [u8],
+    is_sealed: bool,
     probe: Probe,
     names: Names,
     /// Two probes of `bytes`. They differ if a default is random, or comes from a clock.
@@ -157,6 +196,9 @@ impl Search<'_> {
     }
 
     fn compare_lists(&mut self, sent: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<(), String> {
+        if self.skips_elements(sent, kept, path)? {
+            return Err("this program would leave out an element of a list that it does not read".into());
+        }
         let variant = kept.into_iter().flat_map(Item::parts).find(|item| self.names.has(*item));
         // A hash set has another order now. Its wrong pairs cost trials, which show that the type reads those parts.
         let (mut kept, mut partner) = (kept.into_iter().flat_map(Item::parts), None);
@@ -164,6 +206,9 @@ impl Search<'_> {
             partner = kept.next().or(partner);
             let is_astray = item.major() == TEXT && partner.is_some_and(|partner| partner.major() != TEXT);
             self.compare(item, if is_astray { variant } else { partner }, path)?;
+            if !is_empty(item.bytes()) && self.replaces(item, partner, path)? {
+                return Err("this program would replace an element of a list that it does not read".into());
+            }
         }
         Ok(())
     }
@@ -181,6 +226,8 @@ impl Search<'_> {
         let mut unclaimed: BTreeMap<_, _> = kept.iter().flatten().map(|(key, value)| (key.hash(), *value)).collect();
         let partners: Vec<_> = sent.iter().map(|(key, _)| unclaimed.remove(&key.hash())).collect();
         let has_variant_keys = kept.iter().flatten().any(|(key, _)| self.names.has_variant_key(*key));
+        // An unknown key that has taken the place of a known one is the better cause, and may come later.
+        let mut replaced = Ok(());
         for ((key, value), mut partner) in sent.into_iter().zip(partners) {
             let mut is_name = self.names.has(key);
             let is_filled = key.is_marked() || !is_empty(value.bytes());
@@ -205,15 +252,59 @@ impl Search<'_> {
             if partner.is_none() {
                 self.compare(key, None, path.then(0))?;
             }
-            self.compare(value, partner, if is_name { path.then(key.hash()) } else { path })?;
+            let path = if is_name { path.then(key.hash()) } else { path };
+            self.compare(value, partner, path)?;
+            if is_filled && replaced.is_ok() && self.replaces(value, partner, path)? {
+                let place = if is_name { format!("the field `{}`", key.shown()) } else { "an entry of a map".into() };
+                replaced = Err(format!("this program would replace the value of {place}, which it does not read"));
+            }
         }
-        Ok(())
+        replaced
+    }
+
+    /// Returns whether the type has put a fallback in place of `sent`. Other changes are the type's own migration.
+    fn replaces(&mut self, sent: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<bool, String> {
+        let Some(kept) = kept.filter(|kept| kept.hash() != sent.hash()) else { return Ok(false) };
+        let mut neighbour = Vec::new();
+        match sent.number() {
+            _ if sent.major() != kept.major() || self.names.is_kept(sent.hash()) => {}
+            Some(code @ ..CODES_MAX) => put_head(&mut neighbour, POSITIVE, code + 1),
+            _ if sent.major() == TEXT => neighbour.extend(NO_NAME),
+            _ => {}
+        }
+        if neighbour.is_empty() && !is_empty(kept.bytes()) {
+            return Ok(false);
+        }
+        if self.ignores(Edit::Nonsense, path, sent, NONSENSE)? {
+            // A field that is only written, such as the time of writing, differs under the writer's own type, too.
+            return Ok(is_empty(kept.bytes()));
+        }
+        Ok(!neighbour.is_empty() && self.ignores(Edit::Neighbour, path, sent, &neighbour)?)
+    }
+
+    /// Returns whether a list has become shorter, and the type passes over elements that it cannot decode.
+    fn skips_elements(&mut self, sent: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<bool, String> {
+        let is_shorter = |kept: Item<'_>| !is_empty(kept.bytes()) && kept.parts().count() < sent.parts().count();
+        if sent.major() != LIST || !self.is_sealed || !kept.is_some_and(is_shorter) {
+            return Ok(false);
+        }
+        let elements = sent.parts().flat_map(Item::bytes).chain(NONSENSE).copied();
+        let longer = Vec::from_iter([LIST | NO_LENGTH].into_iter().chain(elements).chain([END]));
+        self.ignores(Edit::OneMore, path, sent, &longer)
+    }
+
+    /// Returns whether it is proven that the type of a sealed value gives the same result with `new` in place of `old`.
+    fn ignores(&mut self, edit: Edit, path: Path, old: Item<'_>, new: &[u8]) -> Result<bool, String> {
+        if !self.is_sealed {
+            return Ok(false);
+        }
+        let noticed = self.notices((path, Some(edit as u64)), |bytes| replaced(bytes, old, new))?;
+        Ok(!noticed && self.unedited.is_some_and(|[first, second]| first == second))
     }
 
     /// Fails unless the type notices `new` in place of `old`.
     fn must_read(&mut self, what: &str, name: Item<'_>, path: Path, old: Item<'_>, new: &[u8]) -> Result<(), String> {
-        let edit = |bytes: &[u8]| [&bytes[..old.range().start], new, &bytes[old.range().end..]].concat();
-        match self.notices((path, Some(name.hash())), edit)? {
+        match self.notices((path, Some(name.hash())), |bytes| replaced(bytes, old, new))? {
             true => Ok(()),
             false => Err(format!("this program does not know the {what} `{}`", name.shown())),
         }

@@ -1,6 +1,6 @@
 //! Decodes the commands of cluster level 2. What this code accepts, replicas have applied: it must never get stricter.
 
-use crate::encoding::{from_described, from_whole, to_described};
+use crate::encoding::{encode_again, from_described, from_unsealed};
 use ciborium::Value;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -8,12 +8,12 @@ use serde::de::DeserializeOwned;
 /// Decodes a command, unless it has a field that `T` does not read and that is not empty.
 pub(super) fn from_level_2<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     let value: T = from_described(bytes)?;
-    let again = to_described(&value)?;
+    let again = encode_again(&value, bytes)?;
     // A hash map changes the order of the bytes, but not their sum.
     let sum = |bytes: &[u8]| (bytes.len(), bytes.iter().map(|byte| u64::from(*byte)).sum::<u64>());
     if sum(&again) != sum(bytes) && dropped(&from_described(bytes)?, &from_described(&again)?).is_some() {
         // The field may have an alias.
-        return from_whole(bytes);
+        return from_unsealed(bytes);
     }
     Ok(value)
 }

@@ -3,9 +3,10 @@
 use super::family::five;
 use super::{TIMEOUT, cluster, values};
 use fastrand::Rng;
+use nodewright::Encoding;
 use nodewright::actor::{Actor, ActorContext, Actors};
 use nodewright::machine::{Applied, Consistency, StateMachine, decode_whole, encode_whole};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt::Debug;
@@ -123,6 +124,70 @@ fn an_empty_value_that_is_not_the_default_counts_as_filled() {
     refuses::<Old>(Required { spent: 1, is_open: false }, "is_open");
     assert_eq!(read_as(&After::A { tries: 0 }), Ok(Before::A {}));
     refuses::<Before>(After::B { tries: 0 }, "tries");
+}
+
+fn or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(from: D) -> Result<T, D::Error> {
+    Ok(serde_json::from_value(serde_json::Value::deserialize(from)?).unwrap_or_default())
+}
+
+#[test]
+fn a_fallback_in_place_of_a_stored_value_is_refused() {
+    fn known_only<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
+        Ok(Vec::deserialize(from)?.into_iter().filter_map(|it| serde_json::from_value(it).ok()).collect())
+    }
+    fn known_code<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+        u64::deserialize(from).map(|code| if code < 3 { code } else { 1 })
+    }
+    fn known_text<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+        String::deserialize(from).map(|text| if text == "gold" { text } else { "other".into() })
+    }
+    values! {
+        struct Full<T> { plan: T }
+        struct Flat<T> { #[serde(flatten)] all: Full<T> }
+        struct Unread<T: Default> { #[serde(skip_deserializing)] plan: T }
+        struct Lenient { #[serde(deserialize_with = "or_default")] plan: Option<u8> }
+        struct Code { #[serde(deserialize_with = "known_code")] plan: u64 }
+        struct Text { #[serde(deserialize_with = "known_text")] plan: String }
+        struct Filter { #[serde(deserialize_with = "known_only")] plan: Vec<u8> }
+    }
+    refuses::<Unread<u64>>(Full { plan: 7 }, "plan");
+    refuses::<Unread<u64>>(Flat { all: Full { plan: 7 } }, "plan");
+    refuses::<Unread<Option<u64>>>(Full { plan: Some(0) }, "plan");
+    refuses::<Unread<Option<u64>>>(Flat { all: Full { plan: Some(0) } }, "plan");
+    refuses::<Unread<Vec<u64>>>(Full { plan: vec![7] }, "plan");
+    refuses::<Vec<Unread<String>>>(Vec::from_iter((0..30).map(|n| Full { plan: "x".repeat(n / 29) })), "plan");
+    refuses::<Lenient>(Full { plan: 300 }, "plan");
+    refuses::<Code>(Full { plan: 7 }, "plan");
+    refuses::<Text>(Full { plan: "platinum".to_string() }, "plan");
+    assert!(read_as::<Filter>(&Full { plan: vec![1, 300] }).is_err());
+
+    assert_eq!(read_as(&Full { plan: 0 }), Ok(Unread { plan: 0 }));
+    assert_eq!(read_as(&Full { plan: 200 }), Ok(Lenient { plan: Some(200) }));
+    assert_eq!(read_as(&Full { plan: vec![1, 2] }), Ok(Filter { plan: vec![1, 2] }));
+    // Version 0.2.0 has stored such a field under the same type, and has never read it back.
+    let released = Encoding::SelfDescribing.to_bytes(&Full { plan: 7 }).unwrap();
+    assert_eq!(decode_whole(&released), Ok(Unread { plan: 0 }));
+}
+
+#[test]
+fn a_migration_that_reads_the_stored_value_passes() {
+    fn lower<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+        String::deserialize(from).map(|text| text.to_lowercase())
+    }
+    fn cents<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+        u64::deserialize(from).map(|whole| 100 * whole)
+    }
+    values! {
+        struct Before { mail: String, price: u64, tags: Vec<u8> }
+        struct After {
+            #[serde(deserialize_with = "lower")] mail: String,
+            #[serde(deserialize_with = "cents")] price: u64,
+            tags: BTreeSet<u8>,
+        }
+    }
+    let before = Vec::from_iter((0..2000).map(|n| Before { mail: format!("A{n}"), price: n, tags: vec![2, 2, 1] }));
+    let after = (0..2000).map(|n| After { mail: format!("a{n}"), price: 100 * n, tags: [1, 2].into() });
+    assert_eq!(read_as(&before), Ok(Vec::from_iter(after)));
 }
 
 #[test]
