@@ -12,7 +12,7 @@ use super::terminal::Terminal;
 use super::values::{duration, rate};
 use super::{CliError, payload, process};
 use crate::node::{MessageType, Node};
-use crate::protocol::delivery::{Delivery, Guarantee};
+use crate::protocol::delivery::{Delivery, Gap, Guarantee};
 use crate::protocol::election::LeaderElected;
 use crate::protocol::membership::View;
 use broadcaster::Broadcaster;
@@ -152,6 +152,11 @@ fn watch(node: &mut Node, session: &Arc<DemoSession>, delivery: Delivery) {
         let (leader, incarnation_number) = (elected.name.to_string(), elected.leader.number.0);
         led.report(ReportEvent::Leader { leader, incarnation_number, epoch: elected.epoch.number });
     });
+    let missed = session.clone();
+    node.on_event(move |gap: &Gap| {
+        let Gap { delivery, origin, from, to, why } = gap;
+        missed.notice(format!("{delivery}: skips the batches {from} to {to} of {origin} ({why:?})"));
+    });
     let recorded = session.clone();
     node.on_receive_message(message_type(delivery), move |message| recorded.delivered(&message));
     for news in [MessageType::JoinedNode, MessageType::FailedNode, MessageType::RestoredNode, MessageType::EndedNode] {
@@ -185,12 +190,14 @@ struct NodeLoop<'a> {
 const STATUS_EVERY: Duration = Duration::from_secs(1);
 /// How long a stopping node waits for messages in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(45);
+/// A stopping node says why it still runs after this time.
+const DRAIN_NOTICE_AFTER: Duration = Duration::from_secs(3);
 
 impl NodeLoop<'_> {
     fn run(&mut self, orders: &flume::Receiver<NodeCommand>) {
         let mut random = fastrand::Rng::with_seed(u64::from(std::process::id()));
         let mut status_at = Instant::now();
-        let mut stop_by = None;
+        let (mut stop_by, mut notice_at) = (None, None);
         let mut quiet = false;
         let mut flush_after = FLUSH_EVERY;
         loop {
@@ -199,6 +206,7 @@ impl NodeLoop<'_> {
                 Ok(NodeCommand::Stop) => {
                     self.hush();
                     stop_by = Some(Instant::now() + DRAIN_TIMEOUT);
+                    notice_at = Some(Instant::now() + DRAIN_NOTICE_AFTER);
                 }
                 Ok(NodeCommand::Hush) => self.hush(),
                 Ok(NodeCommand::Cut) => match process::cut_connections(&mut random) {
@@ -219,6 +227,12 @@ impl NodeLoop<'_> {
             if !quiet && self.hushed && pending == 0 && self.session.silent_ms() >= self.linger_ms {
                 quiet = true;
                 self.session.report(ReportEvent::Quiet { broadcasts, delivered });
+            }
+            if !quiet && notice_at.take_if(|at| *at <= now).is_some() {
+                self.session.notice(format!(
+                    "waits up to {} s for messages in flight, {pending} of them its own; press Ctrl-C to stop at once",
+                    DRAIN_TIMEOUT.as_secs()
+                ));
             }
             if stop_by.is_some_and(|deadline| quiet || deadline <= now) {
                 return;
