@@ -2,6 +2,7 @@
 
 use super::message::Room;
 use super::persist_queue::PersistQueue;
+use super::pulse::Pulse;
 use super::scrubber::Scrubber;
 use super::snapshots::Snapshots;
 use super::state::ReplicatedState;
@@ -13,12 +14,15 @@ pub(super) fn proof(
     log: &PersistQueue,
     snapshots: &Snapshots,
     scrubber: &Scrubber,
+    pulse: &Pulse,
     state: Option<&ReplicatedState>,
 ) -> Proof {
     if room == Room::None || log.lacks_room() {
         Proof::fails(Proof::LOG, "the disk is full", "Delete data, or enlarge the disk.")
     } else if log.is_stalled() {
         Proof::fails(Proof::LOG, "a write has waited for 10 s", "Check the disk.")
+    } else if let Some(fault) = pulse.fault() {
+        Proof::fails(Proof::LOG, fault, "Check the disk.")
     } else if room == Room::Short || snapshots.is_repairing() {
         Proof::pending(Proof::LOG)
     } else if let Some(why) = scrubber.unchecked() {

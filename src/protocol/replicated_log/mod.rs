@@ -59,7 +59,7 @@
 //! | `persist_queue` `wal` `record` `recovery` | the log on disk |
 //! | `ballast` `room` `full_disk` | full disks: the way out; refusing new data; writing again |
 //! | `condition` | the proof for the overview |
-//! | `extent` `scrubber` `read_errors` `repair` `salvage` | lost data: noticing it, and the ways out |
+//! | `extent` `pulse` `scrubber` `read_errors` `repair` `salvage` | lost data: noticing it, and the ways out |
 //! | `back_pressure` | slow consumers of broadcasts |
 //! | `snapshots` `snapshot` `snapshot_file` `snapshot_meta` `pieces` `fields` `state_reader` `snapshot_transfer` | snapshots: files, format and streams |
 //! | `applier` `queries` `state` `state_machine` `outcomes` `fence` `visit` | the replicated state |
@@ -114,6 +114,7 @@ mod persist_queue;
 mod pieces;
 mod proposal_batcher;
 mod proposals;
+mod pulse;
 mod queries;
 mod read_errors;
 mod reads;

@@ -30,6 +30,7 @@ use super::new_group;
 use super::pace::Pace;
 use super::persist_queue::{PersistQueue, Round};
 use super::pieces::Pieces;
+use super::pulse::Pulse;
 use super::queries::Queries;
 use super::reads::Reads;
 use super::reconfiguration::{self, Backlog, ReconfigRequest, Reconfigurations};
@@ -74,6 +75,7 @@ pub(super) struct Replica {
     transfers: SnapshotTransfers,
     marks: FolderMarks,
     scrubber: Scrubber,
+    pulse: Pulse,
     histories: Histories,
     hashes: StateHashes,
     leadership: Leadership,
@@ -173,6 +175,7 @@ impl Replica {
             snapshots: Snapshots::new(config.clone(), newest, state_bytes, applied_bytes, files),
             marks,
             scrubber: Scrubber::new(id, config),
+            pulse: Pulse::default(),
             histories: Histories::default(),
             transfers: SnapshotTransfers::new(config.clone()),
             hashes: StateHashes::default(),
@@ -402,6 +405,12 @@ impl Replica {
             self.snapshot_read(token, result, cx);
             return Ok(());
         }
+        if self.pulse.awaits(token) {
+            if self.pulse.finished(token, &result) {
+                self.scrubber.hurry();
+            }
+            return Ok(());
+        }
         if self.scrubber.is_reading(token) {
             if let Some(file) = self.scrubber.read_done(result, self.log.wal(), self.snapshots.newest()) {
                 self.repair(file, cx);
@@ -512,6 +521,7 @@ impl Replica {
         let sync_ticks = self.log.tick(cx);
         if self.snapshots.newest() > 0 && self.config.new_group.is_none() {
             self.scrubber.tick(self.log.wal(), self.snapshots.newest(), cx);
+            self.pulse.tick(cx);
         }
         if let Some(engine) = self.engine.as_mut().filter(|engine| !waits || engine.leads())
             && self.pace.ticks(engine, sync_ticks)
@@ -537,7 +547,8 @@ impl Replica {
             }
         }
         if ticks.is_multiple_of(WRITE_AGAIN_TICKS) {
-            cx.publish(condition::proof(self.ballast.room(), &self.log, &self.snapshots, &self.scrubber, self.state()));
+            let (room, state) = (self.ballast.room(), self.state());
+            cx.publish(condition::proof(room, &self.log, &self.snapshots, &self.scrubber, &self.pulse, state));
         }
         if ticks.is_multiple_of(SNAPSHOT_AGAIN_TICKS) {
             self.snapshots.write_again(cx);

@@ -83,7 +83,7 @@ impl Scrubber {
     pub(super) fn tick(&mut self, wal: &Wal, snapshot: u64, cx: &mut Context<'_, impl Host>) {
         self.idle_ticks += u128::from(self.files.is_empty());
         // A warning must end soon after its cause.
-        if self.idle_ticks > self.pause_ticks / if self.unchecked.is_some() { 60 } else { 1 } {
+        if self.files.is_empty() && self.idle_ticks > self.pause_ticks / if self.unchecked.is_some() { 60 } else { 1 } {
             use NeededFile::{Extent, Format, Identity, Segment, Snapshot};
             (self.idle_ticks, self.unchecked) = (0, None);
             self.files = vec![Snapshot(snapshot), Segment(wal.synced()), Extent, Identity, Format];
@@ -91,6 +91,11 @@ impl Scrubber {
         if let Some(file) = self.files.last().filter(|_| self.reading.is_none()) {
             self.reading = Some(cx.disk(DiskOp::read_uncached(&file.name(), self.progress.offset, READ_BYTES)));
         }
+    }
+
+    /// Begins the next round as soon as the present one has ended.
+    pub(super) fn hurry(&mut self) {
+        self.idle_ticks = self.pause_ticks + 1;
     }
 
     pub(super) fn unchecked(&self) -> Option<&str> {

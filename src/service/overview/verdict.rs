@@ -15,7 +15,7 @@ const TOGETHER_MS: u64 = 2000;
 /// A longer cause stands below the headline.
 const HEADLINE_CAUSE_BYTES: usize = 60;
 
-/// Returns the verdict of the first rule that applies.
+/// Returns the verdict of the first rule that applies. Its reason also names other nodes whose services fail.
 pub(super) fn verdict(survey: &Survey<'_>, files: Option<&FileTally>, rows: &[NodeOverview]) -> ClusterVerdict {
     let rules = [
         Evidence::conflict,
@@ -45,7 +45,12 @@ pub(super) fn verdict(survey: &Survey<'_>, files: Option<&FileTally>, rows: &[No
     ];
     let (gone, unknown) = (survey.names(&|node| node.is_gone()), survey.names(&|node| node.is_unknown()));
     let evidence = Evidence { survey, files, rows, gone, unknown };
-    rules.iter().find_map(|rule| rule(&evidence)).unwrap_or_else(|| evidence.well())
+    let Some(first) = rules.iter().find_map(|rule| rule(&evidence)) else { return evidence.well() };
+    // Whoever follows the first advice must know of a second node that stores nothing.
+    let others = [Evidence::log_disabled, Evidence::service_fails].into_iter().filter_map(|rule| rule(&evidence));
+    let others = others.filter(|other| other.nodes.iter().any(|node| !first.nodes.contains(node)));
+    let reason = others.fold(first.reason.clone(), |reason, other| sentences(&[&reason, &other.headline]));
+    ClusterVerdict { reason, ..first }
 }
 
 /// Builds a verdict from its headline, reason, consequence and action.
@@ -455,7 +460,8 @@ impl Evidence<'_> {
 
     fn writes_now(&self) -> String {
         let linked = self.survey.all().filter(|node| node.votes && node.standing == Standing::Linked);
-        let answers = linked.filter(|node| !node.is_disabled()).count();
+        let stores = |node: &&SurveyedNode| !node.is_disabled() && node.finding(Proof::LOG) != Some(Finding::Fails);
+        let answers = linked.filter(stores).count();
         let leader = self.survey.leader().filter(|_| self.survey.has.log).and_then(|id| self.survey.nodes.get(&id));
         let cut_off = self
             .survey

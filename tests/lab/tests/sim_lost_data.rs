@@ -1,6 +1,6 @@
 //! A replica's files lose synced data: at a stop, or while it runs.
 
-use nodewright::component::{ComponentStack, DiskDone, DiskOp, Factory};
+use nodewright::component::{ComponentStack, DiskDone, DiskOp, Factory, Proof};
 use nodewright::error::CallError;
 use nodewright::id::Kind;
 use nodewright::protocol::replicated_log::{
@@ -8,7 +8,7 @@ use nodewright::protocol::replicated_log::{
     ReplicaStatus, ReplicatedLog,
 };
 use nodewright::protocol::replicated_map::{self as map, KeyValue, MapQuery, MapState, Transaction};
-use nodewright::sim::{NodeIndex, World};
+use nodewright::sim::{DiskFault, NodeIndex, World};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -179,6 +179,28 @@ fn running_replicas_write_damaged_files_anew_even_if_all_are_hit() {
         nodes.iter().for_each(|node| cluster.world.crash(*node));
         cluster.start(&nodes);
         assert!(nodes.iter().all(|node| cluster.keys(*node) == Ok(21)), "{file} {harm:?}");
+    }
+}
+
+#[test]
+fn an_idle_replica_notices_a_disk_that_hangs_or_has_lost_its_files() {
+    let works = |world: &World| *world.events::<Proof>(B).last().unwrap().2 == Proof::works("log");
+    for seed in 0..3 {
+        let mut cluster = Cluster::new(seed, 3, 0);
+        cluster.config.lock().unwrap().scrub_every = 3600 * SECOND;
+        cluster.world.stop(B);
+        cluster.start(&[B]);
+        cluster.world.run_for(30 * SECOND);
+        assert!(works(&cluster.world));
+
+        cluster.harm(B, "IDENTITY", Harm::Remove);
+        cluster.world.run_for(15 * SECOND);
+        assert_eq!(cluster.world.events::<FileDamaged>(B).count(), 1);
+
+        cluster.world.fail_next_disk(B, LOG, DiskFault::Write);
+        assert!(cluster.world.run_until(|world| !works(world), 15 * SECOND));
+        cluster.world.run_for(5 * SECOND);
+        assert!(works(&cluster.world));
     }
 }
 
