@@ -126,6 +126,15 @@ pub(crate) fn check_headers(method: &Method, headers: &HeaderMap) -> Result<(), 
                     remedy,
                 });
             }
+            "content-transfer-encoding" if !["", "binary", "8bit", "7bit"].into_iter().any(is) => {
+                Some("the decoding of the body")
+            }
+            // With a length in front of the body, a client announces that it sends only a part.
+            "x-expected-entity-length" | "oc-total-length"
+                if headers.get(header::CONTENT_LENGTH).is_some_and(|length| length.as_bytes() != value) =>
+            {
+                Some("a write of one part")
+            }
             "transfer-encoding" if !is("chunked") => Some("the unpacking of the body"),
             "x-http-method-override" | "x-http-method" | "x-method-override" if !is(method.as_str()) => {
                 Some("another method")

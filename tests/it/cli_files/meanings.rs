@@ -4,7 +4,9 @@ use super::{Desk, check_http};
 use crate::process::Port;
 use std::io::{Read, Write};
 
-const HEADERS: [&str; 17] = [
+const HEADERS: [&str; 19] = [
+    "Content-Transfer-Encoding: base64",
+    "X-Expected-Entity-Length: 100",
     "x-amz-copy-source: /files/other",
     "x-amz-content-sha256: STREAMING-AWS4-HMAC-SHA256-PAYLOAD",
     "x-amz-write-offset-bytes: 4",

@@ -31,7 +31,7 @@ const OPERATORS: &str = "$set, $setOnInsert, $unset, $rename, $inc, $mul, $min, 
 /// | `$setOnInsert` | like `$set`, but only if an upsert creates the document |
 /// | `$unset` | removes the field; also takes a list of paths. An array element becomes null |
 /// | `$rename` | moves the value to another path, outside arrays |
-/// | `$inc` `$mul` | adds or multiplies; a missing field starts at 0. Overflowing 64 bits is an error for integers |
+/// | `$inc` `$mul` | adds or multiplies; a missing field starts at 0. Overflowing 64 bits is an error for integers. With a float, such as `1.0`, the result is a float of 53 bits |
 /// | `$min` `$max` | sets the value if it is less (greater) in the sort order, or if the field is missing |
 /// | `$currentDate` | with `true`, sets the time of the receiving node: `"2026-01-31T08:00:00.000Z"` |
 /// | `$push` | appends a value, or several with `{"$each": [..]}`; `"$slice": -10` then keeps the last ten |

@@ -177,6 +177,8 @@ impl Table {
             format!("quotes join lines that look like rows, first in line {line}; --no-quotes keeps them apart")
         }));
         table.notes.extend(idless_line.map(|line| format!("rows without '{ID}' get new ids, first in line {line}")));
+        let id_type = table.options.types.iter().rfind(|it| it.0 == ID).filter(|it| !matches!(it.1, GivenType::Text));
+        table.notes.extend(id_type.map(|_| format!("'{ID}' is always text, whatever --types says")));
         table.notes.extend(header_line.map(|line| format!("line {line} looks like a header; it is a document too")));
         if widest.0 > narrowest.max(table.columns.len()) {
             table.notes.push(format!("line {} has more cells than other rows: a value may need quotes", widest.1));
