@@ -37,6 +37,9 @@
 //! a directory starts counting at its incarnation number, which increases with time.
 //! A single leader is guaranteed only while the network is stable: free of partitions and false suspicions.
 //!
+//! Each source of epochs counts on its own: the log, the directories, and the clock. So after a change of the mode, or of
+//! the use of directories, stop all nodes and start with new fences.
+//!
 //! In a stable network, all nodes know the same running leader within three times
 //! [`Config::timeout`].
 //!

@@ -21,6 +21,8 @@ pub const KEY: &str = "leader";
 /// Why nobody is elected while the key has a program's value.
 pub(super) const FOREIGN: &str = "the key 'leader' of the replicated map has a value that no election wrote. The value is \
     kept, and nobody is elected. Store it under another key, and delete this one";
+/// A short node id, and a time in milliseconds after 1971.
+const CLAIM_BYTES_MIN: usize = 7;
 /// Timeout of one watch call.
 const WATCH: Duration = Duration::from_secs(10);
 
@@ -85,14 +87,6 @@ pub(super) fn log_events() -> Vec<EventType> {
     vec![EventType::of::<LogLeader>(), EventType::of::<LogMembers>(), EventType::of::<ReplicaDisabled>()]
 }
 
-/// Returns the incarnation that a claim has written as `value`. Almost any bytes begin with two numbers, so the value
-/// must be exactly their encoding. Two letters are such an encoding, but no clock gives so low an incarnation number.
-fn claimant(value: &[u8]) -> Option<Incarnation> {
-    let incarnation: Incarnation = postcard::from_bytes(value).ok()?;
-    let is_text = value.iter().all(|byte| (b' '..=b'~').contains(byte));
-    (!is_text && postcard::to_stdvec(&incarnation).is_ok_and(|again| again == value)).then_some(incarnation)
-}
-
 impl Election {
     /// Follows what the log says about this node and the others. See [`super::standing`].
     pub(super) fn log_event(&mut self, event: &AnyEvent, cx: Cx<'_, '_>) {
@@ -146,6 +140,10 @@ impl Election {
     }
 
     pub(super) fn claim_in_map(&mut self, cx: Cx<'_, '_>) {
+        // The value may have arrived during the election. Its version would let the claim replace it.
+        if self.map.foreign {
+            return self.claim_failed(cx);
+        }
         let condition = match self.map.version {
             Some(version) => Condition::Version(KEY.into(), version),
             None => Condition::Absent(KEY.into()),
@@ -210,10 +208,19 @@ impl Election {
         }
     }
 
+    /// Returns the incarnation that a claim has written as `value`. Many short values are two numbers, too. So a claim of a
+    /// node that is no member must be long and no text, as the hash of a name or the time of a start makes it.
+    fn claimant(&self, value: &[u8]) -> Option<Incarnation> {
+        let incarnation: Incarnation = postcard::from_bytes(value).ok()?;
+        let is_exact = postcard::to_stdvec(&incarnation).is_ok_and(|again| again == value);
+        let is_long = value.len() >= CLAIM_BYTES_MIN && str::from_utf8(value).is_err();
+        (is_exact && (is_long || !self.standing.is_outside(incarnation.node))).then_some(incarnation)
+    }
+
     /// Handles the value that the leader key had at the log index `at`.
     fn entry(&mut self, entry: Option<KeyValue>, at: u64, cx: Cx<'_, '_>) {
         self.map.version = entry.as_ref().map(|entry| entry.version);
-        let incarnation = entry.as_ref().and_then(|entry| claimant(&entry.value));
+        let incarnation = entry.as_ref().and_then(|entry| self.claimant(&entry.value));
         let is_foreign = entry.is_some() && incarnation.is_none();
         if is_foreign && !self.map.foreign {
             log::error!(target: "nodewright::election", "{FOREIGN}");

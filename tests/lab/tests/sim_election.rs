@@ -49,7 +49,8 @@ fn deleting_the_leader_key_starts_an_election() {
 
 #[test]
 fn a_value_of_a_program_in_the_leader_key_is_kept() {
-    let values: [&'static [u8]; 5] = [b"the north team", b"n1", br#"{"name":"a"}"#, &[7, 0, 0, 0], b""];
+    let values: [&'static [u8]; 8] =
+        ["Éva".as_bytes(), b"1\n", &[3, 200, 1], b"the north team", b"n1", br#"{"name":"a"}"#, &[7, 0, 0, 0], b""];
     for (seed, value) in (0..).zip(values) {
         let mut world = elected(seed);
         assert_eq!(epochs_after(&mut world, Transaction::default().put("leader", value)), [None; 3]);
@@ -58,5 +59,21 @@ fn a_value_of_a_program_in_the_leader_key_is_kept() {
         assert!(world.inspect_row(NodeIndex(2), "election", "no elections").is_some());
         let after = epochs_after(&mut world, Transaction::default().delete("leader"));
         assert!(after[0].is_some() && after == [after[0]; 3], "{after:?}");
+    }
+}
+
+#[test]
+fn a_running_election_replaces_no_value_of_a_program() {
+    for pause in (0..4000).step_by(100) {
+        let mut world = elected(pause);
+        world.crash(NodeIndex(2));
+        world.run_for(Duration::from_millis(pause));
+        let transaction = Transaction::default().put("leader", "the north team");
+        if world.call(NodeIndex(0), Commit { transaction, key: None }, PATIENCE).is_ok() {
+            world.run_for(PATIENCE);
+            let get = Get { keys: vec!["leader".into()], level: Consistency::Linearizable };
+            let found = world.call(NodeIndex(0), get, PATIENCE).unwrap().value.remove(0).unwrap();
+            assert_eq!(found.value, "the north team", "after {pause} ms");
+        }
     }
 }
