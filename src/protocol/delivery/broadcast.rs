@@ -88,6 +88,7 @@ pub enum Timer {
     Patience,
     Absent,
     ColdStart,
+    Answers,
 }
 
 /// Messages that were dropped, by reason.
@@ -238,6 +239,7 @@ impl Broadcast {
                 self.touch_all();
             }
             Timer::ColdStart => self.joining.waited = true,
+            Timer::Answers => self.holes.expire(),
         }
     }
 

@@ -31,7 +31,8 @@ pub struct Config {
     /// How long a peer may make no progress above `unstable_bytes_max` before it is reported as stalled.
     pub hold_patience: Duration,
     /// How long stability waits for voters that have never connected.
-    /// A voter that connects later skips the stable batches and reports a gap.
+    /// A voter that connects later skips the stable batches and reports a gap. A new incarnation waits equally long
+    /// for a silent peer that may keep the batches of another sender.
     pub absent_after: Duration,
     /// Cold start: how long a new incarnation waits for the state of the remaining voters,
     /// once a majority is known to be new.

@@ -21,6 +21,7 @@ pub(super) struct Inquiry<T> {
     round: u32,
     about: Vec<T>,
     asked: Audience,
+    is_overdue: bool,
 }
 
 impl<T> Default for Inquiry<T> {
@@ -31,7 +32,16 @@ impl<T> Default for Inquiry<T> {
 
 impl<T> Inquiry<T> {
     pub(super) fn new(round: u32, about: Vec<T>, asked: Audience) -> Self {
-        Inquiry { round, about, asked }
+        Inquiry { round, about, asked, is_overdue: false }
+    }
+
+    /// Records that the voters have had their time to answer.
+    pub(super) fn expire(&mut self) {
+        self.is_overdue = !self.about.is_empty();
+    }
+
+    pub(super) fn is_overdue(&self) -> bool {
+        self.is_overdue
     }
 
     /// Returns the round in which the same voters were asked about all that is `missing`. Voters drop questions and

@@ -150,15 +150,12 @@ impl Broadcast {
         }
     }
 
-    /// Skips an origin that a peer has retired. All voters known to the peer stored its batches.
-    /// Any other incarnation must skip the batches, or it could deliver them after their causal successors.
+    /// Skips an origin that a peer has retired, and of which this node has never heard. For a known origin, another peer
+    /// may keep batches: see [`super::skip`].
     fn adopt_closed(&mut self, incarnation: Incarnation, end: u64, cx: Cx<'_, '_>) {
         let mine = incarnation.node == self.me.node && incarnation.number >= self.me.number;
-        if mine || self.closed_at(incarnation).is_some() {
+        if mine || self.closed_at(incarnation).is_some() || self.origins.contains_key(&incarnation) {
             return;
-        }
-        if self.origins.contains_key(&incarnation) {
-            return self.begin_after(incarnation, end, cx);
         }
         if end > 0 {
             self.gap(incarnation, 1, end, GapReason::BeforeThisIncarnation, cx);

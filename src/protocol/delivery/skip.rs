@@ -3,9 +3,12 @@
 //! A peer releases a batch once all voters that it has met store the batch. A new incarnation meets the voters one by
 //! one. So one peer may release a batch that another one, and most often the origin, keeps for this node. A skipped batch
 //! counts as stored, and its origin then reports it as stable. So each peer that may keep the batch must first say that it
-//! lacks it ([`super::inquiry`]). For a silent peer, the node waits until that peer answers or ends.
+//! lacks it ([`super::inquiry`]), unless the origin itself has released it.
+//!
+//! The node waits for a silent origin until it answers or ends. Any other peer has [`absent_after`](super::Config::absent_after)
+//! to answer: it is owed no acknowledgement, and no majority may be left to exclude it.
 
-use super::broadcast::{Broadcast, Cx};
+use super::broadcast::{Broadcast, Cx, Timer};
 use super::inquiry::{Hole, Inquiry};
 use super::origin_log::OriginLog;
 use super::voters::VoterState;
@@ -32,12 +35,14 @@ impl Broadcast {
         let base = self.base_beyond_reach(origin)?;
         let hole = Hole { origin: incarnation, after: origin.have() };
         let round = self.holes.round_for(&[hole], &self.voters.audience());
+        let is_released = self.voters.index_of(incarnation).is_some_and(|slot| origin.base_of(slot) > hole.after);
         let is_open = |(slot, voter): (usize, &VoterState)| {
             let has_answered = voter.report.as_ref().zip(round).is_some_and(|(report, round)| report.round >= round);
-            origin.base_of(slot) <= hole.after && self.may_keep(voter, incarnation) && !has_answered
+            let is_overdue = round.is_some() && self.holes.is_overdue() && voter.incarnation != Some(incarnation);
+            origin.base_of(slot) <= hole.after && self.may_keep(voter, incarnation) && !has_answered && !is_overdue
         };
         let hurries = planted!(self.mutant, SkipsInSilence) || planted!(self.mutant, NoRelayNoPull);
-        if self.voters.listed().any(is_open) && !hurries {
+        if !is_released && !hurries && self.voters.listed().any(is_open) {
             return Some(hole);
         }
         self.begin_after(incarnation, base, cx);
@@ -51,6 +56,7 @@ impl Broadcast {
             self.holes = Inquiry::default();
         } else if self.holes.round_for(&holes, &audience).is_none() {
             self.holes = Inquiry::new(self.ask_for_states(cx), holes, audience);
+            cx.set_timer(Timer::Answers, self.config.absent_after);
         }
     }
 

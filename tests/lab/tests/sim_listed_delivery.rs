@@ -161,44 +161,96 @@ fn voters_exclude_a_dead_incarnation_that_was_only_announced() {
     }
 }
 
+/// Blocks or unblocks both ways between `node` and its `peers`.
+fn link(world: &mut World, node: NodeIndex, peers: Range<usize>, change: fn(&mut World, NodeIndex, NodeIndex)) {
+    for peer in peers.map(NodeIndex) {
+        change(world, peer, node);
+        change(world, node, peer);
+    }
+}
+
+fn send(world: &mut World, delivery: Delivery, count: usize) {
+    for _ in 0..count {
+        world.broadcast(FIRST, delivery.kind(), "news");
+        world.run_for(SECOND / 5);
+    }
+}
+
 /// The last voter leaves, and returns to the `first` voters only. It loses them, and meets the others, which have
-/// released the first voter's messages. Returns how many of these it delivers.
-fn delivered_after_return(mut world: World, delivery: Delivery, first: usize, before_the_cut: usize) -> usize {
+/// released the first voter's messages. Returns how many of these it lacks in the end.
+fn missed_after_return(
+    mut world: World,
+    delivery: Delivery,
+    first: usize,
+    early: usize,
+    then: fn(&mut World),
+) -> usize {
     let returned = NodeIndex(world.len() - 1);
-    let link = |world: &mut World, peers: Range<usize>, change: fn(&mut World, NodeIndex, NodeIndex)| {
-        for peer in peers.map(NodeIndex) {
-            change(world, peer, returned);
-            change(world, returned, peer);
-        }
-    };
-    let send = |world: &mut World, count: usize| {
-        for _ in 0..count {
-            world.broadcast(FIRST, delivery.kind(), "news");
-            world.run_for(SECOND / 5);
-        }
-    };
     world.stop(returned);
     world.run_for(SECOND);
-    link(&mut world, first..returned.0, World::block);
+    link(&mut world, returned, first..returned.0, World::block);
     world.restart(returned, true);
     world.run_for(3 * SECOND);
-    send(&mut world, before_the_cut);
-    link(&mut world, 0..first, World::block);
-    send(&mut world, 5);
-    link(&mut world, first..returned.0, World::unblock);
+    send(&mut world, delivery, early);
+    link(&mut world, returned, 0..first, World::block);
+    send(&mut world, delivery, 5);
+    then(&mut world);
+    world.run_for(SECOND);
+    link(&mut world, returned, first..returned.0, World::unblock);
     world.run_for(3 * SECOND);
     world.heal();
-    world.run_for(10 * SECOND);
-    world.delivered(returned).count()
+    world.run_for(20 * SECOND);
+    early + 5 - world.delivered(returned).count()
 }
 
 #[test]
 fn a_returned_voter_skips_nothing_that_a_silent_sender_keeps_for_it() {
     let meshes = [(Delivery::ReliableCausal, 3, 1), (Delivery::Reliable, 4, 2), (Delivery::UniformCausal, 5, 3)];
     for (delivery, voters, first) in meshes {
-        for (has_log, before_the_cut) in [(false, 0), (false, 5), (true, 0), (true, 5)] {
-            let delivered = delivered_after_return(running(delivery, voters, has_log), delivery, first, before_the_cut);
-            assert_eq!(delivered, before_the_cut + 5, "{delivery}, log: {has_log}");
+        for (has_log, early) in [(false, 0), (false, 5), (true, 0), (true, 5)] {
+            let world = running(delivery, voters, has_log);
+            assert_eq!(missed_after_return(world, delivery, first, early, |_| ()), 0, "{delivery}, log: {has_log}");
         }
+    }
+}
+
+#[test]
+fn a_returned_voter_skips_nothing_of_an_ended_sender_that_a_silent_peer_keeps_for_it() {
+    let restart = |world: &mut World| {
+        world.crash(FIRST);
+        world.restart(FIRST, true);
+    };
+    for end in [restart, |world: &mut World| world.stop(FIRST)] {
+        for delivery in [Delivery::Reliable, Delivery::ReliableCausal] {
+            for (has_log, early) in [(false, 0), (false, 2), (true, 0), (true, 2)] {
+                let world = running(delivery, 4, has_log);
+                assert_eq!(missed_after_return(world, delivery, 2, early, end), 0, "{delivery}, log: {has_log}");
+            }
+        }
+    }
+}
+
+/// Two voters restart and meet each other first. One of them dies, and too few have joined to exclude it.
+#[test]
+fn a_restarted_voter_does_not_wait_for_a_dead_peer_to_skip_what_the_sender_has_released() {
+    let (returned, dead) = (NodeIndex(2), NodeIndex(3));
+    for (delivery, has_log) in
+        [(Delivery::UniformCausal, false), (Delivery::Reliable, false), (Delivery::Uniform, true)]
+    {
+        let mut world = running(delivery, 4, has_log);
+        send(&mut world, delivery, 1);
+        for node in [returned, dead] {
+            world.crash(node);
+            link(&mut world, node, 0..2, World::block);
+        }
+        [returned, dead].into_iter().for_each(|node| world.restart(node, true));
+        world.run_for(2 * SECOND);
+        world.crash(dead);
+        link(&mut world, returned, 0..2, World::unblock);
+        world.run_for(4 * SECOND);
+        let before = world.delivered(returned).count();
+        send(&mut world, delivery, 1);
+        world.run_for(3 * SECOND);
+        assert_eq!(world.delivered(returned).count(), before + 1, "{delivery}");
     }
 }

@@ -172,9 +172,13 @@ fn a_new_incarnation_skips_only_to_an_end_that_it_was_told() {
     let closed: Vec<(Incarnation, u64)> =
         (2..2 + CLOSED_KEPT as u64).map(|incarnation_number| (past(incarnation_number), 0)).collect();
     let told = state(vec![(past(1), 1)], vec![]);
-    for (from, message, skipped) in
-        [(1, state(vec![], vec![forgotten]), false), (2, state(closed, vec![]), false), (2, told, true)]
-    {
+    // As long as n1 stores the batch, it can still supply it.
+    for (from, message, skipped) in [
+        (1, state(vec![], vec![forgotten]), false),
+        (2, state(closed, vec![]), false),
+        (2, told.clone(), false),
+        (1, told, true),
+    ] {
         let mut block = Vec::new();
         put_item(&mut block, |out| put_head(out, &message));
         let from = cluster.incarnation(from);
