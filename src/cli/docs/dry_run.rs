@@ -121,6 +121,7 @@ impl DryRun<'_> {
 
 fn patched(id: &str, before: &[u8], patch: &Patch, unix_ms: u64) -> Result<Document, StoreError> {
     patch.check_merged_names(before)?;
-    let after = patch.apply_to_text(PatchContext { unix_ms, inserts: false }, before);
+    let apply = |()| patch.apply_to_text(PatchContext { unix_ms, inserts: false }, before);
+    let after = patch.check_exact_sums(before).and_then(apply);
     Document::from_compact(&after.map_err(|error| StoreError::Patch { id: id.into(), why: error.to_string() })?)
 }

@@ -51,8 +51,8 @@ pub struct DocumentState {
     refused_for_room: u64,
     /// Whether a large document was stored. Not part of the replicated state.
     had_large_document: bool,
-    /// Whether entries with misread paths are refused: from cluster level 3 on.
-    checks_names: bool,
+    /// Whether entries with misread paths or rounded sums are refused: from cluster level 3 on.
+    is_strict: bool,
 }
 
 type StoreResult<T> = Result<T, StoreError>;
@@ -144,7 +144,7 @@ impl DocumentState {
     fn commit(&mut self, at: u64, prepared: PreparedCommand, work: &mut Work) -> CommandOutcome {
         let PreparedCommand { command, matched, new_ids, unix_ms } = prepared;
         let check_names =
-            |()| if self.checks_names { misread_paths::check_command(&self.collections, &command) } else { Ok(()) };
+            |()| if self.is_strict { misread_paths::check_command(&self.collections, &command) } else { Ok(()) };
         if let Err((step, why)) = command.check().and_then(check_names) {
             return CommandOutcome::Refused { step, why };
         }
@@ -253,7 +253,7 @@ impl DocumentState {
 
     /// Changes documents, and adds the changes to the history.
     fn transact<T>(&mut self, at: u64, work: &mut Work, change: impl FnOnce(&mut Transaction<'_>) -> T) -> T {
-        let DocumentState { collections, bytes, written, history, limits, clock, checks_names, .. } = self;
+        let DocumentState { collections, bytes, written, history, limits, clock, is_strict, .. } = self;
         let mut transaction = Transaction {
             collections,
             bytes,
@@ -261,7 +261,7 @@ impl DocumentState {
             history,
             limits,
             clock: *clock,
-            checks_names: *checks_names,
+            is_strict: *is_strict,
             at,
             work,
             changes: Vec::new(),
@@ -385,7 +385,7 @@ impl StateMachine for DocumentState {
     }
 
     fn set_level(&mut self, level: u8) {
-        self.checks_names = level >= 3;
+        self.is_strict = level >= 3;
     }
 
     fn undecodable(&self) -> u64 {

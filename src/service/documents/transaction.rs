@@ -32,8 +32,8 @@ pub(super) struct Transaction<'s> {
     pub(super) limits: &'s StoreLimits,
     /// The clock by which documents expire.
     pub(super) clock: u64,
-    /// Whether [`Patch::check_merged_names`] applies.
-    pub(super) checks_names: bool,
+    /// Whether [`Patch::check_merged_names`] and [`Patch::check_exact_sums`] apply.
+    pub(super) is_strict: bool,
     /// The index of the entry.
     pub(super) at: u64,
     pub(super) work: &'s mut Work,
@@ -251,8 +251,9 @@ impl Transaction<'_> {
     fn patched(&mut self, id: &str, before: &Document, patch: &Patch, context: PatchContext) -> StoreResult<Document> {
         self.work.add(patch.cost().of_text(before.len()))?;
         self.work.add(patch.cost().of_elements_in(before.as_bytes()))?;
-        if self.checks_names {
+        if self.is_strict {
             patch.check_merged_names(before.as_bytes())?;
+            patch.check_exact_sums(before.as_bytes()).map_err(|error| StoreError::patch(id, &error))?;
         }
         let after = patch.apply_to_text(context, before.as_bytes()).map_err(|error| StoreError::patch(id, &error))?;
         let after = Document::from_text(after)?;

@@ -31,7 +31,7 @@ const OPERATORS: &str = "$set, $setOnInsert, $unset, $rename, $inc, $mul, $min, 
 /// | `$setOnInsert` | like `$set`, but only if an upsert creates the document |
 /// | `$unset` | removes the field; also takes a list of paths. An array element becomes null |
 /// | `$rename` | moves the value to another path, outside arrays |
-/// | `$inc` `$mul` | adds or multiplies; a missing field starts at 0. Overflowing 64 bits is an error for integers. With a float, such as `1.0`, the result is a float of 53 bits |
+/// | `$inc` `$mul` | adds or multiplies; a missing field starts at 0. Overflowing 64 bits is an error for integers, and so is `$inc` of an integer from 2^53 on by a float |
 /// | `$min` `$max` | sets the value if it is less (greater) in the sort order, or if the field is missing |
 /// | `$currentDate` | with `true`, sets the time of the receiving node: `"2026-01-31T08:00:00.000Z"` |
 /// | `$push` | appends a value, or several with `{"$each": [..]}`; `"$slice": -10` then keeps the last ten |
@@ -151,6 +151,23 @@ impl Patch {
             _ => Vec::new(),
         });
         changed_paths(updates).cloned().chain(tested).collect()
+    }
+
+    /// Refuses to add a float to an integer that floats cannot count on from. Replicas run this check from cluster level 3
+    /// on, so its result must never change.
+    pub(crate) fn check_exact_sums(&self, document: &[u8]) -> Result<(), PatchError> {
+        let mut draft = Draft::new(document);
+        for (path, update) in self.0.updates.iter().flatten() {
+            if matches!(update, FieldUpdate::Inc(by) if by.is_f64())
+                && let Some(old) = draft.at(path.steps())
+                && let Some(old) = str::from_utf8(&old.text()).ok().and_then(|text| text.parse::<i128>().ok())
+                && old.unsigned_abs() >= 1 << f64::MANTISSA_DIGITS
+            {
+                let (found, wants) = ("too large for a float", "`$inc` by an integer, such as 1 instead of 1.0");
+                return Err(PatchError::Type { path: path.to_string(), found, wants });
+            }
+        }
+        Ok(())
     }
 
     /// Refuses a merge patch with the name `a.b` for a document that has only `b` inside `a`. The patch would miss that

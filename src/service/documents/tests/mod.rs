@@ -172,6 +172,24 @@ fn what_is_written_is_read_with_its_revision() {
 }
 
 #[test]
+fn a_float_is_not_added_to_an_integer_that_it_would_round() {
+    for (level, old, by, is_done) in [
+        (3, 1_i64 << 53, json!(1.0), false),
+        (3, i64::MIN, json!(0.5), false),
+        (3, 1 << 53, json!(1), true),
+        (3, 7, json!(1.0), true),
+        (2, 1 << 53, json!(1.0), true),
+    ] {
+        let mut it = Machinery::with_people();
+        it.store.set_level(level);
+        it.load([json!({"_id": "a", "n": old})]);
+        let patch = patch(json!({"$inc": {"n": by}}));
+        let written = it.write(Write::Patch { id: "a".into(), patch, revision: None, upsert: false });
+        assert_eq!(written.is_ok(), is_done, "{old} and {by} at level {level}");
+    }
+}
+
+#[test]
 fn a_batch_is_done_as_a_whole_or_not_at_all() {
     let mut it = Machinery::with_people();
     it.index(IndexSpec::over(["mail"]).unique().sparse());
