@@ -414,3 +414,34 @@ impl PeerRegistry {
 fn effective(listen: SocketAddr, from: IpAddr) -> SocketAddr {
     if listen.ip().is_unspecified() { SocketAddr::new(from, listen.port()) } else { listen }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hello(id: u64, role: HelloRole) -> HandshakeHello {
+        HandshakeHello {
+            incarnation: Incarnation::new(NodeId(id), 1),
+            name: format!("n{id}"),
+            boot: id,
+            role,
+            listen: Some(SocketAddr::from(([127, 0, 0, 1], 9000 + id as u16))),
+            block_bytes_max: 1024,
+            voters: 1,
+            provides: Vec::new(),
+            claim: None,
+        }
+    }
+
+    #[test]
+    fn a_joining_node_is_named_to_the_next_one_before_its_handshake_ends() {
+        let seed = hello(1, HelloRole::Voter);
+        let config = Config::new(seed.incarnation, &seed.name, seed.listen.unwrap());
+        let mut registry = PeerRegistry::new(&config, seed, config.clock);
+        for hello in [hello(2, HelloRole::Joiner), hello(3, HelloRole::Observer)] {
+            assert!(registry.authorize(&hello, None, ConnectionOrigin::Accepted, hello.listen.unwrap()).is_ok());
+        }
+        let named = Vec::from_iter(registry.members().into_iter().filter_map(|member| member.node));
+        assert!(named.contains(&NodeId(2)) && !named.contains(&NodeId(3)), "{named:?}");
+    }
+}
