@@ -1,17 +1,20 @@
 //! The measured cluster, as the parent controls it: one process per node, with a secret generated for the run.
 
 use super::children::Child;
+use nodewright::cli::supervise::keep;
 use nodewright::protocol::delivery::Delivery;
 use nodewright::transport::keys::ClusterSecret;
 use std::ffi::OsString;
 use std::io;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 /// A fully connected cluster of node processes.
 pub(super) struct MeshCluster {
     pub(super) nodes: Vec<Child>,
     dir: PathBuf,
+    /// Reserves the ports, also of nodes that start later or are down.
+    _ports: Vec<socket2::Socket>,
 }
 
 /// How the nodes are started.
@@ -82,10 +85,11 @@ impl MeshCluster {
 
     /// Makes the directory and the secret of a cluster that has no nodes yet. Returns it with a port for each node.
     pub(super) fn prepare(nodes: usize) -> io::Result<(MeshCluster, Vec<u16>)> {
-        let ports = free_ports(nodes)?;
+        let kept = (0..nodes).map(|_| keep((Ipv4Addr::LOCALHOST, 0).into())).collect::<io::Result<Vec<_>>>()?;
+        let (sockets, ports): (_, Vec<u16>) = kept.into_iter().map(|(socket, at)| (socket, at.port())).unzip();
         let dir = std::env::temp_dir().join(format!("nodewright-bench-{}-{}", std::process::id(), ports[0]));
         std::fs::create_dir_all(&dir)?;
-        let cluster = MeshCluster { nodes: Vec::new(), dir };
+        let cluster = MeshCluster { nodes: Vec::new(), dir, _ports: sockets };
         ClusterSecret::generate().and_then(|made| made.create(&cluster.secret())).map_err(io::Error::other)?;
         Ok((cluster, ports))
     }
@@ -111,12 +115,4 @@ impl Drop for MeshCluster {
         self.nodes.clear(); // stop the nodes before their secret is deleted
         let _ = std::fs::remove_dir_all(&self.dir);
     }
-}
-
-/// Returns ports that were free a moment ago. All ports must be known before the first node starts.
-/// If another program takes a port in the meantime, the affected node reports an error.
-fn free_ports(count: usize) -> io::Result<Vec<u16>> {
-    let listeners = (0..count).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
-    let listeners = listeners.collect::<io::Result<Vec<_>>>()?;
-    listeners.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
 }
