@@ -69,6 +69,12 @@ fn a_mesh_ends_by_itself_with_its_verdict() {
 }
 
 #[test]
+fn a_mesh_that_no_node_has_finished_is_not_ok() {
+    let (status, lines) = mesh(&["--nodes", "2", "--for", "1s", "--kill", "1@0s", "--kill", "2@0s"]);
+    assert_eq!((status, &lines[lines.len() - 1]["verdict"]), (Some(1), &"failed".into()), "{lines:?}");
+}
+
+#[test]
 fn a_killed_node_comes_back_as_a_new_incarnation_and_nothing_is_lost() {
     let plan = ["--rate", "100", "--kill", "2@1s", "--restart", "2@5s"];
     let lines = mesh_until(&plan, "beta is back, after 500 broadcasts and 2000 deliveries", |printed| {

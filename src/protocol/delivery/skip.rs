@@ -41,8 +41,8 @@ impl Broadcast {
             let is_overdue = round.is_some() && self.holes.is_overdue() && voter.incarnation != Some(incarnation);
             origin.base_of(slot) <= hole.after && self.may_keep(voter, incarnation) && !has_answered && !is_overdue
         };
-        let hurries = planted!(self.mutant, SkipsInSilence) || planted!(self.mutant, NoRelayNoPull);
-        if !is_released && !hurries && self.voters.listed().any(is_open) {
+        let hurries = planted!(self.mutant, SkipsInSilence);
+        if !is_released && !hurries && !planted!(self.mutant, NoRelayNoPull) && self.voters.listed().any(is_open) {
             return Some(hole);
         }
         self.begin_after(incarnation, base, cx);

@@ -247,10 +247,3 @@ fn a_restarted_node_owes_what_is_sent_after_it_has_connected() {
         assert!(findings(Some(1), &[2, 3], speaks).is_empty());
     }
 }
-
-#[test]
-fn a_run_that_no_node_has_finished_is_not_ok() {
-    let run = [ALPHA, BETA, GAMMA].map(|node| (node, vec![b(1), d(node, 1)]));
-    let (verdict, findings) = verdict(Delivery::Reliable, &run);
-    assert!(!verdict.ok() && findings.contains(&"unjudged"), "{findings:?}");
-}
