@@ -201,7 +201,7 @@ impl OpenFiles {
             DiskOp::Remove { name } => {
                 self.close(&name);
                 match fs::remove_file(self.dir.join(name)) {
-                    Err(error) if error.kind() == ErrorKind::NotFound => {}
+                    Err(error) if error.kind() == ErrorKind::NotFound => check_writable(&self.dir)?,
                     other => other?,
                 }
             }
@@ -311,6 +311,21 @@ fn files_among(entries: impl Iterator<Item = io::Result<fs::DirEntry>>) -> io::R
     }
     files.sort();
     Ok(files)
+}
+
+/// Fails if the file system of `dir` has become read-only after an error. It may still call itself writable then, and
+/// only a new file shows the truth. That file has no name, so nothing remains of it.
+fn check_writable(dir: &Path) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::fs::{Mode, OFlags, open};
+        if let Err(rustix::io::Errno::ROFS) = open(dir, OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC, Mode::WUSR)
+        {
+            return Err(rustix::io::Errno::ROFS.into());
+        }
+    }
+    let _ = dir;
+    Ok(())
 }
 
 #[cfg(test)]

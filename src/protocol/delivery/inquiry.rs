@@ -24,15 +24,24 @@ pub(super) struct Inquiry<T> {
     is_overdue: bool,
 }
 
-impl<T> Default for Inquiry<T> {
+impl<T: PartialEq> Default for Inquiry<T> {
     fn default() -> Self {
         Inquiry::new(0, Vec::new(), Audience::default())
     }
 }
 
-impl<T> Inquiry<T> {
+impl<T: PartialEq> Inquiry<T> {
     pub(super) fn new(round: u32, about: Vec<T>, asked: Audience) -> Self {
         Inquiry { round, about, asked, is_overdue: false }
+    }
+
+    /// Records that the same question has gone to other voters.
+    pub(super) fn repeat(&mut self, round: u32, asked: Audience) {
+        (self.round, self.asked) = (round, asked);
+    }
+
+    pub(super) fn is_about(&self, missing: &[T]) -> bool {
+        missing.iter().all(|it| self.about.contains(it))
     }
 
     /// Records that the voters have had their time to answer.
@@ -46,10 +55,7 @@ impl<T> Inquiry<T> {
 
     /// Returns the round in which the same voters were asked about all that is `missing`. Voters drop questions and
     /// answers around a switch of sets, so each switch needs a new round.
-    pub(super) fn round_for(&self, missing: &[T], audience: &Audience) -> Option<u32>
-    where
-        T: PartialEq,
-    {
-        (self.asked == *audience && missing.iter().all(|it| self.about.contains(it))).then_some(self.round)
+    pub(super) fn round_for(&self, missing: &[T], audience: &Audience) -> Option<u32> {
+        (self.asked == *audience && self.is_about(missing)).then_some(self.round)
     }
 }

@@ -6,7 +6,8 @@
 //! lacks it ([`super::inquiry`]), unless the origin itself has released it.
 //!
 //! The node waits for a silent origin until it answers or ends. Any other peer has [`absent_after`](super::Config::absent_after)
-//! to answer: it is owed no acknowledgement, and no majority may be left to exclude it.
+//! to answer: it is owed no acknowledgement, and no majority may be left to exclude it. So has the origin while this node has
+//! not joined, because the exclusion of a crashed origin may need this node.
 
 use super::broadcast::{Broadcast, Cx, Timer};
 use super::inquiry::{Hole, Inquiry};
@@ -38,7 +39,8 @@ impl Broadcast {
         let is_released = self.voters.index_of(incarnation).is_some_and(|slot| origin.base_of(slot) > hole.after);
         let is_open = |(slot, voter): (usize, &VoterState)| {
             let has_answered = voter.report.as_ref().zip(round).is_some_and(|(report, round)| report.round >= round);
-            let is_overdue = round.is_some() && self.holes.is_overdue() && voter.incarnation != Some(incarnation);
+            let is_awaited_for_good = self.joining.joined && voter.incarnation == Some(incarnation);
+            let is_overdue = round.is_some() && self.holes.is_overdue() && !is_awaited_for_good;
             origin.base_of(slot) <= hole.after && self.may_keep(voter, incarnation) && !has_answered && !is_overdue
         };
         let hurries = planted!(self.mutant, SkipsInSilence);
@@ -55,7 +57,12 @@ impl Broadcast {
         if holes.is_empty() {
             self.holes = Inquiry::default();
         } else if self.holes.round_for(&holes, &audience).is_none() {
-            self.holes = Inquiry::new(self.ask_for_states(cx), holes, audience);
+            let round = self.ask_for_states(cx);
+            // A voter that keeps restarting must not prolong the wait for another one.
+            if self.holes.is_about(&holes) {
+                return self.holes.repeat(round, audience);
+            }
+            self.holes = Inquiry::new(round, holes, audience);
             cx.set_timer(Timer::Answers, self.config.absent_after);
         }
     }

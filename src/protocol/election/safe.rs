@@ -213,7 +213,9 @@ impl Election {
     fn claimant(&self, value: &[u8]) -> Option<Incarnation> {
         let incarnation: Incarnation = postcard::from_bytes(value).ok()?;
         let is_exact = postcard::to_stdvec(&incarnation).is_ok_and(|again| again == value);
-        let is_long = value.len() >= CLAIM_BYTES_MIN && str::from_utf8(value).is_err();
+        // One in 32 random numbers of 64 bits would pass.
+        let is_long =
+            value.len() >= CLAIM_BYTES_MIN && value.len() != size_of::<u64>() && str::from_utf8(value).is_err();
         (is_exact && (is_long || !self.standing.is_outside(incarnation.node))).then_some(incarnation)
     }
 

@@ -49,8 +49,17 @@ fn deleting_the_leader_key_starts_an_election() {
 
 #[test]
 fn a_value_of_a_program_in_the_leader_key_is_kept() {
-    let values: [&'static [u8]; 8] =
-        ["Éva".as_bytes(), b"1\n", &[3, 200, 1], b"the north team", b"n1", br#"{"name":"a"}"#, &[7, 0, 0, 0], b""];
+    let values: [&'static [u8]; 9] = [
+        "Éva".as_bytes(),
+        &[0xf1, 0xa8, 0xd2, 0x7b, 0xe4, 0xc3, 0x9a, 0x1f],
+        b"1\n",
+        &[3, 200, 1],
+        b"the north team",
+        b"n1",
+        br#"{"name":"a"}"#,
+        &[7, 0, 0, 0],
+        b"",
+    ];
     for (seed, value) in (0..).zip(values) {
         let mut world = elected(seed);
         assert_eq!(epochs_after(&mut world, Transaction::default().put("leader", value)), [None; 3]);

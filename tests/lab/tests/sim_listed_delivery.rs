@@ -254,3 +254,21 @@ fn a_restarted_voter_does_not_wait_for_a_dead_peer_to_skip_what_the_sender_has_r
         assert_eq!(world.delivered(returned).count(), before + 1, "{delivery}");
     }
 }
+
+/// The sender dies in the moment in which the restarted voter meets it. Its exclusion needs that voter.
+#[test]
+fn a_restarted_voter_joins_although_a_sender_dies_before_it_has_sent_its_state() {
+    let (delivery, returned) = (Delivery::Uniform, NodeIndex(3));
+    for pause in 0..12 {
+        let mut world = running(delivery, 4, true);
+        send(&mut world, delivery, 1);
+        world.stop(returned);
+        world.run_for(SECOND / 2);
+        world.restart(returned, true);
+        world.run_for(Duration::from_millis(pause));
+        world.crash(FIRST);
+        world.run_for(SECOND);
+        world.broadcast(LAST, delivery.kind(), "news");
+        assert!(world.run_until(|world| world.delivered(LAST).count() == 2, 60 * SECOND), "after {pause} ms");
+    }
+}
