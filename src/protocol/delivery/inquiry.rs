@@ -1,7 +1,7 @@
 //! Proves that no voter has a batch.
 //!
 //! Silence proves nothing: a peer may have the batch, and its report may be late. So this node asks the voters for their
-//! state, in a numbered round. It gives the batch up only if it is still missing after they have answered that round.
+//! state, in a numbered round. A batch counts as lost only after all asked voters have answered without that batch.
 
 use crate::id::Incarnation;
 

@@ -6,8 +6,8 @@
 //! lacks it ([`super::inquiry`]), unless the origin itself has released it.
 //!
 //! The node waits for a silent origin until it answers or ends. Any other peer has [`absent_after`](super::Config::absent_after)
-//! to answer: it is owed no acknowledgement, and no majority may be left to exclude it. So has the origin while this node has
-//! not joined, because the exclusion of a crashed origin may need this node.
+//! to answer: it is owed no acknowledgement, and no majority may be left to exclude it. Until this node has joined, that
+//! limit also holds for the origin, because the exclusion of a crashed origin may need this node.
 
 use super::broadcast::{Broadcast, Cx, Timer};
 use super::inquiry::{Hole, Inquiry};
@@ -81,7 +81,7 @@ impl Broadcast {
         slots().filter(counts).map(|slot| origin.base_of(slot)).filter(|base| *base > have).min()
     }
 
-    /// Returns whether `voter` may keep batches of `origin` for this node. Such a voter also answers its questions.
+    /// Returns whether `voter` may keep batches of `origin` for this node. Voters of another set drop this node's questions.
     fn may_keep(&self, voter: &VoterState, origin: Incarnation) -> bool {
         // A node in a switch cannot help to exclude a voter, so the wait for a crashed one could stop the whole cluster.
         let switches = !self.joining.joined && self.joining.under > 0;
