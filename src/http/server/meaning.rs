@@ -129,7 +129,7 @@ pub(crate) fn check_headers(method: &Method, headers: &HeaderMap) -> Result<(), 
             "content-transfer-encoding" if !["", "binary", "8bit", "7bit"].into_iter().any(is) => {
                 Some("the decoding of the body")
             }
-            // With a length in front of the body, a client announces that it sends only a part.
+            // These name the length of the whole file, so a body of another length is not that file.
             "x-expected-entity-length" | "oc-total-length"
                 if headers.get(header::CONTENT_LENGTH).is_some_and(|length| length.as_bytes() != value) =>
             {
