@@ -123,4 +123,6 @@ pub enum Mutant {
     ForgetsEnds,
     /// A node skips what one peer has released, although a silent peer keeps it.
     SkipsInSilence,
+    /// A vector leaves out the origins that all running voters have retired, although another voter may keep them.
+    AbsentHoldsNothing,
 }

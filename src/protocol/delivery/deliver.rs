@@ -37,7 +37,7 @@ impl Broadcast {
         // A delivery may unblock the batches of another origin, so the list grows during the loop.
         while let Some(incarnation) = self.dirty.get(at).copied() {
             at += 1;
-            self.release_by_guarantee(incarnation, &mut ready);
+            self.release_by_guarantee(incarnation, &mut ready, cx);
             for (origin, seq) in ready.drain(..) {
                 self.deliver(origin, seq, incarnation, cx);
             }
@@ -71,7 +71,7 @@ impl Broadcast {
     }
 
     /// Passes the batches that meet the guarantee to the ordering layer.
-    fn release_by_guarantee(&mut self, incarnation: Incarnation, ready: &mut Vec<(Incarnation, u64)>) {
+    fn release_by_guarantee(&mut self, incarnation: Incarnation, ready: &mut Vec<(Incarnation, u64)>, cx: Cx<'_, '_>) {
         if !self.joining.joined || self.awaits_state(incarnation) {
             return;
         }
@@ -87,6 +87,14 @@ impl Broadcast {
         let limit = agreed.min(origin.have());
         if planted!(self.mutant, OffersAgain) && origin.offered < limit {
             origin.offered = origin.released;
+        }
+        if let Some(causal) = self.causal.as_mut().filter(|it| origin.offered < limit && it.has_passed(incarnation)) {
+            let from = origin.delivered + 1;
+            origin.offered = limit;
+            origin.deliver_through(limit);
+            causal.skip(incarnation, limit, ready);
+            self.feeds.skip(incarnation, limit);
+            return self.gap(incarnation, from, limit, super::GapReason::BeforeThisIncarnation, cx);
         }
         while origin.offered < limit {
             origin.offered += 1;

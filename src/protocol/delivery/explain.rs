@@ -6,6 +6,7 @@ use super::origin_log::OriginLog;
 use super::voters::{VoterTable, stored_by_all};
 use crate::component::{Inspection, RequestNumber, RequestState};
 use crate::id::{Incarnation, MessageId};
+use crate::protocol::ordering::causal::FLOOR;
 use std::fmt::Write;
 
 impl Broadcast {
@@ -112,6 +113,7 @@ impl Broadcast {
         if seq <= origin.offered {
             let cause = self.causal.as_ref().and_then(|causal| causal.missing_dependency(origin.incarnation));
             return match cause {
+                Some((floor, FLOOR)) => format!("waiting for all from {} and its earlier starts", self.name(floor)),
                 Some((incarnation, count)) => format!("waiting for {count} from {}", self.name(incarnation)),
                 None => "about to be delivered".into(),
             };

@@ -20,6 +20,7 @@
 
 use super::broadcast::{Broadcast, Cx, Timer};
 use super::message::{DeliveryState, Message, StoredRange};
+use super::origin_log::OriginLog;
 use super::voters::{CONFIGURED, FormerEntry, VoterReport, VoterState, promised};
 use super::{GapReason, Guarantee};
 use crate::component::{Lane, To};
@@ -336,6 +337,17 @@ impl Broadcast {
             }
             due.into_iter().for_each(|range| self.held_elsewhere(from, slot, range, cx));
         }
+    }
+
+    /// Returns the limit on the stored bytes of `origin` for its next batch. A node releases nothing before it has joined,
+    /// and joins only with all batches that its peers have reported. Their own limits bound these.
+    pub(super) fn room_for_next(&self, origin: Incarnation) -> u64 {
+        let is_needed = || {
+            let have = self.origins.get(&origin).map_or(0, OriginLog::have);
+            let reports = self.voters.slots.iter().filter_map(|voter| voter.report.as_ref());
+            reports.flat_map(|report| &report.holdings).any(|range| range.origin == origin && range.have > have)
+        };
+        if !self.joining.joined && is_needed() { u64::MAX } else { self.config.origin_bytes_max }
     }
 
     fn has_taken_in(&self, report: &VoterReport) -> bool {

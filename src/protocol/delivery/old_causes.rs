@@ -3,24 +3,35 @@
 //! An origin retires when all voters *store* its batches, and a vector names only the last retired origins of each node.
 //! But a voter may still hold such a batch back, or pass it to a restarted voter. Either could then deliver a later one
 //! first. So this node goes on naming an older origin, until no voter lists it in its answer to a numbered round.
+//!
+//! That takes *every* voter. One that seems to have ended may run again behind a partition, and keep the batches there.
+//! A voter can stay away for months, so the oldest names then give way to one [floor](FLOOR) for each node.
 
 use super::inquiry::Audience;
-use crate::id::Incarnation;
+use crate::id::{Incarnation, NodeId};
+use crate::protocol::ordering::causal::FLOOR;
 use crate::protocol::ordering::dependencies::Dependencies;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+/// Origins of one node that are named only because a voter is away. Each adds about 6 bytes to a batch.
+pub(super) const UNPROVEN_MAX: usize = 32;
 
 /// See the module.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct OldCauses {
     counts: BTreeMap<Incarnation, u64>,
+    floors: BTreeMap<NodeId, Incarnation>,
     question: Option<(u32, Audience)>,
     /// The origins that were retired here before the question, and that no voter has listed since.
     unlisted: BTreeSet<Incarnation>,
+    /// The same for floors: no voter has listed an origin up to these.
+    unlisted_floors: BTreeSet<Incarnation>,
 }
 
 impl OldCauses {
     pub(super) fn len(&self) -> usize {
-        self.counts.len()
+        self.counts.len() + self.floors.len()
     }
 
     pub(super) fn keep(&mut self, origin: Incarnation, count: u64) {
@@ -29,11 +40,24 @@ impl OldCauses {
         self.unlisted.remove(&origin);
     }
 
+    pub(super) fn keep_floor(&mut self, floor: Incarnation) {
+        let kept = self.floors.entry(floor.node).or_insert(floor);
+        *kept = floor.max(*kept);
+    }
+
     pub(super) fn added_to(&self, vector: Dependencies) -> Dependencies {
-        if self.counts.is_empty() {
+        if self.len() == 0 {
             return vector;
         }
-        Dependencies::of(self.counts.iter().map(|(origin, count)| (*origin, *count)).chain(vector.iter()))
+        let mut entries =
+            Vec::from_iter(self.counts.iter().map(|(origin, count)| (*origin, *count)).chain(vector.iter()));
+        for floor in self.floors.values() {
+            // A vector has one entry for each incarnation, and a named origin needs no floor.
+            let mut below = (0..=floor.number.0).rev().map(|number| Incarnation::new(floor.node, number));
+            let free = below.find(|it| entries.iter().all(|(named, _)| named != it));
+            entries.extend(free.map(|free| (free, FLOOR)));
+        }
+        Dependencies::of(entries)
     }
 
     /// Returns the open round, if it has gone to these voters.
@@ -44,15 +68,39 @@ impl OldCauses {
     pub(super) fn asked(&mut self, round: u32, audience: Audience) {
         self.question = Some((round, audience));
         self.unlisted.extend(self.counts.keys());
+        self.unlisted_floors = self.floors.values().copied().collect();
     }
 
     /// A voter has not retired `origin` yet.
     pub(super) fn listed(&mut self, origin: Incarnation) {
         self.unlisted.remove(&origin);
+        self.unlisted_floors.retain(|floor| floor.node != origin.node || *floor < origin);
     }
 
     pub(super) fn all_answered(&mut self) {
         self.question = None;
         self.counts.retain(|origin, _| !self.unlisted.remove(origin));
+        self.floors.retain(|_, floor| !self.unlisted_floors.remove(floor));
     }
+
+    /// All running voters have answered, but another one is away.
+    pub(super) fn most_answered(&mut self) {
+        for node in BTreeSet::from_iter(self.counts.keys().map(|origin| origin.node)) {
+            let named = self.counts.range(incarnations_of(node)).rev().map(|(origin, _)| *origin);
+            let surplus = Vec::from_iter(named.skip(UNPROVEN_MAX));
+            // A floor holds a batch back until the origins below it are retired, so it must not cover a listed one.
+            for origin in surplus.into_iter().rev() {
+                if !self.unlisted.remove(&origin) {
+                    self.question = None;
+                    break;
+                }
+                self.counts.remove(&origin);
+                self.keep_floor(origin);
+            }
+        }
+    }
+}
+
+fn incarnations_of(node: NodeId) -> RangeInclusive<Incarnation> {
+    Incarnation::new(node, 0)..=Incarnation::new(node, u64::MAX)
 }

@@ -213,7 +213,7 @@ impl Broadcast {
             self.dropped.malformed += 1;
             return;
         }
-        let bytes_max = self.config.origin_bytes_max;
+        let room_for_next = self.room_for_next(incarnation);
         let Some(origin) = self.record(incarnation, cx) else {
             self.dropped.unknown += 1;
             return;
@@ -233,6 +233,7 @@ impl Broadcast {
         };
         let copy = planted!(self.mutant, DeliverOnArrival).then(|| held.clone());
         let Some(origin) = self.origins.get_mut(&incarnation) else { return };
+        let bytes_max = if head.seq == origin.have() + 1 { room_for_next } else { self.config.origin_bytes_max };
         match origin.arrive(head.seq, held, bytes_max) {
             Insertion::Grown => {
                 self.relay_arrival(incarnation, head.seq, cx);

@@ -51,6 +51,7 @@ impl Broadcast {
         self.ask_for_unreported_causes(cx);
         self.ask_for_retired_causes(cx);
         self.ask_about_old_causes(cx);
+        self.pass_floors(cx);
         if lacking || self.old_causes.len() > 0 || self.causal.as_ref().is_some_and(|causal| causal.held_back() > 0) {
             self.watch_repair(cx);
         }
@@ -93,12 +94,28 @@ impl Broadcast {
         }
         let audience = self.voters.audience();
         match self.old_causes.round(&audience) {
-            Some(round) if self.voters.have_answered(round) => self.old_causes.all_answered(),
+            Some(round) if self.voters.have_answered(round) => {
+                if self.voters.are_all_running() || planted!(self.mutant, AbsentHoldsNothing) {
+                    self.old_causes.all_answered();
+                } else {
+                    self.old_causes.most_answered();
+                }
+            }
             Some(_) => {}
             None => {
                 let round = self.ask_for_states(cx);
                 self.old_causes.asked(round, audience);
             }
+        }
+    }
+
+    /// Delivers the batches that wait only for a floor. This node's broadcasts follow them, and so name that floor, too.
+    fn pass_floors(&mut self, cx: Cx<'_, '_>) {
+        let (Some(causal), mut ready) = (&mut self.causal, Vec::new()) else { return };
+        causal.pass_floors(&mut ready).into_iter().for_each(|floor| self.old_causes.keep_floor(floor));
+        for (origin, seq) in ready {
+            self.deliver(origin, seq, origin, cx);
+            self.mark_changed(origin);
         }
     }
 
@@ -143,7 +160,7 @@ impl Broadcast {
         if planted!(self.mutant, NoRelayNoPull) {
             return;
         }
-        let room = self.config.origin_bytes_max / 2;
+        let room = self.room_for_next(incarnation) / 2;
         let Some(origin) = self.origins.get_mut(&incarnation) else { return };
         let have = origin.have();
         let holders: Vec<(usize, Incarnation)> = self

@@ -260,6 +260,11 @@ impl VoterTable {
         !self.awaits_absent() && self.awaited().all(|(_, voter)| voter.report.as_ref().is_some_and(is_fresh))
     }
 
+    /// Returns whether this node knows a running incarnation of each voter and each learner.
+    pub(super) fn are_all_running(&self) -> bool {
+        self.seen() >= self.configured && self.listed().all(|(_, voter)| voter.is_awaited())
+    }
+
     /// How many voters are a majority.
     pub(super) fn majority(&self) -> usize {
         self.configured / 2 + 1

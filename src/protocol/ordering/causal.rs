@@ -21,6 +21,11 @@ const CLOSED_KEPT: usize = 8;
 /// Maximum number of retired incarnations per node in the dependencies. Only incarnations with broadcasts count.
 const CLOSED_NAMED: usize = 2;
 
+/// The count of an entry that stands for its incarnation and all earlier ones of the same node. The sender has retired
+/// them and no longer names them. A receiver first retires those that it knows, and delivers none of their batches later.
+/// Versions before 0.3.0 take the entry for an old cause that is delivered.
+pub(crate) const FLOOR: u64 = 0;
+
 /// The batches of `origin` wait until `count` batches of `cause` are delivered.
 #[derive(Copy, Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Waiting {
@@ -40,6 +45,8 @@ pub struct Causal {
     /// The most recent retired incarnations of each node with their final counts, in ascending order.
     closed: BTreeMap<NodeId, VecDeque<(IncarnationNumber, u64)>>,
     older_ends: OlderEnds,
+    /// The highest [`FLOOR`] of each node that a delivered batch may have named.
+    floors: BTreeMap<NodeId, IncarnationNumber>,
     /// The planted bug: `older_ends` stays empty.
     #[cfg(feature = "lab")]
     forgets_ends: bool,
@@ -110,6 +117,29 @@ impl Causal {
         self.release(ready);
     }
 
+    /// Passes the floors for which batches wait, and below which no origin is active. Returns these floors, and appends
+    /// unblocked batches to `ready`.
+    pub(crate) fn pass_floors(&mut self, ready: &mut Vec<(Incarnation, u64)>) -> Vec<Incarnation> {
+        let awaited = self.held.keys().filter_map(|origin| self.missing_dependency(*origin));
+        let is_clear = |floor: &Incarnation| {
+            let mut active = self.delivered.range(Incarnation::new(floor.node, 0)..=*floor);
+            active.all(|(origin, _)| self.has_passed(*origin))
+        };
+        let floors =
+            Vec::from_iter(awaited.filter(|(_, count)| *count == FLOOR).map(|(floor, _)| floor).filter(is_clear));
+        for floor in &floors {
+            let passed = self.floors.entry(floor.node).or_insert(floor.number);
+            *passed = floor.number.max(*passed);
+        }
+        self.release(ready);
+        floors
+    }
+
+    /// Returns whether effects of the batches of `origin` may be delivered already, so that these come too late.
+    pub(crate) fn has_passed(&self, origin: Incarnation) -> bool {
+        self.floors.get(&origin.node).is_some_and(|floor| origin.number <= *floor)
+    }
+
     /// Returns the dependencies of a new broadcast by `me`: all batches delivered on this node.
     /// Earlier broadcasts of `me` are implied by the batch number.
     pub fn dependencies(&self, me: Incarnation) -> Dependencies {
@@ -151,6 +181,7 @@ impl Causal {
     pub fn unknown_causes(&self) -> Vec<Incarnation> {
         // After a crash loop, one batch can name thousands of old origins. Asking for them in turn would take minutes.
         let named = self.held.values().filter_map(VecDeque::front).flat_map(|(_, deps)| deps.iter());
+        let named = named.filter(|(_, count)| *count != FLOOR);
         let old = named.map(|(cause, _)| cause).filter(|it| self.is_old(*it) && !self.delivered.contains_key(it));
         let recent = self.inactive_causes().map(|it| it.cause).filter(|it| !self.is_old(*it));
         recent.chain(old).filter(|it| !self.is_closed(*it)).collect()
@@ -158,7 +189,7 @@ impl Causal {
 
     fn inactive_causes(&self) -> impl Iterator<Item = Waiting> {
         let waiting = |&origin| self.missing_dependency(origin).map(|(cause, count)| Waiting { origin, cause, count });
-        self.held.keys().filter_map(waiting).filter(|it| !self.delivered.contains_key(&it.cause))
+        self.held.keys().filter_map(waiting).filter(|it| it.count != FLOOR && !self.delivered.contains_key(&it.cause))
     }
 
     fn is_closed(&self, incarnation: Incarnation) -> bool {
@@ -185,6 +216,7 @@ impl Causal {
             return (delivered < wanted).then_some((origin, wanted));
         }
         deps.iter().find(|(incarnation, count)| match self.delivered.get(incarnation) {
+            _ if *count == FLOOR => !self.has_passed(*incarnation),
             Some(delivered) => delivered < count,
             None if self.is_old(*incarnation) => match self.older_ends.get(*incarnation) {
                 Some(end) => end < *count,

@@ -272,3 +272,36 @@ fn a_restarted_voter_joins_although_a_sender_dies_before_it_has_sent_its_state()
         assert!(world.run_until(|world| world.delivered(LAST).count() == 2, 60 * SECOND), "after {pause} ms");
     }
 }
+
+/// The last voter returns without meeting the second one, and keeps the messages of the first one, which keeps restarting.
+/// The third one restarts, and meets the second one first.
+#[test]
+fn a_restarted_voter_gets_no_cause_after_its_effect_from_a_voter_that_the_sender_has_not_met() {
+    let (delivery, [_, sender, restarted, keeper]) = (Delivery::ReliableCausal, [0, 1, 2, 3].map(NodeIndex));
+    for (has_log, restarts) in [(false, 9), (true, 9), (false, 40)] {
+        let mut world = running(delivery, 4, has_log);
+        world.stop(keeper);
+        world.run_for(SECOND);
+        link(&mut world, keeper, 1..2, World::block);
+        world.restart(keeper, true);
+        world.run_for(SECOND);
+        for _ in 0..restarts {
+            world.broadcast(FIRST, delivery.kind(), "question");
+            world.run_for(SECOND / 20);
+            world.stop(FIRST);
+            world.restart(FIRST, true);
+            world.run_for(SECOND / 5);
+        }
+        world.run_for(SECOND);
+        world.stop(restarted);
+        [0..1, 3..4].into_iter().for_each(|peers| link(&mut world, restarted, peers, World::block));
+        world.restart(restarted, true);
+        world.run_for(SECOND / 2);
+        world.broadcast(sender, delivery.kind(), "reply");
+        world.run_for(SECOND);
+        world.heal();
+        world.run_for(30 * SECOND);
+        let last = |node| world.delivered(node).last().map(|(_, id, _)| id.origin);
+        assert_eq!(last(restarted), Some(world.incarnation(sender)), "{restarts} restarts, log: {has_log}");
+    }
+}

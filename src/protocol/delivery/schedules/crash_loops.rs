@@ -5,7 +5,9 @@ use crate::codec::{put_head, put_item};
 use crate::component::ErasedInput;
 use crate::id::{Incarnation, NodeId};
 use crate::protocol::delivery::cluster::Cluster;
+use crate::protocol::delivery::ended_origins::CLOSED_KEPT;
 use crate::protocol::delivery::message::Message;
+use crate::protocol::delivery::old_causes::UNPROVEN_MAX;
 use crate::protocol::delivery::receive::SPARE_ORIGINS;
 use crate::protocol::delivery::{Delivery, Mutant};
 use std::time::Duration;
@@ -121,4 +123,65 @@ fn a_cause_is_named_while_a_restarted_voter_can_get_it() {
     cluster.run_for(Duration::from_secs(1));
     let delivered = cluster.of(4).delivered.iter().copied().filter(|id| [question, answer].contains(id));
     assert_eq!(Vec::from_iter(delivered), [question, answer]);
+}
+
+/// n3 returns without meeting n1, and so keeps the questions of n0, which n1 retires. A restarted n2 gets the reply of n1
+/// before it can get the questions. Returns the cluster, and whether n2 has delivered a question after the reply.
+fn after_a_hidden_keeper(mut cluster: Cluster, questions: usize, hears_keeper: bool) -> (Cluster, bool) {
+    let via = cluster.config.delivery;
+    cluster.config.absent_after = Duration::from_secs(3600);
+    (0..4).for_each(|node| _ = cluster.start(node));
+    cluster.run_for(Duration::from_secs(1));
+    let gone = cluster.crash(3);
+    (0..3).for_each(|node| cluster.end_at(node, gone));
+    cluster.cut.insert((NodeId(1), NodeId(3)));
+    cluster.start(3);
+    // The silent incarnations push the others out of the states and the vectors.
+    for start in 0..questions + CLOSED_KEPT {
+        cluster.run_for(Duration::from_secs(1));
+        if start < questions {
+            cluster.broadcast(0, 10);
+        }
+        cluster.run_for(Duration::from_secs(1));
+        cluster.crash(0);
+        cluster.start(0);
+    }
+    cluster.run_for(Duration::from_secs(1));
+    assert!(cluster.core(1).old_causes.len() <= UNPROVEN_MAX + 1, "a vector stays short while a voter is away");
+    cluster.crash(2);
+    cluster.cut.extend([0, 1].map(|node| (NodeId(node), NodeId(2))));
+    if hears_keeper {
+        cluster.unheard = vec![(2, 3)];
+    } else {
+        cluster.cut.insert((NodeId(2), NodeId(3)));
+    }
+    cluster.start(2);
+    cluster.run_for(Duration::from_secs(1));
+    cluster.cut.remove(&(NodeId(1), NodeId(2)));
+    cluster.run_for(Duration::from_secs(1));
+    cluster.broadcast(1, 10);
+    cluster.run_for(Duration::from_secs(5));
+    cluster.unheard.clear();
+    cluster.cut.remove(&(NodeId(2), NodeId(3)));
+    cluster.run_for(Duration::from_secs(5));
+    cluster.heal();
+    let reply = id(via, cluster.incarnation(1), 1);
+    assert!(has(cluster.of(2), reply));
+    let is_late = cluster.of(2).delivered.last() != Some(&reply);
+    (cluster, is_late)
+}
+
+#[test]
+fn no_cause_follows_its_effect_from_a_voter_that_the_sender_takes_for_ended() {
+    let cases = [(1, true), (1, false), (UNPROVEN_MAX + 8, true), (UNPROVEN_MAX + 8, false)];
+    for (seed, (questions, hears_keeper)) in (0..).zip(cases.repeat(2)) {
+        for mutant in [None, Some(Mutant::AbsentHoldsNothing)] {
+            let mut cluster = Cluster::new(Delivery::ReliableCausal, 4, seed);
+            cluster.mutant = mutant;
+            let (cluster, is_late) = after_a_hidden_keeper(cluster, questions, hears_keeper);
+            assert_eq!(is_late, mutant.is_some(), "{questions} questions, seed {seed}");
+            let is_clean = |node| cluster.core(node).old_causes.len() == 0 && cluster.core(node).origins.len() == 4;
+            assert!((0..4).all(is_clean), "{questions} questions, seed {seed}");
+        }
+    }
 }

@@ -212,3 +212,21 @@ fn a_cause_that_no_peer_has_mentioned_does_not_hold_back_for_ever() {
     assert!(has(cluster.of(0), id(delivery, cluster.incarnation(2), 1)));
     assert!(cluster.of(0).gaps.iter().any(|gap| gap.origin == first));
 }
+
+/// n3 is silent, so nothing becomes stable. n0 has sent more than another node stores of one origin.
+#[test]
+fn a_restarted_voter_joins_although_the_unstable_batches_exceed_its_limit() {
+    for (seed, batches) in (0..3).flat_map(|seed| [(seed, 7), (seed, 15)]) {
+        let mut cluster = Cluster::new(Delivery::Uniform, 5, seed);
+        (cluster.config.origin_bytes_max, cluster.config.pull_bytes_max) = (100_000, 10_000);
+        (0..5).for_each(|node| _ = cluster.start(node));
+        cluster.heal();
+        cluster.crash(3);
+        (0..batches).for_each(|_| cluster.broadcast(0, 10_000));
+        cluster.run_for(Duration::from_secs(1));
+        cluster.crash(2);
+        cluster.start(2);
+        cluster.run_for(Duration::from_secs(10));
+        assert!(cluster.core(2).joining.joined, "{batches} batches, seed {seed}");
+    }
+}
