@@ -206,7 +206,7 @@ impl Broadcast {
                     self.voter_joined(*incarnation, name.clone(), cx);
                 }
             }
-            PeerChange::Connected(_) | PeerChange::Disconnected(_) => {}
+            PeerChange::Connected(_) | PeerChange::Disconnected(_) => self.follow_connection(cx),
             PeerChange::Ended { incarnation, why } => {
                 let known = cx.ended_peer().or(cx.members().get(incarnation.node)).map(|peer| peer.role);
                 self.window.ended(*incarnation, &mut self.receipts);

@@ -5,7 +5,8 @@
 //! bytes to its sync source only, and stability never waits for an observer. A slow observer loses its oldest
 //! queued batches. It reports each gap before it delivers a later batch of the stream.
 //!
-//! If the sync source ends, the observer asks another voter, which starts after its own stable batches.
+//! If the sync source ends or is disconnected, the observer asks another voter, which starts after its own stable batches.
+//! The stream of an earlier sync source goes on when its connection returns.
 //! The observer drops duplicates by number, and receives the last batch number of origins that ended meanwhile.
 //! The highest number that an observer has received of an origin never falls, so no batch is delivered twice.
 //! A sync source that is removed from the voters stops forwarding. Its observers notice this only when it stops.
@@ -17,6 +18,7 @@ use super::stored_batch::StoredBatch;
 use crate::component::{Lane, PeerRole, To};
 use crate::id::Incarnation;
 use bytes::Bytes;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Size of the queue for one observer, in windows. Above this size, the oldest batches are dropped.
@@ -119,6 +121,12 @@ pub(super) struct ObserverState {
     answered: Option<Incarnation>,
     /// The highest batch number received or skipped, per origin.
     pub(super) marks: BTreeMap<Incarnation, u64>,
+    /// The running voters that this observer has asked for a stream.
+    streams: BTreeMap<Incarnation, StreamBytes>,
+}
+
+#[derive(Copy, Clone, PartialEq, Eq, Hash, Debug, Default)]
+struct StreamBytes {
     handled: u64,
     told: u64,
 }
@@ -175,11 +183,13 @@ impl Broadcast {
                 self.window.passed(*observer, bytes);
             }
         }
-        let ObserverState { sync_source, handled, told, .. } = &mut self.listening;
-        if let Some(sync_source) = sync_source.filter(|_| *handled > *told && !self.pressure.withheld) {
-            *told = *handled;
-            let bytes = cx.send(To::Incarnation(sync_source), Lane::Control, &Message::FeedAck { bytes: *handled });
-            self.window.passed(sync_source, bytes);
+        for (source, stream) in &mut self.listening.streams {
+            if stream.handled > stream.told && !self.pressure.withheld {
+                stream.told = stream.handled;
+                let bytes =
+                    cx.send(To::Incarnation(*source), Lane::Control, &Message::FeedAck { bytes: stream.handled });
+                self.window.passed(*source, bytes);
+            }
         }
     }
 
@@ -206,18 +216,37 @@ impl Broadcast {
 
     pub(super) fn sync_source_appeared(&mut self, incarnation: Incarnation, cx: Cx<'_, '_>) {
         if self.listening.sync_source.is_none() && !self.config.voters_from_log {
-            self.listening.sync_source = Some(incarnation);
-            (self.listening.handled, self.listening.told) = (0, 0);
-            let bytes = cx.send(To::Incarnation(incarnation), Lane::Control, &Message::Listen);
-            self.window.passed(incarnation, bytes);
+            self.listen_to(incarnation, cx);
+        }
+    }
+
+    fn listen_to(&mut self, voter: Incarnation, cx: Cx<'_, '_>) {
+        self.listening.sync_source = Some(voter);
+        if let Entry::Vacant(stream) = self.listening.streams.entry(voter) {
+            stream.insert(StreamBytes::default());
+            let bytes = cx.send(To::Incarnation(voter), Lane::Control, &Message::Listen);
+            self.window.passed(voter, bytes);
+        }
+    }
+
+    /// Replaces a disconnected sync source with a connected voter. An observer has one connection at a time. So it may
+    /// never meet that sync source again, nor hear of its end.
+    pub(super) fn follow_connection(&mut self, cx: Cx<'_, '_>) {
+        let Some(source) = self.listening.sync_source else { return };
+        let connected = || cx.members().iter().filter(|peer| peer.role == PeerRole::Voter && peer.connected);
+        if connected().all(|peer| peer.incarnation != source)
+            && let Some(next) = connected().map(|peer| peer.incarnation).next()
+        {
+            self.listen_to(next, cx);
         }
     }
 
     pub(super) fn sync_source_ended(&mut self, incarnation: Incarnation, cx: Cx<'_, '_>) {
+        self.listening.streams.remove(&incarnation);
         if self.listening.sync_source == Some(incarnation) {
             self.listening.sync_source = None;
-            let next = cx.members().iter().find(|peer| peer.role == PeerRole::Voter).map(|peer| peer.incarnation);
-            if let Some(next) = next {
+            let voters = cx.members().iter().filter(|peer| peer.role == PeerRole::Voter);
+            if let Some(next) = voters.min_by_key(|peer| !peer.connected).map(|peer| peer.incarnation) {
                 self.sync_source_appeared(next, cx);
             }
         }
@@ -240,7 +269,6 @@ impl Broadcast {
     }
 
     fn receive_fed_batch(&mut self, origin: Incarnation, seq: u64, held: StoredBatch, cx: Cx<'_, '_>) {
-        self.listening.handled += held.cost();
         if seq <= self.heard_upto(origin) {
             self.dropped.duplicates += 1;
             return;
@@ -264,10 +292,10 @@ impl Broadcast {
         body: Bytes,
         cx: Cx<'_, '_>,
     ) {
-        if self.listening.sync_source != Some(from) {
+        let Some(stream) = self.listening.streams.get_mut(&from) else {
             self.dropped.unknown += 1;
             return;
-        }
+        };
         self.listening.answered = Some(from);
         match message {
             Message::FeedStart(bases) => {
@@ -289,7 +317,10 @@ impl Broadcast {
                 self.config.clocks.forget(origin);
             }
             Message::Feed { origin, head } => match StoredBatch::arrived(&head, body) {
-                Some(held) => self.receive_fed_batch(origin, head.seq, held, cx),
+                Some(held) => {
+                    stream.handled += held.cost();
+                    self.receive_fed_batch(origin, head.seq, held, cx);
+                }
                 None => self.dropped.malformed += 1,
             },
             _ => self.dropped.unknown += 1,

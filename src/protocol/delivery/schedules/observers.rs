@@ -2,7 +2,7 @@
 
 use super::{has, id};
 use crate::codec::{BatchBuilder, put_head, put_item};
-use crate::component::{ErasedInput, FailureReason, PeerRole, Target, Timestamps};
+use crate::component::{ErasedInput, FailureReason, PeerChange, PeerRole, Target, Timestamps};
 use crate::id::{Incarnation, NodeId};
 use crate::protocol::delivery::cluster::{CHANNEL, Cluster};
 use crate::protocol::delivery::ended_origins::CLOSED_KEPT;
@@ -288,4 +288,25 @@ fn an_observer_reports_the_dropped_last_batch_of_a_running_origin() {
     cluster.unheard.clear();
     cluster.heal();
     assert!(cluster.of(9).gaps.iter().any(|gap| gap.origin == cluster.incarnation(1)));
+}
+
+/// The observer has one connection at a time, and nobody tells it that its sync source has ended.
+#[test]
+fn an_observer_follows_its_connection_to_another_voter_and_back() {
+    for via in [Delivery::BestEffort, Delivery::ReliableFifo, Delivery::UniformCausal] {
+        let mut cluster = Cluster::started(via, 3, 4);
+        cluster.start_as(9, PeerRole::Observer);
+        for (count, source) in (1..).zip([0, 1, 0, 2, 1]) {
+            let incarnation = cluster.incarnation(source);
+            cluster.cut = (0..3).filter(|it| *it != source).map(|it| (NodeId(it), NodeId(9))).collect();
+            cluster.link(NodeId(source), NodeId(9));
+            cluster.step(NodeId(9), vec![ErasedInput::Peer(PeerChange::Connected(incarnation))]);
+            cluster.run_for(Duration::from_secs(1));
+            cluster.broadcast(2, 10);
+            cluster.run_for(Duration::from_secs(1));
+            assert_eq!(cluster.of(9).delivered.len(), count, "{via}");
+            cluster.step(NodeId(9), vec![ErasedInput::Peer(PeerChange::Disconnected(incarnation))]);
+        }
+        assert_eq!(cluster.of(9).gaps, []);
+    }
 }
