@@ -34,11 +34,11 @@
 //! **Textbook mode** (without a log, or by choice). Applies Garcia-Molina's rules to the suspicions of the
 //! failure detector. In a partition, each side elects its own leader with its own epoch. When the partition
 //! heals, the higher epoch wins. A node writes an epoch to disk before it acts on the epoch. A node without
-//! a directory starts counting at its incarnation number, which increases with time.
+//! a directory, or with an empty one, starts counting at its incarnation number, which increases with time.
 //! A single leader is guaranteed only while the network is stable: free of partitions and false suspicions.
 //!
-//! Each source of epochs counts on its own: the log, the directories, and the clock. So after a change of the mode, or of
-//! the use of directories, stop all nodes and start with new fences.
+//! The log counts on its own. So after a change to safe mode, a fence of the textbook mode rejects all commands: stop all
+//! nodes, and start with new fences.
 //!
 //! In a stable network, all nodes know the same running leader within three times
 //! [`Config::timeout`].

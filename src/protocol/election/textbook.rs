@@ -23,7 +23,7 @@ pub(super) struct EpochFile {
     /// `None` until the file is read.
     written: Option<Epoch>,
     writing: Option<Token>,
-    /// The highest number whose write failed. The file may contain this number anyway.
+    /// The highest number that may have been used, although the file is not known to contain it.
     used: u64,
     /// The epoch that is being written. The node follows its leader after the write.
     adopting: Option<(Epoch, Incarnation)>,
@@ -112,6 +112,10 @@ impl Election {
                 }
             },
         };
+        if written == NONE {
+            // A lost directory looks like a new one. This node may follow any leader, but must not repeat an epoch.
+            self.disk.used = incarnation_number.number.saturating_sub(1);
+        }
         self.disk.written = Some(written);
         self.review(cx);
     }

@@ -86,3 +86,19 @@ fn a_running_election_replaces_no_value_of_a_program() {
         }
     }
 }
+
+#[test]
+fn a_leader_that_has_lost_its_directory_repeats_no_epoch() {
+    for seed in 0..4 {
+        let mut world = World::new(seed);
+        let node = world.add_node("a", stack(Node::new("a", 0, 8).has_election(RankBy::Id)));
+        let epochs = [true, true, true, false, true, false].map(|keeps_disk| {
+            world.run_for(PATIENCE);
+            let leader = world.call(node, ReadElectionStatus, PATIENCE).expect("an election").leader;
+            world.crash(node);
+            world.restart(node, keeps_disk);
+            leader.expect("it is alone").epoch
+        });
+        assert!(epochs.is_sorted_by(|earlier, later| earlier < later), "seed {seed}: {epochs:?}");
+    }
+}
