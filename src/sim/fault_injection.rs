@@ -117,6 +117,10 @@ impl World {
         for event in events {
             self.hand(node.0, at, event);
         }
+        let it = &self.nodes[node.0];
+        if let Some(load) = it.load.filter(|_| it.cells[at].wants_load) {
+            self.hand(node.0, at, ErasedInput::Load(load));
+        }
     }
 
     /// Pauses the node until [`World::resume`]. Its clock keeps running.
