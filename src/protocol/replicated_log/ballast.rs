@@ -2,9 +2,9 @@
 //! deleted data, so a disk without that room would stay full for good.
 //!
 //! ```text
-//!   Holding --no room--> Rolling --> Compacting --> Waiting --the ballast fits--> Holding
-//!                           ^                          |
-//!                           +------ new entries -------+
+//!   Holding --no room--> Finishing --> Rolling --> Compacting --> Waiting --the ballast fits--> Holding
+//!                                         ^                          |
+//!                                         +------ new entries -------+
 //! ```
 //!
 //! A compaction leaves one snapshot and one small segment. It gets the ballast except for a *floor*, which only the
@@ -38,6 +38,8 @@ pub(super) fn remove_ballast() -> DiskOp {
 #[derive(Clone, Copy, PartialEq)]
 enum Stage {
     Holding,
+    /// An ordinary snapshot may be under way. It would take the room of the compaction, and free none.
+    Finishing,
     /// The present segment is closed. The snapshot should include its entries, up to `last`.
     Rolling {
         last: u64,
@@ -145,12 +147,14 @@ impl Ballast {
             log::error!(target: "nodewright::replicated_log", "the disk is full: delete data, or enlarge the disk");
             self.room = Room::None;
         }
+        if self.stage == Stage::Holding && (was_refused || log.lacks_room() || snapshots.lacks_room()) {
+            (self.stage, self.room, self.short_since) = (Stage::Finishing, Room::Short, Some(now));
+        }
+        snapshots.allow_ordinary(self.stage == Stage::Holding);
         match self.stage {
-            Stage::Holding if was_refused || log.lacks_room() || snapshots.lacks_room() => {
-                (self.room, self.short_since) = (Room::Short, Some(now));
-                self.begin_compaction(last, log, snapshots, cx);
-            }
             Stage::Holding => self.hold(log, snapshots, cx),
+            Stage::Finishing if snapshots.is_writing_ordinary() => {}
+            Stage::Finishing => self.begin_compaction(last, log, snapshots, cx),
             Stage::Rolling { last, until } if applied >= last || now >= until => {
                 snapshots.compact(cx);
                 self.stage = Stage::Compacting { applied };
@@ -205,7 +209,7 @@ impl Ballast {
         }
         log.set_segment_bytes(self.segment_bytes / 16);
         // While no snapshot fits, each attempt would add a segment.
-        if !snapshots.lacks_room() || self.stage == Stage::Holding {
+        if !snapshots.lacks_room() || self.stage == Stage::Finishing {
             log.close_segment();
         }
         self.stage = Stage::Rolling { last, until: cx.now() + PAUSE };

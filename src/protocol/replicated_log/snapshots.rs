@@ -38,6 +38,8 @@ pub(super) struct Snapshots {
     estimates: Option<(u64, u64)>,
     is_requested: bool,
     is_compaction_due: bool,
+    /// Whether a snapshot may start that keeps the older files.
+    allows_ordinary: bool,
     /// Writes that must be durable before the next snapshot.
     guards: Vec<DiskOp>,
     /// Set while a file is damaged. Holds the writes of the small files among them.
@@ -94,6 +96,7 @@ impl Snapshots {
             estimates: None,
             is_requested: false,
             is_compaction_due: false,
+            allows_ordinary: true,
             guards,
             repairs: None,
             then: AfterSnapshot::Truncate,
@@ -140,6 +143,15 @@ impl Snapshots {
         self.is_compaction_due = true;
     }
 
+    /// While the disk lacks room, compactions take the place of ordinary snapshots.
+    pub(super) fn allow_ordinary(&mut self, is_allowed: bool) {
+        self.allows_ordinary = is_allowed;
+    }
+
+    pub(super) fn is_writing_ordinary(&self) -> bool {
+        !self.lacks_room() && self.is_under_way(AfterSnapshot::Truncate)
+    }
+
     pub(super) fn is_compacting(&self) -> bool {
         !self.lacks_room() && (self.is_compaction_due || self.is_under_way(AfterSnapshot::Compact))
     }
@@ -181,7 +193,7 @@ impl Snapshots {
         if self.writing.is_some() || self.encoding.is_some() || state.is_undecided() {
             return; // includes a leader's snapshot that is being written
         }
-        if self.config.only_reads() {
+        if self.config.only_reads() || !self.allows_ordinary && !self.is_compaction_due && self.repairs.is_none() {
             return;
         }
         let wanted = engine.store().wants_snapshot() && state.applied > self.newest || self.is_compaction_due;
