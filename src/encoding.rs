@@ -6,14 +6,18 @@
 //! | `compact` `described` `cbor` | the two encodings; the items of the second |
 //! | `trial` `unsteady` | the sender decodes each value, and compares; parts that cannot be compared |
 //! | `marks` `whole` | stored values between older and newer types: the writer's part, and the reader's |
+//! | `names` `edits` `fallback` | for the reader: which texts are names; trials with edited bytes; fallback or migration |
 //! | `json` | typed documents |
 
 mod cbor;
 mod compact;
 mod described;
+mod edits;
+mod fallback;
 mod hash;
 mod json;
 mod marks;
+mod names;
 mod outline;
 mod trial;
 mod unsteady;

@@ -60,10 +60,10 @@ pub(super) fn mark(out: &mut Vec<u8>, at: usize) {
 
 /// Records that the writer's type reads `value` back unchanged. Only the start of the value is needed.
 ///
-/// A list or a map gets a longer length. A map without a length gets it on its first key, in two forms that no mark uses.
+/// A list, a map or a text gets a longer length. A map without a length gets it on its first key, in two forms that no mark uses.
 pub(super) fn seal(value: &mut Vec<u8>) {
     let (at, head, size) = match Head::at(value, 0) {
-        Some(head @ Head { major: LIST | MAP, number: Some(0..24), .. }) => (0, head, 24),
+        Some(head @ Head { major: TEXT | LIST | MAP, number: Some(0..24), .. }) => (0, head, 24),
         Some(head @ Head { major: LIST | MAP, number: Some(..0x1_0000_0000), .. }) => (0, head, 27),
         Some(Head { major: MAP, number: None, end }) => match Head::at(value, end) {
             Some(key @ Head { major: TEXT, number: Some(0..256), .. }) => {
@@ -83,7 +83,10 @@ pub(super) fn seal(value: &mut Vec<u8>) {
 pub(super) fn is_sealed(value: &[u8]) -> bool {
     matches!(
         value,
-        [0x98 | 0xb8, 0..24, ..] | [0x9b | 0xbb, 0, 0, 0, 0, ..] | [0xbf, 0x79, 0, ..] | [0xbf, 0x7a, 0, 0, 0, ..]
+        [0x78 | 0x98 | 0xb8, 0..24, ..]
+            | [0x9b | 0xbb, 0, 0, 0, 0, ..]
+            | [0xbf, 0x79, 0, ..]
+            | [0xbf, 0x7a, 0, 0, 0, ..]
     )
 }
 
@@ -183,9 +186,13 @@ impl<'a> Item<'a> {
         &self.all[self.range()]
     }
 
-    /// Returns the value of a number that is not negative.
-    pub(super) fn number(self) -> Option<u64> {
-        self.head.number.filter(|_| self.major() == POSITIVE)
+    pub(super) fn integer(self) -> Option<i128> {
+        let number = i128::from(self.head.number?);
+        match self.major() {
+            POSITIVE => Some(number),
+            NEGATIVE => Some(!number),
+            _ => None,
+        }
     }
 
     pub(super) fn text(self) -> Option<&'a str> {

@@ -10,6 +10,7 @@ use super::cbor::{is_empty, mark, seal, with_entries};
 use super::described::DescribedWriter;
 use super::hash::{Hasher, ValueHash, join, of_bytes, of_text};
 use super::trial::{Probe, probe};
+use super::unsteady::{SteadyProbe, steady_probe};
 use super::walk::{Group, Leaf, Name, Part, Walker, walk};
 use serde::{Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
@@ -58,14 +59,15 @@ fn known(probe: Probe) -> Cases {
 }
 
 /// Decides the cases that `first` has met in `value`, and returns all cases of the type.
-fn learn<T: Serialize>(value: &T, probe: Probe, mut first: Marker<'_>) -> Result<Cases, String> {
+fn learn<T: Serialize + DeserializeOwned>(value: &T, probe: Probe, mut first: Marker<'_>) -> Result<Cases, String> {
     if first.untried.is_empty() {
         return Ok(first.cases);
     }
     // A type may reject a thin sample, even with a panic.
     let may_thin = first.position() > SAMPLE_BYTES && cfg!(panic = "unwind");
     for is_thin in [true, false].into_iter().skip(usize::from(!may_thin)) {
-        if let Some(new) = walk(value, Marker::new(first.cases.clone(), Goal::Sample { is_thin }))?.try_cases(probe) {
+        let sample = walk(value, Marker::new(first.cases.clone(), Goal::Sample { is_thin }))?;
+        if let Some(new) = sample.try_cases(probe, steady_probe::<T>) {
             let mut known = KNOWN.write().unwrap_or_else(PoisonError::into_inner);
             let cases = known.entry(probe as usize).or_default();
             Arc::make_mut(cases).extend(new);
@@ -120,10 +122,14 @@ impl<'o> Marker<'o> {
     }
 
     /// Returns `None` if the type rejects this sample.
-    fn try_cases(self, probe: Probe) -> Option<Vec<(u64, bool)>> {
+    fn try_cases(self, probe: Probe, steady_probe: SteadyProbe) -> Option<Vec<(u64, bool)>> {
         let sample = self.writer.finish();
         let whole = probe(&sample)?;
-        let is_default = |(map, entry)| probe(&with_entries(&sample, map, entry, &[], -1)) == Some(whole);
+        let is_steady = probe(&sample) == Some(whole);
+        let is_default = |(map, entry)| {
+            let without = with_entries(&sample, map, entry, &[], -1);
+            if is_steady { probe(&without) == Some(whole) } else { steady_probe(&sample, &without) == Some(true) }
+        };
         Some(self.untried.into_iter().map(|(case, field)| (case, is_default(field))).collect())
     }
 

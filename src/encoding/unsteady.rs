@@ -2,27 +2,53 @@
 //!
 //! Such a part differs even from itself, so it proves nothing about a copy. All other parts must be equal.
 
+use super::described::from_described;
 use super::hash::{Hasher, Sum, join, of_text};
 use super::walk::{Group, Leaf, Name, Part, Walker, walk};
-use serde::Serialize;
+use serde::{Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// So many more walks make it certain enough that even a single random byte changes.
 const WALKS: usize = 6;
 
+/// Returns whether two encoded values are equal in all steady parts, or `None` if they cannot be compared.
+pub(super) type SteadyProbe = fn(&[u8], &[u8]) -> Option<bool>;
+
 /// Returns whether `value` has unsteady parts, and equals `copy` in all others.
 #[cold]
 pub(super) fn is_equal_where_steady<T: Serialize>(value: &T, copy: &T) -> bool {
-    let Some(unsteady) = unsteady_places(value).filter(|places| !places.is_empty()) else { return false };
-    let hash = |value: &T| {
-        let walker = PlaceHasher { ignored: unsteady.clone(), ..PlaceHasher::default() };
-        walk(value, walker).ok().map(|walker| walker.hasher.finish().get())
-    };
-    hash(value).is_some_and(|ours| Some(ours) == hash(copy))
+    let Some(unsteady) = unsteady_places(|| sums(value)).filter(|places| !places.is_empty()) else { return false };
+    hash_without(value, &unsteady).is_some_and(|ours| Some(ours) == hash_without(copy, &unsteady))
 }
 
-fn unsteady_places<T: Serialize>(value: &T) -> Option<BTreeSet<u64>> {
-    let sums = || walk(value, PlaceHasher::default()).ok().map(|walker| walker.sums);
+/// The [`SteadyProbe`] of a type. A part is also unsteady if each decoding gives another one, as with a random default.
+#[cold]
+pub(super) fn steady_probe<T: Serialize + DeserializeOwned>(first: &[u8], second: &[u8]) -> Option<bool> {
+    let compare = || {
+        let hash = |bytes: &[u8], unsteady: &BTreeSet<u64>| hash_without(&from_described::<T>(bytes).ok()?, unsteady);
+        let none = BTreeSet::new();
+        // Most types are steady, and a large value takes long to decode.
+        let (ours, theirs) = (hash(first, &none)?, hash(second, &none)?);
+        if ours == theirs || Some(ours) == hash(first, &none) {
+            return Some(ours == theirs);
+        }
+        let unsteady = &unsteady_places(|| sums(&from_described::<T>(first).ok()?))?;
+        let (ours, theirs) = (hash(first, unsteady)?, hash(second, unsteady)?);
+        (Some(ours) == hash(first, unsteady)).then_some(ours == theirs)
+    };
+    std::panic::catch_unwind(compare).ok()?
+}
+
+fn hash_without<T: Serialize>(value: &T, places: &BTreeSet<u64>) -> Option<u64> {
+    let walker = PlaceHasher { ignored: places.clone(), ..PlaceHasher::default() };
+    walk(value, walker).ok().map(|walker| walker.hasher.finish().get())
+}
+
+fn sums<T: Serialize>(value: &T) -> Option<BTreeMap<u64, u64>> {
+    walk(value, PlaceHasher::default()).ok().map(|walker| walker.sums)
+}
+
+fn unsteady_places(sums: impl Fn() -> Option<BTreeMap<u64, u64>>) -> Option<BTreeSet<u64>> {
     let (first, mut places) = (sums()?, BTreeSet::new());
     for _ in 0..WALKS {
         places.extend(sums()?.into_iter().filter(|(place, sum)| first.get(place) != Some(sum)).map(|it| it.0));

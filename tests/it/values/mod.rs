@@ -1,5 +1,6 @@
 //! A user's value arrives equal on each way, or the call fails. Values that an encoding can carry are not refused.
 
+mod fallbacks;
 mod family;
 mod own_code;
 mod versions;

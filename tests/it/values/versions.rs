@@ -83,12 +83,14 @@ fn within<T: Clone + Eq + std::hash::Hash>(one: T, other: fn(u64) -> T) -> [With
     ]
 }
 
-fn read_as<B: Serialize + DeserializeOwned>(value: &(impl Serialize + DeserializeOwned)) -> Result<B, String> {
+pub(super) fn read_as<B: Serialize + DeserializeOwned>(
+    value: &(impl Serialize + DeserializeOwned),
+) -> Result<B, String> {
     decode_whole(&encode_whole(value).expect("it arrives in its own program")).map_err(|why| why.to_string())
 }
 
 #[track_caller]
-fn refuses<B: Serialize + DeserializeOwned + Debug>(value: impl Serialize + DeserializeOwned, name: &str) {
+pub(super) fn refuses<B: Serialize + DeserializeOwned + Debug>(value: impl Serialize + DeserializeOwned, name: &str) {
     let why = read_as::<B>(&value).expect_err("refused");
     assert!(why.contains(&format!("`{name}`")), "{why}");
 }
@@ -126,7 +128,7 @@ fn an_empty_value_that_is_not_the_default_counts_as_filled() {
     refuses::<Before>(After::B { tries: 0 }, "tries");
 }
 
-fn or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(from: D) -> Result<T, D::Error> {
+pub(super) fn or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(from: D) -> Result<T, D::Error> {
     Ok(serde_json::from_value(serde_json::Value::deserialize(from)?).unwrap_or_default())
 }
 

@@ -1,0 +1,153 @@
+//! Gives a type edited bytes, to see which parts of a value it reads.
+
+use super::cbor::Item;
+use super::trial::{Probe, probe};
+use super::unsteady::{SteadyProbe, steady_probe};
+use serde::{Serialize, de::DeserializeOwned};
+use std::collections::BTreeMap;
+
+/// Each trial decodes the whole value. A type needs about two for each field that it has renamed.
+pub(super) const TRIALS_MAX: usize = 1024;
+/// The elements of a list from this index on share a place. The earlier ones may be those of a tuple.
+const TUPLE_MAX: usize = 8;
+
+/// Stands for a place in the type, so that one trial decides for all elements of a collection. It has only the last
+/// steps, because a recursive type has any number of paths.
+#[derive(Copy, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Path {
+    steps: [u64; 4],
+    index: usize,
+}
+
+impl Path {
+    pub(super) fn then(self, step: u64) -> Path {
+        let [_, a, b, c] = self.steps;
+        Path { steps: [a, b, c, step], index: 0 }
+    }
+
+    pub(super) fn at(self, index: usize) -> Path {
+        Path { index: index.min(TUPLE_MAX), ..self }
+    }
+}
+
+/// The purpose of a trial. The first value of a place decides for the others.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Edit {
+    Nonsense,
+    /// Another text, or the number with this rank among the trials.
+    Other(u8),
+    /// One of the forms of a name that tell an enum from a `String`.
+    Odd(u8),
+    OneMore,
+    NoList,
+    Emptied,
+    TwoNames,
+    Rounded,
+    /// The field or variant with this hash.
+    Name(u64),
+}
+
+/// What the type has made of edited bytes.
+#[derive(Copy, Clone, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Rejected,
+    /// Another value than that of the stored bytes.
+    Other,
+    Same,
+    /// The same, apart from parts that differ each time, such as a random default.
+    SameWhereSteady,
+    /// The stored bytes themselves give values that cannot be compared.
+    Unknown,
+}
+
+impl Outcome {
+    pub(super) fn is_noticed(self) -> bool {
+        matches!(self, Outcome::Rejected | Outcome::Other)
+    }
+}
+
+/// The trials on one stored value.
+pub(super) struct Trials<'a> {
+    bytes: &'a [u8],
+    probe: Probe,
+    steady_probe: SteadyProbe,
+    /// The last probe of `bytes`.
+    unedited: Option<u64>,
+    outcomes: BTreeMap<(Path, Edit), Outcome>,
+}
+
+impl<'a> Trials<'a> {
+    pub(super) fn new<T: Serialize + DeserializeOwned>(bytes: &'a [u8]) -> Self {
+        let outcomes = BTreeMap::new();
+        Trials { bytes, probe: probe::<T>, steady_probe: steady_probe::<T>, unedited: None, outcomes }
+    }
+
+    /// Tries `new` in place of `old`.
+    pub(super) fn replace(&mut self, path: Path, edit: Edit, old: Item<'_>, new: &[u8]) -> Result<Outcome, String> {
+        self.run(path, edit, |bytes| replaced(bytes, old, new))
+    }
+
+    pub(super) fn run(&mut self, path: Path, edit: Edit, of: impl Fn(&[u8]) -> Vec<u8>) -> Result<Outcome, String> {
+        self.once(path, edit, |trials| trials.judge(&of(trials.bytes)))
+    }
+
+    /// Returns whether the type reads `collection` as empty if that has only the `part`, an element or an entry.
+    pub(super) fn empties(&mut self, path: Path, collection: Item<'_>, part: &[u8]) -> Result<bool, String> {
+        let (none, alone) = ([collection.major()], [&[collection.major() | 1], part].concat());
+        Ok(self.compare(path, Edit::Emptied, collection, [&none, &alone])? == Outcome::SameWhereSteady)
+    }
+
+    /// Compares the results of two edits with each other.
+    pub(super) fn compare(
+        &mut self,
+        path: Path,
+        edit: Edit,
+        old: Item<'_>,
+        new: [&[u8]; 2],
+    ) -> Result<Outcome, String> {
+        self.once(path, edit, |trials| {
+            let [first, second] = new.map(|new| replaced(trials.bytes, old, new));
+            trials.judge_where_steady(&first, &second)
+        })
+    }
+
+    fn once(&mut self, path: Path, edit: Edit, trial: impl FnOnce(&mut Self) -> Outcome) -> Result<Outcome, String> {
+        if let Some(outcome) = self.outcomes.get(&(path, edit)) {
+            return Ok(*outcome);
+        }
+        if self.outcomes.len() == TRIALS_MAX {
+            return Err(format!("this program would drop or change the names in more than {TRIALS_MAX} places"));
+        }
+        let outcome = trial(self);
+        self.outcomes.insert((path, edit), outcome);
+        Ok(outcome)
+    }
+
+    fn judge(&mut self, edited: &[u8]) -> Outcome {
+        let before = self.unedited.or_else(|| (self.probe)(self.bytes));
+        self.unedited = before;
+        match (self.probe)(edited) {
+            None => return Outcome::Rejected,
+            result if result == before => return Outcome::Same,
+            Some(_) => {}
+        }
+        // A default may be random, or come from a clock that has just ticked.
+        self.unedited = (self.probe)(self.bytes);
+        if self.unedited == before {
+            return Outcome::Other;
+        }
+        self.judge_where_steady(self.bytes, edited)
+    }
+
+    fn judge_where_steady(&self, first: &[u8], second: &[u8]) -> Outcome {
+        match (self.steady_probe)(first, second) {
+            Some(true) => Outcome::SameWhereSteady,
+            Some(false) => Outcome::Other,
+            None => Outcome::Unknown,
+        }
+    }
+}
+
+fn replaced(bytes: &[u8], old: Item<'_>, new: &[u8]) -> Vec<u8> {
+    [&bytes[..old.range().start], new, &bytes[old.range().end..]].concat()
+}

@@ -1,0 +1,82 @@
+//! Tells the names in an encoded value from its other texts.
+
+use super::cbor::Item;
+use super::hash::of_text;
+use super::walk::{Group, Leaf, Name, Part, Walker};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Hashes of the texts that name something in a value.
+#[derive(Default)]
+pub(super) struct Names {
+    /// The names of fields and variants.
+    of_type: BTreeSet<u64>,
+    /// The keys of collections.
+    keys: BTreeSet<u64>,
+    /// The variants that are keys of collections.
+    variant_keys: BTreeSet<u64>,
+    /// How much rarer a name or a key has become, by the hash of its item.
+    losses: BTreeMap<u64, i64>,
+    is_in_key: bool,
+}
+
+impl Names {
+    pub(super) fn count_losses(&mut self, sent: Item<'_>, kept: Item<'_>) {
+        for (text, loss) in sent.texts().map(|text| (text, 1)).chain(kept.texts().map(|text| (text, -1))) {
+            if self.has(text) || self.has_key(text) {
+                *self.losses.entry(text.hash()).or_default() += loss;
+            }
+        }
+    }
+
+    /// One part of the type may know a name that another part drops. So only a name without losses is surely known.
+    pub(super) fn is_kept(&self, hash: u64) -> bool {
+        self.losses.get(&hash).is_some_and(|loss| *loss <= 0)
+    }
+
+    pub(super) fn has_variant_key(&self, item: Item<'_>) -> bool {
+        item.text().is_some_and(|text| self.variant_keys.contains(&of_text(text)))
+    }
+
+    pub(super) fn has(&self, item: Item<'_>) -> bool {
+        item.text().is_some_and(|text| self.of_type.contains(&of_text(text)))
+    }
+
+    fn has_key(&self, item: Item<'_>) -> bool {
+        item.text().is_some_and(|text| self.keys.contains(&of_text(text)))
+    }
+
+    /// Tells maps of different types or variants apart: by their first field, and by its value if that is a tag.
+    pub(super) fn sort_of(&self, entries: &[(Item<'_>, Item<'_>)]) -> (u64, Option<u64>) {
+        let first = entries.iter().find(|(key, _)| self.has(*key));
+        first.map_or((0, None), |(key, value)| (key.hash(), self.has(*value).then(|| value.hash())))
+    }
+}
+
+impl Walker for Names {
+    type Open = ();
+
+    fn leaf(&mut self, leaf: Leaf<'_>) {
+        match leaf {
+            Leaf::Text(key) if self.is_in_key => _ = self.keys.insert(of_text(key)),
+            Leaf::Label(name) => _ = self.of_type.insert(of_text(name)),
+            Leaf::Variant(variant) => {
+                self.of_type.insert(of_text(variant.name));
+                self.variant_keys.extend(self.is_in_key.then(|| of_text(variant.name)));
+            }
+            _ => {}
+        }
+    }
+
+    fn open(&mut self, group: Group, _: Name) {
+        if let Group::Variant(variant) = group {
+            self.of_type.insert(of_text(variant.name));
+        }
+    }
+
+    fn before(&mut self, _: &mut (), part: Part) {
+        self.is_in_key = matches!(part, Part::Key);
+        if let Part::Field(name) = part {
+            self.of_type.insert(of_text(name));
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! A reader's fallback is refused wherever it hides. A migration passes, and a type opens its own values.
+
+use super::values;
+use super::versions::{or_default, read_as, refuses};
+use nodewright::Encoding;
+use nodewright::machine::{decode_whole, encode_whole};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::cell::Cell;
+use std::collections::{BTreeMap, HashSet};
+use std::fmt::Debug;
+
+thread_local! {
+    static CLOCK: Cell<u64> = const { Cell::new(0) };
+}
+
+fn random() -> u64 {
+    fastrand::u64(..)
+}
+
+values! {
+    #[derive(Eq, Hash, PartialOrd, Ord)]
+    enum New { Admin, Reader, Unknown }
+    #[derive(Eq, Hash, PartialOrd, Ord)]
+    enum Old { Reader, #[serde(other)] Unknown }
+    #[derive(Eq, Hash, PartialOrd, Ord)]
+    struct Full<T> { plan: T }
+}
+
+#[track_caller]
+fn is_refused<B: Serialize + DeserializeOwned + Debug>(value: impl Serialize + DeserializeOwned, cause: &str) {
+    let why = read_as::<B>(&value).expect_err("refused");
+    assert!(why.contains(cause), "{why}");
+}
+
+#[test]
+fn an_unknown_variant_is_found_in_compound_keys_and_in_shuffled_elements() {
+    values! {
+        #[derive(Eq, Hash)]
+        #[serde(tag = "type")]
+        enum Tagged<T> { Level { level: u8 }, Role { role: T } }
+        #[derive(Eq, Hash)]
+        #[serde(untagged)]
+        enum Untagged<T> { Level(u8), Role { role: T } }
+        #[derive(Eq, PartialOrd, Ord)]
+        struct Longer { plan: u8, #[serde(default)] added: u8 }
+    }
+    let keyed = |roles: [New; 2]| BTreeMap::from(roles.map(|role| (("desk".to_string(), role), 5)));
+    refuses::<BTreeMap<(String, Old), u8>>(keyed([New::Admin, New::Reader]), "Admin");
+    refuses::<BTreeMap<(String, Old), u8>>(keyed([New::Admin, New::Unknown]), "Admin");
+    assert!(read_as::<BTreeMap<(String, Old), u8>>(&keyed([New::Reader, New::Unknown])).is_ok());
+    refuses::<BTreeMap<Full<Old>, u8>>(BTreeMap::from([(Full { plan: New::Admin }, 5)]), "Admin");
+    refuses::<BTreeMap<Full<u8>, Old>>(BTreeMap::from([(Longer { plan: 1, added: 0 }, New::Admin)]), "Admin");
+    refuses::<BTreeMap<Full<u8>, f32>>(BTreeMap::from([(Longer { plan: 1, added: 0 }, 0.1f64)]), "f64");
+    // Each hash set has another order.
+    for _ in 0..40 {
+        refuses::<HashSet<Full<Option<Old>>>>(
+            HashSet::from([Some(New::Admin), None].map(|plan| Full { plan })),
+            "Admin",
+        );
+        let tagged = HashSet::from([Tagged::Role { role: New::Admin }, Tagged::Level { level: 2 }]);
+        refuses::<HashSet<Tagged<Old>>>(tagged, "Admin");
+        let untagged = HashSet::from([Untagged::Role { role: New::Admin }, Untagged::Level(2)]);
+        refuses::<HashSet<Untagged<Old>>>(untagged, "Admin");
+    }
+}
+
+#[test]
+fn a_fallback_is_found_for_any_code_and_beside_a_random_default() {
+    fn known_code<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
+        i64::deserialize(from).map(|code| if [200, 202].contains(&code) { code } else { 0 })
+    }
+    fn known_only<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<u8, u8>, D::Error> {
+        let all = BTreeMap::<u8, serde_json::Value>::deserialize(from)?.into_iter();
+        Ok(all.filter_map(|(key, value)| Some((key, serde_json::from_value(value).ok()?))).collect())
+    }
+    values! {
+        #[derive(Eq, PartialOrd, Ord)]
+        struct Code(#[serde(deserialize_with = "known_code")] i64);
+        struct Filter(#[serde(deserialize_with = "known_only")] BTreeMap<u8, u8>);
+        struct Unread { #[serde(skip_deserializing)] plan: u64, #[serde(default = "random")] id: u64 }
+        struct Root(#[serde(deserialize_with = "or_default")] Option<u8>);
+    }
+    for plan in [201, -1, 70_000] {
+        refuses::<Full<Code>>(Full { plan }, "plan");
+    }
+    is_refused::<BTreeMap<Code, u8>>(BTreeMap::from([(200, 1), (201, 2)]), "an entry");
+    is_refused::<Filter>(BTreeMap::from([(1, 1), (2, 300)]), "an entry");
+    refuses::<Unread>(Full { plan: 500 }, "plan");
+    is_refused::<Root>(New::Admin, "replace the value");
+}
+
+#[test]
+fn a_number_keeps_its_value_in_the_buffer_of_serde() {
+    values! {
+        #[serde(untagged)]
+        enum Float { Number(f64), Text(String) }
+    }
+    is_refused::<Full<Float>>(Full { plan: (1u64 << 53) + 1 }, "round an integer");
+    assert_eq!(read_as(&Full { plan: 1u64 << 53 }), Ok(Full { plan: Float::Number(2f64.powi(53)) }));
+    is_refused::<Full<serde_json::Value>>(Full { plan: f64::INFINITY }, "null");
+}
+
+#[test]
+fn the_alias_of_one_type_does_not_answer_for_another() {
+    values! {
+        struct Both { id: u8, plan: u8 }
+        struct Renamed { id: u8, #[serde(alias = "plan")] tier: u8 }
+        struct Short { id: u8 }
+    }
+    refuses::<(Renamed, Short)>((Both { id: 1, plan: 5 }, Both { id: 1, plan: 5 }), "plan");
+}
+
+#[test]
+fn a_type_opens_its_own_value_at_a_later_time() {
+    fn unexpired<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, u64>, D::Error> {
+        Ok(BTreeMap::deserialize(from)?.into_iter().filter(|(_, end)| *end >= CLOCK.get()).collect())
+    }
+    fn recent<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<(String, u64)>, D::Error> {
+        Ok(Vec::deserialize(from)?.into_iter().filter(|(_, end)| *end >= CLOCK.get()).collect())
+    }
+    fn now<S: Serializer>(_: &str, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(&format!("second {:04}", CLOCK.get()))
+    }
+    values! {
+        struct Sessions {
+            #[serde(deserialize_with = "unexpired")] by_name: BTreeMap<String, u64>,
+            #[serde(deserialize_with = "recent")] in_order: Vec<(String, u64)>,
+            #[serde(serialize_with = "now")] saved: String,
+        }
+    }
+    let in_order = Vec::from_iter((0..2000).map(|end| (format!("user {end}"), end)));
+    let sessions = Sessions { by_name: in_order.iter().cloned().collect(), in_order, saved: String::new() };
+    let stored = [encode_whole(&sessions).unwrap(), Encoding::SelfDescribing.to_bytes(&sessions).unwrap()];
+    for (time, bytes) in [1, 1500, 2000].into_iter().flat_map(|time| stored.iter().map(move |bytes| (time, bytes))) {
+        CLOCK.set(time);
+        let left = decode_whole::<Sessions>(bytes).map(|it| [it.by_name.len() as u64, it.in_order.len() as u64]);
+        assert_eq!(left, Ok([2000 - time; 2]));
+    }
+}
+
+#[test]
+fn versions_limits_units_and_keys_can_be_migrated() {
+    fn second<'de, D: Deserializer<'de>>(from: D) -> Result<u32, D::Error> {
+        u32::deserialize(from).map(|_| 2)
+    }
+    fn percent<'de, D: Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
+        u8::deserialize(from).map(|share| share.min(100))
+    }
+    fn minutes<'de, D: Deserializer<'de>>(from: D) -> Result<u32, D::Error> {
+        u32::deserialize(from).map(|seconds| seconds / 60)
+    }
+    fn lower<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, u32>, D::Error> {
+        Ok(BTreeMap::<String, u32>::deserialize(from)?.into_iter().map(|(key, it)| (key.to_lowercase(), it)).collect())
+    }
+    values! {
+        struct Before { version: u32, share: u8, time: u32, keys: BTreeMap<String, u32> }
+        struct After {
+            #[serde(deserialize_with = "second")] version: u32,
+            #[serde(deserialize_with = "percent")] share: u8,
+            #[serde(deserialize_with = "minutes")] time: u32,
+            #[serde(deserialize_with = "lower")] keys: BTreeMap<String, u32>,
+        }
+    }
+    let keys = |prefix| (0..1100).map(|number| (format!("{prefix}{number}"), number)).collect();
+    for time in [30, 120] {
+        let after = After { version: 2, share: 100, time: time / 60, keys: keys("a") };
+        assert_eq!(read_as(&Before { version: 1, share: 150, time, keys: keys("A") }), Ok(after));
+    }
+}
+
+#[test]
+fn a_migration_can_discard_a_text_that_it_has_read() {
+    values! {
+        struct Before { plan: u8, note: String }
+        struct After { plan: u8, #[serde(default, skip_serializing, deserialize_with = "discard")] note: () }
+        #[serde(tag = "type")]
+        enum Tagged<T> { Card(T) }
+    }
+    fn discard<'de, D: Deserializer<'de>>(from: D) -> Result<(), D::Error> {
+        String::deserialize(from).map(drop)
+    }
+    let (before, after) = (Before { plan: 1, note: "paid".into() }, After { plan: 1, note: () });
+    assert_eq!(read_as(&before), Ok(after.clone()));
+    assert_eq!(read_as(&Tagged::Card(before)), Ok(Tagged::Card(after)));
+}
+
+#[test]
+fn a_field_with_a_fresh_nonce_lets_an_older_type_drop_defaults() {
+    fn nonce<S: Serializer>(_: &u64, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_u64(random())
+    }
+    values! {
+        struct Noted { #[serde(serialize_with = "nonce")] plan: u64, note: Option<u8> }
+    }
+    assert!(read_as::<Full<u64>>(&Noted { plan: 1, note: None }).is_ok());
+    refuses::<Full<u64>>(Noted { plan: 1, note: Some(0) }, "note");
+}
