@@ -109,6 +109,11 @@ impl Ballast {
         self.room == Room::None && self.held == 0
     }
 
+    pub(super) fn keep_segments_small(&mut self, now: Time, log: &mut PersistQueue) {
+        self.short_since = Some(now);
+        log.set_segment_bytes(self.segment_bytes / 16);
+    }
+
     fn floor(&self) -> u64 {
         self.segment_bytes / 8
     }
@@ -137,6 +142,11 @@ impl Ballast {
         if log.lacks_room() && (1..=self.floor()).contains(&self.held) {
             return self.resize(0, Purpose::Release, cx);
         }
+        if self.stage == Stage::Holding
+            && self.short_since.take_if(|it| cx.now().since(*it) > SMALL_SEGMENTS_FOR).is_some()
+        {
+            log.set_segment_bytes(self.segment_bytes);
+        }
         let Some(Indexes { last, applied }) = indexes else { return };
         let (now, expected, was_refused) =
             (cx.now(), snapshots.expected_bytes(), std::mem::take(&mut self.was_refused));
@@ -148,11 +158,12 @@ impl Ballast {
             self.room = Room::None;
         }
         if self.stage == Stage::Holding && (was_refused || log.lacks_room() || snapshots.lacks_room()) {
-            (self.stage, self.room, self.short_since) = (Stage::Finishing, Room::Short, Some(now));
+            (self.stage, self.room) = (Stage::Finishing, Room::Short);
+            self.keep_segments_small(now, log);
         }
         snapshots.allow_ordinary(self.stage == Stage::Holding);
         match self.stage {
-            Stage::Holding => self.hold(log, snapshots, cx),
+            Stage::Holding => self.hold(snapshots, cx),
             Stage::Finishing if snapshots.is_writing_ordinary() => {}
             Stage::Finishing => self.begin_compaction(last, log, snapshots, cx),
             Stage::Rolling { last, until } if applied >= last || now >= until => {
@@ -184,10 +195,7 @@ impl Ballast {
     }
 
     /// Lets the length follow the size of the next snapshot.
-    fn hold(&mut self, log: &mut PersistQueue, snapshots: &Snapshots, cx: &mut Context<'_, impl Host>) {
-        if self.short_since.take_if(|since| cx.now().since(*since) > SMALL_SEGMENTS_FOR).is_some() {
-            log.set_segment_bytes(self.segment_bytes);
-        }
+    fn hold(&mut self, snapshots: &Snapshots, cx: &mut Context<'_, impl Host>) {
         // An ordinary snapshot gets no ballast: it keeps the older files, so a compaction would need the room again.
         let expected = snapshots.expected_bytes();
         if self.held > self.wanted(expected + 2 * snapshots.interval()) {
@@ -207,7 +215,6 @@ impl Ballast {
         if self.held > 0 || !log.lacks_room() {
             self.resize(self.floor(), Purpose::Release, cx);
         }
-        log.set_segment_bytes(self.segment_bytes / 16);
         // While no snapshot fits, each attempt would add a segment.
         if !snapshots.lacks_room() || self.stage == Stage::Finishing {
             log.close_segment();

@@ -70,6 +70,8 @@ pub(super) struct DirectoryLoader {
     /// The sizes of the files that have yet to be read, and of all files.
     sizes: BTreeMap<LogFile, u64>,
     total_bytes: u64,
+    /// The number and the size of the last segment.
+    last_segment: Option<(u64, u64)>,
     /// The position in the present file, and its content so far.
     offset: u64,
     segment: Vec<u8>,
@@ -138,6 +140,8 @@ pub(super) struct LoadedDirectory {
     pub(super) state: Option<LoadedState>,
     /// The indexes of the snapshot files.
     pub(super) snapshots: Vec<u64>,
+    /// Whether the last segment lacks the full size, as after a lack of room.
+    pub(super) ends_small: bool,
     pub(super) marks: FolderMarks,
     pub(super) names: Names,
     pub(super) fence: Option<ClusterFence>,
@@ -166,6 +170,7 @@ impl DirectoryLoader {
             files: Vec::new(),
             sizes: BTreeMap::new(),
             total_bytes: 0,
+            last_segment: None,
             offset: 0,
             segment: Vec::new(),
             snapshot: Decoder::new(config),
@@ -308,6 +313,9 @@ impl DirectoryLoader {
         for (file, size) in names.iter().filter_map(|(name, size)| Some((file(name)?, *size))) {
             self.files.push(if let LogFile::Segment(number) = file { LogFile::Header(number) } else { file });
             self.sizes.insert(file, size);
+            if let LogFile::Segment(number) = file {
+                self.last_segment = self.last_segment.max(Some((number, size)));
+            }
         }
     }
 
@@ -432,6 +440,7 @@ impl DirectoryLoader {
             recovered,
             state: self.state.take(),
             snapshots: std::mem::take(&mut self.snapshots),
+            ends_small: self.last_segment.is_some_and(|(_, size)| size < self.config.segment_bytes),
             marks: std::mem::take(&mut self.marks),
             names: std::mem::take(&mut self.names),
             fence: self.fence.take(),

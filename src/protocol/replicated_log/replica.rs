@@ -161,6 +161,11 @@ impl Replica {
         if let Some(state) = applier.state() {
             log.set_group(state.founders.group());
         }
+        let mut ballast = Ballast::new(config);
+        if loaded.ends_small {
+            // The free space may be the room that the ballast has made. A whole segment would take it.
+            ballast.keep_segments_small(cx.now(), &mut log);
+        }
         *reads = std::mem::take(reads).of(id, seed);
         let replica = Replica {
             id,
@@ -170,7 +175,7 @@ impl Replica {
             log,
             applier,
             pressure: BackPressure::default(),
-            ballast: Ballast::new(config),
+            ballast,
             rooms: Rooms::default(),
             snapshots: Snapshots::new(config.clone(), newest, state_bytes, applied_bytes, files),
             marks,
