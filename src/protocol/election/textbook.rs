@@ -112,10 +112,8 @@ impl Election {
                 }
             },
         };
-        if written == NONE {
-            // A lost directory looks like a new one. This node may follow any leader, but must not repeat an epoch.
-            self.disk.used = incarnation_number.number.saturating_sub(1);
-        }
+        // The directory may have been lost once. This node may follow any leader, but must not repeat an epoch.
+        self.disk.used = incarnation_number.number.saturating_sub(1);
         self.disk.written = Some(written);
         self.review(cx);
     }

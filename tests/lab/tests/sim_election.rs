@@ -102,3 +102,29 @@ fn a_leader_that_has_lost_its_directory_repeats_no_epoch() {
         assert!(epochs.is_sorted_by(|earlier, later| earlier < later), "seed {seed}: {epochs:?}");
     }
 }
+
+/// The node loses its directory, stores the low epoch of a peer that was cut off, and restarts once more.
+#[test]
+fn a_node_that_has_followed_an_outdated_leader_repeats_no_epoch() {
+    for seed in 0..4 {
+        let mut world = World::new(seed);
+        let [peer, node] = ["a", "b"].map(|it| world.add_node(it, stack(Node::new(it, 0, 8).has_election(RankBy::Id))));
+        let epoch = |world: &mut World| {
+            world.run_for(PATIENCE);
+            world.call(node, ReadElectionStatus, PATIENCE).expect("an election").leader.expect("it is calm").epoch
+        };
+        let restart = |world: &mut World, keeps_disk| {
+            world.crash(node);
+            world.restart(node, keeps_disk);
+            epoch(world)
+        };
+        epoch(&mut world);
+        world.partition(&[peer]);
+        let [.., highest] = [true; 3].map(|keeps_disk| restart(&mut world, keeps_disk));
+        world.crash(node);
+        world.heal();
+        [false, true].into_iter().for_each(|keeps_disk| _ = restart(&mut world, keeps_disk));
+        world.crash(peer);
+        assert!(epoch(&mut world) > highest, "seed {seed}");
+    }
+}
