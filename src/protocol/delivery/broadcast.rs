@@ -74,6 +74,8 @@ pub struct Broadcast {
     pub(super) repair_set: bool,
     /// The last question about causes beyond the known end of a retired origin.
     pub(super) lost_causes: Inquiry<Waiting>,
+    /// The last question about causes whose sender this node has never met.
+    pub(super) unmet_causes: Inquiry<Incarnation>,
     /// The last question about batches that a peer has released.
     pub(super) holes: Inquiry<Hole>,
     pub(super) old_causes: OldCauses,
@@ -134,6 +136,7 @@ impl Broadcast {
             scratch: NotCompared::default(),
             repair_set: false,
             lost_causes: Inquiry::default(),
+            unmet_causes: Inquiry::default(),
             holes: Inquiry::default(),
             old_causes: OldCauses::default(),
             requests: Vec::new(),

@@ -64,10 +64,10 @@ impl Broadcast {
 
     /// In causal order, a broadcast may depend on an origin that its sender has already retired but this node
     /// has not. The sender's `State` lists retired origins. That message travels on another lane and may arrive
-    /// later, so delivery waits for it.
+    /// later, so delivery waits for it. A suspected sender may never send it, and only versions before 0.3.0 rely on it.
     fn awaits_state(&self, incarnation: Incarnation) -> bool {
         let voter = self.voters.index_of(incarnation).map(|slot| &self.voters.slots[slot]);
-        self.causal.is_some() && voter.is_some_and(|voter| voter.linked && voter.report.is_none())
+        self.causal.is_some() && voter.is_some_and(|voter| voter.linked && !voter.suspected && voter.report.is_none())
     }
 
     /// Passes the batches that meet the guarantee to the ordering layer.

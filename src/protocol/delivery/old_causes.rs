@@ -15,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 /// Origins of one node that are named only because a voter is away. Each adds about 6 bytes to a batch.
-pub(super) const UNPROVEN_MAX: usize = 32;
+/// Unit tests get a limit that they reach quickly.
+pub(super) const UNPROVEN_MAX: usize = if cfg!(test) { 16 } else { 256 };
 
 /// See the module.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]

@@ -61,11 +61,21 @@ impl Broadcast {
     /// after it has sent its state, and does not pass that on. Ending the origin here sends a report, which each voter
     /// answers with the batches that it stores, or with the origin's end.
     fn ask_for_unreported_causes(&mut self, cx: Cx<'_, '_>) {
+        let mut strangers = Vec::new();
         for cause in self.causal.as_ref().map(Causal::unknown_causes).unwrap_or_default() {
             let was_me = cause.node == self.me.node && cause < self.me;
             if was_me || self.voters.over(cause) || self.voters.is_removed(cause) || self.precedes_listed(cause) {
                 self.record(cause, cx);
+            } else {
+                strangers.push(cause);
             }
+        }
+        // This node has never met their node, so it cannot tell that they have ended. A new state lists their ends.
+        let audience = self.voters.audience();
+        if strangers.is_empty() {
+            self.unmet_causes = Inquiry::default();
+        } else if self.unmet_causes.round_for(&strangers, &audience).is_none() {
+            self.unmet_causes = Inquiry::new(self.ask_for_states(cx), strangers, audience);
         }
     }
 
@@ -112,7 +122,14 @@ impl Broadcast {
     /// Delivers the batches that wait only for a floor. This node's broadcasts follow them, and so name that floor, too.
     fn pass_floors(&mut self, cx: Cx<'_, '_>) {
         let (Some(causal), mut ready) = (&mut self.causal, Vec::new()) else { return };
-        causal.pass_floors(&mut ready).into_iter().for_each(|floor| self.old_causes.keep_floor(floor));
+        for floor in causal.awaited_floors() {
+            let mut below = self.origins.range(Incarnation::new(floor.node, 0)..=floor).map(|(_, origin)| origin);
+            if below.all(|origin| origin.delivered >= Broadcast::known(origin) || causal.has_passed(origin.incarnation))
+            {
+                causal.pass(floor, &mut ready);
+                self.old_causes.keep_floor(floor);
+            }
+        }
         for (origin, seq) in ready {
             self.deliver(origin, seq, origin, cx);
             self.mark_changed(origin);

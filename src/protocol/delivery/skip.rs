@@ -41,10 +41,12 @@ impl Broadcast {
             let has_answered = voter.report.as_ref().zip(round).is_some_and(|(report, round)| report.round >= round);
             let is_awaited_for_good = self.joining.joined && voter.incarnation == Some(incarnation);
             let is_overdue = round.is_some() && self.holes.is_overdue() && !is_awaited_for_good;
-            origin.base_of(slot) <= hole.after && self.may_keep(voter, incarnation) && !has_answered && !is_overdue
+            let may_keep = voter.listed && self.may_keep(voter, incarnation) && !has_answered;
+            origin.base_of(slot) <= hole.after && (may_keep && !is_released || gives(origin, slot)) && !is_overdue
         };
         let hurries = planted!(self.mutant, SkipsInSilence);
-        if !is_released && !hurries && !planted!(self.mutant, NoRelayNoPull) && self.voters.listed().any(is_open) {
+        let peers = || self.voters.holders().map(|(slot, _)| (slot, &self.voters.slots[slot]));
+        if !hurries && !planted!(self.mutant, NoRelayNoPull) && peers().any(is_open) {
             return Some(hole);
         }
         self.begin_after(incarnation, base, cx);
@@ -67,12 +69,13 @@ impl Broadcast {
         }
     }
 
-    /// Returns the lowest batch up to which a peer has released, if no peer is known to store the next batch.
+    /// Returns the lowest batch up to which a peer has released, if no unsuspected peer is known to store the next batch.
     fn base_beyond_reach(&self, origin: &OriginLog) -> Option<u64> {
         let have = origin.have();
         let slots = || self.voters.holders().map(|(slot, _)| slot);
-        let gives = |slot| origin.base_of(slot) <= have && origin.acked_by(slot) > have;
-        if slots().any(gives) && !planted!(self.mutant, NoRelayNoPull) {
+        if slots().any(|slot| gives(origin, slot) && !self.voters.slots[slot].suspected)
+            && !planted!(self.mutant, NoRelayNoPull)
+        {
             return None;
         }
         // A peer whose newer voter set lacks this node has released the batches without counting it.
@@ -93,4 +96,9 @@ impl Broadcast {
                 None => voter.under.seat.is_none() || self.shares_set(voter, voter.under.list),
             }
     }
+}
+
+/// Returns whether the voter `slot` is known to store the next batch of `origin`.
+fn gives(origin: &OriginLog, slot: usize) -> bool {
+    origin.base_of(slot) <= origin.have() && origin.acked_by(slot) > origin.have()
 }

@@ -22,7 +22,7 @@ const CLOSED_KEPT: usize = 8;
 const CLOSED_NAMED: usize = 2;
 
 /// The count of an entry that stands for its incarnation and all earlier ones of the same node. The sender has retired
-/// them and no longer names them. A receiver first retires those that it knows, and delivers none of their batches later.
+/// them and no longer names them. A receiver first delivers the batches that it knows of them, and none later.
 /// Versions before 0.3.0 take the entry for an old cause that is delivered.
 pub(crate) const FLOOR: u64 = 0;
 
@@ -117,22 +117,17 @@ impl Causal {
         self.release(ready);
     }
 
-    /// Passes the floors for which batches wait, and below which no origin is active. Returns these floors, and appends
-    /// unblocked batches to `ready`.
-    pub(crate) fn pass_floors(&mut self, ready: &mut Vec<(Incarnation, u64)>) -> Vec<Incarnation> {
+    /// Returns the floors for which batches wait.
+    pub(crate) fn awaited_floors(&self) -> Vec<Incarnation> {
         let awaited = self.held.keys().filter_map(|origin| self.missing_dependency(*origin));
-        let is_clear = |floor: &Incarnation| {
-            let mut active = self.delivered.range(Incarnation::new(floor.node, 0)..=*floor);
-            active.all(|(origin, _)| self.has_passed(*origin))
-        };
-        let floors =
-            Vec::from_iter(awaited.filter(|(_, count)| *count == FLOOR).map(|(floor, _)| floor).filter(is_clear));
-        for floor in &floors {
-            let passed = self.floors.entry(floor.node).or_insert(floor.number);
-            *passed = floor.number.max(*passed);
-        }
+        awaited.filter(|(_, count)| *count == FLOOR).map(|(floor, _)| floor).collect()
+    }
+
+    /// Gives up all further batches of the origins up to `floor`. Appends unblocked batches to `ready`.
+    pub(crate) fn pass(&mut self, floor: Incarnation, ready: &mut Vec<(Incarnation, u64)>) {
+        let passed = self.floors.entry(floor.node).or_insert(floor.number);
+        *passed = floor.number.max(*passed);
         self.release(ready);
-        floors
     }
 
     /// Returns whether effects of the batches of `origin` may be delivered already, so that these come too late.
@@ -180,11 +175,10 @@ impl Causal {
     /// Returns the origins that held-back batches wait for, and that are neither active nor retired here.
     pub fn unknown_causes(&self) -> Vec<Incarnation> {
         // After a crash loop, one batch can name thousands of old origins. Asking for them in turn would take minutes.
-        let named = self.held.values().filter_map(VecDeque::front).flat_map(|(_, deps)| deps.iter());
-        let named = named.filter(|(_, count)| *count != FLOOR);
-        let old = named.map(|(cause, _)| cause).filter(|it| self.is_old(*it) && !self.delivered.contains_key(it));
-        let recent = self.inactive_causes().map(|it| it.cause).filter(|it| !self.is_old(*it));
-        recent.chain(old).filter(|it| !self.is_closed(*it)).collect()
+        let ends = self.held.values().flat_map(|queue| queue.front().into_iter().chain(queue.back()));
+        let named = ends.flat_map(|(_, deps)| deps.iter());
+        let causes = named.filter(|(_, count)| *count != FLOOR).map(|(cause, _)| cause);
+        causes.filter(|it| !self.delivered.contains_key(it) && !self.is_closed(*it)).collect()
     }
 
     fn inactive_causes(&self) -> impl Iterator<Item = Waiting> {

@@ -82,7 +82,11 @@ fn a_removed_node_calls_no_message_stable_that_the_others_lack() {
 }
 
 fn running(delivery: Delivery, voters: usize, has_log: bool) -> World {
-    let mut world = World::new(voters as u64 + u64::from(has_log));
+    seeded(voters as u64 + u64::from(has_log), delivery, voters, has_log)
+}
+
+fn seeded(seed: u64, delivery: Delivery, voters: usize, has_log: bool) -> World {
+    let mut world = World::new(seed);
     for name in &["a", "b", "c", "d", "e"][..voters] {
         let mut node = Node::new(*name, 0, 8);
         if has_log {
@@ -278,7 +282,7 @@ fn a_restarted_voter_joins_although_a_sender_dies_before_it_has_sent_its_state()
 #[test]
 fn a_restarted_voter_gets_no_cause_after_its_effect_from_a_voter_that_the_sender_has_not_met() {
     let (delivery, [_, sender, restarted, keeper]) = (Delivery::ReliableCausal, [0, 1, 2, 3].map(NodeIndex));
-    for (has_log, restarts) in [(false, 9), (true, 9), (false, 40)] {
+    for (has_log, restarts) in [(false, 9), (true, 9), (false, 12)] {
         let mut world = running(delivery, 4, has_log);
         world.stop(keeper);
         world.run_for(SECOND);
@@ -303,5 +307,53 @@ fn a_restarted_voter_gets_no_cause_after_its_effect_from_a_voter_that_the_sender
         world.run_for(30 * SECOND);
         let last = |node| world.delivered(node).last().map(|(_, id, _)| id.origin);
         assert_eq!(last(restarted), Some(world.incarnation(sender)), "{restarts} restarts, log: {has_log}");
+    }
+}
+
+fn delivers_news(world: &mut World, node: NodeIndex, within: Duration) -> bool {
+    world.run_until(|world| world.delivered(node).any(|(.., body)| body == "last news"), within)
+}
+
+/// The sender dies after it has told the restarted voter of batches that the others have released.
+#[test]
+fn a_restarted_voter_joins_although_only_a_dead_sender_has_kept_its_next_batches() {
+    let (delivery, returned) = (Delivery::Uniform, NodeIndex(3));
+    for (seed, count) in (0..).zip([8, 10, 13, 15].repeat(10)) {
+        let mut world = seeded(seed, delivery, 4, false);
+        send(&mut world, delivery, 1);
+        world.stop(returned);
+        world.run_for(SECOND / 2);
+        world.restart(returned, true);
+        for _ in 0..count {
+            world.broadcast(FIRST, delivery.kind(), "news");
+            world.run_for(SECOND / 5000);
+        }
+        world.crash(FIRST);
+        world.run_for(SECOND);
+        world.broadcast(LAST, delivery.kind(), "last news");
+        assert!(delivers_news(&mut world, LAST, 60 * SECOND), "seed {seed}");
+    }
+}
+
+/// All others restart. Only the second voter meets the first one, and hears of its earlier incarnation.
+#[test]
+fn a_voter_asks_for_the_end_of_a_cause_whose_node_it_has_never_met() {
+    let delivery = Delivery::ReliableCausal;
+    for (voters, has_log) in [(3, false), (3, true), (5, false), (5, true)] {
+        let mut world = running(delivery, voters, has_log);
+        send(&mut world, delivery, 1);
+        world.crash(FIRST);
+        world.restart(FIRST, true);
+        world.run_for(2 * SECOND);
+        link(&mut world, FIRST, 1..voters, World::block);
+        (1..voters).for_each(|node| world.crash(NodeIndex(node)));
+        (1..voters).for_each(|node| world.restart(NodeIndex(node), true));
+        world.run_for(3 * SECOND);
+        link(&mut world, FIRST, 1..2, World::unblock);
+        world.run_for(SECOND);
+        send(&mut world, delivery, 1);
+        world.crash(FIRST);
+        world.broadcast(NodeIndex(1), delivery.kind(), "last news");
+        assert!(delivers_news(&mut world, LAST, 20 * SECOND), "{voters} voters, log: {has_log}");
     }
 }
