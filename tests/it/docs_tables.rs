@@ -108,6 +108,21 @@ fn a_table_comes_back_equal_or_a_note_names_exactly_the_columns_that_differ() {
 }
 
 #[test]
+fn an_upsert_names_the_fields_that_it_drops_inside_lists() {
+    let desk = Desk::new();
+    desk.import("t", r#"{"_id":"a","tags":[{"x":1,"y":2},{"y":3,"z":[{"n":4}]}],"sizes":[1,2]}"#, &[]);
+    let report = desk.import("t", r#"{"_id":"a","tags":[{"x":{"more":1}}],"sizes":[1]}"#, &["--upsert"]);
+    assert_eq!(report["dropped"], value!({"tags.y": 1, "tags.z.n": 1}));
+}
+
+#[test]
+fn an_export_names_the_rows_that_an_import_skips() {
+    let desk = Desk::new();
+    desk.import("t", r#"{"_id":"a","mail":"x"} {"_id":"b"}"#, &[]);
+    desk.says(&["export", "t", &desk.dir.path("t.csv"), "--fields=-_id"], 0, "an import skips 1 blank row");
+}
+
+#[test]
 fn an_upsert_and_its_dry_run_report_the_same_losses() {
     let desk = Desk::new();
     desk.import("t", r#"{"_id":"a","zip":"10115","y":{"m":1,"n":2}} {"_id":"b","mail":"x"}"#, &[]);

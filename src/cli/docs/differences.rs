@@ -1,7 +1,8 @@
 //! Compares two versions of a document, as compact text.
 
 use crate::service::documents::query::Path;
-use crate::service::documents::query::text::{is_object, members};
+use crate::service::documents::query::text::{elements, is_object, members};
+use std::collections::BTreeSet;
 
 /// Gets the path of a field, its old value, and its new value if it still exists.
 type Visitor<'v> = &'v mut dyn FnMut(Path, &[u8], Option<&[u8]>);
@@ -30,6 +31,20 @@ fn compare(names: &mut Vec<String>, old: &[u8], new: &[u8], visit: Visitor<'_>) 
         }
         names.pop();
     }
+}
+
+/// Returns the names that lead to each innermost field of `value`. The elements of a list share their names.
+pub(super) fn inner_fields(value: &[u8]) -> BTreeSet<Vec<String>> {
+    if value.starts_with(b"[") {
+        return elements(value).flat_map(inner_fields).collect();
+    }
+    let mut fields = BTreeSet::new();
+    for (name, inner) in members(value) {
+        let (name, below) = (vec![name.into_owned()], inner_fields(inner));
+        fields.extend(below.is_empty().then(|| name.clone()));
+        fields.extend(below.into_iter().map(|names| [name.clone(), names].concat()));
+    }
+    fields
 }
 
 pub(super) fn has_fields(value: &[u8]) -> bool {

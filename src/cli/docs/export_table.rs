@@ -9,6 +9,7 @@ use crate::cli::escape::for_spreadsheet;
 use crate::service::documents::Document;
 use crate::service::documents::query::text::members;
 use crate::service::documents::query::{ID, Path};
+use crate::words::counted;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The names that lead to a value.
@@ -86,10 +87,12 @@ impl TableExport {
         let message = |error: CliError| error.message;
         let open = || rows.text().map_err(message);
         let (mut imported, mut notes) = (read_plainly(open, self.format)?, BTreeMap::new());
+        let mut blank_rows = 0;
         for document in self.documents.read().map_err(message)? {
             let document = document.map_err(message)?;
             // An import skips blank rows.
             let copy = if is_blank(document.as_bytes()) { None } else { imported.next().transpose()? };
+            blank_rows += u64::from(copy.is_none());
             for_each_difference(
                 document.as_bytes(),
                 copy.as_ref().map_or(&[][..], Document::as_bytes),
@@ -100,7 +103,8 @@ impl TableExport {
                 },
             );
         }
-        Ok(notes.into_values().collect())
+        let skipped = format!("an import skips {}: export the column '{ID}', too", counted(blank_rows, "blank row"));
+        Ok(notes.into_values().chain((blank_rows > 0).then_some(skipped)).collect())
     }
 
     fn note(&self, field: &[String], old: &[u8], new: Option<&[u8]>) -> String {

@@ -44,7 +44,7 @@ const PARAMETERS: [&str; 6] = [
     "acl tagging uploads uploadid partnumber versionid versions versioning retention legal-hold object-lock restore \
      select select-type torrent attributes renameobject delete policy cors lifecycle encryption website logging \
      notification replication accelerate analytics inventory metrics intelligent-tiering ownershipcontrols \
-     publicaccessblock requestpayment append position symlink",
+     publicaccessblock requestpayment append position symlink objectmeta",
     // Azure.
     "comp restype blockid snapshot deletetype resource action",
     // Google Cloud Storage.

@@ -1,11 +1,11 @@
 //! Finds out what an import replaces. It reads the stored documents just before each batch.
 
 use super::reader::ReadDocument;
-use crate::cli::docs::differences::for_each_difference;
+use crate::cli::docs::differences::{for_each_difference, inner_fields};
 use crate::cli::docs::pages::Pages;
 use crate::http::Problem;
 use crate::http::client::HttpClient;
-use crate::service::documents::query::ID;
+use crate::service::documents::query::{ID, Path};
 use crate::words::counted;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashMap};
@@ -92,9 +92,15 @@ impl Replacements {
     }
 
     fn compare(&mut self, old: &[u8], new: &[u8]) {
-        for_each_difference(old, new, &mut |path, _, value| {
-            if value.is_none() {
-                self.count_dropped(path.to_string(), 1);
+        for_each_difference(old, new, &mut |path, before, after| match after {
+            None => self.count_dropped(path.to_string(), 1),
+            Some(after) => {
+                let kept = inner_fields(after);
+                let is_kept =
+                    |inner: &Vec<String>| kept.range(inner.clone()..).next().is_some_and(|it| it.starts_with(inner));
+                for inner in inner_fields(before).iter().filter(|inner| !is_kept(inner)) {
+                    self.count_dropped(format!("{path}.{}", Path::of_names(inner)), 1);
+                }
             }
         });
     }
