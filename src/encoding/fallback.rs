@@ -39,9 +39,10 @@ pub(super) fn replaces(
     if !is_lost && !is_text && codes.is_none() {
         return Ok(false);
     }
-    // A part that differs each time is left out of the comparison. An empty part is not of that kind.
-    let is_ignored = |outcome| outcome == Outcome::Same || is_lost && outcome == Outcome::SameWhereSteady;
-    if is_ignored(trials.replace(path, Edit::Nonsense, sent, NONSENSE)?) {
+    // Only nonsense proves something beside unsteady parts: this number may be the byte of a nonce.
+    let is_ignored = |outcome| outcome == Outcome::Same;
+    let nonsense = trials.replace(path, Edit::Nonsense, sent, NONSENSE)?;
+    if is_ignored(nonsense) || nonsense == Outcome::SameWhereSteady {
         // A field that is only written, such as the time of writing, differs under the writer's own type, too.
         return Ok(is_lost);
     }
