@@ -42,7 +42,7 @@ impl Broadcast {
         }
         let mut bytes = 0;
         match to {
-            Some(To::All) => self.all().for_each(|to| bytes = cx.send_with(to, Lane::Data, &message, held.body())),
+            Some(To::All) => bytes = self.send_to_all(Lane::Data, &message, held.body(), cx),
             Some(to) => bytes = cx.send_with(to, Lane::Data, &message, held.body()),
             None => {}
         }

@@ -71,6 +71,8 @@ pub struct Broadcast {
     /// What the mutants delivered too early.
     pub(super) already: BTreeSet<(Incarnation, u64)>,
     pub(super) scratch: NotCompared<Vec<u64>>,
+    /// The bytes that the links may keep for voters that have never connected.
+    pub(super) bytes_for_absent: NotCompared<u64>,
     pub(super) repair_set: bool,
     /// The last question about causes beyond the known end of a retired origin.
     pub(super) lost_causes: Inquiry<Waiting>,
@@ -134,6 +136,7 @@ impl Broadcast {
             deliveries: 0,
             already: BTreeSet::new(),
             scratch: NotCompared::default(),
+            bytes_for_absent: NotCompared(0),
             repair_set: false,
             lost_causes: Inquiry::default(),
             unmet_causes: Inquiry::default(),
@@ -265,7 +268,8 @@ impl Broadcast {
 }
 
 /// The `NotCompared` fields do not affect a model. Settings are constant within a model, models run
-/// without the shared clocks, and the counters of dropped messages are only statistics.
+/// without the shared clocks, the counters of dropped messages are only statistics, and no model sends enough
+/// bytes to reach the limit for absent voters.
 impl ModelState for Broadcast {
     type Timer = Timer;
 }

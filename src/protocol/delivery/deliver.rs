@@ -20,7 +20,7 @@ use super::message::Message;
 use super::origin_log::{OriginLog, Vouches};
 use super::stored_batch::StoredBatch;
 use super::voters::{stored_by_all, stored_by_majority, stored_by_unsuspected};
-use crate::component::{DeliveredBatch, Target};
+use crate::component::{DeliveredBatch, Lane, Target};
 use crate::id::{Incarnation, MessageId};
 
 impl Broadcast {
@@ -58,7 +58,7 @@ impl Broadcast {
             self.watch_repair(cx);
         }
         if !entries.is_empty() {
-            self.send_to_voters(&Message::Ack(entries), cx);
+            self.send_to_all(Lane::Control, &Message::Ack(entries), &[], cx);
         }
     }
 

@@ -89,7 +89,7 @@ impl OldCauses {
         for node in BTreeSet::from_iter(self.counts.keys().map(|origin| origin.node)) {
             let named = self.counts.range(incarnations_of(node)).rev().map(|(origin, _)| *origin);
             let surplus = Vec::from_iter(named.skip(UNPROVEN_MAX));
-            // A floor holds a batch back until the origins below it are retired, so it must not cover a listed one.
+            // A floor turns late batches into gaps, so it must not cover an origin that a voter still lists.
             for origin in surplus.into_iter().rev() {
                 if !self.unlisted.remove(&origin) {
                     self.question = None;

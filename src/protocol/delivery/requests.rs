@@ -95,9 +95,7 @@ impl Broadcast {
                 .unwrap_or_default();
             let held = held.after(&deps);
             let message = Message::Data(held.head(seq));
-            for to in self.all() {
-                cx.send_with(to, Lane::Data, &message, held.body());
-            }
+            self.send_to_all(Lane::Data, &message, held.body(), cx);
             self.hold_own(seq, held);
         } else {
             self.send_best_effort(request.target, request.first, seq, held, cx);

@@ -100,6 +100,22 @@ impl Broadcast {
         (!named).then_some(To::All).into_iter().chain(each)
     }
 
+    /// Sends a batch or an acknowledgement to all other voters, and returns its bytes on each link.
+    ///
+    /// The links keep these for a configured voter that has never connected. That ends at a limit, because the voter may
+    /// stay away. Other messages come only with restarts and pauses, and a late voter needs them all.
+    pub(super) fn send_to_all(&mut self, lane: Lane, message: &Message, body: &[u8], cx: Cx<'_, '_>) -> u64 {
+        let mut bytes = 0;
+        let lacks_voter = self.voters.linked().count() + 1 < self.voters.configured;
+        if lacks_voter && *self.bytes_for_absent >= self.config.origin_bytes_max {
+            self.voters.linked().for_each(|(_, to)| bytes = cx.send_with(To::Incarnation(to), lane, message, body));
+        } else {
+            self.all().for_each(|to| bytes = cx.send_with(to, lane, message, body));
+            *self.bytes_for_absent += if lacks_voter { bytes } else { 0 };
+        }
+        bytes
+    }
+
     /// Sends a control message to all other voters.
     pub(super) fn send_to_voters(&self, message: &Message, cx: Cx<'_, '_>) {
         for to in self.all() {

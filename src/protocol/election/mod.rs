@@ -34,7 +34,8 @@
 //! **Textbook mode** (without a log, or by choice). Applies Garcia-Molina's rules to the suspicions of the
 //! failure detector. In a partition, each side elects its own leader with its own epoch. When the partition
 //! heals, the higher epoch wins. A node writes an epoch to disk before it acts on the epoch. Its own epochs
-//! are never below its incarnation number, which increases with time. So they also rise without a directory.
+//! are never below its incarnation number, which increases with time. So they also rise without a directory, unless
+//! a clock is set back.
 //! A single leader is guaranteed only while the network is stable: free of partitions and false suspicions.
 //!
 //! The log counts on its own. So after a change to safe mode, a fence of the textbook mode rejects all commands: stop all

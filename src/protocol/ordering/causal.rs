@@ -13,7 +13,7 @@
 use super::dependencies::Dependencies;
 use super::older_ends::OlderEnds;
 use crate::id::{Incarnation, IncarnationNumber, NodeId};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Recent retired incarnations per node. The ends of earlier ones move to `older_ends`.
 const CLOSED_KEPT: usize = 8;
@@ -177,8 +177,8 @@ impl Causal {
         // After a crash loop, one batch can name thousands of old origins. Asking for them in turn would take minutes.
         let ends = self.held.values().flat_map(|queue| queue.front().into_iter().chain(queue.back()));
         let named = ends.flat_map(|(_, deps)| deps.iter());
-        let causes = named.filter(|(_, count)| *count != FLOOR).map(|(cause, _)| cause);
-        causes.filter(|it| !self.delivered.contains_key(it) && !self.is_closed(*it)).collect()
+        let causes = BTreeSet::from_iter(named.filter(|(_, count)| *count != FLOOR).map(|(cause, _)| cause));
+        causes.into_iter().filter(|it| !self.delivered.contains_key(it) && !self.is_closed(*it)).collect()
     }
 
     fn inactive_causes(&self) -> impl Iterator<Item = Waiting> {

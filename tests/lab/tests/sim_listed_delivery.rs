@@ -357,3 +357,24 @@ fn a_voter_asks_for_the_end_of_a_cause_whose_node_it_has_never_met() {
         assert!(delivers_news(&mut world, LAST, 20 * SECOND), "{voters} voters, log: {has_log}");
     }
 }
+
+#[test]
+fn a_sender_keeps_a_bounded_number_of_bytes_for_a_voter_that_it_has_never_met() {
+    for delivery in [Delivery::BestEffort, Delivery::ReliableCausal, Delivery::Uniform] {
+        let (mut world, absent) = (running(delivery, 5, false), NodeIndex(4));
+        world.stop(absent);
+        world.run_for(SECOND);
+        world.crash(FIRST);
+        world.restart(FIRST, true);
+        for _ in 0..28 {
+            world.run_for(SECOND);
+            world.broadcast(FIRST, delivery.kind(), vec![7; 1 << 20]);
+        }
+        world.run_for(SECOND);
+        assert!(world.queued_bytes(FIRST) < 18 << 20, "{delivery}: {}", world.queued_bytes(FIRST));
+        world.restart(absent, true);
+        world.run_for(5 * SECOND);
+        world.broadcast(FIRST, delivery.kind(), "last news");
+        assert!(delivers_news(&mut world, absent, 20 * SECOND), "{delivery}");
+    }
+}
