@@ -36,7 +36,7 @@ pub(super) enum Edit {
     Nonsense,
     /// Another text, or the number with this rank among the trials.
     Other(u8),
-    /// One of the forms of a name that tell an enum from a `String`.
+    /// An unusual encoding of a name, by its number. Enums and strings accept different encodings.
     Odd(u8),
     OneMore,
     NoList,
@@ -47,7 +47,7 @@ pub(super) enum Edit {
     Name(u64),
 }
 
-/// What the type has made of edited bytes.
+/// The result of decoding edited bytes.
 #[derive(Copy, Clone, PartialEq, Eq)]
 pub(super) enum Outcome {
     Rejected,

@@ -1,6 +1,6 @@
 //! Tells a fallback from a migration, in a value that its writer has read back unchanged.
 //!
-//! Both change a part. A fallback gives the same result for whatever it does not know.
+//! Both change a part of the value. But a fallback maps all unknown inputs to one result.
 
 use super::cbor::{Item, NEGATIVE, NULL, POSITIVE, SIMPLE, TEXT, is_empty, put_head};
 use super::described::{from_described, to_described};
