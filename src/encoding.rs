@@ -7,11 +7,13 @@
 //! | `trial` `unsteady` | the sender decodes each value, and compares; parts that cannot be compared |
 //! | `marks` `whole` | stored values between older and newer types: the writer's part, and the reader's |
 //! | `names` `edits` `fallback` | for the reader: which texts are names; trials with edited bytes; fallback or migration |
+//! | `doubts` | the warning where the reader cannot tell |
 //! | `json` | typed documents |
 
 mod cbor;
 mod compact;
 mod described;
+mod doubts;
 mod edits;
 mod fallback;
 mod hash;
@@ -147,7 +149,8 @@ pub(crate) fn to_whole<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec
 /// The bytes are no value of the type `T`, or have a field or a variant that `T` does not read, not even by an `alias`.
 /// An unknown field passes if it is none, false, zero or without elements, unless [`encode_whole`] has found that this
 /// is not its default. It is also an error if `T` puts a fallback in place of a value from [`encode_whole`], as with
-/// `skip_deserializing` or a lenient `deserialize_with`.
+/// `skip_deserializing` or a lenient `deserialize_with`. A replacement that may be a time, a version or a limit passes,
+/// and the log gets one warning for its type and field.
 pub fn decode_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     from_whole(bytes).map_err(EncodingError::Decode)
 }

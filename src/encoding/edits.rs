@@ -38,6 +38,8 @@ pub(super) enum Edit {
     Other(u8),
     /// An unusual encoding of a name, by its number. Enums and strings accept different encodings.
     Odd(u8),
+    /// Decides only about a warning.
+    Discarded,
     OneMore,
     NoList,
     Emptied,

@@ -2,7 +2,7 @@
 //!
 //! Both change a part of the value. But a fallback maps all unknown inputs to one result.
 
-use super::cbor::{Item, NEGATIVE, NULL, POSITIVE, SIMPLE, TEXT, is_empty, put_head};
+use super::cbor::{Item, LIST, MAP, NEGATIVE, NULL, POSITIVE, SIMPLE, TAG, TEXT, is_empty, put_head};
 use super::described::{from_described, to_described};
 use super::edits::{Edit, Outcome, Path, Trials};
 
@@ -25,29 +25,47 @@ const LIMIT_MIN: i128 = 32;
 /// A text with so many digits is taken for the time of writing.
 const TIME_DIGITS: usize = 4;
 
-/// Returns whether the type has put the fallback `kept` in place of `sent`. With `is_name`, `sent` is a known name.
-pub(super) fn replaces(
+/// Why a part of a value has changed.
+#[derive(Copy, Clone, PartialEq, Eq)]
+pub(super) enum Change {
+    Migration,
+    Fallback,
+    /// The type discards the stored part, as a fallback does. But the result looks like a time, a version or a limit.
+    Doubtful,
+}
+
+/// Finds out why the type has made `kept` of `sent`. With `is_name`, `sent` is a known name.
+pub(super) fn judge(
     trials: &mut Trials<'_>,
     path: Path,
     (sent, kept): (Item<'_>, Item<'_>),
     is_name: bool,
-) -> Result<bool, String> {
+) -> Result<Change, String> {
     let is_lost = is_empty(kept.bytes());
     let codes = sent.integer().zip(kept.integer()).filter(|(sent, _)| is_lost || sent.abs() < CODES_MAX);
     let is_time = |text: &str| text.bytes().filter(u8::is_ascii_digit).count() >= TIME_DIGITS;
     let is_text = sent.major() == TEXT && !is_name && kept.text().is_some_and(|text| !is_time(text));
-    if !is_lost && !is_text && codes.is_none() {
-        return Ok(false);
-    }
-    // Only nonsense proves something beside unsteady parts: this number may be the byte of a nonce.
     let is_ignored = |outcome| outcome == Outcome::Same;
-    let nonsense = trials.replace(path, Edit::Nonsense, sent, NONSENSE)?;
-    if is_ignored(nonsense) || nonsense == Outcome::SameWhereSteady {
+    if !is_lost && !is_text && codes.is_none() {
+        let other = match sent.major() {
+            LIST | MAP | TAG => return Ok(Change::Migration), // their elements have trials of their own
+            TEXT if !is_name => NO_NAME,
+            _ => NONSENSE,
+        };
+        let is_discarded = is_ignored(trials.replace(path, Edit::Discarded, sent, other)?);
+        return Ok(if is_discarded { Change::Doubtful } else { Change::Migration });
+    }
+    match trials.replace(path, Edit::Nonsense, sent, NONSENSE)? {
+        Outcome::Same | Outcome::SameWhereSteady if is_lost => return Ok(Change::Fallback),
         // A field that is only written, such as the time of writing, differs under the writer's own type, too.
-        return Ok(is_lost);
+        Outcome::Same => return Ok(Change::Doubtful),
+        // This number may be the byte of a nonce.
+        Outcome::SameWhereSteady => return Ok(Change::Migration),
+        _ => {}
     }
     let Some((old, new)) = codes else {
-        return Ok(is_text && is_ignored(trials.replace(path, Edit::Other(0), sent, NO_NAME)?));
+        let is_fallback = is_text && is_ignored(trials.replace(path, Edit::Other(0), sent, NO_NAME)?);
+        return Ok(if is_fallback { Change::Fallback } else { Change::Migration });
     };
     let mut with = |rank: usize, number: i128| {
         let (mut bytes, major) = (Vec::new(), if number < 0 { NEGATIVE } else { POSITIVE });
@@ -56,7 +74,7 @@ pub(super) fn replaces(
     };
     let mut far = FAR_NUMBERS.into_iter().enumerate().map(|(rank, number)| with(rank, number.into()));
     if !far.find(|outcome| *outcome != Ok(Outcome::Rejected)).transpose()?.is_some_and(is_ignored) {
-        return Ok(false);
+        return Ok(Change::Migration);
     }
     let next = FAR_NUMBERS.len();
     let is_version = (1..=VERSION_STEP_MAX).contains(&(new - old))
@@ -64,7 +82,7 @@ pub(super) fn replaces(
         && is_ignored(with(next, 0)?)
         && is_ignored(with(next + 1, 1)?);
     let is_limit = (LIMIT_MIN..old).contains(&new) && with(next + 2, new - 1)? == Outcome::Other;
-    Ok(!is_version && !is_limit)
+    Ok(if is_version || is_limit { Change::Doubtful } else { Change::Fallback })
 }
 
 /// Returns whether the text `sent` is the variant of an enum with `#[serde(other)]`.

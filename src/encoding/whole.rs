@@ -9,13 +9,14 @@
 
 use super::cbor::{END, Item, LIST, MAP, NO_LENGTH, SIMPLE, TAG, TEXT, is_empty, is_sealed, seal, with_entries};
 use super::described::{from_described, to_described};
+use super::doubts;
 use super::edits::{Edit, Outcome, Path, TRIALS_MAX, Trials};
-use super::fallback::{self, NO_NAME, NONSENSE, OTHER_NAME, float};
+use super::fallback::{self, Change, NO_NAME, NONSENSE, OTHER_NAME, float};
 use super::hash::join;
 use super::names::Names;
 use super::walk::walk;
 use serde::{Serialize, de::DeserializeOwned};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// See the module. The error is the cause.
 pub(crate) fn from_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
@@ -44,11 +45,12 @@ fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8], is_sealed: bool) -> Res
         if sent.hash() != kept.hash() {
             let mut names = walk(&value, Names::default())?;
             names.count_losses(sent, kept);
-            let mut search = Search { is_sealed, names, trials: Trials::new::<T>(bytes) };
+            let mut search = Search { is_sealed, names, trials: Trials::new::<T>(bytes), doubtful: BTreeSet::new() };
             search.compare(sent, Some(kept), Path::default())?;
-            if search.replaces(sent, Some(kept), Path::default())? {
+            if search.replaces(sent, Some(kept), Path::default(), || "the value".into())? {
                 return Err("this program would replace the value, which it does not read".into());
             }
+            doubts::report(std::any::type_name::<T>(), search.doubtful);
         }
     }
     Ok(value)
@@ -61,6 +63,8 @@ struct Search<'a> {
     is_sealed: bool,
     names: Names,
     trials: Trials<'a>,
+    /// The places with a [`Change::Doubtful`].
+    doubtful: BTreeSet<String>,
 }
 
 impl Search<'_> {
@@ -114,7 +118,7 @@ impl Search<'_> {
             partner = kept.next().or(partner);
             let is_astray = item.major() == TEXT && partner.is_some_and(|partner| partner.major() != TEXT);
             self.compare(item, if is_astray { variant } else { partner }, path)?;
-            if !is_empty(item.bytes()) && self.replaces(item, partner, path)? {
+            if !is_empty(item.bytes()) && self.replaces(item, partner, path, || "an element of a list".into())? {
                 return Err("this program would replace an element of a list that it does not read".into());
             }
         }
@@ -170,9 +174,9 @@ impl Search<'_> {
             }
             let path = if is_name { path.then(key.hash()) } else { path };
             self.compare(value, partner, path)?;
-            if is_filled && replaced.is_ok() && self.replaces(value, partner, path)? {
-                let place = if is_name { format!("the field `{}`", key.shown()) } else { "an entry of a map".into() };
-                replaced = Err(format!("this program would replace the value of {place}, which it does not read"));
+            let place = || if is_name { format!("the field `{}`", key.shown()) } else { "an entry of a map".into() };
+            if is_filled && replaced.is_ok() && self.replaces(value, partner, path, place)? {
+                replaced = Err(format!("this program would replace the value of {}, which it does not read", place()));
             }
         }
         replaced
@@ -208,16 +212,24 @@ impl Search<'_> {
         let is_skipped = self.is_sealed
             && other.is_none()
             && self.trials.replace(path.at(1), Edit::Nonsense, value, NONSENSE)? == Outcome::Same;
-        if is_skipped || key.integer().is_some() && self.replaces(key, other, path.then(0))? {
+        if is_skipped || key.integer().is_some() && self.replaces(key, other, path.then(0), || "a key".into())? {
             return Err("this program would leave out an entry of a map that it does not read".into());
         }
         Ok(())
     }
 
     /// Returns whether the type has put a fallback in place of `sent`. Other changes are the type's own migration.
-    fn replaces(&mut self, sent: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<bool, String> {
+    fn replaces(
+        &mut self,
+        sent: Item<'_>,
+        kept: Option<Item<'_>>,
+        path: Path,
+        place: impl Fn() -> String,
+    ) -> Result<bool, String> {
         let Some(kept) = kept.filter(|kept| self.is_sealed && kept.hash() != sent.hash()) else { return Ok(false) };
-        fallback::replaces(&mut self.trials, path, (sent, kept), self.names.is_kept(sent.hash()))
+        let change = fallback::judge(&mut self.trials, path, (sent, kept), self.names.is_kept(sent.hash()))?;
+        self.doubtful.extend((change == Change::Doubtful).then(place));
+        Ok(change == Change::Fallback)
     }
 
     fn one_more_element(&mut self, list: Item<'_>, path: Path) -> Result<Outcome, String> {

@@ -1,0 +1,80 @@
+//! Warns of a stored part that a type replaces, where a refusal could close a state that is right.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
+/// The types and places that the log has named. The program's types bound their number.
+static REPORTED: Mutex<BTreeSet<(&'static str, String)>> = Mutex::new(BTreeSet::new());
+
+/// Logs each of the `places` of the type `owner`, once in a process.
+pub(super) fn report(owner: &'static str, places: BTreeSet<String>) {
+    for place in places {
+        let is_new = REPORTED.lock().unwrap_or_else(PoisonError::into_inner).insert((owner, place.clone()));
+        if is_new {
+            log::warn!(
+                target: "nodewright::encoding",
+                "{owner} replaces what is stored in {place}. That counts as its migration, and the next write keeps the \
+                 replacement. If it is a fallback instead, stop this program and use the one that wrote the value"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::encoding::{decode_whole, encode_whole};
+    use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
+
+    #[derive(Serialize, Deserialize)]
+    struct Stored<T> {
+        value: T,
+    }
+
+    fn reported<T: Serialize + DeserializeOwned>(value: impl Serialize + DeserializeOwned) -> Vec<String> {
+        decode_whole::<T>(&encode_whole(&Stored { value }).unwrap()).unwrap();
+        let all = REPORTED.lock().unwrap();
+        all.iter().filter(|(owner, _)| *owner == std::any::type_name::<T>()).map(|(_, place)| place.clone()).collect()
+    }
+
+    /// Defines a type whose field is read as `$change` makes it.
+    macro_rules! reader {
+        ($name:ident, $type:ty, $change:expr) => {
+            #[derive(Serialize)]
+            struct $name {
+                value: $type,
+            }
+            impl<'de> Deserialize<'de> for $name {
+                fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+                    Ok($name { value: Stored::<$type>::deserialize(from).map(|it| it.value).map($change)? })
+                }
+            }
+        };
+    }
+
+    #[test]
+    fn a_replacement_that_may_be_a_migration_is_named_and_a_conversion_is_not() {
+        #[derive(Serialize, Deserialize)]
+        struct Unread {
+            #[serde(skip_deserializing, default = "large")]
+            value: u64,
+        }
+        fn large() -> u64 {
+            1 << 40
+        }
+        reader!(Version, u32, |_| 3);
+        reader!(Limit, u32, |it| it.min(64));
+        reader!(Dated, String, |_| "unknown since 2024".into());
+        let all = [
+            reported::<Version>(2),
+            reported::<Limit>(70),
+            reported::<Dated>("gold".to_string()),
+            reported::<Unread>(1_u64 << 30),
+        ];
+        assert_eq!(all, [["the field `value`"]; 4]);
+
+        reader!(Cents, u64, |it| it.saturating_mul(100));
+        reader!(Lowered, String, |it| it.to_lowercase());
+        assert!(reported::<Cents>(7).is_empty() && reported::<Lowered>("Gold 2024".to_string()).is_empty());
+    }
+}
