@@ -208,7 +208,7 @@ impl ReplicatedLog {
         self.advance_upgrade(cx);
         if self.ticks.is_multiple_of(TICKS_PER_ROUND) {
             self.log_news(cx);
-            if let Some(repair) = &self.repair {
+            if let Some(repair) = &mut self.repair {
                 repair.ask(self.ticks / TICKS_PER_ROUND, &self.peers, cx);
             }
         }

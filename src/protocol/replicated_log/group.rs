@@ -66,6 +66,10 @@ fn is_connected(node: NodeId, cx: &Context<'_, impl Host>) -> bool {
     cx.members().get(node).is_some_and(|peer| peer.connected)
 }
 
+fn is_configured(node: NodeId, cx: &Context<'_, impl Host>) -> bool {
+    cx.members().get(node).is_some_and(|peer| peer.role == PeerRole::Voter)
+}
+
 /// The next step of a replica without a group.
 pub(super) enum Entrance {
     /// Start as one of these initial members.
@@ -318,8 +322,7 @@ impl Group {
         if self.wanted.is_some() {
             return Entrance::Wait;
         }
-        let configured = |node| cx.members().get(node).is_some_and(|peer| peer.role == PeerRole::Voter);
-        let met = || self.hellos.iter().filter(|(node, _)| configured(**node));
+        let met = || self.hellos.iter().filter(|(node, _)| is_configured(**node, cx));
         if self.configured_voters != Some(met().count() + 1) || met().any(|(node, _)| *node <= cx.me().node) {
             return Entrance::Wait;
         }
@@ -327,6 +330,13 @@ impl Group {
         let founders = InitialMembers::new(others.chain([GroupMember { replica, node: cx.me().node }]).collect());
         let level = met().filter_map(|(node, _)| self.program(*node)).map(|it| it.1).fold(self.level_max, u8::min);
         Entrance::Found(founders, Rules::new(level, limits))
+    }
+
+    /// Returns whether no peer has a group, and each majority of the configured voters includes a peer that has said so.
+    pub(super) fn is_unfounded(&self, cx: &Context<'_, impl Host>) -> bool {
+        let witnesses = self.hellos.keys().filter(|node| is_configured(**node, cx)).count();
+        self.hellos.values().all(|hello| hello.founders.is_none())
+            && self.configured_voters.is_some_and(|voters| 2 * witnesses >= voters)
     }
 
     /// Returns the rules with which a group began, as one of its members has told them.

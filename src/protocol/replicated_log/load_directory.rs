@@ -127,6 +127,13 @@ pub(super) struct Damage {
     pub(super) files: Vec<String>,
 }
 
+impl Damage {
+    /// Returns whether nothing in the directory hints at a group. The extent may lag, but a snapshot precedes each entry.
+    pub(super) fn is_blank(&self) -> bool {
+        self.group.is_none() && !self.files.iter().any(|file| file.starts_with(SNAPSHOTS))
+    }
+}
+
 /// A directory as it was found.
 #[derive(Default)]
 pub(super) struct LoadedDirectory {

@@ -6,6 +6,9 @@
 //!
 //! The leader's message proves that the others have committed the change without this node. Until then no file
 //! changes, because `cluster recover` may need them. No file is ever deleted.
+//!
+//! A new group needs all its voters. So a replica that is damaged before it has a group cannot wait for one. It moves its
+//! files aside once half of the voters say that they have no group either.
 
 use super::extent::{EXTENT, Extent};
 use super::folder_marks::{FORMAT, LIMITS};
@@ -42,9 +45,12 @@ impl Repair {
     }
 
     /// Repeats the request for the new replica.
-    pub(super) fn ask(&self, round: u64, peers: &Group, cx: &mut Context<'_, impl Host>) {
+    pub(super) fn ask(&mut self, round: u64, peers: &Group, cx: &mut Context<'_, impl Host>) {
         peers.request_hellos(round, cx);
         peers.ask_to_join(self.replica, self.damage.group, cx);
+        if self.damage.is_blank() && peers.is_unfounded(cx) {
+            self.move_aside(None, cx);
+        }
     }
 
     /// Returns the folder for the damaged files.
@@ -54,11 +60,18 @@ impl Repair {
 
     /// Handles a message that the engine of a member of `group` has sent to the replica `to`.
     pub(super) fn addressed(&mut self, group: u64, to: u64, cx: &mut Context<'_, impl Host>) {
-        if to != self.replica || self.is_syncing || self.steps.is_some() {
+        if to == self.replica {
+            self.move_aside(Some(group), cx);
+        }
+    }
+
+    /// Begins to prepare the directory for the new replica, as a member of `group`.
+    fn move_aside(&mut self, group: Option<u64>, cx: &mut Context<'_, impl Host>) {
+        if self.is_syncing || self.steps.is_some() {
             return;
         }
         // This comes first and the identity last. After a crash in between, their mismatch starts the repair again.
-        cx.disk(Extent::new(self.replica, Some(group)).create());
+        cx.disk(Extent::new(self.replica, group).create());
         let (aside, node) = (self.aside(), cx.me().node);
         let mut steps = VecDeque::new();
         steps.extend(self.damage.replica.map(|old| write_identity(&format!("{aside}/{IDENTITY}"), node, old)));
@@ -87,9 +100,13 @@ impl Repair {
             other => _ = other?,
         }
         let Some(step) = self.steps.as_mut().and_then(VecDeque::pop_front) else {
+            let effect = match self.damage.is_blank() {
+                true => "its replica was damaged before it held any data, and the node now starts a new one",
+                false => "they have replaced its damaged replica, and the node now copies their data",
+            };
             return Err(Halt::Fault(Fault::Excluded(format!(
-                "they have replaced its damaged replica, and the node now copies their data. Check this disk. The \
-                 damaged files are in {NAME}/{}, and may be deleted once the node is healthy",
+                "{effect}. Check this disk. The damaged files are in {NAME}/{}, and may be deleted once the node is \
+                 healthy",
                 self.aside()
             ))));
         };

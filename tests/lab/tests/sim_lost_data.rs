@@ -43,6 +43,13 @@ struct Cluster {
 
 impl Cluster {
     fn new(seed: u64, voters: usize, joiners: usize) -> Self {
+        let mut cluster = Cluster::unfounded(seed, voters, joiners);
+        cluster.world.run_for(6 * SECOND);
+        cluster.write(20);
+        cluster
+    }
+
+    fn unfounded(seed: u64, voters: usize, joiners: usize) -> Self {
         let config = Config { segment_bytes: 1024, scrub_every: 60 * SECOND, ..Config::default() };
         let config = Arc::new(Mutex::new(config.machine(map::CHANNEL, || Box::new(MapState::default()))));
         let mut world = World::new(seed);
@@ -52,10 +59,7 @@ impl Cluster {
             let stack = ComponentStack { factories: vec![log] };
             _ = if at < voters { world.add_node(name, stack) } else { world.add_joiner(name, stack) };
         }
-        world.run_for(6 * SECOND);
-        let mut cluster = Cluster { world, config, written: 0 };
-        cluster.write(20);
-        cluster
+        Cluster { world, config, written: 0 }
     }
 
     fn write(&mut self, count: u32) {
@@ -163,6 +167,43 @@ fn the_first_node_returns_to_its_cluster_after_a_crash_at_any_step_of_its_repair
         cluster.world.heal();
         cluster.start(&[]);
         assert_eq!(cluster.keys(A), Ok(20), "after {operations} operations");
+    }
+}
+
+#[test]
+fn a_cluster_is_founded_although_a_voter_is_damaged_while_it_waits_for_the_last() {
+    for (file, harm) in [("log", Harm::BadSector), ("log", Harm::Remove), ("IDENTITY", Harm::Flip)] {
+        for operations in 0..40 {
+            let mut cluster = Cluster::unfounded(operations, 3, 0);
+            cluster.world.crash(C);
+            cluster.start(&[]);
+            cluster.world.stop(B);
+            cluster.harm(B, file, harm);
+            cluster.start(&[B]);
+            assert!(cluster.status(B).unusable.is_some(), "{file} {harm:?}: one witness proves nothing");
+
+            cluster.world.restart(C, true);
+            let end = cluster.world.disk_operations(B) + operations;
+            cluster.world.run_until(|world| world.disk_operations(B) >= end, 10 * SECOND);
+            cluster.world.crash(B);
+            cluster.start(&[B]);
+            cluster.write(3);
+            assert_eq!(cluster.keys(B), Ok(3), "{file} {harm:?}, after {operations} operations");
+        }
+    }
+}
+
+#[test]
+fn a_damaged_replica_with_data_does_not_give_way_to_voters_with_empty_disks() {
+    for (seed, (file, harm)) in cases() {
+        let mut cluster = Cluster::new(seed, 3, 0);
+        [A, B, C].into_iter().for_each(|node| cluster.world.stop(node));
+        cluster.harm(B, file, harm);
+        let segments = cluster.files(B, "log");
+        [A, C].into_iter().for_each(|node| cluster.world.restart(node, false));
+        cluster.start(&[B]);
+        assert!([A, B, C].into_iter().all(|node| cluster.keys(node).is_err()), "{file} {harm:?}");
+        assert_eq!(cluster.files(B, "log"), segments, "{file} {harm:?}");
     }
 }
 
