@@ -213,7 +213,7 @@ pub struct TransportLimits {
     pub connect_timeout: Duration,
     /// Longest pause between two attempts to reach a peer. The first pause is a fiftieth of this value.
     pub redial_after_max: Duration,
-    /// How long a leaving node waits for its peers to acknowledge the queued data.
+    /// How long a leaving node waits for its peers to acknowledge the queued data, and to read that it leaves.
     pub leave_within: Duration,
     /// A link is cut if the other node accepts no data for this long. Default: 10 s.
     pub unanswered_max: Duration,

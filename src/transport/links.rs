@@ -8,6 +8,7 @@ use super::member_addresses::{self, MemberAddresses};
 use super::peer::{PeerLink, lock};
 use super::state::{EndNotice, HandshakeCounts, TransportState};
 use super::thread_group::ThreadGroup;
+use super::writer::GOODBYE_TIME;
 use super::{LinkEvents, accept, dial};
 use crate::component::{ClusterClaim, EndReason, Lane, To};
 use crate::id::{Incarnation, Kind};
@@ -190,13 +191,14 @@ impl Links {
     }
 
     /// Stops gracefully: waits briefly for the peers to acknowledge queued data, announces the end of this
-    /// incarnation, then stops.
+    /// incarnation, waits briefly until they have read that, then stops.
     pub fn leave(&self) {
         let deadline = Instant::now() + self.shared.limits.leave_within;
         lock(&self.shared.registry).stopping = true;
-        for peer in self.all() {
-            peer.leave(deadline);
-        }
+        let told = Vec::from_iter(self.all().into_iter().filter(|peer| peer.leave(deadline)));
+        // A closed socket answers the peer's next write with a reset, which discards a `Leave` frame that is still unread.
+        let deadline = deadline.max(Instant::now() + GOODBYE_TIME);
+        told.iter().for_each(|peer| peer.wait_closed(deadline));
         self.stop();
     }
 

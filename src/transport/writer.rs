@@ -26,6 +26,8 @@ pub(super) const BYPASS_BYTES: usize = 4 << 10;
 const WRITE_BYTES: usize = 128 << 10;
 /// A block of this size gets records of its own. An additional record costs less than a copy of the block.
 const OWN_RECORD_BYTES: usize = 16 << 10;
+/// The time that a peer gets to take a `Leave` frame, even after the deadline of the leave.
+pub(super) const GOODBYE_TIME: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Default)]
 pub(super) struct SendState {
@@ -116,8 +118,8 @@ impl PeerLink {
     }
 
     /// Waits until the peer has acknowledged everything, there is no session,
-    /// or the deadline passed; then sends a `Leave` frame.
-    pub(super) fn leave(&self, deadline: Instant) {
+    /// or the deadline passed; then sends a `Leave` frame. Returns whether the peer will answer by closing the connection.
+    pub(super) fn leave(&self, deadline: Instant) -> bool {
         let mut state = lock(&self.state);
         state.leaving = true;
         loop {
@@ -128,16 +130,26 @@ impl PeerLink {
             }
             state = self.change.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
         }
-        let Some(socket) = state.socket.clone() else { return };
+        let Some(socket) = state.socket.clone() else { return false };
+        // A client reads only during its calls.
+        let is_client = state.link.peer().is_some_and(|peer| peer.node.is_client());
         drop(state);
         // A peer that does not read must not delay the `Leave` frames for the other peers.
-        let _ = socket.set_write_timeout(Some(Duration::from_millis(200)));
+        let _ = socket.set_write_timeout(Some(GOODBYE_TIME));
         while self.pump(lock(&self.transmit), WriteMode::AsLongAsItTakes) == WriteOutcome::Wrote {}
         let mut transmit = lock(&self.transmit);
         transmit.leaving = true;
-        if self.pump(transmit, WriteMode::AsLongAsItTakes) == WriteOutcome::Wrote {
+        let is_sent = self.pump(transmit, WriteMode::AsLongAsItTakes) == WriteOutcome::Wrote;
+        if is_sent && is_client {
             let _ = socket.shutdown(Shutdown::Write);
         }
+        is_sent && !is_client
+    }
+
+    /// Waits until the session has ended, or the deadline has passed.
+    pub(super) fn wait_closed(&self, deadline: Instant) {
+        let left = deadline.saturating_duration_since(Instant::now());
+        drop(self.change.wait_timeout_while(lock(&self.state), left, |state| state.socket.is_some()));
     }
 
     /// The writer: sleeps until there is something to write.

@@ -175,15 +175,42 @@ fn an_incarnation_number_far_ahead_of_the_clock_is_refused_and_shuts_nobody_out(
     assert_eq!(right.sink.wait("", |_| true).superseded, None);
 }
 
+/// Returns a node with time for its leave, and its peer. Only the first dials, so no second connection replaces theirs.
+fn leaver_and_peer() -> (Node, Node) {
+    let secret = secret();
+    let (b, b_incarnation) = bind(config("beta", &secured(&secret)));
+    let mut a = config("alpha", &secured(&secret));
+    (a.join, a.limits.leave_within) = (vec![b.local_addr().into()], PATIENCE);
+    let (a, a_incarnation) = bind(a);
+    let (b, a) = (start(b, b_incarnation), start(a, a_incarnation));
+    a.sink.wait_joined(b.incarnation);
+    b.sink.wait("the connection", |told| !told.connections.is_empty());
+    (a, b)
+}
+
+#[test]
+fn a_goodbye_reaches_a_peer_that_reads_late_and_keeps_sending() {
+    let (a, b) = leaver_and_peer();
+    let busy = b.sink.told.lock().unwrap();
+    say(&a, To::Incarnation(b.incarnation), Lane::Data, "this stops the reader");
+    a.sink.wait("the acknowledgement", |told| told.credits.get(&b.incarnation).is_some_and(|bytes| *bytes > 0));
+    std::thread::scope(|scope| {
+        scope.spawn(|| a.links.leave());
+        for _ in 0..200 {
+            say(&b, To::Incarnation(a.incarnation), Lane::Probe, "heartbeat");
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        drop(busy);
+    });
+    let left = PeerChange::Ended { incarnation: a.incarnation, why: EndReason::Left };
+    b.sink.wait("the goodbye", |told| told.changes.last() == Some(&left));
+}
+
 #[test]
 fn a_leaving_node_hands_over_what_is_queued_and_says_goodbye() {
-    // on a busy machine five megabytes may take longer than a leave usually waits
-    let nodes = mesh(&["alpha", "beta"], |config| config.limits.leave_within = PATIENCE);
-    let [a, b] = &nodes[..] else { unreachable!("two") };
-    a.sink.wait_joined(b.incarnation);
-    b.sink.wait_joined(a.incarnation);
+    let (a, b) = leaver_and_peer();
     for _ in 0..100 {
-        say(a, To::All, Lane::Data, vec![1; 50_000]);
+        say(&a, To::Incarnation(b.incarnation), Lane::Data, vec![1; 50_000]);
     }
     a.links.leave();
     let left = PeerChange::Ended { incarnation: a.incarnation, why: EndReason::Left };
