@@ -10,6 +10,8 @@ trap 'failed=1; echo "FAILED: line $LINENO of $0" >&2' ERR
 DEPENDENCIES_MAX=76
 GUARANTEES=(best-effort best-effort.fifo reliable reliable.fifo reliable.causal uniform uniform.fifo uniform.causal
     uniform.all-ack)
+# Scenarios whose worlds take long.
+SERVICES=(overview documents ring stego sharing bank locks actors slow)
 HOST=$(rustc -vV | sed -n 's/^host: //p')
 TARGET=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 LAB=target/static/$HOST/worlds/examples/nodewright-lab
@@ -135,8 +137,10 @@ check_python() {
         env --chdir "$folder" "$ruff" check --no-cache
         env --chdir "$folder" "$ruff" format --no-cache --check --line-length 120
     done
-    matching cargo test --lib --test it -- --ignored --nocapture python_
+    NODEWRIGHT_ROUNDS=40 matching cargo test --lib --test it -- --ignored --nocapture python_
 }
+
+check_queries() { matching cargo test --test it -- --ignored --nocapture python_mongodb; }
 
 # The command with the features of the tests, so that the library is not compiled once more.
 need_debug_build() { cargo build --locked --bins --examples || exit; }
@@ -252,9 +256,9 @@ worlds() {
 # Goals are judged from 200 worlds on.
 check_seeds() {
     build_lab worlds
-    worlds 200 "${GUARANTEES[@]}" "${GUARANTEES[@]/#/core.}" detector link log voters election overview documents ring \
-        stego sharing bank locks actors slow
-    worlds 50 log.full log.rivals overview.services
+    worlds 200 "${GUARANTEES[@]}" "${GUARANTEES[@]/#/core.}" detector link log voters election
+    worlds 50 "${SERVICES[@]}" overview.services
+    worlds 25 log.full log.rivals
     "$LAB" sim --scenario voters --nodes 7 --seeds 0..200
 }
 
@@ -264,6 +268,8 @@ check_more_seeds() {
     worlds 3000 "${GUARANTEES[@]/#/core.}"
     worlds 1000 detector link log
     worlds 300 voters election
+    worlds 200 "${SERVICES[@]}"
+    worlds 50 log.full log.rivals
 }
 
 check_hunt() {
