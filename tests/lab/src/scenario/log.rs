@@ -410,7 +410,7 @@ impl<'a> LogRun<'a> {
         self.world.run_for(millis(500));
         self.collect();
         // The last second before a power cut is outside the promise.
-        if self.world.is_up(writers[0]) && (self.shorten_log(writers[0]) || self.world.damage_file(writers[0])) {
+        if self.world.is_up(writers[0]) && self.damage_one_file(writers[0]) {
             self.counts.insert("needed copies damaged", 1);
         }
         writers.iter().for_each(|node| self.world.crash(*node));
@@ -424,11 +424,18 @@ impl<'a> LogRun<'a> {
         nodes.iter().for_each(|node| self.world.restart(*node, true));
     }
 
-    /// Stops the node and removes the end of its log, in most calls. A random file is seldom that one.
-    fn shorten_log(&mut self, node: NodeIndex) -> bool {
+    /// Damages one file of the node, and returns whether that has worked. Mostly, the node stops and loses the end of
+    /// its log, because a random file is seldom that one.
+    fn damage_one_file(&mut self, node: NodeIndex) -> bool {
         let (log, folder) = (Kind::of(NAME), DiskOp::List { name: "log".into() });
-        let Ok(DiskDone::List(mut segments)) = self.world.use_disk(node, log, folder) else { return false };
-        let Some((newest, _)) = segments.pop().filter(|_| self.world.rng().u32(..4) > 0) else { return false };
+        let Ok(DiskDone::List(mut segments)) = self.world.use_disk(node, log, folder) else {
+            return self.world.damage_file(node);
+        };
+        let Some((newest, _)) = segments.pop().filter(|_| self.world.rng().u32(..4) > 0) else {
+            return self.world.damage_file(node);
+        };
+        // The disk may fail the next steps after they took effect. No other file is damaged then: below level 3, a log
+        // that loses both its end and its extent is outside the promise.
         self.world.stop(node);
         let name = format!("log/{newest}");
         if segments.is_empty() || self.world.rng().bool() {
