@@ -8,7 +8,6 @@ use std::io::{self, Read};
 use std::time::Duration;
 
 fn client(ring: &Cluster, nodes: usize) -> Client {
-    ring.until(0, "NETMAP GET\n", |netmap| netmap.matches("=Alive").count() == nodes);
     Client::new((0..nodes).map(|node| ring.address(node).to_string())).timeout(DEADLINE)
 }
 

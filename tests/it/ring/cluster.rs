@@ -30,6 +30,7 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
+    /// Waits until each node knows all others, because a file gets its parts from the nodes that are known at its push.
     pub(crate) fn start(nodes: usize, more: &[&str]) -> Cluster {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
@@ -38,6 +39,9 @@ impl Cluster {
         let more = more.iter().map(ToString::to_string).collect();
         let mut cluster = Cluster { dir, ports, nodes: (0..nodes).map(|_| None).collect(), more, first: nodes };
         (0..nodes).for_each(|node| cluster.spawn(node));
+        for node in 0..nodes {
+            cluster.until(node, "NETMAP GET\n", |netmap| netmap.matches("=Alive").count() == nodes);
+        }
         cluster
     }
 
