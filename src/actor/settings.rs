@@ -31,6 +31,7 @@ pub(super) struct StateCodec<A> {
 pub(super) struct Limits {
     pub(super) is_durable: bool,
     pub(super) retries_timers: bool,
+    pub(super) stores_first_state: bool,
     pub(super) hosts: bool,
     pub(super) shards: u16,
     pub(super) lease: Duration,
@@ -45,11 +46,12 @@ pub(super) struct Limits {
 
 impl<A: Actor> Actors<A> {
     /// `start` returns the first state for a key. It runs again for that key until a message has changed a durable
-    /// state, so it should depend only on the key.
+    /// state or set a timer. So it should depend only on the key, unless you use [`Actors::store_first_state`].
     pub fn new(start: impl Fn(&str) -> A + Send + Sync + 'static) -> Self {
         let limits = Limits {
             is_durable: false,
             retries_timers: false,
+            stores_first_state: false,
             hosts: true,
             shards: 256,
             lease: Duration::from_secs(5),
@@ -79,6 +81,14 @@ impl<A: Actor> Actors<A> {
     /// handler's effects, so they must be safe to repeat. Takes effect from cluster level 3 on. Default: `false`.
     pub fn retry_timers(mut self, retry: bool) -> Self {
         self.limits.retries_timers = retry;
+        self
+    }
+
+    /// Whether the first message of a durable actor stores its state, even if it changes nothing. Use this if the start
+    /// function draws a number, reads a clock, or may change in a later program. Each key that is only read then takes
+    /// room in [`Actors::stored_bytes`]. Default: `false`.
+    pub fn store_first_state(mut self, store: bool) -> Self {
+        self.limits.stores_first_state = store;
         self
     }
 

@@ -466,9 +466,8 @@ impl Letter {
             }
         };
         let has_idempotency_key = self.caller().is_some_and(|(_, head)| head.idempotency_key.is_some());
-        let is_stored_timer = is_durable && self.caller().is_none();
         let origin = (is_durable || has_idempotency_key).then(|| self.origin::<A>(now));
         let (message, deadline) = (self.message.clone(), self.deadline);
-        Input { message, id, deadline, wants_answer, has_idempotency_key, is_stored_timer, origin, over_budget }
+        Input { message, id, deadline, wants_answer, has_idempotency_key, origin, over_budget }
     }
 }

@@ -13,7 +13,8 @@ use super::wire::{BODY_BYTES_MAX, Outcome, wide_hash};
 use nodewright::component::{Time, panic_text};
 use nodewright::machine::{decode_whole, encode_whole};
 use nodewright::{Bytes, Encoding, EncodingError, NodeHandle};
-use std::collections::VecDeque;
+use serde::de::IgnoredAny;
+use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -46,7 +47,6 @@ pub(super) struct Input {
     pub(super) deadline: Time,
     pub(super) wants_answer: bool,
     pub(super) has_idempotency_key: bool,
-    pub(super) is_stored_timer: bool,
     pub(super) origin: Option<Arc<Origin>>,
     pub(super) over_budget: Option<Box<OverBudget>>,
 }
@@ -194,7 +194,8 @@ impl<A: Actor> Turn<A> {
             return Err("the actor was busy until the timeout: try again later".into());
         }
         let message: Result<A::Message, _> = match A::ENCODING {
-            Encoding::SelfDescribing if input.is_stored_timer => decode_whole(&input.message),
+            // A field that this program does not know may change what the message means.
+            Encoding::SelfDescribing if settings.limits.is_durable => decode_whole(&input.message),
             encoding => encoding.from_bytes(&input.message),
         };
         let message = message.map_err(|why| {
@@ -277,7 +278,10 @@ impl<A: Actor> Turn<A> {
         if let (Some(codec), Some(before)) = (&settings.codec, &self.saved) {
             let after =
                 if forgets { Vec::new() } else { (codec.encode)(&actor).map_err(|why| format!("the state {why}"))? };
-            let has_changed = !forgets && after != *before;
+            // The start function may give another state next time, but each run of a timer must see the same.
+            let sets_timer = timers.iter().any(|(_, timer)| timer.is_some());
+            let keeps_first = || settings.limits.stores_first_state || sets_timer && has_fields(&after);
+            let has_changed = !forgets && (after != *before || !running.is_stored && keeps_first());
             let is_written = has_changed || forgets || !timers.is_empty() || running.fingerprint.is_some();
             let bytes = after.len() + answer.len() + timer_bytes;
             if is_written && bytes > CHANGE_BYTES_MAX {
@@ -312,6 +316,12 @@ impl<A: Actor> Turn<A> {
         log::warn!(target: LOG, "{why}");
         self.handled.push(Outcome::Failed(why).into());
     }
+}
+
+/// Returns whether an encoded state has any content. Actors that only carry timers need no room afterwards.
+fn has_fields(state: &[u8]) -> bool {
+    let fields = Encoding::SelfDescribing.from_bytes::<Option<BTreeMap<String, IgnoredAny>>>(state);
+    !fields.is_ok_and(|fields| fields.is_none_or(|fields| fields.is_empty()))
 }
 
 /// Encodes a message or an answer.

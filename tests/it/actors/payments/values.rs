@@ -106,3 +106,62 @@ fn a_state_passes_older_and_newer_programs_whole_or_not_at_all() {
     assert_eq!(swap(&dirs, First { spent: 4 }), Err(Effect::NotDone));
     assert_eq!(swap(&dirs, Renamed::default()), Ok(Renamed { cents: 3, limit: Some(0) }));
 }
+
+#[test]
+fn a_durable_actor_refuses_a_message_whose_new_field_is_filled() {
+    for seed in SEEDS {
+        let (mut world, [_, caller]) = cluster(seed, |at, node| match at {
+            0 => node.has_actors(Actors::new(|_| Card(First::default())).durable()),
+            _ => node.has_actors(Actors::new(|_| Card(Limited::default())).durable().hosts(false)),
+        });
+        let mut spend = |spent, limit| ask::<Card<Limited>>(&mut world, caller, Limited { spent, limit });
+        assert_eq!(spend(1, None).map(|before| before.spent), Ok(0));
+        let error = spend(100, Some(50)).unwrap_err();
+        assert!(error.effect() == Effect::NotDone && error.to_string().contains("`limit`"), "{error}");
+        assert_eq!(spend(2, None).map(|before| before.spent), Ok(1));
+    }
+}
+
+#[test]
+fn a_drawn_first_state_stays_after_a_timer_is_set_or_with_the_setting() {
+    let timer = vec![Step::Later(3000, Vec::new())];
+    for (seed, (steps, setting, stays)) in
+        (1..).zip([(timer, false, true), (vec![], true, true), (vec![], false, false)])
+    {
+        let drawn = || Actors::new(|_| Payer { balance: fastrand::u64(..), note: String::new() });
+        let (mut world, [node]) =
+            cluster(seed, |_, node| node.has_actors(drawn().durable().store_first_state(setting)));
+        let first = ask::<Payer>(&mut world, node, steps).unwrap();
+        restart(&mut world, node);
+        assert_eq!(ask::<Payer>(&mut world, node, Vec::new()).unwrap() == first, stays, "seed {seed}");
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Reminder;
+
+impl Actor for Reminder {
+    const NAME: &str = "reminder";
+    type Message = bool;
+    type Answer = ();
+
+    async fn handle(&mut self, is_due: bool, cx: &mut ActorContext<Self>) {
+        if !is_due {
+            cx.set_timer("remind", SECOND, true);
+        }
+    }
+}
+
+#[test]
+fn an_actor_without_fields_leaves_nothing_behind_its_timer() {
+    let (mut world, [node]) =
+        cluster(1, |_, node| node.has_actors(Actors::new(|_| Reminder).durable().stored_bytes(1 << 16)));
+    for round in 0..16 {
+        for key in 0..16 {
+            let key = format!("{round:0250}{key:0250}");
+            let asked = world.handle(node).actors::<Reminder>().ask_async(&key, false, T);
+            assert_eq!(world.block_on(asked), Ok(()), "round {round}");
+        }
+        world.run_for(20 * SECOND);
+    }
+}

@@ -56,6 +56,18 @@ struct Reading {
     merged: Example,
     merged_version: Example,
     has_non_version: bool,
+    /// Whether a cell is neither like `10.2020` nor like `2020.10`.
+    has_non_month: bool,
+    /// The first cell such as `4.00638E+12`, which is how spreadsheets show a long code.
+    shortened: Example,
+}
+
+/// Returns whether a cell may be a month and a year, in either order.
+fn is_month(cell: &str) -> bool {
+    let is_pair = |month: &str, year: &str| {
+        month.len() <= 2 && matches!((month.parse::<u8>(), year.parse::<u16>()), (Ok(1..=12), Ok(1900..2100)))
+    };
+    cell.split_once('.').is_some_and(|(first, second)| is_pair(first, second) || is_pair(second, first))
 }
 
 impl Reading {
@@ -68,7 +80,12 @@ impl Reading {
         self.rounded.note(is_rounded, cell, line, becomes);
         self.marked.note(cell.contains(['.', ',']), cell, line, becomes);
         self.bare_exponent.note(fraction.is_empty() && cell.contains(['e', 'E']), cell, line, becomes);
-        if let Some((mantissa, _)) = cell.split_once(['e', 'E']) {
+        self.has_non_month = self.has_non_month || !is_month(cell);
+        if let Some((mantissa, exponent)) = cell.split_once(['e', 'E']) {
+            let is_shortened =
+                cell.contains("E+") && fraction.len() <= 5 && matches!(exponent.parse::<u8>(), Ok(11..=21));
+            let remark = format_args!("{becomes}, but a spreadsheet may have cut the digits of a long code");
+            self.shortened.note(is_shortened, cell, line, remark);
             self.has_plain_exponent |= !fraction.is_empty();
             self.long_mantissa.note(mantissa.matches(char::is_numeric).count() > 1, cell, line, "may be a code");
         }
@@ -179,7 +196,8 @@ impl NumberSurvey {
         let may_be_list = hints.given.is_none() && decimal == Decimal::Comma && hints.delimiter == b',';
         let changes = [
             (true, &reading.merged),
-            (reading.has_needless_zero(), &reading.padded.1),
+            (reading.has_needless_zero() || !reading.has_non_month, &reading.padded.1),
+            (true, &reading.shortened),
             (may_be_list, &reading.marked),
             (reading.marked.is_none(), &reading.bare_exponent),
         ];

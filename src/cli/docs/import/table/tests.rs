@@ -244,6 +244,10 @@ fn a_cell_with_two_meanings_stays_text_or_is_shown_before_and_after() {
     check("s,p\n\"1,2\",\"1,250\"", "", 1, json!({"s": 1.2, "p": "1,250"}), "'1,2' in line 2 becomes 1.2");
     check("ip;n\n192.168.100.200;1.234,50", "", 1, json!({"ip": "192.168.100.200", "n": 1234.5}), "IP address");
     check("v\n1.9\n1.10", "", 2, json!({"v": 1.9}), "'1.10' in line 3 becomes 1.1");
+    check("m;n\n10.2020;1\n11.2020;2", "", 2, json!({"m": 10.202, "n": 1}), "'10.2020' in line 2 becomes 10.202");
+    check("m\n2023.09\n2023.10", "", 2, json!({"m": 2023.09}), "'2023.10' in line 3 becomes 2023.1");
+    check("price\n2023.10\n2023.90", "", 2, json!({"price": 2023.1}), "");
+    check("ean\n4.00638E+12", "", 1, json!({"ean": 4_006_380_000_000_u64}), "cut the digits of a long code");
     check("n\n.5\n0.5", "", 2, json!({"n": 0.5}), "as a different cell in line 2");
     check("n\n007\n7", "--types n=number", 2, json!({"n": 7}), "as a different cell in line 2");
     check("room\n2E-3", "", 1, json!({"room": 0.002}), "becomes 0.002");
