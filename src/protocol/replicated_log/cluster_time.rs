@@ -7,9 +7,9 @@
 //! |---|---|
 //! | a majority agrees with this node's clock | that clock |
 //! | otherwise | this replica's last date, or a peer's, continued by the stopwatch |
-//! | no replica in reach has a date | the latest time that a majority has reached |
+//! | no replica in reach has a date | the earliest clock that is not older than this program |
 //!
-//! The second sort is kept between the time that a majority has reached, and the time that a majority has not passed.
+//! The last two are kept between the time that a majority has reached, and the time that a majority has not passed.
 
 use crate::id::NodeId;
 use crate::time::Time;
@@ -22,6 +22,8 @@ use std::time::Duration;
 const AGREE_MS: i64 = 1000;
 /// A clock that is so many milliseconds off is reported.
 const WRONG_MS: u64 = 5000;
+/// The start of 2026. No right clock is earlier, but one that has lost its battery is.
+const EARLIEST_MS: u64 = 1_767_225_600_000;
 const ASK_EVERY: Duration = Duration::from_secs(4);
 const ASK_IN_DOUBT_EVERY: Duration = Duration::from_millis(400);
 const SAMPLE_LIFE: Duration = Duration::from_secs(15);
@@ -152,7 +154,8 @@ impl ClusterTime {
         highest.sort_unstable();
         let (reached, not_passed) = (lowest[lowest.len() - majority], highest[majority - 1]);
         debug_assert!(reached <= not_passed, "two majorities share a clock");
-        let last_resort = (lowest.len() == voters || self.has_waited()).then_some(reached);
+        let earliest = lowest.iter().find(|clock| **clock >= offset(EARLIEST_MS, self.seen.0));
+        let last_resort = (lowest.len() == voters || self.has_waited()).then_some(*earliest.unwrap_or(&reached));
         Some(self.estimate.or(of_peers).or(last_resort)?.clamp(reached, not_passed))
     }
 

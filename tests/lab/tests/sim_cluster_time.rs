@@ -87,3 +87,18 @@ fn a_node_that_reaches_no_voter_has_no_date() {
     restart(&mut world, NodeIndex(0));
     assert!(world.call(NodeIndex(0), ReadDate, 5 * SECOND).unwrap_err().to_string().contains("majority"));
 }
+
+#[test]
+fn a_clock_that_was_reset_sets_no_date_although_no_other_majority_has_started() {
+    const LATER: i64 = 21_000 * DAY;
+    for (seed, voters) in (0..).zip([2, 3].repeat(3)) {
+        let (mut world, reset) = (cluster(seed, voters), NodeIndex(seed as usize / 2 % 2));
+        world.all().for_each(|node| world.crash(node));
+        for node in [0, 1].map(NodeIndex) {
+            world.set_wall_clock(node, if node == reset { 0 } else { LATER }, 0.0);
+            world.restart(node, true);
+        }
+        all_show(&mut world, LATER);
+        assert!(world.call(reset, LevelRequest::Read, SECOND).unwrap().wrong_clock.is_some());
+    }
+}
