@@ -15,7 +15,7 @@ const TOGETHER_MS: u64 = 2000;
 /// A longer cause stands below the headline.
 const HEADLINE_CAUSE_BYTES: usize = 60;
 
-/// Returns the verdict of the first rule that applies. Its reason also names other nodes whose services fail.
+/// Returns the verdict of the first rule that applies. Its reason also names other nodes whose services or clocks fail.
 pub(super) fn verdict(survey: &Survey<'_>, files: Option<&FileTally>, rows: &[NodeOverview]) -> ClusterVerdict {
     let rules = [
         Evidence::conflict,
@@ -46,10 +46,17 @@ pub(super) fn verdict(survey: &Survey<'_>, files: Option<&FileTally>, rows: &[No
     let (gone, unknown) = (survey.names(&|node| node.is_gone()), survey.names(&|node| node.is_unknown()));
     let evidence = Evidence { survey, files, rows, gone, unknown };
     let Some(first) = rules.iter().find_map(|rule| rule(&evidence)) else { return evidence.well() };
-    // Whoever follows the first advice must know of a second node that stores nothing.
-    let others = [Evidence::log_disabled, Evidence::service_fails].into_iter().filter_map(|rule| rule(&evidence));
-    let others = others.filter(|other| other.nodes.iter().any(|node| !first.nodes.contains(node)));
-    let reason = others.fold(first.reason.clone(), |reason, other| sentences(&[&reason, &other.headline]));
+    // Whoever follows the first advice must know of a second faulty node.
+    let others = [Evidence::log_disabled, Evidence::service_fails, Evidence::wrong_clock];
+    let others = others.into_iter().filter_map(|rule| rule(&evidence));
+    let reason = others.fold(first.reason.clone(), |reason, other| match (first.situation, other.situation) {
+        // The nodes of another cluster refuse a fenced node, which looks like a fault of the network.
+        (Situation::TwoParts | Situation::OneWay, Situation::LogDisabled) => {
+            sentences(&[&reason, &other.headline, &other.reason])
+        }
+        _ if other.nodes.iter().all(|node| first.nodes.contains(node)) => reason,
+        _ => sentences(&[&reason, &other.headline]),
+    });
     ClusterVerdict { reason, ..first }
 }
 
@@ -459,9 +466,9 @@ impl Evidence<'_> {
     }
 
     fn writes_now(&self) -> String {
-        let linked = self.survey.all().filter(|node| node.votes && node.standing == Standing::Linked);
+        let linked = || self.survey.all().filter(|node| node.votes && node.standing == Standing::Linked);
         let stores = |node: &&SurveyedNode| !node.is_disabled() && node.finding(Proof::LOG) != Some(Finding::Fails);
-        let answers = linked.filter(stores).count();
+        let answers = linked().filter(stores).count();
         let leader = self.survey.leader().filter(|_| self.survey.has.log).and_then(|id| self.survey.nodes.get(&id));
         let cut_off = self
             .survey
@@ -478,7 +485,8 @@ impl Evidence<'_> {
             false => "go on",
         };
         let share = format!("{} of {} nodes", spelled(answers), spelled(self.survey.voters));
-        format!("{} {effect}: {share} {}.", writes(self.survey), form(answers, "answers", "answer"))
+        let verb = if answers < linked().count() { "can store them" } else { form(answers, "answers", "answer") };
+        format!("{} {effect}: {share} {verb}.", writes(self.survey))
     }
 
     fn needed_nodes(&self) -> Vec<String> {

@@ -1,5 +1,6 @@
 //! The sentences and the copies of the overview under chosen faults, in virtual time.
 
+use nodewright::id::Kind;
 use nodewright::overview::{Health, Hearing, HistorySpan, MayStop, Overview, Situation};
 use nodewright::service::overview::{ReadCopies, ReadHistory, ReadOverview};
 use nodewright::service::ring::chunk_store::Rot;
@@ -86,6 +87,21 @@ fn all_nodes_name_the_node_that_is_heard_one_way() {
         assert_eq!(overview.nodes[3].through.is_some(), node == ALPHA);
         assert_eq!(overview.nodes[3].hears[0], Hearing::OneWay);
     }
+}
+
+#[test]
+fn a_second_fault_is_named_beside_broken_links() {
+    let mut world = cloud(5, 0);
+    world.crash(DELTA);
+    assert!(world.write_file(DELTA, Kind::of("replicated_log"), "FORMAT", b"version 200\n".to_vec()));
+    world.restart(DELTA, true);
+    world.set_wall_clock(BETA, 3_600_000, 0.0);
+    world.run_for(millis(5000));
+    world.block(DELTA, ALPHA);
+    world.block(DELTA, BETA);
+    let verdict = ask_after(&mut world, 3000, GAMMA).verdict;
+    assert_eq!(verdict.situation, Situation::OneWay, "{verdict:?}");
+    assert!(verdict.reason.contains("newer program") && verdict.reason.contains("beta's clock"), "{verdict:?}");
 }
 
 #[test]
