@@ -398,12 +398,14 @@ impl ReplicatedLog {
             (LogMessage::Claim(claim), _) => self.rivals.heard(from.node, name(from.node, cx), claim, cx.now()),
             (LogMessage::Hello(hello), phase) => {
                 let met = hello.replica;
-                if !self.peers.meet(from, hello, body) {
+                let is_valid = self.peers.meet(from, hello, body);
+                // A founding depends on the zones.
+                self.peers.publish_zones(cx);
+                if !is_valid {
                     self.junk += 1;
                 } else if let Phase::Running(replica) = phase {
                     replica.meet(&[met], &mut self.peers, cx)?;
                 }
-                self.peers.publish_zones(cx);
             }
             (LogMessage::Prepared(_, answer), _) => {
                 if let (Some(upgrade), Some(hello)) = (&mut self.upgrade, self.peers.hello(from.node)) {

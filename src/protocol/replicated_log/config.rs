@@ -40,7 +40,8 @@ pub struct Config {
     pub zone: Option<String>,
     /// The id of the only group that the replica may belong to. It then never founds one.
     pub cluster: Option<u64>,
-    /// How long a lone replica without a write waits at its start, so that a group that misses it can reach it.
+    /// How long a lone replica without a write waits at its start, so that a group that misses it can reach it. A replica
+    /// also waits so long before it founds a group in several zones.
     pub claim_wait: Duration,
     /// Makes the replica the only member of a new group, with the data in its directory.
     pub new_group: Option<NewGroup>,

@@ -332,6 +332,14 @@ impl Group {
         Entrance::Found(founders, Rules::new(level, limits))
     }
 
+    /// Returns whether the founders of a new group may be the emptied members of an old one, whose other members have
+    /// joined them. Several founders in one zone are mostly an experiment on one machine, which should start at once.
+    pub(super) fn may_be_missed(&self, founders: &InitialMembers) -> bool {
+        let nodes = || founders.members().iter().map(|member| member.node);
+        self.hellos.values().all(|hello| hello.founders.is_none()) && self.zones.count(nodes()) > 1
+            || nodes().count() == 1
+    }
+
     /// Returns whether no peer has a group, and each majority of the configured voters includes a peer that has said so.
     pub(super) fn is_unfounded(&self, cx: &Context<'_, impl Host>) -> bool {
         let witnesses = self.hellos.keys().filter(|node| is_configured(**node, cx)).count();

@@ -89,7 +89,7 @@ pub(super) struct Replica {
     /// A leader's snapshot that the engine has yet to accept.
     arrived: Option<LoadedState>,
     has_new_hellos: bool,
-    /// The ticks for which a lone replica without a write still waits: see [`Config::claim_wait`].
+    /// The ticks for which a replica without a write still waits: see [`Config::claim_wait`].
     claim_ticks: u128,
     /// The term at the start, and whether a write of a later term has been applied.
     writes: (u64, bool),
@@ -234,7 +234,7 @@ impl Replica {
         match peers.entrance(self.id, self.engine.is_some(), self.config.limits(), cx) {
             // A repaired directory is empty, but its cluster exists.
             Entrance::Found(founders, _) if self.log.extent().group().is_some_and(|own| own != founders.group()) => {}
-            Entrance::Found(founders, _) if self.claim_ticks > 0 && founders.members().len() == 1 => {}
+            Entrance::Found(founders, _) if self.claim_ticks > 0 && peers.may_be_missed(&founders) => {}
             Entrance::Found(founders, rules) => {
                 self.log.set_group(founders.group());
                 self.found(founders, rules, cx)?;

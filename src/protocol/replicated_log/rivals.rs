@@ -174,6 +174,12 @@ impl Rivals {
                 self.split = Some(format!(
                     "{name} misses this node in a cluster with other data: check that this node's disk is mounted"
                 ));
+            } else if is_found && own.predecessors.is_empty() && !claim.is_trial_of(&own) {
+                // One node without a majority must not fail the health of a cluster. But it may have the only real data.
+                self.conflicts.push(format!(
+                    "{name} misses this node in a cluster with other data: keep {name}'s directory, and check which \
+                     data is the right one"
+                ));
             } else if *contact == Contact::Dialled
                 && (misses_member || claim.members.contains(&me) && own.is_trial_of(claim))
             {

@@ -129,3 +129,21 @@ fn a_member_keeps_the_address_of_a_first_node_that_has_started_without_its_disk(
     let _servers = [nodes.start(0, ""), nodes.start(1, "")];
     nodes.health(1, 0, "");
 }
+
+#[test]
+fn a_cluster_on_empty_disks_names_the_member_that_has_the_old_data() {
+    let nodes = Nodes::new("docs");
+    let servers = [nodes.start(0, ""), nodes.joiner(1, 0), nodes.joiner(2, 0)];
+    for name in ["n1", "n2"] {
+        nodes.site.until(&format!("cluster add {name} {}", nodes.at(0)), 0, "with a vote");
+    }
+    nodes.create(1, "old");
+    drop(servers);
+    ["n0", "n2"].into_iter().for_each(|dir| nodes.remove(dir));
+    let _empty = [nodes.start(0, ""), nodes.joiner(2, 0)];
+    nodes.site.until(&format!("cluster add n2 {}", nodes.at(0)), 0, "with a vote");
+    nodes.create(0, "new");
+    let _old = nodes.joiner(1, 0);
+    nodes.site.until(&format!("status {}", nodes.at(0)), 1, "keep n1's directory");
+    nodes.health(0, 0, "");
+}

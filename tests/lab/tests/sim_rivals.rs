@@ -133,3 +133,24 @@ fn the_last_voter_survives_a_crash_at_the_moment_when_the_removed_one_stops() {
         assert!(cluster.writes(stays), "seed {seed}");
     }
 }
+
+#[test]
+fn two_emptied_founders_wait_for_those_that_have_joined_them() {
+    for (seed, waits) in (0..).zip([true, false].repeat(3)) {
+        let config = Config::default().machine(map::CHANNEL, || Box::new(MapState::default()));
+        let mut cluster = Cluster { world: World::new(seed), config: Arc::new(Mutex::new(config)) };
+        for name in ["a", "b", "c", "d", "e"] {
+            let (world, config) = (&mut cluster.world, cluster.config.clone());
+            let log = move || ReplicatedLog::new(Config { zone: Some(name.into()), ..config.lock().unwrap().clone() });
+            let stack = ComponentStack { factories: vec![Factory::new(log)] };
+            _ = if name < "c" { world.add_node(name, stack) } else { world.add_joiner(name, stack) };
+        }
+        cluster.world.run_for(10 * SECOND);
+        let group = cluster.status(A).group;
+        cluster.set(|it| it.claim_wait = 5 * SECOND * u32::from(waits));
+        cluster.world.partition(&[A, B]);
+        cluster.restart(&[A, B], false);
+        assert_eq!(cluster.meet(), [waits, waits, true], "seed {seed}");
+        assert_eq!(cluster.status(A).group == group, waits, "seed {seed}");
+    }
+}
