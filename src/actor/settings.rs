@@ -84,9 +84,9 @@ impl<A: Actor> Actors<A> {
         self
     }
 
-    /// Whether the first message of a durable actor stores its state, even if it changes nothing. Use this if the start
-    /// function draws a number, reads a clock, or may change in a later program. Each key that is only read then takes
-    /// room in [`Actors::stored_bytes`]. Default: `false`.
+    /// Whether the first message of a durable actor stores its state, even if it changes nothing; and so the defaults of
+    /// new fields. Use this if the start function or a default draws a number, reads a clock, or may change in a later
+    /// program. Each key that is only read then takes room in [`Actors::stored_bytes`]. Default: `false`.
     pub fn store_first_state(mut self, store: bool) -> Self {
         self.limits.stores_first_state = store;
         self

@@ -209,6 +209,8 @@ impl<A: Actor> Turn<A> {
                 let actor = (codec.decode)(bytes).map_err(|why| {
                     format!("the stored state is kept, but {why}: run the program that has stored it, or a later one")
                 })?;
+                // A default that the decoder has filled in then counts as a change.
+                self.saved = settings.limits.stores_first_state.then(|| Bytes::clone(bytes));
                 self.state = State::Live { actor, is_stored: true };
             }
             _ => {

@@ -165,3 +165,44 @@ fn an_actor_without_fields_leaves_nothing_behind_its_timer() {
         world.run_for(20 * SECOND);
     }
 }
+
+#[derive(Serialize, Deserialize, Default, Clone, PartialEq, Debug)]
+struct Drawn {
+    spent: u64,
+    #[serde(default = "draw")]
+    token: u64,
+}
+
+fn draw() -> u64 {
+    fastrand::u64(1..)
+}
+
+impl Actor for Drawn {
+    const NAME: &str = "card";
+    type Message = ();
+    type Answer = u64;
+
+    async fn handle(&mut self, (): (), _: &mut ActorContext<Self>) -> u64 {
+        self.token
+    }
+}
+
+#[test]
+fn with_the_setting_a_read_stores_the_drawn_default_of_a_new_field() {
+    fn ask_anew<A: Actor + Serialize + DeserializeOwned>(
+        dirs: &Directories,
+        actors: Actors<A>,
+        message: A::Message,
+    ) -> A::Answer {
+        let dir = dirs.path().join("alpha");
+        let node = Node::new("alpha", 0, 1).has_replicated_log(dir).has_actors(actors.durable()).start().unwrap();
+        let answer = node.actors::<A>().ask("a", message, T).unwrap();
+        node.stop();
+        answer
+    }
+    let dirs = Directories::new();
+    ask_anew(&dirs, Actors::new(|_| Card(First::default())), First { spent: 1 });
+    let [unstored, stored, again] =
+        [false, true, false].map(|it| ask_anew(&dirs, Actors::new(|_| Drawn::default()).store_first_state(it), ()));
+    assert!(unstored != stored && stored == again);
+}
