@@ -150,6 +150,7 @@ fn no_conversion_loses_a_value_in_silence() {
     assert_eq!(desk.json(&["export", "t"]).len(), 3);
     for (text, flag, status, told) in [
         (r#"{"_id":7} {"_id":"7"}"#, "--upsert", 1, "become equal"),
+        (r#"{"a":1} {"a":2}"#, "--upsert", 0, "2 new, 0 replaced; 2 without an id"),
         (r#"{"_id":"k","a":1} {"_id":"k"}"#, "--upsert", 0, "1 new, 1 replaced, 1 of them from this input"),
         (r#"{"a":1,"a":2}"#, "--no-convert", 1, "two values for 'a'"),
         (r#"{"a":0.10000000000000001,"b":12345678901234567.89}"#, "--no-convert", 0, "1 number, first 1234"),

@@ -190,7 +190,12 @@ pub(super) fn undo(args: &UndoArgs, terminal: &Terminal) -> Result<(), CliError>
         return undo_folder(args, &target);
     }
     let name = name(&args.name)?;
-    let line = target.ask_line(&RingRequest::Undo(name.clone()))?;
+    let line = target.ask_line(&RingRequest::Undo(name.clone())).map_err(|mut error| {
+        if error.status == 3 && !error.message.is_empty() {
+            error.message += ". A second undo would reverse the first: look at the file before you repeat it";
+        }
+        error
+    })?;
     changed(&target, name.as_str(), "brought back", target.well(version(&line))?);
     Ok(())
 }

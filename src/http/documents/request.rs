@@ -3,7 +3,7 @@
 use super::IDEMPOTENCY_KEY;
 use super::problem::Problem;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
-use crate::service::documents::compact::{JsonFault, compact, compact_request, outline};
+use crate::service::documents::compact::{JsonFault, compact_request, outline};
 use crate::service::documents::query::text::{count_values, elements, is_object, members};
 use crate::service::documents::query::{DEPTH_MAX, Patch};
 use crate::service::documents::{STEPS_MAX, StoreError};
@@ -51,15 +51,11 @@ impl HttpRequest {
 
     /// The body as compact JSON text. Documents, filters and patches check their own depth; the parser stops at 128 levels.
     pub(super) fn text(&self) -> Result<Vec<u8>, Problem> {
-        self.read_with(compact)
-    }
-
-    fn read_with(&self, compact: fn(&[u8], usize) -> Result<Vec<u8>, JsonFault>) -> Result<Vec<u8>, Problem> {
         let text = match crate::text::is_plain(&self.body) {
-            true => compact(&self.body, COMPACT_BYTES_MAX),
+            true => compact_request(&self.body, COMPACT_BYTES_MAX),
             false => {
                 let text = crate::text::decode(self.body.to_vec());
-                compact(
+                compact_request(
                     text.map_err(|why| Problem::bad("json", format!("the body: {why}")))?.as_bytes(),
                     COMPACT_BYTES_MAX,
                 )
@@ -82,7 +78,7 @@ impl HttpRequest {
 
     /// The body as a patch of the document `id`.
     pub(super) fn patch(&self, id: &str) -> Result<Patch, Problem> {
-        let text = self.read_with(compact_request)?;
+        let text = self.text()?;
         check_parsed(parsed_in_patch(&text))?;
         Ok(Patch::from_request(String::from_utf8_lossy(&text).into_owned(), Some(id))?)
     }
@@ -94,7 +90,7 @@ impl HttpRequest {
             let hint = "see /v1/openapi.json for the request format; nothing was done";
             Problem::new(StatusCode::BAD_REQUEST, "request", format!("invalid request body: {why}"), hint)
         };
-        let text = self.read_with(compact_request)?;
+        let text = self.text()?;
         // Without this check, serde would read a list as the fields of the type, in their order.
         if !is_object(&text) {
             return Err(refused(&"it has to be an object"));

@@ -177,6 +177,7 @@ fn bad_bodies_are_refused_and_say_why() {
     let add = |body: &str| ask(to, "POST", "/v1/collections/c/documents", body);
     assert!(refused(add("{\"a\":"), 400, "json").contains("not valid JSON"));
     refused(add("{\"a\": NaN}"), 400, "json");
+    assert!(refused(add(r#"{"tel":"1","tel":"2"}"#), 400, "json").contains("'tel' twice"));
     refused(add("{\"a\": 1e400}"), 400, "json");
     refused(add(""), 400, "json");
     let deep = |depth: usize| format!("{}1{}", "[".repeat(depth), "]".repeat(depth));

@@ -34,7 +34,7 @@ impl fmt::Display for JsonFault {
             JsonFault::TooLong(max) => write!(f, "has more than {max} bytes, even without whitespace and escapes"),
             JsonFault::Repeated(name) => write!(
                 f,
-                "names '{name}' twice in one object, so one would be lost: join both values, as in \
+                "names '{name}' twice in one object, so one would be lost: remove one, or join two conditions, as in \
                  {{\"$gte\": 18, \"$lt\": 65}}, or use '$and'"
             ),
             JsonFault::Rounded(digits) => {
@@ -49,7 +49,7 @@ pub(crate) fn compact(text: &[u8], bytes_max: usize) -> Result<Vec<u8>, JsonFaul
     written(text, bytes_max).map(|out| out.text)
 }
 
-/// Like [`compact`], for text with filters or patches. A lost condition would change other documents.
+/// Like [`compact`], but refuses two values for one name. A lost condition would even change other documents.
 #[cfg(feature = "http")]
 pub(crate) fn compact_request(text: &[u8], bytes_max: usize) -> Result<Vec<u8>, JsonFault> {
     written(text, bytes_max).and_then(|out| out.repeated.map_or(Ok(out.text), |name| Err(JsonFault::Repeated(name))))

@@ -45,6 +45,7 @@ fn no_command_takes_the_answer_of_another_server_for_a_success() {
         for change in ["drain 7001", "forget 7001", "heal", "rm a"] {
             check(format!("ring {change} --at {at}"), 3, "unexpected reply");
         }
+        check(format!("ring undo a --at {at}"), 3, "A second undo would reverse");
         check(format!("login {at} --token-file token"), 1, "");
     }
     assert!(!std::path::Path::new(&site.0.path("saved")).exists());

@@ -52,6 +52,8 @@ pub(super) struct Replacements {
     /// Number of documents whose id existed, and how many of these ids came from the input itself.
     replaced: u64,
     repeated: u64,
+    /// Number of documents that get a new id.
+    without_id: u64,
     /// The number of documents that lose each field, and the losses in further fields.
     dropped: BTreeMap<String, u64>,
     dropped_elsewhere: u64,
@@ -72,7 +74,9 @@ impl Replacements {
         let mut places = BTreeMap::new();
         for (at, pending) in batch.iter().enumerate().rev() {
             found.repeated += u64::from(pending.is_repeated);
-            if let Some(later) = pending.read.document.id().and_then(|id| places.insert(id, at)) {
+            let id = pending.read.document.id();
+            found.without_id += u64::from(id.is_none());
+            if let Some(later) = id.and_then(|id| places.insert(id, at)) {
                 found.compare(text(at), text(later));
             }
         }
@@ -115,6 +119,7 @@ impl Replacements {
     pub(super) fn add(&mut self, other: Replacements) {
         self.replaced += other.replaced;
         self.repeated += other.repeated;
+        self.without_id += other.without_id;
         self.dropped_elsewhere += other.dropped_elsewhere;
         other.dropped.into_iter().for_each(|(field, documents)| self.count_dropped(field, documents));
     }
@@ -124,6 +129,9 @@ impl Replacements {
         let mut counts = format!("{} new, {} replaced", done - self.replaced, self.replaced);
         if self.repeated > 0 {
             counts += &format!(", {} of them from this input, which repeats ids", self.repeated);
+        }
+        if self.without_id > 0 {
+            counts += &format!("; {} without an id, which each import adds again: see --id", self.without_id);
         }
         let fields =
             self.dropped.iter().map(|(field, documents)| format!("'{field}' in {}", counted(*documents, "document")));
@@ -138,6 +146,7 @@ impl Replacements {
     pub(super) fn report(&self, done: u64, report: &mut Value) {
         (report["new"], report["replaced"]) = (json!(done - self.replaced), json!(self.replaced));
         (report["repeated"], report["dropped"]) = (json!(self.repeated), json!(self.dropped));
+        report["without_id"] = json!(self.without_id);
         report["dropped_elsewhere"] = json!(self.dropped_elsewhere);
     }
 }

@@ -306,7 +306,9 @@ fn may_be_several_rows(cells: &csv::StringRecord, delimiter: u8, width: usize) -
 }
 
 fn is_sum_label(cell: &str) -> bool {
-    ["total", "totals", "grand total", "sum"].iter().any(|label| cell.trim_end_matches(':').eq_ignore_ascii_case(label))
+    ["total", "totals", "grand total", "sum", "summe", "gesamt", "totale", "totaal", "somme", "suma"]
+        .iter()
+        .any(|label| cell.trim_end_matches(':').eq_ignore_ascii_case(label))
 }
 
 fn text_type(options: &Options) -> ColumnType {

@@ -157,6 +157,7 @@ fn headers_and_short_rows_are_understood() {
         ("a;b\n1,234;2,5", "", json!({"a": 1.234, "b": 2.5}), "a (number)"),
         ("a;b\n1.234;2,5", "", json!({"a": "1.234", "b": 2.5}), "ambiguous"),
         ("a;b\n1.234;1.002,5", "", json!({"a": 1234, "b": 1002.5}), "a (number)"),
+        ("a;b\nx;2\nSumme;2", "", json!({"a": "x", "b": 2}), "line 3, looks like a sum"),
         ("a;b\nx;2\nTotal;2", "", json!({"a": "x", "b": 2}), "line 3, looks like a sum"),
         ("07,x", "--columns a,b --id a", json!({"_id": "07", "a": "07", "b": "x"}), "leading zero"),
         ("a,b,c\n\n\"1\n\",2,3\n\n4,5", "", json!({"a": 1, "b": 2, "c": 3}), "1 row, first in line 6"),
