@@ -155,6 +155,13 @@ impl Running {
     /// As [`Running::remove_member`]. The node keeps running then. Once it has handed its actors over, it hosts none
     /// until its next start. If all nodes leave together, the last one gets an error, and keeps the data.
     pub fn leave(&self, timeout: Duration) -> Result<(), CallError> {
+        // The removal may come from an earlier attempt, or from an operator. Each step fails after it.
+        self.hand_over_and_remove(timeout).or_else(|error| if self.is_removed() { Ok(()) } else { Err(error) })?;
+        self.stop();
+        Ok(())
+    }
+
+    fn hand_over_and_remove(&self, timeout: Duration) -> Result<(), CallError> {
         let (me, until) = (self.incarnation().node, Instant::now() + timeout);
         let left = || until.saturating_duration_since(Instant::now());
         let has_log = self.requires(crate::protocol::replicated_log::NAME).is_ok();
@@ -178,7 +185,6 @@ impl Running {
                 error => error,
             })?;
         }
-        self.stop();
         Ok(())
     }
 
@@ -205,10 +211,14 @@ impl Running {
         skips_files: bool,
         timeout: Duration,
     ) -> Result<Removal, CallError> {
-        let has_left = || id == self.incarnation().node && self.is_removed();
-        if has_left() {
-            return Ok(Removal::Done);
+        // An earlier attempt can take effect at any moment, and this node's log then refuses each call.
+        match self.try_removal(id, skips_files, timeout) {
+            _ if id == self.incarnation().node && self.is_removed() => Ok(Removal::Done),
+            progress => progress,
         }
+    }
+
+    fn try_removal(&self, id: NodeId, skips_files: bool, timeout: Duration) -> Result<Removal, CallError> {
         let members = self.members()?;
         let Some(member) = members.iter().find(|member| member.id == id) else { return Ok(Removal::Done) };
         check_majority(&members, member).map_err(CallError::Refused)?;
@@ -219,7 +229,6 @@ impl Running {
             return Ok(Removal::Waiting(why));
         }
         match self.log_remove(id, until.saturating_duration_since(Instant::now()).min(REMOVAL_STEP)) {
-            _ if has_left() => Ok(Removal::Done),
             Ok(()) => Ok(Removal::Done),
             Err(CallError::TimedOut(_)) => Ok(Removal::Waiting(format!("{} still has its vote", member.name))),
             Err(error) => Err(error),

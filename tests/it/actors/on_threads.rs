@@ -6,6 +6,7 @@ use nodewright::error::Effect;
 use nodewright::{Node, Running, start_together};
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 fn node<A: Actor>(name: &str, dirs: &Directories, actors: Actors<A>) -> Node {
@@ -44,6 +45,29 @@ fn a_node_leaves_although_nobody_has_ever_hosted_its_actors() {
     let dirs = Directories::new();
     let nodes = start_together(NAMES.map(|name| node(name, &dirs, lists().hosts(false)))).unwrap();
     assert_eq!(nodes[2].leave(T), Ok(()));
+    nodes.iter().for_each(Running::stop);
+}
+
+#[test]
+fn a_leave_succeeds_if_the_node_is_removed_meanwhile() {
+    let (dirs, gate) = (Directories::new(), Arc::new(Barrier::new(2)));
+    let nodes = start_together(NAMES.map(|name| {
+        let gate = gate.clone();
+        let wait_for_removal = move |_: &_, _| {
+            (0..2).for_each(|_| _ = gate.wait());
+            Ok(())
+        };
+        Node::new(name, 0, 8).has_replicated_log(dirs.path().join(name)).before_leave(wait_for_removal).take()
+    }))
+    .unwrap();
+    std::thread::scope(|scope| {
+        let leaving = scope.spawn(|| nodes[2].leave(T));
+        gate.wait();
+        let removed = nodes[0].remove_member(NAMES[2], T);
+        wait::eventually("it knows of its removal", || removed.is_err() || nodes[2].members().is_err());
+        gate.wait();
+        assert_eq!((removed, leaving.join().unwrap()), (Ok(()), Ok(())));
+    });
     nodes.iter().for_each(Running::stop);
 }
 
