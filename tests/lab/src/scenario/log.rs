@@ -434,9 +434,13 @@ impl<'a> LogRun<'a> {
         let Some((newest, _)) = segments.pop().filter(|_| self.world.rng().u32(..4) > 0) else {
             return self.world.damage_file(node);
         };
+        self.world.stop(node);
+        // A power cut right after the stop could undo the last writes of the extent, which is outside the promise.
+        if self.world.use_disk(node, log, DiskOp::Sync { name: "EXTENT".into() }).is_err() {
+            return false;
+        }
         // The disk may fail the next steps after they took effect. No other file is damaged then: below level 3, a log
         // that loses both its end and its extent is outside the promise.
-        self.world.stop(node);
         let name = format!("log/{newest}");
         if segments.is_empty() || self.world.rng().bool() {
             let bytes = self.world.rng().u64(70..300); // the header stays
