@@ -18,6 +18,30 @@ fn expect(tab: &Tab, state: &str, sky: &str, pattern: &str) {
     tab.record(&format!("cluster-{state}"));
 }
 
+/// Starts the killed delta with an empty disk. A repair ends by itself, so the tab notes each headline that it draws.
+/// A busy node may draw none during a repair; the repair is then repeated over slower links.
+fn expect_repair(tab: &Tab, cluster: &mut Cluster) {
+    let note =
+        "repaired ||= document.body.className == 'busy' && /^delta .*catching up/.test(all('h1')[0].textContent)";
+    let changes = "{ subtree: true, childList: true, attributes: true, characterData: true }";
+    tab.eval(&format!("repaired = false; new MutationObserver(() => {note}).observe(document, {changes})"));
+    for millis in (200..=600).step_by(100) {
+        cluster.wipe(3);
+        cluster.set(ALL, &[3], Faults { latency: Duration::from_millis(millis), ..Faults::default() });
+        cluster.start_node(3, &[]);
+        tab.wait_for("repaired || document.body.className == 'well'");
+        tab.record("cluster-repair");
+        cluster.set(ALL, ALL, Faults::default());
+        expect(tab, "well", "well", WELL);
+        if tab.eval("repaired") == true {
+            return;
+        }
+        cluster.kill(3);
+        expect(tab, "killed", "look", "^delta is down");
+    }
+    panic!("no headline has named the repair");
+}
+
 #[test]
 #[ignore = "needs Chromium"]
 fn the_headline_follows_eight_faults() {
@@ -47,13 +71,7 @@ fn the_headline_follows_eight_faults() {
     expect(&tab, "killed", "look", "^delta is down");
     tab.check_page();
 
-    // Slow links make the repair last long enough to be seen.
-    cluster.wipe(3);
-    cluster.set(ALL, &[3], Faults { latency: Duration::from_millis(200), ..Faults::default() });
-    cluster.start_node(3, &[]);
-    expect(&tab, "repair", "busy", "^delta .*catching up");
-    cluster.set(ALL, ALL, Faults::default());
-    expect(&tab, "well", "well", WELL);
+    expect_repair(&tab, &mut cluster);
 
     (1..4).for_each(|node| cluster.kill(node));
     expect(&tab, "stopped", "down", "^Writes have stopped: only two of five");
