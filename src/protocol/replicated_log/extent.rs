@@ -4,9 +4,9 @@
 //!   slot: [replica 8][group 8][segment 8][offset 8][last index 8][crc32c 4]     at the bytes 0 and 512
 //! ```
 //!
-//! One slot is written after each sync of the log, and before the acknowledgement. The file itself is synced about
-//! once a second, and the slots then change places. So the file may lag after a power cut, or after an older program
-//! has run, but it never overstates.
+//! One slot is written after each sync of the log, and before the acknowledgement. The file itself is synced at
+//! each start and about once a second, and the slots then change places. So the file may lag after a power cut, or
+//! after an older program has run, but it never overstates.
 
 use super::record::WalPosition;
 use crate::component::DiskOp;

@@ -86,6 +86,7 @@ enum LoadStep {
     Fence,
     Identity,
     Extent,
+    ExtentSync,
     Logs,
     Snapshots,
     File,
@@ -190,6 +191,8 @@ impl DirectoryLoader {
     /// # Errors
     /// Returns the disk errors that prove no damage.
     pub(super) fn done(&mut self, result: io::Result<DiskDone>) -> io::Result<LoadAction> {
+        // A failed sync only lets the extent lag. It must not keep a node with a full disk from its start.
+        let result = if self.asked == LoadStep::ExtentSync { Ok(DiskDone::Ok) } else { result };
         let done = match self.errors.judge(result)? {
             Reading::Done(done) => Some(done),
             Reading::Missing => None,
@@ -259,8 +262,13 @@ impl DirectoryLoader {
                 if bytes.is_some() && self.extent.is_none() {
                     log::warn!(target: "nodewright::replicated_log", "{EXTENT} is damaged: check this disk");
                 }
-                (LoadStep::Logs, DiskOp::List { name: wal::DIR.into() })
+                // The last process may have ended before its sync. Each further restart would put that off again.
+                match self.extent.is_some() && !self.config.only_reads() {
+                    true => (LoadStep::ExtentSync, DiskOp::Sync { name: EXTENT.into() }),
+                    false => (LoadStep::Logs, DiskOp::List { name: wal::DIR.into() }),
+                }
             }
+            LoadStep::ExtentSync => (LoadStep::Logs, DiskOp::List { name: wal::DIR.into() }),
             LoadStep::Logs => {
                 self.list(done, |name| wal::number(name).map(LogFile::Segment));
                 (LoadStep::Snapshots, DiskOp::List { name: SNAPSHOTS.into() })
