@@ -17,6 +17,8 @@ pub(super) const CHUNK_BYTES_MAX: u64 = 1 << 20;
 const CUT_PROBABILITY: f64 = 0.02;
 /// Delay of a connection's lost packet.
 const RESEND_AFTER: Duration = Duration::from_millis(200);
+/// Time until a peer's stream is reset, if the cut of its session has not done that.
+const CUT_NOTICED: Duration = Duration::from_millis(400);
 
 /// Where a stream's other side is.
 #[derive(Clone)]
@@ -58,6 +60,8 @@ pub(super) struct StreamArrival {
     pub(super) component: Kind,
     pub(super) id: StreamId,
     pub(super) input: StreamInput,
+    /// Whether this is dropped if the side has ended before.
+    needs_end: bool,
 }
 
 impl World {
@@ -190,7 +194,7 @@ impl World {
             at = at.max(end.arrives_at + Duration::from_nanos(1));
             end.arrives_at = at;
         }
-        let arrival = Box::new(StreamArrival { component: kind, id, input });
+        let arrival = Box::new(StreamArrival { component: kind, id, input, needs_end: false });
         self.queue.plan(at, SimEvent::Stream { node: node as u16, run, arrival });
     }
 
@@ -213,21 +217,31 @@ impl World {
     }
 
     pub(super) fn stream_arrives(&mut self, node: usize, arrival: StreamArrival) {
-        let StreamArrival { component, id, input } = arrival;
+        let StreamArrival { component, id, input, needs_end } = arrival;
+        if needs_end && !self.nodes[node].streams.ends.contains_key(&(component, id)) {
+            return;
+        }
         if matches!(input, StreamInput::Reset(_)) {
             self.nodes[node].streams.ends.remove(&(component, id));
         }
         self.hand_to(node, component, ErasedInput::Stream { id, input });
     }
 
-    /// Cuts the streams between `at` and the node `peer`, on the side of `at`.
+    /// Cuts the streams between `at` and the node `peer`: at once on the side of `at`, and later on the other side.
     pub(super) fn reset_streams(&mut self, at: usize, peer: NodeId, why: &str) {
         let nodes = &self.nodes;
         let cut = |end: &SimStreamEnd| matches!(end.far, StreamPeer::Peer { node, .. } if nodes[node].id == peer);
         let ends = nodes[at].streams.ends.iter().filter(|(_, end)| cut(end));
         let ends: Vec<(Kind, StreamId)> = ends.map(|(key, _)| *key).collect();
         for (kind, id) in ends {
-            self.nodes[at].streams.ends.remove(&(kind, id));
+            // The other side does not notice a cut if its next session opens first. It would wait for ever.
+            if let Some(SimStreamEnd { far: StreamPeer::Peer { node, run, id }, .. }) =
+                self.nodes[at].streams.ends.remove(&(kind, id))
+            {
+                let input = StreamInput::Reset(why.to_owned());
+                let arrival = Box::new(StreamArrival { component: kind, id, input, needs_end: true });
+                self.queue.plan(self.now + CUT_NOTICED, SimEvent::Stream { node: node as u16, run, arrival });
+            }
             self.hand_to(at, kind, ErasedInput::Stream { id, input: StreamInput::Reset(why.to_owned()) });
         }
     }
