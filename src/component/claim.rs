@@ -17,7 +17,8 @@ pub struct ClusterClaim {
     pub(crate) replaces: Option<u64>,
     /// The cluster has never had another member than this node.
     pub(crate) is_alone: bool,
-    /// The cluster has taken no write since it was founded, recovered or restored.
+    /// The cluster has taken no write since it was founded, recovered or restored. A lone founder counts only the
+    /// data of its users, because services write at their start.
     pub(crate) is_unused: bool,
     /// The cluster has taken a write since all of its nodes were last down.
     pub(crate) has_written: bool,

@@ -3,7 +3,7 @@
 //! | side | is fenced if |
 //! |---|---|
 //! | a cluster that was declared lost | it finds its successor, and has taken no write since its last full stop |
-//! | a cluster that has never taken a write | a cluster with a majority looks for its member there |
+//! | a cluster that has never taken a write, or a lone founder without data | a cluster with a majority looks for its member there |
 //!
 //! So a fence never stops a cluster that is being written to. If both sides are, both report it and the operator
 //! chooses. A fenced replica serves nothing and keeps its data. The file `FENCE` makes that last over restarts.

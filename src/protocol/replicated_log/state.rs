@@ -363,15 +363,22 @@ impl ReplicatedState {
 
     /// Returns the part of a replica's claim that follows from the log.
     pub(super) fn claim(&self) -> ClusterClaim {
+        let is_alone = self.members.len() == 1 && self.seats.list().previous == 0;
         ClusterClaim {
             cluster: Some(self.founders.group()),
             members: self.members.values().copied().collect(),
             predecessors: self.predecessors.iter().rev().take(MEMBERS_MAX).copied().collect(),
             replaces: self.founders.replaced(&self.predecessors),
-            is_alone: self.members.len() == 1 && self.seats.list().previous == 0,
-            is_unused: self.sessions.is_empty(),
+            is_alone,
+            is_unused: self.sessions.is_empty() || is_alone && self.predecessors.is_empty() && self.is_blank(),
             ..ClusterClaim::default()
         }
+    }
+
+    /// Returns whether the state has no data of users.
+    fn is_blank(&self) -> bool {
+        let mut used = self.machines.iter().filter(|(kind, _)| self.used.contains(kind));
+        self.delivered == 0 && !self.is_undecided() && used.all(|(_, machine)| machine.is_blank())
     }
 
     /// Returns a hash of all broadcasts so far; zero before the first.

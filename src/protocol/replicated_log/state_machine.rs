@@ -113,6 +113,12 @@ pub trait StateMachine: Typed + Send {
         false
     }
 
+    /// Returns whether the machine has nothing but what its service writes by itself, such as empty collections. A
+    /// lone founder with only such machines gives way to a rival.
+    fn is_blank(&self) -> bool {
+        false
+    }
+
     /// Returns whether even a short command may take long. The log then sends its messages before it applies entries.
     fn may_be_slow(&self) -> bool {
         false

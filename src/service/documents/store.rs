@@ -314,6 +314,10 @@ impl StateMachine for DocumentState {
         if ids.is_empty() { reply.clone() } else { encoded(&CommandOutcome::DocumentsForgotten(ids)) }
     }
 
+    fn is_blank(&self) -> bool {
+        self.collections.values().all(|collection| collection.documents.len() == 0)
+    }
+
     fn may_be_slow(&self) -> bool {
         self.had_large_document
     }

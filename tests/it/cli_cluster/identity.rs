@@ -147,3 +147,19 @@ fn a_cluster_on_empty_disks_names_the_member_that_has_the_old_data() {
     nodes.site.until(&format!("status {}", nodes.at(0)), 1, "keep n1's directory");
     nodes.health(0, 0, "");
 }
+
+#[test]
+fn a_cloud_s_first_node_without_its_disk_is_fenced_although_its_services_have_written() {
+    let nodes = Nodes::new("cloud");
+    let servers = [nodes.start(0, ""), nodes.joiner(1, 0), nodes.joiner(2, 0)];
+    for name in ["n1", "n2"] {
+        nodes.site.until(&format!("cluster add {name} {}", nodes.at(0)), 0, "with a vote");
+    }
+    drop(servers);
+    nodes.remove("n0");
+    let _empty = nodes.start(0, "");
+    nodes.site.until(&format!("ring status {}", nodes.at(0)), 0, "ring of 1");
+    let _members = [nodes.joiner(1, 0), nodes.joiner(2, 0)];
+    nodes.health(0, 1, "fenced");
+    nodes.health(1, 0, "");
+}

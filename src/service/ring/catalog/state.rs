@@ -627,6 +627,10 @@ impl StateMachine for Catalog {
         self.tables().fold(head, |all, table| all.rotate_left(7).wrapping_add(table.hash()))
     }
 
+    fn is_blank(&self) -> bool {
+        self.tables().all(|rows| rows.len() == 0)
+    }
+
     fn needs_room(&self, command: &[u8]) -> bool {
         matches!(whole(command), Ok(Command::Store { .. } | Command::AddExtent { .. }))
     }
