@@ -7,7 +7,7 @@ use crate::error::CallError;
 use crate::error::Effect;
 use crate::http::{AllowedOrigins, BearerToken, HttpOptions, HttpServer, StoreBackend, StoreFuture, TokenError};
 use crate::id::NodeId;
-use crate::protocol::replicated_log::{Consistency, IdempotencyKey, ReadStatus, RemoveMember, ReplicaStatus};
+use crate::protocol::replicated_log::{Consistency, IdempotencyKey, ReadDate, ReadStatus, RemoveMember, ReplicaStatus};
 use crate::service::documents::{
     CommandResult, DocumentError, QueryAnswer, ReadCommandOutcome, RunCommand, RunQuery, StoreCommand, StoreQuery,
     StoreReadResult, WriteReceipt,
@@ -131,6 +131,10 @@ impl StoreBackend for Running {
 
     fn status(&self) -> StoreFuture<ReplicaStatus> {
         self.later(ReadStatus, STATUS_TIMEOUT)
+    }
+
+    fn date(&self, timeout: Duration) -> StoreFuture<u64> {
+        self.later(ReadDate, timeout)
     }
 
     fn about(&self) -> Value {

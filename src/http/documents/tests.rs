@@ -19,6 +19,9 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The time of the stub's cluster. The machine's clock is far ahead of it.
+const DATE_MS: u64 = 1_000_000_000_000;
+
 /// A stub store that accepts every write and stores nothing.
 struct Yes;
 
@@ -56,6 +59,10 @@ impl StoreBackend for Yes {
 
     fn status(&self) -> StoreFuture<ReplicaStatus> {
         Box::pin(async { Ok(ReplicaStatus::default()) })
+    }
+
+    fn date(&self, _: Duration) -> StoreFuture<u64> {
+        Box::pin(async { Ok(DATE_MS) })
     }
 
     fn about(&self) -> Value {

@@ -62,7 +62,8 @@ pub(super) async fn one(front: Arc<AppState>, asked: HttpRequest) -> Result<Resp
 }
 
 pub(super) async fn create_token(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    answer(200, HeaderMap::new(), &watch_token::create(front.options.token.as_ref(), asked.json_or_default()?)?)
+    let options = asked.json_or_default()?;
+    answer(200, HeaderMap::new(), &watch_token::create(front.options.token.as_ref(), options, &*front.store).await?)
 }
 
 /// Answers with the changes after an index, without waiting for new ones.
@@ -166,10 +167,13 @@ async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<Strin
             .ask(StoreQuery::CheckNames(name.clone(), filter.clone()), Consistency::AtLeast(got.applied), &asked)
             .await?;
     }
+    let lifetime = match asked.query.get(watch_token::PARAMETER) {
+        Some(token) => watch_token::time_left(token, &*front.store).await?,
+        None => Duration::MAX,
+    };
     let (out, body) = Channel::<Bytes, Infallible>::new(PIECES);
     let mut stream = Stream { front, collection, filter, out, _permit: permit };
     let from = if state && after.is_none() { None } else { Some(after.unwrap_or(got.applied)) };
-    let lifetime = asked.query.get(watch_token::PARAMETER).map_or(Duration::MAX, |token| watch_token::time_left(token));
     tokio::spawn(async move {
         if let (None, Some(now)) = (after, from) {
             // Without an id, a reader that reconnects before the first change would miss changes.

@@ -1,11 +1,13 @@
 //! Tokens that may stand in an address, because a browser's `EventSource` cannot send headers.
 //!
 //! A watch token is `END.SIGNATURE`. The bearer token signs the end and the path of the watch. Nothing is stored, so
-//! each node with the same bearer token accepts the watch token, also after a restart.
+//! each node with the same bearer token accepts the watch token, also after a restart. The end is in the
+//! cluster's time, so a node with a wrong clock neither shortens nor extends a token.
 
+use super::backend::StoreBackend;
 use super::client::segment;
 use super::problem::Problem;
-use crate::http::server::auth::{AccessError, BearerToken, since_1970};
+use crate::http::server::auth::{AccessError, BearerToken};
 use axum::http::Uri;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -18,6 +20,8 @@ pub(super) const PARAMETER: &str = "watch_token";
 const WATCH_ALL: &str = "/v1/watch";
 const DEFAULT_LIFETIME_MS: u64 = 3_600_000;
 const LIFETIMES_MS: RangeInclusive<u64> = 1000..=86_400_000;
+/// A node that has just started needs a few round trips to learn the cluster's time.
+const DATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields, default)]
@@ -27,13 +31,17 @@ pub(super) struct WatchTokenOptions {
 }
 
 /// Returns a new token, with its path and its end.
-pub(super) fn create(bearer: Option<&BearerToken>, options: WatchTokenOptions) -> Result<Value, Problem> {
+pub(super) async fn create(
+    bearer: Option<&BearerToken>,
+    options: WatchTokenOptions,
+    store: &dyn StoreBackend,
+) -> Result<Value, Problem> {
     let WatchTokenOptions { collection, expire_after_ms } = options;
     let lifetime_ms = expire_after_ms.unwrap_or(DEFAULT_LIFETIME_MS);
     if !LIFETIMES_MS.contains(&lifetime_ms) {
         return Err(Problem::bad("request", "'expire_after_ms' must be between 1000 and 86400000, which is one day"));
     }
-    let end_ms = since_1970().as_millis() as u64 + lifetime_ms;
+    let end_ms = store.date(DATE_TIMEOUT).await? + lifetime_ms;
     let path = collection.map_or(WATCH_ALL.into(), |name| format!("/v1/collections/{}/watch", segment(&name)));
     // A server without a bearer token checks no signature. The route still answers, so one page fits both servers.
     let signed = bearer.and_then(|bearer| signature(bearer, end_ms, &path));
@@ -42,7 +50,7 @@ pub(super) fn create(bearer: Option<&BearerToken>, options: WatchTokenOptions) -
 }
 
 /// Checks whether `uri` is a watch with a valid watch token.
-pub(super) fn admit(bearer: &BearerToken, uri: &Uri) -> Result<(), AccessError> {
+pub(super) async fn admit(bearer: &BearerToken, uri: &Uri, store: &dyn StoreBackend) -> Result<(), Problem> {
     let mut pairs = uri.query().unwrap_or_default().split('&');
     let token = pairs.find_map(|pair| pair.strip_prefix(PARAMETER)?.strip_prefix('=')).ok_or(AccessError::NoToken)?;
     let (end_ms, given) = parts(token).ok_or(AccessError::WrongWatchToken)?;
@@ -51,14 +59,15 @@ pub(super) fn admit(bearer: &BearerToken, uri: &Uri) -> Result<(), AccessError> 
     let is_watch = matches!(segments[..], ["", "v1", "watch"] | ["", "v1", "collections", _, "watch"]);
     let is_for = |path| signature(bearer, end_ms, path).is_some_and(|expected| expected.is(given.as_bytes()));
     if !(is_watch && (is_for(uri.path()) || is_for(WATCH_ALL))) {
-        return Err(AccessError::WrongWatchToken);
+        return Err(AccessError::WrongWatchToken.into());
     }
-    if time_left(token).is_zero() { Err(AccessError::ExpiredWatchToken) } else { Ok(()) }
+    if time_left(token, store).await?.is_zero() { Err(AccessError::ExpiredWatchToken.into()) } else { Ok(()) }
 }
 
 /// Returns the time until `token` expires. Only [`admit`] checks the signature.
-pub(super) fn time_left(token: &str) -> Duration {
-    parts(token).map_or(Duration::ZERO, |(end_ms, _)| Duration::from_millis(end_ms).saturating_sub(since_1970()))
+pub(super) async fn time_left(token: &str, store: &dyn StoreBackend) -> Result<Duration, Problem> {
+    let end_ms = parts(token).map_or(0, |(end_ms, _)| end_ms);
+    Ok(Duration::from_millis(end_ms.saturating_sub(store.date(DATE_TIMEOUT).await?)))
 }
 
 fn parts(token: &str) -> Option<(u64, &str)> {

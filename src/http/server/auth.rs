@@ -96,7 +96,7 @@ impl BearerToken {
     }
 }
 
-/// Reads the clock by which cookies and watch tokens expire.
+/// Reads the clock of this machine. A cookie expires by it, because the node that has set it also checks it.
 pub(crate) fn since_1970() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }

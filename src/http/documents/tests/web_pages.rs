@@ -77,3 +77,17 @@ fn an_event_source_is_not_sent_away_for_ever_by_a_busy_node() {
     let (status, events) = raw(server.local_addr(), request);
     assert!(status == 200 && events.starts_with("event: problem\n"), "{status} {events}");
 }
+
+#[test]
+fn a_watch_token_expires_by_the_time_of_the_cluster() {
+    let server = server(APP, Some(TOKEN));
+    let created = ask_with(server.local_addr(), "POST", "/v1/watch_tokens", AUTHORIZED, r#"{"expire_after_ms":1000}"#);
+    assert_eq!(created.1["expires_at_ms"], DATE_MS + 1000);
+    let watch = |end_ms: u64| {
+        let signature = BearerToken::new(TOKEN).expect("a token").sign(&format!("watch {end_ms} /v1/watch"));
+        let token = format!("{end_ms}.{}", signature.expect("a hash").as_str());
+        ask(server.local_addr(), "GET", &format!("/v1/watch?after=1&watch_token={token}"), "")
+    };
+    assert_eq!(watch(DATE_MS + 1000).0, 200);
+    assert!(refused(watch(DATE_MS), 401, "unauthorized").contains("expired"));
+}
