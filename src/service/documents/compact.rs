@@ -22,7 +22,6 @@ pub(crate) enum JsonFault {
     /// This integer has more than 64 bits, and no double has its digits.
     Rounded(String),
     /// An object has this name twice.
-    #[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only requests are checked"))]
     Repeated(String),
 }
 
@@ -45,12 +44,12 @@ impl fmt::Display for JsonFault {
 }
 
 /// Returns the compact text of one JSON value. Stops as soon as the result exceeds `bytes_max`.
+#[cfg(any(feature = "http", test))]
 pub(crate) fn compact(text: &[u8], bytes_max: usize) -> Result<Vec<u8>, JsonFault> {
     written(text, bytes_max).map(|out| out.text)
 }
 
 /// Like [`compact`], but refuses two values for one name. A lost condition would even change other documents.
-#[cfg(feature = "http")]
 pub(crate) fn compact_request(text: &[u8], bytes_max: usize) -> Result<Vec<u8>, JsonFault> {
     written(text, bytes_max).and_then(|out| out.repeated.map_or(Ok(out.text), |name| Err(JsonFault::Repeated(name))))
 }
@@ -314,7 +313,6 @@ mod tests {
         }
     }
 
-    #[cfg(feature = "http")]
     #[test]
     fn a_request_may_repeat_a_name_only_with_the_same_value() {
         let found = |text: &str| compact_request(text.as_bytes(), 100).map_err(|fault| fault.to_string());

@@ -1,6 +1,6 @@
 //! A document: an immutable, shared JSON object, stored as text.
 
-use super::compact::compact;
+use super::compact::compact_request;
 use super::error::StoreError;
 use super::json;
 use super::query::draft::Draft;
@@ -24,8 +24,7 @@ pub const ID_BYTES_MAX: usize = 256;
 /// A document's JSON text: compact, fields sorted by name, so that equal documents
 /// have equal bytes. Cloning shares it.
 ///
-/// Whole numbers from `i64::MIN` to `u64::MAX` are exact; others are doubles. A
-/// field that is named twice has its last value.
+/// Whole numbers from `i64::MIN` to `u64::MAX` are exact; others are doubles.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Document(Arc<[u8]>);
 
@@ -119,10 +118,10 @@ impl Document {
     /// Parses a document from JSON text.
     ///
     /// # Errors
-    /// As [`Document::new`], and if the text is invalid JSON. `NaN` and infinities are invalid, and so is an
-    /// integer beyond 64 bits that would be rounded.
+    /// As [`Document::new`], and if the text is invalid JSON. `NaN` and infinities are invalid, and so are an
+    /// integer beyond 64 bits that would be rounded, and two different values for one name.
     pub fn parse(json: &[u8]) -> Result<Self, StoreError> {
-        let text = compact(json, usize::MAX).map_err(|fault| StoreError::Document(format!("it {fault}")))?;
+        let text = compact_request(json, usize::MAX).map_err(|fault| StoreError::Document(format!("it {fault}")))?;
         Document::from_compact(&text)
     }
 

@@ -24,6 +24,7 @@ fn what_is_no_document_is_refused() {
     check_document("{\"$set\": {}}", "send it as a patch");
     check_document(&format!("{}1{}", "{\"a\":".repeat(1000), "}".repeat(1000)), "not valid JSON");
     check_document(&format!("{}1{}", "{\"a\":".repeat(64), "}".repeat(64)), "deeper than 64");
+    check_document(r#"{"a":{"tel":"1","tel":"2"}}"#, "'tel' twice");
     let mut deep = json!(1);
     for _ in 0..1000 {
         deep = json!([deep]);
