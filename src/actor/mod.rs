@@ -40,6 +40,7 @@ mod storage;
 mod suspended;
 mod tells;
 mod tenure;
+mod timer_message;
 mod timers;
 mod turn;
 mod upkeep;

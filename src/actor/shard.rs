@@ -468,6 +468,7 @@ impl Letter {
         let has_idempotency_key = self.caller().is_some_and(|(_, head)| head.idempotency_key.is_some());
         let origin = (is_durable || has_idempotency_key).then(|| self.origin::<A>(now));
         let (message, deadline) = (self.message.clone(), self.deadline);
-        Input { message, id, deadline, wants_answer, has_idempotency_key, origin, over_budget }
+        let is_timer = self.caller().is_none();
+        Input { message, id, deadline, is_timer, wants_answer, has_idempotency_key, origin, over_budget }
     }
 }

@@ -8,10 +8,11 @@ use super::ledger::RECORD_BYTES;
 use super::origin::Origin;
 use super::settings::Actors;
 use super::tenure::Tenure;
+use super::timer_message;
 use super::timers::Timer;
 use super::wire::{BODY_BYTES_MAX, Outcome, wide_hash};
 use nodewright::component::{Time, panic_text};
-use nodewright::machine::{decode_whole, encode_whole};
+use nodewright::machine::decode_whole;
 use nodewright::{Bytes, Encoding, EncodingError, NodeHandle};
 use serde::de::IgnoredAny;
 use std::collections::{BTreeMap, VecDeque};
@@ -45,6 +46,7 @@ pub(super) struct Input {
     pub(super) message: Arc<[u8]>,
     pub(super) id: u128,
     pub(super) deadline: Time,
+    pub(super) is_timer: bool,
     pub(super) wants_answer: bool,
     pub(super) has_idempotency_key: bool,
     pub(super) origin: Option<Arc<Origin>>,
@@ -194,6 +196,7 @@ impl<A: Actor> Turn<A> {
             return Err("the actor was busy until the timeout: try again later".into());
         }
         let message: Result<A::Message, _> = match A::ENCODING {
+            _ if input.is_timer && settings.limits.is_durable => timer_message::decode::<A>(input.id, &input.message),
             // A field that this program does not know may change what the message means.
             Encoding::SelfDescribing if settings.limits.is_durable => decode_whole(&input.message),
             encoding => encoding.from_bytes(&input.message),
@@ -264,14 +267,14 @@ impl<A: Actor> Turn<A> {
         let (mut timers, mut timer_bytes) = (Vec::new(), 0);
         for (name, wish) in wished {
             let timer = wish.map(|(after, message)| {
-                let encoded = match A::ENCODING {
-                    Encoding::SelfDescribing if settings.limits.is_durable => encode_whole(&message),
-                    encoding => encoding.to_bytes(&message),
+                // A handler that runs again for one message gives its timers the same ids.
+                let id = wide_hash(&[&letter_id.to_le_bytes(), name.as_bytes()]);
+                let encoded = match settings.limits.is_durable {
+                    true => timer_message::encode::<A>(id, &message),
+                    false => A::ENCODING.to_bytes(&message),
                 };
                 let message = Bytes::from(limited("a timer's message", encoded)?);
                 timer_bytes += name.len() + message.len();
-                // A handler that runs again for one message gives its timers the same ids.
-                let id = wide_hash(&[&letter_id.to_le_bytes(), name.as_bytes()]);
                 Ok::<_, String>(Timer { id, due: node.now() + after, due_ms: 0, is_inherited: false, message })
             });
             timers.push((name.into(), timer.transpose()?));

@@ -206,3 +206,64 @@ fn with_the_setting_a_read_stores_the_drawn_default_of_a_new_field() {
         [false, true, false].map(|it| ask_anew(&dirs, Actors::new(|_| Drawn::default()).store_first_state(it), ()));
     assert!(unstored != stored && stored == again);
 }
+
+#[derive(Serialize, Deserialize, Debug)]
+enum Booking {
+    Begin,
+    Show,
+    Charge(u64),
+    Refund(u64),
+}
+
+#[derive(Serialize, Deserialize, Debug)]
+enum Reordered {
+    Begin,
+    Show,
+    Refund(u64),
+    Charge(u64),
+}
+
+/// The same actor in two programs. It notes the messages of its timer.
+macro_rules! books {
+    ($name:ident, $message:ident) => {
+        #[derive(Serialize, Deserialize, Default)]
+        struct $name(Vec<String>);
+
+        impl Actor for $name {
+            const NAME: &str = "books";
+            const ENCODING: nodewright::Encoding = nodewright::Encoding::Compact;
+            type Message = $message;
+            type Answer = Vec<String>;
+
+            async fn handle(&mut self, message: $message, cx: &mut ActorContext<Self>) -> Vec<String> {
+                match message {
+                    $message::Begin => cx.set_timer("book", 15 * SECOND, $message::Charge(100)),
+                    $message::Show => {}
+                    due => self.0.push(format!("{due:?}")),
+                }
+                self.0.clone()
+            }
+        }
+    };
+}
+
+books!(OldBooks, Booking);
+books!(NewBooks, Reordered);
+
+#[test]
+fn a_compact_timer_keeps_its_meaning_in_a_program_with_another_order_of_variants() {
+    for seed in SEEDS {
+        let (mut world, [old, new, _]) = cluster(seed, |at, node| match at {
+            0 => node.has_actors(Actors::new(|_| OldBooks::default()).durable().shards(6)),
+            _ => node.has_actors(Actors::new(|_| NewBooks::default()).durable().shards(6)),
+        });
+        let books = world.handle(new).actors::<NewBooks>();
+        let keys = Vec::from_iter((0..24).map(|key| key.to_string()));
+        keys.iter().for_each(|key| _ = world.block_on(books.ask_async(key, Reordered::Begin, T)).unwrap());
+        world.crash(old);
+        world.run_for(20 * SECOND);
+        for key in &keys {
+            assert_eq!(world.block_on(books.ask_async(key, Reordered::Show, T)).unwrap(), ["Charge(100)"], "{key}");
+        }
+    }
+}
