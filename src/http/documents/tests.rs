@@ -10,7 +10,8 @@ use crate::http::{BearerToken, HttpLimits};
 use crate::id::NodeId;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey, ReplicaStatus};
 use crate::service::documents::{
-    CommandResult, DocumentError, QueryAnswer, StoreCommand, StoreQuery, StoreReadResult, WriteReceipt, Written,
+    CommandResult, DocumentChanges, DocumentError, QueryAnswer, StoreCommand, StoreQuery, StoreReadResult,
+    WriteReceipt, Written,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -47,6 +48,9 @@ impl StoreBackend for Yes {
     ) -> StoreFuture<Option<StoreReadResult<QueryAnswer>>> {
         let value = match question {
             StoreQuery::Collections => QueryAnswer::Collections(Default::default()),
+            StoreQuery::Changes(watch) => {
+                QueryAnswer::Watched(DocumentChanges::Changes { changes: Vec::new(), through: watch.after.max(7) })
+            }
             StoreQuery::Count(..) => QueryAnswer::Count(0),
             _ => return Box::pin(async { Err(DocumentError::NotDone("there is no leader".into())) }),
         };
@@ -237,6 +241,7 @@ fn bad_heads_are_refused_and_say_why() {
     refused(ask(to, "GET", "/v1/collections/c/documents/x", ""), 503, "unavailable");
     refused(ask_with(to, "GET", "/v1/watch", "last-event-id: x\r\n", ""), 400, "token");
     refused(ask(to, "GET", "/v1/watch?after=8", ""), 400, "token");
+    refused(ask(to, "GET", "/v1/changes?after=8", ""), 400, "token");
     refused(ask(to, "GET", "/v1/collections/c/watch", ""), 404, "no_collection");
     assert_eq!(raw(to, "no http at all\r\n\r\n").0, 400);
     let long = format!("GET /{} HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n", "x".repeat(100 << 10));

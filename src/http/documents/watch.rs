@@ -70,7 +70,12 @@ pub(super) async fn create_token(front: Arc<AppState>, asked: HttpRequest) -> Re
 pub(super) async fn changes(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     let after = asked.number("after")?.unwrap_or(0);
     let watch = WatchQuery { collection: None, after, limit: PAGE };
-    let got = front.ask(StoreQuery::Changes(watch), asked.level()?, &asked).await?;
+    let level = asked.level()?;
+    let got = front.ask(StoreQuery::Changes(watch), level, &asked).await?;
+    // At another level, this node may only be behind.
+    if level == Consistency::Linearizable {
+        check_position(after, got.applied)?;
+    }
     match got.value {
         QueryAnswer::Watched(DocumentChanges::Changes { changes, through }) => {
             let mut body = b"{\"changes\":[".to_vec();
@@ -88,6 +93,14 @@ pub(super) async fn changes(front: Arc<AppState>, asked: HttpRequest) -> Result<
             Err(Problem::new(StatusCode::GONE, "history", why, hint))
         }
         _ => Err(strange()),
+    }
+}
+
+/// Refuses a position from another history. Its reader would miss all changes up to it.
+fn check_position(after: u64, newest: u64) -> Result<(), Problem> {
+    match after > newest {
+        true => Err(Problem::bad("token", format!("index {after} is in the future: the newest is {newest}"))),
+        false => Ok(()),
     }
 }
 
@@ -158,9 +171,7 @@ async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<Strin
     {
         return Err(StoreError::NoCollection(name.clone()).into());
     }
-    if let Some(after) = after.filter(|after| *after > got.applied) {
-        return Err(Problem::bad("token", format!("index {after} is in the future: the newest is {}", got.applied)));
-    }
+    check_position(after.unwrap_or(0), got.applied)?;
     // A watch that only reconnects goes on, whatever fields the documents have got since.
     if let Some(name) = collection.as_ref().filter(|_| after.is_none() && !filter.is_all()) {
         front
