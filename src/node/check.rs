@@ -179,7 +179,8 @@ fn address(call: &str, text: &str) -> Result<SocketAddr, WiringFaults> {
 fn kept_key(dir: &Path, access: DirectoryAccess) -> Result<KeyPair, String> {
     let path = dir.join("node.key");
     if path.exists() {
-        return KeyPair::load(&path).map_err(|error| error.to_string());
+        let remedy = "Restore it from a backup, or delete it: the node then makes a new key, which pins must name";
+        return KeyPair::load(&path).map_err(|error| format!("{error}. {remedy}"));
     }
     let keys = KeyPair::generate().map_err(|error| error.to_string())?;
     if access == DirectoryAccess::Write {
