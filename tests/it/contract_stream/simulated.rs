@@ -41,3 +41,14 @@ fn a_receiver_that_crashes_leaves_the_outcome_unknown() {
     let failure = answer.expect_err("the receiver was gone").to_string();
     assert!(failure.contains("outcome unknown"), "{failure}");
 }
+
+#[test]
+fn a_cut_session_leaves_no_sender_waiting() {
+    for seed in 0..24 {
+        let (mut world, nodes, pending) = shipping(seed);
+        world.run_for(Duration::from_micros(500));
+        world.disconnect(nodes[0], nodes[1]);
+        world.run_for(Duration::from_secs(5));
+        assert!(world.outcome(&pending).is_some(), "seed {seed}");
+    }
+}

@@ -141,6 +141,25 @@ fn a_damaged_replica_decides_nothing_and_repairs_itself_when_the_others_run() {
 }
 
 #[test]
+fn a_power_cut_after_a_restart_keeps_the_extent_of_the_last_process() {
+    let end = |cluster: &mut Cluster| {
+        let read = cluster.world.use_disk(A, LOG, DiskOp::Read { name: "EXTENT".into(), offset: 0, bytes: 1024 });
+        let Ok(DiskDone::Read(bytes)) = read else { panic!("{read:?}") };
+        let last_index = |slot: usize| u64::from_le_bytes(bytes[slot + 32..][..8].try_into().unwrap());
+        last_index(0).max(last_index(512))
+    };
+    for seed in 0..12 {
+        let mut cluster = Cluster::new(seed, 1, 0);
+        cluster.world.stop(A);
+        let written = end(&mut cluster);
+        cluster.world.restart(A, true);
+        cluster.world.run_for(SECOND / 2);
+        cluster.world.crash(A);
+        assert!(end(&mut cluster) >= written, "seed {seed}");
+    }
+}
+
+#[test]
 fn without_its_extent_a_shortened_log_loses_acknowledged_writes() {
     for (seed, harm) in (0..3).flat_map(|seed| [(seed, Harm::Cut), (seed, Harm::Remove)]) {
         let mut cluster = Cluster::new(seed, 3, 0);

@@ -19,8 +19,8 @@ use nodewright::error::CallError;
 use nodewright::id::{Kind, NodeId};
 use nodewright::invariants;
 use nodewright::protocol::replicated_log::{
-    Config, Consistency, LevelRequest, Mutant, NAME, Propose, Query, ReadDate, ReadStatus, RemoveMember, ReplicaStatus,
-    SnapshotInstalled, VOTERS_MAX,
+    Config, Consistency, LevelRequest, LogVote, Mutant, NAME, Propose, Query, ReadDate, ReadStatus, RemoveMember,
+    ReplicaStatus, SnapshotInstalled, VOTERS_MAX,
 };
 use nodewright::sim::check::Violation;
 use nodewright::sim::{
@@ -409,8 +409,10 @@ impl<'a> LogRun<'a> {
         (0..3).for_each(|_| self.append(writers[0]));
         self.world.run_for(millis(500));
         self.collect();
-        // The last second before a power cut is outside the promise.
-        if self.world.is_up(writers[0]) && self.damage_one_file(writers[0]) {
+        // The last second before a power cut is outside the promise, until the next start has written the extent again.
+        let last_vote = self.world.events::<LogVote>(writers[0]).last();
+        let has_started = last_vote.is_some_and(|(_, by, _)| by == self.world.incarnation(writers[0]));
+        if self.world.is_up(writers[0]) && has_started && self.damage_one_file(writers[0]) {
             self.counts.insert("needed copies damaged", 1);
         }
         writers.iter().for_each(|node| self.world.crash(*node));
