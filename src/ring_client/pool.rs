@@ -3,7 +3,7 @@
 use super::connection::Connection;
 use crate::error::Effect;
 use crate::service::ring::client::AGAIN_AFTER;
-use crate::service::ring::text::reply::{ErrorCode, REMOVED};
+use crate::service::ring::text::reply::{ErrorCode, FENCED, REMOVED};
 use crate::service::ring::text::{ClientError, RingRequest};
 use crate::tls::{Endpoint, TrustedRoots};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -147,7 +147,7 @@ impl Pool {
             let connection = Connection::open(endpoint, self.settings.token.as_deref(), PING_TIMEOUT);
             match connection.ok().map(|mut connection| connection.ask(&RingRequest::Ping)) {
                 None | Some(Err(ClientError::Broken { .. })) => silent.push(endpoint.clone()),
-                Some(Err(refusal)) if refusal.to_string().contains(REMOVED) => {}
+                Some(Err(refusal)) if [REMOVED, FENCED].iter().any(|words| refusal.to_string().contains(words)) => {}
                 Some(_) => break,
             }
             rest = &rest[1..];

@@ -185,6 +185,8 @@ const MOVE_ASIDE: &str = "Keep this directory. If a majority of the other nodes 
                           directory aside, and start this node again: it then copies their data";
 /// Precedes the reason in each error of a disabled replica.
 pub const DISABLED: &str = "this replica is disabled";
+/// The start of the reason for which the replica of a fenced node is disabled.
+pub(crate) const FENCED: &str = "it is fenced";
 /// The start of the reason why a command is refused until the cluster is upgraded.
 pub const NEEDS_LEVEL: &str = "this needs cluster level";
 /// The text of [`CallError::Refused`](crate::error::CallError) for new data that no majority has room for.

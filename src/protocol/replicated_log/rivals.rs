@@ -5,9 +5,10 @@
 //! | a cluster that was declared lost | it finds its successor, and has taken no write since its last full stop |
 //! | a cluster that has never taken a write, or a lone founder without data | a cluster with a majority looks for its member there |
 //!
-//! So a fence never stops a cluster that is being written to. If both sides are, both report it and the operator
-//! chooses. A fenced replica serves nothing and keeps its data. The file `FENCE` makes that last over restarts.
+//! So a fence never stops a cluster in which users store data. If both sides have such writes, both report it, and the
+//! operator chooses. A fenced replica serves nothing and keeps its data. The file `FENCE` makes that last over restarts.
 
+use super::FENCED;
 use super::signal::{Halt, Host};
 use crate::component::{ClusterClaim, ClusterMet, Context, DiskOp};
 use crate::id::NodeId;
@@ -98,7 +99,7 @@ impl Rivals {
         self.fence = fence.filter(|fence| Some(fence.cluster) == cluster);
         let Some(cause) = self.fence.as_ref().and_then(|fence| fence.cause.as_ref()) else { return Ok(()) };
         Err(Halt::Disabled(format!(
-            "it is fenced, because {cause}. Its data is kept. To join the other cluster, stop the node, move its \
+            "{FENCED}, because {cause}. Its data is kept. To join the other cluster, stop the node, move its \
              directory aside, and start it with --join. To serve this data, see `nodewright cluster unfence --help`"
         )))
     }

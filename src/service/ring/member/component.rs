@@ -33,11 +33,11 @@ use crate::id::{Incarnation, NodeId};
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::VoterSet;
 use crate::protocol::replicated_log::{
-    Consistency, LogLeader, LogMembers, MembersOverdue, REMOVED, ReadStatus, ReplicaDisabled, RunsAlone,
+    Consistency, FENCED, LogLeader, LogMembers, MembersOverdue, REMOVED, ReadStatus, ReplicaDisabled, RunsAlone,
 };
 use crate::service::ring::catalog::{Answer, BYTES_MAX, NodeState, Query, USUAL_BUDGET};
 use crate::service::ring::chunk_store::{self, Ask, Damage, Response, StoreCallError, StoreError};
-use crate::service::ring::text::reply::{RingReply, removed};
+use crate::service::ring::text::reply::{RingReply, fenced, removed};
 use crate::service::ring::text::{RequestParser, RingRequest};
 use crate::time::Time;
 use bytes::Bytes;
@@ -95,6 +95,7 @@ struct Machines {
     is_reading_overview: bool,
     /// This node has applied its own removal from the log.
     is_removed: bool,
+    is_fenced: bool,
     /// The last time without missing copies, and the number of repaired and moved copies then.
     last_whole: (Time, u64),
 }
@@ -123,6 +124,9 @@ impl Machines {
             || !self.deputy.knows_leader() && topology.get(env.me()).is_some_and(|it| it.state == NodeState::Left)
         {
             return env.it.clients.answer(id, removed());
+        }
+        if self.is_fenced {
+            return env.it.clients.answer(id, fenced());
         }
         if let (true, false, Some(why)) = (needs_ring, is_open, self.conversion.obstacle()) {
             let text = format!("files pause until the ring is converted (nothing was done): {why}");
@@ -220,6 +224,10 @@ impl Machines {
     }
 
     fn serve(&mut self, source: Source, request: Request, bytes: Bytes, env: Own<'_, '_, '_>) {
+        // The folder of a fenced node will be moved aside. Only this refusal makes each version choose another node.
+        if self.is_fenced && request.adds_copy() {
+            return env.it.nodes.answer(source, Some(Err(StoreError::Full)), env.cx);
+        }
         let is_done = match request {
             _ if request.is_completeness() => self.reconciler.is_complete(&self.fetches) && self.disk_watch.is_sound(),
             Request::Fetch(fetch) => return self.fetches.add(fetch, Reason::Move(source), env),
@@ -380,6 +388,8 @@ impl Machines {
         } else if event.get::<ReplicaDisabled>().is_some_and(|disabled| disabled.why == REMOVED) {
             (self.is_removed, env.it.leads) = (true, false);
             self.node_commands.was_removed(env);
+        } else if let Some(disabled) = event.get::<ReplicaDisabled>() {
+            self.is_fenced = disabled.why.starts_with(FENCED);
         }
     }
 

@@ -49,6 +49,11 @@ impl Request {
         Request::Store(chunk_store::Request::Has(PartId { push: PushId { incarnation: asker, number: 0 }, part: 0 }))
     }
 
+    pub(super) fn adds_copy(&self) -> bool {
+        use chunk_store::Request::{Keep, Put};
+        matches!(self, Request::Fetch(_) | Request::Store(Put { .. } | Keep { .. }))
+    }
+
     pub(super) fn is_completeness(&self) -> bool {
         matches!(self, Request::Store(chunk_store::Request::Has(PartId { part: 0, .. })))
     }

@@ -158,6 +158,16 @@ pub fn drain_unknown() -> RequestError {
     error_with_code(ErrorCode::Unavailable, text)
 }
 
+/// These words are in every answer of a fenced node.
+pub(crate) const FENCED: &str = "this node is fenced";
+
+/// The answer to every request at a fenced node.
+pub(crate) fn fenced() -> RequestError {
+    let text =
+        "because another cluster serves in its place: nothing was done. Ask another node, and see `nodewright status`";
+    error_with_code(ErrorCode::Unavailable, &format!("{FENCED}, {text}"))
+}
+
 /// The answer to `NODE DRAIN` and `NODE FORGET` if the log has not confirmed the removal.
 pub fn vote_unknown() -> RequestError {
     let text = "the node has left the ring, but it is not known whether it still votes: a majority of the other nodes \

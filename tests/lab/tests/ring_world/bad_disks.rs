@@ -234,3 +234,17 @@ fn every_report_knows_a_copy_that_stays_unreadable_also_after_a_restart() {
         assert_eq!(ring.overview().verdict.health, Health::Well);
     }
 }
+
+#[test]
+fn a_fenced_node_takes_no_copy_and_sends_its_clients_away() {
+    for seed in 0..3 {
+        let mut ring = RingWorld::built(seed, 3, &Ring::default());
+        let fence = format!("{:016x} 0000000000000001\nanother cluster serves\n", ring.log(0).group);
+        let log = nodewright::id::Kind::of(nodewright::protocol::replicated_log::NAME);
+        ring.reboot(|ring| assert!(ring.world.write_file(ALPHA, log, "FENCE", fence.into())));
+        (0..6)
+            .for_each(|file| _ = ring.store(1, &file.to_string(), &vec![file; [SMALL, 5 * SMALL][file as usize % 2]]));
+        assert_eq!(ring.parts(0), 0, "seed {seed}");
+        assert!(ring.text(0, "FILE LIST\n").contains("this node is fenced"), "seed {seed}");
+    }
+}
