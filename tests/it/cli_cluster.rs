@@ -33,6 +33,7 @@ impl Nodes {
     fn start(&self, node: usize, more: &str) -> Server {
         let (service, [link, http]) = (self.service, &self.ports[node]);
         let (link, http) = (link.address, http.address);
+        let more = if service == "cloud" { format!("--token-file token {more}") } else { more.into() };
         self.site.start(&format!("{service} serve --name n{node} --dir n{node} --listen {link} --http {http} {more}"))
     }
 

@@ -17,7 +17,7 @@ use crate::time::Time;
 use std::time::Duration;
 
 /// The map key that stores the leader's incarnation.
-pub const KEY: &str = "leader";
+pub const KEY: &str = map::LEADER_KEY;
 /// Why nobody is elected while the key has a program's value.
 pub(super) const FOREIGN: &str = "the key 'leader' of the replicated map has a value that no election wrote. The value is \
     kept, and nobody is elected. Store it under another key, and delete this one";

@@ -113,7 +113,7 @@ pub trait StateMachine: Typed + Send {
         false
     }
 
-    /// Returns whether the machine has nothing but what its service writes by itself, such as empty collections. A
+    /// Returns whether the machine has nothing but what its service writes by itself, such as unused collections. A
     /// lone founder with only such machines gives way to a rival.
     fn is_blank(&self) -> bool {
         false

@@ -123,6 +123,10 @@ impl LeaseTable {
         Some(LeaseList { hash: self.leases_hash, leases: self.leases.iter().map(listed).collect() })
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.leases.is_empty()
+    }
+
     pub(super) fn hash(&self) -> u64 {
         self.leases_hash.wrapping_add(self.keys_hash)
     }

@@ -341,6 +341,11 @@ impl StateMachine for MapState {
         encoded(&self.commit(at.index, transaction, None))
     }
 
+    fn is_blank(&self) -> bool {
+        let mut keys = self.entries.keys().chain(self.history.iter().map(|change| &change.key));
+        self.leases.is_empty() && keys.all(|key| key == super::LEADER_KEY)
+    }
+
     fn query(&self, applied: u64, query: &[u8]) -> QueryOutcome {
         match postcard::from_bytes::<MapQuery>(query) {
             Ok(MapQuery::Get(keys)) => {

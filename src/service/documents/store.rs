@@ -315,7 +315,8 @@ impl StateMachine for DocumentState {
     }
 
     fn is_blank(&self) -> bool {
-        self.collections.values().all(|collection| collection.documents.len() == 0)
+        // A collection that serves as a queue is often empty.
+        self.collections.values().all(|collection| collection.changed <= collection.created)
     }
 
     fn may_be_slow(&self) -> bool {

@@ -158,8 +158,17 @@ fn a_cloud_s_first_node_without_its_disk_is_fenced_although_its_services_have_wr
     drop(servers);
     nodes.remove("n0");
     let _empty = nodes.start(0, "");
-    nodes.site.until(&format!("ring status {}", nodes.at(0)), 0, "ring of 1");
+    let at = format!("--token-file token {}", nodes.at(0));
+    nodes.site.until(&format!("ring status {at}"), 0, "ring of 1");
+    // The election writes last.
+    let (segment, started) = (nodes.site.0.path("n0/replicated_log/log/0000000000000001"), std::time::Instant::now());
+    while !std::fs::read(&segment).unwrap().windows(6).any(|bytes| bytes == b"leader") {
+        assert!(started.elapsed() < DEADLINE, "nobody is elected");
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
     let _members = [nodes.joiner(1, 0), nodes.joiner(2, 0)];
     nodes.health(0, 1, "fenced");
     nodes.health(1, 0, "");
+    nodes.site.until(&format!("ring list {at}"), 4, "this node is fenced");
+    nodes.site.until(&format!("ring list {at},{}", nodes.ports[1][0].address), 0, "");
 }

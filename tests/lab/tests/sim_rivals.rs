@@ -43,7 +43,11 @@ impl Cluster {
     }
 
     fn writes(&mut self, node: NodeIndex) -> bool {
-        let command = postcard::to_stdvec(&Transaction::default().put("key", "x")).expect("bytes").into();
+        self.puts(node, "key")
+    }
+
+    fn puts(&mut self, node: NodeIndex, key: &'static str) -> bool {
+        let command = postcard::to_stdvec(&Transaction::default().put(key, "x")).expect("bytes").into();
         self.world.call(node, Propose { channel: map::CHANNEL, command, key: None }, 6 * SECOND).is_ok()
     }
 
@@ -105,6 +109,17 @@ fn a_first_node_with_an_empty_folder_stops_when_its_cluster_finds_it() {
         cluster.world.partition(&[A]);
         cluster.restart(&[A], false);
         assert_eq!(cluster.meet(), [mutant.is_some(), true, true], "seed {seed}");
+    }
+}
+
+#[test]
+fn only_the_data_of_users_keeps_a_lone_founder_from_its_fence() {
+    for (seed, key) in (0..).zip(["leader", "key"].repeat(3)) {
+        let mut cluster = Cluster::new(seed, 3, None);
+        cluster.world.partition(&[A]);
+        cluster.restart(&[A], false);
+        assert!(cluster.puts(A, key));
+        assert_eq!(cluster.meet(), [key == "key", true, true], "seed {seed}");
     }
 }
 
