@@ -116,16 +116,10 @@ impl RestFront {
             return Problem::new(StatusCode::TOO_MANY_REQUESTS, "rate", why, hint).into_response();
         }
         let is_preflight = origins::is_preflight(&request);
-        let admitted = match (self.admit(&request, is_preflight), &self.state.options.token) {
-            (Err(AccessError::NoToken), Some(token)) => {
-                watch_token::admit(token, request.uri(), &*self.state.store).await
-            }
-            (checked, _) => checked.map_err(Problem::from),
-        };
-        match admitted {
+        match self.admit(&request, is_preflight) {
             Ok(()) if is_preflight => origins::preflight(request.headers()),
             Ok(()) => TowerToHyperService::new(self.router.clone()).call(request).await.into_response(),
-            Err(problem) => problem.into_response(),
+            Err(error) => Problem::from(error).into_response(),
         }
     }
 
@@ -138,7 +132,10 @@ impl RestFront {
             None => auth::admit(None, headers),
             // Browsers send a preflight without the token.
             Some(_) if is_preflight => is_allowed.then_some(()).ok_or(AccessError::ForeignOrigin),
-            Some(token) => auth::admit(Some(token), headers),
+            Some(token) => match auth::admit(Some(token), headers) {
+                Err(AccessError::NoToken) => watch_token::admit(token, request.uri()),
+                checked => checked,
+            },
         }
     }
 }

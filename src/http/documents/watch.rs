@@ -141,6 +141,11 @@ async fn begin(front: Arc<AppState>, asked: HttpRequest, collection: Option<Stri
 }
 
 async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<String>) -> Result<Body, Problem> {
+    // An expired token must learn nothing, so this check comes first.
+    let end = match asked.query.get(watch_token::PARAMETER) {
+        Some(token) => tokio::time::sleep(watch_token::time_left(token, &*front.store).await?),
+        None => tokio::time::sleep(Duration::MAX),
+    };
     let Ok(permit) = front.watches.clone().try_acquire_owned() else {
         let why = format!("{} watches are open already", front.options.limits.watches);
         return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "watches", why, "close some, or ask another node"));
@@ -178,10 +183,6 @@ async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<Strin
             .ask(StoreQuery::CheckNames(name.clone(), filter.clone()), Consistency::AtLeast(got.applied), &asked)
             .await?;
     }
-    let lifetime = match asked.query.get(watch_token::PARAMETER) {
-        Some(token) => watch_token::time_left(token, &*front.store).await?,
-        None => Duration::MAX,
-    };
     let (out, body) = Channel::<Bytes, Infallible>::new(PIECES);
     let mut stream = Stream { front, collection, filter, out, _permit: permit };
     let from = if state && after.is_none() { None } else { Some(after.unwrap_or(got.applied)) };
@@ -193,7 +194,7 @@ async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<Strin
         let mut stopping = stream.front.stopping.clone();
         let ended = tokio::select! {
             ended = stream.run(from) => ended,
-            () = tokio::time::sleep(lifetime) => WatchEnd::Problem(AccessError::ExpiredWatchToken.into()),
+            () = end => WatchEnd::Problem(AccessError::ExpiredWatchToken.into()),
             _ = stopping.changed() => WatchEnd::Closed,
         };
         if let WatchEnd::Problem(problem) = ended {

@@ -49,8 +49,8 @@ pub(super) async fn create(
     Ok(json!({ "token": token, "path": format!("{path}?{PARAMETER}={token}"), "expires_at_ms": end_ms }))
 }
 
-/// Checks whether `uri` is a watch with a valid watch token.
-pub(super) async fn admit(bearer: &BearerToken, uri: &Uri, store: &dyn StoreBackend) -> Result<(), Problem> {
+/// Checks whether `uri` is a watch with a rightly signed token. The watch checks the token's end, with [`time_left`].
+pub(super) fn admit(bearer: &BearerToken, uri: &Uri) -> Result<(), AccessError> {
     let mut pairs = uri.query().unwrap_or_default().split('&');
     let token = pairs.find_map(|pair| pair.strip_prefix(PARAMETER)?.strip_prefix('=')).ok_or(AccessError::NoToken)?;
     let (end_ms, given) = parts(token).ok_or(AccessError::WrongWatchToken)?;
@@ -58,16 +58,16 @@ pub(super) async fn admit(bearer: &BearerToken, uri: &Uri, store: &dyn StoreBack
     let segments: Vec<_> = uri.path().split('/').collect();
     let is_watch = matches!(segments[..], ["", "v1", "watch"] | ["", "v1", "collections", _, "watch"]);
     let is_for = |path| signature(bearer, end_ms, path).is_some_and(|expected| expected.is(given.as_bytes()));
-    if !(is_watch && (is_for(uri.path()) || is_for(WATCH_ALL))) {
-        return Err(AccessError::WrongWatchToken.into());
-    }
-    if time_left(token, store).await?.is_zero() { Err(AccessError::ExpiredWatchToken.into()) } else { Ok(()) }
+    if is_watch && (is_for(uri.path()) || is_for(WATCH_ALL)) { Ok(()) } else { Err(AccessError::WrongWatchToken) }
 }
 
-/// Returns the time until `token` expires. Only [`admit`] checks the signature.
+/// Returns the time until `token` expires, and refuses it after that. Only [`admit`] checks the signature.
 pub(super) async fn time_left(token: &str, store: &dyn StoreBackend) -> Result<Duration, Problem> {
     let end_ms = parts(token).map_or(0, |(end_ms, _)| end_ms);
-    Ok(Duration::from_millis(end_ms.saturating_sub(store.date(DATE_TIMEOUT).await?)))
+    match end_ms.saturating_sub(store.date(DATE_TIMEOUT).await?) {
+        0 => Err(AccessError::ExpiredWatchToken.into()),
+        left_ms => Ok(Duration::from_millis(left_ms)),
+    }
 }
 
 fn parts(token: &str) -> Option<(u64, &str)> {
