@@ -1,6 +1,5 @@
 //! The interface between the HTTP server and a node's document store.
 
-use crate::http::server::auth::since_1970;
 use crate::id::NodeId;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey, ReplicaStatus};
 use crate::service::documents::{
@@ -37,10 +36,8 @@ pub trait StoreBackend: Send + Sync + 'static {
     /// This node's view of the group.
     fn status(&self) -> StoreFuture<ReplicaStatus>;
 
-    /// Returns the cluster's time in milliseconds since 1970. The default is the clock of this machine.
-    fn date(&self, _timeout: Duration) -> StoreFuture<u64> {
-        Box::pin(async { Ok(since_1970().as_millis() as u64) })
-    }
+    /// Returns the cluster's time in milliseconds since 1970.
+    fn date(&self, timeout: Duration) -> StoreFuture<u64>;
 
     /// Returns a human-readable description of the node.
     fn about(&self) -> Value;
