@@ -161,11 +161,9 @@ fn a_cloud_s_first_node_without_its_disk_is_fenced_although_its_services_have_wr
     let at = format!("--token-file token {}", nodes.at(0));
     nodes.site.until(&format!("ring status {at}"), 0, "ring of 1");
     // The election writes last.
-    let (segment, started) = (nodes.site.0.path("n0/replicated_log/log/0000000000000001"), std::time::Instant::now());
-    while !std::fs::read(&segment).unwrap().windows(6).any(|bytes| bytes == b"leader") {
-        assert!(started.elapsed() < DEADLINE, "nobody is elected");
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
+    let segment = nodes.site.0.path("n0/replicated_log/log/0000000000000001");
+    let is_elected = || std::fs::read(&segment).unwrap().windows(6).any(|bytes| bytes == b"leader");
+    crate::wait::eventually("an election", is_elected);
     let _members = [nodes.joiner(1, 0), nodes.joiner(2, 0)];
     nodes.health(0, 1, "fenced");
     nodes.health(1, 0, "");
