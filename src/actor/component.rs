@@ -5,6 +5,7 @@ use super::clock::Clock;
 use super::definition::{Actor, FullName};
 use super::holds::ScopedKey;
 use super::ledger::{Handover, Usage};
+use super::message_marks::marked;
 use super::owner::{Address, MAIL_BYTES_MAX, Owner};
 use super::placement::{HostId, Place, Placement};
 use super::pool::{Pool, SLICE};
@@ -601,10 +602,13 @@ fn read_handover<A: Actor>((shard, epoch): (u16, u64), cx: Cx<'_, '_, A>) {
 }
 
 impl<A: Actor> Answers<Submit<A>> for ActorHost<A> {
-    fn answer(&mut self, Submit(envelope, _): Submit<A>, reply: Reply<Submit<A>>, cx: Cx<'_, '_, A>) {
+    fn answer(&mut self, Submit(mut envelope, _): Submit<A>, reply: Reply<Submit<A>>, cx: Cx<'_, '_, A>) {
         if let Some(why) = &self.log_disabled {
             return reply
                 .send(Err(CallError::Refused(format!("this node cannot find actors without its log: {why}"))), cx);
+        }
+        if self.placement.is_durable() && self.level >= HOLDS_LEVEL {
+            envelope.message = marked::<A>(&envelope.message).unwrap_or(envelope.message);
         }
         let deadline = envelope.safe_until.map_or(reply.deadline(), |until| until.min(reply.deadline()));
         let (is_tell, mut is_accepted) = (envelope.is_tell, false);

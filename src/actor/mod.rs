@@ -27,6 +27,7 @@ mod handle;
 mod holds;
 mod ledger;
 mod memory;
+mod message_marks;
 mod origin;
 mod owner;
 mod placement;

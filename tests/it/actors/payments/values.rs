@@ -116,9 +116,26 @@ fn a_durable_actor_refuses_a_message_whose_new_field_is_filled() {
         });
         let mut spend = |spent, limit| ask::<Card<Limited>>(&mut world, caller, Limited { spent, limit });
         assert_eq!(spend(1, None).map(|before| before.spent), Ok(0));
-        let error = spend(100, Some(50)).unwrap_err();
-        assert!(error.effect() == Effect::NotDone && error.to_string().contains("`limit`"), "{error}");
+        for limit in [50, 0] {
+            let error = spend(100, Some(limit)).unwrap_err();
+            assert!(error.effect() == Effect::NotDone && error.to_string().contains("`limit`"), "{error}");
+        }
         assert_eq!(spend(2, None).map(|before| before.spent), Ok(1));
+    }
+}
+
+#[test]
+fn a_key_of_level_2_knows_its_message_at_level_3() {
+    let dirs = Directories::new();
+    for level in [2, 3, 3] {
+        let (cards, dir) = (Actors::new(|_| Card(Limited::default())).durable(), dirs.path().join("alpha"));
+        let node =
+            Node::new("alpha", 0, 1).has_replicated_log(dir).highest_level(level).has_actors(cards).start().unwrap();
+        let cards = node.actors::<Card<Limited>>();
+        cards.ask("b", Limited::default(), T).unwrap();
+        assert_eq!(cards.ask_with_key("a", 7, Limited { spent: 1, limit: Some(0) }, T), Ok(Limited::default()));
+        assert_eq!(node.upgrade(T).unwrap().level, Some(level));
+        node.stop();
     }
 }
 
