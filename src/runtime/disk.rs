@@ -234,7 +234,7 @@ impl OpenFiles {
     fn take(&mut self, name: &str) -> io::Result<Option<File>> {
         let Some(at) = self.open.iter().rposition(|(open, _)| open == name) else { return Ok(None) };
         let (_, file) = self.open.remove(at);
-        if file.metadata()?.nlink() == 0 {
+        if count_names(&file)? == 0 {
             let text = format!("'{name}' was removed while it was in use");
             return Err(io::Error::new(ErrorKind::NotFound, text));
         }
@@ -245,6 +245,21 @@ impl OpenFiles {
     fn close(&mut self, name: &str) {
         self.open.retain(|(open, _)| open != name);
     }
+}
+
+/// Returns how many names a file has.
+fn count_names(file: &File) -> io::Result<u64> {
+    // After a look at its times, Linux gives a file a new time at the very next write, which costs a write of its inode.
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::fs::{AtFlags, StatxFlags, statx};
+        if let Ok(status) = statx(file, c"", AtFlags::EMPTY_PATH, StatxFlags::NLINK)
+            && StatxFlags::from_bits_retain(status.stx_mask).contains(StatxFlags::NLINK)
+        {
+            return Ok(status.stx_nlink.into());
+        }
+    }
+    Ok(file.metadata()?.nlink())
 }
 
 fn allocate(file: &File, bytes: u64) -> io::Result<()> {
