@@ -149,8 +149,8 @@ pub(crate) fn to_whole<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec
 /// The bytes are no value of the type `T`, or have a field or a variant that `T` does not read, not even by an `alias`.
 /// An unknown field passes if it is none, false, zero or without elements, unless [`encode_whole`] has found that this
 /// is not its default. It is also an error if `T` puts a fallback in place of a value from [`encode_whole`], as with
-/// `skip_deserializing` or a lenient `deserialize_with`. A replacement that may be a time, a version or a limit passes,
-/// and the log gets one warning for its type and field.
+/// `skip_deserializing` or a lenient `deserialize_with`. A replacement that may be a time, a version or a limit passes.
+/// So does the loss of a detail, such as a word in a text. The log gets one warning for its type and field.
 pub fn decode_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     from_whole(bytes).map_err(EncodingError::Decode)
 }

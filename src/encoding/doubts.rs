@@ -25,6 +25,7 @@ mod tests {
     use super::*;
     use crate::encoding::{decode_whole, encode_whole};
     use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
+    use std::collections::HashSet;
 
     #[derive(Serialize, Deserialize)]
     struct Stored<T> {
@@ -65,16 +66,20 @@ mod tests {
         reader!(Version, u32, |_| 3);
         reader!(Limit, u32, |it| it.min(64));
         reader!(Dated, String, |_| "unknown since 2024".into());
+        reader!(Scopes, String, |it| it.replace(" admin", ""));
+        reader!(Rounded, u32, |it| it / 100 * 100);
         let all = [
             reported::<Version>(2),
             reported::<Limit>(70),
             reported::<Dated>("gold".to_string()),
             reported::<Unread>(1_u64 << 30),
+            reported::<Scopes>("read admin".to_string()),
+            reported::<Rounded>(1234),
         ];
-        assert_eq!(all, [["the field `value`"]; 4]);
+        assert_eq!(all, [["the field `value`"]; 6]);
 
         reader!(Cents, u64, |it| it.saturating_mul(100));
-        reader!(Lowered, String, |it| it.to_lowercase());
-        assert!(reported::<Cents>(7).is_empty() && reported::<Lowered>("Gold 2024".to_string()).is_empty());
+        let set = HashSet::<String>::from_iter((0..40).map(|it| it.to_string()));
+        assert!(reported::<Cents>(7).is_empty() && reported::<Stored<HashSet<String>>>(set).is_empty());
     }
 }

@@ -1,13 +1,17 @@
 //! Gives a type edited bytes, to see which parts of a value it reads.
 
 use super::cbor::Item;
+use super::hash::join;
 use super::trial::{Probe, probe};
 use super::unsteady::{SteadyProbe, steady_probe};
 use serde::{Serialize, de::DeserializeOwned};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Each trial decodes the whole value. A type needs about two for each field that it has renamed.
 pub(super) const TRIALS_MAX: usize = 1024;
+/// Results get places of their own until so many trials have run, or have decoded so many bytes.
+const SPARE_TRIALS: usize = 256;
+const SPARE_BYTES: usize = 64 << 20;
 /// The elements of a list from this index on share a place. The earlier ones may be those of a tuple.
 const TUPLE_MAX: usize = 8;
 
@@ -38,8 +42,11 @@ pub(super) enum Edit {
     Other(u8),
     /// An unusual encoding of a name, by its number. Enums and strings accept different encodings.
     Odd(u8),
-    /// Decides only about a warning.
+    /// Zero, and the set of bits with this rank among the trials.
+    Bits(u8),
+    /// These two decide only about a warning.
     Discarded,
+    Kept,
     OneMore,
     NoList,
     Emptied,
@@ -76,12 +83,22 @@ pub(super) struct Trials<'a> {
     /// The last probe of `bytes`.
     unedited: Option<u64>,
     outcomes: BTreeMap<(Path, Edit), Outcome>,
+    /// See [`Trials::place_of`].
+    results: BTreeSet<Path>,
 }
 
 impl<'a> Trials<'a> {
     pub(super) fn new<T: Serialize + DeserializeOwned>(bytes: &'a [u8]) -> Self {
-        let outcomes = BTreeMap::new();
-        Trials { bytes, probe: probe::<T>, steady_probe: steady_probe::<T>, unedited: None, outcomes }
+        let (outcomes, results) = (BTreeMap::new(), BTreeSet::new());
+        Trials { bytes, probe: probe::<T>, steady_probe: steady_probe::<T>, unedited: None, outcomes, results }
+    }
+
+    /// Returns the place for the parts at `path` that come back as `result`. One type can both convert and fall back.
+    pub(super) fn place_of(&mut self, path: Path, result: Item<'_>) -> Path {
+        let own = path.then(join(result.hash(), path.index as u64));
+        let is_spare = self.outcomes.len() < SPARE_TRIALS.min(SPARE_BYTES / self.bytes.len());
+        self.results.extend(is_spare.then_some(own));
+        if self.results.contains(&own) { own } else { path }
     }
 
     /// Tries `new` in place of `old`.

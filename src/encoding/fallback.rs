@@ -18,6 +18,9 @@ const ODD_TEXTS: [&[u8]; 2] = [b"\x41?", b"\xc6\x61?"];
 const CODES_MAX: i128 = 1 << 16;
 /// For each width of a number, a large value that is nobody's code.
 const FAR_NUMBERS: [u64; 5] = [(1 << 63) - 25, (1 << 31) - 19, 32_749, 251, 113];
+/// For each width of a number, a bit that few types use as a flag.
+const HIGH_BITS: [u64; 4] = [1 << 62, 1 << 30, 1 << 14, 1 << 7];
+const LOW_BITS: u64 = 127;
 /// The number of a format rises by at most so much.
 const VERSION_STEP_MAX: i128 = 16;
 /// An upper limit below this looks like the last code of an enum.
@@ -30,12 +33,52 @@ const TIME_DIGITS: usize = 4;
 pub(super) enum Change {
     Migration,
     Fallback,
-    /// The type discards the stored part, as a fallback does. But the result looks like a time, a version or a limit.
+    /// The type discards the stored part, but the result looks like a time, a version or a limit. Or it drops only a
+    /// detail, such as the case of a text, or a word in it.
     Doubtful,
 }
 
 /// Finds out why the type has made `kept` of `sent`. With `is_name`, `sent` is a known name.
 pub(super) fn judge(
+    trials: &mut Trials<'_>,
+    path: Path,
+    (sent, kept): (Item<'_>, Item<'_>),
+    is_name: bool,
+) -> Result<Change, String> {
+    Ok(match judge_any(trials, path, (sent, kept), is_name)? {
+        Change::Migration if drops_flags(trials, path, sent, kept)? => Change::Fallback,
+        Change::Migration if !is_name && merges(trials, path, sent, kept)? => Change::Doubtful,
+        change => change,
+    })
+}
+
+/// Returns whether the type makes one value of the text or number `sent` and of `kept`, so that their difference is lost.
+fn merges(trials: &mut Trials<'_>, path: Path, sent: Item<'_>, kept: Item<'_>) -> Result<bool, String> {
+    let is_alike = sent.major() == kept.major() && !matches!(sent.major(), LIST | MAP | TAG);
+    Ok(is_alike && trials.replace(path, Edit::Kept, sent, kept.bytes())? == Outcome::Same)
+}
+
+/// Returns whether the type keeps only the bits of a number that it knows. Rounding and a limit may also clear bits,
+/// but they do not take a large number for zero.
+fn drops_flags(trials: &mut Trials<'_>, path: Path, sent: Item<'_>, kept: Item<'_>) -> Result<bool, String> {
+    if !sent.integer().zip(kept.integer()).is_some_and(|(old, new)| old > 0 && old & new == new) {
+        return Ok(false);
+    }
+    let mut beside_zero = |rank: usize, number: u64| {
+        let mut bytes = Vec::new();
+        put_head(&mut bytes, POSITIVE, number);
+        trials.compare(path, Edit::Bits(rank as u8), sent, [&[POSITIVE], &bytes])
+    };
+    // The byte of a nonce seems to ignore all bits.
+    if beside_zero(0, LOW_BITS)? != Outcome::Other {
+        return Ok(false);
+    }
+    let mut high = (1..).zip(HIGH_BITS).map(|(rank, number)| beside_zero(rank, number));
+    // A number that is too wide for the type has no outcome.
+    Ok(high.find(|outcome| *outcome != Ok(Outcome::Unknown)).transpose()? == Some(Outcome::SameWhereSteady))
+}
+
+fn judge_any(
     trials: &mut Trials<'_>,
     path: Path,
     (sent, kept): (Item<'_>, Item<'_>),
@@ -63,6 +106,7 @@ pub(super) fn judge(
         Outcome::SameWhereSteady => return Ok(Change::Migration),
         _ => {}
     }
+    let path = trials.place_of(path, kept);
     let Some((old, new)) = codes else {
         let is_fallback = is_text && is_ignored(trials.replace(path, Edit::Other(0), sent, NO_NAME)?);
         return Ok(if is_fallback { Change::Fallback } else { Change::Migration });

@@ -170,6 +170,39 @@ fn versions_limits_units_and_keys_can_be_migrated() {
 }
 
 #[test]
+fn unknown_flags_are_refused_and_rounding_is_a_migration() {
+    fn known<'de, D: Deserializer<'de>>(from: D) -> Result<u32, D::Error> {
+        u32::deserialize(from).map(|flags| flags & 3)
+    }
+    fn blocks<'de, D: Deserializer<'de>>(from: D) -> Result<u32, D::Error> {
+        u32::deserialize(from).map(|bytes| (bytes & !3).min(1 << 20))
+    }
+    values! {
+        struct Flags { #[serde(deserialize_with = "known")] plan: u32 }
+        struct Blocks { #[serde(deserialize_with = "blocks")] plan: u32 }
+    }
+    for plan in [4, 5, 10, 0x10_0001, 3 << 20] {
+        refuses::<Flags>(Full { plan }, "plan");
+    }
+    for (plan, wanted) in [(3, 0), (10, 8), (3 << 20, 1 << 20)] {
+        assert_eq!(read_as(&Full { plan }), Ok(Blocks { plan: wanted }));
+    }
+}
+
+#[test]
+fn a_converted_element_does_not_hide_the_fallback_of_another() {
+    fn currency<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+        String::deserialize(from).map(|code| if code.eq_ignore_ascii_case("eur") { "EUR" } else { "XXX" }.into())
+    }
+    values! {
+        struct Known { #[serde(deserialize_with = "currency")] plan: String }
+    }
+    let list = |codes: [&str; 2]| codes.map(|code| Full { plan: code.to_string() }).to_vec();
+    assert!(read_as::<Vec<Known>>(&list(["eur", "Eur"])).is_ok());
+    [["eur", "CHF"], ["CHF", "eur"]].into_iter().for_each(|codes| refuses::<Vec<Known>>(list(codes), "plan"));
+}
+
+#[test]
 fn a_migration_can_discard_a_text_that_it_has_read() {
     values! {
         struct Before { plan: u8, note: String }
