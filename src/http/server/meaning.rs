@@ -12,12 +12,12 @@ const HEADERS: [(&str, &str); 6] = [
     (
         "the check of a checksum",
         "content-md5 content-sha* content-crc* digest content-digest repr-digest etag \
-        oc-checksum x-checksum* x-content-sha* trailer",
+        oc-checksum x-checksum* x-content-sha* x-content-md5 trailer",
     ),
     ("a condition", "if if-range if-schedule-tag-match lock-token overwrite override x-upsert x-if-*"),
     (
         "a write of one part",
-        "range x-update-range x-content-range upload-* tus-* x-upload-content-* oc-chunk* \
+        "range x-update-range x-content-range upload-* tus-* x-upload-content-* oc-chunk* x-chunk-* \
         x-object-manifest x-static-large-object",
     ),
     ("a copy, a move or a link", "destination x-copy-from* x-symlink-target*"),
@@ -50,9 +50,10 @@ const PARAMETERS: [&str; 6] = [
     // Google Cloud Storage.
     "uploadtype upload_id generation ifgeneration* ifmetageneration* predefinedacl contentencoding kmskeyname compose",
     // Swift, WebHDFS, and the uploaders of web pages.
-    "multipart-manifest extract-archive bulk-delete version-id op offset chunk chunks resumablechunk* flowchunk* dzchunk*",
-    // SeaweedFS, Artifactory, OBS, Consul and etcd.
-    "mv.from cp.from properties metadata version_id cas prevexist previndex prevvalue",
+    "multipart-manifest extract-archive bulk-delete version-id op offset chunk* resumablechunk* flowchunk* dzchunk* \
+     qqpart* part",
+    // SeaweedFS, Artifactory, OBS, Consul, etcd and OneDrive.
+    "mv.from cp.from properties metadata version_id cas prevexist previndex prevvalue @microsoft.graph.*",
     // Conditions, trial runs and other methods.
     "if-* if_* ifmatch ifnonematch version revision rev dryrun dry-run dry_run recursive ttl checksum md5 sha256 _method",
 ];

@@ -59,7 +59,15 @@ fn a_write_with_another_meaning_is_refused_and_a_harmless_addition_is_not() {
             check_http(gateway, &format!("{method} /files/note?{query}"), "", 400, "the parameter");
         }
     }
-    for request in ["?mv.from=/a", "?properties=a", "?override=false", "?cas=0", "?objectMeta", "|x-upsert: false"] {
+    for request in [
+        "?mv.from=/a",
+        "?properties=a",
+        "?override=false",
+        "?cas=0",
+        "?objectMeta",
+        "?chunkIndex=1",
+        "|x-upsert: false",
+    ] {
         check_http(gateway, &format!("POST /files/note{request}"), "", 400, "not_done");
     }
     for tag in ["\"*\"", blake3::hash(b"kept").to_hex().as_str()] {
