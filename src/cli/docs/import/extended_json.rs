@@ -48,6 +48,8 @@ pub(in crate::cli::docs) struct Conversions {
     /// The entry `_id` counts ids that became strings.
     pub(super) converted: BTreeMap<&'static str, u64>,
     pub(super) kept: BTreeMap<&'static str, u64>,
+    /// Whether the id of a single document had a type wrapper.
+    pub(super) had_wrapped_id: bool,
     /// Number of documents whose id was null.
     null_ids: u64,
     /// Number of numbers that lose digits, and the first of them.
@@ -79,8 +81,7 @@ impl Conversions {
 
     /// Makes the id in the compact text of a document a string. Null is no id, so it is removed.
     pub(super) fn quote_id(&mut self, document: Vec<u8>) -> Vec<u8> {
-        let id = members(&document).take_while(|(name, _)| **name <= *ID).find(|(name, _)| name == ID);
-        let Some((_, id)) = id.filter(|(_, id)| !id.starts_with(b"\"")) else { return document };
+        let Some(id) = id_of(&document).filter(|id| !id.starts_with(b"\"")) else { return document };
         let start = id.as_ptr().addr() - document.as_ptr().addr();
         if id == b"null" {
             self.null_ids += 1;
@@ -99,6 +100,7 @@ impl Conversions {
     /// Converts the values in the compact text of a document, or of a list of documents.
     pub(in crate::cli::docs) fn convert(&mut self, text: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(text.len());
+        self.had_wrapped_id = text.starts_with(b"{") && id_of(text).is_some_and(|id| id.starts_with(b"{"));
         self.append_parts(text, &mut out, if text.starts_with(b"[") { Self::append_document } else { Self::append });
         out
     }
@@ -175,6 +177,10 @@ impl Conversions {
         };
         ids.into_iter().chain(self.first_rounded.as_ref().map(rounded))
     }
+}
+
+fn id_of(document: &[u8]) -> Option<&[u8]> {
+    members(document).take_while(|(name, _)| **name <= *ID).find(|(name, _)| name == ID).map(|(_, id)| id)
 }
 
 fn string(content: &Value) -> Option<Value> {

@@ -26,9 +26,8 @@ impl SeenIds {
     /// # Errors
     /// The two ids differ in the input, as `7` and `"7"` do.
     pub(super) fn add(&mut self, read: &ReadDocument) -> Result<bool, String> {
-        let (Some(id), is_converted) = (read.document.id(), read.conversions.converted.contains_key(ID)) else {
-            return Ok(false);
-        };
+        let Some(id) = read.document.id() else { return Ok(false) };
+        let is_converted = read.conversions.converted.contains_key(ID) || read.conversions.had_wrapped_id;
         match self.0.insert(self.0.hasher().hash_one(&id), is_converted) {
             Some(was_converted) if was_converted != is_converted => Err(format!(
                 "the ids {id} and {} become equal, so one document would be lost: change one",
