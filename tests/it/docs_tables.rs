@@ -150,6 +150,7 @@ fn no_conversion_loses_a_value_in_silence() {
     assert_eq!(desk.json(&["export", "t"]).len(), 3);
     for (text, flag, status, told) in [
         (r#"{"_id":7} {"_id":"7"}"#, "--upsert", 1, "become equal"),
+        (r#"{"_id":{"$oid":"ab"}} {"_id":"ab"}"#, "--upsert", 1, "become equal"),
         (r#"{"a":1} {"a":2}"#, "--upsert", 0, "2 new, 0 replaced; 2 without an id"),
         (r#"{"_id":"k","a":1} {"_id":"k"}"#, "--upsert", 0, "1 new, 1 replaced, 1 of them from this input"),
         (r#"{"a":1,"a":2}"#, "--no-convert", 1, "two values for 'a'"),
@@ -162,10 +163,15 @@ fn no_conversion_loses_a_value_in_silence() {
 }
 
 #[test]
-fn a_batch_without_ids_is_imported_once_with_its_key() {
+fn a_batch_without_ids_is_imported_once_with_its_key_and_a_late_repetition_is_refused() {
     let (desk, flags) = (Desk::new(), ["--batch", "2", "--key", "6e776e6f0123456789abcdef00000001"]);
     desk.import("t", "{} {}", &flags);
-    desk.import("t", "{} {} {}", &flags);
+    desk.import("t", "{} {} {}", &[&flags[..], &["--key-until", "2999-01-01T00:00:00Z"]].concat());
+    let (file, late) =
+        (desk.file("{}"), ["--key", "6e776e6f0123456789abcdef00000009", "--key-until", "2020-01-01T00:00:00Z"]);
+    for write in [&["import", "t", &file][..], &["add", "t", "{}"], &["delete", "t", "--where", "{}"]] {
+        desk.says(&[write, &late].concat(), 1, "could take effect twice");
+    }
     assert_eq!(desk.json(&["export", "t"]).len(), 3);
 }
 

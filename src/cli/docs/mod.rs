@@ -13,6 +13,7 @@
 //! | `transfer` | what the commands for whole files share |
 //! | `backup` `restore` | copies a whole store to a file and back |
 //! | `write_first` `write_many` | writes by filter: the first document; many documents in batches |
+//! | `idempotency` | the options that repeat a write |
 //! | `aggregate` | distinct values and groups of documents |
 //! | `batch` | writes that take effect together |
 //! | `group` | status, members, outcome |
@@ -29,6 +30,7 @@ mod export;
 mod export_table;
 mod format;
 mod group;
+mod idempotency;
 #[cfg(not(feature = "lab"))]
 mod import;
 #[cfg(feature = "lab")]

@@ -42,7 +42,7 @@ pub(super) struct StoreArgs {
     tls: ClientTlsArgs,
     /// Time limit for a request, including retries
     #[arg(long, alias = "within", value_name = "TIME", default_value = "10s", value_parser = duration)]
-    timeout: Duration,
+    pub(super) timeout: Duration,
     /// Print one JSON object per line
     #[arg(long)]
     pub(super) json: bool,
@@ -99,6 +99,7 @@ impl ClusterFile {
 /// A client for a store. A store that was opened in this process is closed on drop.
 pub(super) struct StoreTarget<'t> {
     pub(super) client: HttpClient,
+    pub(super) timeout: Duration,
     embedded: Option<Running>,
     pub(super) json: bool,
     pub(super) terminal: &'t Terminal,
@@ -256,7 +257,7 @@ impl StoreArgs {
     }
 
     fn target<'t>(&self, client: HttpClient, embedded: Option<Running>, terminal: &'t Terminal) -> StoreTarget<'t> {
-        StoreTarget { client: client.timeout(self.timeout), embedded, json: self.json, terminal }
+        StoreTarget { client: client.timeout(self.timeout), timeout: self.timeout, embedded, json: self.json, terminal }
     }
 }
 

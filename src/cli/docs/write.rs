@@ -1,27 +1,19 @@
 //! Commands that modify the store.
 
+use super::idempotency::{IdempotencyArgs, with_key_until};
 use super::import::Conversions;
 use super::lists::{List, joined};
 use super::spelling::check_paths;
 use super::target::{StoreArgs, StoreTarget};
 use super::write_many::BatchArgs;
-use super::{compact_json, key, read_argument, read_json};
+use super::{compact_json, read_argument, read_json};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::cli::values::duration;
 use crate::http::client::{HttpClientRequest, HttpResponse, segment};
-use crate::protocol::replicated_log::IdempotencyKey;
 use crate::service::documents::query::{check_spelling, path::split_list};
 use serde_json::{Value, json};
 use std::time::Duration;
-
-/// Idempotency key of a write
-#[derive(clap::Args, Clone, Debug)]
-pub(super) struct IdempotencyArgs {
-    /// Idempotency key (32 hexadecimal digits); repeating a write with the same key has no further effect
-    #[arg(long, value_name = "KEY", value_parser = key)]
-    key: Option<IdempotencyKey>,
-}
 
 /// Returns the URL path of `collection`, followed by `rest`.
 pub(super) fn of(collection: &str, rest: &str) -> String {
@@ -34,10 +26,11 @@ impl StoreTarget<'_> {
         request: HttpClientRequest,
         once: &IdempotencyArgs,
     ) -> Result<HttpResponse, CliError> {
-        if let Some(key) = once.key {
+        let (key, until) = once.checked(self.timeout)?;
+        if let Some(key) = key {
             self.client.idempotency_key(key);
         }
-        let reply = self.client.call(request);
+        let reply = self.client.call(request).map_err(|problem| with_key_until(problem, until));
         self.well(reply)
     }
 
@@ -48,7 +41,7 @@ impl StoreTarget<'_> {
         body: &Value,
         once: &IdempotencyArgs,
     ) -> Result<(), CliError> {
-        let is_new_patch = once.key.is_none() && body.get("patch").is_some();
+        let is_new_patch = !once.has_key() && body.get("patch").is_some();
         let checked = if is_new_patch { check_paths(&mut self.client, collection, body) } else { Ok(()) };
         self.well(checked)
     }
@@ -289,7 +282,7 @@ pub(super) fn patch(args: &PatchArgs, terminal: &Terminal) -> Result<(), CliErro
             }
             let mut target = args.at.open(terminal)?;
             target.check_patch(&args.collection, &body, &args.once)?;
-            let sum = args.batches.write(&mut target, &of(&args.collection, "/patch"), body, args.once.key)?;
+            let sum = args.batches.write(&mut target, &of(&args.collection, "/patch"), body, &args.once)?;
             target.show_result(&sum, describe);
             return Ok(());
         }
@@ -345,7 +338,7 @@ pub(super) fn delete(args: &DeleteArgs, terminal: &Terminal) -> Result<(), CliEr
             return run.show(&mut args.at.open_to_read(terminal)?);
         }
         let mut target = args.at.open(terminal)?;
-        let sum = args.batches.write(&mut target, &of(&args.collection, "/delete"), body, args.once.key)?;
+        let sum = args.batches.write(&mut target, &of(&args.collection, "/delete"), body, &args.once)?;
         target.show_result(&sum, |it| format!("{} deleted", it["deleted"]));
         return Ok(());
     }

@@ -1,9 +1,10 @@
 //! Commands that change the first matching document and show it.
 
+use super::idempotency::IdempotencyArgs;
 use super::read::paths;
 use super::read_json;
 use super::target::StoreArgs;
-use super::write::{IdempotencyArgs, of};
+use super::write::of;
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::http::client::HttpClientRequest;

@@ -1,6 +1,7 @@
 //! Writes by filter in batches, with a progress report and a way to continue.
 
 use super::dry_run::DryRun;
+use super::idempotency::{IdempotencyArgs, KeyUntil, with_key_until};
 use super::target::StoreTarget;
 use super::{failed, status_of};
 use crate::cli::serving::stop_requests;
@@ -39,6 +40,7 @@ struct Position {
     limit: Option<u64>,
     /// The idempotency key of the next batch.
     key: IdempotencyKey,
+    key_until: Option<KeyUntil>,
     /// The result of the last batch, with the counters of all batches; null before the first batch.
     sum: Value,
 }
@@ -64,10 +66,11 @@ impl BatchArgs {
         target: &mut StoreTarget<'_>,
         path: &str,
         mut body: Value,
-        key: Option<IdempotencyKey>,
+        once: &IdempotencyArgs,
     ) -> Result<Value, CliError> {
+        let (key, key_until) = once.checked(target.timeout)?;
         let key = key.unwrap_or_else(new_key);
-        let mut position = Position { after: self.after.clone(), limit: self.limit, key, sum: Value::Null };
+        let mut position = Position { after: self.after.clone(), limit: self.limit, key, key_until, sum: Value::Null };
         // Ctrl-C waits for the running batch. Otherwise, nobody would know where to continue.
         let interrupts = stop_requests(false)?;
         body["batches"] = json!(!self.atomic && body["upsert"] != true);
@@ -78,7 +81,9 @@ impl BatchArgs {
             target.terminal.progress_done();
             match result {
                 Ok(batch) => position.advance(batch),
-                Err(problem) if position.sum.is_null() => return Err(failed(&problem, target.json, target.terminal)),
+                Err(problem) if position.sum.is_null() => {
+                    return Err(failed(&with_key_until(problem, key_until), target.json, target.terminal));
+                }
                 Err(mut problem) => {
                     if problem.effect() == Effect::Unknown {
                         // Its key without its position would write the earlier batches again.
@@ -100,7 +105,9 @@ impl BatchArgs {
                 return Err(position.stopped(None, target));
             }
             match target.json {
-                true => target.terminal.json(&json!({ "progress": position.sum, "continue": position.options(true) })),
+                true => {
+                    target.terminal.json(&json!({ "progress": position.sum, "continue": position.options(true, true) }))
+                }
                 false => target.terminal.progress(&format!("{} written", position.documents())),
             }
         }
@@ -112,7 +119,7 @@ impl Position {
         let count = |result: &Value, name: &str| result[name].as_u64().unwrap_or(0);
         self.after = batch["next"].as_str().map(String::from);
         self.limit = self.limit.map(|limit| limit.saturating_sub(count(&batch, "matched")));
-        self.key = next_batch_key(self.key);
+        (self.key, self.key_until) = (next_batch_key(self.key), Some(KeyUntil::of_new_key()));
         for name in ["matched", "changed", "deleted"] {
             batch[name] = json!(count(&batch, name) + count(&self.sum, name));
         }
@@ -124,11 +131,12 @@ impl Position {
     }
 
     /// Returns the options that continue the write.
-    fn options(&self, with_key: bool) -> String {
+    fn options(&self, with_key: bool, may_be_sent: bool) -> String {
         let options = [
             self.after.as_ref().map(|id| format!("--after {}", quoted(id))),
             self.limit.map(|limit| format!("--limit {limit}")),
             with_key.then(|| format!("--key {:032x}", self.key)),
+            self.key_until.filter(|_| with_key && may_be_sent).map(|until| format!("--key-until {until}")),
         ];
         options.into_iter().flatten().collect::<Vec<_>>().join(" ")
     }
@@ -139,8 +147,8 @@ impl Position {
         // needs a new key, because the log remembers the rejection.
         let status = problem.map_or(INTERRUPTED, status_of);
         let effect = problem.map_or(Effect::NotDone, Problem::effect);
-        let options =
-            self.options(status != REJECTED || effect != Effect::NotDone || !problem.is_some_and(super::is_of_store));
+        let with_key = status != REJECTED || effect != Effect::NotDone || !problem.is_some_and(super::is_of_store);
+        let options = self.options(with_key, effect != Effect::NotDone);
         if target.json {
             target.terminal.json(&json!({ "problem": problem, "progress": self.sum, "continue": options }));
             return CliError { status, message: String::new() };

@@ -191,8 +191,9 @@ pub(super) fn undo(args: &UndoArgs, terminal: &Terminal) -> Result<(), CliError>
     }
     let name = name(&args.name)?;
     let line = target.ask_line(&RingRequest::Undo(name.clone())).map_err(|mut error| {
-        if error.status == 3 && !error.message.is_empty() {
-            error.message += ". A second undo would reverse the first: look at the file before you repeat it";
+        if error.status == 3 {
+            error.message += if error.message.is_empty() { "" } else { ". " };
+            error.message += "A second undo would reverse the first: look at the file before you repeat it";
         }
         error
     })?;

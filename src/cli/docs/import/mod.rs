@@ -17,6 +17,7 @@ use super::batch::ImportBatch;
 use super::differences::shortened;
 use super::dry_run::{EXAMPLE_BYTES, EXAMPLES_MAX, UNCHECKED};
 use super::format::Format;
+use super::idempotency::KeyUntil;
 use super::target::{StoreArgs, StoreTarget};
 use super::transfer::progress;
 use super::{key, status_of};
@@ -28,6 +29,7 @@ use crate::error::Effect;
 use crate::http::client::{HttpClient, new_key};
 use crate::protocol::replicated_log::{IdempotencyKey, NumberedKeys};
 use crate::service::documents::{check_name, next_batch_key};
+use crate::words::counted;
 use code_page::Decoding;
 use encoding_rs::Encoding;
 use indicatif::ProgressBar;
@@ -77,6 +79,9 @@ pub(super) struct ImportArgs {
     /// Idempotency key, as the message after an unknown outcome names it; the keys of later batches follow from it
     #[arg(long, value_name = "KEY", value_parser = key, conflicts_with = "dry_run")]
     key: Option<IdempotencyKey>,
+    /// Refuse the import if the key may have ended; the same message names this time
+    #[arg(long, value_name = "TIME", value_parser = KeyUntil::parse, requires = "key")]
+    key_until: Option<KeyUntil>,
     /// Maximum number of documents per batch
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     batch: u16,
@@ -120,6 +125,7 @@ pub(super) fn import(args: &ImportArgs, terminal: &Terminal) -> Result<(), CliEr
         client: target.as_mut().map(|target| &mut target.client),
         decoding,
         key: args.key,
+        key_until: args.key_until,
         keys: NumberedKeys::new(new_key() as u64),
         source,
         stops,
@@ -250,6 +256,7 @@ struct Import<'a> {
     decoding: Decoding,
     /// The key of the next batch, if that batch may be imported already.
     key: Option<IdempotencyKey>,
+    key_until: Option<KeyUntil>,
     keys: NumberedKeys,
     source: Source,
     /// Holds a value after Ctrl-C.
@@ -364,11 +371,16 @@ impl Import<'_> {
     }
 
     fn write(&mut self, first: Position) -> Result<(), CliError> {
+        if let Some(Err(why)) = self.key_until.map(|until| until.check(self.args.at.timeout)) {
+            (self.key, self.key_until) = (None, None);
+            let why = format!("{why}; the batch in doubt has {}", counted(self.pending.len() as u64, "document"));
+            return Err(self.stopped(first, &why, 1));
+        }
         let Some(client) = self.client.as_deref_mut().filter(|_| !self.args.dry_run) else {
             self.batch = ImportBatch::new(usize::from(self.args.batch));
             return Ok(());
         };
-        let given = self.key.take();
+        let (given, until) = (self.key.take(), self.key_until.unwrap_or_else(KeyUntil::of_new_key));
         let key = given.or_else(|| self.keys.next_key()).unwrap_or_else(new_key);
         if given.is_some() {
             client.idempotency_key(key)
@@ -376,7 +388,7 @@ impl Import<'_> {
             client.unused_key(key)
         }
         let Err(mut problem) = self.batch.send(client) else {
-            self.key = given.map(next_batch_key);
+            (self.key, self.key_until) = (given.map(next_batch_key), None);
             return Ok(());
         };
         if problem.code == "key_reused" {
@@ -388,7 +400,7 @@ impl Import<'_> {
             // The log remembers a refused write. Any other failure says nothing about an earlier attempt.
             self.key = given.filter(|_| problem.write.is_none() && !super::is_of_store(&problem));
         } else {
-            self.key = Some(key);
+            (self.key, self.key_until) = (Some(key), Some(until));
             problem.hint = "the last batch may be imported too; with its key, it takes effect only once".into();
         }
         let start = problem.write.and_then(|write| self.pending.get(write)).map_or(first, |it| it.read.start);
@@ -430,12 +442,13 @@ impl Import<'_> {
         self.bar.finish_and_clear();
         let (done, next) = (self.done, self.pending.first().map_or(at, |it| it.read.start));
         let key = self.key.map(|key| format!("{key:032x}"));
+        let until = self.key.and(self.key_until).map(|until| until.to_string());
         if self.args.at.json {
             let mut report = self.report(next);
             report["line"] = at.line.into();
             report["column"] = at.column.into();
             report["why"] = why.into();
-            report["key"] = key.into();
+            (report["key"], report["key_until"]) = (key.into(), until.into());
             self.terminal.json(&report);
             return CliError { status, message: String::new() };
         }
@@ -445,7 +458,10 @@ impl Import<'_> {
             _ if self.args.dry_run => format!("line {at}: {why}\ndry run: nothing was changed"),
             _ if why == reader::NO_SUCH_POSITION => format!("line {at}: {why} (nothing was imported)"),
             Some(key) => {
-                format!("line {at}: {why}\n{progress}; within 10 minutes, continue with --from {next} --key {key}")
+                let until = until.map(|until| format!(" --key-until {until}")).unwrap_or_default();
+                format!(
+                    "line {at}: {why}\n{progress}; within 10 minutes, continue with --from {next} --key {key}{until}"
+                )
             }
             None => format!("line {at}: {why}\n{progress}; continue with --from {next}"),
         };

@@ -1,0 +1,72 @@
+//! The options that repeat a write. Once the cluster has forgotten the key, a repetition would be a second write.
+
+use super::key;
+use crate::cli::CliError;
+use crate::error::Effect;
+use crate::http::Problem;
+use crate::protocol::replicated_log::{IdempotencyKey, KEYED_TIMEOUT_MAX};
+use std::fmt;
+use std::time::{Duration, SystemTime};
+
+/// Idempotency key of a write
+#[derive(clap::Args, Clone, Debug)]
+pub(super) struct IdempotencyArgs {
+    /// Idempotency key (32 hexadecimal digits); repeating a write with the same key has no further effect
+    #[arg(long, value_name = "KEY", value_parser = key)]
+    key: Option<IdempotencyKey>,
+    /// Refuse the write if the key may have ended; the message after an unknown outcome names this time
+    #[arg(long, value_name = "TIME", value_parser = KeyUntil::parse, requires = "key")]
+    key_until: Option<KeyUntil>,
+}
+
+impl IdempotencyArgs {
+    pub(super) fn has_key(&self) -> bool {
+        self.key.is_some()
+    }
+
+    /// Returns the user's key, and the end of the key that the write will have, if that is known.
+    pub(super) fn checked(&self, timeout: Duration) -> Result<(Option<IdempotencyKey>, Option<KeyUntil>), CliError> {
+        self.key_until.map_or(Ok(()), |until| until.check(timeout)).map_err(CliError::failed)?;
+        Ok((self.key, if self.key.is_some() { self.key_until } else { Some(KeyUntil::of_new_key()) }))
+    }
+}
+
+/// Adds the end of the key to the advice after an unknown outcome.
+pub(super) fn with_key_until(mut problem: Problem, until: Option<KeyUntil>) -> Problem {
+    if let (Effect::Unknown, Some(until)) = (problem.effect(), until) {
+        problem.hint += &format!("; beside --key, give --key-until {until}");
+    }
+    problem
+}
+
+/// The time until which the cluster knows a key, by the clock of the machine that runs the command.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct KeyUntil(SystemTime);
+
+impl KeyUntil {
+    /// Returns the time for a key that is about to be sent for the first time.
+    pub(super) fn of_new_key() -> Self {
+        KeyUntil(SystemTime::now() + Duration::from_secs(600))
+    }
+
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let time = humantime::parse_rfc3339(text);
+        time.map(KeyUntil).map_err(|_| "copy the time from the message, such as 2030-01-31T12:00:00Z".into())
+    }
+
+    /// Fails if a request with this `timeout` might arrive too late.
+    pub(super) fn check(self, timeout: Duration) -> Result<(), String> {
+        if SystemTime::now() + timeout.min(KEYED_TIMEOUT_MAX) <= self.0 {
+            return Ok(());
+        }
+        Err("the cluster may have forgotten the key, so the write could take effect twice (nothing was sent): look at \
+             the documents, and write what is missing without --key"
+            .into())
+    }
+}
+
+impl fmt::Display for KeyUntil {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", humantime::format_rfc3339_seconds(self.0))
+    }
+}
