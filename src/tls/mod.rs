@@ -2,7 +2,7 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `server` `key_pair` | a server's certificate, which follows its files; its dates and names |
+//! | `server` `key_pair` `chain` | a server's certificate, which follows its files; one reading of them; its dates and names |
 //! | `node_port` | sessions of the ring's and the image service's clients |
 //! | `client` | the authorities that a client trusts; its handshake, and why a handshake failed |
 //! | `endpoint` | an address, and whether it needs TLS |
@@ -13,6 +13,8 @@
 
 #[cfg(not(feature = "tls"))]
 mod absent;
+#[cfg(feature = "tls")]
+mod chain;
 #[cfg(feature = "tls")]
 mod client;
 mod endpoint;

@@ -62,7 +62,7 @@ impl ServerCertificate {
 
     /// Returns whether a client that asks for this name or IP address accepts the certificate.
     pub(crate) fn names(&self, host: &str) -> bool {
-        self.lock().current.names(host)
+        self.lock().current.chain().names(host)
     }
 }
 
@@ -113,7 +113,7 @@ struct Follower {
 
 impl Follower {
     fn refusal(&self) -> Option<String> {
-        let error = self.current.check_dates().err()?;
+        let error = self.current.refusal()?;
         Some(format!("clients will refuse this server, because the certificate from {error}"))
     }
 
@@ -122,11 +122,14 @@ impl Follower {
         let unusable = self.current.successor().map(|successor| {
             if let Some(successor) = successor {
                 log::info!(target: "nodewright::tls", "now using the new certificate in {}", successor.path().display());
+                for host in successor.chain().lacking(self.current.chain()) {
+                    log::warn!(target: "nodewright::tls", "the new certificate lacks {host}: clients cannot use that name");
+                }
                 self.current = successor;
             }
         });
         let unusable = unusable.err().map(|error| format!("the previous certificate stays in use, because {error}"));
-        let warnings: Vec<String> = self.refusal().into_iter().chain(unusable).chain(self.current.near_end()).collect();
+        let warnings: Vec<String> = self.refusal().into_iter().chain(unusable).chain(self.current.warning()).collect();
         for warning in warnings.iter().filter(|warning| !self.warnings.contains(warning)) {
             log::warn!(target: "nodewright::tls", "{warning}");
         }

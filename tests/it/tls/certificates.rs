@@ -95,3 +95,45 @@ fn a_running_node_takes_new_files_and_keeps_its_certificate_if_they_are_broken()
     eventually("the certificate of the next authority", || later.status().is_ok());
     connected.status().expect("an open connection stays");
 }
+
+#[test]
+fn a_renewal_that_clients_would_refuse_replaces_nothing() {
+    let (scene, port, hosts) = (Scene::new(), Port::keep(), &["127.0.0.1", "::1", "*.example.org"]);
+    let [middle, expired] =
+        [("middle", 4000), ("old", 2001)].map(|it| scene.authority.intermediate(it.0, it.1).unwrap());
+    let (live, store, http) = (middle.issue("live", hosts).unwrap(), scene.dir.path("store"), port.address.to_string());
+    let variables = [
+        ("NODEWRIGHT_DOCUMENTS_DIR", store.as_str()),
+        ("NODEWRIGHT_HTTP_LISTEN", &http),
+        ("NODEWRIGHT_TLS_CERT", live.cert.to_str().unwrap()),
+        ("NODEWRIGHT_TLS_KEY", live.key.to_str().unwrap()),
+    ];
+    let node = Process::supervised(&["--name", "alone", "--listen", "127.0.0.1:0"], &variables);
+    let is_accepted = || scene.client(&[format!("https://{http}")]).status().is_ok();
+    eventually("the first certificate", is_accepted);
+
+    let without_chain = middle.issue("short", hosts).unwrap();
+    let whole = fs::read_to_string(&without_chain.cert).unwrap();
+    fs::write(&without_chain.cert, &whole[..whole.rfind("-----BEGIN").unwrap()]).unwrap();
+    let renew = |files: CertificateFiles, told: &str| {
+        fs::copy(files.cert, &live.cert).and_then(|_| fs::copy(files.key, &live.key)).unwrap();
+        eventually(told, || node.log().contains(told));
+        assert!(is_accepted(), "{told}");
+    };
+    renew(expired.issue("a", hosts).unwrap(), "has an expired intermediate");
+    renew(middle.issue_for_client("b", hosts).unwrap(), "is not for servers");
+    renew(middle.issue("c", &["other.test"]).unwrap(), "has none of the previous names, such as 127.0.0.1");
+    renew(without_chain, "lacks its intermediate");
+    assert!(!node.log().contains("now using"));
+    renew(middle.issue("d", &hosts[..2]).unwrap(), "the new certificate lacks *.example.org");
+    assert!(!node.log().contains("lacks ::1"));
+
+    // The client trusts an authority whose cross-signature has expired.
+    let trusted = expired.intermediate("cross", 2001).unwrap();
+    let crossed = trusted.intermediate("below", 4000).unwrap().issue("e", hosts).unwrap();
+    fs::copy(crossed.cert, &live.cert).and_then(|_| fs::copy(crossed.key, &live.key)).unwrap();
+    let mut client =
+        HttpClient::new([format!("https://{http}")]).trust(TrustedRoots::load(&trusted.files().cert).unwrap());
+    eventually("the certificate with a cross-signature", || client.status().is_ok());
+    eventually("a warning", || node.log().contains("has an expired certificate in its chain"));
+}
