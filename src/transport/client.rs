@@ -77,8 +77,11 @@ impl ClientLink {
         let not_done = |error: &dyn std::fmt::Display| ClientError::NotDone(error.to_string());
         let deadline = Instant::now() + timeout;
         let mut last = ClientError::NotDone("the host name has no address".to_string());
-        for address in address.to_socket_addrs().map_err(|error| not_done(&error))? {
-            match Self::connect_to(address, security, deadline) {
+        let addresses = Vec::from_iter(address.to_socket_addrs().map_err(|error| not_done(&error))?);
+        for (tried, &address) in addresses.iter().enumerate() {
+            // A silent address must leave time for the others.
+            let share = deadline.saturating_duration_since(Instant::now()) / (addresses.len() - tried) as u32;
+            match Self::connect_to(address, security, Instant::now() + share) {
                 Ok(client) => return Ok(client),
                 // A socket reports a read timeout as `WouldBlock`.
                 Err(HandshakeFailure::Io(error)) if error.kind() == io::ErrorKind::WouldBlock => {

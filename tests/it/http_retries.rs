@@ -1,10 +1,10 @@
-//! The effect that the client reports when a refusal follows an attempt with an unknown outcome.
+//! When the client leaves a node, and the effect that it reports after an attempt with an unknown outcome.
 
 use crate::http_documents::Served;
-use nodewright::documents::{BearerToken, Http, HttpClient, Problem};
+use nodewright::documents::{BearerToken, Http, HttpClient, HttpClientRequest, Problem};
 use nodewright::error::Effect;
 use serde_json::json;
-use std::io::Read;
+use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::time::Duration;
 
@@ -30,4 +30,49 @@ fn a_refusal_before_the_log_leaves_the_outcome_unknown() {
 fn a_refusal_by_the_log_holds_for_all_attempts() {
     let problem = retried_at(&Served::start());
     assert_eq!((problem.state, problem.code.as_str()), (Effect::NotDone, "no_collection"));
+}
+
+#[test]
+fn writes_reads_and_watches_pass_a_frozen_node() {
+    // The kernel accepts connections for a process that does not run.
+    let (frozen, served) = (TcpListener::bind("127.0.0.1:0").unwrap(), Served::start());
+    let addresses = [frozen.local_addr().unwrap().to_string(), served.address()];
+    let (client, long) = (|| HttpClient::new(&addresses).timeout(Duration::from_secs(60)), Duration::from_secs(20));
+    client().create_collection("c").unwrap();
+    client().status().unwrap();
+    assert!(client().watch(None, None, None).next_timeout(long).unwrap().is_some());
+}
+
+/// Answers with the pieces, and pauses before each one.
+fn answer_slowly(listener: TcpListener, pieces: Vec<Vec<u8>>, pause: impl Fn(&TcpListener)) {
+    let (mut stream, _) = listener.accept().unwrap();
+    _ = stream.read(&mut [0; 4096]).unwrap();
+    for piece in pieces {
+        pause(&listener);
+        stream.write_all(&piece).unwrap();
+    }
+}
+
+fn head(bytes: usize) -> Vec<u8> {
+    format!("HTTP/1.1 200 OK\r\ncontent-length: {bytes}\r\n\r\n").into()
+}
+
+#[test]
+fn a_slow_node_that_shows_life_is_not_left() {
+    let [slow, other] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let addresses = [&slow, &other].map(|it| it.local_addr().unwrap().to_string());
+    let three_signs = |it: &TcpListener| it.incoming().take(3).for_each(drop);
+    std::thread::spawn(move || answer_slowly(slow, vec![head(0)], three_signs));
+    let mut client = HttpClient::new(&addresses).timeout(Duration::from_secs(60));
+    client.call(HttpClientRequest::new("GET", "/")).unwrap();
+    assert_eq!(client.address(), addresses[0]);
+}
+
+#[test]
+fn an_answer_may_outlast_the_timeout_while_its_bytes_flow() {
+    let thin = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut client = HttpClient::new([thin.local_addr().unwrap().to_string()]).timeout(Duration::from_secs(3));
+    let pieces = [vec![head(900_000)], vec![vec![b' '; 10_000]; 90]].concat();
+    std::thread::spawn(move || answer_slowly(thin, pieces, |_| std::thread::sleep(Duration::from_millis(100))));
+    assert_eq!(client.call(HttpClientRequest::new("GET", "/")).unwrap().body.len(), 900_000);
 }

@@ -1,29 +1,61 @@
 //! One connection: one request at a time.
+//!
+//! A timeout counts silence, so a transfer on a thin link may last longer. A frozen node accepts connections, and a
+//! slow query is silent too. Only a question on a second connection tells them apart.
 
 use super::HttpResponse;
+use super::dialler::Dialler;
+use super::flow::Flow;
 use crate::tls::{Endpoint, HandshakeError};
-use axum::body::{Body, HttpBody};
-use axum::http::{HeaderMap, Request};
+use axum::body::Body;
+use axum::http::{HeaderMap, Request, header};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use std::io;
-use std::time::Duration;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Timeout for connecting to one address.
+/// Timeout for connecting to one name.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the TLS handshake with one address.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest answer, in bytes. The changes of one write may contain several of the largest documents.
 const ANSWER_BYTES_MAX: usize = 128 << 20;
+/// A transfer with fewer bytes in a second counts as stalled.
+const RATE_MIN: u64 = 8 << 10;
+/// The upload of a write adds at most this time, because the write must not outlast its idempotency key.
+const UPLOAD_TIME_MAX: Duration = Duration::from_secs(240);
+/// The kernel holds only so many unsent bytes. Otherwise the end of an upload would look like silence.
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
+/// Time between two looks at the bytes of a connection.
+const LOOK: Duration = Duration::from_millis(500);
 
 pub(super) struct HttpConnection {
     sender: SendRequest<Body>,
+    line: Line,
+}
+
+/// Where a connection leads, and what has passed it.
+struct Line {
+    endpoint: Endpoint,
+    peer: SocketAddr,
+    flow: Flow,
+}
+
+/// How long a request waits.
+#[derive(Clone, Copy)]
+pub(super) struct Patience {
+    /// The longest silence.
+    pub(super) silence: Duration,
+    /// If another node could answer: the time in which this one must show that it runs.
+    pub(super) sign_of_life: Option<Duration>,
 }
 
 /// Why there is no answer.
@@ -34,60 +66,71 @@ pub(super) enum ConnectionError {
     Tls(HandshakeError),
 }
 
+fn not_sent(why: impl std::fmt::Display) -> ConnectionError {
+    ConnectionError::NotSent(why.to_string())
+}
+
 impl HttpConnection {
-    pub(super) async fn open(endpoint: &Endpoint, within: Duration) -> Result<Self, ConnectionError> {
-        let not_sent = |why: &dyn std::fmt::Display| ConnectionError::NotSent(why.to_string());
-        let stream = timeout(within.min(CONNECT_TIMEOUT), TcpStream::connect(endpoint.address())).await;
-        let stream = stream.map_err(|_| not_sent(&"no answer in time"))?.map_err(|error| not_sent(&error))?;
-        stream.set_nodelay(true).map_err(|error| not_sent(&error))?;
+    pub(super) async fn open(
+        dialler: &mut Dialler,
+        endpoint: &Endpoint,
+        within: Duration,
+    ) -> Result<Self, ConnectionError> {
+        let stream = timeout(within.min(CONNECT_TIMEOUT), dialler.dial(endpoint.address())).await;
+        Self::over(stream.map_err(|_| not_sent("no answer in time"))?.map_err(not_sent)?, endpoint, within).await
+    }
+
+    async fn over(stream: TcpStream, endpoint: &Endpoint, within: Duration) -> Result<Self, ConnectionError> {
+        stream.set_nodelay(true).map_err(not_sent)?;
+        #[cfg(target_os = "linux")]
+        let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX); // only a refinement
+        let peer = stream.peer_addr().map_err(not_sent)?;
+        let line = Line { endpoint: endpoint.clone(), peer, flow: Flow::default() };
         if !endpoint.is_tls() {
-            return Self::over(stream).await;
+            return Self::speak(stream, line).await;
         }
         let secured = timeout(within.min(HANDSHAKE_TIMEOUT), endpoint.handshake(stream)).await;
         let secured = secured.unwrap_or_else(|_| Err(HandshakeError::Broken(io::ErrorKind::TimedOut.into())));
-        Self::over(secured.map_err(ConnectionError::Tls)?).await
+        Self::speak(secured.map_err(ConnectionError::Tls)?, line).await
     }
 
-    async fn over(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Self, ConnectionError> {
-        let opened = handshake(TokioIo::new(stream)).await;
-        let (sender, connection) = opened.map_err(|error| ConnectionError::NotSent(error.to_string()))?;
+    async fn speak(
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        line: Line,
+    ) -> Result<Self, ConnectionError> {
+        let (sender, connection) = handshake(TokioIo::new(line.flow.through(stream))).await.map_err(not_sent)?;
         tokio::spawn(async move {
             if let Err(error) = connection.await {
                 log::debug!(target: "nodewright::http", "a connection broke: {error}");
             }
         });
-        Ok(HttpConnection { sender })
+        Ok(HttpConnection { sender, line })
     }
 
     pub(super) fn is_open(&self) -> bool {
         !self.sender.is_closed()
     }
 
-    /// Sends a request and waits up to `within` for the response head.
+    /// Sends a request and waits for the response head.
     pub(super) async fn begin(
         &mut self,
         method: &'static str,
         target: &str,
         headers: HeaderMap,
         body: Bytes,
-        within: Duration,
+        patience: Patience,
     ) -> Result<hyper::Response<Incoming>, ConnectionError> {
         let mut request = Request::new(Body::from(body));
-        *request.method_mut() =
-            method.parse().map_err(|_| ConnectionError::NotSent(format!("{method} is not a method")))?;
-        *request.uri_mut() = target.parse().map_err(|_| ConnectionError::NotSent(format!("{target} is not a path")))?;
+        *request.method_mut() = method.parse().map_err(|_| not_sent(format!("{method} is not a method")))?;
+        *request.uri_mut() = target.parse().map_err(|_| not_sent(format!("{target} is not a path")))?;
         *request.headers_mut() = headers;
-        let ready = timeout(within, self.sender.ready()).await;
-        match ready {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => return Err(ConnectionError::NotSent(error.to_string())),
-            Err(_) => return Err(ConnectionError::NotSent("the connection is not ready in time".into())),
-        }
-        match timeout(within, self.sender.send_request(request)).await {
+        let ready = timeout(patience.silence, self.sender.ready()).await;
+        ready.map_err(|_| not_sent("the connection is not ready in time"))?.map_err(not_sent)?;
+        match self.line.wait(self.sender.send_request(request), patience, UPLOAD_TIME_MAX).await {
             Ok(Ok(response)) => Ok(response),
-            Ok(Err(error)) if error.is_canceled() => Err(ConnectionError::NotSent(error.to_string())),
+            Ok(Err(error)) if error.is_canceled() => Err(not_sent(error)),
             Ok(Err(error)) => Err(ConnectionError::Sent(error.to_string())),
-            Err(_) => Err(ConnectionError::Sent(format!("no answer within {within:?}"))),
+            Err(waited) => Err(ConnectionError::Sent(format!("no answer within {waited:?}"))),
         }
     }
 
@@ -98,30 +141,74 @@ impl HttpConnection {
         target: &str,
         headers: HeaderMap,
         body: Bytes,
-        within: Duration,
+        patience: Patience,
     ) -> Result<HttpResponse, ConnectionError> {
-        let response = self.begin(method, target, headers, body, within).await?;
-        whole(response, within).await
+        let response = self.begin(method, target, headers, body, patience).await?;
+        self.whole(response, patience).await
+    }
+
+    /// Reads the whole body of a response.
+    pub(super) async fn whole(
+        &self,
+        response: hyper::Response<Incoming>,
+        patience: Patience,
+    ) -> Result<HttpResponse, ConnectionError> {
+        let (parts, body) = response.into_parts();
+        match self.line.wait(Limited::new(body, ANSWER_BYTES_MAX).collect(), patience, Duration::MAX).await {
+            Ok(Ok(body)) => {
+                Ok(HttpResponse { status: parts.status.as_u16(), headers: parts.headers, body: body.to_bytes() })
+            }
+            Ok(Err(error)) => Err(ConnectionError::Sent(format!("the answer breaks off: {error}"))),
+            Err(_) => Err(ConnectionError::Sent("the answer does not end in time".into())),
+        }
+    }
+}
+
+impl Line {
+    /// Waits for `work`. The bytes that flow add at most `more_max`. The error is the limit that has ended the wait.
+    async fn wait<T>(
+        &self,
+        work: impl Future<Output = T>,
+        patience: Patience,
+        more_max: Duration,
+    ) -> Result<T, Duration> {
+        let (began, first, mut work) = (Instant::now(), self.flow.bytes(), pin!(work));
+        let (mut seen, mut moved, mut ask_after) = (first, Duration::ZERO, LOOK);
+        loop {
+            let earned = Duration::from_secs((seen - first) / RATE_MIN).min(more_max);
+            let left = patience.silence.saturating_add(moved.min(earned)).saturating_sub(began.elapsed());
+            if left.is_zero() {
+                return Err(patience.silence);
+            }
+            if let Ok(done) = timeout(left.min(LOOK), &mut work).await {
+                return Ok(done);
+            }
+            if self.flow.bytes() != seen {
+                (seen, moved) = (self.flow.bytes(), began.elapsed());
+            } else if let Some(within) = patience.sign_of_life.filter(|_| began.elapsed() - moved >= ask_after) {
+                ask_after *= 2;
+                let is_silent = tokio::select! {
+                    biased;
+                    done = &mut work => return Ok(done),
+                    asked = timeout(within.min(left), Box::pin(self.ask_again())) => asked.is_err(),
+                };
+                if is_silent && self.flow.bytes() == seen {
+                    return Err(within);
+                }
+            }
+        }
+    }
+
+    /// Returns when a second connection gets any reaction, even a refusal.
+    async fn ask_again(&self) -> Option<()> {
+        let stream = TcpStream::connect(self.peer).await.ok()?;
+        let mut second = HttpConnection::over(stream, &self.endpoint, HANDSHAKE_TIMEOUT).await.ok()?;
+        let request = Request::head("/v1").header(header::HOST, self.endpoint.address());
+        second.sender.send_request(request.body(Body::empty()).ok()?).await.ok().map(drop)
     }
 }
 
 /// Returns the time that a body adds to a timeout: one second for each whole MiB.
 pub(super) fn extra_time(bytes: usize) -> Duration {
     Duration::from_secs(bytes as u64 >> 20)
-}
-
-/// Reads the whole body of a response.
-pub(super) async fn whole(
-    response: hyper::Response<Incoming>,
-    within: Duration,
-) -> Result<HttpResponse, ConnectionError> {
-    let (parts, body) = response.into_parts();
-    let bytes = body.size_hint().lower().min(ANSWER_BYTES_MAX as u64) as usize;
-    match timeout(within + extra_time(bytes), Limited::new(body, ANSWER_BYTES_MAX).collect()).await {
-        Ok(Ok(body)) => {
-            Ok(HttpResponse { status: parts.status.as_u16(), headers: parts.headers, body: body.to_bytes() })
-        }
-        Ok(Err(error)) => Err(ConnectionError::Sent(format!("the answer breaks off: {error}"))),
-        Err(_) => Err(ConnectionError::Sent("the answer does not end in time".into())),
-    }
 }

@@ -1,7 +1,9 @@
 //! Receives changes as server-sent events, and fails over to another node if necessary.
 
-use super::connection::{ConnectionError, HttpConnection, whole};
-use super::{HttpAttempt, HttpClient, HttpClientRequest, HttpResponse, PAUSE, TLS, judged, no_handshake, nobody};
+use super::connection::{ConnectionError, HttpConnection, Patience};
+use super::{
+    HttpAttempt, HttpClient, HttpClientRequest, HttpResponse, PAUSE, TLS, judged, no_handshake, nobody, sign_of_life,
+};
 use crate::http::documents::problem::Problem;
 use crate::service::documents::DOCUMENT_BYTES_MAX;
 use crate::service::documents::json;
@@ -129,8 +131,7 @@ impl ServerEvents<'_> {
         // A further break can come before all repeated events were skipped.
         self.skip = if self.token.is_some() { self.skip + self.behind } else { 0 };
         self.behind = 0;
-        let count = self.client.addresses.len().max(1);
-        self.client.at = (self.client.at + 1) % count;
+        self.client.leave_node();
     }
 
     fn read(&mut self, mut open: OpenStream, left: Duration) {
@@ -175,13 +176,16 @@ impl ServerEvents<'_> {
         }
         let target = format!("{}{}", request.path, request.query);
         let begun = self.client.runtime.block_on(async {
-            let mut connection = HttpConnection::open(&endpoint, left).await?;
-            let response = connection.begin("GET", &target, headers, Bytes::new(), left.min(SILENCE_MAX)).await?;
+            let mut connection = HttpConnection::open(&mut self.client.dialler, &endpoint, left).await?;
+            let has_choice = self.client.addresses.len() > 1 || self.client.dialler.has_choice();
+            let patience =
+                Patience { silence: left.min(SILENCE_MAX), sign_of_life: has_choice.then(|| sign_of_life(left)) };
+            let response = connection.begin("GET", &target, headers, Bytes::new(), patience).await?;
             let kind = response.headers().get(header::CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
             if response.status().is_success() && kind.starts_with(b"text/event-stream") {
                 return Ok(Ok((connection, response.into_body())));
             }
-            whole(response, left).await.map(Err::<(HttpConnection, Incoming), HttpResponse>)
+            connection.whole(response, patience).await.map(Err::<(HttpConnection, Incoming), HttpResponse>)
         });
         let problem = match begun {
             Ok(Ok((connection, body))) => {

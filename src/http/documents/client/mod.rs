@@ -24,7 +24,9 @@
 //! The client follows no redirect.
 
 mod connection;
+mod dialler;
 mod events;
+mod flow;
 mod key_life;
 mod proof;
 mod typed;
@@ -42,7 +44,8 @@ use crate::service::documents::json;
 use crate::tls::{Endpoint, HandshakeError, TrustedRoots};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use bytes::Bytes;
-use connection::{ConnectionError, HttpConnection};
+use connection::{ConnectionError, HttpConnection, Patience};
+use dialler::Dialler;
 use key_life::KeyLife;
 use proof::Proof;
 use serde_json::Value;
@@ -54,6 +57,8 @@ use std::time::{Duration, Instant};
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A node answers at its deadline; the client waits a little longer.
 const GRACE: Duration = Duration::from_secs(3);
+/// The longest wait for a sign of life, if another node could answer.
+const SIGN_OF_LIFE_MAX: Duration = Duration::from_secs(3);
 /// Pause after each round of attempts on all nodes.
 const PAUSE: Duration = Duration::from_millis(50);
 /// The code of a problem that only a change of certificates or addresses solves.
@@ -72,6 +77,7 @@ pub struct HttpClient {
     numbered: NumberedKeys,
     runtime: tokio::runtime::Runtime,
     connection: Option<HttpConnection>,
+    dialler: Dialler,
 }
 
 /// A request to a route.
@@ -213,6 +219,7 @@ impl HttpClient {
             numbered: NumberedKeys::new(new_key() as u64),
             runtime: runtime.expect("a process has a few descriptors left"),
             connection: None,
+            dialler: Dialler::default(),
         }
     }
 
@@ -239,7 +246,8 @@ impl HttpClient {
         self
     }
 
-    /// Sets the timeout of each call, including retries. Default: 10 s. Each whole MiB of a body adds one second.
+    /// Sets the timeout of each call, including retries. Default: 10 s. Each whole MiB of a body adds one second,
+    /// and a transfer goes on while at least 8 KiB a second flow. A frozen node is left after about 4 s, if there is another.
     /// A write is sent only in the first 5 minutes, so that it does not outlast its idempotency key.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
@@ -304,7 +312,9 @@ impl HttpClient {
             life.begin_attempt();
             let sendable = || if request.reads { Duration::MAX } else { life.left() };
             let left = until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-            let attempt = self.attempt(request, key, left, sendable);
+            // After one round, all nodes may only be slow.
+            let may_leave = tried < self.addresses.len().max(2);
+            let attempt = self.attempt(request, key, left, may_leave, sendable);
             let is_foreign = matches!(attempt, HttpAttempt::Foreign(_));
             let problem = match attempt {
                 HttpAttempt::Answered(reply) => return Ok(reply),
@@ -321,8 +331,7 @@ impl HttpClient {
                 HttpAttempt::Foreign(problem) if problem.state == Effect::NotDone => problem,
                 HttpAttempt::Unknown(problem) | HttpAttempt::Foreign(problem) => unknown.insert(problem).clone(),
             };
-            self.connection = None;
-            self.at = (self.at + 1) % self.addresses.len().max(1);
+            self.leave_node();
             tried += 1;
             hopeless = if is_foreign || problem.code == TLS { hopeless + 1 } else { 0 };
             if unknown.is_some() {
@@ -341,6 +350,12 @@ impl HttpClient {
         }
     }
 
+    fn leave_node(&mut self) {
+        self.connection = None;
+        self.dialler.leave();
+        self.at = (self.at + 1) % self.addresses.len().max(1);
+    }
+
     /// Returns whether `refusal` also holds for the earlier attempts with `key`. Only the log knows these attempts, so a
     /// refusal before the log, such as a wrong token, proves nothing.
     fn settles_all_attempts(&mut self, refusal: &Problem, key: IdempotencyKey, until: Instant) -> bool {
@@ -352,18 +367,19 @@ impl HttpClient {
         }
         let request = HttpClientRequest::new("GET", format!("/v1/outcome/{key:032x}"));
         let left = until.saturating_duration_since(Instant::now()).max(PAUSE);
-        match self.attempt(&request, key, left, || Duration::MAX) {
+        match self.attempt(&request, key, left, false, || Duration::MAX) {
             HttpAttempt::Answered(reply) => reply.value().is_ok_and(|outcome| outcome["state"] == "not_done"),
             _ => false,
         }
     }
 
-    /// `sendable` returns for how much longer the request may reach the log.
+    /// With `may_leave`, a frozen node gets only a share of the time. `sendable` returns for how much longer the request may reach the log.
     fn attempt(
         &mut self,
         request: &HttpClientRequest,
         key: IdempotencyKey,
         left: Duration,
+        may_leave: bool,
         sendable: impl Fn() -> Duration,
     ) -> HttpAttempt {
         if self.addresses.is_empty() {
@@ -399,13 +415,15 @@ impl HttpClient {
         let asked = self.runtime.block_on(async {
             let mut connection = match kept {
                 Some(connection) => connection,
-                None => HttpConnection::open(&endpoint, left).await?,
+                None => HttpConnection::open(&mut self.dialler, &endpoint, left).await?,
             };
             // The process may have been paused for any time.
             if sendable().is_zero() {
                 return Err(ConnectionError::NotSent("the 5 minutes for a write are over".into()));
             }
-            let reply = connection.ask(request.method, &target, headers, request.body.clone(), left + GRACE).await?;
+            let has_choice = may_leave && (self.addresses.len() > 1 || self.dialler.has_choice());
+            let patience = Patience { silence: left + GRACE, sign_of_life: has_choice.then(|| sign_of_life(left)) };
+            let reply = connection.ask(request.method, &target, headers, request.body.clone(), patience).await?;
             Ok((connection, reply))
         });
         match asked {
@@ -424,6 +442,11 @@ impl HttpClient {
             }),
         }
     }
+}
+
+/// Returns the share of the time `left` in which a node must show that it runs.
+fn sign_of_life(left: Duration) -> Duration {
+    (left / 3).clamp(Duration::from_millis(500), SIGN_OF_LIFE_MAX)
 }
 
 fn judged(request: &HttpClientRequest, reply: HttpResponse, endpoint: &Endpoint) -> HttpAttempt {
@@ -526,7 +549,7 @@ mod tests {
         let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let mut client = HttpClient::new([server.local_addr().unwrap().to_string()]);
         let attempt =
-            client.attempt(&HttpClientRequest::new("PUT", "/v1/collections/a"), 7, TIMEOUT, || Duration::ZERO);
+            client.attempt(&HttpClientRequest::new("PUT", "/v1/collections/a"), 7, TIMEOUT, false, || Duration::ZERO);
         assert!(matches!(attempt, HttpAttempt::Elsewhere(_)));
     }
 
@@ -536,7 +559,7 @@ mod tests {
         let mut client = HttpClient::new([server.local_addr().unwrap().to_string()]);
         let mut request = HttpClientRequest::new("DELETE", "/v1/collections/a");
         request.headers.push(("if-match", "7\n".into()));
-        let attempt = client.attempt(&request, 7, TIMEOUT, || TIMEOUT);
+        let attempt = client.attempt(&request, 7, TIMEOUT, false, || TIMEOUT);
         assert!(matches!(attempt, HttpAttempt::Refused(problem) if problem.code == "bad_header"));
     }
 
