@@ -419,12 +419,22 @@ fn ours(variables: impl IntoIterator<Item = (String, String)>, others: &[&str]) 
     let select = |(variable, text): (String, String)| {
         let name =
             variable.strip_prefix(PREFIX).filter(|name| !others.contains(name) && !PEER_VARIABLES.contains(name));
-        let name = name?.to_ascii_lowercase();
+        let name = name.filter(|_| !is_service_link(&variable, &text))?.to_ascii_lowercase();
         Some((variable, name, text))
     };
     let mut ours: Vec<_> = variables.into_iter().filter_map(select).collect();
     ours.sort();
     ours
+}
+
+/// Returns whether Kubernetes has set this variable, for a service whose name begins with `nodewright`.
+fn is_service_link(variable: &str, text: &str) -> bool {
+    match Vec::from_iter(variable.rsplit('_'))[..] {
+        ["HOST", "SERVICE", ..] => true,
+        ["PORT", ..] if ["tcp://", "udp://", "sctp://"].iter().any(|scheme| text.starts_with(scheme)) => true,
+        ["TCP" | "UDP" | "SCTP", _, "PORT", ..] | [_, "TCP" | "UDP" | "SCTP", _, "PORT", ..] => true,
+        _ => variable.contains("_SERVICE_PORT"),
+    }
 }
 
 /// Maximum number of connected peers, unless the configuration names one or lists more peers.
@@ -623,6 +633,18 @@ mod tests {
         assert!(node(&listed).check().is_ok());
         let refused = node(&format!("{listed}\nmost_peers = 3")).check().expect_err("too many").to_string();
         assert!(refused.contains("most_peers"), "{refused}");
+    }
+
+    #[test]
+    fn the_variables_of_a_kubernetes_service_are_ignored() {
+        let links = "PORT=tcp://10.0.0.9:7000 PORT_7000_TCP=tcp://10.0.0.9:7000 PORT_7000_TCP_PORT=7000 \
+                     PORT_7000_TCP_ADDR=10.0.0.9 SERVICE_HOST=10.0.0.9 SERVICE_PORT=7000 SERVICE_PORT_HTTP=80";
+        let variables = ["", "RING_"].into_iter().flat_map(|service| {
+            let pairs = links.split(' ').filter_map(|link| link.split_once('='));
+            pairs.map(move |(name, text)| (format!("{PREFIX}{service}{name}"), text.to_string()))
+        });
+        let config = Config::parse("name = 'alpha'\nport = 1", "alpha.toml").with_variables(variables, &[]);
+        assert_eq!(config.node().expect("reads").port, 1);
     }
 
     #[test]
