@@ -44,6 +44,8 @@ mod polling;
 mod pool;
 mod recorder;
 mod request_totals;
+#[cfg(feature = "cli")]
+pub(crate) mod stop_signals;
 mod streams;
 mod supervisor;
 mod tasks;

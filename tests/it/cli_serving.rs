@@ -4,6 +4,7 @@
 use crate::cli_docs::Directory;
 use crate::process::Port;
 use crate::wait;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::process::{Child, Command, Output, Stdio};
 
@@ -170,4 +171,30 @@ fn a_ring_knows_a_node_by_its_advertised_address() {
     let _server = site.start(&format!("ring serve --dir data --listen {listen} --advertise {advertised}"));
     site.until(&format!("ring whatif {advertised} --at {listen}"), 0, "");
     assert!(!site.run(&format!("ring whatif {listen} --at {listen}")).status.success());
+}
+
+#[test]
+fn a_server_under_nohup_outlives_its_terminal() {
+    let (site, port) = (Site::new(), Port::keep());
+    let mut nohup = Command::new("nohup");
+    nohup.args([
+        env!("CARGO_BIN_EXE_nodewright"),
+        "docs",
+        "serve",
+        "--dir",
+        "data",
+        "--http",
+        &port.address.to_string(),
+    ]);
+    let mut server = Server(nohup.current_dir(site.0.path("")).stdout(Stdio::null()).spawn().unwrap());
+    let pid = Pid::from_child(&server.0);
+    let threads = || std::fs::read_dir(format!("/proc/{}/task", server.0.id())).unwrap().flatten();
+    wait::eventually("the handler", || {
+        threads().any(|it| std::fs::read_to_string(it.path().join("comm")).is_ok_and(|name| name.trim() == "ctrl-c"))
+    });
+    site.until(&format!("docs create first --at {}", port.address), 0, "");
+    kill_process(pid, Signal::HUP).unwrap();
+    site.until(&format!("docs create second --at {}", port.address), 0, "");
+    kill_process(pid, Signal::TERM).unwrap();
+    assert!(server.0.wait().unwrap().success());
 }

@@ -10,6 +10,7 @@ use crate::cli::scratch_file;
 use crate::cli::terminal::Terminal;
 use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, OpenImage};
 use crate::protocol::replicated_log as log;
+use crate::runtime::stop_signals::on_stop_signal;
 use crate::transport::Security;
 use crate::words::{counted, size};
 use bytes::Bytes;
@@ -128,7 +129,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
 /// Lets SIGINT and SIGTERM remove the unfinished file, which can be as large as all data.
 fn remove_on_signal(partial: PathBuf) {
     // Without a handler, only the file stays behind.
-    let _ = ctrlc::set_handler(move || {
+    let _ = on_stop_signal(move || {
         let _ = fs::remove_file(&partial); // it may have its final name already
         std::process::exit(130);
     });

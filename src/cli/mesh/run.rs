@@ -9,6 +9,7 @@ use crate::cli::report::{NodeReport, ReportEvent, seconds};
 use crate::cli::terminal::{Colour, Terminal};
 use crate::cli::verdict::{Finding, NodeTotals, Verdict, judge, load};
 use crate::id::{Incarnation, NodeId};
+use crate::runtime::stop_signals::on_stop_signal;
 use crate::trace;
 use crate::transport::keys::ClusterSecret;
 use rustix::process::Signal;
@@ -51,7 +52,7 @@ pub fn run_plan(plan: &MeshPlan, terminal: &Terminal, json: bool) -> Result<Mesh
     ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(CliError::failed)?;
     let (sender, events) = flume::bounded(EVENTS_MAX);
     let interrupt = sender.clone();
-    let handled = ctrlc::set_handler(move || {
+    let handled = on_stop_signal(move || {
         // If the queue is full, the main loop is draining it, so the next Ctrl-C gets through.
         let _ = interrupt.try_send(MeshInput::Interrupt);
     });

@@ -1,5 +1,6 @@
 //! Commands for a running node: Ctrl-C, SIGTERM and, for a supervised node, lines on standard input.
 
+use crate::runtime::stop_signals::on_stop_signal;
 use std::io::BufRead;
 
 /// A command for the main loop.
@@ -20,7 +21,7 @@ const ORDERS_MAX: usize = 64;
 pub(super) fn listen(supervised: bool) -> flume::Receiver<NodeCommand> {
     let (sender, orders) = flume::bounded(ORDERS_MAX);
     let interrupt = sender.clone();
-    let handled = ctrlc::set_handler(move || {
+    let handled = on_stop_signal(move || {
         // A full queue is assumed to contain a `Stop` already.
         let _ = interrupt.try_send(NodeCommand::Stop);
     });

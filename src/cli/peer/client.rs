@@ -4,6 +4,7 @@ use super::commands::PeerCommand;
 use super::delivery::Delivery;
 use super::lists::{count, relative, route};
 use super::socket::HOW_TO_CONTINUE;
+use crate::runtime::stop_signals::on_stop_signal;
 
 use super::socket::{self, ControlMessage, ControlRequest, Ready};
 use crate::cli::terminal::Terminal;
@@ -48,7 +49,7 @@ pub(super) fn run(
             Terminal::new().complain(&format!("interrupted: {HOW_TO_CONTINUE}"));
             std::process::exit(INTERRUPTED.into());
         };
-        ctrlc::set_handler(interrupted).map_err(CliError::failed)?;
+        on_stop_signal(interrupted).map_err(CliError::failed)?;
     }
     let request =
         ControlRequest { command, timeout: options.timeout, dir: std::env::current_dir().unwrap_or_default() };

@@ -11,6 +11,7 @@ use crate::cli::free_name;
 use crate::cli::output_file::OutputFile;
 use crate::cli::terminal::Terminal;
 use crate::cli::{CliError, INTERRUPTED};
+use crate::runtime::stop_signals::on_stop_signal;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek, Write};
 use std::path::{Path, PathBuf};
@@ -65,7 +66,7 @@ impl Delivery {
         let file = path.map(|path| create(path).map_err(|error| unusable(path, error))).transpose()?;
         let shared = Arc::new(Mutex::new(Shared { file, ..Shared::default() }));
         let interrupted = shared.clone();
-        ctrlc::set_handler(move || interrupt(&interrupted)).map_err(CliError::failed)?;
+        on_stop_signal(move || interrupt(&interrupted)).map_err(CliError::failed)?;
         Ok(Delivery { path: path.map(PathBuf::from), shared, rest: Vec::new(), drawing: None, screen: None })
     }
 

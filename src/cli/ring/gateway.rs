@@ -9,6 +9,7 @@ use crate::cli::token::token;
 use crate::cli::values::duration;
 use crate::http::BearerToken;
 use crate::ring_gateway::{Gateway, GatewayOptions, WebOrigin};
+use crate::runtime::stop_signals::on_stop_signal;
 use serde_json::json;
 use std::net::{TcpListener, ToSocketAddrs};
 use std::path::PathBuf;
@@ -81,7 +82,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         let ended = interrupt.clone();
         at_end_of_input(move || _ = ended.try_send(()));
     }
-    let handled = ctrlc::set_handler(move || {
+    let handled = on_stop_signal(move || {
         let _ = interrupt.try_send(()); // once is enough
     });
     handled.map_err(CliError::failed)?;

@@ -5,6 +5,7 @@ use crate::cli::CliError;
 use crate::cli::process::die_with_parent;
 use crate::cli::terminal::Terminal;
 use crate::node::{Config, Running};
+use crate::runtime::stop_signals::on_stop_signal;
 use crate::transport::PeerAddr;
 use serde_json::{Map, Value, json};
 use std::net::SocketAddr;
@@ -112,7 +113,7 @@ pub(in crate::cli) fn stop_requests(supervised: bool) -> Result<flume::Receiver<
         die_with_parent().map_err(CliError::failed)?;
         at_end_of_input(stop.clone());
     }
-    ctrlc::set_handler(stop).map_err(CliError::failed)?;
+    on_stop_signal(stop).map_err(CliError::failed)?;
     Ok(requests)
 }
 

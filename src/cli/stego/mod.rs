@@ -41,6 +41,7 @@ pub mod up;
 use super::several::Outcomes;
 use super::terminal::Terminal;
 use super::{CliError, INTERRUPTED};
+use crate::runtime::stop_signals::on_stop_signal;
 use crate::service::stego::{Error, ErrorKind, Format, ImageLimits, PasswordSession, is_lossy};
 use clap::ValueEnum;
 use std::path::PathBuf;
@@ -195,7 +196,7 @@ fn for_each(
         bar = indicatif::ProgressBar::new(images.len() as u64);
         // A second Ctrl-C does not wait for the end of the image.
         let stop = move || interrupt.try_send(()).unwrap_or_else(|_| std::process::exit(INTERRUPTED.into()));
-        ctrlc::set_handler(stop).map_err(CliError::failed)?;
+        on_stop_signal(stop).map_err(CliError::failed)?;
     }
     let (mut outcomes, mut first) = (Outcomes::new(images.len(), "file"), None);
     for image in images.iter().take_while(|_| interrupts.is_empty() && !terminal.has_failed()) {

@@ -192,7 +192,7 @@ impl Running {
     #[cfg(feature = "cli")]
     pub fn stop_on_ctrl_c(&self) -> Result<(), ctrlc::Error> {
         let (node, asked) = (self.clone(), std::sync::atomic::AtomicBool::new(false));
-        ctrlc::set_handler(move || {
+        crate::runtime::stop_signals::on_stop_signal(move || {
             if asked.swap(true, std::sync::atomic::Ordering::SeqCst) {
                 std::process::exit(130);
             }
