@@ -5,7 +5,7 @@ use super::clock::Clock;
 use super::definition::{Actor, FullName};
 use super::holds::ScopedKey;
 use super::ledger::{Handover, Usage};
-use super::message_marks::marked;
+use super::message_marks::without_marks;
 use super::owner::{Address, MAIL_BYTES_MAX, Owner};
 use super::placement::{HostId, Place, Placement};
 use super::pool::{Pool, SLICE};
@@ -607,8 +607,8 @@ impl<A: Actor> Answers<Submit<A>> for ActorHost<A> {
             return reply
                 .send(Err(CallError::Refused(format!("this node cannot find actors without its log: {why}"))), cx);
         }
-        if self.placement.is_durable() && self.level >= HOLDS_LEVEL {
-            envelope.message = marked::<A>(&envelope.message).unwrap_or(envelope.message);
+        if envelope.idempotency_key.is_some() && self.level < HOLDS_LEVEL {
+            envelope.message = without_marks::<A>(&envelope.message).unwrap_or(envelope.message);
         }
         let deadline = envelope.safe_until.map_or(reply.deadline(), |until| until.min(reply.deadline()));
         let (is_tell, mut is_accepted) = (envelope.is_tell, false);

@@ -2,12 +2,13 @@
 
 use super::component::{ActorHost, Flush, HandOver, Submit};
 use super::definition::Actor;
+use super::message_marks;
 use super::origin::Origin;
 use super::registry::Registry;
 use super::sender::Envelope;
 use super::settings::Actors;
 use super::tells::{Report, Unflushed};
-use super::turn::to_body;
+use super::turn::limited;
 use super::wire::Chain;
 use nodewright::machine::{Consistency, IdempotencyKey, Read};
 use nodewright::{Bytes, CallError, Node, NodeHandle};
@@ -197,7 +198,7 @@ fn envelope<A: Actor>(
             key.len()
         )));
     }
-    let message = to_body::<A>("the message", message).map_err(CallError::Refused)?;
+    let message = limited("the message", message_marks::encode::<A>(message)).map_err(CallError::Refused)?;
     let (holds, timeout) =
         if idempotency_key.is_some() { Origin::of_call(node, timeout)? } else { (Vec::new(), timeout) };
     let (chain, timeout) = (Chain { holds, grace_ms: None }, timeout.min(TIMEOUT_MAX));

@@ -1,19 +1,27 @@
-//! Lets an older durable actor see that a message has a field such as `Some(0)`, which looks empty but is not.
+//! The bytes of a message. Their marks let an older durable actor see that a field such as `Some(0)` is not empty.
 
 use super::definition::Actor;
 use super::wire::BODY_BYTES_MAX;
-use nodewright::Encoding;
 use nodewright::machine::encode_whole;
+use nodewright::{Encoding, EncodingError};
 use std::panic::catch_unwind;
 
-/// Returns the same message as [`encode_whole`] writes it, or `None` if its bytes must stay.
-///
-/// A handle cannot do this, because it knows neither the hosts nor the level. Hosts of level 2 would take other bytes
-/// for another message.
-pub(super) fn marked<A: Actor>(bytes: &[u8]) -> Option<Vec<u8>> {
+/// Encodes a message. The marks are left out if it fits the limit only without them.
+#[inline]
+pub(super) fn encode<A: Actor>(message: &A::Message) -> Result<Vec<u8>, EncodingError> {
+    if A::ENCODING == Encoding::SelfDescribing {
+        let marked = encode_whole(message)?;
+        if marked.len() <= BODY_BYTES_MAX {
+            return Ok(marked);
+        }
+    }
+    A::ENCODING.to_bytes(message)
+}
+
+/// Returns the bytes that version 0.2 gives the same message, if they may differ. Level 2 knows a repetition by them.
+pub(super) fn without_marks<A: Actor>(bytes: &[u8]) -> Option<Vec<u8>> {
     if A::ENCODING != Encoding::SelfDescribing {
         return None;
     }
-    let marked = catch_unwind(|| encode_whole(&A::ENCODING.from_bytes::<A::Message>(bytes).ok()?).ok());
-    marked.ok()?.filter(|marked| marked.len() <= BODY_BYTES_MAX)
+    catch_unwind(|| A::ENCODING.to_bytes(&A::ENCODING.from_bytes::<A::Message>(bytes).ok()?).ok()).ok()?
 }

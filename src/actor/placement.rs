@@ -50,10 +50,6 @@ impl Placement {
         &self.places
     }
 
-    pub(super) fn is_durable(&self) -> bool {
-        self.is_durable
-    }
-
     pub(super) fn is_unassigned(&self) -> bool {
         self.places.iter().all(|place| place.owner == 0)
     }

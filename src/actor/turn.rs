@@ -263,7 +263,10 @@ impl<A: Actor> Turn<A> {
     ) -> Result<Handled, String> {
         let (actor, cx, answer) = returned;
         let (letter_id, Wishes { forgets, timers: wished }) = cx.into_wishes();
-        let answer = if running.wants_answer { to_body::<A>("the answer", &answer)?.into() } else { Bytes::new() };
+        let answer = match running.wants_answer {
+            true => limited("the answer", A::ENCODING.to_bytes(&answer))?.into(),
+            false => Bytes::new(),
+        };
         let (mut timers, mut timer_bytes) = (Vec::new(), 0);
         for (name, wish) in wished {
             let timer = wish.map(|(after, message)| {
@@ -329,15 +332,8 @@ fn has_fields(state: &[u8]) -> bool {
     !fields.is_ok_and(|fields| fields.is_none_or(|fields| fields.is_empty()))
 }
 
-/// Encodes a message or an answer.
-pub(super) fn to_body<A: Actor>(
-    what: &str,
-    value: &(impl serde::Serialize + serde::de::DeserializeOwned),
-) -> Result<Vec<u8>, String> {
-    limited(what, A::ENCODING.to_bytes(value))
-}
-
-fn limited(what: &str, encoded: Result<Vec<u8>, EncodingError>) -> Result<Vec<u8>, String> {
+/// Checks the size of an encoded value. `what` names it in the error.
+pub(super) fn limited(what: &str, encoded: Result<Vec<u8>, EncodingError>) -> Result<Vec<u8>, String> {
     match encoded.map_err(|why| format!("{what} {why}"))? {
         bytes if bytes.len() <= BODY_BYTES_MAX => Ok(bytes),
         bytes => Err(format!("{what} has {} bytes, and the limit is {BODY_BYTES_MAX}", bytes.len())),
