@@ -44,6 +44,8 @@ pub(super) enum Edit {
     Odd(u8),
     /// Zero, and the set of bits with this rank among the trials.
     Bits(u8),
+    /// The number without this bit.
+    Without(u8),
     /// These two decide only about a warning.
     Discarded,
     Kept,

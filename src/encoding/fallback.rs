@@ -61,14 +61,23 @@ fn merges(trials: &mut Trials<'_>, path: Path, sent: Item<'_>, kept: Item<'_>) -
 /// Returns whether the type keeps only the bits of a number that it knows. Rounding and a limit may also clear bits,
 /// but they do not take a large number for zero.
 fn drops_flags(trials: &mut Trials<'_>, path: Path, sent: Item<'_>, kept: Item<'_>) -> Result<bool, String> {
-    if !sent.integer().zip(kept.integer()).is_some_and(|(old, new)| old > 0 && old & new == new) {
+    let Some((old, new)) = sent.integer().zip(kept.integer()).filter(|(old, new)| old > new && old & new == *new)
+    else {
         return Ok(false);
-    }
-    let mut beside_zero = |rank: usize, number: u64| {
+    };
+    let Ok(old) = u64::try_from(old) else { return Ok(false) };
+    let encoded = |number: u64| {
         let mut bytes = Vec::new();
         put_head(&mut bytes, POSITIVE, number);
-        trials.compare(path, Edit::Bits(rank as u8), sent, [&[POSITIVE], &bytes])
+        bytes
     };
+    // In a set, `kept` may come from another element. So the type must show that it ignores a missing bit.
+    let bit = (old ^ new as u64).ilog2();
+    if trials.replace(path, Edit::Without(bit as u8), sent, &encoded(old ^ 1 << bit))?.is_noticed() {
+        return Ok(false);
+    }
+    let mut beside_zero =
+        |rank: usize, number: u64| trials.compare(path, Edit::Bits(rank as u8), sent, [&[POSITIVE], &encoded(number)]);
     // The byte of a nonce seems to ignore all bits.
     if beside_zero(0, LOW_BITS)? != Outcome::Other {
         return Ok(false);

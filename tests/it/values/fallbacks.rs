@@ -178,11 +178,16 @@ fn unknown_flags_are_refused_and_rounding_is_a_migration() {
         u32::deserialize(from).map(|bytes| (bytes & !3).min(1 << 20))
     }
     values! {
+        #[derive(Eq, Hash)]
         struct Flags { #[serde(deserialize_with = "known")] plan: u32 }
         struct Blocks { #[serde(deserialize_with = "blocks")] plan: u32 }
     }
     for plan in [4, 5, 10, 0x10_0001, 3 << 20] {
         refuses::<Flags>(Full { plan }, "plan");
+    }
+    for _ in 0..20 {
+        let set = HashSet::<_>::from_iter((0..40).map(|id| (id, Flags { plan: id % 4 })));
+        assert_eq!(read_as(&set).as_ref(), Ok(&set));
     }
     for (plan, wanted) in [(3, 0), (10, 8), (3 << 20, 1 << 20)] {
         assert_eq!(read_as(&Full { plan }), Ok(Blocks { plan: wanted }));
