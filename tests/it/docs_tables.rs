@@ -169,9 +169,11 @@ fn a_batch_without_ids_is_imported_once_with_its_key_and_a_late_repetition_is_re
     desk.import("t", "{} {} {}", &[&flags[..], &["--key-until", "2999-01-01T00:00:00Z"]].concat());
     let (file, late) =
         (desk.file("{}"), ["--key", "6e776e6f0123456789abcdef00000009", "--key-until", "2020-01-01T00:00:00Z"]);
-    for write in [&["import", "t", &file][..], &["add", "t", "{}"], &["delete", "t", "--where", "{}"]] {
+    for write in [&["import", "t", &file][..], &["add", "new", "{}", "--create"], &["delete", "t", "--where", "{}"]] {
         desk.says(&[write, &late].concat(), 1, "could take effect twice");
     }
+    desk.says(&[&["import", "t", &file, "--json"], &late[..]].concat(), 1, r#""in_doubt":[1,1]"#);
+    desk.says(&["count", "new"], 1, "no collection");
     assert_eq!(desk.json(&["export", "t"]).len(), 3);
 }
 

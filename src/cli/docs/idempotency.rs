@@ -1,7 +1,6 @@
 //! The options that repeat a write. Once the cluster has forgotten the key, a repetition would be a second write.
 
 use super::key;
-use crate::cli::CliError;
 use crate::error::Effect;
 use crate::http::Problem;
 use crate::protocol::replicated_log::{IdempotencyKey, KEYED_TIMEOUT_MAX};
@@ -24,16 +23,16 @@ impl IdempotencyArgs {
         self.key.is_some()
     }
 
-    /// Returns the user's key, and the end of the key that the write will have, if that is known.
-    pub(super) fn checked(&self, timeout: Duration) -> Result<(Option<IdempotencyKey>, Option<KeyUntil>), CliError> {
-        self.key_until.map_or(Ok(()), |until| until.check(timeout)).map_err(CliError::failed)?;
-        Ok((self.key, if self.key.is_some() { self.key_until } else { Some(KeyUntil::of_new_key()) }))
+    /// Returns the user's key, and the end of the key that the write will have.
+    pub(super) fn checked(&self, timeout: Duration) -> Result<(Option<IdempotencyKey>, KeyUntil), Problem> {
+        self.key_until.map_or(Ok(()), |until| until.check(timeout))?;
+        Ok((self.key, self.key_until.unwrap_or_else(KeyUntil::of_new_key)))
     }
 }
 
 /// Adds the end of the key to the advice after an unknown outcome.
-pub(super) fn with_key_until(mut problem: Problem, until: Option<KeyUntil>) -> Problem {
-    if let (Effect::Unknown, Some(until)) = (problem.effect(), until) {
+pub(super) fn with_key_until(mut problem: Problem, until: KeyUntil) -> Problem {
+    if problem.effect() == Effect::Unknown {
         problem.hint += &format!("; beside --key, give --key-until {until}");
     }
     problem
@@ -55,13 +54,16 @@ impl KeyUntil {
     }
 
     /// Fails if a request with this `timeout` might arrive too late.
-    pub(super) fn check(self, timeout: Duration) -> Result<(), String> {
-        if SystemTime::now() + timeout.min(KEYED_TIMEOUT_MAX) <= self.0 {
-            return Ok(());
-        }
-        Err("the cluster may have forgotten the key, so the write could take effect twice (nothing was sent): look at \
-             the documents, and write what is missing without --key"
-            .into())
+    pub(super) fn check(self, timeout: Duration) -> Result<(), Problem> {
+        let left = self.0.duration_since(SystemTime::now()).unwrap_or_default();
+        let hint = match left.as_secs() {
+            _ if timeout.min(KEYED_TIMEOUT_MAX) <= left => return Ok(()),
+            seconds @ 10.. => format!("repeat the command at once, with --timeout {}s", seconds / 2),
+            _ => "look at the documents, and write only what is missing".into(),
+        };
+        let message =
+            "the cluster may forget the key before this attempt ends, so the write could take effect twice".into();
+        Err(Problem { code: "key_ended".into(), message, state: Effect::NotDone, hint, write: None, status: 0 })
     }
 }
 

@@ -6,7 +6,7 @@ use super::lists::{List, joined};
 use super::spelling::check_paths;
 use super::target::{StoreArgs, StoreTarget};
 use super::write_many::BatchArgs;
-use super::{compact_json, read_argument, read_json};
+use super::{compact_json, failed, read_argument, read_json};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::cli::values::duration;
@@ -26,7 +26,7 @@ impl StoreTarget<'_> {
         request: HttpClientRequest,
         once: &IdempotencyArgs,
     ) -> Result<HttpResponse, CliError> {
-        let (key, until) = once.checked(self.timeout)?;
+        let (key, until) = self.well(once.checked(self.timeout))?;
         if let Some(key) = key {
             self.client.idempotency_key(key);
         }
@@ -213,6 +213,7 @@ pub(super) fn add(args: &AddArgs, terminal: &Terminal) -> Result<(), CliError> {
         Ok(if args.no_convert { text } else { conversions.convert(&text) })
     };
     let documents = args.documents.iter().map(&mut read).collect::<Result<Vec<_>, CliError>>()?;
+    args.once.checked(args.at.timeout).map_err(|problem| failed(&problem, args.at.json, terminal))?;
     let mut target = args.at.open_collection(&args.collection, args.create, terminal)?;
     let body = match <[Vec<u8>; 1]>::try_from(documents) {
         Ok([one]) => one,

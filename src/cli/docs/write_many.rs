@@ -40,7 +40,7 @@ struct Position {
     limit: Option<u64>,
     /// The idempotency key of the next batch.
     key: IdempotencyKey,
-    key_until: Option<KeyUntil>,
+    key_until: KeyUntil,
     /// The result of the last batch, with the counters of all batches; null before the first batch.
     sum: Value,
 }
@@ -68,7 +68,7 @@ impl BatchArgs {
         mut body: Value,
         once: &IdempotencyArgs,
     ) -> Result<Value, CliError> {
-        let (key, key_until) = once.checked(target.timeout)?;
+        let (key, key_until) = target.well(once.checked(target.timeout))?;
         let key = key.unwrap_or_else(new_key);
         let mut position = Position { after: self.after.clone(), limit: self.limit, key, key_until, sum: Value::Null };
         // Ctrl-C waits for the running batch. Otherwise, nobody would know where to continue.
@@ -119,7 +119,7 @@ impl Position {
         let count = |result: &Value, name: &str| result[name].as_u64().unwrap_or(0);
         self.after = batch["next"].as_str().map(String::from);
         self.limit = self.limit.map(|limit| limit.saturating_sub(count(&batch, "matched")));
-        (self.key, self.key_until) = (next_batch_key(self.key), Some(KeyUntil::of_new_key()));
+        (self.key, self.key_until) = (next_batch_key(self.key), KeyUntil::of_new_key());
         for name in ["matched", "changed", "deleted"] {
             batch[name] = json!(count(&batch, name) + count(&self.sum, name));
         }
@@ -136,7 +136,7 @@ impl Position {
             self.after.as_ref().map(|id| format!("--after {}", quoted(id))),
             self.limit.map(|limit| format!("--limit {limit}")),
             with_key.then(|| format!("--key {:032x}", self.key)),
-            self.key_until.filter(|_| with_key && may_be_sent).map(|until| format!("--key-until {until}")),
+            (with_key && may_be_sent).then(|| format!("--key-until {}", self.key_until)),
         ];
         options.into_iter().flatten().collect::<Vec<_>>().join(" ")
     }

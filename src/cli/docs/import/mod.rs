@@ -26,10 +26,10 @@ use crate::cli::serving::stop_requests;
 use crate::cli::terminal::Terminal;
 use crate::cli::{CliError, INTERRUPTED};
 use crate::error::Effect;
+use crate::http::Problem;
 use crate::http::client::{HttpClient, new_key};
 use crate::protocol::replicated_log::{IdempotencyKey, NumberedKeys};
 use crate::service::documents::{check_name, next_batch_key};
-use crate::words::counted;
 use code_page::Decoding;
 use encoding_rs::Encoding;
 use indicatif::ProgressBar;
@@ -370,12 +370,10 @@ impl Import<'_> {
         }
     }
 
-    fn write(&mut self, first: Position) -> Result<(), CliError> {
-        if let Some(Err(why)) = self.key_until.map(|until| until.check(self.args.at.timeout)) {
-            (self.key, self.key_until) = (None, None);
-            let why = format!("{why}; the batch in doubt has {}", counted(self.pending.len() as u64, "document"));
-            return Err(self.stopped(first, &why, 1));
-        }
+    fn write(&mut self, first: Position, replacements: &Replacements) -> Result<(), CliError> {
+        self.key_until
+            .map_or(Ok(()), |until| until.check(self.args.at.timeout))
+            .map_err(|it| self.too_late(first, &it))?;
         let Some(client) = self.client.as_deref_mut().filter(|_| !self.args.dry_run) else {
             self.batch = ImportBatch::new(usize::from(self.args.batch));
             return Ok(());
@@ -402,6 +400,8 @@ impl Import<'_> {
         } else {
             (self.key, self.key_until) = (Some(key), Some(until));
             problem.hint = "the last batch may be imported too; with its key, it takes effect only once".into();
+            // The next run finds these documents replaced already.
+            problem.hint.extend(replacements.dropped().map(|fields| format!("; it drops {fields}")));
         }
         let start = problem.write.and_then(|write| self.pending.get(write)).map_or(first, |it| it.read.start);
         Err(self.stopped(start, &problem.to_string(), status_of(&problem)))
@@ -410,7 +410,7 @@ impl Import<'_> {
     fn send(&mut self) -> Result<(), CliError> {
         let Some(first) = self.pending.first().map(|it| it.read.start) else { return Ok(()) };
         let replacements = if self.ids.is_some() { self.look_up(first)? } else { Replacements::default() };
-        self.write(first)?;
+        self.write(first, &replacements)?;
         self.done += self.pending.len();
         self.replacements.add(replacements);
         self.pending.drain(..).for_each(|it| self.conversions.add(it.read.conversions));
@@ -435,6 +435,20 @@ impl Import<'_> {
             report["table"] = table.to_json();
         }
         report
+    }
+
+    /// Builds the error for a batch in doubt that cannot be repeated. No position is safe to continue from.
+    fn too_late(&self, first: Position, problem: &Problem) -> CliError {
+        self.bar.finish_and_clear();
+        let last = self.pending.last().map_or(first, |it| it.read.start);
+        if self.args.at.json {
+            let in_doubt = [first, last].map(Position::to_json);
+            self.terminal.json(&json!({ "imported": 0, "why": problem.to_string(), "in_doubt": in_doubt }));
+            return CliError { status: 1, message: String::new() };
+        }
+        CliError::failed(format!(
+            "{problem}\nthe documents from line {first} to line {last} are all imported, or none of them"
+        ))
     }
 
     /// Builds the error for an import that stops `at` a document. The error reports the progress and how to continue.

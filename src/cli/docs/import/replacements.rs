@@ -132,13 +132,19 @@ impl Replacements {
         if self.without_id > 0 {
             counts += &format!("; {} without an id, which each import adds again: see --id", self.without_id);
         }
+        let dropped =
+            self.dropped().map(|fields| format!("dropped, because --upsert replaces whole documents: {fields}"));
+        [counts].into_iter().chain(dropped)
+    }
+
+    /// Names the fields that the documents lose.
+    pub(super) fn dropped(&self) -> Option<String> {
         let fields =
             self.dropped.iter().map(|(field, documents)| format!("'{field}' in {}", counted(*documents, "document")));
         let fields = Vec::from_iter(
             fields.chain((self.dropped_elsewhere > 0).then(|| counted(self.dropped_elsewhere, "other value"))),
         );
-        let dropped = format!("dropped, because --upsert replaces whole documents: {}", fields.join(", "));
-        [counts].into_iter().chain((!fields.is_empty()).then_some(dropped))
+        (!fields.is_empty()).then(|| fields.join(", "))
     }
 
     /// Adds the same facts to the result for `--json`.
