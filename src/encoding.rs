@@ -7,6 +7,7 @@
 //! | `trial` `unsteady` | the sender decodes each value, and compares; parts that cannot be compared |
 //! | `marks` `whole` | stored values between older and newer types: the writer's part, and the reader's |
 //! | `names` `edits` `fallback` | for the reader: which texts are names; trials with edited bytes; fallback or migration |
+//! | `partners` | for the reader: which element of a list has become which |
 //! | `doubts` | the warning where the reader cannot tell |
 //! | `json` | typed documents |
 
@@ -21,6 +22,7 @@ mod json;
 mod marks;
 mod names;
 mod outline;
+mod partners;
 mod trial;
 mod unsteady;
 mod walk;

@@ -10,6 +10,9 @@ use nodewright::id::Incarnation;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+const OTHER_MESSAGE: &str = "this idempotency key was used for another message: a new request needs a new key. If this \
+    only repeats a request, and the message's type has changed since, the request is done";
+
 #[derive(Default)]
 pub(super) struct Memory {
     /// The receipts of former owners. A sender never repeats a call within an epoch, so this owner adds none.
@@ -41,7 +44,7 @@ impl Memory {
         if let Some((_, receipt)) = head.idempotency_key.and_then(|id| self.keyed.get(&(about, id))) {
             return Some(match fingerprint::fits::<A>(receipt.about, message) {
                 true => Outcome::Done(receipt.answer.clone()),
-                false => Outcome::Refused("this idempotency key was used for another message: choose a new one".into()),
+                false => Outcome::Refused(OTHER_MESSAGE.into()),
             });
         }
         let (_, receipts) = self.senders.get(&sender).filter(|_| head.is_repeat)?;

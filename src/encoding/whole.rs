@@ -14,6 +14,7 @@ use super::edits::{Edit, Outcome, Path, TRIALS_MAX, Trials};
 use super::fallback::{self, Change, NO_NAME, NONSENSE, OTHER_NAME, float};
 use super::hash::join;
 use super::names::Names;
+use super::partners::partners;
 use super::walk::walk;
 use serde::{Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,7 +69,7 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// `kept` is what the type has probably made of `sent`. In a set or under a changed key, it is wrong or unknown.
+    /// `kept` is what the type has probably made of `sent`. In a set or under a changed key, it may be wrong or unknown.
     fn compare(&mut self, sent: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<(), String> {
         if let Some(change) = kept.filter(|_| self.is_sealed).and_then(|kept| fallback::coarsens(sent, kept)) {
             return Err(format!("this program would {change}"));
@@ -111,11 +112,11 @@ impl Search<'_> {
                 return Ok(()); // the type reads the elements, and keeps only some, such as those that have not expired
             }
         }
-        // A hash set has another order now. Its wrong pairs cost trials, which show that the type reads those parts.
-        let (mut kept, mut partner) = (kept.into_iter().flat_map(Item::parts), None);
-        for (index, item) in sent.parts().enumerate() {
+        let (sent, kept) = (Vec::from_iter(sent.parts()), Vec::from_iter(kept.into_iter().flat_map(Item::parts)));
+        let partners =
+            if kept.len() > 1 { partners(&sent, &kept, &self.names) } else { vec![kept.first().copied(); sent.len()] };
+        for (index, (item, partner)) in sent.into_iter().zip(partners).enumerate() {
             let path = if self.is_sealed && item.major() == TEXT { path.at(index) } else { path };
-            partner = kept.next().or(partner);
             let is_astray = item.major() == TEXT && partner.is_some_and(|partner| partner.major() != TEXT);
             self.compare(item, if is_astray { variant } else { partner }, path)?;
             if !is_empty(item.bytes()) && self.replaces(item, partner, path, || "an element of a list".into())? {
@@ -127,6 +128,7 @@ impl Search<'_> {
 
     fn compare_maps(&mut self, map: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<(), String> {
         let sent: Vec<_> = map.entries().collect();
+        let is_lone = sent.len() == 1;
         let kept = kept.map(|kept| kept.entries().collect::<Vec<_>>());
         let (first, tag) = self.names.sort_of(&sent);
         let path = path.then(join(first, tag.unwrap_or(0)));
@@ -153,6 +155,8 @@ impl Search<'_> {
                 let distance = |other: &Item<'_>| other.bytes().len().abs_diff(value.bytes().len());
                 let alike = others.filter(|other| other.major() == value.major());
                 partner = alike.min_by_key(|other| (other.hash() != value.hash(), distance(other)));
+                // A lone name that the type knows is a variant, and the fields of another variant prove nothing.
+                partner = partner.filter(|_| !(is_name && is_lone));
                 // A struct ignores one more entry. A collection or an enum reads all values, but may merge keys.
                 if !self.one_more_entry(map, key, path)?.is_noticed() {
                     if is_filled {

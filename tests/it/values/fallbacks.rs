@@ -195,6 +195,37 @@ fn unknown_flags_are_refused_and_rounding_is_a_migration() {
 }
 
 #[test]
+fn the_order_of_a_hash_set_neither_hides_a_field_nor_looks_like_a_fallback() {
+    fn code<'de, D: Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
+        u8::deserialize(from).map(|code| if code < 3 { code } else { 255 })
+    }
+    values! {
+        #[derive(Eq, Hash)]
+        enum Before { User { id: u8 }, Group { id: u8, locked: bool }, Code(u8, #[serde(deserialize_with = "code")] u8) }
+        #[derive(Eq, Hash)]
+        enum After { User { id: u8, #[serde(default)] locked: bool }, Group { id: u8, locked: bool }, Code(u8, u8) }
+    }
+    let set = |locked, unknown| {
+        let three = |id| {
+            [
+                After::User { id, locked },
+                After::Group { id, locked: true },
+                After::Code(id, [1, 2, unknown][id as usize % 3]),
+            ]
+        };
+        HashSet::<_>::from_iter((10..16).flat_map(three))
+    };
+    for _ in 0..30 {
+        let before = read_as::<HashSet<Before>>(&set(false, 255)).unwrap();
+        assert_eq!(read_as(&before), Ok(set(false, 255)));
+        refuses::<HashSet<Before>>(set(true, 255), "locked");
+        assert!(read_as::<HashSet<Before>>(&set(false, 7)).is_err());
+        let pair = [After::User { id: 1, locked: true }, After::Group { id: 2, locked: true }];
+        refuses::<HashSet<Before>>(HashSet::from(pair), "locked");
+    }
+}
+
+#[test]
 fn a_converted_element_does_not_hide_the_fallback_of_another() {
     fn currency<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
         String::deserialize(from).map(|code| if code.eq_ignore_ascii_case("eur") { "EUR" } else { "XXX" }.into())

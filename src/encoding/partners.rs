@@ -1,0 +1,85 @@
+//! Finds the element that a type has made of each stored one. A hash set has another order each time it is read.
+//!
+//! A *trait* of an element is a number or text in it, with the names that lead there. A trait that only one of the two
+//! lists has, such as that of a new field, says nothing.
+
+use super::cbor::{Item, LIST, MAP, TAG};
+use super::hash::join;
+use super::names::Names;
+use std::collections::{BTreeMap, VecDeque};
+
+/// Returns the partner of each element of `sent`: one with the same traits, one with the same id, or else the next one.
+pub(super) fn partners<'a>(sent: &[Item<'_>], kept: &[Item<'a>], names: &Names) -> Vec<Option<Item<'a>>> {
+    let (ours, theirs) = (Traits::of(sent, names), Traits::of(kept, names));
+    let shared = |traits: &Vec<u64>| {
+        traits.iter().filter(|it| ours.count(**it) > 0 && theirs.count(**it) > 0).copied().reduce(u64::wrapping_add)
+    };
+    let id =
+        |traits: &Vec<u64>| traits.iter().filter(|it| ours.count(**it) == 1 && theirs.count(**it) == 1).min().copied();
+    let keys =
+        |key: &dyn Fn(&Vec<u64>) -> Option<u64>| [&ours, &theirs].map(|it| Vec::from_iter(it.each.iter().map(key)));
+
+    let mut pairs = Pairs { partners: vec![None; sent.len()], is_taken: vec![false; kept.len()] };
+    let alike = keys(&shared);
+    // In a tuple, equal elements have different types.
+    for (at, _) in alike[0].iter().zip(&alike[1]).enumerate().filter(|(_, (a, b))| a.is_some() && a == b) {
+        (pairs.partners[at], pairs.is_taken[at]) = (Some(at), true);
+    }
+    pairs.add(&alike);
+    pairs.add(&keys(&id));
+    pairs.add(&keys(&|_| Some(0)));
+    pairs.partners.into_iter().map(|at| at.map(|at| kept[at]).or(kept.last().copied())).collect()
+}
+
+/// The traits of a list.
+struct Traits {
+    each: Vec<Vec<u64>>,
+    sorted: Vec<u64>,
+}
+
+impl Traits {
+    fn of(elements: &[Item<'_>], names: &Names) -> Self {
+        let mut each = vec![Vec::new(); elements.len()];
+        elements.iter().zip(&mut each).for_each(|(element, traits)| add_traits(*element, 0, names, traits));
+        let mut sorted = each.concat();
+        sorted.sort_unstable();
+        Traits { each, sorted }
+    }
+
+    /// Counts up to two.
+    fn count(&self, wanted: u64) -> usize {
+        let first = self.sorted.partition_point(|it| *it < wanted);
+        self.sorted[first..].iter().take(2).filter(|it| **it == wanted).count()
+    }
+}
+
+fn add_traits(item: Item<'_>, path: u64, names: &Names, traits: &mut Vec<u64>) {
+    match item.major() {
+        LIST | TAG => item.parts().for_each(|part| add_traits(part, join(path, 1), names, traits)),
+        MAP => {
+            let entries = Vec::from_iter(item.entries());
+            let path = names.sort_of(&entries).1.filter(|tag| names.is_kept(*tag)).map_or(path, |tag| join(path, tag));
+            entries.iter().for_each(|(key, value)| add_traits(*value, join(path, key.hash()), names, traits));
+        }
+        _ => traits.push(join(path, item.hash())),
+    }
+}
+
+struct Pairs {
+    partners: Vec<Option<usize>>,
+    is_taken: Vec<bool>,
+}
+
+impl Pairs {
+    /// Pairs the remaining elements that have equal keys, in their order.
+    fn add(&mut self, [sent, kept]: &[Vec<Option<u64>>; 2]) {
+        let mut free = BTreeMap::<u64, VecDeque<usize>>::new();
+        for (at, key) in kept.iter().enumerate().filter(|(at, _)| !self.is_taken[*at]) {
+            key.iter().for_each(|key| free.entry(*key).or_default().push_back(at));
+        }
+        for (partner, key) in self.partners.iter_mut().zip(sent).filter(|(partner, _)| partner.is_none()) {
+            *partner = key.and_then(|key| free.get_mut(&key)?.pop_front());
+            partner.iter().for_each(|at| self.is_taken[*at] = true);
+        }
+    }
+}
