@@ -7,11 +7,12 @@
 //! | `trial` `unsteady` | the sender decodes each value, and compares; parts that cannot be compared |
 //! | `marks` `whole` | stored values between older and newer types: the writer's part, and the reader's |
 //! | `names` `edits` `fallback` | for the reader: which texts are names; trials with edited bytes; fallback or migration |
-//! | `partners` | for the reader: which element of a list has become which |
+//! | `partners` `census` | for the reader: which element of a list has become which; a second search that needs no pairs |
 //! | `doubts` | the warning where the reader cannot tell |
 //! | `json` | typed documents |
 
 mod cbor;
+mod census;
 mod compact;
 mod described;
 mod doubts;

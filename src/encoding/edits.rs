@@ -1,19 +1,23 @@
 //! Gives a type edited bytes, to see which parts of a value it reads.
 
-use super::cbor::Item;
+use super::cbor::{Item, with_entries};
 use super::hash::join;
 use super::trial::{Probe, probe};
 use super::unsteady::{SteadyProbe, steady_probe};
 use serde::{Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A text that names no field and no variant, and that text in three lists.
+pub(super) const NO_NAME: &[u8] = b"\x63\0?\0";
+pub(super) const NONSENSE: &[u8] = b"\x81\x81\x81\x63\0?\0";
+pub(super) const OTHER_NAME: &[u8] = b"\x64\0?!\0";
 /// Each trial decodes the whole value. A type needs about two for each field that it has renamed.
 pub(super) const TRIALS_MAX: usize = 1024;
-/// Results get places of their own until so many trials have run, or have decoded so many bytes.
-const SPARE_TRIALS: usize = 256;
+/// Further trials, which only refine a result, end when they have decoded so many bytes; their number stays in this range.
+const SPARE_TRIALS: (usize, usize) = (32, 256);
 const SPARE_BYTES: usize = 64 << 20;
 /// The elements of a list from this index on share a place. The earlier ones may be those of a tuple.
-const TUPLE_MAX: usize = 8;
+pub(super) const TUPLE_MAX: usize = 8;
 
 /// Stands for a place in the type, so that one trial decides for all elements of a collection. It has only the last
 /// steps, because a recursive type has any number of paths.
@@ -95,11 +99,20 @@ impl<'a> Trials<'a> {
         Trials { bytes, probe: probe::<T>, steady_probe: steady_probe::<T>, unedited: None, outcomes, results }
     }
 
+    pub(super) fn has_spare(&self) -> bool {
+        self.outcomes.len() < (SPARE_BYTES / self.bytes.len()).clamp(SPARE_TRIALS.0, SPARE_TRIALS.1)
+    }
+
+    /// Tries `map` with an unknown entry in front of the key `before`.
+    pub(super) fn one_more_entry(&mut self, path: Path, map: Item<'_>, before: Item<'_>) -> Result<Outcome, String> {
+        let (at, entry) = (before.range().start, [NO_NAME, NONSENSE].concat());
+        self.run(path, Edit::OneMore, |bytes| with_entries(bytes, map.range().start, at..at, &entry, 1))
+    }
+
     /// Returns the place for the parts at `path` that come back as `result`. One type can both convert and fall back.
     pub(super) fn place_of(&mut self, path: Path, result: Item<'_>) -> Path {
         let own = path.then(join(result.hash(), path.index as u64));
-        let is_spare = self.outcomes.len() < SPARE_TRIALS.min(SPARE_BYTES / self.bytes.len());
-        self.results.extend(is_spare.then_some(own));
+        self.results.extend(self.has_spare().then_some(own));
         if self.results.contains(&own) { own } else { path }
     }
 
@@ -108,7 +121,7 @@ impl<'a> Trials<'a> {
         self.run(path, edit, |bytes| replaced(bytes, old, new))
     }
 
-    pub(super) fn run(&mut self, path: Path, edit: Edit, of: impl Fn(&[u8]) -> Vec<u8>) -> Result<Outcome, String> {
+    fn run(&mut self, path: Path, edit: Edit, of: impl Fn(&[u8]) -> Vec<u8>) -> Result<Outcome, String> {
         self.once(path, edit, |trials| trials.judge(&of(trials.bytes)))
     }
 

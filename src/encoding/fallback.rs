@@ -4,12 +4,8 @@
 
 use super::cbor::{Item, LIST, MAP, NEGATIVE, NULL, POSITIVE, SIMPLE, TAG, TEXT, is_empty, put_head};
 use super::described::{from_described, to_described};
-use super::edits::{Edit, Outcome, Path, Trials};
+use super::edits::{Edit, NO_NAME, NONSENSE, OTHER_NAME, Outcome, Path, Trials};
 
-/// A text that names no field and no variant, and that text in three lists.
-pub(super) const NO_NAME: &[u8] = b"\x63\0?\0";
-pub(super) const NONSENSE: &[u8] = b"\x81\x81\x81\x63\0?\0";
-pub(super) const OTHER_NAME: &[u8] = b"\x64\0?!\0";
 /// A name that is no UTF-8, as a tag and as a variant. No `String` takes these.
 const ODD_NAMES: [&[u8]; 2] = [b"\x41\xff", b"\xa1\x41\xff"];
 /// A text as bytes, and behind a CBOR tag. A `String` takes the first from serde's buffer, and the second without it.

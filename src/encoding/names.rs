@@ -2,7 +2,7 @@
 
 use super::cbor::Item;
 use super::hash::of_text;
-use super::walk::{Group, Leaf, Name, Part, Walker};
+use super::walk::{Group, Leaf, Name, Order, Part, Walker};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Hashes of the texts that name something in a value.
@@ -16,6 +16,8 @@ pub(super) struct Names {
     variant_keys: BTreeSet<u64>,
     /// How much rarer a name or a key has become, by the hash of its item.
     losses: BTreeMap<u64, i64>,
+    /// Whether some list may have another order after each reading.
+    has_sets: bool,
     is_in_key: bool,
 }
 
@@ -31,6 +33,10 @@ impl Names {
     /// One part of the type may know a name that another part drops. So only a name without losses is surely known.
     pub(super) fn is_kept(&self, hash: u64) -> bool {
         self.losses.get(&hash).is_some_and(|loss| *loss <= 0)
+    }
+
+    pub(super) fn has_sets(&self) -> bool {
+        self.has_sets
     }
 
     pub(super) fn has_variant_key(&self, item: Item<'_>) -> bool {
@@ -68,6 +74,7 @@ impl Walker for Names {
     }
 
     fn open(&mut self, group: Group, _: Name) {
+        self.has_sets |= matches!(group, Group::List(_, Order::Arbitrary | Order::Unknown));
         if let Group::Variant(variant) = group {
             self.of_type.insert(of_text(variant.name));
         }

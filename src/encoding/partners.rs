@@ -10,6 +10,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Returns the partner of each element of `sent`: one with the same traits, one with the same id, or else the next one.
 pub(super) fn partners<'a>(sent: &[Item<'_>], kept: &[Item<'a>], names: &Names) -> Vec<Option<Item<'a>>> {
+    if kept.len() < 2 || !names.has_sets() {
+        return (0..sent.len()).map(|at| kept.get(at).or(kept.last()).copied()).collect();
+    }
     let (ours, theirs) = (Traits::of(sent, names), Traits::of(kept, names));
     let shared = |traits: &Vec<u64>| {
         traits.iter().filter(|it| ours.count(**it) > 0 && theirs.count(**it) > 0).copied().reduce(u64::wrapping_add)

@@ -7,11 +7,12 @@
 //! A part may also come back as another value. Without a [`seal`], the writer's own type may have done that, and the
 //! value must still open. With a seal, further trials tell a migration from a [fallback](super::fallback).
 
-use super::cbor::{END, Item, LIST, MAP, NO_LENGTH, SIMPLE, TAG, TEXT, is_empty, is_sealed, seal, with_entries};
+use super::cbor::{END, Item, LIST, MAP, NO_LENGTH, SIMPLE, TAG, TEXT, is_empty, is_sealed, seal};
+use super::census::check_names;
 use super::described::{from_described, to_described};
 use super::doubts;
-use super::edits::{Edit, Outcome, Path, TRIALS_MAX, Trials};
-use super::fallback::{self, Change, NO_NAME, NONSENSE, OTHER_NAME, float};
+use super::edits::{Edit, NO_NAME, NONSENSE, OTHER_NAME, Outcome, Path, TRIALS_MAX, Trials};
+use super::fallback::{self, Change, float};
 use super::hash::join;
 use super::names::Names;
 use super::partners::partners;
@@ -51,6 +52,7 @@ fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8], is_sealed: bool) -> Res
             if search.replaces(sent, Some(kept), Path::default(), || "the value".into())? {
                 return Err("this program would replace the value, which it does not read".into());
             }
+            check_names((sent, kept), is_sealed, &search.names, Trials::new::<T>(bytes))?;
             doubts::report(std::any::type_name::<T>(), search.doubtful);
         }
     }
@@ -113,8 +115,7 @@ impl Search<'_> {
             }
         }
         let (sent, kept) = (Vec::from_iter(sent.parts()), Vec::from_iter(kept.into_iter().flat_map(Item::parts)));
-        let partners =
-            if kept.len() > 1 { partners(&sent, &kept, &self.names) } else { vec![kept.first().copied(); sent.len()] };
+        let partners = partners(&sent, &kept, &self.names);
         for (index, (item, partner)) in sent.into_iter().zip(partners).enumerate() {
             let path = if self.is_sealed && item.major() == TEXT { path.at(index) } else { path };
             let is_astray = item.major() == TEXT && partner.is_some_and(|partner| partner.major() != TEXT);
@@ -158,8 +159,9 @@ impl Search<'_> {
                 // A lone name that the type knows is a variant, and the fields of another variant prove nothing.
                 partner = partner.filter(|_| !(is_name && is_lone));
                 // A struct ignores one more entry. A collection or an enum reads all values, but may merge keys.
-                if !self.one_more_entry(map, key, path)?.is_noticed() {
-                    if is_filled {
+                if !self.trials.one_more_entry(path, map, key)?.is_noticed() {
+                    // A struct writes its tag, but does not read it.
+                    if is_filled && !(kept.is_none() && self.names.is_kept(key.hash())) {
                         // Two types can share a path. A field that has found its new name says nothing about the other.
                         let likeness = partner.map_or(0, |it| 1 + u64::from(it.hash() == value.hash()));
                         self.must_read("field", key, path.at(likeness as usize), value, NONSENSE)?;
@@ -186,15 +188,10 @@ impl Search<'_> {
         replaced
     }
 
-    fn one_more_entry(&mut self, map: Item<'_>, before: Item<'_>, path: Path) -> Result<Outcome, String> {
-        let (at, entry) = (before.range().start, [NO_NAME, NONSENSE].concat());
-        self.trials.run(path, Edit::OneMore, |bytes| with_entries(bytes, map.range().start, at..at, &entry, 1))
-    }
-
     /// Returns whether `map` is a collection that reads the `entry` and then drops it, such as an expired one.
     fn prunes(&mut self, map: Item<'_>, (key, value): Entry<'_>, path: Path) -> Result<bool, String> {
         let is_strict = match key.major() {
-            TEXT => self.one_more_entry(map, key, path)?,
+            TEXT => self.trials.one_more_entry(path, map, key)?,
             _ => self.trials.replace(path.at(1), Edit::Nonsense, value, NONSENSE)?,
         };
         Ok(is_strict == Outcome::Rejected && self.trials.empties(path, map, &[key.bytes(), value.bytes()].concat())?)

@@ -226,6 +226,28 @@ fn the_order_of_a_hash_set_neither_hides_a_field_nor_looks_like_a_fallback() {
 }
 
 #[test]
+fn a_name_that_one_part_reads_does_not_pass_in_another() {
+    values! {
+        struct User { id: u8 }
+        struct Locked { id: u8, #[serde(default)] locked: bool }
+        struct Closed { id: u8, #[serde(alias = "locked")] closed: bool }
+        struct Shut { id: u8, #[serde(alias = "closed")] locked: bool }
+        #[derive(Eq, PartialOrd, Ord)]
+        struct Key { plan: u8, #[serde(default)] region: Option<u8> }
+        struct Named<A, B> { owner: A, team: B }
+        struct Renamed<A, B> { #[serde(alias = "owner")] user: A, #[serde(alias = "team")] group: B }
+        #[serde(tag = "type")]
+        struct Tagged { id: u8 }
+    }
+    let (locked, key) = (|id| Locked { id, locked: true }, Key { plan: 1, region: None });
+    refuses::<BTreeMap<Full<u8>, (Locked, User)>>(BTreeMap::from([(key, (locked(1), locked(2)))]), "locked");
+    refuses::<Renamed<User, Locked>>(Named { owner: locked(1), team: locked(2) }, "locked");
+    refuses::<Renamed<New, Old>>(Named { owner: New::Admin, team: New::Admin }, "Admin");
+    refuses::<(User, Shut)>((locked(1), Closed { id: 1, closed: true }), "locked");
+    assert!(read_as::<BTreeMap<Key, Tagged>>(&BTreeMap::from([(Full { plan: 1 }, Tagged { id: 1 })])).is_ok());
+}
+
+#[test]
 fn a_converted_element_does_not_hide_the_fallback_of_another() {
     fn currency<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
         String::deserialize(from).map(|code| if code.eq_ignore_ascii_case("eur") { "EUR" } else { "XXX" }.into())

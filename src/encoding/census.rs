@@ -1,0 +1,94 @@
+//! Looks for unread fields and variants without pairing any parts, so that a wrong pair cannot hide one.
+//!
+//! A name that has become rarer was dropped, renamed or pruned somewhere. So each *site* with that name gets a trial.
+//! A site is the whole way to a field in the type, as far as the bytes show it.
+
+use super::cbor::{Item, LIST, MAP, TAG, TEXT, is_empty};
+use super::edits::{Edit, NO_NAME, NONSENSE, Path, TUPLE_MAX, Trials};
+use super::fallback::is_open_enum;
+use super::hash::join;
+use super::names::Names;
+use std::collections::BTreeSet;
+
+/// Fails if the type does not read a filled field or a variant of `sent`. The error is the cause.
+pub(super) fn check_names(
+    (sent, kept): (Item<'_>, Item<'_>),
+    is_sealed: bool,
+    names: &Names,
+    trials: Trials<'_>,
+) -> Result<(), String> {
+    let rarer = rarer_texts(sent, kept);
+    if rarer.is_empty() { Ok(()) } else { Census { is_sealed, rarer, names, trials }.visit(sent, 0) }
+}
+
+fn rarer_texts(sent: Item<'_>, kept: Item<'_>) -> BTreeSet<u64> {
+    let [sent, kept] =
+        [sent.texts().map(Item::hash).collect(), kept.texts().map(Item::hash).collect()].map(|mut all: Vec<u64>| {
+            all.sort_unstable();
+            all
+        });
+    let has_fewer =
+        |equal: &&[u64]| kept.get(kept.partition_point(|it| *it < equal[0]) + equal.len() - 1) != equal.first();
+    sent.chunk_by(u64::eq).filter(has_fewer).map(|equal| equal[0]).collect()
+}
+
+struct Census<'a> {
+    is_sealed: bool,
+    rarer: BTreeSet<u64>,
+    names: &'a Names,
+    trials: Trials<'a>,
+}
+
+impl Census<'_> {
+    fn visit(&mut self, item: Item<'_>, site: u64) -> Result<(), String> {
+        match item.major() {
+            // A recursive type has any number of sites.
+            _ if !self.trials.has_spare() => Ok(()),
+            LIST | TAG => {
+                let may_be_tuple = item.parts().nth(TUPLE_MAX).is_none();
+                (1..)
+                    .zip(item.parts())
+                    .try_for_each(|(at, part)| self.visit(part, join(site, if may_be_tuple { at } else { 0 })))
+            }
+            MAP => self.visit_map(item, site),
+            TEXT if self.is_sealed && self.rarer.contains(&item.hash()) => self.visit_text(item, site),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails for a variant that `#[serde(other)]` has taken.
+    fn visit_text(&mut self, text: Item<'_>, site: u64) -> Result<(), String> {
+        let path = Path::default().then(site);
+        if is_open_enum(&mut self.trials, path, text)?
+            && !self.trials.replace(path, Edit::Name(text.hash()), text, NO_NAME)?.is_noticed()
+        {
+            return Err(format!("this program does not know the variant `{}`", text.shown()));
+        }
+        Ok(())
+    }
+
+    fn visit_map(&mut self, map: Item<'_>, site: u64) -> Result<(), String> {
+        let entries = Vec::from_iter(map.entries());
+        // The known fields tell untagged variants apart.
+        let known = entries.iter().filter(|(key, _)| self.names.has(*key)).map(|(key, _)| key.hash());
+        let site = join(known.fold(site, join), self.names.sort_of(&entries).1.unwrap_or(0));
+        let is_lone = entries.len() == 1;
+        for (key, value) in entries {
+            let is_rarer = key.major() == TEXT && self.rarer.contains(&key.hash());
+            let is_filled = key.is_marked() || !is_empty(value.bytes());
+            let path = Path::default().then(site);
+            // A struct ignores one more entry. A collection or an enum does not.
+            let is_field = is_rarer && is_filled && !self.trials.one_more_entry(path, map, key)?.is_noticed();
+            if is_field && !self.trials.replace(path, Edit::Name(key.hash()), value, NONSENSE)?.is_noticed() {
+                return Err(format!("this program does not know the field `{}`", key.shown()));
+            }
+            // The only key of a map may be the alias of a variant.
+            let is_name = is_field || self.names.has(key) || is_rarer && is_lone;
+            if key.major() != TEXT {
+                self.visit(key, join(site, 1))?;
+            }
+            self.visit(value, join(site, if is_name { key.hash() } else { 0 }))?;
+        }
+        Ok(())
+    }
+}
