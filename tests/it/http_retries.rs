@@ -45,11 +45,11 @@ fn writes_reads_and_watches_pass_a_frozen_node() {
 
 /// Answers with the pieces, and pauses before each one.
 fn answer_slowly(listener: TcpListener, pieces: Vec<Vec<u8>>, pause: impl Fn(&TcpListener)) {
-    let (mut stream, _) = listener.accept().unwrap();
-    _ = stream.read(&mut [0; 4096]).unwrap();
+    let (mut stream, _) = listener.accept().expect("a client");
+    _ = stream.read(&mut [0; 4096]).expect("a request");
     for piece in pieces {
         pause(&listener);
-        stream.write_all(&piece).unwrap();
+        stream.write_all(&piece).expect("the client waits");
     }
 }
 
