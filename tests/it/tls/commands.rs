@@ -50,7 +50,8 @@ fn files_and_image_tasks_travel_encrypted_on_the_port_of_the_node() {
     authority.issue("alpha", &["127.0.0.1"]).unwrap();
     Authority::new(site.0.path(""), "other").unwrap();
     let (address, tls) = (port.address, "--tls-cert alpha.crt --tls-key alpha.key");
-    let _server = site.start(&format!("cloud serve --dir data --listen {address} --token-file token {tls}"));
+    let serve = format!("cloud serve --dir data --listen {address} --token-file token {tls}");
+    let server = site.start(&serve);
     let plain = format!("--at {address} --token-file token");
     let content = "0123456789".repeat(300_000);
     site.write("large", &content);
@@ -63,6 +64,9 @@ fn files_and_image_tasks_travel_encrypted_on_the_port_of_the_node() {
         let refused = site.run(&format!("{command} {plain} --tls-ca other.crt"));
         assert!(!refused.status.success() && crate::cli_serving::said(&refused).contains("authorit"), "{refused:?}");
     }
+    // A running server would keep its certificate, because the new one has none of its names.
+    drop(server);
     authority.issue("alpha", &["alpha.example"]).unwrap();
+    let _server = site.start(&serve);
     site.until(&format!("ring list {plain} --tls-ca ca.crt"), 1, "not for this host");
 }
