@@ -161,7 +161,8 @@ impl Search<'_> {
                 // A struct ignores one more entry. A collection or an enum reads all values, but may merge keys.
                 if !self.trials.one_more_entry(path, map, key)?.is_noticed() {
                     // A struct writes its tag, but does not read it.
-                    if is_filled && !(kept.is_none() && self.names.is_kept(key.hash())) {
+                    let is_tag = self.names.has(value) && [key, value].iter().all(|it| self.names.is_kept(it.hash()));
+                    if is_filled && !(kept.is_none() && is_tag) {
                         // Two types can share a path. A field that has found its new name says nothing about the other.
                         let likeness = partner.map_or(0, |it| 1 + u64::from(it.hash() == value.hash()));
                         self.must_read("field", key, path.at(likeness as usize), value, NONSENSE)?;
