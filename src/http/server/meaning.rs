@@ -50,8 +50,8 @@ const PARAMETERS: [&str; 6] = [
     // Google Cloud Storage.
     "uploadtype upload_id generation ifgeneration* ifmetageneration* predefinedacl contentencoding kmskeyname compose",
     // Swift, WebHDFS, and the uploaders of web pages.
-    "multipart-manifest extract-archive bulk-delete version-id op offset chunk* resumablechunk* flowchunk* dzchunk* \
-     qqpart* part",
+    "multipart-manifest extract-archive bulk-delete version-id op offset chunk chunks chunkindex chunknumber \
+     resumablechunk* flowchunk* dzchunk* qqpart* part",
     // SeaweedFS, Artifactory, OBS, Consul, etcd and OneDrive.
     "mv.from cp.from properties metadata version_id cas prevexist previndex prevvalue @microsoft.graph.*",
     // Conditions, trial runs and other methods.
