@@ -8,7 +8,8 @@ use super::hash::join;
 use super::names::Names;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Returns the partner of each element of `sent`: one with the same traits, one with the same id, or else the next one.
+/// Returns the partner in `kept` for each element of `sent`. Equal traits decide first, then a unique trait such as an
+/// id, and last the order.
 pub(super) fn partners<'a>(sent: &[Item<'_>], kept: &[Item<'a>], names: &Names) -> Vec<Option<Item<'a>>> {
     if kept.len() < 2 || !names.has_sets() {
         return (0..sent.len()).map(|at| kept.get(at).or(kept.last()).copied()).collect();

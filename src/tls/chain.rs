@@ -1,4 +1,5 @@
-//! What a server can find out about its own certificates. It does not know which authorities its clients trust.
+//! Checks the dates, purpose and names of a server's certificates. The server does not know
+//! which authorities its clients trust.
 //!
 //! Without roots, a verification always fails. But it checks the dates and the purpose before it looks for the issuer,
 //! and its errors have the details.
