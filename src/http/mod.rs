@@ -20,6 +20,8 @@ pub use documents::{
     client,
 };
 pub use server::auth::{BearerToken, TokenError};
+pub use server::keys::{KeyChecker, KeySource, KeysFuture};
 pub use server::limits::HttpLimits;
 #[cfg(feature = "http")]
 pub use server::origins::AllowedOrigins;
+pub use server::probes::Probes;

@@ -9,6 +9,7 @@ use crate::settings::Wrong;
 #[cfg(feature = "replicated_log")]
 use crate::{
     component::Factory,
+    protocol::access_keys::{self, KeyMachine},
     protocol::leader_balancer::{self, LeaderBalancer},
     protocol::replicated_log::{self, ReplicatedLog},
     protocol::replicated_map::{self, MapState, ReplicatedMap},
@@ -226,10 +227,11 @@ impl Part for LogPart {
         wrong
     }
 
-    /// Every log has the replicated map.
+    /// Every log has the replicated map and the access keys.
     #[cfg(feature = "replicated_log")]
     fn add_machines(&self, _: &Node, _: Driver, log: replicated_log::Config) -> replicated_log::Config {
         log.machine(replicated_map::CHANNEL, || Box::new(MapState::default()))
+            .machine(access_keys::CHANNEL, || Box::new(KeyMachine::default()))
     }
 
     #[cfg(feature = "replicated_log")]

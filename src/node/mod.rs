@@ -74,6 +74,8 @@ mod machines;
 mod map;
 mod message;
 mod message_body;
+#[cfg(feature = "pages")]
+mod monitoring;
 mod online;
 mod outgoing_request;
 pub mod overview;

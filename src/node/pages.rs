@@ -8,9 +8,9 @@ use super::running::Running;
 use super::web_servers::WebServers;
 use crate::component::WiringFault;
 use crate::error::CallError;
-use crate::http::BearerToken;
-use crate::http::pages::{ClusterPage, ClusterSource, PageServer, Site, TOKEN_FILE, page_token};
+use crate::http::pages::{ClusterPage, ClusterSource, OwnFigure, PageServer, Site, TOKEN_FILE, page_token};
 use crate::http::server::origins::WebOrigin;
+use crate::http::{BearerToken, KeyChecker, Probes};
 use crate::service::overview::{ClusterHistory, CopiesPage, HistorySpan, NodeGauges, Overview};
 use crate::settings::Wrong;
 use crate::tls::ServerCertificate;
@@ -262,6 +262,18 @@ impl ClusterSource for Running {
 
     fn copies(&self, after: &str, limit: usize) -> Result<CopiesPage, CallError> {
         Running::copies(self, after, limit)
+    }
+
+    fn own_figures(&self) -> Vec<OwnFigure> {
+        Running::own_figures(self)
+    }
+
+    fn keys(&self) -> Option<Arc<KeyChecker>> {
+        self.key_checker()
+    }
+
+    fn probes(&self) -> Option<Arc<Probes>> {
+        Some(Running::probes(self))
     }
 
     #[cfg(feature = "sharing")]

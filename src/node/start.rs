@@ -1,6 +1,6 @@
 //! Starts a checked node.
 
-use super::builder::Node;
+use super::builder::{Node, Secret};
 use super::check::{CheckedSettings, DirectoryAccess, MEMBERS};
 use super::compose::ComposedNode;
 use super::error::{StartError, refused};
@@ -73,6 +73,10 @@ impl Node {
         links.has_cluster = self.has_log();
         links.last_addresses_in = self.dir.clone().filter(|_| links.has_cluster && !self.dir_unchanged);
         links.advertise = advertise;
+        links.advertised_host = self.advertise.and_then(|text| text.parse::<PeerAddr>().ok()?.host_name());
+        if let Some(Secret::File(path)) = &self.secret {
+            links.secret_file = std::path::absolute(path).ok();
+        }
         links.peers = self.peers;
         links.members_file = self.dir.as_ref().map(|dir| dir.join(MEMBERS));
         links.joiner = joiner;

@@ -32,13 +32,15 @@ impl ClientAccess {
             && address.parse().is_ok_and(|address: SocketAddr| address.ip().to_canonical().is_loopback())
     }
 
-    /// Returns whether `given` is the node's token. The comparison always reads all bytes, so its
-    /// duration says nothing about the token.
+    /// Returns whether `given` is the node's token.
     pub fn admits_token(&self, given: &str) -> bool {
-        let Some(token) = &self.token else { return false };
-        let differences = token.bytes().zip(given.bytes()).fold(0, |differences, (a, b)| differences | (a ^ b));
-        token.len() == given.len() && differences == 0
+        self.token.as_ref().is_some_and(|token| is_same_secret(token.as_bytes(), given.as_bytes()))
     }
+}
+
+/// Compares all bytes, so that the duration says nothing about the secret.
+pub(crate) fn is_same_secret(own: &[u8], given: &[u8]) -> bool {
+    own.len() == given.len() && own.iter().zip(given).fold(0, |differences, (a, b)| differences | (a ^ b)) == 0
 }
 
 /// Does not show the token.

@@ -1,5 +1,8 @@
 //! Protocols: pure components that the drivers run.
 
+#[cfg(any(feature = "replicated_log", feature = "pages"))]
+#[cfg_attr(not(feature = "cloud"), allow(dead_code, reason = "each service and the command use a part"))]
+pub mod access_keys;
 mod chunked_queue;
 pub mod client_access;
 pub mod clock;

@@ -4,7 +4,7 @@ use crate::service::ring::client::{BLOCK_BYTES, LINE_BYTES_MAX, ReplyLines, brok
 use crate::service::ring::text::{ClientError, RingRequest};
 use crate::tls::{BlockingStream, Endpoint};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 /// Connect timeout for each address.
@@ -25,7 +25,26 @@ impl Connection {
     /// # Errors
     /// The error is temporary unless the token or the certificate is wrong.
     pub(super) fn open(endpoint: &Endpoint, token: Option<&str>, timeout: Duration) -> Result<Self, ClientError> {
-        let mut connection = Self::connect(endpoint, timeout).map_err(|error| match error.kind() {
+        let unreachable = |error: io::Error| ClientError::Unreachable(format!("{endpoint}: {error}"));
+        let addresses = Vec::from_iter(endpoint.address().to_socket_addrs().map_err(unreachable)?);
+        // A paused node accepts connections. The test needs one of its own, because a gateway chooses the node by the
+        // first request.
+        let answers = |address: &&SocketAddr| {
+            let pong = Self::open_at(endpoint, **address, token, timeout.min(CONNECT_TIMEOUT))
+                .and_then(|mut connection| connection.ask(&RingRequest::Ping));
+            !matches!(pong, Err(ClientError::Unreachable(_) | ClientError::Broken { .. }))
+        };
+        let (last, others) = addresses.split_last().ok_or_else(|| unreachable(ErrorKind::NotFound.into()))?;
+        Self::open_at(endpoint, *others.iter().find(answers).unwrap_or(last), token, timeout)
+    }
+
+    fn open_at(
+        endpoint: &Endpoint,
+        address: SocketAddr,
+        token: Option<&str>,
+        timeout: Duration,
+    ) -> Result<Self, ClientError> {
+        let mut connection = Self::connect(endpoint, address, timeout).map_err(|error| match error.kind() {
             ErrorKind::InvalidData => ClientError::Denied(format!("{endpoint}: {error}")),
             _ => ClientError::Unreachable(format!("{endpoint}: {error}")),
         })?;
@@ -41,13 +60,10 @@ impl Connection {
         }
     }
 
-    fn connect(endpoint: &Endpoint, timeout: Duration) -> io::Result<Self> {
-        let mut connected = Err(ErrorKind::NotFound.into());
-        for address in endpoint.address().to_socket_addrs()? {
-            connected = connected.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT));
-        }
+    fn connect(endpoint: &Endpoint, address: SocketAddr, timeout: Duration) -> io::Result<Self> {
+        let socket = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)?;
         // The system refuses a timeout of zero.
-        let (socket, timeout) = (connected?, Some(timeout.max(Duration::from_millis(1))));
+        let timeout = Some(timeout.max(Duration::from_millis(1)));
         socket.set_nodelay(true)?;
         // Closing sends a reset, also if this process is killed. A paused node then drops the request that waits for it.
         socket2::SockRef::from(&socket).set_linger(Some(Duration::ZERO))?;

@@ -39,7 +39,8 @@
 //!
 //! **Access control.** As in the REST API, only programs on this machine are served unless a token is set. With a
 //! token, clients of the text protocol send `AUTH <token>` first, and each HTTP request carries the token. The gateway
-//! sends the same token to the nodes. Web pages are rejected, except from allowed [origins](GatewayOptions::origins).
+//! sends the same token to the nodes. It passes a client's access key on instead, and the nodes check that key.
+//! Web pages are rejected, except from allowed [origins](GatewayOptions::origins).
 
 mod failover_read;
 mod first_line;

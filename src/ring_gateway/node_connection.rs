@@ -4,6 +4,7 @@ use super::options::GatewayLimits;
 use crate::http::BearerToken;
 use crate::service::ring::client::{BLOCK_BYTES, LINE_BYTES_MAX, ReplyLines, broken};
 use crate::service::ring::text::client_replies::accepted;
+use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, RingRequest};
 use bytes::{Bytes, BytesMut};
 use std::io;
@@ -20,17 +21,30 @@ pub(super) struct NodeConnection {
     stall_timeout: Duration,
 }
 
+/// Why a node cannot be used.
+pub(super) enum OpenError {
+    /// It refuses the token or the key.
+    Denied(String),
+    Failed(String),
+}
+
+impl From<String> for OpenError {
+    fn from(why: String) -> Self {
+        OpenError::Failed(why)
+    }
+}
+
 impl NodeConnection {
     /// Connects, and checks with `NODE PING` that the process responds.
     pub(super) async fn open(
         node: &str,
         token: Option<&BearerToken>,
         limits: &GatewayLimits,
-    ) -> Result<NodeConnection, String> {
+    ) -> Result<NodeConnection, OpenError> {
         let stream = match timeout(limits.connect_timeout, TcpStream::connect(node)).await {
             Ok(Ok(stream)) => stream,
-            Ok(Err(error)) => return Err(error.to_string()),
-            Err(_) => return Err(format!("no connection within {:?}", limits.connect_timeout)),
+            Ok(Err(error)) => return Err(error.to_string().into()),
+            Err(_) => return Err(format!("no connection within {:?}", limits.connect_timeout).into()),
         };
         let _ = stream.set_nodelay(true); // a failure only adds latency
         // Closing sends a reset, so that a paused node drops the request that waits for it.
@@ -46,15 +60,20 @@ impl NodeConnection {
             let expected: &[&str] = if token.is_some() { &["OK", "PONG"] } else { &["PONG"] };
             for expected in expected {
                 let line = link.line().await.map_err(|error| error.to_string())?;
-                if accepted(&line).map_err(|error| error.to_string())? != *expected {
-                    return Err(format!("not a node of a ring: '{line}'"));
+                match accepted(&line) {
+                    Ok(line) if line == *expected => {}
+                    Ok(line) => return Err(format!("not a node of a ring: '{line}'").into()),
+                    Err(error) if error.code() == Some(ErrorCode::Auth) => {
+                        return Err(OpenError::Denied(error.to_string()));
+                    }
+                    Err(error) => return Err(error.to_string().into()),
                 }
             }
             Ok(())
         };
         match timeout(limits.connect_timeout, proved).await {
             Ok(proved) => proved.map(|()| link),
-            Err(_) => Err(format!("it does not answer within {:?}", limits.connect_timeout)),
+            Err(_) => Err(format!("it does not answer within {:?}", limits.connect_timeout).into()),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Tracks the nodes of the ring and their states.
 
-use super::node_connection::NodeConnection;
+use super::node_connection::{NodeConnection, OpenError};
 use super::options::GatewayLimits;
 use crate::http::BearerToken;
 use crate::service::ring::name::FileName;
@@ -9,21 +9,25 @@ use crate::service::ring::rendezvous::ranked;
 use crate::service::ring::text::{ClientError, RingRequest};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
+/// Clones share what is known about the nodes.
+#[derive(Clone)]
 pub(super) struct Nodes {
     /// Configured addresses, which are never removed.
-    named: Vec<String>,
+    named: Arc<[String]>,
     token: Option<BearerToken>,
+    /// Whether `token` is the access key of a client. Its refusal then says nothing about the node.
+    is_key: bool,
     pub(super) limits: GatewayLimits,
     poll: Duration,
     /// Node states by address. The lock is held only for a single read or update.
-    seen: Mutex<NodeStates>,
+    seen: Arc<Mutex<NodeStates>>,
     /// Notified when a node fails, so that the netmap is polled early.
-    doubt: Notify,
-    turn: AtomicUsize,
+    doubt: Arc<Notify>,
+    turn: Arc<AtomicUsize>,
 }
 
 #[derive(Default)]
@@ -35,8 +39,17 @@ struct NodeStates {
 
 impl Nodes {
     pub(super) fn new(named: Vec<String>, token: Option<BearerToken>, limits: GatewayLimits, poll: Duration) -> Self {
-        let (seen, doubt, turn) = (Mutex::default(), Notify::new(), AtomicUsize::new(0));
-        Nodes { named, token, limits, poll, seen, doubt, turn }
+        let (seen, doubt, turn) = (Arc::default(), Arc::default(), Arc::default());
+        Nodes { named: named.into(), token, is_key: false, limits, poll, seen, doubt, turn }
+    }
+
+    /// Returns the nodes as a client with this access key reaches them. The nodes check the key and its rights.
+    pub(super) fn with_key(&self, key: BearerToken) -> Self {
+        Nodes { token: Some(key), is_key: true, ..self.clone() }
+    }
+
+    pub(super) fn has_key(&self) -> bool {
+        self.is_key
     }
 
     /// Returns the nodes in the order in which to try them, live nodes first. Nodes in the same state are ranked by the
@@ -65,7 +78,8 @@ impl Nodes {
             let node = order.remove(0);
             match NodeConnection::open(&node, self.token.as_ref(), &self.limits).await {
                 Ok(link) => return Ok(link),
-                Err(why) => {
+                Err(OpenError::Denied(why)) if self.is_key => return Err(ClientError::Denied(why)),
+                Err(OpenError::Denied(why) | OpenError::Failed(why)) => {
                     log::info!(target: "nodewright::ring_gateway", "skipping {node}: {why}");
                     whys.push(format!("{node}: {why}"));
                     self.failed(&node);

@@ -7,6 +7,7 @@ use super::options::GatewayLimits;
 use super::state::GatewayState;
 use crate::http::server::connections::AcceptedConnection;
 use crate::http::server::socket::{Socket, linger, send};
+use crate::protocol::access_keys::{self, name_in};
 use crate::service::ring::client::{BLOCK_BYTES, ReadPosition};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::reply::{ErrorCode, RequestError, error, error_with_code};
@@ -30,10 +31,9 @@ pub(super) async fn serve(
     shared: &Arc<GatewayState>,
 ) -> io::Result<()> {
     SockRef::from(client.tcp()).set_linger(Some(Duration::ZERO))?;
-    let said = match admitted(&mut client, said, shared).await? {
-        Some(said) if !said.is_empty() => said,
-        _ => return Ok(()),
-    };
+    let admitted = admitted(&mut client, said, shared).await?;
+    let Some((said, shared)) = admitted.filter(|(said, _)| !said.is_empty()) else { return Ok(()) };
+    let shared = &shared;
     let (line, _) = split_line(&said);
     let line = line.strip_suffix(b"\n").unwrap_or(&line);
     match parse(line.strip_suffix(b"\r").unwrap_or(line)) {
@@ -46,24 +46,40 @@ pub(super) async fn serve(
     }
 }
 
-/// Checks the `AUTH` line if a token is required. Returns the remaining input, or `None` to end the connection.
-async fn admitted(client: &mut Socket, said: Bytes, shared: &GatewayState) -> io::Result<Option<Bytes>> {
-    let Some(token) = &shared.token else { return Ok(Some(said)) };
+/// Checks the `AUTH` line if a token is required. Returns the remaining input with the state for this client, or `None`
+/// to end the connection.
+async fn admitted(
+    client: &mut Socket,
+    said: Bytes,
+    shared: &Arc<GatewayState>,
+) -> io::Result<Option<(Bytes, Arc<GatewayState>)>> {
+    let Some(token) = &shared.token else { return Ok(Some((said, shared.clone()))) };
     let (line, rest) = split_line(&said);
-    let given = match parse(line.trim_ascii_end()) {
-        Ok(RingRequest::Auth(given)) => Some(token.is(given.as_bytes())),
-        _ => None,
+    let denied = |why: &str| error_with_code(ErrorCode::Auth, why);
+    let checked = match parse(line.trim_ascii_end()) {
+        Ok(RingRequest::Auth(given)) if token.is(given.as_bytes()) => Ok(shared.clone()),
+        Ok(RingRequest::Auth(given)) => match name_in(&given).and_then(|_| shared.with_key(&given)) {
+            Some(keyed) => match keyed.nodes.open(&mut keyed.nodes.order(None)).await {
+                Ok(_) => Ok(keyed),
+                Err(ClientError::Denied(_)) => Err(denied(access_keys::UNKNOWN)),
+                Err(nobody) => Err(unavailable(&nobody)),
+            },
+            None => Err(denied("the token is not this gateway's")),
+        },
+        _ => Err(denied("send AUTH <token> first")),
     };
-    if given != Some(true) {
-        let why = if given.is_none() { "send AUTH <token> first" } else { "the token is not this gateway's" };
-        send(client, error_with_code(ErrorCode::Auth, why).line().as_bytes()).await?;
-        linger(client).await;
-        return Ok(None);
-    }
+    let shared = match checked {
+        Ok(shared) => shared,
+        Err(refusal) => {
+            send(client, refusal.line().as_bytes()).await?;
+            linger(client).await;
+            return Ok(None);
+        }
+    };
     send(client, b"OK\n").await?;
     let mut said = BytesMut::from(&rest[..]);
     match timeout(shared.limits.idle_timeout, first_line(client, &mut said)).await {
-        Ok(read) => read.map(|()| Some(said.freeze())),
+        Ok(read) => read.map(|()| Some((said.freeze(), shared))),
         Err(_) => Ok(None),
     }
 }

@@ -40,7 +40,7 @@ impl Gateway {
                 nodes: Arc::new(Nodes::new(nodes, token.clone(), limits.clone(), poll)),
                 token,
                 origins: AllowedOrigins::new(origins),
-                rates: RateLimit::new(limits.requests_per_second),
+                rates: Arc::new(RateLimit::new(limits.requests_per_second)),
                 limits,
                 is_tls,
             });

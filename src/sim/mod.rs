@@ -121,6 +121,7 @@
 //! After Will Wilson, *Testing Distributed Systems w/ Deterministic Simulation*
 //! (Strange Loop 2014).
 
+mod bandwidth;
 mod batch;
 pub mod check;
 mod disk;

@@ -1,5 +1,6 @@
 //! The simulated network: sessions between nodes, delayed frames, and the real link protocol at both ends.
 
+use super::bandwidth::Bandwidth;
 use super::node::LinkHalf;
 use super::queue::SimEvent;
 use super::randomness::Source;
@@ -16,6 +17,8 @@ use std::time::Duration;
 
 /// Maximum number of bytes that a writer takes from a link at once.
 const WRITE_BYTES: usize = 1 << 18;
+/// The same on a thin link, where urgent frames must be able to overtake the others.
+const THIN_WRITE_BYTES: usize = 1 << 14;
 
 /// One ordered pair of nodes.
 #[derive(Clone, Default)]
@@ -27,6 +30,9 @@ struct NetworkPath {
     /// The session's epoch. Stored only in the path from the lower to the higher node index.
     session: Option<u64>,
     connecting: bool,
+    bandwidth: Bandwidth,
+    /// Whether a frame was lost or overtaken since both sides last had all their acknowledgements. Stored like `session`.
+    has_lost: bool,
 }
 
 /// The sessions and blocked paths between all nodes.
@@ -86,6 +92,19 @@ impl SimNetwork {
 
     fn pair(&mut self, a: usize, b: usize) -> &mut NetworkPath {
         self.way(a.min(b), a.max(b))
+    }
+
+    pub(super) fn bandwidth(&self, from: usize, to: usize) -> &Bandwidth {
+        &self.ways[from * self.nodes + to].bandwidth
+    }
+
+    pub(super) fn bandwidth_mut(&mut self, from: usize, to: usize) -> &mut Bandwidth {
+        &mut self.way(from, to).bandwidth
+    }
+
+    /// Returns whether two nodes have a thin link that has behaved like TCP so far.
+    fn is_only_slow(&mut self, a: usize, b: usize) -> bool {
+        (self.bandwidth(a, b).is_limited() || self.bandwidth(b, a).is_limited()) && !self.pair(a, b).has_lost
     }
 
     pub(super) fn block(&mut self, from: usize, to: usize) {
@@ -320,12 +339,14 @@ impl World {
         let now = self.nodes[from].clock(self.now);
         let (run, skew) = (self.nodes[from].run, self.nodes[from].skew);
         let Some(side) = self.nodes[from].sides[to].as_mut() else { return };
+        side.link.set_lossless(self.network.is_only_slow(from, to));
+        let is_free_at = self.network.bandwidth(from, to).frames_end();
         let (from, to) = (from as u16, to as u16);
         let ready = side.link.tick(now);
         if !side.transmitting && ready {
             side.transmitting = true;
             let delay = self.random.of(Source::Link(from.into(), to.into())).u64(1000..60_000);
-            self.queue.plan(Time(self.now.0 + delay), SimEvent::Transmit { from, to, run });
+            self.queue.plan(Time(self.now.0 + delay).max(is_free_at), SimEvent::Transmit { from, to, run });
         }
         if let Some(deadline) = side.link.deadline().filter(|deadline| *deadline > now) {
             let at = Time(deadline.0.saturating_sub(skew));
@@ -356,28 +377,34 @@ impl World {
         let rng = random.of(Source::Link(from, to));
         let passes = network.passes(from, to);
         let mut count = |what| *counts.entry(what).or_insert(0) += 1;
-        side.link.transmit(now, WRITE_BYTES, &mut |header: &FrameHeader, block: &Bytes| {
+        let budget = if network.bandwidth(from, to).is_limited() { THIN_WRITE_BYTES } else { WRITE_BYTES };
+        let was_only_slow = network.is_only_slow(from, to);
+        side.link.transmit(now, budget, &mut |header: &FrameHeader, block: &Bytes| {
             count("frames");
             let frame = peer.and_then(|peer| frame(header, peer));
             let mut pass = |how| frame.into_iter().for_each(|frame| trace.pass(*sent_at, incarnation, how, frame));
             pass(FrameFate::Sent);
+            let left_at = network.bandwidth_mut(from, to).send_frame(FrameHeader::BYTES + block.len(), *sent_at);
             if !passes {
+                network.pair(from, to).has_lost = true;
                 pass(FrameFate::Lost);
                 return count("frames lost in partitions");
             }
             if faults.loss > 0.0 && rng.f64() < faults.loss {
+                network.pair(from, to).has_lost = true;
                 pass(FrameFate::Lost);
                 return count("frames lost");
             }
             let twice = faults.duplication > 0.0 && rng.f64() < faults.duplication;
             for copy in 0..=usize::from(twice) {
                 let range = faults.delay.0.as_nanos() as u64..=faults.delay.1.as_nanos() as u64;
-                let mut at = Time(sent_at.0 + rng.u64(range));
+                let mut at = Time(left_at.0 + rng.u64(range));
                 let reordered = faults.reordering > 0.0 && rng.f64() < faults.reordering;
                 if copy == 1 {
                     count("frames duplicated");
                 } else if reordered {
                     count("frames reordered");
+                    network.pair(from, to).has_lost = true;
                     at = at + faults.delay.1;
                 } else {
                     let way = network.way(from, to);
@@ -390,6 +417,10 @@ impl World {
             }
         });
         self.pump(from, to);
+        // The lost frame may have been an acknowledgement, so the other side needs its timer again.
+        if was_only_slow && !self.network.is_only_slow(from, to) && self.nodes[to].up {
+            self.pump(to, from);
+        }
     }
 
     /// A frame arrives.
@@ -397,7 +428,7 @@ impl World {
         let node = &mut self.nodes[at];
         let now = node.clock(self.now);
         let Some(side) = node.sides.get_mut(from).and_then(Option::as_mut) else { return };
-        let Some(peer) = side.link.peer() else { return };
+        let Some(peer) = side.link.peer() else { return self.lose_early_frame(from, at) };
         if header.what == Frame::Leave {
             if side.link.epoch() == Some(epoch) {
                 self.forget_peer(at, peer, EndReason::Left);
@@ -406,6 +437,11 @@ impl World {
         }
         let mut credits: Vec<(Kind, u64)> = Vec::new();
         let accept = side.link.receive(epoch, header, now, &mut credits);
+        // A frame can arrive before this side has opened the session.
+        if accept == FrameVerdict::Stale && self.network.session(from, at) == Some(epoch) {
+            self.lose_early_frame(from, at);
+        }
+        let node = &mut self.nodes[at];
         if accept == FrameVerdict::Deliver {
             node.heard.insert(peer, now);
             let me = node.incarnation();
@@ -425,8 +461,24 @@ impl World {
                 self.hand(at, cell, ErasedInput::Credit { incarnation: peer, bytes });
             }
         }
+        if self.network.pair(from, at).has_lost && self.owes_nothing(from, at) && self.owes_nothing(at, from) {
+            self.network.pair(from, at).has_lost = false;
+        }
         if header.lane != Lane::Probe || !self.nodes[at].up {
             self.pump(at, from);
+        }
+    }
+
+    fn owes_nothing(&self, from: usize, to: usize) -> bool {
+        let side = self.nodes[from].sides[to].as_ref();
+        side.is_some_and(|side| Lane::ALL.iter().all(|lane| side.link.queued_bytes(*lane) == 0))
+    }
+
+    fn lose_early_frame(&mut self, from: usize, at: usize) {
+        let was_only_slow = self.network.is_only_slow(from, at);
+        self.network.pair(from, at).has_lost = true;
+        if was_only_slow && self.nodes[from].up {
+            self.pump(from, at);
         }
     }
 

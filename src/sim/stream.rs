@@ -202,9 +202,11 @@ impl World {
     fn stream_far(&mut self, node: usize, kind: Kind, id: StreamId, input: StreamInput) {
         match self.far(node, kind, id) {
             Some(StreamPeer::Peer { node: peer, run, id: far }) if self.nodes[peer].run == run => {
+                self.take_bandwidth(node, (peer, kind, far), &input);
                 self.stream_later(peer, kind, far, input);
             }
             Some(StreamPeer::Connection { node: peer, run, component, id: far }) if self.nodes[peer].run == run => {
+                self.take_bandwidth(node, (peer, component, far), &input);
                 self.carry((node, kind, id), (peer, component, far), input);
             }
             // The other side has crashed. Its machine answers the next packet with a reset.
@@ -213,6 +215,15 @@ impl World {
                 self.nodes[node].streams.ends.entry((kind, id)).and_modify(|end| end.far = StreamPeer::Silent);
             }
             _ => {}
+        }
+    }
+
+    /// Delays the stream's end `to` by the time that a chunk needs on a thin link.
+    fn take_bandwidth(&mut self, from: usize, to: (usize, Kind, StreamId), input: &StreamInput) {
+        let StreamInput::Chunk(bytes) = input else { return };
+        let left_at = self.network.bandwidth_mut(from, to.0).send_chunk(bytes.len(), self.now);
+        if let Some(end) = self.nodes[to.0].streams.ends.get_mut(&(to.1, to.2)).filter(|_| left_at > self.now) {
+            end.arrives_at = end.arrives_at.max(left_at);
         }
     }
 

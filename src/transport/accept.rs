@@ -93,7 +93,7 @@ fn welcome(
             let members = || lock(&shared.registry).members();
             configure_link(&stream, shared)
                 .map_err(HandshakeFailure::Io)
-                .and_then(|()| handshake::accept(&stream, &first, &shared.security, deadline))
+                .and_then(|()| handshake::accept(&stream, &first, &shared.secrets.valid(), deadline))
                 .and_then(|dialler| half_open.proven(id).map(|()| dialler))
                 .and_then(|dialler| dialler.answer(&shared.hello(), judge, members))
         }

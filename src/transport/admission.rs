@@ -6,7 +6,9 @@
 
 use super::clock::TransportClock;
 use super::config::{Config, FrameObserver, PeerAddr, Security, TransportLimits};
-use super::hello::{HandshakeError, HandshakeHello, HelloRole, MemberAddress, NAME_BYTES_MAX, PROVIDES_MAX};
+use super::hello::{
+    HOST_BYTES_MAX, HandshakeError, HandshakeHello, HelloRole, MemberAddress, NAME_BYTES_MAX, PROVIDES_MAX,
+};
 use super::keys::PublicKey;
 use super::peer::{PeerIdentity, PeerLink};
 use crate::component::{ClusterClaim, PeerRole};
@@ -24,6 +26,8 @@ const RUNNING_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const INCARNATION_MAX: u64 = 1 << 48;
 /// Maximum number of member addresses sent to a joining node in one handshake.
 const TOLD_MAX: usize = 256;
+/// Maximum bytes of their host names. A handshake message has at most 60,000 bytes.
+const TOLD_HOST_BYTES_MAX: usize = 40_000;
 
 /// How a connection was opened.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -51,7 +55,10 @@ pub(super) struct VoterSlot {
 impl VoterSlot {
     fn has_address_of(&self, hello: &HandshakeHello, listen: Option<SocketAddr>, remote: SocketAddr) -> bool {
         let seen = hello.listen.map(|listen| SocketAddr::new(remote.ip(), listen.port()));
-        self.addresses.iter().any(|at| Some(*at) == listen || Some(*at) == seen)
+        // This node may still see the name's previous address.
+        let has_name = hello.host.as_ref() == Some(&self.configured.host)
+            && listen.is_some_and(|listen| listen.port() == self.configured.port);
+        has_name || self.addresses.iter().any(|at| Some(*at) == listen || Some(*at) == seen)
     }
 }
 
@@ -61,6 +68,7 @@ struct KnownPeer {
     boot: u64,
     key: Option<PublicKey>,
     listen: Option<SocketAddr>,
+    host: Option<String>,
     client: bool,
     may_vote: bool,
     /// The cluster that the peer named in its handshake, unless it is fenced.
@@ -81,6 +89,8 @@ pub(super) struct PeerRegistry {
     link: crate::protocol::link::Config,
     watch: Option<FrameObserver>,
     clock: TransportClock,
+    /// Whether a voter without a host name has a new address, which the joining nodes do not know yet.
+    has_news_for_joiners: bool,
     pub(super) stopping: bool,
 }
 
@@ -107,6 +117,7 @@ impl PeerRegistry {
             link: config.link,
             watch: config.watch.clone(),
             clock,
+            has_news_for_joiners: false,
             stopping: false,
         }
     }
@@ -170,13 +181,32 @@ impl PeerRegistry {
         let met = self.known.iter().filter_map(|(node, known)| {
             // A node counts from its admission on. Otherwise, two that join at once would never hear of each other.
             let member = known.may_vote && !self.is_other_cluster(known.cluster);
-            known.listen.filter(|_| member).map(|address| MemberAddress { address, node: Some(*node) })
+            let address = known.listen.filter(|_| member)?;
+            let slot = self.slots.iter().find(|it| it.bound == Some(*node) && it.configured.port == address.port());
+            let host = known.host.clone().or_else(|| slot?.configured.host_name());
+            Some(MemberAddress { address, node: Some(*node), host })
         });
         let met: Vec<MemberAddress> = met.collect();
         let unmet = self.slots.iter().filter(|slot| met.iter().all(|member| member.node != slot.bound));
-        let unmet = unmet.filter_map(|slot| slot.addresses.first());
-        let unmet: Vec<_> = unmet.map(|address| MemberAddress { address: *address, node: None }).collect();
-        met.into_iter().chain(unmet).take(TOLD_MAX).collect()
+        let unmet = Vec::from_iter(unmet.filter_map(|slot| {
+            Some(MemberAddress { address: *slot.addresses.first()?, node: None, host: slot.configured.host_name() })
+        }));
+        // The joining node may have reached this node by an address that will not last.
+        let (node, host) = (Some(self.mine.incarnation.node), self.mine.host.clone());
+        let own = self.mine.listen.filter(|_| host.is_some()).map(|address| MemberAddress { address, node, host });
+        let (mut members, mut bytes) = (Vec::from_iter(met.into_iter().chain(unmet).chain(own).take(TOLD_MAX)), 0);
+        for member in &mut members {
+            bytes += member.host.as_ref().map_or(0, String::len);
+            member.host.take_if(|_| bytes > TOLD_HOST_BYTES_MAX);
+        }
+        members
+    }
+
+    /// Returns the joining nodes, once after a voter has moved. Their next handshake tells them its new address.
+    pub(super) fn take_outdated_joiners(&mut self) -> Vec<Arc<PeerLink>> {
+        let has_news = std::mem::take(&mut self.has_news_for_joiners);
+        let peers = self.known.values().filter(|_| has_news).map(|known| known.peer.clone());
+        peers.filter(|peer| peer.who().is_some_and(|who| who.role == PeerRole::Joiner)).collect()
     }
 
     fn is_linked(&self, incarnation: Incarnation) -> bool {
@@ -217,6 +247,7 @@ impl PeerRegistry {
         let incarnation = hello.incarnation;
         if hello.name.len() > NAME_BYTES_MAX
             || hello.provides.len() > PROVIDES_MAX
+            || hello.host.as_ref().is_some_and(|host| host.len() > HOST_BYTES_MAX)
             || incarnation.node.is_client() != (hello.role == HelloRole::Client)
         {
             return Err(HandshakeError::Garbled);
@@ -271,9 +302,12 @@ impl PeerRegistry {
                 hello.name, hello.voters, self.mine.voters
             );
         }
+        let (boot, host) = (hello.boot, hello.host.clone());
+        let has_moved = self.known.get(&incarnation.node).is_some_and(|known| known.listen != listen);
+        self.has_news_for_joiners |= has_moved && configured && host.is_none();
         self.known.insert(
             incarnation.node,
-            KnownPeer { peer: peer.clone(), incarnation, boot: hello.boot, key, listen, client, may_vote, cluster },
+            KnownPeer { peer: peer.clone(), incarnation, boot, key, listen, host, client, may_vote, cluster },
         );
         let who = PeerIdentity {
             incarnation,
@@ -430,6 +464,7 @@ mod tests {
             voters: 1,
             provides: Vec::new(),
             claim: None,
+            host: None,
         }
     }
 

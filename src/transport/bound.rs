@@ -50,6 +50,7 @@ impl BoundLinks {
         };
         // A single entry may lead to another node each time, as that of a load balancer does.
         let (answered, has_others) = (lock(&self.config.own_entries).clone(), self.config.peers.len() > 1);
+        let advertised = self.config.advertised_host.clone().zip(self.config.advertise.map(|it| it.port()));
         let mut ambiguous = None;
         self.config.peers.retain(|peer| {
             let addresses = peer.resolve();
@@ -59,7 +60,9 @@ impl BoundLinks {
             if let Some(other) = alike.find(|it| !is_own(it) && !is_local(it.ip())) {
                 ambiguous = Some(LinkStartError::SeveralMachines(peer.clone(), other.ip()));
             }
-            let own = own.is_some() || has_others && answered.contains(peer);
+            // The name may have moved between two looks at it.
+            let is_advertised = advertised.as_ref() == Some(&(peer.host.clone(), peer.port));
+            let own = own.is_some() || is_advertised || has_others && answered.contains(peer);
             let first = addresses.iter().map(|address| seen.insert(*address)).fold(addresses.is_empty(), |a, b| a | b);
             !own && first
         });
@@ -124,6 +127,7 @@ pub(super) fn hello(config: &Config, local: SocketAddr, voters: usize) -> Result
         voters: voters as u32,
         provides,
         claim: config.has_cluster.then(Default::default),
+        host: config.advertised_host.clone(),
     })
 }
 

@@ -147,6 +147,7 @@ impl ClientLink {
             voters: 0,
             provides: Vec::new(),
             claim: None,
+            host: None,
         };
         let agreed = handshake::dial(&socket, security, &mine, deadline, |hello, key| {
             if let (Security::Secured(credentials), Some(key)) = (security, &key) {
@@ -157,6 +158,7 @@ impl ClientLink {
         let clock = TransportClock::start();
         let hello = agreed.judged;
         let mut link = Link::new(link::Config::default());
+        link.set_lossless(true);
         link.session(clock.now(), hello.incarnation, EPOCH);
         Ok(ClientLink {
             #[cfg(feature = "lab")]

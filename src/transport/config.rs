@@ -28,6 +28,8 @@ pub struct Config {
     pub listen: SocketAddr,
     /// The address announced to peers, if it differs from the listen address.
     pub advertise: Option<SocketAddr>,
+    /// The host name from which `advertise` comes. Joining nodes dial the name, and so follow it to a new address.
+    pub advertised_host: Option<String>,
     /// The voters' addresses. May include this node's address.
     pub peers: Vec<PeerAddr>,
     /// Seed nodes. If any are given, this node is an observer and connects to one of them, unless `joiner` is set.
@@ -47,6 +49,8 @@ pub struct Config {
     pub max_peers: usize,
     /// Authentication and encryption of the links.
     pub security: Security,
+    /// The file from which the secret in `security` comes. The links follow a rotation in this file.
+    pub secret_file: Option<PathBuf>,
     /// Connection limits and timeouts.
     pub limits: TransportLimits,
     /// Components that this node has: kind and name.
@@ -106,6 +110,7 @@ impl Config {
             name: name.into(),
             listen,
             advertise: None,
+            advertised_host: None,
             peers: Vec::new(),
             join: Vec::new(),
             joiner: false,
@@ -115,6 +120,7 @@ impl Config {
             last_addresses_in: None,
             max_peers: 64,
             security: Security::LoopbackOnly,
+            secret_file: None,
             limits: TransportLimits::default(),
             provides: Vec::new(),
             dialects: Vec::new(),
@@ -245,6 +251,11 @@ pub struct PeerAddr {
 }
 
 impl PeerAddr {
+    /// Returns the host, unless it is an IP address.
+    pub(crate) fn host_name(&self) -> Option<String> {
+        self.host.parse::<IpAddr>().is_err().then(|| self.host.clone())
+    }
+
     /// The addresses that the host has now; empty if it has none.
     pub(super) fn resolve(&self) -> Vec<SocketAddr> {
         (self.host.as_str(), self.port).to_socket_addrs().map(Iterator::collect).unwrap_or_default()

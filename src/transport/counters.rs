@@ -99,6 +99,16 @@ impl Links {
         lock(&self.shared.registry).moved_voter()
     }
 
+    /// Returns the name of each peer other than a client, with the bytes sent to it and received from it.
+    #[cfg(feature = "pages")]
+    pub(crate) fn traffic(&self) -> Vec<(Arc<str>, u64, u64)> {
+        let of = |peer: Arc<PeerLink>| {
+            let name = peer.who().filter(|who| who.role != PeerRole::Client)?.name;
+            Some((name, peer.bytes_out.load(Ordering::Relaxed), peer.bytes_in.load(Ordering::Relaxed)))
+        };
+        self.all().into_iter().filter_map(of).collect()
+    }
+
     /// Counts since the start.
     pub fn counters(&self) -> TransportCounters {
         let counts = &self.shared.counters;

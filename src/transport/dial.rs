@@ -123,7 +123,7 @@ pub(super) fn dial(
     }
     let mut failure = HandshakeFailure::Io(io::Error::new(io::ErrorKind::NotFound, "the host name has no address"));
     for address in addresses {
-        if matches!(shared.security, Security::LoopbackOnly) && !address.ip().is_loopback() {
+        if matches!(shared.secrets.valid().0, Security::LoopbackOnly) && !address.ip().is_loopback() {
             let unsecured = super::LinkStartError::Unsecured { address: to.to_string() };
             failure = HandshakeFailure::Io(io::Error::other(unsecured.to_string()));
             continue;
@@ -153,7 +153,7 @@ fn attempt(
     let dialling = Dialling::begin(shared, via);
     let deadline = Instant::now() + shared.limits.handshake_timeout;
     let (mut judged, mut is_foreign) = (None, false);
-    let agreed = handshake::dial(&stream, &shared.security, &shared.hello(), deadline, |hello, key| {
+    let agreed = handshake::dial(&stream, &shared.secrets.valid().0, &shared.hello(), deadline, |hello, key| {
         (judged, *met) = (Some(hello.incarnation), Some(hello.incarnation.node));
         is_foreign = shared.is_foreign(&hello);
         shared.judge(&hello, key, via, address)

@@ -175,7 +175,7 @@ fn accept_from(
     first: &[u8],
     security: &Security,
 ) -> Result<HandshakeResult<HandshakeHello>, HandshakeFailure> {
-    let dialler = accept(stream, first, security, within())?;
+    let dialler = accept(stream, first, &(security.clone(), None), within())?;
     dialler.answer(&hello(2), |hello, _: Option<PublicKey>| Ok(hello), Vec::new)
 }
 
@@ -192,6 +192,7 @@ fn hello(id: u64) -> HandshakeHello {
     let provides = Vec::new();
     HandshakeHello {
         claim: None,
+        host: None,
         incarnation,
         name,
         boot: id,

@@ -13,7 +13,7 @@ use super::Security;
 use super::hello::{
     DialerAnswer, HandshakeAnswer, HandshakeError, HandshakeHello, HelloRole, MemberAddress, WIRE_VERSION,
 };
-use super::keys::{PublicKey, resolver};
+use super::keys::{ClusterSecret, PublicKey, resolver};
 use super::planted::Mutant;
 use super::record_cipher::{DecryptError, RecordCipher};
 use super::wire::DeadlineSocket;
@@ -73,7 +73,12 @@ pub(super) struct HandshakeResult<T> {
     pub(super) judged: T,
     /// Member addresses received by a joining node.
     pub(super) told: Vec<MemberAddress>,
+    /// The cluster secret that both sides have proven.
+    pub(super) secret: Option<ClusterSecret>,
 }
+
+/// The fields of a hello that follow its message.
+type HelloTail = (Option<ClusterClaim>, Option<String>);
 
 /// The cipher that the dialling side announces in the preamble.
 #[derive(Copy, Clone, PartialEq, Eq)]
@@ -143,40 +148,43 @@ pub(super) fn dial<T>(
         OTHER_SECRET => return Err(HandshakeFailure::Refused(HandshakeError::WrongSecret)),
         _ => return Err(HandshakeFailure::Refused(HandshakeError::Version { theirs: WIRE_VERSION, ours: answer[4] })),
     }
-    let (theirs, claim) = noise.read(&next_message(&mut wire, MESSAGE_BYTES_MAX)?)?;
-    let judged = judge(HandshakeHello { claim, ..theirs }, noise.remote_key());
+    let (theirs, (claim, host)) = noise.read(&next_message(&mut wire, MESSAGE_BYTES_MAX)?)?;
+    let judged = judge(HandshakeHello { claim, host, ..theirs }, noise.remote_key());
     let third = match &judged {
         Ok(_) => DialerAnswer::Hello(mine.clone()),
         Err(refusal) => DialerAnswer::Refused(mine.clone(), refusal.clone()),
     };
     let mut message = Vec::new();
-    put_message(&mut message, &noise.write(&with_claim(&third, mine))?);
+    put_message(&mut message, &noise.write(&with_tail(&third, mine))?);
     wire.write(&message)?;
     let judged = judged.map_err(HandshakeFailure::Refusing)?;
 
     let seal = noise.finish()?;
     let mut receive_nonce = 0;
-    match open_message(&seal, &mut receive_nonce, &next_message(&mut wire, MESSAGE_BYTES_MAX)?)? {
-        HandshakeAnswer::Accepted => {
-            Ok(HandshakeResult { seal, send_nonce: 0, receive_nonce, judged, told: Vec::new() })
+    let told = match open_answer(&seal, &mut receive_nonce, &next_message(&mut wire, MESSAGE_BYTES_MAX)?)? {
+        (HandshakeAnswer::Accepted, _) => Vec::new(),
+        (HandshakeAnswer::Welcome(mut told), hosts) => {
+            told.iter_mut().zip(hosts).for_each(|(member, host)| member.host = host);
+            told
         }
-        HandshakeAnswer::Welcome(told) => Ok(HandshakeResult { seal, send_nonce: 0, receive_nonce, judged, told }),
-        HandshakeAnswer::Refused(refusal) => Err(HandshakeFailure::Refused(refusal)),
-    }
+        (HandshakeAnswer::Refused(refusal), _) => return Err(HandshakeFailure::Refused(refusal)),
+    };
+    Ok(HandshakeResult { seal, send_nonce: 0, receive_nonce, judged, told, secret: secret_of(security) })
 }
 
 /// A dialling node whose first message is valid: it knows the cluster secret, if there is one.
 pub(super) struct Dialler<'a> {
     wire: DeadlineSocket<'a>,
     noise: HandshakeCipher,
+    secret: Option<ClusterSecret>,
 }
 
 /// The accepting side's first step: reads the dialling node's first message. `first` are bytes
-/// already read from `stream`; they begin with [`MAGIC`].
+/// already read from `stream`; they begin with [`MAGIC`]. `second` is the other valid secret of a rotation.
 pub(super) fn accept<'a>(
     stream: &'a TcpStream,
     first: &[u8],
-    security: &Security,
+    (security, second): &(Security, Option<Security>),
     deadline: Instant,
 ) -> Result<Dialler<'a>, HandshakeFailure> {
     let mut wire = DeadlineSocket { stream, deadline };
@@ -197,11 +205,14 @@ pub(super) fn accept<'a>(
     let Some(mode) = SealMode::from_u8(preamble[5]).filter(admitted) else {
         return refuse(OTHER_MODE, HandshakeError::Mode);
     };
-    let mut noise = HandshakeCipher::new(security, mode, &preamble, false)?;
-    if noise.read_bytes(&next_message(&mut wire, FIRST_BYTES_MAX)?).is_err() {
-        return refuse(OTHER_SECRET, HandshakeError::WrongSecret);
+    let message = next_message(&mut wire, FIRST_BYTES_MAX)?;
+    for security in std::iter::once(security).chain(second) {
+        let mut noise = HandshakeCipher::new(security, mode, &preamble, false)?;
+        if noise.read_bytes(&message).is_ok() {
+            return Ok(Dialler { wire, noise, secret: secret_of(security) });
+        }
     }
-    Ok(Dialler { wire, noise })
+    refuse(OTHER_SECRET, HandshakeError::WrongSecret)
 }
 
 impl Dialler<'_> {
@@ -213,18 +224,18 @@ impl Dialler<'_> {
         judge: impl FnOnce(HandshakeHello, Option<PublicKey>) -> Result<T, HandshakeError>,
         members: impl FnOnce() -> Vec<MemberAddress>,
     ) -> Result<HandshakeResult<T>, HandshakeFailure> {
-        let Dialler { mut wire, mut noise } = self;
+        let Dialler { mut wire, mut noise, secret } = self;
         let mut second = preamble(GO_ON).to_vec();
-        put_message(&mut second, &noise.write(&with_claim(mine, mine))?);
+        put_message(&mut second, &noise.write(&with_tail(mine, mine))?);
         wire.write(&second)?;
 
-        let (answer, claim) = noise.read(&next_message(&mut wire, MESSAGE_BYTES_MAX)?)?;
+        let (answer, (claim, host)) = noise.read(&next_message(&mut wire, MESSAGE_BYTES_MAX)?)?;
         let (theirs, refused) = match answer {
             DialerAnswer::Hello(theirs) => (theirs, None),
             DialerAnswer::Refused(theirs, refusal) => (theirs, Some(refusal)),
         };
         let joins = theirs.role == HelloRole::Joiner;
-        let judged = judge(HandshakeHello { claim, ..theirs }, noise.remote_key());
+        let judged = judge(HandshakeHello { claim, host, ..theirs }, noise.remote_key());
         if let Some(refusal) = refused {
             // A refusal can make this node restart, so it counts only if it comes from an admitted peer.
             return Err(judged.map_or_else(HandshakeFailure::Refusing, |_| HandshakeFailure::Refused(refusal)));
@@ -237,10 +248,12 @@ impl Dialler<'_> {
         let seal = noise.finish()?;
         let mut send_nonce = 0;
         let mut message = Vec::new();
-        seal.seal(&mut send_nonce, &encode(&verdict), &mut message)?;
+        let told = if let HandshakeAnswer::Welcome(told) = &verdict { &told[..] } else { &[] };
+        let hosts = Vec::from_iter(told.iter().map(|member| &member.host));
+        seal.seal(&mut send_nonce, &encode(&(&verdict, hosts)), &mut message)?;
         wire.write(&message)?;
         let judged = judged.map_err(HandshakeFailure::Refusing)?;
-        Ok(HandshakeResult { seal, send_nonce, receive_nonce: 0, judged, told: Vec::new() })
+        Ok(HandshakeResult { seal, send_nonce, receive_nonce: 0, judged, told: Vec::new(), secret })
     }
 }
 
@@ -258,12 +271,18 @@ fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     postcard::to_stdvec(value).unwrap_or_default()
 }
 
-fn with_claim<T: Serialize>(message: &T, mine: &HandshakeHello) -> Vec<u8> {
-    mine.claim.as_ref().map_or_else(|| encode(message), |claim| encode(&(message, claim)))
+fn with_tail<T: Serialize>(message: &T, mine: &HandshakeHello) -> Vec<u8> {
+    encode(&(message, &mine.claim, &mine.host))
 }
 
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecryptError> {
-    postcard::from_bytes(bytes).map_err(|_| DecryptError)
+fn secret_of(security: &Security) -> Option<ClusterSecret> {
+    if let Security::Secured(credentials) = security { Some(credentials.secret.clone()) } else { None }
+}
+
+/// Decodes a message and what follows it. Earlier versions send only the message.
+fn decode<T: DeserializeOwned, Tail: DeserializeOwned + Default>(bytes: &[u8]) -> Result<(T, Tail), DecryptError> {
+    let (message, rest) = postcard::take_from_bytes(bytes).map_err(|_| DecryptError)?;
+    Ok((message, postcard::from_bytes(rest).unwrap_or_default()))
 }
 
 fn next_message(wire: &mut DeadlineSocket<'_>, bytes_max: usize) -> Result<Vec<u8>, HandshakeFailure> {
@@ -276,7 +295,12 @@ fn put_message(out: &mut Vec<u8>, message: &[u8]) {
     out.extend_from_slice(message);
 }
 
-fn open_message<T: DeserializeOwned>(seal: &RecordCipher, nonce: &mut u64, sealed: &[u8]) -> Result<T, DecryptError> {
+/// Returns the accepting side's answer, and the host of each member in it.
+fn open_answer(
+    seal: &RecordCipher,
+    nonce: &mut u64,
+    sealed: &[u8],
+) -> Result<(HandshakeAnswer, Vec<Option<String>>), DecryptError> {
     let mut plain = vec![0; sealed.len()];
     let length = seal.open(nonce, sealed, &mut plain)?;
     decode(&plain[..length])
@@ -322,10 +346,8 @@ impl HandshakeCipher {
         Ok(payload)
     }
 
-    fn read<T: DeserializeOwned>(&mut self, message: &[u8]) -> Result<(T, Option<ClusterClaim>), DecryptError> {
-        let payload = self.read_bytes(message)?;
-        let (message, rest) = postcard::take_from_bytes(&payload).map_err(|_| DecryptError)?;
-        Ok((message, decode(rest).ok()))
+    fn read<T: DeserializeOwned>(&mut self, message: &[u8]) -> Result<(T, HelloTail), DecryptError> {
+        decode(&self.read_bytes(message)?)
     }
 
     fn remote_key(&self) -> Option<PublicKey> {

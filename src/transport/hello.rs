@@ -18,6 +18,7 @@ use thiserror::Error;
 pub(super) const WIRE_VERSION: u8 = 1;
 /// Names and lists in a hello are cut at these lengths.
 pub(super) const NAME_BYTES_MAX: usize = 128;
+pub(super) const HOST_BYTES_MAX: usize = 253;
 pub(super) const PROVIDES_MAX: usize = 256;
 
 /// The role that a node announces in its hello.
@@ -36,6 +37,10 @@ pub(super) struct MemberAddress {
     pub(super) address: SocketAddr,
     /// The member's node id, if known.
     pub(super) node: Option<NodeId>,
+    /// The host name that leads to the member also after a move. It follows the list, where versions before 0.3.0
+    /// ignore it.
+    #[serde(skip)]
+    pub(super) host: Option<String>,
 }
 
 /// The message with which each side identifies itself.
@@ -55,6 +60,9 @@ pub(super) struct HandshakeHello {
     /// `None` for a node without a log, and before version 0.3.0. It follows the message, where those versions ignore it.
     #[serde(skip)]
     pub(super) claim: Option<ClusterClaim>,
+    /// The host of the sender's advertised address, if that is a name. It follows the claim.
+    #[serde(skip)]
+    pub(super) host: Option<String>,
 }
 
 /// The dialling side's last message. A refusal names its sender too: the accepting side believes

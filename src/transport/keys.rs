@@ -89,12 +89,29 @@ impl ClusterSecret {
         parse("the text", text, SECRET).map(ClusterSecret)
     }
 
-    /// Reads the secret from a file.
+    /// Reads the secret from a file. During a rotation, the file has a second secret on its next line, which is ignored.
     ///
     /// # Errors
     /// Names the file and what is wrong with it.
     pub fn load(path: &Path) -> Result<Self, KeyError> {
-        load(path, SECRET).map(ClusterSecret)
+        Ok(Self::load_all(path)?.swap_remove(0))
+    }
+
+    /// Reads the one or two secrets of a file.
+    pub(super) fn load_all(path: &Path) -> Result<Vec<Self>, KeyError> {
+        let (text, place) = (read(path)?, path.display().to_string());
+        let lines = match Vec::from_iter(text.split_whitespace().take(3)) {
+            lines if lines.len() == 2 && lines[0].starts_with(SECRET) => lines,
+            lines if lines.len() > 2 && lines.iter().all(|line| line.starts_with(SECRET)) => {
+                return Err(KeyError::Text {
+                    place,
+                    found: "more than two secrets",
+                    wanted: "one, or two for a rotation,",
+                });
+            }
+            _ => vec![text.as_str()],
+        };
+        lines.into_iter().map(|line| parse(&place, line, SECRET).map(ClusterSecret)).collect()
     }
 
     /// Writes the secret to a new file that only its owner may read. An existing file is never overwritten.
@@ -245,9 +262,12 @@ fn parse(place: &str, line: &str, prefix: &str) -> Result<[u8; 32], KeyError> {
 }
 
 fn load(path: &Path, prefix: &str) -> Result<[u8; 32], KeyError> {
+    parse(&path.display().to_string(), &read(path)?, prefix)
+}
+
+fn read(path: &Path) -> Result<String, KeyError> {
     let file = |error| KeyError::File { path: path.to_path_buf(), error };
-    let line = std::fs::read(path).and_then(crate::text::decode).map_err(file)?;
-    parse(&path.display().to_string(), &line, prefix)
+    std::fs::read(path).and_then(crate::text::decode).map_err(file)
 }
 
 fn create(path: &Path, line: &str) -> Result<(), KeyError> {

@@ -6,6 +6,7 @@ use super::config::{LinkStartError, PeerAddr};
 use super::last_addresses::LastAddresses;
 use super::member_addresses::{self, MemberAddresses};
 use super::peer::{PeerLink, lock};
+use super::secrets::Secrets;
 use super::state::{EndNotice, HandshakeCounts, TransportState};
 use super::thread_group::ThreadGroup;
 use super::writer::GOODBYE_TIME;
@@ -21,6 +22,8 @@ use std::time::{Duration, Instant};
 
 /// Maximum time that `stop` waits for the link threads to end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time between two readings of the secret's file.
+const SECRET_POLL: Duration = Duration::from_secs(1);
 
 /// Selects the connections to close.
 #[cfg(feature = "lab")]
@@ -83,12 +86,24 @@ impl Prepared {
             thread_group.spawn(shared, "nw-writer", move |shared| shared.voters[slot].write_loop())?;
             thread_group.spawn(shared, "nw-dial", move |shared| dial::slot_loop(shared, slot))?;
         }
+        if shared.secrets.has_file() {
+            thread_group.spawn(shared, "nw-secret", follow_secrets)?;
+        }
         if joiner {
             join.into_iter().for_each(|seed_node| member_addresses::acquaint(shared, seed_node, None));
         } else if !join.is_empty() {
             thread_group.spawn(shared, "nw-join", move |shared| dial::seed_node_loop(shared, &join))?;
         }
         thread_group.spawn(shared, "nw-listen", move |shared| accept::accept_loop(shared, &listener))
+    }
+}
+
+/// Ends each session whose secret has left the secret's file. The link resumes with a valid secret.
+fn follow_secrets(shared: &Arc<TransportState>) {
+    while shared.thread_group.pause(SECRET_POLL) {
+        let valid = shared.secrets.read_again();
+        let peers = lock(&shared.registry).peers();
+        peers.iter().for_each(|peer| peer.keep_only(&valid));
     }
 }
 
@@ -118,7 +133,7 @@ impl Links {
             registry: Mutex::new(registry),
             incarnations: RwLock::default(),
             mine,
-            security: config.security,
+            secrets: Secrets::new(config.security, config.secret_file),
             limits: config.limits,
             planted,
             dialects: config.dialects,

@@ -7,8 +7,9 @@
 //! also find each other: a member that accepts both sends the earlier node's address to the later node.
 //!
 //! The addresses are stored in a file, so the next start needs no seed node. Each address is dialled as long as
-//! the node runs. A member that moves is dialled at both its old and its new address. An address may get a new
-//! owner, so a connection stays only if it leads to this node's cluster.
+//! the node runs. A member with a host name is known by that name, which is resolved at each dial. A member without
+//! one that moves is dialled at both its old and its new address. An address may get a new owner, so a connection stays
+//! only if it leads to this node's cluster.
 
 use super::admission::ConnectionOrigin;
 use super::config::PeerAddr;
@@ -101,7 +102,11 @@ pub(super) fn acquaint(shared: &Arc<TransportState>, address: PeerAddr, node: Op
     if node == Some(shared.mine.incarnation.node) || !shared.member_addresses.add(&address) {
         return;
     }
-    let spawned = shared.thread_group.spawn(shared, "nw-join", move |shared| keep_linked(shared, &address, node));
+    spawn(shared, move |shared| keep_linked(shared, &address, node));
+}
+
+fn spawn(shared: &Arc<TransportState>, work: impl FnOnce(&Arc<TransportState>) + Send + 'static) {
+    let spawned = shared.thread_group.spawn(shared, "nw-join", work);
     if let Err(error) = spawned {
         log::warn!(target: "nodewright::link", "a member is not dialled: {error}");
     }
@@ -109,9 +114,26 @@ pub(super) fn acquaint(shared: &Arc<TransportState>, address: PeerAddr, node: Op
 
 /// Starts dialling the addresses received from a member.
 pub(super) fn told(shared: &Arc<TransportState>, told: Vec<MemberAddress>) {
-    for MemberAddress { address, node } in told {
-        acquaint(shared, address.into(), node);
+    let mut named = Vec::new();
+    for MemberAddress { address, node, host } in told {
+        match host.and_then(|host| format!("{host}:{}", address.port()).parse::<PeerAddr>().ok()) {
+            Some(name) => named.push((name, address, node)),
+            None => acquaint(shared, address.into(), node),
+        }
     }
+    named.iter().for_each(|(name, _, node)| acquaint(shared, name.clone(), *node));
+    if named.is_empty() {
+        return;
+    }
+    // A name may mean nothing on this machine, or something else. Its lookup can take long, and a link waits for this thread.
+    spawn(shared, move |shared| {
+        let is_reached = |node: NodeId| lock(&shared.registry).peer(node).is_some_and(|peer| peer.linked());
+        for (name, address, node) in named {
+            if !node.is_some_and(is_reached) && !name.resolve().contains(&address) {
+                acquaint(shared, address.into(), node);
+            }
+        }
+    });
 }
 
 /// Keeps the member at an address connected.

@@ -37,6 +37,7 @@ pub mod private;
 mod reader;
 mod record_cipher;
 mod refusals;
+mod secrets;
 mod state;
 mod thread_group;
 mod wire;

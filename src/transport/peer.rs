@@ -10,6 +10,7 @@
 use super::ReceivedBlock;
 use super::clock::TransportClock;
 use super::config::{FrameDirection, FrameObserver};
+use super::keys::ClusterSecret;
 use super::record_cipher::RecordCipher;
 use super::writer::{BYPASS_BYTES, SendState};
 use crate::component::{EndReason, Lane, PeerRole};
@@ -41,6 +42,7 @@ pub(super) struct SecuredConnection {
     pub(super) socket: Arc<TcpStream>,
     pub(super) seal: Arc<RecordCipher>,
     pub(super) send_nonce: u64,
+    pub(super) secret: Option<ClusterSecret>,
 }
 
 /// The events to report when a session starts: first `ended`, then `joined`.
@@ -73,6 +75,8 @@ pub(super) struct PeerLinkState {
     pub(super) epochs: u64,
     pub(super) socket: Option<Arc<TcpStream>>,
     pub(super) who: Option<PeerIdentity>,
+    /// The cluster secret that has opened the session.
+    secret: Option<ClusterSecret>,
     /// `Some` while the writer sleeps. The inner value is its wake-up time, if any.
     pub(super) parked: Option<Option<Time>>,
     /// A record was written only partly because the socket was full. The writer must finish it.
@@ -89,14 +93,17 @@ pub(super) struct PeerLinkState {
 
 impl PeerLink {
     pub(super) fn new(config: link::Config, clock: TransportClock, watch: Option<FrameObserver>) -> Self {
+        let mut link = Link::new(config);
+        link.set_lossless(true);
         PeerLink {
             gate: Mutex::new(()),
             transmit: Mutex::default(),
             state: Mutex::new(PeerLinkState {
-                link: Link::new(config),
+                link,
                 epochs: 0,
                 socket: None,
                 who: None,
+                secret: None,
                 parked: None,
                 leftover: false,
                 untold: None,
@@ -197,6 +204,7 @@ impl PeerLink {
         }
         state.epochs = epoch;
         state.who = Some(who);
+        state.secret.clone_from(&connection.secret);
         state.leftover = false;
         state.socket = Some(connection.socket.clone());
         *transmit = SendState::begin(epoch, connection);
@@ -282,13 +290,22 @@ impl PeerLink {
     }
 
     /// Closes the connection. The link resumes on the next connection.
-    #[cfg(feature = "lab")]
     pub(super) fn cut(&self) -> bool {
         let state = lock(&self.state);
         if let Some(socket) = &state.socket {
             cut(socket);
         }
         state.socket.is_some()
+    }
+
+    /// Closes the connection, unless one of these secrets has opened it.
+    pub(super) fn keep_only(&self, valid: &[ClusterSecret]) {
+        let state = lock(&self.state);
+        if let Some(socket) =
+            state.socket.as_ref().filter(|_| !valid.iter().any(|it| state.secret.as_ref() == Some(it)))
+        {
+            cut(socket);
+        }
     }
 
     /// No more sessions; the writer ends.

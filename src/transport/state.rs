@@ -3,7 +3,7 @@
 use super::LinkEvents;
 use super::admission::{ConnectionOrigin, INCARNATION_MAX, PeerRegistry};
 use super::client_cipher::ClientCipher;
-use super::config::{PeerAddr, Security, TransportLimits};
+use super::config::{PeerAddr, TransportLimits};
 use super::handshake::{HandshakeFailure, HandshakeResult};
 use super::hello::{HandshakeError, HandshakeHello};
 use super::keys::PublicKey;
@@ -13,6 +13,7 @@ use super::peer::{PeerIdentity, PeerLink, SecuredConnection, lock};
 use super::planted::PlantedMutant;
 use super::reader::SessionReader;
 use super::refusals::Refusals;
+use super::secrets::Secrets;
 use super::thread_group::ThreadGroup;
 use crate::component::{ClusterMet, EndReason, PeerChange};
 use crate::id::{Incarnation, Kind};
@@ -77,7 +78,7 @@ pub(super) struct TransportState {
     /// incarnation joins or ends.
     pub(super) incarnations: RwLock<BTreeMap<Incarnation, Arc<PeerLink>>>,
     pub(super) mine: HandshakeHello,
-    pub(super) security: Security,
+    pub(super) secrets: Secrets,
     pub(super) limits: TransportLimits,
     pub(super) planted: PlantedMutant,
     pub(super) dialects: Vec<(&'static [u8], Kind)>,
@@ -138,8 +139,12 @@ impl TransportState {
         stream.set_write_timeout(None).ok()?;
         let (socket, seal) = (Arc::new(stream), Arc::new(agreed.seal));
         let gate = lock(&peer.gate);
-        let connection =
-            SecuredConnection { socket: socket.clone(), seal: seal.clone(), send_nonce: agreed.send_nonce };
+        let connection = SecuredConnection {
+            socket: socket.clone(),
+            seal: seal.clone(),
+            send_nonce: agreed.send_nonce,
+            secret: agreed.secret,
+        };
         let begun = peer.attach(connection, who.clone())?;
         self.counters.sessions.fetch_add(1, Ordering::Relaxed);
         for (incarnation, why) in begun.ended {
@@ -166,6 +171,8 @@ impl TransportState {
         }
         self.sink.peer(PeerChange::Connected(who.incarnation));
         drop(gate);
+        let outdated = lock(&self.registry).take_outdated_joiners();
+        outdated.iter().for_each(|joiner| _ = joiner.cut());
         if let Some(addresses) = &self.last_addresses
             && who.role.may_vote()
         {

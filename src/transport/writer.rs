@@ -98,7 +98,7 @@ pub(super) enum WriteOutcome {
 impl SendState {
     /// The write half of a session that begins.
     pub(super) fn begin(epoch: u64, connection: SecuredConnection) -> Self {
-        let SecuredConnection { socket, seal, send_nonce: nonce } = connection;
+        let SecuredConnection { socket, seal, send_nonce: nonce, .. } = connection;
         SendState { session: Some(SessionWriter { epoch, socket, seal, nonce }), ..SendState::default() }
     }
 }

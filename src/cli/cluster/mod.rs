@@ -1,19 +1,21 @@
-//! `nodewright cluster`: members, backups and recovery, for every kind of node with a replicated log.
+//! `nodewright cluster`: members, keys, backups and recovery, for every kind of node with a replicated log.
 
 mod archive;
 mod backup;
 mod folder;
+mod keys;
 mod members;
 mod old_members;
 mod recover;
 mod remote;
 mod restore;
 mod unfence;
+mod upkeep;
 
 use super::CliError;
 use super::terminal::Terminal;
 
-/// List, add and remove members; back up, restore and recover a cluster
+/// Manage members, the leader and access keys; compact, back up, restore and recover a cluster
 #[derive(clap::Args)]
 #[command(after_help = "\
 These commands work for documents, rings, image tasks, clouds, and your own programs with a replicated log. They use the
@@ -39,6 +41,9 @@ enum ClusterCommand {
     Members(members::ListArgs),
     Add(members::AddArgs),
     Remove(members::RemoveArgs),
+    Lead(upkeep::LeadArgs),
+    Compact(upkeep::CompactArgs),
+    Keys(keys::Args),
     Backup(backup::Args),
     Restore(restore::Args),
     Recover(recover::Args),
@@ -51,6 +56,9 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         ClusterCommand::Members(args) => members::list(args, json, terminal),
         ClusterCommand::Add(args) => members::add(args, json, terminal),
         ClusterCommand::Remove(args) => members::remove(args, json, terminal),
+        ClusterCommand::Lead(args) => upkeep::lead(args, json, terminal),
+        ClusterCommand::Compact(args) => upkeep::compact(args, json, terminal),
+        ClusterCommand::Keys(args) => keys::run(args, json, terminal),
         ClusterCommand::Backup(args) => backup::run(args, json, terminal),
         ClusterCommand::Restore(args) => restore::run(args, json, terminal),
         ClusterCommand::Recover(args) => recover::run(args, json, terminal),

@@ -67,6 +67,11 @@ impl Remote {
         postcard::from_bytes(&answer).map_err(unreadable)
     }
 
+    /// Compacts the node's log, and returns the index of its snapshot.
+    pub(super) fn compact(&mut self) -> Result<u64, CliError> {
+        self.ask(&ClusterRequest::Compact)
+    }
+
     pub(super) fn files(&mut self, request: FileRequest) -> Result<FileAnswer, CliError> {
         self.ask(&ClusterRequest::Files(request))
     }

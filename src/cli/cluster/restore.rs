@@ -8,6 +8,7 @@ use crate::cli::terminal::Terminal;
 use crate::error::CallError;
 use crate::id::NodeId;
 use crate::node::{Ring, Running};
+use crate::protocol::access_keys::AccessKey;
 use crate::protocol::replicated_log::{self as log, Consistency, GroupSource, ImageHead};
 use crate::protocol::replicated_map::{Transaction, TxnOutcome};
 use crate::ring_client::{Client, PushOptions};
@@ -77,14 +78,16 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     if totals.files_missing > 0 {
         text += &format!("\nIt lacks {} that could not be read.", counted(totals.files_missing, "file"));
     }
+    let mut revived = None;
     if let Some((dir, name)) = target {
         let unfinished = dir.join(UNFINISHED_RESTORE);
         let restored =
-            build(args, file, &backup, &unfinished, NodeId::from_name(name), json, terminal).and_then(|()| {
+            build(args, file, &backup, &unfinished, NodeId::from_name(name), json, terminal).and_then(|keys| {
                 input.check_unchanged().map_err(unreadable)?;
-                publish(&unfinished, dir).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))
+                publish(&unfinished, dir).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))?;
+                Ok(keys)
             });
-        restored.map_err(|error| {
+        let keys = restored.map_err(|error| {
             // The empty folder stays, so that no node starts here without the data.
             let _ = fs::remove_dir_all(&unfinished).and_then(|()| fs::create_dir(&unfinished));
             CliError::failed(format!("the restore has failed: {}. Repeat it", error.message))
@@ -93,10 +96,15 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
             "\nRestored into {}. Start {name} there, and the other nodes with empty directories.",
             dir.display()
         );
+        if !keys.is_empty() {
+            text += "\nThese access keys are valid again, even if they were removed after the backup:\n";
+            text += &super::keys::lines(&keys);
+        }
+        revived = Some(Vec::from_iter(keys.iter().map(super::keys::to_json)));
     }
     let result = json!({
         "restored": target.is_some(), "made_ms": head.made_ms, "state_bytes": totals.state_bytes, "files": totals.files,
-        "file_bytes": totals.file_bytes, "files_missing": totals.files_missing,
+        "file_bytes": totals.file_bytes, "files_missing": totals.files_missing, "keys": revived,
     });
     terminal.report(json, &result, &text);
     Ok(())
@@ -120,6 +128,7 @@ fn check_empty(dir: &Path) -> Result<(), CliError> {
     }
 }
 
+/// Returns the access keys of the restored cluster.
 fn build(
     args: &Args,
     file: &File,
@@ -128,7 +137,7 @@ fn build(
     node: NodeId,
     json: bool,
     terminal: &Terminal,
-) -> Result<(), CliError> {
+) -> Result<Vec<AccessKey>, CliError> {
     let unreadable = |error| CliError::failed(format!("the backup cannot be read: {error}"));
     let (mut reader, head) = Reader::open(file).map_err(unreadable)?;
     terminal.progress("loading the state");
@@ -139,6 +148,7 @@ fn build(
     let folder = OpenFolder::open(dir, |node| _ = node.founds(group))?;
     let founded = folder.founded().ok_or_else(|| CliError::failed("the node has restarted after a disk error"))?;
     let replaces = args.replace.then_some(founded.predecessor);
+    let keys = folder.node().access_keys(TIMEOUT).map_err(failed)?;
     forget_ring(folder.node()).map_err(failed)?;
     let group = folder.into_successor(replaces).map_err(failed)?;
 
@@ -163,7 +173,7 @@ fn build(
         let group = folder.into_successor(replaces).map_err(failed)?;
         OpenFolder::open(dir, |node| _ = node.founds(group))?;
     }
-    Ok(())
+    Ok(keys)
 }
 
 /// Writes a log that consists of the backup's snapshot.

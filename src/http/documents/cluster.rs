@@ -84,6 +84,7 @@ pub(super) async fn remove(front: Arc<AppState>, asked: HttpRequest) -> Result<R
         let why = format!("'{text}' is not a member; the members are {}", known.join(", "));
         return Err(Problem::new(axum::http::StatusCode::NOT_FOUND, "no_member", why, "GET /v1/members lists them"));
     };
+    log::warn!(target: "nodewright::http", "{} asks to remove the member {text}", asked.caller);
     front.store.remove(member.node, asked.timeout()?).await?;
     answer(200, HeaderMap::new(), &json!({ "removed": text }))
 }

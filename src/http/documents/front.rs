@@ -3,10 +3,12 @@
 use super::backend::StoreBackend;
 use super::body::Budgets;
 use super::problem::Problem;
+use super::rights::Caller;
 use super::state::{AppState, HttpOptions};
 use super::{openapi, routes, watch_token};
 use crate::http::server::auth::{self, AccessError};
 use crate::http::server::listener::{self, Client, Front, PortRules};
+use crate::http::server::probes::Probe;
 use crate::http::server::rate::RateLimit;
 use crate::http::server::socket::Socket;
 use crate::http::server::thread::ServerThread;
@@ -14,7 +16,7 @@ use crate::http::server::{exchange, origins};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
@@ -88,7 +90,10 @@ impl Front for RestFront {
 impl RestFront {
     /// Sends a request to the page or to the REST API. Both have their own access rules.
     async fn dispatch(&self, client: &Client, request: Request) -> Response {
-        let HttpOptions { site, origins, .. } = &self.state.options;
+        let HttpOptions { site, origins, probes, .. } = &self.state.options;
+        if let Some((probe, probes)) = Probe::of(&request).zip(probes.as_ref()) {
+            return probes.answer(probe).await;
+        }
         if let Some(site) = site.as_ref().filter(|site| site.takes(request.uri().path())) {
             return site.answer(client, request).await;
         }
@@ -108,7 +113,7 @@ impl RestFront {
         self.answer(client.address, request).await.map(|body| Body::new(in_progress.until_sent(body)))
     }
 
-    async fn answer(&self, from: SocketAddr, request: Request) -> Response {
+    async fn answer(&self, from: SocketAddr, mut request: Request) -> Response {
         if !self.rates.allows(from.ip()) {
             let most = self.state.options.limits.requests_per_second;
             let why = format!("more than {most} requests a second come from {}", from.ip());
@@ -116,26 +121,38 @@ impl RestFront {
             return Problem::new(StatusCode::TOO_MANY_REQUESTS, "rate", why, hint).into_response();
         }
         let is_preflight = origins::is_preflight(&request);
-        match self.admit(&request, is_preflight) {
-            Ok(()) if is_preflight => origins::preflight(request.headers()),
-            Ok(()) => TowerToHyperService::new(self.router.clone()).call(request).await.into_response(),
+        match self.admit(request.headers(), request.uri(), is_preflight).await {
+            Ok(_) if is_preflight => origins::preflight(request.headers()),
+            Ok(caller) => {
+                request.extensions_mut().insert(caller);
+                TowerToHyperService::new(self.router.clone()).call(request).await.into_response()
+            }
             Err(error) => Problem::from(error).into_response(),
         }
     }
 
-    fn admit(&self, request: &Request, is_preflight: bool) -> Result<(), AccessError> {
-        let headers = request.headers();
-        let is_allowed = self.state.options.origins.find(headers).is_some();
-        match &self.state.options.token {
+    async fn admit(&self, headers: &HeaderMap, uri: &Uri, is_preflight: bool) -> Result<Caller, AccessError> {
+        let HttpOptions { token, keys, origins, .. } = &self.state.options;
+        let is_allowed = origins.find(headers).is_some();
+        let by_token = match token {
             None if is_allowed => auth::names_this_machine(headers),
             None if headers.contains_key(header::ORIGIN) => Err(AccessError::ForeignOrigin),
             None => auth::admit(None, headers),
             // Browsers send a preflight without the token.
-            Some(_) if is_preflight => is_allowed.then_some(()).ok_or(AccessError::ForeignOrigin),
-            Some(token) => match auth::admit(Some(token), headers) {
-                Err(AccessError::NoToken) => watch_token::admit(token, request.uri()),
-                checked => checked,
-            },
+            Some(_) if is_preflight => {
+                return is_allowed.then_some(Caller::Unlimited).ok_or(AccessError::ForeignOrigin);
+            }
+            Some(token) => auth::admit(Some(token), headers),
+        };
+        // A key counts also where no token is needed. Otherwise a trial on one machine would show rights that it lacks.
+        if let Some((text, keys)) = auth::key_in(token.as_ref(), headers).zip(keys.as_ref())
+            && (token.is_some() || by_token.is_ok())
+        {
+            return Ok(Caller::Key(Arc::new(keys.check(text).await?)));
+        }
+        match (by_token, token) {
+            (Err(AccessError::NoToken), Some(token)) => watch_token::admit(token, keys.as_deref(), uri).await,
+            (checked, _) => checked.map(|()| Caller::Unlimited),
         }
     }
 }

@@ -38,6 +38,7 @@ mod problem;
 mod queries;
 mod replies;
 mod request;
+mod rights;
 mod routes;
 mod single;
 mod state;

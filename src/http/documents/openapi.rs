@@ -81,6 +81,7 @@ fn operation(route: &HttpRoute) -> Value {
     let mut operation = value!({
         "operationId": route.name,
         "summary": route.summary,
+        "description": route.rule.text(),
         "parameters": parameters,
         "responses": {route.status.to_string(): done("Done"), "default": problem},
     });

@@ -167,10 +167,7 @@ impl From<DocumentError> for Problem {
 
 impl From<AccessError> for Problem {
     fn from(stranger: AccessError) -> Self {
-        let (status, code) = match stranger.wants_token() {
-            true => (StatusCode::UNAUTHORIZED, "unauthorized"),
-            false => (StatusCode::FORBIDDEN, "foreign"),
-        };
+        let (status, code) = stranger.status();
         Problem::new(status, code, stranger.to_string(), stranger.hint())
     }
 }

@@ -2,6 +2,7 @@
 
 use super::IDEMPOTENCY_KEY;
 use super::problem::Problem;
+use super::rights::Caller;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
 use crate::service::documents::compact::{JsonFault, compact_request, outline};
 use crate::service::documents::query::text::{count_values, elements, is_object, members};
@@ -31,6 +32,7 @@ const WRITES: &str = "writes";
 
 /// A request to one route.
 pub(super) struct HttpRequest {
+    pub(super) caller: Caller,
     /// Path parameters, by name.
     pub(super) params: BTreeMap<String, String>,
     /// Query parameters, by name.

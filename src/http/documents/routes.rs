@@ -2,9 +2,12 @@
 
 use super::problem::Problem;
 use super::request::HttpRequest;
+use super::rights::{Caller, Rule};
 use super::state::AppState;
 use super::{batch, body, cluster, collections, queries, single, watch, worker};
+use crate::http::server::auth::AccessError;
 use crate::http::server::meaning;
+use crate::protocol::access_keys::Right;
 use axum::Router;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, Request};
@@ -36,6 +39,8 @@ pub(super) struct HttpRoute {
     /// Whether it writes (and takes an idempotency key), reads (and takes a level),
     /// or neither.
     pub(super) kind: RouteKind,
+    /// What an access key needs.
+    pub(super) rule: Rule,
     /// The schema of the request's body in `schemas.json`, or [`NOTHING`].
     pub(super) takes: &'static str,
     /// An example of the request's body, as JSON.
@@ -73,7 +78,7 @@ impl RouteKind {
 }
 
 macro_rules! routes {
-    ($($method:ident $path:literal $name:ident $kind:ident $status:literal $query:expr, $summary:literal,
+    ($($method:ident $path:literal $name:ident $kind:ident $place:ident($right:ident) $status:literal $query:expr, $summary:literal,
        $takes:ident $($body:literal)? => $gives:ident, $does:path;)*) => {
         &[$(HttpRoute {
             method: stringify!($method),
@@ -82,6 +87,7 @@ macro_rules! routes {
             summary: $summary,
             query: $query,
             kind: RouteKind::$kind,
+            rule: Rule::$place(Right::$right),
             takes: stringify!($takes),
             body: concat!($($body)?),
             gives: stringify!($gives),
@@ -93,56 +99,56 @@ macro_rules! routes {
 
 /// All routes of the API.
 pub(super) const ROUTES: &[HttpRoute] = routes! {
-    get "/v1/openapi.json" openapi Other 200 &[], "This description", None => Description, cluster::describe;
-    get "/v1/status" status Other 200 &[], "This node and its view of the group", None => Status, cluster::status;
-    get "/v1/members" members Other 200 &[], "The nodes of the group", None => Members, cluster::members;
-    delete "/v1/members/{node}" remove_member Other 200 &[], "Removes a node from the group", None => Removed, cluster::remove;
-    get "/v1/outcome/{key}" outcome Other 200 &[], "The outcome of the write with this idempotency key", None => Outcome, cluster::outcome;
-    get "/v1/collections" list_collections Reads 200 &[], "All collections, with counts and indexes", None => Collections, collections::list;
-    put "/v1/collections/{collection}" create_collection Writes 200 &[], "Creates a collection; succeeds if it exists with the same options",
+    get "/v1/openapi.json" openapi Other Any(Monitor) 200 &[], "This description", None => Description, cluster::describe;
+    get "/v1/status" status Other All(Monitor) 200 &[], "This node and its view of the group", None => Status, cluster::status;
+    get "/v1/members" members Other All(Monitor) 200 &[], "The nodes of the group", None => Members, cluster::members;
+    delete "/v1/members/{node}" remove_member Other All(Operate) 200 &[], "Removes a node from the group", None => Removed, cluster::remove;
+    get "/v1/outcome/{key}" outcome Other All(Read) 200 &[], "The outcome of the write with this idempotency key", None => Outcome, cluster::outcome;
+    get "/v1/collections" list_collections Reads All(Read) 200 &[], "All collections, with counts and indexes", None => Collections, collections::list;
+    put "/v1/collections/{collection}" create_collection Writes Path(Write) 200 &[], "Creates a collection; succeeds if it exists with the same options",
         CollectionOptions r#"{"expire_after_ms":60000}"# => Changed, collections::create;
-    get "/v1/collections/{collection}" read_collection Reads 200 &[], "A collection, with counts and indexes", None => Collection, collections::show;
-    delete "/v1/collections/{collection}" drop_collection Writes 200 &[], "Drops a collection and its documents", None => Changed, collections::remove;
-    get "/v1/collections/{collection}/indexes" list_indexes Reads 200 &[], "The indexes of a collection", None => Indexes, collections::indexes;
-    put "/v1/collections/{collection}/indexes/{index}" create_index Writes 200 &[], "Creates an index; it is built while writes continue",
+    get "/v1/collections/{collection}" read_collection Reads Path(Read) 200 &[], "A collection, with counts and indexes", None => Collection, collections::show;
+    delete "/v1/collections/{collection}" drop_collection Writes Path(Write) 200 &[], "Drops a collection and its documents", None => Changed, collections::remove;
+    get "/v1/collections/{collection}/indexes" list_indexes Reads Path(Read) 200 &[], "The indexes of a collection", None => Indexes, collections::indexes;
+    put "/v1/collections/{collection}/indexes/{index}" create_index Writes Path(Write) 200 &[], "Creates an index; it is built while writes continue",
         IndexOptions r#"{"fields":["city","age"],"unique":false,"sparse":false}"# => Changed, collections::create_index;
-    delete "/v1/collections/{collection}/indexes/{index}" drop_index Writes 200 &[], "Drops an index", None => Changed, collections::drop_index;
-    post "/v1/collections/{collection}/documents" add_documents Writes 201 &[], "Adds a document, or all of a list in one step; a missing '_id' is generated",
+    delete "/v1/collections/{collection}/indexes/{index}" drop_index Writes Path(Write) 200 &[], "Drops an index", None => Changed, collections::drop_index;
+    post "/v1/collections/{collection}/documents" add_documents Writes Path(Write) 201 &[], "Adds a document, or all of a list in one step; a missing '_id' is generated",
         NewDocuments r#"{"name":"Ada","age":36}"# => Added, single::add;
-    get "/v1/collections/{collection}/documents/{id}" get_document Reads 200 &["projection"], "A document", None => Read, single::get;
-    put "/v1/collections/{collection}/documents/{id}" put_document Writes 200 &["revision", "replace"],
+    get "/v1/collections/{collection}/documents/{id}" get_document Reads Path(Read) 200 &["projection"], "A document", None => Read, single::get;
+    put "/v1/collections/{collection}/documents/{id}" put_document Writes Path(Write) 200 &["revision", "replace"],
         "Replaces a document, or adds it; only replaces with 'replace' or a revision",
         Document r#"{"name":"Ada","age":37}"# => WriteResult, single::put;
-    patch "/v1/collections/{collection}/documents/{id}" patch_document Writes 200 &["revision", "upsert"],
+    patch "/v1/collections/{collection}/documents/{id}" patch_document Writes Path(Write) 200 &["revision", "upsert"],
         "Changes a document by operators or a merge patch",
         Patch r#"{"$inc":{"age":1}}"# => WriteResult, single::patch;
-    delete "/v1/collections/{collection}/documents/{id}" delete_document Writes 200 &["revision"], "Deletes a document", None => WriteResult, single::delete;
-    post "/v1/collections/{collection}/find" find Reads 200 &[], "A page of the documents that match a filter; 'cursor' for the next one",
+    delete "/v1/collections/{collection}/documents/{id}" delete_document Writes Path(Write) 200 &["revision"], "Deletes a document", None => WriteResult, single::delete;
+    post "/v1/collections/{collection}/find" find Reads Path(Read) 200 &[], "A page of the documents that match a filter; 'cursor' for the next one",
         Query r#"{"filter":{"age":{"$gte":18}},"sort":["-age"],"projection":["name"],"limit":100}"# => Page, queries::find;
-    post "/v1/collections/{collection}/count" count Reads 200 &[], "How many documents match",
+    post "/v1/collections/{collection}/count" count Reads Path(Read) 200 &[], "How many documents match",
         CountQuery r#"{"filter":{"age":{"$gte":18}}}"# => Count, queries::count;
-    post "/v1/collections/{collection}/distinct" distinct Reads 200 &[], "The different values of a field; an array gives its elements",
+    post "/v1/collections/{collection}/distinct" distinct Reads Path(Read) 200 &[], "The different values of a field; an array gives its elements",
         DistinctQuery r#"{"field":"city","filter":{"age":{"$gte":18}}}"# => Distinct, queries::distinct;
-    post "/v1/collections/{collection}/group" group Reads 200 &[], "Count, sum, minimum, maximum and average for groups of documents",
+    post "/v1/collections/{collection}/group" group Reads Path(Read) 200 &[], "Count, sum, minimum, maximum and average for groups of documents",
         GroupQuery r#"{"by":"city","fields":{"people":{"$count":{}},"age":{"$avg":"age"}},"sort":["-people"]}"# => Groups, queries::group;
-    post "/v1/collections/{collection}/find_and_update" find_and_update Writes 200 &[], "Changes the first matching document atomically, and returns it",
+    post "/v1/collections/{collection}/find_and_update" find_and_update Writes Path(Write) 200 &[], "Changes the first matching document atomically, and returns it",
         FindAndUpdate r#"{"filter":{"state":"new"},"sort":["-priority"],"patch":{"$set":{"state":"taken"}}}"# => WriteResult, queries::find_and_update;
-    post "/v1/collections/{collection}/find_and_delete" find_and_delete Writes 200 &[], "Deletes the first matching document atomically, and returns it",
+    post "/v1/collections/{collection}/find_and_delete" find_and_delete Writes Path(Write) 200 &[], "Deletes the first matching document atomically, and returns it",
         FindAndDelete r#"{"filter":{"state":"done"},"sort":["created"]}"# => WriteResult, queries::find_and_delete;
-    post "/v1/collections/{collection}/explain" explain Reads 200 &[], "The query plan: how the documents are found, and how many are read",
+    post "/v1/collections/{collection}/explain" explain Reads Path(Read) 200 &[], "The query plan: how the documents are found, and how many are read",
         Query r#"{"filter":{"age":{"$gte":18}}}"# => Plan, queries::explain;
-    post "/v1/collections/{collection}/patch" patch_where Writes 200 &[], "Changes all matching documents atomically, or the next batch of them",
+    post "/v1/collections/{collection}/patch" patch_where Writes Path(Write) 200 &[], "Changes all matching documents atomically, or the next batch of them",
         PatchQuery r#"{"filter":{"age":{"$gte":18}},"patch":{"$set":{"adult":true}}}"# => WriteResult, queries::patch;
-    post "/v1/collections/{collection}/delete" delete_where Writes 200 &[],
+    post "/v1/collections/{collection}/delete" delete_where Writes Path(Write) 200 &[],
         "Deletes all documents that match; 'exact' instead of 'filter' names attributes to be equal",
         DeleteQuery r#"{"filter":{"age":{"$lt":18}}}"# => WriteResult, queries::delete;
-    post "/v1/batch" batch Writes 200 &[], "Writes of several documents and collections, all or none",
+    post "/v1/batch" batch Writes Any(Write) 200 &[], "Writes of several documents and collections, all or none",
         Batch r#"{"writes":[{"op":"insert","collection":"people","document":{"name":"Bo"}},{"op":"delete","collection":"people","id":"0ax1"}]}"# => BatchResult, batch::commit;
-    get "/v1/changes" changes Reads 200 &["after"], "Changes of all collections after an index, at most about 1000; 'through' is the index for the next request", None => Changes, watch::changes;
-    get "/v1/watch" watch_all Other 200 &["after", "state", "watch_token"], "Changes of all collections, as server-sent events; 'Last-Event-ID' resumes after an event", None => None, watch::all;
-    get "/v1/collections/{collection}/watch" watch_collection Other 200 &["after", "state", "filter", "watch_token"],
+    get "/v1/changes" changes Reads All(Read) 200 &["after"], "Changes of all collections after an index, at most about 1000; 'through' is the index for the next request", None => Changes, watch::changes;
+    get "/v1/watch" watch_all Other All(Read) 200 &["after", "state", "watch_token"], "Changes of all collections, as server-sent events; 'Last-Event-ID' resumes after an event", None => None, watch::all;
+    get "/v1/collections/{collection}/watch" watch_collection Other Path(Read) 200 &["after", "state", "filter", "watch_token"],
         "Changes of a collection, as server-sent events; with 'state' all its documents first", None => None, watch::one;
-    post "/v1/watch_tokens" create_watch_token Other 200 &[], "A token that opens only watches, and expires; for the address of an EventSource",
+    post "/v1/watch_tokens" create_watch_token Other Any(Read) 200 &[], "A token that opens only watches, and expires; for the address of an EventSource",
         WatchTokenOptions r#"{"collection":"people","expire_after_ms":3600000}"# => WatchToken, watch::create_token;
 };
 
@@ -197,10 +203,16 @@ async fn answered(
             return Err(Problem::bad("query", format!("'{name}' is given twice")));
         }
     }
-    let (parts, content) = request.into_parts();
-    let mut asked = HttpRequest { params, query, headers: parts.headers, body: Bytes::new() };
+    let (mut parts, content) = request.into_parts();
+    let caller: Caller = parts.extensions.remove().ok_or(AccessError::NoToken)?;
+    let mut asked = HttpRequest { caller, params, query, headers: parts.headers, body: Bytes::new() };
+    asked.caller.check(route.rule.need(asked.params.get("collection").map_or("", String::as_str)))?;
     let (patience, budgets) = (asked.timeout()?, &front.budgets);
     asked.body = body::read(content, &front.options.limits, &budgets.requests, patience).await?;
+    // A body can take minutes, in which its key may have been removed.
+    if let Some((key, checker)) = asked.caller.key().zip(front.options.keys.as_ref()) {
+        checker.find(key.name(), |present| present == &**key).await?;
+    }
     // Only now, because many clients read the response only after they have sent the whole body.
     if route.changes() {
         meaning::check_headers(&parts.method, &asked.headers)?;

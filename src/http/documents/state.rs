@@ -8,8 +8,11 @@ use super::request::HttpRequest;
 use super::worker;
 use crate::http::pages::Site;
 use crate::http::server::auth::BearerToken;
+use crate::http::server::keys::KeyChecker;
 use crate::http::server::limits::HttpLimits;
 use crate::http::server::origins::AllowedOrigins;
+use crate::http::server::probes::Probes;
+use crate::protocol::access_keys::{Need, Right};
 use crate::protocol::replicated_log::Consistency;
 use crate::service::documents::{
     BatchWrite, CommandResult, DocumentError, QueryAnswer, StoreCommand, StoreQuery, StoreReadResult, Write, Written,
@@ -25,6 +28,10 @@ use tokio::sync::{Semaphore, watch};
 pub struct HttpOptions {
     /// The token that every request must include. Required unless the server listens on a loopback address.
     pub token: Option<BearerToken>,
+    /// The access keys that requests may send in place of the token.
+    pub keys: Option<Arc<KeyChecker>>,
+    /// Answers `/livez` and `/readyz`.
+    pub probes: Option<Arc<Probes>>,
     /// The origins whose web pages may use the REST API.
     pub origins: AllowedOrigins,
     /// Resource limits and timeouts.
@@ -54,6 +61,7 @@ impl AppState {
         steps: Vec<BatchWrite>,
         asked: &HttpRequest,
     ) -> Result<(ReceiptBody, Vec<Written>), Problem> {
+        steps.iter().try_for_each(|step| asked.caller.check(Need::Collection(Right::Write, &step.collection)))?;
         let receipt = self.store.commit(StoreCommand::Write(steps), asked.key()?, asked.timeout()?).await?;
         worker::move_if_large(worker::result_bytes(&receipt.value)).await;
         let synced = ReceiptBody::from(&receipt);

@@ -63,7 +63,8 @@ pub(super) async fn one(front: Arc<AppState>, asked: HttpRequest) -> Result<Resp
 
 pub(super) async fn create_token(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     let options = asked.json_or_default()?;
-    answer(200, HeaderMap::new(), &watch_token::create(front.options.token.as_ref(), options, &*front.store).await?)
+    let token = watch_token::create(front.options.token.as_ref(), &asked.caller, options, &*front.store).await?;
+    answer(200, HeaderMap::new(), &token)
 }
 
 /// Answers with the changes after an index, without waiting for new ones.
@@ -184,6 +185,11 @@ async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<Strin
             .await?;
     }
     let (out, body) = Channel::<Bytes, Infallible>::new(PIECES);
+    let key = asked.caller.key().cloned().zip(front.options.keys.clone());
+    let key_ends = async move {
+        let Some((key, checker)) = key else { return std::future::pending().await };
+        checker.ended(&key).await
+    };
     let mut stream = Stream { front, collection, filter, out, _permit: permit };
     let from = if state && after.is_none() { None } else { Some(after.unwrap_or(got.applied)) };
     tokio::spawn(async move {
@@ -195,6 +201,7 @@ async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<Strin
         let ended = tokio::select! {
             ended = stream.run(from) => ended,
             () = end => WatchEnd::Problem(AccessError::ExpiredWatchToken.into()),
+            why = key_ends => WatchEnd::Problem(why.into()),
             _ = stopping.changed() => WatchEnd::Closed,
         };
         if let WatchEnd::Problem(problem) = ended {

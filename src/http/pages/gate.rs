@@ -2,10 +2,12 @@
 //!
 //! Programs send the token. A browser trades a one-time code for a cookie, so the token is never part of an address.
 //! The cookie is signed with the token, and therefore stays valid when the server restarts.
+//! An access key works as the token does. It signs its own cookies, so they end with the key.
 
 use super::token::random_text;
 use crate::http::server::auth::{self, BearerToken};
 use crate::http::server::origins::WebOrigin;
+use crate::protocol::access_keys::AccessKey;
 use axum::http::{HeaderMap, header};
 use std::collections::VecDeque;
 use std::io;
@@ -31,6 +33,8 @@ pub(super) struct Gate {
 struct LoginCode {
     code: BearerToken,
     end: u64,
+    /// The access key that has asked for the login, if it was not the token.
+    key: Option<AccessKey>,
     /// Whether the login's address has TLS. A proxy need not say so when the browser opens the address.
     is_https: bool,
 }
@@ -51,8 +55,10 @@ impl Gate {
         // DNS rebinding needs a name that the attacker controls, so numeric addresses are safe. The attacker has
         // neither the token nor a certificate of this server for that name.
         let name = auth::host_name(headers);
+        // A request with an access key is judged by that key alone.
+        let has_bearer = self.has_token(headers) || self.key_in(headers).is_some();
         let is_listed = self.hosts.iter().any(|host| host.eq_ignore_ascii_case(name));
-        if !(is_listed || name == "localhost" || name.parse::<IpAddr>().is_ok() || is_tls || self.has_token(headers)) {
+        if !(is_listed || name == "localhost" || name.parse::<IpAddr>().is_ok() || is_tls || has_bearer) {
             return Err(
                 "This host name is unknown here. Use the IP address, or name it with --public-url or in 'pages.hosts'.",
             );
@@ -76,26 +82,24 @@ impl Gate {
         auth::admit(Some(&self.token), headers).is_ok()
     }
 
+    /// Returns the text of the access key that the request sends in place of the token.
+    pub(super) fn key_in<'h>(&self, headers: &'h HeaderMap) -> Option<&'h str> {
+        auth::key_in(Some(&self.token), headers)
+    }
+
     pub(super) fn has_cookie(&self, headers: &HeaderMap, now: u64) -> bool {
-        let name = cookie_name(headers);
-        let is_valid = |cookie: &str| {
-            let (end, given) = cookie.trim().strip_prefix(&name)?.strip_prefix('=')?.split_once('.')?;
-            let expected = self.token.sign(&format!("{name}={end}"))?;
-            Some(expected.is(given.as_bytes()) && now < end.parse().ok()?)
-        };
-        // Cookies of other programs on this host may contain any bytes.
-        let mut lines = headers.get_all(header::COOKIE).iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
-        lines.any(|line| line.split(';').any(|cookie| is_valid(cookie) == Some(true)))
+        cookies(headers, now).iter().any(|cookie| cookie.key.is_none() && cookie.is_signed_by(&self.token))
     }
 
     /// Returns a new address with a one-time code. It begins with the public address, or else with `origin`.
-    pub(super) fn new_login(&self, origin: &str, now: u64) -> io::Result<String> {
+    pub(super) fn new_login(&self, origin: &str, key: Option<AccessKey>, now: u64) -> io::Result<String> {
         let origin = self.public_url.as_ref().map_or(origin, WebOrigin::as_str);
         let code = random_text()?;
         let mut codes = self.codes.lock().unwrap_or_else(PoisonError::into_inner);
         codes.push_front(LoginCode {
             code: BearerToken::new(&code).map_err(io::Error::other)?,
             end: now + CODE_SECONDS,
+            key,
             is_https: origin.starts_with("https:"),
         });
         codes.truncate(CODES_MAX);
@@ -106,14 +110,50 @@ impl Gate {
     pub(super) fn log_in(&self, given: &str, headers: &HeaderMap, is_https: bool, now: u64) -> Option<String> {
         let mut codes = self.codes.lock().unwrap_or_else(PoisonError::into_inner);
         let position = codes.iter().position(|login| login.code.is(given.as_bytes()) && now < login.end)?;
-        let secure = if codes.remove(position)?.is_https || is_https { "; Secure" } else { "" };
+        let login = codes.remove(position)?;
+        let secure = if login.is_https || is_https { "; Secure" } else { "" };
         let cookie = format!("{}={}", cookie_name(headers), now + COOKIE_SECONDS);
-        let signed = self.token.sign(&cookie)?;
+        let signed = login.key.as_ref().map(BearerToken::of_key).as_ref().unwrap_or(&self.token).sign(&cookie)?;
+        let key = login.key.map_or(String::new(), |key| format!(".{}", key.name()));
         Some(format!(
-            "{cookie}.{}; Path=/; Max-Age={COOKIE_SECONDS}; HttpOnly; SameSite=Strict{secure}",
+            "{cookie}.{}{key}; Path=/; Max-Age={COOKIE_SECONDS}; HttpOnly; SameSite=Strict{secure}",
             signed.as_str()
         ))
     }
+}
+
+/// A cookie of this page that has not expired: `NAME=END.SIGNATURE`, followed by `.KEY` if an access key has signed it.
+pub(super) struct Cookie {
+    signed: String,
+    signature: String,
+    key: Option<String>,
+}
+
+impl Cookie {
+    /// Returns the name of the access key that the cookie claims.
+    pub(super) fn key(&self) -> Option<&str> {
+        self.key.as_deref()
+    }
+
+    pub(super) fn is_signed_by(&self, signer: &BearerToken) -> bool {
+        signer.sign(&self.signed).is_some_and(|expected| expected.is(self.signature.as_bytes()))
+    }
+}
+
+pub(super) fn cookies(headers: &HeaderMap, now: u64) -> Vec<Cookie> {
+    let name = cookie_name(headers);
+    let parse = |cookie: &str| {
+        let mut parts = cookie.trim().strip_prefix(&name)?.strip_prefix('=')?.splitn(3, '.');
+        let end = parts.next().filter(|end| end.parse().is_ok_and(|end| now < end))?;
+        Some(Cookie {
+            signed: format!("{name}={end}"),
+            signature: parts.next()?.into(),
+            key: parts.next().map(Into::into),
+        })
+    };
+    // Cookies of other programs on this host may contain any bytes.
+    let lines = headers.get_all(header::COOKIE).iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
+    lines.flat_map(|line| Vec::from_iter(line.split(';').filter_map(parse))).collect()
 }
 
 /// All ports of a host share their cookies, so the name contains the port. The port is taken from the request, because

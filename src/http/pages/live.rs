@@ -29,8 +29,13 @@ pub(super) struct Streams {
 }
 
 impl Streams {
-    /// Opens a stream, unless too many are open. Runs on the server thread.
-    pub(super) fn open(&self, page: &Arc<dyn Page>, mut stopping: watch::Receiver<bool>) -> Option<Body> {
+    /// Opens a stream, unless too many are open. It lasts until `end`. Runs on the server thread.
+    pub(super) fn open(
+        &self,
+        page: &Arc<dyn Page>,
+        mut stopping: watch::Receiver<bool>,
+        end: impl Future<Output = ()> + Send + 'static,
+    ) -> Option<Body> {
         let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
         let events = match newest.upgrade() {
             Some(sender) if sender.receiver_count() >= STREAMS_MAX => return None,
@@ -55,7 +60,7 @@ impl Streams {
                 events
             }
         };
-        Some(Body::from_stream(EventStream { change: next_change(events), sent: Bytes::new() }))
+        Some(Body::from_stream(EventStream { end: Box::pin(end), change: next_change(events), sent: Bytes::new() }))
     }
 }
 
@@ -87,6 +92,7 @@ fn next_change(mut events: watch::Receiver<Bytes>) -> NextChange {
 }
 
 struct EventStream {
+    end: Pin<Box<dyn Future<Output = ()> + Send>>,
     change: NextChange,
     sent: Bytes,
 }
@@ -95,6 +101,9 @@ impl futures_core::Stream for EventStream {
     type Item = Result<Bytes, Infallible>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.end.as_mut().poll(context).is_ready() {
+            return Poll::Ready(None);
+        }
         let Some(mut events) = ready!(self.change.as_mut().poll(context)) else { return Poll::Ready(None) };
         let event = events.borrow_and_update().clone();
         self.change = next_change(events);

@@ -2,7 +2,10 @@
 
 use super::form::Fields;
 use super::markup::Html;
+use crate::http::server::keys::KeyChecker;
+use crate::http::server::probes::Probes;
 use bytes::Bytes;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Default limit of a request body, in bytes.
@@ -36,6 +39,16 @@ pub trait Page: Send + Sync {
     /// Returns the paths that the page takes if it shares its port with the REST API.
     fn paths(&self) -> &'static [&'static str] {
         &[]
+    }
+
+    /// Returns the access keys that may read the page.
+    fn keys(&self) -> Option<Arc<KeyChecker>> {
+        None
+    }
+
+    /// Returns what answers `/livez` and `/readyz` on the page's port.
+    fn probes(&self) -> Option<Arc<Probes>> {
+        None
     }
 }
 

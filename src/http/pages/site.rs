@@ -2,17 +2,20 @@
 
 use super::form::Fields;
 use super::frame::{self, Scripts};
-use super::gate::Gate;
+use super::gate::{self, Gate};
 use super::live::Streams;
 use super::page::{FORM_BYTES_MAX, Page, PageReply, PageRequest, PageView};
-use crate::http::server::auth::{self, BearerToken};
+use crate::http::server::auth::{self, AccessError, BearerToken};
 use crate::http::server::exchange::{self, UNBUFFERED};
+use crate::http::server::keys::KeyChecker;
 use crate::http::server::limits::HttpLimits;
 use crate::http::server::listener::{self, Client, Front, PortRules};
 use crate::http::server::meaning::{self, OtherMeaning};
 use crate::http::server::origins::WebOrigin;
+use crate::http::server::probes::{Probe, Probes};
 use crate::http::server::socket::Socket;
 use crate::http::server::thread::ServerThread;
+use crate::protocol::access_keys::{AccessKey, Need, Right};
 use crate::tls::ServerCertificate;
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
@@ -29,6 +32,7 @@ use tokio::sync::Semaphore;
 const WORKERS_MAX: usize = 16;
 /// Maximum number of uploads in memory.
 const UPLOADS_MAX: usize = 2;
+const METRICS: &str = "/metrics";
 const BODY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Headers of every response.
@@ -48,6 +52,8 @@ const HEADERS: [(&str, &str); 5] = [
 pub struct Site {
     page: Arc<dyn Page>,
     gate: Gate,
+    keys: Option<Arc<KeyChecker>>,
+    probes: Option<Arc<Probes>>,
     streams: Streams,
     workers: Arc<Semaphore>,
     uploads: Arc<Semaphore>,
@@ -63,6 +69,8 @@ impl Site {
         public_url: Option<WebOrigin>,
     ) -> Arc<Self> {
         Arc::new(Site {
+            keys: page.keys(),
+            probes: page.probes(),
             page,
             gate: Gate::new(token, hosts, public_url),
             streams: Streams::default(),
@@ -76,12 +84,12 @@ impl Site {
         if address.ip().is_unspecified() {
             address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
         }
-        self.login_url_at(&address.to_string(), is_tls)
+        self.login_url_at(&address.to_string(), is_tls, None)
     }
 
-    fn login_url_at(&self, host: &str, is_https: bool) -> io::Result<String> {
+    fn login_url_at(&self, host: &str, is_https: bool, key: Option<AccessKey>) -> io::Result<String> {
         let scheme = if is_https { "https" } else { "http" };
-        self.gate.new_login(&format!("{scheme}://{host}"), now())
+        self.gate.new_login(&format!("{scheme}://{host}"), key, now())
     }
 
     /// Returns whether the path belongs to the page, on a port that also has the REST API.
@@ -91,6 +99,9 @@ impl Site {
 
     /// Answers one request.
     pub(crate) async fn answer(&self, client: &Client, request: Request) -> Response {
+        if let Some((probe, probes)) = Probe::of(&request).zip(self.probes.as_ref()) {
+            return probes.answer(probe).await;
+        }
         let mut response = match client.connection.request() {
             Ok(in_progress) => self.route(client, request).await.map(|body| Body::new(in_progress.until_sent(body))),
             Err(_) => self.text(503, "Too many requests are being answered. Nothing was done. Try again."),
@@ -119,13 +130,21 @@ impl Site {
         }
         let query = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
         let is_https = client.is_tls || forwarded(&headers, "x-forwarded-proto") == Some("https");
+        if (is_post, path) == (false, "/login") {
+            return self.log_in(query.get("code").unwrap_or_default(), &headers, is_https).await;
+        }
+        let key = match self.admit(&headers, path).await {
+            Ok(key) => key,
+            Err(why @ AccessError::UnconfirmedKey) => return self.text(503, &format!("Nothing was done: {why}.")),
+            Err(_) => return self.refuse(&headers, is_https),
+        };
+        let right = if path == METRICS { Right::Monitor } else { Right::Read };
+        if let Some(Err(why)) = key.as_ref().map(|key| key.allows(Need::Everywhere(right))) {
+            return self.text(403, &format!("Nothing was done: {why}."));
+        }
         match (is_post, path) {
-            (false, "/login") => self.log_in(query.get("code").unwrap_or_default(), &headers, is_https),
-            (true, "/login") => self.new_login(&headers, is_https),
-            _ if !self.gate.has_token(&headers) && !self.gate.has_cookie(&headers, now()) => {
-                self.refuse(&headers, is_https)
-            }
-            (false, "/events") => self.stream(client),
+            (true, "/login") => self.new_login(&headers, is_https, key),
+            (false, "/events") => self.stream(client, key),
             _ => {
                 let check =
                     || meaning::check_headers(&head.method, &headers).and(meaning::check_unconditional(&headers));
@@ -138,23 +157,39 @@ impl Site {
         }
     }
 
-    fn log_in(&self, code: &str, headers: &HeaderMap, is_https: bool) -> Response {
+    /// Returns the access key behind a request, or `None` if the token is behind it.
+    async fn admit(&self, headers: &HeaderMap, path: &str) -> Result<Option<AccessKey>, AccessError> {
+        let keys = self.keys.as_ref().ok_or(AccessError::NoToken);
+        match self.gate.key_in(headers) {
+            // Alerts are needed most while the majority is lost.
+            Some(text) if path == METRICS => keys?.check_leniently(text).await.map(Some),
+            Some(text) => keys?.check(text).await.map(Some),
+            None if self.gate.has_token(headers) || self.gate.has_cookie(headers, now()) => Ok(None),
+            None => {
+                let cookies = gate::cookies(headers, now());
+                let (name, cookie) = cookies.iter().find_map(|it| Some((it.key()?, it))).ok_or(AccessError::NoToken)?;
+                keys?.find(name, |key| cookie.is_signed_by(&BearerToken::of_key(key))).await.map(Some)
+            }
+        }
+    }
+
+    async fn log_in(&self, code: &str, headers: &HeaderMap, is_https: bool) -> Response {
         // The redirect removes the code from the address bar.
         let to_page = self.response(PageReply::SeeOther("/".into()));
         match self.gate.log_in(code, headers, is_https, now()) {
             Some(cookie) => ([(header::SET_COOKIE, cookie)], to_page).into_response(),
             // The same browser opens the used address again.
-            None if self.gate.has_cookie(headers, now()) => to_page,
+            None if self.admit(headers, "/").await.is_ok() => to_page,
             None => self.refuse(headers, is_https),
         }
     }
 
-    /// Needs the token itself. Otherwise a stolen cookie could renew itself for ever.
-    fn new_login(&self, headers: &HeaderMap, is_https: bool) -> Response {
-        if !self.gate.has_token(headers) {
+    /// Needs the token or the key itself. Otherwise a stolen cookie could renew itself for ever.
+    fn new_login(&self, headers: &HeaderMap, is_https: bool, key: Option<AccessKey>) -> Response {
+        if !self.gate.has_token(headers) && self.gate.key_in(headers).is_none() {
             return self.refuse(headers, is_https);
         }
-        match self.login_url_at(public_host(headers), is_https) {
+        match self.login_url_at(public_host(headers), is_https, key) {
             Ok(url) => self.text(200, &url),
             Err(error) => self.text(500, &error.to_string()),
         }
@@ -170,8 +205,13 @@ impl Site {
         ([(header::WWW_AUTHENTICATE, "Bearer")], self.response(reply)).into_response()
     }
 
-    fn stream(&self, client: &Client) -> Response {
-        let Some(events) = self.streams.open(&self.page, client.stopping.clone()) else {
+    fn stream(&self, client: &Client, key: Option<AccessKey>) -> Response {
+        let key = key.zip(self.keys.clone());
+        let key_ends = async move {
+            let Some((key, checker)) = key else { return std::future::pending().await };
+            checker.ended(&key).await;
+        };
+        let Some(events) = self.streams.open(&self.page, client.stopping.clone(), key_ends) else {
             return self.text(503, "Too many tabs watch this page. Close some of them.");
         };
         // Streams have their own limit, so watchers never take the places of other clients.

@@ -1,7 +1,9 @@
 //! Access control for HTTP requests.
 
 use crate::error::Effect;
-use axum::http::{HeaderMap, header};
+use crate::protocol::access_keys::{self, AccessKey};
+use crate::protocol::client_access::is_same_secret;
+use axum::http::{HeaderMap, StatusCode, header};
 use snow::params::HashChoice;
 use snow::resolvers::{CryptoResolver, DefaultResolver};
 use std::fmt;
@@ -80,8 +82,12 @@ impl BearerToken {
 
     /// Compares tokens of equal length in constant time, to prevent timing attacks.
     pub(crate) fn is(&self, other: &[u8]) -> bool {
-        let own = self.0.as_bytes();
-        own.len() == other.len() && own.iter().zip(other).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0
+        is_same_secret(self.0.as_bytes(), other)
+    }
+
+    /// Returns the text of an access key, which signs and travels as a token does.
+    pub(crate) fn of_key(key: &AccessKey) -> Self {
+        BearerToken(key.text())
     }
 
     /// Returns 128 bits of the HMAC of `message` under the token, as hexadecimal digits.
@@ -115,6 +121,10 @@ pub(crate) enum AccessError {
     NoToken,
     #[error("the token does not match this node's token")]
     WrongToken,
+    #[error("{}", access_keys::UNKNOWN)]
+    WrongKey,
+    #[error("{}", access_keys::UNCONFIRMED)]
+    UnconfirmedKey,
     #[error("the request comes from a page in a browser")]
     Browser,
     #[error("the request names a host that is not this machine")]
@@ -132,8 +142,10 @@ impl AccessError {
     pub(crate) fn hint(self) -> &'static str {
         match self {
             AccessError::NoToken | AccessError::WrongToken => {
-                "send the header 'Authorization: Bearer TOKEN', the token of the node's token file"
+                "send the header 'Authorization: Bearer TOKEN', with an access key or the token of the node's token file"
             }
+            AccessError::WrongKey => "`nodewright cluster keys` lists the keys, and adds one",
+            AccessError::UnconfirmedKey => "try again, or ask another node",
             AccessError::Browser | AccessError::ForeignHost => {
                 "this node has no token: ask from a program on its machine, by its loopback address"
             }
@@ -144,22 +156,37 @@ impl AccessError {
         }
     }
 
-    /// Returns whether the correct token would grant access.
-    pub(crate) fn wants_token(self) -> bool {
-        !matches!(self, AccessError::Browser | AccessError::ForeignHost | AccessError::ForeignOrigin)
+    /// Returns the status of the answer, and the code in its body.
+    pub(crate) fn status(self) -> (StatusCode, &'static str) {
+        match self {
+            AccessError::Browser | AccessError::ForeignHost | AccessError::ForeignOrigin => {
+                (StatusCode::FORBIDDEN, "foreign")
+            }
+            AccessError::UnconfirmedKey => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
+            _ => (StatusCode::UNAUTHORIZED, "unauthorized"),
+        }
     }
 }
 
 /// Checks whether a request with these headers has access.
 pub(crate) fn admit(token: Option<&BearerToken>, headers: &HeaderMap) -> Result<(), AccessError> {
     let Some(token) = token else { return from_this_machine(headers) };
-    let given = headers.get(header::AUTHORIZATION).map(|value| value.as_bytes());
-    // The scheme may have any case, and several spaces may follow (RFC 9110, section 11).
-    let parts = given.and_then(|value| value.split_at_checked(BEARER.len()));
-    match parts.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(BEARER)) {
-        Some((_, given)) if token.is(given.trim_ascii_start()) => Ok(()),
+    match bearer(headers) {
+        Some(given) if token.is(given) => Ok(()),
         given => Err(if given.is_some() { AccessError::WrongToken } else { AccessError::NoToken }),
     }
+}
+
+fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
+    let (scheme, given) = headers.get(header::AUTHORIZATION)?.as_bytes().split_at_checked(BEARER.len())?;
+    // The scheme may have any case, and several spaces may follow (RFC 9110, section 11).
+    scheme.eq_ignore_ascii_case(BEARER).then(|| given.trim_ascii_start())
+}
+
+/// Returns the access key that a request sends in place of `token`. It may be a wrong one.
+pub(crate) fn key_in<'h>(token: Option<&BearerToken>, headers: &'h HeaderMap) -> Option<&'h str> {
+    let given = bearer(headers).filter(|given| !token.is_some_and(|token| token.is(given)))?;
+    str::from_utf8(given).ok().filter(|text| access_keys::name_in(text).is_some())
 }
 
 /// Without a token, only programs on this machine have access. Refuses requests that a web page makes from a browser on

@@ -9,7 +9,8 @@
 //! | `exchange` `unread` | HTTP/1.1 on one connection; keeps the connection usable after a refused request |
 //! | `socket` `write_timeout` | a client's connection; closes it if the client stops reading |
 //! | `limits` `connections` `rate` `budget` | limits for connections, requests and memory |
-//! | `auth` `origins` | tokens, and the checks against foreign web pages |
+//! | `auth` `keys` `origins` | tokens, access keys, and the checks against foreign web pages |
+//! | `probes` | liveness and readiness, without a token |
 //! | `meaning` | refuses a write that asks for something that no front does |
 //!
 //! Each front has its own error body and its own access rules, because clients depend on both.
@@ -20,11 +21,13 @@ pub(crate) mod budget;
 pub(crate) mod connections;
 pub(crate) mod exchange;
 pub(crate) mod handshake;
+pub(crate) mod keys;
 pub(crate) mod limits;
 pub(crate) mod listener;
 pub(crate) mod meaning;
 pub(crate) mod origins;
 mod pauses;
+pub(crate) mod probes;
 #[cfg(feature = "http")]
 pub(crate) mod rate;
 pub(crate) mod socket;

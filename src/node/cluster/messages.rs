@@ -1,6 +1,7 @@
 //! The requests of `nodewright cluster`, and their answers, in postcard. Variants are only appended.
 
 use crate::id::NodeId;
+use crate::protocol::access_keys::KeyChange;
 use crate::protocol::replicated_log::ImageHead;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,14 @@ pub enum ClusterRequest {
     Files(FileRequest),
     /// The cluster's id; 0 if the node has none.
     Id,
+    /// Moves the leadership of the log to this voter. The answer is empty.
+    Lead(NodeId),
+    /// Compacts the log of the asked node: the index of its snapshot.
+    Compact,
+    /// The access keys without their secrets, as a majority confirms them.
+    Keys,
+    /// Adds or removes an access key. The answer is empty.
+    ChangeKey(KeyChange),
 }
 
 /// A copy of the replicated state that a node keeps for one reader.

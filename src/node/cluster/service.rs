@@ -4,9 +4,13 @@ use super::super::builder::Node;
 use super::super::running::Running;
 use super::files;
 use super::images::Images;
+use super::members::Removal;
 use super::messages::{ClusterRequest, SERVICE, encoded};
 use crate::error::{CallError, Effect};
+use crate::protocol::access_keys::{AccessKey, KeyChange, KeyRing, question};
+use crate::protocol::replicated_log::{CompactLog, Consistency, ReadStatus, TransferLeadership};
 use crate::protocol::request::Request;
+use std::time::Duration;
 
 impl Node {
     /// Adds the service that every node with a log has.
@@ -32,11 +36,43 @@ fn answer(node: &Running, images: &Images, request: &Request) -> Result<Vec<u8>,
     Ok(match postcard::from_bytes(&request.body).map_err(unknown)? {
         ClusterRequest::Members(false) => encoded(&node.members()?),
         ClusterRequest::Members(true) => encoded(&node.latest_members(timeout)?),
-        ClusterRequest::Remove { id, skips_files } => encoded(&node.advance_removal(id, skips_files, timeout)?),
+        ClusterRequest::Remove { id, skips_files } => {
+            let removal = node.advance_removal(id, skips_files, timeout)?;
+            if let Removal::Done = removal {
+                log::warn!(target: "nodewright::cluster", "a client with the cluster's secret has removed the member {id}");
+            }
+            encoded(&removal)
+        }
+        ClusterRequest::Lead(to) => node.call(TransferLeadership { to }, timeout).map(|()| Vec::new())?,
+        ClusterRequest::Compact => encoded(&node.call(CompactLog, timeout)?),
+        ClusterRequest::Keys => encoded(&node.access_keys(timeout)?),
+        ClusterRequest::ChangeKey(change) => change_key(node, &change, timeout).map(|()| Vec::new())?,
         ClusterRequest::Admit(id) => files::mark(node, id, false).map(|()| Vec::new())?,
         ClusterRequest::OpenImage => encoded(&images.open(node, timeout)?),
         ClusterRequest::ReadImage(number) => encoded(&images.read(number, timeout)?),
-        ClusterRequest::Id => encoded(&node.call(crate::protocol::replicated_log::ReadStatus, timeout)?.group),
+        ClusterRequest::Id => encoded(&node.call(ReadStatus, timeout)?.group),
         ClusterRequest::Files(request) => files::answer(node, request, timeout)?,
     })
+}
+
+fn change_key(node: &Running, change: &KeyChange, timeout: Duration) -> Result<(), CallError> {
+    let refusal = node.call(change.proposal(), timeout)?.reply;
+    if !refusal.is_empty() {
+        return Err(CallError::Refused(format!("{} (nothing was done)", String::from_utf8_lossy(&refusal))));
+    }
+    match change {
+        KeyChange::Add(key) => {
+            log::warn!(target: "nodewright::cluster", "the key {} is added, and may {key}", key.name())
+        }
+        KeyChange::Remove(name) => log::warn!(target: "nodewright::cluster", "the key {name} is removed"),
+    }
+    Ok(())
+}
+
+impl Running {
+    /// Returns the access keys without their secrets, as a majority confirms them.
+    pub(crate) fn access_keys(&self, timeout: Duration) -> Result<Vec<AccessKey>, CallError> {
+        let keys = KeyRing::decode(&self.call(question(Consistency::Linearizable), timeout)?.reply);
+        keys.map(|keys| keys.listed()).ok_or_else(|| CallError::Failed("the keys cannot be decoded".into()))
+    }
 }

@@ -16,7 +16,7 @@ pub(in crate::node) fn obstacle(node: &Handle, timeout: Duration) -> Option<Stri
         return Some(failure);
     }
     #[cfg(feature = "replicated_log")]
-    if node.mailboxes().iter().any(|(name, ..)| *name == crate::protocol::replicated_log::NAME) {
+    if has_log(node) {
         return of_log(node, timeout);
     }
     // A node without the overview cannot know more than that it runs.
@@ -30,6 +30,22 @@ pub(in crate::node) fn obstacle(node: &Handle, timeout: Duration) -> Option<Stri
     } else {
         None
     }
+}
+
+/// Returns whether clients get answers here. A full disk is no obstacle: it still allows reads, and the deletions that
+/// make room.
+#[cfg(feature = "pages")]
+pub(in crate::node) fn answers_clients(node: &Handle, timeout: Duration) -> bool {
+    #[cfg(feature = "replicated_log")]
+    if has_log(node) {
+        return of_log(node, timeout).is_none();
+    }
+    obstacle(node, timeout).is_none()
+}
+
+#[cfg(feature = "replicated_log")]
+pub(in crate::node) fn has_log(node: &Handle) -> bool {
+    node.mailboxes().iter().any(|(name, ..)| *name == crate::protocol::replicated_log::NAME)
 }
 
 fn why_alone(node: &Handle) -> String {

@@ -6,7 +6,7 @@ use crate::time::Time;
 use crate::tls::{BlockingStream, Endpoint};
 use bytes::Bytes;
 use std::io::{self};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,23 @@ impl ServerConnection {
         token: Option<&str>,
         timeout: Duration,
     ) -> io::Result<Result<ServerConnection, TaskRejection>> {
-        let socket = connect(server.address())?;
+        let addresses = Vec::from_iter(server.address().to_socket_addrs()?);
+        let unknown = || io::Error::new(io::ErrorKind::NotFound, format!("cannot resolve {}", server.address()));
+        let (last, others) = addresses.split_last().ok_or_else(unknown)?;
+        // A paused server accepts connections, and must leave time for the other addresses of its name.
+        let opened =
+            others.iter().find_map(|address| Self::open_at(server, address, token, timeout.min(CONNECT_TIMEOUT)).ok());
+        opened.map_or_else(|| Self::open_at(server, last, token, timeout), Ok)
+    }
+
+    fn open_at(
+        server: &Endpoint,
+        address: &SocketAddr,
+        token: Option<&str>,
+        timeout: Duration,
+    ) -> io::Result<Result<ServerConnection, TaskRejection>> {
+        let socket = TcpStream::connect_timeout(address, CONNECT_TIMEOUT)?;
+        socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(timeout))?;
         socket.set_write_timeout(Some(timeout))?;
         let stream = Mutex::new(server.prepare(socket.try_clone()?)?);
@@ -96,18 +112,4 @@ impl ServerConnection {
         }
         Ok(got)
     }
-}
-
-fn connect(server: &str) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, format!("cannot resolve {server}"));
-    for address in server.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
-            Ok(connection) => {
-                connection.set_nodelay(true)?;
-                return Ok(connection);
-            }
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
 }

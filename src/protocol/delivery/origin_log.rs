@@ -21,6 +21,18 @@ pub(super) const EARLY_MAX: u64 = 4096;
 #[derive(Copy, Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct BatchPull {
     pub(super) whom: Incarnation,
+    /// For how many further repair rounds without progress the answer may just be slow.
+    pub(super) patience: u8,
+    /// Set if the pull asks for nothing, and only shows whether the origin's link still carries batches.
+    pub(super) marker: Option<PullMarker>,
+}
+
+/// What this node knew when it sent an empty pull to the origin.
+#[derive(Copy, Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct PullMarker {
+    pub(super) have: u64,
+    /// The origin had sent the batches up to this one, so they precede its answer.
+    pub(super) known: u64,
 }
 
 /// Progress in retiring an ended origin.

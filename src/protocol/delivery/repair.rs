@@ -5,15 +5,21 @@
 //! acknowledgements often overtake payloads. So the nodes agree even after a broken link, or an undetected
 //! crash of the origin between two sends. Reliable delivery also relays on suspicion, which is faster
 //! (eager-on-suspicion: Cachin, Guerraoui, Rodrigues, Algorithm 3.2).
+//!
+//! On a thin link, one batch can take longer than that period. So while the origin seems well, the node first sends it an
+//! empty pull. The answer follows all batches on their lane, and only a batch that has not come before it is lost.
 
 use super::broadcast::{Broadcast, Cx, Timer};
 use super::inquiry::Inquiry;
 use super::message::Message;
-use super::origin_log::BatchPull;
+use super::origin_log::{BatchPull, PullMarker};
 use super::{GapReason, Guarantee};
 use crate::component::{Lane, To};
 use crate::id::Incarnation;
 use crate::protocol::ordering::causal::{Causal, Waiting};
+
+/// Repair rounds without progress in which a voter that seems well may answer a pull.
+const PATIENCE_ROUNDS: u8 = 20;
 
 impl Broadcast {
     /// Schedules a repair round, because batches are missing on this node.
@@ -44,7 +50,11 @@ impl Broadcast {
             lacking = true;
             if origin.have() == origin.seen_have {
                 holes.extend(self.skip_if_proven(incarnation, cx));
-                self.pull(incarnation, cx);
+                if !self.awaits_link(incarnation, cx) {
+                    self.pull(incarnation, cx);
+                }
+            } else if let Some(pull) = origin.pull.as_mut().filter(|pull| pull.patience > 0) {
+                pull.patience = PATIENCE_ROUNDS;
             }
         }
         self.ask_about_holes(holes, cx);
@@ -55,6 +65,24 @@ impl Broadcast {
         if lacking || self.old_causes.len() > 0 || self.causal.as_ref().is_some_and(|causal| causal.held_back() > 0) {
             self.watch_repair(cx);
         }
+    }
+
+    /// Returns whether the missing batches of `incarnation` may still be on a slow link. Begins to find that out.
+    fn awaits_link(&mut self, incarnation: Incarnation, cx: Cx<'_, '_>) -> bool {
+        let Some(origin) = self.origins.get_mut(&incarnation) else { return false };
+        let whom = origin.pull.map_or(incarnation, |pull| pull.whom);
+        let is_trusted = self.voters.holders().any(|(slot, it)| it == whom && !self.voters.slots[slot].suspected);
+        if !is_trusted || !cx.members().current(whom).is_some_and(|peer| peer.connected) {
+            return false;
+        }
+        if let Some(pull) = &mut origin.pull {
+            pull.patience = pull.patience.saturating_sub(1);
+            return pull.patience > 0;
+        }
+        let (have, known) = (origin.have(), Broadcast::known(origin));
+        origin.pull = Some(BatchPull { whom, patience: PATIENCE_ROUNDS, marker: Some(PullMarker { have, known }) });
+        cx.send(To::Incarnation(whom), Lane::Control, &Message::Pull { origin: incarnation, from: have + 1, to: have });
+        true
     }
 
     /// Handles batches that depend on an ended origin that no peer has mentioned. A peer may learn of a retired origin
@@ -192,7 +220,7 @@ impl Broadcast {
             return; // memory is full; the stored batches must be delivered first
         }
         let to = origin.acked_by(slot).min(origin.first_early().map_or(u64::MAX, |early| early - 1));
-        origin.pull = Some(BatchPull { whom });
+        origin.pull = Some(BatchPull { whom, patience: PATIENCE_ROUNDS, marker: None });
         cx.send(To::Incarnation(whom), Lane::Control, &Message::Pull { origin: incarnation, from: have + 1, to });
     }
 
@@ -228,14 +256,16 @@ impl Broadcast {
             self.released_elsewhere(slot, incarnation, base, cx);
         }
         let Some(origin) = self.origins.get_mut(&incarnation) else { return };
-        if origin.pull.is_none_or(|pull| pull.whom != from) {
-            return;
-        }
-        if Broadcast::known(origin) <= origin.have() {
+        let answers = |pull: &BatchPull| pull.whom == from && pull.marker.is_none_or(|marker| marker.have == upto);
+        let Some(pull) = origin.pull.filter(answers) else { return };
+        if pull.marker.map_or(Broadcast::known(origin), |marker| marker.known) <= origin.have() {
             origin.pull = None;
-        } else if origin.have() >= upto && upto > 0 {
+        } else if pull.marker.is_none() && origin.have() >= upto && upto > 0 {
             origin.pull = None;
             self.pull(incarnation, cx);
+        } else {
+            // The next round asks the next holder.
+            origin.pull = Some(BatchPull { patience: 0, ..pull });
         }
         self.watch_repair(cx);
     }

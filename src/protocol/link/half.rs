@@ -26,6 +26,7 @@ pub struct Link {
     epoch: Option<u64>,
     /// Whether the peer's incarnation was ended. Pushed blocks are then dropped until a newer incarnation connects.
     ended: bool,
+    is_lossless: bool,
     outgoing: [SendLane; 3],
     incoming: [ReceiveLane; 3],
     /// Not compared, because it only affects the order in which the lanes write.
@@ -46,6 +47,7 @@ impl Link {
             peer: None,
             epoch: None,
             ended: false,
+            is_lossless: false,
             outgoing: Default::default(),
             incoming: std::array::from_fn(|_| ReceiveLane::new()),
             turns: NotCompared(TURN_BYTES),
@@ -60,6 +62,12 @@ impl Link {
     #[cfg(feature = "lab")]
     pub fn mutant(config: Config, mutant: super::Mutant) -> Self {
         Link { mutant: Some(mutant), ..Link::new(config) }
+    }
+
+    /// Declares whether a session delivers all frames in their order for as long as it lasts, as TCP does. Blocks are then
+    /// sent again only in the next session: a late acknowledgement proves a slow link, and copies would make it slower.
+    pub fn set_lossless(&mut self, is_lossless: bool) {
+        self.is_lossless = is_lossless;
     }
 
     /// Returns the peer's incarnation; `None` before the first session.
@@ -255,7 +263,7 @@ impl Link {
     pub fn deadline(&self) -> Option<Time> {
         self.epoch?;
         let acks = self.incoming.iter().filter_map(ReceiveLane::ack_due);
-        acks.chain(self.outgoing.iter().filter_map(SendLane::resend_at)).min()
+        acks.chain(self.outgoing.iter().filter_map(SendLane::resend_at).filter(|_| !self.is_lossless)).min()
     }
 
     /// Lets time pass: lanes that were not acknowledged in time go back to
@@ -264,7 +272,7 @@ impl Link {
         if self.epoch.is_none() {
             return false;
         }
-        for lane in &mut self.outgoing {
+        for lane in self.outgoing.iter_mut().filter(|_| !self.is_lossless) {
             lane.tick(now);
         }
         self.ready(now)

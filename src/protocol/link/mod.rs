@@ -1,8 +1,9 @@
 //! Perfect point-to-point links between two incarnations, over connections that may break.
 //!
 //! **Idea.** Each lane numbers its blocks from 1 for every pair of incarnations. The sender keeps a block until
-//! the receiver has acknowledged it. After a reconnect or a timeout, the sender repeats all unacknowledged blocks
-//! in order (go-back-N). The receiver accepts only the next number, and drops duplicate and early blocks.
+//! the receiver has acknowledged it. After a reconnect, the sender repeats all unacknowledged blocks in order
+//! (go-back-N); where sessions can lose frames, also after a timeout.
+//! The receiver accepts only the next number, and drops duplicate and early blocks.
 //!
 //! **Guarantee.** The control, data and bulk lanes are perfect links (Cachin, Guerraoui, Rodrigues, *Introduction
 //! to Reliable and Secure Distributed Programming*, section 2.4). While both incarnations are correct, they provide:

@@ -114,3 +114,33 @@ pub struct RunsAlone(pub &'static str);
 /// Returns the numbers of this node's applied [`Propose`] calls since the last call, by their duration in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct TakeWriteTimes;
+
+/// Replaces this replica's files with one new snapshot. The answer is the snapshot's index.
+#[derive(Clone, Copy, Debug)]
+pub struct CompactLog;
+
+/// Reads the [`LogFigures`] of this replica.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadFigures;
+
+/// What a replica has done since its start.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct LogFigures {
+    /// How often it has learned of a new leader, the first one included.
+    pub leader_changes: u64,
+    /// Snapshots that have become durable on its disk.
+    pub snapshots_written: u64,
+    /// Transfers of a snapshot that it has begun.
+    pub snapshots_sent: u64,
+    /// Snapshots that it has received whole.
+    pub snapshots_received: u64,
+    /// Followers that get one snapshot after the other at present.
+    pub snapshot_loops: u64,
+    /// Writes of the log, each with its sync.
+    pub syncs: u64,
+    /// The time of all those writes.
+    pub sync_time: std::time::Duration,
+    /// How far its wall clock is ahead of the cluster's time; 0 while a majority is within a second of it.
+    pub clock_offset_ms: Option<i64>,
+}

@@ -100,7 +100,7 @@ impl ClusterTime {
     }
 
     /// Returns how far this node's wall clock is ahead of the date.
-    fn error_ms(&self) -> Option<i64> {
+    pub(super) fn error_ms(&self) -> Option<i64> {
         self.estimate.filter(|_| self.is_proven).map(|estimate| self.seen.1 - estimate)
     }
 

@@ -5,8 +5,8 @@
 use super::ballast::remove_ballast;
 use super::callers::Callers;
 use super::calls::{
-    ClientRequest, Consistency, LevelRequest, Propose, ProposeDated, Query, ReadDate, ReadNames, ReadOutcome,
-    ReadStatus, RemoveMember, RunsAlone, TakeWriteTimes, TransferLeadership,
+    ClientRequest, CompactLog, Consistency, LevelRequest, LogFigures, Propose, ProposeDated, Query, ReadDate,
+    ReadFigures, ReadNames, ReadOutcome, ReadStatus, RemoveMember, RunsAlone, TakeWriteTimes, TransferLeadership,
 };
 use super::cluster_time::{ClusterTime, Moment};
 use super::config::Config;
@@ -673,6 +673,35 @@ impl Answers<ReadNames> for ReplicatedLog {
     fn answer(&mut self, _: ReadNames, reply: Reply<ReadNames>, cx: Cx<'_, '_>) {
         let names = if let Phase::Running(replica) = &self.phase { Some(replica.names().all()) } else { None };
         reply.send(Ok(names.cloned().unwrap_or_default()), cx);
+    }
+}
+
+impl Call for CompactLog {
+    type To = ReplicatedLog;
+    type Reply = u64;
+    type Error = CallError;
+}
+
+impl Answers<CompactLog> for ReplicatedLog {
+    fn answer(&mut self, _: CompactLog, reply: Reply<CompactLog>, cx: Cx<'_, '_>) {
+        match &mut self.phase {
+            Phase::Running(replica) if replica.state().is_some() => replica.compact(reply, cx),
+            Phase::Disabled(why) => reply.send(Err(disabled(why)), cx),
+            _ => reply.send(Err(CallError::NotReady), cx),
+        }
+    }
+}
+
+impl Call for ReadFigures {
+    type To = ReplicatedLog;
+    type Reply = LogFigures;
+    type Error = CallError;
+}
+
+impl Answers<ReadFigures> for ReplicatedLog {
+    fn answer(&mut self, _: ReadFigures, reply: Reply<ReadFigures>, cx: Cx<'_, '_>) {
+        let Phase::Running(replica) = &self.phase else { return reply.send(Err(CallError::NotReady), cx) };
+        reply.send(Ok(LogFigures { clock_offset_ms: self.time.error_ms(), ..replica.figures() }), cx);
     }
 }
 

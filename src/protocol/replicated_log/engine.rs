@@ -6,6 +6,7 @@
 //! replaces the timeout with a function of seed, replica and term. So runs with the same seed are identical.
 
 use super::entry_cache::EntryCache;
+use super::flow;
 use super::level::put_mark;
 use super::members::ConfChange;
 use super::mix::mix;
@@ -20,12 +21,8 @@ use raft::{Config, RawNode, SnapshotStatus, StateRole};
 /// Ticks without a leader before an election: minimum (inclusive) and maximum (exclusive).
 const ELECTION_TICKS: (usize, usize) = (20, 60);
 const HEARTBEAT_TICKS: usize = 4;
-/// Maximum bytes of entries in one message.
-const MESSAGE_BYTES: u64 = 256 << 10;
 /// Maximum bytes of uncommitted entries that a leader accepts.
 const UNCOMMITTED_BYTES: u64 = 64 << 20;
-/// Maximum number of messages with entries in flight to one follower.
-const INFLIGHT: usize = 64;
 
 /// Term, vote and commit index, which a replica stores on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -94,8 +91,8 @@ impl Engine {
             min_election_tick: ELECTION_TICKS.0,
             max_election_tick: ELECTION_TICKS.1,
             heartbeat_tick: HEARTBEAT_TICKS,
-            max_size_per_msg: MESSAGE_BYTES,
-            max_inflight_msgs: INFLIGHT,
+            max_size_per_msg: flow::MESSAGE_BYTES,
+            max_inflight_msgs: flow::INFLIGHT_MIN,
             max_uncommitted_size: UNCOMMITTED_BYTES,
             // A read is answered after a round of heartbeats: no lease, which a
             // transfer of leadership makes stale.
@@ -148,7 +145,9 @@ impl Engine {
         if message.get_msg_type() == MessageType::MsgTimeoutNow && self.is_installing() {
             return true; // the leader keeps its role after a while
         }
+        let paused = flow::before_step(&mut self.raw.raft, &message);
         let _ = self.raw.step(message);
+        paused.into_iter().for_each(|paused| flow::keep_paused(&mut self.raw.raft, paused));
         self.settle();
         true
     }
@@ -234,9 +233,11 @@ impl Engine {
         if let Some(hard) = &hard {
             self.raw.mut_store().set_hard(hard.clone());
         }
+        let messages = ready.take_messages();
+        messages.iter().for_each(|message| flow::fit_window(&mut self.raw.raft, message));
         let work = EngineReady {
             number: ready.number(),
-            messages: travels([ready.take_messages(), requests].concat()),
+            messages: travels([messages, requests].concat()),
             messages_after_sync: travels(persisted),
             entries: entries.iter().map(WireEntry::of).collect(),
             hard: hard.as_ref().map(DurableState::of),

@@ -41,6 +41,12 @@ impl EntryCache {
         Some(self.entries.iter().skip(index.checked_sub(self.base.0)? as usize))
     }
 
+    /// Returns whether the entries behind `index` have more than so many bytes, or some of them were dropped.
+    pub(super) fn exceeds_after(&self, index: u64, bytes: u64) -> bool {
+        // The total is known, and spares most calls a pass over the entries.
+        self.after(index).is_none_or(|entries| self.bytes > bytes && entries.map(size).sum::<u64>() > bytes)
+    }
+
     /// Whether a newer snapshot was asked for.
     pub(super) fn wants_snapshot(&self) -> bool {
         self.wanted.take()

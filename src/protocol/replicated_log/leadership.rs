@@ -24,8 +24,12 @@ pub(super) struct Leadership {
     /// The newest time that a leader sent.
     clock: Option<LeaderClock>,
     periods: PeriodClock,
+    /// Whether a large proposal may be under way. A small one that overtook it would make the node send both again.
+    is_on_data_lane: bool,
     /// The last published leader and its term.
     published: Option<(u64, u64)>,
+    /// How many leaders were published.
+    leaders: u64,
     /// Whether this incarnation has proposed these commands of the log itself.
     has_ended_first_release: bool,
     has_added_limits: bool,
@@ -45,6 +49,7 @@ impl Leadership {
     ) {
         self.propose_rules(proposals, state, peers, cx.me().node);
         if proposals.is_empty() {
+            self.is_on_data_lane = false;
             return;
         }
         let (leader, group) = (peers.incarnation(engine.leader()), state.founders.group());
@@ -59,7 +64,8 @@ impl Leadership {
             if deadline.is_some() && in_leader_time.is_none() {
                 return false;
             }
-            let lane = if entry.len() < 4096 { Lane::Control } else { Lane::Data };
+            self.is_on_data_lane |= entry.len() >= 4096;
+            let lane = if self.is_on_data_lane { Lane::Data } else { Lane::Control };
             cx.send_with(To::Incarnation(leader), lane, &Message(LogMessage::Propose(group, in_leader_time)), &entry);
             true
         });
@@ -117,6 +123,10 @@ impl Leadership {
         }
     }
 
+    pub(super) fn leaders(&self) -> u64 {
+        self.leaders
+    }
+
     /// Returns whether the present leader and term were published.
     pub(super) fn is_published(&self, engine: &Engine) -> bool {
         self.published == Some((engine.leader(), engine.term()))
@@ -131,6 +141,7 @@ impl Leadership {
             return false;
         }
         cx.publish(LogLeader { node, term });
+        self.leaders += u64::from(leader != 0);
         match node {
             Some(node) => log::info!(target: "nodewright::replicated_log", "{node} leads in term {term}"),
             None => log::info!(target: "nodewright::replicated_log", "no leader in term {term}"),

@@ -55,9 +55,11 @@
 //! | `calls` `callers` `proposals` `broadcasts` `reads` `reconfiguration` | open requests of this node |
 //! | `replica` | connects the engine with the machines below |
 //! | `engine` `entry_cache` `pace` | wrapper of the consensus engine; its election timer |
+//! | `flow` `catch_ups` | followers on slow links: their window; the entries behind their snapshot |
 //! | `leadership` `leader_clock` `proposal_batcher` `copies` | the way of a proposal into the engine |
 //! | `persist_queue` `wal` `record` `recovery` | the log on disk |
 //! | `ballast` `room` `full_disk` | full disks: the way out; refusing new data; writing again |
+//! | `compactions` | a compaction that an operator asks for |
 //! | `condition` | the proof for the overview |
 //! | `extent` `pulse` `scrubber` `read_errors` `repair` `salvage` | lost data: noticing it, and the ways out |
 //! | `back_pressure` | slow consumers of broadcasts |
@@ -76,7 +78,9 @@ mod ballast;
 mod broadcasts;
 mod callers;
 mod calls;
+mod catch_ups;
 mod cluster_time;
+mod compactions;
 mod component;
 mod condition;
 mod config;
@@ -91,6 +95,7 @@ mod fence;
 mod fields;
 mod first_release;
 mod first_writes;
+mod flow;
 mod folder_marks;
 mod full_disk;
 mod group;
@@ -144,8 +149,8 @@ mod wal;
 mod wire;
 
 pub use calls::{
-    Consistency, LevelRequest, Propose, ProposeDated, Query, ReadDate, ReadNames, ReadOutcome, ReadStatus,
-    RemoveMember, RunsAlone, TakeWriteTimes, TransferLeadership,
+    CompactLog, Consistency, LevelRequest, LogFigures, Propose, ProposeDated, Query, ReadDate, ReadFigures, ReadNames,
+    ReadOutcome, ReadStatus, RemoveMember, RunsAlone, TakeWriteTimes, TransferLeadership,
 };
 pub use component::{ReplicatedLog, route};
 #[cfg(feature = "lab")]

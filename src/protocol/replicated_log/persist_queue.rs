@@ -10,8 +10,10 @@ use super::signal::Host;
 use super::wal::{DiskSubmit, Start, Wal};
 use super::wire::{WireEntry, WireMessage};
 use crate::component::{Context, DiskDone, DiskOp, Token};
+use crate::time::Time;
 use std::collections::VecDeque;
 use std::io;
+use std::time::Duration;
 
 /// Ticks after which a write counts as stalled: 10 s.
 const STALLED_TICKS: u32 = 400;
@@ -32,6 +34,9 @@ pub(super) struct PersistQueue {
     durable_round: u64,
     /// The ticks that the present write has taken so far, and those of the write before it.
     write_ticks: (u32, u32),
+    write_began: Option<Time>,
+    /// The number of finished writes, and their time.
+    syncs: (u64, Duration),
     /// What each write backs, with its number. The invariant must not rely on `waiting`, which it checks.
     #[cfg(feature = "lab")]
     backed: VecDeque<(u64, super::wire::Promise)>,
@@ -64,6 +69,8 @@ impl PersistQueue {
             durable_term: 0,
             durable_round: 0,
             write_ticks: (0, 0),
+            write_began: None,
+            syncs: (0, Duration::ZERO),
             #[cfg(feature = "lab")]
             backed: VecDeque::new(),
         }
@@ -81,6 +88,7 @@ impl PersistQueue {
     /// Performs a batch of the log, and records its end before anything is acknowledged.
     fn perform(&mut self, cx: &mut Context<'_, impl Host>, write: impl FnOnce(&mut Wal, DiskSubmit<'_>)) {
         if self.last_write.perform(cx, |disk| write(&mut self.wal, disk)) {
+            self.write_began = Some(cx.now());
             self.last_write.confirm(cx, |count| self.extent.confirm(self.wal.end(), count));
         }
     }
@@ -108,6 +116,10 @@ impl PersistQueue {
 
     pub(super) fn durable_round(&self) -> u64 {
         self.durable_round
+    }
+
+    pub(super) fn syncs(&self) -> (u64, Duration) {
+        self.syncs
     }
 
     pub(super) fn segments(&self) -> usize {
@@ -206,6 +218,9 @@ impl PersistQueue {
         };
         if known.is_some_and(|token| self.wal.done(token, &mut |op| cx.disk(op))) {
             self.write_ticks = (0, self.write_ticks.0);
+            if let Some(began) = self.write_began.take() {
+                self.syncs = (self.syncs.0 + 1, self.syncs.1 + cx.now().since(began));
+            }
             return Ok(None);
         }
         Ok(known)

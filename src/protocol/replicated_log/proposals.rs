@@ -22,6 +22,10 @@ use std::time::Duration;
 const AGAIN_AFTER: Duration = Duration::from_millis(1000);
 /// That time doubles up to this many times. On a slow disk, the copies would only lengthen the wait.
 const DOUBLINGS_MAX: u32 = 2;
+/// Large proposals get that time for each so many bytes, because they may only be waiting for a slow link.
+const PATIENT_BYTES: u64 = 128 << 10;
+/// They get it at most this many times.
+const PATIENCE_MAX: u64 = 16;
 /// Maximum bytes of proposals that are sent but not yet applied.
 const SENT_BYTES_MAX: u64 = 4 << 20;
 
@@ -175,7 +179,8 @@ impl Proposals {
         mut send: impl FnMut(Vec<u8>, Option<Time>) -> bool,
     ) {
         self.first = self.first.max(1);
-        let stuck = !self.open.is_empty() && now.since(self.moved_at) > AGAIN_AFTER * (1 << self.repeats);
+        let patience = (self.open_bytes / PATIENT_BYTES).clamp(1 << self.repeats, PATIENCE_MAX) as u32;
+        let stuck = !self.open.is_empty() && now.since(self.moved_at) > AGAIN_AFTER * patience;
         if self.sent_to != Some(leader) || stuck {
             self.repeats = if self.sent_to == Some(leader) { DOUBLINGS_MAX.min(self.repeats + 1) } else { 0 };
             (self.sent_to, self.sent, self.moved_at) = (Some(leader), 0, now);

@@ -6,6 +6,9 @@ use super::attendance::Attendance;
 use super::back_pressure::BackPressure;
 use super::ballast::{Ballast, Indexes};
 use super::callers::Callers;
+use super::calls::{CompactLog, LogFigures};
+use super::catch_ups::CatchUps;
+use super::compactions::Compactions;
 use super::condition;
 use super::config::Config;
 use super::engine::{DurableState, Engine, EngineReady};
@@ -45,7 +48,9 @@ use super::state::ReplicatedState;
 use super::state_hashes::StateHashes;
 use super::wal::Start;
 use super::wire::{EntryKind, WireEntry, WireMessage};
-use crate::component::{ClusterClaim, Context, DiskDone, DiskOp, Inspection, Lane, StreamId, StreamInput, To, Token};
+use crate::component::{
+    ClusterClaim, Context, DiskDone, DiskOp, Inspection, Lane, Reply, StreamId, StreamInput, To, Token,
+};
 use crate::error::Fault;
 use crate::id::{Incarnation, NodeId};
 use bytes::Bytes;
@@ -72,7 +77,9 @@ pub(super) struct Replica {
     ballast: Ballast,
     rooms: Rooms,
     snapshots: Snapshots,
+    compactions: Compactions,
     transfers: SnapshotTransfers,
+    catch_ups: CatchUps,
     marks: FolderMarks,
     scrubber: Scrubber,
     pulse: Pulse,
@@ -183,6 +190,8 @@ impl Replica {
             pulse: Pulse::default(),
             histories: Histories::default(),
             transfers: SnapshotTransfers::new(config.clone()),
+            catch_ups: CatchUps::default(),
+            compactions: Compactions::default(),
             hashes: StateHashes::default(),
             leadership: Leadership::default(),
             backlog: Backlog::default(),
@@ -393,6 +402,7 @@ impl Replica {
     /// Forgets what this replica knew about the directory of a peer that has ended.
     pub(super) fn forget(&mut self, replica: u64) {
         self.histories.forget(replica);
+        self.catch_ups.forget(replica);
         self.pressure.record(replica, false);
         self.rooms.record(replica, Room::Enough);
         if let Some(engine) = &mut self.engine {
@@ -428,24 +438,26 @@ impl Replica {
             && !self.ballast.finished(token, &result, &mut self.log, cx)
             && !self.snapshots.was_refused(token, &result, cx)
             && let Some(token) = self.log.finished(token, result, cx)?
-            && let Some(DurableSnapshot { meta, then, obsolete }) = self.snapshots.performed(token, kept, cx)
+            && let Some(DurableSnapshot { meta, then, obsolete }) =
+                self.snapshots.performed(token, kept, &self.transfers, cx)
             && let Some(engine) = &mut self.engine
         {
+            let unneeded = obsolete.min(self.catch_ups.floor());
             match then {
                 AfterSnapshot::Rewrite if kept.is_none() => {
                     match engine.store().after(meta.index) {
                         Some(entries) => self.log.rewrite(meta.index, entries.map(WireEntry::of).collect(), cx),
                         None => self.snapshots.repair(None),
                     }
-                    engine.compact(meta, obsolete);
+                    engine.compact(meta, unneeded);
                 }
                 AfterSnapshot::Truncate | AfterSnapshot::Rewrite => {
-                    engine.compact(meta, obsolete);
+                    engine.compact(meta, unneeded);
                     self.log.truncate(kept.unwrap_or(obsolete), cx);
                 }
                 AfterSnapshot::Compact => {
                     self.log.truncate(kept.unwrap_or(meta.index), cx);
-                    engine.compact(meta, obsolete);
+                    engine.compact(meta, unneeded);
                 }
                 AfterSnapshot::Restart => self.log.restart(meta.index, cx),
                 AfterSnapshot::Begin => self.log.resume(),
@@ -499,6 +511,10 @@ impl Replica {
         self.snapshots.encoded(token, state, cx)
     }
 
+    pub(super) fn compact(&mut self, reply: Reply<CompactLog>, cx: &mut Context<'_, impl Host>) {
+        self.compactions.add(reply, self.engine.as_ref().map_or(0, Engine::last), &mut self.log, cx);
+    }
+
     pub(super) fn consumed(&mut self, bytes: u64) {
         self.applier.consumed(bytes);
     }
@@ -549,6 +565,7 @@ impl Replica {
                 self.histories.count_round(engine);
                 self.pressure.count_round(state.founders.group(), peers, cx);
                 self.rooms.repeat(state, peers, cx);
+                self.catch_ups.review(engine, self.snapshots.catch_up_limit());
             }
         }
         if ticks.is_multiple_of(WRITE_AGAIN_TICKS) {
@@ -656,6 +673,9 @@ impl Replica {
         let indexes =
             state.zip(self.engine.as_ref()).map(|(it, engine)| Indexes { last: engine.last(), applied: it.applied });
         self.ballast.advance(indexes, &mut self.log, &mut self.snapshots, cx);
+        if let Some(applied) = self.state().map(|state| state.applied) {
+            self.compactions.advance(applied, &mut self.snapshots, cx);
+        }
     }
 
     fn ask_leader(&mut self, peers: &Group, callers: &mut Callers, cx: &mut Context<'_, impl Host>) {
@@ -804,7 +824,7 @@ impl Replica {
             if moved {
                 engine.applied(state.applied);
                 if let Some(limit) = self.snapshots.cache_limit() {
-                    engine.trim(limit, state.applied);
+                    engine.trim(limit, state.applied.min(self.catch_ups.floor()));
                 }
             }
             if before != Some(era(state)) {
@@ -834,11 +854,14 @@ impl Replica {
             if let Some(index) = message.snapshot().map(|meta| meta.index) {
                 self.transfers.cancel(message.to, cx);
                 match peer.filter(|_| index == self.snapshots.newest()) {
-                    Some(peer) => self.transfers.begin(peer, group, message, index, cx),
+                    Some(peer) => {
+                        self.catch_ups.begin(message.to, index);
+                        self.transfers.begin(peer, group, message, index, cx);
+                    }
                     None => self.report_snapshot(message.to, false),
                 }
             } else if let Some(peer) = peer {
-                let lane = if message.carries_entries() { Lane::Data } else { Lane::Control };
+                let lane = if message.is_append() { Lane::Data } else { Lane::Control };
                 cx.send(To::Incarnation(peer), lane, &Message(LogMessage::Engine(group, message)));
             }
         }
@@ -924,6 +947,20 @@ impl Replica {
         if engine.leads() { Some(me) } else { self.state()?.members.get(&engine.leader()).copied() }
     }
 
+    pub(super) fn figures(&self) -> LogFigures {
+        let ((syncs, sync_time), (snapshots_sent, snapshots_received)) = (self.log.syncs(), self.transfers.counts());
+        LogFigures {
+            leader_changes: self.leadership.leaders(),
+            snapshots_written: self.snapshots.written(),
+            snapshots_sent,
+            snapshots_received,
+            snapshot_loops: self.catch_ups.looping().count() as u64,
+            syncs,
+            sync_time,
+            clock_offset_ms: None,
+        }
+    }
+
     pub(super) fn names(&self) -> &Names {
         &self.names
     }
@@ -958,6 +995,13 @@ impl Replica {
                  voters have it{upgrade}"
             ));
         }
+        warnings.extend(self.catch_ups.looping().filter_map(|replica| {
+            let peer = name(peers.incarnation(replica)?.node, cx);
+            Some(format!(
+                "{peer} gets one snapshot after the other, because writes are faster than its link or its disk: write \
+                 less until it has caught up, or make it faster"
+            ))
+        }));
         let mut nodes: Vec<_> = state.members.values().map(|node| peers.version_of(*node, &self.names, cx)).collect();
         nodes.sort_by(|one, other| one.name.cmp(&other.name));
         LevelStatus { level: Some(level), limits, nodes, conflicts, doubt, warnings, ..LevelStatus::default() }

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The outcome of every transfer is reported to the engine. Until then, the engine pauses replication
-//! to that replica.
+//! to that replica. A snapshot has arrived when the receiver has granted all its bytes again. The engine's next append
+//! would otherwise overtake the last bytes, be rejected, and cause a second snapshot.
 //!
 //! The sender reads the snapshot's file piece by piece. The receiver builds the new state while the bytes arrive.
 
@@ -26,7 +27,7 @@ use std::io;
 
 /// The name of these streams.
 const NAME: &str = "snapshot";
-/// Bytes granted ahead.
+/// Bytes granted ahead. All versions grant so many.
 const WINDOW: u64 = 1 << 20;
 const CHUNK_BYTES: usize = 256 << 10;
 /// Bytes of one read from a snapshot's file.
@@ -78,6 +79,8 @@ enum FilePosition {
     /// A read at this offset is under way.
     Reading(u64),
     End,
+    /// All bytes are written, and the stream is finished.
+    Sent,
 }
 
 /// A completely received snapshot.
@@ -110,11 +113,23 @@ pub(super) struct SnapshotTransfers {
     receiving: BTreeMap<StreamId, Receiving>,
     /// The reads under way, also those of transfers that have ended.
     reads: BTreeMap<Token, StreamId>,
+    /// How many transfers were begun, and how many snapshots have arrived here.
+    counts: (u64, u64),
 }
 
 impl SnapshotTransfers {
     pub(super) fn new(config: Config) -> Self {
-        SnapshotTransfers { config, sending: BTreeMap::new(), receiving: BTreeMap::new(), reads: BTreeMap::new() }
+        let (sending, receiving, reads) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        SnapshotTransfers { config, sending, receiving, reads, counts: (0, 0) }
+    }
+
+    pub(super) fn counts(&self) -> (u64, u64) {
+        self.counts
+    }
+
+    /// Returns whether the snapshot at `index` is being sent.
+    pub(super) fn sends(&self, index: u64) -> bool {
+        self.sending.values().any(|sending| sending.index == index)
     }
 
     /// Begins to send the snapshot at `index` with the engine's `message`.
@@ -128,6 +143,7 @@ impl SnapshotTransfers {
     ) {
         let (id, to) = (cx.open_stream(StreamOp::OpenPeer { incarnation, name: NAME.into() }), message.to);
         log::info!(target: "nodewright::replicated_log", "sending the snapshot at index {index} to {}", incarnation.node);
+        self.counts.0 += 1;
         let mut head = vec![0; 4];
         crate::codec::put_head(&mut head, &LogMessage::Engine(group, message));
         let length = (head.len() - 4) as u32;
@@ -231,6 +247,13 @@ impl SnapshotTransfers {
             FilePosition::Reading(_) => None,
             FilePosition::End => {
                 cx.stream(id, StreamOp::Finish);
+                sending.file = FilePosition::Sent;
+                self.advance(id, cx)
+            }
+            FilePosition::Sent if sending.writable < WINDOW => None,
+            FilePosition::Sent => {
+                // The receiver never finishes its side, so only this frees the stream on both nodes.
+                cx.stream(id, StreamOp::Reset("the snapshot has arrived".into()));
                 self.sending.remove(&id).map(|sending| sending.to)
             }
         }
@@ -276,6 +299,7 @@ impl SnapshotTransfers {
         let Receiving { from, head, snapshot, .. } = self.receiving.remove(&id)?;
         let Ok(LogMessage::Engine(group, message)) = postcard::from_bytes(head.get(4..)?) else { return None };
         let (meta, state) = snapshot.finish()?;
+        self.counts.1 += 1;
         (message.snapshot() == Some(&meta)).then_some(ReceivedSnapshot { from, group, message, meta, state })
     }
 }

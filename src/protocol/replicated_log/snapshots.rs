@@ -14,6 +14,7 @@ use super::signal::{Host, Signal};
 use super::snapshot::Encoder;
 use super::snapshot_file::{SnapshotFile, remove_unfinished};
 use super::snapshot_meta::SnapshotMeta;
+use super::snapshot_transfer::SnapshotTransfers;
 use super::state::ReplicatedState;
 use super::wire::WireEntry;
 use crate::component::{Context, DiskDone, DiskOp, Token};
@@ -25,6 +26,8 @@ pub(super) struct Snapshots {
     config: Config,
     /// The index of the newest durable snapshot.
     newest: u64,
+    /// The number of snapshots that have become durable.
+    written: u64,
     /// Snapshots on the disk, the oldest first.
     files: Vec<u64>,
     /// The job that encodes a snapshot on the worker pool.
@@ -88,6 +91,7 @@ impl Snapshots {
         Snapshots {
             config,
             newest,
+            written: 0,
             files,
             encoding,
             writing,
@@ -111,6 +115,15 @@ impl Snapshots {
     /// Returns how many bytes of entries may stay in memory, if snapshots are too rare to enforce that limit.
     pub(super) fn cache_limit(&self) -> Option<u64> {
         (self.interval() > self.config.snapshot_bytes).then(|| 2 * self.config.snapshot_bytes)
+    }
+
+    /// Returns how many bytes of entries may stay in memory for a follower that [catches up](super::catch_ups).
+    pub(super) fn catch_up_limit(&self) -> u64 {
+        self.config.snapshot_bytes + self.interval() + self.state_bytes
+    }
+
+    pub(super) fn written(&self) -> u64 {
+        self.written
     }
 
     pub(super) fn newest(&self) -> u64 {
@@ -286,11 +299,12 @@ impl Snapshots {
     }
 
     /// Handles a successful disk operation. Returns the snapshot if this was its last step. The snapshot `kept`
-    /// is not removed.
+    /// is not removed. Nor is one of the `transfers`, unless the disk needs the room.
     pub(super) fn performed(
         &mut self,
         token: Token,
         kept: Option<u64>,
+        transfers: &SnapshotTransfers,
         cx: &mut Context<'_, impl Host>,
     ) -> Option<DurableSnapshot> {
         let writing = self.writing.as_mut().filter(|it| it.token == token)?;
@@ -309,9 +323,10 @@ impl Snapshots {
         log::info!(target: "nodewright::replicated_log", "wrote the snapshot at index {}", meta.index);
         // Keep the previous snapshot and the log after it, in case the new snapshot gets damaged.
         let obsolete = if planted!(self.config.mutant, SnapshotUnsynced) { meta.index } else { self.newest };
-        self.newest = meta.index;
+        (self.newest, self.written) = (meta.index, self.written + 1);
         let oldest = if then == AfterSnapshot::Compact { meta.index } else { obsolete };
-        for index in self.files.extract_if(.., |index| *index < oldest && Some(*index) != kept) {
+        let stays = |index: u64| Some(index) == kept || then != AfterSnapshot::Compact && transfers.sends(index);
+        for index in self.files.extract_if(.., |index| *index < oldest && !stays(*index)) {
             cx.disk(DiskOp::Remove { name: snapshot_name(index) });
         }
         if then == AfterSnapshot::Compact {

@@ -145,9 +145,13 @@ impl WireMessage {
         })
     }
 
-    /// Whether it carries log entries, which go on the lane for payloads.
+    /// Whether it goes on the lane for payloads. An empty append does so too: ahead of its entries, it would be rejected.
+    pub(super) fn is_append(&self) -> bool {
+        self.kind() == Some(MessageType::MsgAppend)
+    }
+
     pub(super) fn carries_entries(&self) -> bool {
-        self.kind == 0 && !self.entries.is_empty()
+        self.is_append() && !self.entries.is_empty()
     }
 
     /// Returns whether `later` makes this message redundant. That is the case if this message carries only

@@ -228,7 +228,11 @@ fn old_row(file: &FileRow) -> Value {
 }
 
 /// Streams all files as one JSON array, page by page.
-pub(super) fn all(shared: &Arc<GatewayState>) -> Response<ResponseBody> {
+pub(super) async fn all(shared: &Arc<GatewayState>) -> HttpResult {
+    // Once the stream has begun, a key that lacks the right could not be told so.
+    if shared.nodes.has_key() {
+        page(shared, ListRequest { prefix: Vec::new(), after: Vec::new(), limit: 1, by_folder: false }).await?;
+    }
     let (mut sender, body) = Channel::<Bytes, ClientError>::new(1);
     let shared = shared.clone();
     tokio::spawn(async move {
@@ -261,5 +265,5 @@ pub(super) fn all(shared: &Arc<GatewayState>) -> Response<ResponseBody> {
     });
     let mut response = Response::new(body.boxed_unsync());
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    response
+    Ok(response)
 }

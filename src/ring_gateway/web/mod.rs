@@ -8,6 +8,7 @@
 //! | `GET /files?prefix=&after=&limit=` | `{"files":[..],"after":<name or null>}`; with `delimiter=/` also `"folders":[..]` |
 //! | `GET /netmap` | `{"7000":"Alive",..}`, five states |
 //! | `GET /health` | 200 while a node is alive |
+//! | `GET /livez`, `/readyz` | 200; 200 while most nodes are alive. Both need no token, and have no body |
 //! | `GET /api/nodes`, `/netmap/get`; `GET /api/files`, `/file/list`; `POST /api/upload`, `/file/push` with `X-Filename`; `GET /file/pull/<name>`; `POST /network/heal` | as the original's gateway has them |
 //!
 //! Names are percent-encoded in paths. Nothing is spooled. If a body breaks off, or differs from the length in
@@ -27,10 +28,13 @@ mod routes;
 mod upload;
 
 use super::state::GatewayState;
+use crate::http::server::auth::{self, AccessError};
 use crate::http::server::exchange::{self, ExchangeRules};
 use crate::http::server::listener::Client;
+use crate::http::server::origins;
+use crate::http::server::probes::Probe;
 use crate::http::server::socket::Socket;
-use crate::http::server::{auth, origins};
+use crate::service::ring::text::ClientError;
 use axum::body::Body;
 use bytes::Bytes;
 use hyper::{Request, Response, StatusCode};
@@ -94,8 +98,22 @@ async fn answer(request: Request<Body>, from: SocketAddr, shared: &Arc<GatewaySt
         let why = format!("more than {} requests a second", shared.limits.requests_per_second);
         return Err(GatewayProblem::new(StatusCode::TOO_MANY_REQUESTS, "rate", why));
     }
-    auth::admit(shared.token.as_ref(), request.headers()).map_err(GatewayProblem::from)?;
-    routes::answer(request, shared).await
+    if let Some(probe) = Probe::of(&request) {
+        return Ok(routes::probe(probe, shared));
+    }
+    let token = shared.token.as_ref();
+    let by_token = auth::admit(token, request.headers());
+    let Some(text) = auth::key_in(token, request.headers()).filter(|_| token.is_some() || by_token.is_ok()) else {
+        by_token?;
+        return routes::answer(request, shared).await;
+    };
+    let keyed = shared.with_key(text).ok_or(AccessError::WrongKey)?;
+    // Some routes answer without a node, and a push must not be read before its key is known to be valid.
+    match keyed.nodes.open(&mut keyed.nodes.order(None)).await {
+        Ok(_) => routes::answer(request, &keyed).await.map_err(GatewayProblem::of_key),
+        Err(ClientError::Denied(_)) => Err(AccessError::WrongKey.into()),
+        Err(nobody) => Err(nobody.into()),
+    }
 }
 
 #[cfg(test)]

@@ -32,6 +32,14 @@ impl GatewayProblem {
         GatewayProblem { size: Some(size), ..GatewayProblem::new(StatusCode::RANGE_NOT_SATISFIABLE, "range", message) }
     }
 
+    /// Returns the problem for a client with an access key. A node's refusal is then about that key, not about the gateway.
+    pub(super) fn of_key(self) -> Self {
+        match self.code {
+            "auth" => GatewayProblem { status: StatusCode::FORBIDDEN, code: "forbidden", ..self },
+            _ => self,
+        }
+    }
+
     pub(super) fn into_response(self) -> Response<ResponseBody> {
         let GatewayProblem { status, code, message, state, size } = self;
         let mut response = json(status, &json!({ "code": code, "message": message, "state": state }));
@@ -55,10 +63,7 @@ impl GatewayProblem {
 
 impl From<AccessError> for GatewayProblem {
     fn from(stranger: AccessError) -> Self {
-        let (status, code) = match stranger.wants_token() {
-            true => (StatusCode::UNAUTHORIZED, "unauthorized"),
-            false => (StatusCode::FORBIDDEN, "foreign"),
-        };
+        let (status, code) = stranger.status();
         let origin =
             if stranger == AccessError::Browser { "; a web page needs --allow-origin at the gateway" } else { "" };
         GatewayProblem::new(status, code, format!("{stranger}: {}{origin}", stranger.hint()))

@@ -3,10 +3,11 @@
 use super::super::node_request::{ask, ask_line};
 use super::super::state::GatewayState;
 use super::problem::{GatewayProblem, HttpResult};
-use super::replies::{ResponseBody, json};
+use super::replies::{ResponseBody, json, whole};
 use super::{files, upload};
 use crate::http::IDEMPOTENCY_KEY;
 use crate::http::server::meaning::{self, OtherMeaning};
+use crate::http::server::probes::Probe;
 use crate::service::ring::name::{FileName, percent_decode};
 use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::service::ring::text::RingRequest as Line;
@@ -47,7 +48,7 @@ pub(super) async fn answer(request: Request<Body>, shared: &Arc<GatewayState>) -
         "/netmap" if read => Ok(netmap(shared.nodes.netmap(), |status| status)),
         "/health" if read => health(&shared.nodes.netmap()),
         "/api/nodes" | "/netmap/get" if read => fresh(shared).await,
-        "/api/files" | "/file/list" if read => Ok(files::all(shared)),
+        "/api/files" | "/file/list" if read => files::all(shared).await,
         "/api/upload" | "/file/push" if method == Method::POST || method == Method::PUT => {
             let given = request.headers().get("x-filename").map(|value| value.as_bytes().to_vec());
             let missing = || GatewayProblem::new(StatusCode::BAD_REQUEST, "name", "the header X-Filename is missing");
@@ -113,6 +114,14 @@ async fn fresh(shared: &Arc<GatewayState>) -> HttpResult {
     let map = Netmap::from_lines(lines.iter().map(String::as_str));
     let map = map.map_err(|why| GatewayProblem::new(StatusCode::BAD_GATEWAY, "odd", why))?;
     Ok(netmap(map, NodeStatus::plain))
+}
+
+pub(super) fn probe(probe: Probe, shared: &GatewayState) -> hyper::Response<ResponseBody> {
+    let map = shared.nodes.netmap();
+    let alive = map.0.values().filter(|status| status.plain() == NodeStatus::Alive).count();
+    let mut response = hyper::Response::new(whole(""));
+    *response.status_mut() = probe.status(2 * alive > map.0.len());
+    response
 }
 
 fn health(map: &Netmap) -> HttpResult {

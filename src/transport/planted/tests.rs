@@ -192,6 +192,7 @@ fn another_key_than_the_pinned_one_is_refused() {
 fn hello_of_beta(incarnation_number: u64) -> HandshakeHello {
     HandshakeHello {
         claim: None,
+        host: None,
         incarnation: Incarnation::new(NodeId::from_name("beta"), incarnation_number),
         name: "beta".into(),
         boot: incarnation_number,
@@ -309,6 +310,7 @@ fn the_reader_of_a_replaced_session_delivers_nothing() {
                 receive_nonce: 0,
                 judged,
                 told: Vec::new(),
+                secret: None,
             };
             shared.attach(near, agreed).ok_or_else(|| "no session".to_string())
         };

@@ -46,7 +46,7 @@ fn count_up(node: &Node, others: u64, done: &AtomicBool) -> u64 {
 fn cutting_every_connection_at_random_loses_repeats_and_reorders_nothing() {
     const CUTS: usize = 20;
     for names in [&["alpha", "beta"][..], &["alpha", "beta", "gamma"][..]] {
-        let nodes = mesh(names, |config| config.link.resend_after = Duration::from_millis(500));
+        let nodes = mesh(names, |_| {});
         let done = AtomicBool::new(false);
         let said: Vec<u64> = std::thread::scope(|scope| {
             let (nodes, done) = (&nodes, &done);

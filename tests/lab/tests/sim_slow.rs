@@ -13,6 +13,11 @@ fn the_log_works_on_slow_networks_and_disks() {
     crate::sim_delivery::holds("sim_slow::the_log_works_on_slow_networks_and_disks", "slow", 12);
 }
 
+#[test]
+fn each_protocol_sends_its_data_once_on_thin_links() {
+    crate::sim_delivery::holds("sim_slow::each_protocol_sends_its_data_once_on_thin_links", "thin", 42);
+}
+
 fn elected(world: &mut World, at: NodeIndex) -> Option<LeaderElected> {
     world.call(at, ReadElectionStatus, TIMEOUT).expect("an election").leader
 }

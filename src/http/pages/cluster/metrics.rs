@@ -3,8 +3,30 @@
 use crate::http::pages::page::PageReply;
 use crate::service::overview::{Health, Hearing, MayStop, NodeGauges, NodeOverview, Overview};
 
-pub(super) fn reply(overview: &Overview, sharing: &[(&str, u64)], gauges: &[NodeGauges]) -> PageReply {
+/// A sample about the node that answers.
+#[derive(Debug)]
+pub struct OwnFigure {
+    /// The metric's name without `nodewright_`. A counter ends with `_total`.
+    pub name: &'static str,
+    /// One sentence.
+    pub help: &'static str,
+    /// The other node, if the sample is about a link.
+    pub peer: Option<String>,
+    /// The value.
+    pub value: f64,
+}
+
+pub(super) fn reply(
+    overview: &Overview,
+    sharing: &[(&str, u64)],
+    gauges: &[NodeGauges],
+    own: &[OwnFigure],
+) -> PageReply {
     let mut metrics = Metrics::default();
+    for OwnFigure { name, help, peer, value } in own {
+        let labels = [("node", overview.seen_from.as_str())].into_iter().chain(peer.as_deref().map(|it| ("peer", it)));
+        metrics.gauge(name, help, &Vec::from_iter(labels), Some(*value));
+    }
     metrics.cluster(overview);
     for node in &overview.nodes {
         metrics.node(node, &overview.nodes);
@@ -77,6 +99,7 @@ impl Metrics {
         self.gauge("node_load", "Load average of one minute.", labels, node.machine.load);
         self.gauge("node_memory_bytes", "Resident memory.", labels, float(node.machine.memory_bytes));
         self.gauge("node_disk_free_bytes", "Free disk space.", labels, float(node.machine.disk_free_bytes));
+        self.gauge("node_disk_bytes", "Size of the disk.", labels, float(node.machine.disk_bytes));
         self.gauge("node_uptime_seconds", "Age of the incarnation.", labels, seconds(node.up_for_ms));
         self.gauge("node_applied_index", "Highest applied index of the log.", labels, float(node.applied));
         for (peer, hearing) in all.iter().zip(&node.hears) {

@@ -8,12 +8,17 @@ mod nodes;
 mod past;
 mod services;
 
+pub use metrics::OwnFigure;
+
 use super::markup::{Html, html};
 use super::page::{Asset, Page, PageReply, PageRequest, PageView, Sky};
 use crate::error::CallError;
+use crate::http::server::keys::KeyChecker;
+use crate::http::server::probes::Probes;
 use crate::service::overview::{ClusterHistory, ClusterVerdict, CopiesPage, Health, HistorySpan, NodeGauges, Overview};
 use crate::words::duration;
 use serde_json::json;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Number of files in one answer about copies.
@@ -35,6 +40,18 @@ pub trait ClusterSource: Send + Sync {
     fn copies(&self, after: &str, limit: usize) -> Result<CopiesPage, CallError>;
     /// Returns the numbers of picture sharing, each with its name. A node without a directory has none.
     fn sharing(&self) -> Vec<(&'static str, u64)>;
+    /// Returns the figures that only this node has.
+    fn own_figures(&self) -> Vec<OwnFigure> {
+        Vec::new()
+    }
+    /// See [`Page::keys`].
+    fn keys(&self) -> Option<Arc<KeyChecker>> {
+        None
+    }
+    /// See [`Page::probes`].
+    fn probes(&self) -> Option<Arc<Probes>> {
+        None
+    }
 }
 
 /// The page of one node.
@@ -83,9 +100,10 @@ impl Page for ClusterPage {
         let history = |span| self.0.history(span).map(|history| PageReply::json(200, &json!(history)));
         let reply = match request.path.as_str() {
             "/cluster.json" => self.0.overview().map(|overview| PageReply::json(200, &json!(overview))),
-            "/metrics" => {
-                self.0.overview().map(|overview| metrics::reply(&overview, &self.0.sharing(), &self.0.gauges()))
-            }
+            "/metrics" => self
+                .0
+                .overview()
+                .map(|overview| metrics::reply(&overview, &self.0.sharing(), &self.0.gauges(), &self.0.own_figures())),
             "/history.json" => match request.query.get("span") {
                 None | Some("15m") => history(HistorySpan::Seconds),
                 Some("24h") => history(HistorySpan::Minutes),
@@ -108,6 +126,14 @@ impl Page for ClusterPage {
 
     fn paths(&self) -> &'static [&'static str] {
         &["/cluster.json", "/metrics", "/history.json", "/copies.json", "/copies"]
+    }
+
+    fn keys(&self) -> Option<Arc<KeyChecker>> {
+        self.0.keys()
+    }
+
+    fn probes(&self) -> Option<Arc<Probes>> {
+        self.0.probes()
     }
 }
 

@@ -7,6 +7,7 @@ use crate::id::{Incarnation, NodeId};
 use crate::service::ring::chunk_store;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 struct Open {
     node: NodeId,
@@ -14,6 +15,9 @@ struct Open {
     incarnation: Option<Incarnation>,
     asker: Asker,
     until: Time,
+    /// The time that the request may take once it no longer waits behind earlier ones.
+    timeout: Duration,
+    is_bulk: bool,
     /// The asker has a choice, so it need not wait for a suspected node.
     is_impatient: bool,
 }
@@ -58,7 +62,8 @@ impl ChunkClient {
             Request::Store(chunk_store::Request::Has(_)) => matches!(asker, Asker::Audit(..)),
             request => matches!(request, Request::Fetch(_) | Request::Store(chunk_store::Request::Keep { .. })),
         };
-        self.open.insert(self.numbered, Open { node, incarnation, asker, until, is_impatient });
+        let timeout = until.since(cx.now());
+        self.open.insert(self.numbered, Open { node, incarnation, asker, until, timeout, is_bulk, is_impatient });
         match incarnation {
             Some(to) => self.outgoing.push((to, is_bulk, Message::Ask(self.numbered, request), bytes)),
             None if node == cx.me().node => self.own.push_back(((None, self.numbered), request, bytes)),
@@ -70,6 +75,18 @@ impl ChunkClient {
     pub(super) fn answered(&mut self, (from, number): Source, heard: Heard) {
         if self.open.get(&number).is_some_and(|open| open.incarnation == from) {
             self.end(number, heard);
+        }
+    }
+
+    /// Restarts the timeouts of the requests that have waited on the link behind the bytes of the request `number`.
+    /// On a thin link they are only slow, and asking another node would send their bytes twice. A request that hangs
+    /// becomes the oldest, and so still ends.
+    pub(super) fn link_moved(&mut self, (from, number): (Incarnation, u64), answer_bytes: usize, now: Time) {
+        let carries_bytes =
+            |open: &Open| open.incarnation == Some(from) && (open.is_bulk || answer_bytes > SHORT_BYTES);
+        if self.open.get(&number).is_some_and(carries_bytes) {
+            let later = self.open.range_mut(number..).filter(|(_, open)| open.incarnation == Some(from));
+            later.for_each(|(_, open)| open.until = open.until.max(now + open.timeout));
         }
     }
 

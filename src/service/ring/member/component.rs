@@ -12,6 +12,7 @@ use super::disk_watch::DiskWatch;
 use super::env::{Env, Shared, TIMEOUT, time_for, unavailable};
 use super::fetches::{Fetches, Reason};
 use super::file_commands::FileCommands;
+use super::keys::Keys;
 use super::memory::MEMORY_BYTES_MAX;
 use super::message::{FIRST_REFUSAL, Message, Request};
 use super::moves::Moves;
@@ -30,6 +31,7 @@ use crate::component::{
 use crate::error::{CallError, Fault};
 use crate::event::{AnyEvent, EventType};
 use crate::id::{Incarnation, NodeId};
+use crate::protocol::access_keys::name_in;
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::VoterSet;
 use crate::protocol::replicated_log::{
@@ -70,6 +72,7 @@ pub struct RingMember {
 
 #[derive(Default)]
 struct Machines {
+    keys: Keys,
     pushes: Pushes,
     pulls: Pulls,
     file_commands: FileCommands,
@@ -114,6 +117,19 @@ impl RingMember {
 
 impl Machines {
     // --- clients ---
+
+    fn admitted(&mut self, id: ClientId, request: RingRequest, env: Own<'_, '_, '_>) {
+        if let RingRequest::Drain(_) | RingRequest::Forget(_) = request {
+            let key = env.it.clients.key(id).and_then(name_in);
+            let who = key.map_or("a client with all rights".into(), |name| format!("the key {name}"));
+            log::warn!(target: "nodewright::ring", "{who} asks for {request}");
+        }
+        self.request(id, request, env.now() + EARLY, env);
+    }
+
+    fn release_keyed(&mut self, env: Own<'_, '_, '_>) {
+        self.keys.release(env).into_iter().for_each(|(id, request)| self.admitted(id, request, env));
+    }
 
     fn request(&mut self, id: ClientId, request: RingRequest, until: Time, env: Own<'_, '_, '_>) {
         let topology = &env.it.topology;
@@ -200,7 +216,9 @@ impl Machines {
             self.file_commands.advance(id, env);
             self.audits.advance(id, env);
         } else if let Some((id, request)) = env.it.clients.next_request(&env.it.config.access) {
-            self.request(id, request, env.now() + EARLY, env);
+            if let Some(request) = self.keys.screen(id, request, env.now(), env) {
+                self.admitted(id, request, env);
+            }
         } else {
             return false;
         }
@@ -214,6 +232,7 @@ impl Machines {
             _ if env.cx.members().current(from).is_none_or(|peer| peer.role == PeerRole::Client) => {}
             Message::Ask(number, request) => self.serve((Some(from), number), request, bytes, env),
             Message::Answer(number, result) => {
+                env.it.nodes.link_moved((from, number), bytes.len(), env.cx.now());
                 env.it.nodes.answered((Some(from), number), Some(result.map(|it| (it, bytes))))
             }
             Message::FirstAsk(number) => {
@@ -357,6 +376,10 @@ impl Machines {
                 }
                 env.it.nodes.answer(source, heard, env.cx);
             }
+            Signal::AccessKeys(began, keys) => {
+                self.keys.was_read(began, keys);
+                self.release_keyed(env);
+            }
             Signal::LogStatus(status) => env.it.log = status.map_or(0, |status| status.group).max(env.it.log),
             Signal::Vote(id, reply) => self.node_commands.end(id, reply, env),
             Signal::Label(id, label) => self.audits.label(id, label, env),
@@ -417,6 +440,8 @@ impl Machines {
         env.it.leads = !self.is_removed && self.deputy.leads(self.conversion.obstacle().is_some(), env);
         env.it.nodes.expire(now, |node| env.it.topology.is_suspected(node));
         env.it.clients.tick();
+        self.keys.tick(env);
+        self.release_keyed(env);
         for (id, request, until) in std::mem::take(&mut self.early) {
             if env.it.clients.is_open(id) {
                 self.request(id, request, until, env);

@@ -17,6 +17,7 @@ use super::caller::{Caller, Ending, Form};
 use super::signal::ClientId;
 use crate::component::{StreamId, StreamInput, StreamOp};
 use crate::connection_limit::{ConnectionId, ConnectionLimit, NoRoom};
+use crate::protocol::access_keys::name_in;
 use crate::protocol::client_access::ClientAccess;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::ring::text::reply::{ErrorCode, RingReply, error, error_with_code};
@@ -88,6 +89,8 @@ struct Connection {
     state: State,
     has_ended: bool,
     is_admitted: bool,
+    /// The text of the access key whose rights the client has. Without one, an admitted client has all rights.
+    key: Option<String>,
     heard: Time,
     /// The number and the consistency of the current request.
     request: u64,
@@ -223,6 +226,7 @@ impl Connections {
             out: VecDeque::new(),
             state: State::Line,
             is_admitted,
+            key: None,
             heard: self.now,
             request: 0,
             level: Consistency::Linearizable,
@@ -321,9 +325,14 @@ impl Connections {
             }
             let last_words = match client.parse() {
                 Some(ParsedInput::Request(RingRequest::Auth(token))) if access.admits_token(&token) => {
-                    client.is_admitted = true;
+                    (client.is_admitted, client.key) = (true, None);
                     client.reply("OK\n", outputs);
                     continue;
+                }
+                Some(ParsedInput::Request(RingRequest::Auth(key))) if name_in(&key).is_some() => {
+                    // Until the key is confirmed, the client has no rights, not even those of this machine.
+                    (client.is_admitted, client.key) = (false, None);
+                    return self.begin(number, RingRequest::Auth(key));
                 }
                 Some(ParsedInput::Request(RingRequest::Auth(_))) => {
                     error_with_code(ErrorCode::Auth, "the token is wrong")
@@ -389,6 +398,23 @@ impl Connections {
     /// Returns whether the client still waits for the answer to this request.
     pub(super) fn is_open(&self, id: ClientId) -> bool {
         self.get(id).is_some()
+    }
+
+    pub(super) fn admit_with_key(&mut self, id: ClientId, text: String) {
+        if let Some((client, _)) = self.get_mut(id) {
+            (client.is_admitted, client.key) = (true, Some(text));
+        }
+    }
+
+    /// Returns the text of the access key with which the client has sent this request.
+    pub(super) fn key(&self, id: ClientId) -> Option<&str> {
+        self.get(id)?.key.as_deref()
+    }
+
+    /// Returns the open requests of clients with an access key.
+    pub(super) fn with_keys(&self) -> impl Iterator<Item = (ClientId, &str)> {
+        let ids = self.all.iter().map(|(number, client)| ClientId { connection: *number, request: client.request });
+        ids.filter_map(|id| Some((id, self.key(id)?)))
     }
 
     /// Returns the deadline of a client inside the process. Clients on connections have none.

@@ -3,7 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `component` `signal` `env` `config` | the order of the machines; their inputs; what they share; settings |
-//! | `connections` `caller` `memory` | clients: requests, replies and flow control; clients in the process; their memory |
+//! | `connections` `caller` `keys` `memory` | clients: requests, replies and flow control; clients in the process; their rights; their memory |
 //! | `pushes` `puts` `stream` `entry` | receives files; sends their chunks; files of unknown length; the numbers of this node's pushes |
 //! | `pulls` `view` `sources` | sends files; the formats of the replies; reads from the holders |
 //! | `file_commands` `audits` `node_commands` | stat, list, delete; explain, scrub, rebuild; order, drain, rebalance |
@@ -19,6 +19,7 @@ mod signal;
 
 mod caller;
 mod connections;
+mod keys;
 mod memory;
 
 mod entry;

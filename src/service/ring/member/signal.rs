@@ -4,6 +4,7 @@ use super::message::Message;
 use crate::component::{NetComponent, Time};
 use crate::error::CallError;
 use crate::id::{Incarnation, NodeId};
+use crate::protocol::access_keys::KeyRing;
 use crate::protocol::replicated_log::{Consistency, LevelStatus, ReplicaStatus};
 use crate::protocol::replicated_map::KeyPage;
 use crate::service::ring::catalog::{Answer, Outcome, Query, Refusal};
@@ -115,6 +116,8 @@ pub enum Signal {
     Found(Box<OpenQuery>, Time, Found),
     /// The local store has answered a member's request.
     Served(Source, Option<Touched>, Heard),
+    /// The access keys, as a majority has confirmed them after this time.
+    AccessKeys(Time, Option<KeyRing>),
     LogStatus(Result<ReplicaStatus, CallError>),
     /// The log has answered the last step of a drain or forget.
     Vote(ClientId, RingReply),

@@ -26,6 +26,7 @@
 //! | `overview` | "May I stop this node?" against a real stop |
 //! | `voters` | members come and go as entries of the log, with and without a vote |
 //! | `slow` | progress on slow networks and disks |
+//! | `thin` | each protocol sends its data once, on links of 1 to 8 MB/s |
 //! | `changes` | other settings, mixed levels and older copies, for the scenarios with a log |
 //! | `exclusions` | excluded voters count as failed, and must stay a minority |
 //! | `chaos` `stacks` | shared helpers: fault injection, and the components of simulated nodes |
@@ -57,6 +58,7 @@ pub mod sharing;
 mod slow;
 pub mod stacks;
 pub mod stego;
+mod thin;
 mod voters;
 
 use nodewright::invariants;
@@ -171,6 +173,7 @@ pub fn scenarios() -> Vec<Box<dyn Scenario>> {
     all.extend(sharing::scenarios());
     all.extend(overview::scenarios());
     all.extend(slow::scenarios());
+    all.extend(thin::scenarios());
     all
 }
 

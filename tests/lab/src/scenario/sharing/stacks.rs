@@ -92,6 +92,17 @@ pub fn start_cluster(
 
 /// Adds a machine with a peer. The profile survives the loss of the machine's disk, as if it came from a backup.
 pub fn add_peer(world: &mut World, machine: &str, profile: &Profile, mutant: Option<peer::Mutant>) -> NodeIndex {
+    add_peer_with_pieces(world, machine, profile, mutant, PIECE_BYTES)
+}
+
+/// Like [`add_peer`], with pieces of this size.
+pub fn add_peer_with_pieces(
+    world: &mut World,
+    machine: &str,
+    profile: &Profile,
+    mutant: Option<peer::Mutant>,
+    piece_bytes: u32,
+) -> NodeIndex {
     let config = peer::Config {
         profile: profile.clone(),
         entropy: entropy(world),
@@ -99,7 +110,7 @@ pub fn add_peer(world: &mut World, machine: &str, profile: &Profile, mutant: Opt
         address: Arc::new(machine.to_string().into()),
         runs_node: false,
         own_server: None,
-        piece_bytes: PIECE_BYTES,
+        piece_bytes,
         prefetch_bytes_max: 1 << 20,
         mutant,
     };

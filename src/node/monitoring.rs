@@ -1,0 +1,71 @@
+//! What the web servers ask a node about itself: its access keys, whether it is ready, and its own figures.
+
+use super::overview::health;
+use super::running::Running;
+use crate::http::pages::OwnFigure;
+use crate::http::{KeyChecker, Probes};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Container engines wait one second for a probe by default.
+const READY_TIMEOUT: Duration = Duration::from_millis(800);
+
+impl Running {
+    pub(super) fn probes(&self) -> Arc<Probes> {
+        let node = self.clone();
+        Probes::new(move || health::answers_clients(node.handle(), READY_TIMEOUT))
+    }
+
+    /// Returns `None` if the node has no log.
+    pub(super) fn key_checker(&self) -> Option<Arc<KeyChecker>> {
+        #[cfg(feature = "replicated_log")]
+        return health::has_log(self.handle()).then(|| KeyChecker::new(self.clone()));
+        #[cfg(not(feature = "replicated_log"))]
+        None
+    }
+
+    pub(super) fn own_figures(&self) -> Vec<OwnFigure> {
+        let mut figures = Vec::new();
+        for (peer, sent, received) in self.handle().links().map(|links| links.traffic()).unwrap_or_default() {
+            let of_peer =
+                |name, help, bytes: u64| OwnFigure { name, help, peer: Some(peer.to_string()), value: bytes as f64 };
+            figures.push(of_peer("peer_sent_bytes_total", "Bytes written to the link.", sent));
+            figures.push(of_peer("peer_received_bytes_total", "Bytes read from the link.", received));
+        }
+        #[cfg(feature = "replicated_log")]
+        figures.extend(
+            self.call(crate::protocol::replicated_log::ReadFigures, READY_TIMEOUT).into_iter().flat_map(of_log),
+        );
+        figures
+    }
+}
+
+#[cfg(feature = "replicated_log")]
+fn of_log(log: crate::protocol::replicated_log::LogFigures) -> impl Iterator<Item = OwnFigure> {
+    let counts = [
+        ("log_leader_changes_total", "New leaders that this node has seen.", log.leader_changes),
+        ("log_snapshots_written_total", "Snapshots written to the disk.", log.snapshots_written),
+        ("log_snapshots_sent_total", "Transfers of a snapshot that were begun.", log.snapshots_sent),
+        ("log_snapshots_received_total", "Snapshots that have arrived whole.", log.snapshots_received),
+        ("log_snapshot_loops", "Followers that get one snapshot after the other.", log.snapshot_loops),
+        ("log_syncs_total", "Writes of the log, each with its sync.", log.syncs),
+    ];
+    let offset = log.clock_offset_ms.map(|ms| ms as f64 / 1000.0);
+    let others = [
+        ("log_sync_seconds_total", "Time of the log's writes with their syncs.", Some(log.sync_time.as_secs_f64())),
+        ("clock_offset_seconds", "Lead of the wall clock over the cluster's time; 0 within a second.", offset),
+    ];
+    let all = counts.into_iter().map(|(name, help, count)| (name, help, Some(count as f64))).chain(others);
+    all.filter_map(|(name, help, value)| Some(OwnFigure { name, help, peer: None, value: value? }))
+}
+
+#[cfg(feature = "replicated_log")]
+impl crate::http::KeySource for Running {
+    fn read_keys(&self, confirmed: bool, timeout: Duration) -> crate::http::KeysFuture {
+        use crate::protocol::access_keys::{KeyRing, question};
+        use crate::protocol::replicated_log::Consistency;
+        let level = if confirmed { Consistency::Linearizable } else { Consistency::Stale };
+        let answer = self.call_later(question(level), timeout).answer();
+        Box::pin(async move { KeyRing::decode(&answer.await.ok()?.reply) })
+    }
+}

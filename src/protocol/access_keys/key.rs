@@ -1,0 +1,236 @@
+//! One key, and what it allows.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// The start of each key's text.
+const MARK: &str = "nwa1-";
+const NAME_BYTES_MAX: usize = 64;
+/// Maximum number of collections and prefixes of one key.
+const PLACES_MAX: usize = 32;
+const PLACE_BYTES_MAX: usize = 255;
+
+/// What a key may do. Each right includes those before it.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Right {
+    /// Read metrics, members and states of nodes.
+    Monitor,
+    /// Read and watch documents and files, and open the page.
+    Read,
+    /// Change documents, collections, indexes and files.
+    Write,
+    /// Change the members, and run repairs.
+    Operate,
+}
+
+impl Right {
+    /// Returns the word that people use.
+    pub fn name(self) -> &'static str {
+        match self {
+            Right::Monitor => "monitor",
+            Right::Read => "read",
+            Right::Write => "write",
+            Right::Operate => "operate",
+        }
+    }
+}
+
+/// What a request needs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Need<'a> {
+    /// This right in any place.
+    Somewhere(Right),
+    /// This right without a limit to collections or prefixes.
+    Everywhere(Right),
+    /// This right for one collection.
+    Collection(Right, &'a str),
+    /// This right for all files whose names begin so.
+    Files(Right, &'a [u8]),
+}
+
+/// A key. It is limited to its collections and prefixes if it has any.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq)]
+pub struct AccessKey {
+    name: String,
+    secret: [u8; 32],
+    right: Right,
+    collections: Vec<String>,
+    prefixes: Vec<String>,
+}
+
+/// Returns the name in a key's text, or `None` if the text is no key.
+pub fn name_in(text: &str) -> Option<&str> {
+    Some(text.strip_prefix(MARK)?.rsplit_once('-')?.0)
+}
+
+impl AccessKey {
+    /// Makes a key of 32 random bytes.
+    ///
+    /// # Errors
+    /// Says which argument is wrong.
+    pub fn new(
+        name: &str,
+        secret: [u8; 32],
+        right: Right,
+        collections: Vec<String>,
+        prefixes: Vec<String>,
+    ) -> Result<Self, String> {
+        let key = AccessKey { name: name.into(), secret, right, collections, prefixes };
+        key.check().map(|()| key)
+    }
+
+    /// The log applies this rule, so a change needs a new level.
+    pub(super) fn check(&self) -> Result<(), String> {
+        let is_plain = self.name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+        let mut places = self.collections.iter().chain(&self.prefixes);
+        if !is_plain || !(1..=NAME_BYTES_MAX).contains(&self.name.len()) {
+            Err(format!("the name of a key has 1 to {NAME_BYTES_MAX} ASCII letters, digits, '-' or '_'"))
+        } else if self.is_limited() && ![Right::Read, Right::Write].contains(&self.right) {
+            Err(format!("the right '{}' is for the whole cluster: name no collection or prefix", self.right.name()))
+        } else if places.clone().count() > PLACES_MAX {
+            Err(format!("a key has at most {PLACES_MAX} collections and prefixes"))
+        } else if places.any(|place| !(1..=PLACE_BYTES_MAX).contains(&place.len()) || place.contains(char::is_control))
+        {
+            Err(format!("a collection or prefix has 1 to {PLACE_BYTES_MAX} bytes, and no control character"))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns the key's name, which is no secret.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the key's right.
+    pub fn right(&self) -> Right {
+        self.right
+    }
+
+    /// Returns the collections and the prefixes of file names to which the key is limited.
+    pub fn places(&self) -> (&[String], &[String]) {
+        (&self.collections, &self.prefixes)
+    }
+
+    /// Returns the secret text that a client sends.
+    pub fn text(&self) -> String {
+        let half = |bytes: &[u8]| bytes.iter().fold(0, |number, byte| number << 8 | u128::from(*byte));
+        format!("{MARK}{}-{:032x}{:032x}", self.name, half(&self.secret[..16]), half(&self.secret[16..]))
+    }
+
+    /// Returns whether `given` is this key's text, in a time that says nothing about the secret.
+    pub fn is(&self, given: &str) -> bool {
+        crate::protocol::client_access::is_same_secret(self.text().as_bytes(), given.as_bytes())
+    }
+
+    /// Returns the key as a list may show it.
+    pub fn without_secret(&self) -> Self {
+        AccessKey { secret: [0; 32], ..self.clone() }
+    }
+
+    fn is_limited(&self) -> bool {
+        !self.collections.is_empty() || !self.prefixes.is_empty()
+    }
+
+    /// Checks that the key has what a request needs.
+    ///
+    /// # Errors
+    /// Says what the key may do, and what it lacks.
+    pub fn allows(&self, need: Need<'_>) -> Result<(), String> {
+        let (right, is_its_place) = match need {
+            Need::Somewhere(right) => (right, true),
+            Need::Everywhere(right) => (right, false),
+            Need::Collection(right, name) => (right, self.collections.iter().any(|own| own == name)),
+            Need::Files(right, start) => (right, self.prefixes.iter().any(|own| start.starts_with(own.as_bytes()))),
+        };
+        if self.right >= right && (is_its_place || !self.is_limited()) {
+            return Ok(());
+        }
+        let place = match need {
+            Need::Collection(_, name) => format!(" for the collection {name:?}"),
+            Need::Files(_, start) if !start.is_empty() => format!(" for {:?}", String::from_utf8_lossy(start)),
+            _ if self.is_limited() => " for the whole cluster".into(),
+            _ => String::new(),
+        };
+        Err(format!("the key {} may {self}, but this needs the right to {}{place}", self.name, right.name()))
+    }
+}
+
+/// Says what the key may do: "write the collections a, b".
+impl fmt::Display for AccessKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let collections = self.collections.iter().map(|name| format!("the collection {name:?}"));
+        let places =
+            Vec::from_iter(collections.chain(self.prefixes.iter().map(|it| format!("files that begin with {it:?}"))));
+        f.write_str(self.right.name())?;
+        if places.is_empty() { Ok(()) } else { write!(f, " {}", crate::words::list(&places, "and")) }
+    }
+}
+
+/// Hides the secret.
+impl fmt::Debug for AccessKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "AccessKey({})", self.name)
+    }
+}
+
+/// All keys of a cluster, by name.
+#[derive(Serialize, Deserialize, Clone, Default, Debug)]
+pub struct KeyRing(pub(super) BTreeMap<String, AccessKey>);
+
+impl KeyRing {
+    /// Reads the answer to the machine's question.
+    pub fn decode(answer: &[u8]) -> Option<Self> {
+        postcard::from_bytes(answer).ok()
+    }
+
+    /// Returns the key with this name.
+    pub fn get(&self, name: &str) -> Option<&AccessKey> {
+        self.0.get(name)
+    }
+
+    /// Returns the key whose text this is.
+    pub fn find(&self, text: &str) -> Option<&AccessKey> {
+        self.get(name_in(text)?).filter(|key| key.is(text))
+    }
+
+    /// Returns all keys in the order of their names, without their secrets.
+    pub fn listed(&self) -> Vec<AccessKey> {
+        self.0.values().map(AccessKey::without_secret).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(right: Right, collections: &[&str], prefixes: &[&str]) -> Result<AccessKey, String> {
+        let owned = |texts: &[&str]| texts.iter().map(ToString::to_string).collect();
+        AccessKey::new("shop-1", [7; 32], right, owned(collections), owned(prefixes))
+    }
+
+    #[test]
+    fn a_limited_key_has_nothing_outside_of_its_places() {
+        let key = key(Right::Write, &["orders"], &["shop/"]).expect("valid");
+        let allows = |need| key.allows(need).is_ok();
+        assert!(allows(Need::Collection(Right::Read, "orders")) && allows(Need::Files(Right::Write, b"shop/a")));
+        assert!(!allows(Need::Collection(Right::Read, "orders2")) && !allows(Need::Collection(Right::Read, "shop/")));
+        assert!(!allows(Need::Files(Right::Read, b"shop")) && !allows(Need::Files(Right::Read, b"orders")));
+        assert!(!allows(Need::Everywhere(Right::Monitor)) && !allows(Need::Somewhere(Right::Operate)));
+    }
+
+    #[test]
+    fn only_the_whole_text_is_the_key() {
+        let key = key(Right::Read, &[], &[]).expect("valid");
+        assert_eq!(name_in(&key.text()), Some("shop-1"));
+        assert!(key.is(&key.text()) && !key.is(&key.without_secret().text()) && !key.is(&key.text()[..70]));
+        assert!(!format!("{key} {key:?}").contains("0707"));
+    }
+
+    #[test]
+    fn a_key_that_would_mislead_is_refused() {
+        assert!(key(Right::Operate, &["orders"], &[]).is_err() && key(Right::Read, &[], &[""]).is_err());
+        assert!(AccessKey::new("a.b", [0; 32], Right::Read, Vec::new(), Vec::new()).is_err());
+    }
+}

@@ -1,0 +1,51 @@
+//! Compactions that an operator asks for: one snapshot replaces all earlier files, and so frees the room of deleted data.
+
+use super::NO_ROOM;
+use super::calls::CompactLog;
+use super::persist_queue::PersistQueue;
+use super::signal::Host;
+use super::snapshots::Snapshots;
+use crate::component::{Context, Reply};
+use crate::error::CallError;
+
+enum Stage {
+    /// The present segment is closed. The snapshot must include its entries, up to this index.
+    Rolling(u64),
+    Compacting,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Compactions(Option<(Reply<CompactLog>, Stage)>);
+
+impl Compactions {
+    /// Begins a compaction of a log that ends at the index `last`.
+    pub(super) fn add(
+        &mut self,
+        reply: Reply<CompactLog>,
+        last: u64,
+        log: &mut PersistQueue,
+        cx: &mut Context<'_, impl Host>,
+    ) {
+        if self.0.is_some() {
+            return reply.send(Err(CallError::Refused("another compaction is under way: wait for it".into())), cx);
+        }
+        log.close_segment();
+        self.0 = Some((reply, Stage::Rolling(last)));
+    }
+
+    pub(super) fn advance(&mut self, applied: u64, snapshots: &mut Snapshots, cx: &mut Context<'_, impl Host>) {
+        self.0 = match self.0.take().filter(|(reply, _)| cx.now() < reply.deadline()) {
+            Some((reply, Stage::Rolling(last))) if applied >= last => {
+                snapshots.compact(cx);
+                Some((reply, Stage::Compacting))
+            }
+            Some((reply, Stage::Compacting)) if !snapshots.is_compacting() => {
+                let outcome = if snapshots.lacks_room() { Err(CallError::Refused(NO_ROOM.into())) } else { Ok(()) };
+                reply.send(outcome.map(|()| snapshots.newest()), cx);
+                None
+            }
+            waiting => waiting,
+        };
+    }
+}

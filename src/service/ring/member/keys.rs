@@ -1,0 +1,148 @@
+//! Holds the requests of clients with an access key until a majority has confirmed the key, and checks their rights.
+
+use super::env::{Env, unavailable};
+use super::signal::{ClientId, Host, Signal};
+use crate::protocol::access_keys::{
+    AccessKey, CONFIRM_TIMEOUT, CONFIRMED_FOR, KeyRing, Need, READ_PAUSE, Right, UNCONFIRMED, UNKNOWN, question,
+};
+use crate::protocol::replicated_log::Consistency;
+use crate::service::ring::text::RingRequest;
+use crate::service::ring::text::reply::{ErrorCode, error_with_code};
+use crate::time::Time;
+use std::time::Duration;
+
+/// A request in progress is cut if its key was not confirmed for this time.
+const CUT_AFTER: Duration = Duration::from_millis(4500);
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Keys {
+    /// The newest confirmed keys, with the start of their read.
+    confirmed: Option<(Time, KeyRing)>,
+    is_reading: bool,
+    next_read: Time,
+    /// At most one request of each connection, with its arrival.
+    waiting: Vec<(ClientId, RingRequest, Time)>,
+}
+
+impl Keys {
+    /// Returns the request if it may run now. Otherwise it is answered, or waits.
+    pub(super) fn screen(
+        &mut self,
+        id: ClientId,
+        request: RingRequest,
+        since: Time,
+        env: &mut Env<'_, '_, impl Host>,
+    ) -> Option<RingRequest> {
+        let text = match (&request, env.it.clients.key(id)) {
+            (RingRequest::Auth(text), _) => text.as_str(),
+            (_, Some(text)) => text,
+            (_, None) => return Some(request),
+        };
+        match self.confirmed.as_ref().map(|(read, keys)| (*read, keys.find(text))) {
+            Some((read, Some(key))) if since < read + CONFIRMED_FOR => return run_with(key, id, request, env),
+            // The key may be newer than an earlier read.
+            Some((read, None)) if since <= read => {
+                env.it.clients.write(id, error_with_code(ErrorCode::Auth, UNKNOWN));
+                env.it.clients.end(id, true);
+            }
+            _ if env.now().since(since) >= CONFIRM_TIMEOUT => {
+                env.it.clients.write(id, unavailable(&format!("{UNCONFIRMED} (nothing was done)")));
+                // Behind a failed `AUTH`, the connection's further requests must not run without their key.
+                env.it.clients.end(id, true);
+            }
+            _ => {
+                self.waiting.push((id, request, since));
+                self.read(env);
+            }
+        }
+        None
+    }
+
+    /// Returns the requests that have waited, and may run now.
+    pub(super) fn release(&mut self, env: &mut Env<'_, '_, impl Host>) -> Vec<(ClientId, RingRequest)> {
+        let mut released = Vec::new();
+        for (id, request, since) in std::mem::take(&mut self.waiting) {
+            if env.it.clients.is_open(id) {
+                released.extend(self.screen(id, request, since, env).map(|request| (id, request)));
+            }
+        }
+        released
+    }
+
+    /// Cuts the requests in progress whose key has ended. A transfer can last for hours.
+    pub(super) fn tick(&mut self, env: &mut Env<'_, '_, impl Host>) {
+        let Some((read, keys)) = &self.confirmed else { return };
+        let age = env.now().since(*read);
+        let is_running = |id: &ClientId| self.waiting.iter().all(|(waiting, ..)| waiting != id);
+        let running = env.it.clients.with_keys().filter(|(id, _)| is_running(id));
+        let running = Vec::from_iter(running.map(|(id, text)| (id, keys.find(text).is_some())));
+        for (id, is_valid) in running.iter().filter(|(_, is_valid)| !is_valid || age > CUT_AFTER) {
+            env.it.clients.cut(*id, if *is_valid { UNCONFIRMED } else { UNKNOWN });
+        }
+        if !running.is_empty() && age > CONFIRMED_FOR / 2 {
+            self.read(env);
+        }
+    }
+
+    fn read(&mut self, env: &mut Env<'_, '_, impl Host>) {
+        let now = env.now();
+        if !self.is_reading && now >= self.next_read {
+            (self.is_reading, self.next_read) = (true, now + READ_PAUSE);
+            env.cx.call(question(Consistency::Linearizable), now + CONFIRM_TIMEOUT, move |answer| {
+                Signal::AccessKeys(now, answer.ok().and_then(|answer| KeyRing::decode(&answer.reply)))
+            });
+        }
+    }
+
+    /// Takes the result of the read that has begun at `began`.
+    pub(super) fn was_read(&mut self, began: Time, keys: Option<KeyRing>) {
+        self.is_reading = false;
+        self.confirmed = keys.map(|keys| (began, keys)).or(self.confirmed.take());
+    }
+}
+
+fn run_with(
+    key: &AccessKey,
+    id: ClientId,
+    request: RingRequest,
+    env: &mut Env<'_, '_, impl Host>,
+) -> Option<RingRequest> {
+    match (key.allows(need(&request)), request) {
+        (Err(why), _) => {
+            env.it.clients.answer(id, error_with_code(ErrorCode::Auth, &format!("{why} (nothing was done)")))
+        }
+        (Ok(()), RingRequest::Auth(text)) => {
+            env.it.clients.admit_with_key(id, text);
+            env.it.clients.answer(id, "OK\n");
+        }
+        (Ok(()), request) => return Some(request),
+    }
+    None
+}
+
+/// Names each request, so that a new one does not compile without its rule.
+fn need(request: &RingRequest) -> Need<'_> {
+    use RingRequest::*;
+    match request {
+        // Each client needs these to find a node.
+        Auth(_) | Ping | Status | Netmap { .. } => Need::Somewhere(Right::Monitor),
+        Discover | Walk => Need::Everywhere(Right::Monitor),
+        List | Copies | WhatIf(_) => Need::Everywhere(Right::Read),
+        ListPage(list) | ListDeleted(list) => Need::Files(Right::Read, &list.prefix),
+        Pull(name) | Get { name, .. } | Stat(name) | Manifest(name) | Explain(name) => {
+            Need::Files(Right::Read, name.as_str().as_bytes())
+        }
+        GetChunk(chunk) | GetBackupChunk(chunk) | GetChunkForBackup(chunk) => {
+            Need::Files(Right::Read, chunk.name.as_str().as_bytes())
+        }
+        Push { name, .. } | PushIf { name, .. } | PushStream { name, .. } | DeleteIf { name, .. } => {
+            Need::Files(Right::Write, name.as_str().as_bytes())
+        }
+        Delete(name) | Undo(name) | Undelete(name) => Need::Files(Right::Write, name.as_str().as_bytes()),
+        Next(_) | Heal | Rebuild | Rebalance(_) | Drain(_) | Forget(_) | Scrub(_) | ScrubList(_) => {
+            Need::Everywhere(Right::Operate)
+        }
+        Stale(request) => need(request),
+    }
+}

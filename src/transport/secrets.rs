@@ -1,0 +1,76 @@
+//! The cluster secrets that are valid now: one, or two during a rotation.
+//!
+//! A node dials with the first secret of its file, and admits both. It follows a change of the file only if one secret
+//! stays. Any other change would cut the node off from the peers whose files have not changed yet.
+
+use super::config::{Credentials, Security};
+use super::keys::ClusterSecret;
+use super::peer::lock;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+struct Present {
+    secrets: Vec<ClusterSecret>,
+    /// Why the file is not followed, as it was logged.
+    complaint: Option<String>,
+}
+
+/// See the module.
+pub(super) struct Secrets {
+    security: Security,
+    file: Option<PathBuf>,
+    present: Mutex<Present>,
+}
+
+impl Secrets {
+    pub(super) fn new(security: Security, file: Option<PathBuf>) -> Self {
+        let own = if let Security::Secured(credentials) = &security { Some(credentials.secret.clone()) } else { None };
+        // A pipe can be read only once.
+        let file = file.filter(|file| own.is_some() && file.is_file());
+        // A node that restarts in its process has the secret of its first start, perhaps from before a whole rotation.
+        let in_file = file.as_deref().and_then(|file| ClusterSecret::load_all(file).ok());
+        let secrets = in_file.unwrap_or(Vec::from_iter(own));
+        Secrets { security, file, present: Mutex::new(Present { secrets, complaint: None }) }
+    }
+
+    pub(super) fn has_file(&self) -> bool {
+        self.file.is_some()
+    }
+
+    /// Returns the security with which this node dials, and the other one that it admits.
+    pub(super) fn valid(&self) -> (Security, Option<Security>) {
+        let Security::Secured(credentials) = &self.security else { return (self.security.clone(), None) };
+        let secrets = lock(&self.present).secrets.clone();
+        let with = |secret| Security::Secured(Arc::new(Credentials { secret, ..Credentials::clone(credentials) }));
+        let mut all = secrets.into_iter().map(with);
+        (all.next().unwrap_or_else(|| self.security.clone()), all.next())
+    }
+
+    /// Reads the file, and returns the valid secrets.
+    pub(super) fn read_again(&self) -> Vec<ClusterSecret> {
+        let Some(file) = &self.file else { return lock(&self.present).secrets.clone() };
+        let read = ClusterSecret::load_all(file);
+        let mut present = lock(&self.present);
+        let complaint = match read {
+            Ok(secrets) if secrets.iter().any(|secret| present.secrets.contains(secret)) => {
+                if secrets != present.secrets {
+                    let count = if secrets.len() == 1 { "one secret is" } else { "two secrets are" };
+                    log::warn!(target: "nodewright::link", "{} has changed: {count} valid now", file.display());
+                }
+                present.secrets = secrets;
+                None
+            }
+            Ok(_) => Some(format!(
+                "{} has none of the secrets in use, so it counts only after a restart: for a rotation, keep the old \
+                 secret on a line of its own until all nodes have the new one",
+                file.display()
+            )),
+            Err(error) => Some(format!("{error}. The node keeps its secret, but cannot start again: correct the file")),
+        };
+        if let Some(text) = complaint.as_ref().filter(|_| complaint != present.complaint) {
+            log::warn!(target: "nodewright::link", "{text}");
+        }
+        present.complaint = complaint;
+        present.secrets.clone()
+    }
+}
