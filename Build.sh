@@ -52,6 +52,7 @@ if find_engine; then
     context=$(mktemp -d)
     trap 'rm -rf "$context"' EXIT
     cp "$BINARY" docker/Dockerfile "$context/"
+    mkdir "$context/folders" && mkdir -m 1777 "$context/folders/data"
     docker build --quiet --tag "$IMAGE" "$context" >/dev/null
     touch "$STAMP"
     say "built the image $IMAGE"

@@ -270,6 +270,7 @@ check_more_seeds() {
     worlds 300 voters election
     worlds 200 "${SERVICES[@]}"
     worlds 50 log.full log.rivals
+    worlds 700 thin
 }
 
 check_hunt() {
@@ -314,6 +315,14 @@ check_mesh() {
 check_full_build() {
     ./Build.sh || exit
     meshes
+}
+
+check_containers() {
+    need_programs promtool prometheus || not_tested "the alert rules: promtool is missing"
+    promtool check rules docker/alerts.yml
+    (. docker/engine.sh && find_engine) || not_tested "the cloud in containers: no engine answers"
+    ./Build.sh || exit
+    python3 tests/python/recipes/containers.py
 }
 
 check_recipes() {

@@ -23,7 +23,8 @@
 //! | know how a cluster is, and which node may stop | [overview] |
 //! | see a cluster in a browser, or collect metrics | [pages] |
 //! | set up three hosts, replace a machine, back up, restore or recover | [recipes] |
-//! | protect a cluster | [security] |
+//! | use thin links, host names or containers | [networks] |
+//! | protect a cluster, or give each client a key | [security] |
 //! | know what does not work | [limits] |
 //! | know how fast it is | [benchmarks] |
 //! | use fewer dependencies | [features] |
@@ -49,5 +50,5 @@ guide_pages! {
     map demo library guarantees documents ring steganography sharing cloud simulator configuration operation security
     overview pages limits benchmarks features glossary from_distri from_rust_net from_cloudp2p from_ouroborosfs
     messages from_mongodb replicated_log upgrading
-    state_machines recipes actors topics
+    state_machines recipes actors topics networks
 }

@@ -7,7 +7,9 @@ use crate::error::CallError;
 use crate::error::Effect;
 use crate::http::{AllowedOrigins, BearerToken, HttpOptions, HttpServer, StoreBackend, StoreFuture, TokenError};
 use crate::id::NodeId;
-use crate::protocol::replicated_log::{Consistency, IdempotencyKey, ReadDate, ReadStatus, RemoveMember, ReplicaStatus};
+use crate::protocol::replicated_log::{
+    Consistency, FencingToken, IdempotencyKey, ReadDate, ReadStatus, RemoveMember, ReplicaStatus,
+};
 use crate::service::documents::{
     CommandResult, DocumentError, QueryAnswer, ReadCommandOutcome, RunCommand, RunQuery, StoreCommand, StoreQuery,
     StoreReadResult, WriteReceipt,
@@ -102,9 +104,10 @@ impl StoreBackend for Running {
         &self,
         command: StoreCommand,
         key: Option<IdempotencyKey>,
+        fence: Option<FencingToken>,
         timeout: Duration,
     ) -> StoreFuture<WriteReceipt<CommandResult>> {
-        self.later(RunCommand { command, key, fence: None }, timeout)
+        self.later(RunCommand { command, key, fence }, timeout)
     }
 
     fn ask(

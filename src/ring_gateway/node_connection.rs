@@ -8,6 +8,7 @@ use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, RingRequest};
 use bytes::{Bytes, BytesMut};
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -35,13 +36,32 @@ impl From<String> for OpenError {
 }
 
 impl NodeConnection {
-    /// Connects, and checks with `NODE PING` that the process responds.
+    /// Connects to the first address of `node` that responds.
     pub(super) async fn open(
         node: &str,
         token: Option<&BearerToken>,
         limits: &GatewayLimits,
     ) -> Result<NodeConnection, OpenError> {
-        let stream = match timeout(limits.connect_timeout, TcpStream::connect(node)).await {
+        let addresses = timeout(limits.connect_timeout, tokio::net::lookup_host(node)).await;
+        let addresses = addresses.map_err(|_| format!("no address within {:?}", limits.connect_timeout))?;
+        let mut last = OpenError::Failed("the name has no address".into());
+        for address in Vec::from_iter(addresses.map_err(|error| error.to_string())?) {
+            match Self::open_at(node, address, token, limits).await {
+                Err(failed @ OpenError::Failed(_)) => last = failed,
+                decided => return decided,
+            }
+        }
+        Err(last)
+    }
+
+    /// Connects, and checks with `NODE PING` that the process responds.
+    async fn open_at(
+        node: &str,
+        address: SocketAddr,
+        token: Option<&BearerToken>,
+        limits: &GatewayLimits,
+    ) -> Result<NodeConnection, OpenError> {
+        let stream = match timeout(limits.connect_timeout, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return Err(error.to_string().into()),
             Err(_) => return Err(format!("no connection within {:?}", limits.connect_timeout).into()),

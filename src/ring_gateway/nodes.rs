@@ -48,6 +48,14 @@ impl Nodes {
         Nodes { token: Some(key), is_key: true, ..self.clone() }
     }
 
+    /// Asks a node whether the client's key is valid. A wrong key gives [`ClientError::Denied`].
+    pub(super) async fn check_key(&self) -> Result<(), ClientError> {
+        self.open(&mut self.order(None)).await.map(drop).map_err(|error| match error {
+            ClientError::Unreachable(why) => ClientError::Unreachable(format!("no majority confirms the key: {why}")),
+            error => error,
+        })
+    }
+
     pub(super) fn has_key(&self) -> bool {
         self.is_key
     }

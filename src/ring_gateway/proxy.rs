@@ -59,8 +59,8 @@ async fn admitted(
     let checked = match parse(line.trim_ascii_end()) {
         Ok(RingRequest::Auth(given)) if token.is(given.as_bytes()) => Ok(shared.clone()),
         Ok(RingRequest::Auth(given)) => match name_in(&given).and_then(|_| shared.with_key(&given)) {
-            Some(keyed) => match keyed.nodes.open(&mut keyed.nodes.order(None)).await {
-                Ok(_) => Ok(keyed),
+            Some(keyed) => match keyed.nodes.check_key().await {
+                Ok(()) => Ok(keyed),
                 Err(ClientError::Denied(_)) => Err(denied(access_keys::UNKNOWN)),
                 Err(nobody) => Err(unavailable(&nobody)),
             },

@@ -53,12 +53,14 @@ pub(super) struct VoterSlot {
 }
 
 impl VoterSlot {
+    fn has_name_of(&self, hello: &HandshakeHello) -> bool {
+        hello.host.as_ref() == Some(&self.configured.host)
+            && hello.listen.is_some_and(|it| it.port() == self.configured.port)
+    }
+
     fn has_address_of(&self, hello: &HandshakeHello, listen: Option<SocketAddr>, remote: SocketAddr) -> bool {
         let seen = hello.listen.map(|listen| SocketAddr::new(remote.ip(), listen.port()));
-        // This node may still see the name's previous address.
-        let has_name = hello.host.as_ref() == Some(&self.configured.host)
-            && listen.is_some_and(|listen| listen.port() == self.configured.port);
-        has_name || self.addresses.iter().any(|at| Some(*at) == listen || Some(*at) == seen)
+        self.has_name_of(hello) || self.addresses.iter().any(|at| Some(*at) == listen || Some(*at) == seen)
     }
 }
 
@@ -168,6 +170,11 @@ impl PeerRegistry {
     /// The known peer of a node.
     pub(super) fn peer(&self, node: NodeId) -> Option<Arc<PeerLink>> {
         self.known.get(&node).map(|known| known.peer.clone())
+    }
+
+    /// Returns whether a node advertises this host name.
+    pub(super) fn advertises(&self, node: NodeId, host: &str) -> bool {
+        self.known.get(&node).is_some_and(|known| known.host.as_deref() == Some(host))
     }
 
     /// Returns the address at which a node listens, if this node has met it.
@@ -397,6 +404,13 @@ impl PeerRegistry {
             bound,
             incarnation: hello.incarnation,
         };
+        // A slot stays bound, so an outdated address of its name must not bind it.
+        if !slot.has_name_of(hello)
+            && slot.configured.host_name().is_some()
+            && self.slots.iter().any(|it| it.has_name_of(hello))
+        {
+            return Err(taken(&slot.configured, "another node, whose name has an outdated address".into()));
+        }
         if let Some(bound) = slot.bound.filter(|bound| *bound != node) {
             return Err(taken(&slot.configured, bound.to_string()));
         }
@@ -435,11 +449,12 @@ impl PeerRegistry {
         slot.peer.who().map(|who| format!("{} is at {}, and no longer at {}", who.name, who.address, slot.configured))
     }
 
-    /// Finds the slot of a voter that dialled this node: first by bound node id, then by name, then by address.
+    /// Finds the slot of a voter that dialled this node: by bound node id, by name, by host name, or by address.
     fn slot_of(&self, hello: &HandshakeHello, listen: Option<SocketAddr>, remote: SocketAddr) -> Option<usize> {
         let by = |fits: &dyn Fn(&VoterSlot) -> bool| self.slots.iter().position(fits);
         by(&|slot| slot.bound == Some(hello.incarnation.node))
             .or_else(|| by(&|slot| slot.configured.name.as_deref() == Some(hello.name.as_str())))
+            .or_else(|| by(&|slot| slot.has_name_of(hello)))
             .or_else(|| by(&|slot| slot.has_address_of(hello, listen, remote)))
     }
 }

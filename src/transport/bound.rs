@@ -22,6 +22,8 @@ pub struct BoundLinks {
     pub voters: usize,
     /// Whether this node is a voter. False if it joins through seed nodes.
     pub voter: bool,
+    /// Whether the peers list this node by its advertised name. Each other name in the list is then another node.
+    pub(super) is_listed_by_name: bool,
 }
 
 impl BoundLinks {
@@ -51,8 +53,14 @@ impl BoundLinks {
         // A single entry may lead to another node each time, as that of a load balancer does.
         let (answered, has_others) = (lock(&self.config.own_entries).clone(), self.config.peers.len() > 1);
         let advertised = self.config.advertised_host.clone().zip(self.config.advertise.map(|it| it.port()));
-        let mut ambiguous = None;
+        let is_advertised = |peer: &PeerAddr| advertised.as_ref() == Some(&(peer.host.clone(), peer.port));
+        let is_listed_by_name = self.config.peers.iter().any(is_advertised);
+        let (mut ambiguous, mut names) = (None, BTreeSet::new());
         self.config.peers.retain(|peer| {
+            // A name can still have the address of its last container, which may be this node's or another peer's now.
+            if is_listed_by_name && peer.host_name().is_some() && !is_advertised(peer) {
+                return names.insert((peer.host.clone(), peer.port));
+            }
             let addresses = peer.resolve();
             let own = addresses.iter().find(|address| is_own(address));
             // An IPv4 and an IPv6 address may be one machine.
@@ -60,13 +68,12 @@ impl BoundLinks {
             if let Some(other) = alike.find(|it| !is_own(it) && !is_local(it.ip())) {
                 ambiguous = Some(LinkStartError::SeveralMachines(peer.clone(), other.ip()));
             }
-            // The name may have moved between two looks at it.
-            let is_advertised = advertised.as_ref() == Some(&(peer.host.clone(), peer.port));
-            let own = own.is_some() || is_advertised || has_others && answered.contains(peer);
+            let own = own.is_some() || is_advertised(peer) || has_others && answered.contains(peer);
             let first = addresses.iter().map(|address| seen.insert(*address)).fold(addresses.is_empty(), |a, b| a | b);
             !own && first
         });
         ambiguous.map_or(Ok(()), Err)?;
+        self.is_listed_by_name = is_listed_by_name;
         let others = self.config.peers.len();
         self.voter = self.config.join.is_empty();
         self.voters = match (self.voter, others) {
@@ -99,7 +106,7 @@ impl Links {
         let listen = |error| LinkStartError::Listen { address: config.listen, error };
         let listener = TcpListener::bind(config.listen).map_err(listen)?;
         let local = listener.local_addr().map_err(listen)?;
-        let mut bound = BoundLinks { config, listener, local, voters: 0, voter: true };
+        let mut bound = BoundLinks { config, listener, local, voters: 0, voter: true, is_listed_by_name: false };
         bound.without_myself()?;
         Ok(bound)
     }

@@ -4,7 +4,7 @@
 use super::admission::ConnectionOrigin;
 use super::config::{PeerAddr, Security};
 use super::handshake::{self, HandshakeFailure};
-use super::hello::HandshakeError;
+use super::hello::{HandshakeError, HelloRole};
 use super::member_addresses;
 use super::peer::lock;
 use super::state::TransportState;
@@ -54,6 +54,8 @@ pub(super) fn slot_loop(shared: &Arc<TransportState>, slot: usize) {
             }
         }
         let pause = match dial(shared, &configured, ConnectionOrigin::Slot { slot, sessions }, &mut None) {
+            // The name has an outdated address.
+            DialResult::Myself if shared.is_listed_by_name && configured.host_name().is_some() => pauses.next(false),
             DialResult::Myself if lock(&shared.own_entries).insert(configured.clone()) => {
                 // The components have started with one voter too many.
                 return shared.sink.superseded(0, format!("the peer {configured} is this node itself"));
@@ -152,10 +154,11 @@ fn attempt(
     configure_link(&stream, shared)?;
     let dialling = Dialling::begin(shared, via);
     let deadline = Instant::now() + shared.limits.handshake_timeout;
-    let (mut judged, mut is_foreign) = (None, false);
+    let (mut judged, mut is_foreign, mut is_astray) = (None, false, false);
     let agreed = handshake::dial(&stream, &shared.secrets.valid().0, &shared.hello(), deadline, |hello, key| {
         (judged, *met) = (Some(hello.incarnation), Some(hello.incarnation.node));
         is_foreign = shared.is_foreign(&hello);
+        is_astray = to.host_name().is_some_and(|name| Some(name) != hello.host);
         shared.judge(&hello, key, via, address)
     });
     // A member may have started with the wrong directory, and return with the right one.
@@ -174,8 +177,16 @@ fn attempt(
         judged.inspect(|incarnation| shared.abandoned(*incarnation));
     })?;
     let begun = Instant::now();
-    if let Some((peer, reading)) = attached {
-        reading.run(shared, &peer);
+    match attached {
+        // The name may soon lead to another member, so its thread must stay free to look it up.
+        Some((peer, reading)) if is_astray && shared.mine.role == HelloRole::Joiner => {
+            let reader = peer.clone();
+            if shared.thread_group.spawn(shared, "nw-join", move |shared| reading.run(shared, &reader)).is_err() {
+                peer.stop();
+            }
+        }
+        Some((peer, reading)) => reading.run(shared, &peer),
+        None => {}
     }
     Ok(begun.elapsed())
 }

@@ -119,7 +119,7 @@ impl Links {
     /// # Errors
     /// The operating system gives no randomness.
     pub fn prepare(bound: BoundLinks, sink: Arc<dyn LinkEvents>) -> Result<Prepared, LinkStartError> {
-        let BoundLinks { mut config, listener, local, voters, voter } = bound;
+        let BoundLinks { mut config, listener, local, voters, voter, is_listed_by_name } = bound;
         if !voter {
             config.peers.clear(); // An observer connects to a seed node only.
         }
@@ -145,6 +145,7 @@ impl Links {
             member_addresses: MemberAddresses::new(config.members_file, config.max_peers),
             last_addresses: config.last_addresses_in.as_deref().map(LastAddresses::open),
             own_entries: config.own_entries,
+            is_listed_by_name,
         });
         let links = Arc::new(Links { shared, local, stopped: AtomicBool::new(false) });
         Ok(Prepared { links, listener, join: config.join, joiner: config.joiner, ends })

@@ -20,17 +20,19 @@ use super::private;
 use super::state::TransportState;
 use crate::component::PeerRole;
 use crate::id::NodeId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Between two joining nodes, the node with the lower id waits this long before it redials.
 const COURTESY: Duration = Duration::from_secs(1);
 /// Time between two looks at whether the log has named its cluster.
 const CLAIM_POLL: Duration = Duration::from_millis(10);
+/// Time between two lookups of a name that has led to a node which does not advertise it.
+const LOOKUP_PAUSE: Duration = Duration::from_secs(2);
 /// Longest file of addresses that is read.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -145,10 +147,19 @@ fn keep_linked(shared: &Arc<TransportState>, address: &PeerAddr, mut node: Optio
             return;
         }
     }
+    let is_name = address.host_name().is_some();
+    let look_up = || BTreeSet::from_iter(address.resolve());
+    // What the name meant at the last dial. Unless the member advertises the name, only that ties the two together.
+    let mut meant = BTreeSet::new();
     loop {
         let peer = node.and_then(|node| lock(&shared.registry).peer(node));
         if let Some(peer) = peer.filter(|peer| peer.linked()) {
-            peer.wait_unlinked();
+            if !is_name || node.is_some_and(|node| lock(&shared.registry).advertises(node, &address.host)) {
+                peer.wait_unlinked();
+            } else {
+                peer.wait_closed(Instant::now() + LOOKUP_PAUSE);
+                node = node.filter(|_| look_up() == meant);
+            }
             let other = peer.who().filter(|who| who.role == PeerRole::Joiner).map(|who| who.incarnation.node);
             let pause = if other > Some(shared.mine.incarnation.node) { COURTESY } else { pauses.next(true) };
             if !shared.thread_group.pause(pause) {
@@ -156,10 +167,15 @@ fn keep_linked(shared: &Arc<TransportState>, address: &PeerAddr, mut node: Optio
             }
             continue;
         }
+        meant = look_up();
         let pause = match dial(shared, address, ConnectionOrigin::SeedNode, &mut node) {
             DialResult::Session { lasted } => pauses.after_session(lasted),
             DialResult::Failed { .. } => pauses.next(false),
-            DialResult::Myself => return,
+            DialResult::Myself if !is_name || shared.mine.host.as_ref() == Some(&address.host) => return,
+            DialResult::Myself => {
+                while shared.thread_group.pause(LOOKUP_PAUSE) && look_up() == meant {}
+                Duration::ZERO
+            }
         };
         if !shared.thread_group.pause(pause) {
             return;
@@ -170,7 +186,6 @@ fn keep_linked(shared: &Arc<TransportState>, address: &PeerAddr, mut node: Optio
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::collections::BTreeSet;
 
     #[test]
     fn addresses_are_kept_read_again_and_bounded() {

@@ -74,3 +74,19 @@ impl Secrets {
         present.secrets.clone()
     }
 }
+
+#[cfg(test)]
+#[test]
+fn a_file_without_a_present_secret_changes_nothing() {
+    let file = std::env::temp_dir().join(format!("nodewright-secrets-{}", std::process::id()));
+    let [old, new] = [(); 2].map(|()| ClusterSecret::generate().expect("random"));
+    old.create(&file).expect("a new file");
+    let secrets =
+        Secrets::new(super::client::ClientLink::credentials(old.clone()).expect("random"), Some(file.clone()));
+    for text in [String::new(), new.to_string(), format!("{old}\nnws1-cut"), format!("{old}\n{new}\n{new}")] {
+        std::fs::write(&file, text).expect("written");
+        assert_eq!(secrets.read_again(), std::slice::from_ref(&old));
+    }
+    std::fs::remove_file(&file).expect("ours");
+    assert_eq!(secrets.read_again(), [old]);
+}

@@ -91,6 +91,8 @@ pub(super) struct TransportState {
     pub(super) member_addresses: MemberAddresses,
     pub(super) last_addresses: Option<LastAddresses>,
     pub(super) own_entries: Arc<Mutex<BTreeSet<PeerAddr>>>,
+    /// Whether the peers list this node by its advertised name.
+    pub(super) is_listed_by_name: bool,
 }
 
 impl TransportState {

@@ -1,6 +1,7 @@
 //! `nodewright cluster` on real processes: members, backups, restores and recoveries.
 
 mod identity;
+mod second_day;
 
 use crate::cli_serving::{Server, Site, said};
 use crate::process::{DEADLINE, Port};

@@ -6,7 +6,7 @@ use crate::cli::cluster_args::ClusterArgs;
 use crate::cli::output_file::{Destination, unwritten};
 use crate::cli::terminal::Terminal;
 use crate::node::cluster::messages::ClusterRequest;
-use crate::protocol::access_keys::{AccessKey, KeyChange, Right};
+use crate::protocol::access_keys::{AccessKey, KeyChange, Right, check_name};
 use crate::transport::{keys, private};
 use serde_json::{Value, json};
 use std::io::Write;
@@ -74,7 +74,7 @@ struct AddArgs {
 
 #[derive(clap::ValueEnum, Clone, Copy)]
 enum RightArg {
-    /// Metrics, members and the states of nodes
+    /// Metrics, and the members over HTTP
     Monitor,
     /// Read and watch documents and files; open the page
     Read,
@@ -104,6 +104,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
             terminal.report(json, &json!({ "keys": Vec::from_iter(keys.iter().map(to_json)) }), &text);
         }
         KeyCommand::Remove { name, cluster } => {
+            check_name(name).map_err(|why| CliError::usage(format!("{why} (nothing was done): see `keys list`")))?;
             let change = ClusterRequest::ChangeKey(KeyChange::Remove(name.clone()));
             Remote::connect(&cluster.locate()?, true)?.0.ask::<()>(&change)?;
             terminal.report(json, &json!({ "removed": name }), &format!("{name} is removed. It ends within 5 s."));

@@ -9,6 +9,10 @@ use crate::node::cluster::messages::ClusterRequest;
 use crate::node::cluster::named;
 use crate::transport::Security;
 use serde_json::json;
+use std::time::Duration;
+
+/// Writes wait during each attempt to move the leader, so a voter that does not take over is given up soon.
+const LEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Make a voter the leader of the log, for example before work on the leader's machine
 #[derive(clap::Args)]
@@ -23,7 +27,8 @@ pub(super) struct LeadArgs {
 /// Replace each member's log with one snapshot, which frees the disk space of deleted data now
 #[derive(clap::Args)]
 #[command(after_help = "\
-The members compact one after the other, and serve meanwhile. The command connects to each of them.
+The members compact one after the other, and serve meanwhile. The command connects to each of them. From cluster level 3
+on, it also drops the changes of documents up to the last deletion, so a watch that lags gets `gone`.
 
 Example:
   nodewright cluster compact --at 10.0.0.1:7400 --secret-file cluster.secret")]
@@ -39,14 +44,14 @@ fn not_done(why: impl std::fmt::Display) -> CliError {
 }
 
 pub(super) fn lead(args: &LeadArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
-    let (mut remote, members) = Remote::connect(&args.cluster.locate()?, true)?;
+    let (remote, members) = Remote::connect(&args.cluster.locate()?, true)?;
     let member = named(&members, &args.node).map_err(not_done)?;
     if !member.votes || !member.is_up {
         let lacks = if member.votes { "is down" } else { "has no vote" };
         return Err(not_done(format!("{} {lacks}: choose a voter that is up", member.name)));
     }
     terminal.progress(&format!("moving the leader to {}", member.name));
-    remote.ask::<()>(&ClusterRequest::Lead(member.id))?;
+    remote.within(LEAD_TIMEOUT).ask::<()>(&ClusterRequest::Lead(member.id))?;
     terminal.progress_done();
     terminal.report(json, &json!({ "leader": member.name }), &format!("{} leads.", member.name));
     Ok(())

@@ -336,19 +336,21 @@ pub(super) struct WatchArgs {
 pub(super) fn watch(args: &WatchArgs, terminal: &Terminal) -> Result<(), CliError> {
     let filter = args.filter.as_ref().map(|text| read_json("the filter", text, terminal)).transpose()?;
     let mut target = args.at.open_to_read(terminal)?;
-    let stats = target.client.collections();
-    let stats = target.well(stats)?;
-    if let Some(name) = &args.collection
-        && !stats["collections"].as_array().into_iter().flatten().any(|it| it["name"] == name.as_str())
-    {
-        return Err(CliError::failed(format!("there is no collection '{name}': `nodewright docs list` shows all")));
-    }
+    // An access key for one collection cannot list the others.
+    let path = args.collection.as_ref().map_or("/v1/collections".into(), |name| of(name, ""));
+    let now = match (target.client.call(HttpClientRequest::new("GET", path)), &args.collection) {
+        (Err(problem), Some(name)) if problem.code == "no_collection" => {
+            return Err(CliError::failed(format!("there is no collection '{name}': `nodewright docs list` shows all")));
+        }
+        (reply, _) => target.well(reply)?,
+    };
+    let index = now.headers.get(crate::http::INDEX).and_then(|index| index.to_str().ok()?.parse().ok());
     if let Some(name) = args.collection.as_ref().filter(|_| args.after.is_none()) {
         let checked = check_paths(&mut target.client, name, &json!({ "filter": filter }));
         target.well(checked)?;
     }
     let filter = filter.map(|it| it.to_string());
-    let after = if args.state { None } else { args.after.or(stats["index"].as_u64()) };
+    let after = if args.state { None } else { args.after.or(index) };
     let until = args.time.map(|time| Instant::now() + time);
     let json = args.at.json;
     let mut events = target.client.watch(args.collection.as_deref(), after, filter.as_deref());

@@ -124,8 +124,9 @@ impl RingTarget<'_> {
     pub(super) fn failed(&self, error: &ClientError, name: Option<&str>) -> CliError {
         let (status, code) = status_and_code(error);
         if !self.json {
-            let advice =
-                if error.code() == Some(ErrorCode::Auth) { ": name the ring's token with --token-file" } else { "" };
+            // The refusal of an access key explains itself.
+            let lacks_token = error.code() == Some(ErrorCode::Auth) && !error.to_string().contains(" key ");
+            let advice = if lacks_token { ": name the ring's token with --token-file" } else { "" };
             return CliError { status, message: format!("{error}{advice}") };
         }
         let mut told = json!({ "problem": { "code": code, "message": error.to_string(), "state": error.effect() } });

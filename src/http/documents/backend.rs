@@ -1,7 +1,7 @@
 //! The interface between the HTTP server and a node's document store.
 
 use crate::id::NodeId;
-use crate::protocol::replicated_log::{Consistency, IdempotencyKey, ReplicaStatus};
+use crate::protocol::replicated_log::{Consistency, FencingToken, IdempotencyKey, ReplicaStatus};
 use crate::service::documents::{
     CommandResult, DocumentError, QueryAnswer, StoreCommand, StoreQuery, StoreReadResult, WriteReceipt,
 };
@@ -14,11 +14,12 @@ pub type StoreFuture<T> = Pin<Box<dyn Future<Output = Result<T, DocumentError>> 
 
 /// Asynchronous access to a node's document store.
 pub trait StoreBackend: Send + Sync + 'static {
-    /// Executes a command, at most once per idempotency key.
+    /// Executes a command, at most once per idempotency key, and only while its `fence` holds.
     fn commit(
         &self,
         command: StoreCommand,
         key: Option<IdempotencyKey>,
+        fence: Option<FencingToken>,
         timeout: Duration,
     ) -> StoreFuture<WriteReceipt<CommandResult>>;
 

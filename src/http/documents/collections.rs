@@ -16,7 +16,7 @@ use std::sync::Arc;
 impl AppState {
     async fn change(&self, command: StoreCommand, asked: &HttpRequest) -> Result<Response, Problem> {
         let makes = matches!(command, StoreCommand::CreateCollection(..) | StoreCommand::CreateIndex(..));
-        let receipt = self.store.commit(command, asked.key()?, asked.timeout()?).await?;
+        let receipt = self.commit(command, asked).await?;
         let synced = ReceiptBody::from(&receipt);
         let CommandResult::Changed(changed) = receipt.value else { return Err(lost("an answer of another kind")) };
         let status = if changed && makes { 201 } else { 200 };

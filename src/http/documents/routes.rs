@@ -8,6 +8,7 @@ use super::{batch, body, cluster, collections, queries, single, watch, worker};
 use crate::http::server::auth::AccessError;
 use crate::http::server::meaning;
 use crate::protocol::access_keys::Right;
+use crate::service::documents::DocumentError;
 use axum::Router;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, Request};
@@ -209,15 +210,26 @@ async fn answered(
     asked.caller.check(route.rule.need(asked.params.get("collection").map_or("", String::as_str)))?;
     let (patience, budgets) = (asked.timeout()?, &front.budgets);
     asked.body = body::read(content, &front.options.limits, &budgets.requests, patience).await?;
-    // A body can take minutes, in which its key may have been removed.
-    if let Some((key, checker)) = asked.caller.key().zip(front.options.keys.as_ref()) {
-        checker.find(key.name(), |present| present == &**key).await?;
-    }
     // Only now, because many clients read the response only after they have sent the whole body.
     if route.changes() {
         meaning::check_headers(&parts.method, &asked.headers)?;
     }
-    let response = worker::run(handle(front.clone(), route, asked)).await?;
+    let key = asked.caller.key().cloned().zip(front.options.keys.as_ref());
+    let work = worker::run(handle(front.clone(), route, asked));
+    // The body and the answer can each take minutes, in which the key may be removed. For writes, the log checks that.
+    let response = match key.filter(|_| route.kind != RouteKind::Writes) {
+        None => work.await?,
+        Some((key, checker)) => {
+            checker.confirm(&key, route.changes()).await?;
+            tokio::select! {
+                response = work => response?,
+                why = checker.ended(&key) => return Err(match route.changes() {
+                    true => DocumentError::Unknown(why.to_string()).into(),
+                    false => why.into(),
+                }),
+            }
+        }
+    };
     body::count_response(response, &budgets.responses, route.kind == RouteKind::Writes).await
 }
 

@@ -7,15 +7,16 @@ use super::replies::{ReceiptBody, WriteReply, answer, lost, receipt_headers};
 use super::request::HttpRequest;
 use super::worker;
 use crate::http::pages::Site;
-use crate::http::server::auth::BearerToken;
+use crate::http::server::auth::{AccessError, BearerToken};
 use crate::http::server::keys::KeyChecker;
 use crate::http::server::limits::HttpLimits;
 use crate::http::server::origins::AllowedOrigins;
 use crate::http::server::probes::Probes;
 use crate::protocol::access_keys::{Need, Right};
-use crate::protocol::replicated_log::Consistency;
+use crate::protocol::replicated_log::{Consistency, LOCK_LOST};
 use crate::service::documents::{
-    BatchWrite, CommandResult, DocumentError, QueryAnswer, StoreCommand, StoreQuery, StoreReadResult, Write, Written,
+    BatchWrite, CommandResult, DocumentError, QueryAnswer, StoreCommand, StoreQuery, StoreReadResult, Write,
+    WriteReceipt, Written,
 };
 use crate::tls::ServerCertificate;
 use axum::http::{HeaderValue, header};
@@ -55,6 +56,19 @@ pub(super) struct AppState {
 }
 
 impl AppState {
+    /// Commits a command, unless the caller's access key is removed before.
+    pub(super) async fn commit(
+        &self,
+        command: StoreCommand,
+        asked: &HttpRequest,
+    ) -> Result<WriteReceipt<CommandResult>, Problem> {
+        let fence = asked.caller.key().map(|key| key.fence());
+        match self.store.commit(command, asked.key()?, fence, asked.timeout()?).await {
+            Err(DocumentError::NotDone(why)) if why == LOCK_LOST => Err(AccessError::WrongKey.into()),
+            outcome => Ok(outcome?),
+        }
+    }
+
     /// Commits writes.
     pub(super) async fn write(
         &self,
@@ -62,7 +76,7 @@ impl AppState {
         asked: &HttpRequest,
     ) -> Result<(ReceiptBody, Vec<Written>), Problem> {
         steps.iter().try_for_each(|step| asked.caller.check(Need::Collection(Right::Write, &step.collection)))?;
-        let receipt = self.store.commit(StoreCommand::Write(steps), asked.key()?, asked.timeout()?).await?;
+        let receipt = self.commit(StoreCommand::Write(steps), asked).await?;
         worker::move_if_large(worker::result_bytes(&receipt.value)).await;
         let synced = ReceiptBody::from(&receipt);
         match receipt.value {

@@ -1,5 +1,6 @@
 //! Tests the HTTP server over real sockets, with a stub store that answers at once.
 
+mod keys;
 mod large_bodies;
 mod web_pages;
 
@@ -8,7 +9,7 @@ use super::routes::{HttpRoute, NOTHING, ROUTES};
 use super::{HttpOptions, HttpServer, openapi};
 use crate::http::{BearerToken, HttpLimits};
 use crate::id::NodeId;
-use crate::protocol::replicated_log::{Consistency, IdempotencyKey, ReplicaStatus};
+use crate::protocol::replicated_log::{Consistency, FencingToken, IdempotencyKey, ReplicaStatus};
 use crate::service::documents::{
     CommandResult, DocumentChanges, DocumentError, QueryAnswer, StoreCommand, StoreQuery, StoreReadResult,
     WriteReceipt, Written,
@@ -31,6 +32,7 @@ impl StoreBackend for Yes {
         &self,
         command: StoreCommand,
         _: Option<IdempotencyKey>,
+        _: Option<FencingToken>,
         _: Duration,
     ) -> StoreFuture<WriteReceipt<CommandResult>> {
         let value = match command {

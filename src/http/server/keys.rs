@@ -49,7 +49,10 @@ impl KeyChecker {
 
     /// Like [`KeyChecker::check`]. Without a majority, this node's own state decides.
     pub(crate) async fn check_leniently(&self, text: &str) -> Result<AccessKey, AccessError> {
-        match self.find_within(name_in(text).unwrap_or_default(), |key| key.is(text), CONFIRM_TIMEOUT / 4).await {
+        match self
+            .find_within(name_in(text).unwrap_or_default(), |key| key.is(text), (CONFIRMED_FOR, CONFIRM_TIMEOUT / 4))
+            .await
+        {
             Err(AccessError::UnconfirmedKey) => {
                 let keys = self.source.read_keys(false, CONFIRM_TIMEOUT).await.ok_or(AccessError::UnconfirmedKey)?;
                 keys.find(text).cloned().ok_or(AccessError::WrongKey)
@@ -60,30 +63,40 @@ impl KeyChecker {
 
     /// Returns the key with this name, if the request `proves` that it comes from that key.
     pub(crate) async fn find(&self, name: &str, proves: impl Fn(&AccessKey) -> bool) -> Result<AccessKey, AccessError> {
-        self.find_within(name, proves, CONFIRM_TIMEOUT).await
+        self.find_within(name, proves, (CONFIRMED_FOR, CONFIRM_TIMEOUT)).await
+    }
+
+    /// Checks that `key` is still valid. If the request `is_final`, an earlier confirmation does not count.
+    #[cfg(feature = "http")]
+    pub(crate) async fn confirm(&self, key: &AccessKey, is_final: bool) -> Result<(), AccessError> {
+        let age_max = if is_final { Duration::ZERO } else { CONFIRMED_FOR };
+        self.find_within(key.name(), |present| present == key, (age_max, CONFIRM_TIMEOUT)).await.map(drop)
     }
 
     /// Waits until `key` is removed, or no majority confirms it.
     pub(crate) async fn ended(&self, key: &AccessKey) -> AccessError {
         loop {
             sleep(STREAM_PAUSE).await;
-            if let Err(why) = self.find_within(key.name(), |present| present == key, STREAM_TIMEOUT).await {
+            if let Err(why) =
+                self.find_within(key.name(), |present| present == key, (CONFIRMED_FOR, STREAM_TIMEOUT)).await
+            {
                 return why;
             }
         }
     }
 
+    /// Decides by keys that were confirmed at most `age_max` before the call.
     async fn find_within(
         &self,
         name: &str,
         proves: impl Fn(&AccessKey) -> bool,
-        patience: Duration,
+        (age_max, patience): (Duration, Duration),
     ) -> Result<AccessKey, AccessError> {
         let asked = Instant::now();
         let decide = || {
             let (read, keys) = self.confirmed.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
             match keys.get(name).filter(|key| proves(key)) {
-                Some(key) => (asked < read + CONFIRMED_FOR).then(|| Ok(key.clone())),
+                Some(key) => (asked <= read + age_max).then(|| Ok(key.clone())),
                 // The key may be newer than an earlier read.
                 None => (asked <= read).then_some(Err(AccessError::WrongKey)),
             }

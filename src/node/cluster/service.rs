@@ -44,7 +44,11 @@ fn answer(node: &Running, images: &Images, request: &Request) -> Result<Vec<u8>,
             encoded(&removal)
         }
         ClusterRequest::Lead(to) => node.call(TransferLeadership { to }, timeout).map(|()| Vec::new())?,
-        ClusterRequest::Compact => encoded(&node.call(CompactLog, timeout)?),
+        ClusterRequest::Compact => {
+            #[cfg(feature = "documents")]
+            forget_deleted_documents(node)?;
+            encoded(&node.call(CompactLog, timeout)?)
+        }
         ClusterRequest::Keys => encoded(&node.access_keys(timeout)?),
         ClusterRequest::ChangeKey(change) => change_key(node, &change, timeout).map(|()| Vec::new())?,
         ClusterRequest::Admit(id) => files::mark(node, id, false).map(|()| Vec::new())?,
@@ -53,6 +57,22 @@ fn answer(node: &Running, images: &Images, request: &Request) -> Result<Vec<u8>,
         ClusterRequest::Id => encoded(&node.call(ReadStatus, timeout)?.group),
         ClusterRequest::Files(request) => files::answer(node, request, timeout)?,
     })
+}
+
+/// Snapshots hold the history of changes, so a deleted document takes room until its copies there are gone.
+#[cfg(feature = "documents")]
+fn forget_deleted_documents(node: &Running) -> Result<(), CallError> {
+    use super::messages::LOCAL_TIMEOUT;
+    use crate::protocol::replicated_log::NEEDS_LEVEL;
+    use crate::service::documents::{QueryAnswer, RunQuery, StoreQuery, forget_through};
+    // A node without documents refuses the query.
+    let chores = node.call(RunQuery { query: StoreQuery::Chores, level: Consistency::Stale }, LOCAL_TIMEOUT);
+    let Ok(QueryAnswer::Chores(chores)) = chores.map(|read| read.value) else { return Ok(()) };
+    match chores.deletion.map(|deletion| node.call(forget_through(deletion), LOCAL_TIMEOUT)) {
+        // Below that level, the history stays, and the rest is still worth compacting.
+        Some(Err(CallError::Refused(why))) if why.starts_with(NEEDS_LEVEL) => Ok(()),
+        outcome => outcome.transpose().map(drop),
+    }
 }
 
 fn change_key(node: &Running, change: &KeyChange, timeout: Duration) -> Result<(), CallError> {

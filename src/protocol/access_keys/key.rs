@@ -14,7 +14,7 @@ const PLACE_BYTES_MAX: usize = 255;
 /// What a key may do. Each right includes those before it.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Right {
-    /// Read metrics, members and states of nodes.
+    /// Read metrics, and list the members.
     Monitor,
     /// Read and watch documents and files, and open the page.
     Read,
@@ -64,6 +64,18 @@ pub fn name_in(text: &str) -> Option<&str> {
     Some(text.strip_prefix(MARK)?.rsplit_once('-')?.0)
 }
 
+/// Checks the name of a key. The text of a key is too long for a name.
+///
+/// # Errors
+/// Says what a name is, without repeating the text.
+pub fn check_name(name: &str) -> Result<(), String> {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    match is_plain && (1..=NAME_BYTES_MAX).contains(&name.len()) {
+        true => Ok(()),
+        false => Err(format!("the name of a key has 1 to {NAME_BYTES_MAX} ASCII letters, digits, '-' or '_'")),
+    }
+}
+
 impl AccessKey {
     /// Makes a key of 32 random bytes.
     ///
@@ -82,11 +94,9 @@ impl AccessKey {
 
     /// The log applies this rule, so a change needs a new level.
     pub(super) fn check(&self) -> Result<(), String> {
-        let is_plain = self.name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+        check_name(&self.name)?;
         let mut places = self.collections.iter().chain(&self.prefixes);
-        if !is_plain || !(1..=NAME_BYTES_MAX).contains(&self.name.len()) {
-            Err(format!("the name of a key has 1 to {NAME_BYTES_MAX} ASCII letters, digits, '-' or '_'"))
-        } else if self.is_limited() && ![Right::Read, Right::Write].contains(&self.right) {
+        if self.is_limited() && ![Right::Read, Right::Write].contains(&self.right) {
             Err(format!("the right '{}' is for the whole cluster: name no collection or prefix", self.right.name()))
         } else if places.clone().count() > PLACES_MAX {
             Err(format!("a key has at most {PLACES_MAX} collections and prefixes"))
@@ -129,6 +139,14 @@ impl AccessKey {
         AccessKey { secret: [0; 32], ..self.clone() }
     }
 
+    /// Returns the fence with which the log refuses a write once this key is removed.
+    #[cfg(feature = "replicated_log")]
+    pub fn fence(&self) -> crate::protocol::replicated_log::FencingToken {
+        // A later key may have the same name. The highest bit keeps the number apart from those of all locks.
+        let number = self.secret[..8].iter().fold(0, |number, byte| number << 8 | u64::from(*byte)) | 1 << 63;
+        crate::protocol::replicated_log::FencingToken::new(self.name.clone().into(), number)
+    }
+
     fn is_limited(&self) -> bool {
         !self.collections.is_empty() || !self.prefixes.is_empty()
     }
@@ -150,7 +168,7 @@ impl AccessKey {
         let place = match need {
             Need::Collection(_, name) => format!(" for the collection {name:?}"),
             Need::Files(_, start) if !start.is_empty() => format!(" for {:?}", String::from_utf8_lossy(start)),
-            _ if self.is_limited() => " for the whole cluster".into(),
+            Need::Everywhere(_) | Need::Files(..) if self.is_limited() => " for the whole cluster".into(),
             _ => String::new(),
         };
         Err(format!("the key {} may {self}, but this needs the right to {}{place}", self.name, right.name()))
@@ -193,6 +211,11 @@ impl KeyRing {
     /// Returns the key whose text this is.
     pub fn find(&self, text: &str) -> Option<&AccessKey> {
         self.get(name_in(text)?).filter(|key| key.is(text))
+    }
+
+    /// Returns the key that equals one that was found earlier.
+    pub fn find_equal(&self, key: &AccessKey) -> Option<&AccessKey> {
+        self.get(&key.name).filter(|present| *present == key)
     }
 
     /// Returns all keys in the order of their names, without their secrets.

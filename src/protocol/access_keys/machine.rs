@@ -2,7 +2,7 @@
 
 use super::key::{AccessKey, KeyRing};
 use crate::id::Kind;
-use crate::protocol::replicated_log::{Consistency, LogId, Propose, Query, QueryOutcome, StateMachine};
+use crate::protocol::replicated_log::{Consistency, FencingToken, LogId, Propose, Query, QueryOutcome, StateMachine};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -73,6 +73,10 @@ impl StateMachine for KeyMachine {
         // The hash is shown to clients, so it must not depend on a secret.
         self.hash = (self.hash.rotate_left(17) ^ at.index ^ (self.keys.0.len() as u64) << 40) | 1;
         refusal.into()
+    }
+
+    fn holds(&self, token: &FencingToken) -> bool {
+        str::from_utf8(token.key()).ok().and_then(|name| self.keys.get(name)).is_some_and(|key| key.fence() == *token)
     }
 
     fn level_of(&self, _: &[u8]) -> u8 {

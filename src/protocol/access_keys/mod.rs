@@ -3,13 +3,16 @@
 //! **Guarantee.** A server uses a key only while a majority has confirmed it within [`CONFIRMED_FOR`]. So a removal takes
 //! effect everywhere, also on a node that is cut off, and depends on no wall clock.
 //!
+//! A write can wait for minutes behind that check. So it carries its key as a fence, which the log checks when it applies
+//! the write.
+//!
 //! The log holds the plain secrets, because signatures are checked with them.
 
 mod key;
 #[cfg(feature = "replicated_log")]
 mod machine;
 
-pub use key::{AccessKey, KeyRing, Need, Right, name_in};
+pub use key::{AccessKey, KeyRing, Need, Right, check_name, name_in};
 #[cfg(feature = "replicated_log")]
 pub use machine::{CHANNEL, KeyChange, KeyMachine, question};
 

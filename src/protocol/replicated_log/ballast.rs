@@ -82,6 +82,8 @@ pub(super) struct Ballast {
     open: Option<(Token, Purpose, u64)>,
     next_attempt: Time,
     was_refused: bool,
+    /// Whether the file gives up its margin for growth at the next step.
+    is_trimmed: bool,
     /// The start of the last lack of room, while segments are small.
     short_since: Option<Time>,
     room: Room,
@@ -96,6 +98,7 @@ impl Ballast {
             open: None,
             next_attempt: Time::ZERO,
             was_refused: false,
+            is_trimmed: false,
             short_since: None,
             room: Room::Enough,
         }
@@ -112,6 +115,11 @@ impl Ballast {
     pub(super) fn keep_segments_small(&mut self, now: Time, log: &mut PersistQueue) {
         self.short_since = Some(now);
         log.set_segment_bytes(self.segment_bytes / 16);
+    }
+
+    /// Releases what the next snapshot does not need.
+    pub(super) fn trim(&mut self) {
+        self.is_trimmed = true;
     }
 
     fn floor(&self) -> u64 {
@@ -198,7 +206,8 @@ impl Ballast {
     fn hold(&mut self, snapshots: &Snapshots, cx: &mut Context<'_, impl Host>) {
         // An ordinary snapshot gets no ballast: it keeps the older files, so a compaction would need the room again.
         let expected = snapshots.expected_bytes();
-        if self.held > self.wanted(expected + 2 * snapshots.interval()) {
+        let margin = if std::mem::take(&mut self.is_trimmed) { 0 } else { 2 * snapshots.interval() };
+        if self.held > self.wanted(expected + margin) {
             self.resize(self.wanted(expected), Purpose::Release, cx);
         } else if self.held < self.needed(expected) && cx.now() >= self.next_attempt {
             self.resize(self.wanted(expected), Purpose::Whole, cx);

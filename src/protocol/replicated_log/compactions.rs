@@ -1,6 +1,7 @@
 //! Compactions that an operator asks for: one snapshot replaces all earlier files, and so frees the room of deleted data.
 
 use super::NO_ROOM;
+use super::ballast::Ballast;
 use super::calls::CompactLog;
 use super::persist_queue::PersistQueue;
 use super::signal::Host;
@@ -34,7 +35,13 @@ impl Compactions {
         self.0 = Some((reply, Stage::Rolling(last)));
     }
 
-    pub(super) fn advance(&mut self, applied: u64, snapshots: &mut Snapshots, cx: &mut Context<'_, impl Host>) {
+    pub(super) fn advance(
+        &mut self,
+        applied: u64,
+        snapshots: &mut Snapshots,
+        ballast: &mut Ballast,
+        cx: &mut Context<'_, impl Host>,
+    ) {
         self.0 = match self.0.take().filter(|(reply, _)| cx.now() < reply.deadline()) {
             Some((reply, Stage::Rolling(last))) if applied >= last => {
                 snapshots.compact(cx);
@@ -42,6 +49,7 @@ impl Compactions {
             }
             Some((reply, Stage::Compacting)) if !snapshots.is_compacting() => {
                 let outcome = if snapshots.lacks_room() { Err(CallError::Refused(NO_ROOM.into())) } else { Ok(()) };
+                ballast.trim();
                 reply.send(outcome.map(|()| snapshots.newest()), cx);
                 None
             }

@@ -1,5 +1,6 @@
 //! Builds the proof of a running replica. The overview itself sees whether a majority has a leader.
 
+use super::catch_ups::CatchUps;
 use super::message::Room;
 use super::persist_queue::PersistQueue;
 use super::pulse::Pulse;
@@ -15,6 +16,7 @@ pub(super) fn proof(
     snapshots: &Snapshots,
     scrubber: &Scrubber,
     pulse: &Pulse,
+    catch_ups: &CatchUps,
     state: Option<&ReplicatedState>,
 ) -> Proof {
     if room == Room::None || log.lacks_room() {
@@ -30,6 +32,9 @@ pub(super) fn proof(
     } else if let Some(budget) = state.and_then(ReplicatedState::tight_budget) {
         let next_step = format!("Delete data, or run `nodewright limits --set {budget}=SIZE`.");
         Proof::warns(Proof::LOG, &format!("{budget} is nearly or wholly used up"), &next_step)
+    } else if catch_ups.looping().next().is_some() {
+        let next_step = "Write less until it has caught up, or give it a faster link or disk.";
+        Proof::warns(Proof::LOG, "a follower gets one snapshot after the other", next_step)
     } else {
         Proof::works(Proof::LOG)
     }

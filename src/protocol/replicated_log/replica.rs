@@ -570,7 +570,8 @@ impl Replica {
         }
         if ticks.is_multiple_of(WRITE_AGAIN_TICKS) {
             let (room, state) = (self.ballast.room(), self.state());
-            cx.publish(condition::proof(room, &self.log, &self.snapshots, &self.scrubber, &self.pulse, state));
+            let (log, snapshots) = (&self.log, &self.snapshots);
+            cx.publish(condition::proof(room, log, snapshots, &self.scrubber, &self.pulse, &self.catch_ups, state));
         }
         if ticks.is_multiple_of(SNAPSHOT_AGAIN_TICKS) {
             self.snapshots.write_again(cx);
@@ -674,7 +675,7 @@ impl Replica {
             state.zip(self.engine.as_ref()).map(|(it, engine)| Indexes { last: engine.last(), applied: it.applied });
         self.ballast.advance(indexes, &mut self.log, &mut self.snapshots, cx);
         if let Some(applied) = self.state().map(|state| state.applied) {
-            self.compactions.advance(applied, &mut self.snapshots, cx);
+            self.compactions.advance(applied, &mut self.snapshots, &mut self.ballast, cx);
         }
     }
 

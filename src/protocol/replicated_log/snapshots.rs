@@ -325,7 +325,7 @@ impl Snapshots {
         let obsolete = if planted!(self.config.mutant, SnapshotUnsynced) { meta.index } else { self.newest };
         (self.newest, self.written) = (meta.index, self.written + 1);
         let oldest = if then == AfterSnapshot::Compact { meta.index } else { obsolete };
-        let stays = |index: u64| Some(index) == kept || then != AfterSnapshot::Compact && transfers.sends(index);
+        let stays = |index: u64| Some(index) == kept || self.allows_ordinary && transfers.sends(index);
         for index in self.files.extract_if(.., |index| *index < oldest && !stays(*index)) {
             cx.disk(DiskOp::Remove { name: snapshot_name(index) });
         }

@@ -21,6 +21,7 @@
 //! Error responses have the body `{"code":..,"message":..,"state":"done"|"not_done"|"unknown"}`.
 
 mod files;
+mod keyed;
 mod problem;
 mod range;
 mod replies;
@@ -28,13 +29,12 @@ mod routes;
 mod upload;
 
 use super::state::GatewayState;
-use crate::http::server::auth::{self, AccessError};
+use crate::http::server::auth;
 use crate::http::server::exchange::{self, ExchangeRules};
 use crate::http::server::listener::Client;
 use crate::http::server::origins;
 use crate::http::server::probes::Probe;
 use crate::http::server::socket::Socket;
-use crate::service::ring::text::ClientError;
 use axum::body::Body;
 use bytes::Bytes;
 use hyper::{Request, Response, StatusCode};
@@ -107,13 +107,8 @@ async fn answer(request: Request<Body>, from: SocketAddr, shared: &Arc<GatewaySt
         by_token?;
         return routes::answer(request, shared).await;
     };
-    let keyed = shared.with_key(text).ok_or(AccessError::WrongKey)?;
-    // Some routes answer without a node, and a push must not be read before its key is known to be valid.
-    match keyed.nodes.open(&mut keyed.nodes.order(None)).await {
-        Ok(_) => routes::answer(request, &keyed).await.map_err(GatewayProblem::of_key),
-        Err(ClientError::Denied(_)) => Err(AccessError::WrongKey.into()),
-        Err(nobody) => Err(nobody.into()),
-    }
+    let key = text.to_owned();
+    keyed::answer(request, &key, shared).await
 }
 
 #[cfg(test)]

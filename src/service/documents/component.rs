@@ -370,8 +370,7 @@ impl DocumentStore {
         // Snapshots hold the history, so a deleted document takes room until its copies there are gone.
         if let Some(deletion) = chores.deletion.filter(|_| self.next_forgetting.is_some_and(|at| at <= cx.now())) {
             self.next_forgetting = Some(cx.now() + CHORES_TIMEOUT);
-            let command = StoreEntry::ForgetDocuments { before: deletion + 1 }.encode();
-            cx.call_and_forget(log::Propose { channel: CHANNEL, command, key: None }, cx.now() + CHORES_TIMEOUT);
+            cx.call_and_forget(forget_through(deletion), cx.now() + CHORES_TIMEOUT);
         }
         let measured = self.stopwatch.measure(chores.clock_ms, cx.now());
         // The answers to two checks may be a little closer to each other than the checks.
@@ -384,6 +383,11 @@ impl DocumentStore {
         let passed = move |done| LogAnswer::Passed(measured, chores.building, done);
         self.propose(command.into_entry(), EntryChecks::default(), cx.now() + CHORES_TIMEOUT, passed, cx);
     }
+}
+
+/// Returns the call that drops the documents up to the index of a `deletion` from the history of changes.
+pub(crate) fn forget_through(deletion: u64) -> log::Propose {
+    log::Propose { channel: CHANNEL, command: StoreEntry::ForgetDocuments { before: deletion + 1 }.encode(), key: None }
 }
 
 impl Answers<RunCommand> for DocumentStore {

@@ -112,6 +112,7 @@ pub use command::{
     BatchWrite, COLLECTIONS_MAX, CollectionOptions, CommandOutcome, CommandResult, INDEX_FIELDS_MAX, INDEXES_MAX,
     IndexSpec, NAME_BYTES_MAX, STEPS_MAX, StoreCommand, Write, Written, check_name,
 };
+pub(crate) use component::forget_through;
 pub use component::{CHANNEL, DocumentStore, NAME, Timer};
 pub use document::{DOCUMENT_BYTES_MAX, Document, ID_BYTES_MAX};
 pub use entry::BATCH_BYTES_MAX;

@@ -257,6 +257,11 @@ impl Pull {
         }
     }
 
+    /// Returns whether blocks have arrived or are under way.
+    pub(crate) fn holds_blocks(&self) -> bool {
+        self.ahead.iter().any(|slot| slot.asked.is_some() || slot.bytes.is_some())
+    }
+
     /// Drops all buffered and requested blocks. They are fetched again when the pull continues.
     pub fn release(&mut self) {
         for slot in &mut self.ahead {

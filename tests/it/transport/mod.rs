@@ -4,6 +4,7 @@ mod altered;
 mod clients;
 mod flood;
 mod links;
+mod moves;
 mod refusals;
 
 use crate::wait;

@@ -4,7 +4,8 @@
 use nodewright::component::{ComponentStack, Factory};
 use nodewright::protocol::replicated_log::Consistency;
 use nodewright::protocol::replicated_log::{
-    Config, GroupSource, NAME, NewGroup, ReadStatus, RemoveMember, ReplicaStatus, ReplicatedLog, SnapshotInstalled,
+    CompactLog, Config, GroupSource, LevelRequest, NAME, NewGroup, ReadStatus, RemoveMember, ReplicaStatus,
+    ReplicatedLog, SnapshotInstalled,
 };
 use nodewright::protocol::replicated_map::{CHANNEL, Commit, List, MapState, ReplicatedMap, Transaction};
 use nodewright::sim::{DiskFaults, FaultPlan, NodeIndex, World};
@@ -171,4 +172,39 @@ fn a_long_log_with_changes_of_the_members_is_applied_while_it_is_read() {
     assert!(cluster.put_until_snapshot() < 17, "the applied entries count towards the next snapshot");
     let joiner = cluster.world.add_joiner("gamma", stack());
     cluster.assert_nothing_is_lost(joiner);
+}
+
+#[test]
+fn a_link_that_is_slower_than_the_writes_is_named_and_the_kept_entries_stay_bounded() {
+    let mut cluster = Cluster::new(5);
+    let joiner = cluster.world.add_joiner("beta", stack());
+    cluster.world.set_bandwidth(ALPHA, joiner, 20_000);
+    let overwrite = || Commit { transaction: Transaction::default().put("0000", vec![0; VALUE_BYTES]), key: None };
+    let warnings =
+        |cluster: &mut Cluster| cluster.world.call(ALPHA, LevelRequest::Read, SECOND).expect("runs").warnings;
+    for _ in 0..2000 {
+        cluster.world.call(ALPHA, overwrite(), 10 * SECOND).expect("the cluster works");
+        cluster.world.run_for(SECOND / 20);
+        assert!(cluster.row(ALPHA, "entries in memory") < 3 * (cluster.keys * VALUE_BYTES) as u64);
+        if !warnings(&mut cluster).is_empty() {
+            break;
+        }
+    }
+    assert!(warnings(&mut cluster).concat().contains("beta gets one snapshot after the other"));
+    cluster.world.set_bandwidth(ALPHA, joiner, 0);
+    cluster.assert_nothing_is_lost(joiner);
+    assert_eq!(warnings(&mut cluster), [""; 0]);
+}
+
+#[test]
+fn a_crash_after_each_disk_operation_of_a_requested_compaction_loses_nothing() {
+    let crashes = (1..).take_while(|operations| {
+        let mut cluster = Cluster::new(6);
+        (0..3).for_each(|_| cluster.put());
+        cluster.world.call_later(ALPHA, CompactLog, 10 * SECOND);
+        let is_reached = cluster.crash_after(ALPHA, *operations);
+        cluster.assert_nothing_is_lost(ALPHA);
+        is_reached
+    });
+    assert!(crashes.count() >= 8, "a segment and a snapshot take more operations");
 }

@@ -20,8 +20,9 @@ def content(name: str) -> bytes:
 class Clients:
     """Writes documents and files to the nodes in `hosts`, in turn, until `stop`."""
 
-    def __init__(self, folder: Path, hosts: list[str]) -> None:
+    def __init__(self, folder: Path, hosts: list[str], key_file: str) -> None:
         self.folder = folder
+        self.key_file = key_file
         self.hosts = hosts
         self.tls = ssl.create_default_context(cafile=folder / "ca.crt")
         self.documents: set[str] = set()
@@ -31,7 +32,7 @@ class Clients:
         self.threads: list[threading.Thread] = []
 
     def token(self) -> str:
-        return (self.folder / "client.token").read_text().strip()
+        return (self.folder / self.key_file).read_text().strip()
 
     def add_document(self, host: str) -> bool:
         name = f"d{next(self.numbers)}"

@@ -45,7 +45,8 @@ class Operator:
         self.began = time.monotonic()
         Path("nodewright.service").write_text(re.findall(r"```ini\n(.*?)```", GUIDE, re.DOTALL)[0])
         self.found({"alpha": "10.0.0.1", "beta": "10.0.0.2", "gamma": "10.0.0.3"}, "Three hosts")
-        self.clients = Clients(Path.cwd(), self.hosts())
+        self.follow("Give an application its key", KEY="first")
+        self.clients = Clients(Path.cwd(), self.hosts(), "first.key")
 
     def hosts(self) -> list[str]:
         return list(self.nodes.values())
@@ -133,7 +134,10 @@ def years_of_change(operator: Operator) -> None:
         machines.move(host, operator.nodes[name])
     operator.follow("Change all addresses", 1)
     operator.agree()
-    for title in ("Rotate the secret and the token", "Rotate the certificates"):
+    operator.follow("Give an application its key", KEY="second")
+    clients.key_file = "second.key"
+    operator.follow("Give an application its key", 1, KEY="first")
+    for title in ("Rotate the secret", "Rotate the token", "Rotate the certificates"):
         operator.follow(title)
         operator.agree()
     operator.has(set(clients.documents), set(clients.files))

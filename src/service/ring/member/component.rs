@@ -31,7 +31,6 @@ use crate::component::{
 use crate::error::{CallError, Fault};
 use crate::event::{AnyEvent, EventType};
 use crate::id::{Incarnation, NodeId};
-use crate::protocol::access_keys::name_in;
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::VoterSet;
 use crate::protocol::replicated_log::{
@@ -120,8 +119,8 @@ impl Machines {
 
     fn admitted(&mut self, id: ClientId, request: RingRequest, env: Own<'_, '_, '_>) {
         if let RingRequest::Drain(_) | RingRequest::Forget(_) = request {
-            let key = env.it.clients.key(id).and_then(name_in);
-            let who = key.map_or("a client with all rights".into(), |name| format!("the key {name}"));
+            let key = env.it.clients.key(id);
+            let who = key.map_or("a client with all rights".into(), |key| format!("the key {}", key.name()));
             log::warn!(target: "nodewright::ring", "{who} asks for {request}");
         }
         self.request(id, request, env.now() + EARLY, env);

@@ -17,7 +17,7 @@ use super::caller::{Caller, Ending, Form};
 use super::signal::ClientId;
 use crate::component::{StreamId, StreamInput, StreamOp};
 use crate::connection_limit::{ConnectionId, ConnectionLimit, NoRoom};
-use crate::protocol::access_keys::name_in;
+use crate::protocol::access_keys::{AccessKey, name_in};
 use crate::protocol::client_access::ClientAccess;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::ring::text::reply::{ErrorCode, RingReply, error, error_with_code};
@@ -89,8 +89,8 @@ struct Connection {
     state: State,
     has_ended: bool,
     is_admitted: bool,
-    /// The text of the access key whose rights the client has. Without one, an admitted client has all rights.
-    key: Option<String>,
+    /// The access key whose rights the client has. Without one, an admitted client has all rights.
+    key: Option<AccessKey>,
     heard: Time,
     /// The number and the consistency of the current request.
     request: u64,
@@ -400,19 +400,19 @@ impl Connections {
         self.get(id).is_some()
     }
 
-    pub(super) fn admit_with_key(&mut self, id: ClientId, text: String) {
+    pub(super) fn admit_with_key(&mut self, id: ClientId, key: AccessKey) {
         if let Some((client, _)) = self.get_mut(id) {
-            (client.is_admitted, client.key) = (true, Some(text));
+            (client.is_admitted, client.key) = (true, Some(key));
         }
     }
 
-    /// Returns the text of the access key with which the client has sent this request.
-    pub(super) fn key(&self, id: ClientId) -> Option<&str> {
-        self.get(id)?.key.as_deref()
+    /// Returns the access key with which the client has sent this request.
+    pub(super) fn key(&self, id: ClientId) -> Option<&AccessKey> {
+        self.get(id)?.key.as_ref()
     }
 
     /// Returns the open requests of clients with an access key.
-    pub(super) fn with_keys(&self) -> impl Iterator<Item = (ClientId, &str)> {
+    pub(super) fn with_keys(&self) -> impl Iterator<Item = (ClientId, &AccessKey)> {
         let ids = self.all.iter().map(|(number, client)| ClientId { connection: *number, request: client.request });
         ids.filter_map(|id| Some((id, self.key(id)?)))
     }

@@ -108,21 +108,15 @@ impl<C: Host> Env<'_, '_, C> {
 
     /// A client inside the process learns the reason for a failure before its own deadline.
     fn deadline(&self, asker: Asker) -> Time {
-        let own = match asker {
-            Asker::Push(id, ..)
-            | Asker::Pull(id, _)
-            | Asker::FileCommand(id)
-            | Asker::Audit(id, _)
-            | Asker::NodeCommand(id) => self.it.clients.deadline(id),
-            _ => None,
-        };
+        let own = asker.client().and_then(|id| self.it.clients.deadline(id));
         own.into_iter().fold(self.now() + TIMEOUT, Time::min)
     }
 
     /// Proposes a command once. The outcome arrives as [`Signal::Decided`].
     pub(super) fn propose(&mut self, command: &Command, asker: Asker) {
         let is_new = matches!(command, Command::Undelete { .. });
-        self.cx.call(catalog::proposal(command), self.deadline(asker), move |result| {
+        let fence = asker.client().and_then(|id| self.it.clients.key(id)).map(|key| key.fence());
+        self.cx.call(catalog::proposal(command).fenced(fence.as_ref()), self.deadline(asker), move |result| {
             let decided = match result {
                 Ok(done) => catalog::outcome(&done.reply).map(|it| (it, done.index)).map_err(Failure::Refused),
                 Err(CallError::Refused(why)) if is_new && why.starts_with(NEEDS_LEVEL) => {

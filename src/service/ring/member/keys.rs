@@ -34,12 +34,13 @@ impl Keys {
         since: Time,
         env: &mut Env<'_, '_, impl Host>,
     ) -> Option<RingRequest> {
-        let text = match (&request, env.it.clients.key(id)) {
-            (RingRequest::Auth(text), _) => text.as_str(),
-            (_, Some(text)) => text,
-            (_, None) => return Some(request),
+        let own = env.it.clients.key(id);
+        let found = match &request {
+            RingRequest::Auth(text) => self.confirmed.as_ref().map(|(read, keys)| (*read, keys.find(text))),
+            _ if own.is_none() => return Some(request),
+            _ => self.confirmed.as_ref().map(|(read, keys)| (*read, own.and_then(|own| keys.find_equal(own)))),
         };
-        match self.confirmed.as_ref().map(|(read, keys)| (*read, keys.find(text))) {
+        match found {
             Some((read, Some(key))) if since < read + CONFIRMED_FOR => return run_with(key, id, request, env),
             // The key may be newer than an earlier read.
             Some((read, None)) if since <= read => {
@@ -76,7 +77,7 @@ impl Keys {
         let age = env.now().since(*read);
         let is_running = |id: &ClientId| self.waiting.iter().all(|(waiting, ..)| waiting != id);
         let running = env.it.clients.with_keys().filter(|(id, _)| is_running(id));
-        let running = Vec::from_iter(running.map(|(id, text)| (id, keys.find(text).is_some())));
+        let running = Vec::from_iter(running.map(|(id, key)| (id, keys.find_equal(key).is_some())));
         for (id, is_valid) in running.iter().filter(|(_, is_valid)| !is_valid || age > CUT_AFTER) {
             env.it.clients.cut(*id, if *is_valid { UNCONFIRMED } else { UNKNOWN });
         }
@@ -112,8 +113,8 @@ fn run_with(
         (Err(why), _) => {
             env.it.clients.answer(id, error_with_code(ErrorCode::Auth, &format!("{why} (nothing was done)")))
         }
-        (Ok(()), RingRequest::Auth(text)) => {
-            env.it.clients.admit_with_key(id, text);
+        (Ok(()), RingRequest::Auth(_)) => {
+            env.it.clients.admit_with_key(id, key.clone());
             env.it.clients.answer(id, "OK\n");
         }
         (Ok(()), request) => return Some(request),

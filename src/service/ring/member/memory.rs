@@ -9,9 +9,12 @@ use super::connections::CLIENTS_MAX;
 use super::signal::ClientId;
 use crate::service::ring::part_layout::BLOCK_BYTES;
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 /// Maximum number of transfers that hold blocks. A transfer of less than one block counts only with its size.
 const TRANSFERS_MAX: u64 = 6;
+/// The longest time for which reads that wait for their clients hold up a new transfer.
+const QUEUE_TIME: Duration = Duration::from_secs(3);
 /// Bytes that all transfers share. Each block is held several times over: as it was read, encrypted for each replica node,
 /// and on its way to sockets and disks.
 const SHARED_BYTES: u64 = 10 << 20;
@@ -60,6 +63,11 @@ impl Memory {
     /// client would block the queue for its whole transfer.
     pub(super) fn is_short(&self) -> bool {
         !self.queue.is_empty()
+    }
+
+    /// Returns how long a read may keep its blocks from the queue. The whole queue then moves within [`QUEUE_TIME`].
+    pub(super) fn patience(&self) -> Duration {
+        QUEUE_TIME / (self.queue.len() as u32).div_ceil(TRANSFERS_MAX as u32).max(1)
     }
 
     /// Ends or suspends a transfer.

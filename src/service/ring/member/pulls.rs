@@ -13,6 +13,7 @@ use crate::service::ring::name::FileName;
 use crate::service::ring::part_layout::BLOCK_BYTES;
 use crate::service::ring::pull::{Pull, PullOutput, Unavailable};
 use crate::service::ring::text::reply::{RequestError, RingReply};
+use crate::time::Time;
 use std::collections::BTreeMap;
 
 struct Download {
@@ -29,6 +30,8 @@ struct Download {
     has_begun: bool,
     /// Set while the catalog is asked again: the chunk may have moved during the read.
     lost: Option<Unavailable>,
+    /// Since when the read makes way for other transfers. It asks for no further blocks, and sends those that it has.
+    yields_since: Option<Time>,
 }
 
 /// How a download ends.
@@ -50,8 +53,17 @@ impl Pulls {
 
     pub(super) fn begin(&mut self, id: ClientId, name: FileName, view: RingView, env: &mut Env<'_, '_, impl Host>) {
         env.query_for(id, Query::File(name.clone()), Asker::Pull(id, None));
-        let download =
-            Download { name, view, file: None, range: (0, 0), pull: None, header: None, has_begun: false, lost: None };
+        let download = Download {
+            name,
+            view,
+            file: None,
+            range: (0, 0),
+            pull: None,
+            header: None,
+            has_begun: false,
+            lost: None,
+            yields_since: None,
+        };
         self.0.insert(id, download);
     }
 
@@ -93,13 +105,27 @@ impl Pulls {
         env.it.clients.end(id, download.view == RingView::Whole);
     }
 
-    /// Suspends the reads that wait for their clients, if other transfers wait for memory.
+    /// Suspends the reads that wait for their clients, if other transfers wait for memory. A dropped block crosses the
+    /// network again, so each read first gets some time to send its blocks.
     pub(super) fn tick(&mut self, env: &mut Env<'_, '_, impl Host>) {
-        let is_short = env.it.memory.is_short();
-        for (id, download) in self.0.iter_mut().filter(|(id, _)| is_short && env.it.clients.room(**id) == 0) {
-            env.it.memory.release(*id);
-            download.pull.iter_mut().for_each(|(pull, _)| pull.release());
+        let (is_short, patience, now) = (env.it.memory.is_short(), env.it.memory.patience(), env.now());
+        let mut ended = Vec::new();
+        for (id, download) in &mut self.0 {
+            let waits = is_short && env.it.clients.room(*id) == 0;
+            if waits && !env.it.memory.is_running(*id) {
+                env.it.memory.release(*id);
+            } else if waits {
+                download.yields_since.get_or_insert(now);
+            }
+            if download.yields_since.take_if(|since| !is_short || now.since(*since) >= patience).is_some() {
+                if is_short {
+                    env.it.memory.release(*id);
+                    download.pull.iter_mut().for_each(|(pull, _)| pull.release());
+                }
+                ended.push(*id);
+            }
         }
+        ended.into_iter().for_each(|id| self.advance(id, env));
     }
 }
 
@@ -134,6 +160,10 @@ impl Download {
         loop {
             let (next, end) = self.range;
             let Some((start, extent)) = file.extent_at(next).filter(|_| next < end) else { return Some(End::Done) };
+            let is_empty = self.pull.as_ref().is_none_or(|(pull, _)| !pull.holds_blocks());
+            if self.yields_since.take_if(|_| is_empty).is_some() {
+                env.it.memory.release(id);
+            }
             let is_suspended = self.pull.is_some() && !env.it.memory.is_running(id);
             if is_suspended && env.it.clients.room(id) < RESUMES_WITH_BYTES.min(end - next)
                 || !env.it.memory.admit(id, extent.layout.size())
@@ -145,7 +175,10 @@ impl Download {
                 sources::find(&pull, extent.push, asker, env);
                 (pull, extent.push)
             });
-            sources::read_ahead((pull, *push), (env.it.memory.bytes_per_transfer() / BLOCK_BYTES) as usize, asker, env);
+            if self.yields_since.is_none() {
+                let ahead = (env.it.memory.bytes_per_transfer() / BLOCK_BYTES) as usize;
+                sources::read_ahead((pull, *push), ahead, asker, env);
+            }
             let output = match (pull.plan(), env.it.clients.room(id)) {
                 (None, _) if !self.has_begun => return None,
                 (Some(Err(lost)), _) if !pull.has_begun() => PullOutput::Lost(lost),

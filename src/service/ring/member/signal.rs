@@ -59,6 +59,20 @@ pub enum Asker {
     Nobody,
 }
 
+impl Asker {
+    /// Returns the request of a client, if the asker works for one.
+    pub(super) fn client(self) -> Option<ClientId> {
+        match self {
+            Asker::Push(id, ..)
+            | Asker::Pull(id, _)
+            | Asker::FileCommand(id)
+            | Asker::Audit(id, _)
+            | Asker::NodeCommand(id) => Some(id),
+            _ => None,
+        }
+    }
+}
+
 /// The answer of a node with its bytes; `None` if the node has not answered.
 pub(super) type Heard = Option<Result<(Response, Bytes), StoreError>>;
 

@@ -9,6 +9,7 @@ mod dead;
 mod deletions;
 mod drain;
 mod first_push;
+mod keys;
 mod majority;
 mod overwritten;
 mod races;

@@ -27,6 +27,8 @@ pub(super) fn broadcasts(world: &mut World, nodes: usize) -> Result<(), Violatio
     let count = DATA_BYTES / bytes;
     for number in 0..count {
         world.broadcast(SENDER, rung.kind(), vec![number as u8; bytes]);
+        // The simulated user would otherwise join all messages into one.
+        world.run_for(millis(1));
     }
     world.run_for(millis(4000));
     for node in world.all() {

@@ -1,0 +1,52 @@
+# Alert rules for Prometheus. Scrape /metrics of each node; `instance` is the node that was asked.
+groups:
+  - name: nodewright
+    rules:
+      - alert: NodewrightClusterDown
+        expr: nodewright_health{state="down"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot serve. `nodewright status` names the cause."
+      - alert: NodewrightClusterNotWell
+        expr: nodewright_health{state="well"} == 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster needs a look. `nodewright status` names the next step."
+      - alert: NodewrightNodeDown
+        expr: max by (job, node) (nodewright_node_up) == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.node }} answers no other node. Start it, or remove it."
+      - alert: NodewrightLeaderChangesOften
+        expr: increase(nodewright_log_leader_changes_total[15m]) > 5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.node }} has seen more than five leaders in 15 minutes. Check links and disks."
+      - alert: NodewrightSnapshotsRepeat
+        expr: nodewright_log_snapshot_loops > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A follower of {{ $labels.node }} is slower than the writes. Write less, or make it faster."
+      - alert: NodewrightSyncsSlow
+        expr: rate(nodewright_log_sync_seconds_total[5m]) / rate(nodewright_log_syncs_total[5m]) > 0.25
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A sync on {{ $labels.node }} takes more than 250 ms on average. Check its disk."
+      - alert: NodewrightClockWrong
+        expr: abs(nodewright_clock_offset_seconds) > 5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.node }} differs from the cluster's time. Set it."
+      - alert: NodewrightDiskNearlyFull
+        expr: min by (job, node) (nodewright_node_disk_free_bytes / nodewright_node_disk_bytes) < 0.1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.node }} has less than a tenth of its disk left. Delete data, or enlarge the disk."

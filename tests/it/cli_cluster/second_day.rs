@@ -1,0 +1,140 @@
+//! Access keys, probes, metrics, and the commands that move the leader and compact the log.
+
+use super::Nodes;
+use crate::cli_serving::Server;
+use crate::process::{DEADLINE, Port};
+use crate::wait;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+
+const TOKEN: &str = "a-token-of-sufficient-length";
+
+fn send(to: SocketAddr, line: &str, header: &str) -> TcpStream {
+    let mut stream = wait::until("a connection", || TcpStream::connect(to).map_err(|error| error.to_string()));
+    stream.set_read_timeout(Some(DEADLINE)).expect("a socket");
+    write!(stream, "{line} HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\ncontent-length: 0\r\n{header}\r\n\r\n")
+        .expect("sent");
+    stream
+}
+
+/// Returns everything up to the end of the connection.
+fn rest(mut stream: TcpStream) -> String {
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).expect("the server ends the connection");
+    answer
+}
+
+fn bearer(key: &str) -> String {
+    format!("authorization: Bearer {key}")
+}
+
+fn status(to: SocketAddr, line: &str, key: &str) -> u16 {
+    rest(send(to, line, &bearer(key)))[9..12].parse().expect("a status")
+}
+
+fn cloud() -> (Nodes, Vec<Server>) {
+    let nodes = Nodes::new("cloud");
+    let servers = (0..3).map(|node| nodes.founder(node)).collect();
+    (0..3)
+        .for_each(|node| wait::eventually("ready", || status(nodes.ports[node][1].address, "GET /readyz", "") == 200));
+    (nodes, servers)
+}
+
+fn add_key(nodes: &Nodes, name: &str, options: &str) -> String {
+    nodes.expect(&format!("cluster keys add {name} {options} --out {name}.key {}", nodes.at(0)), 0, "The key is in");
+    std::fs::read_to_string(nodes.site.0.path(&format!("{name}.key"))).expect("written").trim().into()
+}
+
+#[test]
+fn a_key_opens_only_its_places_and_ends_with_its_removal() {
+    let (nodes, _servers) = cloud();
+    let (at, http, gateway) = (nodes.at(1), nodes.ports[1][1].address, Port::keep());
+    let _gateway = nodes.site.start(&format!(
+        "ring gateway --listen {} --nodes {} --token-file token",
+        gateway.address, nodes.ports[1][0].address
+    ));
+    let shop = add_key(&nodes, "shop", "--right write --collection orders --prefix shop/");
+    let reader = add_key(&nodes, "reader", "--right read");
+    nodes.expect(&format!("cluster keys add shop --right read --out other.key {at}"), 1, "a key named shop exists");
+    assert!(std::fs::metadata(nodes.site.0.path("other.key")).is_err());
+    assert!(!nodes.expect(&format!("cluster keys list {at} --json"), 0, "shop/").contains(&shop[10..]));
+
+    let docs = |line: &str, key: &str| format!("docs {line} {} --token-file {key}.key", nodes.http(1));
+    nodes.expect(&docs("create orders", "shop"), 0, "");
+    nodes.expect(&docs("add orders {}", "shop"), 0, "added");
+    nodes.expect(&docs("watch orders --for 100ms", "shop"), 0, "");
+    nodes.expect(&format!("cluster keys remove {shop} {at}"), 2, "the name of a key has");
+    nodes.expect(&docs("create people", "shop"), 1, "needs the right to write for the collection");
+    nodes.expect(&docs("members --remove n2", "shop"), 1, "needs the right to operate");
+    nodes.site.write("f", "content");
+    for at in [at.clone(), format!("--at {}", gateway.address)] {
+        let ring = |line: &str, key: &str| format!("ring {line} {at} --token-file {key}.key");
+        nodes.site.until(&ring("push f --name shop/f", "shop"), 0, "stored");
+        nodes.expect(&ring("push f --name shopping", "shop"), 1, "needs the right to write");
+        nodes.expect(&ring("pull shop/f -o -", "reader"), 0, "content");
+        nodes.expect(&ring("rm shop/f", "reader"), 1, "needs the right to write");
+    }
+    let files = ["GET /files/shop/f", "GET /files?prefix=shop/", "GET /files", "GET /api/files", "POST /network/heal"];
+    assert_eq!(files.map(|line| status(gateway.address, line, &shop)), [200, 200, 403, 403, 403]);
+    assert_eq!(["GET /", "GET /metrics", "POST /login"].map(|line| status(http, line, &shop)), [403; 3]);
+
+    let login = rest(send(http, "POST /login", &bearer(&reader)));
+    let code = &login[login.find("/login?code=").expect("an address")..].trim();
+    let welcome = rest(send(http, &format!("GET {code}"), "accept: text/html"));
+    let cookie = welcome.split("set-cookie: ").nth(1).and_then(|it| it.split(';').next()).expect("a cookie");
+    let streams = [
+        send(http, "GET /v1/collections/orders/watch", &bearer(&shop)),
+        send(http, "GET /events", &format!("cookie: {cookie}")),
+    ];
+    for mut stream in &streams {
+        let mut start = [0; 12];
+        stream.read_exact(&mut start).unwrap();
+        assert_eq!(&start, b"HTTP/1.1 200");
+    }
+    let waiting_read = send(http, "GET /v1/collections/orders?level=at_least:999999&within=5m", &bearer(&shop));
+    nodes.expect(&format!("cluster backup all.nwc {at}"), 0, "");
+    for name in ["shop", "reader"] {
+        nodes.expect(&format!("cluster keys remove {name} {}", nodes.at(2)), 0, "is removed");
+    }
+    drop(streams.map(rest));
+    assert!(rest(waiting_read).starts_with("HTTP/1.1 401"));
+    wait::eventually("the end of the key", || status(http, "GET /v1/collections/orders", &shop) == 401);
+    wait::eventually("the same for files", || status(gateway.address, "GET /netmap", &shop) == 401);
+    nodes.expect("cluster restore all.nwc --dir restored --name n9", 0, "reader  may read");
+}
+
+#[test]
+fn a_node_without_a_majority_is_alive_and_serves_metrics_but_no_key_for_data() {
+    let (nodes, mut servers) = cloud();
+    let (http, reader) = (nodes.ports[0][1].address, add_key(&nodes, "reader", "--right read"));
+    for name in ["n1", "n0"] {
+        nodes.site.until(&format!("cluster lead {name} {}", nodes.at(2)), 0, "leads");
+    }
+    nodes.expect(&format!("cluster lead n7 {}", nodes.at(2)), 1, "nothing was done");
+    nodes.site.write("large.json", &format!(r#"{{"_id":"a","text":"{}"}}"#, "x".repeat(500_000)));
+    for line in ["create notes", "import notes large.json", "delete notes a"] {
+        nodes.expect(&format!("docs {line} {} --token-file token", nodes.http(0)), 0, "");
+    }
+    nodes.expect(&format!("cluster compact {}", nodes.at(2)), 0, "n0 is compacted");
+    let sizes = || {
+        let files = std::fs::read_dir(nodes.site.0.path("n0/replicated_log/snapshot")).expect("a folder");
+        Vec::from_iter(files.flatten().filter_map(|file| Some(file.metadata().ok()?.len())))
+    };
+    wait::state("one small snapshot", sizes, |sizes| matches!(sizes[..], [..100_000]));
+    let metrics =
+        wait::state("a date", || rest(send(http, "GET /metrics", &bearer(&reader))), |it| it.contains("clock_offset"));
+    let rules = include_str!("../../../docker/alerts.yml");
+    for name in rules.split(|it: char| !it.is_ascii_lowercase() && it != '_').filter(|it| it.starts_with("nodewright_"))
+    {
+        assert!(metrics.contains(&format!("\n{name}{{")), "the alert rules name {name}:\n{metrics}");
+    }
+    assert!(metrics.contains(r#"nodewright_peer_sent_bytes_total{node="n0",peer="n1"}"#), "{metrics}");
+
+    servers.truncate(1);
+    wait::eventually("not ready", || status(http, "GET /readyz", "") == 503);
+    let stale = "GET /v1/collections?level=stale";
+    wait::eventually("the key is refused", || status(http, stale, &reader) == 503);
+    assert_eq!([status(http, stale, TOKEN), status(http, "GET /metrics", &reader)], [200, 200]);
+    assert!(rest(send(http, "GET /livez", "accept: */*")).starts_with("HTTP/1.1 200"));
+    nodes.expect(&format!("cluster compact {}", nodes.at(0)), 1, "n1 may not be compacted");
+}

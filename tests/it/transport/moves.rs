@@ -1,0 +1,111 @@
+//! Members that move, and secrets that change.
+
+use super::{Node, bind, config, incarnation, mesh, say, secret, secured, start};
+use crate::cli_docs::Directory;
+use crate::process::Port;
+use crate::wait;
+use nodewright::component::{Lane, To};
+use nodewright::transport::client::ClientLink;
+use nodewright::transport::keys::ClusterSecret;
+use nodewright::transport::{Config, PeerAddr, known_members};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+fn started(config: Config) -> Node {
+    let (bound, incarnation) = bind(config);
+    start(bound, incarnation)
+}
+
+#[test]
+fn a_joining_node_learns_names_and_the_new_address_of_a_member_without_one() {
+    let (dir, security, ports) = (Directory::new(), secured(&secret()), [(); 3].map(|()| Port::keep()));
+    let founder = |name: &str, number: u64, listen: SocketAddr, other: SocketAddr| Config {
+        me: incarnation(name, number),
+        listen,
+        peers: vec![PeerAddr::from(other)],
+        ..config(name, &security)
+    };
+    let [first, second, third] = [0, 1, 2].map(|at| ports[at].address);
+    let named = Config { advertised_host: Some("localhost".into()), ..founder("alpha", 1, first, second) };
+    let (alpha, beta) = (started(named), started(founder("beta", 1, second, first)));
+    alpha.sink.wait_joined(beta.incarnation);
+    let (file, join) = (PathBuf::from(dir.path("members")), vec![PeerAddr::from(first)]);
+    let joiner = started(Config { join, joiner: true, members_file: Some(file.clone()), ..config("gamma", &security) });
+    joiner.sink.wait_joined(beta.incarnation);
+    let name = format!("localhost:{}", first.port()).parse::<PeerAddr>().unwrap();
+    wait::state("the name", || known_members(&file).unwrap_or_default(), |it| it.contains(&name));
+
+    drop(beta);
+    let moved = started(founder("beta", 2, third, first));
+    joiner.sink.wait_joined(moved.incarnation);
+}
+
+#[test]
+fn links_follow_a_rotation_of_the_secret_and_end_the_old_one() {
+    let (dir, old, new) = (Directory::new(), secret(), secret());
+    let write = |name: &str, secrets: &[&ClusterSecret]| {
+        std::fs::write(dir.path(name), String::from_iter(secrets.iter().map(|it| format!("{it}\r\n")))).unwrap();
+    };
+    let names = ["alpha", "beta", "gamma"];
+    names.iter().for_each(|name| write(name, &[&old]));
+    let nodes = mesh(&names, |config| {
+        (config.security, config.secret_file) = (secured(&old), Some(dir.path(&config.name).into()))
+    });
+    let admits = |node: usize, secret: &ClusterSecret| {
+        ClientLink::connect(nodes[node].links.local_addr(), &secured(secret), super::PATIENCE).is_ok()
+    };
+    nodes[1..].iter().for_each(|node| nodes[0].sink.wait_joined(node.incarnation));
+
+    // Gamma is left out, as a stolen machine is.
+    for node in 0..2 {
+        write(names[node], &[&old, &new]);
+        wait::eventually("both secrets", || admits(node, &new) && admits(node, &old));
+    }
+    for node in 0..2 {
+        write(names[node], &[&new]);
+        wait::eventually("only the new secret", || admits(node, &new) && !admits(node, &old));
+    }
+    let is_linked =
+        |name: &str| nodes[0].links.peers().iter().any(|it| it.connected && it.name.as_deref() == Some(name));
+    wait::eventually("gamma is cut off", || is_linked("beta") && !is_linked("gamma"));
+    say(&nodes[0], To::Incarnation(nodes[1].incarnation), Lane::Data, "after");
+    nodes[1].sink.wait("the message", |told| told.received.contains_key(&(nodes[0].incarnation, Lane::Data)));
+}
+
+/// `localhost` and its other spelling stand for two names, of which one still has the other's address.
+#[test]
+fn a_name_with_an_outdated_address_is_still_a_voter() {
+    let (security, port) = (secured(&secret()), Port::keep());
+    let named = |host: &str| format!("{host}:{}", port.address.port()).parse::<PeerAddr>().unwrap();
+    let (bound, incarnation) = bind(Config {
+        listen: port.address,
+        advertised_host: Some("localhost".into()),
+        advertise: Some(port.address),
+        peers: vec![named("localhost"), named("LOCALHOST")],
+        ..config("alpha", &security)
+    });
+    assert_eq!(bound.voters, 2);
+    let alpha = start(bound, incarnation);
+    wait::state("several dials", || alpha.links.counters(), |it| it.refused.get("myself") > Some(&4));
+    assert_eq!(alpha.sink.wait("nothing", |_| true).superseded, None);
+}
+
+#[test]
+fn an_outdated_address_does_not_bind_the_slot_of_its_name() {
+    let (security, port) = (secured(&secret()), Port::keep());
+    let named = |host: &str| format!("{host}:{}", port.address.port()).parse::<PeerAddr>().unwrap();
+    let (mut alpha, alpha_incarnation) = bind(Config {
+        advertised_host: Some("Localhost".into()),
+        advertise: Some(([127, 0, 0, 1], 1).into()),
+        ..config("alpha", &security)
+    });
+    alpha.set_peers(vec!["Localhost:1".parse().unwrap(), named("LOCALHOST"), named("localhost")]).unwrap();
+    let peers = vec![alpha.local_addr().into()];
+    let alpha = start(alpha, alpha_incarnation);
+    let host = Some("localhost".into());
+    // Beta finds the slot of alpha by its address, and the first slot of alpha has beta's address.
+    let beta = started(Config { listen: port.address, advertised_host: host, peers, ..config("beta", &security) });
+    alpha.sink.wait_joined(beta.incarnation);
+    let unmet = Vec::from_iter(alpha.links.peers().into_iter().filter(|it| it.name.is_none()).map(|it| it.address));
+    assert_eq!(unmet, [named("LOCALHOST").to_string()]);
+}
