@@ -318,7 +318,8 @@ check_full_build() {
 }
 
 check_containers() {
-    need_programs promtool prometheus || not_tested "the alert rules: promtool is missing"
+    # Only newer distributions have a package without the server.
+    need_programs promtool promtool || need_programs promtool prometheus || not_tested "the alert rules: promtool is missing"
     promtool check rules docker/alerts.yml
     (. docker/engine.sh && find_engine) || not_tested "the cloud in containers: no engine answers"
     ./Build.sh || exit

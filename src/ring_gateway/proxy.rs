@@ -33,7 +33,7 @@ pub(super) async fn serve(
     SockRef::from(client.tcp()).set_linger(Some(Duration::ZERO))?;
     let admitted = admitted(&mut client, said, shared).await?;
     let Some((said, shared)) = admitted.filter(|(said, _)| !said.is_empty()) else { return Ok(()) };
-    let shared = &shared;
+    let (shared, _cutoff) = (&shared, shared.cutoff(connection));
     let (line, _) = split_line(&said);
     let line = line.strip_suffix(b"\n").unwrap_or(&line);
     match parse(line.strip_suffix(b"\r").unwrap_or(line)) {

@@ -3,9 +3,19 @@
 use super::nodes::Nodes;
 use super::options::GatewayLimits;
 use crate::http::BearerToken;
+use crate::http::server::connections::AcceptedConnection;
+use crate::http::server::cutoff::Cutoff;
 use crate::http::server::origins::AllowedOrigins;
 use crate::http::server::rate::RateLimit;
+use crate::service::ring::text::ClientError;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Time between two checks of the key of a transfer.
+const CHECK_PAUSE: Duration = Duration::from_secs(1);
+/// Time for such a check, which may have to pass over a silent node.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 pub(super) struct GatewayState {
@@ -23,5 +33,27 @@ impl GatewayState {
     pub(super) fn with_key(&self, text: &str) -> Option<Arc<Self>> {
         let nodes = Arc::new(self.nodes.with_key(BearerToken::new(text).ok()?));
         Some(Arc::new(GatewayState { nodes, ..self.clone() }))
+    }
+
+    /// Closes `connection` when the client's key ends. A node cannot cut the megabytes that are on their way to the gateway.
+    pub(super) fn cutoff(&self, connection: &AcceptedConnection) -> Option<Cutoff> {
+        let nodes = self.nodes.has_key().then(|| self.nodes.clone())?;
+        Some(Cutoff::new(connection, async move {
+            sleep(CHECK_PAUSE).await;
+            while timeout(CHECK_TIMEOUT, is_key_valid(&nodes)).await == Ok(true) {
+                sleep(CHECK_PAUSE).await;
+            }
+        }))
+    }
+}
+
+/// Asks until a node decides.
+async fn is_key_valid(nodes: &Nodes) -> bool {
+    loop {
+        match nodes.check_key().await {
+            Ok(()) => return true,
+            Err(ClientError::Denied(_)) => return false,
+            Err(_) => sleep(CHECK_PAUSE / 10).await,
+        }
     }
 }

@@ -470,7 +470,7 @@ impl World {
     }
 
     fn owes_nothing(&self, from: usize, to: usize) -> bool {
-        let side = self.nodes[from].sides[to].as_ref();
+        let side = self.nodes[from].sides.get(to).and_then(Option::as_ref);
         side.is_some_and(|side| Lane::ALL.iter().all(|lane| side.link.queued_bytes(*lane) == 0))
     }
 

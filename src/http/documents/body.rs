@@ -3,6 +3,8 @@
 use super::problem::Problem;
 use super::worker::INLINE_BYTES_MAX;
 use crate::http::server::budget::{Budget, Reservation};
+use crate::http::server::connections::AcceptedConnection;
+use crate::http::server::cutoff::Cutoff;
 use crate::http::server::limits::HttpLimits;
 use crate::service::documents::DocumentError;
 use axum::body::{Body, HttpBody};
@@ -18,6 +20,9 @@ const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 
 /// Responses and events up to this size need no reservation. So pages of small documents never wait for large documents.
 pub(super) const UNCOUNTED_BYTES_MAX: usize = 2 << 20;
+
+/// A connection takes a response up to this size at once.
+const UNCUT_BYTES_MAX: u64 = 64 << 10;
 
 /// Each purpose has its own budget, so slow readers cannot stop writers.
 pub(super) struct Budgets {
@@ -118,7 +123,23 @@ pub(super) async fn count_response(response: Response, budget: &Budget, is_write
         return Ok(response);
     }
     let Some(reservation) = budget.try_reserve(bytes) else { return if is_write { Ok(response) } else { Err(busy()) } };
+    map_content(response, |content| reservation.attach(content)).await
+}
+
+/// Closes `connection` if `condition` is met while a large response is being sent.
+pub(super) async fn cut_off(
+    response: Response,
+    connection: &AcceptedConnection,
+    condition: impl Future<Output = ()> + Send + 'static,
+) -> Result<Response, Problem> {
+    if response.body().size_hint().exact().is_none_or(|bytes| bytes <= UNCUT_BYTES_MAX) {
+        return Ok(response);
+    }
+    map_content(response, |content| Cutoff::new(connection, condition).attach(content)).await
+}
+
+async fn map_content(response: Response, map: impl FnOnce(Bytes) -> Bytes) -> Result<Response, Problem> {
     let (head, body) = response.into_parts();
     let content = body.collect().await.map_err(|error| DocumentError::Done(error.to_string()))?.to_bytes();
-    Ok(Response::from_parts(head, reservation.attach(content).into()))
+    Ok(Response::from_parts(head, map(content).into()))
 }

@@ -1,7 +1,7 @@
 //! Starts the REST API, and decides which requests reach its routes.
 
 use super::backend::StoreBackend;
-use super::body::Budgets;
+use super::body::{self, Budgets};
 use super::problem::Problem;
 use super::rights::Caller;
 use super::state::{AppState, HttpOptions};
@@ -110,10 +110,11 @@ impl RestFront {
             let hint = "try again, or ask another node";
             return Problem::new(StatusCode::SERVICE_UNAVAILABLE, "connections", why, hint).into_response();
         };
-        self.answer(client.address, request).await.map(|body| Body::new(in_progress.until_sent(body)))
+        self.answer(client, request).await.map(|body| Body::new(in_progress.until_sent(body)))
     }
 
-    async fn answer(&self, from: SocketAddr, mut request: Request) -> Response {
+    async fn answer(&self, client: &Client, mut request: Request) -> Response {
+        let from = client.address;
         if !self.rates.allows(from.ip()) {
             let most = self.state.options.limits.requests_per_second;
             let why = format!("more than {most} requests a second come from {}", from.ip());
@@ -124,8 +125,12 @@ impl RestFront {
         match self.admit(request.headers(), request.uri(), is_preflight).await {
             Ok(_) if is_preflight => origins::preflight(request.headers()),
             Ok(caller) => {
+                let key = caller.key().cloned().zip(self.state.options.keys.clone());
                 request.extensions_mut().insert(caller);
-                TowerToHyperService::new(self.router.clone()).call(request).await.into_response()
+                let response = TowerToHyperService::new(self.router.clone()).call(request).await.into_response();
+                let Some((key, checker)) = key else { return response };
+                let key_ends = async move { _ = checker.ended(&key).await };
+                body::cut_off(response, &client.connection, key_ends).await.unwrap_or_else(IntoResponse::into_response)
             }
             Err(error) => Problem::from(error).into_response(),
         }

@@ -60,6 +60,12 @@ impl AcceptedConnection {
         }
     }
 
+    /// Ends [`AcceptedConnection::serve`].
+    #[cfg(feature = "http")]
+    pub(super) fn close(&self) {
+        self.0.close.notify_one();
+    }
+
     /// Records that bytes of a request or response were transferred.
     pub(crate) fn progress(&self) {
         self.0.all.limit().progress(self.0.id, self.0.all.now());

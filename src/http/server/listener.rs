@@ -97,7 +97,7 @@ pub(crate) async fn serve(
             match connection.serve(pauses.until_next(pause_count, serve)).await {
                 Some(Ok(())) => {}
                 Some(Err(error)) => log::debug!(target: "nodewright::http", "the connection of {from} broke: {error}"),
-                None => log::debug!(target: "nodewright::http", "the connection of {from} made room for another one"),
+                None => log::debug!(target: "nodewright::http", "the connection of {from} lost its place or its key"),
             }
         });
     }

@@ -19,6 +19,8 @@ pub(crate) mod auth;
 #[cfg(feature = "http")]
 pub(crate) mod budget;
 pub(crate) mod connections;
+#[cfg(feature = "http")]
+pub(crate) mod cutoff;
 pub(crate) mod exchange;
 pub(crate) mod handshake;
 pub(crate) mod keys;

@@ -41,7 +41,6 @@ use hyper::{Request, Response, StatusCode};
 use problem::{GatewayProblem, HttpResult};
 use replies::ResponseBody;
 use std::io::{self, Cursor};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::io::AsyncReadExt;
 
@@ -72,11 +71,11 @@ async fn let_in(request: Request<Body>, client: &Client, shared: &Arc<GatewaySta
         let why = "too many other requests are being answered: nothing was done, try again";
         return GatewayProblem::new(StatusCode::SERVICE_UNAVAILABLE, "connections", why).into_response().map(Body::new);
     };
-    respond(request, client.address, shared).await.map(|body| Body::new(in_progress.until_sent(body)))
+    respond(request, client, shared).await.map(|body| Body::new(in_progress.until_sent(body)))
 }
 
 /// Answers a request. Pages of an allowed origin are treated as programs of this machine, and may read the answer.
-async fn respond(mut request: Request<Body>, from: SocketAddr, shared: &Arc<GatewayState>) -> Response<ResponseBody> {
+async fn respond(mut request: Request<Body>, client: &Client, shared: &Arc<GatewayState>) -> Response<ResponseBody> {
     let page = shared.origins.find_with_links(request.headers());
     let mut response = match &page {
         Some(_) if origins::is_preflight(&request) => origins::preflight(request.headers()),
@@ -86,15 +85,15 @@ async fn respond(mut request: Request<Body>, from: SocketAddr, shared: &Arc<Gate
                 request.headers_mut().remove("origin");
                 request.headers_mut().remove("sec-fetch-site");
             }
-            answer(request, from, shared).await.unwrap_or_else(GatewayProblem::into_response)
+            answer(request, client, shared).await.unwrap_or_else(GatewayProblem::into_response)
         }
     };
     shared.origins.expose(response.headers_mut(), page, "ETag, X-Version, Content-Range");
     response
 }
 
-async fn answer(request: Request<Body>, from: SocketAddr, shared: &Arc<GatewayState>) -> HttpResult {
-    if !shared.rates.allows(from.ip()) {
+async fn answer(request: Request<Body>, client: &Client, shared: &Arc<GatewayState>) -> HttpResult {
+    if !shared.rates.allows(client.address.ip()) {
         let why = format!("more than {} requests a second", shared.limits.requests_per_second);
         return Err(GatewayProblem::new(StatusCode::TOO_MANY_REQUESTS, "rate", why));
     }
@@ -108,7 +107,7 @@ async fn answer(request: Request<Body>, from: SocketAddr, shared: &Arc<GatewaySt
         return routes::answer(request, shared).await;
     };
     let key = text.to_owned();
-    keyed::answer(request, &key, shared).await
+    keyed::answer(request, &key, &client.connection, shared).await
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use super::*;
 use crate::http::documents::body::{Budgets, UNCOUNTED_BYTES_MAX};
 use crate::http::documents::{body, worker};
+use crate::http::server::connections::Connections;
 use axum::response::Response;
 use http_body_util::BodyExt;
 
@@ -31,6 +32,23 @@ async fn a_large_response_counts_until_its_bytes_are_dropped() {
     assert!(count(true).await.is_ok(), "a write never loses its result");
     drop(unsent);
     assert!(count(false).await.is_ok());
+}
+
+#[tokio::test]
+async fn a_large_response_can_be_cut_off_until_its_bytes_are_dropped() {
+    let connection = Connections::new(1).connected([127, 0, 0, 1].into());
+    let unsent = async |condition: tokio::sync::oneshot::Receiver<()>| {
+        let response =
+            body::cut_off(Response::new(vec![0; 1 << 20].into()), &connection, async { _ = condition.await });
+        response.await.expect("a whole body").into_body().frame().await
+    };
+    let (mut first, condition) = tokio::sync::oneshot::channel();
+    drop(unsent(condition).await);
+    tokio::time::timeout(Duration::from_secs(30), first.closed()).await.expect("nobody waits for the condition");
+    let (second, condition) = tokio::sync::oneshot::channel();
+    let _unsent = unsent(condition).await;
+    second.send(()).expect("the condition is awaited");
+    assert_eq!(connection.serve(tokio::time::sleep(Duration::from_secs(30))).await, None);
 }
 
 #[tokio::test]

@@ -1,0 +1,40 @@
+//! Closes a connection from outside. The task of a connection cannot do that while it waits for a slow reader.
+
+use super::connections::AcceptedConnection;
+use bytes::Bytes;
+use tokio::task::JoinHandle;
+
+/// While this value lives, a condition closes its connection.
+pub(crate) struct Cutoff(JoinHandle<()>);
+
+impl Cutoff {
+    pub(crate) fn new(connection: &AcceptedConnection, condition: impl Future<Output = ()> + Send + 'static) -> Self {
+        let connection = connection.clone();
+        Cutoff(tokio::spawn(async move {
+            condition.await;
+            connection.close();
+        }))
+    }
+
+    /// Lives as long as the result, also in a connection's write buffer.
+    pub(crate) fn attach(self, content: Bytes) -> Bytes {
+        Bytes::from_owner(GuardedBytes { content, _cutoff: self })
+    }
+}
+
+impl Drop for Cutoff {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+struct GuardedBytes {
+    content: Bytes,
+    _cutoff: Cutoff,
+}
+
+impl AsRef<[u8]> for GuardedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.content
+    }
+}
