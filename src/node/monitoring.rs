@@ -62,7 +62,8 @@ fn of_log(log: crate::protocol::replicated_log::LogFigures) -> impl Iterator<Ite
 #[cfg(feature = "replicated_log")]
 impl crate::http::KeySource for Running {
     fn read_keys(&self, confirmed: bool, timeout: Duration) -> crate::http::KeysFuture {
-        use crate::protocol::access_keys::{KeyRing, question};
+        use crate::access_key::KeyRing;
+        use crate::protocol::access_keys::question;
         use crate::protocol::replicated_log::Consistency;
         let level = if confirmed { Consistency::Linearizable } else { Consistency::Stale };
         let answer = self.call_later(question(level), timeout).answer();

@@ -1,6 +1,6 @@
 //! Protocols: pure components that the drivers run.
 
-#[cfg(any(feature = "replicated_log", feature = "pages"))]
+#[cfg(feature = "replicated_log")]
 #[cfg_attr(not(feature = "cloud"), allow(dead_code, reason = "each service and the command use a part"))]
 pub mod access_keys;
 mod chunked_queue;

@@ -5,9 +5,9 @@ use super::first_line::{first_line, split_line};
 use super::node_connection::NodeConnection;
 use super::options::GatewayLimits;
 use super::state::GatewayState;
+use crate::access_key::{self, name_in};
 use crate::http::server::connections::AcceptedConnection;
 use crate::http::server::socket::{Socket, linger, send};
-use crate::protocol::access_keys::{self, name_in};
 use crate::service::ring::client::{BLOCK_BYTES, ReadPosition};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::reply::{ErrorCode, RequestError, error, error_with_code};
@@ -61,7 +61,7 @@ async fn admitted(
         Ok(RingRequest::Auth(given)) => match name_in(&given).and_then(|_| shared.with_key(&given)) {
             Some(keyed) => match keyed.nodes.check_key().await {
                 Ok(()) => Ok(keyed),
-                Err(ClientError::Denied(_)) => Err(denied(access_keys::UNKNOWN)),
+                Err(ClientError::Denied(_)) => Err(denied(access_key::UNKNOWN)),
                 Err(nobody) => Err(unavailable(&nobody)),
             },
             None => Err(denied("the token is not this gateway's")),

@@ -1,6 +1,5 @@
 //! The time that bytes need on a thin link, and the count of all bytes sent.
 
-use super::world::{NodeIndex, World};
 use crate::time::Time;
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -16,6 +15,16 @@ pub(super) struct Bandwidth {
 }
 
 impl Bandwidth {
+    /// Zero removes the limit.
+    pub(super) fn limit(&mut self, bytes_per_second: u64) {
+        self.rate = NonZeroU64::new(bytes_per_second);
+    }
+
+    /// Returns all bytes that were sent.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     pub(super) fn is_limited(&self) -> bool {
         self.rate.is_some()
     }
@@ -43,18 +52,5 @@ impl Bandwidth {
     fn count(&mut self, bytes: usize) -> Option<Duration> {
         self.bytes += bytes as u64;
         self.rate.map(|rate| Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate))
-    }
-}
-
-impl World {
-    /// Limits what `from` can send to `to`, in bytes per second. Zero removes the limit; [`World::heal`] does not.
-    /// Messages and streams share the link. As on TCP, a message that is only slow is never sent again.
-    pub fn set_bandwidth(&mut self, from: NodeIndex, to: NodeIndex, bytes_per_second: u64) {
-        self.network.bandwidth_mut(from.0, to.0).rate = NonZeroU64::new(bytes_per_second);
-    }
-
-    /// Returns the bytes of all messages and streams that `from` has sent to `to`, with their headers and copies.
-    pub fn bytes_sent(&self, from: NodeIndex, to: NodeIndex) -> u64 {
-        self.network.bandwidth(from.0, to.0).bytes
     }
 }

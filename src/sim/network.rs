@@ -163,6 +163,17 @@ fn frame(header: &FrameHeader, peer: Incarnation) -> Option<trace::FrameId> {
 }
 
 impl World {
+    /// Limits what `from` can send to `to`, in bytes per second. Zero removes the limit; [`World::heal`] does not.
+    /// Messages and streams share the link. As on TCP, a message that is only slow is never sent again.
+    pub fn set_bandwidth(&mut self, from: NodeIndex, to: NodeIndex, bytes_per_second: u64) {
+        self.network.bandwidth_mut(from.0, to.0).limit(bytes_per_second);
+    }
+
+    /// Returns the bytes of all messages and streams that `from` has sent to `to`, with their headers and copies.
+    pub fn bytes_sent(&self, from: NodeIndex, to: NodeIndex) -> u64 {
+        self.network.bandwidth(from.0, to.0).bytes()
+    }
+
     /// Returns whether two nodes may connect. Voters and joining nodes connect to each other; an observer connects only
     /// to its sync source.
     pub(super) fn linkable(&self, a: usize, b: usize) -> bool {

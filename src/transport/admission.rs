@@ -54,8 +54,7 @@ pub(super) struct VoterSlot {
 
 impl VoterSlot {
     fn has_name_of(&self, hello: &HandshakeHello) -> bool {
-        hello.host.as_ref() == Some(&self.configured.host)
-            && hello.listen.is_some_and(|it| it.port() == self.configured.port)
+        hello.host.as_ref().zip(hello.listen).is_some_and(|(host, listen)| self.configured.is_at(host, listen.port()))
     }
 
     fn has_address_of(&self, hello: &HandshakeHello, listen: Option<SocketAddr>, remote: SocketAddr) -> bool {

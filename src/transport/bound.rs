@@ -8,7 +8,7 @@ use super::links::Links;
 use super::peer::lock;
 use super::planted::Mutant;
 use crate::protocol::link::BLOCK_BYTES_MAX;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, TcpListener};
 
 /// Links with a bound port that have not started to accept or dial.
@@ -53,13 +53,17 @@ impl BoundLinks {
         // A single entry may lead to another node each time, as that of a load balancer does.
         let (answered, has_others) = (lock(&self.config.own_entries).clone(), self.config.peers.len() > 1);
         let advertised = self.config.advertised_host.clone().zip(self.config.advertise.map(|it| it.port()));
-        let is_advertised = |peer: &PeerAddr| advertised.as_ref() == Some(&(peer.host.clone(), peer.port));
+        let is_advertised = |peer: &PeerAddr| advertised.as_ref().is_some_and(|(host, port)| peer.is_at(host, *port));
         let is_listed_by_name = self.config.peers.iter().any(is_advertised);
-        let (mut ambiguous, mut names) = (None, BTreeSet::new());
+        let (mut ambiguous, mut names) = (None, Vec::<PeerAddr>::new());
+        // The name of each address; `None` stands for this node.
+        let mut names_of = BTreeMap::new();
         self.config.peers.retain(|peer| {
             // A name can still have the address of its last container, which may be this node's or another peer's now.
             if is_listed_by_name && peer.host_name().is_some() && !is_advertised(peer) {
-                return names.insert((peer.host.clone(), peer.port));
+                let is_new = !names.iter().any(|it| it.is_at(&peer.host, peer.port));
+                names.push(peer.clone());
+                return is_new;
             }
             let addresses = peer.resolve();
             let own = addresses.iter().find(|address| is_own(address));
@@ -69,6 +73,14 @@ impl BoundLinks {
                 ambiguous = Some(LinkStartError::SeveralMachines(peer.clone(), other.ip()));
             }
             let own = own.is_some() || is_advertised(peer) || has_others && answered.contains(peer);
+            // A log never corrects the count of its founders.
+            if self.config.has_cluster && peer.host_name().is_some_and(|name| name != "localhost") {
+                for place in addresses.iter().map(|it| Some(*it)).chain(own.then_some(None)) {
+                    let earlier = names_of.insert(place, peer.clone()).filter(|it| !it.is_at(&peer.host, peer.port));
+                    let twice = earlier.map(|it| LinkStartError::TwoNames(it.to_string(), peer.to_string()));
+                    ambiguous = ambiguous.take().or(twice);
+                }
+            }
             let first = addresses.iter().map(|address| seen.insert(*address)).fold(addresses.is_empty(), |a, b| a | b);
             !own && first
         });

@@ -256,6 +256,11 @@ impl PeerAddr {
         self.host.parse::<IpAddr>().is_err().then(|| self.host.clone())
     }
 
+    /// Returns whether this is that host and port. DNS ignores case, and a final dot.
+    pub(super) fn is_at(&self, host: &str, port: u16) -> bool {
+        self.port == port && self.host.trim_end_matches('.').eq_ignore_ascii_case(host.trim_end_matches('.'))
+    }
+
     /// The addresses that the host has now; empty if it has none.
     pub(super) fn resolve(&self) -> Vec<SocketAddr> {
         (self.host.as_str(), self.port).to_socket_addrs().map(Iterator::collect).unwrap_or_default()
@@ -352,6 +357,12 @@ pub enum LinkStartError {
     /// One entry of the peers stands for this node and for others, so the voters cannot be counted.
     #[error("the peer {0} names this machine and also {1}: list each voter by a name or an address of its own")]
     SeveralMachines(PeerAddr, IpAddr),
+    /// Two names among the peers lead to one node, so the voters cannot be counted.
+    #[error(
+        "the peers {0} and {1} lead to one node, so the voters cannot be counted: list each voter once, or start again \
+         when no name has an outdated address"
+    )]
+    TwoNames(String, String),
     /// A member's id has the bit that marks clients.
     #[error("{0} is a client's id, not a member's")]
     ClientId(NodeId),

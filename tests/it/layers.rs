@@ -26,6 +26,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("lab", 0),
     ("invariants", 0),
     ("connection_limit", 0),
+    ("access_key", 0),
     ("component", 1),
     ("protocol", 2),
     ("service", 3),

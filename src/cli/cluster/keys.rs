@@ -1,12 +1,13 @@
 //! The command `keys`.
 
 use super::remote::Remote;
+use crate::access_key::{AccessKey, Right, check_name};
 use crate::cli::CliError;
 use crate::cli::cluster_args::ClusterArgs;
 use crate::cli::output_file::{Destination, unwritten};
 use crate::cli::terminal::Terminal;
 use crate::node::cluster::messages::ClusterRequest;
-use crate::protocol::access_keys::{AccessKey, KeyChange, Right, check_name};
+use crate::protocol::access_keys::KeyChange;
 use crate::transport::{keys, private};
 use serde_json::{Value, json};
 use std::io::Write;

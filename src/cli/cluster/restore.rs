@@ -2,13 +2,13 @@
 
 use super::archive::{self, Reader, Verified, progress_bar};
 use super::folder::{OpenFolder, TIMEOUT, folder_failed, new_group};
+use crate::access_key::AccessKey;
 use crate::cli::CliError;
 use crate::cli::input_file::InputFile;
 use crate::cli::terminal::Terminal;
 use crate::error::CallError;
 use crate::id::NodeId;
 use crate::node::{Ring, Running};
-use crate::protocol::access_keys::AccessKey;
 use crate::protocol::replicated_log::{self as log, Consistency, GroupSource, ImageHead};
 use crate::protocol::replicated_map::{Transaction, TxnOutcome};
 use crate::ring_client::{Client, PushOptions};

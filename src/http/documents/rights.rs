@@ -1,7 +1,7 @@
 //! Who has sent a request, and what each route demands of an access key.
 
 use super::problem::Problem;
-use crate::protocol::access_keys::{AccessKey, Need, Right};
+use crate::access_key::{AccessKey, Need, Right};
 use axum::http::StatusCode;
 use std::fmt;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub(super) enum Rule {
     /// The right for the collection in the path.
     Path(Right),
     /// The right in any place. If the body names collections, the handler checks each of them.
-    Any(Right),
+    Somewhere(Right),
 }
 
 impl Rule {
@@ -51,7 +51,7 @@ impl Rule {
         match self {
             Rule::All(right) => Need::Everywhere(right),
             Rule::Path(right) => Need::Collection(right, collection),
-            Rule::Any(right) => Need::Somewhere(right),
+            Rule::Somewhere(right) => Need::Somewhere(right),
         }
     }
 
@@ -60,7 +60,7 @@ impl Rule {
         let (right, place) = match self {
             Rule::All(right) => (right, " for the whole cluster"),
             Rule::Path(right) => (right, " for this collection"),
-            Rule::Any(right) => (right, ""),
+            Rule::Somewhere(right) => (right, ""),
         };
         format!("An access key needs the right to {}{place}.", right.name())
     }

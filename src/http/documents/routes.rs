@@ -5,9 +5,9 @@ use super::request::HttpRequest;
 use super::rights::{Caller, Rule};
 use super::state::AppState;
 use super::{batch, body, cluster, collections, queries, single, watch, worker};
+use crate::access_key::Right;
 use crate::http::server::auth::AccessError;
 use crate::http::server::meaning;
-use crate::protocol::access_keys::Right;
 use crate::service::documents::DocumentError;
 use axum::Router;
 use axum::extract::rejection::{PathRejection, QueryRejection};
@@ -100,7 +100,7 @@ macro_rules! routes {
 
 /// All routes of the API.
 pub(super) const ROUTES: &[HttpRoute] = routes! {
-    get "/v1/openapi.json" openapi Other Any(Monitor) 200 &[], "This description", None => Description, cluster::describe;
+    get "/v1/openapi.json" openapi Other Somewhere(Monitor) 200 &[], "This description", None => Description, cluster::describe;
     get "/v1/status" status Other All(Monitor) 200 &[], "This node and its view of the group", None => Status, cluster::status;
     get "/v1/members" members Other All(Monitor) 200 &[], "The nodes of the group", None => Members, cluster::members;
     delete "/v1/members/{node}" remove_member Other All(Operate) 200 &[], "Removes a node from the group", None => Removed, cluster::remove;
@@ -143,13 +143,13 @@ pub(super) const ROUTES: &[HttpRoute] = routes! {
     post "/v1/collections/{collection}/delete" delete_where Writes Path(Write) 200 &[],
         "Deletes all documents that match; 'exact' instead of 'filter' names attributes to be equal",
         DeleteQuery r#"{"filter":{"age":{"$lt":18}}}"# => WriteResult, queries::delete;
-    post "/v1/batch" batch Writes Any(Write) 200 &[], "Writes of several documents and collections, all or none",
+    post "/v1/batch" batch Writes Somewhere(Write) 200 &[], "Writes of several documents and collections, all or none",
         Batch r#"{"writes":[{"op":"insert","collection":"people","document":{"name":"Bo"}},{"op":"delete","collection":"people","id":"0ax1"}]}"# => BatchResult, batch::commit;
     get "/v1/changes" changes Reads All(Read) 200 &["after"], "Changes of all collections after an index, at most about 1000; 'through' is the index for the next request", None => Changes, watch::changes;
     get "/v1/watch" watch_all Other All(Read) 200 &["after", "state", "watch_token"], "Changes of all collections, as server-sent events; 'Last-Event-ID' resumes after an event", None => None, watch::all;
     get "/v1/collections/{collection}/watch" watch_collection Other Path(Read) 200 &["after", "state", "filter", "watch_token"],
         "Changes of a collection, as server-sent events; with 'state' all its documents first", None => None, watch::one;
-    post "/v1/watch_tokens" create_watch_token Other Any(Read) 200 &[], "A token that opens only watches, and expires; for the address of an EventSource",
+    post "/v1/watch_tokens" create_watch_token Other Somewhere(Read) 200 &[], "A token that opens only watches, and expires; for the address of an EventSource",
         WatchTokenOptions r#"{"collection":"people","expire_after_ms":3600000}"# => WatchToken, watch::create_token;
 };
 

@@ -6,13 +6,14 @@ use super::problem::Problem;
 use super::replies::{ReceiptBody, WriteReply, answer, lost, receipt_headers};
 use super::request::HttpRequest;
 use super::worker;
+use crate::access_key::{Need, Right};
 use crate::http::pages::Site;
 use crate::http::server::auth::{AccessError, BearerToken};
 use crate::http::server::keys::KeyChecker;
 use crate::http::server::limits::HttpLimits;
 use crate::http::server::origins::AllowedOrigins;
 use crate::http::server::probes::Probes;
-use crate::protocol::access_keys::{Need, Right};
+use crate::protocol::access_keys::fence_of;
 use crate::protocol::replicated_log::{Consistency, LOCK_LOST};
 use crate::service::documents::{
     BatchWrite, CommandResult, DocumentError, QueryAnswer, StoreCommand, StoreQuery, StoreReadResult, Write,
@@ -62,7 +63,7 @@ impl AppState {
         command: StoreCommand,
         asked: &HttpRequest,
     ) -> Result<WriteReceipt<CommandResult>, Problem> {
-        let fence = asked.caller.key().map(|key| key.fence());
+        let fence = asked.caller.key().map(|key| fence_of(key));
         match self.store.commit(command, asked.key()?, fence, asked.timeout()?).await {
             Err(DocumentError::NotDone(why)) if why == LOCK_LOST => Err(AccessError::WrongKey.into()),
             outcome => Ok(outcome?),

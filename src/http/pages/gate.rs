@@ -5,9 +5,9 @@
 //! An access key works as the token does. It signs its own cookies, so they end with the key.
 
 use super::token::random_text;
+use crate::access_key::AccessKey;
 use crate::http::server::auth::{self, BearerToken};
 use crate::http::server::origins::WebOrigin;
-use crate::protocol::access_keys::AccessKey;
 use axum::http::{HeaderMap, header};
 use std::collections::VecDeque;
 use std::io;

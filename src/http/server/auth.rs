@@ -1,7 +1,7 @@
 //! Access control for HTTP requests.
 
+use crate::access_key::{self, AccessKey};
 use crate::error::Effect;
-use crate::protocol::access_keys::{self, AccessKey};
 use crate::protocol::client_access::is_same_secret;
 use axum::http::{HeaderMap, StatusCode, header};
 use snow::params::HashChoice;
@@ -121,9 +121,9 @@ pub(crate) enum AccessError {
     NoToken,
     #[error("the token does not match this node's token")]
     WrongToken,
-    #[error("{}", access_keys::UNKNOWN)]
+    #[error("{}", access_key::UNKNOWN)]
     WrongKey,
-    #[error("{}", access_keys::UNCONFIRMED)]
+    #[error("{}", access_key::UNCONFIRMED)]
     UnconfirmedKey,
     #[error("the request comes from a page in a browser")]
     Browser,
@@ -186,7 +186,7 @@ fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
 /// Returns the access key that a request sends in place of `token`. It may be a wrong one.
 pub(crate) fn key_in<'h>(token: Option<&BearerToken>, headers: &'h HeaderMap) -> Option<&'h str> {
     let given = bearer(headers).filter(|given| !token.is_some_and(|token| token.is(given)))?;
-    str::from_utf8(given).ok().filter(|text| access_keys::name_in(text).is_some())
+    str::from_utf8(given).ok().filter(|text| access_key::name_in(text).is_some())
 }
 
 /// Without a token, only programs on this machine have access. Refuses requests that a web page makes from a browser on

@@ -3,7 +3,7 @@
 //! The keys are read only when a request needs them, so a cluster without keys pays nothing.
 
 use super::auth::AccessError;
-use crate::protocol::access_keys::{AccessKey, CONFIRM_TIMEOUT, CONFIRMED_FOR, KeyRing, READ_PAUSE, name_in};
+use crate::access_key::{AccessKey, CONFIRM_TIMEOUT, CONFIRMED_FOR, KeyRing, READ_PAUSE, name_in};
 use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};

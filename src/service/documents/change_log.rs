@@ -4,7 +4,7 @@
 use super::document::{DOCUMENT_BYTES_MAX, Document};
 use super::limits::StoreLimits;
 use super::store_query::{ANSWER_BYTES, ANSWER_MAX, ChangeKind, DocumentChange, DocumentChanges, WatchQuery};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// Memory overhead of a change, in bytes.
@@ -75,6 +75,9 @@ pub(super) struct ChangeLog {
     last_deletion: (u64, u64),
     /// All changes after this index are stored.
     pub(super) from: u64,
+    /// If changes were last dropped by [`ChangeLog::forget_documents`]: `from` before that, and the last dropped index of
+    /// each collection. It spares the watches of other collections a new start. No snapshot holds it.
+    forgotten: Option<(u64, BTreeMap<Arc<str>, u64>)>,
 }
 
 impl ChangeLog {
@@ -110,7 +113,12 @@ impl ChangeLog {
     pub(super) fn forget_documents(&mut self, before: u64) {
         let holds_document = |told: &&LoggedChange| matches!(told.what, LoggedChangeKind::Put(..));
         if let Some(last) = self.changes.iter().filter(holds_document).rfind(|told| told.index < before) {
-            self.drop_through(last.index);
+            let (from, last) = (self.from, last.index);
+            let dropped = self.changes.iter().take_while(|told| told.index <= last);
+            let mut newest = BTreeMap::new();
+            newest.extend(dropped.map(|told| (told.collection.clone(), told.index)));
+            self.drop_through(last);
+            self.forgotten = Some((from, newest));
         }
     }
 
@@ -118,7 +126,14 @@ impl ChangeLog {
         while let Some(gone) = self.changes.pop_front_if(|told| told.index <= index) {
             *self.counter(&gone) -= gone.bytes();
         }
-        self.from = index;
+        (self.from, self.forgotten) = (index, None);
+    }
+
+    fn has_missed_changes(&self, watch: &WatchQuery) -> bool {
+        match self.forgotten.as_ref().zip(watch.collection.as_deref()) {
+            Some(((from, newest), collection)) => watch.after < *newest.get(collection).unwrap_or(from),
+            None => watch.after < self.from,
+        }
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -143,7 +158,7 @@ impl ChangeLog {
     /// is a mutant: the watch resumes one index too late.)
     pub(super) fn watch(&self, applied: u64, watch: &WatchQuery, late: bool) -> Option<DocumentChanges> {
         let after = watch.after + u64::from(late);
-        if watch.after < self.from {
+        if self.has_missed_changes(watch) {
             return Some(DocumentChanges::Gone { oldest: applied });
         }
         let limit = (watch.limit as usize).clamp(1, ANSWER_MAX);
@@ -161,6 +176,7 @@ impl ChangeLog {
             changes.push(told.change());
         }
         // A watch on a collection that rarely changes gets occasional progress reports.
-        (!changes.is_empty() || others >= OTHERS_MAX).then_some(DocumentChanges::Changes { changes, through })
+        let is_due = others >= OTHERS_MAX || watch.after < self.from;
+        (!changes.is_empty() || is_due).then_some(DocumentChanges::Changes { changes, through })
     }
 }

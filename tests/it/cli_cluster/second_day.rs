@@ -4,7 +4,7 @@ use super::Nodes;
 use crate::cli_serving::Server;
 use crate::process::{DEADLINE, Port};
 use crate::wait;
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
 const TOKEN: &str = "a-token-of-sufficient-length";
@@ -112,10 +112,16 @@ fn a_node_without_a_majority_is_alive_and_serves_metrics_but_no_key_for_data() {
     }
     nodes.expect(&format!("cluster lead n7 {}", nodes.at(2)), 1, "nothing was done");
     nodes.site.write("large.json", &format!(r#"{{"_id":"a","text":"{}"}}"#, "x".repeat(500_000)));
-    for line in ["create notes", "import notes large.json", "delete notes a"] {
+    for line in ["create quiet", "create notes", "import notes large.json", "delete notes a"] {
         nodes.expect(&format!("docs {line} {} --token-file token", nodes.http(0)), 0, "");
     }
     nodes.expect(&format!("cluster compact {}", nodes.at(2)), 0, "n0 is compacted");
+    let resumed = |name: &str| {
+        let mut watch = send(http, &format!("GET /v1/collections/{name}/watch?after=1"), &bearer(TOKEN));
+        let mut lines = BufReader::new(&mut watch).lines().map(|line| line.expect("an event"));
+        lines.find(|line| line.starts_with("event: ")).expect("an event")
+    };
+    assert_eq!(["quiet", "notes"].map(resumed), ["event: through", "event: gone"]);
     let sizes = || {
         let files = std::fs::read_dir(nodes.site.0.path("n0/replicated_log/snapshot")).expect("a folder");
         Vec::from_iter(files.flatten().filter_map(|file| Some(file.metadata().ok()?.len())))

@@ -72,7 +72,7 @@ fn links_follow_a_rotation_of_the_secret_and_end_the_old_one() {
     nodes[1].sink.wait("the message", |told| told.received.contains_key(&(nodes[0].incarnation, Lane::Data)));
 }
 
-/// `localhost` and its other spelling stand for two names, of which one still has the other's address.
+/// `localhost` and `127.1` stand for two names, of which one still has the other's address.
 #[test]
 fn a_name_with_an_outdated_address_is_still_a_voter() {
     let (security, port) = (secured(&secret()), Port::keep());
@@ -81,7 +81,7 @@ fn a_name_with_an_outdated_address_is_still_a_voter() {
         listen: port.address,
         advertised_host: Some("localhost".into()),
         advertise: Some(port.address),
-        peers: vec![named("localhost"), named("LOCALHOST")],
+        peers: vec![named("LocalHost"), named("127.1")],
         ..config("alpha", &security)
     });
     assert_eq!(bound.voters, 2);
@@ -99,7 +99,7 @@ fn an_outdated_address_does_not_bind_the_slot_of_its_name() {
         advertise: Some(([127, 0, 0, 1], 1).into()),
         ..config("alpha", &security)
     });
-    alpha.set_peers(vec!["Localhost:1".parse().unwrap(), named("LOCALHOST"), named("localhost")]).unwrap();
+    alpha.set_peers(vec!["Localhost:1".parse().unwrap(), named("127.1"), named("localhost")]).unwrap();
     let peers = vec![alpha.local_addr().into()];
     let alpha = start(alpha, alpha_incarnation);
     let host = Some("localhost".into());
@@ -107,5 +107,14 @@ fn an_outdated_address_does_not_bind_the_slot_of_its_name() {
     let beta = started(Config { listen: port.address, advertised_host: host, peers, ..config("beta", &security) });
     alpha.sink.wait_joined(beta.incarnation);
     let unmet = Vec::from_iter(alpha.links.peers().into_iter().filter(|it| it.name.is_none()).map(|it| it.address));
-    assert_eq!(unmet, [named("LOCALHOST").to_string()]);
+    assert_eq!(unmet, [named("127.1").to_string()]);
+}
+
+#[test]
+fn two_names_that_lead_to_one_node_are_not_counted_as_one_founder() {
+    let (mut bound, _) = bind(Config { has_cluster: true, ..config("alpha", &secured(&secret())) });
+    for port in [bound.local_addr().port(), 1] {
+        let names = ["127.1", "127.0.1"].map(|host| format!("{host}:{port}").parse().unwrap());
+        assert!(bound.set_peers(names.into()).unwrap_err().to_string().contains("lead to one node"));
+    }
 }

@@ -1,8 +1,8 @@
 //! Access keys on each route.
 
 use super::{ROUTES, ask_with, refused, serve};
+use crate::access_key::{AccessKey, KeyRing, Right};
 use crate::http::{BearerToken, HttpOptions, HttpServer, KeyChecker, KeySource, KeysFuture};
-use crate::protocol::access_keys::{AccessKey, KeyRing, Right};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;

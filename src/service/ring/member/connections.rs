@@ -15,9 +15,9 @@
 
 use super::caller::{Caller, Ending, Form};
 use super::signal::ClientId;
+use crate::access_key::{AccessKey, name_in};
 use crate::component::{StreamId, StreamInput, StreamOp};
 use crate::connection_limit::{ConnectionId, ConnectionLimit, NoRoom};
-use crate::protocol::access_keys::{AccessKey, name_in};
 use crate::protocol::client_access::ClientAccess;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::ring::text::reply::{ErrorCode, RingReply, error, error_with_code};

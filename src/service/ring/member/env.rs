@@ -11,6 +11,7 @@ use super::topology::Topology;
 use crate::component::{Context, Time, Zones};
 use crate::error::{CallError, Effect};
 use crate::id::NodeId;
+use crate::protocol::access_keys::fence_of;
 use crate::protocol::replicated_log::{Consistency, NEEDS_LEVEL, NO_ROOM};
 use crate::service::ring::catalog::{self, Command, Query};
 use crate::service::ring::chunk_store;
@@ -115,7 +116,7 @@ impl<C: Host> Env<'_, '_, C> {
     /// Proposes a command once. The outcome arrives as [`Signal::Decided`].
     pub(super) fn propose(&mut self, command: &Command, asker: Asker) {
         let is_new = matches!(command, Command::Undelete { .. });
-        let fence = asker.client().and_then(|id| self.it.clients.key(id)).map(|key| key.fence());
+        let fence = asker.client().and_then(|id| self.it.clients.key(id)).map(fence_of);
         self.cx.call(catalog::proposal(command).fenced(fence.as_ref()), self.deadline(asker), move |result| {
             let decided = match result {
                 Ok(done) => catalog::outcome(&done.reply).map(|it| (it, done.index)).map_err(Failure::Refused),

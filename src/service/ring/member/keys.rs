@@ -2,9 +2,10 @@
 
 use super::env::{Env, unavailable};
 use super::signal::{ClientId, Host, Signal};
-use crate::protocol::access_keys::{
-    AccessKey, CONFIRM_TIMEOUT, CONFIRMED_FOR, KeyRing, Need, READ_PAUSE, Right, UNCONFIRMED, UNKNOWN, question,
+use crate::access_key::{
+    AccessKey, CONFIRM_TIMEOUT, CONFIRMED_FOR, KeyRing, Need, READ_PAUSE, Right, UNCONFIRMED, UNKNOWN,
 };
+use crate::protocol::access_keys::question;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::ring::text::RingRequest;
 use crate::service::ring::text::reply::{ErrorCode, error_with_code};

@@ -1,10 +1,10 @@
 //! The inputs that the member's machines cause, and who waits for them.
 
 use super::message::Message;
+use crate::access_key::KeyRing;
 use crate::component::{NetComponent, Time};
 use crate::error::CallError;
 use crate::id::{Incarnation, NodeId};
-use crate::protocol::access_keys::KeyRing;
 use crate::protocol::replicated_log::{Consistency, LevelStatus, ReplicaStatus};
 use crate::protocol::replicated_map::KeyPage;
 use crate::service::ring::catalog::{Answer, Outcome, Query, Refusal};

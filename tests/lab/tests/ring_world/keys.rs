@@ -1,7 +1,8 @@
 //! Access keys in the text protocol.
 
 use super::{DEADLINE, RingWorld};
-use nodewright::protocol::access_keys::{AccessKey, KeyChange, Right};
+use nodewright::access_key::{AccessKey, Right};
+use nodewright::protocol::access_keys::KeyChange;
 use nodewright::ring::Ring;
 use nodewright::service::ring::member::Talk;
 use nodewright::sim::NodeIndex;

@@ -1,8 +1,28 @@
-//! One key, and what it allows.
+//! Access keys: named secrets in the replicated log, each with a right. Clients send one in place of the token.
+//!
+//! **Guarantee.** A server uses a key only while a majority has confirmed it within [`CONFIRMED_FOR`]. So a removal takes
+//! effect everywhere, also on a node that is cut off, and depends on no wall clock.
+//!
+//! A write can wait for minutes behind that check. So it carries its key as a fence, which the log checks when it applies
+//! the write.
+//!
+//! The log holds the plain secrets, because signatures are checked with them.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
+
+/// How long a server trusts the keys that it has read, counted from the start of that read.
+pub const CONFIRMED_FOR: Duration = Duration::from_secs(2);
+/// How long a request waits for a majority to confirm its key. An election fits into this time.
+pub const CONFIRM_TIMEOUT: Duration = Duration::from_secs(4);
+/// The shortest time between two reads of the keys. Strangers cause a read with each wrong key.
+pub const READ_PAUSE: Duration = Duration::from_millis(100);
+/// Why a key is refused that no majority confirms.
+pub const UNCONFIRMED: &str = "this node reaches no majority, so it cannot tell whether the key is still valid";
+/// Why an unknown key is refused.
+pub const UNKNOWN: &str = "the access key is wrong, or was removed";
 
 /// The start of each key's text.
 const MARK: &str = "nwa1-";
@@ -93,7 +113,7 @@ impl AccessKey {
     }
 
     /// The log applies this rule, so a change needs a new level.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         check_name(&self.name)?;
         let mut places = self.collections.iter().chain(&self.prefixes);
         if self.is_limited() && ![Right::Read, Right::Write].contains(&self.right) {
@@ -139,12 +159,9 @@ impl AccessKey {
         AccessKey { secret: [0; 32], ..self.clone() }
     }
 
-    /// Returns the fence with which the log refuses a write once this key is removed.
-    #[cfg(feature = "replicated_log")]
-    pub fn fence(&self) -> crate::protocol::replicated_log::FencingToken {
-        // A later key may have the same name. The highest bit keeps the number apart from those of all locks.
-        let number = self.secret[..8].iter().fold(0, |number, byte| number << 8 | u64::from(*byte)) | 1 << 63;
-        crate::protocol::replicated_log::FencingToken::new(self.name.clone().into(), number)
+    /// Returns a number that tells this key from a later one with the same name.
+    pub(crate) fn serial(&self) -> u64 {
+        self.secret[..8].iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
     }
 
     fn is_limited(&self) -> bool {
@@ -195,7 +212,7 @@ impl fmt::Debug for AccessKey {
 
 /// All keys of a cluster, by name.
 #[derive(Serialize, Deserialize, Clone, Default, Debug)]
-pub struct KeyRing(pub(super) BTreeMap<String, AccessKey>);
+pub struct KeyRing(pub(crate) BTreeMap<String, AccessKey>);
 
 impl KeyRing {
     /// Reads the answer to the machine's question.

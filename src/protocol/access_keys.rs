@@ -1,6 +1,6 @@
-//! The keys as a state machine of the log.
+//! The [access keys](crate::access_key) as a state machine of the log.
 
-use super::key::{AccessKey, KeyRing};
+use crate::access_key::{AccessKey, KeyRing};
 use crate::id::Kind;
 use crate::protocol::replicated_log::{Consistency, FencingToken, LogId, Propose, Query, QueryOutcome, StateMachine};
 use bytes::Bytes;
@@ -10,6 +10,12 @@ use serde::{Deserialize, Serialize};
 pub const CHANNEL: Kind = Kind::of("access_keys");
 const LEVEL: u8 = 3;
 const KEYS_MAX: usize = 500;
+
+/// Returns the fence with which the log refuses a write once this key is removed.
+pub fn fence_of(key: &AccessKey) -> FencingToken {
+    // The highest bit keeps the number apart from those of all locks.
+    FencingToken::new(key.name().to_owned().into(), key.serial() | 1 << 63)
+}
 
 /// A command. Its reply is empty, or says why nothing was changed.
 #[derive(Serialize, Deserialize, Debug)]
@@ -76,7 +82,7 @@ impl StateMachine for KeyMachine {
     }
 
     fn holds(&self, token: &FencingToken) -> bool {
-        str::from_utf8(token.key()).ok().and_then(|name| self.keys.get(name)).is_some_and(|key| key.fence() == *token)
+        str::from_utf8(token.key()).ok().and_then(|name| self.keys.get(name)).is_some_and(|key| fence_of(key) == *token)
     }
 
     fn level_of(&self, _: &[u8]) -> u8 {
