@@ -57,12 +57,12 @@ fn links_follow_a_rotation_of_the_secret_and_end_the_old_one() {
     nodes[1..].iter().for_each(|node| nodes[0].sink.wait_joined(node.incarnation));
 
     // Gamma is left out, as a stolen machine is.
-    for node in 0..2 {
-        write(names[node], &[&old, &new]);
+    for (node, name) in names[..2].iter().enumerate() {
+        write(name, &[&old, &new]);
         wait::eventually("both secrets", || admits(node, &new) && admits(node, &old));
     }
-    for node in 0..2 {
-        write(names[node], &[&new]);
+    for (node, name) in names[..2].iter().enumerate() {
+        write(name, &[&new]);
         wait::eventually("only the new secret", || admits(node, &new) && !admits(node, &old));
     }
     let is_linked =
