@@ -79,6 +79,11 @@ pub struct AccessKey {
     prefixes: Vec<String>,
 }
 
+/// Compares all bytes, so that the duration says nothing about the secret.
+pub(crate) fn is_same_secret(own: &[u8], given: &[u8]) -> bool {
+    own.len() == given.len() && own.iter().zip(given).fold(0, |differences, (a, b)| differences | (a ^ b)) == 0
+}
+
 /// Returns the name in a key's text, or `None` if the text is no key.
 pub fn name_in(text: &str) -> Option<&str> {
     Some(text.strip_prefix(MARK)?.rsplit_once('-')?.0)
@@ -151,7 +156,7 @@ impl AccessKey {
 
     /// Returns whether `given` is this key's text, in a time that says nothing about the secret.
     pub fn is(&self, given: &str) -> bool {
-        crate::protocol::client_access::is_same_secret(self.text().as_bytes(), given.as_bytes())
+        is_same_secret(self.text().as_bytes(), given.as_bytes())
     }
 
     /// Returns the key as a list may show it.

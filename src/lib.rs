@@ -289,10 +289,10 @@ mod deprecated;
 // L0: plain values and pure functions
 #[macro_use]
 mod lab;
-#[cfg(all(any(feature = "replicated_log", feature = "pages"), not(feature = "lab")))]
+#[cfg(not(feature = "lab"))]
 #[cfg_attr(not(feature = "cloud"), allow(dead_code, reason = "each service and the command use a part"))]
 mod access_key;
-#[cfg(all(any(feature = "replicated_log", feature = "pages"), feature = "lab"))]
+#[cfg(feature = "lab")]
 pub mod access_key;
 #[cfg(not(feature = "lab"))]
 mod codec;

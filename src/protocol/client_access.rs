@@ -3,6 +3,7 @@
 //! Clients on the same machine (loopback addresses) need no token by default. All other clients must send
 //! the node's token first. A node without a token rejects them.
 
+use crate::access_key::is_same_secret;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -36,11 +37,6 @@ impl ClientAccess {
     pub fn admits_token(&self, given: &str) -> bool {
         self.token.as_ref().is_some_and(|token| is_same_secret(token.as_bytes(), given.as_bytes()))
     }
-}
-
-/// Compares all bytes, so that the duration says nothing about the secret.
-pub(crate) fn is_same_secret(own: &[u8], given: &[u8]) -> bool {
-    own.len() == given.len() && own.iter().zip(given).fold(0, |differences, (a, b)| differences | (a ^ b)) == 0
 }
 
 /// Does not show the token.

@@ -1,8 +1,7 @@
 //! Access control for HTTP requests.
 
-use crate::access_key::{self, AccessKey};
+use crate::access_key::{self, AccessKey, is_same_secret};
 use crate::error::Effect;
-use crate::protocol::client_access::is_same_secret;
 use axum::http::{HeaderMap, StatusCode, header};
 use snow::params::HashChoice;
 use snow::resolvers::{CryptoResolver, DefaultResolver};
