@@ -31,7 +31,7 @@ const NAME_BYTES_MAX: usize = 64;
 const PLACES_MAX: usize = 32;
 const PLACE_BYTES_MAX: usize = 255;
 
-/// What a key may do. Each right includes those before it.
+/// The right of a key. A higher right includes all lower rights.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Right {
     /// Read metrics, and list the members.
@@ -56,7 +56,7 @@ impl Right {
     }
 }
 
-/// What a request needs.
+/// The right that a request needs, and the place where that right must hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Need<'a> {
     /// This right in any place.
@@ -176,7 +176,7 @@ impl AccessKey {
     /// Checks that the key has what a request needs.
     ///
     /// # Errors
-    /// Says what the key may do, and what it lacks.
+    /// The error names the key's right, and the missing right.
     pub fn allows(&self, need: Need<'_>) -> Result<(), String> {
         let (right, is_its_place) = match need {
             Need::Somewhere(right) => (right, true),
@@ -230,12 +230,12 @@ impl KeyRing {
         self.0.get(name)
     }
 
-    /// Returns the key whose text this is.
+    /// Returns the key that matches `text`.
     pub fn find(&self, text: &str) -> Option<&AccessKey> {
         self.get(name_in(text)?).filter(|key| key.is(text))
     }
 
-    /// Returns the key that equals one that was found earlier.
+    /// Returns the stored key, unless `key` was removed or replaced.
     pub fn find_equal(&self, key: &AccessKey) -> Option<&AccessKey> {
         self.get(&key.name).filter(|present| *present == key)
     }

@@ -27,7 +27,7 @@ pub enum KeyChange {
 }
 
 impl KeyChange {
-    /// Returns the call that makes this change.
+    /// Returns the proposal for the log.
     pub fn proposal(&self) -> Propose {
         Propose { channel: CHANNEL, command: encoded(self).into(), key: None }
     }

@@ -37,7 +37,7 @@ impl Secrets {
         self.file.is_some()
     }
 
-    /// Returns the security with which this node dials, and the other one that it admits.
+    /// Returns the secret for dialling, and a second accepted secret during a rotation.
     pub(super) fn valid(&self) -> (Security, Option<Security>) {
         let Security::Secured(credentials) = &self.security else { return (self.security.clone(), None) };
         let secrets = lock(&self.present).secrets.clone();

@@ -57,7 +57,7 @@ Example:
 struct AddArgs {
     /// Name of the key: ASCII letters, digits, '-' and '_'
     name: String,
-    /// What the key may do; each right includes those before it
+    /// The key's right; a higher right includes all lower rights
     #[arg(long, value_enum)]
     right: RightArg,
     /// Limit the key to this collection; may be repeated

@@ -11,7 +11,7 @@ use crate::transport::Security;
 use serde_json::json;
 use std::time::Duration;
 
-/// Writes wait during each attempt to move the leader, so a voter that does not take over is given up soon.
+/// Time for the new leader to take over. Short, because writes wait during each attempt.
 const LEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Make a voter the leader of the log, for example before work on the leader's machine

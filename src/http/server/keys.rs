@@ -42,7 +42,7 @@ impl KeyChecker {
         })
     }
 
-    /// Returns the key whose text this is.
+    /// Returns the key that matches `text`.
     pub(crate) async fn check(&self, text: &str) -> Result<AccessKey, AccessError> {
         self.find(name_in(text).unwrap_or_default(), |key| key.is(text)).await
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// How long an answer is given again. Anybody may ask, so questions must not cause work for the cluster.
+/// Lifetime of a cached answer. Anybody may ask, so questions must not cause work for the cluster.
 const REUSED_FOR: Duration = Duration::from_millis(250);
 
 /// What a request asks.
