@@ -1,6 +1,6 @@
 //! Admission control: decides whether an authenticated peer may connect.
 //!
-//! Voters are a static list. Each configured address is a *slot*. The first node found at the address stays bound
+//! Voters are a static list. Each configured address is a *slot*. The first node that connects from the address stays bound
 //! to the slot until this node restarts. Observers, joining nodes and clients have no slot. An incarnation that
 //! has ended or was superseded is never admitted again.
 
@@ -44,6 +44,8 @@ pub(super) struct VoterSlot {
     pub(super) configured: PeerAddr,
     pub(super) addresses: Vec<SocketAddr>,
     pub(super) bound: Option<NodeId>,
+    /// When the bound node was last admitted.
+    admitted: Time,
     pub(super) peer: Arc<PeerLink>,
     /// Whether an outgoing handshake is in progress.
     pub(super) dialling: bool,
@@ -101,6 +103,7 @@ impl PeerRegistry {
             configured: configured.clone(),
             addresses: configured.resolve(),
             bound: None,
+            admitted: Time::ZERO,
             peer: Arc::new(PeerLink::new(config.link, clock, config.watch.clone())),
             dialling: false,
             was_at_address: false,
@@ -389,6 +392,7 @@ impl PeerRegistry {
         remote: SocketAddr,
     ) -> Result<Arc<PeerLink>, HandshakeError> {
         let node = hello.incarnation.node;
+        self.free_unused_slots();
         let at = match via {
             ConnectionOrigin::Slot { slot, .. } => slot,
             _ => self.slot_of(hello, listen, remote).ok_or_else(|| HandshakeError::NotAPeer {
@@ -409,6 +413,10 @@ impl PeerRegistry {
             && self.slots.iter().any(|it| it.has_name_of(hello))
         {
             return Err(taken(&slot.configured, "another node, whose name has an outdated address".into()));
+        }
+        if slot.configured.name.is_none() && self.mine.is_of_other_founders(hello) {
+            let why = "a node with other peers: the name has an outdated address, or the two lists need the same names";
+            return Err(taken(&slot.configured, why.into()));
         }
         if let Some(bound) = slot.bound.filter(|bound| *bound != node) {
             return Err(taken(&slot.configured, bound.to_string()));
@@ -434,10 +442,23 @@ impl PeerRegistry {
         // The limit is not checked: nodes that came earlier must not keep the configured voters apart.
         let slot = &mut self.slots[at];
         let is_at_address = slot.has_address_of(hello, listen, remote);
-        slot.bound = Some(node);
+        (slot.bound, slot.admitted) = (Some(node), self.clock.now());
         slot.was_at_address |= is_at_address;
         slot.has_moved = slot.was_at_address && !is_at_address && via == ConnectionOrigin::Accepted;
         Ok(slot.peer.clone())
+    }
+
+    /// Frees each slot whose node has never connected. A node of another cluster may have had the address, and refused.
+    fn free_unused_slots(&mut self) {
+        // A handshake that is still under way needs its slot.
+        let (now, handshake_max) = (self.clock.now(), 2 * self.limits.handshake_timeout);
+        for slot in &mut self.slots {
+            let is_unused = now.since(slot.admitted) > handshake_max && slot.peer.sessions() == 0;
+            if let Some(node) = slot.bound.take_if(|_| is_unused) {
+                self.known.remove(&node);
+                slot.was_at_address = false;
+            }
+        }
     }
 
     /// Describes a connected voter that a new incarnation of this node would find no slot for.
@@ -479,6 +500,7 @@ mod tests {
             provides: Vec::new(),
             claim: None,
             host: None,
+            listed_hosts: Vec::new(),
         }
     }
 

@@ -2,11 +2,12 @@
 //! So the number of voters is known before any component starts.
 
 use super::config::{Config, LinkStartError, PeerAddr, Security};
-use super::hello::{HandshakeHello, HelloRole, NAME_BYTES_MAX, PROVIDES_MAX};
+use super::hello::{HandshakeHello, HelloRole, LISTED_HOSTS_MAX, NAME_BYTES_MAX, PROVIDES_MAX};
 use super::keys;
 use super::links::Links;
 use super::peer::lock;
 use super::planted::Mutant;
+use crate::id::Kind;
 use crate::protocol::link::BLOCK_BYTES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, TcpListener};
@@ -24,6 +25,8 @@ pub struct BoundLinks {
     pub voter: bool,
     /// Whether the peers list this node by its advertised name. Each other name in the list is then another node.
     pub(super) is_listed_by_name: bool,
+    /// See [`HandshakeHello::listed_hosts`].
+    pub(super) listed_hosts: Vec<Kind>,
 }
 
 impl BoundLinks {
@@ -58,6 +61,8 @@ impl BoundLinks {
         let (mut ambiguous, mut names) = (None, Vec::<PeerAddr>::new());
         // The name of each address; `None` stands for this node.
         let mut names_of = BTreeMap::new();
+        let hosts = Option::<Vec<Kind>>::from_iter(self.config.peers.iter().map(PeerAddr::host_hash));
+        let mut has_own_name = is_listed_by_name;
         self.config.peers.retain(|peer| {
             // A name can still have the address of its last container, which may be this node's or another peer's now.
             if is_listed_by_name && peer.host_name().is_some() && !is_advertised(peer) {
@@ -75,6 +80,7 @@ impl BoundLinks {
             let own = own.is_some() || is_advertised(peer) || has_others && answered.contains(peer);
             // A log never corrects the count of its founders.
             if self.config.has_cluster && peer.host_name().is_some_and(|name| name != "localhost") {
+                has_own_name |= own;
                 for place in addresses.iter().map(|it| Some(*it)).chain(own.then_some(None)) {
                     let earlier = names_of.insert(place, peer.clone()).filter(|it| !it.is_at(&peer.host, peer.port));
                     let twice = earlier.map(|it| LinkStartError::TwoNames(it.to_string(), peer.to_string()));
@@ -86,6 +92,7 @@ impl BoundLinks {
         });
         ambiguous.map_or(Ok(()), Err)?;
         self.is_listed_by_name = is_listed_by_name;
+        self.listed_hosts = hosts.filter(|hosts| has_own_name && hosts.len() <= LISTED_HOSTS_MAX).unwrap_or_default();
         let others = self.config.peers.len();
         self.voter = self.config.join.is_empty();
         self.voters = match (self.voter, others) {
@@ -118,14 +125,20 @@ impl Links {
         let listen = |error| LinkStartError::Listen { address: config.listen, error };
         let listener = TcpListener::bind(config.listen).map_err(listen)?;
         let local = listener.local_addr().map_err(listen)?;
-        let mut bound = BoundLinks { config, listener, local, voters: 0, voter: true, is_listed_by_name: false };
+        let (is_listed_by_name, listed_hosts) = (false, Vec::new());
+        let mut bound = BoundLinks { config, listener, local, voters: 0, voter: true, is_listed_by_name, listed_hosts };
         bound.without_myself()?;
         Ok(bound)
     }
 }
 
 /// Builds this node's hello message.
-pub(super) fn hello(config: &Config, local: SocketAddr, voters: usize) -> Result<HandshakeHello, LinkStartError> {
+pub(super) fn hello(
+    config: &Config,
+    local: SocketAddr,
+    voters: usize,
+    listed_hosts: Vec<Kind>,
+) -> Result<HandshakeHello, LinkStartError> {
     let [a, b, c, d, e, f, g, h, ..] = keys::random()?;
     let mut name = config.name.to_string();
     while name.len() > NAME_BYTES_MAX {
@@ -147,6 +160,7 @@ pub(super) fn hello(config: &Config, local: SocketAddr, voters: usize) -> Result
         provides,
         claim: config.has_cluster.then(Default::default),
         host: config.advertised_host.clone(),
+        listed_hosts,
     })
 }
 

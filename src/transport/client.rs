@@ -148,6 +148,7 @@ impl ClientLink {
             provides: Vec::new(),
             claim: None,
             host: None,
+            listed_hosts: Vec::new(),
         };
         let agreed = handshake::dial(&socket, security, &mine, deadline, |hello, key| {
             if let (Security::Secured(credentials), Some(key)) = (security, &key) {

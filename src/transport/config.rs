@@ -256,6 +256,11 @@ impl PeerAddr {
         self.host.parse::<IpAddr>().is_err().then(|| self.host.clone())
     }
 
+    /// Returns a hash of the host name that is equal for all its spellings.
+    pub(super) fn host_hash(&self) -> Option<Kind> {
+        self.host_name().map(|name| Kind::of(&name.trim_end_matches('.').to_ascii_lowercase()))
+    }
+
     /// Returns whether this is that host and port. DNS ignores case, and a final dot.
     pub(super) fn is_at(&self, host: &str, port: u16) -> bool {
         self.port == port && self.host.trim_end_matches('.').eq_ignore_ascii_case(host.trim_end_matches('.'))

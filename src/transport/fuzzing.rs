@@ -193,6 +193,7 @@ fn hello(id: u64) -> HandshakeHello {
     HandshakeHello {
         claim: None,
         host: None,
+        listed_hosts: Vec::new(),
         incarnation,
         name,
         boot: id,

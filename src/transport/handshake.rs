@@ -18,6 +18,7 @@ use super::planted::Mutant;
 use super::record_cipher::{DecryptError, RecordCipher};
 use super::wire::DeadlineSocket;
 use crate::component::ClusterClaim;
+use crate::id::Kind;
 use serde::{Serialize, de::DeserializeOwned};
 use snow::params::NoiseParams;
 use snow::{Builder, HandshakeState};
@@ -78,7 +79,7 @@ pub(super) struct HandshakeResult<T> {
 }
 
 /// The fields of a hello that follow its message.
-type HelloTail = (Option<ClusterClaim>, Option<String>);
+type HelloTail = (Option<ClusterClaim>, Option<String>, Vec<Kind>);
 
 /// The cipher that the dialling side announces in the preamble.
 #[derive(Copy, Clone, PartialEq, Eq)]
@@ -148,8 +149,8 @@ pub(super) fn dial<T>(
         OTHER_SECRET => return Err(HandshakeFailure::Refused(HandshakeError::WrongSecret)),
         _ => return Err(HandshakeFailure::Refused(HandshakeError::Version { theirs: WIRE_VERSION, ours: answer[4] })),
     }
-    let (theirs, (claim, host)) = noise.read(&next_message(&mut wire, MESSAGE_BYTES_MAX)?)?;
-    let judged = judge(HandshakeHello { claim, host, ..theirs }, noise.remote_key());
+    let (theirs, (claim, host, listed_hosts)) = noise.read(&next_message(&mut wire, MESSAGE_BYTES_MAX)?)?;
+    let judged = judge(HandshakeHello { claim, host, listed_hosts, ..theirs }, noise.remote_key());
     let third = match &judged {
         Ok(_) => DialerAnswer::Hello(mine.clone()),
         Err(refusal) => DialerAnswer::Refused(mine.clone(), refusal.clone()),
@@ -229,13 +230,13 @@ impl Dialler<'_> {
         put_message(&mut second, &noise.write(&with_tail(mine, mine))?);
         wire.write(&second)?;
 
-        let (answer, (claim, host)) = noise.read(&next_message(&mut wire, MESSAGE_BYTES_MAX)?)?;
+        let (answer, (claim, host, listed_hosts)) = noise.read(&next_message(&mut wire, MESSAGE_BYTES_MAX)?)?;
         let (theirs, refused) = match answer {
             DialerAnswer::Hello(theirs) => (theirs, None),
             DialerAnswer::Refused(theirs, refusal) => (theirs, Some(refusal)),
         };
         let joins = theirs.role == HelloRole::Joiner;
-        let judged = judge(HandshakeHello { claim, host, ..theirs }, noise.remote_key());
+        let judged = judge(HandshakeHello { claim, host, listed_hosts, ..theirs }, noise.remote_key());
         if let Some(refusal) = refused {
             // A refusal can make this node restart, so it counts only if it comes from an admitted peer.
             return Err(judged.map_or_else(HandshakeFailure::Refusing, |_| HandshakeFailure::Refused(refusal)));
@@ -272,7 +273,7 @@ fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 fn with_tail<T: Serialize>(message: &T, mine: &HandshakeHello) -> Vec<u8> {
-    encode(&(message, &mine.claim, &mine.host))
+    encode(&(message, &mine.claim, &mine.host, &mine.listed_hosts))
 }
 
 fn secret_of(security: &Security) -> Option<ClusterSecret> {

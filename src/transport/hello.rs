@@ -20,6 +20,7 @@ pub(super) const WIRE_VERSION: u8 = 1;
 pub(super) const NAME_BYTES_MAX: usize = 128;
 pub(super) const HOST_BYTES_MAX: usize = 253;
 pub(super) const PROVIDES_MAX: usize = 256;
+pub(super) const LISTED_HOSTS_MAX: usize = 256;
 
 /// The role that a node announces in its hello.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -63,6 +64,20 @@ pub(super) struct HandshakeHello {
     /// The host of the sender's advertised address, if that is a name. It follows the claim.
     #[serde(skip)]
     pub(super) host: Option<String>,
+    /// The hosts in the sender's list of peers, hashed. Empty unless the list has only names, and one is the sender's.
+    /// It follows the host.
+    #[serde(skip)]
+    pub(super) listed_hosts: Vec<Kind>,
+}
+
+impl HandshakeHello {
+    /// Returns whether two nodes with logs are founders of different clusters. Their lists show that before any id does.
+    pub(super) fn is_of_other_founders(&self, other: &HandshakeHello) -> bool {
+        let Some((own, theirs)) = self.claim.as_ref().zip(other.claim.as_ref()) else { return false };
+        let is_one_cluster = own.cluster.is_some() && own.cluster == theirs.cluster;
+        let both_have_lists = !self.listed_hosts.is_empty() && !other.listed_hosts.is_empty();
+        !is_one_cluster && both_have_lists && self.listed_hosts.iter().all(|host| !other.listed_hosts.contains(host))
+    }
 }
 
 /// The dialling side's last message. A refusal names its sender too: the accepting side believes

@@ -119,12 +119,12 @@ impl Links {
     /// # Errors
     /// The operating system gives no randomness.
     pub fn prepare(bound: BoundLinks, sink: Arc<dyn LinkEvents>) -> Result<Prepared, LinkStartError> {
-        let BoundLinks { mut config, listener, local, voters, voter, is_listed_by_name } = bound;
+        let BoundLinks { mut config, listener, local, voters, voter, is_listed_by_name, listed_hosts } = bound;
         if !voter {
             config.peers.clear(); // An observer connects to a seed node only.
         }
         let planted = config.planted();
-        let mine = hello(&config, local, voters)?;
+        let mine = hello(&config, local, voters, listed_hosts)?;
         let registry = PeerRegistry::new(&config, mine.clone(), config.clock);
         let (end_notifier, ends) = flume::unbounded::<EndNotice>(); // one entry for each incarnation that ends
         let shared = Arc::new(TransportState {

@@ -193,6 +193,7 @@ fn hello_of_beta(incarnation_number: u64) -> HandshakeHello {
     HandshakeHello {
         claim: None,
         host: None,
+        listed_hosts: Vec::new(),
         incarnation: Incarnation::new(NodeId::from_name("beta"), incarnation_number),
         name: "beta".into(),
         boot: incarnation_number,

@@ -118,3 +118,42 @@ fn two_names_that_lead_to_one_node_are_not_counted_as_one_founder() {
         assert!(bound.set_peers(names.into()).unwrap_err().to_string().contains("lead to one node"));
     }
 }
+
+/// All hosts are names of the loopback address.
+#[test]
+fn founders_whose_lists_share_no_name_do_not_link() {
+    for (host_of_alpha, is_one_list) in [("2130706433", false), ("127.1", true)] {
+        let (security, ports) = (secured(&secret()), [Port::keep(), Port::keep()]);
+        let founder = |name: &str, own: usize, hosts: [&str; 2]| {
+            let peers = [0, 1].map(|at| format!("{}:{}", hosts[at], ports[at].address.port()).parse().unwrap());
+            started(Config {
+                listen: ports[own].address,
+                peers: peers.into(),
+                has_cluster: true,
+                ..config(name, &security)
+            })
+        };
+        let alpha = founder("alpha", 0, ["127.1", "127.0.1"]);
+        let beta = founder("beta", 1, [host_of_alpha, "0x7f.1"]);
+        if is_one_list {
+            alpha.sink.wait_joined(beta.incarnation);
+        } else {
+            wait::state("several dials", || alpha.links.counters(), |it| it.refused.get("voter slot taken") > Some(&4));
+            assert_eq!(alpha.links.counters().sessions, 0);
+        }
+    }
+}
+
+#[test]
+fn a_node_that_has_refused_the_link_does_not_keep_the_slot_of_its_address() {
+    let (security, port) = (secured(&secret()), Port::keep());
+    let mut own = Config { peers: vec![port.address.into()], ..config("alpha", &security) };
+    own.limits.handshake_timeout = std::time::Duration::from_secs(1);
+    let alpha = started(own);
+    let stranger = started(Config { listen: port.address, ..config("stranger", &security) });
+    wait::state("a refusal", || stranger.links.counters(), |it| it.refused.contains_key("not a peer"));
+    drop(stranger);
+    let peers = vec![alpha.links.local_addr().into()];
+    let beta = started(Config { listen: port.address, peers, ..config("beta", &security) });
+    alpha.sink.wait_joined(beta.incarnation);
+}
