@@ -114,7 +114,8 @@ impl ChunkStore {
                 }
             }
             Waiter::PackEnd(pack) => {
-                if result.map(bytes).map_or_else(|error| error.kind() == ErrorKind::NotFound, |last| last.is_empty()) {
+                let is_lost = |mark: Bytes| mark.iter().all(|byte| *byte == 0);
+                if result.map(bytes).map_or_else(|error| error.kind() == ErrorKind::NotFound, is_lost) {
                     shelf.packs_mut().suspect(pack);
                 }
             }

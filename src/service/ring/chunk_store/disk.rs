@@ -38,7 +38,7 @@ pub(super) enum Waiter {
     PackList,
     /// A look into the folder of the packs.
     RollCall,
-    /// The read of the last byte of this pack.
+    /// The read of a byte near the end of this pack, which was not zero when it was written.
     PackEnd(u32),
     FileCheck,
     Names,

@@ -80,6 +80,10 @@ pub(super) struct Packs {
     is_named: bool,
     /// A failed write may have left bytes behind the records of the open pack.
     has_tail: bool,
+    /// The offset of the last byte of the open pack that is not zero.
+    last_mark: Option<u64>,
+    /// The same for the write that is under way.
+    next_mark: Option<u64>,
     /// The highest number of a pack that was ever written.
     highest: u32,
     /// The list on the disk, if it is known.
@@ -139,15 +143,16 @@ impl Packs {
     }
 
     /// Starts to write records, and returns their places. After a failure, the next records overwrite them.
-    pub(super) fn write<'r>(&self, records: impl Iterator<Item = &'r Record>, effects: &mut Effects) -> Vec<Place> {
+    pub(super) fn write<'r>(&mut self, records: impl Iterator<Item = &'r Record>, effects: &mut Effects) -> Vec<Place> {
         let (mut bytes, end) = (Vec::new(), self.all.get(&self.open).map_or(0, |usage| usage.bytes));
         let places = records.map(|record| record.put(self.open, end, &mut bytes)).collect();
-        // The write would fill a pack that was cut short with zeros, and so hide the loss from the roll call.
-        if let Some(offset) = u64::from(end).checked_sub(1) {
-            effects.disk(DiskOp::Read { name: pack_path(self.open), offset, bytes: 1 }, Waiter::PackEnd(self.open));
-        }
+        self.next_mark = bytes.iter().rposition(|byte| *byte != 0).map(|at| u64::from(end) + at as u64);
         let write = DiskOp::WriteAt { name: pack_path(self.open), offset: end.into(), bytes: bytes.into() };
         effects.disk(write, Waiter::Batch);
+        // The write fills a pack that was cut short with zeros, and so hides the loss from the roll call.
+        if let Some(offset) = self.last_mark {
+            effects.disk(DiskOp::Read { name: pack_path(self.open), offset, bytes: 1 }, Waiter::PackEnd(self.open));
+        }
         places
     }
 
@@ -171,6 +176,7 @@ impl Packs {
     /// Ends a batch, after [`Packs::written`] for each of its records.
     pub(super) fn batch_ended(&mut self, is_written: bool, is_synced: bool) {
         self.has_tail |= !is_written;
+        self.last_mark = self.next_mark.take().filter(|_| is_written).or(self.last_mark);
         if let Some(usage) = self.all.get_mut(&self.open).filter(|_| is_written && is_synced) {
             usage.synced.bytes = usage.bytes;
         }
@@ -190,7 +196,7 @@ impl Packs {
         let index = write_index(self.open, &std::mem::take(&mut self.summaries), effects);
         // The index of a suspect pack may name records that are gone.
         self.set_closed(self.open, (!self.is_open_suspect()).then_some(index));
-        (self.open, self.is_named) = (self.open + 1, false);
+        (self.open, self.is_named, self.last_mark) = (self.open + 1, false, None);
         self.all.insert(self.open, Usage::default());
     }
 

@@ -184,10 +184,8 @@ fn a_heal_replaces_files_and_packs_that_were_cut_short() {
 
 #[test]
 fn a_write_does_not_hide_that_the_open_pack_was_cut_short() {
-    for (seed, bytes) in (0..6).zip([0, 70_000].into_iter().cycle()) {
+    for (seed, bytes) in (0..16).zip([0, 70_000].into_iter().cycle()) {
         let mut ring = RingWorld::filled(seed, 3);
-        // Only a scrub finds a cut that falls between a write and its look at the pack's end.
-        ring.wait(1);
         ring.paths(".pack").into_iter().for_each(|name| _ = ring.disk(DiskOp::Allocate { name, bytes }));
         ring.store(0, "later", &vec![7; SMALL]);
         assert_eq!(ring.text(1, "NODE HEAL\n"), "OK network healed\n");
