@@ -1,6 +1,7 @@
 //! Connects the HTTP server to the node's document store.
 
 use super::builder::Node;
+use super::cluster::{REMOVAL_STEP, has_files};
 use super::running::Running;
 use crate::component::{Call, WiringFault};
 use crate::error::CallError;
@@ -17,7 +18,7 @@ use crate::service::documents::{
 use serde_json::{Value, json};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Timeout for reading the status of the replica.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -97,6 +98,19 @@ impl Running {
         let answer = self.call_later(call, timeout).answer();
         Box::pin(async move { answer.await.map_err(Into::into) })
     }
+
+    async fn remove_vote(&self, node: NodeId, timeout: Duration) -> Result<(), CallError> {
+        let (until, mut has_begun) = (Instant::now() + timeout, false);
+        loop {
+            let step = until.saturating_duration_since(Instant::now()).min(REMOVAL_STEP);
+            match self.call_later(RemoveMember { node }, step).answer().await {
+                Err(CallError::TimedOut(_)) if Instant::now() < until => has_begun = true,
+                Err(CallError::TimedOut(_)) => return Err(CallError::TimedOut(timeout)),
+                Err(error) if has_begun => return Err(CallError::Failed(error.to_string())),
+                outcome => return outcome,
+            }
+        }
+    }
 }
 
 impl StoreBackend for Running {
@@ -169,13 +183,15 @@ impl StoreBackend for Running {
     }
 
     fn remove(&self, node: NodeId, timeout: Duration) -> StoreFuture<()> {
-        if !super::cluster::has_files(self) {
-            return self.later(RemoveMember { node }, timeout);
-        }
+        // The work goes in short steps, and ends with the request. So it does not outlast the caller's access key.
         let running = self.clone();
+        if !has_files(self) {
+            return Box::pin(async move { Ok(running.remove_vote(node, timeout).await?) });
+        }
         Box::pin(async move {
-            let removed = tokio::task::spawn_blocking(move || running.remove_member(&node.to_string(), timeout)).await;
-            Ok(removed.map_err(|_| CallError::Stopping)??)
+            let (_waits, caller) = flume::bounded::<()>(0);
+            let remove = move || running.remove_member_while(&node.to_string(), timeout, || !caller.is_disconnected());
+            Ok(tokio::task::spawn_blocking(remove).await.map_err(|_| CallError::Stopping)??)
         })
     }
 }

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// A removal checks after this time whether it is still possible, because other members may have left.
-const REMOVAL_STEP: Duration = Duration::from_secs(2);
+pub(in crate::node) const REMOVAL_STEP: Duration = Duration::from_secs(2);
 
 /// A member of a cluster, as one node sees it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -127,11 +127,21 @@ impl Running {
     /// `Refused`: nothing was changed, for example because the others would have no majority. After any other error,
     /// the removal may have begun, and the call is safe to repeat.
     pub fn remove_member(&self, node: &str, timeout: Duration) -> Result<(), CallError> {
+        self.remove_member_while(node, timeout, || true)
+    }
+
+    /// Like [`Running::remove_member`], but takes each step only if the removal `is_wanted`.
+    pub(in crate::node) fn remove_member_while(
+        &self,
+        node: &str,
+        timeout: Duration,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<(), CallError> {
         let until = Instant::now() + timeout;
         let id = named(&self.latest_members(timeout)?, node).map_err(CallError::Refused)?.id;
         let mut has_begun = false;
-        loop {
-            match self.advance_removal(id, false, until.saturating_duration_since(Instant::now())) {
+        while is_wanted() {
+            match self.advance_removal(id, false, until.saturating_duration_since(Instant::now()), &is_wanted) {
                 Ok(Removal::Done) => return Ok(()),
                 Ok(Removal::Waiting(why)) if Instant::now() >= until => return Err(CallError::Failed(why)),
                 Ok(Removal::Waiting(_)) => has_begun = true,
@@ -139,6 +149,7 @@ impl Running {
                 Err(error) => return Err(error),
             }
         }
+        Err(CallError::Failed("nobody waits for the removal".into()))
     }
 
     /// Removes this node from its cluster for good, as [`Running::remove_member`] does, and stops it. First it hands its
@@ -210,15 +221,22 @@ impl Running {
         id: NodeId,
         skips_files: bool,
         timeout: Duration,
+        is_wanted: &dyn Fn() -> bool,
     ) -> Result<Removal, CallError> {
         // An earlier attempt can take effect at any moment, and this node's log then refuses each call.
-        match self.try_removal(id, skips_files, timeout) {
+        match self.try_removal(id, skips_files, timeout, is_wanted) {
             _ if id == self.incarnation().node && self.is_removed() => Ok(Removal::Done),
             progress => progress,
         }
     }
 
-    fn try_removal(&self, id: NodeId, skips_files: bool, timeout: Duration) -> Result<Removal, CallError> {
+    fn try_removal(
+        &self,
+        id: NodeId,
+        skips_files: bool,
+        timeout: Duration,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<Removal, CallError> {
         let members = self.members()?;
         let Some(member) = members.iter().find(|member| member.id == id) else { return Ok(Removal::Done) };
         check_majority(&members, member).map_err(CallError::Refused)?;
@@ -228,10 +246,14 @@ impl Running {
         if let Some(why) = moved? {
             return Ok(Removal::Waiting(why));
         }
-        match self.log_remove(id, until.saturating_duration_since(Instant::now()).min(REMOVAL_STEP)) {
-            Ok(()) => Ok(Removal::Done),
-            Err(CallError::TimedOut(_)) => Ok(Removal::Waiting(format!("{} still has its vote", member.name))),
-            Err(error) => Err(error),
+        let step = until.saturating_duration_since(Instant::now()).min(REMOVAL_STEP);
+        // The copies may have taken minutes.
+        match is_wanted().then(|| self.log_remove(id, step)) {
+            Some(Ok(())) => Ok(Removal::Done),
+            None | Some(Err(CallError::TimedOut(_))) => {
+                Ok(Removal::Waiting(format!("{} still has its vote", member.name)))
+            }
+            Some(Err(error)) => Err(error),
         }
     }
 }

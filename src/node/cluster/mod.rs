@@ -16,8 +16,8 @@ pub mod messages;
 mod no_files;
 mod service;
 
-#[cfg(feature = "http")]
-pub(super) use files::has_files;
 pub use members::{ClusterMember, Removal, named};
 #[cfg(not(feature = "ring"))]
 use no_files as files;
+#[cfg(feature = "http")]
+pub(super) use {files::has_files, members::REMOVAL_STEP};

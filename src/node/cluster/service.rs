@@ -38,7 +38,7 @@ fn answer(node: &Running, images: &Images, request: &Request) -> Result<Vec<u8>,
         ClusterRequest::Members(false) => encoded(&node.members()?),
         ClusterRequest::Members(true) => encoded(&node.latest_members(timeout)?),
         ClusterRequest::Remove { id, skips_files } => {
-            let removal = node.advance_removal(id, skips_files, timeout)?;
+            let removal = node.advance_removal(id, skips_files, timeout, &|| true)?;
             if let Removal::Done = removal {
                 log::warn!(target: "nodewright::cluster", "a client with the cluster's secret has removed the member {id}");
             }
