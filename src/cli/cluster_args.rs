@@ -30,16 +30,25 @@ impl ClusterArgs {
 
     /// Returns the addresses of the nodes, and the credentials for them.
     pub(super) fn locate(&self) -> Result<(Vec<String>, Security), CliError> {
-        let (addresses, secret_file) = match &self.dir {
+        let addresses = match &self.dir {
             Some(dir) => {
                 #[cfg(feature = "replicated_log")]
                 super::store_folder::await_cluster(dir, super::store_folder::START_TIMEOUT);
                 let missing = || CliError::usage(format!("{} has no cluster: start one, or use --at", dir.display()));
-                (addresses_in(dir).ok_or_else(missing)?, Some(dir.join("cluster.secret")))
+                addresses_in(dir).ok_or_else(missing)?
             }
-            None => (self.at.clone(), self.secret_file.clone()),
+            None => self.at.clone(),
         };
-        Ok((addresses, security_of(secret_file.as_deref())?))
+        Ok((addresses, security_of(self.secret_file().as_deref())?))
+    }
+
+    /// Reads the secret again, because it may have been rotated. A pipe can be read only once.
+    pub(super) fn present_security(&self) -> Option<Security> {
+        security_of(Some(&self.secret_file().filter(|file| file.is_file())?)).ok()
+    }
+
+    fn secret_file(&self) -> Option<PathBuf> {
+        self.dir.as_ref().map(|dir| dir.join("cluster.secret")).or_else(|| self.secret_file.clone())
     }
 }
 

@@ -44,7 +44,7 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let mut cluster = Cluster::locate(args)?;
     if args.watch {
-        watch(&mut cluster, args.json, terminal);
+        watch(&mut cluster, args, terminal);
         return Ok(());
     }
     let no_answer = |error| CliError { status: NO_MAJORITY, message: unanswered(&error) };
@@ -61,8 +61,14 @@ pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
 }
 
 /// Prints overviews until standard output is closed.
-fn watch(cluster: &mut Cluster, json: bool, terminal: &Terminal) {
+fn watch(cluster: &mut Cluster, args: &Args, terminal: &Terminal) {
+    let json = args.json;
     while !terminal.has_failed() {
+        if cluster.client.is_none()
+            && let Some(security) = args.cluster.present_security()
+        {
+            cluster.security = security;
+        }
         let text = match cluster.overview() {
             Ok(overview) => cluster.show(&overview, json, terminal),
             Err(error) if json => json!({ "unreachable": error.to_string() }).to_string(),
