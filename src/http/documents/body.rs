@@ -12,6 +12,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
 use http_body_util::BodyExt;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
@@ -135,7 +136,7 @@ pub(super) async fn cut_off(
     if response.body().size_hint().exact().is_none_or(|bytes| bytes <= UNCUT_BYTES_MAX) {
         return Ok(response);
     }
-    map_content(response, |content| Cutoff::new(connection, condition).attach(content)).await
+    map_content(response, |content| Arc::new(Cutoff::new(connection, condition)).attach(content)).await
 }
 
 async fn map_content(response: Response, map: impl FnOnce(Bytes) -> Bytes) -> Result<Response, Problem> {

@@ -5,6 +5,7 @@ use crate::time::Time;
 use http_body_util::BodyExt;
 use hyper::body::Body;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
@@ -29,7 +30,7 @@ impl Connections {
         let close = Arc::new(Notify::new());
         let (id, closed) = self.limit().connected(from, close.clone(), self.now());
         closed.inspect(|closed| closed.notify_one());
-        AcceptedConnection(Arc::new(Place { all: self.clone(), id, close }))
+        AcceptedConnection(Arc::new(Place { all: self.clone(), id, close, is_cut: AtomicBool::new(false) }))
     }
 
     fn limit(&self) -> MutexGuard<'_, ConnectionLimit<Arc<Notify>>> {
@@ -49,6 +50,7 @@ struct Place {
     all: Arc<Connections>,
     id: ConnectionId,
     close: Arc<Notify>,
+    is_cut: AtomicBool,
 }
 
 impl AcceptedConnection {
@@ -62,8 +64,13 @@ impl AcceptedConnection {
 
     /// Ends [`AcceptedConnection::serve`].
     #[cfg(feature = "http")]
-    pub(super) fn close(&self) {
+    pub(super) fn cut(&self) {
+        self.0.is_cut.store(true, Ordering::Relaxed);
         self.0.close.notify_one();
+    }
+
+    pub(super) fn is_cut(&self) -> bool {
+        self.0.is_cut.load(Ordering::Relaxed)
     }
 
     /// Records that bytes of a request or response were transferred.

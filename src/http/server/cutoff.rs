@@ -2,6 +2,7 @@
 
 use super::connections::AcceptedConnection;
 use bytes::Bytes;
+use std::sync::Arc;
 use tokio::task::JoinHandle;
 
 /// While this value lives, a condition closes its connection.
@@ -12,12 +13,12 @@ impl Cutoff {
         let connection = connection.clone();
         Cutoff(tokio::spawn(async move {
             condition.await;
-            connection.close();
+            connection.cut();
         }))
     }
 
     /// Lives as long as the result, also in a connection's write buffer.
-    pub(crate) fn attach(self, content: Bytes) -> Bytes {
+    pub(crate) fn attach(self: Arc<Self>, content: Bytes) -> Bytes {
         Bytes::from_owner(GuardedBytes { content, _cutoff: self })
     }
 }
@@ -30,7 +31,7 @@ impl Drop for Cutoff {
 
 struct GuardedBytes {
     content: Bytes,
-    _cutoff: Cutoff,
+    _cutoff: Arc<Cutoff>,
 }
 
 impl AsRef<[u8]> for GuardedBytes {

@@ -1,13 +1,16 @@
 //! HTTP/1.1 on one connection: one request at a time.
 
+use super::connections::AcceptedConnection;
 use super::limits::HttpLimits;
 use super::listener::Client;
+use super::socket::Socket;
 use super::unread::UnreadBody;
 use super::write_timeout::WriteTimeout;
 use axum::extract::Request;
 use axum::response::Response;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use socket2::SockRef;
 use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
@@ -35,8 +38,44 @@ impl From<&HttpLimits> for ExchangeRules {
     }
 }
 
+/// A socket that discards its unsent bytes if its connection is cut. The system would still deliver them.
+struct ResetIfCut<'a>(Socket, &'a AcceptedConnection);
+
+impl Drop for ResetIfCut<'_> {
+    fn drop(&mut self) {
+        if self.1.is_cut() {
+            let _ = SockRef::from(self.0.tcp()).set_linger(Some(Duration::ZERO)); // the socket closes in any case
+        }
+    }
+}
+
 /// Calls `answer` for each request. When the server stops, the request in progress is the last one.
 pub(crate) async fn serve<F: Future<Output = Response> + Send>(
+    socket: Socket,
+    client: &Client,
+    rules: ExchangeRules,
+    answer: impl Fn(Request) -> F + Send,
+) -> io::Result<()> {
+    let mut socket = ResetIfCut(socket, &client.connection);
+    serve_stream(&mut socket.0, client, rules, answer).await
+}
+
+/// Like [`serve`], for a socket from which the bytes `said` were read already.
+#[cfg(all(feature = "ring", feature = "http"))]
+pub(crate) async fn serve_after<F: Future<Output = Response> + Send>(
+    socket: Socket,
+    said: bytes::Bytes,
+    client: &Client,
+    rules: ExchangeRules,
+    answer: impl Fn(Request) -> F + Send,
+) -> io::Result<()> {
+    let mut socket = ResetIfCut(socket, &client.connection);
+    let (read, write) = tokio::io::split(&mut socket.0);
+    let rewound = tokio::io::join(tokio::io::AsyncReadExt::chain(io::Cursor::new(said), read), write);
+    serve_stream(rewound, client, rules, answer).await
+}
+
+async fn serve_stream<F: Future<Output = Response> + Send>(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send,
     client: &Client,
     rules: ExchangeRules,

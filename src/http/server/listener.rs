@@ -16,6 +16,9 @@ use tokio::task::JoinSet;
 
 /// How long connections have to end when the thread is stopped.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum unsent bytes in the system's buffer. The end of a response cannot be cut off once it is there.
+#[cfg(target_os = "linux")]
+const NOT_SENT_BYTES_MAX: u32 = 256 << 10;
 
 /// How a port accepts connections.
 pub(crate) struct PortRules {
@@ -84,6 +87,8 @@ pub(crate) async fn serve(
         }
         let connection = connections.connected(from.ip());
         let _ = stream.set_nodelay(true); // a failure only delays responses
+        #[cfg(target_os = "linux")]
+        let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(NOT_SENT_BYTES_MAX);
         let client = Client {
             address: from,
             is_tls: acceptor.is_some(),

@@ -7,8 +7,12 @@ use crate::http::server::auth::AccessError;
 use crate::http::server::connections::AcceptedConnection;
 use crate::service::ring::text::ClientError;
 use axum::body::Body;
+use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::Request;
+use hyper::body::{Body as _, Frame};
+use hyper::header::CONTENT_LENGTH;
+use std::sync::Arc;
 
 pub(super) async fn answer(
     request: Request<Body>,
@@ -23,11 +27,12 @@ pub(super) async fn answer(
         Err(ClientError::Denied(_)) => return Err(AccessError::WrongKey.into()),
         Err(nobody) => return Err(nobody.into()),
     }
-    let response = routes::answer(request, &keyed).await.map_err(GatewayProblem::of_key)?;
-    let cutoff = keyed.cutoff(connection);
-    let keep_cutoff = move |error: ClientError| {
-        let _cutoff = &cutoff;
-        error
-    };
-    Ok(response.map(|body| body.map_err(keep_cutoff).boxed_unsync()))
+    let mut response = routes::answer(request, &keyed).await.map_err(GatewayProblem::of_key)?;
+    let Some(cutoff) = keyed.cutoff(connection).map(Arc::new) else { return Ok(response) };
+    // A mapped body no longer tells its length.
+    if let Some(length) = response.body().size_hint().exact().filter(|length| *length > 0) {
+        response.headers_mut().insert(CONTENT_LENGTH, length.into());
+    }
+    let guard = move |frame: Frame<Bytes>| frame.map_data(|content| cutoff.clone().attach(content));
+    Ok(response.map(|body| body.map_frame(guard).boxed_unsync()))
 }

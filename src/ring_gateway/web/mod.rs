@@ -40,9 +40,8 @@ use bytes::Bytes;
 use hyper::{Request, Response, StatusCode};
 use problem::{GatewayProblem, HttpResult};
 use replies::ResponseBody;
-use std::io::{self, Cursor};
+use std::io;
 use std::sync::Arc;
-use tokio::io::AsyncReadExt;
 
 /// Returns whether the first line is an HTTP request line, which ends in ` HTTP/1.` and a digit. The method does not
 /// matter, because a web page can choose any method for its own host name.
@@ -54,15 +53,13 @@ pub(super) fn speaks_http(said: &[u8]) -> bool {
 
 /// Serves an HTTP connection. `said` contains the bytes that were already read.
 pub(super) async fn serve(socket: Socket, said: Bytes, client: &Client, shared: &Arc<GatewayState>) -> io::Result<()> {
-    let (read, write) = tokio::io::split(socket);
-    let rewound = tokio::io::join(Cursor::new(said).chain(read), write);
     let rules = ExchangeRules {
         head_timeout: shared.limits.head_timeout,
         write_timeout: shared.limits.stall_timeout,
         // netcat closes its write side before the response arrives.
         half_close: true,
     };
-    exchange::serve(rewound, client, rules, |request| let_in(request, client, shared)).await
+    exchange::serve_after(socket, said, client, rules, |request| let_in(request, client, shared)).await
 }
 
 /// Answers a request, if its client may send one now.

@@ -86,7 +86,14 @@ fn a_key_opens_only_its_places_and_ends_with_its_removal() {
         send(http, "GET /v1/collections/orders/watch", &bearer(&shop)),
         send(http, "GET /events", &format!("cookie: {cookie}")),
     ];
-    for mut stream in &streams {
+    nodes.site.write("large.json", &format!(r#"{{"_id":"large","text":"{}"}}"#, "x".repeat(1_000_000)));
+    nodes.expect(&docs("import orders large.json", "shop"), 0, "");
+    nodes.expect(&format!("ring push large.json --name shop/large {at} --token-file shop.key"), 0, "stored");
+    let unread = [
+        send(http, "GET /v1/collections/orders/documents/large", &bearer(&shop)),
+        send(gateway.address, "GET /files/shop/large", &bearer(&shop)),
+    ];
+    for mut stream in streams.iter().chain(&unread) {
         let mut start = [0; 12];
         stream.read_exact(&mut start).unwrap();
         assert_eq!(&start, b"HTTP/1.1 200");
@@ -97,6 +104,8 @@ fn a_key_opens_only_its_places_and_ends_with_its_removal() {
         nodes.expect(&format!("cluster keys remove {name} {}", nodes.at(2)), 0, "is removed");
     }
     drop(streams.map(rest));
+    // After a plain close, the system would still deliver the bytes that it has taken.
+    unread.iter().for_each(|stream| wait::eventually("a reset", || stream.take_error().unwrap().is_some()));
     assert!(rest(waiting_read).starts_with("HTTP/1.1 401"));
     wait::eventually("the end of the key", || status(http, "GET /v1/collections/orders", &shop) == 401);
     wait::eventually("the same for files", || status(gateway.address, "GET /netmap", &shop) == 401);
