@@ -8,7 +8,7 @@ use super::token::random_text;
 use crate::access_key::AccessKey;
 use crate::http::server::auth::{self, BearerToken};
 use crate::http::server::origins::WebOrigin;
-use axum::http::{HeaderMap, header};
+use hyper::http::{HeaderMap, header};
 use std::collections::VecDeque;
 use std::io;
 use std::net::IpAddr;

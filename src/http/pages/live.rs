@@ -5,7 +5,7 @@
 
 use super::frame::{self, Scripts};
 use super::page::Page;
-use axum::body::Body;
+use axum_core::body::Body;
 use bytes::Bytes;
 use std::convert::Infallible;
 use std::pin::Pin;

@@ -117,7 +117,7 @@ pub struct PageRequest {
     /// Fields of the query.
     pub query: Fields,
     /// All headers, such as `content-type` and `accept`.
-    pub headers: axum::http::HeaderMap,
+    pub headers: hyper::http::HeaderMap,
     /// Body of a POST. [`Fields::parse`] decodes a form.
     pub body: Bytes,
 }

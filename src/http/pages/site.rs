@@ -17,11 +17,13 @@ use crate::http::server::probes::{Probe, Probes};
 use crate::http::server::socket::Socket;
 use crate::http::server::thread::ServerThread;
 use crate::tls::ServerCertificate;
-use axum::body::{Body, HttpBody};
-use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum_core::body::Body;
+use axum_core::extract::Request;
+use axum_core::response::{IntoResponse, Response};
 use bytes::Bytes;
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Body as _;
+use hyper::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -229,8 +231,8 @@ impl Site {
         if body.size_hint().lower() > bytes_max as u64 {
             return PageReply::text(413, &format!("The request has more than {bytes_max} bytes. Nothing was done."));
         }
-        match tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, bytes_max)).await {
-            Ok(Ok(body)) => request.body = body,
+        match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
+            Ok(Ok(body)) => request.body = body.to_bytes(),
             _ => return PageReply::text(400, "The request is incomplete or too large. Nothing was done."),
         }
         let (page, worker) = (self.page.clone(), self.workers.clone().acquire_owned().await);

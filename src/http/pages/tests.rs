@@ -110,7 +110,7 @@ fn a_login_works_once_and_its_cookie_fits_one_port_and_one_token() {
 
 #[test]
 fn codes_and_cookies_end() {
-    let (gate, mut headers) = (Gate::new(page_token(None).unwrap(), Vec::new(), None), axum::http::HeaderMap::new());
+    let (gate, mut headers) = (Gate::new(page_token(None).unwrap(), Vec::new(), None), hyper::http::HeaderMap::new());
     let code = gate.new_login("", None, 0).unwrap().replace("/login?code=", "");
     assert_eq!(gate.log_in(&code, &headers, false, CODE_SECONDS), None);
     let cookie = gate.log_in(&code, &headers, false, 0).unwrap();

@@ -2,7 +2,7 @@
 
 use crate::access_key::{self, AccessKey, is_same_secret};
 use crate::error::Effect;
-use axum::http::{HeaderMap, StatusCode, header};
+use hyper::http::{HeaderMap, StatusCode, header};
 use snow::params::HashChoice;
 use snow::resolvers::{CryptoResolver, DefaultResolver};
 use std::fmt;

@@ -5,7 +5,7 @@
 //!
 //! The lists are in lower case. A `*` stands for any end.
 
-use axum::http::{HeaderMap, Method, StatusCode, header};
+use hyper::http::{HeaderMap, Method, StatusCode, header};
 
 /// Each row names a refused feature, and lists the headers that request the feature.
 const HEADERS: [(&str, &str); 6] = [

@@ -1,8 +1,8 @@
 //! The routes `/livez` and `/readyz`, for load balancers and container engines. They need no token, and tell only their
 //! status.
 
-use axum::http::{Method, Request, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum_core::response::{IntoResponse, Response};
+use hyper::http::{Method, Request, StatusCode, header};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,13 +3,13 @@
 //! A connection cannot carry the next request before the body has passed. So the server reads a small rest itself, or
 //! else tells the client that the connection ends (RFC 9112, section 9.3).
 
-use axum::body::Body;
-use axum::extract::Request;
-use axum::http::{HeaderValue, header};
-use axum::response::Response;
+use axum_core::body::Body;
+use axum_core::extract::Request;
+use axum_core::response::Response;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
+use hyper::http::{HeaderValue, header};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
