@@ -52,6 +52,8 @@ const UNACKNOWLEDGED_MAX: u64 = 16 << 20;
 const QUIET_TIME: Duration = Duration::from_millis(400);
 /// A larger step of the cluster's time moves the inherited timers.
 const JUMP_MS: u64 = 1000;
+/// A handler that takes longer, and longer than its deadline, counts as hanging.
+const HANGS_AFTER: Duration = Duration::from_secs(30);
 
 const TIMERS_FAIL: &str = "timers fail, and are kept: the log of this node names their actors and the cause";
 
@@ -146,6 +148,8 @@ pub(super) struct ActorHost<A: Actor> {
     /// The times of the alarms `Deadline` and `ActorTimer`.
     alarms: [Option<Time>; 2],
     is_polling: bool,
+    /// Whether this node has been a host while it had a Tokio runtime.
+    has_hosted_with_tokio: bool,
     /// Why this node's log has stopped. The placement is outdated from then on.
     log_disabled: Option<String>,
     /// The number of tells that wait for others; `None` if the next flush must send.
@@ -181,6 +185,7 @@ impl<A: Actor> ActorHost<A> {
             unacknowledged: BTreeMap::new(),
             alarms: [None; 2],
             is_polling: false,
+            has_hosted_with_tokio: false,
             log_disabled: None,
             lingering: None,
             reopen: Vec::new(),
@@ -332,11 +337,29 @@ impl<A: Actor> ActorHost<A> {
         let service = format!("actor type '{}'", A::NAME);
         let mut hosts = self.placement.hosts().values().filter(|host| !host.is_leaving).peekable();
         let is_only_host = hosts.peek().is_some() && hosts.all(|host| host.incarnation == cx.me());
-        let proof = match self.owner.is_full() {
-            true => Proof::warns(&service, "its budget is used up", "Raise `Actors::stored_bytes`, or forget actors."),
-            false => Proof::works(&service),
+        let proof = if self.has_lost_tokio() {
+            Proof::warns(&service, "its Tokio runtime has shut down", "Keep the runtime until the node has stopped.")
+        } else if let Some(cause) = self.hanging_handler(cx.now()) {
+            Proof::warns(&service, &cause, "Restart the node, and limit its handlers with `Actors::deadline`.")
+        } else if self.owner.is_full() {
+            Proof::warns(&service, "its budget is used up", "Raise `Actors::stored_bytes`, or forget actors.")
+        } else {
+            Proof::works(&service)
         };
         proof.needs_this_node(is_only_host)
+    }
+
+    fn hanging_handler(&self, now: Time) -> Option<String> {
+        let usual = self.settings.limits.deadline.unwrap_or_default().max(HANGS_AFTER);
+        let (start, key) = self.pool.oldest().into_iter().chain(self.suspended.oldest(now)).min()?;
+        // A handler that is dropped at its deadline needs a moment to return here.
+        (now.since(start) > usual.saturating_add(TICK))
+            .then(|| format!("the handler of {key:?} has run for more than {} s", usual.as_secs()))
+    }
+
+    /// Returns whether handlers may fail because their runtime is gone. That happens when `main` returns before `stop`.
+    fn has_lost_tokio(&self) -> bool {
+        self.has_hosted_with_tokio && self.node.tokio().is_none()
     }
 
     fn poll(&mut self, cx: Cx<'_, '_, A>) {
@@ -370,6 +393,7 @@ impl<A: Actor> ActorHost<A> {
         let now = cx.now();
         self.check_seat(now);
         let me = self.seat.tenancy().map(|(id, _)| id);
+        self.has_hosted_with_tokio |= me.is_some() && self.node.tokio().is_some();
         self.owner.follow(&self.placement, me, now);
         self.owner.advance_moves(now);
         let closed = me.map_or_else(Vec::new, |me| self.owner.unreleased(&self.placement, me));
@@ -518,11 +542,18 @@ impl<A: Actor> ActorHost<A> {
     }
 
     fn collect_turns(&mut self, now: Time) {
-        for turn in self.pool.collect().into_iter().chain(self.suspended.collect()) {
+        for mut turn in self.pool.collect().into_iter().chain(self.suspended.collect()) {
+            // A waiting handler is dropped here if its shard has left, and its destructors may need the runtime.
+            let _entered = self.node.tokio().filter(|_| turn.is_suspended()).map(|runtime| runtime.enter());
             if self.settings.limits.is_durable && turn.has_failed() && self.is_stopping() {
                 continue;
             }
-            self.owner.collect(turn, self.clock, self.level, now).into_iter().for_each(|turn| self.suspended.add(turn));
+            if self.has_lost_tokio() {
+                turn.excuse_failures();
+            }
+            if let Some(turn) = self.owner.collect(turn, self.clock, self.level, now) {
+                self.suspended.add(turn, now);
+            }
         }
         self.suspended.start();
     }

@@ -1,6 +1,7 @@
 //! The trait that users implement, and the context of one message.
 
 use super::wire::wide_hash;
+use nodewright::component::{Dependencies, Time};
 use nodewright::machine::IdempotencyKey;
 use nodewright::{Encoding, NodeHandle};
 use serde::Serialize;
@@ -27,6 +28,7 @@ pub trait Actor: Sized + Send + 'static {
     ///
     /// Up to its first wait, the function runs on one of the [actors' threads](super::Actors::threads), and may block
     /// that thread. After a wait, it goes on in a [task of the node](NodeHandle::spawn), and must not block.
+    /// In both places, it can use the [Tokio runtime](NodeHandle::tokio) in which its node was built.
     fn handle(
         &mut self,
         message: Self::Message,
@@ -43,6 +45,8 @@ pub struct ActorContext<A: Actor> {
     /// Identifies the message among those of this actor.
     letter_id: u128,
     node: NodeHandle,
+    dependencies: Arc<Dependencies>,
+    deadline: Option<Time>,
     wishes: Wishes<A::Message>,
 }
 
@@ -62,6 +66,24 @@ impl<A: Actor> ActorContext<A> {
     /// Returns the node that runs the actor. Other actors are reached through it: `cx.node().actors::<Stock>()`.
     pub fn node(&self) -> &NodeHandle {
         &self.node
+    }
+
+    /// Returns a clone of the value that [`Actors::with`](super::Actors::with) has got for this type.
+    ///
+    /// # Panics
+    /// This node has no value of exactly the type `T`. So call this before the handler has any effect.
+    #[track_caller]
+    pub fn get<T: Clone + 'static>(&self) -> T {
+        let Some(dependency) = self.dependencies.get::<T>() else {
+            let (wanted, known) = (std::any::type_name::<T>(), &self.dependencies);
+            panic!("this node has no {wanted} for its actors, only {known:?}: add it with `Actors::with`");
+        };
+        dependency.clone()
+    }
+
+    /// Returns the time until the [deadline](super::Actors::deadline) of this handler, or `None` if it has none.
+    pub fn time_left(&self) -> Option<Duration> {
+        self.deadline.map(|deadline| deadline.since(self.node.now()))
     }
 
     /// Identifies the message among those of all actors. If a failure makes a handler run again for one message, it gets the same id.
@@ -100,8 +122,15 @@ impl<A: Actor> ActorContext<A> {
         self.wishes = Wishes { forgets: true, timers: Vec::new() };
     }
 
-    pub(super) fn new(key: Arc<str>, letter_id: u128, node: NodeHandle) -> Self {
-        ActorContext { key, letter_id, node, wishes: Wishes { forgets: false, timers: Vec::new() } }
+    pub(super) fn new(
+        key: Arc<str>,
+        letter_id: u128,
+        node: NodeHandle,
+        dependencies: Arc<Dependencies>,
+        deadline: Option<Time>,
+    ) -> Self {
+        let wishes = Wishes { forgets: false, timers: Vec::new() };
+        ActorContext { key, letter_id, node, dependencies, deadline, wishes }
     }
 
     pub(super) fn into_wishes(self) -> (u128, Wishes<A::Message>) {

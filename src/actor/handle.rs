@@ -4,6 +4,7 @@ use super::component::{ActorHost, Flush, HandOver, Submit};
 use super::definition::Actor;
 use super::message_marks;
 use super::origin::Origin;
+use super::reading;
 use super::registry::Registry;
 use super::sender::Envelope;
 use super::settings::Actors;
@@ -12,6 +13,8 @@ use super::turn::limited;
 use super::wire::Chain;
 use nodewright::machine::{Consistency, IdempotencyKey, Read};
 use nodewright::{Bytes, CallError, Node, NodeHandle};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -94,6 +97,35 @@ impl<A: Actor> ActorHandle<A> {
         self.node.call(HandOver::<A>(PhantomData), timeout).map_err(explained::<A>)
     }
 
+    /// Lists the keys that have a stored state and begin with `prefix`, ordered by their bytes. A page has `limit` keys,
+    /// 1 to 1,000, unless it is the last. For the next page, pass its last key as `after`.
+    ///
+    /// Each page includes all changes that were answered before its call. No actor starts.
+    ///
+    /// # Errors
+    /// The actors are not durable, `limit` is out of range, or no majority answers. Nothing is changed.
+    pub fn list(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+        timeout: Duration,
+    ) -> Result<Vec<String>, CallError> {
+        self.node.call(reading::keys::<A>(prefix, after, limit), timeout)?
+    }
+
+    /// Returns a copy of the stored state of a durable actor, or `None` if it has stored none. The copy includes all
+    /// changes that were answered before. The actor does not start, and may be busy.
+    ///
+    /// # Errors
+    /// The actors are not durable, this program cannot decode the state whole, or no majority answers.
+    pub fn state(&self, key: &str, timeout: Duration) -> Result<Option<A>, CallError>
+    where
+        A: Serialize + DeserializeOwned,
+    {
+        reading::decoded_state(self.node.call(reading::state::<A>(key), timeout)??)
+    }
+
     /// The future of [`ActorHandle::ask`].
     pub fn ask_async(
         &self,
@@ -138,6 +170,31 @@ impl<A: Actor> ActorHandle<A> {
     pub fn hand_over_async(&self, timeout: Duration) -> impl Future<Output = Result<(), CallError>> + Send + use<A> {
         let handed_over = self.node.call_async(HandOver::<A>(PhantomData), timeout);
         async move { handed_over.await.map_err(explained::<A>) }
+    }
+
+    /// The future of [`ActorHandle::list`].
+    pub fn list_async(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Vec<String>, CallError>> + Send + use<A> {
+        let keys = self.node.call_async(reading::keys::<A>(prefix, after, limit), timeout);
+        async move { keys.await? }
+    }
+
+    /// The future of [`ActorHandle::state`].
+    pub fn state_async(
+        &self,
+        key: &str,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Option<A>, CallError>> + Send + use<A>
+    where
+        A: Serialize + DeserializeOwned,
+    {
+        let bytes = self.node.call_async(reading::state::<A>(key), timeout);
+        async move { reading::decoded_state(bytes.await??) }
     }
 
     pub(crate) fn new(node: NodeHandle) -> Self {

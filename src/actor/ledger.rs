@@ -5,7 +5,8 @@ use nodewright::Bytes;
 use nodewright::id::Incarnation;
 use serde::{Deserialize, Serialize};
 use std::cell::OnceCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::ops::Bound;
 
 /// How long an idempotency key is valid at least.
 pub(super) const KEY_LIFE_MS: u64 = 600_000;
@@ -132,6 +133,24 @@ impl Ledger {
 
     pub(super) fn state(&self, shard: u16, key: &str) -> Option<Bytes> {
         self.shards.get(&shard)?.states.get(key).cloned()
+    }
+
+    /// Returns the first `limit` keys with a state that begin with `prefix` and follow `after`.
+    pub(super) fn keys(&self, prefix: &str, after: &str, limit: usize) -> Vec<String> {
+        let from = if after < prefix { Bound::Included(prefix) } else { Bound::Excluded(after) };
+        let mut first = BinaryHeap::<&String>::new();
+        for shard in self.shards.values() {
+            for (key, _) in shard.states.range::<str, _>((from, Bound::Unbounded)) {
+                if !key.starts_with(prefix) || first.len() >= limit && first.peek().is_none_or(|last| key > *last) {
+                    break;
+                }
+                first.push(key);
+                if first.len() > limit {
+                    first.pop();
+                }
+            }
+        }
+        first.into_sorted_vec().into_iter().cloned().collect()
     }
 
     pub(super) fn handover(&self, shard: u16) -> Handover {

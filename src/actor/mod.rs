@@ -32,6 +32,7 @@ mod origin;
 mod owner;
 mod placement;
 mod pool;
+mod reading;
 mod registry;
 mod seat;
 mod sender;

@@ -10,6 +10,11 @@ use std::collections::BTreeMap;
 /// Identifies a host for the time of one lease: the number of its fencing token. 0 is nobody.
 pub(super) type HostId = u64;
 
+/// Returns the shard of the key with this hash, unless there are no shards yet.
+pub(super) fn shard_of(key_hash: u64, shards: usize) -> Option<u16> {
+    key_hash.checked_rem(shards as u64).map(|shard| shard as u16)
+}
+
 #[derive(Serialize, Deserialize, Clone)]
 pub struct Host {
     pub incarnation: Incarnation,
@@ -48,6 +53,10 @@ impl Placement {
 
     pub(super) fn places(&self) -> &[Place] {
         &self.places
+    }
+
+    pub(super) fn is_durable(&self) -> bool {
+        self.is_durable
     }
 
     pub(super) fn is_unassigned(&self) -> bool {

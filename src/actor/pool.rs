@@ -37,6 +37,19 @@ struct Shared<A: Actor> {
 struct Turns<A: Actor> {
     waiting: VecDeque<Box<Turn<A>>>,
     done: VecDeque<Box<Turn<A>>>,
+    /// The keys of the turns that jobs are running, with their starts.
+    running: Vec<(Time, Arc<str>)>,
+}
+
+impl<A: Actor> Turns<A> {
+    fn begin(&mut self, now: Time) -> Option<Box<Turn<A>>> {
+        self.waiting.pop_front().inspect(|turn| self.running.push((now, turn.place().1.clone())))
+    }
+
+    fn end(&mut self, turn: Box<Turn<A>>) {
+        self.running.retain(|(_, key)| !Arc::ptr_eq(key, turn.place().1));
+        self.done.push_back(turn);
+    }
 }
 
 impl<A: Actor> Shared<A> {
@@ -47,7 +60,7 @@ impl<A: Actor> Shared<A> {
 
 impl<A: Actor> Pool<A> {
     pub(super) fn new(settings: Arc<Actors<A>>, node: NodeHandle) -> Self {
-        let turns = Mutex::new(Turns { waiting: VecDeque::new(), done: VecDeque::new() });
+        let turns = Mutex::new(Turns { waiting: VecDeque::new(), done: VecDeque::new(), running: Vec::new() });
         Pool { shared: Arc::new(Shared { settings, node, turns }), jobs: Vec::new(), unsettled: 0, is_slow: false }
     }
 
@@ -64,6 +77,11 @@ impl<A: Actor> Pool<A> {
 
     pub(super) fn waiting(&self) -> usize {
         self.shared.turns().waiting.len()
+    }
+
+    /// Returns the start and the key of the turn that has had its thread for the longest time.
+    pub(super) fn oldest(&self) -> Option<(Time, Arc<str>)> {
+        self.shared.turns().running.iter().min().cloned()
     }
 
     /// Returns whether a slow handler could delay other turns, or their results, although a thread is free.
@@ -88,13 +106,14 @@ impl<A: Actor> Pool<A> {
         move || {
             let mut now = shared.node.now();
             let (until, mut count) = (now + SLICE, 0);
-            let mut next = shared.turns().waiting.pop_front();
+            let _entered = shared.node.tokio().map(|runtime| runtime.enter());
+            let mut next = shared.turns().begin(now);
             while let Some(mut turn) = next {
                 now = turn.run(&shared.settings, &shared.node, now, until);
                 count += 1;
                 let mut turns = shared.turns();
-                turns.done.push_back(turn);
-                next = if now <= until { turns.waiting.pop_front() } else { None };
+                turns.end(turn);
+                next = if now <= until { turns.begin(now) } else { None };
             }
             now > until && count < 32
         }

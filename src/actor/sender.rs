@@ -3,7 +3,7 @@
 //! **Order.** The calls of one shard form a *lane*, and leave in the order of their numbers. A lane turns to a new owner
 //! only when the former owner has responded to all its calls, or seems to be gone.
 
-use super::placement::Placement;
+use super::placement::{Placement, shard_of};
 use super::settings::Limits;
 use super::wire::{Chain, OpenCalls, Outbox, Outcome, RequestHead, Response, Ticket, hash};
 use nodewright::component::Time;
@@ -143,7 +143,7 @@ impl<W> Sender<W> {
         waiter: impl FnOnce(bool) -> W,
     ) -> Result<(), String> {
         let key_hash = hash(envelope.key.as_bytes());
-        let shard = key_hash.checked_rem(self.lanes.len() as u64).ok_or("no node has ever hosted these actors")? as u16;
+        let shard = shard_of(key_hash, self.lanes.len()).ok_or("no node has ever hosted these actors")?;
         let lane = &mut self.lanes[usize::from(shard)];
         let span = lane.calls.first_key_value().map_or(0, |(floor, _)| lane.next_number - floor);
         if self.calls >= CALLS_MAX || self.bytes >= CALL_BYTES_MAX || (self.limits.is_durable && span >= SPAN_MAX) {

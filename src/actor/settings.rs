@@ -3,6 +3,7 @@
 use super::contained::Contained;
 use super::definition::{Actor, NAME_BYTES_MAX};
 use nodewright::EncodingError;
+use nodewright::component::Dependencies;
 use nodewright::machine::{decode_whole, encode_whole};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,6 +18,7 @@ pub struct Actors<A> {
     pub(super) start: Arc<dyn Fn(&str) -> A + Send + Sync>,
     /// `None` unless the actors are durable.
     pub(super) codec: Option<StateCodec<A>>,
+    pub(super) dependencies: Arc<Dependencies>,
     pub(super) limits: Limits,
 }
 
@@ -35,6 +37,7 @@ pub(super) struct Limits {
     pub(super) hosts: bool,
     pub(super) shards: u16,
     pub(super) lease: Duration,
+    pub(super) deadline: Option<Duration>,
     pub(super) threads: usize,
     pub(super) mailbox: usize,
     pub(super) live: usize,
@@ -55,6 +58,7 @@ impl<A: Actor> Actors<A> {
             hosts: true,
             shards: 256,
             lease: Duration::from_secs(5),
+            deadline: None,
             threads: 4,
             mailbox: 1024,
             live: 1_000_000,
@@ -63,7 +67,7 @@ impl<A: Actor> Actors<A> {
             #[cfg(feature = "lab")]
             mutant: None,
         };
-        Actors { start: Arc::new(start), codec: None, limits }
+        Actors { start: Arc::new(start), codec: None, dependencies: Arc::default(), limits }
     }
 
     /// Stores each new state in the replicated log before the answer leaves. Without this, a state is lost when its
@@ -74,6 +78,23 @@ impl<A: Actor> Actors<A> {
     {
         self.codec = Some(StateCodec { encode: encode_whole, decode: decode_whole });
         self.limits.is_durable = true;
+        self
+    }
+
+    /// Gives all handlers a value, such as a client or a pool. They find it by its type, with
+    /// [`ActorContext::get`](super::ActorContext::get). A later value of the same type replaces this one.
+    ///
+    /// To use a fake in the simulator, choose a type that both can have, such as `Arc<dyn Payments>`.
+    pub fn with<T: Clone + Send + Sync + 'static>(mut self, dependency: T) -> Self {
+        Arc::make_mut(&mut self.dependencies).insert(dependency);
+        self
+    }
+
+    /// The longest time for one handler; above zero. A handler that still waits then is dropped, and one that returns later
+    /// stores nothing. The call fails as after a panic; a durable timer runs again, from cluster level 3 on. Nothing can
+    /// interrupt a handler that blocks its thread. Default: no limit, and the verdict warns after 30 s.
+    pub fn deadline(mut self, time: Duration) -> Self {
+        self.limits.deadline = Some(time);
         self
     }
 
@@ -158,7 +179,7 @@ impl<A: Actor> Actors<A> {
 
     /// Returns each wrong setting as its call, its problem and a right call.
     pub(super) fn mistakes(&self) -> impl Iterator<Item = (String, &'static str, &'static str)> + use<A> {
-        let Limits { shards, lease, threads, mailbox, live, .. } = self.limits;
+        let Limits { shards, lease, deadline, threads, mailbox, live, .. } = self.limits;
         let is_plain = A::NAME.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
         let checks = [
             (
@@ -173,6 +194,12 @@ impl<A: Actor> Actors<A> {
                 format!("Actors::lease({lease:?})"),
                 "must be 1 s to 1 h",
                 ".lease(Duration::from_secs(5))",
+            ),
+            (
+                deadline != Some(Duration::ZERO),
+                "Actors::deadline(0s)".into(),
+                "no handler could end in time",
+                ".deadline(Duration::from_secs(30))",
             ),
             (threads <= 256, format!("Actors::threads({threads})"), "must be 0 to 256", ".threads(4)"),
             (

@@ -301,7 +301,7 @@ impl<A: Actor> Shard<A> {
     ) -> Option<TimerFailed> {
         let mut mailbox = self.actors.get_mut(key)?.mailbox.take()?;
         let mut failure = None;
-        for Handled { outcome, state, forgets, timers, fingerprint } in results {
+        for Handled { outcome, state, forgets, timers, fingerprint, is_interrupted } in results {
             let Some(letter) = mailbox.letters.pop_front() else { break };
             mailbox.taken -= 1;
             self.mail_bytes -= letter.bytes();
@@ -311,7 +311,8 @@ impl<A: Actor> Shard<A> {
                 (Source::Timer { name, .. }, outcome @ (Outcome::Refused(why) | Outcome::Failed(why))) => {
                     // An actor that is not durable has lost the state for which the timer was meant.
                     // Without holds, later attempts would outlive their keys, and repeat the handler's calls for ever.
-                    let may_repeat = self.limits.retries_timers && self.limits.is_durable && level >= HOLDS_LEVEL;
+                    let is_wanted = self.limits.retries_timers || is_interrupted;
+                    let may_repeat = is_wanted && self.limits.is_durable && level >= HOLDS_LEVEL;
                     let is_lost = !may_repeat && matches!(outcome, Outcome::Failed(_));
                     let retry_after = if is_lost || planted!(self.limits.mutant, FailedTimersDropped) {
                         change.timers.push((name.clone(), None));

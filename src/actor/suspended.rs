@@ -4,8 +4,10 @@
 
 use super::definition::Actor;
 use super::settings::Actors;
+use super::tenure::Tenure;
 use super::turn::Turn;
 use nodewright::NodeHandle;
+use nodewright::component::Time;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -19,6 +21,8 @@ const PURGE_EVERY: u64 = 1 << 14;
 pub(super) struct Suspended<A: Actor> {
     shared: Arc<Shared<A>>,
     numbered: u64,
+    /// For each turn that is not collected yet: the start of its wait, its key and its tenure.
+    waits: BTreeMap<u64, (Time, Arc<str>, Arc<Tenure>)>,
     has_task: bool,
 }
 
@@ -34,7 +38,7 @@ struct Shared<A: Actor> {
 struct Queues<A: Actor> {
     /// The numbers of the turns to poll. A new turn comes with its number.
     woken: VecDeque<(u64, Option<Box<Turn<A>>>)>,
-    ended: VecDeque<Box<Turn<A>>>,
+    ended: VecDeque<(u64, Box<Turn<A>>)>,
     /// The waker of the task, while that sleeps.
     task: Option<Waker>,
     is_closed: bool,
@@ -52,11 +56,14 @@ impl<A: Actor> Suspended<A> {
     pub(super) fn new(settings: Arc<Actors<A>>, node: NodeHandle, notify: fn(&NodeHandle)) -> Self {
         let queues =
             Mutex::new(Queues { woken: VecDeque::new(), ended: VecDeque::new(), task: None, is_closed: false });
-        Suspended { shared: Arc::new(Shared { settings, node, notify, queues }), numbered: 0, has_task: false }
+        let shared = Arc::new(Shared { settings, node, notify, queues });
+        Suspended { shared, numbered: 0, waits: BTreeMap::new(), has_task: false }
     }
 
-    pub(super) fn add(&mut self, turn: Box<Turn<A>>) {
+    pub(super) fn add(&mut self, turn: Box<Turn<A>>, now: Time) {
         self.numbered += 1;
+        let (_, key, tenure) = turn.place();
+        self.waits.insert(self.numbered, (now, key.clone(), tenure.clone()));
         self.shared.change(|queues| queues.woken.push_back((self.numbered, Some(turn))));
     }
 
@@ -70,8 +77,15 @@ impl<A: Actor> Suspended<A> {
     }
 
     /// Returns the turns whose handlers have ended.
-    pub(super) fn collect(&self) -> VecDeque<Box<Turn<A>>> {
-        if self.has_task { std::mem::take(&mut self.shared.queues().ended) } else { VecDeque::new() }
+    pub(super) fn collect(&mut self) -> impl Iterator<Item = Box<Turn<A>>> + use<A> {
+        let ended = if self.has_task { std::mem::take(&mut self.shared.queues().ended) } else { VecDeque::new() };
+        ended.iter().for_each(|(number, _)| _ = self.waits.remove(number));
+        ended.into_iter().map(|(_, turn)| turn)
+    }
+
+    /// Returns the start and the key of the longest wait that still holds up its actor.
+    pub(super) fn oldest(&self, now: Time) -> Option<(Time, Arc<str>)> {
+        self.waits.values().find(|(.., tenure)| tenure.is_valid(now)).map(|(start, key, _)| (*start, key.clone()))
     }
 }
 
@@ -134,7 +148,7 @@ impl<A: Actor> Shared<A> {
         }
         let mut queues = self.queues();
         let is_first = queues.ended.is_empty();
-        queues.ended.extend(waiting.remove(&number).map(|(turn, _)| turn));
+        queues.ended.extend(waiting.remove(&number).map(|(turn, _)| (number, turn)));
         drop(queues);
         if is_first {
             (self.notify)(&self.node);

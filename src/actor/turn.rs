@@ -20,9 +20,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 /// Maximum size of what one message stores: state, answer and timers. A command of the log has 1 MiB.
 pub(super) const CHANGE_BYTES_MAX: usize = 900 << 10;
+/// The shortest sleep for a deadline, so that an early alarm does not repeat at once.
+const NAP_MIN: Duration = Duration::from_millis(1);
 pub(super) const BUDGET_USED: &str = "the stored actors have used their budget: raise `Actors::stored_bytes`, forget some with a plain \
      `ask`, or wait 15 to 45 minutes for idempotency keys to expire. Full disks leave no budget: see `nodewright status`";
 
@@ -78,11 +81,13 @@ pub(super) struct Handled {
     pub(super) timers: Vec<(Arc<str>, Option<Timer>)>,
     /// That of a handled message with an idempotency key.
     pub(super) fingerprint: Option<u64>,
+    /// The handler has failed at its deadline, or after the end of its runtime. As after a crash, a timer runs again.
+    pub(super) is_interrupted: bool,
 }
 
 impl From<Outcome> for Handled {
     fn from(outcome: Outcome) -> Self {
-        Handled { outcome, state: None, forgets: false, timers: Vec::new(), fingerprint: None }
+        Handled { outcome, state: None, forgets: false, timers: Vec::new(), fingerprint: None, is_interrupted: false }
     }
 }
 
@@ -91,11 +96,36 @@ type Returned<A> = (Contained<A>, ActorContext<A>, <A as Actor>::Answer);
 /// A handler that has begun.
 struct Running<A: Actor> {
     future: Pin<Box<dyn Future<Output = Returned<A>> + Send>>,
+    deadline: Option<Time>,
+    /// Wakes a waiting handler at its deadline.
+    alarm: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     wants_answer: bool,
     fingerprint: Option<u64>,
     origin: Option<Arc<Origin>>,
     over_budget: Option<Box<OverBudget>>,
     is_stored: bool,
+}
+
+impl<A: Actor> Running<A> {
+    fn is_late(&self, node: &NodeHandle) -> bool {
+        self.deadline.is_some_and(|deadline| deadline <= node.now())
+    }
+
+    fn check_deadline(&self, node: &NodeHandle) -> Result<(), String> {
+        match self.is_late(node) {
+            true => Err("it has passed its deadline: let it wait less, or raise `Actors::deadline`".into()),
+            false => Ok(()),
+        }
+    }
+
+    fn wake_at_deadline(&mut self, node: &NodeHandle, cx: &mut Context<'_>) {
+        let Some(deadline) = self.deadline else { return };
+        let alarm = self.alarm.get_or_insert_with(|| Box::pin(node.sleep(deadline.since(node.now()).max(NAP_MIN))));
+        if alarm.as_mut().poll(cx).is_ready() {
+            self.alarm = None;
+            cx.waker().wake_by_ref();
+        }
+    }
 }
 
 pub(super) struct Turn<A: Actor> {
@@ -142,6 +172,11 @@ impl<A: Actor> Turn<A> {
         self.handled.iter().any(|it| matches!(it.outcome, Outcome::Failed(_)))
     }
 
+    /// Marks the failures so far as [interrupted](Handled::is_interrupted).
+    pub(super) fn excuse_failures(&mut self) {
+        self.handled.iter_mut().for_each(|it| it.is_interrupted |= matches!(it.outcome, Outcome::Failed(_)));
+    }
+
     /// Returns the results so far, in the order of the inputs.
     pub(super) fn take_handled(&mut self) -> Vec<Handled> {
         std::mem::take(&mut self.handled)
@@ -180,8 +215,7 @@ impl<A: Actor> Turn<A> {
         if self.tenure.is_valid(now) {
             return self.resume(settings, node, now, cx);
         }
-        // A panic in a destructor would end the task that all waiting handlers share.
-        let _ = catch_unwind(AssertUnwindSafe(|| self.running = None));
+        self.running.take().into_iter().for_each(drop_handler);
         Poll::Ready(())
     }
 
@@ -230,26 +264,39 @@ impl<A: Actor> Turn<A> {
             .origin
             .as_ref()
             .map_or_else(|| node.clone(), |origin| origin.handle(node, message_id::<A>(&self.key, input.id), now));
-        let mut cx = ActorContext::new(self.key.clone(), input.id, node);
+        let deadline = settings.limits.deadline.map(|time| now + time);
+        let mut cx = ActorContext::new(self.key.clone(), input.id, node, settings.dependencies.clone(), deadline);
         let future = Box::pin(async move {
             let answer = actor.handle(message, &mut cx).await;
             (actor, cx, answer)
         });
         let Input { wants_answer, origin, over_budget, .. } = input;
-        Ok(Running { future, wants_answer, fingerprint, origin, over_budget, is_stored })
+        Ok(Running { future, deadline, alarm: None, wants_answer, fingerprint, origin, over_budget, is_stored })
     }
 
     fn resume(&mut self, settings: &Actors<A>, node: &NodeHandle, now: Time, cx: &mut Context<'_>) -> Poll<()> {
         let Some(mut running) = self.running.take() else { return Poll::Ready(()) };
         let _entered = running.origin.as_ref().map(|origin| origin.enter(&self.tenure, now));
-        let polled = guarded(|| match running.future.as_mut().poll(cx) {
-            Poll::Ready(returned) => self.finish(settings, node, returned, &running).map(Some),
-            Poll::Pending => Ok(None),
+        let polled = guarded(|| {
+            running.check_deadline(node)?;
+            let polled = running.future.as_mut().poll(cx);
+            // The handler may have blocked.
+            running.check_deadline(node)?;
+            match polled {
+                Poll::Ready(returned) => self.finish(settings, node, returned, &running).map(Some),
+                Poll::Pending => Ok(None),
+            }
         });
         match polled {
             Ok(Some(handled)) => self.handled.push(handled),
-            Ok(None) => self.running = Some(running),
-            Err(why) => self.fail(&why, running.is_stored),
+            Ok(None) => {
+                running.wake_at_deadline(node, cx);
+                self.running = Some(running);
+            }
+            Err(why) => {
+                self.fail(&why, running.is_stored, running.is_late(node));
+                drop_handler(running);
+            }
         }
         if self.is_suspended() { Poll::Pending } else { Poll::Ready(()) }
     }
@@ -313,17 +360,22 @@ impl<A: Actor> Turn<A> {
                 state.clone().or(self.saved.take()),
             ),
         };
-        Ok(Handled { outcome: Outcome::Done(answer), state, forgets, timers, fingerprint: running.fingerprint })
+        Ok(Handled { state, forgets, timers, fingerprint: running.fingerprint, ..Outcome::Done(answer).into() })
     }
 
     /// Returns to the state before the message, as far as it is stored.
-    fn fail(&mut self, why: &str, is_stored: bool) {
+    fn fail(&mut self, why: &str, is_stored: bool, is_interrupted: bool) {
         self.state = self.saved.take().filter(|_| is_stored).map_or(State::New, |it| State::Stored(Box::new(it)));
         let then = if is_stored { "its stored state" } else { "its first state" };
         let why = format!("the actor {} {:?} restarts from {then}: {why}", A::NAME, self.key);
         log::warn!(target: LOG, "{why}");
-        self.handled.push(Outcome::Failed(why).into());
+        self.handled.push(Handled { is_interrupted, ..Outcome::Failed(why).into() });
     }
+}
+
+/// A panic in a destructor would end the task that all waiting handlers share.
+fn drop_handler<A: Actor>(running: Running<A>) {
+    let _ = catch_unwind(AssertUnwindSafe(|| drop(running)));
 }
 
 /// Returns whether an encoded state has any content. Actors that only carry timers need no room afterwards.

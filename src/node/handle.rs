@@ -1,5 +1,7 @@
 //! One handle for calls, time and tasks, which works on threads and in the simulator.
 
+#[cfg(feature = "tokio")]
+use super::tokio_runtime::TokioRuntime;
 use crate::component::{AnyCall, BoxedTask, Call, ComponentStack, NetComponent, TaskLimit};
 use crate::error::CallError;
 use crate::id::Kind;
@@ -35,20 +37,29 @@ struct Slot {
     driver: OnceLock<Driver>,
     /// Tasks that were spawned before the start. `None` if no start can follow.
     early: Mutex<Option<(TaskLimit, Vec<BoxedTask>)>>,
+    /// Set before the driver, and only for threads.
+    #[cfg(feature = "tokio")]
+    tokio: OnceLock<TokioRuntime>,
+}
+
+impl Slot {
+    fn spawn(&self, task: BoxedTask) -> Result<(), CallError> {
+        #[cfg(feature = "tokio")]
+        let task = match self.tokio.get() {
+            Some(runtime) => runtime.around(task),
+            None => task,
+        };
+        match self.driver.get() {
+            Some(Driver::Threads(caller)) => caller.spawn(task),
+            Some(Driver::Simulated(port)) => port.spawn(task),
+            None => Err(CallError::Stopping),
+        }
+    }
 }
 
 enum Driver {
     Threads(Caller),
     Simulated(Arc<Port>),
-}
-
-impl Driver {
-    fn spawn(&self, task: BoxedTask) -> Result<(), CallError> {
-        match self {
-            Driver::Threads(caller) => caller.spawn(task),
-            Driver::Simulated(port) => port.spawn(task),
-        }
-    }
 }
 
 impl NodeHandle {
@@ -120,8 +131,8 @@ impl NodeHandle {
     /// with the start. Callbacks use tasks to wait for answers.
     ///
     /// All tasks of a node share one thread, so they must not block; the node's blocking functions are refused there.
-    /// That thread belongs to no runtime, so futures that need the sockets or timers of Tokio do not work on it. A task
-    /// that panics is logged and dropped.
+    /// If the node was built or started inside a Tokio runtime, tasks can use its sockets and timers; that needs the
+    /// feature `tokio`. A task that panics is logged and dropped.
     ///
     /// In the simulator, a task halts while its node is paused and is dropped when its node crashes. Its panic fails
     /// the run.
@@ -138,11 +149,14 @@ impl NodeHandle {
         }
         let full = early.is_some();
         drop(early);
-        match self.slot.driver.get() {
-            Some(driver) => driver.spawn(task),
-            None if full => Err(TaskLimit::refusal()),
-            None => Err(CallError::Stopping),
-        }
+        if full && self.slot.driver.get().is_none() { Err(TaskLimit::refusal()) } else { self.slot.spawn(task) }
+    }
+
+    /// Returns the Tokio runtime in which the node was started, or else built. `None` before the start, in the simulator,
+    /// and once that runtime has shut down. Needs the feature `tokio`.
+    #[cfg(feature = "tokio")]
+    pub fn tokio(&self) -> Option<&tokio::runtime::Handle> {
+        self.slot.tokio.get()?.handle()
     }
 
     /// Returns a handle to the same node that carries `tag` in place of any earlier one, as all its clones do. With it,
@@ -220,26 +234,38 @@ impl World {
     /// [`CallError::Stopping`]. Calls that are open at a crash fail with [`CallError::PeerGone`].
     pub fn handle(&self, node: NodeIndex) -> NodeHandle {
         let driver = OnceLock::from(Driver::Simulated(self.port(node)));
-        NodeHandle { slot: Arc::new(Slot { driver, early: Mutex::new(None) }), tag: None }
+        NodeHandle { slot: Arc::new(Slot { driver, ..Slot::default() }), tag: None }
     }
 }
 
 /// Connects the handles that a builder gives out with the driver that later runs the node.
-pub(super) struct HandleBinding(NodeHandle);
+pub(super) struct HandleBinding {
+    node: NodeHandle,
+    #[cfg(feature = "tokio")]
+    built_in: Option<tokio::runtime::Handle>,
+}
 
 impl Default for HandleBinding {
     fn default() -> Self {
-        let slot = Slot { driver: OnceLock::new(), early: Mutex::new(Some(Default::default())) };
-        HandleBinding(NodeHandle { slot: Arc::new(slot), tag: None })
+        let slot = Slot { early: Mutex::new(Some(Default::default())), ..Slot::default() };
+        HandleBinding {
+            node: NodeHandle { slot: Arc::new(slot), tag: None },
+            #[cfg(feature = "tokio")]
+            built_in: tokio::runtime::Handle::try_current().ok(),
+        }
     }
 }
 
 impl HandleBinding {
     pub(super) fn handle(&self) -> NodeHandle {
-        self.0.clone()
+        self.node.clone()
     }
 
     pub(super) fn to_threads(&self, caller: Caller) {
+        #[cfg(feature = "tokio")]
+        if let Some(runtime) = tokio::runtime::Handle::try_current().ok().or_else(|| self.built_in.clone()) {
+            self.node.slot.tokio.get_or_init(|| TokioRuntime::new(runtime));
+        }
         self.bind(Driver::Threads(caller));
     }
 
@@ -250,16 +276,16 @@ impl HandleBinding {
     }
 
     fn bind(&self, driver: Driver) {
-        let driver = self.0.slot.driver.get_or_init(|| driver);
+        self.node.slot.driver.get_or_init(|| driver);
         for task in self.take_early() {
-            if let Err(why) = driver.spawn(task) {
+            if let Err(why) = self.node.slot.spawn(task) {
                 log::error!(target: "nodewright::node", "a task that was spawned before the start is dropped: {why}");
             }
         }
     }
 
     fn take_early(&self) -> Vec<BoxedTask> {
-        let early = self.0.slot.early.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let early = self.node.slot.early.lock().unwrap_or_else(PoisonError::into_inner).take();
         early.map(|(_, tasks)| tasks).unwrap_or_default()
     }
 }

@@ -101,6 +101,8 @@ mod stats;
 mod stego;
 #[cfg(any(feature = "ring", feature = "stego_service"))]
 mod token_file;
+#[cfg(feature = "tokio")]
+mod tokio_runtime;
 #[cfg(feature = "pages")]
 mod web_servers;
 

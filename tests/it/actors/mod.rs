@@ -1,7 +1,9 @@
 //! Actors by key: in the simulator, and on threads where handlers block or programs are replaced.
 
+mod handlers;
 mod on_threads;
 mod payments;
+mod reading;
 mod restarting;
 mod simulated;
 mod stopping;

@@ -1,0 +1,58 @@
+//! The Tokio runtime in which a node was built. The node's tasks run on its own thread, but in the context of that runtime.
+
+use crate::component::BoxedTask;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+
+pub(super) struct TokioRuntime {
+    handle: Handle,
+    /// A task that ends only with the runtime. A handle does not tell whether its runtime still exists.
+    witness: JoinHandle<()>,
+}
+
+impl TokioRuntime {
+    pub(super) fn new(handle: Handle) -> Self {
+        TokioRuntime { witness: handle.spawn(std::future::pending()), handle }
+    }
+
+    /// Returns `None` once the runtime has shut down.
+    pub(super) fn handle(&self) -> Option<&Handle> {
+        (!self.witness.is_finished()).then_some(&self.handle)
+    }
+
+    /// Returns a task that polls and drops `task` in the context of the runtime.
+    pub(super) fn around(&self, task: BoxedTask) -> BoxedTask {
+        Box::pin(InRuntime { task: Some(task), handle: self.handle.clone() })
+    }
+}
+
+impl Drop for TokioRuntime {
+    fn drop(&mut self) {
+        self.witness.abort();
+    }
+}
+
+struct InRuntime {
+    task: Option<BoxedTask>,
+    handle: Handle,
+}
+
+impl Future for InRuntime {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let InRuntime { task, handle } = self.get_mut();
+        let _entered = handle.enter();
+        task.as_mut().map_or(Poll::Ready(()), |task| task.as_mut().poll(cx))
+    }
+}
+
+/// Connections of a pool spawn a task when they are dropped.
+impl Drop for InRuntime {
+    fn drop(&mut self) {
+        let _entered = self.handle.enter();
+        self.task = None;
+    }
+}

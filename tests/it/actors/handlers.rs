@@ -1,0 +1,185 @@
+//! What a handler can use, and what happens if it does not end.
+
+use super::{List, NAMES, Order, T, lists};
+use crate::node_log::Directories;
+use crate::wait;
+use nodewright::actor::{Actor, ActorContext, Actors, TimerFailed};
+use nodewright::error::Effect;
+use nodewright::overview::Health;
+use nodewright::service::overview::ReadOverview;
+use nodewright::sim::{NodeIndex, World};
+use nodewright::{CallError, Node};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::runtime::Runtime;
+
+const SECOND: Duration = Duration::from_secs(1);
+const FIRST: NodeIndex = NodeIndex(0);
+
+/// Counts the handlers whose results were kept.
+#[derive(Serialize, Deserialize, Default)]
+struct Worker(u64);
+
+/// Counts the handlers that have begun.
+type Begun = Arc<AtomicU64>;
+
+#[derive(Serialize, Deserialize)]
+enum Job {
+    /// Reads one byte from this port, with a sleep, a socket and a task of Tokio.
+    Fetch(u16),
+    Later(Box<Job>),
+    /// Waits for ever in the first so many runs.
+    Hang(u64),
+    /// The same with a sleep of Tokio.
+    HangInTokio(u64),
+    BlockPastDeadline,
+    TimeLeft,
+}
+
+impl Actor for Worker {
+    const NAME: &str = "worker";
+    type Message = Job;
+    type Answer = u64;
+
+    async fn handle(&mut self, job: Job, cx: &mut ActorContext<Self>) -> u64 {
+        self.0 += 1;
+        let is_among_first = |runs: u64| cx.get::<Begun>().fetch_add(1, SeqCst) < runs;
+        match job {
+            Job::Fetch(port) => {
+                tokio::time::sleep(SECOND / 1000).await;
+                let mut stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.expect("a server");
+                let byte = stream.read_u8().await.expect("a byte");
+                return tokio::spawn(async move { u64::from(byte) }).await.expect("a task");
+            }
+            Job::Later(job) => cx.set_timer("later", Duration::ZERO, *job),
+            Job::Hang(runs) if is_among_first(runs) => std::future::pending().await,
+            Job::HangInTokio(runs) if is_among_first(runs) => tokio::time::sleep(100 * T).await,
+            Job::Hang(_) | Job::HangInTokio(_) => {}
+            Job::BlockPastDeadline => std::thread::sleep(cx.time_left().expect("a deadline") + SECOND / 100),
+            Job::TimeLeft => return cx.time_left().map_or(0, |left| left.as_secs_f64().round() as u64),
+        }
+        self.0
+    }
+}
+
+fn workers(begun: &Begun) -> Actors<Worker> {
+    Actors::new(|_| Worker::default()).durable().shards(4).with(begun.clone())
+}
+
+fn world<A: Actor>(seed: u64, actors: impl Fn() -> Actors<A>) -> World {
+    let mut world = World::new(seed);
+    for name in NAMES {
+        let mut node = Node::new(name, 0, 8);
+        node.has_replicated_log(name).small_snapshots().has_overview().has_actors(actors());
+        world.add_node(name, node.stack().expect("a valid node"));
+    }
+    world.run_for(5 * SECOND);
+    world
+}
+
+fn ask(world: &mut World, job: Job) -> Result<u64, CallError> {
+    world.block_on(world.handle(FIRST).actors::<Worker>().ask_async("key", job, T))
+}
+
+/// Runs a runtime on a thread of its own, and shuts it down when it is dropped.
+struct Background {
+    handle: tokio::runtime::Handle,
+    _stop: tokio::sync::oneshot::Sender<()>,
+}
+
+impl Background {
+    fn new() -> Self {
+        let runtime: Runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let (handle, (_stop, stopped)) = (runtime.handle().clone(), tokio::sync::oneshot::channel());
+        std::thread::spawn(move || runtime.block_on(stopped));
+        Background { handle, _stop }
+    }
+
+    fn build(&self, dirs: &Directories, actors: Actors<Worker>) -> Node {
+        let _entered = self.handle.enter();
+        Node::new("alpha", 0, 8).has_replicated_log(dirs.path().join("alpha")).has_actors(actors).take()
+    }
+}
+
+#[test]
+fn handlers_and_tasks_use_the_runtime_in_which_their_node_was_built() {
+    for threads in [0, 4] {
+        let (dirs, tokio) = (Directories::new(), Background::new());
+        let server = tokio.handle.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+        let port = server.local_addr().unwrap().port();
+        let node = tokio.build(&dirs, workers(&Begun::default()).threads(threads)).start().unwrap();
+        let serve = async move {
+            tokio::time::sleep(SECOND / 1000).await;
+            server.accept().await.unwrap().0.write_u8(7).await.unwrap();
+        };
+        node.node_handle().spawn(serve).unwrap();
+        assert_eq!(node.actors::<Worker>().ask("key", Job::Fetch(port), T), Ok(7));
+        node.stop();
+    }
+}
+
+#[test]
+fn the_end_of_the_runtime_uses_up_no_timer() {
+    let (dirs, tokio, begun) = (Directories::new(), Background::new(), Begun::default());
+    let node = tokio.build(&dirs, workers(&begun)).start().unwrap();
+    let failures = node.events::<TimerFailed>();
+    node.actors::<Worker>().ask("key", Job::Later(Job::HangInTokio(1).into()), T).unwrap();
+    wait::eventually("the timer runs", || begun.load(SeqCst) == 1);
+    drop(tokio);
+    assert!(failures.next_timeout(T).unwrap().retry_after.is_some());
+    wait::eventually("the second run", || node.actors::<Worker>().state("key", T).unwrap().unwrap().0 == 2);
+    assert!(node.node_handle().tokio().is_none());
+    node.stop();
+}
+
+#[test]
+fn a_missing_dependency_is_named() {
+    let mut world = world(1, || Actors::new(|_| Worker::default()).shards(4).with("text"));
+    let error = ask(&mut world, Job::Hang(0)).unwrap_err().to_string();
+    assert!(["Atomic", "&str", "Actors::with"].iter().all(|part| error.contains(part)), "{error}");
+}
+
+#[test]
+fn a_handler_is_dropped_at_its_deadline_and_its_timer_runs_again() {
+    for seed in 0..3 {
+        let begun = Begun::default();
+        let mut world = world(seed, || workers(&begun).deadline(10 * SECOND));
+        assert_eq!(ask(&mut world, Job::TimeLeft), Ok(10));
+        let (asked, error) = (world.now(), ask(&mut world, Job::Hang(1)).unwrap_err());
+        assert!(error.effect() == Effect::Unknown && error.to_string().contains("deadline"), "{error}");
+        assert_eq!(world.now().since(asked).as_secs(), 10);
+        assert_eq!(ask(&mut world, Job::Later(Job::Hang(3).into())), Ok(2));
+        world.run_for(30 * SECOND);
+        assert_eq!(begun.load(SeqCst), 4, "one call, and three runs of the timer");
+        assert_eq!(ask(&mut world, Job::Hang(0)), Ok(4), "the dropped runs have stored nothing");
+    }
+}
+
+#[test]
+fn a_handler_that_blocks_past_its_deadline_stores_nothing() {
+    let (dirs, actors) = (Directories::new(), workers(&Begun::default()).deadline(SECOND / 10));
+    let node =
+        Node::new("alpha", 0, 8).has_replicated_log(dirs.path().join("alpha")).has_actors(actors).start().unwrap();
+    let error = node.actors::<Worker>().ask("key", Job::BlockPastDeadline, T).unwrap_err();
+    assert!(error.to_string().contains("deadline"), "{error}");
+    assert!(node.actors::<Worker>().state("key", T).unwrap().is_none());
+    node.stop();
+}
+
+#[test]
+fn the_verdict_names_a_handler_that_takes_longer_than_expected() {
+    for deadline in [None, Some(T)] {
+        let mut world = world(1, || deadline.into_iter().fold(lists(), Actors::deadline));
+        world.block_on(world.handle(FIRST).actors::<List>().tell_async("slow", Order::Wait(50), T)).unwrap();
+        let verdicts = [20, 20, 20].map(|seconds| {
+            world.run_for(seconds * SECOND);
+            world.call(FIRST, ReadOverview, T).unwrap().verdict
+        });
+        let healths = [Health::Well, if deadline.is_some() { Health::Well } else { Health::Look }, Health::Well];
+        assert_eq!(verdicts.each_ref().map(|it| it.health), healths, "{verdicts:?}");
+        assert_eq!(format!("{verdicts:?}").contains("slow"), deadline.is_none(), "{verdicts:?}");
+    }
+}
