@@ -39,7 +39,6 @@ fn owner(dir: &Path) -> Option<NodeId> {
 }
 
 /// Whether the replicated log in `dir` is part of a group. A log has its first snapshot from then on.
-#[cfg(any(feature = "documents", all(feature = "cli", feature = "ring"), test))]
 pub(crate) fn has_group(dir: &Path) -> bool {
     fs::read_dir(dir.join(NAME).join(crate::protocol::replicated_log::SNAPSHOTS))
         .is_ok_and(|mut files| files.next().is_some())

@@ -71,6 +71,10 @@ impl Node {
             links.client_cipher = certificate.map(|it| Arc::new(crate::tls::PortCipher::new(it)) as _);
         }
         links.has_cluster = self.has_log();
+        #[cfg(feature = "replicated_log")]
+        {
+            links.is_founded = self.dir.as_deref().is_some_and(super::identity::has_group);
+        }
         links.last_addresses_in = self.dir.clone().filter(|_| links.has_cluster && !self.dir_unchanged);
         links.advertise = advertise;
         links.advertised_host = self.advertise.and_then(|text| text.parse::<PeerAddr>().ok()?.host_name());

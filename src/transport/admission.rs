@@ -415,8 +415,7 @@ impl PeerRegistry {
             return Err(taken(&slot.configured, "another node, whose name has an outdated address".into()));
         }
         if slot.configured.name.is_none() && self.mine.is_of_other_founders(hello) {
-            let why = "a node with other peers: the name has an outdated address, or the two lists need the same names";
-            return Err(taken(&slot.configured, why.into()));
+            return Err(HandshakeError::OtherCluster);
         }
         if let Some(bound) = slot.bound.filter(|bound| *bound != node) {
             return Err(taken(&slot.configured, bound.to_string()));

@@ -2,12 +2,11 @@
 //! So the number of voters is known before any component starts.
 
 use super::config::{Config, LinkStartError, PeerAddr, Security};
-use super::hello::{HandshakeHello, HelloRole, LISTED_HOSTS_MAX, NAME_BYTES_MAX, PROVIDES_MAX};
+use super::hello::{HandshakeHello, HelloRole, LISTED_HOST_BYTES_MAX, NAME_BYTES_MAX, PROVIDES_MAX, may_be_one_host};
 use super::keys;
 use super::links::Links;
 use super::peer::lock;
 use super::planted::Mutant;
-use crate::id::Kind;
 use crate::protocol::link::BLOCK_BYTES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, TcpListener};
@@ -26,7 +25,9 @@ pub struct BoundLinks {
     /// Whether the peers list this node by its advertised name. Each other name in the list is then another node.
     pub(super) is_listed_by_name: bool,
     /// See [`HandshakeHello::listed_hosts`].
-    pub(super) listed_hosts: Vec<Kind>,
+    pub(super) listed_hosts: Vec<String>,
+    /// Different names that all lead to this node, with their addresses. One of these may be outdated.
+    pub(super) doubtful: Vec<(PeerAddr, Vec<SocketAddr>)>,
 }
 
 impl BoundLinks {
@@ -47,22 +48,28 @@ impl BoundLinks {
     /// Removes duplicates and this node's own address, and counts the voters.
     fn without_myself(&mut self) -> Result<(), LinkStartError> {
         let mut seen = BTreeSet::new();
+        let advertised = self.config.advertised_host.clone().zip(self.config.advertise.map(|it| it.port()));
+        let is_advertised = |peer: &PeerAddr| advertised.as_ref().is_some_and(|(host, port)| peer.is_at(host, *port));
+        let is_listed_by_name = self.config.peers.iter().any(is_advertised);
+        // The node's own name may have had the address of a peer when the process started.
+        let own_name = advertised.clone().filter(|_| self.config.is_founded && !is_listed_by_name);
+        let own_name = own_name.map(|(host, port)| PeerAddr { name: None, host, port }).map(|it| (it.resolve(), it));
         let mut mine = vec![self.local];
-        mine.extend(self.config.advertise);
+        match &own_name {
+            Some((addresses, _)) if !addresses.is_empty() => mine.extend(addresses),
+            _ => mine.extend(self.config.advertise),
+        }
         let any = self.local.ip().is_unspecified();
         let is_own = |address: &SocketAddr| {
             mine.contains(address) || (any && address.port() == self.local.port() && is_local(address.ip()))
         };
         // A single entry may lead to another node each time, as that of a load balancer does.
         let (answered, has_others) = (lock(&self.config.own_entries).clone(), self.config.peers.len() > 1);
-        let advertised = self.config.advertised_host.clone().zip(self.config.advertise.map(|it| it.port()));
-        let is_advertised = |peer: &PeerAddr| advertised.as_ref().is_some_and(|(host, port)| peer.is_at(host, *port));
-        let is_listed_by_name = self.config.peers.iter().any(is_advertised);
         let (mut ambiguous, mut names) = (None, Vec::<PeerAddr>::new());
         // The name of each address; `None` stands for this node.
         let mut names_of = BTreeMap::new();
-        let hosts = Option::<Vec<Kind>>::from_iter(self.config.peers.iter().map(PeerAddr::host_hash));
-        let mut has_own_name = is_listed_by_name;
+        let hosts = Option::<Vec<String>>::from_iter(self.config.peers.iter().map(PeerAddr::host_name));
+        let (mut has_own_name, mut doubtful) = (advertised.is_some(), Vec::new());
         self.config.peers.retain(|peer| {
             // A name can still have the address of its last container, which may be this node's or another peer's now.
             if is_listed_by_name && peer.host_name().is_some() && !is_advertised(peer) {
@@ -81,6 +88,9 @@ impl BoundLinks {
             // A log never corrects the count of its founders.
             if self.config.has_cluster && peer.host_name().is_some_and(|name| name != "localhost") {
                 has_own_name |= own;
+                if own && advertised.as_ref().is_some_and(|(host, _)| !may_be_one_host(host, &peer.host)) {
+                    doubtful.push((peer.clone(), addresses.clone()));
+                }
                 for place in addresses.iter().map(|it| Some(*it)).chain(own.then_some(None)) {
                     let earlier = names_of.insert(place, peer.clone()).filter(|it| !it.is_at(&peer.host, peer.port));
                     let twice = earlier.map(|it| LinkStartError::TwoNames(it.to_string(), peer.to_string()));
@@ -91,8 +101,17 @@ impl BoundLinks {
             !own && first
         });
         ambiguous.map_or(Ok(()), Err)?;
-        self.is_listed_by_name = is_listed_by_name;
-        self.listed_hosts = hosts.filter(|hosts| has_own_name && hosts.len() <= LISTED_HOSTS_MAX).unwrap_or_default();
+        // If the name belongs to another founder, this node would found a cluster without that one.
+        if let Some(((peer, _), (host, port))) = doubtful.first().zip(advertised).filter(|_| !self.config.is_founded) {
+            return Err(LinkStartError::OtherName(peer.to_string(), format!("{host}:{port}")));
+        }
+        doubtful.extend(own_name.filter(|_| !doubtful.is_empty()).map(|(addresses, name)| (name, addresses)));
+        (self.is_listed_by_name, self.doubtful) = (is_listed_by_name, doubtful);
+        let fits = |hosts: &Vec<String>| (1..=LISTED_HOST_BYTES_MAX).contains(&hosts.iter().map(String::len).sum());
+        let hosts = hosts.filter(|hosts| has_own_name && fits(hosts));
+        self.listed_hosts = hosts.map_or_else(Vec::new, |hosts| {
+            Vec::from_iter(hosts.into_iter().chain(self.config.advertised_host.clone()))
+        });
         let others = self.config.peers.len();
         self.voter = self.config.join.is_empty();
         self.voters = match (self.voter, others) {
@@ -125,8 +144,9 @@ impl Links {
         let listen = |error| LinkStartError::Listen { address: config.listen, error };
         let listener = TcpListener::bind(config.listen).map_err(listen)?;
         let local = listener.local_addr().map_err(listen)?;
-        let (is_listed_by_name, listed_hosts) = (false, Vec::new());
-        let mut bound = BoundLinks { config, listener, local, voters: 0, voter: true, is_listed_by_name, listed_hosts };
+        let (is_listed_by_name, listed_hosts, doubtful) = Default::default();
+        let mut bound =
+            BoundLinks { config, listener, local, voters: 0, voter: true, is_listed_by_name, listed_hosts, doubtful };
         bound.without_myself()?;
         Ok(bound)
     }
@@ -137,7 +157,7 @@ pub(super) fn hello(
     config: &Config,
     local: SocketAddr,
     voters: usize,
-    listed_hosts: Vec<Kind>,
+    listed_hosts: Vec<String>,
 ) -> Result<HandshakeHello, LinkStartError> {
     let [a, b, c, d, e, f, g, h, ..] = keys::random()?;
     let mut name = config.name.to_string();

@@ -38,6 +38,8 @@ pub struct Config {
     pub joiner: bool,
     /// Whether the node has a log, which [names its cluster](super::Links::announce). A joining node waits for that.
     pub has_cluster: bool,
+    /// Whether the node's log has its cluster already, so that `peers` no longer decides who founds it.
+    pub is_founded: bool,
     /// The entries of `peers` at which this node has reached itself. Shared by all its incarnations.
     pub own_entries: Arc<Mutex<BTreeSet<PeerAddr>>>,
     /// File in which a joining node stores the members' addresses. Read by [`super::known_members`].
@@ -115,6 +117,7 @@ impl Config {
             join: Vec::new(),
             joiner: false,
             has_cluster: false,
+            is_founded: false,
             own_entries: Arc::default(),
             members_file: None,
             last_addresses_in: None,
@@ -256,11 +259,6 @@ impl PeerAddr {
         self.host.parse::<IpAddr>().is_err().then(|| self.host.clone())
     }
 
-    /// Returns a hash of the host name that is equal for all its spellings.
-    pub(super) fn host_hash(&self) -> Option<Kind> {
-        self.host_name().map(|name| Kind::of(&name.trim_end_matches('.').to_ascii_lowercase()))
-    }
-
     /// Returns whether this is that host and port. DNS ignores case, and a final dot.
     pub(super) fn is_at(&self, host: &str, port: u16) -> bool {
         self.port == port && self.host.trim_end_matches('.').eq_ignore_ascii_case(host.trim_end_matches('.'))
@@ -368,6 +366,12 @@ pub enum LinkStartError {
          when no name has an outdated address"
     )]
     TwoNames(String, String),
+    /// A name among the peers leads to this node, which advertises another name.
+    #[error(
+        "the peer {0} leads to this node, which advertises {1}, so the founders cannot be counted: list this node as \
+         {1}, or start again when no name has an outdated address"
+    )]
+    OtherName(String, String),
     /// A member's id has the bit that marks clients.
     #[error("{0} is a client's id, not a member's")]
     ClientId(NodeId),

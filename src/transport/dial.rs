@@ -5,7 +5,7 @@ use super::admission::ConnectionOrigin;
 use super::config::{PeerAddr, Security};
 use super::handshake::{self, HandshakeFailure};
 use super::hello::{HandshakeError, HelloRole};
-use super::member_addresses;
+use super::member_addresses::{self, LOOKUP_PAUSE};
 use super::peer::lock;
 use super::state::TransportState;
 use crate::id::NodeId;
@@ -82,6 +82,17 @@ pub(super) fn slot_loop(shared: &Arc<TransportState>, slot: usize) {
         };
         if !peer.linked() && !shared.thread_group.pause(pause) {
             return;
+        }
+    }
+}
+
+/// Restarts the node when a name that it has taken for its own gets a new address. It then counts its voters again.
+pub(super) fn recount_after_move(shared: &Arc<TransportState>, name: &PeerAddr, addresses: &[SocketAddr]) {
+    while shared.thread_group.pause(LOOKUP_PAUSE) {
+        let present = name.resolve();
+        if !present.is_empty() && present.iter().all(|address| !addresses.contains(address)) {
+            lock(&shared.own_entries).remove(name);
+            return shared.sink.superseded(0, format!("{name} has a new address, which may change the voters"));
         }
     }
 }

@@ -18,7 +18,6 @@ use super::planted::Mutant;
 use super::record_cipher::{DecryptError, RecordCipher};
 use super::wire::DeadlineSocket;
 use crate::component::ClusterClaim;
-use crate::id::Kind;
 use serde::{Serialize, de::DeserializeOwned};
 use snow::params::NoiseParams;
 use snow::{Builder, HandshakeState};
@@ -79,7 +78,7 @@ pub(super) struct HandshakeResult<T> {
 }
 
 /// The fields of a hello that follow its message.
-type HelloTail = (Option<ClusterClaim>, Option<String>, Vec<Kind>);
+type HelloTail = (Option<ClusterClaim>, Option<String>, Vec<String>);
 
 /// The cipher that the dialling side announces in the preamble.
 #[derive(Copy, Clone, PartialEq, Eq)]

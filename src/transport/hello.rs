@@ -20,7 +20,7 @@ pub(super) const WIRE_VERSION: u8 = 1;
 pub(super) const NAME_BYTES_MAX: usize = 128;
 pub(super) const HOST_BYTES_MAX: usize = 253;
 pub(super) const PROVIDES_MAX: usize = 256;
-pub(super) const LISTED_HOSTS_MAX: usize = 256;
+pub(super) const LISTED_HOST_BYTES_MAX: usize = 8 << 10;
 
 /// The role that a node announces in its hello.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -64,10 +64,9 @@ pub(super) struct HandshakeHello {
     /// The host of the sender's advertised address, if that is a name. It follows the claim.
     #[serde(skip)]
     pub(super) host: Option<String>,
-    /// The hosts in the sender's list of peers, hashed. Empty unless the list has only names, and one is the sender's.
-    /// It follows the host.
+    /// The host names of the sender and of its configured peers. Empty unless it knows a name for each. It follows the host.
     #[serde(skip)]
-    pub(super) listed_hosts: Vec<Kind>,
+    pub(super) listed_hosts: Vec<String>,
 }
 
 impl HandshakeHello {
@@ -75,9 +74,17 @@ impl HandshakeHello {
     pub(super) fn is_of_other_founders(&self, other: &HandshakeHello) -> bool {
         let Some((own, theirs)) = self.claim.as_ref().zip(other.claim.as_ref()) else { return false };
         let is_one_cluster = own.cluster.is_some() && own.cluster == theirs.cluster;
+        let are_related = is_one_cluster || own.succeeds(theirs) || theirs.succeeds(own);
         let both_have_lists = !self.listed_hosts.is_empty() && !other.listed_hosts.is_empty();
-        !is_one_cluster && both_have_lists && self.listed_hosts.iter().all(|host| !other.listed_hosts.contains(host))
+        let is_shared = |host: &String| other.listed_hosts.iter().any(|it| may_be_one_host(host, it));
+        !are_related && both_have_lists && !self.listed_hosts.iter().any(is_shared)
     }
+}
+
+/// Returns whether two names are equal, or one only adds a domain to the other.
+pub(super) fn may_be_one_host(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other].map(|name| name.trim_end_matches('.').split('.'));
+    one.zip(other).all(|(one, other)| one.eq_ignore_ascii_case(other))
 }
 
 /// The dialling side's last message. A refusal names its sender too: the accepting side believes
@@ -221,7 +228,9 @@ pub enum HandshakeError {
         incarnation_number: u64,
     },
     /// The nodes are not in one cluster. Only nodes that have sent a claim get this answer.
-    #[error("the two nodes are not in one cluster: an address may have a new owner")]
+    #[error(
+        "the two nodes are not in one cluster: an address may have a new owner, or their lists of peers share no name"
+    )]
     OtherCluster,
 }
 

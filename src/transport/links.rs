@@ -57,6 +57,7 @@ pub struct Prepared {
     listener: TcpListener,
     join: Vec<PeerAddr>,
     joiner: bool,
+    doubtful: Vec<(PeerAddr, Vec<SocketAddr>)>,
     ends: flume::Receiver<EndNotice>,
 }
 
@@ -77,7 +78,7 @@ impl Prepared {
     /// # Errors
     /// A thread could not be started. The caller must then stop the links.
     pub fn start(self) -> Result<(), LinkStartError> {
-        let Prepared { links, listener, join, joiner, ends } = self;
+        let Prepared { links, listener, join, joiner, doubtful, ends } = self;
         let shared = &links.shared;
         let thread_group = &shared.thread_group;
         thread_group.spawn(shared, "nw-herald", move |shared| ends.iter().for_each(|tell| shared.tell(tell)))?;
@@ -85,6 +86,9 @@ impl Prepared {
             shared.voters[slot].claim_writer();
             thread_group.spawn(shared, "nw-writer", move |shared| shared.voters[slot].write_loop())?;
             thread_group.spawn(shared, "nw-dial", move |shared| dial::slot_loop(shared, slot))?;
+        }
+        for (name, addresses) in doubtful {
+            thread_group.spawn(shared, "nw-dial", move |shared| dial::recount_after_move(shared, &name, &addresses))?;
         }
         if shared.secrets.has_file() {
             thread_group.spawn(shared, "nw-secret", follow_secrets)?;
@@ -119,7 +123,8 @@ impl Links {
     /// # Errors
     /// The operating system gives no randomness.
     pub fn prepare(bound: BoundLinks, sink: Arc<dyn LinkEvents>) -> Result<Prepared, LinkStartError> {
-        let BoundLinks { mut config, listener, local, voters, voter, is_listed_by_name, listed_hosts } = bound;
+        let BoundLinks { mut config, listener, local, voters, voter, is_listed_by_name, listed_hosts, doubtful } =
+            bound;
         if !voter {
             config.peers.clear(); // An observer connects to a seed node only.
         }
@@ -148,7 +153,7 @@ impl Links {
             is_listed_by_name,
         });
         let links = Arc::new(Links { shared, local, stopped: AtomicBool::new(false) });
-        Ok(Prepared { links, listener, join: config.join, joiner: config.joiner, ends })
+        Ok(Prepared { links, listener, join: config.join, joiner: config.joiner, doubtful, ends })
     }
 
     /// Sets what the handshakes say about this node's cluster.

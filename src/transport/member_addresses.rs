@@ -32,7 +32,7 @@ const COURTESY: Duration = Duration::from_secs(1);
 /// Time between two looks at whether the log has named its cluster.
 const CLAIM_POLL: Duration = Duration::from_millis(10);
 /// Time between two lookups of a name that has led to a node which does not advertise it.
-const LOOKUP_PAUSE: Duration = Duration::from_secs(2);
+pub(super) const LOOKUP_PAUSE: Duration = Duration::from_secs(2);
 /// Longest file of addresses that is read.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 

@@ -114,6 +114,8 @@ impl TransportState {
         if let Ok(_) | Err(OtherCluster | NotAPeer { .. } | SlotTaken { .. } | Ended { .. } | Superseded { .. }) =
             judged
             && let Some(claim) = hello.claim.clone().filter(|_| self.is_foreign(hello))
+            // Two clusters may use the same names for their nodes. An outdated address does not make them rivals.
+            && !self.hello().is_of_other_founders(hello)
         {
             let (node, name) = (hello.incarnation.node, hello.name.clone());
             self.sink.met(ClusterMet { node, name, claim, was_dialled: via != ConnectionOrigin::Accepted });

@@ -138,7 +138,7 @@ fn founders_whose_lists_share_no_name_do_not_link() {
         if is_one_list {
             alpha.sink.wait_joined(beta.incarnation);
         } else {
-            wait::state("several dials", || alpha.links.counters(), |it| it.refused.get("voter slot taken") > Some(&4));
+            wait::state("several dials", || alpha.links.counters(), |it| it.refused.get("other cluster") > Some(&4));
             assert_eq!(alpha.links.counters().sessions, 0);
         }
     }
@@ -156,4 +156,27 @@ fn a_node_that_has_refused_the_link_does_not_keep_the_slot_of_its_address() {
     let peers = vec![alpha.links.local_addr().into()];
     let beta = started(Config { listen: port.address, peers, ..config("beta", &security) });
     alpha.sink.wait_joined(beta.incarnation);
+}
+
+#[test]
+fn a_founder_takes_no_other_name_than_its_own_for_itself() {
+    let port = Port::keep();
+    let bind_with = |host: &str, is_founded: bool| {
+        nodewright::transport::Links::bind(Config {
+            listen: port.address,
+            advertised_host: Some("127.0.1".into()),
+            advertise: Some(port.address),
+            peers: vec![format!("{host}:{}", port.address.port()).parse().unwrap()],
+            has_cluster: true,
+            is_founded,
+            ..config("alpha", &secured(&secret()))
+        })
+        .map(|bound| bound.voters)
+        .map_err(|error| error.to_string())
+    };
+    assert!(bind_with("127.1", false).unwrap_err().contains("list this node as 127.0.1:"));
+    assert_eq!(
+        [bind_with("127.1", true), bind_with("127.0.1", false), bind_with("localhost", false)],
+        [Ok(1), Ok(1), Ok(1)]
+    );
 }
