@@ -1,4 +1,4 @@
-//! Checks the dates, purpose and names of a server's certificates. The server does not know
+//! Checks the dates, purpose, signature and names of a server's certificates. The server does not know
 //! which authorities its clients trust.
 //!
 //! Without roots, a verification always fails. But it checks the dates and the purpose before it looks for the issuer,
@@ -21,6 +21,8 @@ pub(super) struct Chain {
     leaf: Link,
     /// The further certificates, without roots: a client uses its own copy of those.
     intermediates: Vec<Link>,
+    /// The subjects of the roots in the file.
+    roots: Vec<Vec<u8>>,
 }
 
 struct Link {
@@ -46,10 +48,14 @@ impl Link {
     }
 
     fn fault_at(&self, time: u64) -> Option<CertificateError> {
-        let (roots, algorithms) = (RootCertStore::empty(), provider().signature_verification_algorithms.all);
+        self.verify(&RootCertStore::empty(), &[], time)
+    }
+
+    fn verify(&self, roots: &RootCertStore, others: &[CertificateDer<'_>], time: u64) -> Option<CertificateError> {
+        let algorithms = provider().signature_verification_algorithms.all;
         let parsed = ParsedCertificate::try_from(&self.der).ok()?;
         let time = UnixTime::since_unix_epoch(Duration::from_secs(time));
-        match verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], time, algorithms) {
+        match verify_server_cert_signed_by_trust_anchor(&parsed, roots, others, time, algorithms) {
             Err(rustls::Error::InvalidCertificate(fault)) => Some(fault),
             _ => None,
         }
@@ -62,8 +68,33 @@ impl Link {
 
 impl Chain {
     pub(super) fn new(leaf: &CertificateDer<'static>, others: &[CertificateDer<'static>]) -> Self {
-        let intermediates = others.iter().map(Link::new).filter(|link| link.subject != link.issuer).collect();
-        Chain { leaf: Link::new(leaf), intermediates }
+        let (roots, intermediates): (Vec<Link>, _) =
+            others.iter().map(Link::new).partition(|it| it.subject == it.issuer);
+        Chain { leaf: Link::new(leaf), intermediates, roots: roots.into_iter().map(|root| root.subject).collect() }
+    }
+
+    /// Returns the intermediates that have the name of the leaf's issuer.
+    fn issuers(&self) -> Vec<CertificateDer<'static>> {
+        self.intermediates.iter().filter(|link| link.subject == self.leaf.issuer).map(|link| link.der.clone()).collect()
+    }
+
+    /// Returns why a client that trusts the intermediate refuses the leaf.
+    fn leaf_fault(&self, now: u64) -> Option<CertificateError> {
+        let mut trusted = RootCertStore::empty();
+        trusted.add_parsable_certificates(self.issuers());
+        self.leaf.verify(&trusted, &[], now).filter(|fault| *fault != CertificateError::UnknownIssuer)
+    }
+
+    /// Returns whether the file lacks an issuer, which the clients of `previous` do not have either.
+    fn lacks_issuer(&self, previous: &Chain, now: u64) -> bool {
+        let issuer = &self.leaf.issuer;
+        let is_self_signed = |chain: &Chain| chain.leaf.issuer == chain.leaf.subject;
+        match previous.path(now).last() {
+            _ if !self.issuers().is_empty() || self.roots.contains(issuer) => false,
+            // A root may sign a leaf by itself.
+            Some(top) => top.issuer != *issuer,
+            None => is_self_signed(self) && !is_self_signed(previous),
+        }
     }
 
     /// Returns the intermediates from the leaf upwards. Where the file has a choice, they are the best at `now`.
@@ -89,15 +120,31 @@ impl Chain {
             _ if matches!(self.leaf.fault_at(now), Some(InvalidPurpose | InvalidPurposeContext { .. })) => {
                 "is not for servers: issue it with extendedKeyUsage=serverAuth"
             }
+            Some(_) if self.leaf_fault(now) == Some(CertificateError::BadSignature) => {
+                "has an intermediate certificate that has not signed it: get the current chain"
+            }
+            Some(_)
+                if matches!(
+                    self.leaf.verify(&RootCertStore::empty(), &self.issuers(), now),
+                    Some(InvalidPurpose | InvalidPurposeContext { .. })
+                ) =>
+            {
+                "has an intermediate certificate that is not for servers: get it from another authority"
+            }
             _ => return None,
         })
     }
 
     /// Returns why clients that accept `previous` would refuse this chain. The text continues the name of its file.
-    pub(super) fn regression(&self, previous: &Chain) -> Option<String> {
-        let has_issuer = |chain: &Chain| chain.intermediates.iter().any(|link| link.subject == self.leaf.issuer);
-        if has_issuer(previous) && !has_issuer(self) {
-            return Some("lacks its intermediate certificate: use the whole chain, such as fullchain.pem".into());
+    pub(super) fn regression(&self, previous: &Chain, now: u64) -> Option<String> {
+        if self.lacks_issuer(previous, now) {
+            let advice = "use the whole chain, such as fullchain.pem, or restart the node if its authority has changed";
+            return Some(format!("lacks its intermediate certificate, or signs itself: {advice}"));
+        }
+        // Other clients may accept such a fault, so it counts only if it is new.
+        if let Some(fault) = self.leaf_fault(now).filter(|_| previous.leaf_fault(now).is_none()) {
+            let advice = "issue it with CA:FALSE and SHA-256, or restart the node if your clients accept it";
+            return Some(format!("is refused by strict clients ({fault}): {advice}"));
         }
         let hosts = previous.hosts();
         let host = hosts.first().filter(|_| self.lacking(previous).len() == hosts.len())?;

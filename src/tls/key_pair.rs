@@ -55,7 +55,7 @@ impl KeyPair {
         let successor = Self::parse(cert, key)?;
         let (chain, now) = (&successor.chain, UnixTime::now().as_secs());
         // A certificate that nobody accepts any more is not worth keeping.
-        let regression = || self.chain.refusal(now).is_none().then(|| chain.regression(&self.chain)).flatten();
+        let regression = || self.chain.refusal(now).is_none().then(|| chain.regression(&self.chain, now)).flatten();
         match chain.refusal(now).map(String::from).or_else(regression) {
             Some(why) => Err(successor.cert.wrong(why)),
             None => Ok(Some(successor)),

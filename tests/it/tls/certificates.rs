@@ -124,6 +124,18 @@ fn a_renewal_that_clients_would_refuse_replaces_nothing() {
     renew(middle.issue_for_client("b", hosts).unwrap(), "is not for servers");
     renew(middle.issue("c", &["other.test"]).unwrap(), "has none of the previous names, such as 127.0.0.1");
     renew(without_chain, "lacks its intermediate");
+    // The authority has renewed its intermediate certificate, and the file still has the old one.
+    let old_chain = &whole[whole.rfind("-----BEGIN").unwrap()..];
+    for (issuer, told) in [("middle", "has not signed it"), ("next", "lacks its intermediate")] {
+        let files = scene.authority.intermediate(issuer, 4000).unwrap().issue("mixed", hosts).unwrap();
+        let own = fs::read_to_string(&files.cert).unwrap();
+        fs::write(&files.cert, own[..own.rfind("-----BEGIN").unwrap()].to_owned() + old_chain).unwrap();
+        let count = |log: String| log.matches(told).count();
+        let before = count(node.log());
+        renew(files, told);
+        eventually("another warning", || count(node.log()) > before);
+        assert!(is_accepted(), "{told}");
+    }
     assert!(!node.log().contains("now using"));
     renew(middle.issue("d", &hosts[..2]).unwrap(), "the new certificate lacks *.example.org");
     assert!(!node.log().contains("lacks ::1"));
