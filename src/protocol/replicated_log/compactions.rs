@@ -8,10 +8,16 @@ use super::signal::Host;
 use super::snapshots::Snapshots;
 use crate::component::{Context, Reply};
 use crate::error::CallError;
+use crate::time::Time;
+use std::time::Duration;
+
+/// The wait for the last entries of the log. Without a majority, they are never applied.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
+const NOT_APPLIED: &str = "its last entries are not applied: check that a majority of the voters runs, and try again";
 
 enum Stage {
-    /// The present segment is closed. The snapshot must include its entries, up to this index.
-    Rolling(u64),
+    /// The present segment is closed. The snapshot must include its entries, up to this index. The wait ends at this time.
+    Rolling(u64, Time),
     Compacting,
 }
 
@@ -32,7 +38,7 @@ impl Compactions {
             return reply.send(Err(CallError::Refused("another compaction is under way: wait for it".into())), cx);
         }
         log.close_segment();
-        self.0 = Some((reply, Stage::Rolling(last)));
+        self.0 = Some((reply, Stage::Rolling(last, cx.now() + APPLY_TIMEOUT)));
     }
 
     pub(super) fn advance(
@@ -43,9 +49,13 @@ impl Compactions {
         cx: &mut Context<'_, impl Host>,
     ) {
         self.0 = match self.0.take().filter(|(reply, _)| cx.now() < reply.deadline()) {
-            Some((reply, Stage::Rolling(last))) if applied >= last => {
+            Some((reply, Stage::Rolling(last, _))) if applied >= last => {
                 snapshots.compact(cx);
                 Some((reply, Stage::Compacting))
+            }
+            Some((reply, Stage::Rolling(_, until))) if cx.now() >= until => {
+                reply.send(Err(CallError::Refused(NOT_APPLIED.into())), cx);
+                None
             }
             Some((reply, Stage::Compacting)) if !snapshots.is_compacting() => {
                 let outcome = if snapshots.lacks_room() { Err(CallError::Refused(NO_ROOM.into())) } else { Ok(()) };
