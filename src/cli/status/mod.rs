@@ -64,12 +64,15 @@ pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
 fn watch(cluster: &mut Cluster, args: &Args, terminal: &Terminal) {
     let json = args.json;
     while !terminal.has_failed() {
-        if cluster.client.is_none()
+        let mut overview = cluster.overview();
+        // A rotation of the secret ends the connection, and changes the file.
+        if overview.is_err()
             && let Some(security) = args.cluster.present_security()
         {
             cluster.security = security;
+            overview = cluster.overview();
         }
-        let text = match cluster.overview() {
+        let text = match overview {
             Ok(overview) => cluster.show(&overview, json, terminal),
             Err(error) if json => json!({ "unreachable": error.to_string() }).to_string(),
             Err(error) => unanswered(&error),

@@ -127,16 +127,23 @@ pub(super) async fn count_response(response: Response, budget: &Budget, is_write
     map_content(response, |content| reservation.attach(content)).await
 }
 
-/// Closes `connection` if `condition` is met while a large response is being sent.
-pub(super) async fn cut_off(
+/// Closes `connection` if `condition` is met while a large response, or a large piece of a stream, is being sent.
+pub(super) async fn cut_off<F: Future<Output = ()> + Send + 'static>(
     response: Response,
     connection: &AcceptedConnection,
-    condition: impl Future<Output = ()> + Send + 'static,
+    mut condition: impl FnMut() -> F + Send + 'static,
 ) -> Result<Response, Problem> {
-    if response.body().size_hint().exact().is_none_or(|bytes| bytes <= UNCUT_BYTES_MAX) {
-        return Ok(response);
+    let connection = connection.clone();
+    let mut guard = move |content: Bytes| match content.len() as u64 {
+        ..=UNCUT_BYTES_MAX => content,
+        _ => Arc::new(Cutoff::new(&connection, condition())).attach(content),
+    };
+    match response.body().size_hint().exact() {
+        Some(..=UNCUT_BYTES_MAX) => Ok(response),
+        Some(_) => map_content(response, guard).await,
+        // A stream ends by itself, but only behind the pieces that it has queued.
+        None => Ok(response.map(|body| Body::new(body.map_frame(move |frame| frame.map_data(&mut guard))))),
     }
-    map_content(response, |content| Arc::new(Cutoff::new(connection, condition)).attach(content)).await
 }
 
 async fn map_content(response: Response, map: impl FnOnce(Bytes) -> Bytes) -> Result<Response, Problem> {

@@ -129,7 +129,10 @@ impl RestFront {
                 request.extensions_mut().insert(caller);
                 let response = TowerToHyperService::new(self.router.clone()).call(request).await.into_response();
                 let Some((key, checker)) = key else { return response };
-                let key_ends = async move { _ = checker.ended(&key).await };
+                let key_ends = move || {
+                    let (key, checker) = (key.clone(), checker.clone());
+                    async move { _ = checker.ended(&key).await }
+                };
                 body::cut_off(response, &client.connection, key_ends).await.unwrap_or_else(IntoResponse::into_response)
             }
             Err(error) => Problem::from(error).into_response(),

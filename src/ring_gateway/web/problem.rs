@@ -1,6 +1,7 @@
 //! Error responses in JSON.
 
 use super::replies::{ResponseBody, json};
+use crate::access_key;
 use crate::error::Effect;
 use crate::http::server::auth::AccessError;
 use crate::http::server::meaning::OtherMeaning;
@@ -36,6 +37,8 @@ impl GatewayProblem {
     pub(super) fn of_key(self) -> Self {
         match self.code {
             "auth" => GatewayProblem { status: StatusCode::FORBIDDEN, code: "forbidden", ..self },
+            // The key was removed before a later connection of this request.
+            "unavailable" if self.message.contains(access_key::UNKNOWN) => AccessError::WrongKey.into(),
             _ => self,
         }
     }

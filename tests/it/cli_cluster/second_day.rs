@@ -82,15 +82,16 @@ fn a_key_opens_only_its_places_and_ends_with_its_removal() {
     let code = &login[login.find("/login?code=").expect("an address")..].trim();
     let welcome = rest(send(http, &format!("GET {code}"), "accept: text/html"));
     let cookie = welcome.split("set-cookie: ").nth(1).and_then(|it| it.split(';').next()).expect("a cookie");
+    nodes.site.write("large.json", &format!(r#"{{"_id":"large","text":"{}"}}"#, "x".repeat(1_000_000)));
+    nodes.expect(&docs("import orders large.json", "shop"), 0, "");
+    nodes.expect(&format!("ring push large.json --name shop/large {at} --token-file shop.key"), 0, "stored");
     let streams = [
         send(http, "GET /v1/collections/orders/watch", &bearer(&shop)),
         send(http, "GET /events", &format!("cookie: {cookie}")),
     ];
-    nodes.site.write("large.json", &format!(r#"{{"_id":"large","text":"{}"}}"#, "x".repeat(1_000_000)));
-    nodes.expect(&docs("import orders large.json", "shop"), 0, "");
-    nodes.expect(&format!("ring push large.json --name shop/large {at} --token-file shop.key"), 0, "stored");
     let unread = [
         send(http, "GET /v1/collections/orders/documents/large", &bearer(&shop)),
+        send(http, "GET /v1/collections/orders/watch?state", &bearer(&shop)),
         send(gateway.address, "GET /files/shop/large", &bearer(&shop)),
     ];
     for mut stream in streams.iter().chain(&unread) {

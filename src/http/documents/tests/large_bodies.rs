@@ -38,8 +38,9 @@ async fn a_large_response_counts_until_its_bytes_are_dropped() {
 async fn a_large_response_can_be_cut_off_until_its_bytes_are_dropped() {
     let connection = Connections::new(1).connected([127, 0, 0, 1].into());
     let unsent = async |condition: tokio::sync::oneshot::Receiver<()>| {
-        let response =
-            body::cut_off(Response::new(vec![0; 1 << 20].into()), &connection, async { _ = condition.await });
+        let mut condition = Some(async { _ = condition.await });
+        let once = move || condition.take().expect("the body has one piece");
+        let response = body::cut_off(Response::new(vec![0; 1 << 20].into()), &connection, once);
         response.await.expect("a whole body").into_body().frame().await
     };
     let (mut first, condition) = tokio::sync::oneshot::channel();
