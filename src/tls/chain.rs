@@ -1,10 +1,10 @@
-//! Checks the dates, purpose, signature and names of a server's certificates. The server does not know
-//! which authorities its clients trust.
+//! Checks the dates, purpose, signature and names of a server's certificates. The server knows only
+//! the authorities of its machine, and its clients may trust others.
 //!
 //! Without roots, a verification always fails. But it checks the dates and the purpose before it looks for the issuer,
 //! and its errors have the details.
 
-use super::provider::provider;
+use super::provider::{provider, system_roots};
 use crate::words::counted;
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -85,6 +85,12 @@ impl Chain {
         self.leaf.verify(&trusted, &[], now).filter(|fault| *fault != CertificateError::UnknownIssuer)
     }
 
+    /// Returns why a client with this machine's authorities refuses the chain.
+    fn fault_on_this_machine(&self, now: u64) -> Option<CertificateError> {
+        let intermediates = Vec::from_iter(self.intermediates.iter().map(|link| link.der.clone()));
+        self.leaf.verify(system_roots(), &intermediates, now)
+    }
+
     /// Returns whether the file lacks an issuer, which the clients of `previous` do not have either.
     fn lacks_issuer(&self, previous: &Chain, now: u64) -> bool {
         let issuer = &self.leaf.issuer;
@@ -145,6 +151,12 @@ impl Chain {
         if let Some(fault) = self.leaf_fault(now).filter(|_| previous.leaf_fault(now).is_none()) {
             let advice = "issue it with CA:FALSE and SHA-256, or restart the node if your clients accept it";
             return Some(format!("is refused by strict clients ({fault}): {advice}"));
+        }
+        if let Some(fault) = self.fault_on_this_machine(now).filter(|_| previous.fault_on_this_machine(now).is_none()) {
+            let advice = "check its chain, or restart the node if its authority has changed";
+            return Some(format!(
+                "is refused by this machine's authorities ({fault}), unlike the previous one: {advice}"
+            ));
         }
         let hosts = previous.hosts();
         let host = hosts.first().filter(|_| self.lacking(previous).len() == hosts.len())?;

@@ -2,7 +2,7 @@
 
 use super::error::{HandshakeError, TlsError};
 use super::pem::PemFile;
-use super::provider::provider;
+use super::provider::{provider, system_roots};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use std::net::TcpStream;
@@ -42,18 +42,10 @@ impl TrustedRoots {
         TrustedRoots(Arc::new(builder.with_root_certificates(store).with_no_client_auth()))
     }
 
-    /// Returns the system's authorities, which are read once. `SSL_CERT_FILE` and `SSL_CERT_DIR` replace them.
     fn system() -> &'static Self {
         static SYSTEM: OnceLock<TrustedRoots> = OnceLock::new();
-        SYSTEM.get_or_init(|| {
-            // On a system without authorities, each handshake fails with the advice to name one.
-            let (found, mut store) = (rustls_native_certs::load_native_certs(), RootCertStore::empty());
-            for error in found.errors {
-                log::warn!(target: "nodewright::tls", "some of the system's certificate authorities are missing: {error}");
-            }
-            store.add_parsable_certificates(found.certs);
-            Self::of(store)
-        })
+        // On a system without authorities, each handshake fails with the advice to name one.
+        SYSTEM.get_or_init(|| Self::of(system_roots().clone()))
     }
 }
 

@@ -135,6 +135,11 @@ impl PeerRegistry {
         (self.mine.claim, self.awaits_claim) = (Some(claim), false);
     }
 
+    /// Sets the host names that this joining node dials.
+    pub(super) fn list_hosts(&mut self, hosts: Vec<String>) {
+        self.mine.listed_hosts = super::peer_list::listed_hosts(hosts, &self.mine.host);
+    }
+
     /// Returns whether the log has yet to say which cluster its directory belongs to.
     pub(super) fn awaits_claim(&self) -> bool {
         self.awaits_claim
@@ -275,7 +280,8 @@ impl PeerRegistry {
         if let (Security::Secured(credentials), Some(key)) = (&self.security, &key) {
             credentials.admits(&hello.name, incarnation.node, key)?;
         }
-        if !self.links_with(hello, via) {
+        let has_joiner = [hello.role, self.mine.role].contains(&HelloRole::Joiner);
+        if !self.links_with(hello, via) || has_joiner && self.mine.is_meant_for_other_cluster(hello) {
             return Err(HandshakeError::OtherCluster);
         }
         if incarnation.number.0 > INCARNATION_MAX {
@@ -414,7 +420,7 @@ impl PeerRegistry {
         {
             return Err(taken(&slot.configured, "another node, whose name has an outdated address".into()));
         }
-        if slot.configured.name.is_none() && self.mine.is_of_other_founders(hello) {
+        if slot.configured.name.is_none() && self.mine.is_meant_for_other_cluster(hello) {
             return Err(HandshakeError::OtherCluster);
         }
         if let Some(bound) = slot.bound.filter(|bound| *bound != node) {
@@ -500,6 +506,21 @@ mod tests {
             claim: None,
             host: None,
             listed_hosts: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_member_that_has_joined_takes_no_new_founder_with_other_names_for_a_member() {
+        for (own_list, is_admitted) in [("db-1.other", false), ("db-1", true)] {
+            let (mut joined, mut founder) = (hello(1, HelloRole::Joiner), hello(2, HelloRole::Voter));
+            let members = vec![NodeId(1), NodeId(2)];
+            joined.claim = Some(ClusterClaim { cluster: Some(7), members, ..ClusterClaim::default() });
+            (founder.claim, founder.listed_hosts) = (Some(ClusterClaim::default()), vec![own_list.into()]);
+            let config = Config::new(joined.incarnation, &joined.name, joined.listen.unwrap());
+            let mut registry = PeerRegistry::new(&config, joined, config.clock);
+            registry.list_hosts(vec!["DB-1.".into()]);
+            let judged = registry.authorize(&founder, None, ConnectionOrigin::SeedNode, founder.listen.unwrap());
+            assert_eq!(judged.is_ok(), is_admitted);
         }
     }
 

@@ -55,7 +55,7 @@ pub(super) fn slot_loop(shared: &Arc<TransportState>, slot: usize) {
         }
         let pause = match dial(shared, &configured, ConnectionOrigin::Slot { slot, sessions }, &mut None) {
             // The name has an outdated address.
-            DialResult::Myself if shared.is_listed_by_name && configured.host_name().is_some() => pauses.next(false),
+            DialResult::Myself if shared.are_names_distinct && configured.host_name().is_some() => pauses.next(false),
             DialResult::Myself if lock(&shared.own_entries).insert(configured.clone()) => {
                 // The components have started with one voter too many.
                 return shared.sink.superseded(0, format!("the peer {configured} is this node itself"));
@@ -86,7 +86,7 @@ pub(super) fn slot_loop(shared: &Arc<TransportState>, slot: usize) {
     }
 }
 
-/// Restarts the node when a name that it has taken for its own gets a new address. It then counts its voters again.
+/// Restarts the node when a [doubtful](super::peer_list::PeerNames::doubtful) name gets a new address. It then counts its voters again.
 pub(super) fn recount_after_move(shared: &Arc<TransportState>, name: &PeerAddr, addresses: &[SocketAddr]) {
     while shared.thread_group.pause(LOOKUP_PAUSE) {
         let present = name.resolve();
@@ -170,6 +170,14 @@ fn attempt(
         (judged, *met) = (Some(hello.incarnation), Some(hello.incarnation.node));
         is_foreign = shared.is_foreign(&hello);
         is_astray = to.host_name().is_some_and(|name| Some(name) != hello.host);
+        // A new node enters the first cluster that reaches it, and this name may have been meant for another node.
+        let is_new = hello.role == HelloRole::Joiner && hello.claim.as_ref().is_some_and(|it| it.cluster.is_none());
+        if is_new
+            && hello.host.as_ref().is_some_and(|host| is_astray && !to.is_at(host, to.port))
+            && shared.has_cluster()
+        {
+            return Err(HandshakeError::OtherCluster);
+        }
         shared.judge(&hello, key, via, address)
     });
     // A member may have started with the wrong directory, and return with the right one.

@@ -64,27 +64,25 @@ pub(super) struct HandshakeHello {
     /// The host of the sender's advertised address, if that is a name. It follows the claim.
     #[serde(skip)]
     pub(super) host: Option<String>,
-    /// The host names of the sender and of its configured peers. Empty unless it knows a name for each. It follows the host.
+    /// The host names of the sender and of the peers that it dials. Empty if they prove nothing. It follows the host.
     #[serde(skip)]
     pub(super) listed_hosts: Vec<String>,
 }
 
 impl HandshakeHello {
-    /// Returns whether two nodes with logs are founders of different clusters. Their lists show that before any id does.
-    pub(super) fn is_of_other_founders(&self, other: &HandshakeHello) -> bool {
+    /// Returns whether two nodes with logs are meant for different clusters. Their lists show that before any id does.
+    pub(super) fn is_meant_for_other_cluster(&self, other: &HandshakeHello) -> bool {
         let Some((own, theirs)) = self.claim.as_ref().zip(other.claim.as_ref()) else { return false };
         let is_one_cluster = own.cluster.is_some() && own.cluster == theirs.cluster;
         let are_related = is_one_cluster || own.succeeds(theirs) || theirs.succeeds(own);
-        let both_have_lists = !self.listed_hosts.is_empty() && !other.listed_hosts.is_empty();
-        let is_shared = |host: &String| other.listed_hosts.iter().any(|it| may_be_one_host(host, it));
-        !are_related && both_have_lists && !self.listed_hosts.iter().any(is_shared)
+        // A node that joins knows only its seed nodes, until it belongs to a cluster with others.
+        let has_list = |hello: &HandshakeHello, claim: &ClusterClaim| {
+            !hello.listed_hosts.is_empty()
+                && (hello.role != HelloRole::Joiner || claim.cluster.is_some() && !claim.is_alone)
+        };
+        let both_have_lists = has_list(self, own) && has_list(other, theirs);
+        !are_related && both_have_lists && self.listed_hosts.iter().all(|host| !other.listed_hosts.contains(host))
     }
-}
-
-/// Returns whether two names are equal, or one only adds a domain to the other.
-pub(super) fn may_be_one_host(one: &str, other: &str) -> bool {
-    let [one, other] = [one, other].map(|name| name.trim_end_matches('.').split('.'));
-    one.zip(other).all(|(one, other)| one.eq_ignore_ascii_case(other))
 }
 
 /// The dialling side's last message. A refusal names its sender too: the accepting side believes

@@ -6,6 +6,7 @@ use super::config::{LinkStartError, PeerAddr};
 use super::last_addresses::LastAddresses;
 use super::member_addresses::{self, MemberAddresses};
 use super::peer::{PeerLink, lock};
+use super::peer_list::{PeerNames, Resolved};
 use super::secrets::Secrets;
 use super::state::{EndNotice, HandshakeCounts, TransportState};
 use super::thread_group::ThreadGroup;
@@ -57,7 +58,7 @@ pub struct Prepared {
     listener: TcpListener,
     join: Vec<PeerAddr>,
     joiner: bool,
-    doubtful: Vec<(PeerAddr, Vec<SocketAddr>)>,
+    doubtful: Vec<Resolved>,
     ends: flume::Receiver<EndNotice>,
 }
 
@@ -123,8 +124,8 @@ impl Links {
     /// # Errors
     /// The operating system gives no randomness.
     pub fn prepare(bound: BoundLinks, sink: Arc<dyn LinkEvents>) -> Result<Prepared, LinkStartError> {
-        let BoundLinks { mut config, listener, local, voters, voter, is_listed_by_name, listed_hosts, doubtful } =
-            bound;
+        let BoundLinks { mut config, listener, local, voters, voter, names } = bound;
+        let PeerNames { are_distinct, listed_hosts, doubtful } = names;
         if !voter {
             config.peers.clear(); // An observer connects to a seed node only.
         }
@@ -150,7 +151,7 @@ impl Links {
             member_addresses: MemberAddresses::new(config.members_file, config.max_peers),
             last_addresses: config.last_addresses_in.as_deref().map(LastAddresses::open),
             own_entries: config.own_entries,
-            is_listed_by_name,
+            are_names_distinct: are_distinct,
         });
         let links = Arc::new(Links { shared, local, stopped: AtomicBool::new(false) });
         Ok(Prepared { links, listener, join: config.join, joiner: config.joiner, doubtful, ends })

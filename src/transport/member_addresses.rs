@@ -104,6 +104,10 @@ pub(super) fn acquaint(shared: &Arc<TransportState>, address: PeerAddr, node: Op
     if node == Some(shared.mine.incarnation.node) || !shared.member_addresses.add(&address) {
         return;
     }
+    // The lock orders the lists of two threads.
+    let addresses = lock(&shared.member_addresses.addresses);
+    lock(&shared.registry).list_hosts(Vec::from_iter(addresses.keys().filter_map(PeerAddr::host_name)));
+    drop(addresses);
     spawn(shared, move |shared| keep_linked(shared, &address, node));
 }
 

@@ -32,6 +32,7 @@ mod last_addresses;
 mod links;
 mod member_addresses;
 mod peer;
+mod peer_list;
 mod planted;
 pub mod private;
 mod reader;

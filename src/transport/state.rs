@@ -91,8 +91,8 @@ pub(super) struct TransportState {
     pub(super) member_addresses: MemberAddresses,
     pub(super) last_addresses: Option<LastAddresses>,
     pub(super) own_entries: Arc<Mutex<BTreeSet<PeerAddr>>>,
-    /// Whether the peers list this node by its advertised name.
-    pub(super) is_listed_by_name: bool,
+    /// See [`PeerNames::are_distinct`](super::peer_list::PeerNames::are_distinct).
+    pub(super) are_names_distinct: bool,
 }
 
 impl TransportState {
@@ -115,7 +115,7 @@ impl TransportState {
             judged
             && let Some(claim) = hello.claim.clone().filter(|_| self.is_foreign(hello))
             // Two clusters may use the same names for their nodes. An outdated address does not make them rivals.
-            && !self.hello().is_of_other_founders(hello)
+            && !self.hello().is_meant_for_other_cluster(hello)
         {
             let (node, name) = (hello.incarnation.node, hello.name.clone());
             self.sink.met(ClusterMet { node, name, claim, was_dialled: via != ConnectionOrigin::Accepted });
@@ -126,6 +126,10 @@ impl TransportState {
     /// Returns whether the sender of `hello` is known to belong to another cluster.
     pub(super) fn is_foreign(&self, hello: &HandshakeHello) -> bool {
         hello.claim.as_ref().is_some_and(|claim| lock(&self.registry).is_other_cluster(claim.cluster))
+    }
+
+    pub(super) fn has_cluster(&self) -> bool {
+        lock(&self.registry).hello().claim.as_ref().is_some_and(|claim| claim.cluster.is_some())
     }
 
     pub(super) fn hello(&self) -> HandshakeHello {

@@ -154,3 +154,25 @@ fn a_node_without_a_majority_is_alive_and_serves_metrics_but_no_key_for_data() {
     assert!(rest(send(http, "GET /livez", "accept: */*")).starts_with("HTTP/1.1 200"));
     nodes.expect(&format!("cluster compact {}", nodes.at(0)), 1, "n1 may not be compacted");
 }
+
+#[test]
+fn a_leader_without_a_majority_refuses_a_compaction_that_waits_for_its_last_entry() {
+    use nodewright::protocol::replicated_log::{CompactLog, ReadStatus};
+    use nodewright::sim::World;
+    for seed in 0..3 {
+        let mut world = World::new(seed);
+        for name in ["a", "b", "c"] {
+            world.add_node(name, nodewright::Node::new(name, 0, 2).has_replicated_log(name).stack().unwrap());
+        }
+        world.run_for(DEADLINE / 10);
+        let nodes = Vec::from_iter(world.all());
+        let leader = world.call(nodes[0], ReadStatus, DEADLINE).unwrap().leader.expect("a leader");
+        let leader =
+            nodes[["a", "b", "c"].iter().position(|it| nodewright::id::NodeId::from_name(it) == leader).unwrap()];
+        nodes.iter().filter(|node| **node != leader).for_each(|node| world.crash(*node));
+        let put = nodewright::map::Transaction::default().put("key", "value");
+        assert!(world.block_on(world.handle(leader).map().commit_async(put, DEADLINE / 100)).is_err());
+        let error = world.call(leader, CompactLog, DEADLINE).unwrap_err();
+        assert!(matches!(&error, nodewright::CallError::Refused(why) if why.contains("majority")), "{error}");
+    }
+}

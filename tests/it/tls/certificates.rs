@@ -149,3 +149,29 @@ fn a_renewal_that_clients_would_refuse_replaces_nothing() {
     eventually("the certificate with a cross-signature", || client.status().is_ok());
     eventually("a warning", || node.log().contains("has an expired certificate in its chain"));
 }
+
+#[test]
+fn a_renewal_must_lead_to_an_authority_of_the_machine_if_its_predecessor_does() {
+    let (scene, port, hosts) = (Scene::new(), Port::keep(), &["127.0.0.1"]);
+    let (live, store, http) =
+        (scene.authority.issue("live", hosts).unwrap(), scene.dir.path("store"), port.address.to_string());
+    let variables = [
+        ("NODEWRIGHT_DOCUMENTS_DIR", store.as_str()),
+        ("NODEWRIGHT_HTTP_LISTEN", &http),
+        ("NODEWRIGHT_TLS_CERT", live.cert.to_str().unwrap()),
+        ("NODEWRIGHT_TLS_KEY", live.key.to_str().unwrap()),
+        ("SSL_CERT_FILE", scene.authority.files().cert.to_str().unwrap()),
+    ];
+    let node = Process::supervised(&["--name", "alone", "--listen", "127.0.0.1:0"], &variables);
+    let is_accepted = || scene.client(&[format!("https://{http}")]).status().is_ok();
+    eventually("the first certificate", is_accepted);
+    // Without the authorities, this file looks like the certificate of a new root.
+    let leaf_only = scene.authority.intermediate("middle", 4000).unwrap().issue("short", hosts).unwrap();
+    let whole = fs::read_to_string(&leaf_only.cert).unwrap();
+    fs::write(&live.cert, &whole[..whole.rfind("-----BEGIN").unwrap()]).unwrap();
+    fs::copy(&leaf_only.key, &live.key).unwrap();
+    eventually("a warning", || node.log().contains("is refused by this machine's authorities"));
+    assert!(is_accepted());
+    fs::write(&live.cert, whole).unwrap();
+    eventually("the whole chain", || node.log().contains("now using"));
+}

@@ -112,10 +112,15 @@ fn an_outdated_address_does_not_bind_the_slot_of_its_name() {
 
 #[test]
 fn two_names_that_lead_to_one_node_are_not_counted_as_one_founder() {
-    let (mut bound, _) = bind(Config { has_cluster: true, ..config("alpha", &secured(&secret())) });
-    for port in [bound.local_addr().port(), 1] {
-        let names = ["127.1", "127.0.1"].map(|host| format!("{host}:{port}").parse().unwrap());
-        assert!(bound.set_peers(names.into()).unwrap_err().to_string().contains("lead to one node"));
+    for is_founded in [false, true] {
+        let (mut bound, _) = bind(Config { has_cluster: true, is_founded, ..config("alpha", &secured(&secret())) });
+        for (port, voters) in [(bound.local_addr().port(), 1), (1, 2)] {
+            let names = ["127.1", "127.0.1"].map(|host| format!("{host}:{port}").parse().unwrap());
+            match bound.set_peers(names.into()) {
+                Ok(()) => assert!(is_founded && bound.voters == voters),
+                Err(error) => assert!(!is_founded && error.to_string().contains("lead to one node"), "{error}"),
+            }
+        }
     }
 }
 
