@@ -150,12 +150,13 @@ impl Chain {
         // Other clients may accept such a fault, so it counts only if it is new.
         if let Some(fault) = self.leaf_fault(now).filter(|_| previous.leaf_fault(now).is_none()) {
             let advice = "issue it with CA:FALSE and SHA-256, or restart the node if your clients accept it";
-            return Some(format!("is refused by strict clients ({fault}): {advice}"));
+            return Some(format!("is refused by strict clients ({}): {advice}", short(&fault)));
         }
         if let Some(fault) = self.fault_on_this_machine(now).filter(|_| previous.fault_on_this_machine(now).is_none()) {
             let advice = "check its chain, or restart the node if its authority has changed";
             return Some(format!(
-                "is refused by this machine's authorities ({fault}), unlike the previous one: {advice}"
+                "is refused by this machine's authorities ({}), unlike the previous one: {advice}",
+                short(&fault)
             ));
         }
         let hosts = previous.hosts();
@@ -205,6 +206,11 @@ impl Chain {
         };
         presented.iter().filter_map(host).collect()
     }
+}
+
+/// Returns the name of a fault, without its lists of bytes.
+fn short(fault: &CertificateError) -> String {
+    fault.to_string().split(" {").next().unwrap_or_default().replace("Other(OtherError(", "").replace("))", "")
 }
 
 /// Returns the days until `end`, rounded up, if the end is near.

@@ -266,6 +266,10 @@ impl PeerRegistry {
         {
             return Err(HandshakeError::Garbled);
         }
+        // The other cluster may use the same names for its nodes, so their ids and incarnations mean nothing here.
+        if self.mine.is_meant_for_other_cluster(hello) {
+            return Err(HandshakeError::OtherCluster);
+        }
         if incarnation.node == self.mine.incarnation.node {
             return Err(if hello.boot == self.mine.boot {
                 HandshakeError::Myself
@@ -280,8 +284,7 @@ impl PeerRegistry {
         if let (Security::Secured(credentials), Some(key)) = (&self.security, &key) {
             credentials.admits(&hello.name, incarnation.node, key)?;
         }
-        let has_joiner = [hello.role, self.mine.role].contains(&HelloRole::Joiner);
-        if !self.links_with(hello, via) || has_joiner && self.mine.is_meant_for_other_cluster(hello) {
+        if !self.links_with(hello, via) {
             return Err(HandshakeError::OtherCluster);
         }
         if incarnation.number.0 > INCARNATION_MAX {
@@ -419,9 +422,6 @@ impl PeerRegistry {
             && self.slots.iter().any(|it| it.has_name_of(hello))
         {
             return Err(taken(&slot.configured, "another node, whose name has an outdated address".into()));
-        }
-        if slot.configured.name.is_none() && self.mine.is_meant_for_other_cluster(hello) {
-            return Err(HandshakeError::OtherCluster);
         }
         if let Some(bound) = slot.bound.filter(|bound| *bound != node) {
             return Err(taken(&slot.configured, bound.to_string()));

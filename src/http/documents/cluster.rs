@@ -80,7 +80,8 @@ pub(super) async fn remove(front: Arc<AppState>, asked: HttpRequest) -> Result<R
         member.node.0.to_string() == text || front.store.name_of(member.node).is_some_and(|name| name == text)
     };
     let Some(member) = members.clone().find(named) else {
-        let known: Vec<_> = members.map(|member| member.node.0.to_string()).collect();
+        let known: Vec<_> =
+            members.map(|it| front.store.name_of(it.node).unwrap_or_else(|| it.node.0.to_string())).collect();
         let why = format!("'{text}' is not a member; the members are {}", known.join(", "));
         return Err(Problem::new(axum::http::StatusCode::NOT_FOUND, "no_member", why, "GET /v1/members lists them"));
     };
