@@ -92,7 +92,7 @@ pub(super) struct PeerRegistry {
     link: crate::protocol::link::Config,
     watch: Option<FrameObserver>,
     clock: TransportClock,
-    /// Whether a voter without a host name has a new address, which the joining nodes do not know yet.
+    /// Whether a voter has a new host name, or a new address without one, which the joining nodes do not know yet.
     has_news_for_joiners: bool,
     pub(super) stopping: bool,
 }
@@ -136,8 +136,9 @@ impl PeerRegistry {
     }
 
     /// Sets the host names that this joining node dials.
-    pub(super) fn list_hosts(&mut self, hosts: Vec<String>) {
-        self.mine.listed_hosts = super::peer_list::listed_hosts(hosts, &self.mine.host);
+    pub(super) fn list_hosts(&mut self, mut hosts: Vec<String>) {
+        hosts.extend(self.mine.host.clone().filter(|_| !hosts.is_empty()));
+        self.mine.listed_hosts = super::peer_list::listed_hosts(hosts);
     }
 
     /// Returns whether the log has yet to say which cluster its directory belongs to.
@@ -268,6 +269,7 @@ impl PeerRegistry {
         }
         // The other cluster may use the same names for its nodes, so their ids and incarnations mean nothing here.
         if self.mine.is_meant_for_other_cluster(hello) {
+            self.check_key(hello, key)?;
             return Err(HandshakeError::OtherCluster);
         }
         if incarnation.node == self.mine.incarnation.node {
@@ -281,9 +283,7 @@ impl PeerRegistry {
             let (theirs, ours) = (hello.block_bytes_max, self.mine.block_bytes_max);
             return Err(HandshakeError::BlockBytes { theirs, ours });
         }
-        if let (Security::Secured(credentials), Some(key)) = (&self.security, &key) {
-            credentials.admits(&hello.name, incarnation.node, key)?;
-        }
+        self.check_key(hello, key)?;
         if !self.links_with(hello, via) {
             return Err(HandshakeError::OtherCluster);
         }
@@ -321,8 +321,8 @@ impl PeerRegistry {
             );
         }
         let (boot, host) = (hello.boot, hello.host.clone());
-        let has_moved = self.known.get(&incarnation.node).is_some_and(|known| known.listen != listen);
-        self.has_news_for_joiners |= has_moved && configured && host.is_none();
+        let has_moved = |known: &KnownPeer| known.host != host || host.is_none() && known.listen != listen;
+        self.has_news_for_joiners |= configured && self.known.get(&incarnation.node).is_some_and(has_moved);
         self.known.insert(
             incarnation.node,
             KnownPeer { peer: peer.clone(), incarnation, boot, key, listen, host, client, may_vote, cluster },
@@ -335,6 +335,13 @@ impl PeerRegistry {
             provides: hello.provides.clone().into(),
         };
         Ok((peer, who))
+    }
+
+    fn check_key(&self, hello: &HandshakeHello, key: Option<PublicKey>) -> Result<(), HandshakeError> {
+        match (&self.security, &key) {
+            (Security::Secured(credentials), Some(key)) => credentials.admits(&hello.name, hello.incarnation.node, key),
+            _ => Ok(()),
+        }
     }
 
     /// Checks that the hello is consistent with the known incarnation of the same node.
@@ -511,11 +518,15 @@ mod tests {
 
     #[test]
     fn a_member_that_has_joined_takes_no_new_founder_with_other_names_for_a_member() {
-        for (own_list, is_admitted) in [("db-1.other", false), ("db-1", true)] {
+        // A founder that advertises no name may be known to its members by an address.
+        for (own_list, advertises, is_admitted) in
+            [("other", true, false), ("db-1", true, true), ("other", false, true)]
+        {
             let (mut joined, mut founder) = (hello(1, HelloRole::Joiner), hello(2, HelloRole::Voter));
             let members = vec![NodeId(1), NodeId(2)];
             joined.claim = Some(ClusterClaim { cluster: Some(7), members, ..ClusterClaim::default() });
             (founder.claim, founder.listed_hosts) = (Some(ClusterClaim::default()), vec![own_list.into()]);
+            founder.host = advertises.then(|| own_list.into());
             let config = Config::new(joined.incarnation, &joined.name, joined.listen.unwrap());
             let mut registry = PeerRegistry::new(&config, joined, config.clock);
             registry.list_hosts(vec!["DB-1.".into()]);

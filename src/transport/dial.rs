@@ -135,6 +135,7 @@ pub(super) fn dial(
         lock(&shared.registry).slots[slot].addresses.clone_from(&addresses);
     }
     let mut failure = HandshakeFailure::Io(io::Error::new(io::ErrorKind::NotFound, "the host name has no address"));
+    let mut is_myself = false;
     for address in addresses {
         if matches!(shared.secrets.valid().0, Security::LoopbackOnly) && !address.ip().is_loopback() {
             let unsecured = super::LinkStartError::Unsecured { address: to.to_string() };
@@ -145,9 +146,18 @@ pub(super) fn dial(
             Ok(lasted) => return DialResult::Session { lasted },
             Err(
                 HandshakeFailure::Refusing(HandshakeError::Myself) | HandshakeFailure::Refused(HandshakeError::Myself),
-            ) => return DialResult::Myself,
+            ) => {
+                is_myself = true;
+                // The name of the seed nodes may have the addresses of all nodes.
+                if via != ConnectionOrigin::SeedNode {
+                    break;
+                }
+            }
             Err(error) => failure = error,
         }
+    }
+    if is_myself {
+        return DialResult::Myself;
     }
     DialResult::Failed { soon: shared.failed(&failure, to, true), why: failure.to_string() }
 }
@@ -170,12 +180,9 @@ fn attempt(
         (judged, *met) = (Some(hello.incarnation), Some(hello.incarnation.node));
         is_foreign = shared.is_foreign(&hello);
         is_astray = to.host_name().is_some_and(|name| Some(name) != hello.host);
-        // A new node enters the first cluster that reaches it, and this name may have been meant for another node.
+        // A new node enters the first cluster that reaches it, and this address may have been meant for another node.
         let is_new = hello.role == HelloRole::Joiner && hello.claim.as_ref().is_some_and(|it| it.cluster.is_none());
-        if is_new
-            && hello.host.as_ref().is_some_and(|host| is_astray && !to.is_at(host, to.port))
-            && shared.has_cluster()
-        {
+        if is_new && hello.host.as_ref().is_some_and(|host| !to.is_at(host, to.port)) && shared.has_cluster() {
             return Err(HandshakeError::OtherCluster);
         }
         shared.judge(&hello, key, via, address)

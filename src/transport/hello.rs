@@ -75,12 +75,12 @@ impl HandshakeHello {
         let Some((own, theirs)) = self.claim.as_ref().zip(other.claim.as_ref()) else { return false };
         let is_one_cluster = own.cluster.is_some() && own.cluster == theirs.cluster;
         let are_related = is_one_cluster || own.succeeds(theirs) || theirs.succeeds(own);
-        // A node that joins knows only its seed nodes, until it belongs to a cluster with others.
-        let has_list = |hello: &HandshakeHello, claim: &ClusterClaim| {
-            !hello.listed_hosts.is_empty()
-                && (hello.role != HelloRole::Joiner || claim.cluster.is_some() && !claim.is_alone)
+        // A node that joins knows only its seed nodes at first. Later it learns the names that its members advertise.
+        let has_list = |hello: &HandshakeHello, claim: &ClusterClaim, peer: &HandshakeHello| {
+            let has_learned = claim.cluster.is_some() && !claim.is_alone && peer.host.is_some();
+            !hello.listed_hosts.is_empty() && (hello.role != HelloRole::Joiner || has_learned)
         };
-        let both_have_lists = has_list(self, own) && has_list(other, theirs);
+        let both_have_lists = has_list(self, own, other) && has_list(other, theirs, self);
         !are_related && both_have_lists && self.listed_hosts.iter().all(|host| !other.listed_hosts.contains(host))
     }
 }

@@ -162,7 +162,8 @@ fn keep_linked(shared: &Arc<TransportState>, address: &PeerAddr, mut node: Optio
                 peer.wait_unlinked();
             } else {
                 peer.wait_closed(Instant::now() + LOOKUP_PAUSE);
-                node = node.filter(|_| look_up() == meant);
+                // Behind a load balancer, the node that has answered may be new as well.
+                node = node.filter(|_| look_up() == meant && shared.has_cluster());
             }
             let other = peer.who().filter(|who| who.role == PeerRole::Joiner).map(|who| who.incarnation.node);
             let pause = if other > Some(shared.mine.incarnation.node) { COURTESY } else { pauses.next(true) };
@@ -177,7 +178,7 @@ fn keep_linked(shared: &Arc<TransportState>, address: &PeerAddr, mut node: Optio
             DialResult::Failed { .. } => pauses.next(false),
             DialResult::Myself if !is_name || shared.mine.host.as_ref() == Some(&address.host) => return,
             DialResult::Myself => {
-                while shared.thread_group.pause(LOOKUP_PAUSE) && look_up() == meant {}
+                while shared.thread_group.pause(LOOKUP_PAUSE) && look_up() == meant && shared.has_cluster() {}
                 Duration::ZERO
             }
         };

@@ -110,19 +110,19 @@ pub(super) fn other_peers(config: &Config, local: SocketAddr) -> Result<(Vec<Pee
             return Err(LinkStartError::OtherName(entry.0.to_string(), own.0.to_string()));
         }
     }
-    let hosts = Option::<Vec<String>>::from_iter(config.peers.iter().map(PeerAddr::host_name));
-    let listed_hosts =
-        hosts.filter(|_| has_own_name).map_or_else(Vec::new, |hosts| listed_hosts(hosts, &config.advertised_host));
+    let founders = config.peers.iter().map(PeerAddr::host_name).chain(config.advertised_host.clone().map(Some));
+    let hosts = Option::<Vec<String>>::from_iter(founders).filter(|_| has_own_name && config.join.is_empty());
+    let listed_hosts = listed_hosts(hosts.unwrap_or_default());
     let are_distinct = myself.is_listed || config.is_founded && config.advertised_host.is_some();
     Ok((others, PeerNames { are_distinct, listed_hosts, doubtful }))
 }
 
-/// Returns the hosts of a node's peers with its `own`, in one spelling. A list that proves nothing is left empty.
-pub(super) fn listed_hosts(peers: Vec<String>, own: &Option<String>) -> Vec<String> {
-    if !(1..=LISTED_HOST_BYTES_MAX).contains(&peers.iter().map(String::len).sum()) {
+/// Returns the hosts in one spelling, or none if a handshake has no room for all.
+pub(super) fn listed_hosts(hosts: Vec<String>) -> Vec<String> {
+    if hosts.iter().map(String::len).sum::<usize>() > LISTED_HOST_BYTES_MAX {
         return Vec::new();
     }
-    Vec::from_iter(peers.iter().chain(own).map(|host| host.trim_end_matches('.').to_ascii_lowercase()))
+    Vec::from_iter(hosts.iter().map(|host| host.trim_end_matches('.').to_ascii_lowercase()))
 }
 
 /// Returns whether two names are equal, or one only adds a domain to the other.

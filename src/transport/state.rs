@@ -114,8 +114,9 @@ impl TransportState {
         if let Ok(_) | Err(OtherCluster | NotAPeer { .. } | SlotTaken { .. } | Ended { .. } | Superseded { .. }) =
             judged
             && let Some(claim) = hello.claim.clone().filter(|_| self.is_foreign(hello))
-            // Two clusters may use the same names for their nodes. An outdated address does not make them rivals.
-            && !self.hello().is_meant_for_other_cluster(hello)
+            // Two clusters may use the same names for their nodes, and an outdated address does not make them rivals.
+            // But a lone founder may be a member that has lost its disk, whatever its names are.
+            && (claim.is_alone || self.is_alone() || !self.hello().is_meant_for_other_cluster(hello))
         {
             let (node, name) = (hello.incarnation.node, hello.name.clone());
             self.sink.met(ClusterMet { node, name, claim, was_dialled: via != ConnectionOrigin::Accepted });
@@ -126,6 +127,10 @@ impl TransportState {
     /// Returns whether the sender of `hello` is known to belong to another cluster.
     pub(super) fn is_foreign(&self, hello: &HandshakeHello) -> bool {
         hello.claim.as_ref().is_some_and(|claim| lock(&self.registry).is_other_cluster(claim.cluster))
+    }
+
+    fn is_alone(&self) -> bool {
+        lock(&self.registry).hello().claim.as_ref().is_some_and(|claim| claim.is_alone)
     }
 
     pub(super) fn has_cluster(&self) -> bool {
