@@ -136,9 +136,9 @@ impl PeerRegistry {
     }
 
     /// Sets the host names that this joining node dials.
-    pub(super) fn list_hosts(&mut self, mut hosts: Vec<String>) {
-        hosts.extend(self.mine.host.clone().filter(|_| !hosts.is_empty()));
-        self.mine.listed_hosts = super::peer_list::listed_hosts(hosts);
+    pub(super) fn list_hosts(&mut self, names: &[PeerAddr]) {
+        let own = self.mine.own_name().filter(|_| !names.is_empty());
+        self.mine.listed_hosts = super::peer_list::listed_hosts(names, own);
     }
 
     /// Returns whether the log has yet to say which cluster its directory belongs to.
@@ -525,11 +525,27 @@ mod tests {
             let (mut joined, mut founder) = (hello(1, HelloRole::Joiner), hello(2, HelloRole::Voter));
             let members = vec![NodeId(1), NodeId(2)];
             joined.claim = Some(ClusterClaim { cluster: Some(7), members, ..ClusterClaim::default() });
-            (founder.claim, founder.listed_hosts) = (Some(ClusterClaim::default()), vec![own_list.into()]);
+            (founder.claim, founder.listed_hosts) = (Some(ClusterClaim::default()), vec![format!("{own_list}:9002")]);
             founder.host = advertises.then(|| own_list.into());
             let config = Config::new(joined.incarnation, &joined.name, joined.listen.unwrap());
             let mut registry = PeerRegistry::new(&config, joined, config.clock);
-            registry.list_hosts(vec!["DB-1.".into()]);
+            registry.list_hosts(&["DB-1.:9002".parse().unwrap()]);
+            let judged = registry.authorize(&founder, None, ConnectionOrigin::SeedNode, founder.listen.unwrap());
+            assert_eq!(judged.is_ok(), is_admitted);
+        }
+    }
+
+    #[test]
+    fn the_name_of_a_removed_member_does_not_make_its_new_owner_a_member() {
+        for (second_founder, is_admitted) in [("other:1", false), ("db-1:2", false), ("db-1:1", true)] {
+            let (mut joined, mut founder) = (hello(1, HelloRole::Joiner), hello(2, HelloRole::Voter));
+            let members = vec![NodeId(1), NodeId(2)];
+            joined.claim = Some(ClusterClaim { cluster: Some(7), members, ..ClusterClaim::default() });
+            (founder.claim, founder.host) = (Some(ClusterClaim::default()), Some("Reused".into()));
+            founder.listed_hosts = vec!["reused:9002".into(), second_founder.into()];
+            let config = Config::new(joined.incarnation, &joined.name, joined.listen.unwrap());
+            let mut registry = PeerRegistry::new(&config, joined, config.clock);
+            registry.list_hosts(&["db-1:1", "reused:9002"].map(|it| it.parse().unwrap()));
             let judged = registry.authorize(&founder, None, ConnectionOrigin::SeedNode, founder.listen.unwrap());
             assert_eq!(judged.is_ok(), is_admitted);
         }

@@ -64,12 +64,17 @@ pub(super) struct HandshakeHello {
     /// The host of the sender's advertised address, if that is a name. It follows the claim.
     #[serde(skip)]
     pub(super) host: Option<String>,
-    /// The host names of the sender and of the peers that it dials. Empty if they prove nothing. It follows the host.
+    /// The host names and ports of the sender and of the peers that it dials. Empty if they prove nothing. It follows the host.
     #[serde(skip)]
     pub(super) listed_hosts: Vec<String>,
 }
 
 impl HandshakeHello {
+    /// Returns the advertised address, if that has a host name.
+    pub(super) fn own_name(&self) -> Option<String> {
+        Some(spelled(self.host.as_ref()?, self.listen?.port()))
+    }
+
     /// Returns whether two nodes with logs are meant for different clusters. Their lists show that before any id does.
     pub(super) fn is_meant_for_other_cluster(&self, other: &HandshakeHello) -> bool {
         let Some((own, theirs)) = self.claim.as_ref().zip(other.claim.as_ref()) else { return false };
@@ -81,8 +86,25 @@ impl HandshakeHello {
             !hello.listed_hosts.is_empty() && (hello.role != HelloRole::Joiner || has_learned)
         };
         let both_have_lists = has_list(self, own, other) && has_list(other, theirs, self);
-        !are_related && both_have_lists && self.listed_hosts.iter().all(|host| !other.listed_hosts.contains(host))
+        // A member that has joined keeps the names of removed members. So an empty founder must share a peer's name.
+        let is_reused = |host: &String, founder: &HandshakeHello, claim: &ClusterClaim, peer: &HandshakeHello| {
+            let own = founder.own_name();
+            let is_own = |it: &String| own.as_ref() == Some(it);
+            let has_peers = !founder.listed_hosts.iter().all(is_own);
+            peer.role == HelloRole::Joiner && claim.cluster.is_none() && has_peers && is_own(host)
+        };
+        let is_shared = |host: &String| {
+            other.listed_hosts.contains(host)
+                && !is_reused(host, self, own, other)
+                && !is_reused(host, other, theirs, self)
+        };
+        !are_related && both_have_lists && !self.listed_hosts.iter().any(is_shared)
     }
+}
+
+/// Returns a host and its port in the one spelling of [`HandshakeHello::listed_hosts`].
+pub(super) fn spelled(host: &str, port: u16) -> String {
+    format!("{}:{port}", host.trim_end_matches('.').to_ascii_lowercase())
 }
 
 /// The dialling side's last message. A refusal names its sender too: the accepting side believes

@@ -106,7 +106,7 @@ pub(super) fn acquaint(shared: &Arc<TransportState>, address: PeerAddr, node: Op
     }
     // The lock orders the lists of two threads.
     let addresses = lock(&shared.member_addresses.addresses);
-    lock(&shared.registry).list_hosts(Vec::from_iter(addresses.keys().filter_map(PeerAddr::host_name)));
+    lock(&shared.registry).list_hosts(&Vec::from_iter(addresses.keys().filter(|it| it.host_name().is_some()).cloned()));
     drop(addresses);
     spawn(shared, move |shared| keep_linked(shared, &address, node));
 }

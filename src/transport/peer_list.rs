@@ -5,7 +5,7 @@
 //! with a log refuses such a list. A member guesses that they are one node, and counts again when a name moves.
 
 use super::config::{Config, LinkStartError, PeerAddr};
-use super::hello::LISTED_HOST_BYTES_MAX;
+use super::hello::{LISTED_HOST_BYTES_MAX, spelled};
 use super::peer::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -100,6 +100,7 @@ pub(super) fn other_peers(config: &Config, local: SocketAddr) -> Result<(Vec<Pee
         others.extend((is_new && !is_own).then(|| peer.clone()));
     }
     let own_entry = names.remove(&None);
+    let own_name = myself.name.as_ref().map(|(name, _)| spelled(&name.host, name.port));
     let has_own_name = own_entry.is_some() || myself.name.is_some();
     if let Some((entry, own)) = own_entry.filter(|(entry, _)| !myself.advertises(entry)).zip(myself.name) {
         // Lists often add a domain. If that guess is wrong, the node still founds no cluster without another founder.
@@ -110,19 +111,16 @@ pub(super) fn other_peers(config: &Config, local: SocketAddr) -> Result<(Vec<Pee
             return Err(LinkStartError::OtherName(entry.0.to_string(), own.0.to_string()));
         }
     }
-    let founders = config.peers.iter().map(PeerAddr::host_name).chain(config.advertised_host.clone().map(Some));
-    let hosts = Option::<Vec<String>>::from_iter(founders).filter(|_| has_own_name && config.join.is_empty());
-    let listed_hosts = listed_hosts(hosts.unwrap_or_default());
+    let has_list = has_own_name && config.join.is_empty() && config.peers.iter().all(|it| it.host_name().is_some());
+    let listed_hosts = if has_list { listed_hosts(&config.peers, own_name) } else { Vec::new() };
     let are_distinct = myself.is_listed || config.is_founded && config.advertised_host.is_some();
     Ok((others, PeerNames { are_distinct, listed_hosts, doubtful }))
 }
 
-/// Returns the hosts in one spelling, or none if a handshake has no room for all.
-pub(super) fn listed_hosts(hosts: Vec<String>) -> Vec<String> {
-    if hosts.iter().map(String::len).sum::<usize>() > LISTED_HOST_BYTES_MAX {
-        return Vec::new();
-    }
-    Vec::from_iter(hosts.iter().map(|host| host.trim_end_matches('.').to_ascii_lowercase()))
+/// Returns the addresses in one spelling, or none if a handshake has no room for all.
+pub(super) fn listed_hosts(peers: &[PeerAddr], own: Option<String>) -> Vec<String> {
+    let names = Vec::from_iter(peers.iter().map(|peer| spelled(&peer.host, peer.port)).chain(own));
+    if names.iter().map(String::len).sum::<usize>() > LISTED_HOST_BYTES_MAX { Vec::new() } else { names }
 }
 
 /// Returns whether two names are equal, or one only adds a domain to the other.

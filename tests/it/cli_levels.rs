@@ -106,7 +106,10 @@ fn nodes_that_began_alone_refuse_to_serve_together_and_keep_their_data() {
     let status = || run(&["status", "--at", &addresses[0]]).1;
     wait::state("all nodes notice it without a write", status, |text| text.matches("Disabled").count() >= 3);
     for member in together {
-        refused(&["add", "c", "{}", "--timeout", "1s", "--at", &member.http], 4, "hold different logs");
+        // On a busy machine, the first answer may take longer than the timeout.
+        let add = || run(&["docs", "add", "c", "{}", "--timeout", "1s", "--at", &member.http]);
+        let (status, text) = wait::state("an answer", add, |(_, text)| !text.contains("no answer in time"));
+        assert!(status == Some(4) && text.contains("hold different logs"), "{text}");
     }
     for (node, dir) in dirs.iter().enumerate() {
         assert_eq!(json(&["get", "c", "same", "--dir", dir])[0]["document"]["by"], node);
