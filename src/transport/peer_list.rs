@@ -13,7 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 /// A name, and the addresses that it had when the peers were counted.
 pub(super) type Resolved = (PeerAddr, Vec<SocketAddr>);
 
-/// What the names in a list of peers mean for the links.
+/// The facts that the links take from the host names in a list of peers.
 #[derive(Debug, Default)]
 pub(super) struct PeerNames {
     /// Whether a name among the other peers stays another node, even if it leads to this node for a while.
@@ -117,7 +117,7 @@ pub(super) fn other_peers(config: &Config, local: SocketAddr) -> Result<(Vec<Pee
     Ok((others, PeerNames { are_distinct, listed_hosts, doubtful }))
 }
 
-/// Returns the addresses in one spelling, or none if a handshake has no room for all.
+/// Returns the addresses in one spelling. The result is empty if they are too long for a handshake.
 pub(super) fn listed_hosts(peers: &[PeerAddr], own: Option<String>) -> Vec<String> {
     let names = Vec::from_iter(peers.iter().map(|peer| spelled(&peer.host, peer.port)).chain(own));
     if names.iter().map(String::len).sum::<usize>() > LISTED_HOST_BYTES_MAX { Vec::new() } else { names }
