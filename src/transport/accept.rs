@@ -90,7 +90,7 @@ fn welcome(
                 judged = Some(hello.incarnation);
                 shared.judge(&hello, key, ConnectionOrigin::Accepted, remote)
             };
-            let members = || lock(&shared.registry).members();
+            let members = || lock(&shared.registry).members(&shared.last_addresses);
             configure_link(&stream, shared)
                 .map_err(HandshakeFailure::Io)
                 .and_then(|()| handshake::accept(&stream, &first, &shared.secrets.valid(), deadline))

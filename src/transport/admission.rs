@@ -10,6 +10,7 @@ use super::hello::{
     HOST_BYTES_MAX, HandshakeError, HandshakeHello, HelloRole, MemberAddress, NAME_BYTES_MAX, PROVIDES_MAX,
 };
 use super::keys::PublicKey;
+use super::last_addresses::{LastAddresses, Sighting};
 use super::peer::{PeerIdentity, PeerLink};
 use crate::component::{ClusterClaim, PeerRole};
 use crate::id::{Incarnation, IncarnationNumber, NodeId};
@@ -150,10 +151,23 @@ impl PeerRegistry {
         self.mine.claim.as_ref().is_some_and(|own| own.differs_from(&ClusterClaim { cluster, ..Default::default() }))
     }
 
+    pub(super) fn member_ids(&self) -> &[NodeId] {
+        self.mine.claim.as_ref().map_or(&[], |own| &own.members)
+    }
+
+    /// Describes a peer that can be a member of this cluster, and returns its entry in the list of peers.
+    pub(super) fn sighting(&self, who: &PeerIdentity) -> Option<(Sighting, Option<PeerAddr>)> {
+        let node = who.incarnation.node;
+        let known = self.known.get(&node).filter(|known| known.may_vote && !self.is_other_cluster(known.cluster))?;
+        let slot = self.slots.iter().find(|slot| slot.bound == Some(node) && !slot.has_moved);
+        let sighting = Sighting { name: who.name.to_string(), address: who.address, host: known.host.clone() };
+        Some((sighting, slot.map(|slot| slot.configured.clone())))
+    }
+
     /// Returns whether the cluster has other members, and all are connected. No further address can be a member's then.
     pub(super) fn has_all_members(&self) -> bool {
         let is_linked = |node: &&NodeId| self.known.get(node).is_some_and(|known| known.peer.linked());
-        let members = self.mine.claim.as_ref().map_or(&[][..], |own| &own.members);
+        let members = self.member_ids();
         members.len() > 1 && members.iter().filter(is_linked).count() + 1 == members.len()
     }
 
@@ -192,7 +206,7 @@ impl PeerRegistry {
     }
 
     /// Returns the addresses of the configured members and of the members that joined later.
-    pub(super) fn members(&self) -> Vec<MemberAddress> {
+    pub(super) fn members(&self, last: &LastAddresses) -> Vec<MemberAddress> {
         let met = self.known.iter().filter_map(|(node, known)| {
             // A node counts from its admission on. Otherwise, two that join at once would never hear of each other.
             let member = known.may_vote && !self.is_other_cluster(known.cluster);
@@ -201,8 +215,14 @@ impl PeerRegistry {
             let host = known.host.clone().or_else(|| slot?.configured.host_name());
             Some(MemberAddress { address, node: Some(*node), host })
         });
-        let met: Vec<MemberAddress> = met.collect();
+        // A founder without peers dials nobody, so a new node must hear of it although it is down.
+        let absent = self.member_ids().iter().filter(|node| !self.known.contains_key(node)).filter_map(|node| {
+            let Sighting { address, host, .. } = last.sighting(*node)?;
+            Some(MemberAddress { address, node: Some(*node), host })
+        });
+        let met: Vec<MemberAddress> = met.chain(absent).collect();
         let unmet = self.slots.iter().filter(|slot| met.iter().all(|member| member.node != slot.bound));
+        let unmet = unmet.filter(|slot| !last.is_former(&slot.configured, self.member_ids()));
         let unmet = Vec::from_iter(unmet.filter_map(|slot| {
             Some(MemberAddress { address: *slot.addresses.first()?, node: None, host: slot.configured.host_name() })
         }));
@@ -484,7 +504,11 @@ impl PeerRegistry {
     /// Finds the slot of a voter that dialled this node: by bound node id, by name, by host name, or by address.
     fn slot_of(&self, hello: &HandshakeHello, listen: Option<SocketAddr>, remote: SocketAddr) -> Option<usize> {
         let by = |fits: &dyn Fn(&VoterSlot) -> bool| self.slots.iter().position(fits);
-        by(&|slot| slot.bound == Some(hello.incarnation.node))
+        // A new node enters the first cluster that reaches it, and another cluster may use the ids of its peers.
+        let has_cluster = |hello: &HandshakeHello| hello.claim.as_ref().map(|claim| claim.cluster.is_some());
+        let is_known_run = self.known.get(&hello.incarnation.node).is_some_and(|known| known.boot == hello.boot);
+        let trusts_id = is_known_run || (has_cluster(&self.mine), has_cluster(hello)) != (Some(false), Some(true));
+        by(&|slot| trusts_id && slot.bound == Some(hello.incarnation.node))
             .or_else(|| by(&|slot| slot.configured.name.as_deref() == Some(hello.name.as_str())))
             .or_else(|| by(&|slot| slot.has_name_of(hello)))
             .or_else(|| by(&|slot| slot.has_address_of(hello, listen, remote)))
@@ -559,7 +583,8 @@ mod tests {
         for hello in [hello(2, HelloRole::Joiner), hello(3, HelloRole::Observer)] {
             assert!(registry.authorize(&hello, None, ConnectionOrigin::Accepted, hello.listen.unwrap()).is_ok());
         }
-        let named = Vec::from_iter(registry.members().into_iter().filter_map(|member| member.node));
+        let named =
+            Vec::from_iter(registry.members(&LastAddresses::open(None)).into_iter().filter_map(|member| member.node));
         assert!(named.contains(&NodeId(2)) && !named.contains(&NodeId(3)), "{named:?}");
     }
 }

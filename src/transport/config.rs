@@ -265,7 +265,7 @@ impl PeerAddr {
     }
 
     /// The addresses that the host has now; empty if it has none.
-    pub(super) fn resolve(&self) -> Vec<SocketAddr> {
+    pub(crate) fn resolve(&self) -> Vec<SocketAddr> {
         (self.host.as_str(), self.port).to_socket_addrs().map(Iterator::collect).unwrap_or_default()
     }
 }

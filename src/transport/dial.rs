@@ -176,13 +176,22 @@ fn attempt(
     let dialling = Dialling::begin(shared, via);
     let deadline = Instant::now() + shared.limits.handshake_timeout;
     let (mut judged, mut is_foreign, mut is_astray) = (None, false, false);
-    let agreed = handshake::dial(&stream, &shared.secrets.valid().0, &shared.hello(), deadline, |hello, key| {
+    let (mut mine, members) = (shared.hello(), shared.members());
+    let is_former = shared.last_addresses.is_former(to, &members);
+    // This node misses no member here, so it gives the address's new owner no reason for a fence.
+    mine.claim.iter_mut().filter(|_| is_former).for_each(|claim| claim.members.clear());
+    let agreed = handshake::dial(&stream, &shared.secrets.valid().0, &mine, deadline, |hello, key| {
         (judged, *met) = (Some(hello.incarnation), Some(hello.incarnation.node));
         is_foreign = shared.is_foreign(&hello);
         is_astray = to.host_name().is_some_and(|name| Some(name) != hello.host);
         // A new node enters the first cluster that reaches it, and this address may have been meant for another node.
-        let is_new = hello.role == HelloRole::Joiner && hello.claim.as_ref().is_some_and(|it| it.cluster.is_none());
-        if is_new && hello.host.as_ref().is_some_and(|host| !to.is_at(host, to.port)) && shared.has_cluster() {
+        // A node that is meant for this cluster dials it by itself.
+        let is_new = hello.claim.as_ref().is_some_and(|it| it.cluster.is_none());
+        let has_other_name = hello.host.as_ref().is_some_and(|host| !to.is_at(host, to.port));
+        let node = hello.incarnation.node;
+        let is_missed = members.is_empty() || members.contains(&node) && shared.last_addresses.is_place_of(to, node);
+        let is_unwanted = !is_missed || hello.role == HelloRole::Joiner && has_other_name && shared.has_cluster();
+        if is_new && is_unwanted && hello.boot != mine.boot || is_foreign && is_former {
             return Err(HandshakeError::OtherCluster);
         }
         shared.judge(&hello, key, via, address)
@@ -192,6 +201,7 @@ fn attempt(
     if is_certain {
         shared.member_addresses.set_foreign(to, is_foreign);
     }
+    let is_reached = matches!(agreed, Ok(_) | Err(HandshakeFailure::Refusing(HandshakeError::OtherDial)));
     let attached = agreed.map(|mut agreed| {
         if !is_foreign {
             member_addresses::told(shared, std::mem::take(&mut agreed.told));
@@ -199,6 +209,9 @@ fn attempt(
         shared.attach(stream, agreed)
     });
     drop(dialling);
+    if let Some(peer) = judged.filter(|_| is_reached && !is_foreign) {
+        shared.last_addresses.leads_to(to, peer.node, &members);
+    }
     let attached = attached.inspect_err(|_| {
         judged.inspect(|incarnation| shared.abandoned(*incarnation));
     })?;

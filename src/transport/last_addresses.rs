@@ -1,62 +1,185 @@
-//! Where this node last met each peer. The node never dials these addresses: `cluster recover` asks there whether the
-//! cluster still runs.
+//! Where this node last met each peer, and who has had each name or address.
+//!
+//! Lists of peers outlive their members, and a machine may be reused for another cluster with the same secret and the
+//! same names of nodes. So an id alone does not show a member that has lost its disk: it must also be in its *place*.
+//! `cluster recover` reads the file, too, to ask whether the cluster still runs.
 
+use super::config::PeerAddr;
+use super::hello::spelled;
 use super::peer::lock;
 use super::private;
+use crate::id::NodeId;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-/// The file in a node's directory. It holds one JSON object, from names to addresses.
+/// The file in a node's directory. It holds [`Records`] in JSON.
 pub(crate) const LAST_ADDRESSES: &str = "last_addresses";
 /// Twice the members of the largest log.
-const ROWS_MAX: usize = 512;
-const FILE_BYTES_MAX: u64 = 1 << 20;
+const NODES_MAX: usize = 512;
+const PLACES_MAX: usize = 4 * NODES_MAX;
+const FILE_BYTES_MAX: u64 = 2 << 20;
+
+/// What a peer has said about itself.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct Sighting {
+    pub(super) name: String,
+    /// If there is a host name, this is only what the name meant when the peer started.
+    pub(super) address: SocketAddr,
+    pub(super) host: Option<String>,
+}
+
+impl Sighting {
+    fn advertised(&self) -> PeerAddr {
+        let named = |host: String| PeerAddr { name: None, host, port: self.address.port() };
+        self.host.clone().map_or(self.address.into(), named)
+    }
+}
+
+#[derive(Default, Debug, Serialize, Deserialize)]
+struct Records {
+    nodes: BTreeMap<u64, Sighting>,
+    /// `None` for a place whose node has moved away.
+    places: BTreeMap<String, Option<NodeId>>,
+}
 
 /// See the module.
 #[derive(Debug)]
 pub(super) struct LastAddresses {
-    file: PathBuf,
-    /// Locked, because each dialling and accepting thread adds rows.
-    rows: Mutex<BTreeMap<String, SocketAddr>>,
+    file: Option<PathBuf>,
+    /// Locked, because each dialling and accepting thread adds records.
+    records: Mutex<Records>,
 }
 
 impl LastAddresses {
-    pub(super) fn open(dir: &Path) -> Self {
-        LastAddresses { file: dir.join(LAST_ADDRESSES), rows: Mutex::new(last_addresses(dir)) }
+    /// Without a directory, the records last until the links stop.
+    pub(super) fn open(dir: Option<&Path>) -> Self {
+        let records = Mutex::new(dir.map(read).unwrap_or_default());
+        LastAddresses { file: dir.map(|dir| dir.join(LAST_ADDRESSES)), records }
     }
 
-    pub(super) fn record(&self, name: &str, address: SocketAddr) {
-        let mut rows = lock(&self.rows);
-        if rows.get(name) == Some(&address) {
-            return;
+    /// Records a connection. `listed_as` is the peer's entry in this node's list of peers.
+    pub(super) fn met(&self, node: NodeId, sighting: Sighting, listed_as: Option<&PeerAddr>) {
+        let mut records = lock(&self.records);
+        let (before, mut is_new) = (records.nodes.insert(node.0, sighting.clone()), false);
+        let own = place(&sighting.advertised());
+        if let Some(old) = before.as_ref().map(|it| place(&it.advertised())).filter(|old| *old != own) {
+            // A node that advertises no name takes the names with it by which others know it.
+            let is_left = |place: &String| sighting.host.is_some() || *place == old;
+            let held = records.places.iter_mut().filter(|(place, holder)| **holder == Some(node) && is_left(place));
+            held.for_each(|(_, holder)| *holder = None);
         }
-        if rows.len() >= ROWS_MAX {
-            // Most rows are of former members. The others return with the next connection.
-            rows.clear();
+        for place in listed_as.map(place).into_iter().chain([own]) {
+            is_new |= records.places.insert(place, Some(node)) != Some(Some(node));
         }
-        rows.insert(name.into(), address);
-        if let Err(error) = self.store(&rows) {
-            log::info!(target: "nodewright::link", "{}: {error}", self.file.display());
-            rows.remove(name);
+        if is_new || before != Some(sighting) {
+            self.store(&mut records);
         }
     }
 
-    /// Does not sync, because a link waits for this thread.
-    fn store(&self, rows: &BTreeMap<String, SocketAddr>) -> io::Result<()> {
-        let new = self.file.with_added_extension("new");
-        let mut file = private::file_options().create(true).write(true).truncate(true).open(&new)?;
-        file.write_all(&serde_json::to_vec(rows)?)?;
-        std::fs::rename(&new, &self.file)
+    /// Records that an address leads to a node, unless it is another member's: a name may have an outdated address.
+    pub(super) fn leads_to(&self, address: &PeerAddr, node: NodeId, members: &[NodeId]) {
+        let mut records = lock(&self.records);
+        let holder = records.places.entry(place(address)).or_default();
+        if holder.is_none_or(|holder| holder != node && !members.is_empty() && !members.contains(&holder)) {
+            *holder = Some(node);
+            self.store(&mut records);
+        }
+    }
+
+    pub(super) fn sighting(&self, node: NodeId) -> Option<Sighting> {
+        lock(&self.records).nodes.get(&node.0).cloned()
+    }
+
+    /// Returns whether the last node at an address has moved away, or is none of the `members`.
+    pub(super) fn is_former(&self, address: &PeerAddr, members: &[NodeId]) -> bool {
+        let holder = lock(&self.records).places.get(&place(address)).copied();
+        !members.is_empty() && holder.is_some_and(|holder| holder.is_none_or(|node| !members.contains(&node)))
+    }
+
+    /// Returns whether a node was last at this address, or may be anywhere.
+    pub(super) fn is_place_of(&self, address: &PeerAddr, node: NodeId) -> bool {
+        let records = lock(&self.records);
+        records.places.get(&place(address)).map_or(!records.nodes.contains_key(&node.0), |it| *it == Some(node))
+    }
+
+    fn store(&self, records: &mut Records) {
+        if records.nodes.len() > NODES_MAX || records.places.len() > PLACES_MAX {
+            // Most records are of former members. The others return with the next connection.
+            *records = Records::default();
+        }
+        if let Some(file) = &self.file
+            && let Err(error) = write(file, records)
+        {
+            log::info!(target: "nodewright::link", "{}: {error}", file.display());
+        }
     }
 }
 
-/// Returns the addresses that a node's directory holds, by name. A missing or damaged file holds none.
-pub(crate) fn last_addresses(dir: &Path) -> BTreeMap<String, SocketAddr> {
+fn place(address: &PeerAddr) -> String {
+    spelled(&address.host, address.port)
+}
+
+/// Does not sync, because a link waits for this thread.
+fn write(path: &Path, records: &Records) -> io::Result<()> {
+    let new = path.with_added_extension("new");
+    let mut file = private::file_options().create(true).write(true).truncate(true).open(&new)?;
+    file.write_all(&serde_json::to_vec(records)?)?;
+    std::fs::rename(&new, path)
+}
+
+/// A missing or damaged file holds no records.
+fn read(dir: &Path) -> Records {
     let mut bytes = Vec::new();
     let read = std::fs::File::open(dir.join(LAST_ADDRESSES))
         .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
     read.ok().and_then(|_| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+}
+
+/// Returns where the node of a directory last met its peers, by their names: each place, and the address of that time.
+pub(crate) fn last_addresses(dir: &Path) -> BTreeMap<String, Vec<PeerAddr>> {
+    let mut found = BTreeMap::<String, Vec<PeerAddr>>::new();
+    let Records { nodes, places } = read(dir);
+    for (node, sighting) in nodes {
+        let held = places.iter().filter(|(_, holder)| **holder == Some(NodeId(node)));
+        let held = held.filter_map(|(place, _)| place.parse().ok());
+        found.entry(sighting.name).or_default().extend(held.chain([sighting.address.into()]));
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_place_is_former_after_its_member_has_moved_or_gone_also_after_a_restart() {
+        let dir = std::env::temp_dir().join(format!("nodewright-places-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        let at = |text: &str| format!("{text}:7").parse::<PeerAddr>().unwrap();
+        let seen = |name: &str, ip: u8, host: Option<&str>| Sighting {
+            name: name.into(),
+            address: SocketAddr::from(([10, 0, 0, ip], 7)),
+            host: host.map(Into::into),
+        };
+        let [named, plain, gone] = [1, 2, 3].map(NodeId);
+        let records = LastAddresses::open(Some(&dir));
+        records.met(named, seen("named", 1, Some("old")), Some(&at("old.example")));
+        records.met(named, seen("named", 1, Some("New")), None);
+        records.met(plain, seen("plain", 2, None), Some(&at("listed")));
+        records.met(plain, seen("plain", 4, None), None);
+        records.leads_to(&at("told"), gone, &[]);
+        records.leads_to(&at("listed"), named, &[named, plain]);
+
+        let records = LastAddresses::open(Some(&dir));
+        let places = ["old", "old.example", "new", "10.0.0.2", "listed", "10.0.0.4", "told", "unknown"];
+        let former = Vec::from_iter(places.into_iter().filter(|it| records.is_former(&at(it), &[named, plain])));
+        assert_eq!(former, ["old", "old.example", "10.0.0.2", "told"]);
+        assert_eq!(Vec::from_iter(places.into_iter().filter(|it| records.is_place_of(&at(it), named))), ["new"]);
+        assert_eq!(last_addresses(&dir)["named"], [at("new"), at("10.0.0.1")]);
+        std::fs::remove_dir_all(&dir).unwrap();
+    }
 }

@@ -119,6 +119,15 @@ impl Links {
         lock(&self.shared.registry).address_of(node)
     }
 
+    /// Returns the host name and port that a node advertises, if this node has ever met it.
+    #[cfg(feature = "replicated_log")]
+    pub(crate) fn advertised_name(&self, node: crate::id::NodeId) -> Option<String> {
+        let mine = &self.shared.mine;
+        let met = || self.shared.last_addresses.sighting(node).and_then(|it| Some((it.host?, it.address)));
+        let (host, address) = if node == mine.incarnation.node { mine.host.clone().zip(mine.listen) } else { met() }?;
+        Some(format!("{host}:{}", address.port()))
+    }
+
     /// Creates links that report their events to `sink`. [`Prepared::start`] begins to accept and to dial.
     ///
     /// # Errors
@@ -149,7 +158,7 @@ impl Links {
             end_notifier: Mutex::new(Some(end_notifier)),
             superseded: AtomicBool::new(false),
             member_addresses: MemberAddresses::new(config.members_file, config.max_peers),
-            last_addresses: config.last_addresses_in.as_deref().map(LastAddresses::open),
+            last_addresses: LastAddresses::open(config.last_addresses_in.as_deref()),
             own_entries: config.own_entries,
             are_names_distinct: are_distinct,
         });

@@ -9,7 +9,7 @@
 //! The addresses are stored in a file, so the next start needs no seed node. Each address is dialled as long as
 //! the node runs. A member with a host name is known by that name, which is resolved at each dial. A member without
 //! one that moves is dialled at both its old and its new address. An address may get a new owner, so a connection stays
-//! only if it leads to this node's cluster.
+//! only if it leads to this node's cluster, or to a member that has lost its disk and is in its place.
 
 use super::admission::ConnectionOrigin;
 use super::config::PeerAddr;
@@ -104,6 +104,7 @@ pub(super) fn acquaint(shared: &Arc<TransportState>, address: PeerAddr, node: Op
     if node == Some(shared.mine.incarnation.node) || !shared.member_addresses.add(&address) {
         return;
     }
+    node.into_iter().for_each(|node| shared.last_addresses.leads_to(&address, node, &shared.members()));
     // The lock orders the lists of two threads.
     let addresses = lock(&shared.member_addresses.addresses);
     lock(&shared.registry).list_hosts(&Vec::from_iter(addresses.keys().filter(|it| it.host_name().is_some()).cloned()));

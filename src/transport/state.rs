@@ -16,7 +16,7 @@ use super::refusals::Refusals;
 use super::secrets::Secrets;
 use super::thread_group::ThreadGroup;
 use crate::component::{ClusterMet, EndReason, PeerChange};
-use crate::id::{Incarnation, Kind};
+use crate::id::{Incarnation, Kind, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -89,7 +89,7 @@ pub(super) struct TransportState {
     pub(super) end_notifier: Mutex<Option<flume::Sender<EndNotice>>>,
     pub(super) superseded: AtomicBool,
     pub(super) member_addresses: MemberAddresses,
-    pub(super) last_addresses: Option<LastAddresses>,
+    pub(super) last_addresses: LastAddresses,
     pub(super) own_entries: Arc<Mutex<BTreeSet<PeerAddr>>>,
     /// See [`PeerNames::are_distinct`](super::peer_list::PeerNames::are_distinct).
     pub(super) are_names_distinct: bool,
@@ -135,6 +135,11 @@ impl TransportState {
 
     pub(super) fn has_cluster(&self) -> bool {
         lock(&self.registry).hello().claim.as_ref().is_some_and(|claim| claim.cluster.is_some())
+    }
+
+    /// Returns the members of this node's cluster. The list is empty while the node has none, or serves nothing.
+    pub(super) fn members(&self) -> Vec<NodeId> {
+        lock(&self.registry).member_ids().to_vec()
     }
 
     pub(super) fn hello(&self) -> HandshakeHello {
@@ -186,10 +191,9 @@ impl TransportState {
         drop(gate);
         let outdated = lock(&self.registry).take_outdated_joiners();
         outdated.iter().for_each(|joiner| _ = joiner.cut());
-        if let Some(addresses) = &self.last_addresses
-            && who.role.may_vote()
-        {
-            addresses.record(&who.name, who.address);
+        let sighting = lock(&self.registry).sighting(&who);
+        if let Some((sighting, listed_as)) = sighting {
+            self.last_addresses.met(who.incarnation.node, sighting, listed_as.as_ref());
         }
         let reading = SessionReader {
             socket,

@@ -6,8 +6,9 @@ use crate::cli::cluster_args::security_of;
 use crate::node::cluster::messages::ClusterRequest;
 use crate::protocol::replicated_log::{GroupFounded, VOTERS_MAX};
 use crate::transport::client::ClientLink;
-use crate::transport::{Security, last_addresses};
+use crate::transport::{PeerAddr, Security, last_addresses};
 use crate::words::list;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -15,8 +16,8 @@ use std::time::Duration;
 /// Time for a handshake, and for the answer of a majority.
 const PATIENCE: Duration = Duration::from_secs(4);
 
-/// The result of a visit to the last address of a member.
-#[derive(Clone, Copy, PartialEq)]
+/// The result of a visit to the last address of a member. A greater one speaks more against a recovery.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Found {
     /// The directory has no address.
     Unknown,
@@ -37,8 +38,8 @@ impl OldMembers {
         let (addresses, security) = (&last_addresses(dir), &security_of(secret_file)?);
         let found = std::thread::scope(|scope| {
             let start = |name: &String| {
-                let address = addresses.get(name).copied();
-                scope.spawn(move || address.map_or(Found::Unknown, |at| visit(at, security, cluster.predecessor)))
+                let places = addresses.get(name).map_or(&[][..], Vec::as_slice);
+                scope.spawn(move || search(places, security, cluster.predecessor))
             };
             let threads = Vec::from_iter(cluster.others.iter().map(start));
             Vec::from_iter(threads.into_iter().map(|thread| thread.join().unwrap_or(Found::Unknown)))
@@ -71,6 +72,15 @@ impl OldMembers {
             )
         })
     }
+}
+
+/// Visits each present address of a member's places.
+fn search(places: &[PeerAddr], security: &Security, cluster: u64) -> Found {
+    let addresses = BTreeSet::from_iter(places.iter().flat_map(PeerAddr::resolve));
+    std::thread::scope(|scope| {
+        let threads = Vec::from_iter(addresses.iter().map(|at| scope.spawn(|| visit(*at, security, cluster))));
+        threads.into_iter().filter_map(|thread| thread.join().ok()).max().unwrap_or(Found::Unknown)
+    })
 }
 
 fn visit(address: SocketAddr, security: &Security, cluster: u64) -> Found {

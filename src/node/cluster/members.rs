@@ -11,6 +11,7 @@ use crate::protocol::replicated_log::{DISABLED, REMOVED, ReadNames, ReadOutcome}
 use crate::words::list;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::net::ToSocketAddrs;
 use std::time::{Duration, Instant};
 
 /// A removal checks after this time whether it is still possible, because other members may have left.
@@ -53,7 +54,11 @@ pub enum Removal {
 /// The text fits no member, or several.
 pub fn named<'a>(members: &'a [ClusterMember], text: &str) -> Result<&'a ClusterMember, String> {
     let has_id = |it: &&ClusterMember| it.id.to_string() == text || it.id.0.to_string() == text;
-    let fits = |it: &&ClusterMember| has_id(it) || it.name == text || it.address.as_deref() == Some(text);
+    let leads_to_text = |address: &str| {
+        text.parse().is_ok_and(|wanted| address.to_socket_addrs().is_ok_and(|mut all| all.any(|it| it == wanted)))
+    };
+    let is_there = |it: &ClusterMember| it.address.as_deref().is_some_and(|at| at == text || leads_to_text(at));
+    let fits = |it: &&ClusterMember| has_id(it) || it.name == text || is_there(it);
     match members.iter().filter(fits).collect::<Vec<_>>()[..] {
         [only] => Ok(only),
         [] => {
@@ -103,7 +108,9 @@ impl Running {
             let is_me = id == self.incarnation().node;
             let peer = peers.iter().find(|peer| peer.incarnation.node == id);
             let name = if is_me { Some(self.name().into()) } else { peer.map(|peer| peer.name.to_string()) };
-            let met_at = self.handle().links().and_then(|links| links.address_of(id)).map(|at| at.to_string());
+            // The address that a name had at a node's start may be another node's now.
+            let links = self.handle().links();
+            let met_at = links.and_then(|it| it.advertised_name(id).or_else(|| Some(it.address_of(id)?.to_string())));
             ClusterMember {
                 name: name.or(names.get(&id).cloned()).unwrap_or(id.to_string()),
                 id,

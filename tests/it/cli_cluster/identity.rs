@@ -38,6 +38,27 @@ fn a_new_node_at_a_removed_member_s_address_is_not_drawn_into_the_cluster() {
 }
 
 #[test]
+fn a_cluster_with_the_same_node_names_reuses_a_removed_founder_s_address_in_peace() {
+    let nodes = Nodes::new("docs");
+    let [_first, second, third] = [0, 1, 2].map(|node| nodes.founder(node));
+    nodes.create(0, "old");
+    nodes.site.until(&format!("cluster remove n2 {}", nodes.at(0)), 0, "");
+    drop((second, third));
+    let [link, http] = nodes.ports[2].each_ref().map(|port| port.address);
+    let _other = nodes.site.start(&format!("docs serve --name n0 --dir other --listen {link} --http {http}"));
+    nodes.health(2, 0, "");
+
+    // n1 still lists the address, and dials it from its start on.
+    let _second = nodes.founder(1);
+    nodes.create(1, "older");
+    for _ in 0..10 {
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        [0, 1, 2].into_iter().for_each(|node| nodes.health(node, 0, ""));
+    }
+    nodes.create(2, "new");
+}
+
+#[test]
 fn old_members_stop_for_their_successor_without_a_link_until_the_fence_is_lifted() {
     let nodes = Nodes::new("docs");
     let servers = [0, 1, 2].map(|node| nodes.founder(node));
