@@ -11,6 +11,7 @@ use super::clock::TransportClock;
 use super::dial::{configure, configure_link};
 use super::handshake::{self, HandshakeFailure, MAGIC};
 use super::hello::HandshakeHello;
+use super::member_addresses;
 use super::peer::lock;
 use super::planted::Mutant;
 use super::state::TransportState;
@@ -126,6 +127,7 @@ fn welcome(
     match attached {
         Some((peer, reading)) => {
             let incarnation = reading.incarnation;
+            member_addresses::accepted(shared, incarnation.node);
             reading.run(shared, &peer);
             shared.ended_reading(incarnation);
         }

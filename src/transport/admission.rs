@@ -26,7 +26,7 @@ const RUNNING_TIMEOUT: Duration = Duration::from_secs(2);
 /// Incarnation numbers begin at the wall clock, in milliseconds. Even a wrong clock stays below this, the year 10889.
 pub(super) const INCARNATION_MAX: u64 = 1 << 48;
 /// Maximum number of member addresses sent to a joining node in one handshake.
-const TOLD_MAX: usize = 256;
+pub(super) const TOLD_MAX: usize = 256;
 /// Maximum bytes of their host names. A handshake message has at most 60,000 bytes.
 const TOLD_HOST_BYTES_MAX: usize = 40_000;
 
@@ -166,9 +166,13 @@ impl PeerRegistry {
 
     /// Returns whether the cluster has other members, and all are connected. No further address can be a member's then.
     pub(super) fn has_all_members(&self) -> bool {
-        let is_linked = |node: &&NodeId| self.known.get(node).is_some_and(|known| known.peer.linked());
         let members = self.member_ids();
-        members.len() > 1 && members.iter().filter(is_linked).count() + 1 == members.len()
+        members.len() > 1 && self.linked_members().len() + 1 == members.len()
+    }
+
+    pub(super) fn linked_members(&self) -> Vec<NodeId> {
+        let is_linked = |node: &NodeId| self.known.get(node).is_some_and(|known| known.peer.linked());
+        self.member_ids().iter().copied().filter(is_linked).collect()
     }
 
     fn links_with(&self, hello: &HandshakeHello, via: ConnectionOrigin) -> bool {
@@ -222,7 +226,7 @@ impl PeerRegistry {
         });
         let met: Vec<MemberAddress> = met.chain(absent).collect();
         let unmet = self.slots.iter().filter(|slot| met.iter().all(|member| member.node != slot.bound));
-        let unmet = unmet.filter(|slot| !last.is_former(&slot.configured, self.member_ids()));
+        let unmet = unmet.filter(|slot| !last.is_former(&slot.configured, self.member_ids(), &self.linked_members()));
         let unmet = Vec::from_iter(unmet.filter_map(|slot| {
             Some(MemberAddress { address: *slot.addresses.first()?, node: None, host: slot.configured.host_name() })
         }));
@@ -315,11 +319,14 @@ impl PeerRegistry {
         }
         let listen = hello.listen.map(|listen| effective(listen, remote.ip()));
         self.same_node(hello, key, listen, remote)?;
+        // Only the side that dials is told of the members. A member may have dialled this empty node first.
+        let needs_members =
+            hello.role == HelloRole::Joiner && self.mine.claim.is_some() && self.member_ids().is_empty();
         let (peer, role) = match (hello.role, via) {
             (HelloRole::Client, ConnectionOrigin::Accepted) => (self.client()?, PeerRole::Client),
             (HelloRole::Client, _) => return Err(HandshakeError::Garbled),
             (HelloRole::Voter | HelloRole::Joiner, ConnectionOrigin::SeedNode)
-                if self.mine.role == HelloRole::Joiner && self.is_linked(incarnation) =>
+                if self.mine.role == HelloRole::Joiner && self.is_linked(incarnation) && !needs_members =>
             {
                 return Err(HandshakeError::OtherDial); // The peer has two addresses, or connected first.
             }
@@ -414,7 +421,8 @@ impl PeerRegistry {
             return Ok(known.peer.clone());
         }
         let members = self.known.values().filter(|known| !known.client).count();
-        if members >= self.max_peers {
+        // The limit keeps newcomers out. Members of the log need each other, and the log limits their number.
+        if members >= self.max_peers && !self.member_ids().contains(&node) {
             return Err(HandshakeError::TooManyPeers { name: self.mine.name.clone(), max: self.max_peers as u32 });
         }
         Ok(Arc::new(PeerLink::new(self.link, self.clock, self.watch.clone())))

@@ -96,7 +96,7 @@ impl ClientLink {
         Err(last)
     }
 
-    /// Returns whether the node at `address` admits this client, or `None` if no node answers there.
+    /// Returns whether the node at `address` admits this client, or `None` if no node runs there.
     #[cfg(all(feature = "cli", feature = "ring"))]
     pub(crate) fn is_admitted(address: SocketAddr, security: &Security, timeout: Duration) -> Option<bool> {
         let security = match security {
@@ -109,7 +109,9 @@ impl ClientLink {
         match Self::connect_to(address, security, Instant::now() + timeout) {
             Ok(_) => Some(true),
             Err(HandshakeFailure::Refused(_)) => Some(false),
-            Err(HandshakeFailure::Io(_) | HandshakeFailure::Refusing(_)) => None,
+            // A process that is paused or overloaded still takes connections.
+            Err(HandshakeFailure::Io(_)) => TcpStream::connect_timeout(&address, timeout).ok().map(|_| false),
+            Err(HandshakeFailure::Refusing(_)) => None,
         }
     }
 

@@ -177,7 +177,8 @@ fn attempt(
     let deadline = Instant::now() + shared.limits.handshake_timeout;
     let (mut judged, mut is_foreign, mut is_astray) = (None, false, false);
     let (mut mine, members) = (shared.hello(), shared.members());
-    let is_former = shared.last_addresses.is_former(to, &members);
+    let linked = lock(&shared.registry).linked_members();
+    let is_former = shared.last_addresses.is_former(to, &members, &linked);
     // This node misses no member here, so it gives the address's new owner no reason for a fence.
     mine.claim.iter_mut().filter(|_| is_former).for_each(|claim| claim.members.clear());
     let agreed = handshake::dial(&stream, &shared.secrets.valid().0, &mine, deadline, |hello, key| {
@@ -189,7 +190,8 @@ fn attempt(
         let is_new = hello.claim.as_ref().is_some_and(|it| it.cluster.is_none());
         let has_other_name = hello.host.as_ref().is_some_and(|host| !to.is_at(host, to.port));
         let node = hello.incarnation.node;
-        let is_missed = members.is_empty() || members.contains(&node) && shared.last_addresses.is_place_of(to, node);
+        let is_missed = members.is_empty()
+            || members.contains(&node) && shared.last_addresses.is_place_of(to, node, hello.host.as_deref());
         let is_unwanted = !is_missed || hello.role == HelloRole::Joiner && has_other_name && shared.has_cluster();
         if is_new && is_unwanted && hello.boot != mine.boot || is_foreign && is_former {
             return Err(HandshakeError::OtherCluster);

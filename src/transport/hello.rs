@@ -209,7 +209,9 @@ pub enum HandshakeError {
         max: u32,
     },
     /// The voter configured at this address is another node.
-    #[error("the voter at {address} is {bound}, not {incarnation}: voters do not change while a cluster runs")]
+    #[error(
+        "the voter at {address} is {bound}, not {incarnation}: voters do not change while a cluster runs. With a log, let a new node join"
+    )]
     SlotTaken {
         /// The configured address.
         address: String,

@@ -12,7 +12,7 @@ use crate::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
@@ -33,17 +33,24 @@ pub(super) struct Sighting {
 }
 
 impl Sighting {
-    fn advertised(&self) -> PeerAddr {
+    pub(super) fn advertised(&self) -> PeerAddr {
         let named = |host: String| PeerAddr { name: None, host, port: self.address.port() };
         self.host.clone().map_or(self.address.into(), named)
     }
 }
 
+/// The last node at a place.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+struct Holder {
+    node: NodeId,
+    /// The node has since advertised something else. The place may still lead to it, as a forwarded port does.
+    has_left: bool,
+}
+
 #[derive(Default, Debug, Serialize, Deserialize)]
 struct Records {
     nodes: BTreeMap<u64, Sighting>,
-    /// `None` for a place whose node has moved away.
-    places: BTreeMap<String, Option<NodeId>>,
+    places: BTreeMap<String, Holder>,
 }
 
 /// See the module.
@@ -64,28 +71,35 @@ impl LastAddresses {
     /// Records a connection. `listed_as` is the peer's entry in this node's list of peers.
     pub(super) fn met(&self, node: NodeId, sighting: Sighting, listed_as: Option<&PeerAddr>) {
         let mut records = lock(&self.records);
-        let (before, mut is_new) = (records.nodes.insert(node.0, sighting.clone()), false);
-        let own = place(&sighting.advertised());
-        if let Some(old) = before.as_ref().map(|it| place(&it.advertised())).filter(|old| *old != own) {
-            // A node that advertises no name takes the names with it by which others know it.
-            let is_left = |place: &String| sighting.host.is_some() || *place == old;
-            let held = records.places.iter_mut().filter(|(place, holder)| **holder == Some(node) && is_left(place));
-            held.for_each(|(_, holder)| *holder = None);
+        let (before, own) = (records.nodes.insert(node.0, sighting.clone()), place(&sighting.advertised()));
+        let (present, mut is_new) = (place(&sighting.address.into()), false);
+        if before.as_ref() != Some(&sighting) {
+            // A node takes the names with it by which others know it, unless it advertises a new one.
+            let is_renamed = sighting.host.is_some() && before.is_some_and(|it| place(&it.advertised()) != own);
+            for (place, holder) in records.places.iter_mut().filter(|(_, holder)| holder.node == node) {
+                holder.has_left = if is_ip(place) { *place != present } else { holder.has_left || is_renamed };
+            }
+            is_new = true;
         }
+        let holder = Holder { node, has_left: false };
         for place in listed_as.map(place).into_iter().chain([own]) {
-            is_new |= records.places.insert(place, Some(node)) != Some(Some(node));
+            is_new |= records.places.insert(place, holder) != Some(holder);
         }
-        if is_new || before != Some(sighting) {
+        if is_new {
             self.store(&mut records);
         }
     }
 
     /// Records that an address leads to a node, unless it is another member's: a name may have an outdated address.
+    /// A place that was left also leads to its node for a while, so only a node without a name gets it back.
     pub(super) fn leads_to(&self, address: &PeerAddr, node: NodeId, members: &[NodeId]) {
         let mut records = lock(&self.records);
-        let holder = records.places.entry(place(address)).or_default();
-        if holder.is_none_or(|holder| holder != node && !members.is_empty() && !members.contains(&holder)) {
-            *holder = Some(node);
+        let is_free = records.places.get(&place(address)).is_none_or(|holder| match holder.node == node {
+            true => holder.has_left && records.nodes.get(&node.0).is_some_and(|it| it.host.is_none()),
+            false => holder.has_left || !members.is_empty() && !members.contains(&holder.node),
+        });
+        if is_free {
+            records.places.insert(place(address), Holder { node, has_left: false });
             self.store(&mut records);
         }
     }
@@ -94,16 +108,19 @@ impl LastAddresses {
         lock(&self.records).nodes.get(&node.0).cloned()
     }
 
-    /// Returns whether the last node at an address has moved away, or is none of the `members`.
-    pub(super) fn is_former(&self, address: &PeerAddr, members: &[NodeId]) -> bool {
-        let holder = lock(&self.records).places.get(&place(address)).copied();
-        !members.is_empty() && holder.is_some_and(|holder| holder.is_none_or(|node| !members.contains(&node)))
+    /// Returns whether no member can be missed at an address: its last node is none of the `members`, or has left it
+    /// and is among the `linked` ones. In doubt, a needless fence is better than a missing one.
+    pub(super) fn is_former(&self, address: &PeerAddr, members: &[NodeId], linked: &[NodeId]) -> bool {
+        let holder = lock(&self.records).places.get(&place(address)).copied().filter(|_| !members.is_empty());
+        holder.is_some_and(|Holder { node, has_left }| !members.contains(&node) || has_left && linked.contains(&node))
     }
 
-    /// Returns whether a node was last at this address, or may be anywhere.
-    pub(super) fn is_place_of(&self, address: &PeerAddr, node: NodeId) -> bool {
+    /// Returns whether a node was last at this address, and advertised this `host`; or nothing is known of it.
+    pub(super) fn is_place_of(&self, address: &PeerAddr, node: NodeId, host: Option<&str>) -> bool {
         let records = lock(&self.records);
-        records.places.get(&place(address)).map_or(!records.nodes.contains_key(&node.0), |it| *it == Some(node))
+        let (last, spelling) = (records.nodes.get(&node.0), |host: &str| spelled(host, 0));
+        last.is_none_or(|last| last.host.as_deref().map(spelling) == host.map(spelling))
+            && records.places.get(&place(address)).map_or(last.is_none(), |it| *it == Holder { node, has_left: false })
     }
 
     fn store(&self, records: &mut Records) {
@@ -121,6 +138,10 @@ impl LastAddresses {
 
 fn place(address: &PeerAddr) -> String {
     spelled(&address.host, address.port)
+}
+
+fn is_ip(place: &str) -> bool {
+    place.rsplit_once(':').is_some_and(|(host, _)| host.parse::<IpAddr>().is_ok())
 }
 
 /// Does not sync, because a link waits for this thread.
@@ -144,7 +165,7 @@ pub(crate) fn last_addresses(dir: &Path) -> BTreeMap<String, Vec<PeerAddr>> {
     let mut found = BTreeMap::<String, Vec<PeerAddr>>::new();
     let Records { nodes, places } = read(dir);
     for (node, sighting) in nodes {
-        let held = places.iter().filter(|(_, holder)| **holder == Some(NodeId(node)));
+        let held = places.iter().filter(|(_, holder)| holder.node == NodeId(node));
         let held = held.filter_map(|(place, _)| place.parse().ok());
         found.entry(sighting.name).or_default().extend(held.chain([sighting.address.into()]));
     }
@@ -168,6 +189,9 @@ mod tests {
         let [named, plain, gone] = [1, 2, 3].map(NodeId);
         let records = LastAddresses::open(Some(&dir));
         records.met(named, seen("named", 1, Some("old")), Some(&at("old.example")));
+        records.met(named, seen("named", 5, Some("New")), None);
+        records.leads_to(&at("old"), named, &[named]);
+        records.leads_to(&at("10.0.0.5"), named, &[named]);
         records.met(named, seen("named", 1, Some("New")), None);
         records.met(plain, seen("plain", 2, None), Some(&at("listed")));
         records.met(plain, seen("plain", 4, None), None);
@@ -175,11 +199,17 @@ mod tests {
         records.leads_to(&at("listed"), named, &[named, plain]);
 
         let records = LastAddresses::open(Some(&dir));
-        let places = ["old", "old.example", "new", "10.0.0.2", "listed", "10.0.0.4", "told", "unknown"];
-        let former = Vec::from_iter(places.into_iter().filter(|it| records.is_former(&at(it), &[named, plain])));
-        assert_eq!(former, ["old", "old.example", "10.0.0.2", "told"]);
-        assert_eq!(Vec::from_iter(places.into_iter().filter(|it| records.is_place_of(&at(it), named))), ["new"]);
-        assert_eq!(last_addresses(&dir)["named"], [at("new"), at("10.0.0.1")]);
+        let places = ["old", "old.example", "new", "10.0.0.2", "listed", "10.0.0.4", "told", "10.0.0.5", "unknown"];
+        let both = [named, plain];
+        let former = Vec::from_iter(places.into_iter().filter(|it| records.is_former(&at(it), &both, &both)));
+        assert_eq!(former, ["old", "old.example", "10.0.0.2", "told", "10.0.0.5"]);
+        assert_eq!(Vec::from_iter(places.into_iter().filter(|it| records.is_former(&at(it), &both, &[]))), ["told"]);
+        assert_eq!(
+            Vec::from_iter(places.into_iter().filter(|it| records.is_place_of(&at(it), named, Some("new")))),
+            ["new"]
+        );
+        assert!([None, Some("old")].into_iter().all(|host| !records.is_place_of(&at("new"), named, host)));
+        assert_eq!(last_addresses(&dir)["named"], ["10.0.0.5", "new", "old.example", "old", "10.0.0.1"].map(at));
         std::fs::remove_dir_all(&dir).unwrap();
     }
 }

@@ -1,6 +1,6 @@
 //! The handle through which the runtime uses a node's links.
 
-use super::admission::PeerRegistry;
+use super::admission::{PeerRegistry, TOLD_MAX};
 use super::bound::{BoundLinks, hello};
 use super::config::{LinkStartError, PeerAddr};
 use super::last_addresses::LastAddresses;
@@ -138,7 +138,7 @@ impl Links {
         if !voter {
             config.peers.clear(); // An observer connects to a seed node only.
         }
-        let planted = config.planted();
+        let (planted, log_members) = (config.planted(), if config.has_cluster { TOLD_MAX } else { 0 });
         let mine = hello(&config, local, voters, listed_hosts)?;
         let registry = PeerRegistry::new(&config, mine.clone(), config.clock);
         let (end_notifier, ends) = flume::unbounded::<EndNotice>(); // one entry for each incarnation that ends
@@ -157,7 +157,7 @@ impl Links {
             thread_group: ThreadGroup::default(),
             end_notifier: Mutex::new(Some(end_notifier)),
             superseded: AtomicBool::new(false),
-            member_addresses: MemberAddresses::new(config.members_file, config.max_peers),
+            member_addresses: MemberAddresses::new(config.members_file, config.max_peers.saturating_add(log_members)),
             last_addresses: LastAddresses::open(config.last_addresses_in.as_deref()),
             own_entries: config.own_entries,
             are_names_distinct: are_distinct,

@@ -14,7 +14,7 @@
 use super::admission::ConnectionOrigin;
 use super::config::PeerAddr;
 use super::dial::{DialBackoff, DialResult, dial};
-use super::hello::MemberAddress;
+use super::hello::{HelloRole, MemberAddress};
 use super::peer::lock;
 use super::private;
 use super::state::TransportState;
@@ -110,6 +110,15 @@ pub(super) fn acquaint(shared: &Arc<TransportState>, address: PeerAddr, node: Op
     lock(&shared.registry).list_hosts(&Vec::from_iter(addresses.keys().filter(|it| it.host_name().is_some()).cloned()));
     drop(addresses);
     spawn(shared, move |shared| keep_linked(shared, &address, node));
+}
+
+/// Lets a joining node with a log remember a later one that has dialled it. That one dials nobody if it loses its disk.
+pub(super) fn accepted(shared: &Arc<TransportState>, node: NodeId) {
+    let who = lock(&shared.registry).peer(node).and_then(|peer| peer.who());
+    let are_joiners = shared.mine.role == HelloRole::Joiner && who.is_some_and(|who| who.role == PeerRole::Joiner);
+    if let Some(sighting) = shared.last_addresses.sighting(node).filter(|_| are_joiners && shared.has_cluster()) {
+        acquaint(shared, sighting.advertised(), Some(node));
+    }
 }
 
 fn spawn(shared: &Arc<TransportState>, work: impl FnOnce(&Arc<TransportState>) + Send + 'static) {

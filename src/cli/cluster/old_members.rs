@@ -4,7 +4,7 @@ use super::remote::Remote;
 use crate::cli::CliError;
 use crate::cli::cluster_args::security_of;
 use crate::node::cluster::messages::ClusterRequest;
-use crate::protocol::replicated_log::{GroupFounded, VOTERS_MAX};
+use crate::protocol::replicated_log::GroupFounded;
 use crate::transport::client::ClientLink;
 use crate::transport::{PeerAddr, Security, last_addresses};
 use crate::words::list;
@@ -23,7 +23,7 @@ enum Found {
     Unknown,
     /// Nothing that could take a write of this cluster.
     Nothing,
-    /// A node answers, but refuses the handshake.
+    /// A node refuses the handshake, or takes the connection and stays silent.
     Closed,
     /// A member, and a majority behind it.
     Majority,
@@ -64,10 +64,11 @@ impl OldMembers {
                 "the cluster still works: {name} has a majority. Start this node as before, or stop the others first"
             ));
         }
-        (2 * closed.len() > (self.0.len() + 1).min(VOTERS_MAX)).then(|| {
+        // This directory may have missed new members, so a single node can have a majority behind it.
+        (!closed.is_empty()).then(|| {
             format!(
-                "the cluster may still work: nodes run at the addresses of {}, and do not admit this command. Stop \
-                 them first, or let the command ask them with the cluster's --secret-file",
+                "the cluster may still work: nodes run at the addresses of {}, and do not answer or admit this \
+                 command. Stop them first, or let the command ask them with the cluster's --secret-file",
                 list(&closed, "and")
             )
         })

@@ -135,9 +135,9 @@ const NAME_BYTES_MAX: usize = 64;
 impl Node {
     /// Creates a builder for a node named `name` that listens on `port` (0: the system chooses).
     ///
-    /// The node connects to at most `most_peers` other nodes, and always to those in [`Node::has_peers`]. Further
-    /// nodes are rejected and reported by name. All members of a log connect to each other, so choose a number above
-    /// the largest size of the cluster. Unused places cost nothing.
+    /// The node connects to at most `most_peers` other nodes, and always to those in [`Node::has_peers`] and to the
+    /// members of its log. Further nodes are rejected and reported by name. A node must connect before it can join the
+    /// log, so choose a number above the largest size of the cluster. Unused places cost nothing.
     /// The node listens on loopback only, unless [`Node::listen`] sets another address.
     pub fn new(name: impl Into<String>, port: u16, most_peers: usize) -> Self {
         let name = name.into();

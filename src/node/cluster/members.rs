@@ -11,7 +11,6 @@ use crate::protocol::replicated_log::{DISABLED, REMOVED, ReadNames, ReadOutcome}
 use crate::words::list;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::net::ToSocketAddrs;
 use std::time::{Duration, Instant};
 
 /// A removal checks after this time whether it is still possible, because other members may have left.
@@ -25,7 +24,7 @@ pub struct ClusterMember {
     pub name: String,
     /// The node's id.
     pub id: NodeId,
-    /// Where the node listens, or listened last, if that is known.
+    /// What the node advertises, or advertised last, if that is known. That may be a host name with a port.
     pub address: Option<String>,
     /// Whether the node is connected to the asked node, and is not suspected.
     pub is_up: bool,
@@ -54,10 +53,8 @@ pub enum Removal {
 /// The text fits no member, or several.
 pub fn named<'a>(members: &'a [ClusterMember], text: &str) -> Result<&'a ClusterMember, String> {
     let has_id = |it: &&ClusterMember| it.id.to_string() == text || it.id.0.to_string() == text;
-    let leads_to_text = |address: &str| {
-        text.parse().is_ok_and(|wanted| address.to_socket_addrs().is_ok_and(|mut all| all.any(|it| it == wanted)))
-    };
-    let is_there = |it: &ClusterMember| it.address.as_deref().is_some_and(|at| at == text || leads_to_text(at));
+    // A name may have an outdated address, so an IP address stands only for a member that advertises it.
+    let is_there = |it: &ClusterMember| it.address.as_deref().is_some_and(|address| address.eq_ignore_ascii_case(text));
     let fits = |it: &&ClusterMember| has_id(it) || it.name == text || is_there(it);
     match members.iter().filter(fits).collect::<Vec<_>>()[..] {
         [only] => Ok(only),

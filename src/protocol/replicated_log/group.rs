@@ -28,6 +28,8 @@ pub(super) struct Group {
     configured_voters: Option<usize>,
     /// The only group that this replica may enter.
     wanted: Option<u64>,
+    /// See [`Group::awaits_order`].
+    has_named_no_group: bool,
     own_name: String,
     level_max: u8,
     settings: Limits,
@@ -84,6 +86,10 @@ impl Group {
         Group {
             configured_voters: start.voter.then_some(start.voters),
             wanted: config.cluster,
+            has_named_no_group: start.voter
+                && start.voters == 1
+                && config.cluster.is_none()
+                && !config.claim_wait.is_zero(),
             own_name: start.name.to_string(),
             level_max: config.level_max,
             settings: config.settings(),
@@ -332,6 +338,12 @@ impl Group {
         Entrance::Found(founders, Rules::new(level, limits))
     }
 
+    /// Returns whether an empty replica must not enter the groups that it sees. It has named no peer and no group, and a
+    /// member that looks for it may have missed a removal or a move. It founds none either, because they may be right.
+    pub(super) fn awaits_order(&self) -> bool {
+        self.has_named_no_group
+    }
+
     /// Returns whether the founders of a new group may be the emptied members of an old one, whose other members have
     /// joined them. Several founders in one zone are mostly an experiment on one machine, which should start at once.
     pub(super) fn may_be_missed(&self, founders: &InitialMembers) -> bool {
@@ -447,6 +459,16 @@ impl Group {
                 "the directory of {} is empty, and no member of its cluster {wanted:016x} is connected: check that the \
                  disk is mounted, or name a member with --join",
                 self.own_name
+            ));
+        } else if let Some((node, group)) = self.hellos.iter().find_map(|(node, hello)| Some((*node, hello.group()?)))
+            && self.awaits_order()
+        {
+            conflicts.push(format!(
+                "the directory of {} is empty, but {} misses it in the cluster {group:016x}: check that the disk is \
+                 mounted, or restart it with --join and --cluster {group:016x} to repair it. A new cluster needs another \
+                 secret, node name or address",
+                self.own_name,
+                name(node, cx)
             ));
         }
         conflicts

@@ -249,6 +249,7 @@ impl Replica {
                 self.found(founders, rules, cx)?;
                 self.introduce(peers, cx);
             }
+            Entrance::Join if peers.awaits_order() && self.log.extent().group().is_none() => {}
             Entrance::Join => {
                 self.engine = Some(Engine::new(self.id, self.seed, self.log.hard(), SnapshotMeta::default(), &[])?);
             }

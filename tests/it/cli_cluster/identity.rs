@@ -191,3 +191,35 @@ fn a_cloud_s_first_node_without_its_disk_is_fenced_although_its_services_have_wr
     nodes.site.until(&format!("ring list {at}"), 4, "this node is fenced");
     nodes.site.until(&format!("ring list {at},{}", nodes.ports[1][0].address), 0, "");
 }
+
+#[test]
+fn an_empty_node_that_has_named_no_cluster_waits_for_an_order_when_it_is_missed() {
+    let nodes = Nodes::new("docs");
+    let start = |node: usize, more: &str| nodes.start(node, &format!("--secret-file secret {more}"));
+    let secured =
+        |line: &str, status: i32, text: &str| nodes.site.until(&format!("{line} --secret-file secret"), status, text);
+    let mut servers = vec![start(0, "")];
+    for node in [1, 2] {
+        servers.push(start(node, &format!("--join {}", nodes.ports[0][0].address)));
+        secured(&format!("cluster add n{node} {}", nodes.at(0)), 0, "with a vote");
+    }
+    let members: Value =
+        serde_json::from_str(&secured(&format!("cluster members --json {}", nodes.at(0)), 0, "")).unwrap();
+    let order = format!("--cluster {}", members["cluster"].as_str().unwrap());
+    // Only n1 dials the last node, and has never been told of it.
+    drop(servers.pop());
+    nodes.remove("n2");
+    let (waiting, health) = (start(2, ""), format!("health --addr {}", nodes.ports[2][0].address));
+    let said = crate::wait::state(
+        "a refusal",
+        || said(&nodes.site.run(&format!("{health} --secret-file secret"))),
+        |it| it.contains(&order) || it.contains("fenced"),
+    );
+    drop(waiting);
+    // On a busy machine, the dial may come after the founding.
+    if said.contains("fenced") {
+        nodes.remove("n2");
+    }
+    let _repaired = start(2, &format!("{order} --join {}", nodes.ports[1][0].address));
+    secured(&health, 0, "");
+}
