@@ -124,6 +124,14 @@ check_nginx() {
     matching cargo test --test it -- --ignored nginx_
 }
 
+need_postgres() { need_programs pgbench postgresql openssl procps || not_tested "actors on PostgreSQL: it cannot be installed"; }
+
+check_postgres() {
+    need_postgres
+    need_debug_build
+    python3 tests/python/actors/checks.py "$TARGET/debug"
+}
+
 check_threads() { matching cargo test --test it -- --ignored a_refresh_that more_timers_than; }
 
 # The tests install their packages into the target folder.
@@ -259,6 +267,8 @@ check_seeds() {
     worlds 200 "${GUARANTEES[@]}" "${GUARANTEES[@]/#/core.}" detector link log voters election
     worlds 50 "${SERVICES[@]}" overview.services
     worlds 25 log.full log.rivals
+    "$LAB" sim --scenario actors.mail --nodes 3 --seeds 0..20
+    "$LAB" sim --scenario actors.database --nodes 3 --seeds 0..20
     "$LAB" sim --scenario voters --nodes 7 --seeds 0..200
 }
 
@@ -268,7 +278,7 @@ check_more_seeds() {
     worlds 3000 "${GUARANTEES[@]/#/core.}"
     worlds 1000 detector link log
     worlds 300 voters election
-    worlds 200 "${SERVICES[@]}"
+    worlds 200 "${SERVICES[@]}" actors.mail actors.database
     worlds 50 log.full log.rivals
     worlds 700 thin
 }
@@ -286,6 +296,13 @@ check_benchmarks() {
     lab_tests release bench::
     need_chromium
     lab_tests release --ignored bench::
+}
+
+check_orders() {
+    need_postgres
+    lab_cargo build worlds --example shop || exit
+    python3 tests/python/actors/orders.py "${LAB%/examples/*}" log
+    python3 tests/python/actors/orders.py "${LAB%/examples/*}" postgres
 }
 
 check_soak() {

@@ -14,7 +14,7 @@ impl Node {
     /// cluster can get a new one node by node. A majority of the voters must have the type.
     #[cfg(feature = "actors")]
     pub fn has_actors<A: Actor>(&mut self, actors: Actors<A>) -> &mut Self {
-        self.as_call(".has_actors(..)", |node| ActorHandle::add(actors, node))
+        self.as_call(".has_actors(..)", |node| actors.add_to(node))
     }
 
     /// Adds [topics](crate::guide::topics), with their callbacks. [`Running::topic`] returns the handle of a topic.
@@ -59,7 +59,12 @@ mod topic_bytes {
 
 #[cfg(all(test, feature = "actors"))]
 mod actor_bytes {
-    use crate::actor::{Batch, Command, HeldWrite, RequestHead, Response, ShardWrite};
+    use crate::actor::{Batch, Command, HeldWrite, Parcel, RequestHead, Response, Rider, ShardWrite};
 
-    crate::codec::pinned::pinned!(actors: Batch, RequestHead, Response, Command, ShardWrite, HeldWrite);
+    crate::codec::pinned::pinned!(actors: Batch, RequestHead, Response, Command, ShardWrite, HeldWrite, Rider, Parcel);
+}
+
+#[cfg(all(test, feature = "actors", feature = "cli"))]
+mod actor_service_bytes {
+    crate::codec::pinned::pinned!(actor_service: crate::actor::ServiceRequest, crate::actor::ServiceAnswer);
 }

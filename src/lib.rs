@@ -187,6 +187,7 @@ pub mod map {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub mod calls {
+        pub use crate::inside::protocol::replicated_log::ReadStatus;
         pub use crate::inside::protocol::replicated_map::{
             AcquireLease, AwaitLeaseEnd, Commit, CommitFenced, CommitLeased, Get, HeldLease, List, ReleaseLease,
             ReplicatedMap, Watch,

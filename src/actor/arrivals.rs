@@ -4,7 +4,7 @@
 //! forgotten. So the owner sends a *probe*, and the sender *echoes* the calls that are still open. A link keeps the
 //! order, so all requests behind an echo are younger than its probe. No two clocks are compared.
 
-use super::wire::{Chain, OpenCalls, RequestHead};
+use super::wire::{OpenCalls, RequestHead, Rider};
 use nodewright::component::Time;
 use nodewright::id::Incarnation;
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ pub(super) struct Request {
     pub(super) head: RequestHead,
     pub(super) key: Box<str>,
     pub(super) message: Box<[u8]>,
-    pub(super) chain: Chain,
+    pub(super) rider: Rider,
 }
 
 #[derive(Default)]
@@ -91,6 +91,6 @@ impl Arrivals {
 
 impl Request {
     fn bytes(&self) -> usize {
-        size_of::<Self>() + self.key.len() + self.message.len() + size_of_val(&self.chain.holds[..])
+        size_of::<Self>() + self.key.len() + self.message.len() + size_of_val(&self.rider.holds[..])
     }
 }

@@ -2,24 +2,30 @@
 
 use super::arrivals::{ARRIVED_BYTES_MAX, Arrivals, Request};
 use super::clock::Clock;
+use super::courier::Waybill;
 use super::definition::{Actor, FullName};
+use super::depot::{Depot, Loaded};
 use super::holds::ScopedKey;
-use super::ledger::{Handover, Usage};
+use super::ledger::{Found, Handover, Usage};
 use super::message_marks::without_marks;
 use super::owner::{Address, MAIL_BYTES_MAX, Owner};
-use super::placement::{HostId, Place, Placement};
+use super::parked::{MessageParked, ParkedMessage};
+use super::placement::{Ability, HostId, Place, Placement};
 use super::pool::{Pool, SLICE};
+use super::post::ERRAND_BYTES_MAX;
 use super::registry::{ATTEMPT, Command, Registry};
 use super::seat::{Seat, Step};
 use super::sender::{CALL_BYTES_MAX, Ended, Envelope, NO_HOST, Sender};
 use super::settings::Actors;
+use super::shipping::Phase;
 use super::storage::STAGED_BYTES_MAX;
 use super::suspended::Suspended;
+use super::tasks::Background;
 use super::tells::{Report, TellFailed, Tells, Unflushed};
 use super::tenure::Tenure;
 use super::timers::TimerFailed;
 use super::upkeep::{Chore, RoundChecked, RoundDue, Upkeep};
-use super::wire::{Batch, Chain, OpenCalls, Outbox, RequestHead, records};
+use super::wire::{Batch, Errand, OpenCalls, Outbox, RequestHead, Rider, records};
 use super::{HOLDS_LEVEL, LOG};
 use nodewright::component::{
     Answers, Call, Context, Input, Inspection, Lane, Manifest, NetComponent, PeerChange, Reply, RestartPolicy, RunMode,
@@ -56,10 +62,11 @@ const JUMP_MS: u64 = 1000;
 const HANGS_AFTER: Duration = Duration::from_secs(30);
 
 const TIMERS_FAIL: &str = "timers fail, and are kept: the log of this node names their actors and the cause";
+const PARKED: &str = "stored messages are parked: see `nodewright actors parked`";
 
 type Cx<'a, 'b, A> = &'a mut Context<'b, ActorHost<A>>;
-/// The place and the handover of a shard, and the time of the state machine.
-type Opening = Result<(Option<Place>, Handover, Duration), CallError>;
+/// The place and the handover of a shard, the time of the state machine, and the cluster level.
+type Opening = Result<(Option<Place>, Handover, Duration, u8), CallError>;
 type Proposed = Result<Committed<Result<Vec<u16>, String>>, CallError>;
 
 /// Defines a call of [`ActorHost`].
@@ -79,6 +86,7 @@ macro_rules! call {
 call! { #[doc = "Asks or tells. The reply is the encoded answer."] Submit(Envelope) -> Bytes }
 call! { #[doc = "Waits for the tells so far."] Flush() -> Option<Report> }
 call! { #[doc = "Ends this node's time as a host."] HandOver() -> () }
+call! { #[doc = "Returns the settings of this node."] Settings() -> Arc<Actors<A>> }
 call! { #[doc = "Does nothing but cause a flush, which collects the finished turns."] Wake() -> () }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -103,7 +111,7 @@ pub(super) enum Signal {
     /// The wait for a host's lock has ended; with `true`, its lease has ended.
     Watched(HostId, bool),
     Opened((u16, u64), Opening),
-    Loaded(Vec<Address>, Option<Vec<Option<Bytes>>>),
+    Loaded(Vec<Address>, Option<Vec<Found>>),
     JobEnded(Token, bool),
     /// Idempotency keys that were old at this time, and are not held.
     Expired(Time, Vec<(u16, ScopedKey)>),
@@ -144,6 +152,8 @@ pub(super) struct ActorHost<A: Actor> {
     pool: Pool<A>,
     suspended: Suspended<A>,
     upkeep: Upkeep<A>,
+    depot: Depot<A>,
+    deliveries: Background<(Waybill, Result<(), CallError>)>,
     unacknowledged: BTreeMap<Incarnation, u64>,
     /// The times of the alarms `Deadline` and `ActorTimer`.
     alarms: [Option<Time>; 2],
@@ -171,6 +181,8 @@ impl<A: Actor> ActorHost<A> {
         ActorHost {
             pool: Pool::new(settings.clone(), node.clone()),
             suspended: Suspended::new(settings.clone(), node.clone(), wake),
+            depot: Depot::new(settings.clone(), node.clone(), wake),
+            deliveries: Background::new(node.clone(), wake),
             settings,
             node,
             level: 0,
@@ -213,6 +225,7 @@ impl<A: Actor> ActorHost<A> {
                     self.level = level.max(self.level);
                     self.tidy(&usage, cx);
                     placement.into_iter().for_each(|placement| self.adopt(placement, cx));
+                    self.tend_database(&usage, now);
                 }
                 self.advance_seat(cx);
             }
@@ -246,7 +259,15 @@ impl<A: Actor> ActorHost<A> {
                 }
             }
             Signal::Opened(epoch, outcome) => self.opened(epoch, outcome, now),
-            Signal::Loaded(actors, states) => self.owner.loaded(actors, states),
+            Signal::Loaded(actors, None) => self.owner.load_failed(actors, None, now),
+            Signal::Loaded(actors, Some(found)) => {
+                for (actor, found) in actors.into_iter().zip(found) {
+                    match found {
+                        Found::InLog(state) => self.owner.loaded(actor, state),
+                        Found::InDatabase => self.depot.want(actor),
+                    }
+                }
+            }
             Signal::JobEnded(job, is_slow) => self.pool.ended(job, is_slow),
             Signal::Expired(listed_at, keys) => self.owner.expire(keys, listed_at),
             Signal::Chore(chore) => self.upkeep.resume(chore, cx),
@@ -257,7 +278,11 @@ impl<A: Actor> ActorHost<A> {
         let (now, has_holds) = (cx.now(), self.level >= HOLDS_LEVEL);
         // At level 2, nothing but a successful call frees these receipts, so they must not fill the budget.
         let sender_bytes = if has_holds { usage.sender_bytes } else { 0 };
-        self.owner.tidy(usage.bytes + sender_bytes, now);
+        self.owner.tidy(usage.bytes + sender_bytes, matches!(usage.phase, Phase::Database | Phase::Returning(_)), now);
+        if has_holds {
+            self.seat
+                .declare(Ability { version: self.settings.limits.version, has_store: self.settings.store.is_some() });
+        }
         let is_urgent = usage.bytes + 4 * sender_bytes > self.settings.limits.stored_bytes;
         if sender_bytes > 0 && (is_urgent || self.sender.len() == 0) {
             self.upkeep.settle(self.sender.floors(), is_urgent, cx);
@@ -274,6 +299,14 @@ impl<A: Actor> ActorHost<A> {
             });
             cx.call(unheld, now + ATTEMPT, move |keys| Signal::Expired(now, keys.unwrap_or_default()));
         }
+    }
+
+    /// The owner of the first shard ships. It begins only when no host would lose its shards by that.
+    fn tend_database(&mut self, usage: &Usage, now: Time) {
+        let Some((me, _)) = self.seat.tenancy() else { return };
+        let is_first = self.placement.places().first().is_some_and(|place| place.owner == me);
+        let all_have_store = || self.placement.hosts().keys().all(|host| self.placement.ability(*host).has_store);
+        self.depot.tend(usage, is_first && (usage.phase != Phase::Unused || all_have_store()), now);
     }
 
     /// Returns whether each shard has an owner that seems to be alive.
@@ -310,7 +343,8 @@ impl<A: Actor> ActorHost<A> {
         let [shards, live, handled, failed] = self.owner.counts();
         let rate = (handled - self.shown.2) as f64 / cx.now().since(self.shown.1).as_secs_f64();
         let is_unhosted = self.placement.hosts().is_empty() && !self.placement.places().is_empty();
-        let failing_timers = self.owner.failing_timers();
+        let (failing_timers, (waiting, parked)) = (self.owner.failing_timers(), self.owner.post().counts());
+        let stuck = self.owner.post().stuck(cx.now());
         let gauges = Gauges::new("actors", A::NAME)
             .with("shards", shards)
             .with("live", live)
@@ -320,11 +354,15 @@ impl<A: Actor> ActorHost<A> {
             .with("open_calls", self.sender.len() as u64)
             .with("stored_bytes", self.owner.stored_bytes())
             .with("failing_timers", failing_timers as u64)
+            .with("waiting_messages", waiting as u64)
+            .with("parked_messages", parked as u64)
             .warn(
                 self.seat
                     .last_error()
                     .or(is_unhosted.then_some(NO_HOST))
-                    .or((failing_timers > 0).then_some(TIMERS_FAIL)),
+                    .or((failing_timers > 0).then_some(TIMERS_FAIL))
+                    .or(stuck.as_deref())
+                    .or((parked > 0).then_some(PARKED)),
             );
         if self.shown.0.as_ref() != Some(&gauges) {
             cx.publish(gauges.clone());
@@ -339,6 +377,8 @@ impl<A: Actor> ActorHost<A> {
         let is_only_host = hosts.peek().is_some() && hosts.all(|host| host.incarnation == cx.me());
         let proof = if self.has_lost_tokio() {
             Proof::warns(&service, "its Tokio runtime has shut down", "Keep the runtime until the node has stopped.")
+        } else if let Some(cause) = self.depot.problem(cx.now()).filter(|_| self.seat.tenancy().is_some()) {
+            Proof::warns(&service, cause, "See `nodewright actors store`.")
         } else if let Some(cause) = self.hanging_handler(cx.now()) {
             Proof::warns(&service, &cause, "Restart the node, and limit its handlers with `Actors::deadline`.")
         } else if self.owner.is_full() {
@@ -428,9 +468,10 @@ impl<A: Actor> ActorHost<A> {
     }
 
     fn opened(&mut self, (shard, epoch): (u16, u64), outcome: Opening, now: Time) {
-        let Ok((place, handover, time)) = outcome else {
+        let Ok((place, handover, time, level)) = outcome else {
             return self.reopen.extend(self.owner.has(shard, epoch).then_some((shard, epoch)));
         };
+        self.level = level.max(self.level);
         match (place.filter(|place| place.epoch == epoch), self.seat.tenancy()) {
             (Some(place), Some((me, lease))) if place.owner == me => {
                 let tenure = Tenure::new(lease.clone(), self.node.clone());
@@ -448,7 +489,7 @@ impl<A: Actor> ActorHost<A> {
             Batch::Requests => {
                 self.needed_at = now;
                 for (head, key, message) in records::<(RequestHead, &str, &[u8])>(body) {
-                    self.owner.receive(from, head, key, message, Chain::default(), now);
+                    self.owner.receive(from, head, key, message, Rider::default(), now);
                 }
             }
             Batch::Responses => records(body).for_each(|response| self.sender.receive(from, response)),
@@ -460,8 +501,8 @@ impl<A: Actor> ActorHost<A> {
             }
             Batch::Echo => {
                 let Some(open) = records::<OpenCalls>(body).next() else { return };
-                for Request { head, key, message, chain } in self.arrivals.echoed(from, &open, now) {
-                    self.owner.receive(from, head, &key, &message, chain, now);
+                for Request { head, key, message, rider } in self.arrivals.echoed(from, &open, now) {
+                    self.owner.receive(from, head, &key, &message, rider, now);
                 }
             }
         }
@@ -474,9 +515,9 @@ impl<A: Actor> ActorHost<A> {
         // The sender's replica may be ahead of this one.
         (self.level, self.needed_at) = (self.level.max(HOLDS_LEVEL), now);
         let is_recent = from == cx.me() || planted!(self.settings.limits.mutant, OldRequestsPass);
-        for (head, key, message, chain) in records::<(RequestHead, &str, &[u8], Chain)>(body) {
+        for (head, key, message, rider) in records::<(RequestHead, &str, &[u8], Rider)>(body) {
             if is_recent || !self.arrivals.must_wait(from, &head, now) {
-                self.owner.receive(from, head, key, message, chain, now);
+                self.owner.receive(from, head, key, message, rider, now);
             } else if self.arrivals.is_full() {
                 self.owner.refuse(
                     from,
@@ -484,7 +525,7 @@ impl<A: Actor> ActorHost<A> {
                     "busy: too many messages reach the actor's node; try again later".into(),
                 );
             } else {
-                self.arrivals.keep(from, Request { head, key: key.into(), message: message.into(), chain }, now);
+                self.arrivals.keep(from, Request { head, key: key.into(), message: message.into(), rider }, now);
             }
         }
     }
@@ -522,7 +563,9 @@ impl<A: Actor> ActorHost<A> {
         self.collect_turns(now);
         self.owner.fire_timers(now);
         self.owner.advance_moves(now);
-        let turns = self.owner.turns(self.pool.waiting(), self.clock, now);
+        self.owner.run_post(now);
+        self.owner.shrink(now);
+        let turns = self.owner.turns(self.pool.waiting(), self.clock, self.level, now);
         self.pool.submit(turns);
         if self.settings.limits.threads == 0 && self.pool.waiting() > 0 {
             self.pool.job()();
@@ -565,12 +608,46 @@ impl<A: Actor> ActorHost<A> {
         matches!(self.node.call_later(Wake::<A>(PhantomData), ATTEMPT).try_take(), Some(Err(CallError::Stopping)))
     }
 
-    fn report_timers(&mut self, cx: Cx<'_, '_, A>) {
+    fn report_failures(&mut self, cx: Cx<'_, '_, A>) {
         for failure in self.owner.take_failed_timers() {
             let TimerFailed { actor, key, name, why, retry_after } = &failure;
             let then = retry_after.map_or("is used up".into(), |pause| format!("runs again in {pause:?}"));
             log::warn!(target: LOG, "the timer '{name}' of the actor {actor} {key:?} has failed, and {then}: {why}");
             cx.publish(failure);
+        }
+        for ParkedMessage { key, id, why, .. } in self.owner.post().take_parked() {
+            log::warn!(target: LOG, "the stored message {id:032x} for the actor {} {key:?} is parked: {why}", A::NAME);
+            cx.publish(MessageParked { actor: A::NAME, key, id, why });
+        }
+    }
+
+    /// Takes the results of deliveries and of the database.
+    fn collect_tasks(&mut self, cx: Cx<'_, '_, A>) {
+        let now = cx.now();
+        self.deliveries.collect().into_iter().for_each(|(waybill, it)| self.owner.delivered(waybill, &it, now));
+        let (loads, has_stepped) = self.depot.collect(now);
+        for load in loads {
+            match load {
+                Loaded::States(actors, states) => {
+                    actors.into_iter().zip(states).for_each(|(actor, state)| self.owner.loaded(actor, state));
+                }
+                Loaded::Failed(actors, why) => self.owner.load_failed(actors, why.as_deref(), now),
+            }
+        }
+        if has_stepped {
+            self.poll(cx);
+        }
+    }
+
+    fn start_tasks(&mut self, now: Time) {
+        self.depot.load(self.owner.is_crowded(), now);
+        for (to_type, (waybill, runs)) in self.owner.post().depart(now) {
+            let Some(receiver) = self.settings.receivers.get(to_type.as_str()) else {
+                let unknown = CallError::Refused("this node's program lacks `Actors::sends_to` for that type".into());
+                self.owner.delivered(waybill, &Err(unknown), now);
+                continue;
+            };
+            self.deliveries.start((receiver.deliver)(self.node.clone(), A::NAME, runs), |outcome| (waybill, outcome));
         }
     }
 
@@ -580,9 +657,15 @@ impl<A: Actor> ActorHost<A> {
         let actors = self.owner.take_unloaded();
         if !actors.is_empty() {
             // This replica has applied the start of the epoch, and all that this node has stored since.
-            let wanted = actors.clone();
-            let read =
-                move |it: &Registry<A>| wanted.iter().map(|(shard, _, key)| it.ledger().state(*shard, key)).collect();
+            let (wanted, has_store) = (actors.clone(), self.settings.store.is_some());
+            let read = move |it: &Registry<A>| {
+                // The folders of the nodes may be new or old, while the database has the states.
+                let is_unchecked = has_store && it.ledger().shipping().is_unused();
+                let find = |(shard, _, key): &Address| {
+                    if is_unchecked { Found::InDatabase } else { it.ledger().find(*shard, key) }
+                };
+                wanted.iter().map(find).collect()
+            };
             cx.call(Read::new(Consistency::Stale, read), now + ATTEMPT, |states| Signal::Loaded(actors, states.ok()));
         }
         if let Some(command) = self.owner.command(self.level, now)
@@ -624,10 +707,10 @@ fn is_alive<A: Actor>(node: Incarnation, cx: &Context<'_, ActorHost<A>>) -> bool
 }
 
 fn read_handover<A: Actor>((shard, epoch): (u16, u64), cx: Cx<'_, '_, A>) {
-    let read = move |it: &Registry<A>| {
-        (it.placement().places().get(usize::from(shard)).copied(), it.ledger().handover(shard), it.time())
+    let read = move |it: &Registry<A>, level: u8| {
+        (it.placement().places().get(usize::from(shard)).copied(), it.ledger().handover(shard), it.time(), level)
     };
-    cx.call(Read::new(Consistency::AtLeast(epoch), read), cx.now() + ATTEMPT, move |it| {
+    cx.call(Read::with_level(Consistency::AtLeast(epoch), read), cx.now() + ATTEMPT, move |it| {
         Signal::Opened((shard, epoch), it)
     });
 }
@@ -637,6 +720,10 @@ impl<A: Actor> Answers<Submit<A>> for ActorHost<A> {
         if let Some(why) = &self.log_disabled {
             return reply
                 .send(Err(CallError::Refused(format!("this node cannot find actors without its log: {why}"))), cx);
+        }
+        if envelope.rider.errand != Errand::Handle && self.level < HOLDS_LEVEL {
+            return reply
+                .send(Err(CallError::Refused("this needs cluster level 3: see `nodewright upgrade`".into())), cx);
         }
         if envelope.idempotency_key.is_some() && self.level < HOLDS_LEVEL {
             envelope.message = without_marks::<A>(&envelope.message).unwrap_or(envelope.message);
@@ -671,6 +758,12 @@ impl<A: Actor> Answers<HandOver<A>> for ActorHost<A> {
     }
 }
 
+impl<A: Actor> Answers<Settings<A>> for ActorHost<A> {
+    fn answer(&mut self, _: Settings<A>, reply: Reply<Settings<A>>, cx: Cx<'_, '_, A>) {
+        reply.send(Ok(self.settings.clone()), cx);
+    }
+}
+
 impl<A: Actor> Answers<Wake<A>> for ActorHost<A> {
     fn answer(&mut self, _: Wake<A>, reply: Reply<Wake<A>>, cx: Cx<'_, '_, A>) {
         reply.send(Ok(()), cx);
@@ -684,6 +777,7 @@ impl<A: Actor> NetComponent for ActorHost<A> {
 
     fn manifest(&self) -> Manifest {
         Manifest {
+            provides: vec![Self::NAME],
             requires: vec!["failure_detector"],
             subscribes: vec![
                 EventType::of::<Suspicion>(),
@@ -701,7 +795,9 @@ impl<A: Actor> NetComponent for ActorHost<A> {
                 true => "each key is linearizable, and an answered change is as durable as the log",
                 false => "a message is handled at most once; a state is lost when its actor rests, moves or fails",
             },
-            memory_ceiling: Some(|_| (CALL_BYTES_MAX + ARRIVED_BYTES_MAX + MAIL_BYTES_MAX + STAGED_BYTES_MAX) as u64),
+            memory_ceiling: Some(|_| {
+                (CALL_BYTES_MAX + ARRIVED_BYTES_MAX + MAIL_BYTES_MAX + STAGED_BYTES_MAX + ERRAND_BYTES_MAX) as u64
+            }),
             ..Manifest::new(Self::NAME)
         }
     }
@@ -745,10 +841,12 @@ impl<A: Actor> NetComponent for ActorHost<A> {
 
     fn flush(&mut self, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         self.check_seat(cx.now());
+        self.collect_tasks(cx);
         self.send_requests(cx);
         self.run_actors(cx);
-        self.report_timers(cx);
+        self.report_failures(cx);
         self.call_log(cx);
+        self.start_tasks(cx.now());
         let responses = self.owner.take_responses();
         self.transmit(Batch::Responses, responses, cx);
         self.answer_callers(cx);
@@ -761,6 +859,7 @@ impl<A: Actor> NetComponent for ActorHost<A> {
         into.row("is a host", role);
         into.row("hosts", self.placement.hosts().len());
         into.row("moving shards", self.placement.places().iter().filter(|it| it.owner != it.destination).count());
+        into.row("uses a database", self.owner.uses_database());
         into.row("shards", shards);
         into.row("live actors", live);
         into.row("handled", handled);

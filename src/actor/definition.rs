@@ -1,9 +1,10 @@
 //! The trait that users implement, and the context of one message.
 
+use super::timer_message::{self, STORED_MESSAGE};
 use super::wire::wide_hash;
 use nodewright::component::{Dependencies, Time};
 use nodewright::machine::IdempotencyKey;
-use nodewright::{Encoding, NodeHandle};
+use nodewright::{Encoding, EncodingError, NodeHandle};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt;
@@ -38,7 +39,7 @@ pub trait Actor: Sized + Send + 'static {
 
 /// What an actor can know and do while it handles one message.
 ///
-/// Timers and [`forget`](ActorContext::forget) take effect together with the new state. After a panic, they have none.
+/// Timers, stored messages and [`forget`](ActorContext::forget) take effect together with the new state. After a panic, they have none.
 #[non_exhaustive]
 pub struct ActorContext<A: Actor> {
     key: Arc<str>,
@@ -52,10 +53,16 @@ pub struct ActorContext<A: Actor> {
 
 /// The effects that a handler has asked for.
 pub(super) struct Wishes<M> {
+    pub(super) failure: Option<String>,
     pub(super) forgets: bool,
-    /// `None` cancels the timer.
-    pub(super) timers: Vec<(&'static str, Option<(Duration, M)>)>,
+    pub(super) timers: Vec<TimerWish<M>>,
+    pub(super) sent: Vec<SendWish>,
 }
+
+/// `None` cancels the timer.
+type TimerWish<M> = (Arc<str>, Option<(Duration, M)>);
+/// The type and the key of the receiver, and its message.
+pub(super) type SendWish = (&'static str, String, Result<Vec<u8>, EncodingError>);
 
 impl<A: Actor> ActorContext<A> {
     /// Returns the key of this actor.
@@ -92,13 +99,37 @@ impl<A: Actor> ActorContext<A> {
     /// For several calls to one key, use `id ^ 1`, `id ^ 2` and so on. From cluster level 3 on, a durable actor keeps
     /// such a key through an outage of any length.
     ///
-    /// A new call has a new id, also if it is the caller's second attempt. For an effect outside the cluster, store the
-    /// id and act in a timer: [the guide](nodewright::guide::actors#effects-outside-the-cluster) has the recipe.
+    /// A new call has a new id, also if it is the caller's second attempt. For an effect outside the cluster, see
+    /// [`ActorContext::effect_key`].
     pub fn message_id(&self) -> IdempotencyKey {
         message_id::<A>(&self.key, self.letter_id)
     }
 
+    /// Returns an idempotency key for an effect outside the cluster, as a UUID. It is equal in all runs of this message,
+    /// and differs for each other message and each other `label`.
+    ///
+    /// A new call is a new message. So [send](ActorContext::send) yourself the whole request, and act in that handler:
+    /// [the guide](nodewright::guide::stored_messages#effects-outside-the-cluster) has the recipe.
+    pub fn effect_key(&self, label: &str) -> String {
+        let bits = wide_hash(&[&self.message_id().to_le_bytes(), label.as_bytes()]);
+        // Version 8 and the usual variant, which providers check.
+        let hex = format!("{:032x}", bits & !(0xF << 76 | 0b11 << 62) | 8 << 76 | 0b10 << 62);
+        [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
+    }
+
+    /// Sends a [stored message](nodewright::guide::stored_messages) to the actor `key` of the type `B`. It is stored
+    /// together with this actor's new state, or not at all. It then has one effect, after an outage of any length, and
+    /// in order with this actor's other stored messages for that key. If its handler keeps failing, it is parked.
+    ///
+    /// This handler fails as after a panic if the actors are not durable or lack
+    /// [`Actors::sends_to`](super::Actors::sends_to), if the cluster is below level 3, or if the key or the message is
+    /// beyond its limit.
+    pub fn send<B: Actor>(&mut self, key: &str, message: B::Message) {
+        self.wishes.sent.push((B::NAME, key.into(), timer_message::encode(B::ENCODING, STORED_MESSAGE, &message)));
+    }
+
     /// Gives `message` to this actor once, no earlier than `after` from now. Replaces the actor's timer of that name.
+    /// A name can be made at run time. Each message takes time for each timer of its actor, so keep them below a thousand.
     ///
     /// The timers of a durable actor are stored: they survive a rest, a move and a restart of all nodes. After a
     /// move, the time is as right as the nodes' wall clocks agree.
@@ -106,20 +137,29 @@ impl<A: Actor> ActorContext<A> {
     /// Such a timer runs only on a stored state, and stays stored until the result of its handler is stored. If the
     /// handler fails, the node publishes [`TimerFailed`](super::TimerFailed). The timer is then used up, unless you
     /// have chosen [`Actors::retry_timers`](super::Actors::retry_timers).
-    pub fn set_timer(&mut self, name: &'static str, after: Duration, message: A::Message) {
-        self.wishes.timers.retain(|(other, _)| *other != name);
-        self.wishes.timers.push((name, Some((after, message))));
+    pub fn set_timer(&mut self, name: &str, after: Duration, message: A::Message) {
+        self.wishes.timers.retain(|(other, _)| **other != *name);
+        self.wishes.timers.push((name.into(), Some((after, message))));
     }
 
     /// Cancels a timer, if it is set. Its message is never handled.
-    pub fn cancel_timer(&mut self, name: &'static str) {
-        self.wishes.timers.retain(|(other, _)| *other != name);
-        self.wishes.timers.push((name, None));
+    pub fn cancel_timer(&mut self, name: &str) {
+        self.wishes.timers.retain(|(other, _)| **other != *name);
+        self.wishes.timers.push((name.into(), None));
     }
 
-    /// Deletes the state after this message, and cancels all timers that were set so far. The next message starts a new actor.
+    /// Deletes the state after this message, and cancels all timers that were set so far. Stored messages stay.
+    /// The next message starts a new actor.
     pub fn forget(&mut self) {
-        self.wishes = Wishes { forgets: true, timers: Vec::new() };
+        self.wishes.forgets = true;
+        self.wishes.timers.clear();
+    }
+
+    /// Lets this message fail when its handler returns, as a panic would: nothing is stored, and the actor restarts. A
+    /// stored message then runs again after a pause, and so does a timer with
+    /// [`Actors::retry_timers`](super::Actors::retry_timers). A caller gets [`CallError::Failed`](nodewright::CallError::Failed).
+    pub fn fail(&mut self, why: impl fmt::Display) {
+        self.wishes.failure = Some(why.to_string());
     }
 
     pub(super) fn new(
@@ -129,7 +169,7 @@ impl<A: Actor> ActorContext<A> {
         dependencies: Arc<Dependencies>,
         deadline: Option<Time>,
     ) -> Self {
-        let wishes = Wishes { forgets: false, timers: Vec::new() };
+        let wishes = Wishes { failure: None, forgets: false, timers: Vec::new(), sent: Vec::new() };
         ActorContext { key, letter_id, node, dependencies, deadline, wishes }
     }
 
@@ -149,25 +189,36 @@ pub(super) fn message_id<A: Actor>(key: &str, letter_id: u128) -> IdempotencyKey
     wide_hash(&[A::NAME.as_bytes(), key.as_bytes(), &letter_id.to_le_bytes()])
 }
 
+const KEY_BYTES_MAX: usize = 512;
 pub(super) const NAME_BYTES_MAX: usize = 48;
-const PREFIX: &str = "actor.";
+const PREFIX_BYTES: usize = 6;
+
+pub(super) fn check_key(key: &str) -> Result<(), String> {
+    match key.len() {
+        1..=KEY_BYTES_MAX => Ok(()),
+        bytes => Err(format!("the key has {bytes} bytes: choose one of 1 to {KEY_BYTES_MAX} bytes")),
+    }
+}
 
 /// The name of the component and of the state machine for the actors `A`.
 pub(super) trait FullName: Actor {
-    const PADDED: &'static [u8; PREFIX.len() + NAME_BYTES_MAX] = &padded(Self::NAME);
-    const FULL_NAME: &'static str = match str::from_utf8(Self::PADDED.trim_ascii_end()) {
-        Ok(name) => name,
-        Err(_) => PREFIX, // the node refuses such a name at its start
-    };
+    const FULL_NAME: &'static str = trimmed(&const { padded("actor.", Self::NAME) });
 }
 
 impl<A: Actor> FullName for A {}
 
-const fn padded(name: &str) -> [u8; PREFIX.len() + NAME_BYTES_MAX] {
-    let mut bytes = [b' '; PREFIX.len() + NAME_BYTES_MAX];
+pub(super) const fn trimmed(padded: &'static [u8]) -> &'static str {
+    match str::from_utf8(padded.trim_ascii_end()) {
+        Ok(name) => name,
+        Err(_) => "actor.", // the node refuses such a name at its start
+    }
+}
+
+pub(super) const fn padded(prefix: &str, name: &str) -> [u8; PREFIX_BYTES + NAME_BYTES_MAX] {
+    let mut bytes = [b' '; PREFIX_BYTES + NAME_BYTES_MAX];
     let mut at = 0;
-    while at < bytes.len() && at < PREFIX.len() + name.len() {
-        bytes[at] = if at < PREFIX.len() { PREFIX.as_bytes()[at] } else { name.as_bytes()[at - PREFIX.len()] };
+    while at < bytes.len() && at < prefix.len() + name.len() {
+        bytes[at] = if at < prefix.len() { prefix.as_bytes()[at] } else { name.as_bytes()[at - prefix.len()] };
         at += 1;
     }
     bytes

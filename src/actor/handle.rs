@@ -1,28 +1,21 @@
 //! The handle with which programs and actors reach actors.
 
-use super::component::{ActorHost, Flush, HandOver, Submit};
-use super::definition::Actor;
+use super::component::{Flush, HandOver, Submit};
+use super::definition::{Actor, check_key};
 use super::message_marks;
 use super::origin::Origin;
-use super::reading;
-use super::registry::Registry;
 use super::sender::Envelope;
-use super::settings::Actors;
-use super::tells::{Report, Unflushed};
+use super::tells::Report;
 use super::turn::limited;
-use super::wire::Chain;
-use nodewright::machine::{Consistency, IdempotencyKey, Read};
-use nodewright::{Bytes, CallError, Node, NodeHandle};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use super::wire::Rider;
+use nodewright::machine::IdempotencyKey;
+use nodewright::{Bytes, CallError, NodeHandle};
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::Arc;
 use std::time::Duration;
 
-const KEY_BYTES_MAX: usize = 512;
 /// Longer timeouts are cut, so that owners know when no call can be repeated any more.
-const TIMEOUT_MAX: Duration = Duration::from_secs(600);
+pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
 /// Sends messages to the actors `A` of a cluster, wherever they run.
 ///
@@ -49,7 +42,7 @@ impl<A: Actor> ActorHandle<A> {
     }
 
     /// Asks as [`ActorHandle::ask`] does. If the actor has answered a call with this `idempotency_key` in the last
-    /// 10 minutes, from any node, the result is that answer. An actor that is not durable forgets them when it moves.
+    /// [10 minutes](super::Actors::key_life), from any node, the result is that answer. An actor that is not durable forgets them when it moves.
     ///
     /// From cluster level 3 on, a durable actor keeps the key of a handler's call while that handler can run again.
     ///
@@ -95,35 +88,6 @@ impl<A: Actor> ActorHandle<A> {
     /// The shards have not moved in time, for example without a majority. The move goes on.
     pub fn hand_over(&self, timeout: Duration) -> Result<(), CallError> {
         self.node.call(HandOver::<A>(PhantomData), timeout).map_err(explained::<A>)
-    }
-
-    /// Lists the keys that have a stored state and begin with `prefix`, ordered by their bytes. A page has `limit` keys,
-    /// 1 to 1,000, unless it is the last. For the next page, pass its last key as `after`.
-    ///
-    /// Each page includes all changes that were answered before its call. No actor starts.
-    ///
-    /// # Errors
-    /// The actors are not durable, `limit` is out of range, or no majority answers. Nothing is changed.
-    pub fn list(
-        &self,
-        prefix: &str,
-        after: Option<&str>,
-        limit: usize,
-        timeout: Duration,
-    ) -> Result<Vec<String>, CallError> {
-        self.node.call(reading::keys::<A>(prefix, after, limit), timeout)?
-    }
-
-    /// Returns a copy of the stored state of a durable actor, or `None` if it has stored none. The copy includes all
-    /// changes that were answered before. The actor does not start, and may be busy.
-    ///
-    /// # Errors
-    /// The actors are not durable, this program cannot decode the state whole, or no majority answers.
-    pub fn state(&self, key: &str, timeout: Duration) -> Result<Option<A>, CallError>
-    where
-        A: Serialize + DeserializeOwned,
-    {
-        reading::decoded_state(self.node.call(reading::state::<A>(key), timeout)??)
     }
 
     /// The future of [`ActorHandle::ask`].
@@ -172,54 +136,12 @@ impl<A: Actor> ActorHandle<A> {
         async move { handed_over.await.map_err(explained::<A>) }
     }
 
-    /// The future of [`ActorHandle::list`].
-    pub fn list_async(
-        &self,
-        prefix: &str,
-        after: Option<&str>,
-        limit: usize,
-        timeout: Duration,
-    ) -> impl Future<Output = Result<Vec<String>, CallError>> + Send + use<A> {
-        let keys = self.node.call_async(reading::keys::<A>(prefix, after, limit), timeout);
-        async move { keys.await? }
-    }
-
-    /// The future of [`ActorHandle::state`].
-    pub fn state_async(
-        &self,
-        key: &str,
-        timeout: Duration,
-    ) -> impl Future<Output = Result<Option<A>, CallError>> + Send + use<A>
-    where
-        A: Serialize + DeserializeOwned,
-    {
-        let bytes = self.node.call_async(reading::state::<A>(key), timeout);
-        async move { reading::decoded_state(bytes.await??) }
-    }
-
     pub(crate) fn new(node: NodeHandle) -> Self {
         ActorHandle { node, actor: PhantomData }
     }
 
-    /// Adds the actors to a node.
-    pub(crate) fn add(settings: Actors<A>, node: &mut Node) {
-        settings.mistakes().for_each(|(call, problem, fix)| _ = node.reject(call, problem, fix));
-        let (hosts, settings, handle) = (settings.limits.hosts, Arc::new(settings), node.handle());
-        let unflushed = Unflushed::default();
-        node.has_state_machine(Registry::<A>::new)
-            .has_component(move || ActorHost::new(settings.clone(), handle.clone(), unflushed.clone()));
-        node.before_leave(move |node, timeout| {
-            let (actors, until) = (Self::new(node.clone()), node.now() + timeout);
-            // The component takes no call before the first host has joined, and that may never happen.
-            let is_unused = Read::new(Consistency::Stale, |it: &Registry<A>| it.placement().places().is_empty());
-            if !hosts && node.call(is_unused, timeout)? {
-                return Ok(());
-            }
-            actors.hand_over(timeout)?;
-            // Failed tells are no reason to stay. If the node stays anyway, the next flush reports them.
-            let _ = node.call(Flush::<A>(PhantomData), until.since(node.now()));
-            Ok(())
-        });
+    pub(super) fn node(&self) -> &NodeHandle {
+        &self.node
     }
 
     fn submit(&self, envelope: Result<Envelope, CallError>) -> Result<Bytes, CallError> {
@@ -249,17 +171,12 @@ fn envelope<A: Actor>(
     is_tell: bool,
     timeout: Duration,
 ) -> Result<Envelope, CallError> {
-    if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
-        return Err(CallError::Refused(format!(
-            "the key has {} bytes: choose one of 1 to {KEY_BYTES_MAX} bytes",
-            key.len()
-        )));
-    }
+    check_key(key).map_err(CallError::Refused)?;
     let message = limited("the message", message_marks::encode::<A>(message)).map_err(CallError::Refused)?;
     let (holds, timeout) =
         if idempotency_key.is_some() { Origin::of_call(node, timeout)? } else { (Vec::new(), timeout) };
-    let (chain, timeout) = (Chain { holds, grace_ms: None }, timeout.min(TIMEOUT_MAX));
-    Ok(Envelope { key: key.into(), message, idempotency_key, chain, is_tell, timeout, safe_until: None })
+    let (rider, timeout) = (Rider { holds, ..Rider::default() }, timeout.min(TIMEOUT_MAX));
+    Ok(Envelope { key: key.into(), message, idempotency_key, rider, is_tell, timeout, safe_until: None })
 }
 
 /// Runs when the call leaves, because a handler may block between creating a future and awaiting it.
@@ -267,12 +184,12 @@ fn with_deadline<A: Actor>(node: &NodeHandle, mut envelope: Envelope) -> Result<
     if let Some(key) = envelope.idempotency_key
         && let Some((deadline, grace)) = Origin::deadline(node, (A::NAME, &envelope.key), key, envelope.timeout)?
     {
-        (envelope.safe_until, envelope.chain.grace_ms) = (Some(deadline), Some(grace.as_millis() as u32));
+        (envelope.safe_until, envelope.rider.grace_ms) = (Some(deadline), Some(grace.as_millis() as u32));
     }
     Ok(envelope)
 }
 
-fn explained<A: Actor>(error: CallError) -> CallError {
+pub(super) fn explained<A: Actor>(error: CallError) -> CallError {
     match error {
         CallError::NotReady => CallError::Refused(format!(
             "the actors '{}' are not ready: wait for a majority of the voters, and for a node that hosts them",

@@ -23,10 +23,10 @@ pub(super) type ScopedKey = (u64, u128);
 pub struct Hold {
     /// The hash of the name of the type whose handler may run again.
     pub holder: u64,
-    /// The low half of the id of that handler's timer.
+    /// The low half of the id of that handler's timer or stored message.
     pub timer: Option<u64>,
     /// How long the sender of that handler's message may still repeat it.
-    pub minutes: u8,
+    pub minutes: u32,
 }
 
 /// A round that is about to end.

@@ -1,11 +1,18 @@
 //! What durable actors have stored. This is replicated state, so no rule here may ever change.
 
+use super::database::PAGE_BYTES;
 use super::holds::{Hold, Holds, Round, ScopedKey};
+use super::mail::{Mail, MailChange, Received};
+use super::placement::shard_of;
+use super::shipping::{Phase, Shipping, ShippingStep};
+use super::versions;
+use super::wire::hash;
 use nodewright::Bytes;
 use nodewright::id::Incarnation;
 use serde::{Deserialize, Serialize};
 use std::cell::OnceCell;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 /// How long an idempotency key is valid at least.
@@ -21,6 +28,9 @@ const GAP_MAX_MS: u64 = 2 * EXPIRY_EVERY_MS;
 const RECEIPT_BYTES: u64 = 32;
 /// Counted for each record, beside its names and its content.
 pub(super) const RECORD_BYTES: u64 = 96;
+/// A shipment ends with the state that reaches one of these limits.
+const SHIPMENT_STATES: usize = 4000;
+const SHIPMENT_BYTES: usize = 4 << 20;
 
 #[derive(Serialize, Deserialize, Clone)]
 pub struct StoredTimer {
@@ -52,12 +62,33 @@ pub struct ShardWrite {
     pub keyed: Vec<(ScopedKey, Receipt)>,
 }
 
-/// A write, with the holds on its idempotency keys.
-pub type HeldWrite = (ShardWrite, Vec<(ScopedKey, Hold)>);
+/// The parts of a write that need level 3.
+#[derive(Serialize, Deserialize, Default)]
+pub struct Supplement {
+    pub holds: Vec<(ScopedKey, Hold)>,
+    /// These actors lose all timers before they get those of the write. Their names might not fit a command.
+    pub cleared: BTreeSet<String>,
+    pub mail: Vec<MailChange>,
+}
+
+impl Supplement {
+    pub(super) fn is_empty(&self) -> bool {
+        self.holds.is_empty() && self.cleared.is_empty() && self.mail.is_empty()
+    }
+}
+
+pub type HeldWrite = (ShardWrite, Supplement);
+
+/// Where the newest state of a key is.
+pub(super) enum Found {
+    /// `None` if the key has no state.
+    InLog(Option<Bytes>),
+    InDatabase,
+}
 
 /// What the ledger contains, in sums.
 pub(super) struct Usage {
-    /// The size of all states, timers, idempotency keys and holds.
+    /// The size of all states, timers, stored messages, idempotency keys and holds.
     pub(super) bytes: u64,
     /// The size of the senders' receipts.
     pub(super) sender_bytes: u64,
@@ -66,6 +97,13 @@ pub(super) struct Usage {
     pub(super) expired_at_ms: u64,
     /// See [`Holds::rounds`].
     pub(super) rounds: Vec<(u64, u64)>,
+    /// The number of states and deletions.
+    pub(super) states: u64,
+    pub(super) phase: Phase,
+    /// When the open shipment was packed.
+    pub(super) shipment_ms: Option<u64>,
+    /// Zero without a pause.
+    pub(super) paused_until_ms: u64,
 }
 
 /// What a new owner needs at once. The states are read one by one.
@@ -75,12 +113,16 @@ pub(super) struct Handover {
     /// Each with the time of its last change.
     pub(super) senders: BTreeMap<Incarnation, (u64, BTreeMap<u64, Receipt>)>,
     pub(super) keyed: BTreeMap<ScopedKey, (u64, Receipt)>,
+    /// Unused below level 3, so that those snapshots keep their bytes.
+    #[serde(default, skip_serializing_if = "Mail::is_unused")]
+    pub(super) mail: Mail,
 }
 
 #[derive(Serialize, Deserialize, Default)]
 struct StoredShard {
     /// The epoch and the number of the last write.
     last: (u64, u64),
+    /// Empty bytes hide an older state in the shipment or the database.
     states: BTreeMap<String, Bytes>,
     handover: Handover,
     /// The size of the senders' receipts, unless they have changed since it was read.
@@ -98,12 +140,14 @@ impl StoredShard {
 #[derive(Serialize, Deserialize, Default)]
 pub(super) struct Ledger {
     shards: BTreeMap<u16, StoredShard>,
-    /// The size of all states, timers and idempotency keys.
+    /// The size of all states, timers, stored messages and idempotency keys.
     bytes: u64,
     expired_at_ms: u64,
     /// Unused below level 3, so that those snapshots keep their bytes.
     #[serde(default, skip_serializing_if = "Holds::is_unused")]
     holds: Holds,
+    #[serde(default, skip_serializing_if = "Shipping::is_unused")]
+    shipping: Shipping,
 }
 
 impl Ledger {
@@ -115,6 +159,10 @@ impl Ledger {
             has_receipts: self.shards.values().any(has_receipts),
             expired_at_ms: self.expired_at_ms,
             rounds: self.holds.rounds(),
+            states: self.tables().map(|states| states.len() as u64).sum(),
+            phase: self.shipping.phase().clone(),
+            shipment_ms: self.shipping.packed_ms(),
+            paused_until_ms: self.shipping.paused_until_ms(),
         }
     }
 
@@ -128,29 +176,60 @@ impl Ledger {
             return BTreeSet::new();
         }
         let timers = self.shards.values().flat_map(|shard| shard.handover.timers.values());
-        timers.map(|timer| timer.id as u64).filter(|id| wanted.contains(id)).collect()
+        let ids = timers.map(|timer| timer.id).chain(self.received().map(|it| it.message.id));
+        ids.map(|id| id as u64).filter(|id| wanted.contains(id)).collect()
     }
 
-    pub(super) fn state(&self, shard: u16, key: &str) -> Option<Bytes> {
-        self.shards.get(&shard)?.states.get(key).cloned()
+    pub(super) fn shipping(&self) -> &Shipping {
+        &self.shipping
     }
 
-    /// Returns the first `limit` keys with a state that begin with `prefix` and follow `after`.
-    pub(super) fn keys(&self, prefix: &str, after: &str, limit: usize) -> Vec<String> {
+    /// Lists all maps of states, with the older ones first.
+    fn tables(&self) -> impl Iterator<Item = &BTreeMap<String, Bytes>> {
+        self.shipping.open().map(|it| &it.states).into_iter().chain(self.shards.values().map(|it| &it.states))
+    }
+
+    fn received(&self) -> impl Iterator<Item = &Received> {
+        self.shards.values().flat_map(|shard| shard.handover.mail.received())
+    }
+
+    pub(super) fn find(&self, shard: u16, key: &str) -> Found {
+        let stored = self.shards.get(&shard).and_then(|shard| shard.states.get(key));
+        match stored.or_else(|| self.shipping.open()?.states.get(key)) {
+            None if self.shipping.uses_database() => Found::InDatabase,
+            state => Found::InLog(state.filter(|state| !state.is_empty()).cloned()),
+        }
+    }
+
+    /// Returns the first `limit` keys that begin with `prefix` and follow `after`. Each has its version, unless it is deleted.
+    pub(super) fn keys(&self, prefix: &str, after: &str, limit: usize) -> BTreeMap<String, Option<u16>> {
         let from = if after < prefix { Bound::Included(prefix) } else { Bound::Excluded(after) };
-        let mut first = BinaryHeap::<&String>::new();
-        for shard in self.shards.values() {
-            for (key, _) in shard.states.range::<str, _>((from, Bound::Unbounded)) {
-                if !key.starts_with(prefix) || first.len() >= limit && first.peek().is_none_or(|last| key > *last) {
+        let mut first = BTreeMap::<&String, &Bytes>::new();
+        for states in self.tables() {
+            for (key, state) in states.range::<str, _>((from, Bound::Unbounded)) {
+                let is_beyond = first.len() >= limit && first.last_key_value().is_none_or(|last| key > *last.0);
+                if is_beyond || !key.starts_with(prefix) {
                     break;
                 }
-                first.push(key);
+                first.insert(key, state);
                 if first.len() > limit {
-                    first.pop();
+                    first.pop_last();
                 }
             }
         }
-        first.into_sorted_vec().into_iter().cloned().collect()
+        first.into_iter().map(|(key, it)| (key.clone(), (!it.is_empty()).then(|| versions::split(it).0))).collect()
+    }
+
+    /// Returns the first parked messages whose ids follow `after`.
+    pub(super) fn parked(&self, after: Option<u128>, limit: usize) -> Vec<Received> {
+        let mut all = Vec::from_iter(self.received().filter(|it| it.parked.is_some() && Some(it.message.id) > after));
+        all.sort_unstable_by_key(|it| it.message.id);
+        let mut bytes = 0;
+        let fits = |it: &&Received| {
+            bytes += it.bytes();
+            bytes <= PAGE_BYTES || bytes == it.bytes()
+        };
+        all.into_iter().take(limit).take_while(fits).cloned().collect()
     }
 
     pub(super) fn handover(&self, shard: u16) -> Handover {
@@ -158,7 +237,7 @@ impl Ledger {
     }
 
     /// Stores a write of the present owner, unless it is stored already.
-    pub(super) fn write(&mut self, (write, holds): HeldWrite, now_ms: u64) {
+    pub(super) fn write(&mut self, (write, Supplement { holds, cleared, mail }): HeldWrite, now_ms: u64) {
         let shard = self.shards.entry(write.shard).or_default();
         if shard.last >= (write.epoch, write.number) {
             return;
@@ -166,9 +245,16 @@ impl Ledger {
         shard.last = (write.epoch, write.number);
         shard.sender_bytes.take();
         holds.into_iter().for_each(|(key, hold)| self.holds.add(key, hold));
-        let Handover { timers, senders, keyed } = &mut shard.handover;
+        mail.into_iter().for_each(|change| shard.handover.mail.apply(change, &mut self.bytes));
+        let Handover { timers, senders, keyed, .. } = &mut shard.handover;
+        for key in cleared {
+            let own = (key.clone(), String::new())..(format!("{key}\0"), String::new());
+            for ((key, name), timer) in timers.extract_if(own, |_, _| true) {
+                self.bytes -= RECORD_BYTES + (key.len() + name.len() + timer.message.len()) as u64;
+            }
+        }
         for (key, state) in write.states {
-            let names = key.len();
+            let (names, state) = (key.len(), state.or_else(|| self.shipping.uses_database().then(Bytes::new)));
             replace(&mut shard.states, key, state, &mut self.bytes, |state| names + state.len());
         }
         for (name, timer) in write.timers {
@@ -182,6 +268,58 @@ impl Ledger {
             let (changed_ms, receipts) = senders.entry(sender).or_default();
             (*changed_ms, *receipts) = (now_ms, receipts.split_off(&floor));
             receipts.extend(new);
+        }
+    }
+
+    /// Applies a step between the log and the database. `stamp` names a new shipment.
+    pub(super) fn ship(&mut self, step: ShippingStep, shards: usize, stamp: u64, now_ms: u64) {
+        self.shipping.turn(&step, now_ms);
+        match step {
+            ShippingStep::Pack if self.shipping.may_pack() => self.pack(stamp),
+            ShippingStep::Confirm(head) => {
+                self.bytes -= self.shipping.confirm(head).iter().flatten().map(state_bytes).sum::<u64>();
+            }
+            ShippingStep::Import(head, after, states) if self.shipping.awaits(head, &after) => {
+                self.shipping.imported(states.last().map(|(key, _)| key.clone()), stamp);
+                self.import(states, shards);
+            }
+            _ => {}
+        }
+    }
+
+    fn pack(&mut self, stamp: u64) {
+        let (mut packed, mut bytes) = (BTreeMap::new(), 0);
+        // Each state of a busy type gets its turn, because the first shard changes.
+        let mut shards = Vec::from_iter(self.shards.values_mut());
+        let first = stamp.checked_rem(shards.len() as u64).unwrap_or(0);
+        shards.rotate_left(first as usize);
+        for shard in shards {
+            while packed.len() < SHIPMENT_STATES
+                && bytes < SHIPMENT_BYTES
+                && let Some((key, state)) = shard.states.pop_first()
+            {
+                bytes += key.len() + state.len();
+                packed.insert(key, state);
+            }
+        }
+        if !packed.is_empty() {
+            self.shipping.pack(packed, stamp);
+        }
+    }
+
+    /// Adds the states of the database that nothing hides. After the last page, deletions have nothing left to hide.
+    fn import(&mut self, states: Vec<(String, Bytes)>, shards: usize) {
+        for shard in self.shards.values_mut().filter(|_| states.is_empty()) {
+            let deletions = shard.states.extract_if(.., |_, state| state.is_empty());
+            self.bytes -= deletions.map(|(key, state)| state_bytes((&key, &state))).sum::<u64>();
+        }
+        for (key, state) in states {
+            let stored =
+                &mut self.shards.entry(shard_of(hash(key.as_bytes()), shards).unwrap_or(0)).or_default().states;
+            if let Entry::Vacant(free) = stored.entry(key) {
+                self.bytes += state_bytes((free.key(), &state));
+                free.insert(state);
+            }
         }
     }
 
@@ -228,6 +366,10 @@ impl Ledger {
             }
         }
     }
+}
+
+fn state_bytes((key, state): (&String, &Bytes)) -> u64 {
+    RECORD_BYTES + (key.len() + state.len()) as u64
 }
 
 /// Sets or removes a record, and keeps the sum of the sizes.

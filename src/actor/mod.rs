@@ -16,53 +16,83 @@
 //
 // A call has one effect because `memory` recognises its repetition. For the calls of a handler that may run again,
 // `origin` names that handler, `holds` keeps their idempotency keys, and `upkeep` lets them go.
+//
+// Stored messages are part of the ledger (`mail`). The owner's `post` sends them on (`courier`, `delivery`), and gives
+// them to handlers (`inbox`). With a database, the ledger passes states on (`shipping`, `shipper`), and `states` finds them.
 
 mod arrivals;
 mod clock;
 mod component;
 mod contained;
+mod courier;
+mod database;
 mod definition;
+mod delivery;
+mod depot;
 mod fingerprint;
 mod handle;
 mod holds;
+mod inbox;
 mod ledger;
+mod letter;
+mod mail;
+mod managing;
 mod memory;
 mod message_marks;
 mod origin;
 mod owner;
+mod parked;
 mod placement;
 mod pool;
-mod reading;
+mod post;
+#[cfg(feature = "postgres")]
+mod postgres;
 mod registry;
 mod seat;
 mod sender;
+mod service;
 mod settings;
+mod setup;
 mod shard;
+mod shipper;
+mod shipping;
+mod simulated_database;
+mod states;
 mod storage;
+mod store;
 mod suspended;
+mod tasks;
 mod tells;
 mod tenure;
 mod timer_message;
 mod timers;
 mod turn;
 mod upkeep;
+mod versions;
 mod wire;
 
 pub use definition::{Actor, ActorContext};
 pub use handle::ActorHandle;
+pub use parked::{MessageParked, ParkedMessage};
 pub use settings::Actors;
+pub use simulated_database::SimulatedDatabase;
+pub use store::{StatesHome, Store, StoreOrder, StoreStatus};
 pub use tells::TellFailed;
 pub use timers::TimerFailed;
 
+#[cfg(feature = "cli")]
+pub(crate) use service::{SERVICE_TIMEOUT, ServiceAnswer, ServiceRequest, service_name};
 #[cfg(test)]
 pub(crate) use {
-    ledger::HeldWrite, ledger::ShardWrite, registry::Command, wire::Batch, wire::RequestHead, wire::Response,
+    inbox::Parcel, ledger::HeldWrite, ledger::ShardWrite, registry::Command, wire::Batch, wire::RequestHead,
+    wire::Response, wire::Rider,
 };
 
 /// The target of this module's log messages.
 const LOG: &str = "nodewright::actor";
 
-/// From this cluster level on, all nodes know holds, probes, reported floors, and fingerprints of values.
+/// From this cluster level on, all nodes know holds, probes, reported floors, fingerprints of values, stored messages,
+/// errands and databases.
 const HOLDS_LEVEL: u8 = 3;
 
 /// Bugs for the tests to catch.
@@ -97,4 +127,18 @@ pub enum Mutant {
     KeysNotHeld,
     /// A request is handled however long it has been on its way.
     OldRequestsPass,
+    /// A stored message leaves before it is stored.
+    SendsUnstored,
+    /// A new owner does not know which stored messages its shard has got.
+    MarksForgotten,
+    /// Later stored messages pass one that has failed.
+    FailuresOvertaken,
+    /// The id of a stored message depends on the epoch of its receiver.
+    IdsDrift,
+    /// A handler that returns after its deadline stores its result.
+    LateHandlersStore,
+    /// A deleted actor stays in the memory.
+    DeletedActorsLive,
+    /// The log drops a shipment that the database may lack.
+    ConfirmsUnshipped,
 }

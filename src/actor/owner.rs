@@ -7,17 +7,21 @@
 //! halted. So the halt is lifted briefly, after times that double.
 
 use super::clock::Clock;
+use super::courier::Waybill;
 use super::definition::Actor;
 use super::holds::ScopedKey;
 use super::ledger::Handover;
+use super::letter::{Letter, Source};
+use super::mail::MailChange;
 use super::placement::{HostId, Placement};
+use super::post::Post;
 use super::settings::Limits;
-use super::shard::{Letter, Next, Shard, Source};
+use super::shard::{Conditions, Load, Next, Shard, Uncalled};
 use super::storage::{Change, Storage};
 use super::tenure::Tenure;
 use super::timers::{DELAY_MAX_MS, TimerFailed};
-use super::turn::Turn;
-use super::wire::{Chain, Outbox, Outcome, RequestHead, Ticket};
+use super::turn::{InputKind, Turn};
+use super::wire::{Errand, Outbox, Outcome, RequestHead, Rider, Ticket};
 use nodewright::component::Time;
 use nodewright::id::Incarnation;
 use nodewright::{Bytes, CallError};
@@ -74,9 +78,10 @@ pub(super) struct Owner<A: Actor> {
     unloaded: Vec<Address>,
     /// Their states could not be read.
     unreadable: Vec<Address>,
-    /// The sums of [`Shard::load`].
-    live: usize,
-    mail_bytes: usize,
+    /// The sum of [`Shard::load`].
+    load: Load,
+    /// When idle actors last rested for `live_bytes`, and the shard with which that goes on.
+    shrunk: (Time, u16),
     next_timer: Option<Time>,
     /// The shard whose timers have fired last.
     fired_last: u16,
@@ -85,10 +90,12 @@ pub(super) struct Owner<A: Actor> {
     rested_at: Time,
     stored_bytes: u64,
     are_disks_full: bool,
+    uses_database: bool,
     handled: u64,
     failed: u64,
     changes: Vec<Change>,
     storage: Storage,
+    post: Post,
     responses: Outbox,
 }
 
@@ -96,7 +103,7 @@ impl<A: Actor> Owner<A> {
     pub(super) fn new(limits: Limits) -> Self {
         let (shards, closed, unopened, halts, ready, parked, unloaded, unreadable, changes, storage, responses) =
             Default::default();
-        let (live, mail_bytes, next_timer, rested_at, stored_bytes, handled, failed) = Default::default();
+        let (load, shrunk, next_timer, rested_at, stored_bytes, handled, failed) = Default::default();
         let (unstored, fired_last, failed_timers, expired_at) = Default::default();
         Owner {
             limits,
@@ -110,8 +117,8 @@ impl<A: Actor> Owner<A> {
             unstored,
             unloaded,
             unreadable,
-            live,
-            mail_bytes,
+            load,
+            shrunk,
             next_timer,
             fired_last,
             failed_timers,
@@ -119,6 +126,8 @@ impl<A: Actor> Owner<A> {
             rested_at,
             stored_bytes,
             are_disks_full: false,
+            uses_database: false,
+            post: Post::new(limits),
             handled,
             failed,
             changes,
@@ -131,7 +140,7 @@ impl<A: Actor> Owner<A> {
     pub(super) fn counts(&self) -> [u64; 4] {
         [
             self.shards.iter().flatten().filter(|it| it.is_open()).count() as u64,
-            self.live as u64,
+            self.load.actors as u64,
             self.handled,
             self.failed,
         ]
@@ -163,12 +172,25 @@ impl<A: Actor> Owner<A> {
         std::mem::take(&mut self.failed_timers)
     }
 
+    pub(super) fn uses_database(&self) -> bool {
+        self.uses_database
+    }
+
+    pub(super) fn post(&mut self) -> &mut Post {
+        &mut self.post
+    }
+
+    /// Returns whether the live actors take more than `live_bytes`.
+    pub(super) fn is_crowded(&self) -> bool {
+        self.limits.live_bytes.is_some_and(|most| self.load.live_bytes() > most)
+    }
+
     pub(super) fn is_moving(&self) -> bool {
         !self.halts.is_empty()
     }
 
     pub(super) fn next_timer(&self) -> Option<Time> {
-        self.openings.iter().map(|it| it.at).chain(self.next_timer).min()
+        self.openings.iter().map(|it| it.at).chain(self.next_timer).chain(self.post.next().map(|it| it.0)).min()
     }
 
     pub(super) fn take_responses(&mut self) -> Vec<(Incarnation, Vec<u8>)> {
@@ -213,22 +235,30 @@ impl<A: Actor> Owner<A> {
         head: RequestHead,
         key: &str,
         message: &[u8],
-        Chain { mut holds, grace_ms }: Chain,
+        Rider { errand, mut holds, grace_ms }: Rider,
         now: Time,
     ) {
         let Ticket { shard, epoch, .. } = head.ticket;
         holds.retain(|_| !planted!(self.limits.mutant, KeysNotHeld));
-        match self.begin(shard, epoch).then(|| self.refusal(shard, key, head.is_tell)) {
-            None => self.responses.respond(from, head.ticket, Outcome::Moved { may_be_done: false }),
-            Some(Some(why)) => self.refuse(from, head.ticket, why),
-            Some(None) => {
-                let (source, deadline) =
-                    (Source::Call((from, head)), now + Duration::from_millis(head.timeout_ms.into()));
-                let letter = Letter { source, message: message.into(), deadline, holds: holds.into(), grace_ms };
-                let busy = self.with(shard, |it, _| it.post(key, letter, now)).flatten();
-                self.ready.extend(busy.map(|key| (shard, epoch, key)));
-            }
+        if !self.begin(shard, epoch) {
+            return self.responses.respond(from, head.ticket, Outcome::Moved { may_be_done: false });
         }
+        let kind = match errand {
+            Errand::Handle => InputKind::Call,
+            Errand::Delete => InputKind::Delete,
+            Errand::Migrate => InputKind::Migrate,
+            Errand::Accept | Errand::Retry | Errand::Drop => {
+                let kept = self.post.request((from, head), errand, message);
+                return kept.unwrap_or_else(|why| self.refuse(from, head.ticket, why));
+            }
+        };
+        if let Some(why) = self.refusal(shard, key, head.is_tell) {
+            return self.refuse(from, head.ticket, why);
+        }
+        let (source, deadline) = (Source::Call((from, head)), now + Duration::from_millis(head.timeout_ms.into()));
+        let letter = Letter { source, kind, message: message.into(), deadline, holds: holds.into(), grace_ms };
+        let busy = self.with(shard, |it, _| it.post(key, letter, now)).flatten();
+        self.ready.extend(busy.map(|key| (shard, epoch, key)));
     }
 
     pub(super) fn refuse(&mut self, sender: Incarnation, ticket: Ticket, why: String) {
@@ -254,8 +284,9 @@ impl<A: Actor> Owner<A> {
 
     fn open_due(&mut self, now: Time) {
         let due = Vec::from_iter(self.openings.extract_if(.., |it| it.at <= now));
-        for Opening { shard, epoch, tenure, handover, clock, .. } in due {
+        for Opening { shard, epoch, tenure, mut handover, clock, .. } in due {
             if self.shard(shard).is_some_and(|it| it.epoch() == epoch && !it.is_open()) {
+                self.post.open(shard, epoch, std::mem::take(&mut handover.mail), now);
                 self.with(shard, |it, _| it.open(tenure, handover, clock, now));
                 self.unpark(shard);
             }
@@ -269,10 +300,10 @@ impl<A: Actor> Owner<A> {
         self.closed.insert(number, shard.epoch());
         self.halts.remove(&number);
         self.parked.remove(&number);
-        let (live, mail_bytes) = shard.load();
-        (self.live, self.mail_bytes) = (self.live - live, self.mail_bytes - mail_bytes);
+        self.load.replace(shard.load(), Load::default());
+        let errands = self.post.close(number).into_iter().map(|caller| (caller, false));
         let unstored = self.storage.abandon(number).into_iter().map(|caller| (caller, true));
-        for ((sender, head), may_be_done) in unstored.chain(shard.close()) {
+        for ((sender, head), may_be_done) in unstored.chain(shard.close()).chain(errands) {
             self.responses.respond(sender, head.ticket, Outcome::Moved { may_be_done });
         }
     }
@@ -282,15 +313,22 @@ impl<A: Actor> Owner<A> {
         (0..self.shards.len() as u16).for_each(|shard| self.close(shard, u64::MAX));
     }
 
-    /// Takes the stored states, or `None` if the read has failed.
-    pub(super) fn loaded(&mut self, actors: Vec<Address>, states: Option<Vec<Option<Bytes>>>) {
-        let Some(states) = states else { return self.unreadable.extend(actors) };
-        for ((shard, epoch, key), state) in actors.into_iter().zip(states) {
-            if self.has(shard, epoch) {
-                self.with(shard, |it, _| it.loaded(&key, state));
-                self.ready.push_back((shard, epoch, key));
+    pub(super) fn loaded(&mut self, (shard, epoch, key): Address, state: Option<Bytes>) {
+        if self.has(shard, epoch) {
+            self.with(shard, |it, _| it.loaded(&key, state));
+            self.ready.push_back((shard, epoch, key));
+        }
+    }
+
+    /// Keeps actors whose states could not be read for [`Owner::retry_loads`]. With a cause, their calls are refused.
+    pub(super) fn load_failed(&mut self, actors: Vec<Address>, why: Option<&str>, now: Time) {
+        for (shard, epoch, key) in &actors {
+            if let Some(why) = why.filter(|_| self.has(*shard, *epoch)) {
+                self.with(*shard, |it, changes| it.refuse_calls(key, why, changes));
             }
         }
+        self.pass_changes(now);
+        self.unreadable.extend(actors);
     }
 
     pub(super) fn retry_loads(&mut self) {
@@ -303,7 +341,7 @@ impl<A: Actor> Owner<A> {
     }
 
     /// Returns the turns that can begin, while `queued` turns wait for a thread.
-    pub(super) fn turns(&mut self, queued: usize, clock: Clock, now: Time) -> VecDeque<Box<Turn<A>>> {
+    pub(super) fn turns(&mut self, queued: usize, clock: Clock, level: u8, now: Time) -> VecDeque<Box<Turn<A>>> {
         while let Some(stored) = self.unstored.first_entry().filter(|it| *it.key() < self.storage.stored_until()) {
             self.ready.extend(stored.remove());
         }
@@ -317,8 +355,9 @@ impl<A: Actor> Owner<A> {
                 self.parked.entry(shard).or_default().push((shard, epoch, key));
                 continue;
             }
-            let (bytes, stored_until) = (self.counted_bytes(), self.storage.stored_until());
-            match self.with(shard, |it, changes| it.next(key.clone(), bytes, stored_until, clock, now, changes)) {
+            let (stored_bytes, stored_until) = (self.counted_bytes(), self.storage.stored_until());
+            let conditions = Conditions { stored_bytes, stored_until, level, uses_database: self.uses_database };
+            match self.with(shard, |it, changes| it.next(key.clone(), conditions, clock, now, changes)) {
                 Some(Next::Run(turn)) => turns.push_back(turn),
                 Some(Next::Load) => self.unloaded.push((shard, epoch, key)),
                 Some(Next::Stored(until)) => self.unstored.entry(until).or_default().push((shard, epoch, key)),
@@ -344,9 +383,16 @@ impl<A: Actor> Owner<A> {
         let (shard, key) = (turn.place().0, turn.place().1.clone());
         // After its tenure, a turn may have dropped a running handler. Its letters stay taken until the shard closes.
         let epoch = self.shard(shard).filter(|it| it.owns(&turn) && turn.place().2.is_valid(now))?.epoch();
-        let failure = self.with(shard, |it, changes| it.record(&key, turn.take_handled(), clock, level, now, changes));
-        self.failed_timers.extend(failure.flatten());
+        let ended = self.with(shard, |it, changes| it.record(&key, turn.take_handled(), clock, level, now, changes));
         self.pass_changes(now);
+        match ended.flatten() {
+            Some(Uncalled::TimerFailed(failure)) => self.failed_timers.push(failure),
+            Some(Uncalled::Stored(attempt)) => {
+                let parks = self.post.ended((shard, epoch), key.clone(), attempt, now);
+                parks.into_iter().for_each(|change| self.storage.stage(change, now));
+            }
+            None => {}
+        }
         if turn.is_suspended() {
             return Some(turn);
         }
@@ -367,10 +413,15 @@ impl<A: Actor> Owner<A> {
             Ok(fenced) => fenced,
             Err(error) => return self.storage.failed(error, now),
         };
-        for Change { shard, epoch, caller, mut outcome, .. } in self.storage.stored() {
+        for Change { shard, epoch, caller, mut outcome, mail, .. } in self.storage.stored() {
             if fenced.contains(&shard) && !planted!(self.limits.mutant, FenceIgnored) {
                 outcome = Outcome::Moved { may_be_done: true };
                 self.close(shard, epoch);
+            }
+            if !mail.is_empty() && self.has(shard, epoch) {
+                let is_known =
+                    |it: &MailChange| planted!(self.limits.mutant, SendsUnstored) && matches!(it, MailChange::Send(..));
+                mail.into_iter().filter(|it| !is_known(it)).for_each(|it| self.post.stored(shard, epoch, it, now));
             }
             caller.into_iter().for_each(|(to, head)| self.responses.respond(to, head.ticket, outcome.clone()));
         }
@@ -424,8 +475,54 @@ impl<A: Actor> Owner<A> {
         self.next_timer = next.map(|due| if due <= now { now + LIFT } else { due });
     }
 
+    /// Stores the parcels that have arrived, and gives stored messages to their actors.
+    pub(super) fn run_post(&mut self, now: Time) {
+        let (shards, halts, is_full) = (&self.shards, &self.halts, self.storage.is_full());
+        let is_open = |shard: u16| shards[usize::from(shard)].as_ref().is_some_and(Shard::is_open);
+        let is_ready = |shard: u16| !is_full && is_open(shard) && halts.get(&shard).is_none_or(|halt| halt.is_lifted);
+        for change in self.post.run_errands(is_ready, self.stored_bytes) {
+            match (change.caller, &change.outcome) {
+                (Some((to, head)), Outcome::Refused(_)) => self.responses.respond(to, head.ticket, change.outcome),
+                // A repeated parcel changes nothing, but its first copy may not be stored yet.
+                _ => self.storage.stage(change, now),
+            }
+        }
+        while let Some((_, shard, number, message)) = self.post.next().filter(|next| next.0 <= now) {
+            let (key, epoch) = (message.to.clone(), self.shard(shard).map_or(0, Shard::epoch));
+            let id = message.id ^ if planted!(self.limits.mutant, IdsDrift) { epoch.into() } else { 0 };
+            let letter = Letter::of_stored(number, id, message);
+            let must_wait = self.refusal(shard, &key, true).is_some();
+            self.post.settle_next(must_wait.then_some(now + FIRST_HALT));
+            if !must_wait {
+                let busy = self.with(shard, |it, _| it.post(&key, letter, now)).flatten();
+                self.ready.extend(busy.map(|key| (shard, epoch, key)));
+            }
+        }
+    }
+
+    /// Takes the outcome of a delivery of stored messages.
+    pub(super) fn delivered(&mut self, waybill: Waybill, outcome: &Result<(), CallError>, now: Time) {
+        self.post.delivered(waybill, outcome, now).into_iter().for_each(|change| self.storage.stage(change, now));
+    }
+
+    /// Puts idle durable actors to rest while they take too much memory, shard by shard.
+    pub(super) fn shrink(&mut self, now: Time) {
+        if !self.limits.is_durable || !self.is_crowded() || now.since(self.shrunk.0) < LIFT {
+            return;
+        }
+        let (before, count, first) = (self.storage.stored_until(), self.shards.len() as u16, self.shrunk.1);
+        for shard in (first..count).chain(0..first) {
+            self.shrunk = (now, shard);
+            if !self.is_crowded() {
+                break;
+            }
+            self.with(shard, |it, _| it.has_idle().then(|| it.rest(before)));
+        }
+    }
+
     /// Takes the size of the ledger, and puts idle actors to rest.
-    pub(super) fn tidy(&mut self, ledger_bytes: u64, now: Time) {
+    pub(super) fn tidy(&mut self, ledger_bytes: u64, uses_database: bool, now: Time) {
+        self.uses_database = uses_database;
         let keyed_bytes = || self.shards.iter().flatten().map(|shard| shard.memory().keyed_bytes()).sum();
         self.stored_bytes = if self.limits.is_durable { ledger_bytes } else { keyed_bytes() };
         if now.since(self.rested_at) >= (self.limits.rest_after / 4).min(Duration::from_secs(30)) {
@@ -470,13 +567,13 @@ impl<A: Actor> Owner<A> {
     fn refusal(&mut self, shard: u16, key: &str, is_tell: bool) -> Option<String> {
         let Limits { mailbox, live, .. } = self.limits;
         match self.shard(shard)?.waiting(key) {
-            _ if self.mail_bytes >= MAIL_BYTES_MAX => {
+            _ if self.load.mail_bytes >= MAIL_BYTES_MAX => {
                 Some("busy: the mailboxes of the actor's node are full; try again later".into())
             }
             Some(waiting) if waiting >= mailbox && !is_tell => {
                 Some(format!("busy: {waiting} messages wait for {key:?}; try again later"))
             }
-            None if self.live >= live && !self.make_room(shard) => {
+            None if self.load.actors >= live && !self.make_room(shard) => {
                 Some(format!("busy: the node of {key:?} has {live} live actors; add nodes, or raise `Actors::live`"))
             }
             _ => None,
@@ -490,7 +587,7 @@ impl<A: Actor> Owner<A> {
         self.limits.is_durable
             && shards.any(|shard| {
                 self.with(shard, |it, _| it.has_idle().then(|| it.rest(before)));
-                self.live < self.limits.live
+                self.load.actors < self.limits.live
             })
     }
 
@@ -504,6 +601,9 @@ impl<A: Actor> Owner<A> {
             let is_early = planted!(self.limits.mutant, AnswersEarly) || (trusts_lease && change.state.is_none());
             if let Some((to, head)) = change.caller.take_if(|_| !is_stored || is_early) {
                 self.responses.respond(to, head.ticket, change.outcome.clone());
+            }
+            if planted!(self.limits.mutant, SendsUnstored) {
+                change.mail.iter().for_each(|it| self.post.stored(change.shard, change.epoch, it.clone(), now));
             }
             if is_stored {
                 self.storage.stage(change, now);
@@ -528,8 +628,7 @@ impl<A: Actor> Owner<A> {
         let shard = self.shards.get_mut(usize::from(number))?.as_mut()?;
         let before = shard.load();
         let result = change(shard, &mut self.changes);
-        let after = shard.load();
-        (self.live, self.mail_bytes) = (self.live + after.0 - before.0, self.mail_bytes + after.1 - before.1);
+        self.load.replace(before, shard.load());
         self.next_timer = self.next_timer.into_iter().chain(shard.next_timer().map(|it| it.1)).min();
         Some(result)
     }

@@ -31,6 +31,38 @@ pub(super) struct Place {
     pub(super) epoch: u64,
 }
 
+/// What a host can do, from level 3 on.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Default)]
+pub struct Ability {
+    /// The newest version of states that it reads.
+    pub version: u16,
+    pub has_store: bool,
+}
+
+/// What the hosts can do, and what the shards need.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Default)]
+struct Demands {
+    abilities: BTreeMap<HostId, Ability>,
+    /// The highest version that each shard has stored.
+    versions: BTreeMap<u16, u16>,
+    needs_store: bool,
+}
+
+impl Demands {
+    fn is_unused(&self) -> bool {
+        *self == Demands::default()
+    }
+
+    fn ability(&self, host: HostId) -> Ability {
+        self.abilities.get(&host).copied().unwrap_or_default()
+    }
+
+    fn fits(&self, host: HostId, shard: u16) -> bool {
+        let Ability { version, has_store } = self.ability(host);
+        (has_store || !self.needs_store) && self.versions.get(&shard).is_none_or(|needed| *needed <= version)
+    }
+}
+
 #[derive(Serialize, Deserialize, Clone, Default)]
 pub(super) struct Placement {
     /// The log index of the last change.
@@ -40,6 +72,9 @@ pub(super) struct Placement {
     places: Vec<Place>,
     /// Whether a durable host has ever joined.
     is_durable: bool,
+    /// Unused below level 3, so that those snapshots keep their bytes.
+    #[serde(default, skip_serializing_if = "Demands::is_unused")]
+    demands: Demands,
 }
 
 impl Placement {
@@ -57,6 +92,42 @@ impl Placement {
 
     pub(super) fn is_durable(&self) -> bool {
         self.is_durable
+    }
+
+    pub(super) fn ability(&self, host: HostId) -> Ability {
+        self.demands.ability(host)
+    }
+
+    pub(super) fn declare(&mut self, host: HostId, ability: Ability, index: u64) {
+        if self.hosts.contains_key(&host) {
+            self.demands.abilities.insert(host, ability);
+            self.reconsider(index);
+        }
+    }
+
+    /// Notes that a shard has stored a state of this version.
+    pub(super) fn demand_version(&mut self, shard: u16, version: u16, index: u64) {
+        if version > self.demands.versions.get(&shard).copied().unwrap_or(0) {
+            self.demands.versions.insert(shard, version);
+            // A move that has begun must not end at a host that cannot read the state.
+            if self.places.get(usize::from(shard)).is_some_and(|it| !self.demands.fits(it.destination, shard)) {
+                self.balance(index);
+            }
+        }
+    }
+
+    pub(super) fn demand_store(&mut self, needs_store: bool, index: u64) {
+        if std::mem::replace(&mut self.demands.needs_store, needs_store) != needs_store {
+            self.reconsider(index);
+        }
+    }
+
+    /// Balances, unless the first hosts still wait for the others.
+    fn reconsider(&mut self, index: u64) {
+        self.version = index;
+        if !self.is_unassigned() {
+            self.balance(index);
+        }
     }
 
     pub(super) fn is_unassigned(&self) -> bool {
@@ -104,6 +175,12 @@ impl Placement {
         self.balance(index);
     }
 
+    /// Gives each shard a new epoch, so that its actors are loaded anew.
+    pub(super) fn restart(&mut self, index: u64) {
+        self.places.iter_mut().for_each(|place| place.epoch = index);
+        self.version = index;
+    }
+
     /// Ends the given epochs of shards.
     pub(super) fn release(&mut self, epochs: &[(u16, u64)], index: u64) {
         for (shard, epoch) in epochs {
@@ -114,8 +191,9 @@ impl Placement {
         self.balance(index);
     }
 
-    /// Gives each host an equal share, with as few moves as possible.
+    /// Gives each host an equal share, with as few moves as possible. A shard avoids the hosts that cannot serve it.
     pub(super) fn balance(&mut self, index: u64) {
+        let before = Vec::from_iter(self.places.iter().map(|place| place.destination));
         let staying = self.hosts.iter().filter(|(_, host)| !host.is_leaving);
         let mut shares: BTreeMap<HostId, Vec<usize>> = staying.map(|(id, _)| (*id, Vec::new())).collect();
         let mut homeless = Vec::new();
@@ -129,12 +207,20 @@ impl Placement {
             shares.entry(poorest).or_default().push(shard);
         }
         homeless.into_iter().for_each(|shard| self.places[shard].destination = 0);
-        for place in &mut self.places {
+        for ((shard, place), former) in (0..).zip(&mut self.places).zip(before) {
+            if !self.demands.fits(place.destination, shard) {
+                let able = shares.iter_mut().filter(|(id, _)| self.demands.fits(**id, shard));
+                if let Some((id, share)) = able.min_by_key(|(id, share)| (**id != former, share.len())) {
+                    place.destination = *id;
+                    share.push(shard.into());
+                }
+            }
             if place.owner != place.destination && !self.hosts.contains_key(&place.owner) {
                 (place.owner, place.epoch) = (place.destination, index);
             }
         }
         self.hosts.retain(|id, host| !host.is_leaving || self.places.iter().any(|place| place.owner == *id));
+        self.demands.abilities.retain(|id, _| self.hosts.contains_key(id));
         self.version = index;
     }
 }

@@ -3,8 +3,11 @@
 use super::HOLDS_LEVEL;
 use super::definition::{Actor, FullName};
 use super::holds::Round;
-use super::ledger::{HeldWrite, Ledger, ShardWrite};
-use super::placement::{Host, HostId, Placement};
+use super::ledger::{Found, HeldWrite, Ledger, ShardWrite, Supplement};
+use super::placement::{Ability, Host, HostId, Placement, shard_of};
+use super::shipping::ShippingStep;
+use super::versions;
+use super::wire::{hash, mix};
 use nodewright::Bytes;
 use nodewright::id::Incarnation;
 use nodewright::machine::{Applied, StateMachine};
@@ -39,6 +42,8 @@ pub enum Command {
         sender: Incarnation,
         floors: Vec<(u16, u64)>,
     },
+    Declare(HostId, Ability),
+    Ship(ShippingStep),
 }
 
 impl Command {
@@ -48,7 +53,7 @@ impl Command {
         if level >= HOLDS_LEVEL {
             return Command::StoreHeld(postcard::to_stdvec(&writes).expect(PLAIN).into());
         }
-        debug_assert!(writes.iter().all(|(_, holds)| holds.is_empty()), "a request with holds proves the level");
+        debug_assert!(writes.iter().all(|(_, more)| more.is_empty()), "a request or a handover proves the level");
         let writes: Vec<ShardWrite> = writes.into_iter().map(|(write, _)| write).collect();
         Command::Store(postcard::to_stdvec(&writes).expect(PLAIN).into())
     }
@@ -88,6 +93,11 @@ impl<A> Registry<A> {
         &self.ledger
     }
 
+    pub(super) fn find(&self, key: &str) -> Found {
+        let shard = shard_of(hash(key.as_bytes()), self.placement.places().len());
+        shard.map_or(Found::InLog(None), |shard| self.ledger.find(shard, key))
+    }
+
     pub(super) fn time(&self) -> Duration {
         self.time.max(self.time_at_level_2)
     }
@@ -95,13 +105,28 @@ impl<A> Registry<A> {
     fn store(&mut self, writes: &[u8], now_ms: u64) -> Result<Vec<u16>, String> {
         let writes: Vec<ShardWrite> = postcard::from_bytes(writes).map_err(|error| error.to_string())?;
         self.ledger.expire_by_date(now_ms);
-        Ok(self.write(writes.into_iter().map(|write| (write, Vec::new())), now_ms))
+        Ok(self.write(writes.into_iter().map(|write| (write, Supplement::default())), now_ms))
     }
 
-    fn store_held(&mut self, writes: &[u8], now_ms: u64) -> Result<Vec<u16>, String> {
+    fn store_held(&mut self, writes: &[u8], index: u64, now_ms: u64) -> Result<Vec<u16>, String> {
         let writes: Vec<HeldWrite> = postcard::from_bytes(writes).map_err(|error| error.to_string())?;
         self.ledger.expire(now_ms);
+        for (write, _) in &writes {
+            let version = write.states.values().flatten().map(|state| versions::split(state).0).max();
+            self.placement.demand_version(write.shard, version.unwrap_or(0), index);
+        }
         Ok(self.write(writes, now_ms))
+    }
+
+    fn ship(&mut self, step: ShippingStep, index: u64, now_ms: u64) {
+        let confirmed = self.ledger.shipping().heads().confirmed;
+        // Live actors may have states that the adopted database lacks.
+        if matches!(step, ShippingStep::Adopt(former, head) if former == confirmed && head != former) {
+            self.placement.restart(index);
+        }
+        self.ledger.ship(step, self.placement.places().len(), mix(mix(index) ^ now_ms), now_ms);
+        let shipping = self.ledger.shipping();
+        self.placement.demand_store(shipping.uses_database() || shipping.open().is_some(), index);
     }
 
     /// Returns the shards whose writes come from a former owner, and are not stored.
@@ -123,8 +148,8 @@ impl<A: Actor> StateMachine for Registry<A> {
     type Output = Result<Vec<u16>, String>;
 
     /// One command has the reads, deletions and writes of many actors. So their owner refuses the writes.
-    fn needs_room(_: &Command) -> bool {
-        false
+    fn needs_room(command: &Command) -> bool {
+        matches!(command, Command::Ship(ShippingStep::Import(..)))
     }
 
     fn apply(&mut self, at: Applied, command: Command) -> Self::Output {
@@ -138,9 +163,11 @@ impl<A: Actor> StateMachine for Registry<A> {
             Command::Depart(id) => self.placement.depart(id, at.index),
             Command::Release(epochs) => self.placement.release(&epochs, at.index),
             Command::Store(writes) => return self.store(&writes, at.time.as_millis() as u64),
-            Command::StoreHeld(writes) => return self.store_held(&writes, at.time.as_millis() as u64),
+            Command::StoreHeld(writes) => return self.store_held(&writes, at.index, at.time.as_millis() as u64),
             Command::EndRound(round) => self.ledger.end_round(&round),
             Command::Settle { sender, floors } => self.ledger.settle(sender, &floors),
+            Command::Declare(host, ability) => self.placement.declare(host, ability, at.index),
+            Command::Ship(step) => self.ship(step, at.index, at.time.as_millis() as u64),
         }
         Ok(Vec::new())
     }
@@ -164,7 +191,7 @@ mod tests {
             let states = [("key".into(), Some(state.into()))].into();
             let writes = vec![ShardWrite { epoch, number, states, ..ShardWrite::default() }];
             let fenced = registry.store(&postcard::to_stdvec(&writes).expect("plain values"), 0);
-            (fenced, registry.ledger.state(0, "key"))
+            (fenced, if let Found::InLog(state) = registry.find("key") { state } else { None })
         };
         assert_eq!(store(10, 1, "former owner"), (Ok(vec![0]), None));
         assert_eq!(store(30, 2, "new"), (Ok(vec![]), Some("new".into())));
@@ -176,11 +203,11 @@ mod tests {
         for (level, last_minute) in [(2, 60), (3, 69)] {
             let mut registry = Registry::<()>::new();
             let keyed = vec![((1, 1), super::super::ledger::Receipt { about: 0, answer: Bytes::new() })];
-            registry.ledger.write((ShardWrite { number: 1, keyed, ..ShardWrite::default() }, Vec::new()), 0);
+            registry.ledger.write((ShardWrite { number: 1, keyed, ..ShardWrite::default() }, Supplement::default()), 0);
             let ends_key = |minute: &u64| {
                 let fenced = match Command::storing(Vec::new(), level) {
                     Command::Store(writes) => registry.store(&writes, minute * 60_000),
-                    Command::StoreHeld(writes) => registry.store_held(&writes, minute * 60_000),
+                    Command::StoreHeld(writes) => registry.store_held(&writes, 0, minute * 60_000),
                     _ => unreachable!("no other command stores"),
                 };
                 fenced.is_ok() && registry.ledger.usage().bytes == 0

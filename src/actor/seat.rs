@@ -5,7 +5,7 @@
 //! No host can report the last one. So the other nodes wait for a lock too, while they hear from no host.
 
 use super::LOG;
-use super::placement::{Host, HostId, Placement};
+use super::placement::{Ability, Host, HostId, Placement};
 use super::registry::Command;
 use super::settings::Limits;
 use nodewright::CallError;
@@ -31,6 +31,7 @@ pub(super) struct Seat {
     name: &'static str,
     limits: Limits,
     voters: u16,
+    ability: Ability,
     attempts: u64,
     holding: Option<Holding>,
     /// When the next lock or proposal may begin. `None` while one is open.
@@ -54,6 +55,7 @@ impl Seat {
             name,
             limits,
             voters: 0,
+            ability: Ability::default(),
             attempts: 0,
             holding: None,
             free_at: Some(Time::ZERO),
@@ -65,6 +67,11 @@ impl Seat {
 
     pub(super) fn expect(&mut self, voters: usize) {
         self.voters = u16::try_from(voters).unwrap_or(u16::MAX);
+    }
+
+    /// Tells the placement what this node can do. That needs level 3.
+    pub(super) fn declare(&mut self, ability: Ability) {
+        self.ability = ability;
     }
 
     /// Returns this node's id and lease, once it has joined.
@@ -164,6 +171,8 @@ impl Seat {
             Some(Command::Leave(holding.id))
         } else if !closed.is_empty() {
             Some(Command::Release(closed.to_vec()))
+        } else if placement.hosts().contains_key(&holding.id) && placement.ability(holding.id) != self.ability {
+            Some(Command::Declare(holding.id, self.ability))
         } else {
             (now > joined_at + GATHER_TIME && placement.is_unassigned()).then_some(Command::Balance)
         }

@@ -5,10 +5,11 @@
 
 use super::placement::{Placement, shard_of};
 use super::settings::Limits;
-use super::wire::{Chain, OpenCalls, Outbox, Outcome, RequestHead, Response, Ticket, hash};
+use super::wire::{Errand, OpenCalls, Outbox, Outcome, RequestHead, Response, Rider, Ticket, hash};
 use nodewright::component::Time;
 use nodewright::id::Incarnation;
 use nodewright::{Bytes, CallError};
+use serde::Serialize;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
@@ -26,11 +27,20 @@ pub(super) struct Envelope {
     pub(super) key: Box<str>,
     pub(super) message: Vec<u8>,
     pub(super) idempotency_key: Option<u128>,
-    pub(super) chain: Chain,
+    pub(super) rider: Rider,
     pub(super) is_tell: bool,
     pub(super) timeout: Duration,
     /// See [`Origin::deadline`](super::origin::Origin::deadline).
     pub(super) safe_until: Option<Time>,
+}
+
+impl Envelope {
+    /// Creates a request for the owner of `key`.
+    pub(super) fn errand(errand: Errand, key: &str, content: &impl Serialize, timeout: Duration) -> Self {
+        let message = postcard::to_stdvec(content).expect("errands hold only plain values");
+        let rider = Rider { errand, ..Rider::default() };
+        Envelope { key: key.into(), message, idempotency_key: None, rider, is_tell: false, timeout, safe_until: None }
+    }
 }
 
 /// A call that has ended, with its waiter `W`.
@@ -184,7 +194,7 @@ impl<W> Sender<W> {
                 let mut unsent = lane.calls.range_mut(lane.unsent_from..);
                 let is_reversed = planted!(self.limits.mutant, ResendsReversed);
                 while let Some((number, call)) = if is_reversed { unsent.next_back() } else { unsent.next() } {
-                    let Envelope { key, message, idempotency_key, chain, is_tell, .. } = &call.envelope;
+                    let Envelope { key, message, idempotency_key, rider, is_tell, .. } = &call.envelope;
                     let head = RequestHead {
                         ticket: Ticket { shard, epoch: route.epoch, number: *number },
                         floor,
@@ -193,7 +203,7 @@ impl<W> Sender<W> {
                         is_repeat: call.may_be_done,
                         idempotency_key: *idempotency_key,
                     };
-                    out.request(route.owner, &head, key, message, with_holds.then_some(chain));
+                    out.request(route.owner, &head, key, message, with_holds.then_some(rider));
                     call.is_sent = true;
                     lane.sent += 1;
                 }

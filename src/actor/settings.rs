@@ -1,15 +1,25 @@
 //! The settings of one type of actors.
 
 use super::contained::Contained;
+use super::courier::Run;
 use super::definition::{Actor, NAME_BYTES_MAX};
-use nodewright::EncodingError;
+use super::store::Store;
+use super::tasks::Boxed;
+use super::versions::{self, Migrations};
 use nodewright::component::Dependencies;
 use nodewright::machine::{decode_whole, encode_whole};
+use nodewright::{CallError, EncodingError, NodeHandle};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+
+const MINUTE: Duration = Duration::from_secs(60);
+/// The default and the limit of [`Actors::key_life`].
+pub(super) const KEY_MINUTES: u32 = 10;
+const KEY_MINUTES_MAX: u32 = 30 * 24 * 60;
 
 /// The settings for [`Node::has_actors`](nodewright::Node::has_actors).
 #[must_use]
@@ -19,13 +29,46 @@ pub struct Actors<A> {
     /// `None` unless the actors are durable.
     pub(super) codec: Option<StateCodec<A>>,
     pub(super) dependencies: Arc<Dependencies>,
+    pub(super) migrations: Migrations<A>,
+    /// The types that can get stored messages, by name.
+    pub(super) receivers: BTreeMap<&'static str, Receiver>,
+    pub(super) store: Option<Store>,
     pub(super) limits: Limits,
 }
 
+pub(super) struct Receiver {
+    pub(super) component: &'static str,
+    pub(super) deliver: Deliver,
+}
+
+/// Takes the name of the sending type.
+type Deliver = fn(NodeHandle, &'static str, Vec<Run>) -> Boxed<Result<(), CallError>>;
+
 /// Only durable actors need serde, so the functions are chosen where that is known.
 pub(super) struct StateCodec<A> {
-    pub(super) encode: fn(&Contained<A>) -> Result<Vec<u8>, EncodingError>,
-    pub(super) decode: fn(&[u8]) -> Result<Contained<A>, EncodingError>,
+    encode: fn(&Contained<A>) -> Result<Vec<u8>, EncodingError>,
+    decode: fn(&[u8]) -> Result<Contained<A>, EncodingError>,
+}
+
+impl<A> StateCodec<A> {
+    pub(super) fn encode(&self, actor: &Contained<A>, settings: &Actors<A>) -> Result<Vec<u8>, String> {
+        let cbor = (self.encode)(actor).map_err(|why| format!("the state {why}"))?;
+        Ok(versions::join(settings.limits.version, cbor))
+    }
+
+    /// Decodes a stored state, or migrates it.
+    pub(super) fn decode(&self, state: &[u8], settings: &Actors<A>) -> Result<Contained<A>, String> {
+        let (version, cbor) = versions::split(state);
+        if version != settings.limits.version {
+            let migrated = settings.migrations.run(state, settings.limits.version);
+            return migrated
+                .map(Contained::new)
+                .map_err(|why| format!("the stored state is kept, but the state {why}"));
+        }
+        (self.decode)(cbor).map_err(|why| {
+            format!("the stored state is kept, but {why}: run the program that has stored it, or a later one")
+        })
+    }
 }
 
 /// The settings that do not depend on the type.
@@ -43,6 +86,10 @@ pub(super) struct Limits {
     pub(super) live: usize,
     pub(super) rest_after: Duration,
     pub(super) stored_bytes: u64,
+    pub(super) live_bytes: Option<usize>,
+    pub(super) version: u16,
+    pub(super) park_after: u32,
+    pub(super) key_minutes: u32,
     #[cfg(feature = "lab")]
     pub(super) mutant: Option<super::Mutant>,
 }
@@ -64,10 +111,15 @@ impl<A: Actor> Actors<A> {
             live: 1_000_000,
             rest_after: Duration::from_secs(120),
             stored_bytes: 64 << 20,
+            live_bytes: None,
+            version: 0,
+            park_after: 5,
+            key_minutes: KEY_MINUTES,
             #[cfg(feature = "lab")]
             mutant: None,
         };
-        Actors { start: Arc::new(start), codec: None, dependencies: Arc::default(), limits }
+        let (migrations, (dependencies, receivers)) = (Migrations::new(), Default::default());
+        Actors { start: Arc::new(start), codec: None, dependencies, migrations, receivers, store: None, limits }
     }
 
     /// Stores each new state in the replicated log before the answer leaves. Without this, a state is lost when its
@@ -78,6 +130,51 @@ impl<A: Actor> Actors<A> {
     {
         self.codec = Some(StateCodec { encode: encode_whole, decode: decode_whole });
         self.limits.is_durable = true;
+        self
+    }
+
+    /// Lets the log pass the states of durable actors on to a [database](nodewright::guide::postgres), so that they need
+    /// not fit into the memory. The states move by themselves once all hosts have this setting, at cluster level 3.
+    pub fn store(mut self, store: Store) -> Self {
+        self.limits.live_bytes.get_or_insert(64 << 20);
+        self.store = Some(store);
+        self
+    }
+
+    /// The version of a durable state's type. Raise it when `#[serde(default)]` and `alias` cannot describe a change, and
+    /// add [`Actors::migrate`] for each earlier version that may still be stored. Default: 0.
+    ///
+    /// A program with a lower version refuses such states, and keeps them. From cluster level 3 on, a shard that has
+    /// stored one moves only to hosts that know its version, while there is any.
+    pub fn version(mut self, version: u16) -> Self {
+        self.limits.version = version;
+        self
+    }
+
+    /// Turns a stored state of the version `from` into the present type. That happens when the actor gets a message, or
+    /// by [`ActorHandle::migrate_all`](super::ActorHandle::migrate_all). If the state does not fit `Old` whole, or
+    /// `migrate` panics, the message is refused and the state is kept. Messages are not migrated.
+    pub fn migrate<Old: Serialize + DeserializeOwned + 'static>(
+        mut self,
+        from: u16,
+        migrate: impl Fn(Old) -> A + Send + Sync + 'static,
+    ) -> Self {
+        self.migrations.add(from, migrate);
+        self
+    }
+
+    /// After so many failures of its handler, a stored message is parked; at least 1. The pause after a failure doubles
+    /// from a second to a minute. A move or a restart begins the count anew. Default: 5.
+    pub fn park_after(mut self, failures: u32) -> Self {
+        self.limits.park_after = failures;
+        self
+    }
+
+    /// How long a caller can repeat [`ask_with_key`](super::ActorHandle::ask_with_key): 10 minutes to 30 days, rounded up
+    /// to minutes. The keys and their answers count for [`Actors::stored_bytes`]. For durable actors, this takes effect
+    /// from cluster level 3 on. Default: 10 minutes.
+    pub fn key_life(mut self, life: Duration) -> Self {
+        self.limits.key_minutes = u32::try_from(life.as_millis().div_ceil(MINUTE.as_millis())).unwrap_or(u32::MAX);
         self
     }
 
@@ -156,6 +253,13 @@ impl<A: Actor> Actors<A> {
         self
     }
 
+    /// The memory for the durable actors that this node keeps, counted as twice their stored size and 256 bytes each.
+    /// Above it, idle actors rest early. Default: 64 MiB with a [store](Actors::store), and otherwise no limit.
+    pub fn live_bytes(mut self, bytes: usize) -> Self {
+        self.limits.live_bytes = Some(bytes);
+        self
+    }
+
     /// The time without a message after which an actor leaves the memory. An actor that is not durable loses its state
     /// then, so it stays while it has a timer. `Duration::MAX` means never. Default: 2 minutes.
     pub fn rest_after(mut self, idle: Duration) -> Self {
@@ -163,8 +267,8 @@ impl<A: Actor> Actors<A> {
         self
     }
 
-    /// The budget for the stored states, timers, idempotency keys and answers of this type in the cluster. Above it,
-    /// messages fail if they would store more, but timers still run. A burst within 100 ms can pass it. Default: 64 MiB.
+    /// The budget for the states, timers, stored messages, idempotency keys and answers of this type in the log. Above
+    /// it, calls fail if they would store more, but timers still run. A burst within 100 ms can pass it. Default: 64 MiB.
     pub fn stored_bytes(mut self, bytes: u64) -> Self {
         self.limits.stored_bytes = bytes;
         self
@@ -179,7 +283,9 @@ impl<A: Actor> Actors<A> {
 
     /// Returns each wrong setting as its call, its problem and a right call.
     pub(super) fn mistakes(&self) -> impl Iterator<Item = (String, &'static str, &'static str)> + use<A> {
-        let Limits { shards, lease, deadline, threads, mailbox, live, .. } = self.limits;
+        let Limits { shards, lease, deadline, threads, mailbox, live, version, key_minutes, .. } = self.limits;
+        let needs_durable = version > 0 || self.store.is_some() || !self.receivers.is_empty();
+        let address = self.store.as_ref().and_then(|store| store.database().err());
         let is_plain = A::NAME.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
         let checks = [
             (
@@ -209,6 +315,31 @@ impl<A: Actor> Actors<A> {
                 ".mailbox(1024)",
             ),
             (live > 0, "Actors::live(0)".into(), "no actor could start", ".hosts(false)"),
+            (
+                self.limits.is_durable || !needs_durable,
+                "Actors::new(..)".into(),
+                "`store`, `version` and `sends_to` are for durable actors",
+                ".durable()",
+            ),
+            (
+                self.migrations.newest().is_none_or(|newest| newest < version),
+                format!("Actors::version({version})"),
+                "must be above the version of each migration",
+                ".version(1).migrate(0, ..)",
+            ),
+            (self.limits.park_after > 0, "Actors::park_after(0)".into(), "must be at least 1", ".park_after(5)"),
+            (
+                (KEY_MINUTES..=KEY_MINUTES_MAX).contains(&key_minutes),
+                format!("Actors::key_life({key_minutes} minutes)"),
+                "must be 10 minutes to 30 days",
+                ".key_life(Duration::from_secs(3600))",
+            ),
+            (
+                address.is_none(),
+                "Store::postgres(..)".into(),
+                address.unwrap_or_default(),
+                "Store::postgres(\"postgres://USER:PASSWORD@HOST/DATABASE\")",
+            ),
         ];
         checks.into_iter().filter(|check| !check.0).map(|(_, call, problem, fix)| (call, problem, fix))
     }

@@ -3,17 +3,18 @@
 use super::HOLDS_LEVEL;
 use super::clock::Clock;
 use super::definition::Actor;
-use super::fingerprint;
 use super::holds::{Hold, ScopedKey};
+use super::inbox::Attempt;
 use super::ledger::{Handover, Receipt, StoredTimer};
+use super::letter::{Letter, Source};
+use super::mail::{MESSAGE_BYTES, MailChange, StoredMessage};
 use super::memory::Memory;
-use super::origin::{Origin, SURELY_HELD};
-use super::settings::Limits;
-use super::storage::{Caller, Change, UsedKey};
+use super::settings::{KEY_MINUTES, Limits};
+use super::storage::{Caller, Change};
 use super::tenure::Tenure;
 use super::timers::{PAUSE_MAX, Timer, TimerFailed, Timers};
-use super::turn::{BUDGET_USED, Handled, Input, OverBudget, State, Turn};
-use super::wire::{Outcome, hash, mix};
+use super::turn::{BUDGET_USED, Handled, Input, InputKind, OverBudget, State, Turn};
+use super::wire::{Outcome, hash, wide_hash};
 use nodewright::Bytes;
 use nodewright::component::Time;
 use std::collections::{HashMap, VecDeque};
@@ -22,27 +23,47 @@ use std::time::Duration;
 
 /// Maximum number of messages in one turn.
 const TURN_MESSAGES_MAX: usize = 256;
-/// Counted for each waiting message, beside its content.
-const LETTER_BYTES: usize = 192;
-/// A caller may retry with its idempotency key for 10 minutes, and that call may last 10 more.
-const RETRY_MINUTES: u8 = 20;
 /// A retry that begins in time may wait for its whole timeout before its key is looked up. One minute is for its way.
-const WAITING_MINUTES: u8 = 11;
+const WAITING_MINUTES: u32 = 11;
+const NEEDS_LEVEL: &str = "stored messages need cluster level 3: see `nodewright upgrade`";
 
-/// A message in a mailbox.
-pub(super) struct Letter {
-    pub(super) source: Source,
-    pub(super) message: Arc<[u8]>,
-    pub(super) deadline: Time,
-    /// The holds for its idempotency key.
-    pub(super) holds: Box<[Hold]>,
-    /// See [`Chain::grace_ms`](super::wire::Chain::grace_ms).
-    pub(super) grace_ms: Option<u32>,
+/// What a turn depends on, beside its shard.
+#[derive(Clone, Copy)]
+pub(super) struct Conditions {
+    /// The bytes that count against the budget.
+    pub(super) stored_bytes: u64,
+    /// All changes before this time are stored.
+    pub(super) stored_until: Time,
+    pub(super) level: u8,
+    pub(super) uses_database: bool,
 }
 
-pub(super) enum Source {
-    Call(Caller),
-    Timer { name: Arc<str>, id: u128 },
+/// The end of a message that has no caller.
+pub(super) enum Uncalled {
+    TimerFailed(TimerFailed),
+    Stored(Attempt),
+}
+
+/// What the actors of a shard, or of all shards, take.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Load {
+    pub(super) actors: usize,
+    pub(super) mail_bytes: usize,
+    pub(super) state_bytes: usize,
+}
+
+impl Load {
+    /// Updates a sum after one of its parts has changed.
+    pub(super) fn replace(&mut self, old: Load, new: Load) {
+        self.actors = self.actors + new.actors - old.actors;
+        self.mail_bytes = self.mail_bytes + new.mail_bytes - old.mail_bytes;
+        self.state_bytes = self.state_bytes + new.state_bytes - old.state_bytes;
+    }
+
+    /// See [`Actors::live_bytes`](super::Actors::live_bytes).
+    pub(super) fn live_bytes(self) -> usize {
+        2 * self.state_bytes + 256 * self.actors
+    }
 }
 
 /// What an actor with messages needs next.
@@ -63,6 +84,8 @@ struct Slot<A: Actor> {
     /// Exists while the actor is *busy*: it has messages, and waits for a turn or has one.
     mailbox: Option<Box<Mailbox>>,
     used_at: Time,
+    /// The size of the state when it was last seen.
+    bytes: u32,
 }
 
 #[derive(Default)]
@@ -83,14 +106,17 @@ pub(super) struct Shard<A: Actor> {
     busy: usize,
     turns: usize,
     mail_bytes: usize,
+    state_bytes: usize,
+    /// The number of stored messages that this epoch has sent.
+    sent: u64,
     timers: Timers,
     memory: Memory,
 }
 
 impl<A: Actor> Shard<A> {
     pub(super) fn new(number: u16, epoch: u64, limits: Limits) -> Self {
-        let (actors, timers, memory) = Default::default();
-        Shard { number, epoch, limits, tenure: None, actors, busy: 0, turns: 0, mail_bytes: 0, timers, memory }
+        let (tenure, actors, busy, turns, mail_bytes, state_bytes, sent, timers, memory) = Default::default();
+        Shard { number, epoch, limits, tenure, actors, busy, turns, mail_bytes, state_bytes, sent, timers, memory }
     }
 
     pub(super) fn epoch(&self) -> u64 {
@@ -109,9 +135,8 @@ impl<A: Actor> Shard<A> {
         self.actors.len() > self.busy
     }
 
-    /// Returns the number of live actors, and the bytes in the mailboxes.
-    pub(super) fn load(&self) -> (usize, usize) {
-        (self.actors.len(), self.mail_bytes)
+    pub(super) fn load(&self) -> Load {
+        Load { actors: self.actors.len(), mail_bytes: self.mail_bytes, state_bytes: self.state_bytes }
     }
 
     pub(super) fn memory(&self) -> &Memory {
@@ -160,9 +185,9 @@ impl<A: Actor> Shard<A> {
             return planted!(self.limits.mutant, TurnsOverlap).then(|| key.into());
         }
         let key: Arc<str> = key.into();
-        let earlier_timers = usize::from(letter.caller().is_none());
+        let earlier_timers = usize::from(letter.kind == InputKind::Timer);
         let state = (!self.limits.is_durable).then_some(State::New);
-        let slot = self.actors.entry(key.clone()).or_insert(Slot { state, mailbox: None, used_at: now });
+        let slot = self.actors.entry(key.clone()).or_insert(Slot { state, mailbox: None, used_at: now, bytes: 0 });
         slot.mailbox = Some(Box::new(Mailbox { letters: [letter].into(), taken: 0 }));
         self.busy += 1;
         self.put_timers_first(&key, earlier_timers, now);
@@ -196,7 +221,19 @@ impl<A: Actor> Shard<A> {
 
     pub(super) fn loaded(&mut self, key: &str, stored: Option<Bytes>) {
         if let Some(slot) = self.actors.get_mut(key) {
-            slot.state = Some(stored.map_or(State::New, |bytes| State::Stored(Box::new(bytes))));
+            slot.keep(stored.map_or(State::New, |bytes| State::Stored(Box::new(bytes))), &mut self.state_bytes);
+        }
+    }
+
+    /// Refuses the calls that wait for an actor whose state cannot be loaded. Its other messages stay.
+    pub(super) fn refuse_calls(&mut self, key: &Arc<str>, why: &str, changes: &mut Vec<Change>) {
+        let Some(mailbox) = self.actors.get_mut(key).and_then(|slot| slot.mailbox.as_mut()) else { return };
+        debug_assert!(mailbox.taken == 0, "an actor without its state has no turn");
+        let (calls, others): (VecDeque<_>, _) = mailbox.letters.drain(..).partition(|it| it.caller().is_some());
+        mailbox.letters = others;
+        for letter in calls {
+            self.mail_bytes -= letter.bytes();
+            changes.push(self.change(key, letter.caller(), Outcome::Refused(why.into())));
         }
     }
 
@@ -204,8 +241,7 @@ impl<A: Actor> Shard<A> {
     pub(super) fn next(
         &mut self,
         key: Arc<str>,
-        stored_bytes: u64,
-        stored_until: Time,
+        Conditions { stored_bytes, stored_until, level, uses_database }: Conditions,
         clock: Clock,
         now: Time,
         changes: &mut Vec<Change>,
@@ -217,14 +253,19 @@ impl<A: Actor> Shard<A> {
             // a second budget for states.
             let is_of_timer =
                 mailbox.letters.front().is_some_and(|it| it.holds.iter().any(|hold| hold.timer.is_some()));
-            let is_full = stored_bytes > self.limits.stored_bytes.saturating_mul(1 + u64::from(is_of_timer));
+            // So do stored messages, so that a circle of them drains.
+            let is_stored = mailbox.letters.front().is_some_and(|it| it.kind == InputKind::Stored);
+            let is_twice_full = stored_bytes > self.limits.stored_bytes.saturating_mul(2);
+            let is_full =
+                if is_of_timer || is_stored { is_twice_full } else { stored_bytes > self.limits.stored_bytes };
             let settled = match mailbox.letters.front() {
-                _ if slot.state.is_none() => return Next::Load,
                 None => {
                     self.fall_idle(&key);
                     return Next::Nothing;
                 }
+                Some(_) if slot.state.is_none() => return Next::Load,
                 Some(letter) if letter.is_plain() => None,
+                Some(Letter { source: Source::Stored { .. }, .. }) => None,
                 Some(Letter { source: Source::Call((sender, head)), message, .. }) => {
                     let no_room = || Outcome::Refused(format!("no room for an idempotency key, because {BUDGET_USED}"));
                     let refusal = (is_full && !is_of_timer && head.idempotency_key.is_some()).then(no_room);
@@ -257,8 +298,13 @@ impl<A: Actor> Shard<A> {
                 let sizes = || self.timers.of(&key).map(|(name, timer)| (name.clone(), timer.message.len())).collect();
                 let input = |letter: &Letter| {
                     // A timer is an answered promise, and has no caller who could try again.
-                    let over = (is_full && letter.caller().is_some()).then(|| Box::new(OverBudget { timers: sizes() }));
-                    letter.input::<A>(self.limits.is_durable, over, now)
+                    let is_timer = letter.kind == InputKind::Timer;
+                    let own_bytes = if is_stored { MESSAGE_BYTES + key.len() + letter.message.len() } else { 0 };
+                    let over = || Box::new(OverBudget { timers: sizes(), own_bytes, frees_no_state: uses_database });
+                    let send_refusal = (level < HOLDS_LEVEL)
+                        .then_some(NEEDS_LEVEL)
+                        .or((is_timer && is_twice_full).then_some(BUDGET_USED));
+                    letter.input::<A>(&self.limits, (is_full && !is_timer).then(over), send_refusal, now)
                 };
                 let inputs: VecDeque<Input> = mailbox.letters.front().into_iter().chain(plain).map(input).collect();
                 invariant!(ONE_TURN, mailbox.taken == 0 && self.turns < self.busy, "{key:?} has a turn already");
@@ -289,7 +335,7 @@ impl<A: Actor> Shard<A> {
         self.tenure.as_ref().is_some_and(|tenure| Arc::ptr_eq(tenure, turn.place().2))
     }
 
-    /// Turns the results of a turn into `changes`. Only its first message can be a timer; returns the failure of that.
+    /// Turns the results of a turn into `changes`. Only its first message can lack a caller; returns the end of that.
     pub(super) fn record(
         &mut self,
         key: &Arc<str>,
@@ -298,10 +344,10 @@ impl<A: Actor> Shard<A> {
         level: u8,
         now: Time,
         changes: &mut Vec<Change>,
-    ) -> Option<TimerFailed> {
+    ) -> Option<Uncalled> {
         let mut mailbox = self.actors.get_mut(key)?.mailbox.take()?;
-        let mut failure = None;
-        for Handled { outcome, state, forgets, timers, fingerprint, is_interrupted } in results {
+        let mut ended = None;
+        for Handled { outcome, state, forgets, timers, sent, fingerprint, is_interrupted, is_excused } in results {
             let Some(letter) = mailbox.letters.pop_front() else { break };
             mailbox.taken -= 1;
             self.mail_bytes -= letter.bytes();
@@ -311,7 +357,7 @@ impl<A: Actor> Shard<A> {
                 (Source::Timer { name, .. }, outcome @ (Outcome::Refused(why) | Outcome::Failed(why))) => {
                     // An actor that is not durable has lost the state for which the timer was meant.
                     // Without holds, later attempts would outlive their keys, and repeat the handler's calls for ever.
-                    let is_wanted = self.limits.retries_timers || is_interrupted;
+                    let is_wanted = self.limits.retries_timers || is_interrupted || is_excused;
                     let may_repeat = is_wanted && self.limits.is_durable && level >= HOLDS_LEVEL;
                     let is_lost = !may_repeat && matches!(outcome, Outcome::Failed(_));
                     let retry_after = if is_lost || planted!(self.limits.mutant, FailedTimersDropped) {
@@ -321,19 +367,32 @@ impl<A: Actor> Shard<A> {
                         self.timers.retry((key.clone(), name.clone()), now)
                     };
                     let (key, name) = (key.to_string(), name.to_string());
-                    failure = Some(TimerFailed { actor: A::NAME, key, name, why: why.clone(), retry_after });
+                    let failure = TimerFailed { actor: A::NAME, key, name, why: why.clone(), retry_after };
+                    ended = Some(Uncalled::TimerFailed(failure));
                 }
                 (Source::Timer { name, .. }, _) => change.timers.push((name.clone(), None)),
+                (Source::Stored { .. }, Outcome::Refused(why) | Outcome::Failed(why)) => {
+                    ended = Some(Uncalled::Stored(if is_excused {
+                        Attempt::Excused
+                    } else {
+                        Attempt::Failed(why.clone())
+                    }));
+                }
+                (Source::Stored { number, .. }, _) => {
+                    change.mail.push(MailChange::Remove(*number));
+                    ended = Some(Uncalled::Stored(Attempt::Done));
+                }
                 (Source::Call(_), Outcome::Done(answer)) => {
                     if let Some((scoped, about)) = letter.scoped_key(key).zip(fingerprint) {
                         let receipt = Receipt { about, answer: answer.clone() };
+                        let minutes = WAITING_MINUTES + self.limits.key_minutes - KEY_MINUTES;
                         // No ledger holds the keys of an actor that is not durable.
-                        let minutes = if self.limits.is_durable { 0 } else { u64::from(WAITING_MINUTES) };
-                        self.memory.keep(scoped, receipt.clone(), now + Duration::from_secs(60 * minutes));
+                        let unheld = if self.limits.is_durable { 0 } else { u64::from(minutes) };
+                        self.memory.keep(scoped, receipt.clone(), now + Duration::from_secs(60 * unheld));
                         let mut used = letter.used_key(scoped, receipt);
-                        if used.holds.is_empty() && level >= HOLDS_LEVEL && !planted!(self.limits.mutant, KeysNotHeld) {
-                            let holder = hash(A::NAME.as_bytes());
-                            used.holds.push(Hold { holder, timer: None, minutes: WAITING_MINUTES });
+                        let needs_hold = used.holds.is_empty() || minutes > WAITING_MINUTES;
+                        if needs_hold && level >= HOLDS_LEVEL && !planted!(self.limits.mutant, KeysNotHeld) {
+                            used.holds.push(Hold { holder: hash(A::NAME.as_bytes()), timer: None, minutes });
                         }
                         change.keyed = Some(used);
                     }
@@ -343,6 +402,7 @@ impl<A: Actor> Shard<A> {
             if forgets {
                 change.timers.extend(self.timers.of(key).map(|(name, _)| (name.clone(), None)));
             }
+            change.mail.extend(sent.into_iter().map(|(to_type, message)| self.number(to_type, message)));
             change.timers.extend(timers);
             for (name, timer) in &mut change.timers {
                 if let Some(timer) = timer {
@@ -355,14 +415,22 @@ impl<A: Actor> Shard<A> {
         if let Some(slot) = self.actors.get_mut(key) {
             (slot.mailbox, slot.used_at) = (Some(mailbox), now);
         }
-        failure
+        ended
+    }
+
+    /// Gives a new stored message its number and its id. A restored backup repeats numbers, and a caller may repeat a key.
+    fn number(&mut self, to_type: &str, message: StoredMessage) -> MailChange {
+        self.sent += 1;
+        let place = [u64::from(self.number), self.epoch, self.sent].map(u64::to_le_bytes);
+        let id = wide_hash(&[A::NAME.as_bytes(), &message.id.to_le_bytes(), place.as_flattened()]);
+        MailChange::Send(to_type.into(), (self.epoch, self.sent), StoredMessage { id, ..message })
     }
 
     /// Ends a turn. Returns whether the actor is still busy.
     pub(super) fn end_turn(&mut self, key: &str, state: State<A>) -> bool {
         self.turns -= 1;
         let Some(slot) = self.actors.get_mut(key) else { return false };
-        slot.state = Some(state);
+        slot.keep(state, &mut self.state_bytes);
         let mailbox = slot.mailbox.as_mut().filter(|mailbox| !mailbox.letters.is_empty());
         let is_busy = mailbox.map(|mailbox| mailbox.taken = 0).is_some();
         if !is_busy {
@@ -374,7 +442,9 @@ impl<A: Actor> Shard<A> {
     /// Puts the idle actors to rest that were last used before `before`.
     pub(super) fn rest(&mut self, before: Time) {
         let keeps_timer = |key: &Arc<str>| !self.limits.is_durable && self.timers.of(key).next().is_some();
-        self.actors.retain(|key, slot| slot.mailbox.is_some() || slot.used_at >= before || keeps_timer(key));
+        let rested =
+            self.actors.extract_if(|key, slot| slot.mailbox.is_none() && slot.used_at < before && !keeps_timer(key));
+        self.state_bytes -= rested.map(|(_, slot)| slot.bytes as usize).sum::<usize>();
         self.actors.shrink_to(2 * self.actors.len());
     }
 
@@ -399,8 +469,15 @@ impl<A: Actor> Shard<A> {
     }
 
     fn change(&self, key: &Arc<str>, caller: Option<Caller>, outcome: Outcome) -> Change {
-        let (shard, epoch, key) = (self.number, self.epoch, key.clone());
-        Change { shard, epoch, key, caller, outcome, state: None, timers: Vec::new(), keyed: None }
+        Change::new((self.number, self.epoch), key.clone(), caller, outcome)
+    }
+}
+
+impl<A: Actor> Slot<A> {
+    /// Takes a state, and keeps the sum of the sizes.
+    fn keep(&mut self, state: State<A>, sum: &mut usize) {
+        *sum = *sum + state.bytes() - self.bytes as usize;
+        (self.bytes, self.state) = (state.bytes() as u32, Some(state));
     }
 }
 
@@ -408,68 +485,5 @@ impl<A: Actor> Shard<A> {
 impl<A: Actor> Drop for Shard<A> {
     fn drop(&mut self) {
         self.tenure.iter().for_each(|tenure| tenure.end());
-    }
-}
-
-impl Letter {
-    fn of_timer(name: Arc<str>, timer: &Timer) -> Self {
-        let source = Source::Timer { name, id: timer.id };
-        let message = timer.message[..].into();
-        Letter { source, message, deadline: Time(u64::MAX), holds: Box::default(), grace_ms: None }
-    }
-
-    fn bytes(&self) -> usize {
-        LETTER_BYTES + self.message.len() + size_of_val(&*self.holds)
-    }
-
-    fn caller(&self) -> Option<Caller> {
-        if let Source::Call(caller) = self.source { Some(caller) } else { None }
-    }
-
-    /// Returns whether the letter is surely new.
-    fn is_plain(&self) -> bool {
-        matches!(&self.source, Source::Call((_, head)) if !head.may_have_twin())
-    }
-
-    fn scoped_key(&self, key: &str) -> Option<ScopedKey> {
-        self.caller()?.1.idempotency_key.map(|id| (hash(key.as_bytes()), id))
-    }
-
-    fn used_key(&self, key: ScopedKey, receipt: Receipt) -> Box<UsedKey> {
-        let about_at_level_2 = fingerprint::of_level_2(&self.message);
-        Box::new(UsedKey { key, receipt, about_at_level_2, holds: self.holds.to_vec() })
-    }
-
-    /// Describes how the handler of this letter can come to run again.
-    fn origin<A: Actor>(&self, now: Time) -> Arc<Origin> {
-        let holder = hash(A::NAME.as_bytes());
-        match &self.source {
-            Source::Timer { id, .. } => Origin::new(&[], Hold { holder, timer: Some(*id as u64), minutes: 0 }, None),
-            Source::Call((_, head)) => {
-                let minutes = u8::try_from(self.deadline.since(now).as_secs().div_ceil(60)).unwrap_or(u8::MAX);
-                let is_from_outside = head.idempotency_key.is_some() && self.holds.is_empty();
-                let minutes = minutes.saturating_add(if is_from_outside { RETRY_MINUTES } else { 0 });
-                let grace = self.grace_ms.map_or(SURELY_HELD, |ms| Duration::from_millis(ms.into()));
-                // A retry with an idempotency key looks like a first call.
-                let safe_until = head.may_have_twin().then(|| self.deadline + grace);
-                Origin::new(&self.holds, Hold { holder, timer: None, minutes }, safe_until)
-            }
-        }
-    }
-
-    fn input<A: Actor>(&self, is_durable: bool, over_budget: Option<Box<OverBudget>>, now: Time) -> Input {
-        let (id, wants_answer) = match &self.source {
-            Source::Timer { id, .. } => (*id, false),
-            Source::Call((sender, head)) => {
-                let session = u128::from(mix(mix(sender.node.0) ^ sender.number.0));
-                let id = session << 64 | u128::from(head.ticket.shard) << 48 | u128::from(head.ticket.number);
-                (head.idempotency_key.unwrap_or(id), !head.is_tell)
-            }
-        };
-        let has_idempotency_key = self.caller().is_some_and(|(_, head)| head.idempotency_key.is_some());
-        let origin = (is_durable || has_idempotency_key).then(|| self.origin::<A>(now));
-        let (message, deadline) = (self.message.clone(), self.deadline);
-        let is_timer = self.caller().is_none();
-        Input { message, id, deadline, is_timer, wants_answer, has_idempotency_key, origin, over_budget }
     }
 }

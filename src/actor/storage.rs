@@ -6,7 +6,8 @@
 use super::HOLDS_LEVEL;
 use super::LOG;
 use super::holds::{HOLD_BYTES, Hold, ScopedKey};
-use super::ledger::{HeldWrite, Receipt, ShardWrite, StoredTimer};
+use super::ledger::{HeldWrite, Receipt, ShardWrite, StoredTimer, Supplement};
+use super::mail::MailChange;
 use super::registry::Command;
 use super::timers::Timer;
 use super::wire::{Outcome, RequestHead, hash};
@@ -31,13 +32,14 @@ pub(super) struct Change {
     pub(super) shard: u16,
     pub(super) epoch: u64,
     pub(super) key: Arc<str>,
-    /// `None` for the message of a timer.
+    /// `None` if nobody waits, as for the message of a timer.
     pub(super) caller: Option<Caller>,
     pub(super) outcome: Outcome,
     /// `Some(None)` deletes the state.
     pub(super) state: Option<Option<Bytes>>,
     pub(super) timers: Vec<(Arc<str>, Option<Timer>)>,
     pub(super) keyed: Option<Box<UsedKey>>,
+    pub(super) mail: Vec<MailChange>,
 }
 
 /// The record of an idempotency key.
@@ -112,7 +114,7 @@ impl Storage {
                     break;
                 }
                 let (shard, epoch, number) = (change.shard, change.epoch, self.number);
-                let empty = || (ShardWrite { shard, epoch, number, ..ShardWrite::default() }, Vec::new());
+                let empty = || (ShardWrite { shard, epoch, number, ..ShardWrite::default() }, Supplement::default());
                 change.add_to(writes.entry(shard).or_insert_with(empty), level);
                 self.proposed += 1;
             }
@@ -144,6 +146,11 @@ impl Storage {
 }
 
 impl Change {
+    /// Creates a change without an effect, in this shard and epoch.
+    pub(super) fn new((shard, epoch): (u16, u64), key: Arc<str>, caller: Option<Caller>, outcome: Outcome) -> Self {
+        Change { shard, epoch, key, caller, outcome, state: None, timers: Vec::new(), keyed: None, mail: Vec::new() }
+    }
+
     /// Returns an upper bound of the encoded size.
     fn bytes(&self) -> usize {
         let timer = |(name, timer): &(Arc<str>, Option<Timer>)| {
@@ -152,12 +159,19 @@ impl Change {
         let answer = if let Outcome::Done(answer) = &self.outcome { answer.len() } else { 0 };
         let state = self.state.as_ref().and_then(Option::as_ref).map_or(0, Bytes::len);
         let holds = self.keyed.as_ref().map_or(0, |used| 2 * HOLD_BYTES as usize * used.holds.len());
-        160 + holds + self.key.len() + answer + state + self.timers.iter().map(timer).sum::<usize>()
+        let mail: usize = self.mail.iter().map(MailChange::bytes).sum();
+        160 + mail + holds + self.key.len() + answer + state + self.timers.iter().map(timer).sum::<usize>()
     }
 
-    fn add_to(&self, (write, holds): &mut HeldWrite, level: u8) {
+    fn add_to(&self, (write, Supplement { holds, cleared, mail }): &mut HeldWrite, level: u8) {
         write.states.extend(self.state.clone().map(|state| (self.key.to_string(), state)));
-        for (name, timer) in &self.timers {
+        mail.extend_from_slice(&self.mail);
+        let clears = matches!(self.state, Some(None)) && !self.timers.is_empty() && level >= HOLDS_LEVEL;
+        if clears {
+            write.timers.retain(|(key, _), _| **key != *self.key);
+            cleared.insert(self.key.to_string());
+        }
+        for (name, timer) in self.timers.iter().filter(|(_, timer)| timer.is_some() || !clears) {
             let stored = timer.clone().map(|it| StoredTimer { id: it.id, due_ms: it.due_ms, message: it.message });
             write.timers.insert((self.key.to_string(), name.to_string()), stored);
         }
@@ -168,7 +182,8 @@ impl Change {
         }
         let (Some((sender, head)), Outcome::Done(answer)) = (&self.caller, &self.outcome) else { return };
         // A read may simply run again, and its answer can be large.
-        if head.is_tell || self.state.is_some() || !self.timers.is_empty() {
+        let sends = self.mail.iter().any(|change| matches!(change, MailChange::Send(..)));
+        if head.is_tell || self.state.is_some() || !self.timers.is_empty() || sends {
             // The record of the idempotency key has the answer already.
             let answer = if self.keyed.is_some() { Bytes::new() } else { answer.clone() };
             let (floor, receipts) = write.senders.entry(*sender).or_default();

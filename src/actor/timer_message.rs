@@ -1,4 +1,4 @@
-//! The stored bytes of a durable timer's message. A timer may outlive the program that has set it.
+//! The stored bytes of a durable timer's message, and of a stored message. Either may outlive the program that has set it.
 //!
 //! Compact bytes only number the variants, so a later program with one more variant could read another message. They
 //! get a second copy with names:
@@ -9,21 +9,28 @@
 //!
 //! Version 0.2 writes and reads only the first part.
 
-use super::definition::Actor;
 use super::wire::{BODY_BYTES_MAX, hash, mix};
 use nodewright::machine::{decode_whole, encode_whole};
 use nodewright::{Encoding, EncodingError};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// A larger copy is left out, so that a message which fits the limits by itself still does.
 const COPY_BYTES_MAX: usize = 64 << 10;
 const TAIL_BYTES: usize = 12;
+/// Stands for the id of a stored message, which gets its own only after it is encoded.
+pub(super) const STORED_MESSAGE: u128 = 0;
 
 /// Encodes the message of the timer `id`.
-pub(super) fn encode<A: Actor>(id: u128, message: &A::Message) -> Result<Vec<u8>, EncodingError> {
-    if A::ENCODING != Encoding::Compact {
+pub(super) fn encode<M: Serialize + DeserializeOwned + 'static>(
+    encoding: Encoding,
+    id: u128,
+    message: &M,
+) -> Result<Vec<u8>, EncodingError> {
+    if encoding != Encoding::Compact {
         return encode_whole(message);
     }
-    let mut bytes = A::ENCODING.to_bytes(message)?;
+    let mut bytes = encoding.to_bytes(message)?;
     if bytes.len() + TAIL_BYTES + COPY_BYTES_MAX > BODY_BYTES_MAX {
         return Ok(bytes);
     }
@@ -36,14 +43,23 @@ pub(super) fn encode<A: Actor>(id: u128, message: &A::Message) -> Result<Vec<u8>
 }
 
 /// Decodes the message of the timer `id`, by its names if it has them.
-pub(super) fn decode<A: Actor>(id: u128, bytes: &[u8]) -> Result<A::Message, EncodingError> {
-    if A::ENCODING != Encoding::Compact {
+pub(super) fn decode<M: Serialize + DeserializeOwned + 'static>(
+    encoding: Encoding,
+    id: u128,
+    bytes: &[u8],
+) -> Result<M, EncodingError> {
+    if encoding != Encoding::Compact {
         return decode_whole(bytes);
     }
     match split(id, bytes).unwrap_or((bytes, &[])) {
-        (compact, []) => A::ENCODING.from_bytes(compact),
+        (compact, []) => encoding.from_bytes(compact),
         (_, copy) => decode_whole(copy),
     }
+}
+
+/// Returns the self-describing copy of compact bytes. It may be empty.
+pub(super) fn copy(id: u128, bytes: &[u8]) -> &[u8] {
+    split(id, bytes).unwrap_or_default().1
 }
 
 /// Returns the compact bytes and their copy; `None` if there is no tail.
@@ -60,34 +76,27 @@ fn check(id: u128, bytes: &[u8]) -> [u8; 8] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actor::ActorContext;
 
-    struct Alarm<M = Result<u8, u8>>(M);
-
-    impl<M: serde::Serialize + serde::de::DeserializeOwned + Send + 'static> Actor for Alarm<M> {
-        const NAME: &'static str = "alarm";
-        const ENCODING: Encoding = Encoding::Compact;
-        type Message = M;
-        type Answer = ();
-
-        async fn handle(&mut self, _: Self::Message, _: &mut ActorContext<Self>) {}
-    }
+    type Alarm = Result<u8, u8>;
 
     #[test]
     fn the_bytes_are_pinned_and_version_0_2_reads_and_writes_their_start() {
-        let bytes = encode::<Alarm>(7, &Err(5)).expect("bytes");
+        let bytes = encode::<Alarm>(Encoding::Compact, 7, &Err(5)).expect("bytes");
         assert_eq!(
             bytes,
             [&b"\x01\x05\xb8\x01\x63Err\x05\x07\0\0\0"[..], &0xe4ae_12cf_9cd8_81ef_u64.to_le_bytes()].concat()
         );
         assert_eq!(postcard::from_bytes(&bytes), Ok(Err::<u8, u8>(5)));
-        assert_eq!([&bytes[..], &bytes[..2]].map(|bytes| decode::<Alarm>(7, bytes).ok()), [Some(Err(5)); 2]);
+        assert_eq!(
+            [&bytes[..], &bytes[..2]].map(|bytes| decode::<Alarm>(Encoding::Compact, 7, bytes).ok()),
+            [Some(Err(5)); 2]
+        );
     }
 
     #[test]
     fn a_type_with_other_names_refuses_the_message() {
-        let bytes = encode::<Alarm>(7, &Err(5)).expect("bytes");
+        let bytes = encode::<Alarm>(Encoding::Compact, 7, &Err(5)).expect("bytes");
         assert_eq!(postcard::from_bytes(&bytes), Ok(Some(5_u8)));
-        assert!(decode::<Alarm<Option<u8>>>(7, &bytes).is_err());
+        assert!(decode::<Option<u8>>(Encoding::Compact, 7, &bytes).is_err());
     }
 }

@@ -2,15 +2,17 @@
 
 use super::LOG;
 use super::contained::Contained;
-use super::definition::{Actor, ActorContext, Wishes, message_id};
+use super::definition::{Actor, ActorContext, SendWish, Wishes, check_key, message_id};
 use super::fingerprint;
 use super::ledger::RECORD_BYTES;
+use super::mail::StoredMessage;
 use super::origin::Origin;
 use super::settings::Actors;
 use super::tenure::Tenure;
-use super::timer_message;
+use super::timer_message::{self, STORED_MESSAGE};
 use super::timers::Timer;
-use super::wire::{BODY_BYTES_MAX, Outcome, wide_hash};
+use super::versions;
+use super::wire::{BODY_BYTES_MAX, Outcome, records, wide_hash};
 use nodewright::component::{Time, panic_text};
 use nodewright::machine::decode_whole;
 use nodewright::{Bytes, Encoding, EncodingError, NodeHandle};
@@ -22,8 +24,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// Maximum size of what one message stores: state, answer and timers. A command of the log has 1 MiB.
+/// Maximum size of what one message stores: state, answer, timers and stored messages. A command of the log has 1 MiB.
 pub(super) const CHANGE_BYTES_MAX: usize = 900 << 10;
+/// The same with the key and the numbers that each timer has in the command.
+const WRITE_BYTES_MAX: usize = 1000 << 10;
+const TIMER_NUMBERS_BYTES: usize = 34;
 /// The shortest sleep for a deadline, so that an early alarm does not repeat at once.
 const NAP_MIN: Duration = Duration::from_millis(1);
 pub(super) const BUDGET_USED: &str = "the stored actors have used their budget: raise `Actors::stored_bytes`, forget some with a plain \
@@ -45,11 +50,33 @@ pub(super) enum State<A: Actor> {
     Saved(Box<(Contained<A>, Bytes)>),
 }
 
+impl<A: Actor> State<A> {
+    /// Returns the stored size, as far as it is known.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            State::Stored(bytes) => bytes.len(),
+            State::Saved(both) => both.1.len(),
+            State::New | State::Live { .. } => 0,
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum InputKind {
+    Call,
+    Timer,
+    Stored,
+    Delete,
+    Migrate,
+}
+
 pub(super) struct Input {
     pub(super) message: Arc<[u8]>,
     pub(super) id: u128,
     pub(super) deadline: Time,
-    pub(super) is_timer: bool,
+    pub(super) kind: InputKind,
+    /// Why the handler may not send stored messages.
+    pub(super) send_refusal: Option<&'static str>,
     pub(super) wants_answer: bool,
     pub(super) has_idempotency_key: bool,
     pub(super) origin: Option<Arc<Origin>>,
@@ -60,6 +87,10 @@ pub(super) struct Input {
 pub(super) struct OverBudget {
     /// The actor's timers, with the sizes of their messages.
     pub(super) timers: Vec<(Arc<str>, usize)>,
+    /// The size of the stored message that is being handled.
+    pub(super) own_bytes: usize,
+    /// The old state may be in the database, where it takes none of the budget.
+    pub(super) frees_no_state: bool,
 }
 
 impl OverBudget {
@@ -68,7 +99,7 @@ impl OverBudget {
         let size = |name: &str, message: usize| RECORD_BYTES as usize + name.len() + message;
         let added = changes.iter().filter_map(|(name, timer)| Some(size(name, timer.as_ref()?.message.len())));
         let freed = self.timers.iter().filter(|(name, _)| forgets || changes.iter().any(|change| change.0 == *name));
-        (added.sum(), freed.map(|(name, message)| size(name, *message)).sum())
+        (added.sum(), self.own_bytes + freed.map(|(name, message)| size(name, *message)).sum::<usize>())
     }
 }
 
@@ -79,15 +110,20 @@ pub(super) struct Handled {
     pub(super) state: Option<Bytes>,
     pub(super) forgets: bool,
     pub(super) timers: Vec<(Arc<str>, Option<Timer>)>,
+    /// Each stored message with the type of its receiver. Its id is still that of the handled message.
+    pub(super) sent: Vec<(&'static str, StoredMessage)>,
     /// That of a handled message with an idempotency key.
     pub(super) fingerprint: Option<u64>,
-    /// The handler has failed at its deadline, or after the end of its runtime. As after a crash, a timer runs again.
+    /// The handler has failed at its deadline, or could not send. As after a crash, a timer runs again.
     pub(super) is_interrupted: bool,
+    /// The same after the end of its runtime, or for a full log that waits for its database. That failure does not count for a stored message either.
+    pub(super) is_excused: bool,
 }
 
 impl From<Outcome> for Handled {
     fn from(outcome: Outcome) -> Self {
-        Handled { outcome, state: None, forgets: false, timers: Vec::new(), fingerprint: None, is_interrupted: false }
+        let (state, forgets, timers, sent, fingerprint, is_interrupted, is_excused) = Default::default();
+        Handled { outcome, state, forgets, timers, sent, fingerprint, is_interrupted, is_excused }
     }
 }
 
@@ -103,6 +139,7 @@ struct Running<A: Actor> {
     fingerprint: Option<u64>,
     origin: Option<Arc<Origin>>,
     over_budget: Option<Box<OverBudget>>,
+    send_refusal: Option<&'static str>,
     is_stored: bool,
 }
 
@@ -172,9 +209,9 @@ impl<A: Actor> Turn<A> {
         self.handled.iter().any(|it| matches!(it.outcome, Outcome::Failed(_)))
     }
 
-    /// Marks the failures so far as [interrupted](Handled::is_interrupted).
+    /// Marks the failures so far as [excused](Handled::is_excused).
     pub(super) fn excuse_failures(&mut self) {
-        self.handled.iter_mut().for_each(|it| it.is_interrupted |= matches!(it.outcome, Outcome::Failed(_)));
+        self.handled.iter_mut().for_each(|it| it.is_excused |= matches!(it.outcome, Outcome::Failed(_)));
     }
 
     /// Returns the results so far, in the order of the inputs.
@@ -195,10 +232,13 @@ impl<A: Actor> Turn<A> {
         while self.tenure.is_valid(now)
             && let Some(input) = self.inputs.pop_front()
         {
-            match guarded(|| self.begin(settings, node, input, now)) {
-                Ok(running) => self.running = Some(running),
-                Err(why) => self.handled.push(Outcome::Refused(why).into()),
-            }
+            let begun = guarded(|| match input.kind {
+                _ if input.deadline <= now => Err("the actor was busy until the timeout: try again later".into()),
+                InputKind::Delete => Ok(Some(self.delete(settings))),
+                InputKind::Migrate => self.migrate(settings, &input).map(Some),
+                _ => self.begin(settings, node, input, now).map(|running| self.running = Some(running)).map(|()| None),
+            });
+            self.handled.extend(begun.unwrap_or_else(|why| Some(Outcome::Refused(why).into())));
             let is_pending = self.resume(settings, node, now, &mut Context::from_waker(Waker::noop())).is_pending();
             stored_bytes += self.saved.as_ref().map_or(0, Bytes::len);
             now = node.now();
@@ -219,6 +259,43 @@ impl<A: Actor> Turn<A> {
         Poll::Ready(())
     }
 
+    fn delete(&mut self, settings: &Actors<A>) -> Handled {
+        let has_state = match self.state {
+            State::New => false,
+            State::Live { is_stored, .. } => is_stored || !settings.limits.is_durable,
+            State::Stored(_) | State::Saved(_) => true,
+        };
+        if !planted!(settings.limits.mutant, DeletedActorsLive) {
+            (self.state, self.saved) = (State::New, None);
+        }
+        Handled { forgets: true, ..Outcome::found(has_state).into() }
+    }
+
+    /// A live actor needs nothing: its first message has stored the migrated state.
+    fn migrate(&mut self, settings: &Actors<A>, input: &Input) -> Result<Handled, String> {
+        let version = settings.limits.version;
+        if records::<u128>(&input.message).next() != Some(version.into()) {
+            return Err(format!("its host has version {version}: run this program on all hosts first"));
+        }
+        match (&mut self.state, &settings.codec) {
+            (State::Stored(bytes), Some(codec)) if versions::split(bytes).0 < version => {
+                let state = codec.encode(&codec.decode(bytes, settings)?, settings)?;
+                if state.len() > CHANGE_BYTES_MAX {
+                    return Err(format!(
+                        "the migrated state has {} bytes, and the limit is {CHANGE_BYTES_MAX}",
+                        state.len()
+                    ));
+                }
+                if input.over_budget.as_ref().is_some_and(|it| it.frees_no_state || state.len() > bytes.len()) {
+                    return Err(BUDGET_USED.into());
+                }
+                **bytes = state.into();
+                Ok(Handled { state: Some(Bytes::clone(bytes)), ..Outcome::found(true).into() })
+            }
+            _ => Ok(Outcome::found(false).into()),
+        }
+    }
+
     fn begin(
         &mut self,
         settings: &Actors<A>,
@@ -226,11 +303,13 @@ impl<A: Actor> Turn<A> {
         input: Input,
         now: Time,
     ) -> Result<Running<A>, String> {
-        if input.deadline <= now {
-            return Err("the actor was busy until the timeout: try again later".into());
-        }
         let message: Result<A::Message, _> = match A::ENCODING {
-            _ if input.is_timer && settings.limits.is_durable => timer_message::decode::<A>(input.id, &input.message),
+            encoding if input.kind == InputKind::Timer && settings.limits.is_durable => {
+                timer_message::decode(encoding, input.id, &input.message)
+            }
+            encoding if input.kind == InputKind::Stored => {
+                timer_message::decode(encoding, STORED_MESSAGE, &input.message)
+            }
             // A field that this program does not know may change what the message means.
             Encoding::SelfDescribing if settings.limits.is_durable => decode_whole(&input.message),
             encoding => encoding.from_bytes(&input.message),
@@ -243,11 +322,10 @@ impl<A: Actor> Turn<A> {
         match (&self.state, &settings.codec) {
             (State::Live { .. }, _) => {}
             (State::Stored(bytes), Some(codec)) => {
-                let actor = (codec.decode)(bytes).map_err(|why| {
-                    format!("the stored state is kept, but {why}: run the program that has stored it, or a later one")
-                })?;
-                // A default that the decoder has filled in then counts as a change.
-                self.saved = settings.limits.stores_first_state.then(|| Bytes::clone(bytes));
+                let actor = codec.decode(bytes, settings)?;
+                // A migration, or a default that the decoder has filled in, then counts as a change.
+                let is_migrated = versions::split(bytes).0 != settings.limits.version;
+                self.saved = (settings.limits.stores_first_state || is_migrated).then(|| Bytes::clone(bytes));
                 self.state = State::Live { actor, is_stored: true };
             }
             _ => {
@@ -257,7 +335,7 @@ impl<A: Actor> Turn<A> {
             }
         }
         if let (State::Live { actor, .. }, Some(codec), None) = (&self.state, &settings.codec, &self.saved) {
-            self.saved = Some((codec.encode)(actor).map_err(|why| format!("the state {why}"))?.into());
+            self.saved = Some(codec.encode(actor, settings)?.into());
         }
         let State::Live { mut actor, is_stored } = std::mem::take(&mut self.state) else { unreachable!("set above") };
         let node = input
@@ -270,14 +348,25 @@ impl<A: Actor> Turn<A> {
             let answer = actor.handle(message, &mut cx).await;
             (actor, cx, answer)
         });
-        let Input { wants_answer, origin, over_budget, .. } = input;
-        Ok(Running { future, deadline, alarm: None, wants_answer, fingerprint, origin, over_budget, is_stored })
+        let Input { wants_answer, origin, over_budget, send_refusal, .. } = input;
+        Ok(Running {
+            future,
+            deadline,
+            alarm: None,
+            wants_answer,
+            fingerprint,
+            origin,
+            over_budget,
+            send_refusal,
+            is_stored,
+        })
     }
 
     fn resume(&mut self, settings: &Actors<A>, node: &NodeHandle, now: Time, cx: &mut Context<'_>) -> Poll<()> {
         let Some(mut running) = self.running.take() else { return Poll::Ready(()) };
         let _entered = running.origin.as_ref().map(|origin| origin.enter(&self.tenure, now));
         let polled = guarded(|| {
+            running.deadline.take_if(|_| planted!(settings.limits.mutant, LateHandlersStore));
             running.check_deadline(node)?;
             let polled = running.future.as_mut().poll(cx);
             // The handler may have blocked.
@@ -294,7 +383,11 @@ impl<A: Actor> Turn<A> {
                 self.running = Some(running);
             }
             Err(why) => {
-                self.fail(&why, running.is_stored, running.is_late(node));
+                self.fail(&why, running.is_stored, running.is_late(node) || running.send_refusal == Some(&why));
+                // The room returns with the database.
+                let awaits_database =
+                    why == BUDGET_USED && running.over_budget.as_ref().is_some_and(|it| it.frees_no_state);
+                self.handled.last_mut().into_iter().for_each(|it| it.is_excused = awaits_database);
                 drop_handler(running);
             }
         }
@@ -309,45 +402,57 @@ impl<A: Actor> Turn<A> {
         running: &Running<A>,
     ) -> Result<Handled, String> {
         let (actor, cx, answer) = returned;
-        let (letter_id, Wishes { forgets, timers: wished }) = cx.into_wishes();
+        let (letter_id, Wishes { failure, forgets, timers: wished, sent }) = cx.into_wishes();
+        failure.map_or(Ok(()), Err)?;
+        let address = |wish| self.address(settings, running, letter_id, wish);
+        let sent: Vec<(&str, StoredMessage)> = sent.into_iter().map(address).collect::<Result<_, String>>()?;
+        let sent_bytes: usize = sent.iter().map(|(_, message)| message.bytes()).sum();
         let answer = match running.wants_answer {
             true => limited("the answer", A::ENCODING.to_bytes(&answer))?.into(),
             false => Bytes::new(),
         };
-        let (mut timers, mut timer_bytes) = (Vec::new(), 0);
+        let (mut timers, mut timer_bytes, mut frame_bytes) = (Vec::new(), 0, 0);
         for (name, wish) in wished {
             let timer = wish.map(|(after, message)| {
                 // A handler that runs again for one message gives its timers the same ids.
                 let id = wide_hash(&[&letter_id.to_le_bytes(), name.as_bytes()]);
                 let encoded = match settings.limits.is_durable {
-                    true => timer_message::encode::<A>(id, &message),
+                    true => timer_message::encode(A::ENCODING, id, &message),
                     false => A::ENCODING.to_bytes(&message),
                 };
                 let message = Bytes::from(limited("a timer's message", encoded)?);
                 timer_bytes += name.len() + message.len();
                 Ok::<_, String>(Timer { id, due: node.now() + after, due_ms: 0, is_inherited: false, message })
             });
-            timers.push((name.into(), timer.transpose()?));
+            let timer = timer.transpose()?;
+            let numbers = if timer.is_some() { TIMER_NUMBERS_BYTES } else { name.len() + 5 };
+            frame_bytes += self.key.len() + numbers;
+            timers.push((name, timer));
         }
         let mut state = None;
         if let (Some(codec), Some(before)) = (&settings.codec, &self.saved) {
-            let after =
-                if forgets { Vec::new() } else { (codec.encode)(&actor).map_err(|why| format!("the state {why}"))? };
+            let after = if forgets { Vec::new() } else { codec.encode(&actor, settings)? };
             // The start function may give another state next time, but each run of a timer must see the same.
-            let sets_timer = timers.iter().any(|(_, timer)| timer.is_some());
-            let keeps_first = || settings.limits.stores_first_state || sets_timer && has_fields(&after);
+            let goes_on = timers.iter().any(|(_, timer)| timer.is_some()) || !sent.is_empty();
+            let keeps_first = || settings.limits.stores_first_state || goes_on && has_fields(versions::split(&after).1);
             let has_changed = !forgets && (after != *before || !running.is_stored && keeps_first());
-            let is_written = has_changed || forgets || !timers.is_empty() || running.fingerprint.is_some();
-            let bytes = after.len() + answer.len() + timer_bytes;
+            let is_written = has_changed || forgets || goes_on || !timers.is_empty() || running.fingerprint.is_some();
+            let bytes = after.len() + answer.len() + timer_bytes + sent_bytes;
+            let bytes = if bytes + frame_bytes > WRITE_BYTES_MAX { bytes + frame_bytes } else { bytes };
             if is_written && bytes > CHANGE_BYTES_MAX {
                 return Err(format!(
-                    "state, answer and timers have {bytes} bytes, and the limit is {CHANGE_BYTES_MAX}: use more keys"
+                    "state, answer, timers and stored messages have {bytes} bytes, and the limit is {CHANGE_BYTES_MAX}: \
+                     use more keys"
                 ));
             }
             let is_first = !running.is_stored && has_changed;
-            let (old_bytes, new_bytes) = if running.is_stored { (before.len(), after.len()) } else { (0, 0) };
+            let (old_bytes, new_bytes) = match &running.over_budget {
+                Some(budget) if budget.frees_no_state => (0, if has_changed { after.len() } else { 0 }),
+                _ if running.is_stored => (before.len(), after.len()),
+                _ => (0, 0),
+            };
             if let Some((added, freed)) = running.over_budget.as_ref().map(|it| it.balance(&timers, forgets))
-                && (is_first || added + new_bytes > freed + old_bytes)
+                && (is_first || added + sent_bytes + new_bytes > freed + old_bytes)
             {
                 return Err(BUDGET_USED.into());
             }
@@ -360,7 +465,29 @@ impl<A: Actor> Turn<A> {
                 state.clone().or(self.saved.take()),
             ),
         };
-        Ok(Handled { state, forgets, timers, fingerprint: running.fingerprint, ..Outcome::Done(answer).into() })
+        Ok(Handled { state, forgets, timers, sent, fingerprint: running.fingerprint, ..Outcome::Done(answer).into() })
+    }
+
+    /// Checks a message that the handler has sent.
+    fn address(
+        &self,
+        settings: &Actors<A>,
+        running: &Running<A>,
+        id: u128,
+        (to_type, to, body): SendWish,
+    ) -> Result<(&'static str, StoredMessage), String> {
+        if !settings.limits.is_durable {
+            return Err("only durable actors can send stored messages: add `.durable()`, or use `tell_async`".into());
+        }
+        if !settings.receivers.contains_key(to_type) {
+            return Err(format!("it has sent a stored message to '{to_type}': add `Actors::sends_to` for that type"));
+        }
+        running.send_refusal.map_or(Ok(()), Err)?;
+        check_key(&to).map_err(|why| format!("for a stored message, {why}"))?;
+        Ok((
+            to_type,
+            StoredMessage { id, from: self.key.to_string(), to, body: limited("a stored message", body)?.into() },
+        ))
     }
 
     /// Returns to the state before the message, as far as it is stored.

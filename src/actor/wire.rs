@@ -19,7 +19,7 @@ pub enum Batch {
     /// Pairs of a [`RequestHead`] and its key and message.
     Requests,
     Responses,
-    /// From level 3 on: as `Requests`, each followed by a [`Chain`]. Their sender answers a probe.
+    /// From level 3 on: as `Requests`, each followed by a [`Rider`]. Their sender answers a probe.
     HeldRequests,
     /// Asks a sender for an echo. It has no body.
     Probe,
@@ -57,9 +57,26 @@ impl RequestHead {
     }
 }
 
-/// What a call with an idempotency key inherits from the handlers that have led to it.
+/// What a request asks for. Except for `Handle`, the answer is one byte: whether there was something to do.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Default)]
+pub enum Errand {
+    #[default]
+    Handle,
+    Delete,
+    /// The message is the wanted version.
+    Migrate,
+    /// The message is a [`Parcel`](super::inbox::Parcel).
+    Accept,
+    /// The message is the id of a parked one.
+    Retry,
+    Drop,
+}
+
+/// What a request has from level 3 on.
 #[derive(Serialize, Deserialize, Default)]
-pub struct Chain {
+pub struct Rider {
+    pub errand: Errand,
+    /// A call with an idempotency key inherits these from the handlers that have led to it.
     pub holds: Vec<Hold>,
     /// How long after the call's deadline the keys of their other runs are surely held. `None` if they set no limit.
     pub grace_ms: Option<u32>,
@@ -81,6 +98,13 @@ pub enum Outcome {
     Failed(String),
     /// This node takes no more requests of the shard in that epoch.
     Moved { may_be_done: bool },
+}
+
+impl Outcome {
+    /// Returns the answer to an [`Errand`].
+    pub(super) fn found(is_found: bool) -> Self {
+        Outcome::Done(Bytes::from_static(if is_found { &[1] } else { &[0] }))
+    }
 }
 
 /// Serde would write a plain slice byte by byte.
@@ -109,17 +133,17 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    /// With `chain`, the record is one of [`Batch::HeldRequests`].
+    /// With `rider`, the record is one of [`Batch::HeldRequests`].
     pub(super) fn request(
         &mut self,
         to: Incarnation,
         head: &RequestHead,
         key: &str,
         message: &[u8],
-        chain: Option<&Chain>,
+        rider: Option<&Rider>,
     ) {
-        match chain {
-            Some(chain) => self.put(to, &(head, key, Raw(message), chain)),
+        match rider {
+            Some(rider) => self.put(to, &(head, key, Raw(message), rider)),
             None => self.put(to, &(head, key, Raw(message))),
         }
     }

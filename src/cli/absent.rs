@@ -1,7 +1,8 @@
 //! Commands that are missing from this build, because they need another Cargo feature.
 
 /// Optional commands: the name, whether this build contains the command, and its feature.
-const OPTIONAL: [(&str, bool, &str); 9] = [
+const OPTIONAL: [(&str, bool, &str); 10] = [
+    ("actors", cfg!(feature = "actors"), "actors"),
     ("cloud", cfg!(feature = "cloud"), "cloud"),
     ("cluster", cfg!(feature = "ring"), "ring"),
     ("demo", cfg!(feature = "cloud"), "cloud"),

@@ -11,6 +11,8 @@ mod escape;
 mod free_name;
 #[cfg(any(feature = "http", feature = "ring"))]
 mod input_file;
+#[cfg(any(feature = "actors", feature = "ring"))]
+mod node_stats;
 #[cfg(feature = "http")]
 mod origins;
 mod output_file;
@@ -39,6 +41,8 @@ pub mod traces;
 pub mod values;
 pub mod verdict;
 
+#[cfg(feature = "actors")]
+mod actors;
 mod check;
 #[cfg(feature = "cloud")]
 pub mod cloud;
@@ -119,6 +123,8 @@ enum CliCommand {
     Status(status::Args),
     #[cfg(feature = "ring")]
     Cluster(cluster::Args),
+    #[cfg(feature = "actors")]
+    Actors(actors::Args),
     #[cfg(feature = "replicated_log")]
     Upgrade(levels::UpgradeArgs),
     #[cfg(feature = "replicated_log")]
@@ -166,6 +172,8 @@ pub fn main() -> ExitCode {
             CliCommand::Status(args) => status::run(&args, terminal),
             #[cfg(feature = "ring")]
             CliCommand::Cluster(args) => cluster::run(&args, terminal),
+            #[cfg(feature = "actors")]
+            CliCommand::Actors(args) => actors::run(&args, terminal),
             #[cfg(feature = "replicated_log")]
             CliCommand::Upgrade(args) => levels::upgrade(&args, terminal),
             #[cfg(feature = "replicated_log")]

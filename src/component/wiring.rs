@@ -119,6 +119,9 @@ impl WiringFault {
             WiringFault::KindClash { names, .. } => {
                 format!("give {} or {} another name in its manifest", names[0], names[1])
             }
+            WiringFault::Missing { capability, .. } if let Some(name) = capability.strip_prefix("actor.") => {
+                format!(".has_actors(..) for the type '{name}', at least with .hosts(false)")
+            }
             WiringFault::Missing { capability, .. } => {
                 format!(".has_component(|| ...) with a component whose manifest provides \"{capability}\"")
             }

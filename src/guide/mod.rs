@@ -10,6 +10,8 @@
 //! | replicate my own state | [state_machines] |
 //! | use locks and leases, or run a job on one node | [map] |
 //! | spread work over the nodes by keys | [actors] |
+//! | change several actors safely, or pay exactly once | [stored_messages] |
+//! | keep more actors than fit into the memory | [postgres] |
 //! | publish and subscribe by name | [topics] |
 //! | store documents | [documents], [from_mongodb] |
 //! | store files | [ring] |
@@ -50,5 +52,5 @@ guide_pages! {
     map demo library guarantees documents ring steganography sharing cloud simulator configuration operation security
     overview pages limits benchmarks features glossary from_distri from_rust_net from_cloudp2p from_ouroborosfs
     messages from_mongodb replicated_log upgrading
-    state_machines recipes actors topics networks
+    state_machines recipes actors stored_messages postgres topics networks
 }

@@ -109,6 +109,13 @@ impl NodeClient {
         serde_json::from_slice(&text).map_err(|error| CallError::Failed(format!("invalid JSON answer: {error}")))
     }
 
+    /// Returns the statistics of the connected node alone.
+    #[cfg(all(feature = "cli", any(feature = "actors", feature = "ring")))]
+    pub(crate) fn own_stats(&mut self) -> Result<Value, CallError> {
+        let text = self.ask(STATS, Vec::new(), &[])?;
+        serde_json::from_slice(&text).map_err(|error| CallError::Failed(format!("invalid JSON answer: {error}")))
+    }
+
     pub(super) fn ask(&mut self, name: &str, params: Params, body: &[u8]) -> Result<Bytes, CallError> {
         self.over_all(Instant::now() + self.timeout, |client, deadline| {
             client.attempt(name, params.clone(), body, deadline)

@@ -82,7 +82,8 @@ impl Wake for TaskWaker {
 pub(crate) struct Port {
     node: usize,
     name: Arc<str>,
-    components: Vec<Kind>,
+    /// Locked, because the world can replace them while handles exist.
+    components: Mutex<Vec<Kind>>,
     /// How far the node's clock has jumped, in nanoseconds.
     skew: AtomicU64,
     tasks: TaskLimit,
@@ -94,13 +95,19 @@ pub(crate) struct PortWanted(pub(crate) Box<dyn Fn(Arc<Port>) + Send + Sync>);
 
 impl Port {
     pub(super) fn new(node: usize, name: &str, stack: &ComponentStack, orders: Arc<Orders>) -> Arc<Self> {
-        let components = stack.factories.iter().map(|factory| factory.manifest().kind()).collect();
-        let (skew, tasks) = (AtomicU64::new(0), TaskLimit::default());
+        let (components, skew, tasks) = (Mutex::default(), AtomicU64::new(0), TaskLimit::default());
         let port = Arc::new(Port { node, name: name.into(), components, skew, tasks, orders });
-        if let Some(PortWanted(bind)) = stack.attachment() {
-            bind(port.clone());
-        }
+        port.serve(stack);
         port
+    }
+
+    /// Makes this the port of a stack, in place of an earlier one.
+    pub(super) fn serve(self: &Arc<Self>, stack: &ComponentStack) {
+        let components = stack.factories.iter().map(|factory| factory.manifest().kind()).collect();
+        *self.components.lock().unwrap_or_else(PoisonError::into_inner) = components;
+        if let Some(PortWanted(bind)) = stack.attachment() {
+            bind(self.clone());
+        }
     }
 
     pub(super) fn set_skew(&self, skew: u64) {
@@ -112,7 +119,7 @@ impl Port {
     }
 
     pub(crate) fn has(&self, component: Kind) -> bool {
-        self.components.contains(&component)
+        self.components.lock().unwrap_or_else(PoisonError::into_inner).contains(&component)
     }
 
     pub(crate) fn now(&self) -> Time {

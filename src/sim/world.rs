@@ -162,6 +162,17 @@ impl World {
         self.add(name, stack, None)
     }
 
+    /// Gives a node that is down another program, as a deployment does. Its disk and its handles stay.
+    ///
+    /// # Panics
+    /// When the node is up.
+    pub fn replace_stack(&mut self, node: NodeIndex, stack: ComponentStack) {
+        assert!(!self.is_up(node), "a running node keeps its program: stop it first");
+        stack.factories.iter().for_each(|factory| self.trace.name_kind(factory.manifest().name));
+        self.tasks.port(node.0).serve(&stack);
+        self.nodes[node.0].stack = stack;
+    }
+
     /// Adds an observer, which connects only to `sync_source` and has no vote. May be called at any time.
     pub fn add_observer(&mut self, name: &str, stack: ComponentStack, sync_source: NodeIndex) -> NodeIndex {
         let at = self.add(name, stack, Some(sync_source.0));

@@ -64,6 +64,11 @@ fn carts() {
 }
 
 #[test]
+fn shop() {
+    check("shop", "/accounts/c1: 900\n/orders/1: \"Paid\"\n/orders/2: \"SoldOut\"\n/stock/tea: 998");
+}
+
+#[test]
 fn election() {
     check("election", "continues the job");
 }

@@ -30,7 +30,8 @@ const TRIES_MAX: usize = 4;
 #[command(after_help = "\
 The backup holds the documents, the map, your own state machines and the circles as of one moment, and then each file of
 the ring as it was when it was read. It is read again and checked before it gets its name. It is not encrypted, and
-lacks the secret, tokens and certificates. --dir also takes the directory of one node that is not running.
+lacks the secret, tokens, certificates, and the states that actors keep in a database.
+--dir also takes the directory of one node that is not running.
 
 If a file cannot be read, the backup is written without it, and the exit status is 1.
 
@@ -87,7 +88,8 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         None => args.cluster.locate()?,
     };
     let lacks_outputs = folder.as_ref().map_or(Ok(false), OpenFolder::has_own_machines).map_err(CliError::failed)?;
-    let (remote, _) = Remote::connect(&nodes, true)?;
+    let (mut remote, _) = Remote::connect(&nodes, true)?;
+    let in_databases = remote.actors_in_databases()?;
     let failed = |stop| match stop {
         Stop::Disk(error) => CliError::failed(format!("{path}: {error} (no backup was written)")),
         Stop::Cluster(error) => CliError::failed(format!("no backup was written: {}", error.message)),
@@ -116,11 +118,15 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         text += "\nThis is one member's copy, which may lack the newest writes.";
     }
     text.extend(lacks_outputs.then(|| format!("\n{OUTPUTS_LOST}")));
+    text.extend(in_databases.iter().map(|name| {
+        format!("\nNot in the backup: the database of the actors {name:?}. Only a dump from the same `actors pause` fits it.")
+    }));
     text.extend(missing.iter().map(|(name, why)| format!("\nNot in the backup: {name:?}: {why}")));
     let names: Vec<&String> = missing.iter().map(|(name, _)| name).collect();
     let result = json!({
         "file": args.file.to_string_lossy(), "state_bytes": totals.state_bytes, "files": totals.files,
         "file_bytes": totals.file_bytes, "missing": names, "lacks_outputs": lacks_outputs,
+        "actors_in_databases": in_databases,
     });
     terminal.report(json, &result, &text);
     if missing.is_empty() { Ok(()) } else { Err(CliError::told()) }

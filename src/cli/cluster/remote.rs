@@ -67,6 +67,12 @@ impl Remote {
         postcard::from_bytes(&answer).map_err(unreadable)
     }
 
+    /// Returns the node's types of actors that keep their states in a database.
+    pub(super) fn actors_in_databases(&mut self) -> Result<Vec<String>, CliError> {
+        let stats = self.0.own_stats().map_err(failed)?;
+        Ok(crate::cli::node_stats::actor_types(&stats).filter(|it| it.1).map(|(name, _)| name.into()).collect())
+    }
+
     /// Compacts the node's log, and returns the index of its snapshot.
     pub(super) fn compact(&mut self) -> Result<u64, CliError> {
         self.ask(&ClusterRequest::Compact)

@@ -1,6 +1,6 @@
 //! What a handler can use, and what happens if it does not end.
 
-use super::{List, NAMES, Order, T, lists};
+use super::{List, NAMES, Order, SECOND, T, lists};
 use crate::node_log::Directories;
 use crate::wait;
 use nodewright::actor::{Actor, ActorContext, Actors, TimerFailed};
@@ -16,7 +16,6 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Runtime;
 
-const SECOND: Duration = Duration::from_secs(1);
 const FIRST: NodeIndex = NodeIndex(0);
 
 /// Counts the handlers whose results were kept.
@@ -37,6 +36,10 @@ enum Job {
     HangInTokio(u64),
     BlockPastDeadline,
     TimeLeft,
+    /// Sets the timers with these numbers in their names, after so many seconds.
+    Name(std::ops::Range<u32>, u64),
+    Cancel(u32),
+    Forget,
 }
 
 impl Actor for Worker {
@@ -59,6 +62,11 @@ impl Actor for Worker {
             Job::HangInTokio(runs) if is_among_first(runs) => tokio::time::sleep(100 * T).await,
             Job::Hang(_) | Job::HangInTokio(_) => {}
             Job::BlockPastDeadline => std::thread::sleep(cx.time_left().expect("a deadline") + SECOND / 100),
+            Job::Name(numbers, after) => {
+                numbers.for_each(|it| cx.set_timer(&format!("{it:0>900}"), Duration::from_secs(after), Job::Hang(0)));
+            }
+            Job::Cancel(number) => cx.cancel_timer(&format!("{number:0>900}")),
+            Job::Forget => cx.forget(),
             Job::TimeLeft => return cx.time_left().map_or(0, |left| left.as_secs_f64().round() as u64),
         }
         self.0
@@ -181,5 +189,38 @@ fn the_verdict_names_a_handler_that_takes_longer_than_expected() {
         let healths = [Health::Well, if deadline.is_some() { Health::Well } else { Health::Look }, Health::Well];
         assert_eq!(verdicts.each_ref().map(|it| it.health), healths, "{verdicts:?}");
         assert_eq!(format!("{verdicts:?}").contains("slow"), deadline.is_none(), "{verdicts:?}");
+    }
+}
+
+#[test]
+fn timers_have_names_from_run_time_and_any_number_can_be_forgotten() {
+    let begun = Begun::default();
+    let mut world = world(1, || workers(&begun));
+    ask(&mut world, Job::Name(0..3, 5)).unwrap();
+    ask(&mut world, Job::Cancel(1)).unwrap();
+    world.run_for(10 * SECOND);
+    assert_eq!(begun.swap(0, SeqCst), 2);
+
+    assert!(ask(&mut world, Job::Name(0..1300, 30)).unwrap_err().to_string().contains("the limit is"));
+    // Together, these names do not fit a command.
+    [0..650, 650..1300].into_iter().for_each(|numbers| _ = ask(&mut world, Job::Name(numbers, 30)).unwrap());
+    ask(&mut world, Job::Forget).unwrap();
+    world.all().for_each(|node| world.crash(node));
+    world.all().for_each(|node| world.restart(node, true));
+    world.run_for(T);
+    assert_eq!((begun.load(SeqCst), ask(&mut world, Job::Cancel(0)).unwrap()), (0, 1));
+}
+
+#[test]
+fn an_idempotency_key_lives_as_long_as_its_setting_says() {
+    for (minutes, runs) in [(10, 2), (40, 1)] {
+        let mut world = world(1, || workers(&Begun::default()).key_life(minutes * T).lease(60 * T));
+        let workers = world.handle(FIRST).actors::<Worker>();
+        world.block_on(workers.ask_with_key_async("key", 7, Job::Cancel(0), T)).unwrap();
+        for _ in 0..35 {
+            world.all().for_each(|node| world.advance_clock(node, 64 * SECOND));
+            world.run_for(SECOND / 2);
+        }
+        assert_eq!(world.block_on(workers.ask_with_key_async("key", 7, Job::Cancel(0), T)).unwrap(), runs);
     }
 }

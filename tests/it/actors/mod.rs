@@ -1,18 +1,27 @@
 //! Actors by key: in the simulator, and on threads where handlers block or programs are replaced.
 
+mod command;
+mod database;
 mod handlers;
+mod mail;
 mod on_threads;
 mod payments;
 mod reading;
 mod restarting;
 mod simulated;
 mod stopping;
+mod versions;
 
+use nodewright::Node;
 use nodewright::actor::{Actor, ActorContext, Actors};
+use nodewright::component::ComponentStack;
+use nodewright::service::overview::ReadOverview;
+use nodewright::sim::{NodeIndex, World};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 const T: Duration = Duration::from_secs(60);
+const SECOND: Duration = Duration::from_secs(1);
 const NAMES: [&str; 3] = ["alpha", "beta", "gamma"];
 
 #[derive(Serialize, Deserialize, Default)]
@@ -88,4 +97,23 @@ impl Actor for List {
 
 fn lists() -> Actors<List> {
     Actors::new(|_| List::default()).shards(24)
+}
+
+fn composed(index: usize, add: impl FnOnce(&mut Node)) -> ComponentStack {
+    let mut node = Node::new(NAMES[index], 0, 8);
+    add(node.has_replicated_log("data").small_snapshots().has_overview());
+    node.stack().expect("a valid node")
+}
+
+/// Starts three nodes, and waits until the shards have owners.
+fn cluster(seed: u64, add: impl Fn(usize, &mut Node)) -> World {
+    let mut world = World::new(seed);
+    (0..NAMES.len()).for_each(|index| _ = world.add_node(NAMES[index], composed(index, |node| add(index, node))));
+    world.run_for(5 * SECOND);
+    world
+}
+
+/// Returns the verdict with its reasons.
+fn reasons(world: &mut World) -> String {
+    format!("{:?}", world.call(NodeIndex(0), ReadOverview, T).expect("an overview").verdict)
 }

@@ -111,6 +111,23 @@ fn the_verdict_names_a_lack_of_hosts_and_a_limit_of_peers() {
     [alpha, beta, gamma].iter().for_each(Running::stop);
 }
 
+#[test]
+fn members_of_the_log_reach_each_other_beyond_their_limit_of_peers() {
+    let dirs = Directories::new();
+    let start = |name: &str, most_peers: usize, seed: Option<&Running>| {
+        let mut node = Node::new(name, 0, most_peers);
+        node.has_replicated_log(dirs.path().join(name)).has_actors(lists());
+        seed.and_then(Running::local_addr).into_iter().for_each(|seed| _ = node.join([seed.to_string()]));
+        node.start().unwrap()
+    };
+    let alpha = start("alpha", 8, None);
+    let joiners = ["beta", "gamma", "delta"].map(|name| start(name, 1, Some(&alpha)));
+    for node in &joiners {
+        crate::wait::state("all links", || node.peers(), |it| it.iter().filter(|peer| peer.connected).count() == 3);
+    }
+    joiners.iter().chain([&alpha]).for_each(Running::stop);
+}
+
 /// With `true`, blocks its thread until the channel has a message.
 struct Gate(flume::Receiver<()>);
 

@@ -63,7 +63,8 @@ fn actors_stand_beside_requests_messages_and_machines() {
     check(&figures[4], "actors 64 B ask, 64 clients", "1/s");
     check(&figures[5], "actors 64 B ask, 64 tasks", "1/s");
     assert_eq!(figures[6]["figure"], "actors 256 B durable, 64 clients");
-    check(&figures[7], "actors memory, 50000 live", "B");
+    assert_eq!(figures[7]["figure"], "actors 256 B stored message, 64 clients");
+    check(&figures[8], "actors memory, 50000 live", "B");
 }
 
 /// The benchmark fails if a call fails, or if the sum is wrong.

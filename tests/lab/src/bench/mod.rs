@@ -22,6 +22,8 @@
 //! | `machine` | the same for commands of a user's state machine | `log`, in turn |
 //! | `actors ask`, `actors tell` | a call to an actor on another node | a request with the same kind of handler; typed messages, one call each |
 //! | `actors ask, 64 clients`, `actors durable` | asks per second; calls that store 256 B on three nodes | one client; `machine` |
+//! | `actors stored message` | durable calls that each cause one handled stored message | `actors durable` |
+//! | `actors on PostgreSQL`, `actors at rest` | durable calls with a database; the same to resting actors | one `UPDATE` each; live actors |
 //! | `actors memory` | bytes for each live actor, beside its state | the same with a tenth of the actors |
 //! | `actors longest call` | while nodes join, are killed, are paused and leave | the longest call before that, or the lease |
 //! | `idle node`, `simulated idle` | the cost of a large cluster with actors | the same with three nodes |
@@ -122,6 +124,8 @@ enum BenchCommand {
     Machine,
     /// Asks, tells and durable calls of actors, compared with requests, messages and `machine`; memory of live actors.
     Actors,
+    /// Actors with the empty PostgreSQL database at DATABASE_URL, compared with pgbench; memory with --actors states.
+    ActorsPostgres,
     /// Actors under load while the cluster grows and shrinks, with a kill and a pause; the cost of large clusters.
     ActorsGrowth,
     /// Steganography: embedding and extraction compared with a memory copy, and processing of whole images.
@@ -198,7 +202,7 @@ pub struct Args {
     /// The command `nodewright-lab` of an earlier version, as a baseline of `earlier`, `request`, `growth`, `growth-writes`, `ring-peers` and `ring-refill`
     #[arg(long, value_name = "PROGRAM")]
     earlier: Option<std::path::PathBuf>,
-    /// Number of live actors for `actors`
+    /// Number of live actors for `actors`, and of states for `actors-postgres`
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(10..))]
     actors: u64,
     /// Largest clusters for `actors-growth`: processes under load, idle processes, simulated nodes
@@ -331,6 +335,7 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
                 }
             }
             BenchCommand::Actors => bench.actors(size, args.actors, &show)?,
+            BenchCommand::ActorsPostgres => bench.actors_on_postgres(args.actors, &show)?,
             BenchCommand::ActorsGrowth => {
                 let sizes = <[u16; 3]>::try_from(&args.grow_to[..]);
                 let sizes = sizes.map_err(|_| io::Error::other("--grow-to takes three numbers, such as 12,32,200"))?;

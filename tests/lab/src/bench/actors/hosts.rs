@@ -24,8 +24,9 @@ impl Hosts {
     /// As [`Hosts::start`], with the laboratory of any version.
     pub(in crate::bench) fn start_program(program: &Path, work: Work, voters: usize, size: usize) -> io::Result<Self> {
         let (cluster, ports) = MeshCluster::prepare(voters)?;
-        let (name, hosts) = if work == Work::Echo { ("echo", 1) } else { ("carts", voters) };
-        let before = vec!["actors".into(), name.into(), size.to_string().into(), cluster.secret().into()];
+        let name = clap::ValueEnum::to_possible_value(&work).expect("each work has a name");
+        let hosts = if work == Work::Echo { 1 } else { voters };
+        let before = vec!["actors".into(), name.get_name().into(), size.to_string().into(), cluster.secret().into()];
         let arguments = (before, ports.iter().map(|port| port.to_string().into()).collect());
         let mut started = Hosts { program: program.into(), cluster, arguments, started: 0 };
         (0..voters).try_for_each(|_| started.add())?;

@@ -5,6 +5,7 @@ mod hosts;
 pub(super) mod node;
 mod shoppers;
 mod simulated;
+mod stores;
 
 use super::children::Child;
 use super::clients::ClientLoad;
@@ -43,7 +44,56 @@ impl Bench<'_> {
         self.tells(&mut tells, size, show)?;
         drop(tells);
         show(self.durable_actors(256, 64)?);
+        show(self.stored_messages(256, 64)?);
         show(self.live_actors(live)?);
+        Ok(())
+    }
+
+    /// Compares calls that each cause one handled stored message with plain durable calls.
+    fn stored_messages(&self, size: usize, clients: usize) -> io::Result<Measurement> {
+        let (mut senders, mut carts) = (Hosts::start(Work::Senders, 3, size)?, Hosts::start(Work::Carts, 3, size)?);
+        let figure = format!("actors {} stored message, {clients} clients", bytes(size));
+        let [mut ours, mut theirs] =
+            [&mut senders, &mut carts].map(|it| ClientLoad { child: &mut it.cluster.nodes[0], clients });
+        let paired = self.pair(&figure, &mut ours, &mut theirs)?;
+        let rss_bytes_max = Some(senders.cluster.resident_bytes_max()?);
+        Ok(Measurement {
+            rss_bytes_max,
+            p50_us: None,
+            clients: Some(clients),
+            ..self.figure(figure, "1/s", 3, &paired)
+        })
+    }
+
+    /// Measures actors with the PostgreSQL database at `DATABASE_URL`. The largest store has `count` states of 4 KiB.
+    pub(super) fn actors_on_postgres(&self, count: u64, show: &dyn Fn(Measurement)) -> io::Result<()> {
+        let mut live = Hosts::start(Work::Stored, 3, 256)?;
+        for clients in [64, 1] {
+            let figure = format!("actors 256 B on PostgreSQL, {clients} clients");
+            let mut updates = stores::Updates::prepare(clients, 256)?;
+            let paired =
+                self.pair(&figure, &mut ClientLoad { child: &mut live.cluster.nodes[0], clients }, &mut updates)?;
+            show(Measurement { p50_us: None, clients: Some(clients), ..self.figure(figure, "1/s", 3, &paired) });
+        }
+        let (mut resting, figure) =
+            (Hosts::start(Work::Resting, 3, 256)?, "actors 256 B at rest on PostgreSQL, 64 clients");
+        resting.cluster.nodes[0].ask(&format!("store {}", stores::RESTING_KEYS))?;
+        let [mut ours, mut theirs] =
+            [&mut resting, &mut live].map(|it| ClientLoad { child: &mut it.cluster.nodes[0], clients: 64 });
+        let paired = self.pair(figure, &mut ours, &mut theirs)?;
+        show(Measurement { p50_us: None, clients: Some(64), ..self.figure(figure.into(), "1/s", 3, &paired) });
+        drop((resting, live));
+
+        let mut hosts = Hosts::start(Work::Stored, 3, 4096)?;
+        let mut peak = |count: u64| {
+            // Each question must end within the time for an answer.
+            for stored in (0..count).step_by(10_000) {
+                hosts.cluster.nodes[0].ask(&format!("store {}", count.min(stored + 10_000)))?;
+            }
+            hosts.cluster.resident_bytes_max().map(|bytes| bytes as f64 / f64::from(1 << 20))
+        };
+        let (tenth, all) = (peak(count / 10)?, peak(count)?);
+        show(single(format!("actors memory, {count} states of 4 KiB on PostgreSQL"), "MiB", all, tenth, 3));
         Ok(())
     }
 

@@ -4,6 +4,7 @@ use super::super::child::{Flood, ReceiveCounter, sequence, serve};
 use super::super::node::name;
 use super::super::{clients, plain_ping};
 use super::shoppers::{Cart, Shoppers};
+use super::stores;
 use bytes::Bytes;
 use nodewright::actor::{Actor, ActorContext, Actors};
 use nodewright::id::NodeId;
@@ -26,6 +27,12 @@ pub(in crate::bench) enum Work {
     Echo,
     /// Durable carts on all nodes.
     Carts,
+    /// The same, and each call sends a stored message.
+    Senders,
+    /// Durable carts with a database.
+    Stored,
+    /// The same, but each call finds its cart at rest.
+    Resting,
 }
 
 /// Arguments of a node with actors.
@@ -68,7 +75,7 @@ impl<const KIND: usize> MessageBody for Plain<KIND> {
 
 pub(in super::super) fn run(args: &Args) -> io::Result<()> {
     let counter = Arc::new(ReceiveCounter::new());
-    let running = compose(args, &counter).start().map_err(io::Error::other)?;
+    let running = compose(args, &counter)?.start().map_err(io::Error::other)?;
     let (first, payload) = (NodeId::from_name(&name(0)), Bytes::from(vec![0x5a; args.size]));
     let keys = |prefix: &str| (0..KEYS).map(|key| format!("{prefix} {key}")).collect::<Vec<_>>();
     let (asked, told, echoes, shorts) =
@@ -105,7 +112,10 @@ pub(in super::super) fn run(args: &Args) -> io::Result<()> {
                 move || echoes.ask(&key, payload.clone(), PATIENCE).map(drop).map_err(other)
             }),
             "tasks" => ask_in_tasks(&running, rest, &payload),
-            "clients" if args.work == Work::Carts => clients::measure(rest, |client| {
+            "clients" if args.work == Work::Senders => stores::send(&running, rest, &payload),
+            "clients" if args.work == Work::Resting => stores::wake(&running, rest, &payload),
+            "store" => stores::fill(&running, number()?, &payload).map(|()| "stored".into()).map_err(other),
+            "clients" => clients::measure(rest, |client| {
                 let (carts, key, payload) = (running.actors::<Cart>(), format!("client {client}"), payload.clone());
                 move || carts.ask(&key, Some(payload.clone()), PATIENCE).map(drop).map_err(other)
             }),
@@ -126,7 +136,7 @@ pub(in super::super) fn run(args: &Args) -> io::Result<()> {
     })
 }
 
-fn compose(args: &Args, counter: &Arc<ReceiveCounter>) -> Node {
+fn compose(args: &Args, counter: &Arc<ReceiveCounter>) -> io::Result<Node> {
     let addresses = args.ports.iter().map(|port| format!("127.0.0.1:{port}"));
     let mut node = Node::new(name(args.index), args.ports.get(args.index).copied().unwrap_or(0), 256);
     node.secret_file(&args.secret).has_replicated_log(args.secret.with_file_name(name(args.index)));
@@ -135,8 +145,17 @@ fn compose(args: &Args, counter: &Arc<ReceiveCounter>) -> Node {
     } else {
         node.join(addresses)
     };
-    if args.work == Work::Carts {
-        return node.has_actors(Actors::new(|_| Cart::default()).durable()).take();
+    if args.work != Work::Echo {
+        let carts = Actors::new(|_| Cart::default()).durable();
+        match args.work {
+            Work::Senders => node.has_actors(carts).has_actors(stores::senders()),
+            Work::Stored => node.has_actors(carts.store(stores::schema("bench_stored", args.index == 0)?)),
+            Work::Resting => {
+                node.has_actors(carts.store(stores::schema("bench_resting", args.index == 0)?).live_bytes(1))
+            }
+            _ => node.has_actors(carts),
+        };
+        return Ok(node.take());
     }
     let (told, sent, hosts) = (counter.clone(), counter.clone(), args.index == 0);
     let echoes = Actors::new(move |key| Echo::<false>(key.starts_with("told").then(|| told.clone())));
@@ -144,8 +163,8 @@ fn compose(args: &Args, counter: &Arc<ReceiveCounter>) -> Node {
         .has_actors(Actors::new(|_| Echo::<true>(None)).hosts(hosts).threads(0))
         .on_request(|request: TypedRequest<Plain<0>>| Ok(request.value))
         .on_short_request(|request: TypedRequest<Plain<1>>| Ok(request.value))
-        .on(Delivery::BestEffort, move |message: TypedMessage<Plain<2>>| sent.add_shared(sequence(&message.value.0)))
-        .take()
+        .on(Delivery::BestEffort, move |message: TypedMessage<Plain<2>>| sent.add_shared(sequence(&message.value.0)));
+    Ok(node.take())
 }
 
 fn request<const KIND: usize>(running: &Running, to: NodeId, payload: &Bytes) -> io::Result<()> {

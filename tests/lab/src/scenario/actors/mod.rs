@@ -2,7 +2,10 @@
 //! is the order in which all calls took effect. Bills, a second type, follow the guide's recipes for effects of a handler.
 
 mod bill;
+mod desk;
 mod judge;
+mod mail;
+mod mail_judge;
 mod payments;
 mod tab;
 mod users;
@@ -25,9 +28,9 @@ use std::time::Duration;
 use tab::{KEYS, Order, Tab};
 use users::{Awaited, Users};
 
-/// The one scenario.
 pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
-    vec![Box::new(ActorsScenario)]
+    let mail = |has_database| Box::new(mail::MailScenario { has_database });
+    vec![Box::new(ActorsScenario), mail(false), mail(true)]
 }
 
 struct ActorsScenario;

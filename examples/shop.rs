@@ -1,0 +1,277 @@
+//! A shop of three kinds of durable actors, behind axum. Orders reserve stock, pay a provider over HTTP, and book the
+//! money. No crash loses an order or pays one twice.
+//!
+//! `cargo run --example shop` runs three nodes and a stand-in for the provider. With `SHOP_NAME`, `SHOP_LISTEN`,
+//! `SHOP_PEERS`, `SHOP_HTTP` and `SHOP_PROVIDER`, it runs one node. `DATABASE_URL` moves the states to PostgreSQL.
+#![expect(clippy::print_stdout, reason = "an example shows its point")]
+
+use axum::extract::{Path, Query, State};
+use axum::routing::{get, post};
+use axum::{Router, http::StatusCode};
+use hyper_util::{rt::TokioIo, service::TowerToHyperService};
+use nodewright::actor::{Actor, ActorContext, Actors};
+use nodewright::{CallError, Node, NodeHandle, start_together};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::{env, error::Error, io, time::Duration};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const FIRST_STOCK: u64 = 1000;
+const PRICE_CENTS: u64 = 450;
+
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Default, Debug)]
+enum Order {
+    #[default]
+    Unknown,
+    Open,
+    SoldOut,
+    Declined,
+    Paid,
+}
+
+#[derive(Serialize, Deserialize, Clone)]
+struct Purchase {
+    customer: String,
+    item: String,
+    count: u16,
+}
+
+#[derive(Serialize, Deserialize)]
+enum OrderStep {
+    Place(Purchase),
+    Reserved(Purchase),
+    SoldOut,
+}
+
+impl Actor for Order {
+    const NAME: &str = "order";
+    type Message = OrderStep;
+    type Answer = Order;
+
+    async fn handle(&mut self, step: OrderStep, cx: &mut ActorContext<Self>) -> Order {
+        match step {
+            // The client chooses the order's key, so it can repeat its request.
+            OrderStep::Place(_) if *self != Order::Unknown => {}
+            OrderStep::Place(purchase) => {
+                *self = Order::Open;
+                cx.send::<Stock>(&purchase.item.clone(), StockStep::Reserve(cx.key().into(), purchase));
+            }
+            OrderStep::SoldOut => *self = Order::SoldOut,
+            OrderStep::Reserved(Purchase { customer, item, count }) => {
+                let cents = PRICE_CENTS * u64::from(count);
+                // Each run of this stored message gives the provider the same key.
+                match cx.get::<Provider>().charge(cx.effect_key("charge"), cx.key(), cents).await {
+                    Ok(true) => {
+                        *self = Order::Paid;
+                        cx.send::<Account>(&customer, cents);
+                    }
+                    Ok(false) => {
+                        *self = Order::Declined;
+                        cx.send::<Stock>(&item, StockStep::Release(count));
+                    }
+                    Err(error) => cx.fail(error),
+                }
+            }
+        }
+        *self
+    }
+}
+
+/// The pieces of one item that are left.
+#[derive(Serialize, Deserialize, Debug)]
+struct Stock(u64);
+
+#[derive(Serialize, Deserialize)]
+enum StockStep {
+    Reserve(String, Purchase),
+    Release(u16),
+}
+
+impl Actor for Stock {
+    const NAME: &str = "stock";
+    type Message = StockStep;
+    type Answer = ();
+
+    async fn handle(&mut self, step: StockStep, cx: &mut ActorContext<Self>) {
+        match step {
+            StockStep::Reserve(order, purchase) if self.0 >= purchase.count.into() => {
+                self.0 -= u64::from(purchase.count);
+                cx.send::<Order>(&order, OrderStep::Reserved(purchase));
+            }
+            StockStep::Reserve(order, _) => cx.send::<Order>(&order, OrderStep::SoldOut),
+            StockStep::Release(count) => self.0 += u64::from(count),
+        }
+    }
+}
+
+/// The cents that a customer has spent.
+#[derive(Serialize, Deserialize, Debug)]
+struct Account(u64);
+
+impl Actor for Account {
+    const NAME: &str = "account";
+    type Message = u64;
+    type Answer = ();
+
+    async fn handle(&mut self, cents: u64, _: &mut ActorContext<Self>) {
+        self.0 += cents;
+    }
+}
+
+#[derive(Clone)]
+enum Provider {
+    At(String),
+    /// Stands for the provider in the simulator, and records each order with its key.
+    #[cfg(test)]
+    Fake(std::sync::mpsc::Sender<(String, String)>),
+}
+
+impl Provider {
+    /// Returns whether the payment is accepted.
+    async fn charge(&self, key: String, order: &str, cents: u64) -> io::Result<bool> {
+        match self {
+            Provider::At(address) => {
+                match request(address, "POST", &format!("/charges/{key}?order={order}&cents={cents}")).await? {
+                    (status @ (200 | 402), _) => Ok(status == 200),
+                    (status, _) => Err(io::Error::other(format!("the provider answers {status}"))),
+                }
+            }
+            #[cfg(test)]
+            Provider::Fake(charges) => Ok(charges.send((order.into(), key)).is_ok()),
+        }
+    }
+}
+
+fn shop(name: &str, dir: &std::path::Path, provider: &Provider) -> Node {
+    let orders = Actors::new(|_| Order::Unknown).sends_to::<Stock>().sends_to::<Account>();
+    Node::new(name, 0, 8)
+        .has_replicated_log(dir.join(name))
+        .has_overview()
+        .has_actors(durable(orders.with(provider.clone()).deadline(TIMEOUT).park_after(100)))
+        .has_actors(durable(Actors::new(|_| Stock(FIRST_STOCK)).sends_to::<Order>()))
+        .has_actors(durable(Actors::new(|_| Account(0))))
+        .take()
+}
+
+fn durable<A: Actor + Serialize + DeserializeOwned>(actors: Actors<A>) -> Actors<A> {
+    match env::var("DATABASE_URL") {
+        #[cfg(feature = "postgres")]
+        Ok(url) => actors.durable().store(nodewright::actor::Store::postgres(&url)),
+        _ => actors.durable(),
+    }
+}
+
+type Answer = Result<String, (StatusCode, String)>;
+
+async fn place(State(node): State<NodeHandle>, Path(id): Path<u64>, Query(purchase): Query<Purchase>) -> Answer {
+    // A key beyond its limit would fail a later step, when nobody waits for the answer.
+    if [&purchase.item, &purchase.customer].iter().any(|name| !(1..=100).contains(&name.len())) {
+        return Err((StatusCode::BAD_REQUEST, "item and customer need 1 to 100 bytes".into()));
+    }
+    let placed = node.actors::<Order>().ask_async(&id.to_string(), OrderStep::Place(purchase), TIMEOUT);
+    Ok(format!("{:?}", placed.await.map_err(unavailable)?))
+}
+
+async fn show<A: Actor + Serialize + DeserializeOwned>(
+    State(node): State<NodeHandle>,
+    Path(key): Path<String>,
+) -> Answer {
+    let state = node.actors::<A>().state_async(&key, TIMEOUT).await.map_err(unavailable)?;
+    state.and_then(|it| serde_json::to_string(&it).ok()).ok_or((StatusCode::NOT_FOUND, "unknown".into()))
+}
+
+fn unavailable(error: CallError) -> (StatusCode, String) {
+    (StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+}
+
+fn front(node: NodeHandle) -> Router {
+    Router::new()
+        .route("/orders/{id}", get(show::<Order>).put(place))
+        .route("/stock/{item}", get(show::<Stock>))
+        .route("/accounts/{customer}", get(show::<Account>))
+        .with_state(node)
+}
+
+/// Serves in the background, and returns the address. With the default features of axum, use `axum::serve`.
+async fn serve(address: &str, app: Router) -> io::Result<String> {
+    let listener = TcpListener::bind(address).await?;
+    let address = listener.local_addr()?.to_string();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let app = TowerToHyperService::new(app.clone());
+            tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), app));
+        }
+    });
+    Ok(address)
+}
+
+/// Stands for any HTTP client of Tokio. Returns the status and the body.
+async fn request(to: &str, method: &str, path: &str) -> io::Result<(u16, String)> {
+    let (mut stream, mut response) = (TcpStream::connect(to).await?, String::new());
+    stream.write_all(format!("{method} {path} HTTP/1.0\r\ncontent-length: 0\r\n\r\n").as_bytes()).await?;
+    stream.read_to_string(&mut response).await?;
+    let status = response.split(' ').nth(1).and_then(|status| status.parse().ok());
+    status.zip(response.split_once("\r\n\r\n").map(|it| it.1.into())).ok_or(io::ErrorKind::UnexpectedEof.into())
+}
+
+async fn one_node(name: &str) -> Result<(), Box<dyn Error>> {
+    let mut node = shop(name, "data".as_ref(), &Provider::At(env::var("SHOP_PROVIDER")?));
+    let node = node.listen(env::var("SHOP_LISTEN")?).has_peers(env::var("SHOP_PEERS")?.split(',')).start()?;
+    println!("{name} serves at {}", serve(&env::var("SHOP_HTTP")?, front(node.node_handle())).await?);
+    std::future::pending().await
+}
+
+async fn demo() -> Result<(), Box<dyn Error>> {
+    let provider = serve("127.0.0.1:0", Router::new().route("/charges/{key}", post(async || "accepted"))).await?;
+    let (dir, provider) =
+        (env::temp_dir().join(format!("nodewright-shop-{}", std::process::id())), Provider::At(provider));
+    let nodes = start_together(["alpha", "beta", "gamma"].map(|name| shop(name, &dir, &provider)))?;
+    let at = serve("127.0.0.1:0", front(nodes[0].node_handle())).await?;
+    for (id, count) in [(1, 2), (1, 2), (2, 5000)] {
+        while request(&at, "PUT", &format!("/orders/{id}?customer=c1&item=tea&count={count}")).await?.0 != 200 {}
+    }
+    for path in ["/accounts/c1", "/orders/1", "/orders/2", "/stock/tea"] {
+        while !matches!(request(&at, "GET", path).await?, (200, body) if body != "\"Open\"") {
+            tokio::time::sleep(TIMEOUT / 200).await;
+        }
+        println!("{path}: {}", request(&at, "GET", path).await?.1);
+    }
+    nodes.iter().for_each(|node| node.stop());
+    Ok(std::fs::remove_dir_all(dir)?)
+}
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async { if let Ok(name) = env::var("SHOP_NAME") { one_node(&name).await } else { demo().await } })
+}
+
+#[test]
+fn each_order_is_paid_once_under_all_faults() {
+    use nodewright::sim::{FaultPlan, NodeIndex, World};
+    use std::collections::BTreeSet;
+    for seed in 0..2 {
+        let (mut world, (charges, charged)) = (World::new(seed), std::sync::mpsc::channel());
+        for name in ["alpha", "beta", "gamma"] {
+            world.add_node(name, shop(name, "data".as_ref(), &Provider::Fake(charges.clone())).stack().unwrap());
+        }
+        world.set_faults(FaultPlan::all());
+        for id in 0..20 {
+            let orders = world.handle(NodeIndex(id % 3)).actors::<Order>();
+            let purchase = Purchase { customer: "c1".into(), item: "tea".into(), count: 100 };
+            let place = || orders.ask_async(&id.to_string(), OrderStep::Place(purchase.clone()), TIMEOUT);
+            while world.block_on(place()).is_err() {
+                world.run_for(TIMEOUT / 50);
+            }
+        }
+        world.set_faults(FaultPlan::none());
+        world.heal();
+        world.all().for_each(|node| world.restart(node, true));
+        world.run_for(3 * TIMEOUT);
+        let node = world.handle(NodeIndex(0));
+        let left = world.block_on(node.actors::<Stock>().state_async("tea", TIMEOUT)).unwrap().unwrap();
+        let spent = world.block_on(node.actors::<Account>().state_async("c1", TIMEOUT)).unwrap().unwrap();
+        let payments = BTreeSet::from_iter(charged.try_iter());
+        assert_eq!((left.0, spent.0, payments.len()), (0, FIRST_STOCK * PRICE_CENTS, 10), "seed {seed}");
+    }
+}

@@ -1,0 +1,73 @@
+//! What actors need from a database. Each query is one transaction.
+
+use super::shipping::{Head, Shipment};
+use super::tasks::Boxed;
+use nodewright::{Bytes, CallError, NodeHandle};
+use std::sync::Arc;
+
+/// An answer takes states up to this size, and one more.
+pub(super) const LOAD_BYTES: usize = 4 << 20;
+/// The same for a page of [`Query::Scan`], which takes only states that fit, or one larger state. It fits a command.
+pub(super) const PAGE_BYTES: usize = 512 << 10;
+
+/// Whose states the database holds for a type, and up to which shipment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Binding {
+    pub(super) cluster: u64,
+    pub(super) head: Head,
+}
+
+#[derive(Clone)]
+pub(super) enum Query {
+    /// Creates the tables. Binds the type to this cluster, unless it has a binding or states.
+    Bind(u64),
+    /// Replaces the first binding by the second.
+    Rebind(Option<Binding>, Binding),
+    /// Stores a shipment if the type has this binding, or the shipment's. The answer has a binding only then.
+    Ship(Binding, Arc<Shipment>),
+    /// The answer has a row for each of the first keys.
+    Load(Vec<String>),
+    /// The first states behind a key. Unless they are whole, they have only the bytes that tell their version.
+    Scan { prefix: String, after: String, limit: usize, is_whole: bool },
+}
+
+/// Binding and rows are of one moment.
+#[derive(Default, PartialEq, Debug)]
+pub(super) struct Rows {
+    pub(super) binding: Option<Binding>,
+    pub(super) rows: Vec<(String, Option<Bytes>)>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Failure {
+    pub(super) why: String,
+    /// Whether it needs an operator, so that a call should not wait for its end.
+    pub(super) is_lasting: bool,
+}
+
+impl Failure {
+    pub(super) fn passing(why: impl Into<String>) -> Self {
+        Failure { why: why.into(), is_lasting: false }
+    }
+
+    pub(super) fn lasting(why: impl Into<String>) -> Self {
+        Failure { why: why.into(), is_lasting: true }
+    }
+}
+
+impl From<CallError> for Failure {
+    fn from(error: CallError) -> Self {
+        Failure::passing(error.to_string())
+    }
+}
+
+impl From<Failure> for CallError {
+    fn from(failure: Failure) -> Self {
+        CallError::Refused(failure.why)
+    }
+}
+
+pub(super) trait Database: Send + Sync {
+    /// Runs a query for the type `actor`. After an error, it may still take effect.
+    fn run(&self, node: &NodeHandle, actor: &'static str, query: Query) -> Boxed<Result<Rows, Failure>>;
+}

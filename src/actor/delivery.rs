@@ -1,0 +1,94 @@
+//! Takes stored messages to the owners of their receivers, through this node's component for the receiving type.
+
+use super::component::Submit;
+use super::courier::Run;
+use super::definition::{Actor, FullName, padded, trimmed};
+use super::inbox::Parcel;
+use super::placement::shard_of;
+use super::registry::{ATTEMPT, Registry};
+use super::sender::{Envelope, NO_HOST};
+use super::settings::{Actors, Receiver};
+use super::tasks::{Boxed, all};
+use super::wire::{Errand, hash};
+use nodewright::component::{Context, Input, Manifest, NetComponent, RunMode};
+use nodewright::error::Fault;
+use nodewright::machine::{Consistency, Read};
+use nodewright::{CallError, NodeHandle};
+use std::collections::BTreeMap;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+/// A parcel takes runs up to this size, or one larger run.
+const PARCEL_BYTES: usize = 256 << 10;
+/// Longer than the usual lease, so that a delivery follows a shard to its next owner.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+impl<A: Actor> Actors<A> {
+    /// Lets these actors [send](super::ActorContext::send) stored messages to the actors `B`. Both types must be
+    /// durable, and this node needs `B`, at least with `hosts(false)`. A type can always send to itself.
+    pub fn sends_to<B: Actor>(mut self) -> Self {
+        self.receivers.insert(B::NAME, Receiver { component: B::FULL_NAME, deliver: deliver::<B> });
+        self
+    }
+}
+
+/// Ends when the receivers have stored all messages.
+fn deliver<B: Actor>(node: NodeHandle, from_type: &'static str, runs: Vec<Run>) -> Boxed<Result<(), CallError>> {
+    Box::pin(async move {
+        let count = Read::new(Consistency::Stale, |it: &Registry<B>| it.placement().places().len());
+        let shards = node.call_async(count, ATTEMPT).await?;
+        let parcels = pack(from_type, runs, shards).ok_or_else(|| CallError::Refused(NO_HOST.into()))?;
+        let submit = |parcel: &Parcel| {
+            let envelope = Envelope::errand(Errand::Accept, &parcel.messages[0].2.to, parcel, TIMEOUT);
+            node.call_async(Submit::<B>(envelope, PhantomData), TIMEOUT)
+        };
+        let calls = Vec::from_iter(parcels.iter().map(submit));
+        all(calls).await.map(drop)
+    })
+}
+
+/// A run is never split between two parcels for one shard. If only the second arrived, the mark would pass the first.
+fn pack(from_type: &str, runs: Vec<Run>, shards: usize) -> Option<Vec<Parcel>> {
+    let (mut full, mut open) = (Vec::new(), BTreeMap::<u16, (usize, Vec<_>)>::new());
+    for (source, run) in runs {
+        let mut shares = BTreeMap::<u16, (usize, Vec<_>)>::new();
+        for (number, message) in run {
+            let (bytes, share) = shares.entry(shard_of(hash(message.to.as_bytes()), shards)?).or_default();
+            *bytes += message.bytes();
+            share.push((source, number, message));
+        }
+        for (shard, (bytes, share)) in shares {
+            let parcel = open.entry(shard).or_default();
+            if parcel.0 > 0 && parcel.0 + bytes > PARCEL_BYTES {
+                full.push(std::mem::take(parcel));
+            }
+            parcel.0 += bytes;
+            parcel.1.extend(share);
+        }
+    }
+    let parcel = |(_, messages)| Parcel { from_type: from_type.into(), messages };
+    Some(full.into_iter().chain(open.into_values()).map(parcel).collect())
+}
+
+/// A component that only requires the receivers of `A`. Two types may send to each other, so neither can require the other.
+pub(super) struct Receivers<A>(Vec<&'static str>, PhantomData<fn(A)>);
+
+impl<A: Actor> Receivers<A> {
+    pub(super) fn new(components: Vec<&'static str>) -> Self {
+        Receivers(components, PhantomData)
+    }
+}
+
+impl<A: Actor> NetComponent for Receivers<A> {
+    const NAME: &'static str = trimmed(&const { padded("sends.", A::NAME) });
+    type Message = ();
+    type Signal = ();
+
+    fn manifest(&self) -> Manifest {
+        Manifest { requires: self.0.clone(), run_mode: RunMode::Inline, ..Manifest::new(Self::NAME) }
+    }
+
+    fn handle(&mut self, _: Input<'_, Self>, _: &mut Context<'_, Self>) -> Result<(), Fault> {
+        Ok(())
+    }
+}

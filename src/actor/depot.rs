@@ -1,0 +1,176 @@
+//! This host's work with the database: loads states from it, ships states to it, and knows whether that works.
+
+use super::LOG;
+use super::database::Failure;
+use super::definition::Actor;
+use super::ledger::Usage;
+use super::owner::Address;
+use super::settings::Actors;
+use super::shipper;
+use super::shipping::Phase;
+use super::states::States;
+use super::tasks::Background;
+use nodewright::component::Time;
+use nodewright::machine::Consistency;
+use nodewright::{Bytes, NodeHandle};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Maximum number of loads at once, and of keys in one.
+const LOADS_MAX: usize = 3;
+const LOAD_KEYS_MAX: usize = 256;
+const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
+/// Changes gather for this time, unless they are many. So a busy actor costs the database one write in this time.
+const SHIP_EVERY: Duration = Duration::from_secs(1);
+const MANY_STATES: u64 = 4000;
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+/// Calls wait for a database that fails, as during its restart, but no longer than this.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The end of a load.
+pub(super) enum Loaded {
+    States(Vec<Address>, Vec<Option<Bytes>>),
+    /// The actors must be loaded again. With a cause, their waiting calls are refused.
+    Failed(Vec<Address>, Option<String>),
+}
+
+enum Done {
+    Load(Vec<Address>, Result<Vec<Option<Bytes>>, Failure>),
+    /// With `true`, the step has moved something.
+    Step(Result<bool, Failure>),
+}
+
+/// Since when something fails, and the last cause.
+type Trouble = Option<(Time, Failure)>;
+
+pub(super) struct Depot<A> {
+    node: NodeHandle,
+    settings: Arc<Actors<A>>,
+    tasks: Background<Done>,
+    wanted: VecDeque<Address>,
+    loads: usize,
+    /// When the last step has ended, and whether it has moved something. `None` while one is open.
+    stepped: Option<(Time, bool)>,
+    load_trouble: Trouble,
+    step_trouble: Trouble,
+}
+
+impl<A: Actor> Depot<A> {
+    pub(super) fn new(settings: Arc<Actors<A>>, node: NodeHandle, notify: fn(&NodeHandle)) -> Self {
+        let (tasks, stepped) = (Background::new(node.clone(), notify), Some((Time::ZERO, true)));
+        Depot {
+            node,
+            settings,
+            tasks,
+            wanted: VecDeque::new(),
+            loads: 0,
+            stepped,
+            load_trouble: None,
+            step_trouble: None,
+        }
+    }
+
+    /// Describes a failure that needs an operator, or has lasted.
+    pub(super) fn problem(&self, now: Time) -> Option<&str> {
+        lasting(&self.step_trouble, now).or(lasting(&self.load_trouble, now))
+    }
+
+    pub(super) fn want(&mut self, actor: Address) {
+        self.wanted.push_back(actor);
+    }
+
+    /// Starts loads. While the memory is full, one at a time goes on, because handlers may wait for these actors.
+    pub(super) fn load(&mut self, is_full: bool, now: Time) {
+        while !self.wanted.is_empty() && self.loads < if is_full { 1 } else { LOADS_MAX } {
+            let actors = Vec::from_iter(self.wanted.drain(..self.wanted.len().min(LOAD_KEYS_MAX)));
+            let keys = Vec::from_iter(actors.iter().map(|(.., key)| key.to_string()));
+            let states = self.states(now + LOAD_TIMEOUT);
+            self.loads += 1;
+            // This replica has applied the start of the epoch, and all that this node has stored since.
+            self.tasks.start(async move { states.load(keys, Consistency::Stale).await }, |it| Done::Load(actors, it));
+        }
+    }
+
+    /// Starts the next step if it is due. Only one host `ships`; the others check the database from time to time.
+    pub(super) fn tend(&mut self, usage: &Usage, ships: bool, now: Time) {
+        let Some((at, has_moved)) = self.stepped.filter(|_| self.settings.store.is_some()) else { return };
+        let is_urgent = usage.states >= MANY_STATES || usage.bytes > self.settings.limits.stored_bytes / 8;
+        let work_after = match usage.phase {
+            _ if !ships => None,
+            _ if usage.shipment_ms.is_some() => Some(Duration::ZERO),
+            Phase::Returned => None,
+            Phase::Database if usage.states == 0 => None,
+            Phase::Database if !is_urgent => Some(SHIP_EVERY),
+            _ if usage.paused_until_ms > 0 => Some(SHIP_EVERY),
+            Phase::Unused | Phase::Database | Phase::Returning(_) => Some(Duration::ZERO),
+        };
+        if work_after.is_none() && usage.phase == Phase::Returned {
+            (self.step_trouble, self.load_trouble) = (None, None);
+            return;
+        }
+        let wait = match self.step_trouble {
+            Some(_) => SHIP_EVERY,
+            None => work_after.unwrap_or(CHECK_EVERY).max(if has_moved { Duration::ZERO } else { RETRY_AFTER }),
+        };
+        if at > Time::ZERO && now.since(at) < wait {
+            return;
+        }
+        let (states, works) = (self.states(now + STEP_TIMEOUT), work_after.is_some());
+        self.stepped = None;
+        let step = async move {
+            // A step that finds nothing to do has not seen the database.
+            if works && shipper::advance(&states).await? {
+                Ok(true)
+            } else {
+                shipper::check(&states).await.map(|()| false)
+            }
+        };
+        self.tasks.start(step, Done::Step);
+    }
+
+    /// Returns the loads that have ended, and whether a step has.
+    pub(super) fn collect(&mut self, now: Time) -> (Vec<Loaded>, bool) {
+        let (mut loaded, mut has_stepped) = (Vec::new(), false);
+        for done in self.tasks.collect() {
+            match done {
+                Done::Step(outcome) => {
+                    (self.stepped, has_stepped) = (Some((now, matches!(outcome, Ok(true)))), true);
+                    self.load_trouble.take_if(|_| outcome.is_ok() && self.loads == 0 && self.step_trouble.is_none());
+                    note::<A>(&mut self.step_trouble, outcome.err(), now);
+                }
+                Done::Load(mut actors, Ok(states)) => {
+                    (self.loads, self.load_trouble) = (self.loads - 1, None);
+                    actors.drain(states.len()..).rev().for_each(|actor| self.wanted.push_front(actor));
+                    loaded.push(Loaded::States(actors, states));
+                }
+                Done::Load(actors, Err(failure)) => {
+                    self.loads -= 1;
+                    note::<A>(&mut self.load_trouble, Some(failure), now);
+                    let why = lasting(&self.load_trouble, now);
+                    loaded.push(Loaded::Failed(actors, why.map(|why| format!("the state cannot be loaded: {why}"))));
+                }
+            }
+        }
+        (loaded, has_stepped)
+    }
+
+    fn states(&self, until: Time) -> States<A> {
+        States { node: self.node.clone(), settings: self.settings.clone(), until }
+    }
+}
+
+fn lasting(trouble: &Trouble, now: Time) -> Option<&str> {
+    trouble.as_ref().filter(|(since, it)| it.is_lasting || now.since(*since) > PATIENCE).map(|(_, it)| it.why.as_str())
+}
+
+fn note<A: Actor>(trouble: &mut Trouble, failure: Option<Failure>, now: Time) {
+    let before = trouble.take();
+    let Some(failure) = failure else { return };
+    if before.as_ref().is_none_or(|(_, it)| it.is_lasting != failure.is_lasting) {
+        log::warn!(target: LOG, "the actors '{}' cannot use their database: {}", A::NAME, failure.why);
+    }
+    *trouble = Some((before.map_or(now, |(since, _)| since), failure));
+}

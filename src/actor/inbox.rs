@@ -1,0 +1,176 @@
+//! The stored messages that wait for the actors of this node.
+//!
+//! An actor's mailbox gets one at a time. So a message that fails holds up only the later ones for its own key.
+
+use super::mail::{MailChange, Number, Received, StoredMessage, Stream};
+use super::settings::Limits;
+use super::wire::hash;
+use nodewright::component::Time;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause after a failure doubles from the first to the longest.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The cause of a parked message is cut to this length.
+const WHY_BYTES_MAX: usize = 1 << 10;
+/// Further messages wait for these. So their handlers leave room among the open calls of the node.
+const RUNNING_MAX: usize = 1 << 13;
+
+/// Messages for one shard. It has all those of a run, or none.
+#[derive(Serialize, Deserialize)]
+pub struct Parcel {
+    pub from_type: String,
+    /// Each with its sending shard.
+    pub messages: Vec<(u16, Number, StoredMessage)>,
+}
+
+/// How the handler of a stored message has ended.
+pub(super) enum Attempt {
+    Done,
+    Failed(String),
+    /// The failure is the node's, and does not count.
+    Excused,
+}
+
+/// A shard, and the key of an actor.
+type Name = (u16, Arc<str>);
+
+#[derive(Default)]
+struct Queue {
+    messages: VecDeque<(Number, Received)>,
+    /// Those of the first message.
+    failures: u32,
+}
+
+pub(super) struct Inbox {
+    limits: Limits,
+    queues: BTreeMap<Name, Queue>,
+    /// The queues whose first message is in no mailbox.
+    due: BTreeSet<(Time, Name)>,
+    /// The size of all queues.
+    bytes: usize,
+    parked: BTreeMap<(u16, u128), (Number, Received)>,
+    marks: BTreeMap<(u16, Stream), Number>,
+    numbered: u64,
+}
+
+impl Inbox {
+    pub(super) fn new(limits: Limits) -> Self {
+        let (queues, due, parked, marks) = Default::default();
+        Inbox { limits, queues, due, bytes: 0, parked, marks, numbered: 0 }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the numbers of waiting and of parked messages.
+    pub(super) fn counts(&self) -> (usize, usize) {
+        (self.queues.values().map(|queue| queue.messages.len()).sum(), self.parked.len())
+    }
+
+    pub(super) fn mark(&mut self, shard: u16, stream: Stream, number: Number) {
+        self.marks.insert((shard, stream), number);
+    }
+
+    /// Adds a message that is stored.
+    pub(super) fn add(&mut self, shard: u16, number: Number, received: Received, now: Time) {
+        if received.parked.is_some() {
+            self.parked.insert((shard, received.message.id), (number, received));
+            return;
+        }
+        let name: Name = (shard, received.message.to.as_str().into());
+        if !self.queues.contains_key(&name) {
+            self.due.insert((now, name.clone()));
+        }
+        self.bytes += received.bytes();
+        self.queues.entry(name).or_default().messages.push_back((number, received));
+    }
+
+    pub(super) fn close(&mut self, shard: u16) {
+        for (_, queue) in self.queues.extract_if((shard, Arc::default())..(shard + 1, Arc::default()), |_, _| true) {
+            self.bytes -= queue.messages.iter().map(|(_, it)| it.bytes()).sum::<usize>();
+        }
+        self.due.retain(|(_, name)| name.0 != shard);
+        self.parked.extract_if((shard, 0)..(shard + 1, 0), |_, _| true).for_each(drop);
+        self.marks.extract_if((shard, (0, 0))..(shard + 1, (0, 0)), |_, _| true).for_each(drop);
+    }
+
+    /// Returns the changes that store the new messages of a parcel.
+    pub(super) fn accept(&mut self, shard: u16, epoch: u64, Parcel { from_type, messages }: Parcel) -> Vec<MailChange> {
+        let (sender, mut changes, mut moved) = (hash(from_type.as_bytes()), Vec::new(), BTreeMap::new());
+        for (source, number, message) in messages {
+            let mark = self.marks.entry((shard, (sender, source))).or_default();
+            if number > *mark {
+                *mark = number;
+                moved.insert((sender, source), number);
+                changes.push(self.keep(epoch, Received { from_type: from_type.clone(), message, parked: None }));
+            }
+        }
+        changes.extend(moved.into_iter().map(|(stream, number)| MailChange::Mark(stream, number)));
+        changes
+    }
+
+    /// Returns the changes that drop a parked message, or put it behind the waiting ones. Empty if it is not parked.
+    pub(super) fn unpark(&mut self, shard: u16, epoch: u64, id: u128, retries: bool) -> Vec<MailChange> {
+        let Some((number, received)) = self.parked.remove(&(shard, id)) else { return Vec::new() };
+        let again = retries.then(|| self.keep(epoch, Received { parked: None, ..received }));
+        again.into_iter().chain([MailChange::Remove(number)]).collect()
+    }
+
+    fn keep(&mut self, epoch: u64, received: Received) -> MailChange {
+        self.numbered += 1;
+        MailChange::Keep((epoch, self.numbered), received)
+    }
+
+    /// Returns the next message for a mailbox, with its time and its shard.
+    pub(super) fn next(&self) -> Option<(Time, u16, Number, &StoredMessage)> {
+        let (at, name) = self.due.first().filter(|_| self.queues.len() - self.due.len() < RUNNING_MAX)?;
+        let (number, received) = self.queues.get(name)?.messages.front()?;
+        Some((*at, name.0, *number, &received.message))
+    }
+
+    /// The message of [`Inbox::next`] is in its mailbox. Its end goes to [`Inbox::ended`].
+    pub(super) fn begin_next(&mut self) {
+        self.due.pop_first();
+    }
+
+    /// Lets the message of [`Inbox::next`] wait.
+    pub(super) fn defer_next(&mut self, until: Time) {
+        if let Some((_, name)) = self.due.pop_first() {
+            self.due.insert((until, name));
+        }
+    }
+
+    /// Lets the next message of an actor follow, or the same one again. Returns a message that is parked now.
+    pub(super) fn ended(&mut self, name: Name, attempt: Attempt, now: Time) -> Option<(Number, Received)> {
+        let queue = self.queues.get_mut(&name)?;
+        queue.failures += u32::from(matches!(attempt, Attempt::Failed(_)));
+        let why = match attempt {
+            Attempt::Done => None,
+            Attempt::Failed(why) if queue.failures >= self.limits.park_after => {
+                Some(why[..why.floor_char_boundary(WHY_BYTES_MAX)].to_owned())
+            }
+            Attempt::Failed(_) | Attempt::Excused => {
+                let pause = FIRST_PAUSE.saturating_mul(1 << (queue.failures.clamp(1, 16) - 1)).min(PAUSE_MAX);
+                queue.messages.rotate_left(usize::from(planted!(self.limits.mutant, FailuresOvertaken)));
+                self.due.insert((now + pause, name));
+                return None;
+            }
+        };
+        let (number, received) = queue.messages.pop_front()?;
+        self.bytes -= received.bytes();
+        queue.failures = 0;
+        if queue.messages.is_empty() {
+            self.queues.remove(&name);
+        } else {
+            self.due.insert((now, name.clone()));
+        }
+        let parked = Received { parked: Some(why?), ..received };
+        self.add(name.0, number, parked.clone(), now);
+        Some((number, parked))
+    }
+}

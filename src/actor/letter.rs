@@ -1,0 +1,116 @@
+//! A message in a mailbox, and what its handler gets.
+
+use super::definition::Actor;
+use super::fingerprint;
+use super::holds::{Hold, ScopedKey};
+use super::ledger::Receipt;
+use super::mail::{Number, StoredMessage};
+use super::origin::{Origin, SURELY_HELD};
+use super::settings::Limits;
+use super::storage::{Caller, UsedKey};
+use super::timers::Timer;
+use super::turn::{Input, InputKind, OverBudget};
+use super::wire::{hash, mix};
+use nodewright::component::Time;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Counted for each waiting message, beside its content.
+const LETTER_BYTES: usize = 192;
+/// A caller may retry within the life of its idempotency key, and that call may last for this time.
+const CALL_MINUTES: u32 = 10;
+
+pub(super) struct Letter {
+    pub(super) source: Source,
+    pub(super) kind: InputKind,
+    pub(super) message: Arc<[u8]>,
+    pub(super) deadline: Time,
+    /// The holds for its idempotency key.
+    pub(super) holds: Box<[Hold]>,
+    /// See [`Rider::grace_ms`](super::wire::Rider::grace_ms).
+    pub(super) grace_ms: Option<u32>,
+}
+
+pub(super) enum Source {
+    Call(Caller),
+    Timer { name: Arc<str>, id: u128 },
+    Stored { number: Number, id: u128 },
+}
+
+impl Letter {
+    pub(super) fn of_timer(name: Arc<str>, timer: &Timer) -> Self {
+        let source = Source::Timer { name, id: timer.id };
+        let message = timer.message[..].into();
+        Letter::uncalled(source, InputKind::Timer, message)
+    }
+
+    pub(super) fn of_stored(number: Number, id: u128, message: &StoredMessage) -> Self {
+        Letter::uncalled(Source::Stored { number, id }, InputKind::Stored, message.body[..].into())
+    }
+
+    fn uncalled(source: Source, kind: InputKind, message: Arc<[u8]>) -> Self {
+        Letter { source, kind, message, deadline: Time(u64::MAX), holds: Box::default(), grace_ms: None }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        LETTER_BYTES + self.message.len() + size_of_val(&*self.holds)
+    }
+
+    pub(super) fn caller(&self) -> Option<Caller> {
+        if let Source::Call(caller) = self.source { Some(caller) } else { None }
+    }
+
+    /// Returns whether the letter is surely new.
+    pub(super) fn is_plain(&self) -> bool {
+        matches!(&self.source, Source::Call((_, head)) if !head.may_have_twin())
+    }
+
+    pub(super) fn scoped_key(&self, key: &str) -> Option<ScopedKey> {
+        self.caller()?.1.idempotency_key.map(|id| (hash(key.as_bytes()), id))
+    }
+
+    pub(super) fn used_key(&self, key: ScopedKey, receipt: Receipt) -> Box<UsedKey> {
+        let about_at_level_2 = fingerprint::of_level_2(&self.message);
+        Box::new(UsedKey { key, receipt, about_at_level_2, holds: self.holds.to_vec() })
+    }
+
+    /// Describes how the handler of this letter can come to run again.
+    fn origin<A: Actor>(&self, key_minutes: u32, now: Time) -> Arc<Origin> {
+        let holder = hash(A::NAME.as_bytes());
+        match &self.source {
+            Source::Timer { id, .. } | Source::Stored { id, .. } => {
+                Origin::new(&[], Hold { holder, timer: Some(*id as u64), minutes: 0 }, None)
+            }
+            Source::Call((_, head)) => {
+                let minutes = u32::try_from(self.deadline.since(now).as_secs().div_ceil(60)).unwrap_or(u32::MAX);
+                let is_from_outside = head.idempotency_key.is_some() && self.holds.is_empty();
+                let minutes = minutes.saturating_add(if is_from_outside { key_minutes + CALL_MINUTES } else { 0 });
+                let grace = self.grace_ms.map_or(SURELY_HELD, |ms| Duration::from_millis(ms.into()));
+                // A retry with an idempotency key looks like a first call.
+                let safe_until = head.may_have_twin().then(|| self.deadline + grace);
+                Origin::new(&self.holds, Hold { holder, timer: None, minutes }, safe_until)
+            }
+        }
+    }
+
+    pub(super) fn input<A: Actor>(
+        &self,
+        limits: &Limits,
+        over_budget: Option<Box<OverBudget>>,
+        send_refusal: Option<&'static str>,
+        now: Time,
+    ) -> Input {
+        let (id, wants_answer) = match &self.source {
+            Source::Timer { id, .. } | Source::Stored { id, .. } => (*id, false),
+            Source::Call((sender, head)) => {
+                let session = u128::from(mix(mix(sender.node.0) ^ sender.number.0));
+                let id = session << 64 | u128::from(head.ticket.shard) << 48 | u128::from(head.ticket.number);
+                (head.idempotency_key.unwrap_or(id), !head.is_tell)
+            }
+        };
+        let has_idempotency_key = self.caller().is_some_and(|(_, head)| head.idempotency_key.is_some());
+        let origin = (limits.is_durable || has_idempotency_key).then(|| self.origin::<A>(limits.key_minutes, now));
+        let (message, deadline, kind) = (self.message.clone(), self.deadline, self.kind);
+        Input { message, id, deadline, kind, send_refusal, wants_answer, has_idempotency_key, origin, over_budget }
+    }
+}

@@ -1,0 +1,313 @@
+//! The calls of a handle that look at the actors, or manage them, instead of sending a message.
+
+use super::component::{Settings, Submit};
+use super::definition::{Actor, check_key};
+use super::handle::{ActorHandle, TIMEOUT_MAX, explained};
+use super::parked::ParkedMessage;
+use super::sender::Envelope;
+use super::shipper;
+use super::states::States;
+use super::store::{StoreOrder, StoreStatus};
+use super::tasks::{all, block_on};
+use super::versions;
+use super::wire::Errand;
+use nodewright::component::panic_text;
+use nodewright::machine::{Consistency, decode_whole};
+use nodewright::{Bytes, CallError};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::marker::PhantomData;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+/// Maximum number of keys or messages in one page. The log's thread collects them.
+pub(super) const PAGE_MAX: usize = 1000;
+/// So many states are migrated at once.
+const MIGRATING_MAX: usize = 64;
+
+impl<A: Actor> ActorHandle<A> {
+    /// Lists the keys that have a stored state and begin with `prefix`, ordered by their bytes. A page has `limit` keys,
+    /// 1 to 1,000, unless it is the last. For the next page, pass its last key as `after`.
+    ///
+    /// Each page includes all changes that were answered before its call. No actor starts.
+    ///
+    /// # Errors
+    /// The actors are not durable, `limit` is out of range, or no majority or no database answers. Nothing is changed.
+    pub fn list(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+        timeout: Duration,
+    ) -> Result<Vec<String>, CallError> {
+        block_on(list(self.states(timeout)?, prefix.into(), after.map(Into::into), limit))
+    }
+
+    /// Returns a copy of the stored state of a durable actor, or `None` if it has stored none. The copy includes all
+    /// changes that were answered before. The actor does not start, and may be busy.
+    ///
+    /// # Errors
+    /// The actors are not durable, this program cannot decode the state whole, or no majority or no database answers.
+    pub fn state(&self, key: &str, timeout: Duration) -> Result<Option<A>, CallError>
+    where
+        A: Serialize + DeserializeOwned,
+    {
+        block_on(state(self.states(timeout)?, key.into()))
+    }
+
+    /// Deletes the state and the timers of an actor, after the messages in its mailbox. No handler runs, and the state
+    /// is not decoded. Stored messages stay: the next one starts a new actor. Returns whether there was a state.
+    ///
+    /// # Errors
+    /// As [`ActorHandle::ask`]. Needs cluster level 3.
+    pub fn delete(&self, key: &str, timeout: Duration) -> Result<bool, CallError> {
+        block_on(errand(&self.states(timeout)?, Errand::Delete, key, 0))
+    }
+
+    /// Lists the parked messages of these receivers, ordered by their ids. A page has up to `limit` messages, 1 to
+    /// 1,000, and about 512 KiB; only the last page is empty. For the next page, pass its last id as `after`.
+    ///
+    /// # Errors
+    /// As [`ActorHandle::list`].
+    pub fn parked(
+        &self,
+        after: Option<u128>,
+        limit: usize,
+        timeout: Duration,
+    ) -> Result<Vec<ParkedMessage>, CallError> {
+        block_on(parked(self.states(timeout)?, after, limit))
+    }
+
+    /// Puts the [parked](ActorHandle::parked) message `id` behind the stored messages that wait for the actor `key`.
+    /// Returns `false` if it is not parked, or no longer.
+    ///
+    /// # Errors
+    /// As [`ActorHandle::ask`]. The call is safe to repeat.
+    pub fn retry_parked(&self, key: &str, id: u128, timeout: Duration) -> Result<bool, CallError> {
+        block_on(errand(&self.states(timeout)?, Errand::Retry, key, id))
+    }
+
+    /// Deletes a parked message for good. Otherwise as [`ActorHandle::retry_parked`].
+    ///
+    /// # Errors
+    /// As [`ActorHandle::ask`]. The call is safe to repeat.
+    pub fn drop_parked(&self, key: &str, id: u128, timeout: Duration) -> Result<bool, CallError> {
+        block_on(errand(&self.states(timeout)?, Errand::Drop, key, id))
+    }
+
+    /// [Migrates](super::Actors::migrate) and stores each state of an earlier version than this program's, and returns
+    /// their number. No handler runs. Call it when all hosts run this program; afterwards, the migrations can go.
+    /// `timeout` holds for each page of 1,000 keys.
+    ///
+    /// # Errors
+    /// A migration has failed, and its state is kept; or as [`ActorHandle::ask`]. The call is safe to repeat. Needs
+    /// cluster level 3.
+    pub fn migrate_all(&self, timeout: Duration) -> Result<u64, CallError> {
+        block_on(migrate_all(self.states(timeout)?, timeout))
+    }
+
+    /// Follows an order for the [database](super::Actors::store) of these actors, and tells where their states are.
+    /// A move goes on after the call.
+    ///
+    /// # Errors
+    /// The order does not fit, or no majority answers. [`CallError::effect`] tells whether it may be done.
+    pub fn manage_store(&self, order: StoreOrder, timeout: Duration) -> Result<StoreStatus, CallError> {
+        block_on(shipper::manage(self.states(timeout)?, order))
+    }
+
+    /// The future of [`ActorHandle::list`].
+    pub fn list_async(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Vec<String>, CallError>> + Send + use<A> {
+        let (states, prefix, after) = (self.states_async(timeout), prefix.into(), after.map(Into::into));
+        async move { list(states.await?, prefix, after, limit).await }
+    }
+
+    /// The future of [`ActorHandle::state`].
+    pub fn state_async(
+        &self,
+        key: &str,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Option<A>, CallError>> + Send + use<A>
+    where
+        A: Serialize + DeserializeOwned,
+    {
+        let (states, key) = (self.states_async(timeout), key.into());
+        async move { state(states.await?, key).await }
+    }
+
+    /// The future of [`ActorHandle::delete`].
+    pub fn delete_async(
+        &self,
+        key: &str,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<bool, CallError>> + Send + use<A> {
+        self.errand_async(Errand::Delete, key, 0, timeout)
+    }
+
+    /// The future of [`ActorHandle::parked`].
+    pub fn parked_async(
+        &self,
+        after: Option<u128>,
+        limit: usize,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Vec<ParkedMessage>, CallError>> + Send + use<A> {
+        let states = self.states_async(timeout);
+        async move { parked(states.await?, after, limit).await }
+    }
+
+    /// The future of [`ActorHandle::retry_parked`].
+    pub fn retry_parked_async(
+        &self,
+        key: &str,
+        id: u128,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<bool, CallError>> + Send + use<A> {
+        self.errand_async(Errand::Retry, key, id, timeout)
+    }
+
+    /// The future of [`ActorHandle::drop_parked`].
+    pub fn drop_parked_async(
+        &self,
+        key: &str,
+        id: u128,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<bool, CallError>> + Send + use<A> {
+        self.errand_async(Errand::Drop, key, id, timeout)
+    }
+
+    /// The future of [`ActorHandle::migrate_all`].
+    pub fn migrate_all_async(&self, timeout: Duration) -> impl Future<Output = Result<u64, CallError>> + Send + use<A> {
+        let states = self.states_async(timeout);
+        async move { migrate_all(states.await?, timeout).await }
+    }
+
+    /// The future of [`ActorHandle::manage_store`].
+    pub fn manage_store_async(
+        &self,
+        order: StoreOrder,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<StoreStatus, CallError>> + Send + use<A> {
+        let states = self.states_async(timeout);
+        async move { shipper::manage(states.await?, order).await }
+    }
+
+    fn errand_async(
+        &self,
+        what: Errand,
+        key: &str,
+        id: u128,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<bool, CallError>> + Send + use<A> {
+        let (states, key) = (self.states_async(timeout), key.to_owned());
+        async move { errand(&states.await?, what, &key, id).await }
+    }
+
+    /// Blocks, so the node refuses this call on a thread that must not.
+    pub(super) fn states(&self, timeout: Duration) -> Result<States<A>, CallError> {
+        let (node, timeout) = (self.node().clone(), timeout.min(TIMEOUT_MAX));
+        let until = node.now() + timeout;
+        let settings = node.call(Settings::<A>(PhantomData), timeout).map_err(explained::<A>)?;
+        Ok(States { node, settings, until })
+    }
+
+    fn states_async(&self, timeout: Duration) -> impl Future<Output = Result<States<A>, CallError>> + Send + use<A> {
+        let (node, timeout) = (self.node().clone(), timeout.min(TIMEOUT_MAX));
+        async move {
+            let until = node.now() + timeout;
+            let settings = node.call_async(Settings::<A>(PhantomData), timeout).await.map_err(explained::<A>)?;
+            Ok(States { node, settings, until })
+        }
+    }
+}
+
+/// A page that is cut in silence would look like the last one.
+fn check_limit(limit: usize) -> Result<(), CallError> {
+    match limit {
+        1..=PAGE_MAX => Ok(()),
+        _ => Err(CallError::Refused(format!("the limit is {limit}: choose 1 to {PAGE_MAX} for a page"))),
+    }
+}
+
+async fn list<A: Actor>(
+    states: States<A>,
+    prefix: String,
+    after: Option<String>,
+    limit: usize,
+) -> Result<Vec<String>, CallError> {
+    check_limit(limit)?;
+    Ok(states.keys(&prefix, &after.unwrap_or_default(), limit).await?.into_iter().map(|(key, _)| key).collect())
+}
+
+pub(super) async fn stored_state<A: Actor>(states: &States<A>, key: String) -> Result<Option<Bytes>, CallError> {
+    Ok(states.load(vec![key], Consistency::Linearizable).await?.pop().flatten())
+}
+
+async fn state<A: Actor + Serialize + DeserializeOwned>(
+    states: States<A>,
+    key: String,
+) -> Result<Option<A>, CallError> {
+    let Some(bytes) = stored_state(&states, key).await? else { return Ok(None) };
+    let (settings, (version, cbor)) = (&states.settings, versions::split(&bytes));
+    let decode = || match version == settings.limits.version {
+        true => decode_whole(cbor).map_err(|why| format!("{why}: read it with the program that stored it")),
+        false => settings.migrations.run(&bytes, settings.limits.version),
+    };
+    let decoded = catch_unwind(AssertUnwindSafe(decode))
+        .unwrap_or_else(|panic| Err(format!("makes this program panic: {}", panic_text(&*panic))));
+    decoded.map(Some).map_err(|why| CallError::Refused(format!("the stored state {why}")))
+}
+
+async fn parked<A: Actor>(
+    states: States<A>,
+    after: Option<u128>,
+    limit: usize,
+) -> Result<Vec<ParkedMessage>, CallError> {
+    check_limit(limit)?;
+    let page = states.read_durable(Consistency::Linearizable, move |it| it.ledger().parked(after, limit)).await?;
+    Ok(page.iter().map(ParkedMessage::of).collect())
+}
+
+/// Returns whether the owner has found something to do.
+async fn errand<A: Actor>(states: &States<A>, errand: Errand, key: &str, number: u128) -> Result<bool, CallError> {
+    check_key(key).map_err(CallError::Refused)?;
+    let submit = Submit::<A>(Envelope::errand(errand, key, &number, states.left()), PhantomData);
+    Ok(*states.node.call_async(submit, states.left()).await.map_err(explained::<A>)? == [1])
+}
+
+async fn migrate_all<A: Actor>(mut states: States<A>, timeout: Duration) -> Result<u64, CallError> {
+    let (mut migrated, mut after) = (0, Some(String::new()));
+    while let Some(from) = after {
+        let (count, next) = migrate_page(&states, &from).await.map_err(|error| match error {
+            CallError::Refused(why) if migrated > 0 => CallError::Failed(why),
+            other => other,
+        })?;
+        (migrated, after, states.until) = (migrated + count, next, states.node.now() + timeout.min(TIMEOUT_MAX));
+    }
+    Ok(migrated)
+}
+
+/// Returns the number of migrated states, and the key behind which the next page begins.
+pub(super) async fn migrate_page<A: Actor>(
+    states: &States<A>,
+    after: &str,
+) -> Result<(u64, Option<String>), CallError> {
+    let (page, present) = (states.keys("", after, PAGE_MAX).await?, states.settings.limits.version);
+    let old = Vec::from_iter(page.iter().filter(|(_, version)| *version < present).map(|(key, _)| key.clone()));
+    let mut migrated = 0;
+    for keys in old.chunks(MIGRATING_MAX) {
+        let mut calls = Vec::new();
+        for key in keys {
+            calls.push(async move {
+                let done = errand(states, Errand::Migrate, key, present.into()).await;
+                done.map_err(|error| CallError::Failed(format!("{key:?} is not migrated: {error}")))
+            });
+        }
+        migrated += all(calls).await?.into_iter().filter(|is_migrated| *is_migrated).count() as u64;
+    }
+    Ok((migrated, page.get(PAGE_MAX - 1).map(|(key, _)| key.clone())))
+}

@@ -1,0 +1,183 @@
+//! The stored messages of the shards that this node owns: turns parcels, deliveries and failures into changes.
+//!
+//! A message leaves, or reaches a handler, only after its change is stored.
+
+use super::courier::{Courier, Run, Waybill};
+use super::inbox::{Attempt, Inbox};
+use super::mail::{Mail, MailChange, Number, StoredMessage};
+use super::parked::ParkedMessage;
+use super::settings::Limits;
+use super::storage::{Caller, Change};
+use super::wire::{Errand, Outcome, records};
+use nodewright::component::Time;
+use nodewright::{Bytes, CallError};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// Maximum size of the requests that wait for their shard.
+pub(super) const ERRAND_BYTES_MAX: usize = 32 << 20;
+
+pub(super) struct Post {
+    limits: Limits,
+    inbox: Inbox,
+    courier: Courier,
+    errands: VecDeque<(Caller, Errand, Box<[u8]>)>,
+    errand_bytes: usize,
+    newly_parked: Vec<ParkedMessage>,
+}
+
+impl Post {
+    pub(super) fn new(limits: Limits) -> Self {
+        let (courier, errands, newly_parked) = Default::default();
+        Post { limits, inbox: Inbox::new(limits), courier, errands, errand_bytes: 0, newly_parked }
+    }
+
+    /// Returns the numbers of the messages that wait for a receiver or a handler, and of the parked ones.
+    pub(super) fn counts(&self) -> (usize, usize) {
+        let (waiting, parked) = self.inbox.counts();
+        (waiting + self.courier.waiting(), parked)
+    }
+
+    /// See [`Courier::stuck`].
+    pub(super) fn stuck(&self, now: Time) -> Option<String> {
+        self.courier.stuck(now)
+    }
+
+    pub(super) fn take_parked(&mut self) -> Vec<ParkedMessage> {
+        std::mem::take(&mut self.newly_parked)
+    }
+
+    pub(super) fn open(&mut self, shard: u16, epoch: u64, mail: Mail, now: Time) {
+        for change in mail.into_changes() {
+            match change {
+                MailChange::Mark(..) if planted!(self.limits.mutant, MarksForgotten) => {}
+                MailChange::Mark(stream, number) => self.inbox.mark(shard, stream, number),
+                MailChange::Keep(number, received) => self.inbox.add(shard, number, received, now),
+                other => self.stored(shard, epoch, other, now),
+            }
+        }
+    }
+
+    /// Ends a shard's epoch, and returns the callers that still wait.
+    pub(super) fn close(&mut self, shard: u16) -> Vec<Caller> {
+        self.inbox.close(shard);
+        self.courier.close(shard);
+        Vec::from_iter(self.take_errands(|it| it == shard).into_iter().map(|(caller, ..)| caller))
+    }
+
+    /// Takes a change of an open shard that is stored. Marks and parked messages are known since they were staged.
+    pub(super) fn stored(&mut self, shard: u16, epoch: u64, change: MailChange, now: Time) {
+        match change {
+            MailChange::Send(to_type, number, message) => self.courier.add((shard, epoch, to_type), number, message),
+            MailChange::Keep(number, it) if it.parked.is_none() => self.inbox.add(shard, number, it, now),
+            _ => {}
+        }
+    }
+
+    /// Keeps a request for [`Post::run_errands`].
+    ///
+    /// # Errors
+    /// The reason to refuse it.
+    pub(super) fn request(&mut self, caller: Caller, errand: Errand, body: &[u8]) -> Result<(), String> {
+        if !self.limits.is_durable {
+            return Err("the receivers are not durable, so they store no messages: add `.durable()`".into());
+        }
+        if self.errand_bytes >= ERRAND_BYTES_MAX {
+            return Err("busy: too many stored messages reach the actor's node".into());
+        }
+        self.errand_bytes += errand_bytes(body);
+        self.errands.push_back((caller, errand, body.into()));
+        Ok(())
+    }
+
+    /// Answers the requests for the shards that are ready.
+    pub(super) fn run_errands(&mut self, is_ready: impl Fn(u16) -> bool, stored_bytes: u64) -> Vec<Change> {
+        if self.errands.is_empty() {
+            return Vec::new();
+        }
+        let errands = self.take_errands(is_ready);
+        let run = |(caller, errand, body): (Caller, Errand, Box<[u8]>)| {
+            let (shard, epoch) = (caller.1.ticket.shard, caller.1.ticket.epoch);
+            let (outcome, mail) = match self.run(shard, epoch, errand, &body, stored_bytes) {
+                Ok(mail) => (Outcome::found(!mail.is_empty()), mail),
+                Err(why) => (Outcome::Refused(why.into()), Vec::new()),
+            };
+            Change { mail, ..Change::new((shard, epoch), Arc::default(), Some(caller), outcome) }
+        };
+        errands.into_iter().map(run).collect()
+    }
+
+    fn run(
+        &mut self,
+        shard: u16,
+        epoch: u64,
+        errand: Errand,
+        body: &[u8],
+        stored_bytes: u64,
+    ) -> Result<Vec<MailChange>, &'static str> {
+        const MALFORMED: &str = "the request cannot be read: run the same release on all nodes";
+        if errand != Errand::Accept {
+            return Ok(self.inbox.unpark(
+                shard,
+                epoch,
+                records(body).next().ok_or(MALFORMED)?,
+                errand == Errand::Retry,
+            ));
+        }
+        // A backlog stays with its senders, so that it does not use up the budget that its handlers need.
+        if self.inbox.bytes() as u64 > self.limits.stored_bytes / 4 {
+            return Err("the receivers are behind with their stored messages");
+        }
+        // Handlers stop at twice the budget. A type that sends to itself needs room above that to get rid of messages.
+        if stored_bytes > self.limits.stored_bytes.saturating_mul(3) {
+            return Err("the receivers have used their budget: raise `Actors::stored_bytes`, or drop parked messages");
+        }
+        Ok(self.inbox.accept(shard, epoch, records(body).next().ok_or(MALFORMED)?))
+    }
+
+    fn take_errands(&mut self, is_wanted: impl Fn(u16) -> bool) -> VecDeque<(Caller, Errand, Box<[u8]>)> {
+        let (taken, kept): (VecDeque<_>, _) = self.errands.drain(..).partition(|it| is_wanted(it.0.1.ticket.shard));
+        self.errands = kept;
+        self.errand_bytes -= taken.iter().map(|(.., body)| errand_bytes(body)).sum::<usize>();
+        taken
+    }
+
+    /// See [`Inbox::next`].
+    pub(super) fn next(&self) -> Option<(Time, u16, Number, &StoredMessage)> {
+        self.inbox.next()
+    }
+
+    /// The message of [`Post::next`] is in its mailbox, or must wait until this time.
+    pub(super) fn settle_next(&mut self, waits_until: Option<Time>) {
+        match waits_until {
+            Some(until) => self.inbox.defer_next(until),
+            None => self.inbox.begin_next(),
+        }
+    }
+
+    /// Takes the end of a stored message's handler. Returns the change that parks the message.
+    pub(super) fn ended(&mut self, place: (u16, u64), key: Arc<str>, attempt: Attempt, now: Time) -> Option<Change> {
+        let (number, parked) = self.inbox.ended((place.0, key.clone()), attempt, now)?;
+        self.newly_parked.push(ParkedMessage::of(&parked));
+        let mail = vec![MailChange::Keep(number, parked)];
+        Some(Change { mail, ..Change::new(place, key, None, Outcome::Done(Bytes::new())) })
+    }
+
+    /// See [`Courier::depart`].
+    pub(super) fn depart(&mut self, now: Time) -> BTreeMap<String, (Waybill, Vec<Run>)> {
+        self.courier.depart(now)
+    }
+
+    /// Takes the outcome of a delivery, and returns the changes that confirm it.
+    pub(super) fn delivered(&mut self, waybill: Waybill, outcome: &Result<(), CallError>, now: Time) -> Vec<Change> {
+        let confirm = |((shard, epoch, to_type), last)| Change {
+            mail: vec![MailChange::Confirm(to_type, last)],
+            ..Change::new((shard, epoch), Arc::default(), None, Outcome::Done(Bytes::new()))
+        };
+        self.courier.ended(waybill, outcome, now).into_iter().map(confirm).collect()
+    }
+}
+
+fn errand_bytes(body: &[u8]) -> usize {
+    size_of::<(Caller, Errand, Box<[u8]>)>() + body.len()
+}

@@ -1,0 +1,112 @@
+//! PostgreSQL as the database of actors. The connections have a thread of their own, so a program needs no runtime.
+
+mod address;
+mod queries;
+#[cfg(test)]
+mod tests;
+
+use super::database::{Database, Failure, Query, Rows};
+use super::tasks::Boxed;
+use address::{Address, Session, passing};
+use nodewright::NodeHandle;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::{Semaphore, oneshot};
+use tokio::task::AbortHandle;
+
+/// Maximum number of connections of one store.
+const CONNECTIONS_MAX: usize = 6;
+
+pub(super) struct Postgres {
+    pool: Arc<Pool>,
+    /// The thread begins with the first query, and ends when the sender is dropped.
+    thread: Mutex<Option<(Handle, oneshot::Sender<()>)>>,
+}
+
+struct Pool {
+    address: Address,
+    permits: Semaphore,
+    idle: Mutex<Idle>,
+}
+
+#[derive(Default)]
+struct Idle {
+    sessions: Vec<Session>,
+    /// The host that has answered last.
+    host: usize,
+}
+
+impl Postgres {
+    /// # Errors
+    /// What is wrong with the address.
+    pub(super) fn new(url: &str) -> Result<Self, &'static str> {
+        let (address, permits) = (Address::parse(url)?, Semaphore::new(CONNECTIONS_MAX));
+        Ok(Postgres { pool: Arc::new(Pool { address, permits, idle: Mutex::default() }), thread: Mutex::default() })
+    }
+
+    fn runtime(&self) -> std::io::Result<Handle> {
+        let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((handle, _)) = &*thread {
+            return Ok(handle.clone());
+        }
+        let (runtime, (keep, kept)) = (Builder::new_current_thread().enable_all().build()?, oneshot::channel());
+        let handle = runtime.handle().clone();
+        std::thread::Builder::new().name("nw-postgres".into()).spawn(move || runtime.block_on(kept))?;
+        Ok(thread.insert((handle, keep)).0.clone())
+    }
+}
+
+impl Database for Postgres {
+    fn run(&self, _: &NodeHandle, actor: &'static str, query: Query) -> Boxed<Result<Rows, Failure>> {
+        let (runtime, pool) = (self.runtime(), self.pool.clone());
+        Box::pin(async move {
+            let task = runtime.map_err(passing)?.spawn(async move { pool.run(actor, query).await });
+            let _abort = AbortOnDrop(task.abort_handle());
+            task.await.map_err(passing)?
+        })
+    }
+}
+
+impl Pool {
+    fn idle(&self) -> MutexGuard<'_, Idle> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn run(&self, actor: &'static str, query: Query) -> Result<Rows, Failure> {
+        let _permit = self.permits.acquire().await.map_err(passing)?;
+        let (session, host) = {
+            let mut idle = self.idle();
+            idle.sessions.retain(|session| !session.client.is_closed());
+            (idle.sessions.pop(), idle.host)
+        };
+        let (session, host) = match session {
+            Some(session) => (session, host),
+            None => self.address.connect(host).await?,
+        };
+        let mut doubt = Doubt(Some(self));
+        let rows = queries::run(&session.client, actor, query).await;
+        let rows = rows.map_err(|failure| Failure { why: format!("PostgreSQL: {}", failure.why), ..failure })?;
+        doubt.0 = None;
+        let mut idle = self.idle();
+        idle.sessions.push(session);
+        idle.host = host;
+        Ok(rows)
+    }
+}
+
+/// Closes the idle connections after a query has failed or was given up. Their server may be silent, or a standby now.
+struct Doubt<'a>(Option<&'a Pool>);
+
+impl Drop for Doubt<'_> {
+    fn drop(&mut self) {
+        self.0.into_iter().for_each(|pool| pool.idle().sessions.clear());
+    }
+}
+
+struct AbortOnDrop(AbortHandle);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}

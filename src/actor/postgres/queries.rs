@@ -1,0 +1,163 @@
+//! The SQL. Each query is one statement, so a client that is paused holds no lock.
+//!
+//! The binding of a type is its row with the empty key. In a table of its own, a dump would restore it before the states,
+//! and they would look deleted meanwhile. Keys are `bytea`, because they may have a NUL.
+
+use super::super::database::{Binding, Failure, LOAD_BYTES, PAGE_BYTES, Query, Rows};
+use super::super::shipping::{Head, Shipment};
+use super::super::versions::PREFIX_BYTES;
+use super::address::explained;
+use nodewright::Bytes;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Client, Error, Row};
+
+/// The version of the table and of its content. It is the first byte of a binding, which four numbers of 8 bytes follow.
+const FORMAT: u8 = 1;
+
+const CREATE: &str = "CREATE TABLE IF NOT EXISTS nodewright_states (
+    actor text COLLATE \"C\", key bytea, state bytea NOT NULL, PRIMARY KEY (actor, key))";
+
+/// The log drops what this commit confirms, so it waits for the disk and for a synchronous standby, whatever the default is.
+const DURABLY: &str = "set_config('synchronous_commit', 'on', true)";
+/// A query that waited for this lock would keep its server process after its client has given up.
+const LOCKED: &str = "EXISTS (SELECT 1 FROM nodewright_states WHERE actor = $1 AND key = '' FOR UPDATE NOWAIT)";
+
+type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
+
+pub(super) async fn run(client: &Client, actor: &str, query: Query) -> Result<Rows, Failure> {
+    let found = match query {
+        Query::Bind(cluster) => return bind(client, actor, cluster).await.map(|()| Rows::default()).map_err(explained),
+        Query::Rebind(old, new) => rebind(client, actor, old, new).await,
+        Query::Ship(old, shipment) => ship(client, actor, old, &shipment).await,
+        Query::Load(keys) => load(client, actor, &keys).await,
+        Query::Scan { prefix, after, limit, is_whole } => scan(client, actor, &prefix, &after, limit, is_whole).await,
+    };
+    let found = match found {
+        Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Vec::new(),
+        Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
+            return Err(Failure::passing("an earlier write has not ended: check the synchronous standby"));
+        }
+        found => found.map_err(explained)?,
+    };
+    let Some(first) = found.first() else { return Ok(Rows::default()) };
+    let unknown = || Failure::lasting("`nodewright_states` has another format: run the release that has written it");
+    let binding = decoded(first.try_get(0).map_err(explained)?).ok_or_else(unknown)?;
+    let rows = found.iter().map(state).filter_map(Result::transpose).collect::<Result<_, _>>()?;
+    Ok(Rows { binding: Some(binding), rows })
+}
+
+fn state(row: &Row) -> Result<Option<(String, Option<Bytes>)>, Failure> {
+    let column = |at: usize| row.try_get::<_, Option<Vec<u8>>>(at).map_err(explained);
+    let (Some(key), state) = (column(1)?, column(2)?) else { return Ok(None) };
+    // In the log, empty bytes are a deletion.
+    let key = String::from_utf8(key).ok().filter(|_| state.as_ref().is_none_or(|state| !state.is_empty()));
+    let damaged = || Failure::lasting("`nodewright_states` has an empty state, or a key that is no text: restore it");
+    Ok(Some((key.ok_or_else(damaged)?, state.map(Bytes::from))))
+}
+
+fn encoded(Binding { cluster, head }: Binding) -> Vec<u8> {
+    [&[FORMAT], [cluster, head.number, head.stamp, head.cleared].map(u64::to_be_bytes).as_flattened()].concat()
+}
+
+fn decoded(bytes: &[u8]) -> Option<Binding> {
+    let (&[cluster, number, stamp, cleared], []) = bytes.strip_prefix(&[FORMAT])?.as_chunks::<8>() else { return None };
+    let [cluster, number, stamp, cleared] = [cluster, number, stamp, cleared].map(u64::from_be_bytes);
+    Some(Binding { cluster, head: Head { number, stamp, cleared } })
+}
+
+async fn bind(client: &Client, actor: &str, cluster: u64) -> Result<(), Error> {
+    let sql = format!(
+        "INSERT INTO nodewright_states SELECT $1, '', $2
+         WHERE NOT EXISTS (SELECT 1 FROM nodewright_states WHERE actor = $1 AND key > '')
+         ON CONFLICT (actor, key) DO UPDATE SET state = nodewright_states.state RETURNING {DURABLY}"
+    );
+    let binding = encoded(Binding { cluster, head: Head::default() });
+    let parameters: [Parameter<'_>; 2] = [(&actor, Type::TEXT), (&binding, Type::BYTEA)];
+    // An operator may have created the table for a user who has no right to.
+    match client.query_typed(&sql, &parameters).await {
+        Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => {}
+        inserted => return inserted.map(drop),
+    }
+    // Another type may create it at the same moment.
+    let created = client.batch_execute(CREATE).await;
+    client.query_typed(&sql, &parameters).await.map(drop).map_err(|error| created.err().unwrap_or(error))
+}
+
+async fn rebind(client: &Client, actor: &str, old: Option<Binding>, new: Binding) -> Result<Vec<Row>, Error> {
+    let change = match old {
+        Some(_) => {
+            format!("UPDATE nodewright_states SET state = $2 WHERE actor = $1 AND key = '' AND state = $3 AND {LOCKED}")
+        }
+        None => "INSERT INTO nodewright_states VALUES ($1, '', $2) ON CONFLICT (actor, key) DO NOTHING".into(),
+    };
+    let (sql, new, old) = (format!("{change} RETURNING {DURABLY}"), encoded(new), old.map(encoded));
+    let parameters: [Parameter<'_>; 3] = [(&actor, Type::TEXT), (&new, Type::BYTEA), (&old, Type::BYTEA)];
+    client.query_typed(&sql, &parameters).await.map(|_| Vec::new())
+}
+
+/// A repeated shipment is written again. The first commit may be visible although no standby has it.
+async fn ship(client: &Client, actor: &str, old: Binding, shipment: &Shipment) -> Result<Vec<Row>, Error> {
+    let (gone, kept): (Vec<_>, Vec<_>) = shipment.states.iter().partition(|(_, state)| state.is_empty());
+    let gone = Vec::from_iter(gone.into_iter().map(|(key, _)| key.as_bytes()));
+    let (keys, states): (Vec<&[u8]>, Vec<&[u8]>) = kept.into_iter().map(|(key, it)| (key.as_bytes(), &it[..])).unzip();
+    let which = if shipment.clears() { "key > ''" } else { "key = ANY($4)" };
+    let sql = format!(
+        "WITH head AS (
+             UPDATE nodewright_states SET state = $2
+             WHERE actor = $1 AND key = '' AND state IN ($2, $3) AND {LOCKED} RETURNING state),
+         gone AS (DELETE FROM nodewright_states WHERE actor = $1 AND {which} AND EXISTS (SELECT 1 FROM head)),
+         kept AS (
+             INSERT INTO nodewright_states SELECT $1, key, state FROM unnest($5, $6) AS new (key, state)
+             WHERE EXISTS (SELECT 1 FROM head) ON CONFLICT (actor, key) DO UPDATE SET state = excluded.state)
+         SELECT state, NULL::bytea, NULL::bytea, {DURABLY} FROM head"
+    );
+    let [new, old] = [Binding { head: shipment.head, ..old }, old].map(encoded);
+    let [gone, keys, states] = [&gone, &keys, &states].map(|array| -> Parameter<'_> { (array, Type::BYTEA_ARRAY) });
+    client
+        .query_typed(&sql, &[(&actor, Type::TEXT), (&new, Type::BYTEA), (&old, Type::BYTEA), gone, keys, states])
+        .await
+}
+
+/// Returns the binding with each row of `rows` that passes `condition`, or alone. `sum` is the size of the rows so far.
+fn with_binding(rows: &str, condition: &str) -> String {
+    format!(
+        "SELECT head.state, sized.key, sized.state FROM nodewright_states AS head LEFT JOIN (
+             SELECT *, sum(size) OVER (ORDER BY place) AS sum FROM ({rows}) AS found
+         ) AS sized ON {condition} WHERE head.actor = $1 AND head.key = '' ORDER BY place"
+    )
+}
+
+async fn load(client: &Client, actor: &str, keys: &[String]) -> Result<Vec<Row>, Error> {
+    // `OFFSET 0` keeps one lookup in the index for each key, whatever the statistics say.
+    let rows = "SELECT wanted.key, place, state, coalesce(octet_length(state), 0) AS size
+        FROM unnest($2) WITH ORDINALITY AS wanted (key, place) LEFT JOIN LATERAL (
+            SELECT state FROM nodewright_states WHERE actor = $1 AND key = wanted.key OFFSET 0
+        ) AS stored ON wanted.key > ''";
+    let (sql, keys) = (with_binding(rows, &format!("sum - size < {LOAD_BYTES}")), keys.iter().map(String::as_bytes));
+    client.query_typed(&sql, &[(&actor, Type::TEXT), (&Vec::from_iter(keys), Type::BYTEA_ARRAY)]).await
+}
+
+async fn scan(
+    client: &Client,
+    actor: &str,
+    prefix: &str,
+    after: &str,
+    limit: usize,
+    is_whole: bool,
+) -> Result<Vec<Row>, Error> {
+    let columns = match is_whole {
+        true => "state, octet_length(key) + octet_length(state) AS size".into(),
+        false => format!("substring(state FOR {PREFIX_BYTES}) AS state, 0 AS size"),
+    };
+    let rows = format!(
+        "SELECT key, key AS place, {columns} FROM nodewright_states
+         WHERE actor = $1 AND key > $2 AND key >= $3 AND key < $4 ORDER BY key LIMIT {limit}"
+    );
+    // No text has this byte.
+    let end = [prefix.as_bytes(), &[0xFF]].concat();
+    let bounds = [after.as_bytes(), prefix.as_bytes(), &end];
+    let parameters = bounds.iter().map(|bound| -> Parameter<'_> { (bound, Type::BYTEA) });
+    let parameters = Vec::from_iter([(&actor as _, Type::TEXT)].into_iter().chain(parameters));
+    client.query_typed(&with_binding(&rows, &format!("sum <= {PAGE_BYTES} OR sum = size")), &parameters).await
+}

@@ -1,0 +1,90 @@
+//! Answers `nodewright actors` on a node's port. Requests and answers are in postcard, and variants are only appended.
+
+use super::definition::Actor;
+use super::handle::ActorHandle;
+use super::managing::{PAGE_MAX, migrate_page, stored_state};
+use super::parked::ParkedMessage;
+use super::store::{StoreOrder, StoreStatus};
+use super::tasks::block_on;
+use super::{timer_message, versions};
+use nodewright::error::Effect;
+use nodewright::{Bytes, CallError, Encoding};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The time in which a node answers.
+pub const SERVICE_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Serialize, Deserialize, Debug)]
+pub enum ServiceRequest {
+    List {
+        prefix: String,
+        after: Option<String>,
+    },
+    Show(String),
+    Delete(String),
+    Parked(Option<u128>),
+    Retry(String, u128),
+    Drop(String, u128),
+    /// Migrates the page of keys behind this one.
+    Migrate(String),
+    Store(StoreOrder),
+}
+
+#[derive(Serialize, Deserialize, Debug)]
+pub enum ServiceAnswer {
+    /// The cause, and whether the request may be done.
+    Error(String, bool),
+    /// Empty behind the last key.
+    Keys(Vec<String>),
+    /// The version and the CBOR.
+    State(Option<(u16, Bytes)>),
+    Found(bool),
+    /// Each body is CBOR, or empty if the message has no such form.
+    Parked(Vec<ParkedMessage>),
+    /// The number of states, and where the next page begins.
+    Migrated(u64, Option<String>),
+    Store(StoreStatus),
+}
+
+/// Returns the name of the service for a type of actors.
+pub fn service_name(actor: &str) -> String {
+    format!("nodewright.actors.{actor}")
+}
+
+pub(super) fn serve<A: Actor>(actors: &ActorHandle<A>, request: &[u8]) -> Result<Vec<u8>, String> {
+    let request = postcard::from_bytes(request).map_err(|_| "the request is unknown: use the node's version")?;
+    let answer = answer(actors, request)
+        .unwrap_or_else(|error| ServiceAnswer::Error(error.to_string(), error.effect() != Effect::NotDone));
+    postcard::to_stdvec(&answer).map_err(|error| error.to_string())
+}
+
+fn answer<A: Actor>(actors: &ActorHandle<A>, request: ServiceRequest) -> Result<ServiceAnswer, CallError> {
+    let timeout = SERVICE_TIMEOUT;
+    Ok(match request {
+        ServiceRequest::List { prefix, after } => {
+            ServiceAnswer::Keys(actors.list(&prefix, after.as_deref(), PAGE_MAX, timeout)?)
+        }
+        ServiceRequest::Show(key) => {
+            ServiceAnswer::State(block_on(stored_state(&actors.states(timeout)?, key))?.map(|state| {
+                let (version, cbor) = versions::split(&state);
+                (version, state.slice_ref(cbor))
+            }))
+        }
+        ServiceRequest::Delete(key) => ServiceAnswer::Found(actors.delete(&key, timeout)?),
+        ServiceRequest::Parked(after) => {
+            let mut page = actors.parked(after, PAGE_MAX, timeout)?;
+            for parked in page.iter_mut().filter(|_| A::ENCODING == Encoding::Compact) {
+                parked.body = parked.body.slice_ref(timer_message::copy(timer_message::STORED_MESSAGE, &parked.body));
+            }
+            ServiceAnswer::Parked(page)
+        }
+        ServiceRequest::Retry(key, id) => ServiceAnswer::Found(actors.retry_parked(&key, id, timeout)?),
+        ServiceRequest::Drop(key, id) => ServiceAnswer::Found(actors.drop_parked(&key, id, timeout)?),
+        ServiceRequest::Migrate(after) => {
+            let (count, next) = block_on(migrate_page(&actors.states(timeout)?, &after))?;
+            ServiceAnswer::Migrated(count, next)
+        }
+        ServiceRequest::Store(order) => ServiceAnswer::Store(actors.manage_store(order, timeout)?),
+    })
+}

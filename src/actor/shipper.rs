@@ -1,0 +1,186 @@
+//! Moves states between the log and the database, one step at a time. Any node may take a step, also a late one.
+
+use super::database::{Binding, Failure, Query};
+use super::definition::Actor;
+use super::registry::{Command, Registry};
+use super::shipping::{Head, Phase, ShippingStep};
+use super::states::{NEWER, OLDER, States};
+use super::store::{StatesHome, StoreOrder, StoreStatus};
+use nodewright::CallError;
+use nodewright::machine::{Consistency, Propose, Read, ReadTime};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Maximum number of states in one import.
+const PAGE_STATES_MAX: usize = 1000;
+const PAUSE_MAX: Duration = Duration::from_secs(3600);
+/// A shipment that is open for longer is a problem.
+const SHIPMENT_MS_MAX: u64 = 10_000;
+const POLL: Duration = Duration::from_millis(50);
+const STUCK: &str = "a shipment has not reached the database for 10 s: `nodewright status` names the cause";
+const NO_ROOM: &str = "the states do not fit the log: raise `Actors::stored_bytes`, or move them back to the database";
+const NOT_ATTACHED: &str = "these actors have no database yet: give all hosts `Actors::store`, at cluster level 3";
+const ORPHANS: &str = "the database has states of these actors, but not their row with the empty key: restore it";
+
+/// Proves that this node can use the database, and changes nothing.
+pub(super) async fn check<A: Actor>(states: &States<A>) -> Result<(), Failure> {
+    let look = |it: &Registry<A>| (it.ledger().shipping().is_unused(), it.ledger().shipping().heads());
+    let (is_unused, seen) = states.read(Consistency::Stale, look).await?;
+    if is_unused {
+        return states.check_unused().await;
+    }
+    states.proven(Query::Load(Vec::new()), seen).await.map(drop)
+}
+
+/// Takes the next step. Returns whether there was one.
+pub(super) async fn advance<A: Actor>(states: &States<A>) -> Result<bool, Failure> {
+    let look = |it: &Registry<A>| {
+        (it.ledger().shipping().phase().clone(), it.ledger().shipping().heads(), it.ledger().usage().bytes)
+    };
+    let (phase, seen, bytes) = states.read(Consistency::Stale, look).await?;
+    match phase {
+        _ if seen.open.is_some() => return ship(states).await,
+        Phase::Unused => {
+            states.query(Query::Bind(states.cluster().await?)).await?;
+            states.query(Query::Load(Vec::new())).await?.binding.ok_or_else(|| Failure::lasting(ORPHANS))?;
+            states.proven(Query::Load(Vec::new()), seen).await?;
+            propose(states, ShippingStep::Attach).await?;
+        }
+        Phase::Database => {
+            propose(states, ShippingStep::Pack).await?;
+            return ship(states).await;
+        }
+        // The rest of the budget is for the calls.
+        Phase::Returning(_) if !has_room(states, bytes) => return Err(Failure::lasting(NO_ROOM)),
+        Phase::Returning(after) => {
+            let query =
+                Query::Scan { prefix: String::new(), after: after.clone(), limit: PAGE_STATES_MAX, is_whole: true };
+            let Some(page) = states.proven(query, seen).await? else { return Ok(false) };
+            let page = page.rows.into_iter().filter_map(|(key, state)| Some((key, state?))).collect();
+            propose(states, ShippingStep::Import(seen.confirmed, after, page)).await?;
+        }
+        Phase::Returned => return Ok(false),
+    }
+    Ok(true)
+}
+
+fn has_room<A>(states: &States<A>, bytes: u64) -> bool {
+    bytes < states.settings.limits.stored_bytes / 4 * 3
+}
+
+async fn ship<A: Actor>(states: &States<A>) -> Result<bool, Failure> {
+    let look = |it: &Registry<A>| Some((it.ledger().shipping().open()?.clone(), it.ledger().shipping().heads()));
+    let Some((shipment, seen)) = states.read(Consistency::Stale, look).await? else { return Ok(false) };
+    let (head, binding) = (shipment.head, Binding { cluster: states.cluster().await?, head: seen.confirmed });
+    if planted!(states.settings.limits.mutant, ConfirmsUnshipped) {
+        propose(states, ShippingStep::Confirm(head)).await?;
+    }
+    if states.query(Query::Ship(binding, Arc::new(shipment))).await?.binding.is_none() {
+        // Either another node is ahead, or this names the fault.
+        return states.proven(Query::Load(Vec::new()), seen).await.map(|_| false);
+    }
+    propose(states, ShippingStep::Confirm(head)).await?;
+    Ok(true)
+}
+
+async fn propose<A: Actor>(states: &States<A>, step: ShippingStep) -> Result<(), CallError> {
+    let done = states.node.call_async(Propose::<Registry<A>>::new(&Command::Ship(step)), states.left()).await?;
+    done.output.map(drop).map_err(CallError::Refused)
+}
+
+/// Follows an operator's order.
+pub(super) async fn manage<A: Actor>(states: States<A>, order: StoreOrder) -> Result<StoreStatus, CallError> {
+    let look =
+        Read::with_level(Consistency::Linearizable, |it: &Registry<A>, level| (it.ledger().usage().phase, level));
+    let (phase, level) = states.node.call_async(look, states.left()).await?;
+    let refused = |why: &str| Err(CallError::Refused(why.into()));
+    match order {
+        StoreOrder::Look => {}
+        StoreOrder::MoveToLog if phase == Phase::Unused && states.settings.store.is_none() => {}
+        StoreOrder::Adopt | StoreOrder::AdoptAnyway if level >= super::HOLDS_LEVEL => {
+            adopt(&states, order == StoreOrder::AdoptAnyway).await?;
+        }
+        _ if phase == Phase::Unused => return refused(NOT_ATTACHED),
+        StoreOrder::Pause(time) if time > PAUSE_MAX => return refused("a pause lasts at most an hour"),
+        StoreOrder::Pause(time) => pause(&states, time).await?,
+        StoreOrder::MoveToLog => propose(&states, ShippingStep::Return).await?,
+        _ => {
+            // Without this proof, the log would wait for a database that nobody has.
+            check(&states).await?;
+            propose(&states, ShippingStep::Resume).await?;
+        }
+    }
+    status(&states).await.map_err(|error| match error {
+        CallError::Refused(why) if order != StoreOrder::Look => CallError::Failed(why),
+        other => other,
+    })
+}
+
+/// Waits for an open shipment. A dump without it would not fit a later backup of the cluster.
+async fn pause<A: Actor>(states: &States<A>, time: Duration) -> Result<(), CallError> {
+    propose(states, ShippingStep::Pause(time)).await?;
+    let is_open = |it: &Registry<A>| it.ledger().shipping().open().is_some();
+    while !time.is_zero() && states.read(Consistency::Linearizable, is_open).await.unwrap_or(true) {
+        if states.left() <= POLL {
+            return Err(CallError::Failed(
+                "the pause has begun, but a shipment is still open: repeat before a backup".into(),
+            ));
+        }
+        states.node.sleep(POLL).await;
+    }
+    Ok(())
+}
+
+async fn adopt<A: Actor>(states: &States<A>, anyway: bool) -> Result<(), CallError> {
+    let look = |it: &Registry<A>| (it.ledger().shipping().is_unused(), it.ledger().shipping().heads());
+    let ((is_unused, seen), cluster) = (states.read(Consistency::Linearizable, look).await?, states.cluster().await?);
+    let found = states.query(Query::Load(Vec::new())).await?.binding;
+    let head = found.map_or(Head::default(), |it| it.head);
+    if found.is_none() || !seen.has(head) {
+        // A cluster that works may have moved on since the first look.
+        if !is_unused && check(states).await.is_ok() {
+            return Ok(());
+        }
+        if !anyway {
+            let is_older = found.is_none() || head.number < seen.confirmed.number;
+            return Err(CallError::Refused(if is_older { OLDER } else { NEWER }.into()));
+        }
+    }
+    let wanted = Binding { cluster, head };
+    let rebind = async {
+        if found.is_none() {
+            states.query(Query::Bind(cluster)).await?;
+        }
+        states.query(Query::Rebind(found, wanted)).await?;
+        if is_unused || !seen.has(head) {
+            propose(states, ShippingStep::Adopt(seen.confirmed, head)).await?;
+        }
+        // A restored log has the pause of its backup.
+        if found != Some(wanted) {
+            propose(states, ShippingStep::Pause(Duration::ZERO)).await?;
+        }
+        check(states).await
+    };
+    rebind.await.map_err(|failure| CallError::Failed(failure.why))
+}
+
+async fn status<A: Actor>(states: &States<A>) -> Result<StoreStatus, CallError> {
+    let usage = states.read(Consistency::Linearizable, |it| it.ledger().usage()).await?;
+    let date = states.node.call_async(ReadTime::default(), states.left()).await?;
+    let home = match usage.phase {
+        Phase::Database => StatesHome::Database,
+        Phase::Returning(_) => StatesHome::Returning,
+        Phase::Returned if usage.shipment_ms.is_some() => StatesHome::Returning,
+        Phase::Unused | Phase::Returned => StatesHome::Log,
+    };
+    let is_needed = home != StatesHome::Log || usage.phase == Phase::Unused && states.settings.store.is_some();
+    let mut problem = if is_needed { check(states).await.err().map(|failure| failure.why) } else { None };
+    if matches!(usage.phase, Phase::Returning(_)) && !has_room(states, usage.bytes) {
+        problem.get_or_insert(NO_ROOM.into());
+    }
+    if usage.shipment_ms.is_some_and(|packed| date.as_millis() as u64 > packed + SHIPMENT_MS_MAX) {
+        problem.get_or_insert(STUCK.into());
+    }
+    let paused_for = Duration::from_millis(usage.paused_until_ms).saturating_sub(date);
+    Ok(StoreStatus { home, states_in_log: usage.states, paused_for, problem })
+}

@@ -1,0 +1,192 @@
+//! What the log knows about the database of a type. This is replicated state, so no rule here may ever change.
+//!
+//! Each change is stored in the ledger first. From time to time, a command packs states into a *shipment*, which never
+//! changes. Any node may write it to the database, also twice or late, and a second command then drops it. So a key's
+//! newest state is in the ledger, else in the shipment, else in the database.
+//!
+//! Shipments form a chain. The database takes only the next one, and keeps the *head* of the last. A head that the log
+//! does not know shows a database that is older, newer, or another one.
+
+use nodewright::Bytes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Names a shipment.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Head {
+    pub number: u64,
+    /// Differs between two histories that have reached the same number.
+    pub stamp: u64,
+    /// The number of the last shipment that has emptied the database.
+    pub cleared: u64,
+}
+
+#[derive(Serialize, Deserialize, Clone)]
+pub(super) struct Shipment {
+    pub(super) head: Head,
+    /// Empty bytes delete a state.
+    pub(super) states: BTreeMap<String, Bytes>,
+}
+
+impl Shipment {
+    pub(super) fn clears(&self) -> bool {
+        self.head.cleared == self.head.number
+    }
+}
+
+#[derive(Serialize, Deserialize, Clone, PartialEq, Default)]
+pub(super) enum Phase {
+    #[default]
+    Unused,
+    Database,
+    /// The states up to this key are back in the ledger.
+    Returning(String),
+    Returned,
+}
+
+/// Each step is harmless if it is applied twice.
+#[derive(Serialize, Deserialize, Clone)]
+pub enum ShippingStep {
+    /// Begins to use a new database.
+    Attach,
+    Pack,
+    Confirm(Head),
+    /// Moves the states to the ledger, or back to the database.
+    Return,
+    Resume,
+    /// The states of the database that follow a key, as of a head. There are none behind the last key.
+    Import(Head, String, Vec<(String, Bytes)>),
+    /// The database stays as it is for this time, so that its backup fits one of the cluster.
+    Pause(Duration),
+    /// An operator accepts the database with this head. The first head is the one that it replaces.
+    Adopt(Head, Head),
+}
+
+/// The two heads that the database may have.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Heads {
+    pub(super) confirmed: Head,
+    pub(super) open: Option<Head>,
+}
+
+impl Heads {
+    pub(super) fn has(&self, head: Head) -> bool {
+        self.confirmed == head || self.open == Some(head)
+    }
+
+    pub(super) fn newest(&self) -> Head {
+        self.open.unwrap_or(self.confirmed)
+    }
+}
+
+#[derive(Serialize, Deserialize, Default)]
+pub(super) struct Shipping {
+    phase: Phase,
+    confirmed: Head,
+    open: Option<Shipment>,
+    /// The time of the last step that has found no open shipment.
+    packed_ms: u64,
+    /// In the time of the state machine. The first step after it makes it zero.
+    paused_until_ms: u64,
+}
+
+impl Shipping {
+    pub(super) fn is_unused(&self) -> bool {
+        self.phase == Phase::Unused
+    }
+
+    pub(super) fn phase(&self) -> &Phase {
+        &self.phase
+    }
+
+    pub(super) fn heads(&self) -> Heads {
+        Heads { confirmed: self.confirmed, open: self.open.as_ref().map(|it| it.head) }
+    }
+
+    pub(super) fn open(&self) -> Option<&Shipment> {
+        self.open.as_ref()
+    }
+
+    pub(super) fn packed_ms(&self) -> Option<u64> {
+        self.open.as_ref().map(|_| self.packed_ms)
+    }
+
+    pub(super) fn paused_until_ms(&self) -> u64 {
+        self.paused_until_ms
+    }
+
+    /// Returns whether a key that the ledger lacks may have a state.
+    pub(super) fn uses_database(&self) -> bool {
+        matches!(self.phase, Phase::Database | Phase::Returning(_)) && !self.open().is_some_and(Shipment::clears)
+    }
+
+    pub(super) fn may_pack(&self) -> bool {
+        self.phase == Phase::Database && self.is_still()
+    }
+
+    /// Returns whether these are the next states to import.
+    pub(super) fn awaits(&self, head: Head, after: &str) -> bool {
+        matches!(&self.phase, Phase::Returning(it) if it == after) && head == self.confirmed && self.is_still()
+    }
+
+    fn is_still(&self) -> bool {
+        self.open.is_none() && self.paused_until_ms == 0
+    }
+
+    pub(super) fn pack(&mut self, states: BTreeMap<String, Bytes>, stamp: u64) {
+        debug_assert!(self.open.is_none(), "the database takes one shipment at a time");
+        self.open =
+            Some(Shipment { head: Head { number: self.confirmed.number + 1, stamp, ..self.confirmed }, states });
+    }
+
+    /// Returns the states that are now in the database.
+    pub(super) fn confirm(&mut self, head: Head) -> Option<BTreeMap<String, Bytes>> {
+        let shipped = self.open.take_if(|it| it.head == head)?;
+        self.confirmed = head;
+        Some(shipped.states)
+    }
+
+    /// Notes the last imported key. Without one, the ledger is complete, and a last shipment empties the database.
+    pub(super) fn imported(&mut self, last: Option<String>, stamp: u64) {
+        self.phase = last.map_or(Phase::Returned, Phase::Returning);
+        if self.phase == Phase::Returned {
+            let number = self.confirmed.number + 1;
+            self.open = Some(Shipment { head: Head { number, stamp, cleared: number }, states: BTreeMap::new() });
+        }
+    }
+
+    /// Applies the steps that touch no state.
+    pub(super) fn turn(&mut self, step: &ShippingStep, now_ms: u64) {
+        if self.open.is_none() {
+            self.packed_ms = now_ms;
+        }
+        match (step, &self.phase) {
+            (ShippingStep::Attach, Phase::Unused) | (ShippingStep::Resume, Phase::Returning(_) | Phase::Returned) => {
+                self.phase = Phase::Database;
+            }
+            (ShippingStep::Return, Phase::Database) => self.phase = Phase::Returning(String::new()),
+            (ShippingStep::Pause(time), Phase::Database | Phase::Returning(_)) => {
+                self.paused_until_ms = now_ms.saturating_add(time.as_millis() as u64);
+            }
+            (ShippingStep::Adopt(former, head), _) if *former == self.confirmed => self.adopt(*head),
+            _ => {}
+        }
+        if now_ms >= self.paused_until_ms {
+            self.paused_until_ms = 0;
+        }
+    }
+
+    fn adopt(&mut self, head: Head) {
+        if let Some(open) = &mut self.open {
+            let number = head.number + 1;
+            open.head = Head { number, cleared: if open.clears() { number } else { head.cleared }, ..open.head };
+        }
+        (self.confirmed, self.paused_until_ms) = (head, 0);
+        match &mut self.phase {
+            Phase::Unused => self.phase = Phase::Database,
+            Phase::Returning(after) => after.clear(),
+            Phase::Database | Phase::Returned => {}
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! Reads stored states wherever they are, and proves that the database fits the log. No actor starts for that.
+
+use super::database::{Binding, Failure, Query, Rows};
+use super::definition::Actor;
+use super::ledger::Found;
+use super::registry::Registry;
+use super::settings::Actors;
+use super::shipping::Heads;
+use super::tasks::before;
+use super::versions;
+use nodewright::component::Time;
+use nodewright::machine::{Consistency, Read};
+use nodewright::map::calls::ReadStatus;
+use nodewright::{Bytes, CallError, NodeHandle};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// Further attempts at a query that has failed for a moment.
+const RETRIES: usize = 3;
+
+pub(super) const NO_STORE: &str =
+    "these actors keep their states in a database, and this node has none: add `Actors::store`";
+const ABSENT: &str = "the database lacks the states of these actors: correct its address or its schema, or restore it";
+const FOREIGN: &str = "the database holds these actors for another cluster: use another database or schema. After a \
+    restore or a recovery of this cluster, see `nodewright actors adopt --help`";
+pub(super) const OLDER: &str = "the database lacks states that it has confirmed: it is an older copy, or has lost \
+    commits in a failover. Use the newest copy, or see `nodewright actors adopt --help`";
+pub(super) const NEWER: &str = "the database has states that this cluster's log does not know: the nodes have older \
+    disks, or this is another database. Use the newest disks, or see `nodewright actors adopt --help`";
+
+/// The states of the actors `A`, for one piece of work with a deadline.
+pub(super) struct States<A> {
+    pub(super) node: NodeHandle,
+    pub(super) settings: Arc<Actors<A>>,
+    pub(super) until: Time,
+}
+
+impl<A: Actor> States<A> {
+    pub(super) fn left(&self) -> Duration {
+        self.until.since(self.node.now())
+    }
+
+    pub(super) async fn read<T: Send + 'static>(
+        &self,
+        consistency: Consistency,
+        read: impl FnOnce(&Registry<A>) -> T + Send + 'static,
+    ) -> Result<T, CallError> {
+        self.node.call_async(Read::new(consistency, read), self.left()).await
+    }
+
+    /// Reads the newest ledger of durable actors.
+    pub(super) async fn read_durable<T: Send + 'static>(
+        &self,
+        consistency: Consistency,
+        read: impl FnOnce(&Registry<A>) -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let look = move |it: &Registry<A>| (it.placement().is_durable(), it.ledger().shipping().is_unused(), read(it));
+        let (is_durable, is_unused, found) = self.read(consistency, look).await?;
+        // An empty answer would hide the actors that live in the memory of their hosts.
+        if !is_durable {
+            return Err(Failure::lasting(format!("the actors '{}' are not durable: ask them instead", A::NAME)));
+        }
+        if is_unused && self.settings.store.is_some() {
+            self.check_unused().await?;
+        }
+        Ok(found)
+    }
+
+    /// Proves that a log which has never used the database is not outdated by it. The nodes may have new or older folders.
+    pub(super) async fn check_unused(&self) -> Result<(), Failure> {
+        if self.query(Query::Load(Vec::new())).await?.binding.is_some() {
+            self.proven(Query::Load(Vec::new()), Heads::default()).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn cluster(&self) -> Result<u64, CallError> {
+        Ok(self.node.call_async(ReadStatus, self.left()).await?.group)
+    }
+
+    /// Runs a query, and trusts its answer.
+    pub(super) async fn query(&self, query: Query) -> Result<Rows, Failure> {
+        let store = self.settings.store.as_ref().ok_or_else(|| Failure::lasting(NO_STORE))?;
+        let database = store.database().map_err(Failure::lasting)?;
+        let mut retries = RETRIES;
+        loop {
+            let answer = before(&self.node, self.until, database.run(&self.node, A::NAME, query.clone())).await;
+            match answer.unwrap_or_else(|| Err(Failure::passing("the database does not answer in time"))) {
+                Err(failure) if !failure.is_lasting && retries > 0 && self.left() > 2 * RETRY_AFTER => retries -= 1,
+                answer => return answer,
+            }
+            self.node.sleep(RETRY_AFTER).await;
+        }
+    }
+
+    /// Runs a query that follows a look at the ledger, and proves that the database has all that the ledger had dropped.
+    /// Returns `None` if the states have moved to the log since that look.
+    pub(super) async fn proven(&self, query: Query, seen: Heads) -> Result<Option<Rows>, Failure> {
+        let answer = self.query(query).await?;
+        let Binding { cluster, head } = answer.binding.ok_or_else(|| Failure::lasting(ABSENT))?;
+        if cluster != self.cluster().await? {
+            return Err(Failure::lasting(FOREIGN));
+        }
+        if !seen.has(head) {
+            // Further shipments may have arrived since, or an operator has adopted the database.
+            let now = self.read(Consistency::Linearizable, |it| it.ledger().shipping().heads()).await?;
+            let is_between = seen.newest().number < head.number && head.number < now.confirmed.number;
+            if !now.has(head) && !is_between {
+                return Err(Failure::lasting(if head.number < now.confirmed.number { OLDER } else { NEWER }));
+            }
+        }
+        Ok((head.cleared <= seen.confirmed.number || seen.has(head)).then_some(answer))
+    }
+
+    /// Returns the states of the first keys; at least one.
+    pub(super) async fn load(
+        &self,
+        keys: Vec<String>,
+        consistency: Consistency,
+    ) -> Result<Vec<Option<Bytes>>, Failure> {
+        loop {
+            let wanted = keys.clone();
+            let look = move |it: &Registry<A>| {
+                (Vec::from_iter(wanted.iter().map(|key| it.find(key))), it.ledger().shipping().heads())
+            };
+            let (found, seen) = self.read_durable(consistency, look).await?;
+            let remote = keys.iter().zip(&found).filter(|(_, found)| matches!(found, Found::InDatabase));
+            let remote = Vec::from_iter(remote.map(|(key, _)| key.clone()));
+            let answer =
+                if remote.is_empty() { Some(Rows::default()) } else { self.proven(Query::Load(remote), seen).await? };
+            let Some(mut rows) = answer.map(|it| it.rows.into_iter()) else { continue };
+            let state = |found| match found {
+                Found::InLog(state) => Some(state),
+                Found::InDatabase => rows.next().map(|(_, state)| state),
+            };
+            return Ok(found.into_iter().map_while(state).collect());
+        }
+    }
+
+    /// Returns the first `limit` keys with a state that begin with `prefix` and follow `after`, each with its version.
+    pub(super) async fn keys(&self, prefix: &str, after: &str, limit: usize) -> Result<Vec<(String, u16)>, Failure> {
+        let (mut page, mut after) = (Vec::new(), after.to_owned());
+        while page.len() < limit {
+            let query = Query::Scan { prefix: prefix.into(), after: after.clone(), limit, is_whole: false };
+            let (prefix, from) = (prefix.to_owned(), after.clone());
+            let look = move |it: &Registry<A>| {
+                let shipping = it.ledger().shipping();
+                (it.ledger().keys(&prefix, &from, limit), shipping.uses_database().then(|| shipping.heads()))
+            };
+            let (near, seen) = self.read_durable(Consistency::Linearizable, look).await?;
+            let far = match seen {
+                Some(seen) => self.proven(query, seen).await?,
+                None => Some(Rows::default()),
+            };
+            let Some(far) = far else { continue };
+            let mut both = BTreeMap::from_iter(
+                far.rows.into_iter().map(|(key, state)| (key, state.map(|state| versions::split(&state).0))),
+            );
+            // Behind the end of a full list, its side may have further keys, or deletions.
+            let known_until = [&near, &both].into_iter().filter_map(|it| it.keys().nth(limit - 1)).min().cloned();
+            both.extend(near);
+            let known = both.into_iter().take_while(|(key, _)| known_until.as_ref().is_none_or(|last| key <= last));
+            page.extend(known.filter_map(|(key, version)| Some((key, version?))));
+            let Some(last) = known_until else { break };
+            after = last;
+        }
+        page.truncate(limit);
+        Ok(page)
+    }
+}

@@ -1,0 +1,169 @@
+//! States in a database, in the simulator. The scenario `actors.database` has the random faults.
+
+use super::{List, Order, SECOND, T, cluster, composed, lists, reasons};
+use nodewright::CallError;
+use nodewright::actor::{Actors, SimulatedDatabase, StatesHome, Store, StoreOrder, StoreStatus};
+use nodewright::error::Effect;
+use nodewright::sim::{NodeIndex, World};
+
+fn stored(database: &SimulatedDatabase) -> Actors<List> {
+    lists().durable().store(Store::simulated(database)).rest_after(SECOND)
+}
+
+fn ask(world: &mut World, key: u64, order: Order) -> Result<Vec<u64>, CallError> {
+    world.block_on(world.handle(NodeIndex(0)).actors::<List>().ask_async(&format!("{key:03}"), order, T))
+}
+
+fn order(world: &mut World, order: StoreOrder) -> Result<StoreStatus, CallError> {
+    world.block_on(world.handle(NodeIndex(1)).actors::<List>().manage_store_async(order, T))
+}
+
+fn push_all(world: &mut World, keys: std::ops::Range<u64>) {
+    keys.for_each(|key| _ = ask(world, key, Order::Push(key)).expect("an answer"));
+    world.run_for(5 * SECOND);
+}
+
+#[track_caller]
+fn assert_refused(result: Result<impl std::fmt::Debug, CallError>, cause: &str) {
+    let error = result.expect_err(cause);
+    assert!(error.to_string().contains(cause) && error.effect() == Effect::NotDone, "{error}");
+}
+
+#[test]
+fn states_move_to_the_database_by_a_setting_and_back_by_an_order() {
+    let (database, mut world) =
+        (SimulatedDatabase::new(1), cluster(1, |_, node| _ = node.has_actors(lists().durable())));
+    push_all(&mut world, 0..60);
+    for node in world.all() {
+        assert_eq!(database.states(), 0, "a host lacks the store");
+        world.stop(node);
+        world.replace_stack(node, composed(node.0, |it| _ = it.has_actors(stored(&database))));
+        world.restart(node, true);
+        world.run_for(8 * SECOND);
+    }
+    assert_eq!((database.states(), order(&mut world, StoreOrder::Look).unwrap().states_in_log), (60, 0));
+
+    // Deletions and new keys in the log lie between the keys of the database.
+    order(&mut world, StoreOrder::Pause(T)).unwrap();
+    (5..30).for_each(|key| _ = ask(&mut world, key, Order::Forget).unwrap());
+    push_all(&mut world, 55..70);
+    assert_eq!(database.states(), 60);
+    let (reader, expected) = (world.handle(NodeIndex(2)).actors::<List>(), Vec::from_iter((0..5).chain(30..70)));
+    for limit in [1, 7, 1000] {
+        let mut listed = Vec::<String>::new();
+        while listed.len().is_multiple_of(limit) && listed.len() < expected.len() {
+            listed.extend(world.block_on(reader.list_async("0", listed.last().map(String::as_str), limit, T)).unwrap());
+        }
+        assert_eq!(Vec::from_iter(listed.iter().map(|key| key.parse::<u64>().unwrap())), expected);
+    }
+
+    order(&mut world, StoreOrder::MoveToLog).unwrap();
+    order(&mut world, StoreOrder::Pause(std::time::Duration::ZERO)).unwrap();
+    world.run_for(10 * SECOND);
+    let status = order(&mut world, StoreOrder::Look).unwrap();
+    assert_eq!((status.home, status.states_in_log, database.states()), (StatesHome::Log, 45, 0));
+    database.set_down(true);
+    assert_eq!([0, 5, 55].map(|key| ask(&mut world, key, Order::Read).unwrap()), [vec![0], vec![], vec![55, 55]]);
+    world.run_for(10 * SECOND);
+    assert!(!reasons(&mut world).contains("database"));
+}
+
+#[test]
+fn states_outgrow_the_budget_and_an_outage_refuses_only_what_needs_the_database() {
+    let database = SimulatedDatabase::new(2);
+    let mut world = cluster(2, |_, node| _ = node.has_actors(stored(&database).stored_bytes(256 << 10).rest_after(T)));
+    for key in 0..100 {
+        ask(&mut world, key, Order::Fill(1000)).unwrap();
+        world.run_for(SECOND / 10);
+    }
+    order(&mut world, StoreOrder::MoveToLog).unwrap();
+    world.run_for(2 * T);
+    assert!(order(&mut world, StoreOrder::Look).unwrap().problem.is_some_and(|it| it.contains("do not fit")));
+    order(&mut world, StoreOrder::MoveToDatabase).unwrap();
+    world.run_for(10 * SECOND);
+    assert_eq!(ask(&mut world, 0, Order::Read).unwrap().len(), 1000);
+
+    database.set_down(true);
+    assert_eq!(ask(&mut world, 0, Order::Push(1)).unwrap().len(), 1001);
+    assert_refused(ask(&mut world, 1, Order::Push(1)), "is down");
+    world.run_for(5 * SECOND);
+    assert!(reasons(&mut world).contains("is down"));
+    database.set_down(false);
+    assert_eq!(ask(&mut world, 1, Order::Read).unwrap().len(), 1000);
+}
+
+#[test]
+fn a_database_that_does_not_fit_the_log_is_never_taken_for_the_states() {
+    let [database, older, newest] = [3, 4, 5].map(SimulatedDatabase::new);
+    let mut world = cluster(3, |_, node| _ = node.has_actors(stored(&database)));
+    push_all(&mut world, 0..3);
+    older.copy_from(&database);
+    push_all(&mut world, 0..3);
+    newest.copy_from(&database);
+    for (wrong, cause) in [(&SimulatedDatabase::new(6), "lacks the states"), (&older, "older copy")] {
+        database.copy_from(wrong);
+        assert_refused(ask(&mut world, 0, Order::Read), cause);
+        assert_refused(world.block_on(world.handle(NodeIndex(0)).actors::<List>().list_async("", None, 9, T)), cause);
+        assert_refused(order(&mut world, StoreOrder::Adopt), "older copy");
+        world.run_for(7 * SECOND);
+        assert!(reasons(&mut world).contains(cause));
+    }
+    database.copy_from(&newest);
+    world.run_for(3 * SECOND);
+    assert_eq!(ask(&mut world, 0, Order::Read).unwrap(), [0, 0]);
+
+    // New folders are no new data.
+    let mut other = cluster(4, |_, node| _ = node.has_actors(stored(&database)));
+    assert_refused(ask(&mut other, 1, Order::Read), "another cluster");
+    assert_refused(order(&mut other, StoreOrder::Adopt), "does not know");
+    order(&mut other, StoreOrder::AdoptAnyway).unwrap();
+    assert_eq!(ask(&mut other, 1, Order::Read).unwrap(), [1, 1]);
+    assert_refused(ask(&mut world, 2, Order::Read), "another cluster");
+}
+
+#[test]
+fn a_host_without_the_store_gets_no_shard_and_never_reads_an_empty_state() {
+    let database = SimulatedDatabase::new(7);
+    let mut world = cluster(5, |_, node| _ = node.has_actors(stored(&database)));
+    push_all(&mut world, 0..10);
+    for node in world.all() {
+        (0..10).for_each(|key| assert_eq!(ask(&mut world, key, Order::Read).unwrap(), [key]));
+        world.stop(node);
+        world.replace_stack(node, composed(node.0, |it| _ = it.has_actors(lists().durable())));
+        world.restart(node, true);
+        world.run_for(3 * SECOND);
+    }
+    assert_refused(ask(&mut world, 0, Order::Read), "add `Actors::store`");
+}
+
+#[test]
+fn a_log_that_has_never_seen_the_database_serves_nothing_beside_its_states() {
+    let database = SimulatedDatabase::new(8);
+    push_all(&mut cluster(6, |_, node| _ = node.has_actors(stored(&database))), 0..2);
+    let mut world = cluster(7, |_, node| _ = node.has_actors(lists().durable()));
+    push_all(&mut world, 0..1);
+    for node in world.all() {
+        world.stop(node);
+        world.replace_stack(node, composed(node.0, |it| _ = it.has_actors(stored(&database))));
+        world.restart(node, true);
+        world.run_for(3 * SECOND);
+    }
+    (0..2).for_each(|key| assert_refused(ask(&mut world, key, Order::Read), "another cluster"));
+}
+
+#[test]
+fn a_pause_waits_for_the_open_shipment_and_live_actors_follow_an_adopted_database() {
+    let [database, older] = [9, 10].map(SimulatedDatabase::new);
+    let mut world = cluster(8, |_, node| _ = node.has_actors(stored(&database).rest_after(10 * T)));
+    push_all(&mut world, 0..1);
+    older.copy_from(&database);
+    database.set_down(true);
+    push_all(&mut world, 0..1);
+    assert_eq!(order(&mut world, StoreOrder::Pause(2 * T)).unwrap_err().effect(), Effect::Unknown);
+    database.set_down(false);
+    assert_eq!(order(&mut world, StoreOrder::Pause(T)).unwrap().states_in_log, 0);
+
+    database.copy_from(&older);
+    order(&mut world, StoreOrder::AdoptAnyway).unwrap();
+    assert_eq!(ask(&mut world, 0, Order::Read).unwrap(), [0]);
+}

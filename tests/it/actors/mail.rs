@@ -1,0 +1,181 @@
+//! Stored messages, as their users meet them. The scenario `actors.mail` has the random faults.
+
+use super::{SECOND, T, cluster, reasons};
+use nodewright::actor::{Actor, ActorContext, Actors};
+use nodewright::error::Effect;
+use nodewright::service::overview::ReadGauges;
+use nodewright::sim::{NodeIndex, World};
+use nodewright::{CallError, Node};
+use serde::{Deserialize, Serialize};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+
+#[derive(Serialize, Deserialize, Default)]
+pub(super) struct Tray<const TYPE: usize>(pub(super) Vec<u32>);
+
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq)]
+pub(super) enum Step {
+    Keep(u32),
+    /// Fails while the handlers are broken.
+    KeepUnlessBroken(u32),
+    /// Sends these steps to a key of the second type, or of the first.
+    Pass(String, Vec<Step>),
+    PassBack(String, Vec<Step>),
+    Pad(String),
+    Forget,
+}
+
+#[derive(Default)]
+pub(super) struct Outside {
+    pub(super) is_broken: AtomicBool,
+    keys: Mutex<Vec<String>>,
+}
+
+impl<const TYPE: usize> Actor for Tray<TYPE> {
+    const NAME: &'static str = ["first", "second"][TYPE];
+    type Message = Vec<Step>;
+    type Answer = ();
+
+    async fn handle(&mut self, steps: Vec<Step>, cx: &mut ActorContext<Self>) {
+        for step in steps {
+            match step {
+                Step::Keep(number) => self.0.push(number),
+                Step::KeepUnlessBroken(number) => {
+                    let outside = cx.get::<Arc<Outside>>();
+                    outside.keys.lock().expect("no panic").push(cx.effect_key("label"));
+                    self.0.push(number);
+                    if outside.is_broken.load(SeqCst) {
+                        cx.fail("the provider is down");
+                    }
+                }
+                Step::Pass(key, steps) => cx.send::<Tray<1>>(&key, steps),
+                Step::PassBack(key, steps) => cx.send::<Tray<0>>(&key, steps),
+                Step::Pad(_) => {}
+                Step::Forget => cx.forget(),
+            }
+        }
+    }
+}
+
+pub(super) fn trays<const TYPE: usize>(outside: &Arc<Outside>) -> Actors<Tray<TYPE>> {
+    Actors::new(|_| Tray::default()).durable().shards(4).with(outside.clone())
+}
+
+fn both(node: &mut Node, outside: &Arc<Outside>) {
+    node.has_actors(trays::<0>(outside).sends_to::<Tray<1>>()).has_actors(trays::<1>(outside));
+}
+
+fn ask(world: &mut World, steps: Vec<Step>) -> Result<(), CallError> {
+    world.block_on(world.handle(NodeIndex(0)).actors::<Tray<0>>().ask_async("a", steps, T))
+}
+
+fn kept<const TYPE: usize>(world: &mut World, key: &str) -> Vec<u32> {
+    let state = world.handle(NodeIndex(0)).actors::<Tray<TYPE>>().state_async(key, T);
+    world.block_on(state).expect("a majority").unwrap_or_default().0
+}
+
+fn pass(key: &str, step: Step) -> Step {
+    Step::Pass(key.into(), vec![step])
+}
+
+#[test]
+fn a_failing_message_holds_up_only_its_key_until_it_is_parked_and_keeps_its_effect_key() {
+    let outside = Arc::new(Outside { is_broken: true.into(), ..Outside::default() });
+    let mut world = cluster(1, |_, node| both(node, &outside));
+    let receivers = world.handle(NodeIndex(1)).actors::<Tray<1>>();
+    let steps = [pass("b", Step::KeepUnlessBroken(1)), pass("b", Step::Keep(2)), pass("c", Step::Keep(3))];
+    ask(&mut world, [&steps[..], &[pass("d", Step::KeepUnlessBroken(4)), Step::Forget]].concat()).unwrap();
+    world.run_for(10 * SECOND);
+    assert_eq!([kept::<1>(&mut world, "b"), kept::<1>(&mut world, "c")], [vec![], vec![3]]);
+    world.run_for(10 * SECOND);
+    assert_eq!(kept::<1>(&mut world, "b"), [2]);
+
+    world.all().for_each(|node| world.crash(node));
+    world.all().for_each(|node| world.restart(node, true));
+    world.run_for(15 * SECOND);
+    assert!(reasons(&mut world).contains("stored messages are parked"));
+    let first = world.block_on(receivers.parked_async(None, 1, T)).unwrap();
+    let mut parked = [first.clone(), world.block_on(receivers.parked_async(Some(first[0].id), 9, T)).unwrap()].concat();
+    parked.sort_by_key(|it| it.key.clone());
+    let [b, d] = &parked[..] else { panic!("{parked:?}") };
+    assert_eq!(
+        (&*b.sender_type, &*b.sender_key, b.message::<Tray<1>>().unwrap()),
+        ("first", "a", vec![Step::KeepUnlessBroken(1)])
+    );
+    assert!(b.why.contains("the provider is down"), "{b:?}");
+
+    outside.is_broken.store(false, SeqCst);
+    for is_parked in [true, false] {
+        assert_eq!(world.block_on(receivers.retry_parked_async("b", b.id, T)).unwrap(), is_parked);
+        assert_eq!(world.block_on(receivers.drop_parked_async("d", d.id, T)).unwrap(), is_parked);
+    }
+    world.run_for(5 * SECOND);
+    assert_eq!([kept::<1>(&mut world, "b"), kept::<1>(&mut world, "d")], [vec![2, 1], vec![]]);
+    assert!(!reasons(&mut world).contains("parked"));
+    let mut keys = outside.keys.lock().unwrap().clone();
+    assert_eq!(keys.len(), 11);
+    keys.sort();
+    keys.dedup();
+    let is_uuid = |key: &String| key.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && &key[14..15] == "8";
+    assert!(keys.len() == 2 && keys.iter().all(is_uuid), "{keys:?}");
+}
+
+#[test]
+fn a_message_that_cannot_be_stored_fails_its_sender_and_stores_nothing() {
+    let outside = Arc::default();
+    let mut world = cluster(1, |_, node| both(node, &outside));
+    let large = || pass("b", Step::Pad("x".repeat(500 << 10)));
+    for (steps, cause) in [(vec![pass("", Step::Keep(1))], "key has 0 bytes"), (vec![large(), large()], "the limit is")]
+    {
+        let error = ask(&mut world, [vec![Step::Keep(1), pass("b", Step::Keep(1))], steps].concat()).unwrap_err();
+        assert!(error.to_string().contains(cause), "{error}");
+    }
+    let undeclared =
+        world.handle(NodeIndex(0)).actors::<Tray<1>>().ask_async("b", vec![Step::PassBack("a".into(), vec![])], T);
+    assert!(world.block_on(undeclared).unwrap_err().to_string().contains("sends_to"));
+    world.run_for(SECOND);
+    assert_eq!([kept::<0>(&mut world, "a"), kept::<1>(&mut world, "b")], [[0; 0]; 2]);
+
+    let mut alone = Node::new("alpha", 0, 1);
+    let report =
+        alone.has_replicated_log("data").has_actors(trays::<0>(&outside).sends_to::<Tray<1>>()).plan().unwrap_err();
+    assert!(report.to_string().contains("actor.second"), "{report}");
+}
+
+#[test]
+fn messages_wait_for_receivers_without_a_host_within_the_budget_of_their_sender() {
+    let outside = Arc::default();
+    let mut world = cluster(2, |index, node| {
+        node.has_actors(trays::<0>(&outside).sends_to::<Tray<1>>().stored_bytes(400 << 10));
+        node.has_actors(trays::<1>(&outside).hosts(index == 2).stored_bytes(40 << 10));
+    });
+    world.crash(NodeIndex(2));
+    let mut sent = Vec::new();
+    let refusal = (0..1000).find_map(|number| {
+        world.run_for(SECOND / 20);
+        let steps = vec![Step::Keep(number), Step::Pad("x".repeat(8 << 10))];
+        ask(&mut world, vec![Step::Pass("b".into(), steps)]).map(|()| sent.push(number)).err()
+    });
+    assert!(refusal.is_some_and(|it| it.to_string().contains("budget") && it.effect() == Effect::Unknown));
+    world.run_for(40 * SECOND);
+    // The verdict names the crashed node first.
+    reasons(&mut world);
+    let gauges = world.call(NodeIndex(0), ReadGauges, T).unwrap();
+    assert!(format!("{gauges:?}").contains("stored messages for 'second' wait"), "{gauges:?}");
+    world.restart(NodeIndex(2), true);
+    world.run_for(30 * SECOND);
+    assert!((40..60).contains(&sent.len()) && kept::<1>(&mut world, "b") == sent, "{sent:?}");
+    ask(&mut world, vec![pass("b", Step::Keep(0))]).unwrap();
+}
+
+#[test]
+fn an_actor_that_sends_to_itself_goes_on_above_the_budget() {
+    let outside = Arc::default();
+    let mut world = cluster(3, |_, node| _ = node.has_actors(trays::<0>(&outside).stored_bytes(20 << 10)));
+    let chain = (0..20).fold(vec![Step::Pad("x".repeat(12 << 10))], |later, number| {
+        vec![Step::Keep(number), Step::PassBack("a".into(), later)]
+    });
+    ask(&mut world, chain).unwrap();
+    world.run_for(20 * SECOND);
+    assert_eq!(kept::<0>(&mut world, "a"), Vec::from_iter((0..20).rev()));
+}

@@ -1,0 +1,137 @@
+"""Tries actors with a real PostgreSQL server: the contract, wrong addresses, TLS, a backup and its restore.
+
+Usage, after `cargo build --bins --examples`: checks.py FOLDER_OF_PROGRAMS
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from contextlib import ExitStack
+from pathlib import Path
+
+from cluster import TYPES, Provider, Shop
+from server import PASSWORD, USER, Server, until, url
+
+
+def contract(server: Server) -> None:
+    server.sql("CREATE DATABASE contract OWNER shop")
+    command = ["cargo", "test", "--lib", "--", "--ignored", "postgres_answers_as"]
+    variables = os.environ | {"DATABASE_URL": url(server, database="contract")}
+    done = subprocess.run(command, env=variables, stdout=subprocess.PIPE, text=True, check=False)
+    assert done.returncode == 0 and " 1 passed" in done.stdout, done.stdout
+
+
+def buy(shop: Shop, order: int) -> None:
+    path = f"/orders/{order}"
+    until(path, lambda: shop.request(0, "PUT", f"{path}?customer=c&item=tea&count=1")[0] == 200)
+    until("the booking", lambda: shop.read("/accounts/c") == 450 * order)
+
+
+def refuses(shop: Shop, cause: str) -> None:
+    """A read, a call and the command name the cause, and never the password."""
+    said = shop.await_command(1, cause, "actors", "store", "order")
+    for method, path in (("GET", "/orders/1"), ("PUT", "/orders/1?customer=c&item=tea&count=1")):
+
+        def names_cause(method: str = method, path: str = path) -> str:
+            status, body = shop.request(0, method, path)
+            assert status in (0, 503), (status, body)
+            return body if cause in body else ""
+
+        said += until(f"{method} names {cause}", names_cause)
+    assert PASSWORD not in said and "p%40ss" not in said and "wrong-one" not in said, said
+
+
+def wrong_addresses(shop: Shop, server: Server) -> None:
+    server.sql("CREATE SCHEMA other AUTHORIZATION shop")
+    for address, cause in (
+        (url(server, password="wrong-one"), "password authentication failed"),
+        (url(server, database="absent"), "does not exist"),
+        (url(server, options="?options=-csearch_path%3Dother"), "lacks the states"),
+        (url(server, options="?sslmode=require"), "does not support TLS"),
+        (None, "add `Actors::store`"),
+    ):
+        shop.start(0, address)
+        refuses(shop, cause)
+
+
+def tls(shop: Shop, server: Server) -> None:
+    for name in ("server", "stranger"):
+        subject = ["-subj", f"/CN={name}", "-addext", "subjectAltName=IP:127.0.0.1"]
+        files = ["-keyout", f"{name}.key", "-out", f"{name}.crt", "-addext", "basicConstraints=critical,CA:false"]
+        command = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", *subject, *files]
+        subprocess.run(command, cwd=server.folder, user=USER, capture_output=True, check=True)
+    server.set("ssl", "on")
+    shop.start(0, url(server, options=f"?sslmode=verify-full&sslrootcert={server.folder}/stranger.crt"))
+    refuses(shop, "invalid peer certificate")
+    shop.start(0, url(server, options=f"?sslmode=verify-full&sslrootcert={server.folder}/server.crt"))
+    assert shop.read("/orders/1") == "Paid"
+    assert (
+        server.sql("SELECT bool_and(ssl) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE usename = 'shop'")
+        == "t"
+    )
+
+
+def backup_and_restore(shop: Shop, server: Server) -> None:
+    for name in TYPES:
+        shop.await_command(0, "The pause lasts", "actors", "pause", name, "--for", "10m")
+    buy(shop, 2)
+    shop.await_command(0, 'Not in the backup: the database of the actors "order"', "cluster", "backup", "all.nwc")
+    server.run("pg_dump", *server.login(), "-f", "dump.sql", "shop")
+    for name in TYPES:
+        shop.await_command(0, "", "actors", "pause", name, "--for", "0s")
+    buy(shop, 3)
+    shop.await_shipped()
+
+    shop.stop()
+    shutil.rmtree(shop.folder / "data")
+    shop.await_command(0, "Restored", "cluster", "restore", "all.nwc", "--dir", "data/n0", "--name", "n0")
+    shop.start(0, url(server))
+    refuses(shop, "for another cluster")
+    shop.await_command(1, "does not know", "actors", "adopt", "order")
+    server.sql("CREATE DATABASE restored OWNER shop")
+    shop.start(0, url(server, database="restored"))
+    # Each statement of a dump is a transaction. The last one with rows is still missing here.
+    dump = (server.folder / "dump.sql").read_text()
+    last = dump.rindex("\nCOPY ")
+    (server.folder / "start.sql").write_text(dump[:last])
+    server.run("psql", *server.login(), "-X", "-d", "restored", "-f", "start.sql")
+    shop.await_command(1, "older copy", "actors", "adopt", "order")
+    server.sql("DROP TABLE nodewright_states", "restored")
+    server.run("psql", *server.login(), "-X1", "-d", "restored", "-f", "dump.sql")
+    for name in TYPES:
+        shop.await_command(0, "go to the database", "actors", "adopt", name)
+    found = [shop.read(path) for path in ("/orders/1", "/orders/2", "/orders/3", "/stock/tea", "/accounts/c")]
+    assert found == ["Paid", "Paid", None, 998, 900], found
+
+
+def move_back(shop: Shop, server: Server) -> None:
+    for name in TYPES:
+        shop.await_command(0, "are in the log", "actors", "move", name, "--to", "log")
+    assert server.sql("SELECT count(*) FROM nodewright_states WHERE key > ''", "restored") == "0"
+    shop.start(0, None)
+    assert shop.read("/orders/1") == "Paid"
+    buy(shop, 3)
+
+
+def main(programs: str) -> None:
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        folder.chmod(0o755)
+        server = Server(folder / "server")
+        stack.callback(server.crash)
+        contract(server)
+        shop = Shop(Path(programs).resolve(), folder / "shop", Provider(), 1)
+        stack.callback(shop.stop)
+        shop.start(0, None)
+        buy(shop, 1)
+        shop.start(0, url(server))
+        shop.await_shipped()
+        for check in (wrong_addresses, tls, backup_and_restore, move_back):
+            check(shop, server)
+            print(f"ok: {check.__name__}", flush=True)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
