@@ -225,9 +225,12 @@ fn no_node_is_recovered_while_the_others_have_a_majority() {
         nodes.expect(&format!("cluster recover --dir n0 {secret}"), 1, "still works");
         nodes.expect("cluster recover --dir n0 --dry-run", 0, "A recovery is refused now");
         nodes.expect("cluster recover --dir n0 --dry-run --force", 0, "Not asked whether they still run: n1 and n2");
-        // One running member is no majority.
+        // One running member is no majority, but only the member can say so: the folder may lack newer members.
         others.pop();
-        let done = nodes.json("cluster recover --dir n0", 0);
+        if !secret.is_empty() {
+            nodes.expect("cluster recover --dir n0", 1, first_answer);
+        }
+        let done = nodes.json(&format!("cluster recover --dir n0 {secret}"), 0);
         assert_eq!((&done["recovered"], &done["unasked_members"]), (&json!(true), &json!([])));
     }
 }

@@ -98,8 +98,8 @@ def backup_and_restore(shop: Shop, server: Server) -> None:
     (server.folder / "start.sql").write_text(dump[:last])
     server.run("psql", *server.login(), "-X", "-d", "restored", "-f", "start.sql")
     shop.await_command(1, "older copy", "actors", "adopt", "order")
-    server.sql("DROP TABLE nodewright_states", "restored")
-    server.run("psql", *server.login(), "-X1", "-d", "restored", "-f", "dump.sql")
+    server.sql("DROP TABLE nodewright_states; DROP SCHEMA other", "restored")
+    server.run("psql", *server.login(), "-X1", "-v", "ON_ERROR_STOP=1", "-d", "restored", "-f", "dump.sql")
     for name in TYPES:
         shop.await_command(0, "go to the database", "actors", "adopt", name)
     found = [shop.read(path) for path in ("/orders/1", "/orders/2", "/orders/3", "/stock/tea", "/accounts/c")]
