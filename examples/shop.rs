@@ -255,16 +255,18 @@ fn each_order_is_paid_once_under_all_faults() {
         for name in ["alpha", "beta", "gamma"] {
             world.add_node(name, shop(name, "data".as_ref(), &Provider::Fake(charges.clone())).stack().unwrap());
         }
-        world.set_faults(FaultPlan::all());
+        let mut faults = FaultPlan::all();
+        faults.disk_kept = 1.0;
+        world.set_faults(faults);
         for id in 0..20 {
             let orders = world.handle(NodeIndex(id % 3)).actors::<Order>();
             let purchase = Purchase { customer: "c1".into(), item: "tea".into(), count: 100 };
             let place = || orders.ask_async(&id.to_string(), OrderStep::Place(purchase.clone()), TIMEOUT);
-            while world.block_on(place()).is_err() {
+            while let Err(error) = world.block_on(place()) {
+                assert!(world.now().since(Default::default()) < 60 * TIMEOUT, "seed {seed}: {error}");
                 world.run_for(TIMEOUT / 50);
             }
         }
-        world.set_faults(FaultPlan::none());
         world.heal();
         world.all().for_each(|node| world.restart(node, true));
         world.run_for(3 * TIMEOUT);

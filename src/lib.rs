@@ -115,7 +115,7 @@ pub mod machine {
     pub use crate::encoding::{decode_whole, encode_whole, fingerprint};
     pub use crate::inside::node::{MachineCheck, MachineHandle, check_machine as check};
     pub use crate::inside::protocol::own_machines::{
-        Applied, Committed, MachineStopped, OwnMachines, Propose, Read, ReadTime, StateMachine,
+        Applied, Committed, MachineStopped, OwnMachines, Propose, Read, ReadCluster, ReadTime, StateMachine,
     };
     pub use crate::inside::protocol::replicated_log::{Consistency, IdempotencyKey};
 }
@@ -187,7 +187,6 @@ pub mod map {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub mod calls {
-        pub use crate::inside::protocol::replicated_log::ReadStatus;
         pub use crate::inside::protocol::replicated_map::{
             AcquireLease, AwaitLeaseEnd, Commit, CommitFenced, CommitLeased, Get, HeldLease, List, ReleaseLease,
             ReplicatedMap, Watch,

@@ -9,8 +9,7 @@ use super::shipping::Heads;
 use super::tasks::before;
 use super::versions;
 use nodewright::component::Time;
-use nodewright::machine::{Consistency, Read};
-use nodewright::map::calls::ReadStatus;
+use nodewright::machine::{Consistency, Read, ReadCluster};
 use nodewright::{Bytes, CallError, NodeHandle};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -77,7 +76,7 @@ impl<A: Actor> States<A> {
     }
 
     pub(super) async fn cluster(&self) -> Result<u64, CallError> {
-        Ok(self.node.call_async(ReadStatus, self.left()).await?.group)
+        self.node.call_async(ReadCluster::default(), self.left()).await
     }
 
     /// Runs a query, and trusts its answer.

@@ -76,3 +76,10 @@ impl<M: StateMachine, R> Read<M, R> {
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct ReadTime {}
+
+/// A [call](crate::component::Call) that returns the id of this node's cluster; 0 while it has none.
+///
+/// A recovery or restore gives a new id. So it can bind data outside the cluster to one history of the log.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct ReadCluster {}

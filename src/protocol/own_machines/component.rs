@@ -1,6 +1,6 @@
 //! The component: passes this node's proposals and reads to the log, and keeps the checks of its machines going.
 
-use super::calls::{Committed, Propose, Read, ReadTime};
+use super::calls::{Committed, Propose, Read, ReadCluster, ReadTime};
 use super::digest::Digest;
 use super::echo::Echo;
 use super::entry::{Action, Entry, FIRST_LEVEL, Outcome, encoded, with_echo};
@@ -374,6 +374,20 @@ impl Answers<ReadTime> for OwnMachines {
     fn answer(&mut self, _: ReadTime, reply: Reply<ReadTime>, cx: Cx<'_, '_>) {
         cx.call(log::ReadDate, reply.deadline(), move |date| {
             then(move |_, cx| reply.send(date.map(Duration::from_millis), cx))
+        });
+    }
+}
+
+impl Call for ReadCluster {
+    type To = OwnMachines;
+    type Reply = u64;
+    type Error = CallError;
+}
+
+impl Answers<ReadCluster> for OwnMachines {
+    fn answer(&mut self, _: ReadCluster, reply: Reply<ReadCluster>, cx: Cx<'_, '_>) {
+        cx.call(log::ReadStatus, reply.deadline(), move |status| {
+            then(move |_, cx| reply.send(status.map(|it| it.group), cx))
         });
     }
 }

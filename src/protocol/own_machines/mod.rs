@@ -36,7 +36,7 @@ mod slot;
 #[cfg(test)]
 mod tests;
 
-pub use calls::{Committed, Propose, Read, ReadTime};
+pub use calls::{Committed, Propose, Read, ReadCluster, ReadTime};
 pub use component::{MachineStopped, OwnMachines};
 pub(crate) use digest::content_hash;
 pub use host::MachineHost;
