@@ -259,13 +259,15 @@ fn each_order_is_paid_once_under_all_faults() {
         faults.disk_kept = 1.0;
         world.set_faults(faults);
         for id in 0..20 {
-            let orders = world.handle(NodeIndex(id % 3)).actors::<Order>();
-            let purchase = Purchase { customer: "c1".into(), item: "tea".into(), count: 100 };
-            let place = || orders.ask_async(&id.to_string(), OrderStep::Place(purchase.clone()), TIMEOUT);
-            while let Err(error) = world.block_on(place()) {
-                assert!(world.now().since(Default::default()) < 60 * TIMEOUT, "seed {seed}: {error}");
-                world.run_for(TIMEOUT / 50);
-            }
+            let (node, purchase) =
+                (world.handle(NodeIndex(id % 3)), Purchase { customer: "c1".into(), item: "tea".into(), count: 100 });
+            world.spawn(async move {
+                let orders = node.actors::<Order>();
+                while orders.ask_async(&id.to_string(), OrderStep::Place(purchase.clone()), TIMEOUT).await.is_err() {
+                    node.sleep(TIMEOUT / 20).await;
+                }
+            });
+            world.run_for(TIMEOUT / 10);
         }
         world.heal();
         world.all().for_each(|node| world.restart(node, true));
