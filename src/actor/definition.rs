@@ -129,7 +129,6 @@ impl<A: Actor> ActorContext<A> {
     }
 
     /// Gives `message` to this actor once, no earlier than `after` from now. Replaces the actor's timer of that name.
-    /// A name can be made at run time. Each message takes time for each timer of its actor, so keep them below a thousand.
     ///
     /// The timers of a durable actor are stored: they survive a rest, a move and a restart of all nodes. After a
     /// move, the time is as right as the nodes' wall clocks agree.
@@ -137,13 +136,25 @@ impl<A: Actor> ActorContext<A> {
     /// Such a timer runs only on a stored state, and stays stored until the result of its handler is stored. If the
     /// handler fails, the node publishes [`TimerFailed`](super::TimerFailed). The timer is then used up, unless you
     /// have chosen [`Actors::retry_timers`](super::Actors::retry_timers).
-    pub fn set_timer(&mut self, name: &str, after: Duration, message: A::Message) {
+    pub fn set_timer(&mut self, name: &'static str, after: Duration, message: A::Message) {
+        self.set_named_timer(name, after, message);
+    }
+
+    /// As [`ActorContext::set_timer`], with a name that is made at run time. Both use the same names.
+    ///
+    /// Setting or running a timer takes time for each timer of its actor, so keep them below a thousand.
+    pub fn set_named_timer(&mut self, name: &str, after: Duration, message: A::Message) {
         self.wishes.timers.retain(|(other, _)| **other != *name);
         self.wishes.timers.push((name.into(), Some((after, message))));
     }
 
     /// Cancels a timer, if it is set. Its message is never handled.
-    pub fn cancel_timer(&mut self, name: &str) {
+    pub fn cancel_timer(&mut self, name: &'static str) {
+        self.cancel_named_timer(name);
+    }
+
+    /// As [`ActorContext::cancel_timer`], with a name that is made at run time.
+    pub fn cancel_named_timer(&mut self, name: &str) {
         self.wishes.timers.retain(|(other, _)| **other != *name);
         self.wishes.timers.push((name.into(), None));
     }

@@ -63,9 +63,11 @@ impl Actor for Worker {
             Job::Hang(_) | Job::HangInTokio(_) => {}
             Job::BlockPastDeadline => std::thread::sleep(cx.time_left().expect("a deadline") + SECOND / 100),
             Job::Name(numbers, after) => {
-                numbers.for_each(|it| cx.set_timer(&format!("{it:0>900}"), Duration::from_secs(after), Job::Hang(0)));
+                numbers.for_each(|it| {
+                    cx.set_named_timer(&format!("{it:0>900}"), Duration::from_secs(after), Job::Hang(0))
+                });
             }
-            Job::Cancel(number) => cx.cancel_timer(&format!("{number:0>900}")),
+            Job::Cancel(number) => cx.cancel_named_timer(&format!("{number:0>900}")),
             Job::Forget => cx.forget(),
             Job::TimeLeft => return cx.time_left().map_or(0, |left| left.as_secs_f64().round() as u64),
         }
