@@ -78,7 +78,7 @@ impl Actor for Order {
     }
 }
 
-/// The pieces of one item that are left.
+/// The remaining stock of one item.
 #[derive(Serialize, Deserialize, Debug)]
 struct Stock(u64);
 

@@ -22,7 +22,7 @@ type Lane = (u16, u64, String);
 /// The first messages of the stream of one shard.
 pub(super) type Run = (u16, Vec<(Number, StoredMessage)>);
 
-/// What [`Courier::ended`] must know about the runs that have left together.
+/// The record of one delivery, for [`Courier::ended`].
 #[derive(Default)]
 pub(super) struct Waybill {
     /// Each lane with the number of its messages.

@@ -1,4 +1,4 @@
-//! What actors need from a database. Each query is one transaction.
+//! The queries that actors send to a database. Each query is one transaction.
 
 use super::shipping::{Head, Shipment};
 use super::tasks::Boxed;
@@ -10,7 +10,7 @@ pub(super) const LOAD_BYTES: usize = 4 << 20;
 /// The same for a page of [`Query::Scan`], which takes only states that fit, or one larger state. It fits a command.
 pub(super) const PAGE_BYTES: usize = 512 << 10;
 
-/// Whose states the database holds for a type, and up to which shipment.
+/// The cluster that owns a type's states in the database, and its last shipment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Binding {
     pub(super) cluster: u64,
@@ -41,7 +41,7 @@ pub(super) struct Rows {
 #[derive(Clone, Debug)]
 pub(super) struct Failure {
     pub(super) why: String,
-    /// Whether it needs an operator, so that a call should not wait for its end.
+    /// Whether only an operator can end the failure. Calls are then refused at once.
     pub(super) is_lasting: bool,
 }
 

@@ -19,7 +19,7 @@ const WHY_BYTES_MAX: usize = 1 << 10;
 /// Further messages wait for these. So their handlers leave room among the open calls of the node.
 const RUNNING_MAX: usize = 1 << 13;
 
-/// Messages for one shard. It has all those of a run, or none.
+/// Messages for one shard. A run's messages for that shard are never split between two parcels.
 #[derive(Serialize, Deserialize)]
 pub struct Parcel {
     pub from_type: String,
@@ -41,7 +41,7 @@ type Name = (u16, Arc<str>);
 #[derive(Default)]
 struct Queue {
     messages: VecDeque<(Number, Received)>,
-    /// Those of the first message.
+    /// The number of failures of the first message.
     failures: u32,
 }
 

@@ -110,7 +110,7 @@ impl<A: Actor> ActorHandle<A> {
     /// A move goes on after the call.
     ///
     /// # Errors
-    /// The order does not fit, or no majority answers. [`CallError::effect`] tells whether it may be done.
+    /// The order does not fit, or no majority answers. [`CallError::effect`] tells whether the order may have taken effect.
     pub fn manage_store(&self, order: StoreOrder, timeout: Duration) -> Result<StoreStatus, CallError> {
         block_on(shipper::manage(self.states(timeout)?, order))
     }

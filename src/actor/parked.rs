@@ -29,7 +29,7 @@ impl ParkedMessage {
     /// Decodes the message for its receiver `A`.
     ///
     /// # Errors
-    /// This program cannot decode it whole.
+    /// The message does not fit this program's `A::Message`.
     pub fn message<A: Actor>(&self) -> Result<A::Message, EncodingError> {
         timer_message::decode(A::ENCODING, timer_message::STORED_MESSAGE, &self.body)
     }

@@ -59,7 +59,7 @@ pub enum ShippingStep {
     Import(Head, String, Vec<(String, Bytes)>),
     /// The database stays as it is for this time, so that its backup fits one of the cluster.
     Pause(Duration),
-    /// An operator accepts the database with this head. The first head is the one that it replaces.
+    /// An operator accepts a database. The fields are the log's confirmed head, and the database's head.
     Adopt(Head, Head),
 }
 

@@ -12,7 +12,7 @@ use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// So many shipments can be on their way after their sender has given up.
+/// Maximum number of shipments that wait for a late commit.
 const LATE_MAX: usize = 4;
 
 /// Stands for PostgreSQL in the [simulator](nodewright::guide::simulator): see [`Store::simulated`](super::Store::simulated).

@@ -73,7 +73,7 @@ pub enum StatesHome {
     Log,
     /// The log passes them on to the database.
     Database,
-    /// They are on their way back to the log.
+    /// The states are moving from the database back to the log.
     Returning,
 }
 
