@@ -59,9 +59,9 @@ mod topic_bytes {
 
 #[cfg(all(test, feature = "actors"))]
 mod actor_bytes {
-    use crate::actor::{Batch, Command, HeldWrite, Parcel, RequestHead, Response, Rider, ShardWrite};
+    use crate::actor::{Batch, Command, HeldWrite, Parcel, RequestHead, Response, Rider, ShardWrite, WholeWrite};
 
-    crate::codec::pinned::pinned!(actors: Batch, RequestHead, Response, Command, ShardWrite, HeldWrite, Rider, Parcel);
+    crate::codec::pinned::pinned!(actors: Batch, RequestHead, Response, Command, ShardWrite, HeldWrite, Rider, Parcel, WholeWrite);
 }
 
 #[cfg(all(test, feature = "actors", feature = "cli"))]

@@ -20,13 +20,13 @@ pub(super) type ScopedKey = (u64, u128);
 
 /// One reason why a call may come again.
 #[derive(Serialize, Deserialize, Clone, Copy)]
-pub struct Hold {
+pub struct Hold<Minutes = u32> {
     /// The hash of the name of the type whose handler may run again.
     pub holder: u64,
     /// The low half of the id of that handler's timer or stored message.
     pub timer: Option<u64>,
     /// How long the sender of that handler's message may still repeat it.
-    pub minutes: u32,
+    pub minutes: Minutes,
 }
 
 /// A round that is about to end.

@@ -77,7 +77,14 @@ impl Supplement {
     }
 }
 
-pub type HeldWrite = (ShardWrite, Supplement);
+pub type WholeWrite = (ShardWrite, Supplement);
+/// The write of [`Command::StoreHeld`](super::registry::Command::StoreHeld).
+pub type HeldWrite = (ShardWrite, Vec<(ScopedKey, Hold<u8>)>);
+
+pub(super) fn widened((write, holds): HeldWrite) -> WholeWrite {
+    let wide = |Hold { holder, timer, minutes }: Hold<u8>| Hold { holder, timer, minutes: u32::from(minutes) };
+    (write, Supplement { holds: holds.into_iter().map(|(key, it)| (key, wide(it))).collect(), ..Supplement::default() })
+}
 
 /// Where the newest state of a key is.
 pub(super) enum Found {
@@ -237,7 +244,7 @@ impl Ledger {
     }
 
     /// Stores a write of the present owner, unless it is stored already.
-    pub(super) fn write(&mut self, (write, Supplement { holds, cleared, mail }): HeldWrite, now_ms: u64) {
+    pub(super) fn write(&mut self, (write, Supplement { holds, cleared, mail }): WholeWrite, now_ms: u64) {
         let shard = self.shards.entry(write.shard).or_default();
         if shard.last >= (write.epoch, write.number) {
             return;

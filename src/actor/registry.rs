@@ -3,7 +3,7 @@
 use super::HOLDS_LEVEL;
 use super::definition::{Actor, FullName};
 use super::holds::Round;
-use super::ledger::{Found, HeldWrite, Ledger, ShardWrite, Supplement};
+use super::ledger::{Found, HeldWrite, Ledger, ShardWrite, Supplement, WholeWrite, widened};
 use super::placement::{Ability, Host, HostId, Placement, shard_of};
 use super::shipping::ShippingStep;
 use super::versions;
@@ -34,7 +34,7 @@ pub enum Command {
     Release(Vec<(u16, u64)>),
     /// A list of [`ShardWrite`] in postcard. The log checks a command field by field, so one field is the fastest.
     Store(Bytes),
-    /// As `Store`, with a list of [`HeldWrite`].
+    /// As `Store`, with a list of [`HeldWrite`]. Logs may have it, but hosts propose `StoreWhole`.
     StoreHeld(Bytes),
     EndRound(Round),
     /// The floors of a sender, by shard.
@@ -44,14 +44,16 @@ pub enum Command {
     },
     Declare(HostId, Ability),
     Ship(ShippingStep),
+    /// As `Store`, with a list of [`WholeWrite`].
+    StoreWhole(Bytes),
 }
 
 impl Command {
     /// Returns the command that stores `writes` at this cluster level. It also lets old receipts expire.
-    pub(super) fn storing(writes: Vec<HeldWrite>, level: u8) -> Self {
+    pub(super) fn storing(writes: Vec<WholeWrite>, level: u8) -> Self {
         const PLAIN: &str = "writes hold only plain values";
         if level >= HOLDS_LEVEL {
-            return Command::StoreHeld(postcard::to_stdvec(&writes).expect(PLAIN).into());
+            return Command::StoreWhole(postcard::to_stdvec(&writes).expect(PLAIN).into());
         }
         debug_assert!(writes.iter().all(|(_, more)| more.is_empty()), "a request or a handover proves the level");
         let writes: Vec<ShardWrite> = writes.into_iter().map(|(write, _)| write).collect();
@@ -108,8 +110,14 @@ impl<A> Registry<A> {
         Ok(self.write(writes.into_iter().map(|write| (write, Supplement::default())), now_ms))
     }
 
-    fn store_held(&mut self, writes: &[u8], index: u64, now_ms: u64) -> Result<Vec<u16>, String> {
+    fn store_held(&mut self, writes: &[u8], now_ms: u64) -> Result<Vec<u16>, String> {
         let writes: Vec<HeldWrite> = postcard::from_bytes(writes).map_err(|error| error.to_string())?;
+        self.ledger.expire(now_ms);
+        Ok(self.write(writes.into_iter().map(widened), now_ms))
+    }
+
+    fn store_whole(&mut self, writes: &[u8], index: u64, now_ms: u64) -> Result<Vec<u16>, String> {
+        let writes: Vec<WholeWrite> = postcard::from_bytes(writes).map_err(|error| error.to_string())?;
         self.ledger.expire(now_ms);
         for (write, _) in &writes {
             let version = write.states.values().flatten().map(|state| versions::split(state).0).max();
@@ -130,7 +138,7 @@ impl<A> Registry<A> {
     }
 
     /// Returns the shards whose writes come from a former owner, and are not stored.
-    fn write(&mut self, writes: impl IntoIterator<Item = HeldWrite>, now_ms: u64) -> Vec<u16> {
+    fn write(&mut self, writes: impl IntoIterator<Item = WholeWrite>, now_ms: u64) -> Vec<u16> {
         let mut fenced = Vec::new();
         for (write, holds) in writes {
             match self.placement.places().get(usize::from(write.shard)) {
@@ -163,7 +171,8 @@ impl<A: Actor> StateMachine for Registry<A> {
             Command::Depart(id) => self.placement.depart(id, at.index),
             Command::Release(epochs) => self.placement.release(&epochs, at.index),
             Command::Store(writes) => return self.store(&writes, at.time.as_millis() as u64),
-            Command::StoreHeld(writes) => return self.store_held(&writes, at.index, at.time.as_millis() as u64),
+            Command::StoreHeld(writes) => return self.store_held(&writes, at.time.as_millis() as u64),
+            Command::StoreWhole(writes) => return self.store_whole(&writes, at.index, at.time.as_millis() as u64),
             Command::EndRound(round) => self.ledger.end_round(&round),
             Command::Settle { sender, floors } => self.ledger.settle(sender, &floors),
             Command::Declare(host, ability) => self.placement.declare(host, ability, at.index),
@@ -207,7 +216,7 @@ mod tests {
             let ends_key = |minute: &u64| {
                 let fenced = match Command::storing(Vec::new(), level) {
                     Command::Store(writes) => registry.store(&writes, minute * 60_000),
-                    Command::StoreHeld(writes) => registry.store_held(&writes, 0, minute * 60_000),
+                    Command::StoreWhole(writes) => registry.store_whole(&writes, 0, minute * 60_000),
                     _ => unreachable!("no other command stores"),
                 };
                 fenced.is_ok() && registry.ledger.usage().bytes == 0

@@ -6,7 +6,7 @@
 use super::HOLDS_LEVEL;
 use super::LOG;
 use super::holds::{HOLD_BYTES, Hold, ScopedKey};
-use super::ledger::{HeldWrite, Receipt, ShardWrite, StoredTimer, Supplement};
+use super::ledger::{Receipt, ShardWrite, StoredTimer, Supplement, WholeWrite};
 use super::mail::MailChange;
 use super::registry::Command;
 use super::timers::Timer;
@@ -107,7 +107,7 @@ impl Storage {
         }
         if self.proposed == 0 {
             self.number += 1;
-            let (mut writes, mut bytes) = (BTreeMap::<u16, HeldWrite>::new(), 0);
+            let (mut writes, mut bytes) = (BTreeMap::<u16, WholeWrite>::new(), 0);
             for (change, _, size) in &self.staged {
                 bytes += size;
                 if bytes > COMMAND_BYTES && self.proposed > 0 {
@@ -163,7 +163,7 @@ impl Change {
         160 + mail + holds + self.key.len() + answer + state + self.timers.iter().map(timer).sum::<usize>()
     }
 
-    fn add_to(&self, (write, Supplement { holds, cleared, mail }): &mut HeldWrite, level: u8) {
+    fn add_to(&self, (write, Supplement { holds, cleared, mail }): &mut WholeWrite, level: u8) {
         write.states.extend(self.state.clone().map(|state| (self.key.to_string(), state)));
         mail.extend_from_slice(&self.mail);
         let clears = matches!(self.state, Some(None)) && !self.timers.is_empty() && level >= HOLDS_LEVEL;
