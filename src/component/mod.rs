@@ -20,6 +20,7 @@ mod adapter;
 pub(crate) mod call;
 mod claim;
 mod context;
+mod crowd;
 mod dependencies;
 mod disk_rules;
 pub(crate) mod effect;
@@ -50,6 +51,7 @@ pub(crate) use call::CallResult;
 pub use call::{Answers, Call, Reply, SLACK};
 pub use context::Context;
 pub(crate) use context::SENT_BYTES_MAX;
+pub(crate) use crowd::{Crowd, SLOW_HEARTBEAT, SMALL_CLUSTER_MAX};
 pub use dependencies::Dependencies;
 #[cfg(feature = "replicated_log")]
 pub(crate) use disk_rules::is_damage;

@@ -12,7 +12,7 @@ use super::hello::{
 use super::keys::PublicKey;
 use super::last_addresses::{LastAddresses, Sighting};
 use super::peer::{PeerIdentity, PeerLink};
-use crate::component::{ClusterClaim, PeerRole};
+use crate::component::{ClusterClaim, PeerRole, SLOW_HEARTBEAT, SMALL_CLUSTER_MAX};
 use crate::id::{Incarnation, IncarnationNumber, NodeId};
 use crate::time::Time;
 use std::collections::BTreeMap;
@@ -389,8 +389,9 @@ impl PeerRegistry {
             return if same { Ok(()) } else { Err(self.clash(hello, here(), remote)) };
         }
         let now: Time = self.clock.now();
-        let running =
-            known.peer.linked() && known.peer.last_heard().is_some_and(|heard| now.since(heard) < RUNNING_TIMEOUT);
+        let is_crowd = self.known.values().filter(|it| it.may_vote).count() >= SMALL_CLUSTER_MAX;
+        let timeout = RUNNING_TIMEOUT + if is_crowd { SLOW_HEARTBEAT } else { Duration::ZERO };
+        let running = known.peer.linked() && known.peer.last_heard().is_some_and(|heard| now.since(heard) < timeout);
         if running && known.listen != listen {
             return Err(self.clash(hello, here(), remote));
         }

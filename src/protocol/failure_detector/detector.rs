@@ -1,11 +1,15 @@
 //! The detector component: sends heartbeats, monitors the peers and publishes suspicions.
 
 use super::estimator::SilenceEstimator;
+use super::pace::{Note, Pace};
 use super::{Config, SelfPaused, Suspicion};
+use crate::codec::{put_head, take_head};
 use crate::component::{
-    Context, Input, Inspection, Lane, Manifest, Members, NetComponent, Peer, PeerChange, PeerRole, RestartPolicy, To,
+    Context, Crowd, Input, Inspection, Lane, Manifest, Members, NetComponent, Peer, PeerChange, PeerRole,
+    RestartPolicy, To,
 };
 use crate::error::Fault;
+use crate::event::EventType;
 use crate::id::{Incarnation, MessageId, NodeId};
 use crate::time::Time;
 use serde::{Deserialize, Serialize};
@@ -29,6 +33,9 @@ pub struct HeartbeatTimer;
 /// A tick that is more than this many periods late indicates a pause of this node.
 const LATE_PERIODS: u32 = 3;
 
+/// A voter of a crowd reports a peer that is silent for more than this many periods.
+const MISSED_PERIODS: u32 = 3;
+
 /// Maximum number of remembered nodes whose incarnation ended while suspected. Their next incarnation is announced
 /// as not suspected. On overflow the lowest id is forgotten.
 const FALLEN_MAX: usize = 1024;
@@ -41,6 +48,7 @@ pub struct Detector {
     voters: usize,
     voters_seen: BTreeSet<NodeId>,
     me: Option<NodeId>,
+    crowd: Crowd,
     /// When the next tick is due; `None` before the start.
     due: Option<Time>,
     /// Time at which the detector last noticed a pause of this node.
@@ -55,9 +63,10 @@ pub struct Detector {
 /// Monitoring state of a connected member.
 struct MonitoredPeer {
     estimator: Box<dyn SilenceEstimator>,
+    pace: Pace,
     /// When data was last received from the peer, or when it joined.
     heard: Time,
-    /// Silence before this time is ignored, because this node was paused.
+    /// Silence before this time is ignored, because this node was paused, or the pace was slow.
     grace: Time,
     /// Length of the peer's silence at the last check.
     silence: Duration,
@@ -75,6 +84,7 @@ impl Detector {
             voters: 0,
             voters_seen: BTreeSet::new(),
             me: None,
+            crowd: Crowd::default(),
             due: None,
             resumed: None,
             paused: false,
@@ -118,6 +128,7 @@ impl Detector {
         }
         let watched = MonitoredPeer {
             estimator: self.config.estimator(),
+            pace: Pace::default(),
             heard: cx.now(),
             grace: Time::ZERO,
             silence: Duration::ZERO,
@@ -142,8 +153,11 @@ impl Detector {
         }
     }
 
-    fn heartbeat(&mut self, from: Incarnation, cx: &mut Context<'_, Self>) {
+    fn heartbeat(&mut self, from: Incarnation, note: &Note, cx: &mut Context<'_, Self>) {
         let now = cx.now();
+        for missed in note.missed.iter().filter_map(|node| cx.members().get(*node)) {
+            self.watched.entry(missed.incarnation).and_modify(|watched| watched.pace.doubt(now));
+        }
         // Heartbeats queued during a pause arrive in a burst, so their intervals are not valid samples.
         let settled = self.resumed.is_none_or(|resumed| now.since(resumed) >= self.config.period);
         let accurate = self.config.accurate();
@@ -153,23 +167,49 @@ impl Detector {
         watched.heard = watched.heard.max(now);
         // The estimator must learn of a false suspicion first. Otherwise the outage would count as a heartbeat interval.
         watched.restore(peer, accurate, cx);
-        if settled {
+        watched.pace.heard(note);
+        if settled && !watched.pace.is_slow() {
             watched.estimator.heartbeat(now);
         }
+    }
+
+    /// Lists the peers that this node misses, if it is a voter of a crowd.
+    fn missed(&self, cx: &Context<'_, Self>) -> Vec<NodeId> {
+        if !self.crowd.voters().contains(&cx.me().node) {
+            return Vec::new();
+        }
+        let is_missed = |(peer, watched): &(&Incarnation, &MonitoredPeer)| {
+            let heard = cx.last_heard(**peer).unwrap_or_default().max(watched.silent_since());
+            cx.now().since(heard) > self.config.period * MISSED_PERIODS
+        };
+        self.watched.iter().filter(is_missed).map(|(peer, _)| peer.node).collect()
     }
 
     fn tick(&mut self, cx: &mut Context<'_, Self>) {
         let now = cx.now();
         let accurate = self.config.accurate();
+        // A user who has chosen other times relies on them.
+        let may_be_slow = self.config == Config::default() && self.crowd.is_bystander(cx.me().node);
+        let mut note = Note { offers: false, missed: self.missed(cx) };
         for peer in cx.members().iter() {
             let Some(watched) = self.watched.get_mut(&peer.incarnation) else { continue };
-            cx.send(To::Incarnation(peer.incarnation), Lane::Probe, &Heartbeat);
             if let Some(heard) = cx.last_heard(peer.incarnation) {
                 watched.heard = watched.heard.max(heard);
             }
+            watched.review_pace(may_be_slow && peer.connected && self.crowd.is_bystander(peer.incarnation.node), now);
+            if watched.pace.beats(now) {
+                note.offers = watched.pace.offers();
+                let mut body = Vec::new();
+                if note != Note::default() {
+                    put_head(&mut body, &note);
+                }
+                cx.send_with(To::Incarnation(peer.incarnation), Lane::Probe, &Heartbeat, &body);
+            }
             watched.silence = now.since(watched.silent_since());
             match watched.suspected {
-                None if watched.estimator.suspects(watched.silence) => watched.suspect(peer, cx),
+                None if !watched.pace.is_slow() && watched.estimator.suspects(watched.silence) => {
+                    watched.suspect(peer, cx)
+                }
                 Some(since) if watched.heard > since => watched.restore(peer, accurate, cx),
                 _ => {}
             }
@@ -183,6 +223,13 @@ impl Detector {
 impl MonitoredPeer {
     fn silent_since(&self) -> Time {
         self.heard.max(self.grace)
+    }
+
+    fn review_pace(&mut self, may_be_slow: bool, now: Time) {
+        if self.pace.review(may_be_slow && self.suspected.is_none(), now.since(self.silent_since()), now) {
+            self.grace = now;
+            self.estimator.interrupted();
+        }
     }
 
     fn suspect(&mut self, peer: &Peer, cx: &mut Context<'_, Detector>) {
@@ -207,7 +254,8 @@ impl MonitoredPeer {
 
     fn describe(&self) -> String {
         let state = if self.suspected.is_some() { "suspected" } else { "up" };
-        let judgement = self.estimator.explain(self.silence);
+        let judgement =
+            if self.pace.is_slow() { "slow heartbeats".into() } else { self.estimator.explain(self.silence) };
         format!("{state}, silent for {:?}, {judgement}, {} mistakes", self.silence, self.mistakes)
     }
 }
@@ -221,6 +269,7 @@ impl NetComponent for Detector {
         use super::Algorithm;
         let mut manifest = Manifest {
             provides: vec!["failure_detector"],
+            subscribes: vec![EventType::of::<Crowd>()],
             restart_policy: RestartPolicy::RestartNode,
             guarantee: match self.config.algorithm {
                 Algorithm::FixedTimeout { .. } if self.config.accurate() => {
@@ -255,7 +304,10 @@ impl NetComponent for Detector {
                 self.voters = start_info.voters - usize::from(start_info.voter);
                 self.tick(cx);
             }
-            Input::Message { from, .. } => self.heartbeat(from, cx),
+            Input::Message { from, body, .. } => {
+                self.heartbeat(from, &take_head(&body).map_or_else(Note::default, |(note, _)| note), cx);
+            }
+            Input::Event(event) => event.get().into_iter().for_each(|crowd| self.crowd.clone_from(crowd)),
             Input::Signal(HeartbeatTimer) => self.tick(cx),
             Input::Peer(PeerChange::Known { incarnation, role, name }) => self.joined(*incarnation, *role, name, cx),
             Input::Peer(PeerChange::Ended { incarnation, .. }) => self.ended(*incarnation),

@@ -3,7 +3,7 @@
 //! Every member sends heartbeats to all connected members. The
 //! [`Detector`] of each node turns silence into [`Suspicion`] by one of three
 //! algorithms: a fixed timeout ([`fixed`]), a growing one ([`growing`]), phi
-//! accrual ([`phi`], the default).
+//! accrual ([`phi`], the default). In a large cluster, the default lets members without a vote beat slowly (`pace`).
 //!
 //! - *Completeness*: a crashed member is eventually suspected by every correct
 //!   member that was connected to it, under any timing.
@@ -21,6 +21,7 @@ mod detector;
 mod estimator;
 pub mod fixed;
 pub mod growing;
+mod pace;
 pub mod phi;
 #[cfg(test)]
 mod tests;

@@ -84,6 +84,11 @@ impl Checks {
         self.reports.values().any(|other| other.contradicts(digest))
     }
 
+    /// Returns whether the last check is confirmed, and has a report with exactly this digest.
+    pub(super) fn confirms(&self, digest: &Digest) -> bool {
+        self.is_confirmed() && self.reports.values().any(|other| other == digest)
+    }
+
     /// Groups the nodes that have reported by their states.
     pub(super) fn sides(&self) -> Vec<Vec<NodeId>> {
         let mut sides = BTreeMap::<u64, Vec<NodeId>>::new();

@@ -9,7 +9,9 @@ use super::instance::MachineTypes;
 use super::machine::StateMachine;
 use super::slot::{Slot, Stop, applied};
 use super::{CHANNEL, NAME};
-use crate::component::{Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Proof, Reply, RunMode};
+use crate::component::{
+    Answers, Call, Context, Crowd, Input, Inspection, Manifest, NetComponent, Proof, Reply, RunMode,
+};
 use crate::encoding::from_described;
 use crate::error::{CallError, Fault};
 use crate::event::{Event, EventType};
@@ -24,6 +26,8 @@ use std::time::Duration;
 
 /// Time between two looks at the machines.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// In a crowd, a member without a vote gives the voters this time for their reports.
+const VOTERS_FIRST: Duration = Duration::from_millis(400);
 const PROVE_EVERY: Duration = Duration::from_secs(1);
 const CALL_TIME: Duration = Duration::from_secs(5);
 /// A check blocks the log while it encodes the state. So checks are a second apart, plus a second for so many bytes.
@@ -62,6 +66,7 @@ impl Event for MachineStopped {
 pub struct OwnMachines {
     types: MachineTypes,
     majority: u32,
+    crowd: Crowd,
     /// Whether this incarnation has seen all that was committed before its start.
     has_caught_up: bool,
     watched: BTreeMap<&'static str, Watched>,
@@ -97,11 +102,13 @@ struct Look {
     unchecked_bytes: u64,
     state_bytes: u64,
     unreported: Option<(Digest, u64)>,
+    /// Whether other reports have already said all that this node has to report.
+    is_said: bool,
 }
 
 impl Look {
     fn at(name: &'static str, slot: &Slot, me: NodeId) -> Self {
-        let checks = slot.checks();
+        let (checks, unreported) = (slot.checks(), slot.unreported(me));
         Look {
             name,
             stop: slot.state().err(),
@@ -113,7 +120,8 @@ impl Look {
             is_full: checks.is_full(),
             unchecked_bytes: checks.unchecked_bytes(),
             state_bytes: checks.state_bytes(),
-            unreported: slot.unreported(me),
+            unreported,
+            is_said: unreported.is_some_and(|(digest, _)| checks.confirms(&digest)),
         }
     }
 
@@ -153,7 +161,7 @@ fn then(run: impl FnOnce(&mut OwnMachines, Cx<'_, '_>) + Send + 'static) -> Sign
 impl OwnMachines {
     /// Creates the component.
     pub(crate) fn new(types: MachineTypes) -> Self {
-        OwnMachines { types, majority: 0, has_caught_up: false, watched: BTreeMap::new() }
+        OwnMachines { types, majority: 0, crowd: Crowd::default(), has_caught_up: false, watched: BTreeMap::new() }
     }
 
     fn look(&self, cx: Cx<'_, '_>) {
@@ -203,7 +211,10 @@ impl OwnMachines {
         }
         watched.stop.clone_from(&look.stop);
         watched.is_full = look.is_full;
-        let action = match look.unreported {
+        // Each report goes to all members, so the reports of a whole crowd would grow with its square.
+        let is_early = cx.now().since(watched.check.1) < VOTERS_FIRST;
+        let stays_silent = self.crowd.is_bystander(cx.me().node) && !look.disagrees && (look.is_said || is_early);
+        let action = match look.unreported.filter(|_| !stays_silent) {
             _ if watched.is_proposing || self.majority == 0 => return,
             Some((digest, bytes)) => Action::Report { check, node: cx.me().node, digest, bytes },
             None if watched.to_repeat == Some(check) || look.is_check_due(cx.now().since(watched.check.1)) => {
@@ -401,7 +412,7 @@ impl NetComponent for OwnMachines {
         Manifest {
             provides: vec![NAME],
             requires: vec!["replicated_log"],
-            subscribes: vec![EventType::of::<VoterSet>()],
+            subscribes: vec![EventType::of::<VoterSet>(), EventType::of::<Crowd>()],
             run_mode: RunMode::Inline,
             guarantee: "all replicas apply the same commands in the same order; as durable as the log; a machine that \
                         panics or differs stops alone, and loses no command",
@@ -420,6 +431,8 @@ impl NetComponent for OwnMachines {
             Input::Event(event) => {
                 if let Some(voters) = event.get::<VoterSet>() {
                     self.majority = voters.seats.len() as u32 / 2 + 1;
+                } else if let Some(crowd) = event.get() {
+                    self.crowd.clone_from(crowd);
                 }
             }
             _ => {}

@@ -3,7 +3,7 @@
 use super::event::LogMembers;
 use super::signal::Host;
 use super::state::ReplicatedState;
-use crate::component::Context;
+use crate::component::{Context, Crowd};
 use crate::id::NodeId;
 
 /// What was published last.
@@ -12,6 +12,7 @@ pub(super) struct MemberEvents {
     voters: u64,
     listed: u64,
     nodes: Vec<NodeId>,
+    crowd: Crowd,
     joined_at: Option<u64>,
     /// The index of the last committed change that the directory had at the start.
     last_change: u64,
@@ -41,6 +42,11 @@ impl MemberEvents {
         if !self.nodes.iter().eq(state.members.values()) {
             self.nodes = state.members.values().copied().collect();
             cx.publish(LogMembers { nodes: self.nodes.iter().copied().collect(), joined_at: self.joined_at });
+        }
+        let crowd = Crowd::of(self.nodes.len(), state.seats.list().seats.iter().map(|seat| seat.node));
+        if crowd != self.crowd {
+            self.crowd = crowd.clone();
+            cx.publish(crowd);
         }
     }
 }

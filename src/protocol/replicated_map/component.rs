@@ -6,13 +6,17 @@ use super::lease_calls::{AcquireLease, AwaitLeaseEnd, CommitLeased, HeldLease, R
 use super::lease_command::{LeaseCommand, LeaseList};
 use super::lease_expiry::LeaseExpiry;
 use super::lease_keeper::LeaseKeeper;
+use super::lease_relay::{RelayMessage, RelayServer};
 use super::lease_signal::{Host, LeaseSignal, proposal};
 use super::{CHANNEL, NAME};
+use crate::codec::take_head;
 use crate::component::{
-    Answers, Call, Context, EndReason, Input, Inspection, Manifest, NetComponent, PeerChange, Reply, RestartPolicy,
-    RunMode,
+    Answers, Call, Context, Crowd, EndReason, Input, Inspection, Manifest, NetComponent, PeerChange, Reply,
+    RestartPolicy, RunMode,
 };
 use crate::error::{CallError, Fault};
+use crate::event::EventType;
+use crate::id::Incarnation;
 use crate::protocol::replicated_log::{self as log, Consistency, FencingToken, ProposalReply, QueryReply};
 use bytes::Bytes;
 use serde::Serialize;
@@ -186,6 +190,7 @@ pub struct ReplicatedMap {
     waiting: u64,
     follows_leases: bool,
     keeper: LeaseKeeper,
+    relay: RelayServer,
     expiry: LeaseExpiry,
 }
 
@@ -236,10 +241,12 @@ impl ReplicatedMap {
         match signal {
             LeaseSignal::Tick => {
                 self.keeper.tick(cx);
+                self.relay.tick(cx);
                 self.expiry.tick(cx);
             }
             LeaseSignal::Granted(claim, proposed, outcome) => self.keeper.granted(claim, proposed, outcome, cx),
             LeaseSignal::Renewed(proposed, outcome) => self.keeper.renewed(proposed, outcome, cx),
+            LeaseSignal::Relayed(outcome) => self.relay.committed(outcome, cx),
             LeaseSignal::Released(reply, outcome) => reply.send(outcome.map(drop), cx),
             LeaseSignal::Expired(leases, outcome) => self.expiry.expired(&leases, outcome.is_ok()),
             LeaseSignal::Listed(answer) => {
@@ -257,8 +264,19 @@ impl ReplicatedMap {
         self.schedule_tick(cx);
     }
 
+    fn receive(&mut self, from: Incarnation, body: &[u8], cx: Cx<'_, '_>) {
+        match take_head(body) {
+            Some((RelayMessage::Renew { asked_at, wait_ms, ids }, _)) => {
+                self.relay.take(from, asked_at, ids, cx.now() + Duration::from_millis(wait_ms.into()));
+                self.schedule_tick(cx);
+            }
+            Some((RelayMessage::Renewed { asked_at, ids }, _)) => self.keeper.relayed(asked_at, &ids, cx),
+            None => {}
+        }
+    }
+
     fn schedule_tick(&self, cx: Cx<'_, '_>) {
-        if (self.keeper.len() > 0 || !self.expiry.is_idle()) && !cx.has_timer(&LeaseTimer) {
+        if (self.keeper.len() > 0 || !self.expiry.is_idle() || !self.relay.is_idle()) && !cx.has_timer(&LeaseTimer) {
             cx.set_timer(LeaseTimer, LEASE_TICK);
         }
     }
@@ -385,6 +403,7 @@ impl NetComponent for ReplicatedMap {
         Manifest {
             provides: vec![NAME],
             requires: vec!["replicated_log"],
+            subscribes: vec![EventType::of::<Crowd>()],
             run_mode: RunMode::Inline,
             restart_policy: RestartPolicy::RestartComponent,
             guarantee: "transactions of several keys are done at one index on all voters, or not at all; reads are \
@@ -404,6 +423,8 @@ impl NetComponent for ReplicatedMap {
             {
                 self.expiry.peer_stopped(*incarnation);
             }
+            Input::Message { from, body, .. } if !from.node.is_client() => self.receive(from, &body, cx),
+            Input::Event(event) => event.get().into_iter().for_each(|crowd| self.keeper.set_crowd(crowd)),
             Input::Stop => self.keeper.stop(cx),
             _ => {}
         }

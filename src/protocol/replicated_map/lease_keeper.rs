@@ -8,9 +8,10 @@
 
 use super::lease_calls::{AcquireLease, AwaitLeaseEnd, HeldLease, ReleaseLease};
 use super::lease_command::{GrantOutcome, LeaseCommand, LeaseList};
-use super::lease_signal::{ATTEMPT_TIMEOUT, Host, LeaseSignal, Proposed, proposal, propose};
-use super::lease_table::LEASES_MAX;
-use crate::component::{Context, Reply};
+use super::lease_relay::RelayClient;
+use super::lease_signal::{ATTEMPT_TIMEOUT, Host, LeaseSignal, Proposed, proposal, propose, renewed_ids};
+use super::lease_table::{LEASES_MAX, LEASES_MAX_AT_LEVEL_2};
+use crate::component::{Context, Crowd, Reply};
 use crate::error::CallError;
 use crate::time::Time;
 use std::collections::BTreeMap;
@@ -55,6 +56,7 @@ pub(super) struct LeaseKeeper {
     claims: BTreeMap<u64, Claim>,
     next_number: u64,
     is_renewing: bool,
+    relay: RelayClient,
     #[cfg(feature = "lab")]
     mutant: Option<super::Mutant>,
 }
@@ -63,6 +65,10 @@ impl LeaseKeeper {
     #[cfg(feature = "lab")]
     pub(super) fn plant(&mut self, mutant: Option<super::Mutant>) {
         self.mutant = mutant;
+    }
+
+    pub(super) fn set_crowd(&mut self, crowd: &Crowd) {
+        self.relay.set_crowd(crowd);
     }
 
     pub(super) fn len(&self) -> usize {
@@ -123,7 +129,8 @@ impl LeaseKeeper {
             }
             Ok(Ok(GrantOutcome::Taken)) => Ok(None),
             Ok(Ok(GrantOutcome::Full)) => Err(CallError::Refused(format!(
-                "the map has {LEASES_MAX} leases and locks, which is the limit: release some"
+                "the map has reached its limit of leases and locks, {LEASES_MAX}, or {LEASES_MAX_AT_LEVEL_2} at cluster \
+                 level 2: release some"
             ))),
             Ok(Err(_)) => Err(CallError::Failed("cannot decode the log's answer to a lease".into())),
             // If the grant has taken effect, nobody renews that lease, and it expires.
@@ -140,8 +147,18 @@ impl LeaseKeeper {
 
     pub(super) fn renewed(&mut self, proposed: Time, outcome: Proposed, cx: &mut Context<'_, impl Host>) {
         self.is_renewing = false;
+        self.extend(&renewed_ids(outcome).unwrap_or_default(), proposed, cx);
+    }
+
+    /// Takes a voter's answer to a relayed renewal.
+    pub(super) fn relayed(&mut self, asked_at: u64, renewed: &[u64], cx: &mut Context<'_, impl Host>) {
+        if let Some(asked_at) = self.relay.answered(asked_at) {
+            self.extend(renewed, asked_at, cx);
+        }
+    }
+
+    fn extend(&mut self, renewed: &[u64], proposed: Time, cx: &mut Context<'_, impl Host>) {
         let proposed = if planted!(self.mutant, ValidFromReply) { cx.now() } else { proposed };
-        let renewed: Vec<u64> = outcome.ok().and_then(|it| postcard::from_bytes(&it.reply).ok()).unwrap_or_default();
         for claim in self.claims.values_mut() {
             if let Stage::Granted { id, since, .. } = &mut claim.stage
                 && renewed.contains(id)
@@ -177,7 +194,7 @@ impl LeaseKeeper {
                 release_unasked(id, cx);
             }
         }
-        let (mut renewable, mut is_due) = (Vec::new(), false);
+        let (mut renewable, mut is_due, mut shortest_ttl) = (Vec::new(), false, Duration::MAX);
         for (number, claim) in &mut self.claims {
             claim.watchers.extract_if(.., |it| it.deadline() <= now).for_each(|watcher| watcher.send(Ok(false), cx));
             match claim.stage {
@@ -185,13 +202,14 @@ impl LeaseKeeper {
                 Stage::Granted { id, since, .. } => {
                     let period = claim.lease.ttl() / RENEWALS_PER_TTL;
                     is_due |= now >= since + period;
+                    shortest_ttl = shortest_ttl.min(claim.lease.ttl());
                     // Leases that are half due come along. From then on, those with one period share an entry.
                     renewable.extend((now >= since + period / 2).then_some(id));
                 }
                 Stage::Asked => {}
             }
         }
-        if is_due && !self.is_renewing {
+        if is_due && !self.is_renewing && !self.relay.relays(&renewable, shortest_ttl, cx) {
             self.is_renewing = true;
             let renew = LeaseCommand::Renew(renewable);
             propose(&renew, now + ATTEMPT_TIMEOUT, move |it| LeaseSignal::Renewed(now, it), cx);

@@ -21,6 +21,8 @@ pub(super) enum LeaseSignal {
     Granted(u64, Time, Proposed),
     /// The outcome of a renewal, and when it was proposed.
     Renewed(Time, Proposed),
+    /// The outcome of a renewal for other nodes.
+    Relayed(Proposed),
     Released(Reply<ReleaseLease>, Proposed),
     /// The outcome of the expiry of these leases, each with the index of its last renewal.
     Expired(Vec<(u64, u64)>, Proposed),
@@ -28,7 +30,7 @@ pub(super) enum LeaseSignal {
 }
 
 /// The component that runs the machines.
-pub(super) trait Host: NetComponent {
+pub(super) trait Host: NetComponent<Message = ()> {
     fn signal(signal: LeaseSignal) -> Self::Signal;
 }
 
@@ -43,4 +45,9 @@ pub(super) fn propose<C: Host>(
     cx: &mut Context<'_, C>,
 ) {
     cx.call(proposal(command), deadline, move |outcome| C::signal(signal(outcome)));
+}
+
+/// Returns the leases that a renewal has reached, unless it has failed.
+pub(super) fn renewed_ids(outcome: Proposed) -> Option<Vec<u64>> {
+    postcard::from_bytes(&outcome.ok()?.reply).ok()
 }

@@ -3,14 +3,16 @@
 //! The table knows no time. Ids are log indexes, and a lock belongs to the lowest id in its queue. So waiters are
 //! served in the order of the log, and each holder has a higher id than all holders before it.
 
-use super::lease_command::{GrantOutcome, LeaseList, ListedLease};
+use super::lease_command::{GrantOutcome, LEASE_LEVEL, LeaseList, ListedLease};
 use crate::id::Incarnation;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of leases in a map, including those that wait for a lock.
-pub(super) const LEASES_MAX: usize = 4096;
+/// Maximum number of leases in a map, including those that wait for a lock. That is room for 256 hosts with 32 types
+/// of actors, each of which takes two.
+pub(super) const LEASES_MAX: usize = 16_384;
+pub(super) const LEASES_MAX_AT_LEVEL_2: usize = 4096;
 /// Maximum number of keys that belong to leases.
 const LEASED_KEYS_MAX: usize = 65_536;
 
@@ -47,12 +49,13 @@ impl LeaseTable {
         ttl_ms: u64,
         lock: Option<Bytes>,
         waits: bool,
+        level: u8,
     ) -> GrantOutcome {
         let is_queued = lock.as_ref().is_some_and(|lock| self.first_of(lock).is_some());
         if is_queued && !waits {
             return GrantOutcome::Taken;
         }
-        if self.leases.len() >= LEASES_MAX {
+        if self.leases.len() >= if level > LEASE_LEVEL { LEASES_MAX } else { LEASES_MAX_AT_LEVEL_2 } {
             return GrantOutcome::Full;
         }
         self.insert(id, LeaseRecord { holder, ttl_ms, renewed: id, lock });

@@ -17,7 +17,8 @@
 //! stored, the answer is [`MapChanges::Gone`]: list the keys again.
 //!
 //! **Leases.** `lease_table` holds the leases and the queues of locks in the replicated state. On each node,
-//! `lease_keeper` renews the node's own leases, and `lease_expiry` ends those that nobody renews.
+//! `lease_keeper` renews the node's own leases, and `lease_expiry` ends those that nobody renews. In a large
+//! cluster, `lease_relay` lets many nodes share one renewal.
 //!
 //! **Bounds.** [`KEY_BYTES_MAX`], [`VALUE_BYTES_MAX`], [`OPERATIONS_MAX`], and a
 //! memory budget, beyond which a transaction that would grow the map is refused and
@@ -29,6 +30,7 @@ mod lease_calls;
 mod lease_command;
 mod lease_expiry;
 mod lease_keeper;
+mod lease_relay;
 mod lease_signal;
 mod lease_table;
 mod table;

@@ -48,6 +48,7 @@ pub struct MapState {
     /// See [`StateMachine::refused_for_room`]. Not part of the replicated state.
     refused_for_room: u64,
     leases: LeaseTable,
+    level: u8,
     #[cfg(feature = "lab")]
     mutant: Option<super::Mutant>,
 }
@@ -72,6 +73,7 @@ impl MapState {
             undecodable: 0,
             refused_for_room: 0,
             leases: LeaseTable::default(),
+            level: 0,
             #[cfg(feature = "lab")]
             mutant: None,
         }
@@ -87,7 +89,7 @@ impl MapState {
         match command {
             LeaseCommand::Grant { holder, ttl_ms, lock, waits } => {
                 let id = if planted!(self.mutant, TokensFall) { u64::MAX - index } else { index };
-                return encoded(&self.leases.grant(id, holder, ttl_ms, lock, waits));
+                return encoded(&self.leases.grant(id, holder, ttl_ms, lock, waits, self.level));
             }
             LeaseCommand::Renew(mut ids) => {
                 ids.retain(|id| self.leases.renew(*id, index));
@@ -298,7 +300,7 @@ fn write_items(entries: &BTreeMap<Bytes, StoredValue>, leases: Option<Vec<u8>>, 
 impl MapState {
     /// Returns an empty map with the same settings.
     fn emptied(&self) -> Self {
-        let empty = MapState::with_budget(self.bytes_max);
+        let empty = MapState { level: self.level, ..MapState::with_budget(self.bytes_max) };
         #[cfg(feature = "lab")]
         let empty = empty.planted(self.mutant);
         empty
@@ -418,6 +420,10 @@ impl StateMachine for MapState {
 
     fn level_of(&self, command: &[u8]) -> u8 {
         if LeaseCommand::is_marked(command) { LEASE_LEVEL } else { 1 }
+    }
+
+    fn set_level(&mut self, level: u8) {
+        self.level = level;
     }
 
     fn can_decode(&self, command: &[u8]) -> bool {

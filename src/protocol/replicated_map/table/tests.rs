@@ -217,6 +217,7 @@ fn a_lease_command_is_no_transaction_and_needs_level_2() {
 #[test]
 fn leases_and_their_keys_are_limited() {
     let mut table = MapState::default();
+    table.set_level(2);
     assert!((1..=4096).all(|index| grant(&mut table, index) != GrantOutcome::Full));
     assert_eq!(grant(&mut table, 4097), GrantOutcome::Full);
     let mut write = |batch: u32| {
@@ -225,4 +226,6 @@ fn leases_and_their_keys_are_limited() {
     };
     assert!((0..512).chain([0]).all(|batch| matches!(write(batch), Some(TxnOutcome::Done { .. }))));
     assert_eq!(write(512), Some(TxnOutcome::Refused(TxnError::Full)));
+    table.set_level(3);
+    assert_eq!((6000..20_000).filter(|index| grant(&mut table, *index) != GrantOutcome::Full).count(), 16_384 - 4096);
 }

@@ -1,0 +1,78 @@
+//! The pace of heartbeats between two nodes. In a [crowd](crate::component::Crowd), two members without a vote agree on
+//! a slow pace, while the voters watch both at the full one.
+//!
+//! A slow pair never suspects. Any doubt restores the full pace, and the estimator then judges as usual. So a report of
+//! a voter can cause heartbeats, but no suspicion.
+
+use crate::component::SLOW_HEARTBEAT;
+use crate::id::NodeId;
+use crate::time::Time;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// A change of the pace is repeated for this time, because heartbeats can be lost. A slow heartbeat may be so late.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// The body of a heartbeat, unless it is the default. Earlier releases ignore the body, and so keep the full pace.
+#[derive(Serialize, Deserialize, Default, PartialEq)]
+pub(super) struct Note {
+    /// The sender is content with slow heartbeats from the receiver.
+    pub(super) offers: bool,
+    /// The sender is a voter, and misses the heartbeats of these nodes.
+    pub(super) missed: Vec<NodeId>,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Pace {
+    offers: bool,
+    peer_offers: bool,
+    slow_since: Option<Time>,
+    doubted_until: Time,
+    sent_at: Time,
+}
+
+impl Pace {
+    pub(super) fn is_slow(&self) -> bool {
+        self.slow_since.is_some()
+    }
+
+    pub(super) fn offers(&self) -> bool {
+        self.offers
+    }
+
+    pub(super) fn heard(&mut self, note: &Note) {
+        self.peer_offers = note.offers;
+    }
+
+    /// Asks for the full pace for a while.
+    pub(super) fn doubt(&mut self, now: Time) {
+        self.doubted_until = now + GRACE;
+    }
+
+    /// Decides the pace. Returns whether a slow pace has ended.
+    pub(super) fn review(&mut self, may_be_slow: bool, silence: Duration, now: Time) -> bool {
+        let was_slow = self.is_slow();
+        if was_slow && silence > SLOW_HEARTBEAT + GRACE {
+            self.doubt(now);
+        }
+        self.offers = may_be_slow && now >= self.doubted_until;
+        // Only a living peer can renew its offer, so the estimator gets the time to suspect a dead one.
+        self.peer_offers &= self.offers;
+        self.slow_since = self.peer_offers.then(|| self.slow_since.unwrap_or(now));
+        was_slow && !self.is_slow()
+    }
+
+    /// Returns whether a heartbeat is due, and counts it as sent.
+    pub(super) fn beats(&mut self, now: Time) -> bool {
+        let rests = self.slow_since.is_some_and(|since| now.since(since) > GRACE);
+        let is_due = !rests || now.since(self.sent_at) >= SLOW_HEARTBEAT;
+        if is_due {
+            self.sent_at = now;
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(heartbeat_note: Note);
