@@ -9,7 +9,7 @@
 //! | `names` `edits` `fallback` | for the reader: which texts are names; trials with edited bytes; fallback or migration |
 //! | `partners` `census` | for the reader: which element of a list has become which; a second search that needs no pairs |
 //! | `doubts` | the warning where the reader cannot tell |
-//! | `json` | typed documents |
+//! | `json` `shown` | typed documents; stored values for people |
 
 mod cbor;
 mod census;
@@ -24,6 +24,8 @@ mod marks;
 mod names;
 mod outline;
 mod partners;
+#[cfg(any(feature = "pages", all(feature = "cli", feature = "actors")))]
+mod shown;
 mod trial;
 mod unsteady;
 mod walk;
@@ -34,6 +36,8 @@ pub(crate) use hash::{ValueHash, join};
 pub(crate) use json::check_json;
 pub(crate) use marks::write_marked;
 pub(crate) use outline::outline;
+#[cfg(any(feature = "pages", all(feature = "cli", feature = "actors")))]
+pub(crate) use shown::cbor_to_json;
 pub(crate) use trial::{check_head, try_json};
 pub(crate) use whole::{encode_again, from_unsealed, from_whole};
 

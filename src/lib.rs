@@ -100,8 +100,8 @@ pub mod overview {
     pub use crate::inside::service::overview::{
         ClusterHistory, ClusterVerdict, CollectionOverview, ComponentOverview, CopiesPage, DocumentsOverview,
         FileCopies, FileCounts, FilesOverview, Gauges, Health, Hearing, HistoryPoint, HistorySpan, MachineUsage,
-        MayStop, NodeGauges, NodeOverview, Overview, PartCopy, RepairProgress, Situation, StopAdvice, TaskCounts,
-        TasksOverview, TimelineEvent,
+        MayStop, NodeGauges, NodeOverview, Overview, PageAccess, PartCopy, RepairProgress, Situation, StateSource,
+        StopAdvice, TaskCounts, TasksOverview, TimelineEvent,
     };
 }
 
@@ -115,7 +115,7 @@ pub mod machine {
     pub use crate::encoding::{decode_whole, encode_whole, fingerprint};
     pub use crate::inside::node::{MachineCheck, MachineHandle, check_machine as check};
     pub use crate::inside::protocol::own_machines::{
-        Applied, Committed, MachineStopped, OwnMachines, Propose, Read, ReadCluster, ReadTime, StateMachine,
+        Applied, Committed, MachineStopped, OwnMachines, Propose, Read, ReadCluster, ReadTime, StateMachine, Versions,
     };
     pub use crate::inside::protocol::replicated_log::{Consistency, IdempotencyKey};
 }

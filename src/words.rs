@@ -76,3 +76,17 @@ pub fn escape(text: &str) -> String {
     }
     markup
 }
+
+/// Percent-encodes `text` as a part of an address. Only ASCII letters, digits and `-_.~` stay unchanged.
+#[cfg(feature = "pages")]
+pub fn percent_encoded(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) {
+            out.push(char::from(byte));
+        } else {
+            out += &format!("%{byte:02X}");
+        }
+    }
+    out
+}

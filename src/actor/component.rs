@@ -2,6 +2,7 @@
 
 use super::arrivals::{ARRIVED_BYTES_MAX, Arrivals, Request};
 use super::clock::Clock;
+use super::condition::{Condition, Observed};
 use super::courier::Waybill;
 use super::definition::{Actor, FullName};
 use super::depot::{Depot, Loaded};
@@ -15,7 +16,7 @@ use super::pool::{Pool, SLICE};
 use super::post::ERRAND_BYTES_MAX;
 use super::registry::{ATTEMPT, Command, Registry};
 use super::seat::{Seat, Step};
-use super::sender::{CALL_BYTES_MAX, Ended, Envelope, NO_HOST, Sender};
+use super::sender::{CALL_BYTES_MAX, Ended, Envelope, Sender};
 use super::settings::Actors;
 use super::shipping::Phase;
 use super::storage::STAGED_BYTES_MAX;
@@ -37,7 +38,6 @@ use nodewright::id::Incarnation;
 use nodewright::machine::{Committed, Consistency, Propose, Read, ReadTime};
 use nodewright::map::calls::{AcquireLease, HeldLease};
 use nodewright::map::{DisksFull, ReplicaDisabled};
-use nodewright::overview::{Gauges, Proof};
 use nodewright::{Bytes, CallError, NodeHandle, Suspicion};
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -58,11 +58,6 @@ const UNACKNOWLEDGED_MAX: u64 = 16 << 20;
 const QUIET_TIME: Duration = Duration::from_millis(400);
 /// A larger step of the cluster's time moves the inherited timers.
 const JUMP_MS: u64 = 1000;
-/// A handler that takes longer, and longer than its deadline, counts as hanging.
-const HANGS_AFTER: Duration = Duration::from_secs(30);
-
-const TIMERS_FAIL: &str = "timers fail, and are kept: the log of this node names their actors and the cause";
-const PARKED: &str = "stored messages are parked: see `nodewright actors parked`";
 
 type Cx<'a, 'b, A> = &'a mut Context<'b, ActorHost<A>>;
 /// The place and the handover of a shard, the time of the state machine, and the cluster level.
@@ -169,8 +164,7 @@ pub(super) struct ActorHost<A: Actor> {
     handing_over: Vec<Reply<HandOver<A>>>,
     /// When this node has last been a host, or has got a request.
     needed_at: Time,
-    /// The last published gauges, and the time and the count of messages for the next rate.
-    shown: (Option<Gauges>, Time, u64),
+    condition: Condition,
 }
 
 impl<A: Actor> ActorHost<A> {
@@ -203,7 +197,7 @@ impl<A: Actor> ActorHost<A> {
             reopen: Vec::new(),
             handing_over: Vec::new(),
             needed_at: Time::ZERO,
-            shown: (None, Time::ZERO, 0),
+            condition: Condition::default(),
         }
     }
 
@@ -329,7 +323,7 @@ impl<A: Actor> ActorHost<A> {
             let why = "the node still hosts actors, and goes on handing them over: call again to wait";
             reply.send(if is_free { Ok(()) } else { Err(CallError::Failed(why.into())) }, cx);
         }
-        if now.since(self.shown.1) >= Duration::from_secs(1) {
+        if self.condition.is_due(now) {
             self.show(cx);
             if self.settings.limits.is_durable && self.level >= HOLDS_LEVEL {
                 cx.call(ReadTime::default(), now + ATTEMPT, move |date| Signal::Dated(now, date.ok()));
@@ -340,61 +334,18 @@ impl<A: Actor> ActorHost<A> {
     }
 
     fn show(&mut self, cx: Cx<'_, '_, A>) {
-        let [shards, live, handled, failed] = self.owner.counts();
-        let rate = (handled - self.shown.2) as f64 / cx.now().since(self.shown.1).as_secs_f64();
-        let is_unhosted = self.placement.hosts().is_empty() && !self.placement.places().is_empty();
-        let (failing_timers, (waiting, parked)) = (self.owner.failing_timers(), self.owner.post().counts());
-        let stuck = self.owner.post().stuck(cx.now());
-        let gauges = Gauges::new("actors", A::NAME)
-            .with("shards", shards)
-            .with("live", live)
-            .with("messages_per_second", rate.round() as u64)
-            .with("messages_total", handled)
-            .with("failures_total", failed)
-            .with("open_calls", self.sender.len() as u64)
-            .with("stored_bytes", self.owner.stored_bytes())
-            .with("failing_timers", failing_timers as u64)
-            .with("waiting_messages", waiting as u64)
-            .with("parked_messages", parked as u64)
-            .warn(
-                self.seat
-                    .last_error()
-                    .or(is_unhosted.then_some(NO_HOST))
-                    .or((failing_timers > 0).then_some(TIMERS_FAIL))
-                    .or(stuck.as_deref())
-                    .or((parked > 0).then_some(PARKED)),
-            );
-        if self.shown.0.as_ref() != Some(&gauges) {
-            cx.publish(gauges.clone());
-        }
-        self.shown = (Some(gauges), cx.now(), handled);
-        cx.publish(self.proof(cx));
-    }
-
-    fn proof(&self, cx: &Context<'_, Self>) -> Proof {
-        let service = format!("actor type '{}'", A::NAME);
-        let mut hosts = self.placement.hosts().values().filter(|host| !host.is_leaving).peekable();
-        let is_only_host = hosts.peek().is_some() && hosts.all(|host| host.incarnation == cx.me());
-        let proof = if self.has_lost_tokio() {
-            Proof::warns(&service, "its Tokio runtime has shut down", "Keep the runtime until the node has stopped.")
-        } else if let Some(cause) = self.depot.problem(cx.now()).filter(|_| self.seat.tenancy().is_some()) {
-            Proof::warns(&service, cause, "See `nodewright actors store`.")
-        } else if let Some(cause) = self.hanging_handler(cx.now()) {
-            Proof::warns(&service, &cause, "Restart the node, and limit its handlers with `Actors::deadline`.")
-        } else if self.owner.is_full() {
-            Proof::warns(&service, "its budget is used up", "Raise `Actors::stored_bytes`, or forget actors.")
-        } else {
-            Proof::works(&service)
+        let now = cx.now();
+        let observed = Observed {
+            limits: &self.settings.limits,
+            owner: &self.owner,
+            placement: &self.placement,
+            seat_error: self.seat.last_error(),
+            open_calls: self.sender.len(),
+            has_lost_tokio: self.has_lost_tokio(),
+            database_problem: self.depot.problem(now).filter(|_| self.seat.tenancy().is_some()),
+            oldest_handler: self.pool.oldest().into_iter().chain(self.suspended.oldest(now)).min(),
         };
-        proof.needs_this_node(is_only_host)
-    }
-
-    fn hanging_handler(&self, now: Time) -> Option<String> {
-        let usual = self.settings.limits.deadline.unwrap_or_default().max(HANGS_AFTER);
-        let (start, key) = self.pool.oldest().into_iter().chain(self.suspended.oldest(now)).min()?;
-        // A handler that is dropped at its deadline needs a moment to return here.
-        (now.since(start) > usual.saturating_add(TICK))
-            .then(|| format!("the handler of {key:?} has run for more than {} s", usual.as_secs()))
+        self.condition.publish(&observed, cx);
     }
 
     /// Returns whether handlers may fail because their runtime is gone. That happens when `main` returns before `stop`.

@@ -23,6 +23,7 @@
 mod arrivals;
 mod clock;
 mod component;
+mod condition;
 mod contained;
 mod courier;
 mod database;
@@ -84,8 +85,8 @@ pub use timers::TimerFailed;
 pub(crate) use service::{SERVICE_TIMEOUT, ServiceAnswer, ServiceRequest, service_name};
 #[cfg(test)]
 pub(crate) use {
-    inbox::Parcel, ledger::HeldWrite, ledger::ShardWrite, registry::Command, wire::Batch, wire::RequestHead,
-    wire::Response, wire::Rider,
+    inbox::Parcel, ledger::HeldWrite, ledger::ShardWrite, ledger::WholeWrite, registry::Command, wire::Batch,
+    wire::RequestHead, wire::Response, wire::Rider,
 };
 
 /// The target of this module's log messages.

@@ -176,6 +176,10 @@ impl<A: Actor> Owner<A> {
         self.uses_database
     }
 
+    pub(super) fn peek_post(&self) -> &Post {
+        &self.post
+    }
+
     pub(super) fn post(&mut self) -> &mut Post {
         &mut self.post
     }

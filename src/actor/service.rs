@@ -1,4 +1,4 @@
-//! Answers `nodewright actors` on a node's port. Requests and answers are in postcard, and variants are only appended.
+//! Answers the node's page, and `nodewright actors` on the node's port. Requests and answers are in postcard, and variants are only appended.
 
 use super::definition::Actor;
 use super::handle::ActorHandle;
@@ -8,6 +8,7 @@ use super::store::{StoreOrder, StoreStatus};
 use super::tasks::block_on;
 use super::{timer_message, versions};
 use nodewright::error::Effect;
+use nodewright::overview::StateSource;
 use nodewright::{Bytes, CallError, Encoding};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -65,12 +66,7 @@ fn answer<A: Actor>(actors: &ActorHandle<A>, request: ServiceRequest) -> Result<
         ServiceRequest::List { prefix, after } => {
             ServiceAnswer::Keys(actors.list(&prefix, after.as_deref(), PAGE_MAX, timeout)?)
         }
-        ServiceRequest::Show(key) => {
-            ServiceAnswer::State(block_on(stored_state(&actors.states(timeout)?, key))?.map(|state| {
-                let (version, cbor) = versions::split(&state);
-                (version, state.slice_ref(cbor))
-            }))
-        }
+        ServiceRequest::Show(key) => ServiceAnswer::State(version_and_cbor(actors, key)?),
         ServiceRequest::Delete(key) => ServiceAnswer::Found(actors.delete(&key, timeout)?),
         ServiceRequest::Parked(after) => {
             let mut page = actors.parked(after, PAGE_MAX, timeout)?;
@@ -87,4 +83,27 @@ fn answer<A: Actor>(actors: &ActorHandle<A>, request: ServiceRequest) -> Result<
         }
         ServiceRequest::Store(order) => ServiceAnswer::Store(actors.manage_store(order, timeout)?),
     })
+}
+
+fn version_and_cbor<A: Actor>(actors: &ActorHandle<A>, key: String) -> Result<Option<(u16, Bytes)>, CallError> {
+    Ok(block_on(stored_state(&actors.states(SERVICE_TIMEOUT)?, key))?.map(|state| {
+        let (version, cbor) = versions::split(&state);
+        (version, state.slice_ref(cbor))
+    }))
+}
+
+pub(super) struct PageStates<A>(pub(super) ActorHandle<A>);
+
+impl<A: Actor> StateSource for PageStates<A> {
+    fn keys(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<Vec<String>, CallError> {
+        self.0.list(prefix, after, limit, SERVICE_TIMEOUT)
+    }
+
+    fn state(&self, key: &str) -> Result<Option<Bytes>, CallError> {
+        Ok(version_and_cbor(&self.0, key.into())?.map(|(_, cbor)| cbor))
+    }
+
+    fn delete(&self, key: &str) -> Result<bool, CallError> {
+        self.0.delete(key, SERVICE_TIMEOUT)
+    }
 }

@@ -8,6 +8,7 @@ use super::tasks::Boxed;
 use super::versions::{self, Migrations};
 use nodewright::component::Dependencies;
 use nodewright::machine::{decode_whole, encode_whole};
+use nodewright::overview::PageAccess;
 use nodewright::{CallError, EncodingError, NodeHandle};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -90,6 +91,7 @@ pub(super) struct Limits {
     pub(super) version: u16,
     pub(super) park_after: u32,
     pub(super) key_minutes: u32,
+    pub(super) page: Option<PageAccess>,
     #[cfg(feature = "lab")]
     pub(super) mutant: Option<super::Mutant>,
 }
@@ -115,6 +117,7 @@ impl<A: Actor> Actors<A> {
             version: 0,
             park_after: 5,
             key_minutes: KEY_MINUTES,
+            page: None,
             #[cfg(feature = "lab")]
             mutant: None,
         };
@@ -167,6 +170,13 @@ impl<A: Actor> Actors<A> {
     /// from a second to a minute. A move or a restart begins the count anew. Default: 5.
     pub fn park_after(mut self, failures: u32) -> Self {
         self.limits.park_after = failures;
+        self
+    }
+
+    /// Lets the [page](nodewright::guide::pages) of this node list and show the stored states, or also delete them.
+    /// By default, the page shows only numbers.
+    pub fn page(mut self, access: PageAccess) -> Self {
+        self.limits.page = Some(access);
         self
     }
 
@@ -284,7 +294,8 @@ impl<A: Actor> Actors<A> {
     /// Returns each wrong setting as its call, its problem and a right call.
     pub(super) fn mistakes(&self) -> impl Iterator<Item = (String, &'static str, &'static str)> + use<A> {
         let Limits { shards, lease, deadline, threads, mailbox, live, version, key_minutes, .. } = self.limits;
-        let needs_durable = version > 0 || self.store.is_some() || !self.receivers.is_empty();
+        let needs_durable =
+            version > 0 || self.store.is_some() || self.limits.page.is_some() || !self.receivers.is_empty();
         let address = self.store.as_ref().and_then(|store| store.database().err());
         let is_plain = A::NAME.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
         let checks = [
@@ -318,7 +329,7 @@ impl<A: Actor> Actors<A> {
             (
                 self.limits.is_durable || !needs_durable,
                 "Actors::new(..)".into(),
-                "`store`, `version` and `sends_to` are for durable actors",
+                "`store`, `version`, `page` and `sends_to` are for durable actors",
                 ".durable()",
             ),
             (

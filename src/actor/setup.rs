@@ -5,7 +5,7 @@ use super::definition::Actor;
 use super::delivery::Receivers;
 use super::handle::ActorHandle;
 use super::registry::Registry;
-use super::service::{serve, service_name};
+use super::service::{PageStates, serve, service_name};
 use super::settings::Actors;
 use super::tells::Unflushed;
 use nodewright::Node;
@@ -16,6 +16,10 @@ use std::sync::Arc;
 impl<A: Actor> Actors<A> {
     pub(crate) fn add_to(self, node: &mut Node) {
         self.mistakes().for_each(|(call, problem, fix)| _ = node.reject(call, problem, fix));
+        if let Some(access) = self.limits.page {
+            let states = PageStates(ActorHandle::<A>::new(node.handle()));
+            node.shows_states(A::NAME, access, states);
+        }
         let receivers = Vec::from_iter(self.receivers.values().map(|receiver| receiver.component));
         let (hosts, settings, handle) = (self.limits.hosts, Arc::new(self.sends_to::<A>()), node.handle());
         let (unflushed, actors) = (Unflushed::default(), ActorHandle::<A>::new(node.handle()));

@@ -3,12 +3,14 @@
 //! | file | content |
 //! |---|---|
 //! | `model` | the machine without a cluster: is it deterministic, and does its snapshot hold everything? |
+//! | `migration` | the machine beside its earlier version |
 //! | `recording` | the machine with a list of the commands that it has applied |
 //! | `clients` | calls the cluster, and notes what it answers |
 //! | `judge` | compares those notes with the model |
 
 mod clients;
 mod judge;
+mod migration;
 mod model;
 mod recording;
 
@@ -69,6 +71,7 @@ const SETTLING_SECONDS: u32 = 120;
 /// | `determinism` | the same commands give the same outputs and states twice |
 /// | `snapshots` | a machine that is restored after each command behaves like one that never is |
 /// | `encoding` | commands, outputs and states can be encoded and decoded |
+/// | `migration` | see [`MachineCheck::migrated_from`] |
 /// | `no stop` | no node reports [`MachineStopped`], and `apply` never panics |
 /// | `exactly once` | an acknowledged command is applied once, a refused one never, any other at most once |
 /// | `linearizability` | outputs and reads equal those of a single machine, in an order that respects real time |
@@ -88,6 +91,7 @@ pub fn check<M: StateMachine>(
         initial: Arc::new(initial),
         command: Box::new(command),
         invariants: Vec::new(),
+        migrations: Vec::new(),
         has_faulty_machine: false,
         #[cfg(feature = "lab")]
         log_mutant: None,
@@ -103,6 +107,7 @@ pub struct MachineCheck<M: StateMachine> {
     initial: Arc<dyn Fn() -> M + Send + Sync>,
     command: Draw<M::Command>,
     invariants: Vec<model::Invariant<M>>,
+    migrations: Vec<migration::MigrationCheck>,
     has_faulty_machine: bool,
     #[cfg(feature = "lab")]
     log_mutant: Option<crate::protocol::replicated_log::Mutant>,
@@ -112,6 +117,17 @@ impl<M: StateMachine> MachineCheck<M> {
     /// Adds a property of your own, which must hold in the first state and after each command.
     pub fn invariant(mut self, name: &'static str, holds: impl Fn(&M) -> bool + Send + Sync + 'static) -> Self {
         self.invariants.push((name, Box::new(holds)));
+        self
+    }
+
+    /// Checks a [migration](crate::machine::Versions) from the earlier machine whose first state `initial` returns: each
+    /// command that both machines know must give the same output and state before and after `migrate`.
+    pub fn migrated_from<Old: StateMachine>(
+        mut self,
+        initial: impl Fn() -> Old + Send + Sync + 'static,
+        migrate: impl Fn(Old) -> M + Send + Sync + 'static,
+    ) -> Self {
+        self.migrations.push(Box::new(move |commands| migration::commutes(initial(), &migrate, commands)));
         self
     }
 
@@ -164,6 +180,7 @@ impl<M: StateMachine> MachineCheck<M> {
         // A rehearsal names the cause more precisely than a cluster can. Its second part comes after the cluster has
         // run, so that a system clock has moved on.
         let rehearsal = model.rehearse()?;
+        self.migrations.iter().try_for_each(|check| check(model.commands()))?;
         let settled = self.drive(world, clients, &model, setup);
         model.repeat(&rehearsal)?;
         none_stopped(world)?;

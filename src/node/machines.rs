@@ -7,7 +7,7 @@ use super::running::Running;
 use crate::component::Factory;
 use crate::error::CallError;
 use crate::protocol::own_machines::{
-    CHANNEL, Committed, MachineHost, MachineType, MachineTypes, OwnMachines, Propose, Read, StateMachine,
+    CHANNEL, Committed, MachineHost, MachineType, MachineTypes, OwnMachines, Propose, Read, StateMachine, Versions,
 };
 use crate::protocol::replicated_log::{self, Consistency, FencingToken, IdempotencyKey};
 use crate::settings::Wrong;
@@ -44,13 +44,26 @@ impl Node {
     /// The node needs [`Node::has_replicated_log`], at cluster level 2. A node can have several machines, and a running
     /// cluster can get a new one node by node. [`Running::machine`] returns the machine's handle.
     pub fn has_state_machine<M: StateMachine>(&mut self, initial: impl Fn() -> M + Send + Sync + 'static) -> &mut Self {
+        self.has_versioned_machine(initial, Versions::new(0))
+    }
+
+    /// As [`Node::has_state_machine`], for a machine whose state had another type in an earlier program.
+    pub fn has_versioned_machine<M: StateMachine>(
+        &mut self,
+        initial: impl Fn() -> M + Send + Sync + 'static,
+        versions: Versions<M>,
+    ) -> &mut Self {
         let call = self.parts.machines.call.unwrap_or(CALL);
+        if !versions.is_ordered() {
+            let call = format!("Versions::new({})", versions.present());
+            self.bad(call, "must be above the version of each migration", "Versions::new(1).migrate(0, ..)");
+        }
         self.parts.machines.first_call.get_or_insert(call);
         if !(1..=NAME_BYTES_MAX).contains(&M::NAME.len()) {
             let problem = format!("the name {:?} is empty or has more than {NAME_BYTES_MAX} bytes", M::NAME);
             self.bad(call, problem, "const NAME: &str = \"bank\";");
         }
-        if self.parts.machines.types.insert(M::NAME, MachineType::new(initial)).is_some() {
+        if self.parts.machines.types.insert(M::NAME, MachineType::new(initial, versions)).is_some() {
             self.bad(call, format!("two state machines are named '{}'", M::NAME), "give each machine its own NAME");
         }
         self

@@ -95,6 +95,7 @@ mod sender;
 pub mod services;
 #[cfg(feature = "sharing")]
 pub mod sharing;
+mod shown_states;
 mod start;
 mod stats;
 #[cfg(feature = "stego_service")]

@@ -8,7 +8,7 @@ use super::running::Running;
 use super::web_servers::WebServers;
 use crate::component::WiringFault;
 use crate::error::CallError;
-use crate::http::pages::{ClusterPage, ClusterSource, OwnFigure, PageServer, Site, TOKEN_FILE, page_token};
+use crate::http::pages::{ClusterPage, ClusterSource, OwnFigure, PageServer, Site, StateLists, TOKEN_FILE, page_token};
 use crate::http::server::origins::WebOrigin;
 use crate::http::{BearerToken, KeyChecker, Probes};
 use crate::service::overview::{ClusterHistory, CopiesPage, HistorySpan, NodeGauges, Overview};
@@ -25,6 +25,7 @@ pub(super) struct WebPart {
     #[cfg(feature = "http")]
     pub(super) http: Option<Http>,
     pub(super) pages: Option<Pages>,
+    pub(super) states: StateLists,
     pub(super) tls: Option<Tls>,
     /// The certificate of all ports, once the node has bound them.
     pub(super) in_use: Arc<OnceLock<ServerCertificate>>,
@@ -111,6 +112,7 @@ struct BoundPage {
     dir: Option<PathBuf>,
     hosts: Vec<String>,
     public_url: Option<String>,
+    states: StateLists,
 }
 
 fn bad_address(address: &str, error: &io::Error) -> Vec<WiringFault> {
@@ -160,6 +162,7 @@ impl Node {
                 dir: self.dir.clone(),
                 hosts: pages.hosts,
                 public_url: pages.public_url,
+                states: self.parts.web.states.clone(),
             }
         });
         let certificate = self.parts.web.certificate()?;
@@ -184,7 +187,7 @@ impl BoundPage {
         };
         let public_url =
             self.public_url.as_deref().map(WebOrigin::of_public_url).transpose().map_err(io::Error::other)?;
-        Ok(Site::new(Arc::new(ClusterPage(Box::new(node.clone()))), token, self.hosts, public_url))
+        Ok(Site::new(Arc::new(ClusterPage(Box::new(node.clone()), self.states)), token, self.hosts, public_url))
     }
 }
 

@@ -64,6 +64,7 @@ mod layers;
 #[cfg(feature = "documents")]
 mod leases;
 #[cfg(feature = "replicated_log")]
+mod machine_versions;
 mod machines;
 mod member_table;
 mod members;

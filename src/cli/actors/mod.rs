@@ -1,12 +1,12 @@
 //! `nodewright actors`: looks at the durable actors of a running program, and manages them.
 
-mod cbor;
 mod store;
 
 use super::CliError;
 use super::cluster_args::{ClusterArgs, unanswered};
 use super::terminal::Terminal;
 use crate::actor::{ParkedMessage, SERVICE_TIMEOUT, ServiceAnswer, ServiceRequest, service_name};
+use crate::encoding::cbor_to_json;
 use crate::error::{CallError, Effect};
 use crate::node::NodeClient;
 use crate::words::counted;
@@ -187,7 +187,7 @@ fn show(remote: &mut Remote<'_>, key: &str) -> Result<(), CliError> {
     let ServiceAnswer::State(state) = remote.ask(&ServiceRequest::Show(key.into()))? else { return Err(unreadable()) };
     let (version, bytes) =
         state.ok_or_else(|| CliError::failed(format!("{} {key:?} has no stored state", remote.actor)))?;
-    let state = cbor::to_json(&bytes).ok_or_else(|| CliError::failed("the state is damaged, or nested too deeply"))?;
+    let state = cbor_to_json(&bytes).ok_or_else(|| CliError::failed("the state is damaged, or nested too deeply"))?;
     remote.report(&json!({ "key": key, "version": version, "state": state }), &format!("{state:#}"));
     Ok(())
 }
@@ -204,7 +204,7 @@ fn delete(remote: &mut Remote<'_>, key: &str) -> Result<(), CliError> {
 fn parked(remote: &mut Remote<'_>) -> Result<(), CliError> {
     let mut count = 0;
     remote.each_parked(|remote, ParkedMessage { id, key, sender_type, sender_key, why, body }| {
-        let (id, message) = (format!("{id:032x}"), cbor::to_json(&body));
+        let (id, message) = (format!("{id:032x}"), cbor_to_json(&body));
         let shown = message.as_ref().map_or("(no readable form)".into(), Value::to_string);
         let text = format!("{id} for {key:?} from {sender_type} {sender_key:?}: {shown}\n  {}", one_line(&why));
         let value = json!({

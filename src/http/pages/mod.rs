@@ -26,7 +26,7 @@ mod site;
 mod tests;
 mod token;
 
-pub use cluster::{ClusterPage, ClusterSource, OwnFigure};
+pub use cluster::{ClusterPage, ClusterSource, OwnFigure, StateLists};
 pub use form::Fields;
 pub(crate) use markup::html;
 pub use markup::{Html, ToHtml};

@@ -97,7 +97,7 @@ impl<'a, M: StateMachine> Model<'a, M> {
             let advice = "Use `at.time` instead of a clock, `BTreeMap` instead of `HashMap`, and no random numbers";
             return Err(Violation::new("determinism", format!("in two equal runs, {difference}. {advice}")));
         }
-        if let Some(difference) = difference(self.run(&steps, restored)?) {
+        if let Some(difference) = difference(self.run(&steps, |machine| copied(&machine))?) {
             let advice =
                 "The snapshot must hold all that `apply` uses: look for `#[serde(skip)]`, or the order of a hash map";
             return Err(Violation::new("snapshots", format!("without and with snapshots, {difference}. {advice}")));
@@ -157,10 +157,11 @@ fn encoded<T: Serialize + serde::de::DeserializeOwned>(what: &str, value: &T) ->
     checked.map_err(|why| Violation::new("encoding", format!("{what} {}: {why}", Value::of(value))))
 }
 
-fn restored<M: StateMachine>(machine: M) -> Result<M, Violation> {
+/// Returns a copy that has passed through a snapshot.
+pub(super) fn copied<M: StateMachine>(machine: &M) -> Result<M, Violation> {
     let mut bytes = Vec::new();
     let copy = guarded("the snapshot", || {
         machine.snapshot(&mut bytes).and_then(|()| M::restore(&mut bytes.as_slice())).map_err(|why| why.to_string())
     });
-    copy.map_err(|why| Violation::new("encoding", format!("the state {}: {why}", Value::of(&machine))))
+    copy.map_err(|why| Violation::new("encoding", format!("the state {}: {why}", Value::of(machine))))
 }

@@ -24,6 +24,11 @@ impl Digest {
         Ok(Digest { shape: names.into_iter().fold(0, join), content })
     }
 
+    /// Gives each version a shape of its own, because a migration may change the content and keep the fields.
+    pub(super) fn in_version(self, version: u16) -> Self {
+        if version == 0 { self } else { Digest { shape: join(self.shape, version.into()), ..self } }
+    }
+
     /// Returns whether equal programs have reached different states.
     pub(super) fn contradicts(&self, other: &Digest) -> bool {
         self.shape == other.shape && self.content != other.content

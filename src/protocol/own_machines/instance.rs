@@ -4,6 +4,7 @@ use super::digest::Digest;
 use super::entry::FIRST_LEVEL;
 use super::fields::from_level_2;
 use super::machine::{Applied, StateMachine};
+use super::versions::{Versions, write_version};
 use crate::component::{Typed, panic_text};
 use crate::encoding::{Encoding, ValueHash, from_whole, to_described};
 use crate::protocol::replicated_log::LEVEL_MAX;
@@ -21,22 +22,26 @@ const PIECE_BYTES: usize = 1 << 20;
 /// The machines of a node, by name.
 pub type MachineTypes = BTreeMap<&'static str, MachineType>;
 
+type Restore = Arc<dyn Fn(&mut dyn Read) -> io::Result<Box<dyn Instance>> + Send + Sync>;
+
 /// Creates the states of one user's machine.
 #[derive(Clone)]
 pub struct MachineType {
     id: TypeId,
     initial: Arc<dyn Fn() -> Box<dyn Instance> + Send + Sync>,
-    restore: fn(&mut dyn Read) -> io::Result<Box<dyn Instance>>,
+    version: u16,
+    restore: Restore,
     needs_room: fn(&[u8]) -> Result<bool, String>,
 }
 
 impl MachineType {
     /// Describes the machine whose first state `initial` returns.
-    pub fn new<M: StateMachine>(initial: impl Fn() -> M + Send + Sync + 'static) -> Self {
+    pub fn new<M: StateMachine>(initial: impl Fn() -> M + Send + Sync + 'static, versions: Versions<M>) -> Self {
         MachineType {
             id: TypeId::of::<M>(),
             initial: Arc::new(move || Box::new(initial())),
-            restore: |snapshot| Ok(Box::new(M::restore(snapshot)?)),
+            version: versions.present(),
+            restore: Arc::new(move |snapshot| Ok(Box::new(versions.restore(snapshot)?))),
             needs_room: |command| Ok(M::needs_room(&from_whole(command)?)),
         }
     }
@@ -66,7 +71,8 @@ impl MachineType {
     pub(super) fn encode(&self, state: &dyn Instance, level: u8) -> Result<(Encoded, Digest), String> {
         let mut writer = PieceWriter::default();
         let digest = guarded("snapshot", || {
-            state.write(&mut writer).map_err(|why| format!("cannot write its snapshot: {why}"))?;
+            let written = write_version(self.version, &mut writer).and_then(|()| state.write(&mut writer));
+            written.map_err(|why| format!("cannot write its snapshot: {why}"))?;
             state.digest()
         })?;
         writer.cut();
@@ -83,7 +89,7 @@ impl MachineType {
                 return Err(format!("its snapshot gives another state when it is read back, {causes}"));
             }
         }
-        Ok((writer.done, digest))
+        Ok((writer.done, digest.in_version(self.version)))
     }
 }
 

@@ -16,7 +16,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `machine` | the users' trait |
+//! | `machine` `versions` | the users' trait; migrations of its state |
 //! | `instance` `digest` `fields` | runs a user's code; compares states; decodes the commands of level 2 |
 //! | `entry` `echo` `checks` | the commands in the log; when two are the same; the state that they determine |
 //! | `slot` `host` | base, journal and live state of one machine; all machines |
@@ -35,6 +35,7 @@ mod machine;
 mod slot;
 #[cfg(test)]
 mod tests;
+mod versions;
 
 pub use calls::{Committed, Propose, Read, ReadCluster, ReadTime};
 pub use component::{MachineStopped, OwnMachines};
@@ -43,6 +44,7 @@ pub use host::MachineHost;
 pub(crate) use instance::guarded;
 pub use instance::{MachineType, MachineTypes};
 pub use machine::{Applied, StateMachine};
+pub use versions::Versions;
 
 use crate::id::Kind;
 

@@ -1,7 +1,7 @@
 //! The level of an entry decides its checks, also when a snapshot's journal is replayed.
 
 use super::entry::{Action, Entry, Outcome, encoded};
-use super::{Applied, MachineHost, MachineType, StateMachine};
+use super::{Applied, MachineHost, MachineType, StateMachine, Versions};
 use crate::encoding::{join, to_described, to_whole};
 use crate::protocol::replicated_log::{LogId, StateMachine as _};
 use serde::{Deserialize, Serialize};
@@ -42,7 +42,7 @@ impl StateMachine for Levels {
 }
 
 fn host() -> MachineHost {
-    MachineHost::new([(Levels::NAME, MachineType::new(Levels::default))].into())
+    MachineHost::new([(Levels::NAME, MachineType::new(Levels::default, Versions::new(0)))].into())
 }
 
 fn pay(plan: &str, limit: Option<u64>) -> Vec<u8> {

@@ -32,6 +32,7 @@ mod history;
 mod proofs;
 mod report;
 mod round;
+mod states;
 mod stop;
 mod survey;
 mod values;
@@ -42,6 +43,7 @@ pub use census::{FileList, ListedFile};
 pub use component::{ClusterMonitor, Config, Cx, FileSource, Host, NAME, Probe, Signal, Sources};
 pub use gauges::{GaugeTable, Gauges, NodeGauges};
 pub use report::{BudgetUse, Fact, InventoryPage, InventoryRequest, LinkFacts, LogFacts, RingFacts, Shortage};
+pub use states::{PageAccess, StateSource};
 pub use survey::Composition;
 pub use values::{
     ClusterHistory, ClusterVerdict, CollectionOverview, ComponentOverview, CopiesPage, DocumentsOverview, FileCopies,

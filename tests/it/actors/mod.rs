@@ -5,6 +5,7 @@ mod database;
 mod handlers;
 mod mail;
 mod on_threads;
+mod page;
 mod payments;
 mod reading;
 mod restarting;

@@ -49,7 +49,6 @@ use dialler::Dialler;
 use key_life::KeyLife;
 use proof::Proof;
 use serde_json::Value;
-use std::fmt::Write;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::time::{Duration, Instant};
 
@@ -135,15 +134,7 @@ impl HttpClientRequest {
 
 /// Percent-encodes `text` as a path segment. Only ASCII letters, digits and `-_.~` stay unchanged.
 pub fn segment(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            let _ = write!(out, "%{byte:02X}"); // writing to a String cannot fail
-        }
-    }
-    out
+    crate::words::percent_encoded(text)
 }
 
 /// A successful response.

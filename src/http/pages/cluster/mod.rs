@@ -1,4 +1,5 @@
-//! The page *Cluster*: a sentence, a picture, and the tables that prove the sentence. The page only reads.
+//! The page *Cluster*: a sentence, a picture, and the tables that prove the sentence.
+//! The page only reads, unless the program lets it delete states.
 
 mod cells;
 mod copies;
@@ -7,8 +8,10 @@ mod metrics;
 mod nodes;
 mod past;
 mod services;
+pub(super) mod states;
 
 pub use metrics::OwnFigure;
+pub use states::StateLists;
 
 use super::markup::{Html, html};
 use super::page::{Asset, Page, PageReply, PageRequest, PageView, Sky};
@@ -55,7 +58,7 @@ pub trait ClusterSource: Send + Sync {
 }
 
 /// The page of one node.
-pub struct ClusterPage(pub Box<dyn ClusterSource>);
+pub struct ClusterPage(pub Box<dyn ClusterSource>, pub StateLists);
 
 impl Page for ClusterPage {
     fn name(&self) -> &'static str {
@@ -86,6 +89,7 @@ impl Page for ClusterPage {
             past::events(&overview),
             services::sections(&overview, &self.0.sharing()),
             services::gauges(&self.0.gauges()),
+            self.1.links(),
             services::components(&overview),
             Html::data(&json!({ "nodes": nodes::drawing(&overview), "past": past::drawing(&history) })),
         ];
@@ -93,6 +97,11 @@ impl Page for ClusterPage {
     }
 
     fn answer(&self, request: &PageRequest) -> Option<PageReply> {
+        if request.path == states::PATH {
+            let (status, title, main) = self.1.answer(request);
+            let health = if status == 200 { Health::Well } else { Health::Look };
+            return Some(PageReply::View(status, self.framed(title, health, main)));
+        }
         if request.is_post {
             return Some(PageReply::text(405, "This page only reads."));
         }
@@ -125,7 +134,7 @@ impl Page for ClusterPage {
     }
 
     fn paths(&self) -> &'static [&'static str] {
-        &["/cluster.json", "/metrics", "/history.json", "/copies.json", "/copies"]
+        &["/cluster.json", "/metrics", "/history.json", "/copies.json", "/copies", states::PATH]
     }
 
     fn keys(&self) -> Option<Arc<KeyChecker>> {

@@ -4,7 +4,7 @@ use ciborium::Value as Cbor;
 use serde_json::Value;
 
 /// Returns `None` if the bytes are no CBOR.
-pub(super) fn to_json(bytes: &[u8]) -> Option<Value> {
+pub(crate) fn cbor_to_json(bytes: &[u8]) -> Option<Value> {
     ciborium::from_reader(bytes).ok().map(converted)
 }
 
@@ -40,7 +40,7 @@ fn name(key: Cbor) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::machine::encode_whole;
+    use crate::encoding::encode_whole;
     use serde_json::json;
     use std::collections::BTreeMap;
 
@@ -60,7 +60,7 @@ mod tests {
             pairs: [((1, true), f64::INFINITY)].into(),
         };
         let wide = json!([u128::MAX.to_string(), i128::MIN.to_string(), u64::MAX]);
-        let shown = super::to_json(&encode_whole(&state).unwrap());
+        let shown = super::cbor_to_json(&encode_whole(&state).unwrap());
         assert_eq!(shown, Some(json!({ "marked": 0, "wide": wide, "pairs": { "[1,true]": "inf" } })));
     }
 }

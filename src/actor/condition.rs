@@ -1,0 +1,107 @@
+//! Tells the overview the numbers of one type of actors, and whether the type works.
+
+use super::definition::Actor;
+use super::owner::Owner;
+use super::placement::Placement;
+use super::sender::NO_HOST;
+use super::settings::Limits;
+use nodewright::component::{Context, NetComponent, Time};
+use nodewright::id::Incarnation;
+use nodewright::overview::{Gauges, Proof};
+use std::sync::Arc;
+use std::time::Duration;
+
+const PUBLISH_EVERY: Duration = Duration::from_secs(1);
+/// A handler that takes longer, and longer than its deadline, counts as hanging.
+const HANGS_AFTER: Duration = Duration::from_secs(30);
+/// A handler that is dropped at its deadline needs this time to return to the component.
+const RETURN_TIME: Duration = Duration::from_millis(100);
+
+const TIMERS_FAIL: &str = "timers fail, and are kept: the log of this node names their actors and the cause";
+const PARKED: &str = "stored messages are parked: see `nodewright actors parked`";
+
+/// The parts of the component at one moment.
+pub(super) struct Observed<'a, A: Actor> {
+    pub(super) limits: &'a Limits,
+    pub(super) owner: &'a Owner<A>,
+    pub(super) placement: &'a Placement,
+    pub(super) seat_error: Option<&'a str>,
+    pub(super) open_calls: usize,
+    pub(super) has_lost_tokio: bool,
+    pub(super) database_problem: Option<&'a str>,
+    /// The start and the key of the handler that has run longest.
+    pub(super) oldest_handler: Option<(Time, Arc<str>)>,
+}
+
+/// The last publication.
+#[derive(Default)]
+pub(super) struct Condition {
+    gauges: Option<Gauges>,
+    at: Time,
+    handled: u64,
+}
+
+impl Condition {
+    pub(super) fn is_due(&self, now: Time) -> bool {
+        now.since(self.at) >= PUBLISH_EVERY
+    }
+
+    pub(super) fn publish<A: Actor>(&mut self, seen: &Observed<'_, A>, cx: &mut Context<'_, impl NetComponent>) {
+        let (now, Observed { owner, placement, .. }) = (cx.now(), seen);
+        let [shards, live, handled, failed] = owner.counts();
+        let rate = (handled - self.handled) as f64 / now.since(self.at).as_secs_f64();
+        let is_unhosted = placement.hosts().is_empty() && !placement.places().is_empty();
+        let (failing_timers, (waiting, parked)) = (owner.failing_timers(), owner.peek_post().counts());
+        let stuck = owner.peek_post().stuck(now);
+        let gauges = Gauges::new("actors", A::NAME)
+            .with("shards", shards)
+            .with("live", live)
+            .with("messages_per_second", rate.round() as u64)
+            .with("messages_total", handled)
+            .with("failures_total", failed)
+            .with("open_calls", seen.open_calls as u64)
+            .with("stored_bytes", owner.stored_bytes())
+            .with("failing_timers", failing_timers as u64)
+            .with("waiting_messages", waiting as u64)
+            .with("parked_messages", parked as u64)
+            .warn(
+                seen.seat_error
+                    .or(is_unhosted.then_some(NO_HOST))
+                    .or((failing_timers > 0).then_some(TIMERS_FAIL))
+                    .or(stuck.as_deref())
+                    .or((parked > 0).then_some(PARKED)),
+            );
+        if self.gauges.as_ref() != Some(&gauges) {
+            cx.publish(gauges.clone());
+        }
+        *self = Condition { gauges: Some(gauges), at: now, handled };
+        cx.publish(seen.proof(cx.me(), now));
+    }
+}
+
+impl<A: Actor> Observed<'_, A> {
+    fn proof(&self, me: Incarnation, now: Time) -> Proof {
+        let service = format!("actor type '{}'", A::NAME);
+        let mut hosts = self.placement.hosts().values().filter(|host| !host.is_leaving).peekable();
+        let is_only_host = hosts.peek().is_some() && hosts.all(|host| host.incarnation == me);
+        let proof = if self.has_lost_tokio {
+            Proof::warns(&service, "its Tokio runtime has shut down", "Keep the runtime until the node has stopped.")
+        } else if let Some(cause) = self.database_problem {
+            Proof::warns(&service, cause, "See `nodewright actors store`.")
+        } else if let Some(cause) = self.hanging_handler(now) {
+            Proof::warns(&service, &cause, "Restart the node, and limit its handlers with `Actors::deadline`.")
+        } else if self.owner.is_full() {
+            Proof::warns(&service, "its budget is used up", "Raise `Actors::stored_bytes`, or forget actors.")
+        } else {
+            Proof::works(&service)
+        };
+        proof.needs_this_node(is_only_host)
+    }
+
+    fn hanging_handler(&self, now: Time) -> Option<String> {
+        let usual = self.limits.deadline.unwrap_or_default().max(HANGS_AFTER);
+        let (start, key) = self.oldest_handler.as_ref()?;
+        (now.since(*start) > usual.saturating_add(RETURN_TIME))
+            .then(|| format!("the handler of {key:?} has run for more than {} s", usual.as_secs()))
+    }
+}
