@@ -49,7 +49,12 @@ matching() {
 
 clippy() { cargo clippy --locked "$@" -- --deny warnings; }
 
-check_format() { cargo fmt --all --check; }
+DBOS_PEER=(--manifest-path tests/peers/dbos/Cargo.toml)
+
+check_format() {
+    cargo fmt --all --check
+    cargo fmt "${DBOS_PEER[@]}" --check
+}
 
 check_lints() {
     clippy --workspace --all-targets
@@ -58,6 +63,7 @@ check_lints() {
     clippy
     clippy --package nodewright-old-paths --features alone
     clippy --package nodewright-outside --features alone
+    clippy "${DBOS_PEER[@]}" --target-dir "$TARGET"
 }
 
 check_slim() {
@@ -303,6 +309,8 @@ check_orders() {
     lab_cargo build worlds --example shop || exit
     python3 tests/python/actors/orders.py "${LAB%/examples/*}" log
     python3 tests/python/actors/orders.py "${LAB%/examples/*}" postgres
+    build_lab worlds
+    python3 tests/python/actors/released.py "${LAB%/examples/*}"
 }
 
 check_soak() {

@@ -1,6 +1,6 @@
 //! The command `nodewright-lab`.
 
-use crate::{bench, sim, soak};
+use crate::{bench, notes, sim, soak};
 use clap::{Parser, Subcommand};
 use nodewright::cli;
 use std::path::PathBuf;
@@ -34,10 +34,12 @@ enum Command {
     Soak(soak::Args),
     #[command(hide = true)]
     BenchChild(bench::ChildArgs),
+    #[command(hide = true)]
+    Notes(notes::Args),
 }
 
 /// Subcommands and flags that `nodewright-lab` handles; all others are passed to `nodewright`.
-const OWN: [&str; 10] = ["sim", "bench", "soak", bench::CHILD, "help", "-h", "--help", "-V", "--version", ""];
+const OWN: [&str; 11] = ["sim", "bench", "soak", "notes", bench::CHILD, "help", "-h", "--help", "-V", "--version", ""];
 
 /// Runs the command with the arguments of the process.
 pub fn main() -> ExitCode {
@@ -50,6 +52,7 @@ pub fn main() -> ExitCode {
         Command::Bench(args) => bench::run(&args, terminal),
         Command::Soak(args) => soak::run(args, terminal),
         Command::BenchChild(args) => bench::run_child(&args),
+        Command::Notes(args) => notes::run(&args),
     })
 }
 

@@ -18,6 +18,7 @@ pub mod certificates;
 mod command;
 pub mod fuzzing;
 pub mod isolated_cluster;
+mod notes;
 pub mod scenario;
 pub mod sim;
 pub mod soak;

@@ -24,6 +24,7 @@
 //! | `actors ask, 64 clients`, `actors durable` | asks per second; calls that store 256 B on three nodes | one client; `machine` |
 //! | `actors stored message` | durable calls that each cause one handled stored message | `actors durable` |
 //! | `actors on PostgreSQL`, `actors at rest` | durable calls with a database; the same to resting actors | one `UPDATE` each; live actors |
+//! | `DBOS: actors ..` | durable calls with a database | workflows without steps on the same database, if installed |
 //! | `actors memory` | bytes for each live actor, beside its state | the same with a tenth of the actors |
 //! | `actors longest call` | while nodes join, are killed, are paused and leave | the longest call before that, or the lease |
 //! | `idle node`, `simulated idle` | the cost of a large cluster with actors | the same with three nodes |

@@ -74,6 +74,14 @@ impl Bench<'_> {
             let paired =
                 self.pair(&figure, &mut ClientLoad { child: &mut live.cluster.nodes[0], clients }, &mut updates)?;
             show(Measurement { p50_us: None, clients: Some(clients), ..self.figure(figure, "1/s", 3, &paired) });
+            let Some(mut workflows) = stores::Workflows::prepare(clients)? else {
+                self.terminal.note("DBOS is not measured: `dbos-peer` of tests/peers/dbos is not in PATH.");
+                continue;
+            };
+            let figure = format!("DBOS: actors 256 B on PostgreSQL, {clients} clients");
+            let paired =
+                self.pair(&figure, &mut ClientLoad { child: &mut live.cluster.nodes[0], clients }, &mut workflows)?;
+            show(Measurement { p50_us: None, clients: Some(clients), ..self.figure(figure, "1/s", 3, &paired) });
         }
         let (mut resting, figure) =
             (Hosts::start(Work::Resting, 3, 256)?, "actors 256 B at rest on PostgreSQL, 64 clients");

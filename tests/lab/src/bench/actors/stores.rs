@@ -150,3 +150,25 @@ impl Measured for Updates {
         Ok(TimedSample { value: rate.ok_or_else(|| io::Error::other(report))?, p99_us: None })
     }
 }
+
+/// The program of `tests/peers/dbos`.
+const DBOS: &str = "dbos-peer";
+
+/// Clients of DBOS that each run one workflow after the other.
+pub(super) struct Workflows(usize);
+
+impl Workflows {
+    /// Returns `None` if the program is not in PATH.
+    pub(super) fn prepare(clients: usize) -> io::Result<Option<Self>> {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let is_installed = std::env::split_paths(&path).any(|folder| folder.join(DBOS).is_file());
+        is_installed.then(|| new_schema("dbos", "").map(|()| Workflows(clients))).transpose()
+    }
+}
+
+impl Measured for Workflows {
+    fn measure(&mut self, time: Duration) -> io::Result<TimedSample> {
+        let rate = run(DBOS, &[&self.0.to_string(), &time.as_millis().to_string()], "")?;
+        Ok(TimedSample { value: rate.trim().parse().map_err(io::Error::other)?, p99_us: None })
+    }
+}
