@@ -99,6 +99,11 @@ impl Links {
         lock(&self.shared.registry).moved_voter()
     }
 
+    /// Returns why the node does not follow the file of its secret.
+    pub(crate) fn secret_warning(&self) -> Option<String> {
+        self.shared.secrets.complaint()
+    }
+
     /// Returns the name of each peer other than a client, with the bytes sent to it and received from it.
     #[cfg(feature = "pages")]
     pub(crate) fn traffic(&self) -> Vec<(Arc<str>, u64, u64)> {

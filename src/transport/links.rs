@@ -119,6 +119,12 @@ impl Links {
         lock(&self.shared.registry).address_of(node)
     }
 
+    /// Returns the address that a node had when this node last met it, also before a restart.
+    #[cfg(feature = "replicated_log")]
+    pub(crate) fn last_address(&self, node: crate::id::NodeId) -> Option<SocketAddr> {
+        self.address_of(node).or_else(|| Some(self.shared.last_addresses.sighting(node)?.address))
+    }
+
     /// Returns the host name and port that a node advertises, if this node has ever met it.
     #[cfg(feature = "replicated_log")]
     pub(crate) fn advertised_name(&self, node: crate::id::NodeId) -> Option<String> {

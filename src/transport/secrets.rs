@@ -46,6 +46,11 @@ impl Secrets {
         (all.next().unwrap_or_else(|| self.security.clone()), all.next())
     }
 
+    /// Returns why the valid secrets are not those of the file.
+    pub(super) fn complaint(&self) -> Option<String> {
+        lock(&self.present).complaint.clone()
+    }
+
     /// Reads the file, and returns the valid secrets.
     pub(super) fn read_again(&self) -> Vec<ClusterSecret> {
         let Some(file) = &self.file else { return lock(&self.present).secrets.clone() };

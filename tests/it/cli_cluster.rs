@@ -135,7 +135,10 @@ fn status_names_the_way_out_of_lost_disks_and_is_green_after_it() {
     for node in 0..2 {
         nodes.site.until(&format!("status {}", nodes.at(node)), 2, "nodewright cluster recover");
     }
-    drop((first, empty));
+    drop(first);
+    // From outside, these two look like members that are still loading their logs.
+    nodes.expect("cluster recover --dir n0", 1, "n1 and n2 run");
+    drop(empty);
 
     nodes.expect("cluster recover --dir n0", 0, "");
     let _servers = [nodes.start(0, ""), nodes.joiner(3, 0)];
@@ -149,6 +152,34 @@ fn status_names_the_way_out_of_lost_disks_and_is_green_after_it() {
     }
     // Undo could restore the files, but their lost parts are no repair that makes progress.
     nodes.site.until(&status, 0, "All is well");
+}
+
+#[test]
+fn disks_that_are_replaced_after_each_add_lose_no_file() {
+    let (nodes, mut servers) = Nodes::ring(12);
+    for node in 0..3 {
+        drop(servers.remove(0));
+        nodes.remove(&format!("n{node}"));
+        servers.push(nodes.founder(node));
+        let at = nodes.at((node + 1) % 3);
+        nodes.site.until(&format!("cluster add n{node} {at}"), 0, "with a vote");
+    }
+    nodes.has_files(0, 12);
+}
+
+#[test]
+fn an_address_that_a_dead_member_had_too_removes_nobody() {
+    let mut nodes = Nodes::new("docs");
+    let mut servers = vec![nodes.start(0, ""), nodes.joiner(1, 0), nodes.joiner(2, 0)];
+    (1..3).for_each(|node| _ = nodes.site.until(&format!("cluster add n{node} {}", nodes.at(0)), 0, "with a vote"));
+    servers.pop();
+    nodes.ports.swap(2, 3);
+    let (_replacement, address) = (nodes.joiner(3, 0), nodes.ports[3][0].address);
+    nodes.site.until(&format!("cluster add {address} {}", nodes.at(0)), 0, "n3 is a member");
+    drop(servers.remove(0));
+    let _restarted = nodes.start(0, "");
+    nodes.site.until(&format!("cluster add n3 {}", nodes.at(0)), 0, "n3 is a member");
+    nodes.expect(&format!("cluster remove {address} {}", nodes.at(0)), 1, "fits several");
 }
 
 #[test]

@@ -20,7 +20,7 @@ use serde_json::json;
 use std::fs::{self, File};
 use std::io::{self, Seek};
 use std::path::PathBuf;
-use std::time::UNIX_EPOCH;
+use std::time::{Instant, UNIX_EPOCH};
 
 /// How often a file is read before it counts as missing.
 const TRIES_MAX: usize = 4;
@@ -89,7 +89,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     };
     let lacks_outputs = folder.as_ref().map_or(Ok(false), OpenFolder::has_own_machines).map_err(CliError::failed)?;
     let (mut remote, _) = Remote::connect(&nodes, true)?;
-    let in_databases = remote.actors_in_databases()?;
+    let (asked_at, in_databases) = (Instant::now(), remote.actors_in_databases()?);
     let failed = |stop| match stop {
         Stop::Disk(error) => CliError::failed(format!("{path}: {error} (no backup was written)")),
         Stop::Cluster(error) => CliError::failed(format!("no backup was written: {}", error.message)),
@@ -118,15 +118,22 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         text += "\nThis is one member's copy, which may lack the newest writes.";
     }
     text.extend(lacks_outputs.then(|| format!("\n{OUTPUTS_LOST}")));
-    text.extend(in_databases.iter().map(|name| {
-        format!("\nNot in the backup: the database of the actors {name:?}. Only a dump from the same `actors pause` fits it.")
-    }));
+    let mut unpaused = Vec::new();
+    for (name, pause) in &in_databases {
+        text += &format!("\nNot in the backup: the database of the actors {name:?}. ");
+        if let Some(left) = pause.checked_sub(asked_at.elapsed()) {
+            text += &format!("A dump fits it if it begins in this pause, which lasts {} s more.", left.as_secs());
+        } else {
+            text += "No pause lasts, so a new dump may not fit it: see `nodewright actors pause --help`.";
+            unpaused.push(name);
+        }
+    }
     text.extend(missing.iter().map(|(name, why)| format!("\nNot in the backup: {name:?}: {why}")));
     let names: Vec<&String> = missing.iter().map(|(name, _)| name).collect();
     let result = json!({
         "file": args.file.to_string_lossy(), "state_bytes": totals.state_bytes, "files": totals.files,
         "file_bytes": totals.file_bytes, "missing": names, "lacks_outputs": lacks_outputs,
-        "actors_in_databases": in_databases,
+        "actors_in_databases": Vec::from_iter(in_databases.iter().map(|it| &it.0)), "unpaused_actors": unpaused,
     });
     terminal.report(json, &result, &text);
     if missing.is_empty() { Ok(()) } else { Err(CliError::told()) }

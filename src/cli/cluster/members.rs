@@ -6,9 +6,10 @@ use crate::cli::cluster_args::ClusterArgs;
 use crate::cli::terminal::Terminal;
 use crate::cli::values::duration;
 use crate::node::ClusterMember;
-use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest};
+use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, UNKNOWN_REQUEST};
 use crate::node::cluster::{Removal, named};
 use crate::protocol::replicated_log::VOTERS_MAX;
+use crate::service::overview::MayStop;
 use crate::words::{self, counted};
 use serde_json::{Value, json};
 use std::cell::Cell;
@@ -36,7 +37,8 @@ pub(super) struct ListArgs {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Start the new node with an empty directory and --join, before this command or within a minute. The first five members
-vote. This command also lets a node store files again that `ring drain` has taken out of a cloud.
+vote. For a member with a new disk, the command waits until the files have their copies again; if that repair stalls,
+the exit status is 3. It also lets a node store files again that `ring drain` has taken out of a cloud.
 
 Example:
   nodewright cloud serve --config node.toml --name delta --listen 10.0.0.4:7400 --join 10.0.0.1:7400
@@ -157,7 +159,9 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
         let voters = members.iter().filter(|it| it.votes).count();
         // After a recovery, the ring still lists an earlier node with the same name or address.
         members.retain(|it| it.has_log);
-        let lacks = match named(&members, &args.node) {
+        // A new node may have the address of a dead member.
+        let running = Vec::from_iter(members.iter().filter(|it| it.is_up).cloned());
+        let lacks = match named(&running, &args.node).or_else(|_| named(&members, &args.node)) {
             Err(why) if waiting.since.elapsed() + PAUSE >= JOIN_TIMEOUT.min(args.timeout) => {
                 let advice = "Start the node with --join, the same secret and an empty directory, and read its log";
                 return Err(CliError::failed(format!("{why} (nothing was done). {advice}")));
@@ -165,6 +169,7 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
             Err(_) => "has not joined yet",
             Ok(it) if !it.is_up => "is down",
             Ok(it) if !it.votes && voters < VOTERS_MAX => "is copying the log",
+            Ok(it) if !is_seated(&mut remote, it)? => "has a new directory, which does not have the log yet",
             Ok(it) if has_ring && !it.stores_files => {
                 remote.ask::<()>(&ClusterRequest::Admit(it.id))?;
                 "is entering the ring"
@@ -182,6 +187,10 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
             members.into_iter().filter(|it| it.stores_files && !it.is_up).map(|it| it.name).collect();
         // A rebalance would wait for these nodes, and would hold up the copies that their removal needs.
         if down.is_empty() {
+            let short = await_copies(&mut remote, &waiting)?;
+            if short > 0 {
+                text += &format!(" Copies of {} are missing: see `nodewright status`.", counted(short, "file part"));
+            }
             (moved, stuck) = spread(&mut remote, &waiting)?;
             text += &format!(" {} moved.", counted(moved, "file"));
             if stuck > 0 {
@@ -195,6 +204,44 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
     terminal.progress_done();
     terminal.report(json, &json!({ "added": to_json(&member), "files_moved": moved, "files_stuck": stuck }), &text);
     Ok(())
+}
+
+fn is_seated(remote: &mut Remote, member: &ClusterMember) -> Result<bool, CliError> {
+    match remote.ask(&ClusterRequest::IsSeated(member.id)) {
+        // Earlier versions cannot tell.
+        Err(error) if error.message.contains(UNKNOWN_REQUEST) => Ok(true),
+        answer => answer,
+    }
+}
+
+/// Waits while the ring repairs missing copies. Returns the number of parts for which it makes none.
+fn await_copies(remote: &mut Remote, waiting: &Waiting<'_>) -> Result<u64, CliError> {
+    let mut progress = (None, Instant::now());
+    while let Some(overview) = remote.overview()? {
+        let Some(files) = overview.files else { break };
+        let Some(counts) = files.counts.filter(|_| overview.nodes.iter().all(|it| it.answered || !it.votes)) else {
+            waiting.pause("counting the copies of the files")?;
+            continue;
+        };
+        if counts.short_parts == 0 {
+            break;
+        }
+        let present = Some((counts.short_parts, files.repair.map(|repair| repair.done)));
+        if present != progress.0 {
+            progress = (present, Instant::now());
+        }
+        let lacking = format!("copies of {} are missing", counted(counts.short_parts, "file part"));
+        // Only a count from after the wait shows that nothing has moved.
+        if progress.1.elapsed() >= STUCK_AFTER + Duration::from_millis(counts.age_ms) {
+            if overview.nodes.iter().any(|it| it.stop.answer == MayStop::NotYet && it.stop.files_lost > 0) {
+                let advice = "Stop no node, see `nodewright status`, and repeat the command";
+                return Err(CliError { status: 3, message: format!("the repair stalls: {lacking}. {advice}") });
+            }
+            return Ok(counts.short_parts);
+        }
+        waiting.pause(&lacking)?;
+    }
+    Ok(0)
 }
 
 /// Spreads the files over all nodes of the ring. Returns how many have moved, and how many cannot be moved.

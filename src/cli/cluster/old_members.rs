@@ -3,8 +3,7 @@
 use super::remote::Remote;
 use crate::cli::CliError;
 use crate::cli::cluster_args::security_of;
-use crate::node::cluster::messages::ClusterRequest;
-use crate::protocol::replicated_log::GroupFounded;
+use crate::protocol::replicated_log::{DISABLED, GroupFounded, VOTERS_MAX};
 use crate::transport::client::ClientLink;
 use crate::transport::{PeerAddr, Security, last_addresses};
 use crate::words::list;
@@ -23,6 +22,8 @@ enum Found {
     Unknown,
     /// Nothing that could take a write of this cluster.
     Nothing,
+    /// A node that has no majority now. It may be loading its log, or be cut off from another one.
+    Waiting,
     /// A node refuses the handshake, or takes the connection and stays silent.
     Closed,
     /// A member, and a majority behind it.
@@ -64,6 +65,14 @@ impl OldMembers {
                 "the cluster still works: {name} has a majority. Start this node as before, or stop the others first"
             ));
         }
+        let waiting = self.names(Found::Waiting);
+        if 2 * waiting.len() > (self.0.len() + 1).min(VOTERS_MAX) {
+            return Some(format!(
+                "the cluster may work again: {} run, and have a majority as soon as they reach each other with their \
+                 data. Stop them first",
+                list(&waiting, "and")
+            ));
+        }
         // This directory may have missed new members, so a single node can have a majority behind it.
         (!closed.is_empty()).then(|| {
             format!(
@@ -88,12 +97,14 @@ fn visit(address: SocketAddr, security: &Security, cluster: u64) -> Found {
     match ClientLink::is_admitted(address, security, PATIENCE) {
         None => Found::Nothing,
         Some(false) => Found::Closed,
-        Some(true) => {
-            let nodes = (vec![address.to_string()], security.clone());
-            let Ok((mut remote, _)) = Remote::connect_within(&nodes, true, PATIENCE) else { return Found::Nothing };
-            // Earlier versions tell no id.
-            let is_other = remote.ask::<u64>(&ClusterRequest::Id).is_ok_and(|id| id != cluster);
-            if is_other { Found::Nothing } else { Found::Majority }
+        // Earlier versions tell no id.
+        Some(true) if Remote::cluster_at(&address.to_string(), security, PATIENCE).is_some_and(|id| id != cluster) => {
+            Found::Nothing
         }
+        Some(true) => match Remote::connect_within(&(vec![address.to_string()], security.clone()), true, PATIENCE) {
+            Ok(_) => Found::Majority,
+            Err(error) if error.message.contains(DISABLED) => Found::Nothing,
+            Err(_) => Found::Waiting,
+        },
     }
 }

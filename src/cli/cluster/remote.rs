@@ -6,6 +6,7 @@ use crate::error::{CallError, Effect};
 use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, SERVICE, encoded};
 use crate::node::{ClusterMember, NodeClient};
 use crate::protocol::request::service_name;
+use crate::service::overview::Overview;
 use crate::transport::Security;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
@@ -51,6 +52,12 @@ impl Remote {
         Err(refusal.unwrap_or_else(nobody))
     }
 
+    /// Returns the id of the cluster at an address, also from a node that cannot list the members.
+    pub(super) fn cluster_at(address: &str, security: &Security, limit: Duration) -> Option<u64> {
+        let client = NodeClient::connect([address], security.clone()).ok()?;
+        Remote(client).within(limit).ask(&ClusterRequest::Id).ok().filter(|id| *id != 0)
+    }
+
     /// Makes the node answer after `limit`, also if its work has not ended.
     pub(super) fn within(self, limit: Duration) -> Self {
         Remote(self.0.timeout(limit.max(Duration::from_secs(1)).saturating_mul(2).min(REQUEST_TIMEOUT)))
@@ -67,10 +74,31 @@ impl Remote {
         postcard::from_bytes(&answer).map_err(unreadable)
     }
 
-    /// Returns the node's types of actors that keep their states in a database.
-    pub(super) fn actors_in_databases(&mut self) -> Result<Vec<String>, CliError> {
+    /// Returns `None` if the node has no overview.
+    pub(super) fn overview(&mut self) -> Result<Option<Overview>, CliError> {
+        match self.0.overview() {
+            Err(CallError::Refused(_)) => Ok(None),
+            overview => overview.map(Some).map_err(failed),
+        }
+    }
+
+    /// Returns the node's types of actors that keep their states in a database, each with the rest of its pause.
+    pub(super) fn actors_in_databases(&mut self) -> Result<Vec<(String, Duration)>, CliError> {
         let stats = self.0.own_stats().map_err(failed)?;
-        Ok(crate::cli::node_stats::actor_types(&stats).filter(|it| it.1).map(|(name, _)| name.into()).collect())
+        let names = crate::cli::node_stats::actor_types(&stats).filter(|it| it.1).map(|(name, _)| name);
+        Ok(names.map(|name| (name.into(), self.pause_of(name).unwrap_or_default())).collect())
+    }
+
+    #[cfg(feature = "actors")]
+    fn pause_of(&mut self, actor: &str) -> Option<Duration> {
+        use crate::actor::{ServiceAnswer, ServiceRequest, StoreOrder, service_name};
+        let answer = self.0.send_data(&encoded(&ServiceRequest::Store(StoreOrder::Look)), &service_name(actor)).ok()?;
+        if let ServiceAnswer::Store(it) = postcard::from_bytes(&answer).ok()? { Some(it.paused_for) } else { None }
+    }
+
+    #[cfg(not(feature = "actors"))]
+    fn pause_of(&mut self, _: &str) -> Option<Duration> {
+        None
     }
 
     /// Compacts the node's log, and returns the index of its snapshot.

@@ -221,13 +221,18 @@ async fn answered(
         None => work.await?,
         Some((key, checker)) => {
             checker.confirm(&key, route.changes()).await?;
-            tokio::select! {
+            let response = tokio::select! {
                 response = work => response?,
                 why = checker.ended(&key) => return Err(match route.changes() {
                     true => DocumentError::Unknown(why.to_string()).into(),
                     false => why.into(),
                 }),
+            };
+            // After a pause of the process, the answer can come before the next regular check of the key.
+            if !route.changes() {
+                checker.confirm(&key, false).await?;
             }
+            response
         }
     };
     body::count_response(response, &budgets.responses, route.kind == RouteKind::Writes).await

@@ -23,6 +23,7 @@ use super::request::HttpRequest;
 use super::state::AppState;
 use super::watch_events::{append_change, append_event, change_events, event};
 use super::{replies, watch_token, worker};
+use crate::access_key::AccessKey;
 use crate::http::server::auth::AccessError;
 use crate::http::server::budget::Reservation;
 use crate::http::server::exchange::UNBUFFERED;
@@ -109,6 +110,7 @@ struct Stream {
     front: Arc<AppState>,
     collection: Option<String>,
     filter: Filter,
+    key: Option<Arc<AccessKey>>,
     out: Sender<Bytes, Infallible>,
     _permit: OwnedSemaphorePermit,
 }
@@ -190,7 +192,7 @@ async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<Strin
         let Some((key, checker)) = key else { return std::future::pending().await };
         checker.ended(&key).await
     };
-    let mut stream = Stream { front, collection, filter, out, _permit: permit };
+    let mut stream = Stream { front, collection, filter, key: asked.caller.key().cloned(), out, _permit: permit };
     let from = if state && after.is_none() { None } else { Some(after.unwrap_or(got.applied)) };
     tokio::spawn(async move {
         if let (None, Some(now)) = (after, from) {
@@ -245,7 +247,12 @@ impl Stream {
             worker::move_if_large(bytes).await;
             Ok(reservation.attach(render().into()))
         });
-        self.piece(piece.await?).await
+        let piece = piece.await?;
+        // After a pause of the process, new changes can come before the next regular check of the key.
+        if let Some((key, checker)) = self.key.as_ref().zip(self.front.options.keys.as_ref()) {
+            checker.confirm(key, false).await.map_err(Problem::from)?;
+        }
+        self.piece(piece).await
     }
 
     /// Returns the applied index and the answer, as soon as the budget for events has room for the answer.

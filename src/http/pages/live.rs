@@ -5,6 +5,8 @@
 
 use super::frame::{self, Scripts};
 use super::page::Page;
+use crate::access_key::AccessKey;
+use crate::http::server::keys::KeyChecker;
 use axum_core::body::Body;
 use bytes::Bytes;
 use std::convert::Infallible;
@@ -21,6 +23,9 @@ pub(super) const STREAMS_MAX: usize = 256;
 const HEARTBEAT: Bytes = Bytes::from_static(b"data:\n\n");
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The access key of a stream, unless the token has opened it.
+type StreamKey = Option<(AccessKey, Arc<KeyChecker>)>;
+
 /// The streams of one page.
 #[derive(Default)]
 pub(super) struct Streams {
@@ -29,12 +34,12 @@ pub(super) struct Streams {
 }
 
 impl Streams {
-    /// Opens a stream, unless too many are open. It lasts until `end`. Runs on the server thread.
+    /// Opens a stream, unless too many are open. It ends with its `key`. Runs on the server thread.
     pub(super) fn open(
         &self,
         page: &Arc<dyn Page>,
         mut stopping: watch::Receiver<bool>,
-        end: impl Future<Output = ()> + Send + 'static,
+        key: StreamKey,
     ) -> Option<Body> {
         let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
         let events = match newest.upgrade() {
@@ -60,7 +65,12 @@ impl Streams {
                 events
             }
         };
-        Some(Body::from_stream(EventStream { end: Box::pin(end), change: next_change(events), sent: Bytes::new() }))
+        let (change, watched) = (next_change(events, key.clone()), key.clone());
+        let end = Box::pin(async move {
+            let Some((key, checker)) = watched else { return std::future::pending().await };
+            checker.ended(&key).await;
+        });
+        Some(Body::from_stream(EventStream { key, end, change, sent: Bytes::new() }))
     }
 }
 
@@ -87,11 +97,19 @@ fn render(page: &dyn Page) -> Bytes {
 
 type NextChange = Pin<Box<dyn Future<Output = Option<watch::Receiver<Bytes>>> + Send>>;
 
-fn next_change(mut events: watch::Receiver<Bytes>) -> NextChange {
-    Box::pin(async move { events.changed().await.ok().map(|()| events) })
+fn next_change(mut events: watch::Receiver<Bytes>, key: StreamKey) -> NextChange {
+    Box::pin(async move {
+        events.changed().await.ok()?;
+        // After a pause of the process, a new view can come before the next regular check of the key.
+        if let Some((key, checker)) = key {
+            checker.confirm(&key, false).await.ok()?;
+        }
+        Some(events)
+    })
 }
 
 struct EventStream {
+    key: StreamKey,
     end: Pin<Box<dyn Future<Output = ()> + Send>>,
     change: NextChange,
     sent: Bytes,
@@ -106,7 +124,7 @@ impl futures_core::Stream for EventStream {
         }
         let Some(mut events) = ready!(self.change.as_mut().poll(context)) else { return Poll::Ready(None) };
         let event = events.borrow_and_update().clone();
-        self.change = next_change(events);
+        self.change = next_change(events, self.key.clone());
         let previous = std::mem::replace(&mut self.sent, event.clone());
         Poll::Ready(Some(Ok(if event == previous { HEARTBEAT } else { event })))
     }

@@ -1,5 +1,6 @@
 //! Answers the requests for one page.
 
+use super::cluster::states;
 use super::form::Fields;
 use super::frame::{self, Scripts};
 use super::gate::{self, Gate};
@@ -140,7 +141,11 @@ impl Site {
             Err(why @ AccessError::UnconfirmedKey) => return self.text(503, &format!("Nothing was done: {why}.")),
             Err(_) => return self.refuse(&headers, is_https),
         };
-        let right = if path == METRICS { Right::Monitor } else { Right::Read };
+        let right = match path {
+            METRICS => Right::Monitor,
+            states::PATH if is_post => Right::Operate,
+            _ => Right::Read,
+        };
         if let Some(Err(why)) = key.as_ref().map(|key| key.allows(Need::Everywhere(right))) {
             return self.text(403, &format!("Nothing was done: {why}."));
         }
@@ -208,12 +213,7 @@ impl Site {
     }
 
     fn stream(&self, client: &Client, key: Option<AccessKey>) -> Response {
-        let key = key.zip(self.keys.clone());
-        let key_ends = async move {
-            let Some((key, checker)) = key else { return std::future::pending().await };
-            checker.ended(&key).await;
-        };
-        let Some(events) = self.streams.open(&self.page, client.stopping.clone(), key_ends) else {
+        let Some(events) = self.streams.open(&self.page, client.stopping.clone(), key.zip(self.keys.clone())) else {
             return self.text(503, "Too many tabs watch this page. Close some of them.");
         };
         // Streams have their own limit, so watchers never take the places of other clients.

@@ -67,7 +67,6 @@ impl KeyChecker {
     }
 
     /// Checks that `key` is still valid. If the request `is_final`, an earlier confirmation does not count.
-    #[cfg(feature = "http")]
     pub(crate) async fn confirm(&self, key: &AccessKey, is_final: bool) -> Result<(), AccessError> {
         let age_max = if is_final { Duration::ZERO } else { CONFIRMED_FOR };
         self.find_within(key.name(), |present| present == key, (age_max, CONFIRM_TIMEOUT)).await.map(drop)

@@ -107,7 +107,7 @@ impl Running {
             let name = if is_me { Some(self.name().into()) } else { peer.map(|peer| peer.name.to_string()) };
             // The address that a name had at a node's start may be another node's now.
             let links = self.handle().links();
-            let met_at = links.and_then(|it| it.advertised_name(id).or_else(|| Some(it.address_of(id)?.to_string())));
+            let met_at = links.and_then(|it| it.advertised_name(id).or_else(|| Some(it.last_address(id)?.to_string())));
             ClusterMember {
                 name: name.or(names.get(&id).cloned()).unwrap_or(id.to_string()),
                 id,

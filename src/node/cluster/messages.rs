@@ -9,6 +9,8 @@ use std::time::Duration;
 
 /// The name of the service.
 pub const SERVICE: &str = "nodewright.cluster";
+/// Begins the refusal of a request from a later version.
+pub const UNKNOWN_REQUEST: &str = "this version does not know the request";
 /// How long a component may take to answer from its memory.
 pub(super) const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -42,6 +44,8 @@ pub enum ClusterRequest {
     Keys,
     /// Adds or removes an access key. The answer is empty.
     ChangeKey(KeyChange),
+    /// Whether a node has the vote or the place that the list of members shows, with the directory that it runs now.
+    IsSeated(NodeId),
 }
 
 /// A copy of the replicated state that a node keeps for one reader.

@@ -5,11 +5,12 @@ use super::super::running::Running;
 use super::files;
 use super::images::Images;
 use super::members::Removal;
-use super::messages::{ClusterRequest, SERVICE, encoded};
+use super::messages::{ClusterRequest, SERVICE, UNKNOWN_REQUEST, encoded};
 use crate::access_key::{AccessKey, KeyRing};
 use crate::error::{CallError, Effect};
+use crate::id::NodeId;
 use crate::protocol::access_keys::{KeyChange, question};
-use crate::protocol::replicated_log::{CompactLog, Consistency, ReadStatus, TransferLeadership};
+use crate::protocol::replicated_log::{CompactLog, Consistency, ReadReplica, ReadStatus, TransferLeadership};
 use crate::protocol::request::Request;
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ impl Node {
 }
 
 fn answer(node: &Running, images: &Images, request: &Request) -> Result<Vec<u8>, CallError> {
-    let unknown = |_| CallError::Refused("this version does not know the request: use the same version".into());
+    let unknown = |_| CallError::Refused(format!("{UNKNOWN_REQUEST}: use the same version"));
     // The client must still learn why a step has not ended in time.
     let timeout = request.timeout / 2;
     Ok(match postcard::from_bytes(&request.body).map_err(unknown)? {
@@ -56,8 +57,16 @@ fn answer(node: &Running, images: &Images, request: &Request) -> Result<Vec<u8>,
         ClusterRequest::OpenImage => encoded(&images.open(node, timeout)?),
         ClusterRequest::ReadImage(number) => encoded(&images.read(number, timeout)?),
         ClusterRequest::Id => encoded(&node.call(ReadStatus, timeout)?.group),
+        ClusterRequest::IsSeated(id) => encoded(&is_seated(node, id, timeout)?),
         ClusterRequest::Files(request) => files::answer(node, request, timeout)?,
     })
+}
+
+fn is_seated(node: &Running, id: NodeId, timeout: Duration) -> Result<bool, CallError> {
+    let (present, log) = (node.call(ReadReplica(id), timeout)?, node.call(ReadStatus, timeout)?);
+    // Voters come first, so a new replica that learns beside its old one is not seated yet.
+    let listed = log.voters.iter().chain(&log.learners).find(|member| member.node == id);
+    Ok(listed.is_some_and(|member| Some(member.replica) == present))
 }
 
 /// Snapshots hold the history of changes, so a deleted document takes room until its copies there are gone.

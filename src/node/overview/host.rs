@@ -47,7 +47,11 @@ impl Host for ThisMachine {
     fn links(&self) -> LinkFacts {
         let links = self.runtime.get().and_then(Handle::links);
         links
-            .map(|links| LinkFacts { refusals: links.refusals(), moved_voter: links.moved_voter() })
+            .map(|links| LinkFacts {
+                refusals: links.refusals(),
+                moved_voter: links.moved_voter(),
+                secret_warning: links.secret_warning(),
+            })
             .unwrap_or_default()
     }
 

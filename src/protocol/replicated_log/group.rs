@@ -30,6 +30,8 @@ pub(super) struct Group {
     wanted: Option<u64>,
     /// See [`Group::awaits_order`].
     has_named_no_group: bool,
+    /// A peer that has looked for this node, and its group. That stays true when the peer stops.
+    missed_by: Option<(NodeId, u64)>,
     own_name: String,
     level_max: u8,
     settings: Limits,
@@ -182,6 +184,8 @@ impl Group {
         self.programs.insert(from.node, program);
         let is_unwanted = self.wanted.zip(hello.group()).is_some_and(|(wanted, group)| wanted != group);
         if self.misfit(from.node).is_none() && !is_unwanted {
+            let group = hello.group().filter(|_| self.has_named_no_group);
+            self.missed_by = group.map(|group| (from.node, group)).or(self.missed_by);
             self.incarnations.insert(hello.replica, from);
             self.hellos.insert(from.node, hello);
         }
@@ -325,7 +329,7 @@ impl Group {
         if groups().next().is_some() {
             return Entrance::Join;
         }
-        if self.wanted.is_some() {
+        if self.wanted.is_some() || self.missed_by.is_some() {
             return Entrance::Wait;
         }
         let met = || self.hellos.iter().filter(|(node, _)| is_configured(**node, cx));
@@ -460,9 +464,7 @@ impl Group {
                  disk is mounted, or name a member with --join",
                 self.own_name
             ));
-        } else if let Some((node, group)) = self.hellos.iter().find_map(|(node, hello)| Some((*node, hello.group()?)))
-            && self.awaits_order()
-        {
+        } else if let Some((node, group)) = self.missed_by {
             conflicts.push(format!(
                 "the directory of {} is empty, but {} misses it in the cluster {group:016x}: check that the disk is \
                  mounted, or restart it with --join and --cluster {group:016x} to repair it. A new cluster needs another \

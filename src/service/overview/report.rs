@@ -57,6 +57,8 @@ values! {
         pub refusals: Vec<String>,
         /// Why a connected voter would be refused after a restart of this node.
         pub moved_voter: Option<String>,
+        /// Why the node does not follow the file of its secret.
+        pub secret_warning: Option<String>,
     }
 
     /// A node's view of one peer.

@@ -36,6 +36,7 @@ pub(super) fn verdict(survey: &Survey<'_>, files: Option<&FileTally>, rows: &[No
         Evidence::service_warns,
         Evidence::proof_warns,
         Evidence::voter_moved,
+        Evidence::secret_ignored,
         Evidence::wrong_clock,
         Evidence::certificate,
         Evidence::catching_up,
@@ -272,6 +273,14 @@ impl Evidence<'_> {
         let texts =
             ["A voter has a new address.", &format!("{why}."), &consequence, "Correct --peers there, and restart."];
         Some(stated(Situation::NearlyFull, &names, texts))
+    }
+
+    fn secret_ignored(&self) -> Option<ClusterVerdict> {
+        let (name, why) =
+            self.survey.all().find_map(|node| Some((&node.name, node.report()?.links.secret_warning.as_ref()?)))?;
+        let (headline, reason) = (format!("{name} does not follow its secret's file."), format!("It reports: {why}."));
+        let texts: [&str; 4] = [&headline, &reason, "It still admits the secrets that the file had before.", ""];
+        Some(stated(Situation::NearlyFull, std::slice::from_ref(name), texts))
     }
 
     fn log_disabled(&self) -> Option<ClusterVerdict> {

@@ -215,6 +215,8 @@ fn an_empty_node_that_has_named_no_cluster_waits_for_an_order_when_it_is_missed(
         || said(&nodes.site.run(&format!("{health} --secret-file secret"))),
         |it| it.contains(&order) || it.contains("fenced"),
     );
+    let add = nodes.site.run(&format!("cluster add n2 --timeout 3s {} --secret-file secret", nodes.at(1)));
+    assert!(!add.status.success(), "{add:?}");
     drop(waiting);
     // On a busy machine, the dial may come after the founding.
     if said.contains("fenced") {

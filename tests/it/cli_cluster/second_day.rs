@@ -114,6 +114,45 @@ fn a_key_opens_only_its_places_and_ends_with_its_removal() {
 }
 
 #[test]
+fn a_node_that_was_paused_sends_a_removed_key_no_later_document() {
+    use rustix::process::{Pid, Signal, kill_process};
+    let (nodes, servers) = cloud();
+    let reader = add_key(&nodes, "reader", "--right read");
+    let docs = |line: &str| nodes.site.until(&format!("docs {line} {} --token-file token", nodes.http(0)), 0, "");
+    docs("create notes");
+    let mut watch = send(nodes.ports[2][1].address, "GET /v1/collections/notes/watch", &bearer(&reader));
+    let mut start = [0; 12];
+    watch.read_exact(&mut start).unwrap();
+    assert_eq!(&start, b"HTTP/1.1 200");
+    let paused = Pid::from_child(&servers[2].0);
+    kill_process(paused, Signal::STOP).unwrap();
+    nodes.site.until(&format!("cluster members {}", nodes.at(0)), 0, "down");
+    nodes.site.until(&format!("cluster lead n0 {}", nodes.at(0)), 0, "leads");
+    nodes.expect(&format!("cluster keys remove reader {}", nodes.at(0)), 0, "is removed");
+    // A removed key may work for this time.
+    std::thread::sleep(std::time::Duration::from_secs(5));
+    docs(r#"add notes {"text":"private"}"#);
+    kill_process(paused, Signal::CONT).unwrap();
+    // The server may also reset the connection.
+    let mut received = Vec::new();
+    let _ = watch.read_to_end(&mut received);
+    assert!(!String::from_utf8_lossy(&received).contains("private"));
+}
+
+#[test]
+fn the_verdict_names_a_node_that_cannot_follow_the_file_of_its_secret() {
+    let nodes = Nodes::new("docs");
+    let secret = std::fs::read_to_string(nodes.site.0.path("secret")).unwrap();
+    std::fs::copy(nodes.site.0.path("secret"), nodes.site.0.path("own")).unwrap();
+    let (_server, status) =
+        (nodes.start(0, "--secret-file own"), format!("status {} --secret-file secret", nodes.at(0)));
+    for (text, code, said) in [(&*secret, 0, "All is well"), ("", 1, "does not follow"), (&secret, 0, "All is well")] {
+        nodes.site.write("own", text);
+        nodes.site.until(&status, code, said);
+    }
+}
+
+#[test]
 fn a_node_without_a_majority_is_alive_and_serves_metrics_but_no_key_for_data() {
     let (nodes, mut servers) = cloud();
     let (http, reader) = (nodes.ports[0][1].address, add_key(&nodes, "reader", "--right read"));

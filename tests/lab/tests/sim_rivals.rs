@@ -124,14 +124,35 @@ fn only_the_data_of_users_keeps_a_lone_founder_from_its_fence() {
 }
 
 #[test]
-fn a_first_node_that_waits_or_knows_the_id_returns_to_its_cluster() {
+fn a_first_node_that_waits_founds_nothing_and_returns_with_the_id_of_its_cluster() {
     for seed in 0..6 {
         let mut cluster = Cluster::new(seed, 3, None);
         let group = cluster.status(A).group;
-        cluster.set(|it| if seed % 2 == 0 { it.claim_wait = 5 * SECOND } else { it.cluster = Some(group) });
+        let waits = seed % 2 == 0;
+        if waits {
+            cluster.set(|it| it.claim_wait = 5 * SECOND);
+            cluster.world.partition(&[A]);
+            cluster.restart(&[A], false);
+            assert_eq!((cluster.meet(), cluster.status(A).group), ([false, true, true], 0), "seed {seed}");
+        }
+        cluster.set(|it| it.cluster = Some(group));
         cluster.world.partition(&[A]);
-        cluster.restart(&[A], false);
+        cluster.restart(&[A], waits);
         assert_eq!((cluster.meet(), cluster.status(A).group), ([true; 3], group), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_first_node_that_was_missed_founds_nothing_when_that_member_stops() {
+    for seed in 0..4 {
+        let mut cluster = Cluster::new(seed, 3, None);
+        cluster.set(|it| it.claim_wait = 5 * SECOND);
+        cluster.restart(&[A, B], false);
+        cluster.world.run_for(5 * SECOND);
+        cluster.world.stop(C);
+        cluster.restart(&[B], false);
+        cluster.world.run_for(5 * SECOND);
+        assert_eq!((cluster.writes(A), cluster.status(A).group), (false, 0), "seed {seed}");
     }
 }
 

@@ -74,10 +74,11 @@ def tls(shop: Shop, server: Server) -> None:
 
 
 def backup_and_restore(shop: Shop, server: Server) -> None:
+    shop.await_command(0, '"order". No pause lasts', "cluster", "backup", "unpaused.nwc")
     for name in TYPES:
         shop.await_command(0, "The pause lasts", "actors", "pause", name, "--for", "10m")
     buy(shop, 2)
-    shop.await_command(0, 'Not in the backup: the database of the actors "order"', "cluster", "backup", "all.nwc")
+    shop.await_command(0, 'the database of the actors "order". A dump fits', "cluster", "backup", "all.nwc")
     server.run("pg_dump", *server.login(), "-f", "dump.sql", "shop")
     for name in TYPES:
         shop.await_command(0, "", "actors", "pause", name, "--for", "0s")
