@@ -272,7 +272,8 @@ impl<A: Actor> ActorHost<A> {
         let (now, has_holds) = (cx.now(), self.level >= HOLDS_LEVEL);
         // At level 2, nothing but a successful call frees these receipts, so they must not fill the budget.
         let sender_bytes = if has_holds { usage.sender_bytes } else { 0 };
-        self.owner.tidy(usage.bytes + sender_bytes, matches!(usage.phase, Phase::Database | Phase::Returning(_)), now);
+        let uses_database = matches!(usage.phase, Phase::Database | Phase::Returning(_));
+        self.owner.tidy(usage.bytes + sender_bytes, uses_database, usage.states > 0, now);
         if has_holds {
             self.seat
                 .declare(Ability { version: self.settings.limits.version, has_store: self.settings.store.is_some() });

@@ -91,6 +91,7 @@ pub(super) struct Owner<A: Actor> {
     stored_bytes: u64,
     are_disks_full: bool,
     uses_database: bool,
+    has_states: bool,
     handled: u64,
     failed: u64,
     changes: Vec<Change>,
@@ -127,6 +128,7 @@ impl<A: Actor> Owner<A> {
             stored_bytes,
             are_disks_full: false,
             uses_database: false,
+            has_states: false,
             post: Post::new(limits),
             handled,
             failed,
@@ -360,7 +362,13 @@ impl<A: Actor> Owner<A> {
                 continue;
             }
             let (stored_bytes, stored_until) = (self.counted_bytes(), self.storage.stored_until());
-            let conditions = Conditions { stored_bytes, stored_until, level, uses_database: self.uses_database };
+            let conditions = Conditions {
+                stored_bytes,
+                stored_until,
+                level,
+                uses_database: self.uses_database,
+                has_states: self.has_states,
+            };
             match self.with(shard, |it, changes| it.next(key.clone(), conditions, clock, now, changes)) {
                 Some(Next::Run(turn)) => turns.push_back(turn),
                 Some(Next::Load) => self.unloaded.push((shard, epoch, key)),
@@ -525,8 +533,8 @@ impl<A: Actor> Owner<A> {
     }
 
     /// Takes the size of the ledger, and puts idle actors to rest.
-    pub(super) fn tidy(&mut self, ledger_bytes: u64, uses_database: bool, now: Time) {
-        self.uses_database = uses_database;
+    pub(super) fn tidy(&mut self, ledger_bytes: u64, uses_database: bool, has_states: bool, now: Time) {
+        (self.uses_database, self.has_states) = (uses_database, has_states);
         let keyed_bytes = || self.shards.iter().flatten().map(|shard| shard.memory().keyed_bytes()).sum();
         self.stored_bytes = if self.limits.is_durable { ledger_bytes } else { keyed_bytes() };
         if now.since(self.rested_at) >= (self.limits.rest_after / 4).min(Duration::from_secs(30)) {

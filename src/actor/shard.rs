@@ -36,6 +36,8 @@ pub(super) struct Conditions {
     pub(super) stored_until: Time,
     pub(super) level: u8,
     pub(super) uses_database: bool,
+    /// Whether the log holds states, whose shipment would make room.
+    pub(super) has_states: bool,
 }
 
 /// The end of a message that has no caller.
@@ -241,7 +243,7 @@ impl<A: Actor> Shard<A> {
     pub(super) fn next(
         &mut self,
         key: Arc<str>,
-        Conditions { stored_bytes, stored_until, level, uses_database }: Conditions,
+        Conditions { stored_bytes, stored_until, level, uses_database, has_states }: Conditions,
         clock: Clock,
         now: Time,
         changes: &mut Vec<Change>,
@@ -300,7 +302,9 @@ impl<A: Actor> Shard<A> {
                     // A timer is an answered promise, and has no caller who could try again.
                     let is_timer = letter.kind == InputKind::Timer;
                     let own_bytes = if is_stored { MESSAGE_BYTES + key.len() + letter.message.len() } else { 0 };
-                    let over = || Box::new(OverBudget { timers: sizes(), own_bytes, frees_no_state: uses_database });
+                    // If stored messages alone fill the budget, only their handlers can make room.
+                    let frees_no_state = uses_database && (has_states || !is_stored);
+                    let over = || Box::new(OverBudget { timers: sizes(), own_bytes, frees_no_state });
                     let send_refusal = (level < HOLDS_LEVEL)
                         .then_some(NEEDS_LEVEL)
                         .or((is_timer && is_twice_full).then_some(BUDGET_USED));
@@ -402,7 +406,9 @@ impl<A: Actor> Shard<A> {
             if forgets {
                 change.timers.extend(self.timers.of(key).map(|(name, _)| (name.clone(), None)));
             }
-            change.mail.extend(sent.into_iter().map(|(to_type, message)| self.number(to_type, message)));
+            let positions = (0..).map(|position| (!matches!(letter.source, Source::Call(_))).then_some(position));
+            let sent = sent.into_iter().zip(positions);
+            change.mail.extend(sent.map(|((to_type, message), position)| self.number(to_type, message, position)));
             change.timers.extend(timers);
             for (name, timer) in &mut change.timers {
                 if let Some(timer) = timer {
@@ -418,11 +424,22 @@ impl<A: Actor> Shard<A> {
         ended
     }
 
-    /// Gives a new stored message its number and its id. A restored backup repeats numbers, and a caller may repeat a key.
-    fn number(&mut self, to_type: &str, message: StoredMessage) -> MailChange {
+    /// Gives a new stored message its number and its id. `position` is its place among those of one timer or stored message.
+    fn number(&mut self, to_type: &str, message: StoredMessage, position: Option<u64>) -> MailChange {
         self.sent += 1;
-        let place = [u64::from(self.number), self.epoch, self.sent].map(u64::to_le_bytes);
-        let id = wide_hash(&[A::NAME.as_bytes(), &message.id.to_le_bytes(), place.as_flattened()]);
+        let (name, cause) = (A::NAME.as_bytes(), message.id.to_le_bytes());
+        let id = match position {
+            // A restored backup runs that handler again, and its messages must get their effect keys again.
+            Some(position) => {
+                let (sender, receiver) = (message.from.as_bytes(), message.to.as_bytes());
+                wide_hash(&[name, &cause, &position.to_le_bytes(), sender, to_type.as_bytes(), receiver, &message.body])
+            }
+            // A restored backup repeats numbers, and a caller may repeat a key.
+            None => {
+                let place = [u64::from(self.number), self.epoch, self.sent].map(u64::to_le_bytes);
+                wide_hash(&[name, &cause, place.as_flattened()])
+            }
+        };
         MailChange::Send(to_type.into(), (self.epoch, self.sent), StoredMessage { id, ..message })
     }
 

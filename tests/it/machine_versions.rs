@@ -154,6 +154,18 @@ fn a_state_that_cannot_be_migrated_is_kept() {
 }
 
 #[test]
+fn migrations_that_differ_stop_an_idle_machine() {
+    let mut world = cluster(1, euros);
+    add::<Till<1>>(&mut world, 0).unwrap();
+    deploy(&mut world, &[0], cents);
+    deploy(&mut world, &[1], |node| {
+        node.has_versioned_machine(Till::<100>::default, Versions::new(1).migrate(0, |_: Till<1>| Till::default()));
+    });
+    let refusal = amount(&mut world, 1).unwrap_err().to_string();
+    assert!(refusal.contains("different states"), "{refusal}");
+}
+
+#[test]
 fn a_snapshot_in_a_format_of_its_own_is_migrated() {
     let mut world = cluster(1, |node| _ = node.has_state_machine(Packed::default));
     add::<Packed>(&mut world, 0).unwrap();

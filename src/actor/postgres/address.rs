@@ -4,14 +4,15 @@ use super::super::database::Failure;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use std::error::Error;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::task::AbortHandle;
 use tokio_postgres::config::{Host, SslMode};
+use tokio_postgres::error::Severity;
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
-use tokio_postgres::{Client, Config, NoTls};
+use tokio_postgres::{AsyncMessage, Client, Config, NoTls};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 /// Each address gets this time, so that a silent one does not hide the next.
@@ -24,7 +25,15 @@ const UNREADABLE: &str = "the address is no PostgreSQL URL, lacks the user or th
 /// A connection. It closes when it is dropped, also in the middle of a query.
 pub(super) struct Session {
     pub(super) client: Client,
+    warning: Arc<Mutex<Option<String>>>,
     task: AbortHandle,
+}
+
+impl Session {
+    /// Returns the server's last warning since the call before.
+    pub(super) fn take_warning(&self) -> Option<String> {
+        self.warning.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
 }
 
 impl Drop for Session {
@@ -143,8 +152,19 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     T: TlsConnect<S, Stream: Send + 'static>,
 {
-    let (client, connection) = config.connect_raw(stream, tls).await.map_err(explained)?;
-    let session = Session { client, task: tokio::spawn(connection).abort_handle() };
+    let (client, mut connection) = config.connect_raw(stream, tls).await.map_err(explained)?;
+    let warning = Arc::new(Mutex::new(None));
+    let last = warning.clone();
+    let task = tokio::spawn(async move {
+        while let Some(Ok(message)) = std::future::poll_fn(|cx| connection.poll_message(cx)).await {
+            if let AsyncMessage::Notice(notice) = message
+                && notice.parsed_severity() == Some(Severity::Warning)
+            {
+                *last.lock().unwrap_or_else(PoisonError::into_inner) = Some(notice.message().to_owned());
+            }
+        }
+    });
+    let session = Session { client, warning, task: task.abort_handle() };
     let mode = session.client.query_typed_one("SELECT current_setting('transaction_read_only')", &[]).await;
     match mode.and_then(|row| row.try_get::<_, String>(0)).map_err(explained)?.as_str() {
         "off" => Ok(session),

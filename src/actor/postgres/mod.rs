@@ -84,7 +84,13 @@ impl Pool {
             None => self.address.connect(host).await?,
         };
         let mut doubt = Doubt(Some(self));
-        let rows = queries::run(&session.client, actor, query).await;
+        let writes = matches!(query, Query::Bind(_) | Query::Rebind(..) | Query::Ship(..));
+        session.take_warning();
+        let mut rows = queries::run(&session.client, actor, query).await;
+        // If its wait for the standby is cancelled, a commit succeeds with only a warning.
+        if let Some(warning) = session.take_warning().filter(|_| writes) {
+            rows = rows.and(Err(Failure { why: format!("a write ends with a warning: {warning}"), is_lasting: false }));
+        }
         let rows = rows.map_err(|failure| Failure { why: format!("PostgreSQL: {}", failure.why), ..failure })?;
         doubt.0 = None;
         let mut idle = self.idle();

@@ -19,7 +19,9 @@ const CREATE: &str = "CREATE TABLE IF NOT EXISTS nodewright_states (
     actor text COLLATE \"C\", key bytea, state bytea NOT NULL, PRIMARY KEY (actor, key))";
 
 /// The log drops what this commit confirms, so it waits for the disk and for a synchronous standby, whatever the default is.
-const DURABLY: &str = "set_config('synchronous_commit', 'on', true)";
+/// Only a warning tells that this wait was cut short.
+const DURABLY: &str =
+    "set_config('synchronous_commit', 'on', true), set_config('client_min_messages', 'warning', true)";
 /// A query that waited for this lock would keep its server process after its client has given up.
 const LOCKED: &str = "EXISTS (SELECT 1 FROM nodewright_states WHERE actor = $1 AND key = '' FOR UPDATE NOWAIT)";
 

@@ -79,6 +79,7 @@ struct Watched {
     /// The index of the last check, and when it was first seen.
     check: (u64, Time),
     /// A check that had found a difference before this incarnation began. This program may be the corrected one.
+    /// Also the last check before a migration, whose result nobody has compared.
     to_repeat: Option<u64>,
     is_proposing: bool,
     is_full: bool,
@@ -95,6 +96,7 @@ struct Look {
     check: u64,
     has_diverged: bool,
     disagrees: bool,
+    is_migrated: bool,
     /// The nodes with equal states, if the last check has found a difference.
     sides: Vec<Vec<NodeId>>,
     is_confirmed: bool,
@@ -115,6 +117,7 @@ impl Look {
             check: checks.last(),
             has_diverged: checks.diverged().is_some(),
             disagrees: slot.disagrees(),
+            is_migrated: slot.is_migrated(),
             sides: if checks.diverged() == Some(checks.last()) { checks.sides() } else { Vec::new() },
             is_confirmed: checks.is_confirmed(),
             is_full: checks.is_full(),
@@ -189,7 +192,7 @@ impl OwnMachines {
             watched.check = (check, cx.now());
         }
         watched.initial = Some(Vec::new());
-        if !self.has_caught_up && (look.has_diverged || look.disagrees) {
+        if !self.has_caught_up && (look.has_diverged || look.disagrees || look.is_migrated) {
             watched.to_repeat = Some(check);
         }
         if let Some(stop) = look.stop.as_mut().filter(|stop| stop.index == check && !look.sides.is_empty()) {

@@ -4,7 +4,7 @@ use super::digest::Digest;
 use super::entry::FIRST_LEVEL;
 use super::fields::from_level_2;
 use super::machine::{Applied, StateMachine};
-use super::versions::{Versions, write_version};
+use super::versions::{Versions, read_version, write_version};
 use crate::component::{Typed, panic_text};
 use crate::encoding::{Encoding, ValueHash, from_whole, to_described};
 use crate::protocol::replicated_log::LEVEL_MAX;
@@ -59,6 +59,12 @@ impl MachineType {
         let Some(snapshot) = snapshot else { return guarded("its first state", || Ok((self.initial)())) };
         let mut reader = PieceReader(snapshot.0.iter().cloned().collect());
         guarded("restore", || (self.restore)(&mut reader).map_err(|why| format!("cannot read its snapshot: {why}")))
+    }
+
+    /// Returns whether `snapshot` needs a migration.
+    pub(super) fn migrates(&self, snapshot: &Encoded) -> bool {
+        let reader = || PieceReader(snapshot.0.iter().cloned().collect());
+        self.version > 0 && read_version(&mut reader()).is_ok_and(|(version, _)| version < self.version)
     }
 
     /// Returns the encoded first state; nothing if that fails, or needs more than `bytes_max`.

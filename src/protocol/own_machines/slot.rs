@@ -197,6 +197,11 @@ impl Slot {
         Some((*digest, encoded.len()))
     }
 
+    /// Returns whether the live state comes from a migration of the base.
+    pub(super) fn is_migrated(&self) -> bool {
+        self.live.is_ok() && self.kind.as_ref().is_some_and(|kind| kind.migrates(&self.base))
+    }
+
     pub(super) fn checks(&self) -> &Checks {
         &self.stored.checks
     }

@@ -91,13 +91,8 @@ impl<M: StateMachine> Versions<M> {
 
     /// Reads a snapshot of any known version.
     pub(super) fn restore(&self, snapshot: &mut dyn Read) -> io::Result<M> {
-        let mut head = Vec::new();
-        snapshot.take(MARK.len() as u64 + 2).read_to_end(&mut head)?;
-        let (version, unread) = match head.strip_prefix(MARK) {
-            Some([high, low]) => (u16::from_be_bytes([*high, *low]), &[][..]),
-            _ => (0, &head[..]),
-        };
-        let (state, present) = (&mut unread.chain(snapshot), self.present);
+        let (version, unread) = read_version(snapshot)?;
+        let (state, present) = (&mut unread.as_slice().chain(snapshot), self.present);
         let why = match self.migrations.get(&version) {
             _ if version == present => return M::restore(state),
             Some(migrate) => match migrate(state) {
@@ -120,4 +115,14 @@ impl<M> std::fmt::Debug for Versions<M> {
 /// Writes the beginning of a snapshot.
 pub(super) fn write_version(version: u16, out: &mut dyn Write) -> io::Result<()> {
     if version == 0 { Ok(()) } else { out.write_all(&[MARK, &version.to_be_bytes()].concat()) }
+}
+
+/// Reads the beginning of a snapshot. Returns its version, and the bytes of the state that were read with it.
+pub(super) fn read_version(snapshot: &mut dyn Read) -> io::Result<(u16, Vec<u8>)> {
+    let mut head = Vec::new();
+    snapshot.take(MARK.len() as u64 + 2).read_to_end(&mut head)?;
+    Ok(match head.strip_prefix(MARK) {
+        Some(&[high, low]) => (u16::from_be_bytes([high, low]), Vec::new()),
+        _ => (0, head),
+    })
 }

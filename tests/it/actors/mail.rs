@@ -1,7 +1,7 @@
 //! Stored messages, as their users meet them. The scenario `actors.mail` has the random faults.
 
 use super::{SECOND, T, cluster, reasons};
-use nodewright::actor::{Actor, ActorContext, Actors};
+use nodewright::actor::{Actor, ActorContext, Actors, SimulatedDatabase, Store};
 use nodewright::error::Effect;
 use nodewright::service::overview::ReadGauges;
 use nodewright::sim::{NodeIndex, World};
@@ -21,6 +21,8 @@ pub(super) enum Step {
     /// Sends these steps to a key of the second type, or of the first.
     Pass(String, Vec<Step>),
     PassBack(String, Vec<Step>),
+    /// Sets a timer with these steps.
+    Later(Vec<Step>),
     Pad(String),
     Forget,
 }
@@ -50,6 +52,7 @@ impl<const TYPE: usize> Actor for Tray<TYPE> {
                 }
                 Step::Pass(key, steps) => cx.send::<Tray<1>>(&key, steps),
                 Step::PassBack(key, steps) => cx.send::<Tray<0>>(&key, steps),
+                Step::Later(steps) => cx.set_timer("later", SECOND, steps),
                 Step::Pad(_) => {}
                 Step::Forget => cx.forget(),
             }
@@ -118,6 +121,43 @@ fn a_failing_message_holds_up_only_its_key_until_it_is_parked_and_keeps_its_effe
     keys.dedup();
     let is_uuid = |key: &String| key.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && &key[14..15] == "8";
     assert!(keys.len() == 2 && keys.iter().all(is_uuid), "{keys:?}");
+}
+
+#[test]
+fn the_messages_of_a_timer_have_the_same_effect_keys_in_another_history() {
+    let keys = |seed: u64| {
+        let outside = Arc::<Outside>::default();
+        let mut world = cluster(seed, |_, node| both(node, &outside));
+        (0..seed).for_each(|_| ask(&mut world, vec![pass("other", Step::Keep(0))]).unwrap());
+        let (senders, charge) = (world.handle(NodeIndex(0)).actors::<Tray<0>>(), pass("b", Step::KeepUnlessBroken(1)));
+        // The key gives the timer the same id in each world, as a backup does.
+        world.block_on(senders.ask_with_key_async("a", 7, vec![Step::Later(vec![charge.clone(), charge])], T)).unwrap();
+        world.run_for(3 * SECOND);
+        outside.keys.lock().unwrap().clone()
+    };
+    let first = keys(0);
+    assert!(first.len() == 2 && first[0] != first[1], "{first:?}");
+    assert_eq!([keys(1), keys(2)], [first.clone(), first]);
+}
+
+#[test]
+fn a_backlog_beyond_the_budget_drains_into_a_database() {
+    let (outside, database) = (Arc::default(), SimulatedDatabase::new(1));
+    let mut world = cluster(1, |_, node| {
+        node.has_actors(trays::<0>(&outside).sends_to::<Tray<1>>());
+        node.has_actors(trays::<1>(&outside).store(Store::simulated(&database)).stored_bytes(8 << 10));
+    });
+    let receivers = world.handle(NodeIndex(0)).actors::<Tray<1>>();
+    world.block_on(receivers.ask_async("b", vec![Step::Keep(1); 500], T)).unwrap();
+    world.run_for(3 * SECOND);
+    ask(&mut world, vec![pass("b", Step::Keep(2)); 150]).unwrap();
+    for _ in 0..120 {
+        world.run_for(SECOND / 2);
+        if kept::<1>(&mut world, "b").len() == 650 {
+            return;
+        }
+    }
+    panic!("only {} numbers", kept::<1>(&mut world, "b").len());
 }
 
 #[test]

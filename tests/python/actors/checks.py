@@ -73,6 +73,25 @@ def tls(shop: Shop, server: Server) -> None:
     )
 
 
+def cancelled_wait(shop: Shop, server: Server) -> None:
+    """The log keeps a state that no standby has confirmed, although the server reports a commit."""
+    waiting = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+    server.set("client_min_messages", "error")
+    server.set("synchronous_standby_names", "absent")
+    until("the setting", lambda: server.sql("SHOW synchronous_standby_names") == "absent")
+    # The server's checkpointer passes the setting on to the other processes.
+    server.sql("CHECKPOINT")
+    until("an order", lambda: shop.request(0, "PUT", "/orders/99?customer=c&item=tea&count=5000")[0] == 200)
+    until("its end", lambda: shop.read("/orders/99") == "SoldOut")
+    # Without a repetition, the order's two states would need two shipments at most.
+    for _ in range(4):
+        until("a shipment", lambda: server.sql(f"SELECT bool_or(pg_cancel_backend(pid)) {waiting}") == "t")
+        until("its repetition", lambda: server.sql(f"SELECT count(*) {waiting}") != "0")
+    assert "holds 0 states" not in shop.command("actors", "store", "order")[1]
+    server.set("synchronous_standby_names", "")
+    shop.await_shipped()
+
+
 def backup_and_restore(shop: Shop, server: Server) -> None:
     shop.await_command(0, '"order". No pause lasts', "cluster", "backup", "unpaused.nwc")
     for name in TYPES:
@@ -129,7 +148,7 @@ def main(programs: str) -> None:
         buy(shop, 1)
         shop.start(0, url(server))
         shop.await_shipped()
-        for check in (wrong_addresses, tls, backup_and_restore, move_back):
+        for check in (wrong_addresses, tls, cancelled_wait, backup_and_restore, move_back):
             check(shop, server)
             print(f"ok: {check.__name__}", flush=True)
 
