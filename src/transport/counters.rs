@@ -104,6 +104,10 @@ impl Links {
         self.shared.secrets.complaint()
     }
 
+    pub(crate) fn has_two_secrets(&self) -> bool {
+        self.shared.secrets.has_two()
+    }
+
     /// Returns the name of each peer other than a client, with the bytes sent to it and received from it.
     #[cfg(feature = "pages")]
     pub(crate) fn traffic(&self) -> Vec<(Arc<str>, u64, u64)> {

@@ -51,6 +51,10 @@ impl Secrets {
         lock(&self.present).complaint.clone()
     }
 
+    pub(super) fn has_two(&self) -> bool {
+        lock(&self.present).secrets.len() > 1
+    }
+
     /// Reads the file, and returns the valid secrets.
     pub(super) fn read_again(&self) -> Vec<ClusterSecret> {
         let Some(file) = &self.file else { return lock(&self.present).secrets.clone() };

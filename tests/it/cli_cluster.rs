@@ -267,6 +267,18 @@ fn no_node_is_recovered_while_the_others_have_a_majority() {
 }
 
 #[test]
+fn no_node_is_recovered_beside_a_member_that_was_recovered_before() {
+    let nodes = Nodes::new("docs");
+    let servers: Vec<Server> = (0..3).map(|node| nodes.founder(node)).collect();
+    (0..3).for_each(|node| _ = nodes.site.until(&format!("docs create c{node} {}", nodes.http(node)), 0, ""));
+    drop(servers);
+    nodes.expect("cluster recover --dir n1", 0, "Recovered.");
+    let _recovered = nodes.start(1, "");
+    nodes.site.until(&format!("docs add c1 {{}} {}", nodes.http(1)), 0, "");
+    nodes.expect("cluster recover --dir n0", 1, "n1 serves in another cluster");
+}
+
+#[test]
 fn a_replica_that_keeps_only_its_identity_never_votes_again() {
     let nodes = Nodes::new("docs");
     let mut servers: Vec<Server> = (0..3).map(|node| nodes.founder(node)).collect();

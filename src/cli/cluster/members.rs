@@ -9,7 +9,7 @@ use crate::node::ClusterMember;
 use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, UNKNOWN_REQUEST};
 use crate::node::cluster::{Removal, named};
 use crate::protocol::replicated_log::VOTERS_MAX;
-use crate::service::overview::MayStop;
+use crate::service::overview::PartCopy;
 use crate::words::{self, counted};
 use serde_json::{Value, json};
 use std::cell::Cell;
@@ -182,15 +182,15 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
     let mut text = format!("{} is a member, {} a vote.", member.name, if member.votes { "with" } else { "without" });
     let (mut moved, mut stuck) = (0, 0);
     if has_ring {
+        let short = await_copies(&mut remote, &member.name, &waiting)?;
+        if short > 0 {
+            text += &format!(" Copies of {} are missing: see `nodewright status`.", counted(short, "file part"));
+        }
         let members: Vec<ClusterMember> = remote.ask(&ClusterRequest::Members(false))?;
         let down: Vec<String> =
             members.into_iter().filter(|it| it.stores_files && !it.is_up).map(|it| it.name).collect();
         // A rebalance would wait for these nodes, and would hold up the copies that their removal needs.
         if down.is_empty() {
-            let short = await_copies(&mut remote, &waiting)?;
-            if short > 0 {
-                text += &format!(" Copies of {} are missing: see `nodewright status`.", counted(short, "file part"));
-            }
             (moved, stuck) = spread(&mut remote, &waiting)?;
             text += &format!(" {} moved.", counted(moved, "file"));
             if stuck > 0 {
@@ -214,34 +214,55 @@ fn is_seated(remote: &mut Remote, member: &ClusterMember) -> Result<bool, CliErr
     }
 }
 
-/// Waits while the ring repairs missing copies. Returns the number of parts for which it makes none.
-fn await_copies(remote: &mut Remote, waiting: &Waiting<'_>) -> Result<u64, CliError> {
+/// Waits while the ring repairs missing copies. Returns the number of parts that stay short through no fault of `member`.
+fn await_copies(remote: &mut Remote, member: &str, waiting: &Waiting<'_>) -> Result<u64, CliError> {
     let mut progress = (None, Instant::now());
     while let Some(overview) = remote.overview()? {
         let Some(files) = overview.files else { break };
-        let Some(counts) = files.counts.filter(|_| overview.nodes.iter().all(|it| it.answered || !it.votes)) else {
+        let node = overview.nodes.iter().find(|it| it.name == member && it.answered);
+        let Some((counts, node)) = files.counts.zip(node) else {
             waiting.pause("counting the copies of the files")?;
             continue;
         };
-        if counts.short_parts == 0 {
+        // The count leaves out the files that `ring undo` can restore, but the repair has them.
+        if counts.short_parts == 0 && node.repair.is_none() {
             break;
         }
         let present = Some((counts.short_parts, files.repair.map(|repair| repair.done)));
         if present != progress.0 {
             progress = (present, Instant::now());
         }
-        let lacking = format!("copies of {} are missing", counted(counts.short_parts, "file part"));
         // Only a count from after the wait shows that nothing has moved.
         if progress.1.elapsed() >= STUCK_AFTER + Duration::from_millis(counts.age_ms) {
-            if overview.nodes.iter().any(|it| it.stop.answer == MayStop::NotYet && it.stop.files_lost > 0) {
-                let advice = "Stop no node, see `nodewright status`, and repeat the command";
-                return Err(CliError { status: 3, message: format!("the repair stalls: {lacking}. {advice}") });
+            let lacking = lacking_copies(remote, member)?;
+            if lacking == 0 {
+                return Ok(counts.short_parts);
             }
-            return Ok(counts.short_parts);
+            let message = format!(
+                "the repair stalls, and {member} may still lack {}. Stop no node, see `nodewright status`, and repeat \
+                 the command",
+                counted(lacking, "file part")
+            );
+            return Err(CliError { status: 3, message });
         }
-        waiting.pause(&lacking)?;
+        waiting.pause(&format!("repairing files; copies of {} are missing", counted(counts.short_parts, "part")))?;
     }
     Ok(0)
+}
+
+/// Counts the parts that `member` should store and has not shown, although another node has them.
+fn lacking_copies(remote: &mut Remote, member: &str) -> Result<u64, CliError> {
+    let is_lacking = |part: &&Vec<PartCopy>| {
+        part.iter().any(|copy| copy.node == member && copy.stored != Some(true))
+            && part.iter().any(|copy| copy.stored == Some(true))
+    };
+    let (mut lacking, mut after) = (0, String::new());
+    loop {
+        let mut page = remote.copies(&after)?;
+        lacking += page.files.iter().flat_map(|file| &file.parts).filter(is_lacking).count() as u64;
+        let Some(last) = page.files.pop().filter(|_| page.more) else { return Ok(lacking) };
+        after = last.name;
+    }
 }
 
 /// Spreads the files over all nodes of the ring. Returns how many have moved, and how many cannot be moved.

@@ -26,6 +26,8 @@ enum Found {
     Waiting,
     /// A node refuses the handshake, or takes the connection and stays silent.
     Closed,
+    /// A node with the member's name, and a majority of another cluster behind it.
+    Successor,
     /// A member, and a majority behind it.
     Majority,
 }
@@ -39,8 +41,9 @@ impl OldMembers {
         let (addresses, security) = (&last_addresses(dir), &security_of(secret_file)?);
         let found = std::thread::scope(|scope| {
             let start = |name: &String| {
-                let places = addresses.get(name).map_or(&[][..], Vec::as_slice);
-                scope.spawn(move || search(places, security, cluster.predecessor))
+                let name = name.clone();
+                let places = addresses.get(&name).map_or(&[][..], Vec::as_slice);
+                scope.spawn(move || search(&name, places, security, cluster.predecessor))
             };
             let threads = Vec::from_iter(cluster.others.iter().map(start));
             Vec::from_iter(threads.into_iter().map(|thread| thread.join().unwrap_or(Found::Unknown)))
@@ -65,6 +68,12 @@ impl OldMembers {
                 "the cluster still works: {name} has a majority. Start this node as before, or stop the others first"
             ));
         }
+        if let Some(name) = self.names(Found::Successor).first() {
+            return Some(format!(
+                "{name} serves in another cluster, which may have been recovered from this one: move this directory \
+                 aside, and join that cluster"
+            ));
+        }
         let waiting = self.names(Found::Waiting);
         if 2 * waiting.len() > (self.0.len() + 1).min(VOTERS_MAX) {
             return Some(format!(
@@ -85,26 +94,28 @@ impl OldMembers {
 }
 
 /// Visits each present address of a member's places.
-fn search(places: &[PeerAddr], security: &Security, cluster: u64) -> Found {
+fn search(name: &str, places: &[PeerAddr], security: &Security, cluster: u64) -> Found {
     let addresses = BTreeSet::from_iter(places.iter().flat_map(PeerAddr::resolve));
     std::thread::scope(|scope| {
-        let threads = Vec::from_iter(addresses.iter().map(|at| scope.spawn(|| visit(*at, security, cluster))));
+        let threads = Vec::from_iter(addresses.iter().map(|at| scope.spawn(|| visit(name, *at, security, cluster))));
         threads.into_iter().filter_map(|thread| thread.join().ok()).max().unwrap_or(Found::Unknown)
     })
 }
 
-fn visit(address: SocketAddr, security: &Security, cluster: u64) -> Found {
+fn visit(name: &str, address: SocketAddr, security: &Security, cluster: u64) -> Found {
     match ClientLink::is_admitted(address, security, PATIENCE) {
         None => Found::Nothing,
         Some(false) => Found::Closed,
-        // Earlier versions tell no id.
-        Some(true) if Remote::cluster_at(&address.to_string(), security, PATIENCE).is_some_and(|id| id != cluster) => {
-            Found::Nothing
+        Some(true) => {
+            let nodes = (vec![address.to_string()], security.clone());
+            // Earlier versions tell no id.
+            let is_other = Remote::cluster_at(&nodes.0[0], security, PATIENCE).is_some_and(|id| id != cluster);
+            match Remote::connect_within(&nodes, true, PATIENCE) {
+                Ok(_) if !is_other => Found::Majority,
+                Ok((remote, _)) if remote.name() == name => Found::Successor,
+                Err(error) if !is_other && !error.message.contains(DISABLED) => Found::Waiting,
+                _ => Found::Nothing,
+            }
         }
-        Some(true) => match Remote::connect_within(&(vec![address.to_string()], security.clone()), true, PATIENCE) {
-            Ok(_) => Found::Majority,
-            Err(error) if error.message.contains(DISABLED) => Found::Nothing,
-            Err(_) => Found::Waiting,
-        },
     }
 }

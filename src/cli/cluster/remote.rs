@@ -6,7 +6,7 @@ use crate::error::{CallError, Effect};
 use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, SERVICE, encoded};
 use crate::node::{ClusterMember, NodeClient};
 use crate::protocol::request::service_name;
-use crate::service::overview::Overview;
+use crate::service::overview::{CopiesPage, Overview};
 use crate::transport::Security;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
@@ -80,6 +80,10 @@ impl Remote {
             Err(CallError::Refused(_)) => Ok(None),
             overview => overview.map(Some).map_err(failed),
         }
+    }
+
+    pub(super) fn copies(&mut self, after: &str) -> Result<CopiesPage, CliError> {
+        self.0.copies(after).map_err(failed)
     }
 
     /// Returns the node's types of actors that keep their states in a database, each with the rest of its pause.

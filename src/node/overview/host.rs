@@ -51,6 +51,7 @@ impl Host for ThisMachine {
                 refusals: links.refusals(),
                 moved_voter: links.moved_voter(),
                 secret_warning: links.secret_warning(),
+                has_two_secrets: links.has_two_secrets(),
             })
             .unwrap_or_default()
     }

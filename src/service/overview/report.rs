@@ -59,6 +59,7 @@ values! {
         pub moved_voter: Option<String>,
         /// Why the node does not follow the file of its secret.
         pub secret_warning: Option<String>,
+        pub has_two_secrets: bool,
     }
 
     /// A node's view of one peer.

@@ -37,6 +37,7 @@ pub(super) fn verdict(survey: &Survey<'_>, files: Option<&FileTally>, rows: &[No
         Evidence::proof_warns,
         Evidence::voter_moved,
         Evidence::secret_ignored,
+        Evidence::rotation_unfinished,
         Evidence::wrong_clock,
         Evidence::certificate,
         Evidence::catching_up,
@@ -281,6 +282,14 @@ impl Evidence<'_> {
         let (headline, reason) = (format!("{name} does not follow its secret's file."), format!("It reports: {why}."));
         let texts: [&str; 4] = [&headline, &reason, "It still admits the secrets that the file had before.", ""];
         Some(stated(Situation::NearlyFull, std::slice::from_ref(name), texts))
+    }
+
+    fn rotation_unfinished(&self) -> Option<ClusterVerdict> {
+        let having = |two| self.survey.names(&|node| node.report().is_some_and(|it| it.links.has_two_secrets == two));
+        let names = Some(having(true)).filter(|names| !names.is_empty() && !having(false).is_empty())?;
+        let reason = format!("{} two secrets, and other nodes only one.", subject(&names, "admits", "admit"));
+        let texts = ["The rotation of the secret is not finished.", &reason, "", "Give all nodes the same file."];
+        Some(stated(Situation::NearlyFull, &names, texts))
     }
 
     fn log_disabled(&self) -> Option<ClusterVerdict> {
