@@ -26,7 +26,7 @@ const WAIT_MAX: Duration = Duration::from_millis(250);
 const PATIENCE_PART: u32 = 8;
 /// A shorter lease has no time to spare for a lost request.
 const TTL_MIN: Duration = Duration::from_secs(3);
-/// A voter that has not answered gets no request for this time.
+/// The holder skips a silent voter for this time.
 const SKIP_TIME: Duration = Duration::from_secs(60);
 
 /// The body of the map's messages. `asked_at` is a time of the holder, and names the request.

@@ -3,7 +3,7 @@
 use crate::error::CallError;
 use bytes::Bytes;
 
-/// What the people on a node's page may do with states.
+/// The actions that a node's page allows on states.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum PageAccess {
