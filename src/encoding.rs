@@ -2,7 +2,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `walk` `hash` `outline` | the pieces of a serde value; when two values are equal; when their types are |
+//! | `walk` `hash` `outline` `layout` | the pieces of a serde value; when two values are equal; when their types are |
 //! | `compact` `described` `cbor` | the two encodings; the items of the second |
 //! | `trial` `unsteady` | the sender decodes each value, and compares; parts that cannot be compared |
 //! | `marks` `whole` | stored values between older and newer types: the writer's part, and the reader's |
@@ -20,6 +20,7 @@ mod edits;
 mod fallback;
 mod hash;
 mod json;
+mod layout;
 mod marks;
 mod names;
 mod outline;
@@ -34,6 +35,7 @@ mod whole;
 pub(crate) use described::{from_described, to_described};
 pub(crate) use hash::{ValueHash, join};
 pub(crate) use json::check_json;
+pub(crate) use layout::Layout;
 pub(crate) use marks::write_marked;
 pub(crate) use outline::outline;
 #[cfg(any(feature = "pages", all(feature = "cli", feature = "actors")))]

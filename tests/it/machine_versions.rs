@@ -4,7 +4,9 @@ use nodewright::machine::{self, Applied, Consistency, MachineStopped, StateMachi
 use nodewright::map::Transaction;
 use nodewright::sim::{NodeIndex, Setup, World};
 use nodewright::{CallError, Node};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use std::io;
 use std::time::Duration;
 
@@ -185,4 +187,54 @@ fn the_check_finds_a_migration_whose_moment_matters() {
     assert_eq!(check(to_cents), Ok(()));
     let violation = check(|old| Till { amount: old.amount }).unwrap_err();
     assert!(violation.contains("before the migration"), "{violation}");
+}
+
+/// Keeps a hold only for commands of at least `LEAST`. Nodes with different values stand for an `apply` with a clock.
+#[derive(Serialize, Deserialize, Default)]
+struct Holds<H, const LEAST: u64> {
+    holds: Vec<H>,
+}
+
+#[derive(Serialize, Deserialize, Default)]
+struct Hold {
+    #[serde(alias = "amount")]
+    euros: u64,
+}
+
+#[derive(Serialize, Deserialize, Default)]
+struct RenamedHold {
+    #[serde(alias = "euros")]
+    amount: u64,
+}
+
+impl<H: Serialize + DeserializeOwned + Send + 'static, const LEAST: u64> StateMachine for Holds<H, LEAST> {
+    const NAME: &str = "holds";
+    type Command = u64;
+    type Output = u64;
+
+    fn apply(&mut self, _: Applied, euros: u64) -> u64 {
+        self.holds.extend((euros >= LEAST).then(|| serde_json::from_value(json!({ "euros": euros })).unwrap()));
+        euros
+    }
+}
+
+#[test]
+fn an_empty_and_a_filled_list_stop_the_machine() {
+    let filled: fn(&mut Node) = |node| _ = node.has_state_machine(Holds::<Hold, 1>::default);
+    let empty: fn(&mut Node) = |node| _ = node.has_state_machine(Holds::<Hold, 2>::default);
+    for odd in 0..3 {
+        let mut world = cluster(odd as u64, filled);
+        deploy(&mut world, &[odd], empty);
+        add::<Holds<Hold, 1>>(&mut world, (odd + 1) % 3).unwrap();
+        let refusal = add::<Holds<Hold, 2>>(&mut world, odd).unwrap_err().to_string();
+        assert!(refusal.contains("different states"), "{refusal}");
+    }
+}
+
+#[test]
+fn a_renamed_field_in_a_list_stops_nothing_during_its_deployment() {
+    let mut world = cluster(1, |node| _ = node.has_state_machine(Holds::<Hold, 1>::default));
+    deploy(&mut world, &[0], |node| _ = node.has_state_machine(Holds::<RenamedHold, 1>::default));
+    (0..2).for_each(|_| assert_eq!(add::<Holds<Hold, 1>>(&mut world, 1).unwrap(), 1));
+    assert_eq!(world.all().flat_map(|node| world.events::<MachineStopped>(node)).count(), 0);
 }

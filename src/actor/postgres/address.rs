@@ -2,13 +2,16 @@
 
 use super::super::database::Failure;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream, lookup_host};
-use tokio::task::AbortHandle;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, timeout};
 use tokio_postgres::config::{Host, SslMode};
 use tokio_postgres::error::Severity;
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
@@ -17,6 +20,8 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 /// Each address gets this time, so that a silent one does not hide the next.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+/// When one host takes writes, the next gets this time to show that it was promoted later.
+const RIVALS_TIMEOUT: Duration = Duration::from_millis(500);
 const DEFAULT_PORT: u16 = 5432;
 /// The parser's own message could quote the password.
 const UNREADABLE: &str = "the address is no PostgreSQL URL, lacks the user or the host, or has an unknown option. In a \
@@ -27,9 +32,19 @@ pub(super) struct Session {
     pub(super) client: Client,
     warning: Arc<Mutex<Option<String>>>,
     task: AbortHandle,
+    opened: Instant,
 }
 
 impl Session {
+    pub(super) fn age(&self) -> Duration {
+        self.opened.elapsed()
+    }
+
+    async fn timeline(&self) -> Result<u32, Failure> {
+        let row = self.client.query_typed_one("SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)", &[]).await;
+        u32::from_str_radix(&row.and_then(|row| row.try_get::<_, String>(0)).map_err(explained)?, 16).map_err(passing)
+    }
+
     /// Returns the server's last warning since the call before.
     pub(super) fn take_warning(&self) -> Option<String> {
         self.warning.lock().unwrap_or_else(PoisonError::into_inner).take()
@@ -74,28 +89,55 @@ impl Address {
         Ok(Address { config, authorities })
     }
 
-    /// Connects to the first host that takes writes, beginning with the host `first`. Also returns its place in the list.
-    pub(super) async fn connect(&self, first: usize) -> Result<(Session, usize), Failure> {
-        let (hosts, ports, mut failures) = (self.config.get_hosts(), self.config.get_ports(), Vec::new());
-        for at in (first..hosts.len()).chain(0..first) {
-            let port = ports.get(at).or(ports.first()).copied().unwrap_or(DEFAULT_PORT);
-            let (place, session) = match &hosts[at] {
-                Host::Tcp(name) => (format!("{name}:{port}"), self.over_tcp(name, port).await),
-                Host::Unix(folder) => {
-                    let path = folder.join(format!(".s.PGSQL.{port}"));
-                    let open =
-                        async { begin(&self.config, UnixStream::connect(&path).await.map_err(passing)?, NoTls).await };
-                    (path.display().to_string(), in_time(open).await)
-                }
-            };
-            match session {
-                Ok(session) => return Ok((session, at)),
-                Err(failure) => failures.push(Failure { why: format!("{place}: {}", failure.why), ..failure }),
+    pub(super) fn has_several_hosts(&self) -> bool {
+        self.config.get_hosts().len() > 1
+    }
+
+    /// Connects to a host that takes writes, and also returns its place in the list. Of several, it takes the one that
+    /// was promoted last, because a former primary may have returned. Among equals, the host `first` comes first.
+    pub(super) async fn connect(self: &Arc<Self>, first: usize) -> Result<(Session, usize), Failure> {
+        let (count, mut attempts) = (self.config.get_hosts().len(), JoinSet::new());
+        for at in 0..count {
+            let address = self.clone();
+            attempts.spawn(async move { (at, address.connect_to(at).await) });
+        }
+        let (mut writers, mut failures) = (Vec::new(), BTreeMap::new());
+        // Each attempt has its own time limit.
+        let limit = |is_served: bool| if is_served { RIVALS_TIMEOUT } else { Duration::MAX };
+        while let Ok(Some(ended)) = timeout(limit(!writers.is_empty()), attempts.join_next()).await {
+            match ended.map_err(passing)? {
+                (at, Ok((session, timeline))) => writers.push((timeline, at, session)),
+                (at, Err(failure)) => _ = failures.insert(at, failure),
             }
         }
+        let best =
+            writers.into_iter().max_by_key(|(timeline, at, _)| (*timeline, Reverse((at + count - first) % count)));
+        if let Some((_, at, session)) = best {
+            return Ok((session, at));
+        }
+        let failures = Vec::from_iter(failures.into_values());
         let why = Vec::from_iter(failures.iter().map(|it| it.why.as_str())).join("; ");
         let why = format!("PostgreSQL at {why}. Check the server, and its address in `Store::postgres`");
         Err(Failure { why, is_lasting: failures.iter().all(|it| it.is_lasting) })
+    }
+
+    /// Also returns the server's timeline, which rises with each promotion.
+    async fn connect_to(&self, at: usize) -> Result<(Session, u32), Failure> {
+        let ports = self.config.get_ports();
+        let port = ports.get(at).or(ports.first()).copied().unwrap_or(DEFAULT_PORT);
+        let (place, session) = match &self.config.get_hosts()[at] {
+            Host::Tcp(name) => (format!("{name}:{port}"), self.over_tcp(name, port).await),
+            Host::Unix(folder) => {
+                let path = folder.join(format!(".s.PGSQL.{port}"));
+                let open =
+                    async { begin(&self.config, UnixStream::connect(&path).await.map_err(passing)?, NoTls).await };
+                (path.display().to_string(), in_time(open).await)
+            }
+        };
+        let session = session.map_err(|failure| Failure { why: format!("{place}: {}", failure.why), ..failure })?;
+        // A server that hides its timeline is still of use: the store itself refuses an older copy.
+        let timeline = if self.has_several_hosts() { in_time(session.timeline()).await.unwrap_or(0) } else { 0 };
+        Ok((session, timeline))
     }
 
     async fn over_tcp(&self, name: &str, port: u16) -> Result<Session, Failure> {
@@ -164,7 +206,7 @@ where
             }
         }
     });
-    let session = Session { client, warning, task: task.abort_handle() };
+    let session = Session { client, warning, task: task.abort_handle(), opened: Instant::now() };
     let mode = session.client.query_typed_one("SELECT current_setting('transaction_read_only')", &[]).await;
     match mode.and_then(|row| row.try_get::<_, String>(0)).map_err(explained)?.as_str() {
         "off" => Ok(session),
@@ -173,7 +215,7 @@ where
 }
 
 async fn in_time<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    tokio::time::timeout(CONNECT_TIMEOUT, work).await.unwrap_or_else(|_| Err(Failure::passing("it does not answer")))
+    timeout(CONNECT_TIMEOUT, work).await.unwrap_or_else(|_| Err(Failure::passing("it does not answer")))
 }
 
 pub(super) fn passing(error: impl Error) -> Failure {

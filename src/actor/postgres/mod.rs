@@ -10,12 +10,15 @@ use super::tasks::Boxed;
 use address::{Address, Session, passing};
 use nodewright::NodeHandle;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::AbortHandle;
 
 /// Maximum number of connections of one store.
 const CONNECTIONS_MAX: usize = 6;
+/// With several hosts, a connection is replaced after this time, because another host may have been promoted.
+const SESSION_LIFE: Duration = Duration::from_secs(30);
 
 pub(super) struct Postgres {
     pool: Arc<Pool>,
@@ -24,7 +27,7 @@ pub(super) struct Postgres {
 }
 
 struct Pool {
-    address: Address,
+    address: Arc<Address>,
     permits: Semaphore,
     idle: Mutex<Idle>,
 }
@@ -40,7 +43,7 @@ impl Postgres {
     /// # Errors
     /// What is wrong with the address.
     pub(super) fn new(url: &str) -> Result<Self, &'static str> {
-        let (address, permits) = (Address::parse(url)?, Semaphore::new(CONNECTIONS_MAX));
+        let (address, permits) = (Arc::new(Address::parse(url)?), Semaphore::new(CONNECTIONS_MAX));
         Ok(Postgres { pool: Arc::new(Pool { address, permits, idle: Mutex::default() }), thread: Mutex::default() })
     }
 
@@ -76,7 +79,8 @@ impl Pool {
         let _permit = self.permits.acquire().await.map_err(passing)?;
         let (session, host) = {
             let mut idle = self.idle();
-            idle.sessions.retain(|session| !session.client.is_closed());
+            let is_old = |session: &Session| self.address.has_several_hosts() && session.age() > SESSION_LIFE;
+            idle.sessions.retain(|session| !session.client.is_closed() && !is_old(session));
             (idle.sessions.pop(), idle.host)
         };
         let (session, host) = match session {

@@ -1,15 +1,15 @@
 //! The commands `members`, `add` and `remove`.
 
+use super::copies::{STUCK_AFTER, await_copies};
 use super::remote::Remote;
 use crate::cli::CliError;
 use crate::cli::cluster_args::ClusterArgs;
 use crate::cli::terminal::Terminal;
 use crate::cli::values::duration;
 use crate::node::ClusterMember;
-use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, UNKNOWN_REQUEST};
+use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest};
 use crate::node::cluster::{Removal, named};
 use crate::protocol::replicated_log::VOTERS_MAX;
-use crate::service::overview::PartCopy;
 use crate::words::{self, counted};
 use serde_json::{Value, json};
 use std::cell::Cell;
@@ -22,8 +22,6 @@ const PAUSE: Duration = Duration::from_millis(300);
 const TELL_EVERY: Duration = Duration::from_secs(10);
 /// Time in which a node must appear among the members. Admission comes before any data is copied.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time after which files that a pass of the rebalance has left count as stuck, if nothing else moves.
-const STUCK_AFTER: Duration = Duration::from_secs(15);
 
 /// List the members with their roles; needs no majority
 #[derive(clap::Args)]
@@ -155,7 +153,13 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
     let waiting = Waiting::new(args.timeout, terminal);
     let (mut remote, mut members) = Remote::connect_within(&args.cluster.locate()?, true, args.timeout)?;
     let has_ring = members.iter().any(|it| it.stores_files);
+    let mut is_confirmed = true;
     let member = loop {
+        let mut is_seated = |member: &ClusterMember| {
+            let answer = remote.ask_if_known(&ClusterRequest::IsSeated(member.id))?;
+            is_confirmed = answer.is_some();
+            Ok::<bool, CliError>(answer.unwrap_or(true))
+        };
         let voters = members.iter().filter(|it| it.votes).count();
         // After a recovery, the ring still lists an earlier node with the same name or address.
         members.retain(|it| it.has_log);
@@ -169,7 +173,7 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
             Err(_) => "has not joined yet",
             Ok(it) if !it.is_up => "is down",
             Ok(it) if !it.votes && voters < VOTERS_MAX => "is copying the log",
-            Ok(it) if !is_seated(&mut remote, it)? => "has a new directory, which does not have the log yet",
+            Ok(it) if !is_seated(it)? => "has a new directory, which does not have the log yet",
             Ok(it) if has_ring && !it.stores_files => {
                 remote.ask::<()>(&ClusterRequest::Admit(it.id))?;
                 "is entering the ring"
@@ -182,9 +186,11 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
     let mut text = format!("{} is a member, {} a vote.", member.name, if member.votes { "with" } else { "without" });
     let (mut moved, mut stuck) = (0, 0);
     if has_ring {
-        let short = await_copies(&mut remote, &member.name, &waiting)?;
-        if short > 0 {
-            text += &format!(" Copies of {} are missing: see `nodewright status`.", counted(short, "file part"));
+        let copies = await_copies(&mut remote, &member, |why| waiting.pause(why))?;
+        is_confirmed &= copies.is_confirmed;
+        if copies.short_parts > 0 {
+            let short = counted(copies.short_parts, "file part");
+            text += &format!(" Copies of {short} are missing: see `nodewright status`.");
         }
         let members: Vec<ClusterMember> = remote.ask(&ClusterRequest::Members(false))?;
         let down: Vec<String> =
@@ -202,67 +208,17 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
         }
     }
     terminal.progress_done();
-    terminal.report(json, &json!({ "added": to_json(&member), "files_moved": moved, "files_stuck": stuck }), &text);
+    if !is_confirmed {
+        terminal.note(&format!(
+            "a node runs an earlier version, so it is unknown whether {} has all its data. If its disk is new, stop no \
+             other node until `nodewright status` allows it",
+            member.name
+        ));
+    }
+    let added = to_json(&member);
+    let result = json!({ "added": added, "files_moved": moved, "files_stuck": stuck, "confirmed": is_confirmed });
+    terminal.report(json, &result, &text);
     Ok(())
-}
-
-fn is_seated(remote: &mut Remote, member: &ClusterMember) -> Result<bool, CliError> {
-    match remote.ask(&ClusterRequest::IsSeated(member.id)) {
-        // Earlier versions cannot tell.
-        Err(error) if error.message.contains(UNKNOWN_REQUEST) => Ok(true),
-        answer => answer,
-    }
-}
-
-/// Waits while the ring repairs missing copies. Returns the number of parts that stay short through no fault of `member`.
-fn await_copies(remote: &mut Remote, member: &str, waiting: &Waiting<'_>) -> Result<u64, CliError> {
-    let mut progress = (None, Instant::now());
-    while let Some(overview) = remote.overview()? {
-        let Some(files) = overview.files else { break };
-        let node = overview.nodes.iter().find(|it| it.name == member && it.answered);
-        let Some((counts, node)) = files.counts.zip(node) else {
-            waiting.pause("counting the copies of the files")?;
-            continue;
-        };
-        // The count leaves out the files that `ring undo` can restore, but the repair has them.
-        if counts.short_parts == 0 && node.repair.is_none() {
-            break;
-        }
-        let present = Some((counts.short_parts, files.repair.map(|repair| repair.done)));
-        if present != progress.0 {
-            progress = (present, Instant::now());
-        }
-        // Only a count from after the wait shows that nothing has moved.
-        if progress.1.elapsed() >= STUCK_AFTER + Duration::from_millis(counts.age_ms) {
-            let lacking = lacking_copies(remote, member)?;
-            if lacking == 0 {
-                return Ok(counts.short_parts);
-            }
-            let message = format!(
-                "the repair stalls, and {member} may still lack {}. Stop no node, see `nodewright status`, and repeat \
-                 the command",
-                counted(lacking, "file part")
-            );
-            return Err(CliError { status: 3, message });
-        }
-        waiting.pause(&format!("repairing files; copies of {} are missing", counted(counts.short_parts, "part")))?;
-    }
-    Ok(0)
-}
-
-/// Counts the parts that `member` should store and has not shown, although another node has them.
-fn lacking_copies(remote: &mut Remote, member: &str) -> Result<u64, CliError> {
-    let is_lacking = |part: &&Vec<PartCopy>| {
-        part.iter().any(|copy| copy.node == member && copy.stored != Some(true))
-            && part.iter().any(|copy| copy.stored == Some(true))
-    };
-    let (mut lacking, mut after) = (0, String::new());
-    loop {
-        let mut page = remote.copies(&after)?;
-        lacking += page.files.iter().flat_map(|file| &file.parts).filter(is_lacking).count() as u64;
-        let Some(last) = page.files.pop().filter(|_| page.more) else { return Ok(lacking) };
-        after = last.name;
-    }
 }
 
 /// Spreads the files over all nodes of the ring. Returns how many have moved, and how many cannot be moved.

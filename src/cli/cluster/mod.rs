@@ -2,6 +2,7 @@
 
 mod archive;
 mod backup;
+mod copies;
 mod folder;
 mod keys;
 mod members;

@@ -3,7 +3,7 @@
 use crate::cli::CliError;
 use crate::cli::cluster_args::unanswered;
 use crate::error::{CallError, Effect};
-use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, SERVICE, encoded};
+use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, SERVICE, UNKNOWN_REQUEST, encoded};
 use crate::node::{ClusterMember, NodeClient};
 use crate::protocol::request::service_name;
 use crate::service::overview::{CopiesPage, Overview};
@@ -74,10 +74,21 @@ impl Remote {
         postcard::from_bytes(&answer).map_err(unreadable)
     }
 
+    /// Returns `None` if the node's version does not know the request.
+    pub(super) fn ask_if_known<T: DeserializeOwned>(
+        &mut self,
+        request: &ClusterRequest,
+    ) -> Result<Option<T>, CliError> {
+        match self.ask(request) {
+            Err(error) if error.message.contains(UNKNOWN_REQUEST) => Ok(None),
+            answer => answer.map(Some),
+        }
+    }
+
     /// Returns `None` if the node has no overview.
     pub(super) fn overview(&mut self) -> Result<Option<Overview>, CliError> {
         match self.0.overview() {
-            Err(CallError::Refused(_)) => Ok(None),
+            Err(CallError::Refused(why)) if why.contains(" has no ") => Ok(None),
             overview => overview.map(Some).map_err(failed),
         }
     }

@@ -7,7 +7,7 @@ use crate::error::CallError;
 use crate::id::NodeId;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::ring::catalog::{self, Answer, Query};
-use crate::service::ring::member::{self, MarkNode, MemberStatus, ReadMemberStatus};
+use crate::service::ring::member::{self, HasCopies, MarkNode, MemberStatus, ReadMemberStatus};
 use crate::service::ring::text::reply::{ErrorCode, RequestError, RingReply};
 use crate::service::ring::text::{RebalanceRate, RingRequest};
 use bytes::Bytes;
@@ -47,6 +47,10 @@ pub(super) fn mark(node: &Running, id: NodeId, has_left: bool) -> Result<(), Cal
         std::thread::sleep(PAUSE);
     }
     Ok(())
+}
+
+pub(super) fn has_copies(node: &Running, id: NodeId, timeout: Duration) -> Result<Option<bool>, CallError> {
+    node.call(HasCopies(id), timeout)
 }
 
 /// Moves the parts off a node. Returns what is left to do after `timeout`, or after the ring's first report.

@@ -46,6 +46,8 @@ pub enum ClusterRequest {
     ChangeKey(KeyChange),
     /// Whether a node has the vote or the place that the list of members shows, with the directory that it runs now.
     IsSeated(NodeId),
+    /// Whether a node has all the copies that the ring has given it; `None` if its version cannot tell.
+    HasCopies(NodeId),
 }
 
 /// A copy of the replicated state that a node keeps for one reader.

@@ -20,6 +20,10 @@ pub(super) fn mark(_: &Running, _: NodeId, _: bool) -> Result<(), CallError> {
     Ok(())
 }
 
+pub(super) fn has_copies(_: &Running, _: NodeId, _: Duration) -> Result<Option<bool>, CallError> {
+    Ok(None)
+}
+
 pub(super) fn drain(_: &Running, _: NodeId, _: Duration) -> Result<Option<String>, CallError> {
     Ok(None)
 }

@@ -58,6 +58,7 @@ fn answer(node: &Running, images: &Images, request: &Request) -> Result<Vec<u8>,
         ClusterRequest::ReadImage(number) => encoded(&images.read(number, timeout)?),
         ClusterRequest::Id => encoded(&node.call(ReadStatus, timeout)?.group),
         ClusterRequest::IsSeated(id) => encoded(&is_seated(node, id, timeout)?),
+        ClusterRequest::HasCopies(id) => encoded(&files::has_copies(node, id, timeout)?),
         ClusterRequest::Files(request) => files::answer(node, request, timeout)?,
     })
 }

@@ -1,7 +1,7 @@
 //! The part of a user's machine that the log alone determines: its time, and the comparison of its replicas.
 
 use super::digest::Digest;
-use crate::encoding::join;
+use crate::encoding::{Layout, join};
 use crate::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -94,6 +94,18 @@ impl Checks {
         let mut sides = BTreeMap::<u64, Vec<NodeId>>::new();
         self.reports.iter().for_each(|(node, digest)| sides.entry(digest.content).or_default().push(*node));
         sides.into_values().collect()
+    }
+
+    /// Returns the known layouts of the reports. The encoding of `self` lacks them.
+    pub(super) fn layouts(&self) -> Vec<(NodeId, Layout)> {
+        let known = self.reports.iter().filter(|(_, digest)| !digest.layout.bytes().is_empty());
+        known.map(|(node, digest)| (*node, digest.layout.clone())).collect()
+    }
+
+    pub(super) fn restore_layouts(&mut self, layouts: Vec<(NodeId, Layout)>) {
+        for (node, layout) in layouts {
+            self.reports.entry(node).and_modify(|digest| digest.layout = layout);
+        }
     }
 
     pub(super) fn has_reported(&self, node: NodeId) -> bool {

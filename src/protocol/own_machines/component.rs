@@ -3,7 +3,7 @@
 use super::calls::{Committed, Propose, Read, ReadCluster, ReadTime};
 use super::digest::Digest;
 use super::echo::Echo;
-use super::entry::{Action, Entry, FIRST_LEVEL, Outcome, encoded, with_echo};
+use super::entry::{Action, Entry, FIRST_LEVEL, Outcome, encoded, with_tail};
 use super::host::MachineHost;
 use super::instance::MachineTypes;
 use super::machine::StateMachine;
@@ -26,7 +26,7 @@ use std::time::Duration;
 
 /// Time between two looks at the machines.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// In a crowd, a member without a vote gives the voters this time for their reports.
+/// In a crowd, a member without a vote gives the voters this time to begin a check, and for their reports.
 const VOTERS_FIRST: Duration = Duration::from_millis(400);
 const PROVE_EVERY: Duration = Duration::from_secs(1);
 const CALL_TIME: Duration = Duration::from_secs(5);
@@ -36,6 +36,9 @@ const BYTES_PER_SECOND: u64 = 256 << 10;
 const UNCHECKED_BYTES: u64 = 8 << 20;
 /// Maximum size of a first state that the log stores.
 const INITIAL_BYTES_MAX: u64 = 64 << 10;
+const WARN_EVERY: Duration = Duration::from_secs(600);
+const UNDECIDED: &str = "its replicas have different states, and their types seem to differ too. Finish the \
+    deployment. If all nodes run the same program, `apply` is not deterministic";
 
 /// A state machine refuses proposals and reads on this node. The event is retained, and logged as an error.
 ///
@@ -81,8 +84,12 @@ struct Watched {
     /// A check that had found a difference before this incarnation began. This program may be the corrected one.
     /// Also the last check before a migration, whose result nobody has compared.
     to_repeat: Option<u64>,
+    /// Since when the next check is due.
+    due_since: Option<Time>,
     is_proposing: bool,
     is_full: bool,
+    /// When the log last got the warning [`UNDECIDED`].
+    warned: Option<Time>,
     /// The last proof, and its time.
     proven: Option<(Proof, Time)>,
     /// The first state for the next command. Empty once the machine is known to exist.
@@ -99,6 +106,8 @@ struct Look {
     is_migrated: bool,
     /// The nodes with equal states, if the last check has found a difference.
     sides: Vec<Vec<NodeId>>,
+    /// Whether the last check has different states, which different types may explain.
+    is_undecided: bool,
     is_confirmed: bool,
     is_full: bool,
     unchecked_bytes: u64,
@@ -119,12 +128,13 @@ impl Look {
             disagrees: slot.disagrees(),
             is_migrated: slot.is_migrated(),
             sides: if checks.diverged() == Some(checks.last()) { checks.sides() } else { Vec::new() },
+            is_undecided: checks.diverged().is_none() && checks.sides().len() > 1,
             is_confirmed: checks.is_confirmed(),
             is_full: checks.is_full(),
             unchecked_bytes: checks.unchecked_bytes(),
             state_bytes: checks.state_bytes(),
+            is_said: unreported.as_ref().is_some_and(|(digest, _)| checks.confirms(digest)),
             unreported,
-            is_said: unreported.is_some_and(|(digest, _)| checks.confirms(&digest)),
         }
     }
 
@@ -212,21 +222,32 @@ impl OwnMachines {
             (None, Some(_)) => ::log::info!(target: "nodewright::machine", "the state machine '{name}' runs again"),
             _ => {}
         }
+        if look.is_undecided && watched.warned.is_none_or(|at| cx.now().since(at) >= WARN_EVERY) {
+            watched.warned = Some(cx.now());
+            ::log::warn!(target: "nodewright::machine", "the state machine '{name}' goes on, but {UNDECIDED}");
+        }
         watched.stop.clone_from(&look.stop);
         watched.is_full = look.is_full;
-        // Each report goes to all members, so the reports of a whole crowd would grow with its square.
+        // Each entry goes to all members, so the checks and reports of a whole crowd would grow with its square.
+        let is_bystander = self.crowd.is_bystander(cx.me().node);
+        let is_due = look.is_check_due(cx.now().since(watched.check.1));
+        watched.due_since = is_due.then(|| watched.due_since.unwrap_or(cx.now()));
+        let begins = watched.due_since.is_some_and(|since| !is_bystander || cx.now().since(since) >= VOTERS_FIRST);
         let is_early = cx.now().since(watched.check.1) < VOTERS_FIRST;
-        let stays_silent = self.crowd.is_bystander(cx.me().node) && !look.disagrees && (look.is_said || is_early);
-        let action = match look.unreported.filter(|_| !stays_silent) {
+        let stays_silent = is_bystander && !look.disagrees && (look.is_said || is_early);
+        let report = look.unreported.take().filter(|_| !stays_silent);
+        let layout = report.as_ref().map(|(digest, _)| digest.layout.clone()).unwrap_or_default();
+        let action = match report {
             _ if watched.is_proposing || self.majority == 0 => return,
             Some((digest, bytes)) => Action::Report { check, node: cx.me().node, digest, bytes },
-            None if watched.to_repeat == Some(check) || look.is_check_due(cx.now().since(watched.check.1)) => {
+            None if watched.to_repeat == Some(check) || begins => {
                 Action::Check { after: check, majority: self.majority }
             }
             None => return,
         };
         watched.is_proposing = true;
-        let propose = log::Propose { channel: CHANNEL, command: encoded(&Entry { name, action }), key: None };
+        let command = with_tail(&Entry { name, action }, layout.bytes());
+        let propose = log::Propose { channel: CHANNEL, command, key: None };
         // The next look shows whether the entry has arrived.
         cx.call(propose, cx.now() + CALL_TIME, move |_| {
             then(move |this, _| this.watched.entry(name).or_default().is_proposing = false)
@@ -277,7 +298,7 @@ impl OwnMachines {
         let (bytes, initial) = ((body.len() + initial.len()) as u64, initial.clone());
         let make = Arc::new(move |time_ms: u64| {
             let action = Action::Command { time_ms, body: &body, initial: &initial };
-            let command = with_echo(&Entry { name: M::NAME, action }, if key.is_some() { echo.bytes() } else { &[] });
+            let command = with_tail(&Entry { name: M::NAME, action }, if key.is_some() { echo.bytes() } else { &[] });
             log::Propose { channel: CHANNEL, command, key }.fenced(call.fence.as_ref())
         });
         Ok((log::ProposeDated { bytes, make }, echo))

@@ -2,26 +2,29 @@
 //!
 //! Digests are stored in the log and compared between versions: the results must never change.
 
-use crate::encoding::join;
+use crate::encoding::{Layout, join};
 use serde::Deserialize;
 use serde::ser::{self, Serialize};
 use std::collections::BTreeSet;
 use std::fmt::Error;
 
 /// See the module.
-#[derive(serde::Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(serde::Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub(super) struct Digest {
-    /// Hash of the names of all fields. It differs between programs whose types differ.
+    /// Hash of the names of all fields that occur in the value.
     shape: u64,
     /// Hash of the content. Fields that are none, zero or empty do not count.
     pub(super) content: u64,
+    /// Known from level 3 on. It follows the entry of a report, where replicas of level 2 ignore it.
+    #[serde(skip)]
+    pub(super) layout: Layout,
 }
 
 impl Digest {
     pub(super) fn of(value: &impl Serialize) -> Result<Self, String> {
         let mut names = BTreeSet::new();
         let content = value.serialize(Hasher(&mut names)).map_err(|_| "its `Serialize` fails".to_string())?;
-        Ok(Digest { shape: names.into_iter().fold(0, join), content })
+        Ok(Digest { shape: names.into_iter().fold(0, join), content, layout: Layout::default() })
     }
 
     /// Gives each version a shape of its own, because a migration may change the content and keep the fields.
@@ -29,9 +32,9 @@ impl Digest {
         if version == 0 { self } else { Digest { shape: join(self.shape, version.into()), ..self } }
     }
 
-    /// Returns whether equal programs have reached different states.
+    /// Returns whether programs with equal types have reached different states.
     pub(super) fn contradicts(&self, other: &Digest) -> bool {
-        self.shape == other.shape && self.content != other.content
+        self.content != other.content && (self.shape == other.shape || self.layout.agrees_with(&other.layout))
     }
 }
 

@@ -47,15 +47,15 @@ impl Outcome {
 }
 
 pub(super) fn encoded(value: &impl Serialize) -> Bytes {
-    with_echo(value, &[])
+    with_tail(value, &[])
 }
 
-/// Encodes an entry or a reply, and appends an [echo](super::echo).
-pub(super) fn with_echo(value: &impl Serialize, echo: &[u8]) -> Bytes {
+/// Encodes an entry or a reply, and appends the [echo](super::echo) of a command or the layout of a report.
+pub(super) fn with_tail(value: &impl Serialize, tail: &[u8]) -> Bytes {
     // Encoding plain values into memory cannot fail.
     let mut bytes = postcard::to_stdvec(value).unwrap_or_default();
-    bytes.reserve_exact(echo.len());
-    bytes.extend_from_slice(echo);
+    bytes.reserve_exact(tail.len());
+    bytes.extend_from_slice(tail);
     bytes.into()
 }
 

@@ -1,13 +1,13 @@
 //! The log's state machine that holds all users' machines.
 
 use super::echo::ECHO_BYTES;
-use super::entry::{Action, Entry, FIRST_LEVEL, Outcome, encoded, with_echo};
+use super::entry::{Action, Entry, FIRST_LEVEL, Outcome, encoded, with_tail};
 use super::instance::{Encoded, MachineTypes, guarded};
 use super::machine::StateMachine;
 use super::slot::{Slot, Stored};
 use crate::codec::put_head;
 use crate::component::with_type;
-use crate::encoding::join;
+use crate::encoding::{Layout, join};
 use crate::protocol::replicated_log::{
     self as log, FieldPlace, LogId, MachineReader, Pieces, QueryOutcome, SnapshotWork,
 };
@@ -136,10 +136,15 @@ impl log::StateMachine for MachineHost {
         match action {
             Action::Command { time_ms, body, .. } => {
                 let echo = rest.get(..ECHO_BYTES).filter(|_| self.level > FIRST_LEVEL).unwrap_or_default();
-                return with_echo(&slot.command(at.index, self.level, time_ms, body), echo);
+                return with_tail(&slot.command(at.index, self.level, time_ms, body), echo);
             }
             Action::Check { after, majority } => slot.check(at.index, after, majority),
-            Action::Report { check, node, digest, bytes } => slot.report(check, node, digest, bytes),
+            Action::Report { check, node, mut digest, bytes } => {
+                if self.level > FIRST_LEVEL {
+                    digest.layout = Layout::from_bytes(rest);
+                }
+                slot.report(check, node, digest, bytes);
+            }
         }
         Bytes::new()
     }

@@ -6,7 +6,7 @@ use super::fields::from_level_2;
 use super::machine::{Applied, StateMachine};
 use super::versions::{Versions, read_version, write_version};
 use crate::component::{Typed, panic_text};
-use crate::encoding::{Encoding, ValueHash, from_whole, to_described};
+use crate::encoding::{Encoding, Layout, ValueHash, from_whole, to_described};
 use crate::protocol::replicated_log::LEVEL_MAX;
 use bytes::{Buf, Bytes};
 use std::any::TypeId;
@@ -76,7 +76,7 @@ impl MachineType {
     /// Encodes a state. The commands are dropped later in favour of this snapshot, so it must give the same state.
     pub(super) fn encode(&self, state: &dyn Instance, level: u8) -> Result<(Encoded, Digest), String> {
         let mut writer = PieceWriter::default();
-        let digest = guarded("snapshot", || {
+        let mut digest = guarded("snapshot", || {
             let written = write_version(self.version, &mut writer).and_then(|()| state.write(&mut writer));
             written.map_err(|why| format!("cannot write its snapshot: {why}"))?;
             state.digest()
@@ -95,6 +95,9 @@ impl MachineType {
                 return Err(format!("its snapshot gives another state when it is read back, {causes}"));
             }
         }
+        if level > FIRST_LEVEL {
+            digest.layout = guarded("snapshot", || state.layout(self.version))?;
+        }
         Ok((writer.done, digest.in_version(self.version)))
     }
 }
@@ -106,6 +109,7 @@ pub(super) trait Instance: Typed + Send {
     fn write(&self, out: &mut dyn io::Write) -> io::Result<()>;
     fn digest(&self) -> Result<Digest, String>;
     fn hash(&self) -> Result<ValueHash, String>;
+    fn layout(&self, version: u16) -> Result<Layout, String>;
 }
 
 impl<M: StateMachine> Instance for M {
@@ -130,6 +134,10 @@ impl<M: StateMachine> Instance for M {
 
     fn hash(&self) -> Result<ValueHash, String> {
         ValueHash::of(self)
+    }
+
+    fn layout(&self, version: u16) -> Result<Layout, String> {
+        Layout::of(self, version)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::checks::{COMMAND_BYTES, Checks, DIFFERENT};
 use super::digest::Digest;
-use super::entry::{FIRST_LEVEL, Outcome};
+use super::entry::{FIRST_LEVEL, Outcome, encoded};
 use super::instance::{Encoded, Instance, MachineType};
 use super::machine::Applied;
 use crate::codec::put_head;
@@ -31,6 +31,9 @@ struct Kept {
 /// No CBOR value begins with this byte.
 const LEVEL_FOLLOWS: u8 = 0xff;
 
+/// No command has this index. In a snapshot, such an element of the journal holds the layouts of the reports.
+const LAYOUTS_INDEX: u64 = 0;
+
 impl Kept {
     fn new(index: u64, level: u8, time_ms: u64, command: &[u8]) -> Self {
         let prefix: &[u8] = if level > FIRST_LEVEL { &[LEVEL_FOLLOWS, level] } else { &[] };
@@ -56,7 +59,11 @@ pub(super) struct Stored {
 
 impl Stored {
     /// Appends the encoded value. Long commands are shared, not copied.
-    pub(super) fn write(self, out: &mut Pieces) {
+    pub(super) fn write(mut self, out: &mut Pieces) {
+        let layouts = self.checks.layouts();
+        if !layouts.is_empty() {
+            self.journal.push(Kept { index: LAYOUTS_INDEX, time_ms: 0, body: encoded(&layouts) });
+        }
         out.put(|out| put_head(out, &(self.checks, self.base_index, self.journal.len())));
         for Kept { index, time_ms, body } in self.journal {
             out.put(|out| put_head(out, &(index, time_ms, body.len())));
@@ -67,7 +74,11 @@ impl Stored {
     pub(super) fn read(&mut self, fields: &mut Fields<'_, '_>) -> postcard::Result<()> {
         fields.value(&mut self.checks)?;
         fields.value(&mut self.base_index)?;
-        fields.elements(|kept| self.journal.push(kept))
+        fields.elements(|kept| self.journal.push(kept))?;
+        if let Some(layouts) = self.journal.pop_if(|kept| kept.index == LAYOUTS_INDEX) {
+            self.checks.restore_layouts(postcard::from_bytes(&layouts.body)?);
+        }
+        Ok(())
     }
 }
 
@@ -194,7 +205,7 @@ impl Slot {
     /// Returns the digest and the size that `node` has yet to report for the last check.
     pub(super) fn unreported(&self, node: NodeId) -> Option<(Digest, u64)> {
         let (encoded, digest) = self.candidate.as_ref().filter(|_| !self.stored.checks.has_reported(node))?;
-        Some((*digest, encoded.len()))
+        Some((digest.clone(), encoded.len()))
     }
 
     /// Returns whether the live state comes from a migration of the base.

@@ -1,8 +1,10 @@
 //! The level of an entry decides its checks, also when a snapshot's journal is replayed.
 
-use super::entry::{Action, Entry, Outcome, encoded};
+use super::digest::Digest;
+use super::entry::{Action, Entry, Outcome, encoded, with_tail};
 use super::{Applied, MachineHost, MachineType, StateMachine, Versions};
-use crate::encoding::{join, to_described, to_whole};
+use crate::encoding::{Layout, join, to_described, to_whole};
+use crate::id::NodeId;
 use crate::protocol::replicated_log::{LogId, StateMachine as _};
 use serde::{Deserialize, Serialize};
 
@@ -78,4 +80,31 @@ fn a_journal_remembers_the_level_of_each_command() {
     second.restore(3, &snapshot).unwrap();
     assert_eq!(second.read(|levels: &Levels, now| (levels.0.clone(), now)), Ok((vec![2, 2, 3], 3)));
     assert_eq!(first.hash(), second.hash());
+}
+
+#[test]
+fn layouts_count_from_level_3_on_and_outlast_a_snapshot() {
+    let report = |node: u64, state: Option<NewPay>| {
+        let (digest, layout) = (Digest::of(&state).unwrap(), Layout::of(&state, 0).unwrap());
+        let action = Action::Report { check: 2, node: NodeId(node), digest, bytes: 1 };
+        with_tail(&Entry { name: Levels::NAME, action }, layout.bytes())
+    };
+    for level in [2, 3] {
+        let (mut first, mut second, mut snapshot) = (host(), host(), Vec::new());
+        apply(&mut first, 1, level, &pay("Basic", None));
+        let check = Entry { name: Levels::NAME, action: Action::Check { after: 0, majority: 3 } };
+        first.apply(LogId { index: 2, term: 1 }, &encoded(&check));
+        first.apply(LogId { index: 3, term: 1 }, &report(1, None));
+        first.snapshot(&mut snapshot);
+        second.set_level(level);
+        second.restore(3, &snapshot).unwrap();
+        for host in [&mut first, &mut second] {
+            host.apply(
+                LogId { index: 4, term: 1 },
+                &report(2, Some(NewPay { cents: 1, plan: "a".into(), limit: None })),
+            );
+            assert_eq!(matches!(apply(host, 5, level, &pay("Basic", None)), Outcome::Refused(_)), level == 3);
+        }
+        assert_eq!(first.hash(), second.hash());
+    }
 }

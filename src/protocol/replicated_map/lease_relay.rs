@@ -72,12 +72,13 @@ impl RelayClient {
         if self.open.is_some() {
             return true;
         }
-        if shortest_ttl < TTL_MIN || !self.crowd.is_bystander(cx.me().node) {
+        if shortest_ttl < TTL_MIN {
             return false;
         }
         self.skipped.retain(|_, until| now < *until);
-        // All holders choose the same voter, so that they share its entries.
-        let usable = self.crowd.voters().iter().filter(|voter| !self.skipped.contains_key(voter));
+        // All holders choose the same voter, so that they share its entries. That voter renews by itself.
+        let before_me = self.crowd.voters().iter().take_while(|voter| **voter != cx.me().node);
+        let usable = before_me.filter(|voter| !self.skipped.contains_key(voter));
         let Some(voter) = usable.filter_map(|it| cx.members().get(*it)).find(|it| it.connected) else { return false };
         let wait_ms = (shortest_ttl / WAIT_PART).min(WAIT_MAX).as_millis() as u32;
         send(voter.incarnation, &RelayMessage::Renew { asked_at: now.0, wait_ms, ids: ids.to_vec() }, cx);

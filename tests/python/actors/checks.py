@@ -43,6 +43,19 @@ def refuses(shop: Shop, cause: str) -> None:
     assert PASSWORD not in said and "p%40ss" not in said and "wrong-one" not in said, said
 
 
+def returned_primary(shop: Shop, former: Server, promoted: Server) -> None:
+    """A former primary that still takes writes comes first in the address."""
+    shop.stop()
+    former.set("synchronous_standby_names", "")
+    written = former.sql("SELECT pg_current_wal_lsn()")
+    until("the standby", lambda: promoted.sql(f"SELECT pg_last_wal_replay_lsn() >= '{written}'") == "t")
+    promoted.promote()
+    shop.start(0, url(former, promoted))
+    assert shop.read("/orders/1") == "Paid"
+    sessions = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'shop'"
+    until("the promoted server alone", lambda: promoted.sql(sessions) != "0" and former.sql(sessions) == "0")
+
+
 def wrong_addresses(shop: Shop, server: Server) -> None:
     server.sql("CREATE SCHEMA other AUTHORIZATION shop")
     for address, cause in (
@@ -148,6 +161,10 @@ def main(programs: str) -> None:
         buy(shop, 1)
         shop.start(0, url(server))
         shop.await_shipped()
+        former, server = server, Server(folder / "standby", server)
+        stack.callback(server.crash)
+        returned_primary(shop, former, server)
+        print("ok: returned_primary", flush=True)
         for check in (wrong_addresses, tls, cancelled_wait, backup_and_restore, move_back):
             check(shop, server)
             print(f"ok: {check.__name__}", flush=True)

@@ -3,6 +3,7 @@
 use super::audits::Audits;
 use super::caller::{self, Caller, Execute, Form, RingCallError, Talk};
 use super::collector::Collector;
+use super::completeness::{Completeness, HasCopies};
 use super::config::Config;
 use super::connections::Output;
 use super::conversion::Conversion;
@@ -77,6 +78,7 @@ struct Machines {
     file_commands: FileCommands,
     audits: Audits,
     copy_counts: CopyCounts,
+    completeness: Completeness,
     node_commands: NodeCommands,
     reconciler: Reconciler,
     fetches: Fetches,
@@ -305,6 +307,7 @@ impl Machines {
             }
             Asker::Audit(id, number) => self.audits.heard(id, number, heard, env),
             Asker::NodeCommand(id) => self.node_commands.heard(id, node, &heard, env),
+            Asker::Completeness(number) => self.completeness.heard(number, &heard, env),
             Asker::Fetch(number, asked) => self.fetches.heard(number, asked, node, heard, env),
             Asker::Collector(id) => self.collector.heard(id, is_done),
             Asker::Move(round, at) => {
@@ -649,6 +652,18 @@ impl Answers<ReadMemberStatus> for RingMember {
             damage: machines.disk_watch.damage().clone(),
         };
         reply.send(Ok(status), cx);
+    }
+}
+
+impl Call for HasCopies {
+    type To = RingMember;
+    type Reply = Option<bool>;
+    type Error = CallError;
+}
+
+impl Answers<HasCopies> for RingMember {
+    fn answer(&mut self, HasCopies(node): HasCopies, reply: Reply<HasCopies>, cx: Cx<'_, '_>) {
+        self.machines.completeness.ask(node, reply, &mut Env { it: &mut self.shared, cx });
     }
 }
 

@@ -10,7 +10,7 @@ use std::io;
 use std::time::Duration;
 
 const VOTERS: usize = 3;
-const IDLE_TIME: Duration = Duration::from_secs(3);
+const IDLE_TIME: Duration = Duration::from_secs(60);
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// What a cluster of one size costs, in simulated time.
