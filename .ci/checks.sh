@@ -299,6 +299,8 @@ check_hunt() {
 check_fuzz() { tests/lab/fuzz/run.sh; }
 
 check_benchmarks() {
+    # The manual builds this package alone, which gives its dependencies fewer features.
+    clippy --package nodewright-lab
     lab_tests release bench::
     need_chromium
     lab_tests release --ignored bench::

@@ -198,7 +198,11 @@ async fn serve(address: &str, app: Router) -> io::Result<String> {
     let listener = TcpListener::bind(address).await?;
     let address = listener.local_addr()?.to_string();
     tokio::spawn(async move {
-        while let Ok((stream, _)) = listener.accept().await {
+        loop {
+            let Ok((stream, _)) = listener.accept().await else {
+                tokio::time::sleep(Duration::from_millis(100)).await; // the process may have no free file descriptor
+                continue;
+            };
             let app = TowerToHyperService::new(app.clone());
             tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), app));
         }

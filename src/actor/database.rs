@@ -1,6 +1,6 @@
 //! The queries that actors send to a database. Each query is one transaction.
 
-use super::shipping::{Head, Shipment};
+use super::shipping::{Head, Shipment, Timeline};
 use super::tasks::Boxed;
 use nodewright::{Bytes, CallError, NodeHandle};
 use std::sync::Arc;
@@ -68,6 +68,18 @@ impl From<Failure> for CallError {
 }
 
 pub(super) trait Database: Send + Sync {
-    /// Runs a query for the type `actor`. After an error, it may still take effect.
-    fn run(&self, node: &NodeHandle, actor: &'static str, query: Query) -> Boxed<Result<Rows, Failure>>;
+    /// Runs a query for the type `actor`. After an error, it may still take effect. No server on a timeline before
+    /// `earliest` gets the query.
+    fn run(
+        &self,
+        node: &NodeHandle,
+        actor: &'static str,
+        query: Query,
+        earliest: Option<Timeline>,
+    ) -> Boxed<Result<Rows, Failure>>;
+
+    /// Returns the latest timeline on which a query of any type has succeeded lately.
+    fn timeline(&self) -> Option<Timeline> {
+        None
+    }
 }

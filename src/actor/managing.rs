@@ -4,6 +4,7 @@ use super::component::{Settings, Submit};
 use super::definition::{Actor, check_key};
 use super::handle::{ActorHandle, TIMEOUT_MAX, explained};
 use super::parked::ParkedMessage;
+use super::registry::Registry;
 use super::sender::Envelope;
 use super::shipper;
 use super::states::States;
@@ -297,6 +298,15 @@ pub(super) async fn migrate_page<A: Actor>(
     after: &str,
 ) -> Result<(u64, Option<String>), CallError> {
     let (page, present) = (states.keys("", after, PAGE_MAX).await?, states.settings.limits.version);
+    let highest =
+        |it: &Registry<A>| it.placement().hosts().keys().map(|host| it.placement().ability(*host).version).max();
+    let highest = states.read(Consistency::Stale, highest).await?.into_iter().chain(page.iter().map(|it| it.1)).max();
+    if let Some(highest) = highest.filter(|highest| *highest > present) {
+        let why = format!(
+            "a host or a state has version {highest}, and this node {present}: ask a node with the new program"
+        );
+        return Err(CallError::Refused(why));
+    }
     let old = Vec::from_iter(page.iter().filter(|(_, version)| *version < present).map(|(key, _)| key.clone()));
     let mut migrated = 0;
     for keys in old.chunks(MIGRATING_MAX) {

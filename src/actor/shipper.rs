@@ -2,12 +2,12 @@
 
 use super::database::{Binding, Failure, Query};
 use super::definition::Actor;
-use super::registry::{Command, Registry};
+use super::registry::Registry;
 use super::shipping::{Head, Phase, ShippingStep};
 use super::states::{NEWER, OLDER, States};
 use super::store::{StatesHome, StoreOrder, StoreStatus};
 use nodewright::CallError;
-use nodewright::machine::{Consistency, Propose, Read, ReadTime};
+use nodewright::machine::{Consistency, Read, ReadTime};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,14 +22,15 @@ const NO_ROOM: &str = "the states do not fit the log: raise `Actors::stored_byte
 const NOT_ATTACHED: &str = "these actors have no database yet: give all hosts `Actors::store`, at cluster level 3";
 const ORPHANS: &str = "the database has states of these actors, but not their row with the empty key: restore it";
 
-/// Proves that this node can use the database, and changes nothing.
+/// Proves that this node can use the database, and changes no state.
 pub(super) async fn check<A: Actor>(states: &States<A>) -> Result<(), Failure> {
     let look = |it: &Registry<A>| (it.ledger().shipping().is_unused(), it.ledger().shipping().heads());
     let (is_unused, seen) = states.read(Consistency::Stale, look).await?;
     if is_unused {
         return states.check_unused().await;
     }
-    states.proven(Query::Load(Vec::new()), seen).await.map(drop)
+    states.proven(Query::Load(Vec::new()), seen).await?;
+    Ok(states.accept(seen).await?)
 }
 
 /// Takes the next step. Returns whether there was one.
@@ -44,10 +45,10 @@ pub(super) async fn advance<A: Actor>(states: &States<A>) -> Result<bool, Failur
             states.query(Query::Bind(states.cluster().await?)).await?;
             states.query(Query::Load(Vec::new())).await?.binding.ok_or_else(|| Failure::lasting(ORPHANS))?;
             states.proven(Query::Load(Vec::new()), seen).await?;
-            propose(states, ShippingStep::Attach).await?;
+            states.propose(ShippingStep::Attach).await?;
         }
         Phase::Database => {
-            propose(states, ShippingStep::Pack).await?;
+            states.propose(ShippingStep::Pack).await?;
             return ship(states).await;
         }
         // The rest of the budget is for the calls.
@@ -57,7 +58,7 @@ pub(super) async fn advance<A: Actor>(states: &States<A>) -> Result<bool, Failur
                 Query::Scan { prefix: String::new(), after: after.clone(), limit: PAGE_STATES_MAX, is_whole: true };
             let Some(page) = states.proven(query, seen).await? else { return Ok(false) };
             let page = page.rows.into_iter().filter_map(|(key, state)| Some((key, state?))).collect();
-            propose(states, ShippingStep::Import(seen.confirmed, after, page)).await?;
+            states.propose(ShippingStep::Import(seen.confirmed, after, page)).await?;
         }
         Phase::Returned => return Ok(false),
     }
@@ -73,19 +74,15 @@ async fn ship<A: Actor>(states: &States<A>) -> Result<bool, Failure> {
     let Some((shipment, seen)) = states.read(Consistency::Stale, look).await? else { return Ok(false) };
     let (head, binding) = (shipment.head, Binding { cluster: states.cluster().await?, head: seen.confirmed });
     if planted!(states.settings.limits.mutant, ConfirmsUnshipped) {
-        propose(states, ShippingStep::Confirm(head)).await?;
+        states.propose(ShippingStep::Confirm(head)).await?;
     }
-    if states.query(Query::Ship(binding, Arc::new(shipment))).await?.binding.is_none() {
+    if states.query_current(Query::Ship(binding, Arc::new(shipment)), seen).await?.binding.is_none() {
         // Either another node is ahead, or this names the fault.
         return states.proven(Query::Load(Vec::new()), seen).await.map(|_| false);
     }
-    propose(states, ShippingStep::Confirm(head)).await?;
+    states.accept(seen).await?;
+    states.propose(ShippingStep::Confirm(head)).await?;
     Ok(true)
-}
-
-async fn propose<A: Actor>(states: &States<A>, step: ShippingStep) -> Result<(), CallError> {
-    let done = states.node.call_async(Propose::<Registry<A>>::new(&Command::Ship(step)), states.left()).await?;
-    done.output.map(drop).map_err(CallError::Refused)
 }
 
 /// Follows an operator's order.
@@ -103,11 +100,11 @@ pub(super) async fn manage<A: Actor>(states: States<A>, order: StoreOrder) -> Re
         _ if phase == Phase::Unused => return refused(NOT_ATTACHED),
         StoreOrder::Pause(time) if time > PAUSE_MAX => return refused("a pause lasts at most an hour"),
         StoreOrder::Pause(time) => pause(&states, time).await?,
-        StoreOrder::MoveToLog => propose(&states, ShippingStep::Return).await?,
+        StoreOrder::MoveToLog => states.propose(ShippingStep::Return).await?,
         _ => {
             // Without this proof, the log would wait for a database that nobody has.
             check(&states).await?;
-            propose(&states, ShippingStep::Resume).await?;
+            states.propose(ShippingStep::Resume).await?;
         }
     }
     status(&states).await.map_err(|error| match error {
@@ -118,7 +115,7 @@ pub(super) async fn manage<A: Actor>(states: States<A>, order: StoreOrder) -> Re
 
 /// Waits for an open shipment. A dump without it would not fit a later backup of the cluster.
 async fn pause<A: Actor>(states: &States<A>, time: Duration) -> Result<(), CallError> {
-    propose(states, ShippingStep::Pause(time)).await?;
+    states.propose(ShippingStep::Pause(time)).await?;
     let is_open = |it: &Registry<A>| it.ledger().shipping().open().is_some();
     while !time.is_zero() && states.read(Consistency::Linearizable, is_open).await.unwrap_or(true) {
         if states.left() <= POLL {
@@ -134,7 +131,7 @@ async fn pause<A: Actor>(states: &States<A>, time: Duration) -> Result<(), CallE
 async fn adopt<A: Actor>(states: &States<A>, anyway: bool) -> Result<(), CallError> {
     let look = |it: &Registry<A>| (it.ledger().shipping().is_unused(), it.ledger().shipping().heads());
     let ((is_unused, seen), cluster) = (states.read(Consistency::Linearizable, look).await?, states.cluster().await?);
-    let found = states.query(Query::Load(Vec::new())).await?.binding;
+    let found = states.query_from(Query::Load(Vec::new()), seen.timeline.filter(|_| !anyway)).await?.binding;
     let head = found.map_or(Head::default(), |it| it.head);
     if found.is_none() || !seen.has(head) {
         // A cluster that works may have moved on since the first look.
@@ -153,11 +150,14 @@ async fn adopt<A: Actor>(states: &States<A>, anyway: bool) -> Result<(), CallErr
         }
         states.query(Query::Rebind(found, wanted)).await?;
         if is_unused || !seen.has(head) {
-            propose(states, ShippingStep::Adopt(seen.confirmed, head)).await?;
+            states.propose(ShippingStep::Adopt(seen.confirmed, head)).await?;
+        }
+        if anyway {
+            states.follow(seen.timeline, |_, _| true).await?;
         }
         // A restored log has the pause of its backup.
         if found != Some(wanted) {
-            propose(states, ShippingStep::Pause(Duration::ZERO)).await?;
+            states.propose(ShippingStep::Pause(Duration::ZERO)).await?;
         }
         check(states).await
     };

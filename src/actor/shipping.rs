@@ -22,6 +22,20 @@ pub struct Head {
     pub cleared: u64,
 }
 
+/// A stretch in the history of a database server and its standbys. Each promotion begins one with a higher number.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Timeline {
+    /// Differs after a restore from a dump, which counts from the start again.
+    pub system: u64,
+    pub number: u32,
+}
+
+impl Timeline {
+    pub(super) fn is_before(self, other: Timeline) -> bool {
+        self.system == other.system && self.number < other.number
+    }
+}
+
 #[derive(Serialize, Deserialize, Clone)]
 pub(super) struct Shipment {
     pub(super) head: Head,
@@ -61,13 +75,16 @@ pub enum ShippingStep {
     Pause(Duration),
     /// An operator accepts a database. The fields are the log's confirmed head, and the database's head.
     Adopt(Head, Head),
+    /// Replaces the log's timeline, if it still is the first one.
+    Follow(Option<Timeline>, Timeline),
 }
 
-/// The two heads that the database may have.
+/// The two heads that the database may have, and its earliest timeline.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Heads {
     pub(super) confirmed: Head,
     pub(super) open: Option<Head>,
+    pub(super) timeline: Option<Timeline>,
 }
 
 impl Heads {
@@ -89,6 +106,9 @@ pub(super) struct Shipping {
     packed_ms: u64,
     /// In the time of the state machine. The first step after it makes it zero.
     paused_until_ms: u64,
+    /// A former primary may still have the right head, but must get no shipment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    timeline: Option<Timeline>,
 }
 
 impl Shipping {
@@ -101,7 +121,7 @@ impl Shipping {
     }
 
     pub(super) fn heads(&self) -> Heads {
-        Heads { confirmed: self.confirmed, open: self.open.as_ref().map(|it| it.head) }
+        Heads { confirmed: self.confirmed, open: self.open.as_ref().map(|it| it.head), timeline: self.timeline }
     }
 
     pub(super) fn open(&self) -> Option<&Shipment> {
@@ -170,6 +190,9 @@ impl Shipping {
                 self.paused_until_ms = now_ms.saturating_add(time.as_millis() as u64);
             }
             (ShippingStep::Adopt(former, head), _) if *former == self.confirmed => self.adopt(*head),
+            (ShippingStep::Follow(former, timeline), _) if *former == self.timeline && !self.is_unused() => {
+                self.timeline = Some(*timeline);
+            }
             _ => {}
         }
         if now_ms >= self.paused_until_ms {

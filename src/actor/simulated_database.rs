@@ -1,7 +1,7 @@
 //! A database for the simulator.
 
 use super::database::{Binding, Database, Failure, LOAD_BYTES, PAGE_BYTES, Query, Rows};
-use super::shipping::Head;
+use super::shipping::{Head, Timeline};
 use super::tasks::Boxed;
 use super::versions::PREFIX_BYTES;
 use super::wire::mix;
@@ -67,7 +67,13 @@ impl SimulatedDatabase {
 }
 
 impl Database for SimulatedDatabase {
-    fn run(&self, node: &NodeHandle, actor: &'static str, query: Query) -> Boxed<Result<Rows, Failure>> {
+    fn run(
+        &self,
+        node: &NodeHandle,
+        actor: &'static str,
+        query: Query,
+        _: Option<Timeline>,
+    ) -> Boxed<Result<Rows, Failure>> {
         let (database, node) = (self.clone(), node.clone());
         Box::pin(async move {
             let [there, back] = [(); 2].map(|()| database.server().delay());

@@ -3,13 +3,13 @@
 use super::database::{Binding, Failure, Query, Rows};
 use super::definition::Actor;
 use super::ledger::Found;
-use super::registry::Registry;
+use super::registry::{Command, Registry};
 use super::settings::Actors;
-use super::shipping::Heads;
+use super::shipping::{Heads, ShippingStep, Timeline};
 use super::tasks::before;
 use super::versions;
 use nodewright::component::Time;
-use nodewright::machine::{Consistency, Read, ReadCluster};
+use nodewright::machine::{Consistency, Propose, Read, ReadCluster};
 use nodewright::{Bytes, CallError, NodeHandle};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -79,13 +79,45 @@ impl<A: Actor> States<A> {
         self.node.call_async(ReadCluster::default(), self.left()).await
     }
 
+    pub(super) async fn propose(&self, step: ShippingStep) -> Result<(), CallError> {
+        let done = self.node.call_async(Propose::<Registry<A>>::new(&Command::Ship(step)), self.left()).await?;
+        done.output.map(drop).map_err(CallError::Refused)
+    }
+
+    /// Stores the database's timeline in place of `seen`, if `replaces` agrees. Returns the one that holds then.
+    pub(super) async fn follow(
+        &self,
+        seen: Option<Timeline>,
+        replaces: fn(Option<Timeline>, Timeline) -> bool,
+    ) -> Result<Option<Timeline>, CallError> {
+        let present = self.settings.store.as_ref().and_then(|store| store.database().ok()?.timeline());
+        let Some(present) = present.filter(|it| seen != Some(*it) && replaces(seen, *it)) else { return Ok(seen) };
+        self.propose(ShippingStep::Follow(seen, present)).await.map(|()| Some(present))
+    }
+
+    /// Runs a query on a server that is no former primary. Another type may have met the promoted server first.
+    pub(super) async fn query_current(&self, query: Query, seen: Heads) -> Result<Rows, Failure> {
+        let is_later = |seen: Option<Timeline>, present| seen.is_some_and(|seen| seen.is_before(present));
+        self.query_from(query, self.follow(seen.timeline, is_later).await?).await
+    }
+
+    /// Remembers the timeline of a server that has proven to fit the log.
+    pub(super) async fn accept(&self, seen: Heads) -> Result<(), CallError> {
+        self.follow(seen.timeline, |seen, present| seen.is_none_or(|seen| !present.is_before(seen))).await.map(drop)
+    }
+
     /// Runs a query, and trusts its answer.
     pub(super) async fn query(&self, query: Query) -> Result<Rows, Failure> {
+        self.query_from(query, None).await
+    }
+
+    pub(super) async fn query_from(&self, query: Query, earliest: Option<Timeline>) -> Result<Rows, Failure> {
         let store = self.settings.store.as_ref().ok_or_else(|| Failure::lasting(NO_STORE))?;
         let database = store.database().map_err(Failure::lasting)?;
         let mut retries = RETRIES;
         loop {
-            let answer = before(&self.node, self.until, database.run(&self.node, A::NAME, query.clone())).await;
+            let answer =
+                before(&self.node, self.until, database.run(&self.node, A::NAME, query.clone(), earliest)).await;
             match answer.unwrap_or_else(|| Err(Failure::passing("the database does not answer in time"))) {
                 Err(failure) if !failure.is_lasting && retries > 0 && self.left() > 2 * RETRY_AFTER => retries -= 1,
                 answer => return answer,
@@ -97,7 +129,7 @@ impl<A: Actor> States<A> {
     /// Runs a query that follows a look at the ledger, and proves that the database has all that the ledger had dropped.
     /// Returns `None` if the states have moved to the log since that look.
     pub(super) async fn proven(&self, query: Query, seen: Heads) -> Result<Option<Rows>, Failure> {
-        let answer = self.query(query).await?;
+        let answer = self.query_current(query, seen).await?;
         let Binding { cluster, head } = answer.binding.ok_or_else(|| Failure::lasting(ABSENT))?;
         if cluster != self.cluster().await? {
             return Err(Failure::lasting(FOREIGN));

@@ -42,8 +42,8 @@ impl Layout {
         &self.0
     }
 
-    /// Returns whether both layouts are known, and no place shows a change of the type.
-    pub(crate) fn agrees_with(&self, other: &Layout) -> bool {
+    /// Returns `false` if a place shows a change of the type, and `None` if a layout is unknown.
+    pub(crate) fn agrees_with(&self, other: &Layout) -> Option<bool> {
         let theirs = other.pairs();
         let agrees = |mine: &[Pair]| {
             let place = mine[0][0];
@@ -52,7 +52,7 @@ impl Layout {
             // An untagged enum has several forms in one place, and a value may show only some.
             mine.iter().all(|pair| theirs.contains(pair)) || theirs.iter().all(|pair| mine.contains(pair))
         };
-        !self.0.is_empty() && !theirs.is_empty() && self.pairs().chunk_by(|a, b| a[0] == b[0]).all(agrees)
+        (!self.0.is_empty() && !theirs.is_empty()).then(|| self.pairs().chunk_by(|a, b| a[0] == b[0]).all(agrees))
     }
 
     fn pairs(&self) -> &[Pair] {
@@ -100,10 +100,8 @@ impl Walker for Survey {
             (Leaf::Variant(tag), Some(OpenGroup { group: Group::Struct(name, _), place, .. })) if tag.of == *name => {
                 *place = below(*place, of_text(tag.name));
             }
-            // A struct with `flatten` is a map of its fields.
-            (Leaf::Label(field), Some(OpenGroup { group: Group::Map(_), form, step, .. })) => {
-                (*form, *step) = (form.wrapping_add(of_text(field)), of_text(field));
-            }
+            // A struct with `flatten` hides the fields that it skips, so its fields are steps, but give it no form.
+            (Leaf::Label(field), Some(OpenGroup { group: Group::Map(_), step, .. })) => *step = of_text(field),
             (Leaf::None | Leaf::Unit(_), _) => {}
             _ => self.note(self.place, PLAIN),
         }
@@ -171,7 +169,7 @@ mod tests {
             (Layout::of(&Holder { part: a, note: None }, 0), Layout::of(&Holder { part: b, note: Some(1) }, 0));
         let (a, b) = (a.unwrap(), b.unwrap());
         assert_eq!(a.agrees_with(&b), b.agrees_with(&a));
-        a.agrees_with(&b)
+        a.agrees_with(&b).unwrap()
     }
 
     #[test]
@@ -195,7 +193,7 @@ mod tests {
         assert!(agree(BTreeMap::<u8, Hold>::new(), BTreeMap::from([(1, hold())])));
         assert!(agree((Some(hold()), None::<RenamedHold>), (None::<Hold>, Some(RenamedHold { amount: 1 }))));
         assert!(agree(serde_json::json!({"a": [1]}), serde_json::json!([{"b": "c"}])));
-        let flat = |part: Option<Hold>| Flat { inner: Holder { part, note: None } };
+        let flat = |part: Option<Hold>| Flat { inner: Holder { note: part.as_ref().map(|_| 1), part } };
         assert!(agree(flat(None), flat(Some(hold()))));
         assert!(variants!() && variants!(serde(tag = "type")) && variants!(serde(tag = "type", content = "data")));
     }
@@ -206,7 +204,7 @@ mod tests {
         assert!(!agree(BTreeMap::from([(1, 1)]), BTreeMap::from([(1, Hold { cents: 1 })])));
         assert!(!agree(Vec::<u8>::new(), Hold { cents: 1 }));
         let version = |number| Layout::of(&1, number).unwrap();
-        assert!(!version(0).agrees_with(&version(1)) && !version(0).agrees_with(&Layout::default()));
+        assert_eq!([version(1), Layout::default()].map(|other| version(0).agrees_with(&other)), [Some(false), None]);
     }
 
     #[test]

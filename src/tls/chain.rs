@@ -10,6 +10,7 @@ use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_na
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, RootCertStore};
+use std::net::IpAddr;
 use std::time::Duration;
 use webpki::EndEntityCert;
 
@@ -159,8 +160,11 @@ impl Chain {
                 short(&fault)
             ));
         }
-        let hosts = previous.hosts();
-        let host = hosts.first().filter(|_| self.lacking(previous).len() == hosts.len())?;
+        // The certificates of all servers may have the names of loopback, so these count only if there are no others.
+        let is_loopback = |host: &String| host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
+        let (near, far): (Vec<_>, Vec<_>) = previous.hosts().into_iter().partition(is_loopback);
+        let (hosts, lacking) = (if far.is_empty() { near } else { far }, self.lacking(previous));
+        let host = hosts.first().filter(|_| hosts.iter().all(|host| lacking.contains(host)))?;
         let advice = "use this server's files, or restart the node if its names have changed";
         Some(format!("has none of the previous names, such as {host}: {advice}"))
     }

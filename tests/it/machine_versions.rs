@@ -193,6 +193,9 @@ fn the_check_finds_a_migration_whose_moment_matters() {
 #[derive(Serialize, Deserialize, Default)]
 struct Holds<H, const LEAST: u64> {
     holds: Vec<H>,
+    /// With these, a renamed field of a hold does not change the set of all names.
+    euros: u64,
+    amount: u64,
 }
 
 #[derive(Serialize, Deserialize, Default)]
@@ -213,7 +216,7 @@ impl<H: Serialize + DeserializeOwned + Send + 'static, const LEAST: u64> StateMa
     type Output = u64;
 
     fn apply(&mut self, _: Applied, euros: u64) -> u64 {
-        self.holds.extend((euros >= LEAST).then(|| serde_json::from_value(json!({ "euros": euros })).unwrap()));
+        self.holds.extend((euros >= LEAST).then(|| serde_json::from_value(json!({ "euros": euros })).expect("a hold")));
         euros
     }
 }

@@ -2,15 +2,18 @@
 
 mod address;
 mod queries;
+mod session;
 #[cfg(test)]
 mod tests;
 
 use super::database::{Database, Failure, Query, Rows};
+use super::shipping::Timeline;
 use super::tasks::Boxed;
-use address::{Address, Session, passing};
+use address::Address;
 use nodewright::NodeHandle;
+use session::{Session, passing};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::AbortHandle;
@@ -19,6 +22,8 @@ use tokio::task::AbortHandle;
 const CONNECTIONS_MAX: usize = 6;
 /// With several hosts, a connection is replaced after this time, because another host may have been promoted.
 const SESSION_LIFE: Duration = Duration::from_secs(30);
+/// Each type stores a later timeline within this time. Afterwards, an operator can adopt an earlier one.
+const TIMELINE_MEMORY: Duration = Duration::from_secs(30);
 
 pub(super) struct Postgres {
     pool: Arc<Pool>,
@@ -37,6 +42,14 @@ struct Idle {
     sessions: Vec<Session>,
     /// The host that has answered last.
     host: usize,
+    /// The latest timeline, and when a query has last succeeded on it.
+    timeline: Option<(Timeline, Instant)>,
+}
+
+impl Idle {
+    fn timeline(&self) -> Option<Timeline> {
+        self.timeline.filter(|(_, at)| at.elapsed() < TIMELINE_MEMORY).map(|(timeline, _)| timeline)
+    }
 }
 
 impl Postgres {
@@ -60,13 +73,23 @@ impl Postgres {
 }
 
 impl Database for Postgres {
-    fn run(&self, _: &NodeHandle, actor: &'static str, query: Query) -> Boxed<Result<Rows, Failure>> {
+    fn run(
+        &self,
+        _: &NodeHandle,
+        actor: &'static str,
+        query: Query,
+        earliest: Option<Timeline>,
+    ) -> Boxed<Result<Rows, Failure>> {
         let (runtime, pool) = (self.runtime(), self.pool.clone());
         Box::pin(async move {
-            let task = runtime.map_err(passing)?.spawn(async move { pool.run(actor, query).await });
+            let task = runtime.map_err(passing)?.spawn(async move { pool.run(actor, query, earliest).await });
             let _abort = AbortOnDrop(task.abort_handle());
             task.await.map_err(passing)?
         })
+    }
+
+    fn timeline(&self) -> Option<Timeline> {
+        self.pool.idle().timeline()
     }
 }
 
@@ -75,17 +98,18 @@ impl Pool {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn run(&self, actor: &'static str, query: Query) -> Result<Rows, Failure> {
+    async fn run(&self, actor: &'static str, query: Query, earliest: Option<Timeline>) -> Result<Rows, Failure> {
         let _permit = self.permits.acquire().await.map_err(passing)?;
         let (session, host) = {
             let mut idle = self.idle();
             let is_old = |session: &Session| self.address.has_several_hosts() && session.age() > SESSION_LIFE;
-            idle.sessions.retain(|session| !session.client.is_closed() && !is_old(session));
+            idle.sessions
+                .retain(|session| !session.client.is_closed() && !is_old(session) && !session.is_before(earliest));
             (idle.sessions.pop(), idle.host)
         };
         let (session, host) = match session {
             Some(session) => (session, host),
-            None => self.address.connect(host).await?,
+            None => self.address.connect(host, earliest).await?,
         };
         let mut doubt = Doubt(Some(self));
         let writes = matches!(query, Query::Bind(_) | Query::Rebind(..) | Query::Ship(..));
@@ -98,6 +122,9 @@ impl Pool {
         let rows = rows.map_err(|failure| Failure { why: format!("PostgreSQL: {}", failure.why), ..failure })?;
         doubt.0 = None;
         let mut idle = self.idle();
+        if let Some(timeline) = session.timeline().filter(|_| !session.is_before(idle.timeline())) {
+            idle.timeline = Some((timeline, Instant::now()));
+        }
         idle.sessions.push(session);
         idle.host = host;
         Ok(rows)

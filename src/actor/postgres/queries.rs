@@ -6,7 +6,7 @@
 use super::super::database::{Binding, Failure, LOAD_BYTES, PAGE_BYTES, Query, Rows};
 use super::super::shipping::{Head, Shipment};
 use super::super::versions::PREFIX_BYTES;
-use super::address::explained;
+use super::session::explained;
 use nodewright::Bytes;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};

@@ -51,7 +51,7 @@ fn postgres_answers_as_the_simulated_database_does() {
                     Query::Scan { prefix, after, limit: rng.usize(1..9), is_whole: rng.bool() }
                 }
             };
-            let answer = block_on(postgres.run(&node, actor, query.clone())).unwrap();
+            let answer = block_on(postgres.run(&node, actor, query.clone(), None)).unwrap();
             assert!(answer == model.run(query), "{actor}, step {step}: {:?}", answer.binding);
         }
     }

@@ -1,6 +1,6 @@
 //! The commands `members`, `add` and `remove`.
 
-use super::copies::{STUCK_AFTER, await_copies};
+use super::copies::{STUCK_AFTER, await_copies, own_copies};
 use super::remote::Remote;
 use crate::cli::CliError;
 use crate::cli::cluster_args::ClusterArgs;
@@ -152,14 +152,10 @@ impl<'a> Waiting<'a> {
 pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
     let waiting = Waiting::new(args.timeout, terminal);
     let (mut remote, mut members) = Remote::connect_within(&args.cluster.locate()?, true, args.timeout)?;
-    let has_ring = members.iter().any(|it| it.stores_files);
-    let mut is_confirmed = true;
-    let member = loop {
-        let mut is_seated = |member: &ClusterMember| {
-            let answer = remote.ask_if_known(&ClusterRequest::IsSeated(member.id))?;
-            is_confirmed = answer.is_some();
-            Ok::<bool, CliError>(answer.unwrap_or(true))
-        };
+    let mut has_ring = false;
+    let (member, mut is_confirmed) = loop {
+        // A node with a new disk does not know the ring at first.
+        has_ring |= members.iter().any(|it| it.stores_files);
         let voters = members.iter().filter(|it| it.votes).count();
         // After a recovery, the ring still lists an earlier node with the same name or address.
         members.retain(|it| it.has_log);
@@ -173,12 +169,15 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
             Err(_) => "has not joined yet",
             Ok(it) if !it.is_up => "is down",
             Ok(it) if !it.votes && voters < VOTERS_MAX => "is copying the log",
-            Ok(it) if !is_seated(it)? => "has a new directory, which does not have the log yet",
-            Ok(it) if has_ring && !it.stores_files => {
-                remote.ask::<()>(&ClusterRequest::Admit(it.id))?;
-                "is entering the ring"
-            }
-            Ok(it) => break it.clone(),
+            Ok(it) => match remote.ask_if_known(&ClusterRequest::IsSeated(it.id))? {
+                Some(false) => "does not have the whole log yet",
+                _ if has_ring && !it.stores_files => {
+                    remote.ask::<()>(&ClusterRequest::Admit(it.id))?;
+                    "is entering the ring"
+                }
+                _ if !has_ring && own_copies(&mut remote, it)?.is_some_and(|own| !own.has_all) => "is reading the ring",
+                is_seated => break (it.clone(), is_seated.is_some()),
+            },
         };
         waiting.pause(&format!("{} {lacks}", args.node))?;
         members = remote.ask(&ClusterRequest::Members(false))?;

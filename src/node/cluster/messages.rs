@@ -44,10 +44,19 @@ pub enum ClusterRequest {
     Keys,
     /// Adds or removes an access key. The answer is empty.
     ChangeKey(KeyChange),
-    /// Whether a node has the vote or the place that the list of members shows, with the directory that it runs now.
+    /// Whether a node has the log, and a vote unless all votes are taken. That node itself answers.
     IsSeated(NodeId),
-    /// Whether a node has all the copies that the ring has given it; `None` if its version cannot tell.
+    /// The [`OwnCopies`] of a node. That node itself answers.
     HasCopies(NodeId),
+}
+
+/// How far a node is with its copies of the ring's files. The default stands for a silent node.
+#[derive(Serialize, Deserialize, Clone, Copy, Default, Debug)]
+pub struct OwnCopies {
+    /// Whether it has each of them that any node has, also of files that `ring undo` can restore.
+    pub has_all: bool,
+    /// The bytes that it has fetched since its start.
+    pub fetched_bytes: u64,
 }
 
 /// A copy of the replicated state that a node keeps for one reader.
@@ -118,4 +127,4 @@ pub fn encoded(value: &impl Serialize) -> Vec<u8> {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(cluster_service: ClusterRequest, OpenImage, FileAnswer, super::ClusterMember, super::Removal);
+crate::codec::pinned::pinned!(cluster_service: ClusterRequest, OpenImage, FileAnswer, super::ClusterMember, super::Removal, OwnCopies);

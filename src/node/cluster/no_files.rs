@@ -1,7 +1,7 @@
 //! Replaces `files` in a build without the ring, where no node stores files.
 
 use super::super::running::Running;
-use super::messages::{FileRequest, RingNode};
+use super::messages::{FileRequest, OwnCopies, RingNode};
 use crate::error::CallError;
 use crate::id::NodeId;
 use std::collections::BTreeMap;
@@ -20,8 +20,8 @@ pub(super) fn mark(_: &Running, _: NodeId, _: bool) -> Result<(), CallError> {
     Ok(())
 }
 
-pub(super) fn has_copies(_: &Running, _: NodeId, _: Duration) -> Result<Option<bool>, CallError> {
-    Ok(None)
+pub(super) fn own_copies(_: &Running) -> Result<OwnCopies, CallError> {
+    Ok(OwnCopies { has_all: true, fetched_bytes: 0 })
 }
 
 pub(super) fn drain(_: &Running, _: NodeId, _: Duration) -> Result<Option<String>, CallError> {

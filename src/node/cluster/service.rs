@@ -5,14 +5,18 @@ use super::super::running::Running;
 use super::files;
 use super::images::Images;
 use super::members::Removal;
-use super::messages::{ClusterRequest, SERVICE, UNKNOWN_REQUEST, encoded};
+use super::messages::{ClusterRequest, LOCAL_TIMEOUT, OwnCopies, SERVICE, UNKNOWN_REQUEST, encoded};
 use crate::access_key::{AccessKey, KeyRing};
 use crate::error::{CallError, Effect};
 use crate::id::NodeId;
 use crate::protocol::access_keys::{KeyChange, question};
-use crate::protocol::replicated_log::{CompactLog, Consistency, ReadReplica, ReadStatus, TransferLeadership};
+use crate::protocol::replicated_log::{CompactLog, Consistency, ReadStatus, TransferLeadership, VOTERS_MAX};
 use crate::protocol::request::Request;
+use serde::Serialize;
 use std::time::Duration;
+
+/// Time for the answer of another member. Further requests wait meanwhile.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl Node {
     /// Adds the service that every node with a log has.
@@ -34,7 +38,7 @@ impl Node {
 fn answer(node: &Running, images: &Images, request: &Request) -> Result<Vec<u8>, CallError> {
     let unknown = |_| CallError::Refused(format!("{UNKNOWN_REQUEST}: use the same version"));
     // The client must still learn why a step has not ended in time.
-    let timeout = request.timeout / 2;
+    let (timeout, me) = (request.timeout / 2, node.incarnation().node);
     Ok(match postcard::from_bytes(&request.body).map_err(unknown)? {
         ClusterRequest::Members(false) => encoded(&node.members()?),
         ClusterRequest::Members(true) => encoded(&node.latest_members(timeout)?),
@@ -57,23 +61,37 @@ fn answer(node: &Running, images: &Images, request: &Request) -> Result<Vec<u8>,
         ClusterRequest::OpenImage => encoded(&images.open(node, timeout)?),
         ClusterRequest::ReadImage(number) => encoded(&images.read(number, timeout)?),
         ClusterRequest::Id => encoded(&node.call(ReadStatus, timeout)?.group),
-        ClusterRequest::IsSeated(id) => encoded(&is_seated(node, id, timeout)?),
-        ClusterRequest::HasCopies(id) => encoded(&files::has_copies(node, id, timeout)?),
+        ClusterRequest::IsSeated(id) if id != me => pass_on(node, id, request, &false)?,
+        ClusterRequest::IsSeated(_) => encoded(&is_seated(node, timeout.min(MEMBER_TIMEOUT / 2))?),
+        ClusterRequest::HasCopies(id) if id != me => pass_on(node, id, request, &OwnCopies::default())?,
+        ClusterRequest::HasCopies(_) => encoded(&files::own_copies(node)?),
         ClusterRequest::Files(request) => files::answer(node, request, timeout)?,
     })
 }
 
-fn is_seated(node: &Running, id: NodeId, timeout: Duration) -> Result<bool, CallError> {
-    let (present, log) = (node.call(ReadReplica(id), timeout)?, node.call(ReadStatus, timeout)?);
+/// Lets a member answer for itself. `silence` is the answer for one that cannot.
+fn pass_on(node: &Running, to: NodeId, request: &Request, silence: &impl Serialize) -> Result<Vec<u8>, CallError> {
+    match node.call_service(to, SERVICE, Vec::new(), &request.body, MEMBER_TIMEOUT.min(request.timeout / 2)) {
+        Ok(answer) => Ok(answer.into()),
+        Err(error) if error.to_string().contains(UNKNOWN_REQUEST) => Err(error),
+        Err(_) => Ok(encoded(silence)),
+    }
+}
+
+fn is_seated(node: &Running, timeout: Duration) -> Result<bool, CallError> {
+    // This read succeeds only when the replica has applied all that is committed.
+    if node.latest_members(timeout).is_err() {
+        return Ok(false);
+    }
+    let (log, me) = (node.call(ReadStatus, LOCAL_TIMEOUT)?, node.incarnation().node);
+    let learners = log.learners.iter().filter(|_| log.voters.len() >= VOTERS_MAX);
     // Voters come first, so a new replica that learns beside its old one is not seated yet.
-    let listed = log.voters.iter().chain(&log.learners).find(|member| member.node == id);
-    Ok(listed.is_some_and(|member| Some(member.replica) == present))
+    Ok(log.voters.iter().chain(learners).find(|it| it.node == me).is_some_and(|it| it.replica == log.replica))
 }
 
 /// Snapshots hold the history of changes, so a deleted document takes room until its copies there are gone.
 #[cfg(feature = "documents")]
 fn forget_deleted_documents(node: &Running) -> Result<(), CallError> {
-    use super::messages::LOCAL_TIMEOUT;
     use crate::protocol::replicated_log::NEEDS_LEVEL;
     use crate::service::documents::{QueryAnswer, RunQuery, StoreQuery, forget_through};
     // A node without documents refuses the query.

@@ -86,7 +86,7 @@ impl Checks {
 
     /// Returns whether the last check is confirmed, and has a report with exactly this digest.
     pub(super) fn confirms(&self, digest: &Digest) -> bool {
-        self.is_confirmed() && self.reports.values().any(|other| other == digest)
+        self.is_confirmed() && self.reports.values().any(|other| other.is_same(digest))
     }
 
     /// Groups the nodes that have reported by their states.

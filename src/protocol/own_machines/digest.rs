@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 use std::fmt::Error;
 
 /// See the module.
-#[derive(serde::Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+#[derive(serde::Serialize, Deserialize, Clone, Debug)]
 pub(super) struct Digest {
     /// Hash of the names of all fields that occur in the value.
     shape: u64,
     /// Hash of the content. Fields that are none, zero or empty do not count.
     pub(super) content: u64,
-    /// Known from level 3 on. It follows the entry of a report, where replicas of level 2 ignore it.
+    /// Follows the entry of a report, and counts from level 3 on.
     #[serde(skip)]
     pub(super) layout: Layout,
 }
@@ -32,9 +32,13 @@ impl Digest {
         if version == 0 { self } else { Digest { shape: join(self.shape, version.into()), ..self } }
     }
 
+    pub(super) fn is_same(&self, other: &Digest) -> bool {
+        (self.shape, self.content) == (other.shape, other.content)
+    }
+
     /// Returns whether programs with equal types have reached different states.
     pub(super) fn contradicts(&self, other: &Digest) -> bool {
-        self.content != other.content && (self.shape == other.shape || self.layout.agrees_with(&other.layout))
+        self.content != other.content && self.layout.agrees_with(&other.layout).unwrap_or(self.shape == other.shape)
     }
 }
 

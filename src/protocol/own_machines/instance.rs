@@ -95,9 +95,7 @@ impl MachineType {
                 return Err(format!("its snapshot gives another state when it is read back, {causes}"));
             }
         }
-        if level > FIRST_LEVEL {
-            digest.layout = guarded("snapshot", || state.layout(self.version))?;
-        }
+        digest.layout = guarded("snapshot", || state.layout(self.version))?;
         Ok((writer.done, digest.in_version(self.version)))
     }
 }

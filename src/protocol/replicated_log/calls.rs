@@ -107,10 +107,6 @@ pub struct ReadStatus;
 #[derive(Clone, Copy, Debug)]
 pub struct ReadNames;
 
-/// Reads the replica that a node runs now, if the node has told it. After a lost disk, the log still lists an earlier one.
-#[derive(Clone, Copy, Debug)]
-pub struct ReadReplica(pub crate::id::NodeId);
-
 /// Asks whether this is the only node in reach with a service, which it names by one of its limits. False if unknown.
 #[derive(Clone, Copy, Debug)]
 pub struct RunsAlone(pub &'static str);

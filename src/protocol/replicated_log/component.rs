@@ -6,8 +6,7 @@ use super::ballast::remove_ballast;
 use super::callers::Callers;
 use super::calls::{
     ClientRequest, CompactLog, Consistency, LevelRequest, LogFigures, Propose, ProposeDated, Query, ReadDate,
-    ReadFigures, ReadNames, ReadOutcome, ReadReplica, ReadStatus, RemoveMember, RunsAlone, TakeWriteTimes,
-    TransferLeadership,
+    ReadFigures, ReadNames, ReadOutcome, ReadStatus, RemoveMember, RunsAlone, TakeWriteTimes, TransferLeadership,
 };
 use super::cluster_time::{ClusterTime, Moment};
 use super::config::Config;
@@ -674,19 +673,6 @@ impl Answers<ReadNames> for ReplicatedLog {
     fn answer(&mut self, _: ReadNames, reply: Reply<ReadNames>, cx: Cx<'_, '_>) {
         let names = if let Phase::Running(replica) = &self.phase { Some(replica.names().all()) } else { None };
         reply.send(Ok(names.cloned().unwrap_or_default()), cx);
-    }
-}
-
-impl Call for ReadReplica {
-    type To = ReplicatedLog;
-    type Reply = Option<u64>;
-    type Error = CallError;
-}
-
-impl Answers<ReadReplica> for ReplicatedLog {
-    fn answer(&mut self, ReadReplica(node): ReadReplica, reply: Reply<ReadReplica>, cx: Cx<'_, '_>) {
-        let own = (node == cx.me().node).then(|| self.status().replica);
-        reply.send(Ok(own.or(self.peers.hello(node).map(|hello| hello.replica))), cx);
     }
 }
 

@@ -150,7 +150,7 @@ mod wire;
 
 pub use calls::{
     CompactLog, Consistency, LevelRequest, LogFigures, Propose, ProposeDated, Query, ReadDate, ReadFigures, ReadNames,
-    ReadOutcome, ReadReplica, ReadStatus, RemoveMember, RunsAlone, TakeWriteTimes, TransferLeadership,
+    ReadOutcome, ReadStatus, RemoveMember, RunsAlone, TakeWriteTimes, TransferLeadership,
 };
 pub use component::{ReplicatedLog, route};
 #[cfg(feature = "lab")]

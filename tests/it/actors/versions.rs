@@ -83,6 +83,9 @@ fn migrated_shards_avoid_old_hosts_and_all_states_can_be_rewritten() {
     // The shards of a new host must pass the old one by.
     world.crash(NodeIndex(0));
     (1..=15).for_each(|key| assert_eq!(add::<Old>(&mut world, 2, key, 0).unwrap(), 100 * key + 100));
+    let outdated = world.handle(NodeIndex(2)).actors::<Old>();
+    let refusal = world.block_on(outdated.migrate_all_async(T)).unwrap_err().to_string();
+    assert!(refusal.contains("has version 1, and this node 0"), "{refusal}");
     world.restart(NodeIndex(0), true);
     deploy(&mut world, &[2], migrating);
 

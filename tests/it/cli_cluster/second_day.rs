@@ -4,6 +4,7 @@ use super::Nodes;
 use crate::cli_serving::Server;
 use crate::process::{DEADLINE, Port};
 use crate::wait;
+use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
@@ -115,7 +116,6 @@ fn a_key_opens_only_its_places_and_ends_with_its_removal() {
 
 #[test]
 fn a_node_that_was_paused_sends_a_removed_key_no_later_document() {
-    use rustix::process::{Pid, Signal, kill_process};
     let (nodes, servers) = cloud();
     let reader = add_key(&nodes, "reader", "--right read");
     let docs = |line: &str| nodes.site.until(&format!("docs {line} {} --token-file token", nodes.http(0)), 0, "");
@@ -219,4 +219,29 @@ fn a_leader_without_a_majority_refuses_a_compaction_that_waits_for_its_last_entr
         let error = world.call(leader, CompactLog, DEADLINE).unwrap_err();
         assert!(matches!(&error, nodewright::CallError::Refused(why) if why.contains("majority")), "{error}");
     }
+}
+
+#[test]
+fn add_asks_the_member_itself() {
+    let nodes = Nodes::new("docs");
+    let servers = [0, 1, 2].map(|node| nodes.founder(node));
+    let add = format!("cluster add n2 --json {}", nodes.at(0));
+    nodes.site.until(&add, 0, "\"confirmed\":true");
+    // For a moment, the other nodes still take it for up.
+    kill_process(Pid::from_child(&servers[2].0), Signal::STOP).expect("a process");
+    let output = nodes.site.run(&format!("{add} --timeout 2s"));
+    assert!(!output.status.success(), "{output:?}");
+}
+
+#[test]
+fn add_tells_lost_parts_from_parts_on_a_silent_node() {
+    let (nodes, servers) = Nodes::ring(3);
+    drop(servers);
+    (0..3).for_each(|node| nodes.remove(&format!("n{node}/ring/chunks")));
+    let _majority = [nodes.founder(0), nodes.founder(1)];
+    let add = format!("cluster add n0 {}", nodes.at(0));
+    nodes.site.until(&format!("cluster members {}", nodes.at(0)), 0, "leads");
+    nodes.expect(&add, 3, "the repair stalls");
+    let _last = nodes.founder(2);
+    nodes.site.until(&add, 0, "are missing");
 }

@@ -98,7 +98,7 @@ fn a_running_node_takes_new_files_and_keeps_its_certificate_if_they_are_broken()
 
 #[test]
 fn a_renewal_that_clients_would_refuse_replaces_nothing() {
-    let (scene, port, hosts) = (Scene::new(), Port::keep(), &["127.0.0.1", "::1", "*.example.org"]);
+    let (scene, port, hosts) = (Scene::new(), Port::keep(), &["127.0.0.1", "::1", "alone.test", "*.example.org"]);
     let [middle, expired] =
         [("middle", 4000), ("old", 2001)].map(|it| scene.authority.intermediate(it.0, it.1).unwrap());
     let (live, store, http) = (middle.issue("live", hosts).unwrap(), scene.dir.path("store"), port.address.to_string());
@@ -122,7 +122,7 @@ fn a_renewal_that_clients_would_refuse_replaces_nothing() {
     };
     renew(expired.issue("a", hosts).unwrap(), "has an expired intermediate");
     renew(middle.issue_for_client("b", hosts).unwrap(), "is not for servers");
-    renew(middle.issue("c", &["other.test"]).unwrap(), "has none of the previous names, such as 127.0.0.1");
+    renew(middle.issue("c", &["127.0.0.1", "other.test"]).unwrap(), "has none of the previous names");
     renew(without_chain, "lacks its intermediate");
     // The authority has renewed its intermediate certificate, and the file still has the old one.
     let old_chain = &whole[whole.rfind("-----BEGIN").unwrap()..];
@@ -137,7 +137,7 @@ fn a_renewal_that_clients_would_refuse_replaces_nothing() {
         assert!(is_accepted(), "{told}");
     }
     assert!(!node.log().contains("now using"));
-    renew(middle.issue("d", &hosts[..2]).unwrap(), "the new certificate lacks *.example.org");
+    renew(middle.issue("d", &hosts[..3]).unwrap(), "the new certificate lacks *.example.org");
     assert!(!node.log().contains("lacks ::1"));
 
     // The client trusts an authority whose cross-signature has expired.

@@ -80,7 +80,8 @@ fn work<const IS_COMPACT: bool>(node: &Running, args: &Args) -> Result<(), CallE
         patiently(|| actors.manage_store(order, TIMEOUT))?;
     }
     for number in 0.. {
-        let (key, word) = (format!("load-{}", fastrand::u64(..KEYS)), format!("{}/{number}", args.run));
+        let (key, word) =
+            (format!("load-{}", fastrand::Rng::with_seed(number).u64(..KEYS)), format!("{}/{number}", args.run));
         actors.ask(&key, Note::Add(word.clone()), TIMEOUT)?;
         let home = format!("{:?}", actors.manage_store(StoreOrder::Look, TIMEOUT)?.home);
         say(&json!({ "type": name, "key": key, "word": word, "home": home }));

@@ -54,6 +54,33 @@ def returned_primary(shop: Shop, former: Server, promoted: Server) -> None:
     assert shop.read("/orders/1") == "Paid"
     sessions = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'shop'"
     until("the promoted server alone", lambda: promoted.sql(sessions) != "0" and former.sql(sessions) == "0")
+    for name in TYPES:
+        shop.await_command(0, "go to the database", "actors", "store", name)
+    # The log remembers the promotion, also when the node and the promoted server are gone.
+    promoted.crash()
+    shop.start(0, url(former, promoted))
+    for name in TYPES:
+        shop.await_command(1, "former primary", "actors", "store", name)
+    promoted.start()
+    assert shop.read("/orders/1") == "Paid"
+
+
+def rival_servers(shop: Shop, server: Server) -> None:
+    """A standby that starts as a primary keeps its timeline."""
+    copy = Server(server.folder.with_name("copy"), server)
+    try:
+        server.set("synchronous_standby_names", "")
+        copy.crash()
+        (copy.folder / "standby.signal").unlink()
+        copy.start()
+        shop.start(0, url(copy, server))
+        shop.await_command(1, "stop the wrong one", "actors", "store", "order")
+    finally:
+        shop.stop()
+        copy.crash()
+    # Two ways to one server are no rivals.
+    shop.start(0, url(server, server))
+    assert shop.read("/orders/1") == "Paid"
 
 
 def wrong_addresses(shop: Shop, server: Server) -> None:
@@ -165,7 +192,7 @@ def main(programs: str) -> None:
         stack.callback(server.crash)
         returned_primary(shop, former, server)
         print("ok: returned_primary", flush=True)
-        for check in (wrong_addresses, tls, cancelled_wait, backup_and_restore, move_back):
+        for check in (rival_servers, wrong_addresses, tls, cancelled_wait, backup_and_restore, move_back):
             check(shop, server)
             print(f"ok: {check.__name__}", flush=True)
 

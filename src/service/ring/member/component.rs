@@ -3,7 +3,6 @@
 use super::audits::Audits;
 use super::caller::{self, Caller, Execute, Form, RingCallError, Talk};
 use super::collector::Collector;
-use super::completeness::{Completeness, HasCopies};
 use super::config::Config;
 use super::connections::Output;
 use super::conversion::Conversion;
@@ -78,7 +77,6 @@ struct Machines {
     file_commands: FileCommands,
     audits: Audits,
     copy_counts: CopyCounts,
-    completeness: Completeness,
     node_commands: NodeCommands,
     reconciler: Reconciler,
     fetches: Fetches,
@@ -307,7 +305,6 @@ impl Machines {
             }
             Asker::Audit(id, number) => self.audits.heard(id, number, heard, env),
             Asker::NodeCommand(id) => self.node_commands.heard(id, node, &heard, env),
-            Asker::Completeness(number) => self.completeness.heard(number, &heard, env),
             Asker::Fetch(number, asked) => self.fetches.heard(number, asked, node, heard, env),
             Asker::Collector(id) => self.collector.heard(id, is_done),
             Asker::Move(round, at) => {
@@ -480,12 +477,7 @@ impl Machines {
     fn flush(&mut self, env: Own<'_, '_, '_>) {
         loop {
             while self.step(env) {}
-            for (id, is_here) in self.fetches.take_ended() {
-                match is_here {
-                    true => self.reconciler.check(Some(id.push), env.now()),
-                    false => self.reconciler.check_later(id.push, env.now()),
-                }
-            }
+            self.fetches.take_ended().into_iter().for_each(|(id, end)| self.reconciler.fetched(id, end, env.now()));
             self.collector.take_spared().into_iter().for_each(|id| self.reconciler.check_later(id.push, env.now()));
             self.conversion.advance(env);
             self.reconciler.advance(&self.fetches, env);
@@ -623,6 +615,10 @@ pub struct MemberStatus {
     pub missing: u64,
     /// Number of copies that the running repair has made.
     pub repaired: u64,
+    /// Bytes of copies that this incarnation has fetched.
+    pub fetched_bytes: u64,
+    /// Whether this node has each of its copies that any node has, also of files that `ring undo` can restore.
+    pub has_all_copies: bool,
     /// Duration of the running repair.
     pub repairing_for: Duration,
     /// Why files pause.
@@ -647,23 +643,14 @@ impl Answers<ReadMemberStatus> for RingMember {
             left: nodes.iter().filter(|it| it.state == NodeState::Left).map(|it| it.node).collect(),
             missing: machines.missing(&self.shared),
             repaired: machines.repaired() - machines.last_whole.1,
+            fetched_bytes: machines.fetches.bytes(),
+            has_all_copies: machines.reconciler.lacks_only_lost_chunks(&machines.fetches)
+                && machines.disk_watch.is_sound(),
             repairing_for: cx.now().since(machines.last_whole.0),
             pause: machines.conversion.obstacle().map(String::from),
             damage: machines.disk_watch.damage().clone(),
         };
         reply.send(Ok(status), cx);
-    }
-}
-
-impl Call for HasCopies {
-    type To = RingMember;
-    type Reply = Option<bool>;
-    type Error = CallError;
-}
-
-impl Answers<HasCopies> for RingMember {
-    fn answer(&mut self, HasCopies(node): HasCopies, reply: Reply<HasCopies>, cx: Cx<'_, '_>) {
-        self.machines.completeness.ask(node, reply, &mut Env { it: &mut self.shared, cx });
     }
 }
 

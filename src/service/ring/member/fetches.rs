@@ -12,7 +12,7 @@ use super::message::Fetch;
 use super::signal::{Asked, Asker, Heard, Host, Source};
 use super::sources;
 use crate::id::NodeId;
-use crate::service::ring::catalog::ChunkRecord;
+use crate::service::ring::catalog::{ChunkRecord, NodeState};
 use crate::service::ring::chunk_store::{Head, Request, Response, Seal, StoreError};
 use crate::service::ring::durability::Durability;
 use crate::service::ring::hashing::Hash;
@@ -37,6 +37,15 @@ pub(super) enum Reason {
     Move(Source),
 }
 
+/// How a fetch has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum End {
+    Here,
+    Failed,
+    /// Each source has said that it lacks the chunk.
+    Lost,
+}
+
 struct Running {
     fetch: Fetch,
     reason: Reason,
@@ -47,6 +56,8 @@ struct Running {
     offset: u64,
     /// A request to the local store is open.
     is_writing: bool,
+    /// The sources that have not denied having the chunk.
+    possible: BTreeSet<NodeId>,
     began: Time,
 }
 
@@ -58,9 +69,9 @@ pub(super) struct Fetches {
     numbered: u64,
     /// The repairs that wait or run.
     repairs: BTreeSet<PartId>,
-    /// The chunks whose fetch has ended, with whether they are here.
-    ended: Vec<(PartId, bool)>,
+    ended: Vec<(PartId, End)>,
     fetched: u64,
+    bytes: u64,
 }
 
 fn id_of(fetch: &Fetch) -> PartId {
@@ -81,7 +92,12 @@ impl Fetches {
         self.fetched
     }
 
-    pub(super) fn take_ended(&mut self) -> Vec<(PartId, bool)> {
+    /// Returns how many bytes the sources have sent to this incarnation.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn take_ended(&mut self) -> Vec<(PartId, End)> {
         std::mem::take(&mut self.ended)
     }
 
@@ -112,8 +128,12 @@ impl Fetches {
             self.numbered += 1;
             let (keep, asker) = (Request::Keep { head, digest, name }, Asker::Fetch(self.numbered, None));
             env.ask_store(env.me(), keep, Bytes::new(), asker, time_for(head.bytes()));
+            let (mut possible, began) = (BTreeSet::new(), env.now());
+            possible.extend(
+                fetch.sources.iter().filter(|it| **it != env.me() && env.it.topology.state(**it) != NodeState::Left),
+            );
             let running =
-                Running { fetch, reason, head, digest, pull: None, offset: 0, is_writing: true, began: env.now() };
+                Running { fetch, reason, head, digest, pull: None, offset: 0, is_writing: true, possible, began };
             self.running.insert(self.numbered, running);
         }
     }
@@ -128,6 +148,11 @@ impl Fetches {
     ) {
         let Some(running) = self.running.get_mut(&number) else { return };
         let push = running.fetch.extent.push;
+        match (asked, &heard) {
+            (Some(Asked::Has(_)), Some(Err(StoreError::Unknown))) => _ = running.possible.remove(&node),
+            (Some(Asked::Block(..)), Some(Ok((_, block)))) => self.bytes += block.len() as u64,
+            _ => {}
+        }
         match (asked, &mut running.pull, heard) {
             (Some(asked), Some(pull), heard) => sources::hear((pull, push), (asked, node, heard), false, env),
             (_, None, Some(Err(StoreError::Unknown))) => running.find_sources(number, env),
@@ -145,7 +170,7 @@ impl Fetches {
     }
 
     fn end(&mut self, number: u64, result: Result<(), StoreError>, env: &mut Env<'_, '_, impl Host>) {
-        let Some(Running { reason, head, pull, offset, .. }) = self.running.remove(&number) else { return };
+        let Some(Running { reason, head, pull, offset, possible, .. }) = self.running.remove(&number) else { return };
         if result.is_err() && offset > 0 {
             // A put behind the end is refused, and a refusal discards the bytes so far.
             let put = Request::Put { head, offset: u64::MAX, seal: None };
@@ -155,11 +180,12 @@ impl Fetches {
             Reason::Repair(_) => {
                 self.repairs.remove(&head.record.part);
                 self.fetched += u64::from(result.is_ok() && pull.is_some());
-                self.ended.push((head.record.part, result.is_ok()));
+                let failure = if pull.is_some() && possible.is_empty() { End::Lost } else { End::Failed };
+                self.ended.push((head.record.part, result.map_or(failure, |()| End::Here)));
             }
             Reason::Move(source) => {
                 // The move may have ended meanwhile.
-                self.ended.push((head.record.part, true));
+                self.ended.push((head.record.part, End::Here));
                 env.it.nodes.answer(source, Some(result.map(|()| (Response::Done, Bytes::new()))), env.cx);
             }
         }

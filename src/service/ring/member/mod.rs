@@ -8,7 +8,7 @@
 //! | `pulls` `view` `sources` | sends files; the formats of the replies; reads from the holders |
 //! | `file_commands` `audits` `node_commands` | stat, list, delete; explain, scrub, rebuild; order, drain, rebalance |
 //! | `reconciler` `fetches` `collector` `scrubber` | makes this disk match the catalog: fetches, deletes and verifies chunks |
-//! | `holders` `copy_counts` `completeness` `copy_report` `disk_watch` | enough copies for a push; what-if and heal; whether a node has all copies; states of copies; faults of this disk |
+//! | `holders` `copy_counts` `copy_report` `disk_watch` | enough copies for a push; what-if and heal; states of copies; faults of this disk |
 //! | `moves` `steward` `conversion` `deputy` | mostly on the log's leader: new holders; states of nodes; the first ring's files; a leader without a ring |
 //! | `topology` `spread` `chunk_client` `message` | the nodes as this one sees them; their zones; requests to them |
 
@@ -34,7 +34,6 @@ mod spread;
 mod view;
 
 mod audits;
-mod completeness;
 mod copy_counts;
 mod copy_report;
 mod file_commands;
@@ -56,7 +55,6 @@ mod message;
 mod topology;
 
 pub use caller::{ConnectionReset, Execute, RingCallError, Talk};
-pub use completeness::HasCopies;
 pub use component::{MarkNode, MemberStatus, NAME, ReadMemberStatus, RingMember};
 pub use config::Config;
 #[cfg(feature = "lab")]

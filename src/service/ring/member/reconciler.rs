@@ -10,7 +10,7 @@
 
 use super::collector::{Collector, Proof};
 use super::env::{Env, TIMEOUT, time_for};
-use super::fetches::{Fetches, Reason};
+use super::fetches::{End, Fetches, Reason};
 use super::message::Fetch;
 use super::signal::{Asker, Found, Host, Signal, Timer};
 use crate::protocol::replicated_log::Consistency;
@@ -63,6 +63,12 @@ struct Retry {
     tries: u32,
     /// The number of chunks of a current file that are missing.
     missing: usize,
+    /// Whether a fetch has begun with all nodes as its sources.
+    asks_all: bool,
+    /// The parts whose last fetch has ended with [`End::Lost`].
+    lost: BTreeSet<u16>,
+    /// Whether the last comparison has missed no other part.
+    lacks_only_lost: bool,
 }
 
 /// See the module.
@@ -97,8 +103,16 @@ impl Reconciler {
 
     /// Returns whether the whole disk was compared with the catalog, and no repair is left.
     pub(super) fn is_complete(&self, fetches: &Fetches) -> bool {
+        self.retries.is_empty() && self.lacks_only_lost_chunks(fetches)
+    }
+
+    /// The same, except for chunks that no node has.
+    pub(super) fn lacks_only_lost_chunks(&self, fetches: &Fetches) -> bool {
         let has_scanned = self.is_current() && self.scan.is_none() && self.next_scan.is_none();
-        has_scanned && self.doubtful.len() < BATCH && self.retries.is_empty() && fetches.repairs() == 0
+        has_scanned
+            && self.doubtful.len() < BATCH
+            && fetches.repairs() == 0
+            && self.retries.values().all(|it| it.lacks_only_lost)
     }
 
     pub(super) fn has_open_pushes(&self) -> bool {
@@ -126,6 +140,20 @@ impl Reconciler {
         match push {
             Some(push) if self.doubtful.len() < DOUBTFUL_MAX => _ = self.doubtful.insert(push),
             _ => self.scan_at(now),
+        }
+    }
+
+    pub(super) fn fetched(&mut self, PartId { push, part }: PartId, end: End, now: Time) {
+        // Only a further attempt asks all nodes, and not just the holders.
+        let is_lost = end == End::Lost && self.retries.get(&push).is_some_and(|retry| retry.asks_all);
+        if end == End::Here {
+            self.check(Some(push), now)
+        } else {
+            self.check_later(push, now)
+        }
+        if let Some(retry) = self.retries.get_mut(&push) {
+            _ = if is_lost { retry.lost.insert(part) } else { retry.lost.remove(&part) };
+            retry.lacks_only_lost &= end != End::Failed;
         }
     }
 
@@ -378,7 +406,11 @@ impl Reconciler {
         }
         let (count, retry) = (wanted.len(), self.retries.get_mut(&push));
         let is_due = retry.as_ref().is_none_or(|retry| retry.at.is_none());
-        retry.into_iter().for_each(|retry| retry.missing = if file.is_some() { count } else { 0 });
+        if let Some(retry) = retry {
+            retry.missing = if file.is_some() { count } else { 0 };
+            retry.asks_all |= is_due;
+            retry.lacks_only_lost = wanted.iter().all(|fetch| retry.lost.contains(&fetch.part));
+        }
         for fetch in wanted.into_iter().filter(|_| is_due) {
             let name = file.as_ref().map(|_| name.part_file(fetch.part, extent.layout.parts()));
             fetches.add(fetch, Reason::Repair(name), env);

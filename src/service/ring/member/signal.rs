@@ -45,7 +45,6 @@ pub enum Asker {
     /// The number tells the requests of one audit apart.
     Audit(ClientId, usize),
     NodeCommand(ClientId),
-    Completeness(u64),
     Watch,
     Reconciler,
     /// The number of the fetch; `None` for a request to the local store.
