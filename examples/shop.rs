@@ -155,9 +155,13 @@ fn shop(name: &str, dir: &std::path::Path, provider: &Provider) -> Node {
 }
 
 fn durable<A: Actor + Serialize + DeserializeOwned>(actors: Actors<A>) -> Actors<A> {
+    #[cfg(feature = "postgres")]
+    use {nodewright::actor::Store, std::sync::OnceLock};
+    #[cfg(feature = "postgres")]
+    static STORE: OnceLock<Store> = OnceLock::new();
     match env::var("DATABASE_URL") {
         #[cfg(feature = "postgres")]
-        Ok(url) => actors.durable().store(nodewright::actor::Store::postgres(&url)),
+        Ok(url) => actors.durable().store(STORE.get_or_init(|| Store::postgres(&url)).clone()),
         _ => actors.durable(),
     }
 }

@@ -36,6 +36,8 @@ pub(super) enum Query {
 pub(super) struct Rows {
     pub(super) binding: Option<Binding>,
     pub(super) rows: Vec<(String, Option<Bytes>)>,
+    /// That of the server which has answered, if it tells.
+    pub(super) timeline: Option<Timeline>,
 }
 
 #[derive(Clone, Debug)]
@@ -77,9 +79,4 @@ pub(super) trait Database: Send + Sync {
         query: Query,
         earliest: Option<Timeline>,
     ) -> Boxed<Result<Rows, Failure>>;
-
-    /// Returns the latest timeline on which a query of any type has succeeded lately.
-    fn timeline(&self) -> Option<Timeline> {
-        None
-    }
 }

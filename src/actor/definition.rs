@@ -61,8 +61,8 @@ pub(super) struct Wishes<M> {
 
 /// `None` cancels the timer.
 type TimerWish<M> = (Arc<str>, Option<(Duration, M)>);
-/// The type and the key of the receiver, and its message.
-pub(super) type SendWish = (&'static str, String, Result<Vec<u8>, EncodingError>);
+/// The type and the key of the receiver, and its message with a hash of the content.
+pub(super) type SendWish = (&'static str, String, Result<(Vec<u8>, u64), EncodingError>);
 
 impl<A: Actor> ActorContext<A> {
     /// Returns the key of this actor.
@@ -125,7 +125,10 @@ impl<A: Actor> ActorContext<A> {
     /// [`Actors::sends_to`](super::Actors::sends_to), if the cluster is below level 3, or if the key or the message is
     /// beyond its limit.
     pub fn send<B: Actor>(&mut self, key: &str, message: B::Message) {
-        self.wishes.sent.push((B::NAME, key.into(), timer_message::encode(B::ENCODING, STORED_MESSAGE, &message)));
+        // Equal hash maps have different bytes.
+        let body = timer_message::encode(B::ENCODING, STORED_MESSAGE, &message);
+        let body = body.and_then(|bytes| Ok((bytes, nodewright::machine::fingerprint(&message)?)));
+        self.wishes.sent.push((B::NAME, key.into(), body));
     }
 
     /// Gives `message` to this actor once, no earlier than `after` from now. Replaces the actor's timer of that name.

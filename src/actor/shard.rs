@@ -406,9 +406,12 @@ impl<A: Actor> Shard<A> {
             if forgets {
                 change.timers.extend(self.timers.of(key).map(|(name, _)| (name.clone(), None)));
             }
-            let positions = (0..).map(|position| (!matches!(letter.source, Source::Call(_))).then_some(position));
-            let sent = sent.into_iter().zip(positions);
-            change.mail.extend(sent.map(|((to_type, message), position)| self.number(to_type, message, position)));
+            let mut equals = HashMap::new();
+            for (to_type, message) in sent {
+                let repeats = (!matches!(letter.source, Source::Call(_)))
+                    .then(|| *equals.entry(message.id).and_modify(|count| *count += 1).or_insert(0));
+                change.mail.push(self.number(to_type, message, repeats));
+            }
             change.timers.extend(timers);
             for (name, timer) in &mut change.timers {
                 if let Some(timer) = timer {
@@ -424,21 +427,19 @@ impl<A: Actor> Shard<A> {
         ended
     }
 
-    /// Gives a new stored message its number and its id. `position` is its place among those of one timer or stored message.
-    fn number(&mut self, to_type: &str, message: StoredMessage, position: Option<u64>) -> MailChange {
+    /// Gives a new stored message its number and its id. For the handler of a timer or a stored message, `repeats` counts
+    /// the equal messages that it has sent before.
+    fn number(&mut self, to_type: &str, message: StoredMessage, repeats: Option<u64>) -> MailChange {
         self.sent += 1;
-        let (name, cause) = (A::NAME.as_bytes(), message.id.to_le_bytes());
-        let id = match position {
-            // A restored backup runs that handler again, and its messages must get their effect keys again.
-            Some(position) => {
-                let (sender, receiver) = (message.from.as_bytes(), message.to.as_bytes());
-                wide_hash(&[name, &cause, &position.to_le_bytes(), sender, to_type.as_bytes(), receiver, &message.body])
-            }
+        let cause = message.id.to_le_bytes();
+        let id = match repeats {
+            // A restored backup runs that handler again, perhaps with other messages or another order.
+            Some(repeats) => wide_hash(&[&cause, &repeats.to_le_bytes()]),
             // A restored backup repeats numbers, and a caller may repeat a key.
-            None => {
-                let place = [u64::from(self.number), self.epoch, self.sent].map(u64::to_le_bytes);
-                wide_hash(&[name, &cause, place.as_flattened()])
-            }
+            None => wide_hash(&[
+                &cause,
+                [u64::from(self.number), self.epoch, self.sent].map(u64::to_le_bytes).as_flattened(),
+            ]),
         };
         MailChange::Send(to_type.into(), (self.epoch, self.sent), StoredMessage { id, ..message })
     }

@@ -1,6 +1,6 @@
 //! Moves states between the log and the database, one step at a time. Any node may take a step, also a late one.
 
-use super::database::{Binding, Failure, Query};
+use super::database::{Binding, Failure, Query, Rows};
 use super::definition::Actor;
 use super::registry::Registry;
 use super::shipping::{Head, Phase, ShippingStep};
@@ -29,8 +29,7 @@ pub(super) async fn check<A: Actor>(states: &States<A>) -> Result<(), Failure> {
     if is_unused {
         return states.check_unused().await;
     }
-    states.proven(Query::Load(Vec::new()), seen).await?;
-    Ok(states.accept(seen).await?)
+    states.proven(Query::Load(Vec::new()), seen).await.map(drop)
 }
 
 /// Takes the next step. Returns whether there was one.
@@ -76,11 +75,12 @@ async fn ship<A: Actor>(states: &States<A>) -> Result<bool, Failure> {
     if planted!(states.settings.limits.mutant, ConfirmsUnshipped) {
         states.propose(ShippingStep::Confirm(head)).await?;
     }
-    if states.query_current(Query::Ship(binding, Arc::new(shipment)), seen).await?.binding.is_none() {
+    let answer = states.query_current(Query::Ship(binding, Arc::new(shipment)), seen).await?;
+    if answer.binding.is_none() {
         // Either another node is ahead, or this names the fault.
         return states.proven(Query::Load(Vec::new()), seen).await.map(|_| false);
     }
-    states.accept(seen).await?;
+    states.accept(seen, &answer).await?;
     states.propose(ShippingStep::Confirm(head)).await?;
     Ok(true)
 }
@@ -131,7 +131,8 @@ async fn pause<A: Actor>(states: &States<A>, time: Duration) -> Result<(), CallE
 async fn adopt<A: Actor>(states: &States<A>, anyway: bool) -> Result<(), CallError> {
     let look = |it: &Registry<A>| (it.ledger().shipping().is_unused(), it.ledger().shipping().heads());
     let ((is_unused, seen), cluster) = (states.read(Consistency::Linearizable, look).await?, states.cluster().await?);
-    let found = states.query_from(Query::Load(Vec::new()), seen.timeline.filter(|_| !anyway)).await?.binding;
+    // A former primary that fits the log has lost nothing.
+    let Rows { binding: found, timeline, .. } = states.query(Query::Load(Vec::new())).await?;
     let head = found.map_or(Head::default(), |it| it.head);
     if found.is_none() || !seen.has(head) {
         // A cluster that works may have moved on since the first look.
@@ -152,8 +153,9 @@ async fn adopt<A: Actor>(states: &States<A>, anyway: bool) -> Result<(), CallErr
         if is_unused || !seen.has(head) {
             states.propose(ShippingStep::Adopt(seen.confirmed, head)).await?;
         }
-        if anyway {
-            states.follow(seen.timeline, |_, _| true).await?;
+        if let Some((timeline, store)) = timeline.zip(states.settings.store.as_ref()) {
+            store.set_timeline(timeline);
+            states.follow(seen.timeline, timeline).await?;
         }
         // A restored log has the pause of its backup.
         if found != Some(wanted) {

@@ -159,7 +159,7 @@ impl Table {
             }
         }
         rows.retain(|_| self.binding.is_some());
-        Rows { binding: self.binding, rows }
+        Rows { binding: self.binding, rows, timeline: None }
     }
 }
 

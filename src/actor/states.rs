@@ -6,6 +6,7 @@ use super::ledger::Found;
 use super::registry::{Command, Registry};
 use super::settings::Actors;
 use super::shipping::{Heads, ShippingStep, Timeline};
+use super::store::Store;
 use super::tasks::before;
 use super::versions;
 use nodewright::component::Time;
@@ -84,26 +85,28 @@ impl<A: Actor> States<A> {
         done.output.map(drop).map_err(CallError::Refused)
     }
 
-    /// Stores the database's timeline in place of `seen`, if `replaces` agrees. Returns the one that holds then.
-    pub(super) async fn follow(
-        &self,
-        seen: Option<Timeline>,
-        replaces: fn(Option<Timeline>, Timeline) -> bool,
-    ) -> Result<Option<Timeline>, CallError> {
-        let present = self.settings.store.as_ref().and_then(|store| store.database().ok()?.timeline());
-        let Some(present) = present.filter(|it| seen != Some(*it) && replaces(seen, *it)) else { return Ok(seen) };
-        self.propose(ShippingStep::Follow(seen, present)).await.map(|()| Some(present))
+    /// Makes `timeline` the earliest one that this type uses, in place of `seen`.
+    pub(super) async fn follow(&self, seen: Option<Timeline>, timeline: Timeline) -> Result<(), CallError> {
+        if seen == Some(timeline) { Ok(()) } else { self.propose(ShippingStep::Follow(seen, timeline)).await }
     }
 
     /// Runs a query on a server that is no former primary. Another type may have met the promoted server first.
     pub(super) async fn query_current(&self, query: Query, seen: Heads) -> Result<Rows, Failure> {
-        let is_later = |seen: Option<Timeline>, present| seen.is_some_and(|seen| seen.is_before(present));
-        self.query_from(query, self.follow(seen.timeline, is_later).await?).await
+        let shared = self.settings.store.as_ref().and_then(Store::timeline);
+        let later = shared.filter(|shared| seen.timeline.is_some_and(|own| own.is_before(*shared)));
+        if let Some(later) = later {
+            self.follow(seen.timeline, later).await?;
+        }
+        self.query_from(query, later.or(seen.timeline)).await
     }
 
     /// Remembers the timeline of a server that has proven to fit the log.
-    pub(super) async fn accept(&self, seen: Heads) -> Result<(), CallError> {
-        self.follow(seen.timeline, |seen, present| seen.is_none_or(|seen| !present.is_before(seen))).await.map(drop)
+    pub(super) async fn accept(&self, seen: Heads, answer: &Rows) -> Result<(), CallError> {
+        let Some((timeline, store)) = answer.timeline.zip(self.settings.store.as_ref()) else { return Ok(()) };
+        if store.timeline().is_none_or(|shared| !timeline.is_before(shared)) {
+            store.set_timeline(timeline);
+        }
+        self.follow(seen.timeline, timeline).await
     }
 
     /// Runs a query, and trusts its answer.
@@ -111,7 +114,7 @@ impl<A: Actor> States<A> {
         self.query_from(query, None).await
     }
 
-    pub(super) async fn query_from(&self, query: Query, earliest: Option<Timeline>) -> Result<Rows, Failure> {
+    async fn query_from(&self, query: Query, earliest: Option<Timeline>) -> Result<Rows, Failure> {
         let store = self.settings.store.as_ref().ok_or_else(|| Failure::lasting(NO_STORE))?;
         let database = store.database().map_err(Failure::lasting)?;
         let mut retries = RETRIES;
@@ -142,6 +145,7 @@ impl<A: Actor> States<A> {
                 return Err(Failure::lasting(if head.number < now.confirmed.number { OLDER } else { NEWER }));
             }
         }
+        self.accept(seen, &answer).await?;
         Ok((head.cleared <= seen.confirmed.number || seen.has(head)).then_some(answer))
     }
 

@@ -1,18 +1,26 @@
 //! The database of a type of actors, as users see it.
 
 use super::database::Database;
+use super::shipping::Timeline;
 use super::simulated_database::SimulatedDatabase;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Each type stores a later timeline within this time. Afterwards, an operator can adopt an earlier one.
+const TIMELINE_MEMORY: Duration = Duration::from_secs(30);
 
 /// A database for the states of durable actors: see [`Actors::store`](super::Actors::store).
 ///
-/// Several types can share one value, and so its connections.
+/// Let all types share one value. They then share its connections, and what it knows of a failover.
 #[derive(Clone)]
 #[non_exhaustive]
-pub struct Store(Result<Arc<dyn Database>, &'static str>);
+pub struct Store {
+    database: Result<Arc<dyn Database>, &'static str>,
+    /// The latest timeline on which a server has fitted the log of some type, and when it last has.
+    timeline: Arc<Mutex<Option<(Timeline, Instant)>>>,
+}
 
 impl Store {
     /// The PostgreSQL database at `url`, such as `postgres://shop:PASSWORD@db-1,db-2/shop`. Of several hosts, the one
@@ -23,17 +31,27 @@ impl Store {
     /// of the search path. A node refuses to start if the address cannot be read. The password is never printed.
     #[cfg(feature = "postgres")]
     pub fn postgres(url: &str) -> Self {
-        Store(super::postgres::Postgres::new(url).map(|it| Arc::new(it) as _))
+        Store { database: super::postgres::Postgres::new(url).map(|it| Arc::new(it) as _), timeline: Arc::default() }
     }
 
     /// A database in the simulator. Give all nodes the same one.
     pub fn simulated(database: &SimulatedDatabase) -> Self {
-        Store(Ok(Arc::new(database.clone())))
+        Store { database: Ok(Arc::new(database.clone())), timeline: Arc::default() }
     }
 
     /// Returns the database, or what is wrong with its address.
     pub(super) fn database(&self) -> Result<&Arc<dyn Database>, &'static str> {
-        self.0.as_ref().map_err(|problem| *problem)
+        self.database.as_ref().map_err(|problem| *problem)
+    }
+
+    /// Returns the latest timeline that a type has accepted lately.
+    pub(super) fn timeline(&self) -> Option<Timeline> {
+        let timeline = *self.timeline.lock().unwrap_or_else(PoisonError::into_inner);
+        timeline.filter(|(_, at)| at.elapsed() < TIMELINE_MEMORY).map(|(timeline, _)| timeline)
+    }
+
+    pub(super) fn set_timeline(&self, timeline: Timeline) {
+        *self.timeline.lock().unwrap_or_else(PoisonError::into_inner) = Some((timeline, Instant::now()));
     }
 }
 

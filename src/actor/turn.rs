@@ -110,7 +110,7 @@ pub(super) struct Handled {
     pub(super) state: Option<Bytes>,
     pub(super) forgets: bool,
     pub(super) timers: Vec<(Arc<str>, Option<Timer>)>,
-    /// Each stored message with the type of its receiver. Its id is still that of the handled message.
+    /// Each stored message with the type of its receiver. Its id is still a hash of its cause, ends and content.
     pub(super) sent: Vec<(&'static str, StoredMessage)>,
     /// That of a handled message with an idempotency key.
     pub(super) fingerprint: Option<u64>,
@@ -484,10 +484,11 @@ impl<A: Actor> Turn<A> {
         }
         running.send_refusal.map_or(Ok(()), Err)?;
         check_key(&to).map_err(|why| format!("for a stored message, {why}"))?;
-        Ok((
-            to_type,
-            StoredMessage { id, from: self.key.to_string(), to, body: limited("a stored message", body)?.into() },
-        ))
+        let content = body.as_ref().map_or(0, |(_, content)| *content).to_le_bytes();
+        let body = limited("a stored message", body.map(|(bytes, _)| bytes))?.into();
+        let [from_type, from] = [A::NAME, &self.key].map(str::as_bytes);
+        let id = wide_hash(&[&id.to_le_bytes(), from_type, from, to_type.as_bytes(), to.as_bytes(), &content]);
+        Ok((to_type, StoredMessage { id, from: self.key.to_string(), to, body }))
     }
 
     /// Returns to the state before the message, as far as it is stored.

@@ -5,7 +5,7 @@
 //! form in some place. Layouts are stored and compared between versions: the results must never change.
 
 use super::hash::{join, of_text};
-use super::walk::{Group, Leaf, Name, Part, Walker, walk};
+use super::walk::{Group, Leaf, Name, Part, Variant, Walker, walk};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -73,6 +73,8 @@ struct OpenGroup {
     form: u64,
     /// The step to the last part.
     step: u64,
+    /// Whether that part is a field of a struct with `flatten`.
+    is_flat_field: bool,
 }
 
 /// A place keeps only its last four steps, so that a recursive type has few places.
@@ -100,15 +102,23 @@ impl Walker for Survey {
             (Leaf::Variant(tag), Some(OpenGroup { group: Group::Struct(name, _), place, .. })) if tag.of == *name => {
                 *place = below(*place, of_text(tag.name));
             }
+            (
+                Leaf::Label(tag) | Leaf::Variant(Variant { name: tag, .. }),
+                Some(OpenGroup { is_flat_field: true, place, .. }),
+            ) => {
+                *place = below(*place, of_text(tag));
+            }
             // A struct with `flatten` hides the fields that it skips, so its fields are steps, but give it no form.
-            (Leaf::Label(field), Some(OpenGroup { group: Group::Map(_), step, .. })) => *step = of_text(field),
+            (Leaf::Label(field), Some(OpenGroup { group: Group::Map(_), step, is_flat_field, .. })) => {
+                (*step, *is_flat_field) = (of_text(field), true);
+            }
             (Leaf::None | Leaf::Unit(_), _) => {}
             _ => self.note(self.place, PLAIN),
         }
     }
 
     fn open(&mut self, group: Group, _: Name) {
-        self.open.push(OpenGroup { group, place: self.place, form: PLAIN, step: 0 });
+        self.open.push(OpenGroup { group, place: self.place, form: PLAIN, step: 0, is_flat_field: false });
         if let Group::Variant(variant) = group {
             self.place = below(self.place, of_text(variant.name));
         }
@@ -120,7 +130,7 @@ impl Walker for Survey {
             (Part::Field(name), _) => (open.form, open.step) = (open.form.wrapping_add(of_text(name)), of_text(name)),
             (Part::Item, Group::List(..)) => {}
             (Part::Item | Part::Value, _) => open.step = open.step.wrapping_add(1),
-            (Part::Key, _) => open.step = 0,
+            (Part::Key, _) => (open.step, open.is_flat_field) = (0, false),
         }
         self.place = below(open.place, open.step);
     }
@@ -161,7 +171,7 @@ mod tests {
     #[derive(Serialize)]
     struct Flat<T> {
         #[serde(flatten)]
-        inner: Holder<T>,
+        inner: T,
     }
 
     fn agree(a: impl Serialize, b: impl Serialize) -> bool {
@@ -181,10 +191,13 @@ mod tests {
                 enum Event {
                     Held(Hold),
                     Moved { to: u8 },
+                    Noted { data: Hold },
+                    Priced { data: RenamedHold },
                     Closed,
                 }
-                let all = || [Event::Held(Hold { cents: 1 }), Event::Moved { to: 2 }, Event::Closed];
-                all().iter().all(|a| all().iter().all(|b| agree(a, b)))
+                let (noted, priced) = (Event::Noted { data: Hold { cents: 1 } }, Event::Priced { data: RenamedHold { amount: 1 } });
+                let all = [Event::Held(Hold { cents: 1 }), Event::Moved { to: 2 }, noted, priced, Event::Closed];
+                all.iter().all(|a| all.iter().all(|b| agree(a, b) && agree(Flat { inner: a }, Flat { inner: b })))
             }};
         }
         let hold = || Hold { cents: 1 };

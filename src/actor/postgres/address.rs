@@ -59,10 +59,6 @@ impl Address {
         Ok(Address { config, authorities })
     }
 
-    pub(super) fn has_several_hosts(&self) -> bool {
-        self.config.get_hosts().len() > 1
-    }
-
     /// Connects to a host that takes writes, and also returns its place in the list. Of several, it takes the one that
     /// was promoted last, because a former primary may have returned. Among equals, the host `first` comes first.
     pub(super) async fn connect(

@@ -13,17 +13,15 @@ use address::Address;
 use nodewright::NodeHandle;
 use session::{Session, passing};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::AbortHandle;
 
 /// Maximum number of connections of one store.
 const CONNECTIONS_MAX: usize = 6;
-/// With several hosts, a connection is replaced after this time, because another host may have been promoted.
+/// A connection is replaced after this time, because another server may have been promoted, also behind a pooler.
 const SESSION_LIFE: Duration = Duration::from_secs(30);
-/// Each type stores a later timeline within this time. Afterwards, an operator can adopt an earlier one.
-const TIMELINE_MEMORY: Duration = Duration::from_secs(30);
 
 pub(super) struct Postgres {
     pool: Arc<Pool>,
@@ -42,14 +40,6 @@ struct Idle {
     sessions: Vec<Session>,
     /// The host that has answered last.
     host: usize,
-    /// The latest timeline, and when a query has last succeeded on it.
-    timeline: Option<(Timeline, Instant)>,
-}
-
-impl Idle {
-    fn timeline(&self) -> Option<Timeline> {
-        self.timeline.filter(|(_, at)| at.elapsed() < TIMELINE_MEMORY).map(|(timeline, _)| timeline)
-    }
 }
 
 impl Postgres {
@@ -87,10 +77,6 @@ impl Database for Postgres {
             task.await.map_err(passing)?
         })
     }
-
-    fn timeline(&self) -> Option<Timeline> {
-        self.pool.idle().timeline()
-    }
 }
 
 impl Pool {
@@ -102,7 +88,7 @@ impl Pool {
         let _permit = self.permits.acquire().await.map_err(passing)?;
         let (session, host) = {
             let mut idle = self.idle();
-            let is_old = |session: &Session| self.address.has_several_hosts() && session.age() > SESSION_LIFE;
+            let is_old = |session: &Session| session.age() > SESSION_LIFE;
             idle.sessions
                 .retain(|session| !session.client.is_closed() && !is_old(session) && !session.is_before(earliest));
             (idle.sessions.pop(), idle.host)
@@ -121,10 +107,8 @@ impl Pool {
         }
         let rows = rows.map_err(|failure| Failure { why: format!("PostgreSQL: {}", failure.why), ..failure })?;
         doubt.0 = None;
+        let rows = Rows { timeline: session.timeline(), ..rows };
         let mut idle = self.idle();
-        if let Some(timeline) = session.timeline().filter(|_| !session.is_before(idle.timeline())) {
-            idle.timeline = Some((timeline, Instant::now()));
-        }
         idle.sessions.push(session);
         idle.host = host;
         Ok(rows)

@@ -38,7 +38,9 @@ pub(super) async fn run(client: &Client, actor: &str, query: Query) -> Result<Ro
     let found = match found {
         Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Vec::new(),
         Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
-            return Err(Failure::passing("an earlier write has not ended: check the synchronous standby"));
+            return Err(Failure::passing(
+                "the table is locked, or an earlier write has not ended: check the locks and the synchronous standby",
+            ));
         }
         found => found.map_err(explained)?,
     };
@@ -46,7 +48,7 @@ pub(super) async fn run(client: &Client, actor: &str, query: Query) -> Result<Ro
     let unknown = || Failure::lasting("`nodewright_states` has another format: run the release that has written it");
     let binding = decoded(first.try_get(0).map_err(explained)?).ok_or_else(unknown)?;
     let rows = found.iter().map(state).filter_map(Result::transpose).collect::<Result<_, _>>()?;
-    Ok(Rows { binding: Some(binding), rows })
+    Ok(Rows { binding: Some(binding), rows, timeline: None })
 }
 
 fn state(row: &Row) -> Result<Option<(String, Option<Bytes>)>, Failure> {

@@ -11,6 +11,9 @@ use tokio_postgres::error::Severity;
 use tokio_postgres::tls::TlsConnect;
 use tokio_postgres::{AsyncMessage, Client, Config};
 
+/// A server process that waits for a lock does not notice that its client has gone, so such processes would pile up.
+const OPENING: &str = "SELECT current_setting('transaction_read_only'),
+    CASE WHEN current_setting('lock_timeout') = '0' THEN set_config('lock_timeout', '5s', false) END";
 /// The name of a WAL file begins with its timeline. The control file may still have the one before a promotion.
 const IDENTITY: &str =
     "SELECT system_identifier, ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int,
@@ -47,7 +50,7 @@ impl Session {
             }
         });
         let mut session = Session { client, warning, task: task.abort_handle(), opened: Instant::now(), server: None };
-        let mode = session.client.query_typed_one("SELECT current_setting('transaction_read_only')", &[]).await;
+        let mode = session.client.query_typed_one(OPENING, &[]).await;
         if mode.and_then(|row| row.try_get::<_, String>(0)).map_err(explained)? != "off" {
             return Err(Failure::passing("it takes no writes"));
         }

@@ -51,7 +51,8 @@ fn postgres_answers_as_the_simulated_database_does() {
                     Query::Scan { prefix, after, limit: rng.usize(1..9), is_whole: rng.bool() }
                 }
             };
-            let answer = block_on(postgres.run(&node, actor, query.clone(), None)).unwrap();
+            let mut answer = block_on(postgres.run(&node, actor, query.clone(), None)).unwrap();
+            assert!(answer.timeline.take().is_some());
             assert!(answer == model.run(query), "{actor}, step {step}: {:?}", answer.binding);
         }
     }

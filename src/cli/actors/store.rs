@@ -48,7 +48,7 @@ from then on, so give a trial cluster a copy of the database. The command refuse
     Adopt {
         #[command(flatten)]
         target: Target,
-        /// Take a database that does not fit, or a former primary; its states may contradict the timers, the stored messages and other states
+        /// Take a database that does not fit; its states may contradict the timers, the stored messages and other states
         #[arg(long)]
         anyway: bool,
     },

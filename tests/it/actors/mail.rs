@@ -131,7 +131,9 @@ fn the_messages_of_a_timer_have_the_same_effect_keys_in_another_history() {
         (0..seed).for_each(|_| ask(&mut world, vec![pass("other", Step::Keep(0))]).unwrap());
         let (senders, charge) = (world.handle(NodeIndex(0)).actors::<Tray<0>>(), pass("b", Step::KeepUnlessBroken(1)));
         // The key gives the timer the same id in each world, as a backup does.
-        world.block_on(senders.ask_with_key_async("a", 7, vec![Step::Later(vec![charge.clone(), charge])], T)).unwrap();
+        let mut steps = vec![charge.clone(), charge];
+        steps.insert(seed as usize, pass("other", Step::Keep(0)));
+        world.block_on(senders.ask_with_key_async("a", 7, vec![Step::Later(steps)], T)).unwrap();
         world.run_for(3 * SECOND);
         outside.keys.lock().unwrap().clone()
     };

@@ -12,7 +12,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from cluster import TYPES, Provider, Shop
-from server import PASSWORD, USER, Server, until, url
+from server import PASSWORD, USER, Server, program, until, url
 
 
 def contract(server: Server) -> None:
@@ -61,7 +61,9 @@ def returned_primary(shop: Shop, former: Server, promoted: Server) -> None:
     shop.start(0, url(former, promoted))
     for name in TYPES:
         shop.await_command(1, "former primary", "actors", "store", name)
+    shop.await_command(0, "go to the database", "actors", "adopt", "stock")
     promoted.start()
+    former.crash()
     assert shop.read("/orders/1") == "Paid"
 
 
@@ -111,6 +113,15 @@ def tls(shop: Shop, server: Server) -> None:
         server.sql("SELECT bool_and(ssl) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE usename = 'shop'")
         == "t"
     )
+
+
+def locked_table(shop: Shop, server: Server) -> None:
+    """A query ends at a lock. If only its client gave up, its server process would stay."""
+    command = [program("psql"), *server.login(), "-X", "-d", "shop"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as holder:
+        print("BEGIN; LOCK nodewright_states;", file=holder.stdin, flush=True)
+        until("the server's timeout", lambda: "due to lock timeout" in (server.folder / "server.log").read_text())
+    until("a read", lambda: shop.request(0, "GET", "/orders/1")[0] == 200)
 
 
 def cancelled_wait(shop: Shop, server: Server) -> None:
@@ -192,7 +203,7 @@ def main(programs: str) -> None:
         stack.callback(server.crash)
         returned_primary(shop, former, server)
         print("ok: returned_primary", flush=True)
-        for check in (rival_servers, wrong_addresses, tls, cancelled_wait, backup_and_restore, move_back):
+        for check in (rival_servers, wrong_addresses, tls, locked_table, cancelled_wait, backup_and_restore, move_back):
             check(shop, server)
             print(f"ok: {check.__name__}", flush=True)
 
