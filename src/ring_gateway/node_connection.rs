@@ -17,6 +17,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 pub(super) struct NodeConnection {
     pub(super) node: String,
     pub(super) stream: TcpStream,
+    /// The id of the node's cluster: 0 if it has none yet, and `None` if its version does not tell.
+    pub(super) cluster: Option<u64>,
     /// Bytes that were received but not consumed yet.
     read: BytesMut,
     stall_timeout: Duration,
@@ -69,12 +71,17 @@ impl NodeConnection {
         let _ = stream.set_nodelay(true); // a failure only adds latency
         // Closing sends a reset, so that a paused node drops the request that waits for it.
         socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).map_err(|error| error.to_string())?;
-        let mut link =
-            NodeConnection { node: node.into(), stream, read: BytesMut::new(), stall_timeout: limits.stall_timeout };
+        let mut link = NodeConnection {
+            node: node.into(),
+            stream,
+            cluster: None,
+            read: BytesMut::new(),
+            stall_timeout: limits.stall_timeout,
+        };
         let proved = async {
             let hello = match token {
-                Some(token) => format!("AUTH {}\nNODE PING\n", token.as_str()),
-                None => "NODE PING\n".into(),
+                Some(token) => format!("AUTH {}\nNODE PING\nNODE CLUSTER\n", token.as_str()),
+                None => "NODE PING\nNODE CLUSTER\n".into(),
             };
             link.say(&hello).await.map_err(|error| error.to_string())?;
             let expected: &[&str] = if token.is_some() { &["OK", "PONG"] } else { &["PONG"] };
@@ -89,10 +96,11 @@ impl NodeConnection {
                     Err(error) => return Err(error.to_string().into()),
                 }
             }
-            Ok(())
+            let line = link.line().await.map_err(|error| error.to_string())?;
+            Ok(line.trim_end().strip_prefix("OK cluster=").and_then(|id| u64::from_str_radix(id, 16).ok()))
         };
         match timeout(limits.connect_timeout, proved).await {
-            Ok(proved) => proved.map(|()| link),
+            Ok(proved) => proved.map(|cluster| NodeConnection { cluster, ..link }),
             Err(_) => Err(format!("it does not answer within {:?}", limits.connect_timeout).into()),
         }
     }

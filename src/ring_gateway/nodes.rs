@@ -7,11 +7,13 @@ use crate::service::ring::name::FileName;
 use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::service::ring::rendezvous::ranked;
 use crate::service::ring::text::{ClientError, RingRequest};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
+
+const FOREIGN: &str = "it is not in this gateway's cluster. After a restore or a recovery, restart the gateway";
 
 /// Clones share what is known about the nodes.
 #[derive(Clone)]
@@ -35,6 +37,16 @@ struct NodeStates {
     states: BTreeMap<String, NodeStatus>,
     /// The netmap from the last successful poll.
     netmap: Netmap,
+    /// The addresses of that netmap.
+    members: BTreeSet<String>,
+    /// The id of their cluster, if they have told it.
+    cluster: Option<u64>,
+}
+
+impl NodeStates {
+    fn is_foreign(&self, cluster: Option<u64>) -> bool {
+        self.cluster.zip(cluster).is_some_and(|(own, other)| own != other)
+    }
 }
 
 impl Nodes {
@@ -64,7 +76,7 @@ impl Nodes {
     /// file name, or by a counter if `name` is `None`.
     pub(super) fn order(&self, name: Option<&FileName>) -> Vec<String> {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed).to_le_bytes();
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = self.seen();
         let mut all: Vec<String> = seen.states.keys().cloned().collect();
         all.extend(self.named.iter().filter(|node| !seen.states.contains_key(*node)).cloned());
         let mut order = ranked(name.map_or(&turn, |name| name.as_str().as_bytes()), all);
@@ -84,7 +96,11 @@ impl Nodes {
         let mut whys = Vec::new();
         while !order.is_empty() {
             let node = order.remove(0);
-            match NodeConnection::open(&node, self.token.as_ref(), &self.limits).await {
+            let link = NodeConnection::open(&node, self.token.as_ref(), &self.limits).await;
+            let is_foreign = |link: &NodeConnection| self.seen().is_foreign(link.cluster);
+            match link
+                .and_then(|link| if is_foreign(&link) { Err(OpenError::Failed(FOREIGN.into())) } else { Ok(link) })
+            {
                 Ok(link) => return Ok(link),
                 Err(OpenError::Denied(why)) if self.is_key => return Err(ClientError::Denied(why)),
                 Err(OpenError::Denied(why) | OpenError::Failed(why)) => {
@@ -100,7 +116,7 @@ impl Nodes {
 
     /// Marks `node` as suspect until the next poll, and triggers that poll.
     pub(super) fn failed(&self, node: &str) {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen();
         seen.states.insert(node.into(), NodeStatus::Suspect);
         drop(seen);
         self.doubt.notify_one();
@@ -108,7 +124,7 @@ impl Nodes {
 
     /// Returns the netmap from the last poll. If no node has answered that poll, all nodes are dead.
     pub(super) fn netmap(&self) -> Netmap {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner).netmap.clone()
+        self.seen().netmap.clone()
     }
 
     /// Polls the netmap forever.
@@ -122,27 +138,38 @@ impl Nodes {
     }
 
     async fn look(&self) {
+        let mut successors = BTreeMap::<Option<u64>, usize>::new();
         for node in self.order(None) {
             let Ok(mut link) = NodeConnection::open(&node, self.token.as_ref(), &self.limits).await else {
-                self.seen.lock().unwrap_or_else(PoisonError::into_inner).states.insert(node, NodeStatus::Suspect);
+                self.seen().states.insert(node, NodeStatus::Suspect);
                 continue;
             };
+            if self.seen().is_foreign(link.cluster) {
+                // One machine may be reused. Only a restore or a new ring replaces most members at their addresses.
+                let (mut seen, count) = (self.seen(), successors.entry(link.cluster).or_default());
+                *count += usize::from(link.cluster != Some(0) && seen.members.contains(&node));
+                if 2 * *count <= seen.members.len() {
+                    seen.states.insert(node, NodeStatus::Suspect);
+                    continue;
+                }
+                log::warn!(target: "nodewright::ring_gateway", "most nodes are in another cluster now, which the gateway follows");
+            }
             let Ok(lines) = link.ask(&RingRequest::Netmap { all: true }, self.limits.answer_timeout).await else {
                 continue;
             };
             match Netmap::from_lines(lines.iter().map(String::as_str)) {
-                Ok(netmap) => return self.learn(&node, netmap),
+                Ok(netmap) => return self.learn(&node, link.cluster, netmap),
                 Err(why) => log::warn!(target: "nodewright::ring_gateway", "cannot read the netmap from {node}: {why}"),
             }
         }
         log::warn!(target: "nodewright::ring_gateway", "cannot read the netmap from any node");
         // Otherwise the last netmap would show a healthy ring for ever.
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen();
         seen.netmap.0.values_mut().for_each(|status| *status = NodeStatus::Dead);
     }
 
     /// Stores a netmap received from `from`. Its keys are ports, or `host:port` if two nodes use the same port.
-    fn learn(&self, from: &str, netmap: Netmap) {
+    fn learn(&self, from: &str, cluster: Option<u64>, netmap: Netmap) {
         let host = from.rsplit_once(':').map_or(from, |(host, _)| host);
         let address = |port: &String| {
             if port.contains(':') {
@@ -151,8 +178,13 @@ impl Nodes {
             let named = self.named.iter().find(|node| node.rsplit_once(':').is_some_and(|(_, own)| own == port));
             named.cloned().unwrap_or_else(|| format!("{host}:{port}"))
         };
-        let states = netmap.0.iter().map(|(port, status)| (address(port), *status)).collect();
-        *self.seen.lock().unwrap_or_else(PoisonError::into_inner) = NodeStates { states, netmap };
+        let states: BTreeMap<_, _> = netmap.0.iter().map(|(port, status)| (address(port), *status)).collect();
+        let (members, mut seen) = (states.keys().cloned().collect(), self.seen());
+        *seen = NodeStates { states, netmap, members, cluster: cluster.filter(|id| *id != 0).or(seen.cluster) };
+    }
+
+    fn seen(&self) -> MutexGuard<'_, NodeStates> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -169,7 +201,7 @@ mod tests {
     fn the_living_come_first_in_the_order_of_the_name() {
         let nodes = nodes(&["h:7000", "h:7001", "h:7002"]);
         let before = nodes.order(FileName::from_bytes(b"a").ok().as_ref());
-        nodes.learn("h:7000", Netmap::from_entries("7000=Alive,7001=Alive,7002=Alive").expect("a map"));
+        nodes.learn("h:7000", None, Netmap::from_entries("7000=Alive,7001=Alive,7002=Alive").expect("a map"));
         assert_eq!(nodes.order(FileName::from_bytes(b"a").ok().as_ref()), before);
         nodes.failed(&before[0]);
         assert_eq!(nodes.order(FileName::from_bytes(b"a").ok().as_ref()), [&before[1..], &before[..1]].concat());
@@ -177,11 +209,50 @@ mod tests {
         assert_eq!(firsts.len(), 2, "without a name they take turns");
     }
 
+    /// Starts a node whose cluster is `id`, and whose ring has the addresses `ring`. With the id 0 it is down.
+    fn fake(id: &Arc<AtomicUsize>, ring: &Arc<Mutex<Vec<String>>>) -> String {
+        use std::io::{BufRead, BufReader, Write};
+        let (listener, id, ring) =
+            (std::net::TcpListener::bind("127.0.0.1:0").expect("a port"), id.clone(), ring.clone());
+        let address = listener.local_addr().expect("bound").to_string();
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten().filter(|_| id.load(Ordering::SeqCst) > 0) {
+                for line in BufReader::new(&stream).lines().map_while(Result::ok) {
+                    let reply = match line.as_str() {
+                        "NODE PING" => "PONG\n".into(),
+                        "NODE CLUSTER" => format!("OK cluster={:016x}\n", id.load(Ordering::SeqCst)),
+                        _ => {
+                            ring.lock().expect("a ring").iter().map(|it| format!("{it}=Alive\n")).collect::<String>()
+                                + "OK\n"
+                        }
+                    };
+                    let _ = (&stream).write_all(reply.as_bytes());
+                }
+            }
+        });
+        address
+    }
+
+    #[test]
+    fn another_cluster_counts_only_when_it_has_replaced_most_members() {
+        let (ids, ring) = ([(); 3].map(|()| Arc::new(AtomicUsize::new(1))), Arc::default());
+        let addresses = Vec::from_iter(ids.iter().map(|id| fake(id, &ring)));
+        ring.lock().expect("a ring").clone_from(&addresses);
+        let limits = GatewayLimits { connect_timeout: Duration::from_secs(60), ..GatewayLimits::default() };
+        let nodes = Nodes::new(addresses, None, limits, Duration::from_secs(5));
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        for (clusters, used) in [([1, 1, 1], Some(1)), ([0, 0, 2], None), ([1, 0, 2], Some(1)), ([0, 2, 2], Some(2))] {
+            ids.iter().zip(clusters).for_each(|(id, cluster)| id.store(cluster, Ordering::SeqCst));
+            runtime.block_on(nodes.look());
+            assert_eq!(runtime.block_on(nodes.open(&mut nodes.order(None))).ok().and_then(|link| link.cluster), used);
+        }
+    }
+
     #[test]
     fn ports_are_found_at_their_hosts() {
         let nodes = nodes(&["one:7000", "two:7001"]);
         let map = "7000=Dead,7001=Alive,7002=Alive,three:9=Joining";
-        nodes.learn("two:7001", Netmap::from_entries(map).expect("a map"));
+        nodes.learn("two:7001", None, Netmap::from_entries(map).expect("a map"));
         let order = nodes.order(FileName::from_bytes(b"a").ok().as_ref());
         assert_eq!(order[..2].iter().collect::<std::collections::BTreeSet<_>>().len(), 2);
         assert!(order[..2].contains(&"two:7001".into()) && order[..2].contains(&"two:7002".into()), "{order:?}");

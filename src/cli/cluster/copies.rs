@@ -25,10 +25,10 @@ pub(super) fn await_copies(
     member: &ClusterMember,
     pause: impl Fn(&str) -> Result<(), CliError>,
 ) -> Result<Copies, CliError> {
-    let mut progress = (None, Instant::now());
+    let (began, mut progress) = (Instant::now(), (None, Instant::now()));
     loop {
         // The overview counts no file that `ring undo` can restore, but the member does.
-        let own = own_copies(remote, member)?;
+        let own = own_copies(remote, member, began.elapsed())?;
         let has_all = own.map(|own| own.has_all);
         let overview = match remote.overview() {
             Err(refusal) if refusal.status == 1 => {
@@ -73,8 +73,12 @@ pub(super) fn await_copies(
 }
 
 /// Returns `None` if the asked node or the member runs an earlier version.
-pub(super) fn own_copies(remote: &mut Remote, member: &ClusterMember) -> Result<Option<OwnCopies>, CliError> {
-    remote.ask_if_known(&ClusterRequest::HasCopies(member.id))
+pub(super) fn own_copies(
+    remote: &mut Remote,
+    member: &ClusterMember,
+    age: Duration,
+) -> Result<Option<OwnCopies>, CliError> {
+    remote.ask_if_known(&ClusterRequest::HasCopies(member.id, age))
 }
 
 /// Returns whether `member` should store a part and has not shown it, although another node has it or is silent.

@@ -175,7 +175,11 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
                     remote.ask::<()>(&ClusterRequest::Admit(it.id))?;
                     "is entering the ring"
                 }
-                _ if !has_ring && own_copies(&mut remote, it)?.is_some_and(|own| !own.has_all) => "is reading the ring",
+                _ if !has_ring
+                    && own_copies(&mut remote, it, waiting.since.elapsed())?.is_some_and(|own| !own.has_all) =>
+                {
+                    "is reading the ring"
+                }
                 is_seated => break (it.clone(), is_seated.is_some()),
             },
         };

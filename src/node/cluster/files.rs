@@ -7,7 +7,7 @@ use crate::error::CallError;
 use crate::id::NodeId;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::ring::catalog::{self, Answer, Query};
-use crate::service::ring::member::{self, MarkNode, MemberStatus, ReadMemberStatus};
+use crate::service::ring::member::{self, CheckOwnCopies, MarkNode, MemberStatus, ReadMemberStatus};
 use crate::service::ring::text::reply::{ErrorCode, RequestError, RingReply};
 use crate::service::ring::text::{RebalanceRate, RingRequest};
 use bytes::Bytes;
@@ -49,14 +49,12 @@ pub(super) fn mark(node: &Running, id: NodeId, has_left: bool) -> Result<(), Cal
     Ok(())
 }
 
-pub(super) fn own_copies(node: &Running) -> Result<OwnCopies, CallError> {
+pub(super) fn own_copies(node: &Running, age: Duration) -> Result<OwnCopies, CallError> {
     if !has_files(node) {
         return Ok(OwnCopies { has_all: true, fetched_bytes: 0 });
     }
-    let status = node.call(ReadMemberStatus, LOCAL_TIMEOUT)?;
-    // Files that pause for an upgrade are not in the catalog yet, so the ring has given this node none.
-    let is_unconverted = status.members.is_empty() && status.pause.is_some();
-    Ok(OwnCopies { has_all: status.has_all_copies || is_unconverted, fetched_bytes: status.fetched_bytes })
+    let (has_all, fetched_bytes) = node.call(CheckOwnCopies(age), LOCAL_TIMEOUT)?;
+    Ok(OwnCopies { has_all, fetched_bytes })
 }
 
 /// Moves the parts off a node. Returns what is left to do after `timeout`, or after the ring's first report.

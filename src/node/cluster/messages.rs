@@ -46,8 +46,8 @@ pub enum ClusterRequest {
     ChangeKey(KeyChange),
     /// Whether a node has the log, and a vote unless all votes are taken. That node itself answers.
     IsSeated(NodeId),
-    /// The [`OwnCopies`] of a node. That node itself answers.
-    HasCopies(NodeId),
+    /// The [`OwnCopies`] of a node. That node itself answers, from what the others have told it within this time.
+    HasCopies(NodeId, Duration),
 }
 
 /// How far a node is with its copies of the ring's files. The default stands for a silent node.

@@ -20,7 +20,7 @@ pub(super) fn mark(_: &Running, _: NodeId, _: bool) -> Result<(), CallError> {
     Ok(())
 }
 
-pub(super) fn own_copies(_: &Running) -> Result<OwnCopies, CallError> {
+pub(super) fn own_copies(_: &Running, _: Duration) -> Result<OwnCopies, CallError> {
     Ok(OwnCopies { has_all: true, fetched_bytes: 0 })
 }
 

@@ -63,8 +63,8 @@ fn answer(node: &Running, images: &Images, request: &Request) -> Result<Vec<u8>,
         ClusterRequest::Id => encoded(&node.call(ReadStatus, timeout)?.group),
         ClusterRequest::IsSeated(id) if id != me => pass_on(node, id, request, &false)?,
         ClusterRequest::IsSeated(_) => encoded(&is_seated(node, timeout.min(MEMBER_TIMEOUT / 2))?),
-        ClusterRequest::HasCopies(id) if id != me => pass_on(node, id, request, &OwnCopies::default())?,
-        ClusterRequest::HasCopies(_) => encoded(&files::own_copies(node)?),
+        ClusterRequest::HasCopies(id, _) if id != me => pass_on(node, id, request, &OwnCopies::default())?,
+        ClusterRequest::HasCopies(_, age) => encoded(&files::own_copies(node, age)?),
         ClusterRequest::Files(request) => files::answer(node, request, timeout)?,
     })
 }

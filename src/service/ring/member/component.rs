@@ -132,8 +132,10 @@ impl Machines {
 
     fn request(&mut self, id: ClientId, request: RingRequest, until: Time, env: Own<'_, '_, '_>) {
         let topology = &env.it.topology;
-        let (is_open, needs_ring) =
-            (topology.overview().is_open, !matches!(request, RingRequest::Ping | RingRequest::Status));
+        let (is_open, needs_ring) = (
+            topology.overview().is_open,
+            !matches!(request, RingRequest::Ping | RingRequest::Cluster | RingRequest::Status),
+        );
         // After a restart, a replica may not know of its removal: it only finds no leader.
         if self.is_removed
             || !self.deputy.knows_leader() && topology.get(env.me()).is_some_and(|it| it.state == NodeState::Left)
@@ -543,7 +545,10 @@ impl NetComponent for RingMember {
                 env.cx.set_timer(Timer::Tick, Duration::ZERO);
             }
             Input::Message { from, head, body } => machines.receive(from, head, body, env),
-            Input::Peer(PeerChange::Known { incarnation, .. }) => env.it.topology.suspect(incarnation.node, None),
+            Input::Peer(PeerChange::Known { incarnation, .. }) => {
+                env.it.topology.suspect(incarnation.node, None);
+                machines.reconciler.node_has_started();
+            }
             Input::Peer(PeerChange::Ended { incarnation, .. }) => env.it.nodes.peer_ended(*incarnation),
             Input::Event(event) => machines.event(event, env),
             Input::Signal(signal) => machines.signal(signal, env),
@@ -615,10 +620,6 @@ pub struct MemberStatus {
     pub missing: u64,
     /// Number of copies that the running repair has made.
     pub repaired: u64,
-    /// Bytes of copies that this incarnation has fetched.
-    pub fetched_bytes: u64,
-    /// Whether this node has each of its copies that any node has, also of files that `ring undo` can restore.
-    pub has_all_copies: bool,
     /// Duration of the running repair.
     pub repairing_for: Duration,
     /// Why files pause.
@@ -643,14 +644,32 @@ impl Answers<ReadMemberStatus> for RingMember {
             left: nodes.iter().filter(|it| it.state == NodeState::Left).map(|it| it.node).collect(),
             missing: machines.missing(&self.shared),
             repaired: machines.repaired() - machines.last_whole.1,
-            fetched_bytes: machines.fetches.bytes(),
-            has_all_copies: machines.reconciler.lacks_only_lost_chunks(&machines.fetches)
-                && machines.disk_watch.is_sound(),
             repairing_for: cx.now().since(machines.last_whole.0),
             pause: machines.conversion.obstacle().map(String::from),
             damage: machines.disk_watch.damage().clone(),
         };
         reply.send(Ok(status), cx);
+    }
+}
+
+/// Asks whether this node has each of its copies that any node has, also of files that `ring undo` can restore. A chunk
+/// counts as lost only if all nodes have denied it within this time. The reply also has the bytes that the node has fetched.
+pub struct CheckOwnCopies(pub Duration);
+
+impl Call for CheckOwnCopies {
+    type To = RingMember;
+    type Reply = (bool, u64);
+    type Error = CallError;
+}
+
+impl Answers<CheckOwnCopies> for RingMember {
+    fn answer(&mut self, CheckOwnCopies(age): CheckOwnCopies, reply: Reply<CheckOwnCopies>, cx: Cx<'_, '_>) {
+        let Machines { reconciler, fetches, disk_watch, conversion, .. } = &mut self.machines;
+        let since = Time::ZERO + cx.now().since(Time::ZERO).saturating_sub(age);
+        let has_all = reconciler.has_all_it_can_get(since, fetches, cx.now()) && disk_watch.is_sound();
+        // Files that pause for an upgrade are not in the catalog yet, so the ring has given this node none.
+        let is_unconverted = !self.shared.topology.overview().is_open && conversion.obstacle().is_some();
+        reply.send(Ok((has_all || is_unconverted, fetches.bytes())), cx);
     }
 }
 

@@ -128,7 +128,7 @@ fn need(request: &RingRequest) -> Need<'_> {
     use RingRequest::*;
     match request {
         // Each client needs these to find a node.
-        Auth(_) | Ping | Status | Netmap { .. } => Need::Somewhere(Right::Monitor),
+        Auth(_) | Ping | Cluster | Status | Netmap { .. } => Need::Somewhere(Right::Monitor),
         Discover | Walk => Need::Everywhere(Right::Monitor),
         List | Copies | WhatIf(_) => Need::Everywhere(Right::Read),
         ListPage(list) | ListDeleted(list) => Need::Files(Right::Read, &list.prefix),

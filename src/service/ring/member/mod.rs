@@ -55,7 +55,7 @@ mod message;
 mod topology;
 
 pub use caller::{ConnectionReset, Execute, RingCallError, Talk};
-pub use component::{MarkNode, MemberStatus, NAME, ReadMemberStatus, RingMember};
+pub use component::{CheckOwnCopies, MarkNode, MemberStatus, NAME, ReadMemberStatus, RingMember};
 pub use config::Config;
 #[cfg(feature = "lab")]
 pub use config::Mutant;

@@ -78,6 +78,7 @@ pub(super) fn describe(request: &RingRequest, env: &Env<'_, '_, impl Host>) -> O
     Some(match request {
         RingRequest::Ping => "PONG\n".into(),
         RingRequest::Status => reply::status(&env.it.address, topology.next(me)).into(),
+        RingRequest::Cluster => format!("OK cluster={:016x}\n", env.it.log).into(),
         RingRequest::Copies => format!("OK wanted={}\n", env.wanted_copies()).into(),
         RingRequest::Netmap { all } => {
             let states = topology.present().map(|it| (topology.port(it.node), env.status(it.node)));

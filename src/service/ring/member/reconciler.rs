@@ -88,6 +88,8 @@ pub(super) struct Reconciler {
     retries: BTreeMap<PushId, Retry>,
     scan: Option<Scan>,
     next_scan: Option<Time>,
+    /// When all losses were last put in doubt; `None` if a node has started since.
+    doubted_at: Option<Time>,
     has_seen_short_extent: bool,
     has_warned: bool,
 }
@@ -106,8 +108,23 @@ impl Reconciler {
         self.retries.is_empty() && self.lacks_only_lost_chunks(fetches)
     }
 
-    /// The same, except for chunks that no node has.
-    pub(super) fn lacks_only_lost_chunks(&self, fetches: &Fetches) -> bool {
+    /// The same, except for chunks that all nodes have denied after `since`. Asks again if the answers are older.
+    pub(super) fn has_all_it_can_get(&mut self, since: Time, fetches: &Fetches, now: Time) -> bool {
+        if self.doubted_at.is_none_or(|at| at < since) {
+            self.doubted_at = Some(now);
+            for retry in self.retries.values_mut() {
+                *retry = Retry { at: Some(now), missing: retry.missing, ..Retry::default() };
+            }
+        }
+        self.lacks_only_lost_chunks(fetches)
+    }
+
+    /// A node that starts may have chunks that it has denied before.
+    pub(super) fn node_has_started(&mut self) {
+        self.doubted_at = None;
+    }
+
+    fn lacks_only_lost_chunks(&self, fetches: &Fetches) -> bool {
         let has_scanned = self.is_current() && self.scan.is_none() && self.next_scan.is_none();
         has_scanned
             && self.doubtful.len() < BATCH
@@ -428,4 +445,27 @@ fn labelled(push: PushId, standing: Option<Standing>, env: &Env<'_, '_, impl Hos
     let is_whole = file.extents.len() == 1;
     let label = (!own.is_empty()).then_some(Label { log: env.it.log, name, file });
     Labelled { push, label, shown: if is_whole { own } else { Vec::new() } }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::{Incarnation, IncarnationNumber, NodeId};
+
+    #[test]
+    fn a_loss_counts_only_if_it_is_newer_than_the_question_and_than_each_start_of_a_node() {
+        let (mut it, fetches) = (Reconciler { confirmed: Some(1), ..Reconciler::default() }, Fetches::default());
+        let push = PushId { incarnation: Incarnation { node: NodeId(1), number: IncarnationNumber(1) }, number: 1 };
+        let at = |seconds| Time::ZERO + Duration::from_secs(seconds);
+        let lose = |it: &mut Reconciler| it.retries.entry(push).or_default().lacks_only_lost = true;
+        let ask = |it: &mut Reconciler, since, now| it.has_all_it_can_get(at(since), &fetches, at(now));
+        lose(&mut it);
+        assert!(!ask(&mut it, 10, 10) && it.retries[&push].at == Some(at(10)));
+        lose(&mut it);
+        assert!(ask(&mut it, 10, 12) && !it.is_complete(&fetches));
+        assert!(!ask(&mut it, 20, 20));
+        lose(&mut it);
+        it.node_has_started();
+        assert!(!ask(&mut it, 20, 22));
+    }
 }

@@ -58,6 +58,7 @@ fn node(verb: &[u8], rest: Option<&[u8]>) -> Parsed {
     match verb {
         b"PING" => nothing("NODE PING", rest, RingRequest::Ping),
         b"STATUS" => nothing("NODE STATUS", rest, RingRequest::Status),
+        b"CLUSTER" => nothing("NODE CLUSTER", rest, RingRequest::Cluster),
         b"COPIES" => nothing("NODE COPIES", rest, RingRequest::Copies),
         b"HEAL" => nothing("NODE HEAL", rest, RingRequest::Heal),
         b"REBUILD" => nothing("NODE REBUILD", rest, RingRequest::Rebuild),

@@ -42,6 +42,7 @@ fn every_verb_is_read() {
     let rows: Vec<(&str, RingRequest)> = vec![
         ("AUTH s3cret", RingRequest::Auth("s3cret".into())),
         ("NODE PING", RingRequest::Ping),
+        ("NODE CLUSTER", RingRequest::Cluster),
         ("node ping", RingRequest::Ping),
         ("Node Status", RingRequest::Status),
         ("NODE NEXT 127.0.0.1:7001", RingRequest::Next("127.0.0.1:7001".into())),

@@ -24,7 +24,7 @@ fn add(ring: &mut RingWorld, right: Right, prefix: Option<&str>) -> AccessKey {
 fn each_verb_takes_exactly_the_keys_of_its_rule() {
     // A `@` stands for a name. A verb without one is for the whole cluster, except for the first row.
     let rules = [
-        (Right::Monitor, "NODE PING|NODE STATUS|NETMAP GET"),
+        (Right::Monitor, "NODE PING|NODE CLUSTER|NODE STATUS|NETMAP GET"),
         (Right::Monitor, "NETMAP DISCOVER|TOPOLOGY WALK"),
         (
             Right::Read,
