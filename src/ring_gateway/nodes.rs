@@ -21,8 +21,8 @@ pub(super) struct Nodes {
     /// Configured addresses, which are never removed.
     named: Arc<[String]>,
     token: Option<BearerToken>,
-    /// Whether `token` is the access key of a client. Its refusal then says nothing about the node.
-    is_key: bool,
+    /// The access key of a client, which takes the place of `token`.
+    key: Option<BearerToken>,
     pub(super) limits: GatewayLimits,
     poll: Duration,
     /// Node states by address. The lock is held only for a single read or update.
@@ -52,12 +52,12 @@ impl NodeStates {
 impl Nodes {
     pub(super) fn new(named: Vec<String>, token: Option<BearerToken>, limits: GatewayLimits, poll: Duration) -> Self {
         let (seen, doubt, turn) = (Arc::default(), Arc::default(), Arc::default());
-        Nodes { named: named.into(), token, is_key: false, limits, poll, seen, doubt, turn }
+        Nodes { named: named.into(), token, key: None, limits, poll, seen, doubt, turn }
     }
 
     /// Returns the nodes as a client with this access key reaches them. The nodes check the key and its rights.
     pub(super) fn with_key(&self, key: BearerToken) -> Self {
-        Nodes { token: Some(key), is_key: true, ..self.clone() }
+        Nodes { key: Some(key), ..self.clone() }
     }
 
     /// Asks a node whether the client's key is valid. A wrong key gives [`ClientError::Denied`].
@@ -69,7 +69,7 @@ impl Nodes {
     }
 
     pub(super) fn has_key(&self) -> bool {
-        self.is_key
+        self.key.is_some()
     }
 
     /// Returns the nodes in the order in which to try them, live nodes first. Nodes in the same state are ranked by the
@@ -96,13 +96,14 @@ impl Nodes {
         let mut whys = Vec::new();
         while !order.is_empty() {
             let node = order.remove(0);
-            let link = NodeConnection::open(&node, self.token.as_ref(), &self.limits).await;
-            let is_foreign = |link: &NodeConnection| self.seen().is_foreign(link.cluster);
-            match link
-                .and_then(|link| if is_foreign(&link) { Err(OpenError::Failed(FOREIGN.into())) } else { Ok(link) })
-            {
+            match self.open_own(&node, self.key.as_ref().or(self.token.as_ref())).await {
                 Ok(link) => return Ok(link),
-                Err(OpenError::Denied(why)) if self.is_key => return Err(ClientError::Denied(why)),
+                // An outdated name may lead to a node of another cluster, which does not know the key.
+                Err(OpenError::Denied(why))
+                    if self.has_key() && self.open_own(&node, self.token.as_ref()).await.is_ok() =>
+                {
+                    return Err(ClientError::Denied(why));
+                }
                 Err(OpenError::Denied(why) | OpenError::Failed(why)) => {
                     log::info!(target: "nodewright::ring_gateway", "skipping {node}: {why}");
                     whys.push(format!("{node}: {why}"));
@@ -112,6 +113,11 @@ impl Nodes {
         }
         let whys = if whys.is_empty() { "none is known".into() } else { whys.join("; ") };
         Err(ClientError::Unreachable(format!("no node answers ({whys})")))
+    }
+
+    async fn open_own(&self, node: &str, token: Option<&BearerToken>) -> Result<NodeConnection, OpenError> {
+        let link = NodeConnection::open(node, token, &self.limits).await?;
+        if self.seen().is_foreign(link.cluster) { Err(OpenError::Failed(FOREIGN.into())) } else { Ok(link) }
     }
 
     /// Marks `node` as suspect until the next poll, and triggers that poll.
@@ -138,29 +144,23 @@ impl Nodes {
     }
 
     async fn look(&self) {
-        let mut successors = BTreeMap::<Option<u64>, usize>::new();
+        let (mut strangers, mut has_own_node) = (Vec::new(), false);
         for node in self.order(None) {
-            let Ok(mut link) = NodeConnection::open(&node, self.token.as_ref(), &self.limits).await else {
-                self.seen().states.insert(node, NodeStatus::Suspect);
-                continue;
-            };
-            if self.seen().is_foreign(link.cluster) {
-                // One machine may be reused. Only a restore or a new ring replaces most members at their addresses.
-                let (mut seen, count) = (self.seen(), successors.entry(link.cluster).or_default());
-                *count += usize::from(link.cluster != Some(0) && seen.members.contains(&node));
-                if 2 * *count <= seen.members.len() {
-                    seen.states.insert(node, NodeStatus::Suspect);
-                    continue;
+            match NodeConnection::open(&node, self.token.as_ref(), &self.limits).await {
+                Ok(mut link) if !self.seen().is_foreign(link.cluster) => {
+                    has_own_node = true;
+                    if let Some(netmap) = self.netmap_of(&mut link).await {
+                        return self.learn(&node, link.cluster, netmap);
+                    }
                 }
-                log::warn!(target: "nodewright::ring_gateway", "most nodes are in another cluster now, which the gateway follows");
+                other => {
+                    self.seen().states.insert(node, NodeStatus::Suspect);
+                    strangers.extend(other.ok().filter(|link| link.cluster != Some(0)));
+                }
             }
-            let Ok(lines) = link.ask(&RingRequest::Netmap { all: true }, self.limits.answer_timeout).await else {
-                continue;
-            };
-            match Netmap::from_lines(lines.iter().map(String::as_str)) {
-                Ok(netmap) => return self.learn(&node, link.cluster, netmap),
-                Err(why) => log::warn!(target: "nodewright::ring_gateway", "cannot read the netmap from {node}: {why}"),
-            }
+        }
+        if !has_own_node && self.follow_successor(strangers).await {
+            return;
         }
         log::warn!(target: "nodewright::ring_gateway", "cannot read the netmap from any node");
         // Otherwise the last netmap would show a healthy ring for ever.
@@ -168,8 +168,34 @@ impl Nodes {
         seen.netmap.0.values_mut().for_each(|status| *status = NodeStatus::Dead);
     }
 
-    /// Stores a netmap received from `from`. Its keys are ports, or `host:port` if two nodes use the same port.
-    fn learn(&self, from: &str, cluster: Option<u64>, netmap: Netmap) {
+    async fn netmap_of(&self, link: &mut NodeConnection) -> Option<Netmap> {
+        let lines = link.ask(&RingRequest::Netmap { all: true }, self.limits.answer_timeout).await.ok()?;
+        let unreadable = |why: &_| log::warn!(target: "nodewright::ring_gateway", "cannot read the netmap from {}: {why}", link.node);
+        Netmap::from_lines(lines.iter().map(String::as_str)).inspect_err(unreadable).ok()
+    }
+
+    /// Changes to a cluster that answers at the addresses of most members, and calls these addresses its own, as after a
+    /// restore. A reused machine or an outdated name does not pass both checks. Returns whether there is such a cluster.
+    async fn follow_successor(&self, mut strangers: Vec<NodeConnection>) -> bool {
+        let members = self.seen().members.clone();
+        strangers.retain(|link| members.contains(&link.node));
+        let clusters = Vec::from_iter(strangers.iter().map(|link| link.cluster));
+        let is_most = |count: usize| 2 * count > members.len();
+        for link in &mut strangers {
+            if is_most(clusters.iter().filter(|it| **it == link.cluster).count())
+                && let Some(netmap) = self.netmap_of(link).await
+                && is_most(self.by_address(&link.node, &netmap).keys().filter(|it| members.contains(*it)).count())
+            {
+                log::warn!(target: "nodewright::ring_gateway", "another cluster has replaced the nodes, and is used now");
+                self.learn(&link.node, link.cluster, netmap);
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Reads a netmap received from `from`. Its keys are ports, or `host:port` if two nodes use the same port.
+    fn by_address(&self, from: &str, netmap: &Netmap) -> BTreeMap<String, NodeStatus> {
         let host = from.rsplit_once(':').map_or(from, |(host, _)| host);
         let address = |port: &String| {
             if port.contains(':') {
@@ -178,7 +204,11 @@ impl Nodes {
             let named = self.named.iter().find(|node| node.rsplit_once(':').is_some_and(|(_, own)| own == port));
             named.cloned().unwrap_or_else(|| format!("{host}:{port}"))
         };
-        let states: BTreeMap<_, _> = netmap.0.iter().map(|(port, status)| (address(port), *status)).collect();
+        netmap.0.iter().map(|(port, status)| (address(port), *status)).collect()
+    }
+
+    fn learn(&self, from: &str, cluster: Option<u64>, netmap: Netmap) {
+        let states = self.by_address(from, &netmap);
         let (members, mut seen) = (states.keys().cloned().collect(), self.seen());
         *seen = NodeStates { states, netmap, members, cluster: cluster.filter(|id| *id != 0).or(seen.cluster) };
     }
@@ -219,6 +249,8 @@ mod tests {
             for stream in listener.incoming().flatten().filter(|_| id.load(Ordering::SeqCst) > 0) {
                 for line in BufReader::new(&stream).lines().map_while(Result::ok) {
                     let reply = match line.as_str() {
+                        auth if auth.starts_with("AUTH") && id.load(Ordering::SeqCst) == 1 => "ERR AUTH wrong\n".into(),
+                        auth if auth.starts_with("AUTH") => "OK\n".into(),
                         "NODE PING" => "PONG\n".into(),
                         "NODE CLUSTER" => format!("OK cluster={:016x}\n", id.load(Ordering::SeqCst)),
                         _ => {
@@ -239,13 +271,22 @@ mod tests {
         let addresses = Vec::from_iter(ids.iter().map(|id| fake(id, &ring)));
         ring.lock().expect("a ring").clone_from(&addresses);
         let limits = GatewayLimits { connect_timeout: Duration::from_secs(60), ..GatewayLimits::default() };
-        let nodes = Nodes::new(addresses, None, limits, Duration::from_secs(5));
+        let nodes = Nodes::new(addresses.clone(), None, limits, Duration::from_secs(5));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        for (clusters, used) in [([1, 1, 1], Some(1)), ([0, 0, 2], None), ([1, 0, 2], Some(1)), ([0, 2, 2], Some(2))] {
+        let use_after = |clusters: [usize; 3]| {
             ids.iter().zip(clusters).for_each(|(id, cluster)| id.store(cluster, Ordering::SeqCst));
             runtime.block_on(nodes.look());
-            assert_eq!(runtime.block_on(nodes.open(&mut nodes.order(None))).ok().and_then(|link| link.cluster), used);
-        }
+            runtime.block_on(nodes.open(&mut nodes.order(None))).ok().and_then(|link| link.cluster)
+        };
+        assert_eq!([[1, 1, 1], [0, 0, 2], [2, 2, 1], [1, 2, 2]].map(use_after), [Some(1), None, Some(1), Some(1)]);
+        let own = std::mem::replace(&mut *ring.lock().expect("a ring"), vec!["elsewhere:1".into()]);
+        assert_eq!(use_after([0, 2, 2]), None);
+        *ring.lock().expect("a ring") = own;
+        assert_eq!(use_after([0, 2, 2]), Some(2));
+        // Only the first cluster refuses the key.
+        let keyed = nodes.with_key(BearerToken::new("a-key-of-sufficient-length").expect("a key"));
+        use_after([1, 2, 2]);
+        assert!(runtime.block_on(keyed.open(&mut addresses.clone())).is_ok());
     }
 
     #[test]

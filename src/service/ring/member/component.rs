@@ -547,7 +547,9 @@ impl NetComponent for RingMember {
             Input::Message { from, head, body } => machines.receive(from, head, body, env),
             Input::Peer(PeerChange::Known { incarnation, .. }) => {
                 env.it.topology.suspect(incarnation.node, None);
-                machines.reconciler.node_has_started();
+                if !incarnation.node.is_client() {
+                    machines.reconciler.node_has_started();
+                }
             }
             Input::Peer(PeerChange::Ended { incarnation, .. }) => env.it.nodes.peer_ended(*incarnation),
             Input::Event(event) => machines.event(event, env),
