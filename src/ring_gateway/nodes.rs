@@ -8,6 +8,7 @@ use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::service::ring::rendezvous::ranked;
 use crate::service::ring::text::{ClientError, RingRequest};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -144,22 +145,33 @@ impl Nodes {
     }
 
     async fn look(&self) {
-        let (mut strangers, mut has_own_node) = (Vec::new(), false);
+        let (mut strangers, mut has_own_node, mut most_alive) = (Vec::new(), false, None);
         for node in self.order(None) {
             match NodeConnection::open(&node, self.token.as_ref(), &self.limits).await {
                 Ok(mut link) if !self.seen().is_foreign(link.cluster) => {
                     has_own_node = true;
-                    if let Some(netmap) = self.netmap_of(&mut link).await {
-                        return self.learn(&node, link.cluster, netmap);
+                    let Some(netmap) = self.netmap_of(&mut link).await else { continue };
+                    let alive =
+                        netmap.0.values().filter(|it| matches!(it, NodeStatus::Alive | NodeStatus::Full)).count();
+                    // A node that is cut off takes all others for dead, so these are asked too.
+                    let has_majority = 2 * alive > netmap.0.len();
+                    if Some(alive) > most_alive {
+                        most_alive = Some(alive);
+                        self.learn(&node, link.cluster, netmap);
+                    }
+                    if has_majority {
+                        return;
                     }
                 }
                 other => {
-                    self.seen().states.insert(node, NodeStatus::Suspect);
+                    if most_alive.is_none() {
+                        self.seen().states.insert(node, NodeStatus::Suspect);
+                    }
                     strangers.extend(other.ok().filter(|link| link.cluster != Some(0)));
                 }
             }
         }
-        if !has_own_node && self.follow_successor(strangers).await {
+        if most_alive.is_some() || !has_own_node && self.follow_successor(strangers).await {
             return;
         }
         log::warn!(target: "nodewright::ring_gateway", "cannot read the netmap from any node");
@@ -183,6 +195,7 @@ impl Nodes {
         let is_most = |count: usize| 2 * count > members.len();
         for link in &mut strangers {
             if is_most(clusters.iter().filter(|it| **it == link.cluster).count())
+                && self.owns_its_name(link).await
                 && let Some(netmap) = self.netmap_of(link).await
                 && is_most(self.by_address(&link.node, &netmap).keys().filter(|it| members.contains(*it)).count())
             {
@@ -192,6 +205,15 @@ impl Nodes {
             }
         }
         false
+    }
+
+    /// Returns `false` if an outdated name may have led to this node. A netmap with only ports would not show that.
+    async fn owns_its_name(&self, link: &mut NodeConnection) -> bool {
+        if link.node.parse::<SocketAddr>().is_ok() || link.node.starts_with("localhost:") {
+            return true;
+        }
+        let lines = link.ask(&RingRequest::Status, self.limits.answer_timeout).await.unwrap_or_default();
+        lines.iter().any(|line| line.trim_end().strip_prefix("PORT ") == Some(&link.node))
     }
 
     /// Reads a netmap received from `from`. Its keys are ports, or `host:port` if two nodes use the same port.
