@@ -1,4 +1,4 @@
-//! One connection to a server that takes writes.
+//! A connection to a writable PostgreSQL server.
 
 use super::super::database::Failure;
 use super::super::shipping::Timeline;
