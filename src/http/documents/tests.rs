@@ -1,5 +1,6 @@
 //! Tests the HTTP server over real sockets, with a stub store that answers at once.
 
+mod cut_off;
 mod keys;
 mod large_bodies;
 mod web_pages;

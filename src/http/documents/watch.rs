@@ -12,6 +12,7 @@
 //! **Guarantee.** A watch sends the state at an index and then every later change, in order and exactly once.
 //! The id of an event is a resume token: pass it as `Last-Event-ID` (or `after=`) to continue on any node.
 //! If several changes share an index (a batch), only the last has an id, so an interrupted reader misses nothing.
+//! A node without a majority ends its watches within 15 s.
 //!
 //! `/v1/watch?state` reads the collections one after another and reports the earliest index.
 //! The following changes may therefore repeat data that the state of a later collection already contained.
@@ -47,6 +48,8 @@ use tokio::sync::OwnedSemaphorePermit;
 const PAGE: u32 = 500;
 /// Idle time after which the server sends a comment, to detect a disconnected client.
 const QUIET: Duration = Duration::from_secs(10);
+/// Time in which a majority must confirm that a quiet node is up to date. An election takes less.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of chunks to buffer for a slow reader, each at most one page. A full buffer pauses the queries to the store.
 const PIECES: usize = 2;
 const EVENT_STREAM: &str = "text/event-stream";
@@ -326,6 +329,8 @@ impl Stream {
         let asked = self.ask(StoreQuery::Watch(watch), Consistency::Stale, QUIET).await?;
         let (watched, room) = match asked {
             None => {
+                // A node that is cut off sees no changes either. Any key serves for this read, which needs a majority.
+                self.front.store.outcome(0, CONFIRM_TIMEOUT).await.map_err(Problem::from)?;
                 self.piece(NOTHING_NEW).await?;
                 return Ok(Some(after));
             }

@@ -1,11 +1,13 @@
 //! One connection: one request at a time.
 //!
 //! A timeout counts silence, so a transfer on a thin link may last longer. A frozen node accepts connections, and a
-//! slow query is silent too. Only a question on a second connection tells them apart.
+//! slow query is silent too. Only a question on a second connection tells them apart. The same holds for a node that is
+//! cut off from the majority.
 
 use super::HttpResponse;
 use super::dialler::Dialler;
 use super::flow::Flow;
+use crate::http::server::auth::BearerToken;
 use crate::tls::{Endpoint, HandshakeError};
 use axum::body::Body;
 use axum::http::{HeaderMap, Request, header};
@@ -36,6 +38,8 @@ const UPLOAD_TIME_MAX: Duration = Duration::from_secs(240);
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 /// Time between two looks at the bytes of a connection.
 const LOOK: Duration = Duration::from_millis(500);
+/// The cheapest read that needs a majority, in all releases.
+const MAJORITY_READ: &str = "/v1/outcome/00000000000000000000000000000000";
 
 pub(super) struct HttpConnection {
     sender: SendRequest<Body>,
@@ -51,11 +55,21 @@ struct Line {
 
 /// How long a request waits.
 #[derive(Clone, Copy)]
-pub(super) struct Patience {
+pub(super) struct Patience<'a> {
     /// The longest silence.
     pub(super) silence: Duration,
-    /// If another node could answer: the time in which this one must show that it runs.
+    /// If another node could answer: the time in which this one must give `sign`.
     pub(super) sign_of_life: Option<Duration>,
+    pub(super) sign: Sign<'a>,
+}
+
+/// What a silent node must show.
+#[derive(Clone, Copy)]
+pub(super) enum Sign<'a> {
+    /// The process runs.
+    Runs,
+    /// The node answers a read that needs a majority.
+    HasMajority(Option<&'a BearerToken>),
 }
 
 /// Why there is no answer.
@@ -118,7 +132,7 @@ impl HttpConnection {
         target: &str,
         headers: HeaderMap,
         body: Bytes,
-        patience: Patience,
+        patience: Patience<'_>,
     ) -> Result<hyper::Response<Incoming>, ConnectionError> {
         let mut request = Request::new(Body::from(body));
         *request.method_mut() = method.parse().map_err(|_| not_sent(format!("{method} is not a method")))?;
@@ -141,7 +155,7 @@ impl HttpConnection {
         target: &str,
         headers: HeaderMap,
         body: Bytes,
-        patience: Patience,
+        patience: Patience<'_>,
     ) -> Result<HttpResponse, ConnectionError> {
         let response = self.begin(method, target, headers, body, patience).await?;
         self.whole(response, patience).await
@@ -151,7 +165,7 @@ impl HttpConnection {
     pub(super) async fn whole(
         &self,
         response: hyper::Response<Incoming>,
-        patience: Patience,
+        patience: Patience<'_>,
     ) -> Result<HttpResponse, ConnectionError> {
         let (parts, body) = response.into_parts();
         match self.line.wait(Limited::new(body, ANSWER_BYTES_MAX).collect(), patience, Duration::MAX).await {
@@ -169,7 +183,7 @@ impl Line {
     async fn wait<T>(
         &self,
         work: impl Future<Output = T>,
-        patience: Patience,
+        patience: Patience<'_>,
         more_max: Duration,
     ) -> Result<T, Duration> {
         let (began, first, mut work) = (Instant::now(), self.flow.bytes(), pin!(work));
@@ -190,7 +204,7 @@ impl Line {
                 let is_silent = tokio::select! {
                     biased;
                     done = &mut work => return Ok(done),
-                    asked = timeout(within.min(left), Box::pin(self.ask_again())) => asked.is_err(),
+                    asked = timeout(within.min(left), Box::pin(self.ask_again(patience.sign))) => asked.is_err(),
                 };
                 if is_silent && self.flow.bytes() == seen {
                     return Err(within);
@@ -200,10 +214,17 @@ impl Line {
     }
 
     /// Returns when a second connection gets any reaction, even a refusal.
-    async fn ask_again(&self) -> Option<()> {
+    async fn ask_again(&self, sign: Sign<'_>) -> Option<()> {
         let stream = TcpStream::connect(self.peer).await.ok()?;
         let mut second = HttpConnection::over(stream, &self.endpoint, HANDSHAKE_TIMEOUT).await.ok()?;
-        let request = Request::head("/v1").header(header::HOST, self.endpoint.address());
+        let request = match sign {
+            Sign::Runs => Request::head("/v1"),
+            Sign::HasMajority(None) => Request::get(MAJORITY_READ),
+            Sign::HasMajority(Some(token)) => {
+                Request::get(MAJORITY_READ).header(header::AUTHORIZATION, format!("Bearer {}", token.as_str()))
+            }
+        };
+        let request = request.header(header::HOST, self.endpoint.address());
         second.sender.send_request(request.body(Body::empty()).ok()?).await.ok().map(drop)
     }
 }

@@ -1,6 +1,6 @@
 //! Receives changes as server-sent events, and fails over to another node if necessary.
 
-use super::connection::{ConnectionError, HttpConnection, Patience};
+use super::connection::{ConnectionError, HttpConnection, Patience, Sign};
 use super::{
     HttpAttempt, HttpClient, HttpClientRequest, HttpResponse, PAUSE, TLS, judged, no_handshake, nobody, sign_of_life,
 };
@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
-/// Time without data after which the client switches to another node. A node sends data at least every ten seconds.
+/// Time without data after which the client switches to another node. A node sends data at least every 15 seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(25);
 /// Longest line of an event: a document, with room for its id and its collection.
 const LINE_BYTES_MAX: usize = DOCUMENT_BYTES_MAX + (64 << 10);
@@ -32,7 +32,7 @@ pub struct ServerEvent {
     pub data: Value,
 }
 
-/// The endless event stream of a watch. If a node goes silent or fails, the watch resumes on the next node, after the
+/// The endless event stream of a watch. If a node goes silent, fails or loses the majority, the watch resumes on the next node, after the
 /// last token.
 pub struct ServerEvents<'c> {
     client: &'c mut HttpClient,
@@ -178,8 +178,8 @@ impl ServerEvents<'_> {
         let begun = self.client.runtime.block_on(async {
             let mut connection = HttpConnection::open(&mut self.client.dialler, &endpoint, left).await?;
             let has_choice = self.client.addresses.len() > 1 || self.client.dialler.has_choice();
-            let patience =
-                Patience { silence: left.min(SILENCE_MAX), sign_of_life: has_choice.then(|| sign_of_life(left)) };
+            let (silence, sign) = (left.min(SILENCE_MAX), Sign::HasMajority(self.client.token.as_ref()));
+            let patience = Patience { silence, sign_of_life: has_choice.then(|| sign_of_life(left)), sign };
             let response = connection.begin("GET", &target, headers, Bytes::new(), patience).await?;
             let kind = response.headers().get(header::CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
             if response.status().is_success() && kind.starts_with(b"text/event-stream") {

@@ -44,7 +44,7 @@ use crate::service::documents::json;
 use crate::tls::{Endpoint, HandshakeError, TrustedRoots};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use bytes::Bytes;
-use connection::{ConnectionError, HttpConnection, Patience};
+use connection::{ConnectionError, HttpConnection, Patience, Sign};
 use dialler::Dialler;
 use key_life::KeyLife;
 use proof::Proof;
@@ -238,7 +238,7 @@ impl HttpClient {
     }
 
     /// Sets the timeout of each call, including retries. Default: 10 s. Each whole MiB of a body adds one second,
-    /// and a transfer goes on while at least 8 KiB a second flow. A frozen node is left after about 4 s, if there is another.
+    /// and a transfer goes on while at least 8 KiB a second flow. If there is another node, a frozen or cut-off one is left after about 4 s.
     /// A write is sent only in the first 5 minutes, so that it does not outlast its idempotency key.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
@@ -364,7 +364,7 @@ impl HttpClient {
         }
     }
 
-    /// With `may_leave`, a frozen node gets only a share of the time. `sendable` returns for how much longer the request may reach the log.
+    /// With `may_leave`, a node that is frozen or cut off gets only a share of the time. `sendable` returns for how much longer the request may reach the log.
     fn attempt(
         &mut self,
         request: &HttpClientRequest,
@@ -399,9 +399,6 @@ impl HttpClient {
             }
             put(header::HeaderName::from_static(name), value);
         }
-        let separator = if request.query.is_empty() { '?' } else { '&' };
-        let timeout = left.min(sendable()).min(Duration::from_secs(290)).as_millis().max(1);
-        let target = format!("{}{}{separator}within={timeout}ms", request.path, request.query);
         let kept = self.connection.take().filter(HttpConnection::is_open);
         let asked = self.runtime.block_on(async {
             let mut connection = match kept {
@@ -413,7 +410,18 @@ impl HttpClient {
                 return Err(ConnectionError::NotSent("the 5 minutes for a write are over".into()));
             }
             let has_choice = may_leave && (self.addresses.len() > 1 || self.dialler.has_choice());
-            let patience = Patience { silence: left + GRACE, sign_of_life: has_choice.then(|| sign_of_life(left)) };
+            let share = has_choice.then(|| sign_of_life(left));
+            // A node without a majority holds a request for all of its time. A write gets a shorter time, because only
+            // the node can tell that nothing was done. A slow query would start anew, so a read asks for a sign.
+            let (within, sign) = match (Proof::of(request.method, &request.path), share) {
+                (Proof::Receipt, Some(share)) => (share + connection::extra_time(request.body.len()), Sign::Runs),
+                _ if request.reads => (left, Sign::HasMajority(self.token.as_ref())),
+                _ => (left, Sign::Runs),
+            };
+            let separator = if request.query.is_empty() { '?' } else { '&' };
+            let within = within.min(left).min(sendable()).min(Duration::from_secs(290)).as_millis().max(1);
+            let target = format!("{}{}{separator}within={within}ms", request.path, request.query);
+            let patience = Patience { silence: left + GRACE, sign_of_life: share, sign };
             let reply = connection.ask(request.method, &target, headers, request.body.clone(), patience).await?;
             Ok((connection, reply))
         });

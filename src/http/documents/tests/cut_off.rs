@@ -1,0 +1,111 @@
+//! A node that runs, but has no majority.
+
+use super::super::backend::{StoreBackend, StoreFuture};
+use super::super::client::{HttpClient, HttpClientRequest};
+use super::{Yes, raw, serve};
+use crate::error::Effect;
+use crate::http::{BearerToken, HttpOptions, HttpServer};
+use crate::id::NodeId;
+use crate::protocol::replicated_log::{Consistency, FencingToken, IdempotencyKey, ReplicaStatus};
+use crate::service::documents::{
+    CommandResult, DocumentError, QueryAnswer, StoreCommand, StoreQuery, StoreReadResult, WriteReceipt,
+};
+use serde_json::Value;
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Refuses all that needs a majority when its time is over.
+struct CutOff {
+    /// Whether a watch can still begin.
+    lists_collections: bool,
+}
+
+fn no_leader<T>(timeout: Duration) -> StoreFuture<T> {
+    Box::pin(async move {
+        tokio::time::sleep(timeout).await;
+        Err(DocumentError::NotDone("there is no leader".into()))
+    })
+}
+
+impl StoreBackend for CutOff {
+    fn commit(
+        &self,
+        _: StoreCommand,
+        _: Option<IdempotencyKey>,
+        _: Option<FencingToken>,
+        timeout: Duration,
+    ) -> StoreFuture<WriteReceipt<CommandResult>> {
+        no_leader(timeout)
+    }
+
+    fn ask(
+        &self,
+        question: StoreQuery,
+        level: Consistency,
+        timeout: Duration,
+    ) -> StoreFuture<Option<StoreReadResult<QueryAnswer>>> {
+        match question {
+            StoreQuery::Watch(_) => Box::pin(async { Ok(None) }),
+            StoreQuery::Collections if self.lists_collections => Yes.ask(question, level, timeout),
+            _ => no_leader(timeout),
+        }
+    }
+
+    fn outcome(&self, _: IdempotencyKey, timeout: Duration) -> StoreFuture<Option<WriteReceipt<CommandResult>>> {
+        no_leader(timeout)
+    }
+
+    fn status(&self) -> StoreFuture<ReplicaStatus> {
+        Yes.status()
+    }
+
+    fn date(&self, timeout: Duration) -> StoreFuture<u64> {
+        no_leader(timeout)
+    }
+
+    fn about(&self) -> Value {
+        Yes.about()
+    }
+
+    fn name_of(&self, _: NodeId) -> Option<String> {
+        None
+    }
+
+    fn remove(&self, _: NodeId, timeout: Duration) -> StoreFuture<()> {
+        no_leader(timeout)
+    }
+}
+
+fn serve_cut_off(options: HttpOptions, lists_collections: bool) -> HttpServer {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    HttpServer::start(listener, options, Arc::new(CutOff { lists_collections })).expect("serves")
+}
+
+#[test]
+fn writes_and_reads_pass_a_node_without_a_majority() {
+    let token = BearerToken::new("0123456789abcdef").expect("valid");
+    let options = HttpOptions { token: Some(token.clone()), ..HttpOptions::default() };
+    let servers = [serve_cut_off(options.clone(), false), serve(options)];
+    let addresses = servers.each_ref().map(|it| it.local_addr().to_string());
+    for (method, path) in [("PUT", "/v1/collections/a"), ("GET", "/v1/collections")] {
+        let mut client = HttpClient::new(&addresses).token(token.clone()).timeout(Duration::from_secs(60));
+        client.call(HttpClientRequest::new(method, path)).expect("the second node answers");
+    }
+}
+
+#[test]
+fn a_write_that_no_node_could_take_is_not_done() {
+    let servers = [(); 2].map(|()| serve_cut_off(HttpOptions::default(), false));
+    let mut client = HttpClient::new(servers.each_ref().map(|it| it.local_addr().to_string()));
+    let problem = client.call(HttpClientRequest::new("PUT", "/v1/collections/a")).expect_err("no majority");
+    assert_eq!(problem.state, Effect::NotDone, "{problem}");
+}
+
+#[test]
+fn a_quiet_watch_ends_at_a_node_without_a_majority() {
+    let server = serve_cut_off(HttpOptions::default(), true);
+    let request = "GET /v1/watch HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\n\r\n";
+    let (status, events) = raw(server.local_addr(), request);
+    assert!(status == 200 && events.contains("event: problem") && !events.contains("nothing new"), "{events}");
+}
