@@ -175,6 +175,16 @@ fn connections_that_send_nothing_do_not_keep_a_client_out() {
     drop(silent);
 }
 
+#[test]
+fn a_gateway_that_refuses_other_requests_is_alive() {
+    let limits = GatewayLimits { requests_per_second: 1, ..GatewayLimits::default() };
+    let options = GatewayOptions { nodes: vec![node(Way::Well)], limits, ..GatewayOptions::default() };
+    let gateway = Gateway::start(TcpListener::bind("127.0.0.1:0").expect("a port"), options).expect("starts");
+    let has_status = |line, status| http(&gateway, &[line, "Host: 127.0.0.1"]).starts_with(status);
+    crate::wait::eventually("a refusal", || has_status("GET /health HTTP/1.1", "http/1.1 429"));
+    assert!((0..5).all(|_| has_status("GET /livez HTTP/1.1", "http/1.1 200")));
+}
+
 fn http(gateway: &Gateway, lines: &[&str]) -> String {
     let (all, _) = say(gateway, format!("{}\r\nConnection: close\r\n\r\n", lines.join("\r\n")).as_bytes());
     String::from_utf8_lossy(&all).to_lowercase()

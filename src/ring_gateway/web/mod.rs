@@ -64,6 +64,10 @@ pub(super) async fn serve(socket: Socket, said: Bytes, client: &Client, shared: 
 
 /// Answers a request, if its client may send one now.
 async fn let_in(request: Request<Body>, client: &Client, shared: &Arc<GatewayState>) -> Response<Body> {
+    // A busy gateway is alive, and a restart would break its transfers.
+    if let Some(probe) = Probe::of(&request) {
+        return routes::probe(probe, shared).map(Body::new);
+    }
     let Ok(in_progress) = client.connection.request() else {
         let why = "too many other requests are being answered: nothing was done, try again";
         return GatewayProblem::new(StatusCode::SERVICE_UNAVAILABLE, "connections", why).into_response().map(Body::new);
@@ -93,9 +97,6 @@ async fn answer(request: Request<Body>, client: &Client, shared: &Arc<GatewaySta
     if !shared.rates.allows(client.address.ip()) {
         let why = format!("more than {} requests a second", shared.limits.requests_per_second);
         return Err(GatewayProblem::new(StatusCode::TOO_MANY_REQUESTS, "rate", why));
-    }
-    if let Some(probe) = Probe::of(&request) {
-        return Ok(routes::probe(probe, shared));
     }
     let token = shared.token.as_ref();
     let by_token = auth::admit(token, request.headers());
