@@ -25,6 +25,8 @@ use std::time::Duration;
 const RUNNING_TIMEOUT: Duration = Duration::from_secs(2);
 /// Incarnation numbers begin at the wall clock, in milliseconds. Even a wrong clock stays below this, the year 10889.
 pub(super) const INCARNATION_MAX: u64 = 1 << 48;
+/// How long the start waits for the name server. Each dial asks again.
+const FIRST_LOOKUP: Duration = Duration::from_secs(1);
 /// Maximum number of member addresses sent to a joining node in one handshake.
 pub(super) const TOLD_MAX: usize = 256;
 /// Maximum bytes of their host names. A handshake message has at most 60,000 bytes.
@@ -100,9 +102,10 @@ pub(super) struct PeerRegistry {
 
 impl PeerRegistry {
     pub(super) fn new(config: &Config, mine: HandshakeHello, clock: TransportClock) -> Self {
-        let slots = config.peers.iter().map(|configured| VoterSlot {
+        let addresses = PeerAddr::resolve_all(&config.peers, FIRST_LOOKUP);
+        let slots = config.peers.iter().zip(addresses).map(|(configured, addresses)| VoterSlot {
             configured: configured.clone(),
-            addresses: configured.resolve(),
+            addresses,
             bound: None,
             admitted: Time::ZERO,
             peer: Arc::new(PeerLink::new(config.link, clock, config.watch.clone())),

@@ -268,6 +268,23 @@ impl PeerAddr {
     pub(crate) fn resolve(&self) -> Vec<SocketAddr> {
         (self.host.as_str(), self.port).to_socket_addrs().map(Iterator::collect).unwrap_or_default()
     }
+
+    /// Resolves all names side by side. A name has no address if its lookup takes longer than `within`.
+    pub(super) fn resolve_all(peers: &[PeerAddr], within: Duration) -> Vec<Vec<SocketAddr>> {
+        let until = std::time::Instant::now() + within;
+        let lookups = Vec::from_iter(peers.iter().map(|peer| {
+            peer.host_name()?;
+            let ((found, lookup), peer) = (flume::bounded(1), peer.clone());
+            // A lookup cannot be cancelled, so nobody waits for its thread.
+            let thread = std::thread::Builder::new().name("nw-lookup".into());
+            thread.spawn(move || found.send(peer.resolve())).ok().map(|_| lookup)
+        }));
+        let addresses = |(peer, lookup): (&PeerAddr, Option<flume::Receiver<Vec<SocketAddr>>>)| match lookup {
+            Some(lookup) => lookup.recv_deadline(until).unwrap_or_default(),
+            None => peer.resolve(),
+        };
+        peers.iter().zip(lookups).map(addresses).collect()
+    }
 }
 
 impl From<SocketAddr> for PeerAddr {
