@@ -47,7 +47,7 @@ select_steps() {
 
 # step NAME MINUTES: runs the function `check_NAME`.
 step() {
-    local name=$1 minutes=$2 began=$SECONDS status=0 result
+    local name=$1 minutes=$2 began=$SECONDS status=0 result user system TIMEFORMAT='%0U %0S'
     [[ ${#selected[@]} -eq 0 || " ${selected[*]} " == *" $name "* ]] || return 0
     printf '\n=== %s ===\n' "$name"
     echo "$began" >"$SCRATCH/running.$name"
@@ -55,14 +55,16 @@ step() {
     set -m
     timeout --kill-after 30 "${minutes}m" bash .ci/checks.sh "$name" &
     set +m
-    wait $! || status=$?
+    { time wait $! || status=$?; } 2>"$SCRATCH/time.$name"
+    read -r user system < <(tail -n 1 "$SCRATCH/time.$name")
     case $status in
         0) result=ok ;;
         77) result="NOT RUN" ;;
         124) result="FAILED: no end after $minutes minutes" ;;
         *) result=FAILED ;;
     esac
-    summary_line "$name" "$began" "$result" >>"$SUMMARY"
+    # Steps run side by side, so only the processor time shows what each one costs.
+    summary_line "$name" "$began" "$result ($((user + system)) processor seconds)" >>"$SUMMARY"
     rm "$SCRATCH/running.$name"
 }
 
