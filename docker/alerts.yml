@@ -8,6 +8,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} cannot serve. `nodewright status` names the cause."
+      - alert: NodewrightAllNodesDown
+        expr: count by (job) (last_over_time(nodewright_health[1d])) unless count by (job) (nodewright_health)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No node of {{ $labels.job }} gives metrics. Check the machines, and the key of the scraper."
       - alert: NodewrightClusterNotWell
         expr: nodewright_health{state="well"} == 0
         for: 15m

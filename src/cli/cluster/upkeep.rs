@@ -59,7 +59,11 @@ pub(super) fn lead(args: &LeadArgs, json: bool, terminal: &Terminal) -> Result<(
 
 pub(super) fn compact(args: &CompactArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
     let nodes = args.cluster.locate()?;
-    let (mut asked, mut members) = Remote::connect(&nodes, false)?;
+    // A node that is cut off takes all others for down. But full disks can leave no majority, and need this command.
+    let (mut asked, mut members) = Remote::connect(&nodes, true).or_else(|refusal| match refusal.status {
+        1 => Remote::connect(&nodes, false),
+        _ => Err(refusal),
+    })?;
     members.retain(|member| member.has_log);
     if let Some(node) = &args.node {
         members = vec![named(&members, node).map_err(not_done)?.clone()];

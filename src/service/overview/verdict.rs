@@ -286,9 +286,13 @@ impl Evidence<'_> {
 
     fn rotation_unfinished(&self) -> Option<ClusterVerdict> {
         let having = |two| self.survey.names(&|node| node.report().is_some_and(|it| it.links.has_two_secrets == two));
-        let names = Some(having(true)).filter(|names| !names.is_empty() && !having(false).is_empty())?;
-        let reason = format!("{} two secrets, and other nodes only one.", subject(&names, "admits", "admit"));
-        let texts = ["The rotation of the secret is not finished.", &reason, "", "Give all nodes the same file."];
+        let names = Some(having(true)).filter(|names| !names.is_empty())?;
+        let (others, action) = match having(false).is_empty() {
+            true => ("", "Put the new secret first on all nodes, and then remove the old one."),
+            false => (", and other nodes only one", "Give all nodes the same file."),
+        };
+        let reason = format!("{} two secrets{others}.", subject(&names, "admits", "admit"));
+        let texts = ["The rotation of the secret is not finished.", &reason, "", action];
         Some(stated(Situation::NearlyFull, &names, texts))
     }
 

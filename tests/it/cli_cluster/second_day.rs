@@ -150,11 +150,12 @@ fn the_verdict_names_a_node_that_cannot_follow_the_file_of_its_secret() {
         nodes.site.write("own", text);
         nodes.site.until(&status, code, said);
     }
-    let _second = nodes.start(1, &format!("--secret-file secret --join {}", nodes.ports[0][0].address));
     nodes.expect("keygen --secret other", 0, "");
     let other = std::fs::read_to_string(nodes.site.0.path("other")).unwrap();
     nodes.site.write("own", &format!("{}\n{other}", secret.trim()));
-    nodes.site.until(&status, 1, "n0 admits two secrets");
+    nodes.site.until(&status, 1, "n0 admits two secrets.");
+    let _second = nodes.start(1, &format!("--secret-file secret --join {}", nodes.ports[0][0].address));
+    nodes.site.until(&status, 1, "n0 admits two secrets, and other nodes only one");
 }
 
 #[test]
