@@ -24,6 +24,8 @@ pub(super) struct Suspended<A: Actor> {
     /// For each turn that is not collected yet: the start of its wait, its key and its tenure.
     waits: BTreeMap<u64, (Time, Arc<str>, Arc<Tenure>)>,
     has_task: bool,
+    /// The value of [`Queues::polled`] at the last look for a hanging handler.
+    seen_poll: Option<(u64, u64)>,
 }
 
 /// The lock hands turns between the component, the task and the wakers. Nobody holds it while users' code runs.
@@ -41,6 +43,9 @@ struct Queues<A: Actor> {
     ended: VecDeque<(u64, Box<Turn<A>>)>,
     /// The waker of the task, while that sleeps.
     task: Option<Waker>,
+    polls: u64,
+    /// The number of the running poll, and of its turn.
+    polled: Option<(u64, u64)>,
     is_closed: bool,
 }
 
@@ -54,10 +59,10 @@ type Waiting<A> = BTreeMap<u64, (Box<Turn<A>>, Arc<TurnWaker<A>>)>;
 
 impl<A: Actor> Suspended<A> {
     pub(super) fn new(settings: Arc<Actors<A>>, node: NodeHandle, notify: fn(&NodeHandle)) -> Self {
-        let queues =
-            Mutex::new(Queues { woken: VecDeque::new(), ended: VecDeque::new(), task: None, is_closed: false });
+        let (woken, ended) = Default::default();
+        let queues = Mutex::new(Queues { woken, ended, task: None, polls: 0, polled: None, is_closed: false });
         let shared = Arc::new(Shared { settings, node, notify, queues });
-        Suspended { shared, numbered: 0, waits: BTreeMap::new(), has_task: false }
+        Suspended { shared, numbered: 0, waits: BTreeMap::new(), has_task: false, seen_poll: None }
     }
 
     pub(super) fn add(&mut self, turn: Box<Turn<A>>, now: Time) {
@@ -83,9 +88,14 @@ impl<A: Actor> Suspended<A> {
         ended.into_iter().map(|(_, turn)| turn)
     }
 
-    /// Returns the start and the key of the longest wait that still holds up its actor.
-    pub(super) fn oldest(&self, now: Time) -> Option<(Time, Arc<str>)> {
-        self.waits.values().find(|(.., tenure)| tenure.is_valid(now)).map(|(start, key, _)| (*start, key.clone()))
+    /// Returns the start and the key of the longest wait that still holds up its actor. A handler that has blocked the
+    /// task since the last call comes first, because all others wait for it.
+    pub(super) fn oldest(&mut self, now: Time) -> Option<(Time, Arc<str>)> {
+        let polled = self.shared.queues().polled;
+        let blocking = std::mem::replace(&mut self.seen_poll, polled).filter(|seen| Some(*seen) == polled);
+        let longest = || self.waits.values().find(|(.., tenure)| tenure.is_valid(now));
+        let (start, key, _) = blocking.and_then(|(_, number)| self.waits.get(&number)).or_else(longest)?;
+        Some((*start, key.clone()))
     }
 }
 
@@ -117,9 +127,11 @@ impl<A: Actor> Shared<A> {
                 return Poll::Ready(());
             }
             let Some((number, new)) = queues.woken.pop_front() else {
-                queues.task = Some(cx.waker().clone());
+                (queues.task, queues.polled) = (Some(cx.waker().clone()), None);
                 return Poll::Pending;
             };
+            queues.polls += 1;
+            queues.polled = Some((queues.polls, number));
             drop(queues);
             if let Some(turn) = new {
                 let waker = TurnWaker { number, is_woken: AtomicBool::new(true), shared: Arc::downgrade(self) };
@@ -134,6 +146,7 @@ impl<A: Actor> Shared<A> {
             }
             self.resume(number, waiting);
         }
+        self.queues().polled = None;
         cx.waker().wake_by_ref();
         Poll::Pending
     }

@@ -35,6 +35,8 @@ enum Job {
     /// The same with a sleep of Tokio.
     HangInTokio(u64),
     BlockPastDeadline,
+    /// Waits once, and then blocks its thread until the test sets the count of runs to 0.
+    BlockAfterWait,
     TimeLeft,
     /// Sets the timers with these numbers in their names, after so many seconds.
     Name(std::ops::Range<u32>, u64),
@@ -62,6 +64,11 @@ impl Actor for Worker {
             Job::HangInTokio(runs) if is_among_first(runs) => tokio::time::sleep(100 * T).await,
             Job::Hang(_) | Job::HangInTokio(_) => {}
             Job::BlockPastDeadline => std::thread::sleep(cx.time_left().expect("a deadline") + SECOND / 100),
+            Job::BlockAfterWait => {
+                tokio::time::sleep(SECOND / 10).await;
+                is_among_first(0);
+                wait::eventually("the end of the test", || cx.get::<Begun>().load(SeqCst) == 0);
+            }
             Job::Name(numbers, after) => {
                 numbers.for_each(|it| {
                     cx.set_named_timer(&format!("{it:0>900}"), Duration::from_secs(after), Job::Hang(0))
@@ -192,6 +199,20 @@ fn the_verdict_names_a_handler_that_takes_longer_than_expected() {
         assert_eq!(verdicts.each_ref().map(|it| it.health), healths, "{verdicts:?}");
         assert_eq!(format!("{verdicts:?}").contains("slow"), deadline.is_none(), "{verdicts:?}");
     }
+}
+
+#[test]
+fn the_verdict_names_the_handler_that_blocks_and_not_one_that_waits_behind_it() {
+    let (dirs, tokio, begun) = (Directories::new(), Background::new(), Begun::default());
+    let node = tokio.build(&dirs, workers(&begun)).has_overview().start().unwrap();
+    for (runs, key, job) in [(1, "waiter", Job::Hang(1)), (2, "blocker", Job::BlockAfterWait)] {
+        node.actors::<Worker>().tell(key, job, wait::HANG).unwrap();
+        wait::eventually(key, || begun.load(SeqCst) == runs);
+    }
+    let verdict = || format!("{:?}", node.overview().map(|it| it.verdict));
+    wait::state("the blocker is named", verdict, |it| it.contains("blocker"));
+    begun.store(0, SeqCst);
+    node.stop();
 }
 
 #[test]
