@@ -5,7 +5,7 @@
 //! | `server` `key_pair` `chain` | a server's certificate, which follows its files; one reading of them; its dates and names |
 //! | `node_port` | sessions of the ring's and the image service's clients |
 //! | `client` | the authorities that a client trusts; its handshake, and why a handshake failed |
-//! | `endpoint` | an address, and whether it needs TLS |
+//! | `endpoint` `left_addresses` | an address, and whether it needs TLS; the order of a name's IP addresses |
 //! | `pem` `provider` `error` | reads certificate files; the algorithms; errors |
 //! | `absent` | replaces `server` and `client` without the feature `tls`: asking for TLS is then an error |
 //!
@@ -21,6 +21,8 @@ mod endpoint;
 mod error;
 #[cfg(feature = "tls")]
 mod key_pair;
+#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+mod left_addresses;
 #[cfg(feature = "tls")]
 mod node_port;
 #[cfg(feature = "tls")]
@@ -37,6 +39,8 @@ pub use client::TrustedRoots;
 pub(crate) use endpoint::{BlockingStream, Endpoint};
 pub(crate) use error::HandshakeError;
 pub use error::TlsError;
+#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+pub(crate) use left_addresses::LeftAddresses;
 #[cfg(feature = "tls")]
 pub(crate) use node_port::PortCipher;
 pub(crate) use server::Acceptor;

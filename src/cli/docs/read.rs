@@ -372,7 +372,7 @@ pub(super) fn watch(args: &WatchArgs, terminal: &Terminal) -> Result<(), CliErro
         match event.name.as_str() {
             "document" => terminal.line(&format!("= {} {}", text("collection"), data["found"]["document"])),
             "state" => terminal.line(&terminal.paint(Colour::Dim, &format!("end of the state at {}", data["index"]))),
-            "gone" => terminal.line("these changes are no longer stored; the full state follows"),
+            "gone" => terminal.line("the watch cannot go on from here; the full state follows, and replaces all above"),
             "change" => terminal.line(&match text("type").as_str() {
                 "put" => format!("+ {} {}{token}", text("collection"), data["document"]),
                 "dropped" => format!("- {} dropped{token}", text("collection")),

@@ -65,7 +65,7 @@ impl StoreBackend for Yes {
     }
 
     fn status(&self) -> StoreFuture<ReplicaStatus> {
-        Box::pin(async { Ok(ReplicaStatus::default()) })
+        Box::pin(async { Ok(ReplicaStatus { leader: Some(NodeId::from_name("yes")), ..ReplicaStatus::default() }) })
     }
 
     fn date(&self, _: Duration) -> StoreFuture<u64> {

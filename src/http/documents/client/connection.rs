@@ -1,35 +1,42 @@
 //! One connection: one request at a time.
 //!
 //! A timeout counts silence, so a transfer on a thin link may last longer. A frozen node accepts connections, and a
-//! slow query is silent too. Only a question on a second connection tells them apart. The same holds for a node that is
-//! cut off from the majority.
+//! slow query is silent too. Only a question on a second connection tells them apart. A node that is cut off from the
+//! majority is silent too. It knows no leader, while another node does.
 
 use super::HttpResponse;
 use super::dialler::Dialler;
 use super::flow::Flow;
 use crate::http::server::auth::BearerToken;
-use crate::tls::{Endpoint, HandshakeError};
+use crate::tls::{Endpoint, HandshakeError, TrustedRoots};
 use axum::body::Body;
+use axum::http::request::Builder;
 use axum::http::{HeaderMap, Request, header};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
+use serde_json::Value;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+/// Timeout for resolving a name. The system asks its second name server after 5 s.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
 /// Timeout for connecting to one name.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the TLS handshake with one address.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest answer, in bytes. The changes of one write may contain several of the largest documents.
 const ANSWER_BYTES_MAX: usize = 128 << 20;
+/// Longest status of a node, which lists its collections.
+const STATUS_BYTES_MAX: usize = 8 << 20;
 /// A transfer with fewer bytes in a second counts as stalled.
 const RATE_MIN: u64 = 8 << 10;
 /// The upload of a write adds at most this time, because the write must not outlast its idempotency key.
@@ -38,8 +45,8 @@ const UPLOAD_TIME_MAX: Duration = Duration::from_secs(240);
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 /// Time between two looks at the bytes of a connection.
 const LOOK: Duration = Duration::from_millis(500);
-/// The cheapest read that needs a majority, in all releases.
-const MAJORITY_READ: &str = "/v1/outcome/00000000000000000000000000000000";
+/// A request waits so long for an election, before the client asks who knows a leader.
+const ELECTION_TIME: Duration = Duration::from_secs(2);
 
 pub(super) struct HttpConnection {
     sender: SendRequest<Body>,
@@ -58,18 +65,18 @@ struct Line {
 pub(super) struct Patience<'a> {
     /// The longest silence.
     pub(super) silence: Duration,
-    /// If another node could answer: the time in which this one must give `sign`.
-    pub(super) sign_of_life: Option<Duration>,
-    pub(super) sign: Sign<'a>,
+    /// Set if another node could answer.
+    pub(super) choice: Option<Choice<'a>>,
 }
 
-/// What a silent node must show.
+/// The nodes that a client could ask instead.
 #[derive(Clone, Copy)]
-pub(super) enum Sign<'a> {
-    /// The process runs.
-    Runs,
-    /// The node answers a read that needs a majority.
-    HasMajority(Option<&'a BearerToken>),
+pub(super) struct Choice<'a> {
+    /// The time in which a node must answer a question about itself.
+    pub(super) sign_of_life: Duration,
+    pub(super) addresses: &'a [String],
+    pub(super) roots: Option<&'a TrustedRoots>,
+    pub(super) token: Option<&'a BearerToken>,
 }
 
 /// Why there is no answer.
@@ -90,7 +97,10 @@ impl HttpConnection {
         endpoint: &Endpoint,
         within: Duration,
     ) -> Result<Self, ConnectionError> {
-        let stream = timeout(within.min(CONNECT_TIMEOUT), dialler.dial(endpoint.address())).await;
+        let addresses = timeout(within.min(LOOKUP_TIMEOUT), dialler.resolve(endpoint.address())).await;
+        let addresses =
+            addresses.map_err(|_| not_sent("the name server does not answer in time"))?.map_err(not_sent)?;
+        let stream = timeout(within.min(CONNECT_TIMEOUT), dialler.dial(addresses)).await;
         Self::over(stream.map_err(|_| not_sent("no answer in time"))?.map_err(not_sent)?, endpoint, within).await
     }
 
@@ -199,34 +209,70 @@ impl Line {
             }
             if self.flow.bytes() != seen {
                 (seen, moved) = (self.flow.bytes(), began.elapsed());
-            } else if let Some(within) = patience.sign_of_life.filter(|_| began.elapsed() - moved >= ask_after) {
+            } else if let Some(choice) = patience.choice.filter(|_| began.elapsed() - moved >= ask_after) {
                 ask_after *= 2;
-                let is_silent = tokio::select! {
+                let (within, silence) = (choice.sign_of_life.min(left), began.elapsed() - moved);
+                let is_hopeless = Box::pin(async {
+                    timeout(within, self.ask_again()).await.is_err()
+                        || silence >= ELECTION_TIME && timeout(within, self.is_cut_off(choice)).await == Ok(true)
+                });
+                let is_hopeless = tokio::select! {
                     biased;
                     done = &mut work => return Ok(done),
-                    asked = timeout(within.min(left), Box::pin(self.ask_again(patience.sign))) => asked.is_err(),
+                    is_hopeless = is_hopeless => is_hopeless,
                 };
-                if is_silent && self.flow.bytes() == seen {
-                    return Err(within);
+                if is_hopeless && self.flow.bytes() == seen {
+                    return Err(choice.sign_of_life);
                 }
             }
         }
     }
 
     /// Returns when a second connection gets any reaction, even a refusal.
-    async fn ask_again(&self, sign: Sign<'_>) -> Option<()> {
-        let stream = TcpStream::connect(self.peer).await.ok()?;
-        let mut second = HttpConnection::over(stream, &self.endpoint, HANDSHAKE_TIMEOUT).await.ok()?;
-        let request = match sign {
-            Sign::Runs => Request::head("/v1"),
-            Sign::HasMajority(None) => Request::get(MAJORITY_READ),
-            Sign::HasMajority(Some(token)) => {
-                Request::get(MAJORITY_READ).header(header::AUTHORIZATION, format!("Bearer {}", token.as_str()))
-            }
-        };
-        let request = request.header(header::HOST, self.endpoint.address());
-        second.sender.send_request(request.body(Body::empty()).ok()?).await.ok().map(drop)
+    async fn ask_again(&self) -> Option<()> {
+        ask_aside(&self.endpoint, self.peer, Request::head("/v1")).await.map(drop)
     }
+
+    /// Returns whether this node knows no leader, while another node does. If no node has a majority, the client stays,
+    /// because only this node can tell that a write was not done.
+    async fn is_cut_off(&self, choice: Choice<'_>) -> bool {
+        if knows_leader(self.endpoint.clone(), self.peer, choice.token.cloned()).await != Some(false) {
+            return false;
+        }
+        let mut answers = JoinSet::new();
+        for endpoint in choice.addresses.iter().map(|address| Endpoint::new(address, choice.roots)) {
+            let others = lookup_host(endpoint.address()).await.into_iter().flatten();
+            for other in others.filter(|other| *other != self.peer) {
+                answers.spawn(knows_leader(endpoint.clone(), other, choice.token.cloned()));
+            }
+        }
+        while let Some(answer) = answers.join_next().await {
+            if matches!(answer, Ok(Some(true))) {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// Sends a request without a body on a connection of its own.
+async fn ask_aside(endpoint: &Endpoint, at: SocketAddr, request: Builder) -> Option<hyper::Response<Incoming>> {
+    let stream = TcpStream::connect(at).await.ok()?;
+    let mut connection = HttpConnection::over(stream, endpoint, HANDSHAKE_TIMEOUT).await.ok()?;
+    let request = request.header(header::HOST, endpoint.address()).body(Body::empty()).ok()?;
+    connection.sender.send_request(request).await.ok()
+}
+
+/// Returns `None` if the server does not tell.
+async fn knows_leader(endpoint: Endpoint, at: SocketAddr, token: Option<BearerToken>) -> Option<bool> {
+    let mut request = Request::get("/v1/status");
+    if let Some(token) = token {
+        request = request.header(header::AUTHORIZATION, format!("Bearer {}", token.as_str()));
+    }
+    let body = ask_aside(&endpoint, at, request).await?.into_body();
+    let body = Limited::new(body, STATUS_BYTES_MAX).collect().await.ok()?.to_bytes();
+    let status: Value = serde_json::from_slice(&body).ok()?;
+    Some(!status.get("log")?.get("leader")?.is_null())
 }
 
 /// Returns the time that a body adds to a timeout: one second for each whole MiB.

@@ -1,6 +1,6 @@
 //! Chooses among the IP addresses of a name. Each may be another node.
 
-use std::collections::VecDeque;
+use crate::tls::LeftAddresses;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,24 +10,27 @@ use tokio::time::timeout;
 
 /// An address has so long to answer before the next one is dialled too (RFC 8305).
 const HEAD_START: Duration = Duration::from_millis(250);
-const LEFT_MAX: usize = 64;
 
 /// Remembers which addresses have failed.
 #[derive(Default)]
 pub(super) struct Dialler {
-    /// The addresses that the client has left, the most recent last.
-    left: VecDeque<SocketAddr>,
+    left: LeftAddresses,
     /// The address of the last connection.
     current: Option<SocketAddr>,
-    has_choice: bool,
+    /// The largest number of addresses that a name has had.
+    most_addresses: usize,
 }
 
 impl Dialler {
-    /// Resolves `name`, and connects to the first address that answers. The caller limits the time.
-    pub(super) async fn dial(&mut self, name: &str) -> io::Result<TcpStream> {
-        let mut addresses = Vec::from_iter(lookup_host(name).await?);
-        addresses.sort_by_key(|address| self.left.iter().rposition(|left| left == address));
-        self.has_choice = addresses.len() > 1;
+    /// Returns the addresses of `name`, the most promising first. The caller limits the time.
+    pub(super) async fn resolve(&mut self, name: &str) -> io::Result<Vec<SocketAddr>> {
+        let addresses = self.left.order(lookup_host(name).await?);
+        self.most_addresses = self.most_addresses.max(addresses.len());
+        Ok(addresses)
+    }
+
+    /// Connects to the first address that answers. The caller limits the time.
+    pub(super) async fn dial(&mut self, addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
         let (mut waiting, mut dials) = (addresses.into_iter(), JoinSet::new());
         let mut failure = io::Error::other("the name has no address");
         loop {
@@ -45,14 +48,13 @@ impl Dialler {
         }
     }
 
-    /// Returns whether the last name had several addresses.
-    pub(super) fn has_choice(&self) -> bool {
-        self.has_choice
+    /// Returns the number of attempts that reach each node behind so many names.
+    pub(super) fn round(&self, names: usize) -> usize {
+        names * self.most_addresses.max(1)
     }
 
     /// Puts the address of the last connection behind the others.
     pub(super) fn leave(&mut self) {
-        self.left.extend(self.current.take());
-        self.left.drain(..self.left.len().saturating_sub(LEFT_MAX));
+        self.current.take().into_iter().for_each(|address| self.left.add(address));
     }
 }

@@ -1,6 +1,6 @@
 //! Receives changes as server-sent events, and fails over to another node if necessary.
 
-use super::connection::{ConnectionError, HttpConnection, Patience, Sign};
+use super::connection::{Choice, ConnectionError, HttpConnection, Patience};
 use super::{
     HttpAttempt, HttpClient, HttpClientRequest, HttpResponse, PAUSE, TLS, judged, no_handshake, nobody, sign_of_life,
 };
@@ -24,7 +24,8 @@ const LINE_BYTES_MAX: usize = DOCUMENT_BYTES_MAX + (64 << 10);
 /// An event of a watch.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ServerEvent {
-    /// `document`, `state`, `change`, `through` or `gone`.
+    /// `document`, `state`, `change`, `through` or `gone`. After `gone`, the full state follows: drop all documents so far.
+    /// That also happens if a node fails before the state is complete.
     pub name: String,
     /// The token for resuming the watch after this event.
     pub token: Option<u64>,
@@ -51,6 +52,8 @@ pub struct ServerEvents<'c> {
 struct OpenStream {
     _connection: HttpConnection,
     body: Incoming,
+    /// How long the caller has waited since the last bytes, perhaps in several calls.
+    silence: Duration,
     line: Vec<u8>,
     event: PartialEvent,
 }
@@ -90,7 +93,10 @@ impl ServerEvents<'_> {
                     continue;
                 }
                 if event.name == "gone" {
-                    self.skip = 0; // a new state follows, which repeats no earlier event
+                    // A new state follows, which repeats no earlier event. The next node must send a state too, even
+                    // if it still has the changes.
+                    (self.token, self.behind, self.skip) = (None, 0, 0);
+                    return Ok(Some(event));
                 }
                 self.behind = if event.token.is_some() { 0 } else { self.behind + 1 };
                 self.token = event.token.or(self.token);
@@ -109,7 +115,7 @@ impl ServerEvents<'_> {
                 None => {
                     if let Err(problem) = self.connect(left)? {
                         tls_failures = if problem.code == TLS { tls_failures + 1 } else { 0 };
-                        if Instant::now() + PAUSE >= until || tls_failures >= self.client.addresses.len().max(1) {
+                        if Instant::now() + PAUSE >= until || tls_failures >= self.client.round().max(1) {
                             return Err(problem);
                         }
                         std::thread::sleep(PAUSE);
@@ -124,10 +130,15 @@ impl ServerEvents<'_> {
     }
 
     /// Drops the connection and selects the next node, which repeats the events after the last token.
-    /// An incomplete initial state is returned again from its start. Repeated events of a batch are skipped.
+    /// An incomplete state is returned again from its start, after `gone`. Repeated events of a batch are skipped.
     fn broke(&mut self) {
         self.open = None;
         self.ready.clear();
+        // The next state may lack documents that the caller has got already.
+        if self.token.is_none() && self.behind > 0 {
+            let data = serde_json::json!({ "after": 0, "oldest": 0 });
+            self.ready.push_back(ServerEvent { name: "gone".into(), token: None, data });
+        }
         // A further break can come before all repeated events were skipped.
         self.skip = if self.token.is_some() { self.skip + self.behind } else { 0 };
         self.behind = 0;
@@ -136,9 +147,12 @@ impl ServerEvents<'_> {
 
     fn read(&mut self, mut open: OpenStream, left: Duration) {
         let client = &*self.client;
-        let frame = client.runtime.block_on(async { timeout(left.min(SILENCE_MAX), open.body.frame()).await });
+        let wait = left.min(SILENCE_MAX - open.silence);
+        let frame = client.runtime.block_on(async { timeout(wait, open.body.frame()).await });
+        open.silence += wait;
         match frame {
             Ok(Some(Ok(frame))) => {
+                open.silence = Duration::ZERO;
                 if let Ok(bytes) = frame.into_data() {
                     self.ready.extend(open.take(&bytes));
                 }
@@ -148,7 +162,7 @@ impl ServerEvents<'_> {
                     self.open = Some(open);
                 }
             }
-            Err(_) if left < SILENCE_MAX => self.open = Some(open),
+            Err(_) if open.silence < SILENCE_MAX => self.open = Some(open),
             _ => self.broke(),
         }
     }
@@ -177,9 +191,14 @@ impl ServerEvents<'_> {
         let target = format!("{}{}", request.path, request.query);
         let begun = self.client.runtime.block_on(async {
             let mut connection = HttpConnection::open(&mut self.client.dialler, &endpoint, left).await?;
-            let has_choice = self.client.addresses.len() > 1 || self.client.dialler.has_choice();
-            let (silence, sign) = (left.min(SILENCE_MAX), Sign::HasMajority(self.client.token.as_ref()));
-            let patience = Patience { silence, sign_of_life: has_choice.then(|| sign_of_life(left)), sign };
+            let choice = Choice {
+                sign_of_life: sign_of_life(left),
+                addresses: &self.client.addresses,
+                roots: self.client.roots.as_ref(),
+                token: self.client.token.as_ref(),
+            };
+            let has_choice = self.client.dialler.round(self.client.addresses.len()) > 1;
+            let patience = Patience { silence: left.min(SILENCE_MAX), choice: has_choice.then_some(choice) };
             let response = connection.begin("GET", &target, headers, Bytes::new(), patience).await?;
             let kind = response.headers().get(header::CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
             if response.status().is_success() && kind.starts_with(b"text/event-stream") {
@@ -190,7 +209,7 @@ impl ServerEvents<'_> {
         let problem = match begun {
             Ok(Ok((connection, body))) => {
                 let (line, event) = (Vec::new(), PartialEvent::default());
-                self.open = Some(OpenStream { _connection: connection, body, line, event });
+                self.open = Some(OpenStream { _connection: connection, body, silence: Duration::ZERO, line, event });
                 return Ok(Ok(()));
             }
             Ok(Err(reply)) => match judged(&request, reply, &endpoint) {
@@ -245,16 +264,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_break_in_a_fresh_state_loses_no_document() {
+    fn a_break_in_a_state_announces_the_next_state_and_loses_no_document() {
         let event = |name: &str, number: u64| ServerEvent { name: name.into(), token: None, data: number.into() };
-        let mut client = HttpClient::new(["127.0.0.1:1"]);
-        let mut events = client.watch(None, Some(7), None);
-        for state in [1, 2] {
-            for sent in [event("gone", state), event("document", state)] {
-                events.ready.push_back(sent.clone());
-                assert_eq!(events.next_timeout(Duration::ZERO).expect("an event"), Some(sent));
+        for (after, first) in [(Some(7), Some(event("gone", 7))), (None, None)] {
+            let mut client = HttpClient::new(["127.0.0.1:1"]);
+            let mut events = client.watch(None, after, None);
+            events.ready.extend(first.clone());
+            assert_eq!(events.next_timeout(Duration::ZERO).expect("no error"), first);
+            for state in [1, 2] {
+                events.ready.push_back(event("document", state));
+                assert_eq!(events.next_timeout(Duration::ZERO).expect("an event"), Some(event("document", state)));
+                events.broke();
+                assert_eq!(events.next_timeout(Duration::ZERO).expect("an event").expect("an event").name, "gone");
+                assert_eq!(events.token, None);
             }
-            events.broke();
+        }
+    }
+
+    #[test]
+    fn short_waits_add_up_to_the_silence_after_which_a_node_is_left() {
+        use std::io::{Read, Write};
+        let server = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let mut client = HttpClient::new([server.local_addr().expect("bound").to_string()]);
+        std::thread::spawn(move || {
+            let (mut stream, _) = server.accept()?;
+            _ = stream.read(&mut [0; 4096])?;
+            stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\r\n")?;
+            stream.read_to_end(&mut Vec::new())
+        });
+        let (mut events, slice) = (client.watch(None, Some(7), None), Duration::from_millis(10));
+        events.connect(Duration::from_secs(60)).expect("not refused").expect("a stream");
+        events.open.as_mut().expect("a stream").silence = SILENCE_MAX - 3 * slice;
+        for stays in [true, true, false] {
+            let open = events.open.take().expect("a stream");
+            events.read(open, slice);
+            assert_eq!(events.open.is_some(), stays);
         }
     }
 

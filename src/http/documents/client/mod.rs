@@ -44,7 +44,7 @@ use crate::service::documents::json;
 use crate::tls::{Endpoint, HandshakeError, TrustedRoots};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use bytes::Bytes;
-use connection::{ConnectionError, HttpConnection, Patience, Sign};
+use connection::{Choice, ConnectionError, HttpConnection, Patience};
 use dialler::Dialler;
 use key_life::KeyLife;
 use proof::Proof;
@@ -304,7 +304,7 @@ impl HttpClient {
             let sendable = || if request.reads { Duration::MAX } else { life.left() };
             let left = until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
             // After one round, all nodes may only be slow.
-            let may_leave = tried < self.addresses.len().max(2);
+            let may_leave = tried < self.round().max(2);
             let attempt = self.attempt(request, key, left, may_leave, sendable);
             let is_foreign = matches!(attempt, HttpAttempt::Foreign(_));
             let problem = match attempt {
@@ -329,7 +329,7 @@ impl HttpClient {
                 life.mark_used();
             }
             let over = Instant::now() + PAUSE >= until || !request.reads && life.is_over();
-            if over || hopeless >= self.addresses.len() {
+            if over || hopeless >= self.round() {
                 return Err(match unknown {
                     Some(unknown) if !request.reads => with_key(unknown, key),
                     _ => problem,
@@ -339,6 +339,11 @@ impl HttpClient {
                 std::thread::sleep(PAUSE); // all nodes were tried: wait for an election or a restart
             }
         }
+    }
+
+    /// Returns the number of attempts that reach each node.
+    fn round(&self) -> usize {
+        self.dialler.round(self.addresses.len())
     }
 
     fn leave_node(&mut self) {
@@ -399,7 +404,7 @@ impl HttpClient {
             }
             put(header::HeaderName::from_static(name), value);
         }
-        let kept = self.connection.take().filter(HttpConnection::is_open);
+        let (kept, began) = (self.connection.take().filter(HttpConnection::is_open), Instant::now());
         let asked = self.runtime.block_on(async {
             let mut connection = match kept {
                 Some(connection) => connection,
@@ -409,19 +414,18 @@ impl HttpClient {
             if sendable().is_zero() {
                 return Err(ConnectionError::NotSent("the 5 minutes for a write are over".into()));
             }
-            let has_choice = may_leave && (self.addresses.len() > 1 || self.dialler.has_choice());
-            let share = has_choice.then(|| sign_of_life(left));
-            // A node without a majority holds a request for all of its time. A write gets a shorter time, because only
-            // the node can tell that nothing was done. A slow query would start anew, so a read asks for a sign.
-            let (within, sign) = match (Proof::of(request.method, &request.path), share) {
-                (Proof::Receipt, Some(share)) => (share + connection::extra_time(request.body.len()), Sign::Runs),
-                _ if request.reads => (left, Sign::HasMajority(self.token.as_ref())),
-                _ => (left, Sign::Runs),
-            };
+            let left = left.saturating_sub(began.elapsed());
             let separator = if request.query.is_empty() { '?' } else { '&' };
-            let within = within.min(left).min(sendable()).min(Duration::from_secs(290)).as_millis().max(1);
+            let within = left.min(sendable()).min(Duration::from_secs(290)).as_millis().max(1);
             let target = format!("{}{}{separator}within={within}ms", request.path, request.query);
-            let patience = Patience { silence: left + GRACE, sign_of_life: share, sign };
+            let choice = Choice {
+                sign_of_life: sign_of_life(left),
+                addresses: &self.addresses,
+                roots: self.roots.as_ref(),
+                token: self.token.as_ref(),
+            };
+            let has_choice = may_leave && self.dialler.round(self.addresses.len()) > 1;
+            let patience = Patience { silence: left + GRACE, choice: has_choice.then_some(choice) };
             let reply = connection.ask(request.method, &target, headers, request.body.clone(), patience).await?;
             Ok((connection, reply))
         });

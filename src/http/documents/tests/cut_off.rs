@@ -57,7 +57,7 @@ impl StoreBackend for CutOff {
     }
 
     fn status(&self) -> StoreFuture<ReplicaStatus> {
-        Yes.status()
+        Box::pin(async { Ok(ReplicaStatus::default()) })
     }
 
     fn date(&self, timeout: Duration) -> StoreFuture<u64> {
@@ -97,7 +97,8 @@ fn writes_and_reads_pass_a_node_without_a_majority() {
 #[test]
 fn a_write_that_no_node_could_take_is_not_done() {
     let servers = [(); 2].map(|()| serve_cut_off(HttpOptions::default(), false));
-    let mut client = HttpClient::new(servers.each_ref().map(|it| it.local_addr().to_string()));
+    let addresses = servers.each_ref().map(|it| it.local_addr().to_string());
+    let mut client = HttpClient::new(addresses);
     let problem = client.call(HttpClientRequest::new("PUT", "/v1/collections/a")).expect_err("no majority");
     assert_eq!(problem.state, Effect::NotDone, "{problem}");
 }
