@@ -8,7 +8,7 @@ use crate::service::stego::service::{
     ClientAction, ClientEvent, OwnerKey, StegoStats, TaskClient, TaskId, TaskInput, TaskReply, TaskRequest,
 };
 use crate::service::stego::{ExtractOptions, extract};
-use crate::tls::{Endpoint, TrustedRoots};
+use crate::tls::{Endpoint, LeftAddresses, TrustedRoots};
 use crate::transport::keys;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +36,7 @@ pub struct StegoClient {
     name: String,
     servers: Vec<String>,
     connections: BTreeMap<String, ServerConnection>,
+    left: LeftAddresses,
     token: Option<String>,
     roots: Option<TrustedRoots>,
     /// Chosen at random for the first task, unless it was given.
@@ -92,6 +93,7 @@ impl StegoClient {
             name: name.into(),
             servers: servers.into_iter().map(Into::into).collect(),
             connections: BTreeMap::new(),
+            left: LeftAddresses::default(),
             token: None,
             roots: None,
             key: None,
@@ -101,7 +103,8 @@ impl StegoClient {
         }
     }
 
-    /// Sets how long a server may work on a task before the client tries another server. Default: 30 s.
+    /// Sets how long a server may work on a task before the client tries another server. Default: 30 s. Each
+    /// megabyte of the task and of its result adds 2 s.
     #[must_use]
     pub fn task_timeout(mut self, time: Duration) -> Self {
         self.task_timeout = time;
@@ -155,11 +158,11 @@ impl StegoClient {
         // Servers name each other without a scheme, and a client that was given `https://` must never send plain bytes.
         let is_tls = self.servers.iter().any(|server| Endpoint::new(server, None).is_tls());
         let endpoint = Endpoint::new(server, self.roots.as_ref()).requiring_tls(is_tls);
-        let mut new = match ServerConnection::open(&endpoint, self.token.as_deref(), ANSWER_TIMEOUT)? {
+        let mut new = match ServerConnection::open(&endpoint, &self.left, self.token.as_deref(), ANSWER_TIMEOUT)? {
             Ok(new) => new,
             Err(why) => return Ok(TaskReply::Refused(why)),
         };
-        let answer = new.exchange(request, timeout)?;
+        let answer = new.exchange(request, timeout).inspect_err(|_| _ = new.leave(&mut self.left))?;
         self.connections.insert(server.to_string(), new);
         Ok(answer)
     }
@@ -199,6 +202,8 @@ impl StegoClient {
                     Err(_) => ClientEvent::Broken,
                 },
                 ClientAction::Wait(time) => {
+                    // A server that is cut off knows no leader, but another one behind its name may.
+                    self.connections.retain(|_, connection| !connection.leave(&mut self.left));
                     std::thread::sleep(time); // the client must poll: servers do not announce a new leader
                     ClientEvent::Waited
                 }

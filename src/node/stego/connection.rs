@@ -3,7 +3,7 @@
 use crate::service::stego::service::frame::{HEAD_BYTES, LIMIT_BYTES_MAX, head};
 use crate::service::stego::service::{RemoteClock, TaskRejection, TaskReply, TaskRequest, binary};
 use crate::time::Time;
-use crate::tls::{BlockingStream, Endpoint};
+use crate::tls::{BlockingStream, Endpoint, LeftAddresses};
 use bytes::Bytes;
 use std::io::{self};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 
 /// Timeout for connecting to one server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Each so many bytes of a request or an answer add a second to the timeout: half the rate of the thinnest link.
+const BYTES_PER_SECOND: usize = 500_000;
 
 /// An open connection, and the clock of its server.
 pub(super) struct ServerConnection {
@@ -21,6 +23,8 @@ pub(super) struct ServerConnection {
     stream: Mutex<Box<dyn BlockingStream>>,
     clock: RemoteClock,
     opened: Instant,
+    /// The server's address, if its name has others.
+    choice: Option<SocketAddr>,
 }
 
 impl ServerConnection {
@@ -28,16 +32,23 @@ impl ServerConnection {
     /// `InvalidData` is a refusal by TLS.
     pub(super) fn open(
         server: &Endpoint,
+        left: &LeftAddresses,
         token: Option<&str>,
         timeout: Duration,
     ) -> io::Result<Result<ServerConnection, TaskRejection>> {
-        let addresses = Vec::from_iter(server.address().to_socket_addrs()?);
+        let addresses = left.order(server.address().to_socket_addrs()?);
         let unknown = || io::Error::new(io::ErrorKind::NotFound, format!("cannot resolve {}", server.address()));
         let (last, others) = addresses.split_last().ok_or_else(unknown)?;
         // A paused server accepts connections, and must leave time for the other addresses of its name.
         let opened =
             others.iter().find_map(|address| Self::open_at(server, address, token, timeout.min(CONNECT_TIMEOUT)).ok());
-        opened.map_or_else(|| Self::open_at(server, last, token, timeout), Ok)
+        let opened = opened.map_or_else(|| Self::open_at(server, last, token, timeout), Ok)?;
+        Ok(opened.map(|it| ServerConnection { choice: it.choice.filter(|_| !others.is_empty()), ..it }))
+    }
+
+    /// Lets the next connection try another address of the name. Returns `false` if there is none.
+    pub(super) fn leave(&self, left: &mut LeftAddresses) -> bool {
+        self.choice.inspect(|address| left.add(*address)).is_some()
     }
 
     fn open_at(
@@ -53,7 +64,7 @@ impl ServerConnection {
         let stream = Mutex::new(server.prepare(socket.try_clone()?)?);
         let opened = Instant::now();
         let clock = RemoteClock::new(Time::ZERO, Time::ZERO); // not known yet, and not needed for the first request
-        let mut connection = ServerConnection { socket, stream, clock, opened };
+        let mut connection = ServerConnection { socket, stream, clock, opened, choice: Some(*address) };
         match connection.exchange(&TaskRequest::Hello { token: token.map(str::to_owned) }, timeout)? {
             TaskReply::Welcome(reading) => {
                 connection.clock = RemoteClock::new(reading, connection.now());
@@ -75,6 +86,12 @@ impl ServerConnection {
 
     /// Sends a request and waits for the answer. The server ignores a request that arrives after the timeout.
     pub(super) fn exchange(&mut self, request: &TaskRequest, timeout: Duration) -> io::Result<TaskReply> {
+        let timeout = match request {
+            TaskRequest::Submit { work, .. } => {
+                timeout + transfer_time(work.payload.len() + work.cover.as_ref().map_or(0, Bytes::len))
+            }
+            _ => timeout,
+        };
         let until = Instant::now() + timeout;
         self.socket.set_write_timeout(Some(timeout))?;
         let (first, parts) = binary::encode(request, self.clock.deadline(self.now(), timeout));
@@ -89,7 +106,7 @@ impl ServerConnection {
         if length > LIMIT_BYTES_MAX {
             return Err(io::Error::other(format!("the answer is too large: {length} bytes")));
         }
-        let body = Bytes::from(self.read_until(until, length)?);
+        let body = Bytes::from(self.read_until(until + transfer_time(length), length)?);
         binary::decode_answer(&body).ok_or_else(|| io::Error::other("cannot decode the answer"))
     }
 
@@ -112,4 +129,8 @@ impl ServerConnection {
         }
         Ok(got)
     }
+}
+
+fn transfer_time(bytes: usize) -> Duration {
+    Duration::from_secs((bytes / BYTES_PER_SECOND) as u64)
 }

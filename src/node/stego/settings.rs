@@ -25,7 +25,7 @@ settings! {
         max_clients: usize = Config::default().clients_max;
         /// Largest request in bytes, from 64 KiB to less than 128 MiB.
         max_request: u64 = Config::default().frame_bytes_max as u64;
-        /// Time in which a request must arrive, from its first byte.
+        /// Time in which a request must arrive, from its first byte. It may take longer while 250 kB a second flow.
         request_timeout: Duration = Config::default().frame_timeout;
         /// Bytes of memory for all images that are processed at the same time. Tasks wait until there is room.
         memory: u64 = 1 << 30;

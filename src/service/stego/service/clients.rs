@@ -2,7 +2,7 @@
 //!
 //! The first 64 KiB of a frame are always read. The rest of a longer frame is read once its declared length fits
 //! into a budget shared by all connections. If a frame is incomplete at its timeout, the connection is closed,
-//! even if bytes are still arriving.
+//! even if bytes are still arriving. Only a client that has sent 250 kB for each second gets the time once more.
 
 use super::admission::Results;
 use super::binary;
@@ -26,6 +26,9 @@ const STALLED_AFTER: Duration = Duration::from_secs(30);
 /// The JSON protocol has no deadlines: its requests are valid whenever they arrive.
 const NO_DEADLINE: Time = Time(u64::MAX);
 
+/// A frame that arrives faster than this may outlast its timeout: a quarter of the rate of the thinnest link.
+const BYTES_PER_MS_MIN: u128 = 250;
+
 /// The client protocol of a request.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(super) enum Dialect {
@@ -41,6 +44,8 @@ pub(super) struct TaskConnection {
     pub(super) frames: FrameBuffer,
     /// Bytes of read credit that are granted but not yet received.
     granted: usize,
+    /// Bytes of the frame that had arrived when its timer was set.
+    timed_from: usize,
     /// Declared length of the current frame, if it is reserved in the shared budget; otherwise 0.
     pub(super) declared: usize,
     /// A request that is not answered yet.
@@ -79,6 +84,7 @@ impl TaskConnection {
             results: Results::default(),
             frames: FrameBuffer::default(),
             granted: 0,
+            timed_from: 0,
             declared: 0,
             busy: None,
             being_read: false,
@@ -155,8 +161,13 @@ impl StegoService {
 
     /// Disconnects a client whose timer has expired.
     pub(super) fn client_silent(&mut self, id: StreamId, cx: Cx<'_, '_>) {
-        let Some(client) = self.clients.open.get(&id) else { return };
+        let Some(client) = self.clients.open.get_mut(&id) else { return };
         if client.timed == ConnectionTimer::Frame {
+            let (held, timeout) = (client.frames.held(), self.config.frame_timeout);
+            let arrived = held.saturating_sub(std::mem::replace(&mut client.timed_from, held));
+            if arrived as u128 > BYTES_PER_MS_MIN * timeout.as_millis() {
+                return cx.set_timer(Timer::Client(id), timeout);
+            }
             self.stats.cut += 1;
             log::info!(
                 target: "nodewright::steganography",
@@ -227,7 +238,7 @@ impl StegoService {
             self.clients.limit.request_ends(client.connection, cx.now());
         }
         if client.timed != wanted {
-            client.timed = wanted;
+            (client.timed, client.timed_from) = (wanted, client.frames.held());
             let soon = wanted == ConnectionTimer::Frame || !client.admitted;
             let timeout = if soon { self.config.frame_timeout } else { self.config.idle_timeout };
             cx.set_timer(Timer::Client(id), timeout);
