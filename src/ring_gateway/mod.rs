@@ -5,7 +5,7 @@
 //! | `server` `first_line` | the gateway as a front of `http/server`; detects each client's protocol |
 //! | `options` `state` | settings and limits; what all connections share |
 //! | `nodes` | polls the states of the nodes, and decides in which order they are tried |
-//! | `node_connection` | a connection to a node, with a liveness check |
+//! | `names` `node_connection` | the addresses of the nodes; a connection to one, with a liveness check |
 //! | `node_request` | sends a request, and retries on another node if that is safe |
 //! | `failover_read` | reads a file, and continues on another node after a failure |
 //! | `proxy` | serves clients of the text protocol |
@@ -44,6 +44,7 @@
 
 mod failover_read;
 mod first_line;
+mod names;
 mod node_connection;
 mod node_request;
 mod nodes;

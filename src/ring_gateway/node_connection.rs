@@ -1,5 +1,6 @@
 //! A connection to a node.
 
+use super::names::Names;
 use super::options::GatewayLimits;
 use crate::http::BearerToken;
 use crate::service::ring::client::{BLOCK_BYTES, LINE_BYTES_MAX, ReplyLines, broken};
@@ -41,13 +42,12 @@ impl NodeConnection {
     /// Connects to the first address of `node` that responds.
     pub(super) async fn open(
         node: &str,
+        names: &Names,
         token: Option<&BearerToken>,
         limits: &GatewayLimits,
     ) -> Result<NodeConnection, OpenError> {
-        let addresses = timeout(limits.connect_timeout, tokio::net::lookup_host(node)).await;
-        let addresses = addresses.map_err(|_| format!("no address within {:?}", limits.connect_timeout))?;
         let mut last = OpenError::Failed("the name has no address".into());
-        for address in Vec::from_iter(addresses.map_err(|error| error.to_string())?) {
+        for address in names.resolve(node, limits.connect_timeout).await? {
             match Self::open_at(node, address, token, limits).await {
                 Err(failed @ OpenError::Failed(_)) => last = failed,
                 decided => return decided,

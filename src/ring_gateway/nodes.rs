@@ -1,5 +1,6 @@
 //! Tracks the nodes of the ring and their states.
 
+use super::names::Names;
 use super::node_connection::{NodeConnection, OpenError};
 use super::options::GatewayLimits;
 use crate::http::BearerToken;
@@ -21,6 +22,7 @@ const FOREIGN: &str = "it is not in this gateway's cluster. After a restore or a
 pub(super) struct Nodes {
     /// Configured addresses, which are never removed.
     named: Arc<[String]>,
+    names: Names,
     token: Option<BearerToken>,
     /// The access key of a client, which takes the place of `token`.
     key: Option<BearerToken>,
@@ -53,7 +55,7 @@ impl NodeStates {
 impl Nodes {
     pub(super) fn new(named: Vec<String>, token: Option<BearerToken>, limits: GatewayLimits, poll: Duration) -> Self {
         let (seen, doubt, turn) = (Arc::default(), Arc::default(), Arc::default());
-        Nodes { named: named.into(), token, key: None, limits, poll, seen, doubt, turn }
+        Nodes { named: named.into(), names: Names::default(), token, key: None, limits, poll, seen, doubt, turn }
     }
 
     /// Returns the nodes as a client with this access key reaches them. The nodes check the key and its rights.
@@ -117,7 +119,7 @@ impl Nodes {
     }
 
     async fn open_own(&self, node: &str, token: Option<&BearerToken>) -> Result<NodeConnection, OpenError> {
-        let link = NodeConnection::open(node, token, &self.limits).await?;
+        let link = NodeConnection::open(node, &self.names, token, &self.limits).await?;
         if self.seen().is_foreign(link.cluster) { Err(OpenError::Failed(FOREIGN.into())) } else { Ok(link) }
     }
 
@@ -147,7 +149,7 @@ impl Nodes {
     async fn look(&self) {
         let (mut strangers, mut has_own_node, mut most_alive) = (Vec::new(), false, None);
         for node in self.order(None) {
-            match NodeConnection::open(&node, self.token.as_ref(), &self.limits).await {
+            match NodeConnection::open(&node, &self.names, self.token.as_ref(), &self.limits).await {
                 Ok(mut link) if !self.seen().is_foreign(link.cluster) => {
                     has_own_node = true;
                     let Some(netmap) = self.netmap_of(&mut link).await else { continue };

@@ -180,9 +180,11 @@ fn a_gateway_that_refuses_other_requests_is_alive() {
     let limits = GatewayLimits { requests_per_second: 1, ..GatewayLimits::default() };
     let options = GatewayOptions { nodes: vec![node(Way::Well)], limits, ..GatewayOptions::default() };
     let gateway = Gateway::start(TcpListener::bind("127.0.0.1:0").expect("a port"), options).expect("starts");
-    let has_status = |line, status| http(&gateway, &[line, "Host: 127.0.0.1"]).starts_with(status);
-    crate::wait::eventually("a refusal", || has_status("GET /health HTTP/1.1", "http/1.1 429"));
-    assert!((0..5).all(|_| has_status("GET /livez HTTP/1.1", "http/1.1 200")));
+    // New connections count as requests, so all requests share one.
+    let lines = ["GET /health HTTP/1.1", "Host: 127.0.0.1", ""].repeat(20);
+    let answers = http(&gateway, &[&lines[..], &["GET /livez HTTP/1.1", "Host: 127.0.0.1"]].concat());
+    let statuses = Vec::from_iter(answers.split("http/1.1 ").skip(1).map(|answer| &answer[..3]));
+    assert!(statuses.len() == 21 && statuses.contains(&"429") && statuses[20] == "200", "{statuses:?}");
 }
 
 fn http(gateway: &Gateway, lines: &[&str]) -> String {
