@@ -2,10 +2,13 @@
 
 use super::CliError;
 use crate::error::CallError;
+use crate::node::{NodeClient, are_several_nodes};
+use crate::service::overview::Situation;
 use crate::transport::Security;
 use crate::transport::client::ClientLink;
 use crate::transport::keys::ClusterSecret;
 use serde_json::Value;
+use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 
 #[derive(clap::Args)]
@@ -56,6 +59,28 @@ impl ClusterArgs {
 pub(super) fn security_of(secret_file: Option<&Path>) -> Result<Security, CliError> {
     let Some(path) = secret_file else { return Ok(Security::LoopbackOnly) };
     ClientLink::credentials(ClusterSecret::load(path).map_err(CliError::usage)?).map_err(CliError::failed)
+}
+
+/// Returns one address for each node. A name stays as it is, unless it has several nodes.
+pub(super) fn each_node(addresses: &[String]) -> impl Iterator<Item = String> {
+    addresses.iter().flat_map(|address| match address.to_socket_addrs().map(Vec::from_iter) {
+        Ok(nodes) if are_several_nodes(&nodes) => Vec::from_iter(nodes.iter().map(ToString::to_string)),
+        _ => vec![address.clone()],
+    })
+}
+
+/// Connects to the first node that answers. If that one is cut off from the majority, any better node is taken.
+pub(super) fn connect(addresses: &[String], security: &Security) -> Result<NodeClient, CallError> {
+    let lacks_majority =
+        |client: &mut NodeClient| client.overview().map(|it| it.verdict.situation == Situation::MajorityLost);
+    let mut first = NodeClient::connect(addresses, security.clone())?;
+    let is_only_node = matches!(addresses, [only] if only.parse::<std::net::SocketAddr>().is_ok());
+    if is_only_node || lacks_majority(&mut first) != Ok(true) {
+        return Ok(first);
+    }
+    let others = each_node(addresses).filter_map(|node| NodeClient::connect([node], security.clone()).ok());
+    let mut better = others.filter_map(|mut other| (lacks_majority(&mut other) == Ok(false)).then_some(other));
+    Ok(better.next().unwrap_or(first))
 }
 
 pub(super) fn unanswered(error: &CallError) -> String {

@@ -1,11 +1,11 @@
 //! `nodewright upgrade` and `nodewright limits`: change the rules that all replicas share.
 
 use super::CliError;
-use super::cluster_args::ClusterArgs;
+use super::cluster_args::{ClusterArgs, connect};
 use super::terminal::Terminal;
 use super::values::duration;
 use crate::error::{CallError, Effect};
-use crate::node::{Node, NodeClient};
+use crate::node::Node;
 use crate::protocol::replicated_log::{self as log, LEVEL_MAX, LevelRequest, LevelStatus};
 use crate::settings::Setting;
 use crate::words::list;
@@ -124,7 +124,7 @@ impl Target {
     fn ask_cluster(&self, request: &LevelRequest) -> Result<LevelStatus, CliError> {
         let (addresses, security) = self.cluster.locate()?;
         let no_answer = |error| CliError { status: 4, message: super::cluster_args::unanswered(&error) };
-        let mut client = NodeClient::connect(addresses, security).map_err(no_answer)?.timeout(self.timeout);
+        let mut client = connect(&addresses, &security).map_err(no_answer)?.timeout(self.timeout);
         client.request_level(request).map_err(failed)
     }
 

@@ -11,6 +11,7 @@ use crate::transport::Security;
 use crate::transport::client::{ClientError, ClientLink};
 use bytes::Bytes;
 use serde_json::Value;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 /// Default timeout of a call: see [`NodeClient::timeout`].
@@ -37,6 +38,10 @@ pub struct NodeClient {
     at: usize,
     security: Security,
     link: Option<ClientLink>,
+    /// Whether the name of the link has further nodes that the present call has not tried.
+    has_choice: bool,
+    /// The nodes that could not serve the present call.
+    tried: Vec<SocketAddr>,
     timeout: Duration,
     next_id: u64,
 }
@@ -58,7 +63,9 @@ impl NodeClient {
         security: Security,
     ) -> Result<Self, CallError> {
         let addresses = addresses.into_iter().map(Into::into).collect();
-        let mut client = NodeClient { addresses, at: 0, security, link: None, timeout: TIMEOUT, next_id: 1 };
+        let (link, has_choice, tried) = Default::default();
+        let mut client =
+            NodeClient { addresses, at: 0, security, link, has_choice, tried, timeout: TIMEOUT, next_id: 1 };
         client.over_all(Instant::now() + TIMEOUT, |client, deadline| match client.linked(deadline) {
             Ok(_) => CallAttempt::Answered(Ok(Bytes::new())),
             Err(why) => CallAttempt::NotDone(why),
@@ -71,6 +78,12 @@ impl NodeClient {
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
+    }
+
+    /// Sets the timeout of all later calls, and returns the previous one.
+    #[cfg(all(feature = "cli", feature = "ring"))]
+    pub(crate) fn replace_timeout(&mut self, timeout: Duration) -> Duration {
+        std::mem::replace(&mut self.timeout, timeout)
     }
 
     /// Returns the name of the connected node.
@@ -122,20 +135,24 @@ impl NodeClient {
         })
     }
 
-    /// Tries each address once, starting with the current address.
+    /// Tries each node once, starting with the current one.
     fn over_all(
         &mut self,
         deadline: Instant,
         mut attempt: impl FnMut(&mut Self, Instant) -> CallAttempt,
     ) -> Result<Bytes, CallError> {
         let mut said = Vec::new();
-        for _ in 0..self.addresses.len() {
+        let mut names = self.addresses.len();
+        self.tried.clear();
+        while names > 0 {
             match attempt(self, deadline) {
                 CallAttempt::Answered(answer) => return answer,
                 CallAttempt::NotDone(why) => said.push(why),
             }
-            self.link = None;
-            self.at = (self.at + 1) % self.addresses.len();
+            match self.link.take().and_then(|link| link.peer()).filter(|_| self.has_choice) {
+                Some(node) => self.tried.push(node),
+                None => (names, self.at) = (names - 1, (self.at + 1) % self.addresses.len()),
+            }
         }
         let said = if said.is_empty() { "there is no address".to_string() } else { said.join("; ") };
         Err(CallError::Refused(said))
@@ -146,7 +163,11 @@ impl NodeClient {
         if self.link.is_none() {
             let left = deadline.saturating_duration_since(Instant::now()).min(CONNECT_TIMEOUT);
             let address = self.addresses[self.at].as_str();
-            let link = ClientLink::connect(address, &self.security, left);
+            let mut nodes = Vec::from_iter(address.to_socket_addrs().map_err(|error| format!("{address}: {error}"))?);
+            let are_several = are_several_nodes(&nodes);
+            nodes.retain(|node| !are_several || !self.tried.contains(node));
+            self.has_choice = are_several && nodes.len() > 1;
+            let link = ClientLink::connect(&nodes[..], &self.security, left);
             self.link = Some(link.map_err(|error| format!("{address}: {error}"))?);
         }
         self.link.as_mut().ok_or_else(|| "no link".to_string())
@@ -189,6 +210,11 @@ impl NodeClient {
             }
         }
     }
+}
+
+/// Returns whether the addresses of a name lead to several nodes. An IPv4 and an IPv6 address may be one node.
+pub(crate) fn are_several_nodes(addresses: &[SocketAddr]) -> bool {
+    addresses.len() > 2 || matches!(addresses, [one, other] if one.is_ipv4() == other.is_ipv4())
 }
 
 /// Sends a request and waits for its reply; replies to earlier ones are

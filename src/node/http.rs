@@ -80,7 +80,8 @@ impl BoundHttpServer {
     /// Starts serving requests for a running node.
     pub(in crate::node) fn serve(self, node: &Running) -> std::io::Result<HttpServer> {
         let scheme = if self.options.certificate.is_some() { "https" } else { "http" };
-        let options = HttpOptions { keys: node.key_checker(), probes: Some(node.probes()), ..self.options };
+        let probes = Some(node.probes(self.options.certificate.clone()));
+        let options = HttpOptions { keys: node.key_checker(), probes, ..self.options };
         let server = HttpServer::start(self.listener, options, Arc::new(node.clone()))?;
         log::info!(target: "nodewright::http", "{} answers at {scheme}://{}", node.name(), server.local_addr());
         Ok(server)

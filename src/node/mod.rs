@@ -122,6 +122,8 @@ pub use changes::{AsyncChanges, Changes};
 #[cfg(all(feature = "cli", feature = "ring"))]
 pub(crate) use check::MEMBERS;
 pub use client::NodeClient;
+#[cfg(feature = "cli")]
+pub(crate) use client::are_several_nodes;
 #[cfg(feature = "cloud")]
 pub use cloud::Cloud;
 #[cfg(feature = "replicated_log")]

@@ -4,6 +4,7 @@ use super::overview::health;
 use super::running::Running;
 use crate::http::pages::OwnFigure;
 use crate::http::{KeyChecker, Probes};
+use crate::tls::ServerCertificate;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,9 +12,11 @@ use std::time::Duration;
 const READY_TIMEOUT: Duration = Duration::from_millis(800);
 
 impl Running {
-    pub(super) fn probes(&self) -> Arc<Probes> {
+    /// Container engines check no `certificate`, so the probe must say that clients refuse it.
+    pub(super) fn probes(&self, certificate: Option<ServerCertificate>) -> Arc<Probes> {
         let node = self.clone();
-        Probes::new(move || health::answers_clients(node.handle(), READY_TIMEOUT))
+        let is_trusted = move || certificate.as_ref().and_then(ServerCertificate::refusal).is_none();
+        Probes::new(move || is_trusted() && health::answers_clients(node.handle(), READY_TIMEOUT))
     }
 
     /// Returns `None` if the node has no log.

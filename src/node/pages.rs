@@ -276,7 +276,7 @@ impl ClusterSource for Running {
     }
 
     fn probes(&self) -> Option<Arc<Probes>> {
-        Some(Running::probes(self))
+        Some(Running::probes(self, None))
     }
 
     #[cfg(feature = "sharing")]

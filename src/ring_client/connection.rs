@@ -2,7 +2,7 @@
 
 use crate::service::ring::client::{BLOCK_BYTES, LINE_BYTES_MAX, ReplyLines, broken};
 use crate::service::ring::text::{ClientError, RingRequest};
-use crate::tls::{BlockingStream, Endpoint};
+use crate::tls::{BlockingStream, Endpoint, LeftAddresses};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
@@ -14,6 +14,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Connection {
     /// The endpoint, as the user has written it.
     address: String,
+    peer: SocketAddr,
     stream: BufReader<Box<dyn BlockingStream>>,
     /// The same socket, below TLS.
     socket: TcpStream,
@@ -24,18 +25,27 @@ impl Connection {
     ///
     /// # Errors
     /// The error is temporary unless the token or the certificate is wrong.
-    pub(super) fn open(endpoint: &Endpoint, token: Option<&str>, timeout: Duration) -> Result<Self, ClientError> {
+    pub(super) fn open(
+        endpoint: &Endpoint,
+        left: &LeftAddresses,
+        token: Option<&str>,
+        timeout: Duration,
+    ) -> Result<Self, ClientError> {
         let unreachable = |error: io::Error| ClientError::Unreachable(format!("{endpoint}: {error}"));
-        let addresses = Vec::from_iter(endpoint.address().to_socket_addrs().map_err(unreachable)?);
-        // A paused node accepts connections. The test needs one of its own, because a gateway chooses the node by the
-        // first request.
-        let answers = |address: &&SocketAddr| {
-            let pong = Self::open_at(endpoint, **address, token, timeout.min(CONNECT_TIMEOUT))
-                .and_then(|mut connection| connection.ask(&RingRequest::Ping));
-            !matches!(pong, Err(ClientError::Unreachable(_) | ClientError::Broken { .. }))
-        };
-        let (last, others) = addresses.split_last().ok_or_else(|| unreachable(ErrorKind::NotFound.into()))?;
-        Self::open_at(endpoint, *others.iter().find(answers).unwrap_or(last), token, timeout)
+        let addresses = left.order(endpoint.address().to_socket_addrs().map_err(unreachable)?);
+        let mut chosen = *addresses.last().ok_or_else(|| unreachable(ErrorKind::NotFound.into()))?;
+        // A paused or removed node accepts connections. The test needs one of its own, because a gateway chooses the
+        // node by the first request.
+        for &address in addresses.iter().filter(|_| addresses.len() > 1) {
+            let connection = Self::open_at(endpoint, address, token, timeout.min(CONNECT_TIMEOUT));
+            match connection.and_then(|mut connection| connection.ask(&RingRequest::Ping)) {
+                Ok(_) => return Self::open_at(endpoint, address, token, timeout),
+                Err(ClientError::Unreachable(_) | ClientError::Broken { .. }) => {}
+                // If no node serves, a refusal tells the user more than silence.
+                Err(_) => chosen = address,
+            }
+        }
+        Self::open_at(endpoint, chosen, token, timeout)
     }
 
     fn open_at(
@@ -69,12 +79,19 @@ impl Connection {
         socket2::SockRef::from(&socket).set_linger(Some(Duration::ZERO))?;
         socket.set_read_timeout(timeout)?;
         socket.set_write_timeout(timeout)?;
+        // The kernel takes a few more bytes after each timeout of a write, although the node takes none.
+        #[cfg(target_os = "linux")]
+        socket2::SockRef::from(&socket).set_tcp_user_timeout(timeout)?;
         let stream = BufReader::with_capacity(BLOCK_BYTES / 8, endpoint.prepare(socket.try_clone()?)?);
-        Ok(Connection { address: endpoint.to_string(), stream, socket })
+        Ok(Connection { address: endpoint.to_string(), peer: address, stream, socket })
     }
 
     pub(super) fn address(&self) -> &str {
         &self.address
+    }
+
+    pub(super) fn peer(&self) -> SocketAddr {
+        self.peer
     }
 
     pub(super) fn say(&mut self, bytes: &[u8]) -> io::Result<()> {

@@ -5,7 +5,7 @@ use crate::error::Effect;
 use crate::service::ring::client::AGAIN_AFTER;
 use crate::service::ring::text::reply::{ErrorCode, FENCED, REMOVED};
 use crate::service::ring::text::{ClientError, RingRequest};
-use crate::tls::{Endpoint, TrustedRoots};
+use crate::tls::{Endpoint, LeftAddresses, TrustedRoots};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -42,13 +42,15 @@ struct State {
     endpoints: Vec<Endpoint>,
     /// The order in which they are tried; `None` until pings have decided it.
     order: Option<Vec<Endpoint>>,
+    left: LeftAddresses,
     idle: Vec<(Connection, Instant)>,
 }
 
 impl Pool {
     pub(super) fn new(settings: Settings) -> Self {
         let endpoints = settings.addresses.iter().map(|it| Endpoint::new(it, settings.roots.as_ref())).collect();
-        Pool { settings, state: Mutex::new(State { endpoints, order: None, idle: Vec::new() }) }
+        let state = State { endpoints, order: None, left: LeftAddresses::default(), idle: Vec::new() };
+        Pool { settings, state: Mutex::new(state) }
     }
 
     pub(super) fn settings(&self) -> &Settings {
@@ -102,7 +104,7 @@ impl Pool {
         }
         let (mut reasons, mut is_denied) = (Vec::new(), true);
         for endpoint in self.order() {
-            match Connection::open(&endpoint, self.settings.token.as_deref(), self.settings.timeout) {
+            match self.open(&endpoint, self.settings.timeout) {
                 Ok(connection) => return Ok(connection),
                 Err(ClientError::Denied(why)) => reasons.push(why),
                 Err(error) => {
@@ -120,6 +122,11 @@ impl Pool {
         })
     }
 
+    fn open(&self, endpoint: &Endpoint, timeout: Duration) -> Result<Connection, ClientError> {
+        let left = self.state().left.clone();
+        Connection::open(endpoint, &left, self.settings.token.as_deref(), timeout)
+    }
+
     /// Ends a request that has failed with this error, or whose reply was read to its end.
     pub(super) fn give_back(&self, connection: Connection, error: Option<&ClientError>) {
         let mut state = self.state();
@@ -127,6 +134,7 @@ impl Pool {
             None if state.idle.len() < CONNECTIONS_MAX => state.idle.push((connection, Instant::now())),
             Some(error) if error.is_temporary() => {
                 state.endpoints.sort_by_key(|endpoint| endpoint.to_string() == connection.address());
+                state.left.add(connection.peer());
                 state.order = None;
                 state.idle.clear();
             }
@@ -144,7 +152,7 @@ impl Pool {
         let (mut rest, mut silent) = (&endpoints[..], Vec::new());
         while let [endpoint, _, ..] = rest {
             // A connection of its own, because a gateway chooses the node by the first request.
-            let connection = Connection::open(endpoint, self.settings.token.as_deref(), PING_TIMEOUT);
+            let connection = self.open(endpoint, PING_TIMEOUT);
             match connection.ok().map(|mut connection| connection.ask(&RingRequest::Ping)) {
                 None | Some(Err(ClientError::Broken { .. })) => silent.push(endpoint.clone()),
                 Some(Err(refusal)) if [REMOVED, FENCED].iter().any(|words| refusal.to_string().contains(words)) => {}

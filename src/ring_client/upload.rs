@@ -122,6 +122,10 @@ fn exchange(
         Some(size) => send_body(connection, [line.as_bytes(), start].concat(), size, source)?,
         None => send_frames(connection, &[(line + &frame_head(start.len())).as_bytes(), start].concat(), source)?,
     };
+    // The write has waited for the whole timeout already.
+    if !is_whole && !connection.has_spoken() {
+        return Err(broken(request, false, connection.address(), "the upload has stalled"));
+    }
     // The node may have sent its reason before the connection broke.
     match connection.reply(request, is_whole) {
         // A gateway cannot tell how much of the request its node has got.

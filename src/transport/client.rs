@@ -75,9 +75,10 @@ impl ClientLink {
     /// [`ClientError::NotDone`], with the reason the node gave.
     pub fn connect(address: impl ToSocketAddrs, security: &Security, timeout: Duration) -> Result<Self, ClientError> {
         let not_done = |error: &dyn std::fmt::Display| ClientError::NotDone(error.to_string());
-        let deadline = Instant::now() + timeout;
         let mut last = ClientError::NotDone("the host name has no address".to_string());
         let addresses = Vec::from_iter(address.to_socket_addrs().map_err(|error| not_done(&error))?);
+        // A slow name server must not look like a silent node.
+        let deadline = Instant::now() + timeout;
         for (tried, &address) in addresses.iter().enumerate() {
             // A silent address must leave time for the others.
             let share = deadline.saturating_duration_since(Instant::now()) / (addresses.len() - tried) as u32;
@@ -94,6 +95,10 @@ impl ClientLink {
             }
         }
         Err(last)
+    }
+
+    pub(crate) fn peer(&self) -> Option<SocketAddr> {
+        self.socket.peer_addr().ok()
     }
 
     /// Returns whether the node at `address` admits this client, or `None` if no node runs there.

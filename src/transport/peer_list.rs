@@ -9,6 +9,10 @@ use super::hello::{LISTED_HOST_BYTES_MAX, spelled};
 use super::peer::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+/// Longer than the system tries its name servers, because the count of the peers depends on the answers.
+const LOOKUP_MAX: Duration = Duration::from_secs(120);
 
 /// A name, and the addresses that it had when the peers were counted.
 pub(super) type Resolved = (PeerAddr, Vec<SocketAddr>);
@@ -78,13 +82,16 @@ pub(super) fn other_peers(config: &Config, local: SocketAddr) -> Result<(Vec<Pee
     let (mut others, mut seen, mut doubtful) = (Vec::<PeerAddr>::new(), BTreeSet::new(), Vec::new());
     // The name of each address; `None` stands for this node.
     let mut names = BTreeMap::<Option<SocketAddr>, Resolved>::new();
+    let is_other = |peer: &PeerAddr| myself.is_listed && peer.host_name().is_some() && !myself.advertises(peer);
+    let doubted = Vec::from_iter(config.peers.iter().filter(|peer| !is_other(peer)).cloned());
+    let mut resolved = PeerAddr::resolve_all(&doubted, LOOKUP_MAX).into_iter();
     for peer in &config.peers {
-        if myself.is_listed && peer.host_name().is_some() && !myself.advertises(peer) {
+        if is_other(peer) {
             let is_new = !others.iter().any(|it| it.is_at(&peer.host, peer.port));
             others.extend(is_new.then(|| peer.clone()));
             continue;
         }
-        let addresses = peer.resolve();
+        let addresses = resolved.next().unwrap_or_default();
         let is_own = myself.is(peer, &addresses)?;
         if config.has_cluster && peer.host_name().is_some_and(|name| name != "localhost") {
             for place in addresses.iter().map(|it| Some(*it)).chain(is_own.then_some(None)) {

@@ -20,6 +20,8 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 /// Each address gets this time, so that a silent one does not hide the next.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+/// The system asks its second name server after 5 s.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
 /// When one host takes writes, the next gets this time to show that it was promoted later.
 const RIVALS_TIMEOUT: Duration = Duration::from_millis(500);
 const DEFAULT_PORT: u16 = 5432;
@@ -123,7 +125,9 @@ impl Address {
 
     async fn over_tcp(&self, name: &str, port: u16, earliest: Option<Timeline>) -> Result<Session, Failure> {
         let mut failure = Failure::passing("the name has no address");
-        for address in in_time(async { Ok(Vec::from_iter(lookup_host((name, port)).await.map_err(passing)?)) }).await? {
+        let addresses = timeout(LOOKUP_TIMEOUT, lookup_host((name, port))).await;
+        let addresses = addresses.map_err(|_| Failure::passing("the name server does not answer"))?;
+        for address in Vec::from_iter(addresses.map_err(passing)?) {
             match in_time(self.open(name, address)).await.and_then(|session| session.unless_before(earliest)) {
                 Ok(session) => return Ok(session),
                 Err(new) if new.is_lasting || !failure.is_lasting => failure = new,

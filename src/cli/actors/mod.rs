@@ -3,7 +3,7 @@
 mod store;
 
 use super::CliError;
-use super::cluster_args::{ClusterArgs, unanswered};
+use super::cluster_args::{ClusterArgs, connect, unanswered};
 use super::terminal::Terminal;
 use crate::actor::{ParkedMessage, SERVICE_TIMEOUT, ServiceAnswer, ServiceRequest, service_name};
 use crate::encoding::cbor_to_json;
@@ -113,7 +113,7 @@ impl<'a> Remote<'a> {
     fn connect(target: &'a Target, json: bool, terminal: &'a Terminal) -> Result<Self, CliError> {
         let (addresses, security) = target.cluster.locate()?;
         let no_answer = |error| CliError { status: 4, message: unanswered(&error) };
-        let client = NodeClient::connect(addresses, security).map_err(no_answer)?.timeout(2 * SERVICE_TIMEOUT);
+        let client = connect(&addresses, &security).map_err(no_answer)?.timeout(2 * SERVICE_TIMEOUT);
         Ok(Remote { client, actor: &target.actor, json, terminal })
     }
 

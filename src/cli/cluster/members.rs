@@ -151,7 +151,8 @@ impl<'a> Waiting<'a> {
 
 pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
     let waiting = Waiting::new(args.timeout, terminal);
-    let (mut remote, mut members) = Remote::connect_within(&args.cluster.locate()?, true, args.timeout)?;
+    let mut nodes = args.cluster.locate()?;
+    let (mut remote, mut members) = Remote::connect_within(&nodes, true, args.timeout)?;
     let mut has_ring = false;
     let (member, mut is_confirmed) = loop {
         // A node with a new disk does not know the ring at first.
@@ -184,7 +185,21 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
             },
         };
         waiting.pause(&format!("{} {lacks}", args.node))?;
-        members = remote.ask(&ClusterRequest::Members(false))?;
+        members = match remote.confirmed_members() {
+            Ok(members) => members,
+            // The asked node may have failed or been cut off, and a rotation of the secret ends the connection.
+            Err(_) => {
+                nodes.1 = args.cluster.present_security().unwrap_or(nodes.1);
+                match Remote::connect_within(&nodes, true, waiting.left()) {
+                    Ok((other, members)) => {
+                        remote = other;
+                        members
+                    }
+                    // A second voter that copies a large log can keep the majority waiting.
+                    Err(_) => remote.ask(&ClusterRequest::Members(false))?,
+                }
+            }
+        };
     };
     let mut text = format!("{} is a member, {} a vote.", member.name, if member.votes { "with" } else { "without" });
     let (mut moved, mut stuck) = (0, 0);

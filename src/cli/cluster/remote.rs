@@ -1,7 +1,7 @@
 //! Sends requests to the cluster service of one node.
 
 use crate::cli::CliError;
-use crate::cli::cluster_args::unanswered;
+use crate::cli::cluster_args::{each_node, unanswered};
 use crate::error::{CallError, Effect};
 use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, SERVICE, UNKNOWN_REQUEST, encoded};
 use crate::node::{ClusterMember, NodeClient};
@@ -35,7 +35,7 @@ impl Remote {
         limit: Duration,
     ) -> Result<(Self, Vec<ClusterMember>), CliError> {
         let (mut unreached, mut refusal) = (Vec::new(), None);
-        for address in addresses {
+        for address in each_node(addresses) {
             match NodeClient::connect([address], security.clone()) {
                 Err(CallError::Refused(why)) => unreached.push(why),
                 Err(error) => unreached.push(error.to_string()),
@@ -50,6 +50,14 @@ impl Remote {
         }
         let nobody = || CliError { status: 4, message: unanswered(&CallError::Refused(unreached.join("; "))) };
         Err(refusal.unwrap_or_else(nobody))
+    }
+
+    /// Returns the members as a majority confirms them.
+    pub(super) fn confirmed_members(&mut self) -> Result<Vec<ClusterMember>, CliError> {
+        let before = self.0.replace_timeout(LIST_TIMEOUT);
+        let members = self.ask(&ClusterRequest::Members(true));
+        self.0.replace_timeout(before);
+        members
     }
 
     /// Returns the id of the cluster at an address, also from a node that cannot list the members.

@@ -51,7 +51,16 @@ pub(super) fn lead(args: &LeadArgs, json: bool, terminal: &Terminal) -> Result<(
         return Err(not_done(format!("{} {lacks}: choose a voter that is up", member.name)));
     }
     terminal.progress(&format!("moving the leader to {}", member.name));
-    remote.within(LEAD_TIMEOUT).ask::<()>(&ClusterRequest::Lead(member.id))?;
+    remote.within(LEAD_TIMEOUT).ask::<()>(&ClusterRequest::Lead(member.id)).map_err(|error| match error.status {
+        3 => {
+            let advice = "It may lag or have a full disk: see `nodewright status`, and repeat the command";
+            CliError {
+                status: 3,
+                message: format!("{} has not taken over in time (outcome unknown). {advice}", member.name),
+            }
+        }
+        _ => error,
+    })?;
     terminal.progress_done();
     terminal.report(json, &json!({ "leader": member.name }), &format!("{} leads.", member.name));
     Ok(())

@@ -3,7 +3,7 @@
 mod tables;
 
 use super::CliError;
-use super::cluster_args::{ClusterArgs, unanswered};
+use super::cluster_args::{ClusterArgs, connect, unanswered};
 use super::terminal::Terminal;
 use crate::error::CallError;
 use crate::node::NodeClient;
@@ -72,6 +72,8 @@ fn watch(cluster: &mut Cluster, args: &Args, terminal: &Terminal) {
             cluster.security = security;
             overview = cluster.overview();
         }
+        // Another node may still have a majority.
+        cluster.client.take_if(|_| overview.as_ref().is_ok_and(|it| it.verdict.situation == Situation::MajorityLost));
         let text = match overview {
             Ok(overview) => cluster.show(&overview, json, terminal),
             Err(error) if json => json!({ "unreachable": error.to_string() }).to_string(),
@@ -118,7 +120,7 @@ impl Cluster {
     fn overview(&mut self) -> Result<Overview, CallError> {
         let mut client = match self.client.take() {
             Some(client) => client,
-            None => NodeClient::connect(&self.addresses, self.security.clone())?.timeout(Duration::from_secs(5)),
+            None => connect(&self.addresses, &self.security)?.timeout(Duration::from_secs(5)),
         };
         let (overview, gauges) = client.overview_with_gauges()?;
         (self.client, self.gauges) = (Some(client), gauges);
