@@ -19,6 +19,7 @@ use super::seat::{Seat, Step};
 use super::sender::{CALL_BYTES_MAX, Ended, Envelope, Sender};
 use super::settings::Actors;
 use super::shipping::Phase;
+use super::states::States;
 use super::storage::STAGED_BYTES_MAX;
 use super::suspended::Suspended;
 use super::tasks::Background;
@@ -147,7 +148,7 @@ pub(super) struct ActorHost<A: Actor> {
     pool: Pool<A>,
     suspended: Suspended<A>,
     upkeep: Upkeep<A>,
-    depot: Depot<A>,
+    depot: Depot,
     deliveries: Background<(Waybill, Result<(), CallError>)>,
     unacknowledged: BTreeMap<Incarnation, u64>,
     /// The times of the alarms `Deadline` and `ActorTimer`.
@@ -175,7 +176,7 @@ impl<A: Actor> ActorHost<A> {
         ActorHost {
             pool: Pool::new(settings.clone(), node.clone()),
             suspended: Suspended::new(settings.clone(), node.clone(), wake),
-            depot: Depot::new(settings.clone(), node.clone(), wake),
+            depot: Depot::new(States::new(node.clone(), &settings, Time::ZERO), wake),
             deliveries: Background::new(node.clone(), wake),
             settings,
             node,

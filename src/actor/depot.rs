@@ -2,10 +2,8 @@
 
 use super::LOG;
 use super::database::Failure;
-use super::definition::Actor;
 use super::ledger::Usage;
 use super::owner::Address;
-use super::settings::Actors;
 use super::shipper;
 use super::shipping::Phase;
 use super::states::States;
@@ -14,7 +12,6 @@ use nodewright::component::Time;
 use nodewright::machine::Consistency;
 use nodewright::{Bytes, NodeHandle};
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum number of loads at once, and of keys in one.
@@ -46,9 +43,8 @@ enum Done {
 /// Since when something fails, and the last cause.
 type Trouble = Option<(Time, Failure)>;
 
-pub(super) struct Depot<A> {
-    node: NodeHandle,
-    settings: Arc<Actors<A>>,
+pub(super) struct Depot {
+    states: States,
     tasks: Background<Done>,
     wanted: VecDeque<Address>,
     loads: usize,
@@ -58,19 +54,10 @@ pub(super) struct Depot<A> {
     step_trouble: Trouble,
 }
 
-impl<A: Actor> Depot<A> {
-    pub(super) fn new(settings: Arc<Actors<A>>, node: NodeHandle, notify: fn(&NodeHandle)) -> Self {
-        let (tasks, stepped) = (Background::new(node.clone(), notify), Some((Time::ZERO, true)));
-        Depot {
-            node,
-            settings,
-            tasks,
-            wanted: VecDeque::new(),
-            loads: 0,
-            stepped,
-            load_trouble: None,
-            step_trouble: None,
-        }
+impl Depot {
+    pub(super) fn new(states: States, notify: fn(&NodeHandle)) -> Self {
+        let (tasks, stepped) = (Background::new(states.node.clone(), notify), Some((Time::ZERO, true)));
+        Depot { states, tasks, wanted: VecDeque::new(), loads: 0, stepped, load_trouble: None, step_trouble: None }
     }
 
     /// Describes a failure that needs an operator, or has lasted.
@@ -96,8 +83,8 @@ impl<A: Actor> Depot<A> {
 
     /// Starts the next step if it is due. Only one host `ships`; the others check the database from time to time.
     pub(super) fn tend(&mut self, usage: &Usage, ships: bool, now: Time) {
-        let Some((at, has_moved)) = self.stepped.filter(|_| self.settings.store.is_some()) else { return };
-        let is_urgent = usage.states >= MANY_STATES || usage.bytes > self.settings.limits.stored_bytes / 8;
+        let Some((at, has_moved)) = self.stepped.filter(|_| self.states.store.is_some()) else { return };
+        let is_urgent = usage.states >= MANY_STATES || usage.bytes > self.states.limits.stored_bytes / 8;
         let work_after = match usage.phase {
             _ if !ships => None,
             _ if usage.shipment_ms.is_some() => Some(Duration::ZERO),
@@ -139,7 +126,7 @@ impl<A: Actor> Depot<A> {
                 Done::Step(outcome) => {
                     (self.stepped, has_stepped) = (Some((now, matches!(outcome, Ok(true)))), true);
                     self.load_trouble.take_if(|_| outcome.is_ok() && self.loads == 0 && self.step_trouble.is_none());
-                    note::<A>(&mut self.step_trouble, outcome.err(), now);
+                    note(self.states.name, &mut self.step_trouble, outcome.err(), now);
                 }
                 Done::Load(mut actors, Ok(states)) => {
                     (self.loads, self.load_trouble) = (self.loads - 1, None);
@@ -148,7 +135,7 @@ impl<A: Actor> Depot<A> {
                 }
                 Done::Load(actors, Err(failure)) => {
                     self.loads -= 1;
-                    note::<A>(&mut self.load_trouble, Some(failure), now);
+                    note(self.states.name, &mut self.load_trouble, Some(failure), now);
                     let why = lasting(&self.load_trouble, now);
                     loaded.push(Loaded::Failed(actors, why.map(|why| format!("the state cannot be loaded: {why}"))));
                 }
@@ -157,8 +144,10 @@ impl<A: Actor> Depot<A> {
         (loaded, has_stepped)
     }
 
-    fn states(&self, until: Time) -> States<A> {
-        States { node: self.node.clone(), settings: self.settings.clone(), until }
+    fn states(&self, until: Time) -> States {
+        let mut states = self.states.clone();
+        states.until = until;
+        states
     }
 }
 
@@ -166,11 +155,11 @@ fn lasting(trouble: &Trouble, now: Time) -> Option<&str> {
     trouble.as_ref().filter(|(since, it)| it.is_lasting || now.since(*since) > PATIENCE).map(|(_, it)| it.why.as_str())
 }
 
-fn note<A: Actor>(trouble: &mut Trouble, failure: Option<Failure>, now: Time) {
+fn note(name: &str, trouble: &mut Trouble, failure: Option<Failure>, now: Time) {
     let before = trouble.take();
     let Some(failure) = failure else { return };
     if before.as_ref().is_none_or(|(_, it)| it.is_lasting != failure.is_lasting) {
-        log::warn!(target: LOG, "the actors '{}' cannot use their database: {}", A::NAME, failure.why);
+        log::warn!(target: LOG, "the actors '{name}' cannot use their database: {}", failure.why);
     }
     *trouble = Some((before.map_or(now, |(since, _)| since), failure));
 }

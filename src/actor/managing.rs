@@ -4,7 +4,7 @@ use super::component::{Settings, Submit};
 use super::definition::{Actor, check_key};
 use super::handle::{ActorHandle, TIMEOUT_MAX, explained};
 use super::parked::ParkedMessage;
-use super::registry::Registry;
+use super::registry::Records;
 use super::sender::Envelope;
 use super::shipper;
 use super::states::States;
@@ -62,7 +62,7 @@ impl<A: Actor> ActorHandle<A> {
     /// # Errors
     /// As [`ActorHandle::ask`]. Needs cluster level 3.
     pub fn delete(&self, key: &str, timeout: Duration) -> Result<bool, CallError> {
-        block_on(errand(&self.states(timeout)?, Errand::Delete, key, 0))
+        block_on(errand::<A>(&self.states(timeout)?, Errand::Delete, key, 0))
     }
 
     /// Lists the parked messages of these receivers, ordered by their ids. A page has up to `limit` messages, 1 to
@@ -85,7 +85,7 @@ impl<A: Actor> ActorHandle<A> {
     /// # Errors
     /// As [`ActorHandle::ask`]. The call is safe to repeat.
     pub fn retry_parked(&self, key: &str, id: u128, timeout: Duration) -> Result<bool, CallError> {
-        block_on(errand(&self.states(timeout)?, Errand::Retry, key, id))
+        block_on(errand::<A>(&self.states(timeout)?, Errand::Retry, key, id))
     }
 
     /// Deletes a parked message for good. Otherwise as [`ActorHandle::retry_parked`].
@@ -93,7 +93,7 @@ impl<A: Actor> ActorHandle<A> {
     /// # Errors
     /// As [`ActorHandle::ask`]. The call is safe to repeat.
     pub fn drop_parked(&self, key: &str, id: u128, timeout: Duration) -> Result<bool, CallError> {
-        block_on(errand(&self.states(timeout)?, Errand::Drop, key, id))
+        block_on(errand::<A>(&self.states(timeout)?, Errand::Drop, key, id))
     }
 
     /// [Migrates](super::Actors::migrate) and stores each state of an earlier version than this program's, and returns
@@ -104,7 +104,7 @@ impl<A: Actor> ActorHandle<A> {
     /// A migration has failed, and its state is kept; or as [`ActorHandle::ask`]. The call is safe to repeat. Needs
     /// cluster level 3.
     pub fn migrate_all(&self, timeout: Duration) -> Result<u64, CallError> {
-        block_on(migrate_all(self.states(timeout)?, timeout))
+        block_on(migrate_all::<A>(self.states(timeout)?, timeout))
     }
 
     /// Follows an order for the [database](super::Actors::store) of these actors, and tells where their states are.
@@ -184,7 +184,7 @@ impl<A: Actor> ActorHandle<A> {
     /// The future of [`ActorHandle::migrate_all`].
     pub fn migrate_all_async(&self, timeout: Duration) -> impl Future<Output = Result<u64, CallError>> + Send + use<A> {
         let states = self.states_async(timeout);
-        async move { migrate_all(states.await?, timeout).await }
+        async move { migrate_all::<A>(states.await?, timeout).await }
     }
 
     /// The future of [`ActorHandle::manage_store`].
@@ -205,23 +205,23 @@ impl<A: Actor> ActorHandle<A> {
         timeout: Duration,
     ) -> impl Future<Output = Result<bool, CallError>> + Send + use<A> {
         let (states, key) = (self.states_async(timeout), key.to_owned());
-        async move { errand(&states.await?, what, &key, id).await }
+        async move { errand::<A>(&states.await?, what, &key, id).await }
     }
 
     /// Blocks, so the node refuses this call on a thread that must not.
-    pub(super) fn states(&self, timeout: Duration) -> Result<States<A>, CallError> {
+    pub(super) fn states(&self, timeout: Duration) -> Result<States, CallError> {
         let (node, timeout) = (self.node().clone(), timeout.min(TIMEOUT_MAX));
         let until = node.now() + timeout;
         let settings = node.call(Settings::<A>(PhantomData), timeout).map_err(explained::<A>)?;
-        Ok(States { node, settings, until })
+        Ok(States::new(node, &settings, until))
     }
 
-    fn states_async(&self, timeout: Duration) -> impl Future<Output = Result<States<A>, CallError>> + Send + use<A> {
+    fn states_async(&self, timeout: Duration) -> impl Future<Output = Result<States, CallError>> + Send + use<A> {
         let (node, timeout) = (self.node().clone(), timeout.min(TIMEOUT_MAX));
         async move {
             let until = node.now() + timeout;
             let settings = node.call_async(Settings::<A>(PhantomData), timeout).await.map_err(explained::<A>)?;
-            Ok(States { node, settings, until })
+            Ok(States::new(node, &settings, until))
         }
     }
 }
@@ -234,26 +234,19 @@ fn check_limit(limit: usize) -> Result<(), CallError> {
     }
 }
 
-async fn list<A: Actor>(
-    states: States<A>,
-    prefix: String,
-    after: Option<String>,
-    limit: usize,
-) -> Result<Vec<String>, CallError> {
+async fn list(states: States, prefix: String, after: Option<String>, limit: usize) -> Result<Vec<String>, CallError> {
     check_limit(limit)?;
     Ok(states.keys(&prefix, &after.unwrap_or_default(), limit).await?.into_iter().map(|(key, _)| key).collect())
 }
 
-pub(super) async fn stored_state<A: Actor>(states: &States<A>, key: String) -> Result<Option<Bytes>, CallError> {
+pub(super) async fn stored_state(states: &States, key: String) -> Result<Option<Bytes>, CallError> {
     Ok(states.load(vec![key], Consistency::Linearizable).await?.pop().flatten())
 }
 
-async fn state<A: Actor + Serialize + DeserializeOwned>(
-    states: States<A>,
-    key: String,
-) -> Result<Option<A>, CallError> {
+async fn state<A: Actor + Serialize + DeserializeOwned>(states: States, key: String) -> Result<Option<A>, CallError> {
     let Some(bytes) = stored_state(&states, key).await? else { return Ok(None) };
-    let (settings, (version, cbor)) = (&states.settings, versions::split(&bytes));
+    let settings = states.node.call_async(Settings::<A>(PhantomData), states.left()).await.map_err(explained::<A>)?;
+    let (version, cbor) = versions::split(&bytes);
     let decode = || match version == settings.limits.version {
         true => decode_whole(cbor).map_err(|why| format!("{why}: read it with the program that stored it")),
         false => settings.migrations.run(&bytes, settings.limits.version),
@@ -263,27 +256,23 @@ async fn state<A: Actor + Serialize + DeserializeOwned>(
     decoded.map(Some).map_err(|why| CallError::Refused(format!("the stored state {why}")))
 }
 
-async fn parked<A: Actor>(
-    states: States<A>,
-    after: Option<u128>,
-    limit: usize,
-) -> Result<Vec<ParkedMessage>, CallError> {
+async fn parked(states: States, after: Option<u128>, limit: usize) -> Result<Vec<ParkedMessage>, CallError> {
     check_limit(limit)?;
     let page = states.read_durable(Consistency::Linearizable, move |it| it.ledger().parked(after, limit)).await?;
     Ok(page.iter().map(ParkedMessage::of).collect())
 }
 
 /// Returns whether the owner has found something to do.
-async fn errand<A: Actor>(states: &States<A>, errand: Errand, key: &str, number: u128) -> Result<bool, CallError> {
+async fn errand<A: Actor>(states: &States, errand: Errand, key: &str, number: u128) -> Result<bool, CallError> {
     check_key(key).map_err(CallError::Refused)?;
     let submit = Submit::<A>(Envelope::errand(errand, key, &number, states.left()), PhantomData);
     Ok(*states.node.call_async(submit, states.left()).await.map_err(explained::<A>)? == [1])
 }
 
-async fn migrate_all<A: Actor>(mut states: States<A>, timeout: Duration) -> Result<u64, CallError> {
+async fn migrate_all<A: Actor>(mut states: States, timeout: Duration) -> Result<u64, CallError> {
     let (mut migrated, mut after) = (0, Some(String::new()));
     while let Some(from) = after {
-        let (count, next) = migrate_page(&states, &from).await.map_err(|error| match error {
+        let (count, next) = migrate_page::<A>(&states, &from).await.map_err(|error| match error {
             CallError::Refused(why) if migrated > 0 => CallError::Failed(why),
             other => other,
         })?;
@@ -293,13 +282,9 @@ async fn migrate_all<A: Actor>(mut states: States<A>, timeout: Duration) -> Resu
 }
 
 /// Returns the number of migrated states, and the key behind which the next page begins.
-pub(super) async fn migrate_page<A: Actor>(
-    states: &States<A>,
-    after: &str,
-) -> Result<(u64, Option<String>), CallError> {
-    let (page, present) = (states.keys("", after, PAGE_MAX).await?, states.settings.limits.version);
-    let highest =
-        |it: &Registry<A>| it.placement().hosts().keys().map(|host| it.placement().ability(*host).version).max();
+pub(super) async fn migrate_page<A: Actor>(states: &States, after: &str) -> Result<(u64, Option<String>), CallError> {
+    let (page, present) = (states.keys("", after, PAGE_MAX).await?, states.limits.version);
+    let highest = |it: &Records| it.placement().hosts().keys().map(|host| it.placement().ability(*host).version).max();
     let highest = states.read(Consistency::Stale, highest).await?.into_iter().chain(page.iter().map(|it| it.1)).max();
     if let Some(highest) = highest.filter(|highest| *highest > present) {
         let why = format!(
@@ -313,7 +298,7 @@ pub(super) async fn migrate_page<A: Actor>(
         let mut calls = Vec::new();
         for key in keys {
             calls.push(async move {
-                let done = errand(states, Errand::Migrate, key, present.into()).await;
+                let done = errand::<A>(states, Errand::Migrate, key, present.into()).await;
                 done.map_err(|error| CallError::Failed(format!("{key:?} is not migrated: {error}")))
             });
         }

@@ -13,6 +13,7 @@ use nodewright::id::Incarnation;
 use nodewright::machine::{Applied, StateMachine};
 use serde::{Deserialize, Serialize};
 use std::marker::PhantomData;
+use std::ops::Deref;
 use std::time::Duration;
 
 /// The timeout of one attempt with the log.
@@ -61,9 +62,32 @@ impl Command {
     }
 }
 
+/// The state machine of the actors `A`. Only its name depends on `A`, so programs compile the rest once.
 #[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
+#[serde(transparent, bound = "")]
 pub(super) struct Registry<A> {
+    records: Records,
+    #[serde(skip)]
+    actor: PhantomData<fn(A)>,
+}
+
+impl<A> Registry<A> {
+    pub(super) fn new() -> Self {
+        Registry { records: Records::default(), actor: PhantomData }
+    }
+}
+
+impl<A> Deref for Registry<A> {
+    type Target = Records;
+
+    fn deref(&self) -> &Records {
+        &self.records
+    }
+}
+
+#[derive(Serialize, Deserialize, Default)]
+#[serde(rename = "Registry")]
+pub(super) struct Records {
     placement: Placement,
     ledger: Ledger,
     /// The time of the last command. Zero below level 3, so that those snapshots keep their bytes.
@@ -72,21 +96,9 @@ pub(super) struct Registry<A> {
     /// The same below level 3. It is zero after a snapshot was loaded, so `apply` must not read it.
     #[serde(skip)]
     time_at_level_2: Duration,
-    #[serde(skip)]
-    actor: PhantomData<fn(A)>,
 }
 
-impl<A> Registry<A> {
-    pub(super) fn new() -> Self {
-        Registry {
-            placement: Placement::default(),
-            ledger: Ledger::default(),
-            time: Duration::ZERO,
-            time_at_level_2: Duration::ZERO,
-            actor: PhantomData,
-        }
-    }
-
+impl Records {
     pub(super) fn placement(&self) -> &Placement {
         &self.placement
     }
@@ -102,6 +114,27 @@ impl<A> Registry<A> {
 
     pub(super) fn time(&self) -> Duration {
         self.time.max(self.time_at_level_2)
+    }
+
+    fn apply(&mut self, at: Applied, command: Command) -> Result<Vec<u16>, String> {
+        *(if at.level >= HOLDS_LEVEL { &mut self.time } else { &mut self.time_at_level_2 }) = at.time;
+        match command {
+            Command::Join { id, host, shards, expected } => {
+                self.placement.join(id, host, shards, expected, at.index)?
+            }
+            Command::Balance => self.placement.balance(at.index),
+            Command::Leave(id) => self.placement.leave(id, at.index),
+            Command::Depart(id) => self.placement.depart(id, at.index),
+            Command::Release(epochs) => self.placement.release(&epochs, at.index),
+            Command::Store(writes) => return self.store(&writes, at.time.as_millis() as u64),
+            Command::StoreHeld(writes) => return self.store_held(&writes, at.time.as_millis() as u64),
+            Command::StoreWhole(writes) => return self.store_whole(&writes, at.index, at.time.as_millis() as u64),
+            Command::EndRound(round) => self.ledger.end_round(&round),
+            Command::Settle { sender, floors } => self.ledger.settle(sender, &floors),
+            Command::Declare(host, ability) => self.placement.declare(host, ability, at.index),
+            Command::Ship(step) => self.ship(step, at.index, at.time.as_millis() as u64),
+        }
+        Ok(Vec::new())
     }
 
     fn store(&mut self, writes: &[u8], now_ms: u64) -> Result<Vec<u16>, String> {
@@ -161,24 +194,7 @@ impl<A: Actor> StateMachine for Registry<A> {
     }
 
     fn apply(&mut self, at: Applied, command: Command) -> Self::Output {
-        *(if at.level >= HOLDS_LEVEL { &mut self.time } else { &mut self.time_at_level_2 }) = at.time;
-        match command {
-            Command::Join { id, host, shards, expected } => {
-                self.placement.join(id, host, shards, expected, at.index)?
-            }
-            Command::Balance => self.placement.balance(at.index),
-            Command::Leave(id) => self.placement.leave(id, at.index),
-            Command::Depart(id) => self.placement.depart(id, at.index),
-            Command::Release(epochs) => self.placement.release(&epochs, at.index),
-            Command::Store(writes) => return self.store(&writes, at.time.as_millis() as u64),
-            Command::StoreHeld(writes) => return self.store_held(&writes, at.time.as_millis() as u64),
-            Command::StoreWhole(writes) => return self.store_whole(&writes, at.index, at.time.as_millis() as u64),
-            Command::EndRound(round) => self.ledger.end_round(&round),
-            Command::Settle { sender, floors } => self.ledger.settle(sender, &floors),
-            Command::Declare(host, ability) => self.placement.declare(host, ability, at.index),
-            Command::Ship(step) => self.ship(step, at.index, at.time.as_millis() as u64),
-        }
-        Ok(Vec::new())
+        self.records.apply(at, command)
     }
 }
 
@@ -189,7 +205,7 @@ mod tests {
 
     #[test]
     fn only_the_present_epoch_stores_and_a_late_copy_changes_nothing() {
-        let mut registry = Registry::<()>::new();
+        let mut registry = Records::default();
         for (id, name) in [(1, "alpha"), (2, "beta")] {
             let incarnation = Incarnation { node: NodeId::from_name(name), number: IncarnationNumber(1) };
             let host = Host { incarnation, lock: name.into(), is_durable: true, is_leaving: false };
@@ -210,7 +226,7 @@ mod tests {
     #[test]
     fn an_outage_ages_keys_only_for_the_command_of_level_2() {
         for (level, last_minute) in [(2, 60), (3, 69)] {
-            let mut registry = Registry::<()>::new();
+            let mut registry = Records::default();
             let keyed = vec![((1, 1), super::super::ledger::Receipt { about: 0, answer: Bytes::new() })];
             registry.ledger.write((ShardWrite { number: 1, keyed, ..ShardWrite::default() }, Supplement::default()), 0);
             let ends_key = |minute: &u64| {

@@ -78,7 +78,7 @@ fn answer<A: Actor>(actors: &ActorHandle<A>, request: ServiceRequest) -> Result<
         ServiceRequest::Retry(key, id) => ServiceAnswer::Found(actors.retry_parked(&key, id, timeout)?),
         ServiceRequest::Drop(key, id) => ServiceAnswer::Found(actors.drop_parked(&key, id, timeout)?),
         ServiceRequest::Migrate(after) => {
-            let (count, next) = block_on(migrate_page(&actors.states(timeout)?, &after))?;
+            let (count, next) = block_on(migrate_page::<A>(&actors.states(timeout)?, &after))?;
             ServiceAnswer::Migrated(count, next)
         }
         ServiceRequest::Store(order) => ServiceAnswer::Store(actors.manage_store(order, timeout)?),

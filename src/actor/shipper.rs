@@ -1,13 +1,12 @@
 //! Moves states between the log and the database, one step at a time. Any node may take a step, also a late one.
 
 use super::database::{Binding, Failure, Query, Rows};
-use super::definition::Actor;
-use super::registry::Registry;
+use super::registry::Records;
 use super::shipping::{Head, Phase, ShippingStep};
 use super::states::{NEWER, OLDER, States};
 use super::store::{StatesHome, StoreOrder, StoreStatus};
 use nodewright::CallError;
-use nodewright::machine::{Consistency, Read, ReadTime};
+use nodewright::machine::{Consistency, ReadTime};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,8 +22,8 @@ const NOT_ATTACHED: &str = "these actors have no database yet: give all hosts `A
 const ORPHANS: &str = "the database has states of these actors, but not their row with the empty key: restore it";
 
 /// Proves that this node can use the database, and changes no state.
-pub(super) async fn check<A: Actor>(states: &States<A>) -> Result<(), Failure> {
-    let look = |it: &Registry<A>| (it.ledger().shipping().is_unused(), it.ledger().shipping().heads());
+pub(super) async fn check(states: &States) -> Result<(), Failure> {
+    let look = |it: &Records| (it.ledger().shipping().is_unused(), it.ledger().shipping().heads());
     let (is_unused, seen) = states.read(Consistency::Stale, look).await?;
     if is_unused {
         return states.check_unused().await;
@@ -33,8 +32,8 @@ pub(super) async fn check<A: Actor>(states: &States<A>) -> Result<(), Failure> {
 }
 
 /// Takes the next step. Returns whether there was one.
-pub(super) async fn advance<A: Actor>(states: &States<A>) -> Result<bool, Failure> {
-    let look = |it: &Registry<A>| {
+pub(super) async fn advance(states: &States) -> Result<bool, Failure> {
+    let look = |it: &Records| {
         (it.ledger().shipping().phase().clone(), it.ledger().shipping().heads(), it.ledger().usage().bytes)
     };
     let (phase, seen, bytes) = states.read(Consistency::Stale, look).await?;
@@ -64,15 +63,15 @@ pub(super) async fn advance<A: Actor>(states: &States<A>) -> Result<bool, Failur
     Ok(true)
 }
 
-fn has_room<A>(states: &States<A>, bytes: u64) -> bool {
-    bytes < states.settings.limits.stored_bytes / 4 * 3
+fn has_room(states: &States, bytes: u64) -> bool {
+    bytes < states.limits.stored_bytes / 4 * 3
 }
 
-async fn ship<A: Actor>(states: &States<A>) -> Result<bool, Failure> {
-    let look = |it: &Registry<A>| Some((it.ledger().shipping().open()?.clone(), it.ledger().shipping().heads()));
+async fn ship(states: &States) -> Result<bool, Failure> {
+    let look = |it: &Records| Some((it.ledger().shipping().open()?.clone(), it.ledger().shipping().heads()));
     let Some((shipment, seen)) = states.read(Consistency::Stale, look).await? else { return Ok(false) };
     let (head, binding) = (shipment.head, Binding { cluster: states.cluster().await?, head: seen.confirmed });
-    if planted!(states.settings.limits.mutant, ConfirmsUnshipped) {
+    if planted!(states.limits.mutant, ConfirmsUnshipped) {
         states.propose(ShippingStep::Confirm(head)).await?;
     }
     let answer = states.query_current(Query::Ship(binding, Arc::new(shipment)), seen).await?;
@@ -86,14 +85,13 @@ async fn ship<A: Actor>(states: &States<A>) -> Result<bool, Failure> {
 }
 
 /// Follows an operator's order.
-pub(super) async fn manage<A: Actor>(states: States<A>, order: StoreOrder) -> Result<StoreStatus, CallError> {
-    let look =
-        Read::with_level(Consistency::Linearizable, |it: &Registry<A>, level| (it.ledger().usage().phase, level));
-    let (phase, level) = states.node.call_async(look, states.left()).await?;
+pub(super) async fn manage(states: States, order: StoreOrder) -> Result<StoreStatus, CallError> {
+    let look = |it: &Records, level| (it.ledger().usage().phase, level);
+    let (phase, level) = states.read_with_level(Consistency::Linearizable, look).await?;
     let refused = |why: &str| Err(CallError::Refused(why.into()));
     match order {
         StoreOrder::Look => {}
-        StoreOrder::MoveToLog if phase == Phase::Unused && states.settings.store.is_none() => {}
+        StoreOrder::MoveToLog if phase == Phase::Unused && states.store.is_none() => {}
         StoreOrder::Adopt | StoreOrder::AdoptAnyway if level >= super::HOLDS_LEVEL => {
             adopt(&states, order == StoreOrder::AdoptAnyway).await?;
         }
@@ -114,9 +112,9 @@ pub(super) async fn manage<A: Actor>(states: States<A>, order: StoreOrder) -> Re
 }
 
 /// Waits for an open shipment. A dump without it would not fit a later backup of the cluster.
-async fn pause<A: Actor>(states: &States<A>, time: Duration) -> Result<(), CallError> {
+async fn pause(states: &States, time: Duration) -> Result<(), CallError> {
     states.propose(ShippingStep::Pause(time)).await?;
-    let is_open = |it: &Registry<A>| it.ledger().shipping().open().is_some();
+    let is_open = |it: &Records| it.ledger().shipping().open().is_some();
     while !time.is_zero() && states.read(Consistency::Linearizable, is_open).await.unwrap_or(true) {
         if states.left() <= POLL {
             return Err(CallError::Failed(
@@ -128,8 +126,8 @@ async fn pause<A: Actor>(states: &States<A>, time: Duration) -> Result<(), CallE
     Ok(())
 }
 
-async fn adopt<A: Actor>(states: &States<A>, anyway: bool) -> Result<(), CallError> {
-    let look = |it: &Registry<A>| (it.ledger().shipping().is_unused(), it.ledger().shipping().heads());
+async fn adopt(states: &States, anyway: bool) -> Result<(), CallError> {
+    let look = |it: &Records| (it.ledger().shipping().is_unused(), it.ledger().shipping().heads());
     let ((is_unused, seen), cluster) = (states.read(Consistency::Linearizable, look).await?, states.cluster().await?);
     // A former primary that fits the log has lost nothing.
     let Rows { binding: found, timeline, .. } = states.query(Query::Load(Vec::new())).await?;
@@ -153,7 +151,7 @@ async fn adopt<A: Actor>(states: &States<A>, anyway: bool) -> Result<(), CallErr
         if is_unused || !seen.has(head) {
             states.propose(ShippingStep::Adopt(seen.confirmed, head)).await?;
         }
-        if let Some((timeline, store)) = timeline.zip(states.settings.store.as_ref()) {
+        if let Some((timeline, store)) = timeline.zip(states.store.as_ref()) {
             store.set_timeline(timeline);
             states.follow(seen.timeline, timeline).await?;
         }
@@ -166,7 +164,7 @@ async fn adopt<A: Actor>(states: &States<A>, anyway: bool) -> Result<(), CallErr
     rebind.await.map_err(|failure| CallError::Failed(failure.why))
 }
 
-async fn status<A: Actor>(states: &States<A>) -> Result<StoreStatus, CallError> {
+async fn status(states: &States) -> Result<StoreStatus, CallError> {
     let usage = states.read(Consistency::Linearizable, |it| it.ledger().usage()).await?;
     let date = states.node.call_async(ReadTime::default(), states.left()).await?;
     let home = match usage.phase {
@@ -175,7 +173,7 @@ async fn status<A: Actor>(states: &States<A>) -> Result<StoreStatus, CallError> 
         Phase::Returned if usage.shipment_ms.is_some() => StatesHome::Returning,
         Phase::Unused | Phase::Returned => StatesHome::Log,
     };
-    let is_needed = home != StatesHome::Log || usage.phase == Phase::Unused && states.settings.store.is_some();
+    let is_needed = home != StatesHome::Log || usage.phase == Phase::Unused && states.store.is_some();
     let mut problem = if is_needed { check(states).await.err().map(|failure| failure.why) } else { None };
     if matches!(usage.phase, Phase::Returning(_)) && !has_room(states, usage.bytes) {
         problem.get_or_insert(NO_ROOM.into());

@@ -3,17 +3,17 @@
 use super::database::{Binding, Failure, Query, Rows};
 use super::definition::Actor;
 use super::ledger::Found;
-use super::registry::{Command, Registry};
-use super::settings::Actors;
+use super::registry::{Command, Records, Registry};
+use super::settings::{Actors, Limits};
 use super::shipping::{Heads, ShippingStep, Timeline};
 use super::store::Store;
-use super::tasks::before;
+use super::tasks::{Boxed, before};
 use super::versions;
 use nodewright::component::Time;
-use nodewright::machine::{Consistency, Propose, Read, ReadCluster};
+use nodewright::machine::{Committed, Consistency, Propose, Read, ReadCluster};
 use nodewright::{Bytes, CallError, NodeHandle};
+use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -30,14 +30,42 @@ pub(super) const OLDER: &str = "the database lacks states that it has confirmed:
 pub(super) const NEWER: &str = "the database has states that this cluster's log does not know: the nodes have older \
     disks, or this is another database. Use the newest disks, or see `nodewright actors adopt --help`";
 
-/// The states of the actors `A`, for one piece of work with a deadline.
-pub(super) struct States<A> {
+type Seen = Box<dyn Any + Send>;
+type Look = Box<dyn FnOnce(&Records, u8) -> Seen + Send>;
+type Proposed = Result<Committed<Result<Vec<u16>, String>>, CallError>;
+
+/// The states of one type of actors, for one piece of work with a deadline.
+///
+/// Only two calls depend on the type, so programs compile the work with the database once.
+#[derive(Clone)]
+pub(super) struct States {
     pub(super) node: NodeHandle,
-    pub(super) settings: Arc<Actors<A>>,
+    pub(super) name: &'static str,
+    pub(super) limits: Limits,
+    pub(super) store: Option<Store>,
     pub(super) until: Time,
+    read: fn(&States, Consistency, Look) -> Boxed<Result<Seen, CallError>>,
+    propose: fn(&States, &Command) -> Boxed<Proposed>,
 }
 
-impl<A: Actor> States<A> {
+impl States {
+    pub(super) fn new<A: Actor>(node: NodeHandle, settings: &Actors<A>, until: Time) -> Self {
+        States {
+            node,
+            name: A::NAME,
+            limits: settings.limits,
+            store: settings.store.clone(),
+            until,
+            read: |states, consistency, look| {
+                let read = Read::with_level(consistency, |it: &Registry<A>, level| look(it, level));
+                Box::pin(states.node.call_async(read, states.left()))
+            },
+            propose: |states, command| {
+                Box::pin(states.node.call_async(Propose::<Registry<A>>::new(command), states.left()))
+            },
+        }
+    }
+
     pub(super) fn left(&self) -> Duration {
         self.until.since(self.node.now())
     }
@@ -45,24 +73,33 @@ impl<A: Actor> States<A> {
     pub(super) async fn read<T: Send + 'static>(
         &self,
         consistency: Consistency,
-        read: impl FnOnce(&Registry<A>) -> T + Send + 'static,
+        read: impl FnOnce(&Records) -> T + Send + 'static,
     ) -> Result<T, CallError> {
-        self.node.call_async(Read::new(consistency, read), self.left()).await
+        self.read_with_level(consistency, |it, _| read(it)).await
+    }
+
+    pub(super) async fn read_with_level<T: Send + 'static>(
+        &self,
+        consistency: Consistency,
+        read: impl FnOnce(&Records, u8) -> T + Send + 'static,
+    ) -> Result<T, CallError> {
+        let seen = (self.read)(self, consistency, Box::new(|it, level| Box::new(read(it, level)))).await?;
+        Ok(*seen.downcast().expect("the answer is the closure's result"))
     }
 
     /// Reads the newest ledger of durable actors.
     pub(super) async fn read_durable<T: Send + 'static>(
         &self,
         consistency: Consistency,
-        read: impl FnOnce(&Registry<A>) -> T + Send + 'static,
+        read: impl FnOnce(&Records) -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        let look = move |it: &Registry<A>| (it.placement().is_durable(), it.ledger().shipping().is_unused(), read(it));
+        let look = move |it: &Records| (it.placement().is_durable(), it.ledger().shipping().is_unused(), read(it));
         let (is_durable, is_unused, found) = self.read(consistency, look).await?;
         // An empty answer would hide the actors that live in the memory of their hosts.
         if !is_durable {
-            return Err(Failure::lasting(format!("the actors '{}' are not durable: ask them instead", A::NAME)));
+            return Err(Failure::lasting(format!("the actors '{}' are not durable: ask them instead", self.name)));
         }
-        if is_unused && self.settings.store.is_some() {
+        if is_unused && self.store.is_some() {
             self.check_unused().await?;
         }
         Ok(found)
@@ -81,7 +118,7 @@ impl<A: Actor> States<A> {
     }
 
     pub(super) async fn propose(&self, step: ShippingStep) -> Result<(), CallError> {
-        let done = self.node.call_async(Propose::<Registry<A>>::new(&Command::Ship(step)), self.left()).await?;
+        let done = (self.propose)(self, &Command::Ship(step)).await?;
         done.output.map(drop).map_err(CallError::Refused)
     }
 
@@ -92,7 +129,7 @@ impl<A: Actor> States<A> {
 
     /// Runs a query on a server that is no former primary. Another type may have met the promoted server first.
     pub(super) async fn query_current(&self, query: Query, seen: Heads) -> Result<Rows, Failure> {
-        let shared = self.settings.store.as_ref().and_then(Store::timeline);
+        let shared = self.store.as_ref().and_then(Store::timeline);
         let later = shared.filter(|shared| seen.timeline.is_some_and(|own| own.is_before(*shared)));
         if let Some(later) = later {
             self.follow(seen.timeline, later).await?;
@@ -102,7 +139,7 @@ impl<A: Actor> States<A> {
 
     /// Remembers the timeline of a server that has proven to fit the log.
     pub(super) async fn accept(&self, seen: Heads, answer: &Rows) -> Result<(), CallError> {
-        let Some((timeline, store)) = answer.timeline.zip(self.settings.store.as_ref()) else { return Ok(()) };
+        let Some((timeline, store)) = answer.timeline.zip(self.store.as_ref()) else { return Ok(()) };
         if store.timeline().is_none_or(|shared| !timeline.is_before(shared)) {
             store.set_timeline(timeline);
         }
@@ -115,12 +152,12 @@ impl<A: Actor> States<A> {
     }
 
     async fn query_from(&self, query: Query, earliest: Option<Timeline>) -> Result<Rows, Failure> {
-        let store = self.settings.store.as_ref().ok_or_else(|| Failure::lasting(NO_STORE))?;
+        let store = self.store.as_ref().ok_or_else(|| Failure::lasting(NO_STORE))?;
         let database = store.database().map_err(Failure::lasting)?;
         let mut retries = RETRIES;
         loop {
             let answer =
-                before(&self.node, self.until, database.run(&self.node, A::NAME, query.clone(), earliest)).await;
+                before(&self.node, self.until, database.run(&self.node, self.name, query.clone(), earliest)).await;
             match answer.unwrap_or_else(|| Err(Failure::passing("the database does not answer in time"))) {
                 Err(failure) if !failure.is_lasting && retries > 0 && self.left() > 2 * RETRY_AFTER => retries -= 1,
                 answer => return answer,
@@ -157,7 +194,7 @@ impl<A: Actor> States<A> {
     ) -> Result<Vec<Option<Bytes>>, Failure> {
         loop {
             let wanted = keys.clone();
-            let look = move |it: &Registry<A>| {
+            let look = move |it: &Records| {
                 (Vec::from_iter(wanted.iter().map(|key| it.find(key))), it.ledger().shipping().heads())
             };
             let (found, seen) = self.read_durable(consistency, look).await?;
@@ -180,7 +217,7 @@ impl<A: Actor> States<A> {
         while page.len() < limit {
             let query = Query::Scan { prefix: prefix.into(), after: after.clone(), limit, is_whole: false };
             let (prefix, from) = (prefix.to_owned(), after.clone());
-            let look = move |it: &Registry<A>| {
+            let look = move |it: &Records| {
                 let shipping = it.ledger().shipping();
                 (it.ledger().keys(&prefix, &from, limit), shipping.uses_database().then(|| shipping.heads()))
             };

@@ -7,7 +7,6 @@ use nodewright::EncodingError;
 use nodewright::machine::decode_whole;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
 
 const MARK: u8 = 0xFF;
 /// So many bytes of a state tell its version.
@@ -31,11 +30,11 @@ pub(super) fn join(version: u16, mut cbor: Vec<u8>) -> Vec<u8> {
 type Migration<A> = Box<dyn Fn(&[u8]) -> Result<A, EncodingError> + Send + Sync>;
 
 /// The migrations to the present type, by the versions that they read.
-pub(super) struct Migrations<A>(BTreeMap<u16, Migration<A>>);
+pub(super) struct Migrations<A>(Vec<(u16, Migration<A>)>);
 
 impl<A> Migrations<A> {
     pub(super) fn new() -> Self {
-        Migrations(BTreeMap::new())
+        Migrations(Vec::new())
     }
 
     pub(super) fn add<Old: Serialize + DeserializeOwned + 'static>(
@@ -43,18 +42,18 @@ impl<A> Migrations<A> {
         from: u16,
         migrate: impl Fn(Old) -> A + Send + Sync + 'static,
     ) {
-        self.0.insert(from, Box::new(move |cbor| decode_whole(cbor).map(&migrate)));
+        self.0.push((from, Box::new(move |cbor| decode_whole(cbor).map(&migrate))));
     }
 
     pub(super) fn newest(&self) -> Option<u16> {
-        self.0.keys().next_back().copied()
+        self.0.iter().map(|(from, _)| *from).max()
     }
 
     /// Turns a state of another version than `present` into the present type. The error follows "the stored state".
     pub(super) fn run(&self, state: &[u8], present: u16) -> Result<A, String> {
         let (version, cbor) = split(state);
-        match self.0.get(&version) {
-            Some(migrate) => migrate(cbor).map_err(|why| {
+        match self.0.iter().rfind(|(from, _)| *from == version) {
+            Some((_, migrate)) => migrate(cbor).map_err(|why| {
                 format!("of version {version} {why}: correct the type in `Actors::migrate({version}, ..)`")
             }),
             None if version > present => {

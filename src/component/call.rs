@@ -129,6 +129,11 @@ impl<Q: Call> Reply<Q> {
         Reply::new(self.to, self.deadline)
     }
 
+    /// Erases the type, so that programs compile the code which keeps the handle only once.
+    pub(crate) fn erased(self) -> AnyReply {
+        AnyReply { to: self.to, deadline: self.deadline, refuse: Q::ROUTE.refuse }
+    }
+
     /// Returns the caller's number of the call.
     #[cfg(test)]
     pub(crate) fn number(&self) -> u64 {
@@ -162,12 +167,32 @@ impl<Q> fmt::Debug for Reply<Q> {
     }
 }
 
+/// A type-erased [`Reply`].
+#[derive(Clone, Copy)]
+pub(crate) struct AnyReply {
+    to: ReplyTo,
+    deadline: Time,
+    refuse: fn(CallError) -> Erased,
+}
+
+impl AnyReply {
+    pub(crate) fn deadline(&self) -> Time {
+        self.deadline
+    }
+
+    /// Sends the answer, which must be the `Result` of the call's type.
+    pub(crate) fn send<C: NetComponent>(self, answer: CallResult, cx: &mut Context<'_, C>) {
+        cx.out.reply(self.to, answer.unwrap_or_else(self.refuse));
+    }
+}
+
 /// Answers a call of one type. `C` is the component.
 type Opener<C> = fn(&mut C, Erased, ReplyTo, Time, &mut Context<'_, C>);
 
 /// The target and the functions for one type of call.
 struct Route {
     to: Kind,
+    component: &'static str,
     name: fn() -> &'static str,
     /// An `Opener` of the component that answers.
     open: &'static (dyn Any + Send + Sync),
@@ -179,6 +204,7 @@ struct Route {
 trait Routed: Call {
     const ROUTE: &'static Route = &Route {
         to: Kind::of(<Self::To as NetComponent>::NAME),
+        component: <Self::To as NetComponent>::NAME,
         name: type_name::<Self>,
         open: &(open::<Self> as Opener<Self::To>),
         refuse: |error| Box::new(Err::<Self::Reply, Self::Error>(error.into())),
@@ -216,6 +242,11 @@ impl AnyCall {
     /// Returns the component that answers.
     pub fn to(&self) -> Kind {
         self.to
+    }
+
+    /// Returns the name of the component that the call's type names.
+    pub(crate) fn component(&self) -> &'static str {
+        self.route.component
     }
 
     /// Returns the typed call, for models and tests that answer in place of a component.
@@ -306,36 +337,52 @@ where
 ///
 /// Models share components between threads. The lock makes that possible for closures that are
 /// not `Sync`; no thread ever waits for it.
-pub(super) struct OpenCalls<C: NetComponent>(BTreeMap<Token, Mutex<Box<dyn Continuation<C>>>>);
+pub(super) struct OpenCalls<C: NetComponent> {
+    /// Indices of `slots`. A map with the closures would be compiled anew for each type of component.
+    places: BTreeMap<Token, usize>,
+    slots: Vec<Option<Mutex<Box<dyn Continuation<C>>>>>,
+    free: Vec<usize>,
+}
 
 impl<C: NetComponent> OpenCalls<C> {
     pub(super) fn add(&mut self, token: Token, then: Box<dyn Continuation<C>>) {
-        self.0.insert(token, Mutex::new(then));
+        let place = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            self.slots.len() - 1
+        });
+        self.slots[place] = Some(Mutex::new(then));
+        self.places.insert(token, place);
     }
 
     pub(super) fn take(&mut self, token: Token) -> Option<Box<dyn Continuation<C>>> {
-        self.0.remove(&token).map(|then| then.into_inner().unwrap_or_else(PoisonError::into_inner))
+        let place = self.places.remove(&token)?;
+        self.free.push(place);
+        self.slots[place].take().map(|then| then.into_inner().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Returns the signal that each open call would produce if refused now. The signals contain the values that the
     /// closures captured, so models can compare them.
     pub(super) fn refused(&self) -> Vec<(Token, C::Signal)> {
-        self.0.iter().map(|(token, then)| (*token, copy(then).signal(Err(CallError::NotReady)))).collect()
+        self.copies().map(|(token, then)| (token, then.signal(Err(CallError::NotReady)))).collect()
     }
-}
 
-fn copy<C: NetComponent>(then: &Mutex<Box<dyn Continuation<C>>>) -> Box<dyn Continuation<C>> {
-    then.lock().unwrap_or_else(PoisonError::into_inner).copy()
+    fn copies(&self) -> impl Iterator<Item = (Token, Box<dyn Continuation<C>>)> {
+        self.places.iter().filter_map(|(token, place)| {
+            Some((*token, self.slots[*place].as_ref()?.lock().unwrap_or_else(PoisonError::into_inner).copy()))
+        })
+    }
 }
 
 impl<C: NetComponent> Default for OpenCalls<C> {
     fn default() -> Self {
-        OpenCalls(BTreeMap::new())
+        OpenCalls { places: BTreeMap::new(), slots: Vec::new(), free: Vec::new() }
     }
 }
 
 impl<C: NetComponent> Clone for OpenCalls<C> {
     fn clone(&self) -> Self {
-        OpenCalls(self.0.iter().map(|(token, then)| (*token, Mutex::new(copy(then)))).collect())
+        let mut clone = OpenCalls::default();
+        self.copies().for_each(|(token, then)| clone.add(token, then));
+        clone
     }
 }

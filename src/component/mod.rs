@@ -47,6 +47,8 @@ pub use crate::codec::Batch;
 pub use crate::deprecated::component::*;
 pub use crate::time::Time;
 pub use adapter::Inspection;
+#[cfg(feature = "replicated_log")]
+pub(crate) use call::AnyReply;
 pub(crate) use call::CallResult;
 pub use call::{Answers, Call, Reply, SLACK};
 pub use context::Context;

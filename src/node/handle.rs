@@ -2,7 +2,8 @@
 
 #[cfg(feature = "tokio")]
 use super::tokio_runtime::TokioRuntime;
-use crate::component::{AnyCall, BoxedTask, Call, ComponentStack, NetComponent, TaskLimit};
+use crate::component::call::outcome;
+use crate::component::{AnyCall, BoxedTask, Call, CallResult, ComponentStack, TaskLimit};
 use crate::error::CallError;
 use crate::id::Kind;
 use crate::runtime::{Caller, Pending};
@@ -69,10 +70,12 @@ impl NodeHandle {
     /// The component's error, or any [`CallError`]. Callbacks, tasks and the simulator cannot block, and get
     /// [`CallError::Refused`]: use [`NodeHandle::call_async`] there.
     pub fn call<Q: Call>(&self, call: Q, timeout: Duration) -> Result<Q::Reply, Q::Error> {
-        match self.driver_of::<Q>()? {
-            Driver::Threads(caller) => caller.call(call, timeout),
-            Driver::Simulated(_) => Err(cannot_block().into()),
+        let call = AnyCall::new(call);
+        match self.driver_of(&call)? {
+            Driver::Threads(caller) => caller.may_wait()?,
+            Driver::Simulated(_) => return Err(cannot_block().into()),
         }
+        Pending::<Q>::new(self.send(call, timeout)?).wait()
     }
 
     /// Sends a call at once, and returns its future answer. The call goes on if you drop the result.
@@ -80,11 +83,7 @@ impl NodeHandle {
     /// Outside of callbacks and tasks, this blocks while the component has 1,024 unhandled inputs or the node restarts.
     /// In the simulator, use [`Pending::answer`] or [`Pending::try_take`]: a blocked thread cannot run the world.
     pub fn call_later<Q: Call>(&self, call: Q, timeout: Duration) -> Pending<Q> {
-        match self.driver_of::<Q>() {
-            Ok(Driver::Threads(caller)) => caller.call_later(call, timeout),
-            Ok(Driver::Simulated(port)) => Pending::new(port.call(AnyCall::new(call), timeout)),
-            Err(why) => Pending::failed(why),
-        }
+        self.send(AnyCall::new(call), timeout).map_or_else(Pending::failed, Pending::new)
     }
 
     /// Calls a component without blocking the thread. `timeout` counts from the first poll.
@@ -97,14 +96,24 @@ impl NodeHandle {
         call: Q,
         timeout: Duration,
     ) -> impl Future<Output = Result<Q::Reply, Q::Error>> + Send + use<Q> {
-        let this = self.clone();
-        async move {
-            let pending = match this.driver_of::<Q>() {
-                Ok(Driver::Threads(caller)) => caller.call_when_free(call, timeout).await,
-                _ => this.call_later(call, timeout),
-            };
-            pending.answer().await
-        }
+        let answer = self.clone().answer(AnyCall::new(call), timeout);
+        async move { outcome(answer.await) }
+    }
+
+    // The type of a call is erased first, so that programs compile its way only once.
+    fn send(&self, call: AnyCall, timeout: Duration) -> Result<flume::Receiver<CallResult>, CallError> {
+        Ok(match self.driver_of(&call)? {
+            Driver::Threads(caller) => caller.send(call, timeout),
+            Driver::Simulated(port) => port.call(call, timeout),
+        })
+    }
+
+    async fn answer(self, call: AnyCall, timeout: Duration) -> CallResult {
+        let answered = match self.driver_of(&call)? {
+            Driver::Threads(caller) => caller.send_when_free(call, timeout).await,
+            Driver::Simulated(port) => port.call(call, timeout),
+        };
+        answered.into_recv_async().await.unwrap_or(Err(CallError::Stopping))
     }
 
     /// Returns the time of the node's monotonic clock, which its components see too. Zero before the start.
@@ -184,15 +193,14 @@ impl NodeHandle {
         matches!(self.slot.driver.get(), Some(Driver::Threads(caller)) if caller.has_stopped())
     }
 
-    /// Returns the driver, if the node has the component that answers `Q`.
-    fn driver_of<Q: Call>(&self) -> Result<&Driver, CallError> {
+    /// Returns the driver, if the node has the component that answers `call`.
+    fn driver_of(&self, call: &AnyCall) -> Result<&Driver, CallError> {
         let driver = self.slot.driver.get().ok_or(CallError::NotReady)?;
-        let name = <Q::To as NetComponent>::NAME;
         let has = match driver {
-            Driver::Threads(caller) => caller.has(const { Kind::of(<Q::To as NetComponent>::NAME) }),
-            Driver::Simulated(port) => port.has(const { Kind::of(<Q::To as NetComponent>::NAME) }),
+            Driver::Threads(caller) => caller.has(call.to()),
+            Driver::Simulated(port) => port.has(call.to()),
         };
-        if has { Ok(driver) } else { Err(missing(name)) }
+        if has { Ok(driver) } else { Err(missing(call.component())) }
     }
 }
 

@@ -24,9 +24,7 @@ impl<Q: Call> Pending<Q> {
 
     /// A call that has failed before it was sent.
     pub(crate) fn failed(why: CallError) -> Self {
-        let (answer, answered) = flume::bounded(1);
-        let _ = answer.try_send(Err(why));
-        Pending::new(answered)
+        Pending::new(failed_call(why))
     }
 
     /// Blocks the thread until the answer arrives: at the latest
@@ -35,8 +33,7 @@ impl<Q: Call> Pending<Q> {
     /// # Errors
     /// The component's error, or any [`CallError`].
     pub fn wait(self) -> Result<Q::Reply, Q::Error> {
-        poll_briefly(|| !self.answered.is_empty());
-        outcome(self.answered.recv().unwrap_or(Err(CallError::Stopping)))
+        outcome(wait_for(&self.answered))
     }
 
     /// Waits as [`Pending::wait`] does, without blocking the thread.
@@ -60,6 +57,17 @@ impl<Q: Call> Pending<Q> {
     pub fn try_take(&self) -> Option<Result<Q::Reply, Q::Error>> {
         self.answered.try_recv().ok().map(outcome)
     }
+}
+
+pub(super) fn failed_call(why: CallError) -> flume::Receiver<CallResult> {
+    let (answer, answered) = flume::bounded(1);
+    let _ = answer.try_send(Err(why));
+    answered
+}
+
+fn wait_for(answered: &flume::Receiver<CallResult>) -> CallResult {
+    poll_briefly(|| !answered.is_empty());
+    answered.recv().unwrap_or(Err(CallError::Stopping))
 }
 
 /// The type-erased result of a call.

@@ -1,7 +1,7 @@
 //! The interface between the user's threads and a running node.
 
 use super::active_incarnation::ActiveIncarnation;
-use super::calls::{CallResult, Pending};
+use super::calls::{CallResult, Pending, failed_call};
 use super::clock::NodeClock;
 use super::counters::NodeCounters;
 use super::dead_letters::DeadLetter;
@@ -361,6 +361,11 @@ impl Caller {
         }
     }
 
+    /// Refuses to wait on a thread that runs a component.
+    pub(crate) fn may_wait(&self) -> Result<(), CallError> {
+        may_wait()
+    }
+
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
@@ -386,40 +391,38 @@ impl Caller {
         futures_timer::Delay::new(time.min(SLEEP_MAX)).await;
     }
 
-    /// As [`Handle::call`].
-    pub(crate) fn call<Q: Call>(&self, call: Q, timeout: Duration) -> Result<Q::Reply, Q::Error> {
-        may_wait()?;
-        self.call_later(call, timeout).wait()
-    }
-
     /// As [`Handle::call_later`].
-    pub(crate) fn call_later<Q: Call>(&self, call: Q, timeout: Duration) -> Pending<Q> {
-        let Some(node) = self.node.upgrade() else { return Pending::failed(CallError::Stopping) };
-        let (call, deadline) = (AnyCall::new(call), self.now() + timeout);
-        let to = call.to();
-        Pending::new(place(&node, to, (timeout, SLACK), |reply_to| ErasedInput::Call { call, reply_to, deadline }))
+    pub(crate) fn send(&self, call: AnyCall, timeout: Duration) -> flume::Receiver<CallResult> {
+        let Some(node) = self.node.upgrade() else { return failed_call(CallError::Stopping) };
+        let (to, deadline) = (call.to(), self.now() + timeout);
+        place(&node, to, (timeout, SLACK), |reply_to| ErasedInput::Call { call, reply_to, deadline })
     }
 
     /// Sends a call as soon as the node runs and the mailbox has room. Never blocks the thread.
-    pub(crate) async fn call_when_free<Q: Call>(&self, call: Q, timeout: Duration) -> Pending<Q> {
-        let (mut call, deadline) = (AnyCall::new(call), self.now() + timeout);
+    pub(crate) async fn send_when_free(&self, mut call: AnyCall, timeout: Duration) -> flume::Receiver<CallResult> {
+        let deadline = self.now() + timeout;
         let (mut left, mut pause) = (timeout, RETRY_MIN);
         loop {
             call = match self.try_send(call, left, deadline) {
-                Ok(pending) => return pending,
+                Ok(answered) => return answered,
                 Err(call) => call,
             };
             Caller::sleep(pause.min(left)).await;
             (left, pause) = (deadline.since(self.now()), (2 * pause).min(RETRY_MAX));
             if left.is_zero() {
-                return Pending::failed(CallError::NotReady);
+                return failed_call(CallError::NotReady);
             }
         }
     }
 
     /// Returns the call if sending it would block.
-    fn try_send<Q: Call>(&self, call: AnyCall, timeout: Duration, deadline: Time) -> Result<Pending<Q>, AnyCall> {
-        let Some(node) = self.node.upgrade() else { return Ok(Pending::failed(CallError::Stopping)) };
+    fn try_send(
+        &self,
+        call: AnyCall,
+        timeout: Duration,
+        deadline: Time,
+    ) -> Result<flume::Receiver<CallResult>, AnyCall> {
+        let Some(node) = self.node.upgrade() else { return Ok(failed_call(CallError::Stopping)) };
         // Opened before the phase is read: a node that stops later then finds the call, and ends it.
         let (reply_to, answered) = open(&node, timeout, SLACK);
         let refuse = |why| node.calls.answer(reply_to.token, Err(why));
@@ -438,7 +441,7 @@ impl Caller {
             }
             NodePhase::Stopped => _ = refuse(CallError::Stopping),
         }
-        Ok(Pending::new(answered))
+        Ok(answered)
     }
 }
 

@@ -5,12 +5,13 @@ use super::digest::Digest;
 use super::echo::Echo;
 use super::entry::{Action, Entry, FIRST_LEVEL, Outcome, encoded, with_tail};
 use super::host::MachineHost;
-use super::instance::MachineTypes;
+use super::instance::{Instance, MachineTypes};
 use super::machine::StateMachine;
 use super::slot::{Slot, Stop, applied};
 use super::{CHANNEL, NAME};
 use crate::component::{
-    Answers, Call, Context, Crowd, Input, Inspection, Manifest, NetComponent, Proof, Reply, RunMode,
+    Answers, AnyReply, Call, Context, Crowd, Erased, Input, Inspection, Manifest, NetComponent, Proof, Reply, RunMode,
+    with_type,
 };
 use crate::encoding::from_described;
 use crate::error::{CallError, Fault};
@@ -391,12 +392,21 @@ impl<M: StateMachine, R: Send + 'static> Answers<Read<M, R>> for OwnMachines {
         if let Err(error) = self.requires::<M>() {
             return reply.send(Err(error), cx);
         }
-        let (visit, result) = Visit::new(CHANNEL, consistency, move |host: &MachineHost| host.read(read));
-        cx.call(visit, reply.deadline(), move |answer| {
-            let refused = |why| CallError::Refused(format!("the state machine '{}': {why}", M::NAME));
-            then(move |_, cx| reply.send(result.take(answer).and_then(|read| read.map_err(refused)), cx))
-        });
+        let read: AnyReader =
+            Box::new(move |state, level| Some(Box::new(Ok::<R, CallError>(read(with_type(state)?, level)))));
+        read_machine(M::NAME, consistency, read, reply.erased(), cx);
     }
+}
+
+/// Returns the answer to a [`Read`], or `None` for a state of another type.
+type AnyReader = Box<dyn FnOnce(&dyn Instance, u8) -> Option<Erased> + Send>;
+
+fn read_machine(name: &'static str, consistency: Consistency, read: AnyReader, reply: AnyReply, cx: Cx<'_, '_>) {
+    let (visit, result) = Visit::new(CHANNEL, consistency, move |host: &MachineHost| host.read(name, read));
+    cx.call(visit, reply.deadline(), move |answer| {
+        let refused = move |why| CallError::Refused(format!("the state machine '{name}': {why}"));
+        then(move |_, cx| reply.send(result.take(answer).and_then(|read| read.map_err(refused)), cx))
+    });
 }
 
 impl Call for ReadTime {

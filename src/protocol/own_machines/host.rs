@@ -2,11 +2,9 @@
 
 use super::echo::ECHO_BYTES;
 use super::entry::{Action, Entry, FIRST_LEVEL, Outcome, encoded, with_tail};
-use super::instance::{Encoded, MachineTypes, guarded};
-use super::machine::StateMachine;
+use super::instance::{Encoded, Instance, MachineTypes, guarded};
 use super::slot::{Slot, Stored};
 use crate::codec::put_head;
-use crate::component::with_type;
 use crate::encoding::{Layout, join};
 use crate::protocol::replicated_log::{
     self as log, FieldPlace, LogId, MachineReader, Pieces, QueryOutcome, SnapshotWork,
@@ -40,19 +38,18 @@ impl MachineHost {
         self.types.keys().filter_map(|name| Some((*name, self.slots.get(*name)?)))
     }
 
-    /// Passes the state of `M` and the cluster level to a user's closure.
-    pub(super) fn read<M: StateMachine, R>(&self, read: impl FnOnce(&M, u8) -> R) -> Result<R, String> {
+    /// Passes a machine's state and the cluster level to a user's closure, which returns `None` for another type.
+    pub(super) fn read<R>(&self, name: &str, read: impl FnOnce(&dyn Instance, u8) -> Option<R>) -> Result<R, String> {
         let unused;
-        let slot = match self.slots.get(M::NAME) {
+        let slot = match self.slots.get(name) {
             Some(slot) => slot,
             None => {
-                unused = self.slot(M::NAME, Stored::default(), Encoded::default());
+                unused = self.slot(name, Stored::default(), Encoded::default());
                 &unused
             }
         };
         let state = slot.state().map_err(|stop| stop.to_string())?;
-        let state = with_type(state).ok_or("another type has this name")?;
-        guarded("the closure of a read", || Ok(read(state, self.level)))
+        guarded("the closure of a read", || read(state, self.level).ok_or_else(|| "another type has this name".into()))
     }
 
     fn slot(&self, name: &str, stored: Stored, base: Encoded) -> Slot {

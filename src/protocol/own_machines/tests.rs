@@ -78,7 +78,9 @@ fn a_journal_remembers_the_level_of_each_command() {
     first.snapshot(&mut snapshot);
     second.set_level(3);
     second.restore(3, &snapshot).unwrap();
-    assert_eq!(second.read(|levels: &Levels, now| (levels.0.clone(), now)), Ok((vec![2, 2, 3], 3)));
+    let read =
+        second.read(Levels::NAME, |state, now| Some((crate::component::with_type::<Levels>(state)?.0.clone(), now)));
+    assert_eq!(read, Ok((vec![2, 2, 3], 3)));
     assert_eq!(first.hash(), second.hash());
 }
 

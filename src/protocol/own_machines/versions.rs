@@ -4,7 +4,6 @@ use super::machine::StateMachine;
 use crate::encoding::from_whole;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 
 /// Begins a snapshot above version 0; two bytes with the version follow. No CBOR value begins so, and a user's own
@@ -47,13 +46,13 @@ type Migration<M> = Box<dyn Fn(&mut dyn Read) -> io::Result<M> + Send + Sync>;
 #[non_exhaustive]
 pub struct Versions<M> {
     present: u16,
-    migrations: BTreeMap<u16, Migration<M>>,
+    migrations: Vec<(u16, Migration<M>)>,
 }
 
 impl<M: StateMachine> Versions<M> {
     /// Gives the type `M` the version `present`. A machine without `Versions` has version 0.
     pub fn new(present: u16) -> Self {
-        Versions { present, migrations: BTreeMap::new() }
+        Versions { present, migrations: Vec::new() }
     }
 
     /// Turns a state of the earlier version `from` into an `M`. If `Old` cannot decode that state whole, or `migrate`
@@ -76,7 +75,7 @@ impl<M: StateMachine> Versions<M> {
         from: u16,
         restore: impl Fn(&mut dyn Read) -> io::Result<M> + Send + Sync + 'static,
     ) -> Self {
-        self.migrations.insert(from, Box::new(restore));
+        self.migrations.push((from, Box::new(restore)));
         self
     }
 
@@ -86,14 +85,14 @@ impl<M: StateMachine> Versions<M> {
 
     /// Returns whether each migration reads an earlier version.
     pub(crate) fn is_ordered(&self) -> bool {
-        self.migrations.keys().all(|from| *from < self.present)
+        self.migrations.iter().all(|(from, _)| *from < self.present)
     }
 
     /// Reads a snapshot of any known version.
     pub(super) fn restore(&self, snapshot: &mut dyn Read) -> io::Result<M> {
         let (version, unread) = read_version(snapshot)?;
         let (state, present) = (&mut unread.as_slice().chain(snapshot), self.present);
-        let why = match self.migrations.get(&version) {
+        let why = match self.migrations.iter().rfind(|(from, _)| *from == version).map(|(_, migration)| migration) {
             _ if version == present => return M::restore(state),
             Some(migrate) => match migrate(state) {
                 Ok(migrated) => return Ok(migrated),
@@ -108,7 +107,7 @@ impl<M: StateMachine> Versions<M> {
 
 impl<M> std::fmt::Debug for Versions<M> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Versions({} from {:?})", self.present, self.migrations.keys())
+        write!(f, "Versions({} from {:?})", self.present, Vec::from_iter(self.migrations.iter().map(|(from, _)| from)))
     }
 }
 
