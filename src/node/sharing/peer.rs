@@ -169,11 +169,12 @@ impl Peer {
         may_be_equal: impl Fn(&PictureInfo) -> bool,
     ) -> Result<(PictureId, bool), SharingError> {
         let (picture, catalog) = (self.prepare(file, &options)?, self.catalog()?);
-        let mut own = catalog.pictures.iter().filter(|it| it.owner == self.id && may_be_equal(it));
-        match own.find(|it| self.look(it.id).is_ok_and(|open| open.bytes == picture)) {
-            Some(earlier) => Ok((earlier.id, false)),
-            None => self.publish_prepared(picture, options).map(|id| (id, true)),
+        for earlier in catalog.pictures.iter().filter(|it| it.owner == self.id && may_be_equal(it)) {
+            if shows(|| self.look(earlier.id), &picture, self.timeout)? {
+                return Ok((earlier.id, false));
+            }
         }
+        self.publish_prepared(picture, options).map(|id| (id, true))
     }
 
     fn prepare(&self, file: Bytes, options: &PublishOptions) -> Result<Bytes, SharingError> {
@@ -386,5 +387,38 @@ impl Peer {
             let progress = self.status()?.transfers.into_iter().find(|it| it.picture == picture && it.done > done);
             done = progress.ok_or(SharingError::NotArrived)?.done;
         }
+    }
+}
+
+/// Returns whether a look at an own picture gives `bytes`. A picture that is lost or damaged does not.
+fn shows(
+    mut look: impl FnMut() -> Result<OpenPicture, SharingError>,
+    bytes: &Bytes,
+    timeout: Duration,
+) -> Result<bool, SharingError> {
+    let begin = Instant::now();
+    loop {
+        match look() {
+            Ok(open) => return Ok(open.bytes == *bytes),
+            // The page may be opening the same picture for its thumbnail.
+            Err(SharingError::Refused(Refusal::Busy)) if begin.elapsed() < timeout => std::thread::sleep(REFRESH_PAUSE),
+            Err(error @ (SharingError::Refused(Refusal::Busy) | SharingError::Unreachable)) => return Err(error),
+            Err(SharingError::Unknown) => return Err(SharingError::Unreachable), // a look at an own picture changes nothing
+            Err(_) => return Ok(false),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_picture_that_cannot_be_opened_now_is_not_taken_for_another_one() {
+        let (bytes, busy) = (Bytes::from("pixels"), || Err(SharingError::Refused(Refusal::Busy)));
+        let mut looks = [busy(), Ok(OpenPicture { bytes: bytes.clone(), view: None })].into_iter();
+        assert!(shows(|| looks.next().expect("two looks"), &bytes, Duration::MAX).expect("the second look"));
+        assert!(shows(busy, &bytes, Duration::ZERO).is_err());
+        assert!(shows(|| Err(SharingError::Unreachable), &bytes, Duration::MAX).is_err());
     }
 }
