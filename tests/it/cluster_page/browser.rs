@@ -25,9 +25,10 @@ fn expect_repair(tab: &Tab, cluster: &mut Cluster) {
         "repaired ||= document.body.className == 'busy' && /^delta .*catching up/.test(all('h1')[0].textContent)";
     let changes = "{ subtree: true, childList: true, attributes: true, characterData: true }";
     tab.eval(&format!("repaired = false; new MutationObserver(() => {note}).observe(document, {changes})"));
-    for millis in (200..=600).step_by(100) {
+    for millis in (400..=800).step_by(100) {
         cluster.wipe(3);
-        cluster.set(ALL, &[3], Faults { latency: Duration::from_millis(millis), ..Faults::default() });
+        // The link from alpha stays fast, because alpha's page waits only briefly for delta's report.
+        cluster.set(&[1, 2, 4], &[3], Faults { latency: Duration::from_millis(millis), ..Faults::default() });
         cluster.start_node(3, &[]);
         tab.wait_for("repaired || document.body.className == 'well'");
         tab.record("cluster-repair");
