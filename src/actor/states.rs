@@ -12,8 +12,8 @@ use super::versions;
 use nodewright::component::Time;
 use nodewright::machine::{Committed, Consistency, Propose, Read, ReadCluster};
 use nodewright::{Bytes, CallError, NodeHandle};
-use std::any::Any;
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -30,8 +30,7 @@ pub(super) const OLDER: &str = "the database lacks states that it has confirmed:
 pub(super) const NEWER: &str = "the database has states that this cluster's log does not know: the nodes have older \
     disks, or this is another database. Use the newest disks, or see `nodewright actors adopt --help`";
 
-type Seen = Box<dyn Any + Send>;
-type Look = Box<dyn FnOnce(&Records, u8) -> Seen + Send>;
+type Look = Box<dyn FnOnce(&Records, u8) + Send>;
 type Proposed = Result<Committed<Result<Vec<u16>, String>>, CallError>;
 
 /// The states of one type of actors, for one piece of work with a deadline.
@@ -44,7 +43,7 @@ pub(super) struct States {
     pub(super) limits: Limits,
     pub(super) store: Option<Store>,
     pub(super) until: Time,
-    read: fn(&States, Consistency, Look) -> Boxed<Result<Seen, CallError>>,
+    read: fn(&States, Consistency, Look) -> Boxed<Result<(), CallError>>,
     propose: fn(&States, &Command) -> Boxed<Proposed>,
 }
 
@@ -83,8 +82,16 @@ impl States {
         consistency: Consistency,
         read: impl FnOnce(&Records, u8) -> T + Send + 'static,
     ) -> Result<T, CallError> {
-        let seen = (self.read)(self, consistency, Box::new(|it, level| Box::new(read(it, level)))).await?;
-        Ok(*seen.downcast().expect("the answer is the closure's result"))
+        // The log fills the place before it answers, so nobody waits for the lock.
+        let place = Arc::new(Mutex::new(None));
+        let filled = place.clone();
+        let look = move |it: &Records, level| {
+            let seen = read(it, level);
+            *filled.lock().unwrap_or_else(PoisonError::into_inner) = Some(seen);
+        };
+        (self.read)(self, consistency, Box::new(look)).await?;
+        let seen = place.lock().unwrap_or_else(PoisonError::into_inner).take();
+        Ok(seen.expect("a read succeeds only after its closure has run"))
     }
 
     /// Reads the newest ledger of durable actors.

@@ -175,14 +175,23 @@ pub(crate) struct AnyReply {
     refuse: fn(CallError) -> Erased,
 }
 
+/// The type-erased answer for an [`AnyReply`].
+pub(crate) struct AnyAnswer(Erased);
+
+impl AnyAnswer {
+    pub(crate) fn new<Q: Call>(reply: Q::Reply) -> Self {
+        AnyAnswer(Box::new(Ok::<Q::Reply, Q::Error>(reply)))
+    }
+}
+
 impl AnyReply {
     pub(crate) fn deadline(&self) -> Time {
         self.deadline
     }
 
-    /// Sends the answer, which must be the `Result` of the call's type.
-    pub(crate) fn send<C: NetComponent>(self, answer: CallResult, cx: &mut Context<'_, C>) {
-        cx.out.reply(self.to, answer.unwrap_or_else(self.refuse));
+    /// Sends the answer, which must be for the same type of call.
+    pub(crate) fn send<C: NetComponent>(self, answer: Result<AnyAnswer, CallError>, cx: &mut Context<'_, C>) {
+        cx.out.reply(self.to, answer.map_or_else(self.refuse, |answer| answer.0));
     }
 }
 

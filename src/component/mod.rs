@@ -47,10 +47,10 @@ pub use crate::codec::Batch;
 pub use crate::deprecated::component::*;
 pub use crate::time::Time;
 pub use adapter::Inspection;
-#[cfg(feature = "replicated_log")]
-pub(crate) use call::AnyReply;
 pub(crate) use call::CallResult;
 pub use call::{Answers, Call, Reply, SLACK};
+#[cfg(feature = "replicated_log")]
+pub(crate) use call::{AnyAnswer, AnyReply};
 pub use context::Context;
 pub(crate) use context::SENT_BYTES_MAX;
 pub(crate) use crowd::{Crowd, SLOW_HEARTBEAT, SMALL_CLUSTER_MAX};

@@ -10,8 +10,8 @@ use super::machine::StateMachine;
 use super::slot::{Slot, Stop, applied};
 use super::{CHANNEL, NAME};
 use crate::component::{
-    Answers, AnyReply, Call, Context, Crowd, Erased, Input, Inspection, Manifest, NetComponent, Proof, Reply, RunMode,
-    with_type,
+    Answers, AnyAnswer, AnyReply, Call, Context, Crowd, Input, Inspection, Manifest, NetComponent, Proof, Reply,
+    RunMode, with_type,
 };
 use crate::encoding::from_described;
 use crate::error::{CallError, Fault};
@@ -393,13 +393,13 @@ impl<M: StateMachine, R: Send + 'static> Answers<Read<M, R>> for OwnMachines {
             return reply.send(Err(error), cx);
         }
         let read: AnyReader =
-            Box::new(move |state, level| Some(Box::new(Ok::<R, CallError>(read(with_type(state)?, level)))));
+            Box::new(move |state, level| Some(AnyAnswer::new::<Read<M, R>>(read(with_type(state)?, level))));
         read_machine(M::NAME, consistency, read, reply.erased(), cx);
     }
 }
 
 /// Returns the answer to a [`Read`], or `None` for a state of another type.
-type AnyReader = Box<dyn FnOnce(&dyn Instance, u8) -> Option<Erased> + Send>;
+type AnyReader = Box<dyn FnOnce(&dyn Instance, u8) -> Option<AnyAnswer> + Send>;
 
 fn read_machine(name: &'static str, consistency: Consistency, read: AnyReader, reply: AnyReply, cx: Cx<'_, '_>) {
     let (visit, result) = Visit::new(CHANNEL, consistency, move |host: &MachineHost| host.read(name, read));
