@@ -358,6 +358,7 @@ check_recipes() {
     need_programs ip iproute2 curl openssl
     ./Build.sh || exit
     python3 tests/python/recipes/follow.py target/image/nodewright
+    python3 tests/python/recipes/failover.py target/image/nodewright
 }
 
 check_first_mesh() {
