@@ -81,7 +81,7 @@ impl Connection {
         socket.set_write_timeout(timeout)?;
         // The kernel takes a few more bytes after each timeout of a write, although the node takes none.
         #[cfg(target_os = "linux")]
-        socket2::SockRef::from(&socket).set_tcp_user_timeout(timeout)?;
+        let _ = socket2::SockRef::from(&socket).set_tcp_user_timeout(timeout); // it refuses more than 24 days
         let stream = BufReader::with_capacity(BLOCK_BYTES / 8, endpoint.prepare(socket.try_clone()?)?);
         Ok(Connection { address: endpoint.to_string(), peer: address, stream, socket })
     }

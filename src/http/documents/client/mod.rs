@@ -238,8 +238,9 @@ impl HttpClient {
     }
 
     /// Sets the timeout of each call, including retries. Default: 10 s. Each whole MiB of a body adds one second,
-    /// and a transfer goes on while at least 8 KiB a second flow. If there is another node, a frozen or cut-off one is left after about 4 s.
-    /// A write is sent only in the first 5 minutes, so that it does not outlast its idempotency key.
+    /// and a transfer goes on while at least 8 KiB a second flow. If there is another node, a frozen or cut-off one is
+    /// left after about 4 s. A write is sent only in the first 5 minutes, so that it does not outlast its
+    /// idempotency key.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
@@ -369,7 +370,8 @@ impl HttpClient {
         }
     }
 
-    /// With `may_leave`, a node that is frozen or cut off gets only a share of the time. `sendable` returns for how much longer the request may reach the log.
+    /// With `may_leave`, a node that is frozen or cut off gets only a share of the time. `sendable` returns
+    /// for how much longer the request may reach the log.
     fn attempt(
         &mut self,
         request: &HttpClientRequest,
