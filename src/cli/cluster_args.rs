@@ -69,10 +69,14 @@ pub(super) fn each_node(addresses: &[String]) -> impl Iterator<Item = String> {
     })
 }
 
-/// Connects to the first node that answers. If that one is cut off from the majority, any better node is taken.
+/// Connects to the first node that answers. If that one is removed or cut off, any better node is taken.
 pub(super) fn connect(addresses: &[String], security: &Security) -> Result<NodeClient, CallError> {
-    let lacks_majority =
-        |client: &mut NodeClient| client.overview().map(|it| it.verdict.situation == Situation::MajorityLost);
+    let lacks_majority = |client: &mut NodeClient| {
+        client.overview().map(|it| match it.verdict.situation {
+            Situation::LogDisabled => it.verdict.nodes.contains(&it.seen_from),
+            situation => situation == Situation::MajorityLost,
+        })
+    };
     let mut first = NodeClient::connect(addresses, security.clone())?;
     let is_only_node = matches!(addresses, [only] if only.parse::<std::net::SocketAddr>().is_ok());
     if is_only_node || lacks_majority(&mut first) != Ok(true) {

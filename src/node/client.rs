@@ -38,8 +38,8 @@ pub struct NodeClient {
     at: usize,
     security: Security,
     link: Option<ClientLink>,
-    /// Whether the name of the link has further nodes that the present call has not tried.
-    has_choice: bool,
+    /// If the name of the link has several nodes: the node of the link, and all of them.
+    choice: Option<(SocketAddr, Vec<SocketAddr>)>,
     /// The nodes that could not serve the present call.
     tried: Vec<SocketAddr>,
     timeout: Duration,
@@ -63,9 +63,8 @@ impl NodeClient {
         security: Security,
     ) -> Result<Self, CallError> {
         let addresses = addresses.into_iter().map(Into::into).collect();
-        let (link, has_choice, tried) = Default::default();
-        let mut client =
-            NodeClient { addresses, at: 0, security, link, has_choice, tried, timeout: TIMEOUT, next_id: 1 };
+        let (link, choice, tried) = Default::default();
+        let mut client = NodeClient { addresses, at: 0, security, link, choice, tried, timeout: TIMEOUT, next_id: 1 };
         client.over_all(Instant::now() + TIMEOUT, |client, deadline| match client.linked(deadline) {
             Ok(_) => CallAttempt::Answered(Ok(Bytes::new())),
             Err(why) => CallAttempt::NotDone(why),
@@ -149,9 +148,13 @@ impl NodeClient {
                 CallAttempt::Answered(answer) => return answer,
                 CallAttempt::NotDone(why) => said.push(why),
             }
-            match self.link.take().and_then(|link| link.peer()).filter(|_| self.has_choice) {
-                Some(node) => self.tried.push(node),
-                None => (names, self.at) = (names - 1, (self.at + 1) % self.addresses.len()),
+            self.link = None;
+            let has_untried = self.choice.take().is_some_and(|(node, all)| {
+                self.tried.push(node);
+                all.iter().any(|it| !self.tried.contains(it))
+            });
+            if !has_untried {
+                (names, self.at) = (names - 1, (self.at + 1) % self.addresses.len());
             }
         }
         let said = if said.is_empty() { "there is no address".to_string() } else { said.join("; ") };
@@ -164,10 +167,10 @@ impl NodeClient {
             let left = deadline.saturating_duration_since(Instant::now()).min(CONNECT_TIMEOUT);
             let address = self.addresses[self.at].as_str();
             let mut nodes = Vec::from_iter(address.to_socket_addrs().map_err(|error| format!("{address}: {error}"))?);
-            let are_several = are_several_nodes(&nodes);
-            nodes.retain(|node| !are_several || !self.tried.contains(node));
-            self.has_choice = are_several && nodes.len() > 1;
+            let all = are_several_nodes(&nodes).then(|| nodes.clone());
+            nodes.retain(|node| all.is_none() || !self.tried.contains(node));
             let link = ClientLink::connect(&nodes[..], &self.security, left);
+            self.choice = link.as_ref().ok().and_then(ClientLink::peer).zip(all);
             self.link = Some(link.map_err(|error| format!("{address}: {error}"))?);
         }
         self.link.as_mut().ok_or_else(|| "no link".to_string())

@@ -3,7 +3,7 @@
 use super::copies::{STUCK_AFTER, await_copies, own_copies};
 use super::remote::Remote;
 use crate::cli::CliError;
-use crate::cli::cluster_args::ClusterArgs;
+use crate::cli::cluster_args::{ClusterArgs, each_node};
 use crate::cli::terminal::Terminal;
 use crate::cli::values::duration;
 use crate::node::ClusterMember;
@@ -91,7 +91,16 @@ fn to_json(it: &ClusterMember) -> Value {
 }
 
 pub(super) fn list(args: &ListArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
-    let (mut remote, members) = Remote::connect(&args.cluster.locate()?, false)?;
+    let (addresses, security) = args.cluster.locate()?;
+    let mut first = Remote::connect(&(addresses.clone(), security.clone()), false)?;
+    let has_leader = |(_, members): &(Remote, Vec<ClusterMember>)| members.iter().any(|it| it.leads);
+    // A node that is cut off takes all others for down.
+    if !has_leader(&first) {
+        let mut others =
+            each_node(&addresses).filter_map(|node| Remote::connect(&(vec![node], security.clone()), false).ok());
+        first = others.find(has_leader).unwrap_or(first);
+    }
+    let (mut remote, members) = first;
     // Earlier versions refuse the request.
     let id = remote.ask::<u64>(&ClusterRequest::Id).ok().filter(|id| *id != 0).map(|id| format!("{id:016x}"));
     let address = |it: &ClusterMember| it.address.clone().unwrap_or("-".into());

@@ -214,12 +214,13 @@ impl Line {
                 let (within, silence) = (choice.sign_of_life.min(left), began.elapsed() - moved);
                 let is_hopeless = Box::pin(async {
                     timeout(within, self.ask_again()).await.is_err()
-                        || silence >= ELECTION_TIME && timeout(within, self.is_cut_off(choice)).await == Ok(true)
+                        || silence >= ELECTION_TIME
+                            && timeout(within + LOOKUP_TIMEOUT, self.is_cut_off(choice)).await == Ok(true)
                 });
                 let is_hopeless = tokio::select! {
                     biased;
                     done = &mut work => return Ok(done),
-                    is_hopeless = is_hopeless => is_hopeless,
+                    is_hopeless = timeout(left, is_hopeless) => is_hopeless == Ok(true),
                 };
                 if is_hopeless && self.flow.bytes() == seen {
                     return Err(choice.sign_of_life);
@@ -241,18 +242,27 @@ impl Line {
         }
         let mut answers = JoinSet::new();
         for endpoint in choice.addresses.iter().map(|address| Endpoint::new(address, choice.roots)) {
-            let others = lookup_host(endpoint.address()).await.into_iter().flatten();
-            for other in others.filter(|other| *other != self.peer) {
-                answers.spawn(knows_leader(endpoint.clone(), other, choice.token.cloned()));
-            }
+            let (own, token) = (self.peer, choice.token.cloned());
+            answers.spawn(async move {
+                let (others, mut answers) = (lookup_host(endpoint.address().to_owned()).await.ok()?, JoinSet::new());
+                for other in others.filter(|other| *other != own) {
+                    answers.spawn(knows_leader(endpoint.clone(), other, token.clone()));
+                }
+                Some(any(answers).await)
+            });
         }
-        while let Some(answer) = answers.join_next().await {
-            if matches!(answer, Ok(Some(true))) {
-                return true;
-            }
-        }
-        false
+        any(answers).await
     }
+}
+
+/// Returns as soon as one answer is yes.
+async fn any(mut answers: JoinSet<Option<bool>>) -> bool {
+    while let Some(answer) = answers.join_next().await {
+        if matches!(answer, Ok(Some(true))) {
+            return true;
+        }
+    }
+    false
 }
 
 /// Sends a request without a body on a connection of its own.

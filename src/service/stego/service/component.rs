@@ -22,6 +22,7 @@ use crate::event::EventType;
 use crate::id::Incarnation;
 use crate::protocol::election::{ActiveTasks, LeaderElected, LeaderLost, score::score};
 use crate::protocol::failure_detector::Suspicion;
+use crate::protocol::replicated_log::ReplicaDisabled;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,6 +71,8 @@ pub struct StegoService {
     pub(super) forwarded: Forwarded,
     sample: Option<LoadSample>,
     told_active: u32,
+    /// Without its log, this server cannot look a task up.
+    is_disabled: bool,
     /// Of a planted bug.
     pub(super) planted_results: BTreeMap<u64, bytes::Bytes>,
 }
@@ -98,6 +101,7 @@ impl StegoService {
             forwarded: Forwarded::default(),
             sample: None,
             told_active: 0,
+            is_disabled: false,
             planted_results: BTreeMap::new(),
         }
     }
@@ -119,7 +123,7 @@ impl StegoService {
     }
 
     fn load(&self) -> ServerLoad {
-        let most = self.config.workers.saturating_add(self.config.queue_max);
+        let most = if self.is_disabled { 0 } else { self.config.workers.saturating_add(self.config.queue_max) };
         ServerLoad { address: self.config.address.clone(), tenths: self.tenths(), active: self.workers.active(), most }
     }
 
@@ -182,6 +186,8 @@ impl StegoService {
         if let Some(suspicion) = event.get::<Suspicion>() {
             self.servers.suspect(suspicion.incarnation, suspicion.suspected);
             self.look_after(cx);
+        } else if event.get::<ReplicaDisabled>().is_some() {
+            self.is_disabled = true;
         } else if let Some(elected) = event.get::<LeaderElected>() {
             if self.leader.as_ref().is_none_or(|leader| leader.leader != elected.leader) {
                 self.give_up_forwarded(cx);
@@ -236,6 +242,7 @@ impl NetComponent for StegoService {
                 EventType::of::<Suspicion>(),
                 EventType::of::<LeaderElected>(),
                 EventType::of::<LeaderLost>(),
+                EventType::of::<ReplicaDisabled>(),
             ],
             run_mode: RunMode::Thread,
             restart_policy: RestartPolicy::RestartComponent,

@@ -16,7 +16,7 @@ pub struct ServerLoad {
     pub tenths: Option<u16>,
     /// Tasks that run or wait.
     pub active: u32,
-    /// Maximum number of running and waiting tasks.
+    /// Maximum number of running and waiting tasks; 0 if the server can run none, for example after its removal.
     pub most: u32,
 }
 
@@ -74,7 +74,7 @@ impl StegoServers {
             return Some(false);
         }
         match self.known.get(&incarnation.node) {
-            Some(known) if known.incarnation == incarnation => Some(true),
+            Some(known) if known.incarnation == incarnation => Some(known.load.most > 0),
             Some(known) if known.incarnation > incarnation => Some(false),
             _ => None,
         }
@@ -92,7 +92,7 @@ impl StegoServers {
         open: impl Fn(NodeId) -> u32,
         not: Option<NodeId>,
     ) -> Option<(Incarnation, &str)> {
-        let up = self.known.iter().filter(|(_, server)| !self.suspected.contains(&server.incarnation));
+        let up = self.known.iter().filter(|(_, server)| self.is_up(server.incarnation) == Some(true));
         let least = up.min_by_key(|(node, server)| {
             let tasks = server.load.active.max(open(**node));
             let score = u64::from(server.load.tenths.unwrap_or(0)) + TASK_TENTHS * u64::from(tasks);
@@ -105,7 +105,7 @@ impl StegoServers {
     pub(super) fn rows(&self) -> impl Iterator<Item = (Incarnation, &ServerLoad, bool)> {
         self.known
             .values()
-            .map(|server| (server.incarnation, &server.load, !self.suspected.contains(&server.incarnation)))
+            .map(|server| (server.incarnation, &server.load, self.is_up(server.incarnation) == Some(true)))
     }
 }
 
@@ -135,6 +135,15 @@ mod tests {
     fn chosen(servers: &StegoServers, open: &[(u64, u32)], not: Option<u64>) -> Option<u64> {
         let open = |node: NodeId| open.iter().find(|(it, _)| *it == node.0).map_or(0, |(_, open)| *open);
         servers.least_loaded(open, not.map(NodeId)).map(|(incarnation, _)| incarnation.node.0)
+    }
+
+    #[test]
+    fn a_server_without_any_room_gets_no_task_and_loses_its_own() {
+        let mut servers = StegoServers::default();
+        hear(&mut servers, incarnation(1), load(0, 0, 0));
+        hear(&mut servers, incarnation(2), load(10, 10, 900));
+        assert_eq!(chosen(&servers, &[], Some(2)), Some(2));
+        assert!(servers.has_fallen(incarnation(1), Duration::ZERO, Duration::MAX));
     }
 
     #[test]
