@@ -42,6 +42,18 @@ fn named(verb: &str, request: u64) -> Value {
     json!({ verb: { "client_name": "Client1", "request_id": request } })
 }
 
+/// Asks for a server as existing clients do: again, if the connection closes. A slow disk can cause that.
+fn assigned(server: &Server, request: u64) -> (Client, Value) {
+    let until = Instant::now() + PATIENCE;
+    loop {
+        let mut client = Client::connect(server);
+        if let Some(answer) = client.ask(&named("TaskAssignmentRequest", request)) {
+            return (client, answer);
+        }
+        assert!(Instant::now() < until, "no assignment: {:?}", server.running.inspect());
+    }
+}
+
 fn hidden(image: &[u8]) -> Payload {
     let reading = ExtractOptions { format: Some(Format::Raw), ..ExtractOptions::default() };
     extract(image, &reading, None).expect("something is hidden").payload
@@ -60,8 +72,8 @@ fn an_existing_client_is_served() {
     let mut client = Client::connect(&server);
     assert_eq!(client.ask(&json!("LeaderQuery")), Some(json!({ "LeaderResponse": { "leader_id": 1 } })));
     let place = json!({ "request_id": 5, "assigned_server_id": 1, "assigned_server_address": server.address });
-    let assigned = client.ask(&named("TaskAssignmentRequest", 5));
-    assert_eq!(assigned, Some(json!({ "TaskAssignmentResponse": place })));
+    let (mut client, answer) = assigned(&server, 5);
+    assert_eq!(answer, json!({ "TaskAssignmentResponse": place }));
     assert_eq!(client.ask(&named("TaskStatusQuery", 5)), Some(json!({ "TaskStatusResponse": place })));
     // Long enough that a worker reads it.
     let image = cover(1, 200, 100);
@@ -108,8 +120,7 @@ fn until_gone(server: &Server, request: u64) {
 #[test]
 fn a_secret_that_does_not_fit_is_not_asked_for_again() {
     let server = Server::with_cover("json-too-large", &cover(7, 8, 8));
-    let mut client = Client::connect(&server);
-    assert!(client.ask(&named("TaskAssignmentRequest", 1)).is_some());
+    let (mut client, _) = assigned(&server, 1);
     let answer = client.ask(&json!({ "TaskRequest": { "client_name": "Client1", "request_id": 1,
         "secret_image_data": cover(1, 40, 40), "assigned_by_leader": 1 } }));
     assert_eq!(answer.expect("is answered")["TaskResponse"]["success"], false);
@@ -120,8 +131,7 @@ fn a_secret_that_does_not_fit_is_not_asked_for_again() {
 #[test]
 fn a_result_is_acknowledged_by_the_connection_that_received_it() {
     let server = Server::start("json-owner", Steganography::default());
-    let mut client = Client::connect(&server);
-    assert!(client.ask(&named("TaskAssignmentRequest", 1)).is_some());
+    let (mut client, _) = assigned(&server, 1);
     let answer = client.ask(&json!({ "TaskRequest": { "client_name": "Client1", "request_id": 1,
         "image_data": cover(1, 20, 20), "image_name": "a.png", "text_to_embed": "x", "assigned_by_leader": 1 } }));
     assert!(result(&answer.expect("is answered")).0);
@@ -144,8 +154,7 @@ fn strangers_words_and_server_verbs_are_refused() {
     ] {
         assert_eq!(Client::connect(&server).ask(&forged), None, "the connection is closed");
     }
-    let mut client = Client::connect(&server);
-    assert!(client.ask(&named("TaskAssignmentRequest", 1)).is_some());
+    let (mut client, _) = assigned(&server, 1);
     assert_eq!(Client::connect(&server).ask(&named("HistoryRemove", 1)), None);
     assert!(client.ask(&named("TaskStatusQuery", 1)).is_some(), "a stranger removed nothing");
     assert_eq!(client.ask(&json!("LeaderQuery")), Some(json!({ "LeaderResponse": { "leader_id": 1 } })));

@@ -69,6 +69,7 @@ impl StegoService {
         }
         match self.ready_to_lead() {
             Some(leading) => self.decide(leading, wanted, waiter, cx),
+            None if self.leading.is_some() => self.hold(wanted, deadline, waiter, cx),
             None if matches!(waiter, ReplyRecipient::Peer(..)) => self.refuse(waiter, TaskRejection::NoLeader, cx),
             None => self.forward(wanted, deadline, waiter, cx),
         }
@@ -168,6 +169,7 @@ impl StegoService {
     pub(super) fn look_after(&mut self, cx: Cx<'_, '_>) {
         self.history.forget_finished(cx.now());
         let Some(leading) = self.ready_to_lead() else { return };
+        self.assign_held(cx);
         let (now, led) = (cx.now(), cx.now().since(leading.since));
         let forgotten = planted!(self.config.mutant, OrphansForgotten);
         let room = ANEW_MAX.saturating_sub(self.assigning.len());

@@ -3,9 +3,11 @@
 use super::component::StegoService;
 use super::frame::{HEAD_BYTES, head};
 use super::{Config, TaskRejection, TaskReply, TaskRequest, binary};
-use crate::component::{ComponentEffect, ErasedInput, StreamId, StreamInput, StreamOp};
+use crate::component::{ComponentEffect, ErasedInput, StreamId, StreamInput, StreamOp, answer_to};
 use crate::id::{Incarnation, NodeId};
 use crate::protocol::client_access::ClientAccess;
+use crate::protocol::election::{Epoch, LeaderElected};
+use crate::protocol::replicated_map::{Commit, KeyPage, List, ReadResult};
 use crate::protocol::test_driver::{Did, TestDriver};
 use crate::time::Time;
 use bytes::Bytes;
@@ -102,4 +104,32 @@ fn a_long_message_is_not_read_before_the_token() {
     server.connect(1, "10.0.0.9:5000");
     let did = server.input(1, StreamInput::Chunk(Bytes::copy_from_slice(&head(1 << 20))));
     assert!(did.0.iter().any(|effect| matches!(effect, ComponentEffect::Stream(_, StreamOp::Finish))));
+}
+
+#[test]
+fn a_new_leader_keeps_a_request_until_it_has_read_the_history() {
+    for is_listed in [true, false] {
+        let mut server = Server::start(ClientAccess::default());
+        let (epoch, leader) = (Epoch { number: 5, leader: NodeId(1) }, Incarnation::new(NodeId(1), 1));
+        let did = server.0.event(LeaderElected { epoch, leader, name: "me".into() });
+        let Some(ComponentEffect::Call { token, .. }) = did.0.into_iter().next() else { panic!("lists nothing") };
+        server.connect(1, "127.0.0.1:5000");
+        let request = br#"{"TaskAssignmentRequest":{"client_name":"C","request_id":1}}"#;
+        assert_eq!(server.send(1, request), (Bytes::new(), false));
+        let did = if is_listed {
+            let page = ReadResult { applied: 5, value: KeyPage { entries: Vec::new(), more: false } };
+            server.0.give(ErasedInput::Reply { token, value: Ok(answer_to::<List>(Ok(page))) })
+        } else {
+            server.0.run_for(Config::default().leader_timeout)
+        };
+        let (mut is_assigned, mut is_closed) = (false, false);
+        for effect in did.0 {
+            match effect {
+                ComponentEffect::Call { call, .. } => is_assigned |= call.downcast::<Commit>().is_ok(),
+                ComponentEffect::Stream(_, StreamOp::Finish) => is_closed = true,
+                _ => {}
+            }
+        }
+        assert_eq!((is_assigned, is_closed), (is_listed, !is_listed));
+    }
 }
