@@ -69,6 +69,8 @@ pub(super) struct Engine {
     seed: u64,
     /// The ticks since this replica became the leader.
     led_ticks: usize,
+    /// The term and the index of this replica's last answer that has accepted entries.
+    accepted: (u64, u64),
 }
 
 impl Engine {
@@ -103,7 +105,7 @@ impl Engine {
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raw = RawNode::new(&config, store, &logger).map_err(broken)?;
-        let mut engine = Engine { raw, seed, led_ticks: 0 };
+        let mut engine = Engine { raw, seed, led_ticks: 0, accepted: (0, 0) };
         engine.settle();
         Ok(engine)
     }
@@ -146,10 +148,26 @@ impl Engine {
             return true; // the leader keeps its role after a while
         }
         let paused = flow::before_step(&mut self.raw.raft, &message);
+        let (is_append, made) = (message.get_msg_type() == MessageType::MsgAppend, self.raw.raft.msgs.len());
+        let is_empty = message.entries.is_empty();
         let _ = self.raw.step(message);
+        if is_append && self.raw.raft.msgs.len() == made + 1 {
+            self.drop_repeated_answer(is_empty && self.commit() > here.commit);
+        }
         paused.into_iter().for_each(|paused| flow::keep_paused(&mut self.raw.raft, paused));
         self.settle();
         true
+    }
+
+    /// Drops the answer to an append that has only raised the commit index, if the leader has got the same answer before.
+    /// A leader that waits for an answer asks again, and then brings no new commit index.
+    fn drop_repeated_answer(&mut self, has_only_committed: bool) {
+        let accepts = |answer: &&Message| answer.get_msg_type() == MessageType::MsgAppendResponse && !answer.reject;
+        let Some(answer) = self.raw.raft.msgs.last().filter(accepts) else { return };
+        let before = std::mem::replace(&mut self.accepted, (answer.term, answer.index));
+        if has_only_committed && before == self.accepted {
+            self.raw.raft.msgs.pop();
+        }
     }
 
     /// Proposes entries as one batch. Returns false unless this replica leads and can accept them now.
@@ -233,11 +251,12 @@ impl Engine {
         if let Some(hard) = &hard {
             self.raw.mut_store().set_hard(hard.clone());
         }
-        let messages = ready.take_messages();
+        let mut messages = ready.take_messages();
         messages.iter().for_each(|message| flow::fit_window(&mut self.raw.raft, message));
+        messages.extend(requests);
         let work = EngineReady {
             number: ready.number(),
-            messages: travels([messages, requests].concat()),
+            messages: travels(messages),
             messages_after_sync: travels(persisted),
             entries: entries.iter().map(WireEntry::of).collect(),
             hard: hard.as_ref().map(DurableState::of),
@@ -428,6 +447,25 @@ mod tests {
         engine.persisted(work.number);
         engine.applied(40);
         assert!(patience(&mut engine) > 1, "elections start again");
+    }
+
+    #[test]
+    fn a_new_commit_index_needs_no_answer_but_each_question_of_the_leader_gets_one() {
+        let mut engine = engine(0);
+        let mut answers = |term, (index, log_term), entries: &[u64], commit| {
+            let mut append = Message { from: 2, to: 1, term, index, log_term, commit, ..Message::default() };
+            append.set_msg_type(MessageType::MsgAppend);
+            append.set_entries(entries.iter().map(|index| normal(term, *index, b"x").to_raft()).collect());
+            assert!(engine.step(&WireMessage::of(&append).expect("it travels")));
+            let work = engine.work().expect("sound").expect("a round");
+            assert_eq!(engine.commit(), commit);
+            work.messages.len() + work.messages_after_sync.len()
+        };
+        assert_eq!(answers(2, (1, 1), &[2, 3, 4], 1), 1);
+        assert_eq!(answers(2, (4, 2), &[], 2), 0);
+        assert_eq!(answers(2, (4, 2), &[], 2), 1, "the leader asks again");
+        assert_eq!(answers(3, (4, 2), &[], 3), 1, "a new leader has got no answer yet");
+        assert_eq!(answers(3, (4, 2), &[5], 4), 1);
     }
 
     #[test]

@@ -69,6 +69,14 @@ impl LastWrite {
         Ok(if is_last && !self.refused { self.awaited } else { None })
     }
 
+    /// Returns the bytes that the batch has allocated, once it has ended.
+    pub(super) fn allocated(&self) -> Option<u64> {
+        self.operations.iter().find_map(|(_, operation)| match operation {
+            DiskOp::Allocate { bytes, .. } => Some(*bytes),
+            _ => None,
+        })
+    }
+
     /// Returns whether the batch waits for room.
     pub(super) fn lacks_room(&self) -> bool {
         self.refused

@@ -218,6 +218,7 @@ impl PersistQueue {
         };
         if known.is_some_and(|token| self.wal.done(token, &mut |op| cx.disk(op))) {
             self.write_ticks = (0, self.write_ticks.0);
+            self.last_write.allocated().into_iter().for_each(|bytes| self.wal.allocated(bytes));
             if let Some(began) = self.write_began.take() {
                 self.syncs = (self.syncs.0 + 1, self.syncs.1 + cx.now().since(began));
             }

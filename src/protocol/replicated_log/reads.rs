@@ -6,6 +6,8 @@
 //!
 //! An answer serves all reads that began before its attempt. So a late answer counts, however often the read was
 //! attempted again meanwhile.
+//!
+//! Reads that arrive while a young attempt is under way wait for its answer, and then share the next attempt.
 
 use super::calls::{Consistency, Query};
 use super::entry::IdempotencyKey;
@@ -20,6 +22,8 @@ use std::time::Duration;
 const READS_MAX: usize = 4096;
 /// Time after which an unanswered read is attempted again.
 const AGAIN_AFTER: Duration = Duration::from_millis(400);
+/// An attempt holds later reads back until it has this age. With a distant leader, they would wait too long.
+const HOLDS_FOR: Duration = Duration::from_millis(2);
 
 /// A query of a state machine, or a lookup of an idempotency key.
 #[derive(Clone)]
@@ -100,6 +104,10 @@ impl Reads {
 
     /// Starts an attempt for all new reads and all reads whose attempt has timed out. Returns its context.
     pub(super) fn attempt(&mut self, now: Time) -> Option<Vec<u8>> {
+        let is_young = |read: &PendingRead| matches!(read.stage, ReadStage::Asked(_, at) if now.since(at) < HOLDS_FOR);
+        if self.waiting.iter().any(is_young) {
+            return None;
+        }
         let lost = |stage| match stage {
             ReadStage::Unasked => true,
             ReadStage::Asked(_, at) => now.since(at) > AGAIN_AFTER,
@@ -228,7 +236,7 @@ mod tests {
         let first = reads.attempt(Time(0)).expect("one");
         assert!(reads.expects(&first) && reads.attempt(Time(1)).is_none());
         add(&mut reads, Consistency::Linearizable);
-        let second = reads.attempt(Time(1)).expect("a later read never joins an older attempt");
+        let second = reads.attempt(Time(0) + HOLDS_FOR).expect("a later read never joins an older attempt");
         assert_ne!(first, second);
         let third = reads.attempt(Time(2_000_000_000)).expect("both are lost");
         assert!([&first, &second, &third].iter().all(|context| reads.expects(context)));
@@ -240,6 +248,22 @@ mod tests {
         assert!(!reads.expects(&foreign), "from another incarnation");
         reads.indexed(&third, 9);
         assert_eq!((answered(&mut reads, 8), answered(&mut reads, 9)), (0, 1));
+    }
+
+    #[test]
+    fn reads_that_arrive_during_an_attempt_share_the_next_one() {
+        let mut reads = Reads::default().of(5, 77);
+        add(&mut reads, Consistency::Linearizable);
+        let first = reads.attempt(Time(0)).expect("one");
+        for now in 1..=3 {
+            add(&mut reads, Consistency::Linearizable);
+            assert_eq!(reads.attempt(Time(now)), None);
+        }
+        reads.indexed(&first, 9);
+        let second = reads.attempt(Time(4)).expect("the answer ends the wait, also before its index is applied");
+        assert_eq!(answered(&mut reads, 9), 1);
+        reads.indexed(&second, 9);
+        assert_eq!(answered(&mut reads, 9), 3);
     }
 
     #[test]

@@ -16,6 +16,8 @@ const HASHES_MAX: usize = 16;
 #[derive(Default)]
 pub(super) struct StateHashes {
     hashes: BTreeMap<u64, BTreeMap<u64, u64>>,
+    /// Whether two hashes for one index have ever differed. Until then, each flush saves the search.
+    have_differed: bool,
 }
 
 impl StateHashes {
@@ -38,7 +40,9 @@ impl StateHashes {
     pub(super) fn record(&mut self, replica: u64, index: u64, hash: u64) -> bool {
         let sound = index.is_multiple_of(HASH_EVERY);
         if sound {
-            self.hashes.entry(index).or_default().insert(replica, hash);
+            let known = self.hashes.entry(index).or_default();
+            self.have_differed |= known.values().any(|other| *other != hash);
+            known.insert(replica, hash);
             while self.hashes.len() > HASHES_MAX {
                 self.hashes.pop_first();
             }
@@ -49,6 +53,9 @@ impl StateHashes {
     /// Returns an index at which a majority agrees on a different hash than this replica.
     /// Also returns an index at which all voters have reported and no hash has a majority.
     pub(super) fn diverged(&self, me: u64, voters: &[u64]) -> Option<u64> {
+        if !self.have_differed {
+            return None;
+        }
         let majority = voters.len() / 2 + 1;
         let against = |hashes: &BTreeMap<u64, u64>| {
             let own = hashes.get(&me).filter(|own| hashes.values().any(|hash| hash != *own))?;

@@ -8,8 +8,10 @@
 //! - Records that arrive during a sync form the next batch. A batch has a size limit and needs no timer.
 //! - A batch starts with a mark, which states that all earlier records are durable.
 //!   A batch never crosses the end of a segment.
-//! - A new segment is filled with zeros and synced with its directory. The segment starts with the end
+//! - A new segment is allocated and synced with its directory. The segment starts with the end
 //!   position of its predecessor and with the hard state, so that older segments can be deleted.
+//! - An allocated block reads as zeros, but its first write also changes the file's metadata, which makes the sync
+//!   slower. So a small batch sometimes writes zeros over the blocks for the next batches.
 //! - A segment that replaces other segments appears whole or not at all.
 //! - A failed sync ends the node's incarnation. The affected data may stay in the page cache only, even after
 //!   a later successful sync. So each start rewrites the records after the last mark ([`Start`]).
@@ -21,6 +23,7 @@ use super::wire::WireEntry;
 use crate::component::{DiskOp, Token};
 use bytes::Bytes;
 use std::collections::VecDeque;
+use std::ops::Range;
 
 /// The directory of the segments.
 pub(super) const DIR: &str = "log";
@@ -28,6 +31,10 @@ pub(super) const DIR: &str = "log";
 const BATCH_BYTES_MAX: u64 = 4 << 20;
 /// Maximum overhead of a record, in bytes.
 const RECORD_BYTES: u64 = 40;
+/// Zeros that a small batch writes ahead. A segment gets none before it has this length.
+const AHEAD_BYTES: u64 = 256 << 10;
+/// Larger batches would gain less than the second write of each block costs.
+const SMALL_BATCH_BYTES: usize = 32 << 10;
 
 /// The file of a segment.
 pub(super) fn name(segment: u64) -> String {
@@ -66,7 +73,9 @@ pub(super) struct Wal {
     segment_bytes: u64,
     /// Where the next batch goes.
     end: WalPosition,
-    /// The last index before that position.
+    /// The part of the present segment that is known to be allocated, and has no zeros written yet.
+    unwritten: Range<u64>,
+    /// The last index before `end`.
     last: u64,
     /// The end of the last durable batch.
     synced: WalPosition,
@@ -101,6 +110,7 @@ impl Wal {
             replica,
             segment_bytes,
             end: WalPosition::default(),
+            unwritten: 0..0,
             last: 0,
             synced: WalPosition::default(),
             live,
@@ -237,13 +247,17 @@ impl Wal {
         let file = name(self.end.segment);
         let offset = self.end.offset;
         self.end.offset += out.len() as u64;
+        if self.unwritten.contains(&self.end.offset) && out.len() <= SMALL_BATCH_BYTES {
+            self.unwritten.start = self.unwritten.end.min(self.end.offset + AHEAD_BYTES);
+            out.resize((self.unwritten.start - offset) as usize, 0);
+        }
         disk(DiskOp::WriteAt { name: file.clone(), offset, bytes: out.into() });
         self.syncing = Some(SyncBatch { token: disk(DiskOp::Sync { name: file }), records: count });
     }
 
     /// Begins the next segment with the next batch.
     fn roll(&mut self, segment: u64, header: SegmentHeader, count: u64, disk: DiskSubmit<'_>) {
-        self.end = WalPosition { segment, offset: 0 };
+        (self.end, self.unwritten) = (WalPosition { segment, offset: 0 }, 0..0);
         self.live.push((segment, 0));
         let mut out = Vec::new();
         put(&mut out, self.replica, segment, &WalRecord::Header(header));
@@ -288,6 +302,11 @@ impl Wal {
             disk(DiskOp::Remove { name: name(segment) });
         }
         true
+    }
+
+    /// Records that the present segment has `bytes` allocated. Without that proof, zeros could take a disk's last room.
+    pub(super) fn allocated(&mut self, bytes: u64) {
+        self.unwritten = AHEAD_BYTES..bytes;
     }
 
     /// Deletes the segments that have no entries after `index`. Always keeps the current segment.

@@ -94,6 +94,32 @@ fn indexes(recovered: &RecoveredLog) -> Vec<u64> {
 }
 
 #[test]
+fn zeros_are_written_ahead_only_in_allocated_room_and_replace_no_record() {
+    for is_allocated in [true, false] {
+        let mut files = written(0, 1 << 20);
+        let (mut wal, mut rng, mut long_writes) = (files.restart(), fastrand::Rng::with_seed(1), 0);
+        if is_allocated {
+            wal.allocated(files.segment_bytes);
+        }
+        for index in 2..400 {
+            let payload = vec![7; if index % 50 == 0 { 90_000 } else { rng.usize(1..4000) }];
+            wal.push(WalRecord::Entry(normal(1, index, &payload)), true);
+            wal.write(&mut |op| {
+                if let DiskOp::WriteAt { bytes, .. } = &op {
+                    long_writes += u32::from(bytes.len() > payload.len() + 1000);
+                }
+                files.perform(op)
+            });
+            assert!(wal.done(Token(files.operations), &mut |op| files.perform(op)));
+        }
+        assert_eq!(long_writes, if is_allocated { 3 } else { 0 });
+        assert_eq!(Vec::from_iter(files.segments.values().map(Vec::len)), [1 << 20; 2]);
+        let recovered = files.recover().expect("sound").expect("there");
+        assert_eq!((indexes(&recovered), recovered.torn), (Vec::from_iter(2..400), false));
+    }
+}
+
+#[test]
 fn all_of_it_is_found_in_however_many_segments() {
     for segment_bytes in [1 << 20, 1000, 300] {
         let recovered = written(20, segment_bytes).recover().expect("sound").expect("there");
