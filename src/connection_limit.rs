@@ -79,7 +79,8 @@ impl<H> ConnectionLimit<H> {
     pub fn request_begins(&mut self, id: ConnectionId, now: Time) -> Result<Option<H>, NoRoom> {
         let Connection { client, busy, .. } = *self.connections.get(&id).ok_or(NoRoom)?;
         let mut closed = None;
-        if !busy && self.busy(None) >= self.busy_max() {
+        // Counting visits all connections, so the length comes first.
+        if !busy && self.connections.len() > self.busy_max() && self.busy(None) >= self.busy_max() {
             let (victim, others) = self.longest_without_progress(true, client).ok_or(NoRoom)?;
             let stalled = now.since(self.connections[&victim].active) >= self.stalled_after;
             if !stalled && others <= self.busy(Some(client)) + 1 {

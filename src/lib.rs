@@ -81,7 +81,9 @@ pub use inside::protocol::election::{Epoch, Fence, LeaderElected, LeaderLost, Ra
 pub use inside::protocol::failure_detector::Suspicion;
 pub use inside::protocol::membership::{Member, View};
 pub use inside::protocol::request::Params;
-pub use inside::runtime::{ComponentRestarted, DeadLetter, ExitReason, NodeCounters, NodeRestarted, Pending};
+pub use inside::runtime::{
+    ComponentRestarted, DeadLetter, ExitReason, NodeCounters, NodeRestarted, Pending, use_one_arena,
+};
 pub use inside::transport::Credentials;
 pub use inside::transport::keys::{ClusterSecret, KeyError, KeyPair, PublicKey};
 

@@ -90,3 +90,17 @@ pub fn percent_encoded(text: &str) -> String {
     }
     out
 }
+
+/// Replaces each `%` and its two hexadecimal digits by that byte. Any other `%` stays, and makes the flag false.
+#[cfg(any(feature = "http", feature = "ring"))]
+pub fn percent_decoded(mut text: &[u8]) -> (Vec<u8>, bool) {
+    let (mut out, mut is_well_formed) = (Vec::with_capacity(text.len()), true);
+    let digit = |byte: u8| char::from(byte).to_digit(16);
+    while let [first, rest @ ..] = text {
+        let escaped = if let [b'%', high, low, ..] = *text { digit(high).zip(digit(low)) } else { None };
+        is_well_formed &= escaped.is_some() || *first != b'%';
+        out.push(escaped.map_or(*first, |(high, low)| (high << 4 | low) as u8));
+        text = if escaped.is_some() { &rest[2..] } else { rest };
+    }
+    (out, is_well_formed)
+}

@@ -42,27 +42,6 @@ pub(super) fn raise_file_limit() {
     }
 }
 
-/// Lets all threads allocate from one arena of glibc, unless the environment has chosen their number.
-///
-/// Memory that is freed in one arena serves no other. A replicated state is written by whichever thread brings the entry, so
-/// with an arena for each thread, a node would keep one more copy of its state after each new connection.
-#[cfg(feature = "replicated_log")]
-pub(super) fn use_one_arena() {
-    #[cfg(target_env = "gnu")]
-    {
-        const M_ARENA_MAX: std::ffi::c_int = -8;
-        #[expect(unsafe_code, reason = "no library wraps this call")]
-        // SAFETY: this is the signature in `malloc.h`. The function takes any numbers, and locks the allocator itself.
-        unsafe extern "C" {
-            safe fn mallopt(parameter: std::ffi::c_int, value: std::ffi::c_int) -> std::ffi::c_int;
-        }
-        let is_tuned = std::env::var("GLIBC_TUNABLES").is_ok_and(|tunables| tunables.contains("arena_max"));
-        if !is_tuned && std::env::var_os("MALLOC_ARENA_MAX").is_none() {
-            mallopt(M_ARENA_MAX, 1);
-        }
-    }
-}
-
 /// Asks the kernel to kill this process when its parent dies for any reason.
 ///
 /// # Errors

@@ -3,7 +3,7 @@
 use super::builder::Node;
 use super::cluster::{REMOVAL_STEP, has_files};
 use super::running::Running;
-use crate::component::{Call, WiringFault};
+use crate::component::{AnyCall, Call, WiringFault};
 use crate::error::CallError;
 use crate::error::Effect;
 use crate::http::{AllowedOrigins, BearerToken, HttpOptions, HttpServer, StoreBackend, StoreFuture, TokenError};
@@ -11,6 +11,7 @@ use crate::id::NodeId;
 use crate::protocol::replicated_log::{
     Consistency, FencingToken, IdempotencyKey, ReadDate, ReadStatus, RemoveMember, ReplicaStatus,
 };
+use crate::runtime::Pending;
 use crate::service::documents::{
     CommandResult, DocumentError, QueryAnswer, ReadCommandOutcome, RunCommand, RunQuery, StoreCommand, StoreQuery,
     StoreReadResult, WriteReceipt,
@@ -96,8 +97,20 @@ impl Running {
 
     /// Calls a component of the node for the HTTP server.
     fn later<Q: Call<Error: Into<DocumentError>>>(&self, call: Q, timeout: Duration) -> StoreFuture<Q::Reply> {
-        let answer = self.call_later(call, timeout).answer();
+        let answer = self.call_with_others(call, timeout).answer();
         Box::pin(async move { answer.await.map_err(Into::into) })
+    }
+
+    /// Starts a call, which its component handles after the server has read the other requests that have arrived.
+    fn call_with_others<Q: Call>(&self, call: Q, timeout: Duration) -> Pending<Q> {
+        let (answered, gathered) = self.handle().call_gathered(AnyCall::new(call), timeout);
+        if let Some(gathered) = gathered
+            && let Ok(server) = tokio::runtime::Handle::try_current()
+        {
+            // A new task runs after the tasks that are ready.
+            server.spawn(async move { drop(gathered) });
+        }
+        Pending::new(answered)
     }
 
     async fn remove_vote(&self, node: NodeId, timeout: Duration) -> Result<(), CallError> {
@@ -132,7 +145,7 @@ impl StoreBackend for Running {
         timeout: Duration,
     ) -> StoreFuture<Option<StoreReadResult<QueryAnswer>>> {
         let waits = matches!(question, StoreQuery::Watch(_));
-        let answer = self.call_later(RunQuery { query: question, level }, timeout).answer();
+        let answer = self.call_with_others(RunQuery { query: question, level }, timeout).answer();
         Box::pin(async move {
             match answer.await {
                 Ok(got) => Ok(Some(got)),

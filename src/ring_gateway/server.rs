@@ -32,8 +32,12 @@ impl Gateway {
         }
         let GatewayOptions { nodes, poll, token, origins, certificate, limits } = options;
         let is_tls = certificate.is_some();
-        let rules =
-            PortRules { connections_max: limits.connections, certificate, handshake_timeout: limits.head_timeout };
+        let rules = PortRules {
+            connections_max: limits.connections,
+            certificate,
+            handshake_timeout: limits.head_timeout,
+            threads_max: 1,
+        };
         let clients = token.clone();
         let serving = ServerThread::start("ring gateway", listener, clients.as_ref(), move |listener, stopping| {
             let shared = Arc::new(GatewayState {

@@ -5,6 +5,7 @@ use super::calls::{CallResult, Pending, failed_call};
 use super::clock::NodeClock;
 use super::counters::NodeCounters;
 use super::dead_letters::DeadLetter;
+use super::gathered::GatheredCalls;
 use super::mailbox::ComponentGuard;
 use super::node::{ExitReason, NodePhase, NodeShared, SupervisorEvent};
 use super::pool::on_worker;
@@ -140,6 +141,21 @@ impl Handle {
     /// Calls a component of this node without waiting. Dropping the result drops the answer.
     pub fn call_later<Q: Call>(&self, call: Q, timeout: Duration) -> Pending<Q> {
         Pending::new(self.send(AnyCall::new(call), timeout))
+    }
+
+    /// Like [`Handle::call_later`], but the component runs only when the [`GatheredCalls`] is dropped. Only the first of
+    /// the calls that gather gets one.
+    pub(crate) fn call_gathered(
+        &self,
+        call: AnyCall,
+        timeout: Duration,
+    ) -> (flume::Receiver<CallResult>, Option<GatheredCalls>) {
+        let (to, deadline, mut gathered) = (call.to(), self.node().clock.now() + timeout, None);
+        let answered = place_by(self.node(), to, (timeout, SLACK), |live, to, reply_to| {
+            let is_first = live.mailboxes[to].gather(live, ErasedInput::Call { call, reply_to, deadline });
+            gathered = is_first.then(|| GatheredCalls::new(live, to));
+        });
+        (answered, gathered)
     }
 
     pub(super) fn send(&self, call: AnyCall, timeout: Duration) -> flume::Receiver<CallResult> {
@@ -313,14 +329,26 @@ impl Handle {
 fn place(
     node: &NodeShared,
     to: Kind,
-    (timeout, slack): (Duration, Duration),
+    times: (Duration, Duration),
     item: impl FnOnce(ReplyTo) -> ErasedInput,
+) -> flume::Receiver<CallResult> {
+    place_by(node, to, times, |live, to, reply_to| {
+        live.mailboxes[to].room();
+        live.hand(to, item(reply_to));
+    })
+}
+
+/// Opens a call, which `send` passes to the component with that index.
+fn place_by(
+    node: &NodeShared,
+    to: Kind,
+    (timeout, slack): (Duration, Duration),
+    send: impl FnOnce(&ActiveIncarnation, usize, ReplyTo),
 ) -> flume::Receiver<CallResult> {
     let (reply_to, answered) = open(node, timeout, slack);
     let sent = node.current().map_err(|Stopped| CallError::Stopping).and_then(|live| {
         let to = live.index(to).ok_or_else(no_such_component)?;
-        live.mailboxes[to].room();
-        live.hand(to, item(reply_to));
+        send(&live, to, reply_to);
         Ok(())
     });
     if let Err(refusal) = sent {

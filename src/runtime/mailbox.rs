@@ -46,6 +46,8 @@ const DEPTH_MAX: u32 = 3;
 const ROUNDS_MAX: usize = 4;
 /// Maximum number of items sent together that are handled inline. More items justify waking the thread.
 const IN_PLACE_ITEMS_MAX: usize = 8;
+/// Maximum number of items that wait for a run together.
+const GATHERED_ITEMS_MAX: usize = 128;
 
 pub(super) struct Mailbox {
     sender: flume::Sender<ErasedInput>,
@@ -60,6 +62,8 @@ pub(super) struct Mailbox {
     /// Number of restarts of the component.
     pub(super) restarts: AtomicUsize,
     in_place: bool,
+    /// Whether a sender has promised to call [`Mailbox::run_gathered`].
+    is_gathering: AtomicBool,
     /// The component. The lock ensures that only one thread runs it at a time: its own thread or an inline sender.
     cell: Mutex<ComponentCell>,
     waiting: AtomicUsize,
@@ -107,6 +111,7 @@ impl Mailbox {
             bytes: AtomicUsize::new(0),
             restarts: AtomicUsize::new(0),
             in_place: manifest.run_mode == RunMode::Inline,
+            is_gathering: AtomicBool::new(false),
             cell: Mutex::new(cell),
             waiting: AtomicUsize::new(0),
             closed: AtomicBool::new(false),
@@ -150,6 +155,26 @@ impl Mailbox {
             sent += 1;
         }
         self.run_or_wake(live, sent);
+    }
+
+    /// Sends an external sender's item, and leaves it for a run together with later items. If the result is true, the
+    /// sender must call [`Mailbox::run_gathered`] soon.
+    pub(super) fn gather(&self, live: &ActiveIncarnation, item: ErasedInput) -> bool {
+        // The promised run may be this thread's. So gathered items alone must never make a sender wait for room.
+        if self.pending() >= GATHERED_ITEMS_MAX || self.is_full() {
+            self.room();
+            self.send(item);
+            self.run_or_wake(live, 1);
+            return false;
+        }
+        self.send(item);
+        !self.is_gathering.swap(true, Ordering::SeqCst)
+    }
+
+    pub(super) fn run_gathered(&self, live: &ActiveIncarnation) {
+        // Before the run, so that an item which the run misses gets a run of its own.
+        self.is_gathering.store(false, Ordering::SeqCst);
+        self.run_or_wake(live, 1);
     }
 
     fn run_or_wake(&self, live: &ActiveIncarnation, sent: usize) {

@@ -18,6 +18,7 @@
 //! component's inputs, `outbox` its effects, and `supervisor` the node's incarnations.
 
 mod active_incarnation;
+mod allocator;
 mod calls;
 mod cell;
 mod clock;
@@ -30,6 +31,7 @@ mod disk_refusals;
 mod disk_reserve;
 mod event_bus;
 mod events;
+mod gathered;
 mod handle;
 mod incarnation_number;
 mod load;
@@ -53,6 +55,7 @@ mod tasks;
 mod tests;
 mod timers;
 
+pub use allocator::use_one_arena;
 pub use calls::{CallResult, Pending};
 pub use counters::NodeCounters;
 pub use dead_letters::DeadLetter;

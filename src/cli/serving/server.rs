@@ -29,7 +29,7 @@ impl Server {
         {
             node.keep_identity();
             if node.has_log() {
-                crate::cli::process::use_one_arena();
+                crate::runtime::use_one_arena();
             }
         }
         Ok(Server {

@@ -13,13 +13,10 @@ use crate::http::server::rate::RateLimit;
 use crate::http::server::socket::Socket;
 use crate::http::server::thread::ServerThread;
 use crate::http::server::{exchange, origins};
-use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use hyper::service::Service;
-use hyper_util::service::TowerToHyperService;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -27,12 +24,14 @@ use tokio::sync::Semaphore;
 
 /// The response headers that pages of allowed origins can read.
 const EXPOSED_HEADERS: &str = "etag, nodewright-index, nodewright-receipt, retry-after, www-authenticate";
+/// All requests pass through the log, which runs on one thread at a time. So further threads would add little.
+const THREADS_MAX: usize = 4;
 
 /// A running HTTP server, which stops when it is dropped.
 pub struct HttpServer(ServerThread);
 
 impl HttpServer {
-    /// Serves on a bound listener, on a thread of its own.
+    /// Serves on a bound listener, on threads of its own.
     ///
     /// # Errors
     /// The thread cannot be started, or the token is missing for a non-loopback address.
@@ -40,7 +39,8 @@ impl HttpServer {
         let token = options.token.clone();
         let serving = ServerThread::start("http", listener, token.as_ref(), |listener, stopping| {
             let limits = options.limits.clone();
-            let rules = PortRules::new(&limits, options.certificate.clone());
+            let threads_max = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(THREADS_MAX));
+            let rules = PortRules { threads_max, ..PortRules::new(&limits, options.certificate.clone()) };
             let state = Arc::new(AppState {
                 store,
                 description: openapi::description(options.token.is_some()).to_string(),
@@ -49,8 +49,8 @@ impl HttpServer {
                 options,
                 stopping: stopping.clone(),
             });
-            let (router, rates) = (routes::router(&state).with_state(()), RateLimit::new(limits.requests_per_second));
-            listener::serve(listener, stopping, rules, Arc::new(RestFront { state, router, rates }))
+            let rates = RateLimit::new(limits.requests_per_second);
+            listener::serve(listener, stopping, rules, Arc::new(RestFront { state, rates }))
         });
         serving.map(HttpServer)
     }
@@ -76,7 +76,6 @@ impl std::fmt::Debug for HttpServer {
 /// The routes behind their access rules.
 struct RestFront {
     state: Arc<AppState>,
-    router: Router,
     rates: RateLimit,
 }
 
@@ -92,10 +91,11 @@ impl RestFront {
     async fn dispatch(&self, client: &Client, request: Request) -> Response {
         let HttpOptions { site, origins, probes, .. } = &self.state.options;
         if let Some((probe, probes)) = Probe::of(&request).zip(probes.as_ref()) {
-            return probes.answer(probe).await;
+            return Box::pin(probes.answer(probe)).await;
         }
         if let Some(site) = site.as_ref().filter(|site| site.takes(request.uri().path())) {
-            return site.answer(client, request).await;
+            // Boxed, because each request would otherwise copy room for this large future.
+            return Box::pin(site.answer(client, request)).await;
         }
         let origin = origins.find(request.headers());
         let mut response = self.let_in(client, request).await;
@@ -113,7 +113,7 @@ impl RestFront {
         self.answer(client, request).await.map(|body| Body::new(in_progress.until_sent(body)))
     }
 
-    async fn answer(&self, client: &Client, mut request: Request) -> Response {
+    async fn answer(&self, client: &Client, request: Request) -> Response {
         let from = client.address;
         if !self.rates.allows(from.ip()) {
             let most = self.state.options.limits.requests_per_second;
@@ -126,8 +126,7 @@ impl RestFront {
             Ok(_) if is_preflight => origins::preflight(request.headers()),
             Ok(caller) => {
                 let key = caller.key().cloned().zip(self.state.options.keys.clone());
-                request.extensions_mut().insert(caller);
-                let response = TowerToHyperService::new(self.router.clone()).call(request).await.into_response();
+                let response = routes::answer(&self.state, caller, request).await;
                 let Some((key, checker)) = key else { return response };
                 let key_ends = move || {
                     let (key, checker) = (key.clone(), checker.clone());

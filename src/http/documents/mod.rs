@@ -3,7 +3,7 @@
 //! | file | what |
 //! |---|---|
 //! | `front` | starts the server; rate limits and access rules |
-//! | `openapi` `routes` | one table of routes: the router and its description are made from it, with `schemas.json` |
+//! | `openapi` `routes` `lookup` | one table of routes: its description, with `schemas.json`; the route of a request |
 //! | `collections` `single` `queries` `batch` `cluster` `watch` | the route handlers |
 //! | `watch_token` `watch_events` | tokens that open only watches; changes as text |
 //! | [`client`] | the client, for Rust programs and the command line |
@@ -23,8 +23,8 @@
 //! have access: requests from web pages and requests for a foreign host name are refused.
 //! Two exceptions serve web pages: allowed origins, and watch tokens.
 //!
-//! One thread runs all connections on tokio's current-thread runtime. Like a user's thread, it may block until a
-//! component's mailbox has room. The mailbox's capacity is larger than the number of connections.
+//! Each connection stays on one of a few threads, which run tokio's current-thread runtime. Like a user's thread, each
+//! may block until a component's mailbox has room. The mailbox's capacity is larger than the number of connections.
 
 mod backend;
 mod batch;
@@ -33,6 +33,7 @@ pub mod client;
 mod cluster;
 mod collections;
 mod front;
+mod lookup;
 mod openapi;
 mod problem;
 mod queries;

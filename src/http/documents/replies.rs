@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use serde::Serialize;
-use serde_json::Value;
+use std::io::Write;
 
 /// A receipt in an answer's body.
 #[derive(Serialize, Clone, Copy)]
@@ -54,7 +54,7 @@ pub(super) fn index_headers(index: u64) -> HeaderMap {
 }
 
 pub(super) fn insert(headers: &mut HeaderMap, name: &'static str, value: String) {
-    if let Ok(value) = HeaderValue::from_str(&value) {
+    if let Ok(value) = HeaderValue::try_from(value) {
         headers.insert(HeaderName::from_static(name), value);
     }
 }
@@ -78,8 +78,9 @@ pub(super) fn strange() -> Problem {
 /// Appends a found document as JSON, without parsing its text again.
 pub(super) fn append_found(out: &mut Vec<u8>, found: &FoundDocument) {
     out.extend_from_slice(b"{\"id\":");
-    out.extend_from_slice(Value::from(found.id.as_str()).to_string().as_bytes());
-    out.extend_from_slice(format!(",\"revision\":{},\"document\":", found.revision).as_bytes());
+    // A write to memory cannot fail.
+    let _ = serde_json::to_writer(&mut *out, &found.id);
+    let _ = write!(out, ",\"revision\":{},\"document\":", found.revision);
     out.extend_from_slice(found.document.as_bytes());
     out.push(b'}');
 }

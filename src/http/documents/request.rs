@@ -1,6 +1,7 @@
 //! Parses requests and enforces their limits.
 
 use super::IDEMPOTENCY_KEY;
+use super::lookup::PathParams;
 use super::problem::Problem;
 use super::rights::Caller;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
@@ -34,7 +35,7 @@ const WRITES: &str = "writes";
 pub(super) struct HttpRequest {
     pub(super) caller: Caller,
     /// Path parameters, by name.
-    pub(super) params: BTreeMap<String, String>,
+    pub(super) params: PathParams,
     /// Query parameters, by name.
     pub(super) query: BTreeMap<String, String>,
     pub(super) headers: HeaderMap,
@@ -44,7 +45,7 @@ pub(super) struct HttpRequest {
 impl HttpRequest {
     /// Returns a path parameter.
     pub(super) fn param(&self, name: &str) -> String {
-        self.params.get(name).cloned().unwrap_or_default()
+        self.params.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone()).unwrap_or_default()
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -1,20 +1,15 @@
-//! One table of routes: the router and the description are made from it.
+//! One table of routes: requests are looked up in it, and the description is made from it.
 
 use super::problem::Problem;
 use super::request::HttpRequest;
 use super::rights::{Caller, Rule};
 use super::state::AppState;
-use super::{batch, body, cluster, collections, queries, single, watch, worker};
+use super::{batch, body, cluster, collections, lookup, queries, single, watch, worker};
 use crate::access_key::Right;
-use crate::http::server::auth::AccessError;
 use crate::http::server::meaning;
 use crate::service::documents::DocumentError;
-use axum::Router;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, Request};
-use axum::http::StatusCode;
+use axum::extract::{Query, Request};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodFilter, on};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -153,47 +148,23 @@ pub(super) const ROUTES: &[HttpRoute] = routes! {
         WatchTokenOptions r#"{"collection":"people","expire_after_ms":3600000}"# => WatchToken, watch::create_token;
 };
 
-/// The router of the table.
-pub(super) fn router(front: &Arc<AppState>) -> Router {
-    let router = ROUTES.iter().fold(Router::new(), |router, route| {
-        let front = front.clone();
-        let answer = move |params, query, request: Request| async move {
-            answered(front, route, params, query, request).await.unwrap_or_else(IntoResponse::into_response)
-        };
-        router.route(route.path, on(filter(route.method), answer))
-    });
-    let nowhere = |request: Request| async move {
-        let (method, path) = (request.method().clone(), request.uri().path().to_string());
-        Problem::new(StatusCode::NOT_FOUND, "route", format!("nothing is at {method} {path}"), HINT)
-    };
-    let not_so = |request: Request| async move {
-        let (method, path) = (request.method().clone(), request.uri().path().to_string());
-        Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method", format!("{path} does not take {method}"), HINT)
-    };
-    router.method_not_allowed_fallback(not_so).fallback(nowhere)
-}
-
-const HINT: &str = "GET /v1/openapi.json describes all routes";
-
-fn filter(method: &str) -> MethodFilter {
-    match method {
-        "put" => MethodFilter::PUT,
-        "post" => MethodFilter::POST,
-        "patch" => MethodFilter::PATCH,
-        "delete" => MethodFilter::DELETE,
-        _ => MethodFilter::GET,
+/// Answers a request of a client that is admitted.
+pub(super) async fn answer(front: &Arc<AppState>, caller: Caller, request: Request) -> Response {
+    match lookup::route(request.method(), request.uri().path()) {
+        Some(route) => answered(front, route, caller, request).await.unwrap_or_else(IntoResponse::into_response),
+        None => lookup::refusal(request.method(), request.uri().path()),
     }
 }
 
 async fn answered(
-    front: Arc<AppState>,
+    front: &Arc<AppState>,
     route: &'static HttpRoute,
-    params: Result<Path<BTreeMap<String, String>>, PathRejection>,
-    query: Result<Query<Vec<(String, String)>>, QueryRejection>,
+    caller: Caller,
     request: Request,
 ) -> Result<Response, Problem> {
-    let Path(params) = params.map_err(|error| Problem::bad("path", error.body_text()))?;
-    let Query(pairs) = query.map_err(|error| Problem::bad("query", error))?;
+    let params = lookup::params(route, request.uri().path())?;
+    let pairs = Query::<Vec<(String, String)>>::try_from_uri(request.uri());
+    let Query(pairs) = pairs.map_err(|error| Problem::bad("query", error))?;
     let mut query = BTreeMap::new();
     for (name, value) in pairs {
         if !takes(route, &name) {
@@ -204,10 +175,9 @@ async fn answered(
             return Err(Problem::bad("query", format!("'{name}' is given twice")));
         }
     }
-    let (mut parts, content) = request.into_parts();
-    let caller: Caller = parts.extensions.remove().ok_or(AccessError::NoToken)?;
+    let (parts, content) = request.into_parts();
     let mut asked = HttpRequest { caller, params, query, headers: parts.headers, body: Bytes::new() };
-    asked.caller.check(route.rule.need(asked.params.get("collection").map_or("", String::as_str)))?;
+    asked.caller.check(route.rule.need(&asked.param("collection")))?;
     let (patience, budgets) = (asked.timeout()?, &front.budgets);
     asked.body = body::read(content, &front.options.limits, &budgets.requests, patience).await?;
     // Only now, because many clients read the response only after they have sent the whole body.

@@ -1,4 +1,4 @@
-//! Moves work on large bodies away from the server thread, which serves all connections.
+//! Moves work on large bodies away from the server thread, which serves many connections.
 //!
 //! A handler starts on the server thread, because changing threads costs more than a small request. The size of an
 //! answer is known only later, so a handler can move in the middle of its work.

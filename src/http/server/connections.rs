@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 
 pub(crate) struct Connections {
-    /// Locked only briefly, and only by the server thread.
+    /// Locked only briefly.
     limit: Mutex<ConnectionLimit<Arc<Notify>>>,
     started: Instant,
 }

@@ -5,6 +5,7 @@ use super::handshake;
 use super::limits::HttpLimits;
 use super::pauses::{LOOK_EVERY, Pauses};
 use super::socket::Socket;
+use super::spread::Spread;
 use crate::tls::{Acceptor, ServerCertificate};
 use std::io;
 use std::net::SocketAddr;
@@ -28,11 +29,18 @@ pub(crate) struct PortRules {
     pub(crate) certificate: Option<ServerCertificate>,
     /// Time from the connection to the end of its handshake.
     pub(crate) handshake_timeout: Duration,
+    /// The most threads that serve connections.
+    pub(crate) threads_max: usize,
 }
 
 impl PortRules {
     pub(crate) fn new(limits: &HttpLimits, certificate: Option<ServerCertificate>) -> Self {
-        PortRules { connections_max: limits.connections, certificate, handshake_timeout: limits.head_timeout }
+        PortRules {
+            connections_max: limits.connections,
+            certificate,
+            handshake_timeout: limits.head_timeout,
+            threads_max: 1,
+        }
     }
 }
 
@@ -69,6 +77,7 @@ pub(crate) async fn serve(
     rules: PortRules,
     front: Arc<impl Front>,
 ) {
+    let mut spread = Spread::new(rules.threads_max);
     let (connections, mut tasks) = (Connections::new(rules.connections_max), JoinSet::new());
     let acceptor = rules.certificate.map(Acceptor::start);
     let (pauses, mut pause_count) = (Arc::new(Pauses::new()), 0);
@@ -95,16 +104,18 @@ pub(crate) async fn serve(
             connection: connection.clone(),
             stopping: stopping.clone(),
         };
-        let serve = open(stream, client, acceptor.clone(), rules.handshake_timeout, front.clone());
+        // The socket must leave this thread's runtime before it can enter another.
+        let serve = open(stream.into_std(), client, acceptor.clone(), rules.handshake_timeout, front.clone());
         let pauses = pauses.clone();
-        tasks.spawn(async move {
+        let task = async move {
             // After a pause, this task may run before the loop does.
             match connection.serve(pauses.until_next(pause_count, serve)).await {
                 Some(Ok(())) => {}
                 Some(Err(error)) => log::debug!(target: "nodewright::http", "the connection of {from} broke: {error}"),
                 None => log::debug!(target: "nodewright::http", "the connection of {from} lost its place or its key"),
             }
-        });
+        };
+        tasks.spawn_on(task, &spread.choose(tasks.len()));
     }
     drop(listener);
     drain(tasks).await;
@@ -113,12 +124,13 @@ pub(crate) async fn serve(
 /// Hands a connection to the front, after the handshake if the port has TLS. Until its first request the connection
 /// counts as idle, so stalled handshakes only displace each other.
 async fn open(
-    stream: TcpStream,
+    stream: io::Result<std::net::TcpStream>,
     mut client: Client,
     acceptor: Option<Acceptor>,
     handshake_timeout: Duration,
     front: Arc<impl Front>,
 ) -> io::Result<()> {
+    let stream = TcpStream::from_std(stream?)?;
     let Some(acceptor) = acceptor else { return front.serve(Box::new(stream), client).await };
     let secure = handshake::secure(stream, &acceptor, |first| front.refusal_without_tls(first));
     let socket = tokio::select! {

@@ -2,7 +2,7 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `thread` | the thread that runs all connections of one port |
+//! | `thread` `spread` | the thread of one port; further threads for many connections |
 //! | `listener` | the connection loop, which hands each connection to a [`Front`](listener::Front) |
 //! | `pauses` | ends all connections after the process has stood still |
 //! | `handshake` | TLS on a new connection; the reply to a client without TLS |
@@ -33,6 +33,7 @@ pub(crate) mod probes;
 #[cfg(feature = "http")]
 pub(crate) mod rate;
 pub(crate) mod socket;
+mod spread;
 pub(crate) mod thread;
 mod unread;
 mod write_timeout;

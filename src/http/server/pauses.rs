@@ -18,7 +18,7 @@ const GAP_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Pauses {
     clock: TransportClock,
-    /// The time of the last look, and the number of pauses until then. Only the server thread locks it.
+    /// The time of the last look, and the number of pauses until then.
     seen: Mutex<(Time, u64)>,
 }
 

@@ -11,7 +11,7 @@ use std::time::Instant;
 /// the new address is refused.
 const ADDRESSES_MAX: usize = 4096;
 
-/// The rates of all clients of a server. Only the server thread takes the lock, for one lookup at a time.
+/// The rates of all clients of a server. The lock is held for one lookup at a time.
 pub(crate) struct RateLimit(Mutex<Rates>);
 
 impl RateLimit {

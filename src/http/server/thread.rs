@@ -32,7 +32,7 @@ impl ServerThread {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
         }
         listener.set_nonblocking(true)?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
+        let runtime = runtime()?;
         let listener = {
             let _entered = runtime.enter();
             tokio::net::TcpListener::from_std(listener)?
@@ -55,6 +55,11 @@ impl ServerThread {
             log::error!(target: "nodewright::http", "the thread '{}' that served {} panicked", self.name, self.address);
         }
     }
+}
+
+/// Returns the runtime for one thread of a server.
+pub(super) fn runtime() -> io::Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()
 }
 
 impl Drop for ServerThread {

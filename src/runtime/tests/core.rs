@@ -503,3 +503,28 @@ fn inspect_and_explain_ask_all_components() {
     handle.stop();
     assert!(handle.inspect().is_empty());
 }
+
+#[test]
+fn gathered_calls_keep_their_order_and_never_wait_for_their_own_run() {
+    let counter = little(Manifest { run_mode: RunMode::Inline, ..named("counter") }, || {
+        let mut count = 0;
+        move |input: Input<'_, Little>, cx: &mut Context<'_, Little>| {
+            if let Input::Signal(Signal::Asked(_, reply)) = input {
+                count += 1;
+                reply.send(Ok(count), cx);
+            }
+            Ok(())
+        }
+    });
+    let (handle, mut expected) = (started(vec![counter]), 1..);
+    // The last round has more calls than a mailbox has room for.
+    for calls in [1, 20, 5000] {
+        let (answers, runs): (Vec<_>, Vec<_>) =
+            (0..calls).map(|_| handle.call_gathered(question("counter", 0), DEADLINE)).unzip();
+        assert_eq!(runs.into_iter().flatten().count(), 1);
+        for answer in answers {
+            assert_eq!(Pending::<Ask>::new(answer).wait().ok(), expected.next());
+        }
+    }
+    handle.stop();
+}

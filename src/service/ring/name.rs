@@ -183,17 +183,8 @@ pub fn percent_encode(bytes: &[u8], dot: bool) -> String {
 
 /// Reverses [`percent_encode`]. Returns `None` if a `%` lacks its two hexadecimal digits.
 pub fn percent_decode(text: &[u8]) -> Option<Vec<u8>> {
-    let mut out = Vec::with_capacity(text.len());
-    let mut rest = text.iter();
-    while let Some(byte) = rest.next() {
-        if *byte == b'%' {
-            let mut digit = || char::from(*rest.next()?).to_digit(16);
-            out.push((digit()? * 16 + digit()?) as u8);
-        } else {
-            out.push(*byte);
-        }
-    }
-    Some(out)
+    let (bytes, is_well_formed) = crate::words::percent_decoded(text);
+    is_well_formed.then_some(bytes)
 }
 
 impl TryFrom<String> for FileName {

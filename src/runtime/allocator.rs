@@ -1,0 +1,28 @@
+//! Settings of the system's allocator.
+
+/// Lets all threads of the process allocate from one pool. Call it first in `main`, if a node has a large replicated state.
+///
+/// The allocator of glibc keeps a pool (an *arena*) for each thread, and memory that is freed in one pool serves no other.
+/// A replicated state is written by whichever thread brings the entry, so a node could grow to many times its state.
+///
+/// Threads that allocate much at the same time then wait for each other. The call does nothing without glibc, or if
+/// `MALLOC_ARENA_MAX` or `GLIBC_TUNABLES` sets the number of arenas.
+///
+/// ```
+/// nodewright::use_one_arena();
+/// ```
+pub fn use_one_arena() {
+    #[cfg(target_env = "gnu")]
+    {
+        const M_ARENA_MAX: std::ffi::c_int = -8;
+        #[expect(unsafe_code, reason = "no library wraps this call")]
+        // SAFETY: this is the signature in `malloc.h`. The function takes any numbers, and locks the allocator itself.
+        unsafe extern "C" {
+            safe fn mallopt(parameter: std::ffi::c_int, value: std::ffi::c_int) -> std::ffi::c_int;
+        }
+        let is_tuned = std::env::var("GLIBC_TUNABLES").is_ok_and(|tunables| tunables.contains("arena_max"));
+        if !is_tuned && std::env::var_os("MALLOC_ARENA_MAX").is_none() {
+            mallopt(M_ARENA_MAX, 1);
+        }
+    }
+}
