@@ -67,6 +67,8 @@ pub(super) struct Reads {
     replica: u64,
     nonce: u64,
     counter: u64,
+    /// The end of the last hold that [`Reads::new_hold`] has reported.
+    reported_hold: Time,
 }
 
 impl Reads {
@@ -104,8 +106,7 @@ impl Reads {
 
     /// Starts an attempt for all new reads and all reads whose attempt has timed out. Returns its context.
     pub(super) fn attempt(&mut self, now: Time) -> Option<Vec<u8>> {
-        let is_young = |read: &PendingRead| matches!(read.stage, ReadStage::Asked(_, at) if now.since(at) < HOLDS_FOR);
-        if self.waiting.iter().any(is_young) {
+        if self.hold_end(now).is_some() {
             return None;
         }
         let lost = |stage| match stage {
@@ -122,6 +123,21 @@ impl Reads {
         any.then(|| {
             self.counter += 1;
             self.context(self.counter)
+        })
+    }
+
+    /// Returns the time after which held reads need their attempt; once for each hold.
+    pub(super) fn new_hold(&mut self, now: Time) -> Option<Duration> {
+        let end = self.hold_end(now).filter(|end| *end != self.reported_hold)?;
+        self.waiting.iter().find(|read| read.stage == ReadStage::Unasked)?;
+        self.reported_hold = end;
+        Some(end.since(now))
+    }
+
+    fn hold_end(&self, now: Time) -> Option<Time> {
+        self.waiting.iter().find_map(|read| match read.stage {
+            ReadStage::Asked(_, at) => Some(at + HOLDS_FOR).filter(|end| now < *end),
+            _ => None,
         })
     }
 
@@ -258,6 +274,7 @@ mod tests {
         for now in 1..=3 {
             add(&mut reads, Consistency::Linearizable);
             assert_eq!(reads.attempt(Time(now)), None);
+            assert_eq!(reads.new_hold(Time(now)), (now == 1).then(|| (Time(0) + HOLDS_FOR).since(Time(1))));
         }
         reads.indexed(&first, 9);
         let second = reads.attempt(Time(4)).expect("the answer ends the wait, also before its index is applied");

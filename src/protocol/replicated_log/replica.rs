@@ -40,7 +40,7 @@ use super::reconfiguration::{self, Backlog, ReconfigRequest, Reconfigurations};
 use super::recovery::RecoveredLog;
 use super::room::{ROOM_LEVEL, Rooms};
 use super::scrubber::{NeededFile, Scrubber};
-use super::signal::{Halt, Host};
+use super::signal::{Halt, Host, Timer};
 use super::snapshot_meta::SnapshotMeta;
 use super::snapshot_transfer::{ReceivedSnapshot, SnapshotTransfers, TransferEnd, Unreadable};
 use super::snapshots::{AfterSnapshot, DurableSnapshot, Snapshots};
@@ -711,6 +711,8 @@ impl Replica {
         }
         if let Some(context) = callers.reads.attempt(cx.now()) {
             engine.read_index(context);
+        } else if let Some(hold) = callers.reads.new_hold(cx.now()) {
+            cx.set_timer(Timer::Reads, hold);
         }
     }
 

@@ -19,6 +19,8 @@ pub enum Timer {
     Tick,
     /// A proposal batch has waited long enough for more proposals.
     Gather,
+    /// Reads have waited long enough for an earlier confirmation. The flush asks for theirs.
+    Reads,
 }
 
 /// The component's own inputs.

@@ -11,7 +11,8 @@
 //! - A new segment is allocated and synced with its directory. The segment starts with the end
 //!   position of its predecessor and with the hard state, so that older segments can be deleted.
 //! - An allocated block reads as zeros, but its first write also changes the file's metadata, which makes the sync
-//!   slower. So a small batch sometimes writes zeros over the blocks for the next batches.
+//!   slower. So a small batch sometimes writes zeros over the blocks for the next batches. A resumed segment gets
+//!   none, because a full disk may have refused its allocation.
 //! - A segment that replaces other segments appears whole or not at all.
 //! - A failed sync ends the node's incarnation. The affected data may stay in the page cache only, even after
 //!   a later successful sync. So each start rewrites the records after the last mark ([`Start`]).

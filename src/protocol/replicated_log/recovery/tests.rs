@@ -103,7 +103,7 @@ fn zeros_are_written_ahead_only_in_allocated_room_and_replace_no_record() {
         }
         for index in 2..400 {
             let payload = vec![7; if index % 50 == 0 { 90_000 } else { rng.usize(1..4000) }];
-            wal.push(WalRecord::Entry(normal(1, index, &payload)), true);
+            wal.push(WalRecord::Entry(WireEntry { payload: payload.clone().into(), ..normal(1, index, b"") }), true);
             wal.write(&mut |op| {
                 if let DiskOp::WriteAt { bytes, .. } = &op {
                     long_writes += u32::from(bytes.len() > payload.len() + 1000);
