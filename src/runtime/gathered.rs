@@ -2,7 +2,11 @@
 //! component, and the log one round of messages.
 
 use super::active_incarnation::ActiveIncarnation;
+use super::calls::CallResult;
+use super::handle::{Handle, place_by};
+use crate::component::{AnyCall, ErasedInput, SLACK};
 use std::sync::Weak;
+use std::time::Duration;
 
 /// Runs a component for the calls that have gathered, when it is dropped.
 #[must_use = "dropping it at once gathers nothing"]
@@ -11,9 +15,20 @@ pub(crate) struct GatheredCalls {
     component: usize,
 }
 
-impl GatheredCalls {
-    pub(super) fn new(live: &ActiveIncarnation, component: usize) -> Self {
-        GatheredCalls { live: live.weak(), component }
+impl Handle {
+    /// Like [`Handle::call_later`], but the component runs only when the [`GatheredCalls`] is dropped. Only the first of
+    /// the calls that gather gets one.
+    pub(crate) fn call_gathered(
+        &self,
+        call: AnyCall,
+        timeout: Duration,
+    ) -> (flume::Receiver<CallResult>, Option<GatheredCalls>) {
+        let (to, deadline, mut gathered) = (call.to(), self.node().clock.now() + timeout, None);
+        let answered = place_by(self.node(), to, (timeout, SLACK), |live, to, reply_to| {
+            let is_first = live.mailboxes[to].gather(live, ErasedInput::Call { call, reply_to, deadline });
+            gathered = is_first.then(|| GatheredCalls { live: live.weak(), component: to });
+        });
+        (answered, gathered)
     }
 }
 

@@ -5,7 +5,6 @@ use super::calls::{CallResult, Pending, failed_call};
 use super::clock::NodeClock;
 use super::counters::NodeCounters;
 use super::dead_letters::DeadLetter;
-use super::gathered::GatheredCalls;
 use super::mailbox::ComponentGuard;
 use super::node::{ExitReason, NodePhase, NodeShared, SupervisorEvent};
 use super::pool::on_worker;
@@ -69,7 +68,7 @@ impl Handle {
         Handle { shared: Arc::new(HandleState { node, ended, supervisor, result }) }
     }
 
-    fn node(&self) -> &NodeShared {
+    pub(super) fn node(&self) -> &NodeShared {
         &self.shared.node
     }
 
@@ -141,21 +140,6 @@ impl Handle {
     /// Calls a component of this node without waiting. Dropping the result drops the answer.
     pub fn call_later<Q: Call>(&self, call: Q, timeout: Duration) -> Pending<Q> {
         Pending::new(self.send(AnyCall::new(call), timeout))
-    }
-
-    /// Like [`Handle::call_later`], but the component runs only when the [`GatheredCalls`] is dropped. Only the first of
-    /// the calls that gather gets one.
-    pub(crate) fn call_gathered(
-        &self,
-        call: AnyCall,
-        timeout: Duration,
-    ) -> (flume::Receiver<CallResult>, Option<GatheredCalls>) {
-        let (to, deadline, mut gathered) = (call.to(), self.node().clock.now() + timeout, None);
-        let answered = place_by(self.node(), to, (timeout, SLACK), |live, to, reply_to| {
-            let is_first = live.mailboxes[to].gather(live, ErasedInput::Call { call, reply_to, deadline });
-            gathered = is_first.then(|| GatheredCalls::new(live, to));
-        });
-        (answered, gathered)
     }
 
     pub(super) fn send(&self, call: AnyCall, timeout: Duration) -> flume::Receiver<CallResult> {
@@ -339,7 +323,7 @@ fn place(
 }
 
 /// Opens a call, which `send` passes to the component with that index.
-fn place_by(
+pub(super) fn place_by(
     node: &NodeShared,
     to: Kind,
     (timeout, slack): (Duration, Duration),

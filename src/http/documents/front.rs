@@ -5,7 +5,7 @@ use super::body::{self, Budgets};
 use super::problem::Problem;
 use super::rights::Caller;
 use super::state::{AppState, HttpOptions};
-use super::{openapi, routes, watch_token};
+use super::{lookup, openapi, watch_token};
 use crate::http::server::auth::{self, AccessError};
 use crate::http::server::listener::{self, Client, Front, PortRules};
 use crate::http::server::probes::Probe;
@@ -126,7 +126,7 @@ impl RestFront {
             Ok(_) if is_preflight => origins::preflight(request.headers()),
             Ok(caller) => {
                 let key = caller.key().cloned().zip(self.state.options.keys.clone());
-                let response = routes::answer(&self.state, caller, request).await;
+                let response = lookup::answer(&self.state, caller, request).await;
                 let Some((key, checker)) = key else { return response };
                 let key_ends = move || {
                     let (key, checker) = (key.clone(), checker.clone());

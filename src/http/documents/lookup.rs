@@ -1,25 +1,37 @@
 //! Finds the route of a request in the table.
 
 use super::problem::Problem;
-use super::routes::{HttpRoute, ROUTES};
+use super::request::PathParams;
+use super::rights::Caller;
+use super::routes::{self, HttpRoute, ROUTES};
+use super::state::AppState;
 use crate::words::percent_decoded;
+use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use std::sync::Arc;
 
 const HINT: &str = "GET /v1/openapi.json describes all routes";
 
-/// The names and values of a path's parameters.
-pub(super) type PathParams = Vec<(&'static str, String)>;
+/// Answers a request of a client that is admitted.
+pub(super) async fn answer(front: &Arc<AppState>, caller: Caller, request: Request) -> Response {
+    let (method, path) = (request.method(), request.uri().path());
+    let Some(route) = route(method, path) else { return refusal(method, path) };
+    match params(route, path) {
+        Ok(params) => routes::answered(front, route, params, caller, request).await.into_response(),
+        Err(problem) => problem.into_response(),
+    }
+}
 
 /// Returns the route for a request. `HEAD` takes the route of `GET`.
-pub(super) fn route(method: &Method, path: &str) -> Option<&'static HttpRoute> {
+fn route(method: &Method, path: &str) -> Option<&'static HttpRoute> {
     let method = if method == Method::HEAD { "GET" } else { method.as_str() };
     let has_method = |route: &HttpRoute| route.method.bytes().map(|it| it.to_ascii_uppercase()).eq(method.bytes());
     ROUTES.iter().find(|route| has_method(route) && fits(route.path, path))
 }
 
 /// Returns the response to a request without a route.
-pub(super) fn refusal(method: &Method, path: &str) -> Response {
+fn refusal(method: &Method, path: &str) -> Response {
     let methods = ROUTES.iter().filter(|route| fits(route.path, path)).map(|route| route.method.to_uppercase());
     let allowed = Vec::from_iter(methods).join(",").replace("GET", "GET,HEAD");
     let Some(allowed) = HeaderValue::try_from(allowed).ok().filter(|allowed| !allowed.is_empty()) else {
@@ -33,7 +45,7 @@ pub(super) fn refusal(method: &Method, path: &str) -> Response {
 }
 
 /// Decodes the parameters in a path of `route`.
-pub(super) fn params(route: &HttpRoute, path: &str) -> Result<PathParams, Problem> {
+fn params(route: &HttpRoute, path: &str) -> Result<PathParams, Problem> {
     let segments = route.path.split('/').zip(path.split('/'));
     let named = segments.filter_map(|(pattern, text)| Some((pattern.strip_prefix('{')?.strip_suffix('}')?, text)));
     let decode = |(name, text): (&'static str, &str)| match String::from_utf8(percent_decoded(text.as_bytes()).0) {

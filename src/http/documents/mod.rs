@@ -3,7 +3,7 @@
 //! | file | what |
 //! |---|---|
 //! | `front` | starts the server; rate limits and access rules |
-//! | `openapi` `routes` `lookup` | one table of routes: its description, with `schemas.json`; the route of a request |
+//! | `lookup` `openapi` `routes` | the route of a request; the description, with `schemas.json`; the table of routes |
 //! | `collections` `single` `queries` `batch` `cluster` `watch` | the route handlers |
 //! | `watch_token` `watch_events` | tokens that open only watches; changes as text |
 //! | [`client`] | the client, for Rust programs and the command line |

@@ -1,7 +1,6 @@
 //! Parses requests and enforces their limits.
 
 use super::IDEMPOTENCY_KEY;
-use super::lookup::PathParams;
 use super::problem::Problem;
 use super::rights::Caller;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
@@ -30,6 +29,9 @@ const PARSED_MAX: (usize, usize) = (1_000_000, 150_000);
 const KEPT_AS_TEXT: [&str; 2] = ["document", "patch"];
 /// The member with the writes of a batch.
 const WRITES: &str = "writes";
+
+/// The names and values of a path's parameters.
+pub(super) type PathParams = Vec<(&'static str, String)>;
 
 /// A request to one route.
 pub(super) struct HttpRequest {

@@ -1,15 +1,15 @@
 //! One table of routes: requests are looked up in it, and the description is made from it.
 
 use super::problem::Problem;
-use super::request::HttpRequest;
+use super::request::{HttpRequest, PathParams};
 use super::rights::{Caller, Rule};
 use super::state::AppState;
-use super::{batch, body, cluster, collections, lookup, queries, single, watch, worker};
+use super::{batch, body, cluster, collections, queries, single, watch, worker};
 use crate::access_key::Right;
 use crate::http::server::meaning;
 use crate::service::documents::DocumentError;
 use axum::extract::{Query, Request};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -148,21 +148,14 @@ pub(super) const ROUTES: &[HttpRoute] = routes! {
         WatchTokenOptions r#"{"collection":"people","expire_after_ms":3600000}"# => WatchToken, watch::create_token;
 };
 
-/// Answers a request of a client that is admitted.
-pub(super) async fn answer(front: &Arc<AppState>, caller: Caller, request: Request) -> Response {
-    match lookup::route(request.method(), request.uri().path()) {
-        Some(route) => answered(front, route, caller, request).await.unwrap_or_else(IntoResponse::into_response),
-        None => lookup::refusal(request.method(), request.uri().path()),
-    }
-}
-
-async fn answered(
+/// Checks a request against its route, and calls the handler.
+pub(super) async fn answered(
     front: &Arc<AppState>,
     route: &'static HttpRoute,
+    params: PathParams,
     caller: Caller,
     request: Request,
 ) -> Result<Response, Problem> {
-    let params = lookup::params(route, request.uri().path())?;
     let pairs = Query::<Vec<(String, String)>>::try_from_uri(request.uri());
     let Query(pairs) = pairs.map_err(|error| Problem::bad("query", error))?;
     let mut query = BTreeMap::new();
