@@ -5,8 +5,8 @@
 /// The allocator of glibc keeps a pool (an *arena*) for each thread, and memory that is freed in one pool serves no other.
 /// A replicated state is written by whichever thread brings the entry, so a node could grow to many times its state.
 ///
-/// Threads that allocate much at the same time then wait for each other. The call does nothing without glibc, or if
-/// `MALLOC_ARENA_MAX` or `GLIBC_TUNABLES` sets the number of arenas.
+/// Threads that allocate much at the same time then wait for each other. The call affects only glibc. A number of
+/// arenas in `MALLOC_ARENA_MAX` or `GLIBC_TUNABLES` takes precedence.
 ///
 /// ```
 /// nodewright::use_one_arena();
