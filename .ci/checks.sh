@@ -138,6 +138,32 @@ check_postgres() {
     python3 tests/python/actors/checks.py "$TARGET/debug"
 }
 
+# s3_python PACKAGE..: installs these packages of requirements.txt, and sets S3_PYTHON.
+s3_python() {
+    python3 -c 'import venv, ensurepip' || not_tested "S3: its clients need python3 with venv"
+    need_programs openssl openssl || exit
+    python3 -m venv target/s3 && target/s3/bin/pip install --quiet --constraint tests/python/s3/requirements.txt "$@" || exit
+    S3_PYTHON=$PWD/target/s3/bin/python
+}
+
+check_s3() {
+    s3_python boto3
+    need_debug_build
+    "$S3_PYTHON" tests/python/s3/checks.py "$TARGET/debug/nodewright"
+    need_programs rclone rclone || not_tested "rclone: it cannot be installed"
+    "$S3_PYTHON" tests/python/s3/clients.py "$TARGET/debug/nodewright" rclone
+}
+
+check_s3_clients() {
+    command -v micromamba || not_tested "S3 with restic and MinIO: they need micromamba"
+    micromamba create --yes --quiet --prefix "$TARGET/s3-programs" --channel conda-forge rclone restic minio-server || exit
+    PATH=$TARGET/s3-programs/bin:$PATH
+    s3_python --requirement tests/python/s3/requirements.txt
+    need_debug_build
+    "$S3_PYTHON" tests/python/s3/clients.py "$TARGET/debug/nodewright"
+    "$S3_PYTHON" tests/python/s3/compare.py "$TARGET/debug/nodewright" "$RANDOM" 10000
+}
+
 check_threads() { matching cargo test --test it -- --ignored a_refresh_that more_timers_than; }
 
 # The tests install their packages into the target folder.

@@ -9,7 +9,7 @@ export CARGO_TERM_COLOR=never PYTHONDONTWRITEBYTECODE=1
 
 if [[ "${1:-}" =~ ^(-h|--help)$ ]]; then
     sed -n '2,/^[^#]/s/^# \?//p' "$SCRIPT"
-    sed -n 's/^ *step \([a-z_]*\) [0-9]* *# \(.*\)/  \1\t\2/p' "$SCRIPT" | expand -t 16
+    sed -n 's/^ *step \([a-z0-9_]*\) [0-9]* *# \(.*\)/  \1\t\2/p' "$SCRIPT" | expand -t 16
     exit
 fi
 
@@ -39,7 +39,7 @@ report() {
 select_steps() {
     local name
     for name in "$@"; do
-        [[ "$name" =~ ^[a-z_]+$ ]] && grep -q "^ *step $name " "$SCRIPT" ||
+        [[ "$name" =~ ^[a-z0-9_]+$ ]] && grep -q "^ *step $name " "$SCRIPT" ||
             { echo "no step '$name'; nothing was run: see $0 --help" >&2 && exit 2; }
     done
     selected=("$@")

@@ -69,6 +69,16 @@ pub enum Need<'a> {
     Files(Right, &'a [u8]),
 }
 
+/// The version of an S3 signature.
+#[cfg(feature = "ring")]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SignatureVersion {
+    /// Signs with HMAC-SHA1.
+    V2,
+    /// Signs with HMAC-SHA256.
+    V4,
+}
+
 /// A key. It is limited to its collections and prefixes if it has any.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq)]
 pub struct AccessKey {
@@ -164,6 +174,28 @@ impl AccessKey {
         AccessKey { secret: [0; 32], ..self.clone() }
     }
 
+    /// Returns the key's *signing key*: the same name and rights, with a hash of the key's text as the secret.
+    ///
+    /// HMAC replaces a secret of more than 64 bytes by its hash, and each key's text is longer (RFC 2104, section 2). So a
+    /// signing key checks S3 signatures, but does not reveal the text, which may also open documents.
+    #[cfg(feature = "ring")]
+    pub fn signing_key(&self, version: SignatureVersion) -> Self {
+        use ::ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
+        let hash = match version {
+            SignatureVersion::V2 => digest(&SHA1_FOR_LEGACY_USE_ONLY, self.text().as_bytes()),
+            SignatureVersion::V4 => digest(&SHA256, format!("AWS4{}", self.text()).as_bytes()),
+        };
+        // HMAC pads its secret with zeros, too.
+        let mut secret = [0; 32];
+        secret[..hash.as_ref().len()].copy_from_slice(hash.as_ref());
+        AccessKey { secret, ..self.clone() }
+    }
+
+    #[cfg(feature = "s3")]
+    pub(crate) fn secret(&self) -> &[u8] {
+        &self.secret
+    }
+
     /// Returns a number that tells this key from a later one with the same name.
     pub(crate) fn serial(&self) -> u64 {
         self.secret[..8].iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
@@ -235,6 +267,23 @@ impl KeyRing {
         self.get(name_in(text)?).filter(|key| key.is(text))
     }
 
+    /// Like [`KeyRing::find`], but `text` may also be that of the key's [signing key](AccessKey::signing_key).
+    #[cfg(feature = "ring")]
+    pub fn find_for_files(&self, text: &str) -> Option<&AccessKey> {
+        let signs = |key: &AccessKey| {
+            [SignatureVersion::V4, SignatureVersion::V2].iter().any(|it| key.signing_key(*it).is(text))
+        };
+        self.get(name_in(text)?).filter(|key| key.is(text) || signs(key))
+    }
+
+    /// Returns the [signing keys](AccessKey::signing_key) of all keys.
+    #[cfg(feature = "ring")]
+    pub fn signing_keys(&self, version: SignatureVersion) -> Self {
+        let mut all = self.clone();
+        all.0.values_mut().for_each(|key| *key = key.signing_key(version));
+        all
+    }
+
     /// Returns the stored key, unless `key` was removed or replaced.
     pub fn find_equal(&self, key: &AccessKey) -> Option<&AccessKey> {
         self.get(&key.name).filter(|present| *present == key)
@@ -271,6 +320,22 @@ mod tests {
         assert_eq!(name_in(&key.text()), Some("shop-1"));
         assert!(key.is(&key.text()) && !key.is(&key.without_secret().text()) && !key.is(&key.text()[..70]));
         assert!(!format!("{key} {key:?}").contains("0707"));
+    }
+
+    #[test]
+    #[cfg(feature = "s3")]
+    fn a_signing_key_signs_as_the_text_does_and_opens_only_files() {
+        use ::ring::hmac::{HMAC_SHA1_FOR_LEGACY_USE_ONLY, HMAC_SHA256, Key, sign};
+        let key = AccessKey::new("a", [7; 32], Right::Read, Vec::new(), Vec::new()).expect("valid");
+        let keys = KeyRing([("a".into(), key.clone())].into());
+        for (version, hash, start) in
+            [(SignatureVersion::V2, HMAC_SHA1_FOR_LEGACY_USE_ONLY, ""), (SignatureVersion::V4, HMAC_SHA256, "AWS4")]
+        {
+            let signed = |secret: &[u8]| sign(&Key::new(hash, secret), b"text").as_ref().to_vec();
+            let signing = key.signing_key(version);
+            assert_eq!(signed(signing.secret()), signed(format!("{start}{}", key.text()).as_bytes()));
+            assert_eq!((keys.find_for_files(&signing.text()), keys.find(&signing.text())), (Some(&key), None));
+        }
     }
 
     #[test]

@@ -21,6 +21,8 @@ pub mod payload;
 pub mod process;
 pub mod records;
 mod report;
+#[cfg(feature = "s3")]
+mod s3;
 mod scratch_file;
 mod serving;
 #[cfg(any(feature = "ring", feature = "stego"))]

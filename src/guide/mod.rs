@@ -15,6 +15,7 @@
 //! | publish and subscribe by name | [topics] |
 //! | store documents | [documents], [from_mongodb] |
 //! | store files | [ring] |
+//! | use rclone, restic or an AWS library | [s3] |
 //! | hide data in images | [steganography] |
 //! | share pictures with a limited number of views | [sharing] |
 //! | run all services in one cluster | [cloud] |
@@ -49,7 +50,7 @@ macro_rules! guide_pages {
 }
 
 guide_pages! {
-    map demo library guarantees documents ring steganography sharing cloud simulator configuration operation security
+    map demo library guarantees documents ring s3 steganography sharing cloud simulator configuration operation security
     overview pages limits benchmarks features glossary from_distri from_rust_net from_cloudp2p from_ouroborosfs
     messages from_mongodb replicated_log upgrading
     state_machines recipes actors stored_messages postgres topics networks

@@ -4,6 +4,7 @@ use super::download::{Download, RangeReader};
 use super::listing::Listing;
 use super::pool::{Pool, Settings};
 use super::upload::{self, PushOptions};
+use crate::service::ring::catalog::Labels;
 use crate::service::ring::client::{BLOCK_BYTES, FolderEntry, ReadPosition};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::{FileRow, FileStat, PushReceipt, version};
@@ -112,7 +113,18 @@ impl Client {
     /// # Errors
     /// As for [`push`](Client::push). If the input fails, nothing is stored.
     pub fn push_from(&self, name: &str, input: impl Read, options: PushOptions) -> Result<PushReceipt, ClientError> {
-        upload::push(&self.0, &checked(name)?, input, options)
+        self.push_labelled(name, input, options, &Labels::default())
+    }
+
+    /// Like [`Client::push_from`], with labels.
+    pub(crate) fn push_labelled(
+        &self,
+        name: &str,
+        input: impl Read,
+        options: PushOptions,
+        labels: &Labels,
+    ) -> Result<PushReceipt, ClientError> {
+        upload::push(&self.0, &checked(name)?, input, (options, labels))
     }
 
     /// Reads a whole file into memory, and checks its hash.

@@ -3,9 +3,11 @@
 use super::connection::Connection;
 use super::pool::Pool;
 use crate::error::Effect;
+use crate::service::ring::catalog::Labels;
 use crate::service::ring::client::{BLOCK_BYTES, broken, frame_head};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::PushReceipt;
+use crate::service::ring::text::json::{LabelledPush, labels_line};
 use crate::service::ring::text::{ClientError, ExpectedVersion, RingRequest};
 use std::io::{self, ErrorKind, Read};
 use std::sync::{Mutex, PoisonError};
@@ -83,7 +85,7 @@ pub(super) fn push(
     pool: &Pool,
     name: &FileName,
     input: impl Read,
-    options: PushOptions,
+    (options, labels): (PushOptions, &Labels),
 ) -> Result<PushReceipt, ClientError> {
     let (mut source, mut start, mut size) =
         (Source { name, input, hash: blake3::Hasher::new() }, Vec::new(), options.size);
@@ -91,9 +93,16 @@ pub(super) fn push(
     while size.is_none() && start.len() <= BLOCK_BYTES {
         size = (source.read(&mut start, BLOCK_BYTES / 4)? == 0).then_some(start.len() as u64);
     }
-    let request = RingRequest::push(name.clone(), size, options.expected);
+    // Earlier releases know only the push without labels.
+    let (request, end) = match *labels == Labels::default() {
+        true => (RingRequest::push(name.clone(), size, options.expected), String::new()),
+        false => (
+            RingRequest::PushLabelled(LabelledPush::of_file(name.clone(), size, options.expected)),
+            labels_line(labels),
+        ),
+    };
     let tried = pool.retry(|| {
-        let receipt = pool.with(|connection| exchange(connection, &request, (&start, size), &mut source));
+        let receipt = pool.with(|connection| exchange(connection, &request, (&start, size, &end), &mut source));
         let may_repeat = !options.is_tried_once && source.hash.count() == start.len() as u64;
         if may_repeat { receipt.map(Ok) } else { Ok(receipt) }
     });
@@ -110,17 +119,17 @@ pub(super) fn push(
     }
 }
 
-/// Sends the request, `start` and the rest of the input, and reads the reply.
+/// Sends the request, `start`, the rest of the input and `end`, and reads the reply.
 fn exchange(
     connection: &mut Connection,
     request: &RingRequest,
-    (start, size): (&[u8], Option<u64>),
+    (start, size, end): (&[u8], Option<u64>, &str),
     source: &mut Source<'_, impl Read>,
 ) -> Result<PushReceipt, ClientError> {
     let line = format!("{request}\n");
     let is_whole = match size {
-        Some(size) => send_body(connection, [line.as_bytes(), start].concat(), size, source)?,
-        None => send_frames(connection, &[(line + &frame_head(start.len())).as_bytes(), start].concat(), source)?,
+        Some(size) => send_body(connection, [line.as_bytes(), start].concat(), (size, end), source)?,
+        None => send_frames(connection, &[(line + &frame_head(start.len())).as_bytes(), start].concat(), end, source)?,
     };
     // The write has waited for the whole timeout already.
     if !is_whole && !connection.has_spoken() {
@@ -140,7 +149,7 @@ fn exchange(
 fn send_body(
     connection: &mut Connection,
     mut block: Vec<u8>,
-    size: u64,
+    (size, end): (u64, &str),
     source: &mut Source<'_, impl Read>,
 ) -> Result<bool, ClientError> {
     loop {
@@ -148,7 +157,11 @@ fn send_body(
         if left > 0 && source.read(&mut block, left.min(BLOCK_BYTES as u64) as usize)? == 0 {
             return Err(source.failed(format!(" ended {left} bytes early")));
         }
-        let (is_sent, is_last) = (connection.say(&block).is_ok(), source.hash.count() == size);
+        let is_last = source.hash.count() == size;
+        if is_last {
+            block.extend_from_slice(end.as_bytes());
+        }
+        let is_sent = connection.say(&block).is_ok();
         if is_last || !is_sent || connection.has_spoken() {
             return Ok(is_last && is_sent);
         }
@@ -160,6 +173,7 @@ fn send_body(
 fn send_frames(
     connection: &mut Connection,
     first: &[u8],
+    end: &str,
     source: &mut Source<'_, impl Read>,
 ) -> Result<bool, ClientError> {
     // The lock keeps an empty line out of a frame.
@@ -186,5 +200,5 @@ fn send_frames(
         Ok::<bool, ClientError>(true)
     })?;
     // Only now: behind the last frame, an empty line would be a request.
-    Ok(has_ended && say(frame_head(0).as_bytes()).is_ok())
+    Ok(has_ended && say((frame_head(0) + end).as_bytes()).is_ok())
 }

@@ -14,31 +14,47 @@ use tokio::time::Instant;
 pub(super) struct FailoverRead {
     nodes: Arc<Nodes>,
     position: ReadPosition,
-    link: NodeConnection,
+    /// `None` after the last byte.
+    link: Option<NodeConnection>,
 }
 
 impl FailoverRead {
     pub(super) async fn begin(nodes: Arc<Nodes>, mut position: ReadPosition) -> Result<FailoverRead, ClientError> {
         let link = request_rest(&nodes, &mut position).await?;
-        Ok(FailoverRead { nodes, position, link })
+        Ok(FailoverRead::at(nodes, position, link))
+    }
+
+    /// Goes on with a connection on which the bytes of `position` come next.
+    pub(super) fn at(nodes: Arc<Nodes>, position: ReadPosition, link: NodeConnection) -> FailoverRead {
+        let mut read = FailoverRead { nodes, position, link: Some(link) };
+        read.release_at_end();
+        read
+    }
+
+    fn release_at_end(&mut self) {
+        if let Some(mut link) = self.link.take_if(|_| self.position.left() == 0) {
+            link.shrink();
+            self.nodes.give_back(link);
+        }
     }
 
     /// Returns the next bytes, or `None` at the end of the range.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         let mut until = None;
-        while self.position.left() > 0 {
-            let cause = match self.link.bytes(self.position.left()).await {
+        while let Some(link) = &mut self.link {
+            let cause = match link.bytes(self.position.left()).await {
                 Ok(bytes) if !bytes.is_empty() => {
                     self.position.advance(bytes.len());
+                    self.release_at_end();
                     return Ok(Some(bytes));
                 }
                 read => read.err().unwrap_or(io::ErrorKind::UnexpectedEof.into()),
             };
-            let mut error = broken(&self.position.request(), true, &self.link.node, cause);
+            let mut error = broken(&self.position.request(), true, &link.node, cause);
             log::info!(target: "nodewright::ring_gateway", "{}: {error}", self.position.name());
-            self.nodes.failed(&self.link.node);
+            self.nodes.failed(&link.node);
             // The limit also ends a read whose nodes accept the request, but send no data.
-            self.link = loop {
+            *link = loop {
                 match until {
                     None => until = Some(Instant::now() + self.nodes.limits.stall_timeout),
                     Some(until) if Instant::now() > until || !error.is_temporary() => return Err(error),

@@ -5,11 +5,12 @@
 //! | `server` `first_line` | the gateway as a front of `http/server`; detects each client's protocol |
 //! | `options` `state` | settings and limits; what all connections share |
 //! | `nodes` | polls the states of the nodes, and decides in which order they are tried |
-//! | `names` `node_connection` | the addresses of the nodes; a connection to one, with a liveness check |
+//! | `names` `node_connection` `idle_connections` | the addresses of the nodes; a connection to one, with a liveness check; keeps connections |
 //! | `node_request` | sends a request, and retries on another node if that is safe |
 //! | `failover_read` | reads a file, and continues on another node after a failure |
 //! | `proxy` | serves clients of the text protocol |
-//! | `web` | serves HTTP clients |
+//! | `web` `s3` | serves HTTP clients; serves S3 clients, on a port of their own |
+//! | `bodies` `headers` `range` | what these two share |
 //!
 //! **Guarantee.** A client reads exactly one version of a file, or its connection is reset. If a node dies during a
 //! download, another node continues at the same byte of the same version. An incomplete download never ends cleanly.
@@ -42,14 +43,20 @@
 //! sends the same token to the nodes. It passes a client's access key on instead, and the nodes check that key.
 //! Web pages are rejected, except from allowed [origins](GatewayOptions::origins).
 
+mod bodies;
 mod failover_read;
 mod first_line;
+mod headers;
+mod idle_connections;
 mod names;
 mod node_connection;
 mod node_request;
 mod nodes;
 mod options;
 mod proxy;
+mod range;
+#[cfg(feature = "s3")]
+pub mod s3;
 mod server;
 mod state;
 mod web;

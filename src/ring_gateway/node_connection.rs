@@ -139,10 +139,13 @@ impl NodeConnection {
 
     /// Reads the lines of the reply to a request that was sent whole.
     pub(super) async fn reply(&mut self, request: &RingRequest, within: Duration) -> Result<Vec<String>, ClientError> {
-        let (mut reply, until) = (ReplyLines::to(request), Instant::now() + within);
+        let (mut reply, mut until) = (ReplyLines::to(request), Instant::now() + within);
         loop {
             let line = timeout_at(until, self.line()).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-            if let Some(lines) = reply.add(line.map_err(|error| broken(request, true, &self.node, error))?)? {
+            let line = line.map_err(|error| broken(request, true, &self.node, error))?;
+            if reply.is_progress(&line) {
+                until = Instant::now() + within;
+            } else if let Some(lines) = reply.add(line)? {
                 return Ok(lines);
             }
         }
@@ -151,12 +154,23 @@ impl NodeConnection {
     /// Reads at most `most` bytes; the result is empty at the end of the stream. Times out after `stall_timeout`.
     pub(super) async fn bytes(&mut self, most: u64) -> io::Result<Bytes> {
         if self.read.is_empty() {
-            self.read.reserve(BLOCK_BYTES);
+            self.read.reserve(most.min(BLOCK_BYTES as u64) as usize);
             let read = timeout(self.stall_timeout, self.stream.read_buf(&mut self.read)).await;
             read.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         }
         let length = most.min(self.read.len() as u64) as usize;
         Ok(self.read.split_to(length).freeze())
+    }
+
+    /// Returns false if the node has sent something that nobody has asked for, or has closed. Never waits.
+    pub(super) fn is_quiet(&self) -> bool {
+        let is_empty = |error: io::Error| error.kind() == io::ErrorKind::WouldBlock;
+        self.read.is_empty() && self.stream.try_read(&mut [0]).is_err_and(is_empty)
+    }
+
+    /// Frees the buffer of a large read.
+    pub(super) fn shrink(&mut self) {
+        self.read = BytesMut::from(&self.read[..]);
     }
 
     /// Returns the unconsumed bytes and the socket.

@@ -1,5 +1,6 @@
 //! Tracks the nodes of the ring and their states.
 
+use super::idle_connections::IdleConnections;
 use super::names::Names;
 use super::node_connection::{NodeConnection, OpenError};
 use super::options::GatewayLimits;
@@ -33,6 +34,8 @@ pub(super) struct Nodes {
     /// Notified when a node fails, so that the netmap is polled early.
     doubt: Arc<Notify>,
     turn: Arc<AtomicUsize>,
+    /// `None` if each request gets a new connection.
+    idle: Option<Arc<IdleConnections>>,
 }
 
 #[derive(Default)]
@@ -42,11 +45,18 @@ struct NodeStates {
     netmap: Netmap,
     /// The addresses of that netmap.
     members: BTreeSet<String>,
+    /// Those of them that the nodes take for silent.
+    silent: BTreeSet<String>,
     /// The id of their cluster, if they have told it.
     cluster: Option<u64>,
 }
 
 impl NodeStates {
+    fn is_alive(&self, link: &NodeConnection) -> bool {
+        matches!(self.states.get(&link.node), Some(NodeStatus::Alive | NodeStatus::Full))
+            && !self.is_foreign(link.cluster)
+    }
+
     fn is_foreign(&self, cluster: Option<u64>) -> bool {
         self.cluster.zip(cluster).is_some_and(|(own, other)| own != other)
     }
@@ -55,7 +65,45 @@ impl NodeStates {
 impl Nodes {
     pub(super) fn new(named: Vec<String>, token: Option<BearerToken>, limits: GatewayLimits, poll: Duration) -> Self {
         let (seen, doubt, turn) = (Arc::default(), Arc::default(), Arc::default());
-        Nodes { named: named.into(), names: Names::default(), token, key: None, limits, poll, seen, doubt, turn }
+        Nodes {
+            named: named.into(),
+            names: Names::default(),
+            token,
+            key: None,
+            limits,
+            poll,
+            seen,
+            doubt,
+            turn,
+            idle: None,
+        }
+    }
+
+    /// Uses the connections again that are [given back](Nodes::give_back).
+    #[cfg(feature = "s3")]
+    pub(super) fn keeping_connections(self) -> Self {
+        Nodes { idle: Some(Arc::default()), ..self }
+    }
+
+    /// Takes a connection whose last reply was read to its end.
+    pub(super) fn give_back(&self, link: NodeConnection) {
+        if let Some(idle) = &self.idle {
+            idle.add(link, self.key.clone());
+        }
+    }
+
+    /// Waits until the netmap calls `node` silent. A kept connection gets no ping that would show a paused node.
+    pub(super) async fn falls_silent(&self, node: &str) {
+        if self.idle.is_none() {
+            return std::future::pending().await;
+        }
+        loop {
+            tokio::time::sleep(self.limits.connect_timeout).await;
+            if self.seen().silent.contains(node) {
+                return;
+            }
+            self.doubt.notify_one();
+        }
     }
 
     /// Returns the nodes as a client with this access key reaches them. The nodes check the key and its rights.
@@ -99,6 +147,10 @@ impl Nodes {
         let mut whys = Vec::new();
         while !order.is_empty() {
             let node = order.remove(0);
+            let kept = self.idle.as_ref().and_then(|idle| idle.take(&node, self.key.as_ref()));
+            if let Some(link) = kept.filter(|link| self.seen().is_alive(link)) {
+                return Ok(link);
+            }
             match self.open_own(&node, self.key.as_ref().or(self.token.as_ref())).await {
                 Ok(link) => return Ok(link),
                 // An outdated name may lead to a node of another cluster, which does not know the key.
@@ -140,6 +192,7 @@ impl Nodes {
     pub(super) async fn watch(&self) {
         loop {
             self.look().await;
+            self.idle.iter().for_each(|idle| idle.close_old());
             let _ = tokio::time::timeout(self.poll, self.doubt.notified()).await; // poll in both cases
             // Failures come in bursts. Wait briefly, so that one poll covers the whole burst.
             tokio::time::sleep(self.limits.connect_timeout.min(Duration::from_millis(100))).await;
@@ -234,7 +287,9 @@ impl Nodes {
     fn learn(&self, from: &str, cluster: Option<u64>, netmap: Netmap) {
         let states = self.by_address(from, &netmap);
         let (members, mut seen) = (states.keys().cloned().collect(), self.seen());
-        *seen = NodeStates { states, netmap, members, cluster: cluster.filter(|id| *id != 0).or(seen.cluster) };
+        let is_silent = |(_, state): &(&String, &NodeStatus)| matches!(state, NodeStatus::Suspect | NodeStatus::Dead);
+        let silent = states.iter().filter(is_silent).map(|(node, _)| node.clone()).collect();
+        *seen = NodeStates { states, netmap, members, silent, cluster: cluster.filter(|id| *id != 0).or(seen.cluster) };
     }
 
     fn seen(&self) -> MutexGuard<'_, NodeStates> {

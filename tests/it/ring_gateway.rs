@@ -82,6 +82,7 @@ fn serve(mut stream: TcpStream, way: Way) {
                 ParsedInput::Request(RingRequest::Push { .. }) if way == Way::GoesAtPush => return,
                 ParsedInput::Request(RingRequest::Status) if way == Way::GoesAtPush => Ok(()), // the reply is lost
                 ParsedInput::Request(RingRequest::Status) => stream.write_all(b"PORT x:1\nNEXT <unset>\nOK\n"),
+                ParsedInput::Request(RingRequest::Json(_)) => stream.write_all(b"ERR unknown FILE command\n"),
                 ParsedInput::Request(_) => stream.write_all(b"ERR node verb\n"),
                 _ => Ok(()),
             };

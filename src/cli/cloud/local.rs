@@ -121,12 +121,21 @@ impl LocalCloud {
         Ok(())
     }
 
+    #[cfg(feature = "s3")]
+    pub(super) fn addresses(&self) -> Vec<String> {
+        self.file.listen.iter().map(ToString::to_string).collect()
+    }
+
+    pub(super) fn token_file(&self) -> PathBuf {
+        self.dir.join(TOKEN_FILE)
+    }
+
     /// Returns the web page of each node.
     pub(super) fn pages(&self) -> Vec<ChildPage> {
         let page = |(number, http): (usize, &SocketAddr)| ChildPage {
             name: name_of(number),
             address: http.to_string(),
-            token_file: self.dir.join(TOKEN_FILE),
+            token_file: self.token_file(),
         };
         self.file.http.iter().enumerate().map(page).collect()
     }

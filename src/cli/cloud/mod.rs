@@ -76,6 +76,9 @@ struct UpArgs {
     /// First port to use; default: the system chooses free ports at the first start
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_000))]
     base_port: Option<u16>,
+    #[cfg(feature = "s3")]
+    #[command(flatten)]
+    s3: super::s3::S3Args,
     #[command(flatten)]
     origins: OriginArgs,
     #[command(flatten)]
@@ -183,6 +186,9 @@ fn up(args: &UpArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
     let mut cloud = LocalCloud::open(&args.dir, args.nodes, args.base_port)?;
     cloud.allow_origins(&origins);
     cloud.start_nodes(&report)?;
+    // Before the circle: its invitation can be printed only once.
+    #[cfg(feature = "s3")]
+    let s3 = args.s3.start(std::net::Ipv4Addr::LOCALHOST.into(), cloud.addresses(), Some(&cloud.token_file()))?;
     let invitation = cloud.first_circle(args.invitation.people, args.invitation.valid_for)?;
     let advice = match &invitation {
         Some(invitation) => how_to_join(invitation, args.invitation.people),
@@ -190,6 +196,8 @@ fn up(args: &UpArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
             .into(),
     };
     let pages = super::pages::announce(terminal, json, cloud.pages());
+    #[cfg(feature = "s3")]
+    s3.iter().for_each(|s3| s3.announce(&args.dir, json, terminal));
     let event = json!({ "event": "ready", "pages": pages, "dir": args.dir.to_string_lossy(), "invitation": invitation.map(|it| it.to_string()) });
     report(&event, &format!("ready; Ctrl-C stops the cluster\n\n{advice}"));
     cloud.supervise(&stop, &report)

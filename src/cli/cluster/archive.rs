@@ -4,7 +4,7 @@
 //!   NWCLUSTER1\n   [length 4][crc32c 4][tag 1][content] ...
 //!
 //!   H  the head, in JSON          S  the next bytes of a snapshot file of the log
-//!   F  a file's name, size and BLAKE3 hash, in JSON          D  the next bytes of that file
+//!   F  a file's name, size, BLAKE3 hash and labels, in JSON          D  the next bytes of that file
 //!   E  the end with the totals, in JSON
 //! ```
 //!
@@ -12,6 +12,7 @@
 //! Files are names and bytes, so a backup does not depend on how a ring stores them.
 
 use crate::protocol::replicated_log::ImageHead;
+use crate::service::ring::catalog::Labels;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
@@ -38,6 +39,8 @@ pub(super) struct FileHead {
     pub(super) root: String,
     /// The number of copies that the ring was to keep.
     pub(super) copies: u64,
+    #[serde(default)]
+    pub(super) labels: Labels,
 }
 
 /// The last record.
@@ -245,7 +248,9 @@ mod tests {
         writer.state(b"state").expect("room");
         for (name, content) in [("empty", &b""[..]), ("dropped", b"x"), ("notes", b"hello")] {
             let (size, root) = (content.len() as u64, blake3::hash(content).to_hex().to_string());
-            let position = writer.file(&FileHead { name: name.into(), size, root, copies: 2 }).expect("room");
+            let position = writer
+                .file(&FileHead { name: name.into(), size, root, copies: 2, labels: Labels::default() })
+                .expect("room");
             content.chunks(3).for_each(|part| writer.data(part).expect("room"));
             if name == "dropped" {
                 writer.drop_from(position).expect("a file");

@@ -11,6 +11,7 @@ use crate::cli::terminal::Terminal;
 use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, OpenImage};
 use crate::protocol::replicated_log as log;
 use crate::runtime::stop_signals::on_stop_signal;
+use crate::service::ring::catalog::Labels;
 use crate::transport::Security;
 use crate::words::{counted, size};
 use bytes::Bytes;
@@ -53,6 +54,8 @@ struct Backup {
     /// The files that could not be read, each with the reason.
     missing: Vec<(String, String)>,
     bar: ProgressBar,
+    /// False if the node's version gives no labels.
+    has_labels: bool,
 }
 
 impl From<io::Error> for Stop {
@@ -155,7 +158,7 @@ fn write(mut remote: Remote, file: &File, json: bool) -> Result<(Totals, Vec<(St
     let OpenImage { number, head, bytes } = remote.ask(&ClusterRequest::OpenImage)?;
     let (writer, bar) =
         (Writer::begin(file.try_clone()?, &Head { made_ms, image: head })?, progress_bar("backing up", bytes, json));
-    let mut backup = Backup { remote, writer, totals: Totals::default(), missing: Vec::new(), bar };
+    let mut backup = Backup { remote, writer, totals: Totals::default(), missing: Vec::new(), bar, has_labels: true };
     backup.copy_state(number)?;
     backup.copy_files()?;
     let Backup { writer, totals, missing, bar, .. } = backup;
@@ -200,10 +203,25 @@ impl Backup {
         Ok(())
     }
 
+    fn describe(&mut self, name: &str) -> Result<FileAnswer, CliError> {
+        if self.has_labels {
+            match self.remote.ask_if_known(&ClusterRequest::Files(FileRequest::Labels { name: name.into() }))? {
+                Some(answer) => return Ok(answer),
+                None => self.has_labels = false,
+            }
+        }
+        self.remote.files(FileRequest::Describe { name: name.into() })
+    }
+
     /// Copies the present content of a file, unless the file was deleted. Returns why that has failed.
     fn copy_file(&mut self, name: &str) -> Result<Option<String>, Stop> {
-        let head = match self.remote.files(FileRequest::Describe { name: name.into() })? {
-            FileAnswer::File { size, root, copies } => FileHead { name: name.into(), size, root, copies },
+        let head = match self.describe(name)? {
+            FileAnswer::File { size, root, copies } => {
+                FileHead { name: name.into(), size, root, copies, labels: Labels::default() }
+            }
+            FileAnswer::Labelled { size, root, copies, tag, attributes } => {
+                FileHead { name: name.into(), size, root, copies, labels: Labels { tag, attributes } }
+            }
             FileAnswer::Unreadable(why) => return Ok(Some(why)),
             _ => return Ok(None),
         };

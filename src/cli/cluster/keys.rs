@@ -17,10 +17,12 @@ use std::path::{Path, PathBuf};
 #[derive(clap::Args)]
 #[command(after_help = "\
 A client sends its key wherever it would send the token: in --token-file, as a bearer token, or behind AUTH. Keys need
-cluster level 3. To rotate a key, add one with another name, give it to the application, and remove the old one.
+cluster level 3. An S3 client takes the key's name as AWS_ACCESS_KEY_ID, and the key as AWS_SECRET_ACCESS_KEY.
+To rotate a key, add one with another name, give it to the application, and remove the old one.
 
 Examples:
   nodewright cluster keys add shop --right write --collection orders --prefix shop/ --out shop.key --dir cloud
+  nodewright cluster keys add backups --right write --prefix s3/backups/ --dir cloud
   nodewright cluster keys add prometheus --right monitor --at 10.0.0.1:7400 --secret-file cluster.secret
   nodewright cluster keys list --dir cloud
   nodewright cluster keys remove shop --dir cloud")]
@@ -147,6 +149,25 @@ fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> 
         }
     }
     Ok(())
+}
+
+/// Adds a key that may write the files below `prefix`, and returns its text. The key replaces the content of `file`. If
+/// `name` is taken, a number follows it.
+#[cfg(feature = "s3")]
+pub(in crate::cli) fn add_own_key(
+    nodes: &(Vec<String>, crate::transport::Security),
+    name: &str,
+    prefix: &str,
+    file: &Path,
+) -> Result<String, CliError> {
+    let (mut remote, _) = Remote::connect(nodes, true)?;
+    let others: Vec<AccessKey> = remote.ask(&ClusterRequest::Keys)?;
+    let mut names = std::iter::once(name.to_owned()).chain((2_u32..).map(|number| format!("{name}-{number}")));
+    let name = names.find(|name| others.iter().all(|key| key.name() != name)).unwrap_or_default();
+    let secret = keys::random().map_err(CliError::failed)?;
+    let key = AccessKey::new(&name, secret, Right::Write, Vec::new(), vec![prefix.into()]).map_err(CliError::failed)?;
+    private::replace(file, format!("{}\n", key.text()).as_bytes()).map_err(|error| unwritten(file, &error))?;
+    remote.ask::<()>(&ClusterRequest::ChangeKey(KeyChange::Add(key.clone()))).map(|()| key.text())
 }
 
 /// Writes the key, and returns the file if this has made one.

@@ -13,6 +13,9 @@ mod restore;
 mod unfence;
 mod upkeep;
 
+#[cfg(feature = "s3")]
+pub(super) use keys::add_own_key;
+
 use super::CliError;
 use super::terminal::Terminal;
 

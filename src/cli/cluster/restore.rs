@@ -163,7 +163,8 @@ fn build(
     let ring = Client::new([folder.address()]).timeout(TIMEOUT);
     let bar = progress_bar("restoring files", backup.totals.file_bytes, json);
     while let Some((file, content)) = reader.next_file().map_err(unreadable)? {
-        let stored = ring.push_from(&file.name, bar.wrap_read(content), PushOptions::default().size(file.size));
+        let options = PushOptions::default().size(file.size);
+        let stored = ring.push_labelled(&file.name, bar.wrap_read(content), options, &file.labels);
         if stored.map_err(|why| CliError::failed(format!("{}: {why}", file.name)))?.root != file.root {
             return Err(CliError::failed(format!("{:?} has another hash than in the backup", file.name)));
         }

@@ -25,12 +25,18 @@ Examples:
   printf 'FILE PULL photo.jpg\\n' | nc 127.0.0.1 8000 > photo.jpg
   nodewright ring gateway --listen 10.0.0.9:8000 --nodes 10.0.0.1:7000,10.0.0.2:7000 --token-file ring.token
       Reachable from other machines: each client must send the token, and the gateway sends it to the nodes
+  nodewright ring gateway --s3-listen 10.0.0.9:9000 --nodes 10.0.0.1:7000,10.0.0.2:7000 --token-file ring.token
+      S3 for a ring or a cloud; `nodewright cluster keys add` makes the keys
   nodewright ring gateway --nodes 127.0.0.1:7000 --tls-cert alpha.crt --tls-key alpha.key
-      Both protocols need TLS; the connections to the nodes stay unencrypted")]
+      All protocols need TLS; the connections to the nodes stay unencrypted")]
 pub(super) struct Args {
     /// Address to listen on for clients
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8000")]
     listen: String,
+    /// Also listen here for S3 clients, which sign their requests with the cluster's access keys
+    #[cfg(feature = "s3")]
+    #[arg(long, value_name = "HOST:PORT")]
+    s3_listen: Option<String>,
     /// Some nodes of the ring; the gateway discovers the others
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required = true)]
     nodes: Vec<String>,
@@ -89,10 +95,24 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let (nodes, origins, certificate) = (args.nodes.clone(), args.allow_origin.clone(), args.tls.certificate()?);
     let is_tls = certificate.is_some();
     let options = GatewayOptions { nodes, poll: args.poll, origins, certificate, ..GatewayOptions::default() };
+    #[cfg(feature = "s3")]
+    let s3 = args
+        .s3_listen
+        .as_ref()
+        .map(|at| crate::cli::s3::start(at, args.token_file.as_ref(), options.clone()))
+        .transpose()?;
+    #[cfg(feature = "s3")]
+    let s3_address = s3.as_ref().map(|front| front.local_addr());
+    #[cfg(not(feature = "s3"))]
+    let s3_address: Option<std::net::SocketAddr> = None;
     let mut gateway = start_with(&args.listen, args.token_file.as_ref(), options)?;
     let address = gateway.local_addr();
+    if let Some(address) = s3_address.filter(|_| !args.json) {
+        terminal.line(&format!("S3 clients use {}://{address}", if is_tls { "https" } else { "http" }));
+    }
     if args.json {
-        terminal.json(&json!({ "event": "up", "pid": std::process::id(), "listen": address, "tls": is_tls }));
+        let pid = std::process::id();
+        terminal.json(&json!({ "event": "up", "pid": pid, "listen": address, "s3_listen": s3_address, "tls": is_tls }));
     } else if is_tls {
         terminal.line(&format!("the gateway answers at https://{address}; Ctrl-C stops it"));
     } else {

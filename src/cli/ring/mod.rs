@@ -8,6 +8,7 @@
 //! | `target` | makes the client, and turns its errors into exit statuses |
 //! | `push` `pull` `transfer` | upload and download of single files; the steps that they share with folders |
 //! | `push_folders` `pull_folder` `parallel` | the same with `-r`; their workers, progress bar and sum |
+//! | `file_labels` | times and modes of local files |
 //! | `files` `part_copy` | list, rm, undo, stat, explain; the copies of a part |
 //! | `nodes` | heal, scrub, what-if, drain, forget, rebuild, topology |
 //! | `rebalance` | moves files to nodes that joined later |
@@ -15,6 +16,7 @@
 //!
 //! Commands that do not run a server use [`Client`](crate::ring::Client). They connect to a node or to a gateway.
 
+mod file_labels;
 mod files;
 #[cfg(feature = "http")]
 mod gateway;

@@ -106,6 +106,8 @@ pub(crate) fn set_network(args: &SetNetworkArgs, terminal: &Terminal) -> Result<
         token_file: args.token_file.clone(),
         #[cfg(feature = "http")]
         allow_origin: args.allow_origin.clone(),
+        #[cfg(feature = "s3")]
+        s3: Default::default(),
         max_file_size: Some(args.file_size).filter(|bytes| *bytes > 0),
         overwrite: args.overwrite_nodes_dir,
         respawn_limit: 10,

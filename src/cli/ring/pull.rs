@@ -1,5 +1,6 @@
 //! `nodewright ring pull`: downloads a file.
 
+use super::file_labels;
 use super::parallel::FolderArgs;
 use super::pull_folder::{self, TargetFolder};
 use super::target::{RingArgs, RingTarget, folder_prefix, name};
@@ -37,6 +38,9 @@ pub(super) struct Args {
     /// With -r: replace local files that have other content
     #[arg(long, requires = "recursive")]
     overwrite: bool,
+    /// Give each file the time and the permissions that `push -r` or rclone has stored with it
+    #[arg(long)]
+    preserve: bool,
     /// Read even without a majority of the nodes; the file may then be outdated or reported as missing
     #[arg(long)]
     stale: bool,
@@ -60,12 +64,19 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let (target, replaces) = (find(args, terminal)?, args.output.is_none() && output.is_file());
     let unusable = |error| CliError::failed(format!("{}: {error} (nothing was done)", output.display()));
     let stat = match Destination::open(&output).map_err(unusable)? {
+        Destination::Stream(_) if args.preserve => {
+            return Err(CliError::usage("a pipe has no time and no mode (nothing was done): leave out --preserve"));
+        }
         Destination::Stream(stream) => fill_stream(&target, &name, OutputFile::stream(stream), &output)?,
         Destination::File(path) => target.well(unchanged(|| {
             let stat = target.client.stat(name.as_str())?;
             let bar = progress(Some(stat.size), &name, target.json);
             let to = (&*path, replaces || args.output.as_ref() == Some(&output));
-            download(&target.client, (&name, &stat), to, |_| false, |bytes| bar.set_position(bytes)).map(|()| stat)
+            download(&target.client, (&name, &stat), to, |_| false, |bytes| bar.set_position(bytes))?;
+            if args.preserve {
+                file_labels::restore(&target.client, &name, &stat, &path)?;
+            }
+            Ok(stat)
         }))?,
     };
     if replaces {
@@ -89,8 +100,12 @@ fn run_folder(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         return Err(CliError::usage("a folder cannot go to standard output (nothing was done): name a folder"));
     }
     let own = Path::new(prefix.rsplit('/').find(|part| !part.is_empty()).unwrap_or("."));
-    let folder =
-        TargetFolder { path: args.output.as_deref().unwrap_or(own), prefix: &prefix, overwrites: args.overwrite };
+    let folder = TargetFolder {
+        path: args.output.as_deref().unwrap_or(own),
+        prefix: &prefix,
+        overwrites: args.overwrite,
+        preserves: args.preserve,
+    };
     pull_folder::run(&find(args, terminal)?, &folder, &args.folder)
 }
 

@@ -3,6 +3,7 @@
 //! **Guarantee.** Nothing is written outside the target folder, whatever names the ring has: a name becomes a path only
 //! segment by segment, and no symbolic link below the target folder is followed.
 
+use super::file_labels;
 use super::parallel::{self, Done, FolderArgs, Listed, Share};
 use super::target::RingTarget;
 use super::transfer::{download, fetched_json, has_root, local};
@@ -23,6 +24,8 @@ pub(super) struct TargetFolder<'a> {
     pub(super) prefix: &'a str,
     /// Whether files with other content are replaced.
     pub(super) overwrites: bool,
+    /// Whether the files get their stored times and modes.
+    pub(super) preserves: bool,
 }
 
 pub(super) fn run(target: &RingTarget<'_>, folder: &TargetFolder<'_>, args: &FolderArgs) -> Result<(), CliError> {
@@ -61,6 +64,10 @@ impl TargetFolder<'_> {
         let path = self.prepare(&name)?;
         let told = |stat: &FileStat| fetched_json(&name, &path, stat);
         let here = |error| local(&path, error);
+        let preserve = |stat: &FileStat| match self.preserves && !file.name.ends_with('/') {
+            true => file_labels::restore(client, &name, stat, &path),
+            false => Ok(()),
+        };
         let is_equal = match path.symlink_metadata() {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => return Err(here(error)),
@@ -74,6 +81,7 @@ impl TargetFolder<'_> {
         };
         match is_equal {
             Some(true) => {
+                preserve(&file.stat)?;
                 let mut told = told(&file.stat);
                 told["skipped"] = true.into();
                 Ok(Done::Equal(told))
@@ -90,7 +98,7 @@ impl TargetFolder<'_> {
                 unchanged(|| {
                     let stat = listed.take().map_or_else(|| client.stat(name.as_str()), Ok)?;
                     download(client, (&name, &stat), (&path, self.overwrites), is_wanted, |bytes| share.reach(bytes))?;
-                    Ok(Done::Changed(told(&stat)))
+                    preserve(&stat).map(|()| Done::Changed(told(&stat)))
                 })
             }
         }

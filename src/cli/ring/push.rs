@@ -39,7 +39,7 @@ Examples:
   nodewright ring push cat.jpg dog.jpg --name photos/
   nodewright ring push 2025/*.txt 2026/*.txt --keep-paths --skip-stored
   nodewright ring push -r ~/photos
-      ~/photos/2026/cat.jpg becomes photos/2026/cat.jpg. Equal files are skipped, and links are left out
+      ~/photos/2026/cat.jpg becomes photos/2026/cat.jpg. Times and modes are kept, equal files are skipped, and links are left out
   tar c docs | nodewright ring push - --name docs.tar")]
 pub(super) struct Args {
     /// The files; '-' is standard input

@@ -4,6 +4,7 @@
 //! A deleted name has no version, so such an attempt for a new name could bring back a deleted file. The command ends only
 //! when each node has run or dropped these attempts, and names them, because a proxy might keep one for longer.
 
+use super::file_labels;
 use super::parallel::{self, Done, FolderArgs, Job, Share};
 use super::target::RingTarget;
 use super::transfer::{has_root, is_readable, local, one_line, skipped_json, stored_json};
@@ -12,6 +13,7 @@ use crate::cli::input_file::InputFile;
 use crate::cli::serving::stop_requests;
 use crate::error::Effect;
 use crate::ring_client::{Client, PushOptions, prefix_of};
+use crate::service::ring::catalog::Labels;
 use crate::service::ring::client::AGAIN_AFTER;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::ClientError;
@@ -23,6 +25,7 @@ use std::fs::{self, Metadata};
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// A node drops its requests after a pause of 10 s. It then needs at most 8 s to place a file, and 8 s for the log.
@@ -90,15 +93,19 @@ pub(super) fn run(
     target.terminal.progress_done();
     let stops = stop_requests(false)?;
     let (late, repeated) = flume::bounded(files.len());
+    let unlabelled = OnceLock::new();
     let work = |file: &Found, share: &Share<'_>| {
         let mut unanswered = Unanswered::default();
-        let done = store(&target.client, file, (&stops, timeout), share, &mut unanswered);
+        let done = store(&target.client, file, (&stops, timeout), share, (&mut unanswered, &unlabelled));
         if let (Some(at), Ok(_)) = (unanswered.for_new_name, &done) {
             let _ = late.send((at, file.name().into_owned())); // each file has a place
         }
         done.map_err(|last| unanswered.error.unwrap_or(last))
     };
     let outcome = parallel::run((target, args), (&files, "stored"), || !stops.is_empty(), work);
+    if let Some(why) = unlabelled.get() {
+        target.terminal.note(&format!("the ring has not taken the time and the mode of each file: {why}"));
+    }
     let (times, names): (Vec<Instant>, Vec<String>) = repeated.drain().unzip();
     if let Some(last) = times.into_iter().max() {
         target.terminal.note(&format!(
@@ -169,12 +176,13 @@ fn compare(prefix: &str, files: &mut [Found], target: &RingTarget<'_>) -> Result
     Ok(())
 }
 
+/// Stores one file. `unlabelled` gets the first reason why only the bytes of a file were stored.
 fn store(
     client: &Client,
     file: &Found,
     (stops, timeout): (&flume::Receiver<()>, Duration),
     share: &Share<'_>,
-    unanswered: &mut Unanswered,
+    (unanswered, unlabelled): (&mut Unanswered, &OnceLock<String>),
 ) -> Result<Done, ClientError> {
     let name = file.name.as_ref().map_err(|why| local(&file.path, why))?;
     let open =
@@ -184,11 +192,24 @@ fn store(
     let is_own = |stat: &FileStat| -> Result<bool, ClientError> {
         Ok(stat.size >= file.bytes && has_root(open()?.take(stat.size), &stat.root).is_ok_and(|it| it))
     };
+    // The time is read before the bytes, so a file that changes meanwhile never gets a time that is too new.
+    let mut labels = file_labels::labels_of(&fs::metadata(&file.path).map_err(|error| local(&file.path, error))?);
+    let skip = |stat: &FileStat, labels: &Labels| {
+        let version = match file_labels::update(client, name, stat, labels) {
+            Ok(version) => version,
+            Err(error) if error.is_temporary() => return Err(error),
+            Err(error) => {
+                unlabelled.get_or_init(|| error.to_string());
+                stat.version
+            }
+        };
+        Ok(Done::Equal(skipped_json(name, &FileStat { version, ..stat.clone() })))
+    };
     if let Some(stat) = &file.stored
         && is_equal(stat)?
         && is_readable(client, name, stat)?
     {
-        return Ok(Done::Equal(skipped_json(name, stat)));
+        return skip(stat, &labels);
     }
     let (mut first_failure, mut version) = (None, file.version);
     loop {
@@ -196,10 +217,15 @@ fn store(
         let options = version.map_or(once.if_absent(), |version| once.if_version(version));
         let sent = open()?.read_one_version(|input| {
             let options = input.length().into_iter().fold(options, PushOptions::size);
-            client.push_from(name.as_str(), Counted { input, bytes: 0, share }, options)
+            client.push_labelled(name.as_str(), Counted { input, bytes: 0, share }, options, &labels)
         });
         let error = match sent.map_err(|error| local(&file.path, error))? {
             Ok(receipt) => return Ok(Done::Changed(stored_json(name, &receipt))),
+            Err(error) if error.lacks_labels() && labels != Labels::default() => {
+                unlabelled.get_or_init(|| "a node is too old for them: upgrade it, and repeat the command".into());
+                labels = Labels::default();
+                continue;
+            }
             Err(error) => error,
         };
         if error.effect() == Effect::Unknown {
@@ -215,9 +241,7 @@ fn store(
         // A second version of the same bytes would displace the content that an undo can bring back.
         if is_conflict || error.effect() == Effect::Unknown {
             match client.stat(name.as_str()) {
-                Ok(stat) if is_equal(&stat)? && is_readable(client, name, &stat)? => {
-                    return Ok(Done::Equal(skipped_json(name, &stat)));
-                }
+                Ok(stat) if is_equal(&stat)? && is_readable(client, name, &stat)? => return skip(&stat, &labels),
                 // Another writer may have seen an unanswered attempt, so a repetition would undo that writer's work.
                 Ok(stat) if unanswered.error.is_some() && version != Some(stat.version) && !is_own(&stat)? => {
                     return Err(error);

@@ -45,6 +45,8 @@ Examples:
   nodewright ring up
       Five nodes at 7000 to 7004, the gateway at 8000, everything in nodes/
   nodewright ring up --nodes 3 --base-port 9000 --gateway-port 9100 --dir ring --poll 1s
+  nodewright ring up --s3
+      Also for rclone, restic and the AWS libraries, at 9000
   nodewright ring up --exact-split --replicas 3")]
 pub(super) struct Args {
     /// Number of nodes
@@ -94,6 +96,9 @@ pub(super) struct Args {
     #[cfg(feature = "http")]
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',')]
     pub(super) allow_origin: Vec<crate::ring_gateway::WebOrigin>,
+    #[cfg(feature = "s3")]
+    #[command(flatten)]
+    pub(super) s3: crate::cli::s3::S3Args,
     /// Reject files larger than this
     #[arg(long, value_name = "BYTES", value_parser = crate::cli::values::size::<u64>)]
     pub(super) max_file_size: Option<u64>,
@@ -130,6 +135,8 @@ struct RingProcesses<'a> {
     claim: FolderClaim,
     /// The ring has run before, so nodes may have left it.
     has_run: bool,
+    #[cfg(feature = "s3")]
+    s3: Option<crate::cli::s3::LocalS3>,
 }
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
@@ -139,7 +146,15 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     }
     let claim = FolderClaim::take(&args.dir, Layout::Ring)?;
     let members = members(args)?;
-    let mut ring = RingProcesses { args, terminal, members, claim, has_run: RingFile::load(&args.dir)?.is_some() };
+    let mut ring = RingProcesses {
+        args,
+        terminal,
+        members,
+        claim,
+        has_run: RingFile::load(&args.dir)?.is_some(),
+        #[cfg(feature = "s3")]
+        s3: None,
+    };
     let secret = args.dir.join(SECRET_FILE);
     if !secret.exists() {
         ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(CliError::failed)?;
@@ -149,7 +164,11 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     nodes.start_all().map_err(CliError::failed)?;
     (0..ring.members.len()).for_each(|number| ring.say(&nodes, "up", number, Value::Null, "is up"));
     let gateway = ring.gateway()?;
-    let addresses = ring.members.iter().map(|member| member.address.to_string()).collect();
+    let addresses = Vec::from_iter(ring.members.iter().map(|member| member.address.to_string()));
+    #[cfg(feature = "s3")]
+    {
+        ring.s3 = args.s3.start(args.host, addresses.clone(), args.token_file.as_ref())?;
+    }
     #[cfg(feature = "http")]
     let address = gateway.as_ref().map(|gateway| gateway.local_addr().to_string());
     #[cfg(not(feature = "http"))]
@@ -158,6 +177,8 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     file.save(&args.dir).map_err(|error| CliError::failed(format!("{}: {error}", args.dir.display())))?;
     let watched = ring.watch(&mut nodes, &interrupted, file.gateway.as_deref());
     drop(gateway);
+    #[cfg(feature = "s3")]
+    drop(ring.s3.take());
     nodes.stop();
     watched
 }
@@ -364,6 +385,8 @@ impl RingProcesses<'_> {
         let page =
             |member: &RingProcess| ChildPage::new(&self.args.dir, member.port().to_string(), member.page.1.to_string());
         let pages = pages::announce(self.terminal, self.args.json, self.members.iter().map(page).collect());
+        #[cfg(feature = "s3")]
+        self.s3.iter().for_each(|s3| s3.announce(&self.args.dir, self.args.json, self.terminal));
         if self.args.json {
             let count = self.members.len();
             self.terminal.json(

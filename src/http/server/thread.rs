@@ -31,6 +31,16 @@ impl ServerThread {
             let why = format!("others can reach {address}, and there is no token: name a token file");
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
         }
+        Self::start_without_token(name, listener, serve)
+    }
+
+    /// Like [`ServerThread::start`], on any address. The front must authenticate each request, also on loopback.
+    pub(crate) fn start_without_token<F: Future<Output = ()>>(
+        name: &'static str,
+        listener: TcpListener,
+        serve: impl FnOnce(tokio::net::TcpListener, watch::Receiver<bool>) -> F + Send + 'static,
+    ) -> io::Result<Self> {
+        let address = listener.local_addr()?;
         listener.set_nonblocking(true)?;
         let runtime = runtime()?;
         let listener = {

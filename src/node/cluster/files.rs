@@ -6,7 +6,7 @@ use super::messages::{FileAnswer, FileRequest, LOCAL_TIMEOUT, OwnCopies, RingNod
 use crate::error::CallError;
 use crate::id::NodeId;
 use crate::protocol::replicated_log::Consistency;
-use crate::service::ring::catalog::{self, Answer, Query};
+use crate::service::ring::catalog::{self, Answer, Description, File, Labels, Query};
 use crate::service::ring::member::{self, CheckOwnCopies, MarkNode, MemberStatus, ReadMemberStatus};
 use crate::service::ring::text::reply::{ErrorCode, RequestError, RingReply};
 use crate::service::ring::text::{RebalanceRate, RingRequest};
@@ -99,6 +99,13 @@ pub(super) fn answer(node: &Running, request: FileRequest, timeout: Duration) ->
             }
             Err(error) => unread(error)?,
         },
+        FileRequest::Labels { name } => match look_up(node, &name, Consistency::Linearizable, timeout)? {
+            None => FileAnswer::Gone,
+            Some(file) => {
+                let Description { size, root, labels: Labels { tag, attributes }, .. } = file.content.description();
+                FileAnswer::Labelled { size, root, copies: file.copies().into(), tag, attributes }
+            }
+        },
         FileRequest::Read { name, offset } => {
             let name = checked(&name).map_err(|why| failed(why.into()))?;
             ring.all(RingRequest::Get { offset, length: RANGE_BYTES, name }, Bytes::new()).map(range).or_else(unread)?
@@ -119,10 +126,14 @@ pub(super) fn answer(node: &Running, request: FileRequest, timeout: Duration) ->
 
 /// Returns the copies that a file should have. A restore must not make a present shortfall last.
 fn wanted_copies(node: &Running, name: &str) -> Result<Option<u64>, CallError> {
+    Ok(look_up(node, name, Consistency::Stale, LOCAL_TIMEOUT)?.map(|file| file.copies().into()))
+}
+
+fn look_up(node: &Running, name: &str, level: Consistency, timeout: Duration) -> Result<Option<File>, CallError> {
     let query = Query::File(checked(name).map_err(|why| failed(why.into()))?);
-    match catalog::answer(&node.call(catalog::question(&query, Consistency::Stale), LOCAL_TIMEOUT)?.reply) {
-        Answer::File(Some(file)) => Ok(Some(file.copies().into())),
-        _ => Ok(None),
+    match catalog::answer(&node.call(catalog::question(&query, level), timeout)?.reply) {
+        Answer::File(file) => Ok(file),
+        _ => Err(CallError::Failed("the catalog answers another question".into())),
     }
 }
 

@@ -86,6 +86,10 @@ pub enum FileRequest {
     },
     /// Reads the progress of the rebalance, after starting (`true`) or stopping it.
     Spread(Option<bool>),
+    /// As `Describe`, with the labels.
+    Labels {
+        name: String,
+    },
 }
 
 /// The answer to a [`FileRequest`].
@@ -111,6 +115,14 @@ pub enum FileAnswer {
         goes_on: bool,
         moved: u64,
         left: u64,
+    },
+    /// As `File`, with the tag and the attributes.
+    Labelled {
+        size: u64,
+        root: String,
+        copies: u64,
+        tag: Option<String>,
+        attributes: std::collections::BTreeMap<String, String>,
     },
 }
 

@@ -1,19 +1,22 @@
 //! Downloads, deletes and lists files.
 
+use super::super::bodies::{ResponseBody, json, streamed, whole};
 use super::super::failover_read::FailoverRead;
+use super::super::headers::{describe, names, set};
 use super::super::node_request::{ask, ask_line};
+use super::super::range::{ByteRange, wanted};
 use super::super::state::GatewayState;
 use super::problem::{GatewayProblem, HttpResult};
-use super::range::{ByteRange, wanted};
-use super::replies::{ResponseBody, json, whole};
+use crate::service::ring::catalog::{Description, Labels};
 use crate::service::ring::client::{FolderEntry, ListPage, ReadPosition};
 use crate::service::ring::name::{FileName, percent_decode};
 use crate::service::ring::text::client_replies::{FileRow, FileStat, version};
+use crate::service::ring::text::json::{JsonRequest, description_in};
 use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, ExpectedVersion, ListRequest, RingRequest as Line};
 use bytes::Bytes;
 use http_body_util::BodyExt;
-use http_body_util::channel::{Channel, Sender};
+use http_body_util::channel::Channel;
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Response, StatusCode};
@@ -26,20 +29,20 @@ const TRIES_MAX: u32 = 5;
 const PAGE_MAX: u32 = 1000;
 
 /// Returns the metadata of a file.
-pub(super) async fn stat(shared: &GatewayState, name: &FileName) -> Result<FileStat, ClientError> {
-    FileStat::read(&ask_line(&shared.nodes, &Line::Stat(name.clone())).await?)
+pub(super) async fn stat(shared: &GatewayState, name: &FileName) -> Result<Description, ClientError> {
+    match ask(&shared.nodes, &Line::Json(JsonRequest::Describe(name.clone()))).await {
+        Err(error) if error.lacks_labels() => {
+            let FileStat { version, size, root, mtime_ms, .. } =
+                FileStat::read(&ask_line(&shared.nodes, &Line::Stat(name.clone())).await?)?;
+            Ok(Description { version, size, root, mtime_ms, upload: None, labels: Labels::default() })
+        }
+        reply => description_in(&reply?.0),
+    }
 }
 
 /// Returns the `ETag` for a root hash.
 pub(super) fn tag(root: &str) -> String {
     format!("\"{root}\"")
-}
-
-/// Whether a line of the header `name` names this tag. Clients also quote a `*`, or leave out the quotes of a tag. If
-/// those named nothing, `If-None-Match` would protect nothing.
-fn names(headers: &HeaderMap, name: header::HeaderName, tag: &str) -> bool {
-    let mut given = headers.get_all(name).into_iter().flat_map(|line| line.to_str().unwrap_or_default().split(','));
-    given.any(|one| ["*", tag.trim_matches('"')].contains(&one.trim().trim_start_matches("W/").trim_matches('"')))
 }
 
 fn check_match(headers: &HeaderMap, tag: &str) -> Result<(), GatewayProblem> {
@@ -81,17 +84,14 @@ pub(super) async fn get(shared: &Arc<GatewayState>, name: FileName, request: &Pa
         let tag = tag(&stat.root);
         check_match(headers, &tag)?;
         if names(headers, header::IF_NONE_MATCH, &tag) {
-            return Ok(headed(StatusCode::NOT_MODIFIED, &stat, None, whole(Bytes::new())));
+            return Ok(headed(&stat, None, whole(Bytes::new())));
         }
         let same = headers.get(header::IF_RANGE).is_none_or(|given| given.as_bytes() == tag.as_bytes());
         let range = headers.get(header::RANGE).and_then(|value| value.to_str().ok()).filter(|_| same);
-        let (status, offset, length) = match wanted(range, stat.size) {
-            ByteRange::Whole => (StatusCode::OK, 0, stat.size),
-            ByteRange::Part(offset, length) => (StatusCode::PARTIAL_CONTENT, offset, length),
-            ByteRange::Beyond => return Err(GatewayProblem::range(stat.size)),
-        };
+        let range = wanted(range, stat.size);
+        let (offset, length) = range.within(stat.size).ok_or_else(|| GatewayProblem::range(stat.size))?;
         if request.method == Method::HEAD || length == 0 {
-            return Ok(headed(status, &stat, Some((offset, length)), whole(Bytes::new())));
+            return Ok(headed(&stat, Some(range), whole(Bytes::new())));
         }
         let position = ReadPosition::new(name.clone(), (offset, length), Some(stat.version));
         let reading = match FailoverRead::begin(shared.nodes.clone(), position).await {
@@ -99,57 +99,20 @@ pub(super) async fn get(shared: &Arc<GatewayState>, name: FileName, request: &Pa
             Err(ClientError::Changed) => continue,
             reading => reading?,
         };
-        let (sender, body) = Channel::new(1);
-        tokio::spawn(pass_on(reading, sender));
-        return Ok(headed(status, &stat, Some((offset, length)), body.boxed_unsync()));
+        return Ok(headed(&stat, Some(range), streamed(reading)));
     }
     Err(ClientError::Changed.into())
 }
 
-/// Streams the file as the response body. A failure aborts the connection before `Content-Length` is reached.
-async fn pass_on(mut reading: FailoverRead, mut sender: Sender<Bytes, ClientError>) {
-    loop {
-        match reading.next().await {
-            Ok(Some(bytes)) => {
-                if sender.send_data(bytes).await.is_err() {
-                    return; // the client is gone
-                }
-            }
-            Ok(None) => return,
-            Err(trouble) => {
-                log::warn!(target: "nodewright::ring_gateway", "aborting a response: {trouble}");
-                return sender.abort(trouble);
-            }
-        }
-    }
-}
-
-fn headed(
-    status: StatusCode,
-    stat: &FileStat,
-    range: Option<(u64, u64)>,
-    body: ResponseBody,
-) -> Response<ResponseBody> {
-    let mut response = Response::new(body);
-    *response.status_mut() = status;
+fn headed(file: &Description, range: Option<ByteRange>, body: ResponseBody) -> Response<ResponseBody> {
+    let mut response = describe(file, range, body);
     let headers = response.headers_mut();
-    let insert = |headers: &mut HeaderMap, name: header::HeaderName, value: String| {
-        if let Ok(value) = value.parse() {
-            headers.insert(name, value);
-        }
-    };
-    insert(headers, header::ETAG, tag(&stat.root));
-    insert(headers, header::ACCEPT_RANGES, "bytes".into());
-    insert(headers, header::HeaderName::from_static("x-version"), stat.version.to_string());
-    if let Some((offset, length)) = range {
-        insert(headers, header::CONTENT_TYPE, "application/octet-stream".into());
-        // Browsers must never render an uploaded file as a page of this host.
-        insert(headers, header::X_CONTENT_TYPE_OPTIONS, "nosniff".into());
-        insert(headers, header::CONTENT_LENGTH, length.to_string());
-        if status == StatusCode::PARTIAL_CONTENT {
-            let range = format!("bytes {offset}-{}/{}", offset + length.max(1) - 1, stat.size);
-            insert(headers, header::CONTENT_RANGE, range);
-        }
+    set(headers, header::ETAG, tag(&file.root));
+    set(headers, "x-version", file.version.to_string());
+    // From the time alone, a cache would guess for how long the file stays the same.
+    headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache"));
+    if range.is_some() {
+        headers.entry(header::CONTENT_TYPE).or_insert(HeaderValue::from_static("application/octet-stream"));
     }
     response
 }

@@ -2,7 +2,7 @@
 //!
 //! | request | does |
 //! |---|---|
-//! | `GET`, `HEAD /files/<name>` | the file; `Range` of one range (206, 416), `If-Range`; its BLAKE3 root is the `ETag`, so `If-None-Match` (304) |
+//! | `GET`, `HEAD /files/<name>` | the file; `Range` of one range (206, 416), `If-Range`; its BLAKE3 root is the `ETag`, so `If-None-Match` (304). Also the time, and the type and other headers of its upload |
 //! | `PUT`, `POST /files/<name>` | stores the body; `If-None-Match: *` only where nothing is, `If-Match: "<root>"` only over that; 412 otherwise |
 //! | `DELETE /files/<name>` | deletes it; with `If-Match` only that content, 412 otherwise |
 //! | `GET /files?prefix=&after=&limit=` | `{"files":[..],"after":<name or null>}`; with `delimiter=/` also `"folders":[..]` |
@@ -23,11 +23,10 @@
 mod files;
 mod keyed;
 mod problem;
-mod range;
-mod replies;
 mod routes;
 mod upload;
 
+use super::bodies::ResponseBody;
 use super::state::GatewayState;
 use crate::http::server::auth;
 use crate::http::server::exchange::{self, ExchangeRules};
@@ -39,7 +38,6 @@ use axum::body::Body;
 use bytes::Bytes;
 use hyper::{Request, Response, StatusCode};
 use problem::{GatewayProblem, HttpResult};
-use replies::ResponseBody;
 use std::io;
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Error responses in JSON.
 
-use super::replies::{ResponseBody, json};
+use super::super::bodies::{ResponseBody, json};
 use crate::access_key;
 use crate::error::Effect;
 use crate::http::server::auth::AccessError;

@@ -1,9 +1,9 @@
 //! Routes HTTP requests by path.
 
+use super::super::bodies::{ResponseBody, discard, json, whole};
 use super::super::node_request::{ask, ask_line};
 use super::super::state::GatewayState;
 use super::problem::{GatewayProblem, HttpResult};
-use super::replies::{ResponseBody, json, whole};
 use super::{files, upload};
 use crate::http::IDEMPOTENCY_KEY;
 use crate::http::server::meaning::{self, OtherMeaning};
@@ -24,7 +24,7 @@ pub(super) async fn answer(request: Request<Body>, shared: &Arc<GatewayState>) -
     if matches!(method, Method::PUT | Method::POST | Method::DELETE)
         && let Err(other) = check_meaning(&request)
     {
-        upload::discard(request).await;
+        discard(request).await;
         return Err(other.into());
     }
     if let Some(text) = path.strip_prefix("/files/").filter(|text| !text.is_empty()) {

@@ -1,30 +1,25 @@
 //! File uploads.
 
+use super::super::bodies::{discard, json, next};
+use super::super::headers::{CONTENT_HEADERS, labels_of};
 use super::super::node_connection::NodeConnection;
 use super::super::options::GatewayLimits;
 use super::super::state::GatewayState;
 use super::files::{expected, stat, tag};
 use super::problem::{GatewayProblem, HttpResult};
-use super::replies::json;
-use crate::http::server::meaning::check_headers;
+use crate::service::ring::catalog::Labels;
 use crate::service::ring::client::{broken, frame_head};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::{PushReceipt, accepted};
+use crate::service::ring::text::json::{LabelledPush, labels_line};
 use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, ExpectedVersion, RingRequest as Line, SIZE_MAX};
 use axum::body::{Body, HttpBody};
 use bytes::{Bytes, BytesMut};
-use http_body_util::BodyExt;
 use hyper::header::{self, HeaderMap};
-use hyper::{Method, Request, StatusCode};
+use hyper::{Request, StatusCode};
 use serde_json::json;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::timeout;
-
-/// Time limit for reading the rest of a rejected body. Closing while the client still sends would reset the connection
-/// and discard the response.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn put(shared: &Arc<GatewayState>, name: FileName, request: Request<Body>) -> HttpResult {
     let (head, mut body) = request.into_parts();
@@ -35,17 +30,9 @@ pub(super) async fn put(shared: &Arc<GatewayState>, name: FileName, request: Req
     answer
 }
 
-/// Reads the rest of a refused request.
-pub(super) async fn discard(mut request: Request<Body>) {
-    // A client that waits for `100 Continue` has sent no body, and reading would make it send one.
-    if !request.headers().contains_key(header::EXPECT) {
-        let rest = async { while let Some(Ok(_)) = request.body_mut().frame().await {} };
-        let _ = timeout(DRAIN_TIMEOUT, rest).await; // as much as there is time for
-    }
-}
-
 async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, body: &mut Body) -> HttpResult {
     check_plain(headers)?;
+    let labels = kept_headers(headers)?;
     let expected = expected(shared, &name, headers).await?;
     let (size, early) = match declared(headers, body)? {
         Some(size) => (Some(size), Bytes::new()),
@@ -62,7 +49,12 @@ async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, 
         None => stat(shared, &name).await.is_err_and(|trouble| trouble.code() == Some(ErrorCode::NotFound)),
     };
     let mut link = shared.nodes.open(&mut shared.nodes.order(Some(&name))).await?;
-    let pushed = push(&mut link, &Line::push(name.clone(), size, expected), (early, body), &shared.limits).await?;
+    // The versions that do not tell their cluster have no labels either.
+    let (line, end) = match link.cluster.is_none() || labels == Labels::default() {
+        true => (Line::push(name.clone(), size, expected), String::new()),
+        false => (Line::PushLabelled(LabelledPush::of_file(name.clone(), size, expected)), labels_line(&labels)),
+    };
+    let pushed = push(&mut link, (&line, &end), (early, body), &shared.limits).await?;
     let PushReceipt { size, root, version, copies, durability, .. } = pushed;
     let told = json!({
         "name": name.as_str(), "size": size, "root": root, "version": version, "copies": copies,
@@ -73,6 +65,16 @@ async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, 
         response.headers_mut().insert(header::ETAG, tag);
     }
     Ok(response)
+}
+
+/// Returns the headers that a download will get again.
+fn kept_headers(headers: &HeaderMap) -> Result<Labels, GatewayProblem> {
+    // curl and other clients send this type for any body, if the user has named none.
+    let is_form = headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/x-www-form-urlencoded");
+    // Only encodings that change nothing come this far.
+    let is_kept = |name: &str| name != "content-encoding" && !(is_form && name == "content-type");
+    labels_of(headers, |name| CONTENT_HEADERS.contains(&name) && is_kept(name))
+        .map_err(|why| GatewayProblem::new(StatusCode::BAD_REQUEST, "header", why))
 }
 
 /// Refuses a type of body that wraps the file's content, or a part of it.
@@ -119,26 +121,6 @@ fn declared(headers: &HeaderMap, body: &Body) -> Result<Option<u64>, GatewayProb
     }
 }
 
-/// Returns the next bytes of a body, at least one. An empty frame would end a stream.
-async fn next(body: &mut Body, within: Duration) -> Result<Option<Bytes>, ClientError> {
-    loop {
-        match timeout(within, body.frame()).await {
-            Err(_) => return Err(ClientError::Local(format!("no body data arrived for {within:?}"))),
-            Ok(None) => return Ok(None),
-            Ok(Some(Err(error))) => return Err(ClientError::Local(format!("cannot read the body: {error}"))),
-            Ok(Some(Ok(frame))) => {
-                // A checksum may follow the body without a `Trailer` header.
-                if let Some(Err(other)) = frame.trailers_ref().map(|fields| check_headers(&Method::PUT, fields)) {
-                    return Err(ClientError::Local(format!("{}: {}", other.cause, other.remedy)));
-                }
-                if let Some(bytes) = frame.into_data().ok().filter(|bytes| !bytes.is_empty()) {
-                    return Ok(Some(bytes));
-                }
-            }
-        }
-    }
-}
-
 /// Reads the start of a body without a declared length. Also returns the length, if the body ends soon.
 async fn hold(body: &mut Body, limits: &GatewayLimits) -> Result<(Option<u64>, Bytes), ClientError> {
     let mut held = BytesMut::new();
@@ -151,19 +133,22 @@ async fn hold(body: &mut Body, limits: &GatewayLimits) -> Result<(Option<u64>, B
     Ok((None, held.freeze()))
 }
 
-/// Sends a push and reads its receipt. The node gets the last bytes only when the body has ended as it should.
+/// Sends a push with the `end` behind its body, and reads the receipt. The node gets the last bytes only when the body has ended as it should.
 async fn push(
     link: &mut NodeConnection,
-    line: &Line,
+    (line, end): (&Line, &str),
     (mut held, body): (Bytes, &mut Body),
     limits: &GatewayLimits,
 ) -> Result<PushReceipt, ClientError> {
-    let (node, is_stream, mut sent) = (link.node.clone(), matches!(line, Line::PushStream { .. }), 0);
+    let (node, is_stream, mut sent) = (link.node.clone(), line.has_frames(), 0);
     let lost = |error| broken(line, false, &node, error);
     // The line alone completes an empty file.
     if !is_stream && line.body() == 0 {
         return match next(body, limits.stall_timeout).await? {
-            None => PushReceipt::read(&link.ask(line, limits.answer_timeout).await?),
+            None => {
+                link.say(format!("{line}\n{end}")).await.map_err(lost)?;
+                PushReceipt::read(&link.reply(line, limits.answer_timeout).await?)
+            }
             Some(_) => Err(ClientError::Local("the body is longer than 0 bytes".into())),
         };
     }
@@ -196,5 +181,6 @@ async fn push(
     if is_stream {
         link.say(frame_head(0)).await.map_err(lost)?;
     }
+    link.say(end).await.map_err(lost)?;
     PushReceipt::read(&link.reply(line, limits.answer_timeout).await?)
 }

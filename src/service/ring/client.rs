@@ -49,19 +49,28 @@ impl<'r> ReplyLines<'r> {
         ReplyLines { request, lines: Vec::new(), bytes: 0 }
     }
 
+    /// Returns whether the line only shows that the node still works on the request.
+    pub(crate) fn is_progress(&self, line: &str) -> bool {
+        line.is_empty() && matches!(self.request, RingRequest::Json(_))
+    }
+
     /// Adds a line without its line break. Returns all lines with the last one.
     ///
     /// # Errors
     /// The node has refused the request, or the reply does not end.
     pub(crate) fn add(&mut self, line: String) -> Result<Option<Vec<String>>, ClientError> {
         use RingRequest::{Explain, ListPage, Manifest, Netmap, Push, PushIf, PushStream, Status, Walk, WhatIf};
+        if self.is_progress(&line) {
+            return Ok(None);
+        }
         if self.lines.is_empty() {
             accepted(&line)?;
         }
         self.bytes += line.len() + size_of::<String>();
         let is_last = match self.request {
             _ if self.bytes > REPLY_BYTES_MAX => return Err(ClientError::Unexpected("lines without an end".into())),
-            RingRequest::ScrubList(_) => line.starts_with(OK),
+            RingRequest::ScrubList(_) | RingRequest::Json(_) => line.starts_with(OK),
+            RingRequest::PushLabelled(_) | RingRequest::SigningKeys(_) => line == OK,
             ListPage(_) | RingRequest::ListDeleted(_) => matches!(ListLine::read(&line)?, ListLine::End(_)),
             Push { .. } | PushIf { .. } | PushStream { .. } | Manifest(_) | Explain(_) => line == OK,
             Status | Netmap { .. } | Walk | WhatIf(_) => line == OK,

@@ -155,3 +155,47 @@ fn a_pipe_needs_no_temporary_file() {
     drop(pipe);
     assert!(push.wait().expect("ends").success() && desk.ring.pull(0, "piped") == large);
 }
+
+#[test]
+fn times_and_modes_come_back_on_request_also_after_a_change_of_only_these() {
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
+    use std::time::{Duration, UNIX_EPOCH};
+    let desk = Desk::new();
+    desk.write("tools/run", b"echo");
+    let about =
+        |path| fs::metadata(desk.dir.join(path)).map(|it| (it.mode() & 0o7777, it.modified().unwrap())).unwrap();
+    for (mode, time) in
+        [(0o4755, UNIX_EPOCH + Duration::new(1_000_000_000, 5)), (0o640, UNIX_EPOCH - Duration::new(9, 1))]
+    {
+        let file = fs::File::open(desk.dir.join("tools/run")).unwrap();
+        file.set_modified(time).and_then(|()| file.set_permissions(fs::Permissions::from_mode(mode))).unwrap();
+        desk.run("push -r tools", 0);
+        desk.run("pull -r tools --output kept --preserve", 0);
+        desk.run("pull tools/run --output one --preserve", 0);
+        assert_eq!([about("kept/run"), about("one")], [(mode & 0o777, time); 2]);
+    }
+    desk.run("pull -r tools --output plain", 0);
+    assert_eq!(about("plain/run").0, 0o600);
+}
+
+#[test]
+fn nothing_is_stored_without_the_line_of_labels_and_no_body_is_read_as_a_request() {
+    let desk = Desk::new();
+    let push = |target: &str, rest: &str| {
+        desk.ring
+            .text(0, &format!("FILE PUSH json {{\"name\":\"a\",\"size\":10,\"target\":{target}}}\nNODE PING\n{rest}"))
+    };
+    let labels = "{\"tag\":\"t\",\"attributes\":{}}\n";
+    for rest in ["", "NODE PING\n", labels.trim_end()] {
+        let answer = push("\"file\"", rest);
+        assert!(
+            answer.starts_with("ERR") && answer.contains("nothing was stored") && !answer.contains("PONG"),
+            "{answer}"
+        );
+    }
+    let no_upload =
+        push(r#"{"part":[{"incarnation":{"node":1,"number":1},"number":1},1]}"#, &format!("{labels}NODE PING\n"));
+    assert_eq!(no_upload, "ERR NOT-FOUND the upload has ended\nPONG\n");
+    assert_eq!(desk.ring.text(0, "FILE PULL a\n"), "ERR file not found\n");
+    assert!(push("\"file\"", &format!("{labels}FILE JSON {{\"describe\":\"a\"}}\n")).contains("\"tag\":\"t\""));
+}

@@ -99,9 +99,40 @@ pub enum Command {
         name: FileName,
         undo_ms: u64,
     },
+    /// As `Store`, but only while the name of some file begins with `folder`. Needs level 3.
+    StoreIn {
+        folder: FileName,
+        file: NewFile,
+        extent: Extent,
+        settlement: Settlement,
+    },
+    /// As `CompleteUpload`, but only while the name of some file begins with `folder`. Needs level 3.
+    CompleteIn {
+        folder: FileName,
+        completion: Completion,
+    },
+    /// Deletes the file that marks a folder, unless the name of another file begins with its name. Needs level 3.
+    DeleteFolder {
+        name: FileName,
+        undo_ms: u64,
+    },
+    /// Gives the `expected` version of a file other labels, and a new version. No undo reverses that. Needs level 3.
+    SetLabels {
+        name: FileName,
+        expected: u64,
+        labels: Labels,
+        mtime_ms: u64,
+    },
 }
 
-/// The first byte of an encoded [`Command::Undelete`].
+impl Command {
+    pub fn needs_level_3(&self) -> bool {
+        use Command::{CompleteIn, DeleteFolder, SetLabels, StoreIn, Undelete};
+        matches!(self, Undelete { .. } | StoreIn { .. } | CompleteIn { .. } | DeleteFolder { .. } | SetLabels { .. })
+    }
+}
+
+/// The first byte of an encoded [`Command::Undelete`]. All later commands need its level, too.
 pub(super) const UNDELETE_TAG: u8 = 19;
 
 /// A content of the first ring.
@@ -218,6 +249,10 @@ pub enum Refusal {
     NoUpload,
     #[error("another change came first")]
     Outdated,
+    #[error("the folder does not exist")]
+    NoFolder,
+    #[error("the folder is not empty")]
+    NotEmpty,
 }
 
 impl Refusal {

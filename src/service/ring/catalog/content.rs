@@ -65,6 +65,29 @@ pub struct Content {
     pub is_restored: bool,
 }
 
+/// What clients learn about a content.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Description {
+    pub version: u64,
+    /// The length in bytes.
+    pub size: u64,
+    /// The BLAKE3 hash, as `b3sum` prints it.
+    pub root: String,
+    /// Milliseconds since 1970.
+    pub mtime_ms: u64,
+    /// The upload that has built the content.
+    pub upload: Option<PushId>,
+    pub labels: Labels,
+}
+
+impl Content {
+    pub fn description(&self) -> Description {
+        let Content { version, size, mtime_ms, upload, .. } = *self;
+        let (root, labels) = (blake3::Hash::from(self.root).to_string(), self.labels.clone());
+        Description { version, size, root, mtime_ms, upload, labels }
+    }
+}
+
 /// A content with its extents: all that a download needs.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct File {
@@ -99,7 +122,7 @@ impl Extent {
 }
 
 impl Labels {
-    pub(super) fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         let attributes: usize = self.attributes.iter().map(|(name, value)| name.len().max(1) + value.len()).sum();
         attributes <= ATTRIBUTES_BYTES_MAX && self.tag.as_ref().is_none_or(|tag| tag.len() <= TAG_BYTES_MAX)
     }

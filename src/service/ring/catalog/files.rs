@@ -4,8 +4,8 @@
 //! Each change returns the contents that are gone for good; the caller removes their extents.
 
 use super::command::Refusal;
-use super::content::Content;
-use super::query::{ListQuery, Totals};
+use super::content::{Content, Labels};
+use super::query::{ListEntry, ListQuery, Totals};
 use super::table::{Rows, Table};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::ExpectedVersion;
@@ -31,6 +31,19 @@ struct OlderContent {
 pub(super) enum Found {
     File(FileName, Content),
     Folder(String),
+}
+
+impl Found {
+    /// Leaves out the attributes, which would make a page long.
+    pub(super) fn described(self) -> ListEntry {
+        match self {
+            Found::Folder(name) => ListEntry::Folder(name),
+            Found::File(name, mut content) => {
+                content.labels.attributes.clear();
+                ListEntry::File(name, content.description())
+            }
+        }
+    }
 }
 
 /// See the module.
@@ -112,11 +125,23 @@ impl Files {
     pub(super) fn supersede(&mut self, name: &FileName, content: &Content, until: Option<u64>) -> Vec<Content> {
         let mut gone = Vec::new();
         if let Some(last) = self.take_current(name).or_else(|| self.take_older(key(name), Displaced::Deleted)) {
-            let is_equal = (last.root, last.size, &last.labels) == (content.root, content.size, &content.labels);
+            let is_equal = (last.root, last.size) == (content.root, content.size);
             gone = self.keep(name, if is_equal { Displaced::Repeated } else { Displaced::Replaced }, last, until);
         }
         gone.extend(self.put(name, content, until));
         gone
+    }
+
+    /// Changes what is said about the current content.
+    pub(super) fn relabel(&mut self, name: &FileName, version: u64, labels: Labels, mtime_ms: u64) {
+        if let Some(content) = self.get(name) {
+            self.current.insert(key(name), &Content { version, labels, mtime_ms, is_restored: false, ..content });
+        }
+    }
+
+    /// Iterates over the names that begin with `folder`.
+    pub(super) fn names_below(&self, folder: &FileName) -> impl Iterator<Item = &[u8]> {
+        self.current.below(key(folder)).map(|(name, _)| name)
     }
 
     /// Returns whether the newest content of this name is still here, be it deleted.

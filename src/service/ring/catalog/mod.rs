@@ -46,6 +46,7 @@ mod state;
 
 mod command;
 mod content;
+mod multipart;
 mod query;
 
 mod changes;
@@ -61,10 +62,11 @@ mod table;
 
 pub use calls::{CHANNEL, answer, outcome, proposal, question};
 pub use command::{Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement};
-pub use content::{Chunk, Content, Extent, File, FilePart, Labels};
+pub use content::{Chunk, Content, Description, Extent, File, FilePart, Labels};
+pub use multipart::{PartChoice, UploadPart, UploadRow};
 pub use query::{
-    Answer, Change, ChunkRecord, ListQuery, Listed, NodeState, Overview, Page, PendingMove, Query, RingNode, Standing,
-    Totals, Verdict,
+    Answer, Change, ChunkRecord, ListEntry, ListQuery, Listed, NodeState, Overview, Page, PendingMove, Query, RingNode,
+    Standing, Totals, Verdict,
 };
 #[cfg(feature = "lab")]
 pub use state::Mutant;

@@ -1,6 +1,7 @@
 //! Questions to a replica of the catalog, and their answers.
 
-use super::content::{Extent, File};
+use super::content::{Description, Extent, File};
+use super::multipart::{PartChoice, UploadPart, UploadRow};
 use crate::id::{Incarnation, NodeId};
 use crate::service::ring::hashing::Hash;
 use crate::service::ring::manifest::PushId;
@@ -41,6 +42,26 @@ pub enum Query {
     Overview,
     /// The deleted files that an undo can bring back, as [`Answer::List`] without folders.
     Deleted(ListQuery),
+    /// As `List`, with the tag of each file.
+    Described(ListQuery),
+    /// The parts of a client's upload for this name, behind the number `after`.
+    Parts {
+        upload: PushId,
+        name: FileName,
+        after: u16,
+        limit: u16,
+    },
+    /// The uploads of clients whose names begin with `prefix`, in the order of their ids.
+    Uploads {
+        prefix: String,
+        after: Option<PushId>,
+    },
+    /// The chosen parts of an upload, as [`Answer::File`] without a real root. No file if they have changed.
+    Assembly {
+        upload: PushId,
+        name: FileName,
+        choice: PartChoice,
+    },
 }
 
 /// The answer to a [`Query`].
@@ -61,6 +82,11 @@ pub enum Answer {
     Overview(Overview),
     /// The query cannot be decoded.
     Invalid,
+    Described(Page<ListEntry>),
+    /// The upload's tag and its parts; `None` if the name has no such upload.
+    Parts(Option<(Option<String>, Page<UploadPart>)>),
+    /// The rows, and the id behind which the list goes on. A page may be empty.
+    Uploads(Vec<UploadRow>, Option<PushId>),
 }
 
 /// Up to 1,000 rows.
@@ -101,6 +127,16 @@ pub enum Listed {
         parts: u64,
         copies: u8,
     },
+    /// The common start of some names. It ends with the delimiter.
+    Folder(String),
+}
+
+/// A row of a list with tags.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ListEntry {
+    /// The description has no attributes.
+    File(FileName, Description),
     /// The common start of some names. It ends with the delimiter.
     Folder(String),
 }

@@ -8,6 +8,7 @@ use super::command::{
 use super::content::{Content, EXTENTS_MAX, Extent, File, Labels, are_valid_holders, size_of};
 use super::extents::Extents;
 use super::files::{Displaced, Files, Found};
+use super::multipart::{PartChoice, UploadPart};
 use super::nodes::Nodes;
 use super::open_pushes::{self, OpenPushes};
 use super::query::{
@@ -36,7 +37,7 @@ pub const BYTES_MAX: &str = "ring.catalog_bytes_max";
 pub const USUAL_BUDGET: u64 = 1 << 30;
 /// The cluster level that all commands need.
 pub const LEVEL: u8 = 2;
-/// From this level on, an undo gives the last different content, and [`Command::Undelete`] exists.
+/// From this level on, an undo gives the last different content, and the commands from [`Command::Undelete`] on exist.
 const UNDO_LEVEL: u8 = 3;
 
 /// Maximum number of parts in one command, and about so many extents expire with one entry.
@@ -167,6 +168,24 @@ impl Catalog {
             }
             Command::Undo { name, undo_ms } => return self.undo(at, name, None, undo_ms),
             Command::Undelete { name, undo_ms } => return self.undo(at, name, Some(ExpectedVersion::Nothing), undo_ms),
+            Command::StoreIn { folder, file, extent, settlement } => {
+                return self.end_push(at, extent, &settlement, |it, extent| {
+                    it.check_folder(&folder).and_then(|()| it.store(at, file, extent))
+                });
+            }
+            Command::CompleteIn { folder, completion } => {
+                return self.check_folder(&folder).and_then(|()| self.complete(at, completion));
+            }
+            Command::DeleteFolder { name, undo_ms } => {
+                check(self.files.names_below(&name).all(|it| it == name.as_str().as_bytes()), Refusal::NotEmpty)?;
+                return self.perform(at, Command::Delete { name, expected: None, undo_ms });
+            }
+            Command::SetLabels { name, expected, labels, mtime_ms } => {
+                check(labels.is_valid(), Refusal::Invalid)?;
+                let version = self.files.next_version(&name, Some(ExpectedVersion::Version(expected)), at)?;
+                self.files.relabel(&name, version, labels, mtime_ms);
+                return Ok(self.file_changed(at, name, version, Vec::new()));
+            }
             Command::Restore { name, file } => return self.restore_file(at, name, file),
             Command::BeginUpload { id, name, labels, follows_push } => {
                 check(labels.is_valid() && self.uploads.get(id).is_none(), Refusal::Invalid)?;
@@ -243,6 +262,10 @@ impl Catalog {
         check(extent.is_valid() && !is_used, Refusal::Invalid)?;
         self.head.nodes.check_present(extent.held().map(|(node, _)| node))?;
         self.check_room()
+    }
+
+    fn check_folder(&self, folder: &FileName) -> Decided<()> {
+        check(self.files.names_below(folder).next().is_some(), Refusal::NoFolder)
     }
 
     /// One command may exceed the budget. So a full catalog is simple to recognise: it refuses all new contents.
@@ -474,12 +497,47 @@ impl Catalog {
                 changes => Answer::Changes(changes),
             },
             Query::Overview => Answer::Overview(self.overview()),
+            Query::Described(list) => {
+                Answer::Described(Page::of(self.files.list(list).map(Found::described), list.limit as usize))
+            }
+            Query::Parts { upload, name, after, limit } => {
+                Answer::Parts(self.uploads.of_client(*upload, name).map(|found| {
+                    let parts = self.uploads.extents(*upload, *after).map(|extent| self.upload_part(extent));
+                    (found.labels.tag, Page::of(parts, (*limit).into()))
+                }))
+            }
+            Query::Uploads { prefix, after } => {
+                let (rows, next) = self.uploads.list(prefix, *after);
+                Answer::Uploads(rows, next)
+            }
+            Query::Assembly { upload, name, choice } => Answer::File(self.assembly(*upload, name, choice)),
         })
     }
 
     fn file(&self, content: Content) -> File {
         let extents = content.pushes.iter().filter_map(|push| Some(self.extents.get(*push)?.1)).collect();
         File { content, extents }
+    }
+
+    fn upload_part(&self, (number, tag, push): NumberedExtent) -> UploadPart {
+        UploadPart { number, tag, size: self.extents.get(push).map_or(0, |(_, extent)| extent.layout.size()) }
+    }
+
+    /// Returns the file that the chosen extents of an upload would be.
+    fn assembly(&self, upload: PushId, name: &FileName, choice: &PartChoice) -> Option<File> {
+        self.uploads.of_client(upload, name)?;
+        let chosen = Vec::from_iter(self.uploads.extents(upload, 0).filter(|(number, ..)| choice.contains(*number)));
+        if PartChoice::of(chosen.iter().map(|(number, tag, _)| (*number, tag.as_deref()))) != *choice {
+            return None;
+        }
+        let pushes = Vec::from_iter(chosen.into_iter().map(|(.., push)| push));
+        // A read that looks the file up again compares the roots. Equal extents have equal bytes.
+        let (root, labels) = (blake3::hash(&encoded(&pushes)).into(), Labels::default());
+        let content =
+            Content { version: 0, size: 0, root, mtime_ms: 0, pushes, upload: None, labels, is_restored: false };
+        let mut file = self.file(content);
+        file.content.size = size_of(&file.extents)?;
+        Some(file)
     }
 
     fn standing(&self, push: PushId) -> Option<Standing> {
@@ -632,7 +690,7 @@ impl StateMachine for Catalog {
     }
 
     fn needs_room(&self, command: &[u8]) -> bool {
-        matches!(whole(command), Ok(Command::Store { .. } | Command::AddExtent { .. }))
+        matches!(whole(command), Ok(Command::Store { .. } | Command::StoreIn { .. } | Command::AddExtent { .. }))
     }
 
     fn budget(&self) -> Option<(&'static str, u64, u64)> {
@@ -640,7 +698,7 @@ impl StateMachine for Catalog {
     }
 
     fn level_of(&self, command: &[u8]) -> u8 {
-        if command.first() == Some(&UNDELETE_TAG) { UNDO_LEVEL } else { LEVEL }
+        if command.first() >= Some(&UNDELETE_TAG) { UNDO_LEVEL } else { LEVEL }
     }
 
     fn set_level(&mut self, level: u8) {

@@ -2,7 +2,7 @@
 //! the budget need only the bytes.
 
 use crate::codec::put_head;
-use crate::id::Incarnation;
+use crate::id::{Incarnation, NodeId};
 use crate::service::ring::manifest::PushId;
 use crate::shared_tree::{Leaf, SharedTree};
 use serde::Serialize;
@@ -190,6 +190,12 @@ pub(super) fn entry_key(entry: Incarnation) -> Vec<u8> {
 /// Returns a key in the order of the pushes.
 pub(super) fn push_key(push: PushId) -> Vec<u8> {
     [&entry_key(push.incarnation), &push.number.to_be_bytes()[..]].concat()
+}
+
+/// Reverses [`push_key`].
+pub(super) fn push_in(key: &[u8]) -> Option<PushId> {
+    let [node, incarnation, number] = <[[u8; 8]; 3]>::try_from(key.as_chunks().0).ok()?.map(u64::from_be_bytes);
+    Some(PushId { incarnation: Incarnation::new(NodeId(node), incarnation), number })
 }
 
 /// Returns the key of a numbered row that belongs to a push.

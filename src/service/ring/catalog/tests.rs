@@ -616,3 +616,64 @@ fn undelete_needs_level_3_and_brings_back_only_the_deleted_content() {
     ring.apply(Command::Delete { name: name("a"), expected: None, undo_ms: 0 }).unwrap();
     assert_eq!(ring.apply(undelete), Err(Refusal::NothingBefore));
 }
+
+fn store_in(ring: &mut Ring, folder: &str, text: &str) -> Result<Outcome, Refusal> {
+    let extent = ring.extent(1);
+    ring.apply(Command::StoreIn { folder: name(folder), file: new_file(text), extent, settlement: ring.settlement() })
+}
+
+#[test]
+fn a_folder_takes_files_only_while_it_exists_and_ends_only_when_it_is_empty() {
+    let (mut ring, delete_folder) = (Ring::new(), || Command::DeleteFolder { name: name("b/"), undo_ms: UNDO_MS });
+    ring.store("b", 1);
+    ring.store("b0", 1);
+    assert_eq!(store_in(&mut ring, "b/", "b/x"), Err(Refusal::NoFolder));
+    ring.store("b/", 0);
+    store_in(&mut ring, "b/", "b/x").unwrap();
+    assert_eq!(ring.apply(delete_folder()), Err(Refusal::NotEmpty));
+    let upload = ring.begin_upload("b/y", false);
+    let completion = Completion { upload, pushes: vec![ring.add(upload, 1, 1).unwrap()], file: new_file("b/y") };
+    ring.apply(delete("b/x")).unwrap();
+    ring.apply(delete_folder()).unwrap();
+    assert_eq!(ring.apply(delete_folder()), Err(Refusal::NotFound));
+    let complete = Command::CompleteIn { folder: name("b/"), completion };
+    assert!(complete.needs_level_3() && ring.catalog.level_of(&postcard::to_stdvec(&complete).unwrap()) == 3);
+    assert_eq!(ring.apply(complete), Err(Refusal::NoFolder));
+}
+
+#[test]
+fn new_labels_need_the_version_and_keep_the_bytes_and_the_undo() {
+    let mut ring = Ring::new();
+    let content = |ring: &Ring| match ring.catalog.answer(0, &Query::File(name("a"))) {
+        Some(Answer::File(Some(file))) => file.content,
+        other => panic!("{other:?}"),
+    };
+    ring.store("a", 1);
+    ring.store("a", 2);
+    let (before, labels) = (content(&ring), Labels { tag: Some("new".into()), ..Labels::default() });
+    let set = Command::SetLabels { name: name("a"), expected: before.version, labels: labels.clone(), mtime_ms: 77 };
+    assert_eq!(ring.apply(set.clone()), Ok(Outcome::Version(ring.index)));
+    assert_eq!(content(&ring), Content { version: ring.index, labels, mtime_ms: 77, ..before });
+    assert!(matches!(ring.apply(set), Err(Refusal::Version(_))));
+    ring.apply(undo("a")).unwrap();
+    assert_eq!(content(&ring).size, 1);
+}
+
+#[test]
+fn an_upload_answers_only_under_its_name_and_for_the_parts_that_the_client_has_seen() {
+    let mut ring = Ring::new();
+    let (upload, stream) = (ring.begin_upload("a", false), ring.begin_upload("a", true));
+    for (upload, number) in [(upload, 1), (upload, 70), (upload, 10_000), (stream, 1)] {
+        ring.add(upload, number, number.into()).unwrap();
+    }
+    let size = |upload, text, parts: &[(u16, Option<&str>)]| {
+        let query = Query::Assembly { upload, name: name(text), choice: PartChoice::of(parts.iter().copied()) };
+        let Some(Answer::File(file)) = ring.catalog.answer(0, &query) else { panic!("{query:?}") };
+        file.map(|file| file.content.size)
+    };
+    assert_eq!(size(upload, "a", &[(1, None), (10_000, None)]), Some(10_001));
+    assert_eq!([size(upload, "a", &[(1, Some("older"))]), size(upload, "a", &[(1, None), (2, None)])], [None; 2]);
+    assert_eq!([size(upload, "b", &[(1, None)]), size(stream, "a", &[(1, None)])], [None; 2]);
+    let listed = ring.catalog.answer(0, &Query::Uploads { prefix: "a".into(), after: None });
+    assert_eq!(listed, Some(Answer::Uploads(vec![UploadRow { id: upload, name: name("a"), tag: None }], None)));
+}

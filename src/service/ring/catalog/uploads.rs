@@ -1,7 +1,9 @@
 //! Uploads: contents that are built from several pushes, because their length is unknown or their parts come in any order.
 
 use super::content::Labels;
-use super::table::{Rows, Table, entry_key, numbered_key, push_key};
+use super::multipart::UploadRow;
+use super::query::{PAGE_ROWS_MAX, Page};
+use super::table::{Rows, Table, entry_key, numbered_key, push_in, push_key};
 use crate::id::Incarnation;
 use crate::service::ring::manifest::PushId;
 use crate::service::ring::name::FileName;
@@ -53,6 +55,22 @@ impl Uploads {
 
     pub(super) fn get(&self, id: PushId) -> Option<Upload> {
         self.by_id.get(&push_key(id))
+    }
+
+    /// Returns an upload for `name` whose parts a client sends. The upload of a stream belongs to its node.
+    pub(super) fn of_client(&self, id: PushId, name: &FileName) -> Option<Upload> {
+        self.get(id).filter(|upload| upload.until.is_some() && upload.name == *name)
+    }
+
+    /// Reads one page of all uploads, and returns those of clients whose names begin with `prefix`. Also returns the id
+    /// behind which the next page begins.
+    pub(super) fn list(&self, prefix: &str, after: Option<PushId>) -> (Vec<UploadRow>, Option<PushId>) {
+        let after = after.map(push_key).unwrap_or_default();
+        let rows = self.by_id.after(&after).filter_map(|(key, upload)| Some((push_in(key)?, upload)));
+        let Page { rows, has_more } = Page::of(rows, PAGE_ROWS_MAX);
+        let next = rows.last().map(|(id, _)| *id).filter(|_| has_more);
+        let rows = rows.into_iter().filter(|(_, it)| it.until.is_some() && it.name.as_str().starts_with(prefix));
+        (rows.map(|(id, upload)| UploadRow { id, name: upload.name, tag: upload.labels.tag }).collect(), next)
     }
 
     /// Iterates over the extents behind the number `after`.

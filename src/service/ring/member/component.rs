@@ -12,6 +12,7 @@ use super::disk_watch::DiskWatch;
 use super::env::{Env, Shared, TIMEOUT, time_for, unavailable};
 use super::fetches::{Fetches, Reason};
 use super::file_commands::FileCommands;
+use super::json_commands::JsonCommands;
 use super::keys::Keys;
 use super::memory::MEMORY_BYTES_MAX;
 use super::message::{FIRST_REFUSAL, Message, Request};
@@ -38,6 +39,7 @@ use crate::protocol::replicated_log::{
 };
 use crate::service::ring::catalog::{Answer, BYTES_MAX, NodeState, Query, USUAL_BUDGET};
 use crate::service::ring::chunk_store::{self, Ask, Damage, Response, StoreCallError, StoreError};
+use crate::service::ring::text::json::{JsonRequest, LabelledPush};
 use crate::service::ring::text::reply::{RingReply, fenced, removed};
 use crate::service::ring::text::{RequestParser, RingRequest};
 use crate::time::Time;
@@ -75,6 +77,7 @@ struct Machines {
     pushes: Pushes,
     pulls: Pulls,
     file_commands: FileCommands,
+    json_commands: JsonCommands,
     audits: Audits,
     copy_counts: CopyCounts,
     node_commands: NodeCommands,
@@ -157,11 +160,24 @@ impl Machines {
         }
         match request {
             _ if !is_open => env.it.clients.answer(id, unavailable("no quorum: nothing was done")),
-            RingRequest::Push { size, name } => self.pushes.begin(id, (name, Some(size), None), env),
-            RingRequest::PushIf { expected, size, name } => {
-                self.pushes.begin(id, (name, Some(size), Some(expected)), env)
+            RingRequest::Push { size, name } => {
+                self.pushes.begin(id, LabelledPush::of_file(name, Some(size), None), env)
             }
-            RingRequest::PushStream { expected, name } => self.pushes.begin(id, (name, None, expected), env),
+            RingRequest::PushIf { expected, size, name } => {
+                self.pushes.begin(id, LabelledPush::of_file(name, Some(size), Some(expected)), env)
+            }
+            RingRequest::PushStream { expected, name } => {
+                self.pushes.begin(id, LabelledPush::of_file(name, None, expected), env)
+            }
+            RingRequest::PushLabelled(push) => self.pushes.begin(id, push, env),
+            RingRequest::Json(JsonRequest::BeginUpload { name, labels }) => {
+                self.pushes.begin_upload(id, name, labels, env)
+            }
+            RingRequest::Json(JsonRequest::CompleteUpload(end)) => self.pulls.assemble(id, *end, env),
+            RingRequest::Json(JsonRequest::Read { name, offset, length }) => {
+                self.pulls.begin(id, name, RingView::Described(offset, length), env)
+            }
+            RingRequest::Json(request) => self.json_commands.begin(id, request, env),
             RingRequest::Pull(name) => self.pulls.begin(id, name, RingView::Whole, env),
             RingRequest::Get { offset, length, name } => {
                 self.pulls.begin(id, name, RingView::Range(offset, length), env)
@@ -325,6 +341,7 @@ impl Machines {
             Asker::Entry(first) => self.pushes.registered(first, &decided, env),
             Asker::Settlement => self.pushes.settled(&decided),
             Asker::FileCommand(id) => self.file_commands.decided(id, decided, env),
+            Asker::NewUpload(id, number) => self.pushes.upload_decided((id, number), decided, env),
             Asker::Audit(id, _) => self.audits.decided(id, decided, env),
             Asker::NodeCommand(id) => self.node_commands.decided(id, &decided, env),
             Asker::Move(round, _) => self.moves.decided(round, decided, env),
@@ -346,6 +363,7 @@ impl Machines {
             Asker::Push(id, ..) => self.pushes.found(id, found, env),
             Asker::Pull(id, _) => self.pulls.found(id, found, env),
             Asker::FileCommand(id) => self.file_commands.found(id, found, env),
+            Asker::JsonCommand(id) => self.json_commands.found(id, found, env),
             Asker::Audit(id, _) if self.copy_counts.is_counting(id) => self.copy_counts.found(id, found, env),
             Asker::Audit(id, _) => self.audits.found(id, found, env),
             Asker::NodeCommand(id) => self.node_commands.found(id, &found, env),

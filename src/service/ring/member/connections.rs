@@ -20,6 +20,7 @@ use crate::component::{StreamId, StreamInput, StreamOp};
 use crate::connection_limit::{ConnectionId, ConnectionLimit, NoRoom};
 use crate::protocol::client_access::ClientAccess;
 use crate::protocol::replicated_log::Consistency;
+use crate::service::ring::catalog::Labels;
 use crate::service::ring::text::reply::{ErrorCode, RingReply, error, error_with_code};
 use crate::service::ring::text::{AfterError, InvalidRequest, ParsedInput, RequestParser, RingRequest};
 use crate::time::Time;
@@ -456,6 +457,11 @@ impl Connections {
                 Body::Later
             }
         }
+    }
+
+    /// Returns the labels that have followed the body of a push.
+    pub(super) fn labels(&self, id: ClientId) -> Labels {
+        self.get(id).map(|client| client.parser.labels()).unwrap_or_default()
     }
 
     // --- replies ---

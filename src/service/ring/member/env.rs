@@ -115,7 +115,7 @@ impl<C: Host> Env<'_, '_, C> {
 
     /// Proposes a command once. The outcome arrives as [`Signal::Decided`].
     pub(super) fn propose(&mut self, command: &Command, asker: Asker) {
-        let is_new = matches!(command, Command::Undelete { .. });
+        let is_new = command.needs_level_3();
         let fence = asker.client().and_then(|id| self.it.clients.key(id)).map(fence_of);
         self.cx.call(catalog::proposal(command).fenced(fence.as_ref()), self.deadline(asker), move |result| {
             let decided = match result {

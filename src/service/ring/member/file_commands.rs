@@ -63,6 +63,7 @@ impl FileCommands {
         let is_conditional = matches!(self.0.remove(&id), Some(Running::DeleteIf));
         let reply = match decided {
             Ok((Outcome::Version(version), _)) => RingReply::Version(version),
+            Ok((Outcome::Done, _)) => "OK\n".into(),
             Err(Failure::Unsupported(why)) => error(&format!("{why} (nothing was done)")).into(),
             Err(Failure::Refused(why @ Refusal::NotFound)) if is_conditional => conflict(&why).into(),
             Err(Failure::Refused(why)) => refused(&why).into(),

@@ -8,7 +8,7 @@ use crate::access_key::{
 use crate::protocol::access_keys::question;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::ring::text::RingRequest;
-use crate::service::ring::text::reply::{ErrorCode, error_with_code};
+use crate::service::ring::text::reply::{self, ErrorCode, error_with_code};
 use crate::time::Time;
 use std::time::Duration;
 
@@ -37,7 +37,15 @@ impl Keys {
     ) -> Option<RingRequest> {
         let own = env.it.clients.key(id);
         let found = match &request {
-            RingRequest::Auth(text) => self.confirmed.as_ref().map(|(read, keys)| (*read, keys.find(text))),
+            RingRequest::Auth(text) => self.confirmed.as_ref().map(|(read, keys)| (*read, keys.find_for_files(text))),
+            RingRequest::SigningKeys(version) if own.is_none() => match &self.confirmed {
+                // The client counts their age from its request.
+                Some((read, keys)) if since <= *read => {
+                    env.it.clients.answer(id, reply::signing_keys(&keys.signing_keys(*version)));
+                    return None;
+                }
+                _ => None,
+            },
             _ if own.is_none() => return Some(request),
             _ => self.confirmed.as_ref().map(|(read, keys)| (*read, own.and_then(|own| keys.find_equal(own)))),
         };
@@ -110,7 +118,8 @@ fn run_with(
     request: RingRequest,
     env: &mut Env<'_, '_, impl Host>,
 ) -> Option<RingRequest> {
-    match (key.allows(need(&request)), request) {
+    let allowed = need(&request).ok_or_else(|| "this needs the token, not a key".into()).and_then(|it| key.allows(it));
+    match (allowed, request) {
         (Err(why), _) => {
             env.it.clients.answer(id, error_with_code(ErrorCode::Auth, &format!("{why} (nothing was done)")))
         }
@@ -123,10 +132,10 @@ fn run_with(
     None
 }
 
-/// Names each request, so that a new one does not compile without its rule.
-fn need(request: &RingRequest) -> Need<'_> {
+/// Names each request, so that a new one does not compile without its rule. Returns `None` if no key is enough.
+fn need(request: &RingRequest) -> Option<Need<'_>> {
     use RingRequest::*;
-    match request {
+    Some(match request {
         // Each client needs these to find a node.
         Auth(_) | Ping | Cluster | Status | Netmap { .. } => Need::Somewhere(Right::Monitor),
         Discover | Walk => Need::Everywhere(Right::Monitor),
@@ -145,6 +154,12 @@ fn need(request: &RingRequest) -> Need<'_> {
         Next(_) | Heal | Rebuild | Rebalance(_) | Drain(_) | Forget(_) | Scrub(_) | ScrubList(_) => {
             Need::Everywhere(Right::Operate)
         }
-        Stale(request) => need(request),
-    }
+        PushLabelled(push) => Need::Files(Right::Write, push.name.as_str().as_bytes()),
+        Json(request) => {
+            Need::Files(if request.only_reads() { Right::Read } else { Right::Write }, request.place().as_bytes())
+        }
+        // With the other keys, an operator could go on after the removal of their own.
+        SigningKeys(_) => return None,
+        Stale(request) => need(request)?,
+    })
 }

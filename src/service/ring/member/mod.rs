@@ -7,6 +7,7 @@
 //! | `pushes` `puts` `stream` `entry` | receives files; sends their chunks; files of unknown length; the numbers of this node's pushes |
 //! | `pulls` `view` `sources` | sends files; the formats of the replies; reads from the holders |
 //! | `file_commands` `audits` `node_commands` | stat, list, delete; explain, scrub, rebuild; order, drain, rebalance |
+//! | `json_commands` `new_uploads` `assembly` | labels and folders; begins a client's upload; completes it |
 //! | `reconciler` `fetches` `collector` `scrubber` | makes this disk match the catalog: fetches, deletes and verifies chunks |
 //! | `holders` `copy_counts` `copy_report` `disk_watch` | enough copies for a push; what-if and heal; states of copies; faults of this disk |
 //! | `moves` `steward` `conversion` `deputy` | mostly on the log's leader: new holders; states of nodes; the first ring's files; a leader without a ring |
@@ -24,10 +25,12 @@ mod memory;
 
 mod entry;
 mod holders;
+mod new_uploads;
 mod pushes;
 mod puts;
 mod stream;
 
+mod assembly;
 mod pulls;
 mod sources;
 mod spread;
@@ -37,6 +40,7 @@ mod audits;
 mod copy_counts;
 mod copy_report;
 mod file_commands;
+mod json_commands;
 mod node_commands;
 
 mod collector;

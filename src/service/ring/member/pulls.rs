@@ -1,6 +1,7 @@
 //! Sends files to clients, one extent after the other. The read of an extent is planned before its first byte is sent,
 //! and each block is verified ([`pull`](crate::service::ring::pull)). Data is written as fast as the client reads it.
 
+use super::assembly::Assembly;
 use super::env::{Env, unavailable};
 use super::memory::RESUMES_WITH_BYTES;
 use super::signal::{Asked, Asker, ClientId, Found, Heard, Host};
@@ -12,7 +13,8 @@ use crate::service::ring::manifest::PushId;
 use crate::service::ring::name::FileName;
 use crate::service::ring::part_layout::BLOCK_BYTES;
 use crate::service::ring::pull::{Pull, PullOutput, Unavailable};
-use crate::service::ring::text::reply::{RequestError, RingReply};
+use crate::service::ring::text::json::UploadEnd;
+use crate::service::ring::text::reply::{RequestError, RingReply, error};
 use crate::time::Time;
 use std::collections::BTreeMap;
 
@@ -32,6 +34,8 @@ struct Download {
     lost: Option<Unavailable>,
     /// Since when the read makes way for other transfers. It asks for no further blocks, and sends those that it has.
     yields_since: Option<Time>,
+    /// Takes the bytes in place of the client.
+    assembly: Option<Box<Assembly>>,
 }
 
 /// How a download ends.
@@ -52,18 +56,16 @@ impl Pulls {
     }
 
     pub(super) fn begin(&mut self, id: ClientId, name: FileName, view: RingView, env: &mut Env<'_, '_, impl Host>) {
-        env.query_for(id, Query::File(name.clone()), Asker::Pull(id, None));
-        let download = Download {
-            name,
-            view,
-            file: None,
-            range: (0, 0),
-            pull: None,
-            header: None,
-            has_begun: false,
-            lost: None,
-            yields_since: None,
-        };
+        self.add(id, Download::new(name, view, None), env);
+    }
+
+    /// Reads the chosen parts of an upload, and then completes the upload.
+    pub(super) fn assemble(&mut self, id: ClientId, request: UploadEnd, env: &mut Env<'_, '_, impl Host>) {
+        self.add(id, Download::new(request.name.clone(), RingView::Parts, Some(Assembly::new(request))), env);
+    }
+
+    fn add(&mut self, id: ClientId, download: Download, env: &mut Env<'_, '_, impl Host>) {
+        download.look_up(id, env);
         self.0.insert(id, download);
     }
 
@@ -92,11 +94,19 @@ impl Pulls {
     fn end(&mut self, id: ClientId, end: End, env: &mut Env<'_, '_, impl Host>) {
         let Some(download) = self.0.remove(&id) else { return };
         env.it.memory.release(id);
+        // A read is also done when its client is gone.
+        if let (End::Done, true, Some(assembly), Some(parts)) =
+            (&end, env.it.clients.is_open(id), download.assembly, download.file)
+        {
+            return assembly.finish(id, parts, env);
+        }
         match end {
             End::Done => download.header.into_iter().for_each(|header| env.it.clients.write(id, header)),
             End::Refused(why) => env.it.clients.write(id, why),
             // An error text after the first bytes would look like content.
-            End::Lost(lost) if download.has_begun => env.it.clients.cut(id, &lost.to_string()),
+            End::Lost(lost) if download.has_begun && download.view != RingView::Parts => {
+                env.it.clients.cut(id, &lost.to_string())
+            }
             End::Lost(Unavailable { part, parts, holders }) => {
                 let holders = Vec::from_iter(holders.iter().map(|node| env.it.topology.port(*node)));
                 env.it.clients.write(id, unavailable(&format!("part {part}/{parts} holders {}", holders.join(","))));
@@ -130,6 +140,26 @@ impl Pulls {
 }
 
 impl Download {
+    fn new(name: FileName, view: RingView, assembly: Option<Box<Assembly>>) -> Self {
+        Download {
+            name,
+            view,
+            file: None,
+            range: (0, 0),
+            pull: None,
+            header: None,
+            has_begun: false,
+            lost: None,
+            yields_since: None,
+            assembly,
+        }
+    }
+
+    fn look_up(&self, id: ClientId, env: &mut Env<'_, '_, impl Host>) {
+        let query = self.assembly.as_ref().map_or_else(|| Query::File(self.name.clone()), |it| it.query());
+        env.query_for(id, query, Asker::Pull(id, None));
+    }
+
     fn found(&mut self, id: ClientId, found: Found, env: &Env<'_, '_, impl Host>) -> Result<(), End> {
         let file = match found {
             Some((Answer::File(file), _)) => file.ok_or_else(|| self.view.not_found(&self.name)),
@@ -144,6 +174,10 @@ impl Download {
             }
             (Some(lost), ..) => return Err(End::Lost(lost)),
         };
+        if self.assembly.is_some() && file.content.size > env.it.config.size_max {
+            let text = format!("at most {} bytes are allowed: nothing was stored", env.it.config.size_max);
+            return Err(End::Refused(error(&text)));
+        }
         let keeps_range = self.has_begun || self.file.is_some() && planted!(env.it.config.mutant, OldLength);
         if !keeps_range {
             let (offset, length) = self.view.bytes(&file).map_err(End::Refused)?;
@@ -183,19 +217,23 @@ impl Download {
                 (None, _) if !self.has_begun => return None,
                 (Some(Err(lost)), _) if !pull.has_begun() => PullOutput::Lost(lost),
                 (_, 0) => return None,
+                _ if self.assembly.is_some() => pull.take(),
                 (_, room) => pull.take_up_to(room),
             };
             match output {
                 PullOutput::Bytes(bytes) => {
                     (self.range.0, self.has_begun) = (next + bytes.len() as u64, true);
                     self.header.take().into_iter().for_each(|header| env.it.clients.write(id, header));
-                    env.it.clients.write(id, bytes);
+                    match &mut self.assembly {
+                        Some(assembly) => assembly.add(id, &bytes, env),
+                        None => env.it.clients.write(id, bytes),
+                    }
                 }
                 PullOutput::Later => return None,
                 PullOutput::Done => self.pull = None,
                 PullOutput::Lost(lost) => {
                     (self.pull, self.lost) = (None, Some(lost));
-                    env.query_for(id, Query::File(self.name.clone()), Asker::Pull(id, None));
+                    self.look_up(id, env);
                     return None;
                 }
             }

@@ -15,6 +15,7 @@ use super::entry::Entry;
 use super::env::{Env, TIMEOUT, unavailable};
 use super::holders;
 use super::memory::GRANTED_BYTES_MAX;
+use super::new_uploads::NewUploads;
 use super::puts::{Length, Puts, WINDOW};
 use super::signal::{Asker, ClientId, Decided, Failure, Found, Heard, Host};
 use super::stream::Stream;
@@ -26,6 +27,7 @@ use crate::service::ring::hashing::Hash;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::ExpectedVersion;
 use crate::service::ring::text::client_replies::PushReceipt;
+use crate::service::ring::text::json::{LabelledPush, PushTarget};
 use crate::service::ring::text::reply::{
     ErrorCode, RequestError, RingReply, conflict, error, error_with_code, hex, refused,
 };
@@ -42,7 +44,7 @@ const TIME_TO_STORE: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    /// Waits for the version of the file, so that a conflict is reported before the body.
+    /// Waits for the version of the file, so that a conflict is reported before the body. A part waits for its upload.
     Looking,
     /// Receives the body of a small file, or the start of a stream's next extent.
     Gathering,
@@ -59,6 +61,7 @@ enum Stage {
 struct Push {
     name: FileName,
     expected: Option<ExpectedVersion>,
+    target: PushTarget,
     stage: Stage,
     /// The length of the present extent. That of a large extent of a stream is only a limit.
     size: u64,
@@ -81,6 +84,7 @@ struct Push {
 #[derive(Default)]
 pub(super) struct Pushes {
     all: BTreeMap<ClientId, Push>,
+    new_uploads: NewUploads,
     entry: Entry,
 }
 
@@ -95,7 +99,7 @@ impl Pushes {
     pub(super) fn begin(
         &mut self,
         id: ClientId,
-        (name, size, expected): (FileName, Option<u64>, Option<ExpectedVersion>),
+        LabelledPush { name, size, expected, target }: LabelledPush,
         env: &mut Env<'_, '_, impl Host>,
     ) {
         let size_max = env.it.config.size_max;
@@ -106,6 +110,7 @@ impl Pushes {
         let mut push = Push {
             name,
             expected,
+            target,
             stage: Stage::Looking,
             size: size.unwrap_or(env.it.config.extent_bytes),
             body: Vec::new(),
@@ -117,13 +122,38 @@ impl Pushes {
             avoided: BTreeSet::new(),
             last_error: None,
         };
-        if expected.is_some() && push.size > SMALL_BYTES {
+        if let PushTarget::Part(upload, _) = push.target {
+            // The client's rights were checked for the name, but the command takes only the id.
+            let query = Query::Parts { upload, name: push.name.clone(), after: 0, limit: 0 };
+            env.query(query, Consistency::Linearizable, Asker::Push(id, 0, 0));
+        } else if expected.is_some() && push.size > SMALL_BYTES {
             env.query(Query::File(push.name.clone()), Consistency::Linearizable, Asker::Push(id, 0, 0));
         } else {
             push.stage = push.first_stage(env.now());
         }
         self.all.insert(id, push);
         self.advance(id, env);
+    }
+
+    pub(super) fn begin_upload(
+        &mut self,
+        id: ClientId,
+        name: FileName,
+        labels: Labels,
+        env: &mut Env<'_, '_, impl Host>,
+    ) {
+        self.new_uploads.add(id, name, labels, env.now());
+        self.new_uploads.advance(&mut self.entry, env);
+    }
+
+    /// Takes the outcome of the command that begins the upload with this number.
+    pub(super) fn upload_decided(
+        &mut self,
+        asker: (ClientId, u64),
+        decided: Decided,
+        env: &mut Env<'_, '_, impl Host>,
+    ) {
+        NewUploads::decided(asker, decided, &mut self.entry, env);
     }
 
     /// Continues a push as far as possible.
@@ -159,9 +189,15 @@ impl Pushes {
 
     pub(super) fn found(&mut self, id: ClientId, found: Found, env: &mut Env<'_, '_, impl Host>) {
         self.step(id, env, |push, _, env| {
-            let Some((Answer::File(file), _)) = found else { return Err(unavailable("no quorum: nothing was stored")) };
             push.stage = push.first_stage(env.now());
-            Refusal::check_version(push.expected, file.map(|it| it.content.version)).map_err(|why| conflict(&why))
+            match found {
+                Some((Answer::File(file), _)) => {
+                    Refusal::check_version(push.expected, file.map(|it| it.content.version))
+                        .map_err(|why| conflict(&why))
+                }
+                Some((Answer::Parts(upload), _)) => upload.map(drop).ok_or_else(|| refused(&Refusal::NoUpload)),
+                _ => Err(unavailable("no quorum: nothing was stored")),
+            }
         });
     }
 
@@ -233,11 +269,12 @@ impl Pushes {
                     Ok(())
                 });
             }
-            Ok((Outcome::Version(version), _)) => RingReply::Pushed(PushReceipt {
+            Ok((outcome, _)) => RingReply::Pushed(PushReceipt {
                 size: push.stream.as_ref().map_or(push.size, |stream| stream.size()),
                 chunks: push.parts,
                 root: hex(&push.root()),
-                version,
+                // A part has no version.
+                version: if let Outcome::Version(version) = outcome { version } else { 0 },
                 copies: push.copies,
                 durability: env.it.config.durability,
             }),
@@ -245,7 +282,8 @@ impl Pushes {
                 self.entry.was_revoked(number);
                 aborted().into()
             }
-            Err(Failure::Refused(Refusal::NoUpload)) => aborted().into(),
+            Err(Failure::Refused(Refusal::NoUpload)) if push.stream.is_some() => aborted().into(),
+            Err(Failure::Unsupported(why)) => error(&format!("{why} (nothing was stored)")).into(),
             Err(Failure::Refused(why @ (Refusal::Version(_) | Refusal::NotFound))) => conflict(&why).into(),
             Err(Failure::Refused(why)) => refused(&why).into(),
             Err(Failure::NoRoom) => error_with_code(ErrorCode::Full, &format!("{NO_ROOM} (nothing was stored)")).into(),
@@ -263,6 +301,7 @@ impl Pushes {
         self.entry.registered(first, decided);
         if decided.is_ok() {
             self.all.keys().for_each(|id| env.it.clients.wake(*id));
+            self.new_uploads.advance(&mut self.entry, env);
         }
     }
 
@@ -272,6 +311,7 @@ impl Pushes {
 
     pub(super) fn tick(&mut self, env: &mut Env<'_, '_, impl Host>) {
         self.entry.tick(env);
+        self.new_uploads.advance(&mut self.entry, env);
         let is_short = env.it.memory.is_short();
         for (id, push) in &self.all {
             let is_idle = push.puts.as_ref().is_none_or(Puts::is_answered) && env.it.clients.credit(*id) > 0;
@@ -378,7 +418,8 @@ impl Push {
                 (Body::Bytes(bytes), Some(puts)) => puts.forward(bytes, env),
                 (Body::End, _) => return Ok(true),
                 (Body::Later, _) => return Ok(false),
-                (Body::Broken | Body::Invalid(_), _) => {
+                (Body::Invalid(why), _) => return Err(error(&why)),
+                (Body::Broken, _) => {
                     return Err(error(&format!("the body ended before its {} bytes: nothing was stored", self.size)));
                 }
             }
@@ -424,7 +465,15 @@ impl Push {
                 (stream.add((&self.name, extent), entry, env)?, Stage::Adding)
             }
             _ => {
-                (Command::Store { file: self.file(env), extent, settlement: entry.settlement(number) }, Stage::Storing)
+                let (file, settlement) = (self.file(id, env), entry.settlement(number));
+                let command = match self.target.clone() {
+                    PushTarget::File => Command::Store { file, extent, settlement },
+                    PushTarget::InFolder(folder) => Command::StoreIn { folder, file, extent, settlement },
+                    PushTarget::Part(upload, number) => {
+                        Command::AddExtent { upload, number, tag: file.labels.tag, extent, settlement }
+                    }
+                };
+                (command, Stage::Storing)
             }
         };
         env.propose(&command, Asker::Push(id, number, 0));
@@ -434,12 +483,13 @@ impl Push {
     /// Completes the upload of a stream, if all its bytes are in extents.
     fn complete(&self, id: ClientId, env: &mut Env<'_, '_, impl Host>) -> Option<Stage> {
         let stream = self.stream.as_ref().filter(|_| self.size == 0)?;
-        env.propose(&stream.complete(self.file(env))?, Asker::Push(id, stream.upload()?.number, 0));
+        env.propose(&stream.complete(self.file(id, env))?, Asker::Push(id, stream.upload()?.number, 0));
         Some(Stage::Storing)
     }
 
-    fn file(&self, env: &Env<'_, '_, impl Host>) -> NewFile {
-        let (name, labels, mtime_ms, undo_ms) = (self.name.clone(), Labels::default(), env.wall_ms(), env.undo_ms());
+    fn file(&self, id: ClientId, env: &Env<'_, '_, impl Host>) -> NewFile {
+        let (name, labels, mtime_ms, undo_ms) =
+            (self.name.clone(), env.it.clients.labels(id), env.wall_ms(), env.undo_ms());
         NewFile { name, root: self.root(), mtime_ms, labels, expected: self.expected, undo_ms }
     }
 }

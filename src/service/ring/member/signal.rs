@@ -42,6 +42,9 @@ pub enum Asker {
     Settlement,
     Pull(ClientId, Option<Asked>),
     FileCommand(ClientId),
+    JsonCommand(ClientId),
+    /// The `BeginUpload` with this number.
+    NewUpload(ClientId, u64),
     /// The number tells the requests of one audit apart.
     Audit(ClientId, usize),
     NodeCommand(ClientId),
@@ -66,6 +69,8 @@ impl Asker {
             Asker::Push(id, ..)
             | Asker::Pull(id, _)
             | Asker::FileCommand(id)
+            | Asker::JsonCommand(id)
+            | Asker::NewUpload(id, _)
             | Asker::Audit(id, _)
             | Asker::NodeCommand(id) => Some(id),
             _ => None,

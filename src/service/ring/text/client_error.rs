@@ -70,6 +70,13 @@ impl ClientError {
             || matches!(self.code(), Some(ErrorCode::Unavailable | ErrorCode::Busy))
     }
 
+    /// Returns whether a node or a gateway has refused the request because its version has no labels.
+    #[cfg(any(feature = "cli", feature = "http"))]
+    pub(crate) fn lacks_labels(&self) -> bool {
+        let texts = ["unknown FILE command", "invalid size for FILE PUSH"];
+        matches!(self, ClientError::Refused(why) if texts.contains(&why.text.as_str()))
+    }
+
     /// Returns whether a part of one file has no copy that answers. Other requests may well succeed at the same node.
     pub(crate) fn lacks_part(&self) -> bool {
         matches!(self, ClientError::Refused(why) if why.code == Some(ErrorCode::Unavailable) && why.text.starts_with("part "))

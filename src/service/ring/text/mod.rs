@@ -44,6 +44,9 @@
 //! | `FILE PUSH <size> <name>`, then the bytes | `FILE <size> bytes split into <n> chunks and distributed`, `STORED <size> <root> v<version> copies=<n> durability=<level>`, `OK` |
 //! | `FILE PUSH-IF <version\|none> <size> <name>`, then the bytes | the same, or `ERR CONFLICT <text>` |
 //! | `stream` in place of `<size>`, then frames | the same. A frame is a line with its length, and so many bytes. The length 0 completes the file. Empty lines before a length are ignored |
+//! | `FILE PUSH json <JSON>`, then the bytes, then a line with labels | the same: see [`json`] |
+//! | `FILE JSON <JSON>` | labels, folders and uploads: see [`json`] |
+//! | `NODE SIGNING-KEYS <2\|4>` | the [signing keys](crate::access_key::AccessKey::signing_key) for S3 signatures of that version, encoded, in lines of hexadecimal digits; `OK`. No access key may ask |
 //! | `FILE PULL <name>` | the bytes, and closes; `ERR file not found` |
 //! | `FILE GET <offset> <length> <name>` | `OK <length> of <size> v<version>`, then `<length>` bytes |
 //! | `FILE STAT <name>` | `OK <size> <root> v<version> parts=<n> copies=<n> mtime=<ms> state=<state>` |
@@ -77,6 +80,8 @@
 
 mod client_error;
 pub mod client_replies;
+mod expected_version;
+pub mod json;
 mod parse;
 mod parser;
 pub mod reply;
@@ -86,8 +91,7 @@ mod request_error;
 mod tests;
 
 pub use client_error::ClientError;
+pub use expected_version::ExpectedVersion;
 pub use parse::parse;
 pub use parser::{HEADER_BYTES_MAX, ParsedInput, RequestParser};
-pub use request::{
-    AfterError, ChunkName, ExpectedVersion, InvalidRequest, ListRequest, RebalanceRate, RingRequest, SIZE_MAX,
-};
+pub use request::{AfterError, ChunkName, InvalidRequest, ListRequest, RebalanceRate, RingRequest, SIZE_MAX};

@@ -1,9 +1,10 @@
 //! Parses one line into a request.
 
 use super::super::name::{FileName, NameError, parse_part_file, percent_decode};
-use super::request::{
-    AfterError, ChunkName, ExpectedVersion, InvalidRequest, ListRequest, RebalanceRate, RingRequest, SIZE_MAX,
-};
+use super::expected_version::ExpectedVersion;
+use super::json::{JsonRequest, LabelledPush};
+use super::request::{AfterError, ChunkName, InvalidRequest, ListRequest, RebalanceRate, RingRequest, SIZE_MAX};
+use crate::access_key::SignatureVersion;
 
 /// Maximum number of names in one page of a list.
 const LIST_MAX: u32 = 1000;
@@ -48,8 +49,9 @@ fn stale(line: &[u8]) -> Parsed {
         request @ (RingRequest::Stat(_)
         | RingRequest::Manifest(_)
         | RingRequest::Explain(_)
+        | RingRequest::Json(JsonRequest::Describe(_))
         | RingRequest::ListDeleted(_)) => Ok(RingRequest::Stale(request.into())),
-        RingRequest::PushStream { .. } => Err(InvalidRequest::close(WRONG)),
+        RingRequest::PushStream { .. } | RingRequest::PushLabelled(_) => Err(InvalidRequest::close(WRONG)),
         request => Err(InvalidRequest { text: WRONG.into(), then: AfterError::SkipBody(request.body()) }),
     }
 }
@@ -84,6 +86,11 @@ fn node(verb: &[u8], rest: Option<&[u8]>) -> Parsed {
             let wrong = || InvalidRequest::line("NODE REBALANCE expects bytes per second, stop, status or no argument");
             rate.map(RingRequest::Rebalance).ok_or_else(wrong)
         }
+        b"SIGNING-KEYS" => match rest {
+            Some(b"2") => Ok(RingRequest::SigningKeys(SignatureVersion::V2)),
+            Some(b"4") => Ok(RingRequest::SigningKeys(SignatureVersion::V4)),
+            _ => Err(InvalidRequest::line("NODE SIGNING-KEYS expects 2 or 4")),
+        },
         b"HEAL-HOP" | b"HEAL-DONE" => Err(InvalidRequest::line("node verb")),
         _ => Err(InvalidRequest::unknown("unknown NODE command")),
     }
@@ -131,6 +138,9 @@ fn file(verb: &[u8], rest: Option<&[u8]>) -> Parsed {
             };
             Ok(RingRequest::Get { offset, length, name: named("FILE GET", rest, 0)? })
         }
+        b"JSON" => serde_json::from_slice(rest.unwrap_or_default())
+            .map(RingRequest::Json)
+            .map_err(|why| InvalidRequest::line(format!("invalid request for FILE JSON: {why}"))),
         b"PULL" => named("FILE PULL", rest, 0).map(RingRequest::Pull),
         b"STAT" => named("FILE STAT", rest, 0).map(RingRequest::Stat),
         b"MANIFEST" => named("FILE MANIFEST", rest, 0).map(RingRequest::Manifest),
@@ -229,9 +239,21 @@ fn push(verb: &str, rest: Option<&[u8]>, expected: Option<ExpectedVersion>) -> P
         let name = named(verb, rest, 0).map_err(|refused| InvalidRequest::close(refused.text))?;
         return Ok(RingRequest::push(name, None, expected));
     }
+    if size.eq_ignore_ascii_case(b"json") && expected.is_none() {
+        return labelled_push(rest.unwrap_or_default());
+    }
     let size = number(size).filter(|size| *size <= SIZE_MAX);
     let size = size.ok_or_else(|| InvalidRequest::close(format!("invalid size for {verb}")))?;
     Ok(RingRequest::push(named(verb, rest, size)?, Some(size), expected))
+}
+
+fn labelled_push(json: &[u8]) -> Parsed {
+    let wrong = |why: &str| InvalidRequest::close(format!("invalid request for FILE PUSH json: {why}"));
+    match serde_json::from_slice::<LabelledPush>(json).map_err(|why| wrong(&why.to_string()))? {
+        push if push.size > Some(SIZE_MAX) => Err(wrong("the size is too large")),
+        push if !push.is_valid() => Err(wrong("this target needs a size, and a part takes no condition")),
+        push => Ok(RingRequest::PushLabelled(push)),
+    }
 }
 
 /// Reads the rest of a line as a file name. `body` is the number of bytes that follow the line, which are skipped if the

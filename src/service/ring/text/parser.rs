@@ -2,6 +2,7 @@
 
 use super::parse::{number, parse};
 use super::request::{AfterError, InvalidRequest, RingRequest};
+use crate::service::ring::catalog::Labels;
 use bytes::{Buf, Bytes};
 
 /// Maximum length of a line including its line ending, in bytes.
@@ -30,6 +31,8 @@ pub struct RequestParser {
     begun: bool,
     /// A request that was given as a value, until [`RequestParser::read`] returns it.
     given: Option<RingRequest>,
+    /// Set if a line with labels follows the present body. Holds them after that line.
+    labels: Option<Labels>,
 }
 
 #[derive(Default, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +44,10 @@ enum ParserState {
     /// Within a stream: the rest of a frame, or 0 before the length of the next one.
     Frames {
         left: u64,
+        is_skipped: bool,
+    },
+    /// Behind the body of a labelled push.
+    Labels {
         is_skipped: bool,
     },
     Closed,
@@ -59,11 +66,11 @@ impl RequestParser {
         }
         loop {
             match self.state {
-                ParserState::Body(0) => {
-                    self.state = ParserState::Line;
-                    return Some(ParsedInput::BodyEnds);
+                ParserState::Body(0) | ParserState::Skip(0) => {
+                    if let Some(end) = self.body_ends(self.state == ParserState::Skip(0)) {
+                        return Some(end);
+                    }
                 }
-                ParserState::Skip(0) => self.state = ParserState::Line,
                 _ if bytes.is_empty() => return None,
                 ParserState::Body(left) => {
                     let body = bytes.split_to(fitting(left, bytes));
@@ -83,7 +90,7 @@ impl RequestParser {
                     }
                 }
                 ParserState::Closed => bytes.clear(),
-                ParserState::Line | ParserState::Frames { .. } => {
+                ParserState::Line | ParserState::Frames { .. } | ParserState::Labels { .. } => {
                     let end = bytes.iter().position(|byte| *byte == b'\n');
                     let length = end.map_or(bytes.len(), |end| end + 1);
                     if self.line.len() + length > HEADER_BYTES_MAX {
@@ -97,6 +104,11 @@ impl RequestParser {
                         (None, _) => {}
                         (_, ParserState::Frames { is_skipped, .. }) => {
                             if let Some(end) = self.length_ends(is_skipped) {
+                                return Some(end);
+                            }
+                        }
+                        (_, ParserState::Labels { is_skipped }) => {
+                            if let Some(end) = self.labels_end(is_skipped) {
                                 return Some(end);
                             }
                         }
@@ -115,10 +127,16 @@ impl RequestParser {
     /// Returns how many bytes the current body can still have.
     pub fn body_left(&self) -> Option<u64> {
         match self.state {
-            ParserState::Body(left) => Some(left),
+            ParserState::Body(left) => Some(left + self.labels.as_ref().map_or(0, |_| HEADER_BYTES_MAX as u64)),
+            ParserState::Labels { is_skipped: false } => Some(HEADER_BYTES_MAX as u64),
             ParserState::Frames { is_skipped: false, .. } => Some(u64::MAX),
             _ => None,
         }
+    }
+
+    /// Returns the labels of the present push, once its body has ended.
+    pub fn labels(&self) -> Labels {
+        self.labels.clone().unwrap_or_default()
     }
 
     /// Returns whether the parser has lost its place, and ignores all further input.
@@ -136,6 +154,7 @@ impl RequestParser {
         self.state = match self.state {
             ParserState::Body(left) => ParserState::Skip(left),
             ParserState::Frames { left, .. } => ParserState::Frames { left, is_skipped: true },
+            ParserState::Labels { .. } => ParserState::Labels { is_skipped: true },
             state => state,
         };
     }
@@ -148,12 +167,33 @@ impl RequestParser {
 
     /// Returns the request as an item, and prepares to read the body of a push.
     fn begins(&mut self, request: RingRequest) -> ParsedInput {
+        self.labels = matches!(request, RingRequest::PushLabelled(_)).then(Labels::default);
         self.state = match request {
-            RingRequest::Push { size, .. } | RingRequest::PushIf { size, .. } => ParserState::Body(size),
-            RingRequest::PushStream { .. } => ParserState::Frames { left: 0, is_skipped: false },
+            _ if request.has_frames() => ParserState::Frames { left: 0, is_skipped: false },
+            RingRequest::Push { .. } | RingRequest::PushIf { .. } | RingRequest::PushLabelled(_) => {
+                ParserState::Body(request.body())
+            }
             _ => ParserState::Line,
         };
         ParsedInput::Request(request)
+    }
+
+    /// Goes on behind the last byte of a body. Returns an item if the push ends here.
+    fn body_ends(&mut self, is_skipped: bool) -> Option<ParsedInput> {
+        self.state = if self.labels.is_some() { ParserState::Labels { is_skipped } } else { ParserState::Line };
+        (self.state == ParserState::Line && !is_skipped).then_some(ParsedInput::BodyEnds)
+    }
+
+    /// Takes the line behind the body of a labelled push.
+    fn labels_end(&mut self, is_skipped: bool) -> Option<ParsedInput> {
+        self.labels = serde_json::from_slice(&std::mem::take(&mut self.line)).ok().filter(Labels::is_valid);
+        if self.labels.is_none() {
+            self.state = ParserState::Closed;
+            let text = "a line with labels must follow the body: nothing was stored";
+            return Some(ParsedInput::Refused(InvalidRequest::close(text)));
+        }
+        self.state = ParserState::Line;
+        (!is_skipped).then_some(ParsedInput::BodyEnds)
     }
 
     /// Takes the line before a frame. Returns an item if the stream ends here.
@@ -161,10 +201,7 @@ impl RequestParser {
         let line = std::mem::take(&mut self.line);
         // An empty line keeps the connection open while the client's source is silent.
         match number(Some(line.trim_ascii()).filter(|length| !length.is_empty())?) {
-            Some(0) => {
-                self.state = ParserState::Line;
-                (!is_skipped).then_some(ParsedInput::BodyEnds)
-            }
+            Some(0) => self.body_ends(is_skipped),
             Some(left) => {
                 self.state = ParserState::Frames { left, is_skipped };
                 None
@@ -185,6 +222,7 @@ impl RequestParser {
         match parse(&line) {
             Ok(request) => self.begins(request),
             Err(mut refused) => {
+                self.labels = None;
                 if refused.then == AfterError::CloseIfFirst {
                     refused.then = if first { AfterError::Close } else { AfterError::NextLine };
                 }

@@ -8,6 +8,7 @@ use super::super::rebalance::{RebalanceState, RebalanceStatus};
 use super::super::what_if::AvailabilitySummary;
 use super::client_replies::{FOLDER_COLUMNS, FileRow, FileStat, ListLine, PushReceipt, RangeHeader};
 use super::request::{ChunkName, escaped};
+use crate::access_key::KeyRing;
 use crate::id::NodeId;
 use bytes::Bytes;
 use std::fmt::{self, Write};
@@ -128,7 +129,10 @@ pub fn not_found() -> RequestError {
 pub fn refused(why: &Refusal) -> RequestError {
     match why {
         Refusal::NotFound => not_found(),
-        Refusal::Version(_) | Refusal::NothingBefore => error_with_code(ErrorCode::Conflict, &why.to_string()),
+        Refusal::NoFolder | Refusal::NoUpload => error_with_code(ErrorCode::NotFound, &why.to_string()),
+        Refusal::Version(_) | Refusal::NothingBefore | Refusal::NotEmpty => {
+            error_with_code(ErrorCode::Conflict, &why.to_string())
+        }
         Refusal::Full { .. } => {
             let remedy = "Delete files, or raise ring.catalog_bytes_max with `nodewright limits`";
             error_with_code(ErrorCode::Full, &format!("{why}: nothing was stored. {remedy}"))
@@ -222,6 +226,12 @@ pub fn manifest(file: &File, port: impl Fn(NodeId) -> String) -> String {
             (hex(&part.chunk.digest), part.chunk.holders.first().copied().map(&port).unwrap_or_default());
         format!("part {number} start={} size={} digest={digest} slot={owner}", part.start, part.bytes)
     }))
+}
+
+/// The answer to `NODE SIGNING-KEYS`.
+pub fn signing_keys(keys: &KeyRing) -> String {
+    let encoded = postcard::to_stdvec(keys).expect("plain values can be encoded into memory");
+    lines(encoded.chunks(2048).map(|line| data_encoding::HEXLOWER.encode(line)))
 }
 
 /// The answer to `NODE WHATIF`.

@@ -1,6 +1,9 @@
 //! Requests as values, and as the lines that clients write.
 
 use super::super::name::{FileName, percent_encode};
+use super::expected_version::ExpectedVersion;
+use super::json::{JsonRequest, LabelledPush, to_json};
+use crate::access_key::SignatureVersion;
 use std::fmt;
 
 /// Largest file that a line may announce, in bytes.
@@ -15,15 +18,6 @@ pub struct ChunkName {
     pub part: u16,
     /// The number of parts of the file.
     pub parts: u16,
-}
-
-/// The condition of a conditional push.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
-pub enum ExpectedVersion {
-    /// The file must not exist.
-    Nothing,
-    /// The file must have this version.
-    Version(u64),
 }
 
 /// A request for one page of the file list.
@@ -113,6 +107,9 @@ pub enum RingRequest {
     GetChunkForBackup(ChunkName),
     /// A read request that is answered from this node's local state, without confirmation by a majority.
     Stale(Box<RingRequest>),
+    PushLabelled(LabelledPush),
+    Json(JsonRequest),
+    SigningKeys(SignatureVersion),
 }
 
 /// A line that was refused. Nothing was done.
@@ -172,7 +169,10 @@ impl RingRequest {
             self,
             Push { .. } | PushIf { .. } | PushStream { .. } | Delete(_) | DeleteIf { .. } | Undo(_) | Undelete(_)
         );
-        !changes_file && !matches!(self, Next(_) | Drain(_) | Forget(_) | Rebuild)
+        match self {
+            Self::Json(request) => request.only_reads(),
+            _ => !changes_file && !matches!(self, Self::PushLabelled(_) | Next(_) | Drain(_) | Forget(_) | Rebuild),
+        }
     }
 
     /// Returns the file that the request is about.
@@ -183,6 +183,8 @@ impl RingRequest {
             Push { name, .. } | PushIf { name, .. } | PushStream { name, .. } | Get { name, .. } => Some(name),
             Pull(name) | Stat(name) | Manifest(name) | Explain(name) | Delete(name) | Undo(name) => Some(name),
             Self::DeleteIf { name, .. } | Self::Undelete(name) => Some(name),
+            Self::PushLabelled(push) => Some(&push.name),
+            Self::Json(request) => request.name(),
             Scrub(name) | Self::ScrubList(name) => name.as_ref(),
             Self::GetChunk(chunk) | Self::GetBackupChunk(chunk) | Self::GetChunkForBackup(chunk) => Some(&chunk.name),
             _ => None,
@@ -193,23 +195,20 @@ impl RingRequest {
     pub fn body(&self) -> u64 {
         match self {
             RingRequest::Push { size, .. } | RingRequest::PushIf { size, .. } => *size,
+            RingRequest::PushLabelled(push) => push.size.unwrap_or(0),
             _ => 0,
         }
+    }
+
+    /// Returns whether frames follow the line.
+    pub(crate) fn has_frames(&self) -> bool {
+        matches!(self, RingRequest::PushStream { .. } | RingRequest::PushLabelled(LabelledPush { size: None, .. }))
     }
 }
 
 impl fmt::Display for ChunkName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.part-{:03}-of-{:03}", self.name, self.part, self.parts)
-    }
-}
-
-impl fmt::Display for ExpectedVersion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ExpectedVersion::Nothing => f.write_str("none"),
-            ExpectedVersion::Version(version) => write!(f, "{version}"),
-        }
     }
 }
 
@@ -268,6 +267,10 @@ impl fmt::Display for RingRequest {
             RingRequest::GetBackupChunk(chunk) => write!(f, "FILE GET-BACKUP-CHUNK {chunk}"),
             RingRequest::GetChunkForBackup(chunk) => write!(f, "FILE GET-CHUNK-FOR-BACKUP {chunk}"),
             RingRequest::Stale(request) => write!(f, "STALE {request}"),
+            RingRequest::PushLabelled(push) => write!(f, "FILE PUSH json {}", to_json(push)),
+            RingRequest::Json(request) => write!(f, "FILE JSON {}", to_json(request)),
+            RingRequest::SigningKeys(SignatureVersion::V2) => f.write_str("NODE SIGNING-KEYS 2"),
+            RingRequest::SigningKeys(SignatureVersion::V4) => f.write_str("NODE SIGNING-KEYS 4"),
         }
     }
 }

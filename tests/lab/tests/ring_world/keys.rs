@@ -31,12 +31,20 @@ fn each_verb_takes_exactly_the_keys_of_its_rule() {
             "FILE LIST|FILE PULL @|FILE STAT @|FILE GET 0 1 @|FILE MANIFEST @|FILE EXPLAIN @|STALE FILE STAT @",
         ),
         (Right::Write, "FILE PUSH 0 @|FILE PUSH-IF none 0 @|FILE DELETE @|FILE UNDO @|FILE UNDELETE @"),
+        (Right::Read, r#"FILE JSON {"describe":"@"}|FILE JSON {"read":{"name":"@","offset":0,"length":1}}"#),
+        (Right::Read, r#"FILE JSON {"list":{"prefix":"@","after":"","delimiter":"","limit":1}}"#),
+        (Right::Read, r#"FILE JSON {"uploads":{"prefix":"@"}}"#),
+        (Right::Write, r#"FILE JSON {"relabel":{"name":"@","version":1,"labels":{"attributes":{}}}}"#),
+        (Right::Write, r#"FILE JSON {"delete_folder":"@"}"#),
+        (Right::Write, r#"FILE JSON {"begin_upload":{"name":"@","labels":{"attributes":{}}}}"#),
+        (Right::Write, "FILE PUSH json {\"name\":\"@\",\"size\":0,\"target\":\"file\"}\n{\"attributes\":{}}"),
         (Right::Operate, "NODE HEAL|FILE SCRUB|NODE DRAIN 1|NODE FORGET 1"),
     ];
     let mut ring = RingWorld::built(1, 3, &Ring::default());
     let whole = [Right::Monitor, Right::Read, Right::Write, Right::Operate].map(|right| (right, None));
     for (right, prefix) in whole.into_iter().chain([Right::Read, Right::Write].map(|right| (right, Some("own/")))) {
         let key = add(&mut ring, right, prefix).text();
+        assert!(ring.text(1, &format!("AUTH {key}\nNODE SIGNING-KEYS 4\n")).starts_with("OK\nERR AUTH"));
         for (row, (needed, verbs)) in rules.iter().enumerate() {
             for (verb, name) in verbs.split('|').flat_map(|verb| [(verb, "own/f"), (verb, "other")]) {
                 let has_place = prefix.is_none() || row == 0 || verb.contains('@') && name == "own/f";

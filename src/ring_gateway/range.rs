@@ -11,6 +11,17 @@ pub(super) enum ByteRange {
     Beyond,
 }
 
+impl ByteRange {
+    /// Returns offset and length in a file of this size, unless the range is outside.
+    pub(super) fn within(self, size: u64) -> Option<(u64, u64)> {
+        match self {
+            ByteRange::Whole => Some((0, size)),
+            ByteRange::Part(offset, length) => Some((offset, length)),
+            ByteRange::Beyond => None,
+        }
+    }
+}
+
 pub(super) fn wanted(header: Option<&str>, size: u64) -> ByteRange {
     let Some((unit, range)) = header.and_then(|header| header.split_once('=')) else { return ByteRange::Whole };
     let Some((first, last)) = range.trim().split_once('-') else { return ByteRange::Whole };

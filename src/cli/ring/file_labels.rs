@@ -1,0 +1,87 @@
+//! The time and the mode of a local file, as labels in the ring. Names and formats are those of rclone.
+
+use super::transfer::local;
+use crate::ring_client::Client;
+use crate::service::ring::catalog::{Description, Labels};
+use crate::service::ring::name::FileName;
+use crate::service::ring::text::client_replies::{FileStat, version};
+use crate::service::ring::text::json::{JsonRequest, description_in};
+use crate::service::ring::text::{ClientError, RingRequest};
+use std::fs::{File, Metadata, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// Seconds since 1970, with a fraction.
+const TIME: &str = "x-amz-meta-mtime";
+/// In octal digits.
+const MODE: &str = "x-amz-meta-mode";
+
+pub(super) fn labels_of(about: &Metadata) -> Labels {
+    let (sign, since) = match about.modified().unwrap_or(UNIX_EPOCH).duration_since(UNIX_EPOCH) {
+        Ok(after) => ("", after),
+        Err(before) => ("-", before.duration()),
+    };
+    let time = format!("{sign}{}.{:09}", since.as_secs(), since.subsec_nanos());
+    Labels { tag: None, attributes: [(TIME.into(), time), (MODE.into(), format!("{:o}", about.mode()))].into() }
+}
+
+fn time_in(labels: &Labels) -> Option<SystemTime> {
+    let text = labels.attributes.get(TIME)?;
+    let digits = text.trim_start_matches('-');
+    let (seconds, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let since = Duration::new(seconds.parse().ok()?, format!("{fraction:0<9.9}").parse().ok()?);
+    if text.starts_with('-') { UNIX_EPOCH.checked_sub(since) } else { UNIX_EPOCH.checked_add(since) }
+}
+
+/// Returns only the permissions: nobody who writes to the ring may make a program that runs as its reader.
+fn mode_in(labels: &Labels) -> Option<u32> {
+    u32::from_str_radix(labels.attributes.get(MODE)?, 8).ok().map(|mode| mode & 0o777)
+}
+
+/// Describes the file in the ring, if it still has the bytes of `stat`.
+fn describe(client: &Client, name: &FileName, stat: &FileStat) -> Result<Description, ClientError> {
+    let found = description_in(&client.read(RingRequest::Json(JsonRequest::Describe(name.clone())))?)?;
+    if found.root == stat.root { Ok(found) } else { Err(ClientError::Changed) }
+}
+
+/// Gives the ring's file with these bytes the time and the mode of `own`, and keeps its other labels. Returns its version.
+pub(super) fn update(client: &Client, name: &FileName, stat: &FileStat, own: &Labels) -> Result<u64, ClientError> {
+    let Description { version: found, mut labels, .. } = describe(client, name, stat)?;
+    if (time_in(&labels), mode_in(&labels)) == (time_in(own), mode_in(own)) {
+        return Ok(found);
+    }
+    labels.attributes.extend(own.attributes.clone());
+    let request = JsonRequest::Relabel { name: name.clone(), version: found, labels };
+    version(&client.ask(&RingRequest::Json(request))?.concat())
+}
+
+/// Gives a fetched file its time and its mode. A file that was stored without a time gets the time of its push.
+pub(super) fn restore(client: &Client, name: &FileName, stat: &FileStat, path: &Path) -> Result<(), ClientError> {
+    let labels = match describe(client, name, stat) {
+        Err(error) if error.lacks_labels() => Labels::default(),
+        found => found?.labels,
+    };
+    let time = time_in(&labels).unwrap_or(UNIX_EPOCH + Duration::from_millis(stat.mtime_ms));
+    let set = || -> io::Result<()> {
+        let file = File::options().read(true).custom_flags(rustix::fs::OFlags::NOFOLLOW.bits() as i32).open(path)?;
+        file.set_modified(time)?;
+        mode_in(&labels).map_or(Ok(()), |mode| file.set_permissions(Permissions::from_mode(mode)))
+    };
+    set().map_err(|error| local(path, format!("it has its bytes, but its time and mode cannot be set: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_of_other_programs_are_read_to_the_nanosecond() {
+        let time = |text: &str| time_in(&Labels { tag: None, attributes: [(TIME.into(), text.into())].into() });
+        assert_eq!(time("12"), Some(UNIX_EPOCH + Duration::from_secs(12)));
+        assert_eq!(time("1.5"), Some(UNIX_EPOCH + Duration::from_millis(1500)));
+        assert_eq!(time("-1.0000000019"), Some(UNIX_EPOCH - Duration::new(1, 1)));
+        assert_eq!(["", "yesterday", "1.x", "18446744073709551615.9"].map(time), [None; 4]);
+    }
+}

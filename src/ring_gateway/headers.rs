@@ -1,0 +1,84 @@
+//! The headers that describe a file, and the labels in which the ring keeps them.
+
+use super::range::ByteRange;
+use crate::service::ring::catalog::{Description, Labels};
+use crate::service::ring::text::json::to_json;
+use hyper::header::{self, HeaderMap, HeaderValue, IntoHeaderName};
+use hyper::{Response, StatusCode};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// A write keeps these headers as attributes of the same name, and a read returns them.
+pub(super) const CONTENT_HEADERS: [&str; 6] =
+    ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"];
+
+/// Maximum length of all kept headers as JSON, in bytes. They then fit into a line of the text protocol beside any name.
+const KEPT_BYTES_MAX: usize = 5000;
+
+/// The last second of the year 9999, in milliseconds since 1970. No format of a date goes further.
+const TIME_MS_MAX: u64 = 253_402_300_799_000;
+
+/// Returns the headers that are `wanted`, as labels.
+///
+/// # Errors
+/// Says why the headers cannot be kept exactly.
+pub(super) fn labels_of(headers: &HeaderMap, wanted: impl Fn(&str) -> bool) -> Result<Labels, String> {
+    let mut labels = Labels::default();
+    for (name, value) in headers.iter().filter(|(name, _)| wanted(name.as_str())) {
+        let value =
+            str::from_utf8(value.as_bytes()).map_err(|_| format!("the header {name} is no UTF-8: encode it"))?;
+        let known = labels.attributes.entry(name.as_str().into());
+        known.and_modify(|earlier| *earlier += &format!(",{value}")).or_insert_with(|| value.into());
+    }
+    match to_json(&labels.attributes).len() {
+        ..=KEPT_BYTES_MAX => Ok(labels),
+        bytes => Err(format!("the headers to keep have {bytes} bytes: send at most {KEPT_BYTES_MAX}")),
+    }
+}
+
+/// Whether a line of the header `name` names this tag. Clients also quote a `*`, or leave out the quotes of a tag. If
+/// those named nothing, `If-None-Match` would protect nothing.
+pub(super) fn names(headers: &HeaderMap, name: impl header::AsHeaderName, tag: &str) -> bool {
+    let mut given = headers.get_all(name).into_iter().flat_map(|line| line.to_str().unwrap_or_default().split(','));
+    given.any(|one| ["*", tag.trim_matches('"')].contains(&one.trim().trim_start_matches("W/").trim_matches('"')))
+}
+
+/// Sets a header, unless HTTP forbids its value.
+pub(super) fn set(headers: &mut HeaderMap, name: impl IntoHeaderName, value: impl AsRef<str>) {
+    if let Ok(value) = HeaderValue::from_bytes(value.as_ref().as_bytes()) {
+        headers.insert(name, value);
+    }
+}
+
+/// Returns the time of a label, which any node's clock may have made.
+pub(super) fn time_of(ms: u64) -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(ms.min(TIME_MS_MAX))
+}
+
+/// Returns the response to a read, without the `ETag`. Without a `range`, the client's copy is current.
+pub(super) fn describe<B>(file: &Description, range: Option<ByteRange>, body: B) -> Response<B> {
+    let mut response = Response::new(body);
+    let headers = response.headers_mut();
+    set(headers, header::ACCEPT_RANGES, "bytes");
+    set(headers, header::LAST_MODIFIED, httpdate::fmt_http_date(time_of(file.mtime_ms)));
+    let is_sent = |name: &&str| range.is_some() || !name.starts_with("content-");
+    for name in CONTENT_HEADERS.into_iter().filter(is_sent) {
+        file.labels.attributes.get(name).into_iter().for_each(|value| set(headers, name, value));
+    }
+    // Browsers must never run an uploaded file as a page of this host.
+    set(headers, header::X_CONTENT_TYPE_OPTIONS, "nosniff");
+    set(headers, header::CONTENT_SECURITY_POLICY, "sandbox");
+    let status = match range {
+        None => StatusCode::NOT_MODIFIED,
+        Some(ByteRange::Part(offset, length)) => {
+            set(headers, header::CONTENT_LENGTH, length.to_string());
+            set(headers, header::CONTENT_RANGE, format!("bytes {offset}-{}/{}", offset + length.max(1) - 1, file.size));
+            StatusCode::PARTIAL_CONTENT
+        }
+        Some(_) => {
+            set(headers, header::CONTENT_LENGTH, file.size.to_string());
+            StatusCode::OK
+        }
+    };
+    *response.status_mut() = status;
+    response
+}

@@ -1,0 +1,67 @@
+//! The conditions of reads and writes (RFC 9110, section 13).
+
+use super::super::headers::{names, time_of};
+use super::error::{CONFLICT, NO_KEY, S3Error, S3Result};
+use super::metadata::etag;
+use super::request::{Object, S3Request};
+use super::store::Store;
+use crate::service::ring::catalog::Description;
+use crate::service::ring::text::ExpectedVersion;
+
+/// Checks the conditions of a read, whose headers have this `prefix`. Returns whether the client's copy is current.
+pub(super) fn is_unmodified(request: &S3Request, prefix: &str, file: &Description) -> S3Result<bool> {
+    let matches = |name: &str| {
+        let name = format!("{prefix}{name}");
+        request.headers.contains_key(&name).then(|| names(&request.headers, &name, &etag(file)))
+    };
+    let is_older = |name: &str| {
+        let date = httpdate::parse_http_date(request.header(&format!("{prefix}{name}"))?).ok()?;
+        Some(time_of(file.mtime_ms / 1000 * 1000) <= date)
+    };
+    // A date counts only where no ETag is given.
+    if matches("if-match").or_else(|| is_older("if-unmodified-since")) == Some(false) {
+        return Err(S3Error::failed_condition());
+    }
+    Ok(matches("if-none-match").or_else(|| is_older("if-modified-since")) == Some(true))
+}
+
+/// Checks the conditions of a write. Returns the version for which they hold, so that the log can compare it again.
+pub(super) async fn expected(store: &Store, request: &S3Request, object: &Object) -> S3Result<Option<ExpectedVersion>> {
+    if request.headers.contains_key("if-match") || request.headers.contains_key("if-none-match") {
+        let found = store.find(&object.name).await?;
+        store.explained(&object.bucket, expected_of(request, found.as_ref())).await
+    } else {
+        Ok(None)
+    }
+}
+
+/// Like [`expected`], for an object that was looked up already.
+pub(super) fn expected_of(request: &S3Request, found: Option<&Description>) -> S3Result<Option<ExpectedVersion>> {
+    let (headers, needs_object) = (&request.headers, request.headers.contains_key("if-match"));
+    let Some(file) = found else {
+        return if needs_object { Err(S3Error::no_key()) } else { Ok(Some(ExpectedVersion::Nothing)) };
+    };
+    if names(headers, "if-none-match", &etag(file)) || needs_object && !names(headers, "if-match", &etag(file)) {
+        return Err(S3Error::failed_condition());
+    }
+    Ok(Some(ExpectedVersion::Version(file.version)))
+}
+
+/// Returns the result of a write that the log may have refused for another version. Such a write gets 412 if its
+/// conditions fail now, and otherwise 409: the client may repeat it.
+pub(super) async fn decided<T>(
+    store: &Store,
+    request: &S3Request,
+    object: &Object,
+    result: S3Result<T>,
+) -> S3Result<T> {
+    match result {
+        Err(error) if error.code == CONFLICT && request.header("if-none-match") == Some("*") => {
+            Err(S3Error::failed_condition())
+        }
+        Err(error) if [CONFLICT, NO_KEY].contains(&error.code) => {
+            expected(store, request, object).await.and(Err(error))
+        }
+        result => result,
+    }
+}

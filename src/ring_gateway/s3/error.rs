@@ -1,0 +1,121 @@
+//! Errors, with the codes that S3 clients know.
+
+use crate::error::Effect;
+use crate::protocol::replicated_log::NEEDS_LEVEL;
+use crate::service::ring::catalog::Refusal;
+use crate::service::ring::text::ClientError;
+use crate::service::ring::text::reply::ErrorCode;
+use hyper::StatusCode;
+use std::fmt::Display;
+
+pub(super) type S3Result<T> = Result<T, S3Error>;
+
+/// The codes on which the front itself decides.
+pub(super) const NO_BUCKET: &str = "NoSuchBucket";
+pub(super) const NO_KEY: &str = "NoSuchKey";
+pub(super) const NO_UPLOAD: &str = "NoSuchUpload";
+pub(super) const BAD_RANGE: &str = "InvalidRange";
+/// The object has another version than the one for which a condition has held.
+pub(super) const CONFLICT: &str = "ConditionalRequestConflict";
+/// Another request has changed what this one was reading. A repetition decides anew.
+pub(super) const OVERTAKEN: &str = "OperationAborted";
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct S3Error {
+    pub(super) status: StatusCode,
+    pub(super) code: &'static str,
+    pub(super) message: String,
+}
+
+impl S3Error {
+    /// Creates the error of a request that has changed nothing.
+    pub(super) fn new(status: StatusCode, code: &'static str, why: impl Display) -> Self {
+        S3Error { status, code, message: format!("{why} (nothing was done)") }
+    }
+
+    pub(super) fn bad(code: &'static str, why: impl Display) -> Self {
+        S3Error::new(StatusCode::BAD_REQUEST, code, why)
+    }
+
+    pub(super) fn argument(why: impl Display) -> Self {
+        S3Error::bad("InvalidArgument", why)
+    }
+
+    pub(super) fn forbidden(code: &'static str, why: impl Display) -> Self {
+        S3Error::new(StatusCode::FORBIDDEN, code, why)
+    }
+
+    pub(super) fn denied(why: impl Display) -> Self {
+        S3Error::forbidden("AccessDenied", why)
+    }
+
+    pub(super) fn unsupported(what: impl Display) -> Self {
+        S3Error::new(StatusCode::NOT_IMPLEMENTED, "NotImplemented", format!("this server does not offer {what}"))
+    }
+
+    pub(super) fn unavailable(why: impl Display) -> Self {
+        S3Error::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", why)
+    }
+
+    pub(super) fn no_bucket() -> Self {
+        S3Error::new(StatusCode::NOT_FOUND, NO_BUCKET, "the bucket does not exist: create it first")
+    }
+
+    pub(super) fn no_key() -> Self {
+        S3Error::new(StatusCode::NOT_FOUND, NO_KEY, "the bucket has no object with this key")
+    }
+
+    pub(super) fn no_upload() -> Self {
+        let why = "this key has no such upload: it was completed or aborted, or got no part for seven days";
+        S3Error::new(StatusCode::NOT_FOUND, NO_UPLOAD, why)
+    }
+
+    pub(super) fn failed_condition() -> Self {
+        S3Error::new(StatusCode::PRECONDITION_FAILED, "PreconditionFailed", "the object does not meet the condition")
+    }
+}
+
+impl From<ClientError> for S3Error {
+    fn from(error: ClientError) -> Self {
+        let text = if let ClientError::Refused(why) = &error { why.text.as_str() } else { "" };
+        let is = |refusal: Refusal| text.starts_with(&refusal.to_string());
+        let (status, code) = match (&error, error.code()) {
+            // This text has a name in it, which must not decide about the effect.
+            (ClientError::Denied(_), _) | (_, Some(ErrorCode::Auth)) => (StatusCode::FORBIDDEN, "AccessDenied"),
+            _ if error.effect() == Effect::Unknown => (StatusCode::INTERNAL_SERVER_ERROR, "InternalError"),
+            _ if is(Refusal::NoFolder) => return S3Error::no_bucket(),
+            _ if is(Refusal::NoUpload) => return S3Error::no_upload(),
+            _ if is(Refusal::NotEmpty) => (StatusCode::CONFLICT, "BucketNotEmpty"),
+            _ if is(Refusal::Outdated) => (StatusCode::SERVICE_UNAVAILABLE, OVERTAKEN),
+            _ if error.lacks_labels() => return S3Error::unsupported("S3 until all nodes are upgraded"),
+            _ if text.starts_with(NEEDS_LEVEL) => (StatusCode::NOT_IMPLEMENTED, "NotImplemented"),
+            (_, Some(ErrorCode::NotFound)) => return S3Error::no_key(),
+            (_, Some(ErrorCode::Conflict)) => (StatusCode::CONFLICT, CONFLICT),
+            (_, Some(ErrorCode::Full)) => (StatusCode::INSUFFICIENT_STORAGE, "InsufficientStorage"),
+            (_, Some(ErrorCode::Range)) => (StatusCode::RANGE_NOT_SATISFIABLE, BAD_RANGE),
+            (_, Some(ErrorCode::Busy)) => (StatusCode::SERVICE_UNAVAILABLE, "SlowDown"),
+            (ClientError::Changed, _) => (StatusCode::SERVICE_UNAVAILABLE, OVERTAKEN),
+            (ClientError::Local(why), _) => return S3Error::bad("IncompleteBody", why),
+            (ClientError::Refused(_), None) if text.contains("at most") => (StatusCode::BAD_REQUEST, "EntityTooLarge"),
+            (ClientError::Refused(_), None) => (StatusCode::BAD_REQUEST, "InvalidRequest"),
+            _ => (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable"),
+        };
+        S3Error { status, code, message: error.to_string() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::ring::text::reply::{error_with_code, refused};
+
+    #[test]
+    fn only_an_unknown_outcome_gets_status_500() {
+        let status = |error: ClientError| S3Error::from(error).status.as_u16();
+        let broken = |effect| ClientError::Broken { cause: String::new(), effect };
+        assert_eq!([Effect::Unknown, Effect::NotDone].map(broken).map(status), [500, 503]);
+        let refusals = [Refusal::NoFolder, Refusal::NotEmpty, Refusal::Full { held: 1, budget: 1 }, Refusal::PushEnded];
+        assert_eq!(refusals.map(|why| status(refused(&why).into())), [404, 409, 507, 503]);
+        assert_eq!(status(error_with_code(ErrorCode::Auth, "no right for 'not known whether'").into()), 403);
+    }
+}

@@ -1,0 +1,178 @@
+//! The server: authenticates each request, and passes it to its operation.
+
+use super::super::bodies::discard;
+use super::super::nodes::Nodes;
+use super::super::options::{GatewayLimits, GatewayOptions};
+use super::error::{S3Error, S3Result};
+use super::incoming::{Incoming, Source};
+use super::keys::SigningKeys;
+use super::operation::Operation;
+use super::payload::{Payload, no_length};
+use super::request::S3Request;
+use super::response::{Response, empty, of_error, patiently};
+use super::signature::Claim;
+use super::store::Store;
+use super::{buckets, completion, deletes, listing, multipart, reads, writes};
+use crate::access_key::{AccessKey, Right};
+use crate::http::server::cutoff::Cutoff;
+use crate::http::server::exchange::{self, ExchangeRules};
+use crate::http::server::listener::{self, Client, Front, PortRules};
+use crate::http::server::probes::Probe;
+use crate::http::server::socket::Socket;
+use crate::http::server::thread::ServerThread;
+use crate::service::ring::netmap::NodeStatus;
+use axum::body::{Body, HttpBody};
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::body::Frame;
+use hyper::http::request::Parts;
+use hyper::{Request, StatusCode, header};
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+/// The most threads that serve connections.
+const THREADS_MAX: usize = 4;
+
+/// A running S3 front. Stops when dropped.
+pub struct S3Front(ServerThread);
+
+/// What all connections share.
+struct FrontState {
+    nodes: Arc<Nodes>,
+    keys: SigningKeys,
+    limits: GatewayLimits,
+}
+
+impl S3Front {
+    /// Serves on a bound listener, on threads of its own. The token of `options` goes only to the nodes, and its origins
+    /// are not used.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
+    pub fn start(listener: TcpListener, options: GatewayOptions) -> io::Result<Self> {
+        let GatewayOptions { nodes, poll, token, certificate, limits, .. } = options;
+        let rules = PortRules {
+            connections_max: limits.connections,
+            certificate,
+            handshake_timeout: limits.head_timeout,
+            threads_max: std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX),
+        };
+        let nodes = Arc::new(Nodes::new(nodes, token, limits.clone(), poll).keeping_connections());
+        let state = Arc::new(FrontState { keys: SigningKeys::new(&nodes), nodes: nodes.clone(), limits });
+        let serve = move |listener, stopping| async move {
+            tokio::spawn(async move { nodes.watch().await });
+            listener::serve(listener, stopping, rules, state).await;
+        };
+        ServerThread::start_without_token("s3", listener, serve).map(S3Front)
+    }
+
+    /// Returns the address that the front listens on.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.0.address()
+    }
+}
+
+impl std::fmt::Debug for S3Front {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "S3Front({})", self.0.address())
+    }
+}
+
+impl Front for FrontState {
+    async fn serve(self: Arc<Self>, socket: Socket, client: Client) -> io::Result<()> {
+        let GatewayLimits { head_timeout, stall_timeout, .. } = self.limits;
+        let rules = ExchangeRules { head_timeout, write_timeout: stall_timeout, half_close: false };
+        exchange::serve(socket, &client, rules, |request| self.respond(request, &client)).await
+    }
+}
+
+impl FrontState {
+    async fn respond(&self, request: Request<Body>, client: &Client) -> hyper::Response<Body> {
+        // A signed request means the bucket of that name.
+        let is_plain = request.uri().query().is_none() && !request.headers().contains_key(header::AUTHORIZATION);
+        if let Some(probe) = Probe::of(&request).filter(|_| is_plain) {
+            let nodes = self.nodes.netmap().0;
+            let alive = nodes.values().filter(|status| status.plain() == NodeStatus::Alive).count();
+            return empty(probe.status(2 * alive > nodes.len())).map(Body::new);
+        }
+        let (head, mut body) = request.into_parts();
+        match self.answer(&head, &mut body, client).await {
+            Ok(response) => response,
+            Err(error) => {
+                log::debug!(target: "nodewright::s3", "{} {}: {}: {}", head.method, head.uri.path(), error.code, error.message);
+                discard(Request::from_parts(head, body)).await;
+                of_error(&error).map(Body::new)
+            }
+        }
+    }
+
+    async fn answer(&self, head: &Parts, body: &mut Body, client: &Client) -> S3Result<hyper::Response<Body>> {
+        let request = S3Request::read(head)?;
+        let claim = Claim::read(&request, SystemTime::now())?;
+        let key = self.keys.signer_of(&claim).await?;
+        // Only now: a stranger's connection counts as idle, and makes room for others.
+        let in_progress = client.connection.request().map_err(|_| {
+            S3Error::new(StatusCode::SERVICE_UNAVAILABLE, "SlowDown", "too many other requests are being answered")
+        })?;
+        let source = Source::Client(body, self.limits.stall_timeout);
+        let mut response = perform(Store::new(key.clone(), &self.nodes), request, (&claim, &key), source).await?;
+        if response.body().size_hint().exact().is_none() {
+            // A node cannot cut the megabytes that are on their way to a slow client.
+            let keys = self.keys.checker(&claim).clone();
+            let cutoff = Arc::new(Cutoff::new(&client.connection, async move { _ = keys.ended(&key).await }));
+            let guard = move |frame: Frame<Bytes>| frame.map_data(|content| cutoff.clone().attach(content));
+            response = response.map(|body| body.map_frame(guard).boxed_unsync());
+        }
+        Ok(response.map(|body| Body::new(in_progress.until_sent(body))))
+    }
+}
+
+async fn perform(
+    store: Store,
+    request: S3Request,
+    (claim, key): (&Claim, &AccessKey),
+    source: Source<'_>,
+) -> S3Result<Response> {
+    let signed = || Payload::of(&request, &claim.payload, || claim.chunk_signer(key.secret()));
+    let summed = || signed()?.with_checksum_of(&request);
+    // HTTP calls a request without a length empty, but its client may have sent a body all the same.
+    let content = || match ["content-length", "transfer-encoding"].iter().any(|it| request.header(it).is_some()) {
+        true => summed(),
+        false => Err(no_length("Content-Length")),
+    };
+    match Operation::of(&request)? {
+        Operation::ListBuckets => buckets::list(&store, &request).await,
+        Operation::CreateBucket => buckets::create(&store, &request.bucket()?, Incoming::new(source, summed()?)).await,
+        Operation::HeadBucket => buckets::head(&store, &request.bucket()?).await,
+        Operation::DeleteBucket => buckets::delete(&store, &request.bucket()?).await,
+        Operation::GetBucketLocation => {
+            buckets::default_setting(&store, &request.bucket()?, "LocationConstraint").await
+        }
+        Operation::GetBucketVersioning => {
+            buckets::default_setting(&store, &request.bucket()?, "VersioningConfiguration").await
+        }
+        Operation::ListObjects => listing::version_1(&store, &request).await,
+        Operation::ListObjectsV2 => listing::version_2(&store, &request).await,
+        Operation::GetObject => reads::get(&store, &request).await,
+        Operation::GetObjectTagging => reads::tagging(&store, &request.object()?).await,
+        Operation::PutObject => writes::put(&store, &request, Incoming::new(source, content()?)).await,
+        Operation::CopyObject => patiently(async move { writes::copy(&store, &request).await }).await,
+        Operation::DeleteObject => deletes::one(&store, &request).await,
+        Operation::DeleteObjects => deletes::many(&store, &request.bucket()?, Incoming::new(source, summed()?)).await,
+        Operation::CreateMultipartUpload => multipart::create(&store, &request).await,
+        Operation::UploadPart => multipart::put_part(&store, &request, source, content()?).await,
+        Operation::UploadPartCopy => patiently(async move { multipart::copy_part(&store, &request).await }).await,
+        Operation::ListParts => multipart::list_parts(&store, &request).await,
+        Operation::ListMultipartUploads => multipart::list_uploads(&store, &request).await,
+        Operation::AbortMultipartUpload => multipart::abort(&store, &request).await,
+        Operation::CompleteMultipartUpload => {
+            store.check(Right::Write, request.object()?.name.as_str())?;
+            // The checksum of this request is that of the object, not of the body.
+            let chosen =
+                completion::chosen_parts(&Incoming::new(source, signed()?).xml("CompleteMultipartUpload").await?)?;
+            patiently(async move { completion::complete(&store, &request, &chosen).await }).await
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Reads the bytes of a write in batches, from a client or from another object, and passes them through their checks.
+
+use super::super::bodies;
+use super::super::failover_read::FailoverRead;
+use super::error::{S3Error, S3Result};
+use super::payload::{Payload, Sums};
+use super::xml::{self, Element};
+use axum::body::Body;
+use bytes::Bytes;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A batch ends after so many bytes.
+const BATCH_BYTES: usize = 512 << 10;
+/// A batch also ends after this time, because a node disconnects a client that is silent for long.
+const BATCH_TIME: Duration = Duration::from_millis(500);
+/// A larger batch is hashed on another thread, so that it delays no other connection.
+const INLINE_BYTES_MAX: usize = 64 << 10;
+
+/// Where the bytes come from.
+pub(super) enum Source<'b> {
+    /// With the time for which the client may be silent.
+    Client(&'b mut Body, Duration),
+    Ring(Box<FailoverRead>),
+}
+
+/// See the module.
+pub(super) struct Incoming<'b> {
+    source: Source<'b>,
+    size: u64,
+    /// `None` after the last batch.
+    payload: Option<Box<Payload>>,
+}
+
+/// Some bytes of the content. The last batch has the sums, which vouch for all batches.
+pub(super) struct Batch {
+    pub(super) content: Vec<Bytes>,
+    pub(super) sums: Option<Sums>,
+}
+
+impl<'b> Incoming<'b> {
+    pub(super) fn new(source: Source<'b>, payload: Payload) -> Self {
+        Incoming { source, size: payload.size(), payload: Some(payload.into()) }
+    }
+
+    /// Returns the length of the whole content, in bytes.
+    pub(super) fn size(&self) -> u64 {
+        self.size
+    }
+
+    pub(super) async fn next(&mut self) -> S3Result<Batch> {
+        let (mut inputs, mut bytes, mut has_ended, until) = (Vec::new(), 0, false, Instant::now() + BATCH_TIME);
+        while !has_ended && bytes < BATCH_BYTES && Instant::now() < until {
+            let input = match &mut self.source {
+                Source::Client(body, patience) => bodies::next(body, *patience).await?,
+                Source::Ring(reading) => reading.next().await?,
+            };
+            (has_ended, bytes) = (input.is_none(), bytes + input.as_ref().map_or(0, Bytes::len));
+            inputs.extend(input);
+        }
+        let mut payload = self.payload.take().ok_or_else(|| S3Error::unavailable("the body has ended"))?;
+        let check = move || -> S3Result<_> {
+            let mut content = Vec::new();
+            inputs.into_iter().try_for_each(|input| payload.add(input, &mut content))?;
+            Ok((content, payload))
+        };
+        let (content, payload) = match bytes {
+            ..=INLINE_BYTES_MAX => check()?,
+            _ => tokio::task::spawn_blocking(check).await.map_err(S3Error::unavailable)??,
+        };
+        if has_ended {
+            return Ok(Batch { content, sums: Some(payload.finish()?) });
+        }
+        self.payload = Some(payload);
+        Ok(Batch { content, sums: None })
+    }
+
+    /// Reads all of the content as XML, whose root has this `name`.
+    pub(super) async fn xml(mut self, name: &str) -> S3Result<Element> {
+        if self.size > xml::BYTES_MAX {
+            return Err(S3Error::bad("MaxMessageLengthExceeded", format!("XML has at most {} bytes", xml::BYTES_MAX)));
+        }
+        let mut all = Vec::new();
+        loop {
+            let Batch { content, sums } = self.next().await?;
+            content.iter().for_each(|bytes| all.extend_from_slice(bytes));
+            if sums.is_some() {
+                return Element::read(&all, name);
+            }
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Serves the ring to S3 clients. The object `key` of a `bucket` is the file `s3/<bucket>/<key>`.
+//!
+//! | file | content |
+//! |---|---|
+//! | `front` | the server; passes each request through the files of the next row, in their order |
+//! | `request` `signature` `keys` `operation` | bucket, key and parameters; who has signed them; the cluster's keys; what is asked |
+//! | `buckets` `listing` `reads` `writes` `deletes` `multipart` `completion` | the operations |
+//! | `conditions` `metadata` | `If-Match` and its relatives; an object's headers as labels |
+//! | `incoming` `payload` `chunks` `checksum` | reads a body; checks it; its framing; its sums |
+//! | `store` | the ring, as one key sees it |
+//! | `response` `xml` `error` | answers |
+//!
+//! **Guarantees.**
+//!
+//! - Each request is signed by an access key, also on loopback. The nodes check the key's rights again, and the log refuses
+//!   a write whose key was removed.
+//! - A body is stored only after its length, its signatures and all its checksums have held.
+//! - An operation names the parameters and `x-amz-` headers that it honours. Any other one gets status 501.
+//! - The log decides each condition of a write, and whether the bucket exists.
+//! - Status 500 means that a write may have been done. After any other error, nothing was changed.
+//!
+//! **Buckets** are folders: a bucket exists while the name of any file begins with `s3/<bucket>/`. An empty file with that
+//! very name keeps an empty bucket. So backups, restores and rebuilds need not know about buckets.
+
+mod front;
+
+mod keys;
+mod operation;
+mod request;
+mod signature;
+
+mod buckets;
+mod completion;
+mod deletes;
+mod listing;
+mod multipart;
+mod reads;
+mod writes;
+
+mod conditions;
+mod metadata;
+
+mod checksum;
+mod chunks;
+mod incoming;
+mod payload;
+
+mod store;
+
+mod error;
+mod response;
+mod xml;
+
+#[cfg(feature = "lab")]
+pub mod fuzzing;
+
+pub use front::S3Front;
+pub use request::ROOT;

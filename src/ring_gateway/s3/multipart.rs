@@ -1,0 +1,225 @@
+//! Uploads in parts, up to their [completion](super::completion). Each part is one extent in the ring.
+//!
+//! The ring keeps one tag for an upload, and one for each part. Both are JSON: [`UploadTag`] and [`PartTag`].
+
+use super::super::headers::set;
+use super::checksum::{Algorithm, Checksum};
+use super::error::{S3Error, S3Result};
+use super::incoming::{Incoming, Source};
+use super::listing::{ListOptions, ROWS_MAX, key_parameter};
+use super::metadata::{checksum_type, labels_of, quoted, with_checksum};
+use super::payload::{Payload, Sums, named_algorithm};
+use super::request::{Object, S3Request};
+use super::response::{Response, empty, of_xml, owner, timestamp};
+use super::store::Store;
+use super::writes::{copied, source_of, stored};
+use super::xml::Xml;
+use crate::access_key::Right;
+use crate::http::server::auth::since_1970;
+use crate::id::{Incarnation, NodeId};
+use crate::service::ring::catalog::{Labels, UploadPart, UploadRow};
+use crate::service::ring::manifest::PushId;
+use crate::service::ring::text::json::{JsonRequest, LabelledPush, PushTarget, end_of, rows_of, to_json};
+use hyper::StatusCode;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The highest number of a part.
+const PARTS_MAX: u16 = 10_000;
+
+/// What an upload keeps until its completion gives it the ETag.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct UploadTag {
+    /// Milliseconds since 1970.
+    begun_ms: u64,
+    pub(super) algorithm: Option<Algorithm>,
+    /// Whether the object gets a checksum of its parts' checksums, and not of its bytes.
+    pub(super) is_composite: bool,
+}
+
+/// What is known about the bytes of a part.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct PartTag {
+    /// Milliseconds since 1970.
+    stored_ms: u64,
+    /// In hexadecimal digits.
+    pub(super) md5: String,
+    pub(super) checksum: Option<Checksum>,
+}
+
+/// Reads a tag. Other clients of the ring may have written anything.
+pub(super) fn decoded<T: DeserializeOwned + Default>(tag: Option<&str>) -> T {
+    tag.and_then(|tag| serde_json::from_str(tag).ok()).unwrap_or_default()
+}
+
+/// The upload that a request names.
+pub(super) struct Upload {
+    pub(super) object: Object,
+    pub(super) id: PushId,
+}
+
+fn id_text(id: PushId) -> String {
+    format!("{:016x}{:016x}{:016x}", id.incarnation.node.0, id.incarnation.number.0, id.number)
+}
+
+impl Upload {
+    pub(super) fn of(request: &S3Request) -> S3Result<Self> {
+        let (object, text) = (request.object()?, request.parameter("uploadId").unwrap_or_default());
+        let number = |at: usize| u64::from_str_radix(text.get(16 * at..16 * at + 16)?, 16).ok();
+        let id = || Some(PushId { incarnation: Incarnation::new(NodeId(number(0)?), number(1)?), number: number(2)? });
+        Ok(Upload { object, id: id().filter(|id| id_text(*id) == text).ok_or_else(S3Error::no_upload)? })
+    }
+
+    /// Returns the upload's tag, at most `limit` parts behind the number `after`, and whether more follow.
+    pub(super) async fn parts(
+        &self,
+        store: &Store,
+        after: u16,
+        limit: u16,
+    ) -> S3Result<(UploadTag, Vec<UploadPart>, bool)> {
+        let request = JsonRequest::Parts { name: self.object.name.clone(), upload: self.id, after, limit };
+        let lines = store.explained(&self.object.bucket, store.call(request).await).await?;
+        let (tag, has_more): (Option<String>, bool) = end_of(&lines)?;
+        Ok((decoded(tag.as_deref()), rows_of(&lines)?, has_more))
+    }
+
+    fn named_in(&self, element: &'static str) -> Xml {
+        let xml = Xml::new(element).with("Bucket", self.object.bucket.name()).with("Key", self.object.key());
+        xml.with("UploadId", id_text(self.id))
+    }
+}
+
+pub(super) async fn create(store: &Store, request: &S3Request) -> S3Result<Response> {
+    let (object, algorithm) = (request.object()?, named_algorithm(request)?);
+    store.check(Right::Write, object.name.as_str())?;
+    let is_composite = match (algorithm, request.header("x-amz-checksum-type")) {
+        (_, None) => algorithm != Some(Algorithm::Crc64Nvme),
+        (Some(_), Some("COMPOSITE")) => true,
+        (Some(algorithm), Some("FULL_OBJECT")) if algorithm.can_join() => false,
+        _ => return Err(S3Error::bad("InvalidRequest", "x-amz-checksum-type does not fit x-amz-checksum-algorithm")),
+    };
+    let tag = UploadTag { begun_ms: since_1970().as_millis() as u64, algorithm, is_composite };
+    let labels = Labels { tag: Some(to_json(&tag)), ..labels_of(request)? };
+    store.check_exists(&object.bucket).await?;
+    let id = end_of(&store.call(JsonRequest::BeginUpload { name: object.name.clone(), labels }).await?)?;
+    let mut response = of_xml(Upload { object, id }.named_in("InitiateMultipartUploadResult"));
+    if let Some(algorithm) = algorithm {
+        set(response.headers_mut(), "x-amz-checksum-algorithm", algorithm.name());
+        set(response.headers_mut(), "x-amz-checksum-type", checksum_type(is_composite));
+    }
+    Ok(response)
+}
+
+async fn store_part(store: &Store, request: &S3Request, source: Source<'_>, payload: Payload) -> S3Result<Sums> {
+    let upload = Upload::of(request)?;
+    store.check(Right::Write, upload.object.name.as_str())?;
+    let number = request.number("partNumber")?.filter(|number| (1..=PARTS_MAX).contains(number));
+    let number = number.ok_or_else(|| S3Error::argument(format!("partNumber is 1 to {PARTS_MAX}")))?;
+    let incoming = Incoming::new(source, payload.summing(upload.parts(store, 0, 0).await?.0.algorithm)?);
+    let (name, target) = (upload.object.name, PushTarget::Part(upload.id, number));
+    let label = |Sums { md5, checksum }: &Sums| {
+        let tag = PartTag { stored_ms: since_1970().as_millis() as u64, md5: md5.clone(), checksum: checksum.clone() };
+        Labels { tag: Some(to_json(&tag)), ..Labels::default() }
+    };
+    store.push(LabelledPush { name, size: Some(incoming.size()), expected: None, target }, incoming, label).await
+}
+
+pub(super) async fn put_part(
+    store: &Store,
+    request: &S3Request,
+    source: Source<'_>,
+    payload: Payload,
+) -> S3Result<Response> {
+    store_part(store, request, source, payload).await.map(|sums| stored(&sums))
+}
+
+pub(super) async fn copy_part(store: &Store, request: &S3Request) -> S3Result<Xml> {
+    let (source, file) = source_of(store, request).await?;
+    let exactly = |text: &str| {
+        let (first, last) = text.strip_prefix("bytes=")?.split_once('-')?;
+        let (first, last): (u64, u64) = (first.parse().ok()?, last.parse().ok()?);
+        (first <= last && last < file.size).then(|| (first, last - first + 1))
+    };
+    let wrong = || S3Error::argument(format!("the range must be bytes=FIRST-LAST, within {} bytes", file.size));
+    let range = request.header("x-amz-copy-source-range").map_or(Some((0, file.size)), exactly).ok_or_else(wrong)?;
+    let reading = store.read(&source.name, range, file.version).await?;
+    let sums = store_part(store, request, Source::Ring(reading.into()), Payload::of_size(range.1)).await?;
+    Ok(with_checksum(copied("CopyPartResult", &quoted(&sums.md5)), sums.checksum.as_ref()))
+}
+
+pub(super) async fn abort(store: &Store, request: &S3Request) -> S3Result<Response> {
+    let Upload { object, id } = Upload::of(request)?;
+    let aborted = store.call(JsonRequest::AbortUpload { name: object.name, upload: id }).await;
+    store.explained(&object.bucket, aborted).await.map(|_| empty(StatusCode::NO_CONTENT))
+}
+
+pub(super) async fn list_parts(store: &Store, request: &S3Request) -> S3Result<Response> {
+    let (upload, after) = (Upload::of(request)?, request.number("part-number-marker")?.unwrap_or(0));
+    let limit = request.number("max-parts")?.unwrap_or(ROWS_MAX).min(ROWS_MAX);
+    let (tag, parts, has_more) = upload.parts(store, after, limit as u16).await?;
+    let row = |part: &UploadPart| {
+        let PartTag { stored_ms, md5, checksum } = decoded(part.tag.as_deref());
+        let xml = Xml::new("Part").with("PartNumber", part.number).with("LastModified", timestamp(stored_ms));
+        with_checksum(xml.with("ETag", quoted(&md5)).with("Size", part.size), checksum.as_ref())
+    };
+    let xml = upload
+        .named_in("ListPartsResult")
+        .with_all([owner("Initiator"), owner("Owner")])
+        .with("StorageClass", "STANDARD")
+        .with_any("ChecksumAlgorithm", tag.algorithm.map(Algorithm::name))
+        .with("PartNumberMarker", after)
+        .with("NextPartNumberMarker", parts.last().map_or(after, |part| part.number))
+        .with("MaxParts", limit)
+        .with("IsTruncated", has_more && limit > 0);
+    Ok(of_xml(xml.with_all(parts.iter().map(row))))
+}
+
+/// Lists uploads in the order of their keys and ids. The ring has them by id, so each page reads all of them.
+pub(super) async fn list_uploads(store: &Store, request: &S3Request) -> S3Result<Response> {
+    let (options, marker) = (ListOptions::of(request, "max-uploads")?, key_parameter(request, "key-marker")?);
+    let id_marker = request.parameter("upload-id-marker").filter(|id| !id.is_empty());
+    store.check(Right::Read, &options.name_of(options.prefix))?;
+    store.check_exists(&options.bucket).await?;
+    // By key and id. The common start of some keys has no id and no time.
+    let (mut first, mut after) = (BTreeMap::<(String, String), Option<u64>>::new(), None);
+    loop {
+        let lines = store.call(JsonRequest::Uploads { prefix: options.name_of(options.prefix), after }).await?;
+        for UploadRow { id, name, tag } in rows_of(&lines)? {
+            let key = options.bucket.key_in(name.as_str());
+            let behind = key.get(options.prefix.len()..).filter(|_| !options.delimiter.is_empty());
+            let (key, id, begun_ms) = match behind.and_then(|rest| rest.find(options.delimiter)) {
+                Some(at) => (&key[..options.prefix.len() + at + options.delimiter.len()], String::new(), None),
+                None => (key, id_text(id), Some(decoded::<UploadTag>(tag.as_deref()).begun_ms)),
+            };
+            if key > marker || key == marker && id_marker.is_some_and(|marker| *id > *marker) {
+                first.insert((key.into(), id), begun_ms);
+            }
+            if first.len() > options.limit as usize + 1 {
+                first.pop_last();
+            }
+        }
+        after = end_of(&lines)?;
+        if after.is_none() {
+            break;
+        }
+    }
+    let has_more = first.len() > options.limit as usize && first.pop_last().is_some();
+    let next = first.keys().next_back().filter(|_| has_more);
+    let upload = |((key, id), begun_ms): (&(String, String), &Option<u64>)| {
+        let xml = Xml::new("Upload").with("Key", options.shown(key)).with("UploadId", id);
+        let xml = xml.with_all([owner("Initiator"), owner("Owner")]).with("StorageClass", "STANDARD");
+        Some(xml.with("Initiated", timestamp((*begun_ms)?)))
+    };
+    let xml = options
+        .repeated_in(Xml::new("ListMultipartUploadsResult").with("Bucket", options.bucket.name()))
+        .with("KeyMarker", options.shown(marker))
+        .with("UploadIdMarker", id_marker.unwrap_or_default())
+        .with_any("NextKeyMarker", next.map(|(key, _)| options.shown(key)))
+        .with_any("NextUploadIdMarker", next.map(|(_, id)| id))
+        .with("MaxUploads", options.limit)
+        .with("IsTruncated", next.is_some())
+        .with_all(first.iter().filter_map(upload))
+        .with_all(first.keys().filter(|(_, id)| id.is_empty()).map(|(key, _)| options.folder_row(key)));
+    Ok(of_xml(xml))
+}

@@ -1,0 +1,251 @@
+//! Checks a body against all that its request says about it: the length, the framing, and each hash.
+
+use super::checksum::{Algorithm, Checksum, Summer};
+use super::chunks::Chunks;
+use super::error::{S3Error, S3Result};
+use super::request::S3Request;
+use super::signature::{ChunkSigner, UNSIGNED};
+use crate::service::ring::text::SIZE_MAX;
+use bytes::Bytes;
+use data_encoding::{BASE64, HEXLOWER, HEXLOWER_PERMISSIVE};
+use hyper::StatusCode;
+use md5::{Digest, Md5};
+use ring::digest::{Context, SHA256};
+
+/// See the module.
+pub(super) struct Payload {
+    /// The announced length of the content in bytes, and how much has come.
+    size: u64,
+    taken: u64,
+    chunks: Option<Chunks>,
+    md5: Md5,
+    claimed_md5: Option<Vec<u8>>,
+    /// The hash so far, and the one that the signature covers.
+    sha256: Option<(Context, Vec<u8>)>,
+    summer: Option<Summer>,
+    claimed_sum: ClaimedSum,
+}
+
+/// Where the client gives its checksum.
+enum ClaimedSum {
+    Nowhere,
+    Header(String),
+    Trailer(Algorithm),
+}
+
+/// The sums of a content that has passed all checks.
+pub(super) struct Sums {
+    /// In hexadecimal digits.
+    pub(super) md5: String,
+    pub(super) checksum: Option<Checksum>,
+}
+
+fn invalid(why: &str) -> S3Error {
+    S3Error::bad("InvalidRequest", why)
+}
+
+/// Returns the algorithm that a request names, without giving a value.
+pub(super) fn named_algorithm(request: &S3Request) -> S3Result<Option<Algorithm>> {
+    let name = request.header("x-amz-checksum-algorithm").or(request.header("x-amz-sdk-checksum-algorithm"));
+    let find = |name: &str| {
+        let known = Algorithm::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(name));
+        known.ok_or_else(|| S3Error::unsupported(format!("the checksum {name:.16}")))
+    };
+    name.map(find).transpose()
+}
+
+/// Returns the checksum in the headers of a request.
+pub(super) fn checksum_header(request: &S3Request) -> S3Result<Option<Checksum>> {
+    let given = |algorithm: Algorithm| Some(Checksum { algorithm, value: request.header(algorithm.header())?.into() });
+    let mut all = Algorithm::ALL.into_iter().filter_map(given);
+    let first = all.next();
+    all.next().map_or(Ok(first), |_| Err(invalid("send only one checksum")))
+}
+
+/// Returns the length of the content. `None` if the request has no body at all.
+pub(super) fn announced_size(request: &S3Request, is_framed: bool) -> S3Result<Option<u64>> {
+    let name = if is_framed { "x-amz-decoded-content-length" } else { "content-length" };
+    match request.header(name).map(str::parse) {
+        Some(Ok(size @ ..=SIZE_MAX)) => Ok(Some(size)),
+        Some(_) => Err(S3Error::bad("EntityTooLarge", format!("{name} must be a number up to {SIZE_MAX}"))),
+        None if is_framed || request.headers.contains_key("transfer-encoding") => Err(no_length(name)),
+        None => Ok(None),
+    }
+}
+
+pub(super) fn no_length(header: &str) -> S3Error {
+    S3Error::new(StatusCode::LENGTH_REQUIRED, "MissingContentLength", format!("send {header}, or upload in parts"))
+}
+
+impl Payload {
+    /// Takes plain bytes, of which only the length is known.
+    pub(super) fn of_size(size: u64) -> Self {
+        let (md5, claimed_sum) = (Md5::new(), ClaimedSum::Nowhere);
+        Payload { size, taken: 0, chunks: None, md5, claimed_md5: None, sha256: None, summer: None, claimed_sum }
+    }
+
+    /// Takes the body of a request whose signature says `signed` about it. Ignores the request's checksum.
+    pub(super) fn of(
+        request: &S3Request,
+        signed: &str,
+        signer: impl FnOnce() -> Option<ChunkSigner>,
+    ) -> S3Result<Self> {
+        let (chunks, sha256) = match signed {
+            UNSIGNED => (None, None),
+            "STREAMING-UNSIGNED-PAYLOAD-TRAILER" => (Some(Chunks::new(None)), None),
+            "STREAMING-AWS4-HMAC-SHA256-PAYLOAD" | "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER" => {
+                let signer = signer().ok_or_else(|| invalid("signed chunks need a signature of version 4"))?;
+                (Some(Chunks::new(Some(signer))), None)
+            }
+            hash => {
+                let hash = HEXLOWER_PERMISSIVE.decode(hash.as_bytes()).ok().filter(|hash| hash.len() == 32);
+                let hash = hash.ok_or_else(|| S3Error::argument("x-amz-content-sha256 has an unknown value"))?;
+                (None, Some((Context::new(&SHA256), hash)))
+            }
+        };
+        let size = announced_size(request, chunks.is_some())?.unwrap_or(0);
+        // Otherwise the framing would be stored as the content.
+        let looks_framed =
+            request.headers.get_all("content-encoding").iter().any(|it| it.to_str().is_ok_and(names_framing))
+                || request.headers.contains_key("x-amz-trailer")
+                || request.header("x-amz-decoded-content-length").is_some_and(|length| length.parse() != Ok(size));
+        if looks_framed && chunks.is_none() {
+            return Err(invalid("a body in chunks needs a STREAMING value in x-amz-content-sha256"));
+        }
+        let md5 = |text: &str| {
+            let md5 = BASE64.decode(text.as_bytes()).ok().filter(|md5| md5.len() == 16);
+            md5.ok_or_else(|| S3Error::bad("InvalidDigest", "Content-MD5 must be 16 bytes in Base64"))
+        };
+        let claimed_md5 = request.header("content-md5").map(md5).transpose()?;
+        Ok(Payload { chunks, sha256, claimed_md5, ..Payload::of_size(size) })
+    }
+
+    /// Also checks the checksum that the request gives, in a header or behind the body.
+    pub(super) fn with_checksum_of(mut self, request: &S3Request) -> S3Result<Self> {
+        let algorithm = match (checksum_header(request)?, request.header("x-amz-trailer")) {
+            (None, None) => None,
+            (Some(Checksum { algorithm, value }), None) => {
+                self.claimed_sum = ClaimedSum::Header(value);
+                Some(algorithm)
+            }
+            (None, Some(name)) => {
+                let known = Algorithm::ALL.into_iter().find(|it| it.header().eq_ignore_ascii_case(name.trim()));
+                let algorithm = known.ok_or_else(|| S3Error::unsupported(format!("the trailer {name:.64}")))?;
+                self.claimed_sum = ClaimedSum::Trailer(algorithm);
+                Some(algorithm)
+            }
+            (Some(_), Some(_)) => return Err(invalid("send only one checksum")),
+        };
+        self.summing(algorithm)?.summing(named_algorithm(request)?)
+    }
+
+    /// Also computes this checksum.
+    pub(super) fn summing(mut self, algorithm: Option<Algorithm>) -> S3Result<Self> {
+        match algorithm.map(|wanted| (wanted, self.summer.get_or_insert_with(|| Summer::new(wanted)).algorithm())) {
+            Some((wanted, given)) if wanted != given => {
+                Err(invalid(&format!("the checksum must be {}, not {}", wanted.name(), given.name())))
+            }
+            _ => Ok(self),
+        }
+    }
+
+    /// Returns the announced length of the content, in bytes.
+    pub(super) fn size(&self) -> u64 {
+        self.size
+    }
+
+    /// Takes the next bytes of the body, and adds their content to `content`.
+    pub(super) fn add(&mut self, mut input: Bytes, content: &mut Vec<Bytes>) -> S3Result<()> {
+        while let Some(bytes) = match &mut self.chunks {
+            Some(chunks) => chunks.next(&mut input)?,
+            None => Some(std::mem::take(&mut input)).filter(|bytes| !bytes.is_empty()),
+        } {
+            self.taken += bytes.len() as u64;
+            // The node would read a further byte as the start of the labels.
+            if self.taken > self.size {
+                return Err(S3Error::bad("IncompleteBody", format!("the body is longer than {} bytes", self.size)));
+            }
+            self.md5.update(&bytes);
+            self.sha256.iter_mut().for_each(|(context, _)| context.update(&bytes));
+            self.summer.iter_mut().for_each(|summer| summer.add(&bytes));
+            content.push(bytes);
+        }
+        Ok(())
+    }
+
+    /// Ends the body. Until this has succeeded, nothing of the content may be used.
+    pub(super) fn finish(self) -> S3Result<Sums> {
+        let Payload { size, taken, chunks, md5, claimed_md5, sha256, summer, claimed_sum } = self;
+        let trailer = if let ClaimedSum::Trailer(algorithm) = claimed_sum { Some(algorithm.header()) } else { None };
+        let trailer = chunks.map(|chunks| chunks.finish(trailer)).transpose()?.flatten();
+        if taken < size {
+            return Err(S3Error::bad("IncompleteBody", format!("the body has {taken} of {size} bytes")));
+        }
+        let differs =
+            |code, what: &str| Err(S3Error::bad(code, format!("the body does not have its {what}: send it again")));
+        if sha256.is_some_and(|(context, signed)| context.finish().as_ref() != signed) {
+            return differs("XAmzContentSHA256Mismatch", "x-amz-content-sha256");
+        }
+        let (md5, checksum) = (md5.finalize(), summer.map(Summer::finish));
+        if claimed_md5.is_some_and(|claimed| claimed != md5[..]) {
+            return differs("BadDigest", "Content-MD5");
+        }
+        let claimed = if let ClaimedSum::Header(value) = claimed_sum { Some(value) } else { trailer };
+        match (claimed, checksum) {
+            (Some(claimed), Some(own)) if claimed != own.value => differs("BadDigest", own.algorithm.header()),
+            (_, checksum) => Ok(Sums { md5: HEXLOWER.encode(&md5), checksum }),
+        }
+    }
+}
+
+/// Returns whether a value of `Content-Encoding` names the framing.
+pub(super) fn names_framing(encodings: &str) -> bool {
+    encodings.split(',').any(|encoding| encoding.trim().eq_ignore_ascii_case("aws-chunked"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::request::tests::request;
+    use super::*;
+
+    const SHA256_OF_ABC: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+    const FRAMED: &str = "STREAMING-UNSIGNED-PAYLOAD-TRAILER";
+
+    fn judged(signed: &str, headers: &[(&str, &str)], body: &'static str) -> Result<String, &'static str> {
+        let request = request("PUT /abc/k", &[&[("content-length", "3")], headers].concat()).unwrap();
+        let check = || {
+            let mut payload = Payload::of(&request, signed, || None)?.with_checksum_of(&request)?;
+            payload.add(body.into(), &mut Vec::new())?;
+            payload.finish()
+        };
+        check().map(|sums| sums.md5).map_err(|error| error.code)
+    }
+
+    #[test]
+    fn each_claim_about_a_body_must_hold() {
+        let (md5, crc) = (("content-md5", "kAFQmDzST7DWlj99KOF/cg=="), ("x-amz-checksum-crc32", "NSRBwg=="));
+        let right = Ok("900150983cd24fb0d6963f7d28e17f72".to_owned());
+        assert_eq!(judged(SHA256_OF_ABC, &[md5, crc], "abc"), right);
+        assert_eq!(judged(SHA256_OF_ABC, &[], "abd"), Err("XAmzContentSHA256Mismatch"));
+        assert_eq!([md5, crc].map(|sum| judged(UNSIGNED, &[sum], "abd")), [Err("BadDigest"), Err("BadDigest")]);
+        assert_eq!(
+            ["ab", "abcd"].map(|body| judged(UNSIGNED, &[], body)),
+            [Err("IncompleteBody"), Err("IncompleteBody")]
+        );
+        let trailer = [("x-amz-decoded-content-length", "3"), ("x-amz-trailer", crc.0)];
+        assert_eq!(judged(FRAMED, &trailer, "3\r\nabc\r\n0\r\nx-amz-checksum-crc32:NSRBwg==\r\n\r\n"), right);
+        assert_eq!(
+            judged(FRAMED, &trailer, "3\r\nabd\r\n0\r\nx-amz-checksum-crc32:NSRBwg==\r\n\r\n"),
+            Err("BadDigest")
+        );
+    }
+
+    #[test]
+    fn a_framing_is_never_stored_as_content() {
+        for header in
+            [("content-encoding", "gzip, aws-chunked"), ("x-amz-trailer", "x"), ("x-amz-decoded-content-length", "0")]
+        {
+            assert_eq!(judged(UNSIGNED, &[header], "0\r\n"), Err("InvalidRequest"), "{header:?}");
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Builds responses.
+
+use super::super::bodies::{ResponseBody, whole};
+use super::super::headers::{set, time_of};
+use super::error::{S3Error, S3Result};
+use super::xml::Xml;
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use http_body_util::channel::Channel;
+use hyper::{StatusCode, header};
+use std::fmt::Display;
+use std::time::Duration;
+use tokio::time::timeout;
+
+pub(super) type Response = hyper::Response<ResponseBody>;
+
+const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
+/// Long work gets its real status within this time, which is longer than a node waits for a majority.
+const STATUS_WITHIN: Duration = Duration::from_secs(10);
+/// Pause between two spaces.
+const SPACE_PAUSE: Duration = Duration::from_secs(2);
+
+pub(super) fn empty(status: StatusCode) -> Response {
+    let mut response = Response::new(whole(Bytes::new()));
+    *response.status_mut() = status;
+    response
+}
+
+fn with_xml(body: ResponseBody) -> Response {
+    let mut response = Response::new(body);
+    set(response.headers_mut(), header::CONTENT_TYPE, "application/xml");
+    response
+}
+
+pub(super) fn of_xml(xml: Xml) -> Response {
+    with_xml(whole(DECLARATION.to_owned() + &xml.into_text()))
+}
+
+fn error_xml(error: &S3Error) -> Xml {
+    Xml::new("Error").with("Code", error.code).with("Message", &error.message)
+}
+
+pub(super) fn of_error(error: &S3Error) -> Response {
+    let mut response = of_xml(error_xml(error));
+    *response.status_mut() = error.status;
+    response
+}
+
+/// Answers with the result of `work`. If that takes long, the client gets status 200 and spaces first, so that it goes on
+/// waiting. An error then stands in the body, as S3 defines it for copies and completions.
+pub(super) async fn patiently(work: impl Future<Output = S3Result<Xml>> + Send + 'static) -> S3Result<Response> {
+    let mut work = Box::pin(work);
+    if let Ok(result) = timeout(STATUS_WITHIN, &mut work).await {
+        return result.map(of_xml);
+    }
+    let (mut sender, body) = Channel::new(1);
+    tokio::spawn(async move {
+        let mut filler = DECLARATION;
+        // The work ends with its client.
+        while sender.send_data(Bytes::from_static(filler.as_bytes())).await.is_ok() {
+            if let Ok(result) = timeout(SPACE_PAUSE, &mut work).await {
+                let text = result.unwrap_or_else(|error| error_xml(&error)).into_text();
+                return drop(sender.send_data(text.into()).await);
+            }
+            filler = " ";
+        }
+    });
+    Ok(with_xml(body.boxed_unsync()))
+}
+
+/// Formats milliseconds since 1970 for XML. Clients compare it with `Last-Modified`, which has whole seconds.
+pub(super) fn timestamp(ms: u64) -> impl Display {
+    humantime::format_rfc3339_millis(time_of(ms / 1000 * 1000))
+}
+
+/// Returns the one owner of everything.
+pub(super) fn owner(element: &'static str) -> Xml {
+    Xml::new(element).with("ID", "nodewright").with("DisplayName", "nodewright")
+}

@@ -1,0 +1,170 @@
+//! The requests about labels, folders and uploads. Their arguments are JSON, because most have several texts.
+//!
+//! ```text
+//!   FILE JSON {"describe":"a b.txt"}      ->   OK {"version":14,"size":5,..,"labels":{..}}
+//!
+//!   FILE PUSH json {"name":"a b.txt","size":5,"expected":null,"target":"file"}
+//!   hello{"tag":null,"attributes":{"content-type":"text/plain"}}
+//! ```
+//!
+//! A reply is one line of JSON for each row, and then a line that begins with `OK` or `ERR`. An empty line only shows that
+//! the node still works.
+//!
+//! The labels of a push follow its body, so they can hold a hash of the body. Nothing is stored before that line, so a
+//! client can still give up after its last byte.
+
+use super::client_error::ClientError;
+use super::client_replies::OK;
+use super::expected_version::ExpectedVersion;
+use crate::service::ring::catalog::{Description, Labels, PartChoice};
+use crate::service::ring::manifest::PushId;
+use crate::service::ring::name::FileName;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// The argument of `FILE JSON`. Each variant names its rows, and what follows `OK`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[allow(missing_docs, reason = "the variants explain their fields")]
+pub enum JsonRequest {
+    /// The file's [`Description`].
+    Describe(FileName),
+    /// As `FILE GET`, with the file's [`Description`] at the end of the first line.
+    Read { name: FileName, offset: u64, length: u64 },
+    /// Rows of [`ListEntry`](crate::service::ring::catalog::ListEntry), and whether more follow.
+    List { prefix: String, after: String, delimiter: String, limit: u32 },
+    /// Replaces the labels of this version. The reply is that of `FILE DELETE-IF`.
+    Relabel { name: FileName, version: u64, labels: Labels },
+    /// Deletes the file that marks an empty folder. The reply is that of `FILE DELETE`.
+    DeleteFolder(FileName),
+    /// The id of the new upload. It ends after seven days without a new part.
+    BeginUpload { name: FileName, labels: Labels },
+    /// Nothing follows `OK`.
+    AbortUpload { name: FileName, upload: PushId },
+    /// Rows of [`UploadPart`](crate::service::ring::catalog::UploadPart), and the upload's tag with whether more follow.
+    Parts { name: FileName, upload: PushId, after: u16, limit: u16 },
+    /// Rows of [`UploadRow`](crate::service::ring::catalog::UploadRow), and the id behind which the list goes on.
+    Uploads { prefix: String, after: Option<PushId> },
+    /// The node reads the parts once, to hash the file. The reply is `OK v<version>`.
+    CompleteUpload(Box<UploadEnd>),
+}
+
+/// Makes a file of some parts of an upload.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct UploadEnd {
+    pub name: FileName,
+    pub upload: PushId,
+    pub choice: PartChoice,
+    /// These are added to the labels of the upload.
+    pub labels: Labels,
+    pub expected: Option<ExpectedVersion>,
+    /// The name of some file must begin with this text.
+    pub folder: FileName,
+}
+
+/// The argument of `FILE PUSH json`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LabelledPush {
+    pub name: FileName,
+    /// Without a size, the body comes in frames.
+    pub size: Option<u64>,
+    pub expected: Option<ExpectedVersion>,
+    pub target: PushTarget,
+}
+
+/// What the bytes of a push become.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PushTarget {
+    /// A file.
+    File,
+    /// A file, if the name of some file begins with this text. Needs a size.
+    InFolder(FileName),
+    /// The part of an upload with this number. It keeps only the tag of its labels. Needs a size, and takes no condition.
+    Part(PushId, u16),
+}
+
+impl JsonRequest {
+    /// Returns the file that the request is about, or the start of all names in its list.
+    pub(crate) fn place(&self) -> &str {
+        match self {
+            JsonRequest::List { prefix, .. } | JsonRequest::Uploads { prefix, .. } => prefix,
+            _ => self.name().map_or("", FileName::as_str),
+        }
+    }
+
+    pub(crate) fn name(&self) -> Option<&FileName> {
+        use JsonRequest::*;
+        match self {
+            Describe(name) | DeleteFolder(name) | Read { name, .. } | Relabel { name, .. } => Some(name),
+            BeginUpload { name, .. } | AbortUpload { name, .. } | Parts { name, .. } => Some(name),
+            CompleteUpload(end) => Some(&end.name),
+            List { .. } | Uploads { .. } => None,
+        }
+    }
+
+    pub(crate) fn only_reads(&self) -> bool {
+        use JsonRequest::*;
+        matches!(self, Describe(_) | Read { .. } | List { .. } | Parts { .. } | Uploads { .. })
+    }
+}
+
+impl LabelledPush {
+    /// Returns the push of a file in any folder.
+    pub(crate) fn of_file(name: FileName, size: Option<u64>, expected: Option<ExpectedVersion>) -> Self {
+        LabelledPush { name, size, expected, target: PushTarget::File }
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        match self.target {
+            PushTarget::File => true,
+            PushTarget::InFolder(_) => self.size.is_some(),
+            PushTarget::Part(..) => self.size.is_some() && self.expected.is_none(),
+        }
+    }
+}
+
+/// Returns a value as one line, without a line ending.
+pub(crate) fn to_json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("all keys of these values are texts")
+}
+
+/// Returns the line that ends a labelled push.
+pub(crate) fn labels_line(labels: &Labels) -> String {
+    to_json(labels) + "\n"
+}
+
+/// Returns a whole reply.
+pub(crate) fn reply<R: Serialize>(rows: &[R], end: &impl Serialize) -> String {
+    rows.iter().fold(String::new(), |text, row| text + &to_json(row) + "\n") + &end_line(end)
+}
+
+/// Returns a reply without rows.
+pub(crate) fn end_line(end: &impl Serialize) -> String {
+    format!("{OK} {}\n", to_json(end))
+}
+
+fn decoded<T: DeserializeOwned>(text: &str) -> Result<T, ClientError> {
+    serde_json::from_str(text).map_err(|_| ClientError::Unexpected(text.chars().take(100).collect()))
+}
+
+/// Reads the rows of a reply.
+#[cfg(feature = "s3")]
+pub(crate) fn rows_of<R: DeserializeOwned>(lines: &[String]) -> Result<Vec<R>, ClientError> {
+    lines[..lines.len().saturating_sub(1)].iter().map(|line| decoded(line)).collect()
+}
+
+/// Reads what follows `OK` in a reply.
+#[cfg(feature = "s3")]
+pub(crate) fn end_of<T: DeserializeOwned>(lines: &[String]) -> Result<T, ClientError> {
+    decoded(lines.last().and_then(|line| line.strip_prefix(OK)).unwrap_or_default())
+}
+
+/// Reads the reply to [`JsonRequest::Describe`] or [`JsonRequest::Read`].
+#[cfg_attr(not(any(feature = "cli", feature = "http")), expect(dead_code, reason = "the public client has no labels"))]
+pub(crate) fn description_in(lines: &[String]) -> Result<Description, ClientError> {
+    let line = lines.last().map_or("", String::as_str);
+    decoded(line.find('{').map_or(line, |start| &line[start..]))
+}
