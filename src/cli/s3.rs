@@ -73,7 +73,7 @@ impl LocalS3 {
         let text = format!(
             "S3 clients need these variables. Treat the last one like a password.\n\n  \
              export AWS_ENDPOINT_URL={url}\n  export AWS_ACCESS_KEY_ID={name}\n  export AWS_SECRET_ACCESS_KEY={key}\n  \
-             rclone copy FOLDER :s3,provider=Other,env_auth:photos\n"
+             rclone copy FOLDER :s3,provider=Other,env_auth:photos --s3-endpoint $AWS_ENDPOINT_URL\n"
         );
         let event = json!({ "event": "s3", "endpoint_url": url, "access_key_id": name, "secret_access_key": key });
         terminal.report(json, &event, &text);

@@ -37,7 +37,10 @@ fn time_in(labels: &Labels) -> Option<SystemTime> {
 
 /// Returns only the permissions: nobody who writes to the ring may make a program that runs as its reader.
 fn mode_in(labels: &Labels) -> Option<u32> {
-    u32::from_str_radix(labels.attributes.get(MODE)?, 8).ok().map(|mode| mode & 0o777)
+    let (text, is_file) = (labels.attributes.get(MODE)?, |mode: &u32| mode >> 12 == 0o10);
+    let octal = u32::from_str_radix(text, 8).ok().filter(|mode| is_file(mode) || *mode <= 0o7777);
+    // s3fs writes the same label in decimal digits. Only one reading gives the type of a file.
+    octal.or(text.parse().ok().filter(is_file)).map(|mode| mode & 0o777)
 }
 
 /// Describes the file in the ring, if it still has the bytes of `stat`.
@@ -46,15 +49,15 @@ fn describe(client: &Client, name: &FileName, stat: &FileStat) -> Result<Descrip
     if found.root == stat.root { Ok(found) } else { Err(ClientError::Changed) }
 }
 
-/// Gives the ring's file with these bytes the time and the mode of `own`, and keeps its other labels. Returns its version.
-pub(super) fn update(client: &Client, name: &FileName, stat: &FileStat, own: &Labels) -> Result<u64, ClientError> {
+/// Gives the ring's file with these bytes the time and the mode of `own`, and keeps its other labels.
+pub(super) fn update(client: &Client, name: &FileName, stat: &FileStat, own: &Labels) -> Result<(), ClientError> {
     let Description { version: found, mut labels, .. } = describe(client, name, stat)?;
     if (time_in(&labels), mode_in(&labels)) == (time_in(own), mode_in(own)) {
-        return Ok(found);
+        return Ok(());
     }
     labels.attributes.extend(own.attributes.clone());
     let request = JsonRequest::Relabel { name: name.clone(), version: found, labels };
-    version(&client.ask(&RingRequest::Json(request))?.concat())
+    version(&client.ask(&RingRequest::Json(request))?.concat()).map(drop)
 }
 
 /// Gives a fetched file its time and its mode. A file that was stored without a time gets the time of its push.
@@ -83,5 +86,12 @@ mod tests {
         assert_eq!(time("1.5"), Some(UNIX_EPOCH + Duration::from_millis(1500)));
         assert_eq!(time("-1.0000000019"), Some(UNIX_EPOCH - Duration::new(1, 1)));
         assert_eq!(["", "yesterday", "1.x", "18446744073709551615.9"].map(time), [None; 4]);
+    }
+
+    #[test]
+    fn a_mode_is_read_in_the_base_that_makes_it_a_file() {
+        let mode = |text: &str| mode_in(&Labels { tag: None, attributes: [(MODE.into(), text.into())].into() });
+        assert_eq!(["104755", "0755", "33261"].map(mode), [Some(0o755); 3]);
+        assert_eq!(["40755", "493", "rwx"].map(mode), [None; 3]);
     }
 }

@@ -195,15 +195,12 @@ fn store(
     // The time is read before the bytes, so a file that changes meanwhile never gets a time that is too new.
     let mut labels = file_labels::labels_of(&fs::metadata(&file.path).map_err(|error| local(&file.path, error))?);
     let skip = |stat: &FileStat, labels: &Labels| {
-        let version = match file_labels::update(client, name, stat, labels) {
-            Ok(version) => version,
+        match file_labels::update(client, name, stat, labels) {
             Err(error) if error.is_temporary() => return Err(error),
-            Err(error) => {
-                unlabelled.get_or_init(|| error.to_string());
-                stat.version
-            }
-        };
-        Ok(Done::Equal(skipped_json(name, &FileStat { version, ..stat.clone() })))
+            Err(error) => _ = unlabelled.set(error.to_string()),
+            Ok(()) => {}
+        }
+        Ok(Done::Equal(skipped_json(name, stat)))
     };
     if let Some(stat) = &file.stored
         && is_equal(stat)?

@@ -12,12 +12,15 @@ use crate::access_key::Right;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::{ExpectedVersion, RingRequest};
 use hyper::StatusCode;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 /// Maximum number of objects in one request.
 const OBJECTS_MAX: usize = 1000;
 /// So many of them are deleted at once.
 const AT_ONCE: usize = 16;
+/// Limits these deletions for all requests together. Each needs a connection, and a node takes only 200.
+static TURNS: Semaphore = Semaphore::const_new(32);
 
 /// Deletes a file if it is as `expected`. Returns whether there was one.
 async fn delete(store: &Store, name: FileName, expected: Option<ExpectedVersion>) -> S3Result<bool> {
@@ -55,6 +58,7 @@ fn wanted(object: &Element) -> S3Result<(String, Option<String>)> {
 async fn one_of_many(store: Store, bucket: Bucket, key: String, tag: Option<String>) -> S3Result<()> {
     let name = bucket.object(&key)?.name;
     store.check(Right::Write, name.as_str())?;
+    let _turn = TURNS.acquire().await;
     let Some(tag) = tag else { return delete(&store, name, None).await.map(drop) };
     let file = store.find(&name).await?.ok_or_else(S3Error::no_key)?;
     if tag != "*" && etag(&file).trim_matches('"') != tag {

@@ -1,7 +1,6 @@
 //! Errors, with the codes that S3 clients know.
 
 use crate::error::Effect;
-use crate::protocol::replicated_log::NEEDS_LEVEL;
 use crate::service::ring::catalog::Refusal;
 use crate::service::ring::text::ClientError;
 use crate::service::ring::text::reply::ErrorCode;
@@ -88,7 +87,7 @@ impl From<ClientError> for S3Error {
             _ if is(Refusal::NotEmpty) => (StatusCode::CONFLICT, "BucketNotEmpty"),
             _ if is(Refusal::Outdated) => (StatusCode::SERVICE_UNAVAILABLE, OVERTAKEN),
             _ if error.lacks_labels() => return S3Error::unsupported("S3 until all nodes are upgraded"),
-            _ if text.starts_with(NEEDS_LEVEL) => (StatusCode::NOT_IMPLEMENTED, "NotImplemented"),
+            _ if error.lacks_level() => (StatusCode::NOT_IMPLEMENTED, "NotImplemented"),
             (_, Some(ErrorCode::NotFound)) => return S3Error::no_key(),
             (_, Some(ErrorCode::Conflict)) => (StatusCode::CONFLICT, CONFLICT),
             (_, Some(ErrorCode::Full)) => (StatusCode::INSUFFICIENT_STORAGE, "InsufficientStorage"),

@@ -223,3 +223,21 @@ pub(super) async fn list_uploads(store: &Store, request: &S3Request) -> S3Result
         .with_all(first.keys().filter(|(_, id)| id.is_empty()).map(|(key, _)| options.folder_row(key)));
     Ok(of_xml(xml))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tags_of_an_unfinished_upload_keep_their_format_and_fit_into_the_catalog() {
+        let upload: UploadTag = decoded(Some(r#"{"begun_ms":7,"algorithm":"Crc64Nvme","is_composite":true}"#));
+        assert_eq!((upload.begun_ms, upload.algorithm, upload.is_composite), (7, Some(Algorithm::Crc64Nvme), true));
+        let (md5, sum) = ("a".repeat(32), "b".repeat(44));
+        let text = format!(
+            r#"{{"stored_ms":{},"md5":"{md5}","checksum":{{"algorithm":"Sha256","value":"{sum}"}}}}"#,
+            u64::MAX
+        );
+        assert_eq!(to_json(&decoded::<PartTag>(Some(&text))), text);
+        assert!(Labels { tag: Some(text), ..Labels::default() }.is_valid());
+    }
+}

@@ -167,6 +167,18 @@ def check_parts(ring: Ring) -> None:
     assert "Uploads" not in s3.list_multipart_uploads(Bucket="parts")
 
 
+def check_one_of_two_completions_wins(ring: Ring) -> None:
+    s3, place = ring.s3, {"Bucket": "twice", "Key": "k"}
+    s3.create_bucket(Bucket="twice")
+    parts = [os.urandom(5 * MIB), b"end"]
+    long = in_parts(s3, place, parts)
+    short = long | {"MultipartUpload": {"Parts": long["MultipartUpload"]["Parts"][:1]}}
+    with ThreadPoolExecutor(2) as pool:
+        codes = list(pool.map(lambda it: code(s3.complete_multipart_upload, **it), [short, long]))
+    assert sorted(codes) == ["NoSuchUpload", "ok"]
+    assert read(s3, "twice", "k") == b"".join(parts[: codes.index("ok") + 1])
+
+
 def race(ring: Ring, key: str, condition: dict[str, str], kills: bool) -> None:
     """Lets 16 clients write under one condition. Each repeats its request until the answer is certain."""
     s3, start = client(ring.url, ring.key, attempts=1), threading.Barrier(17)
@@ -217,6 +229,20 @@ def check_a_paused_node_is_passed(ring: Ring) -> None:
             until("an answer", lambda key=str(number): code(hasty.head_object, Bucket="paused", Key=key) == "ok")
     finally:
         ring.processes[2].send_signal(signal.SIGCONT)
+
+
+def check_a_damaged_copy_is_passed(ring: Ring) -> None:
+    ring.s3.create_bucket(Bucket="damage")
+    for size in (MIB // 2, 4 * MIB):
+        body = os.urandom(size)
+        for node in range(3):
+            before = set(ring.folder.glob("n*/ring/chunks/**/*"))
+            ring.s3.put_object(Bucket="damage", Key="k", Body=body)
+            for path in set(ring.folder.glob(f"n{node}/ring/chunks/**/*")) - before:
+                if path.is_file():
+                    with path.open("r+b") as chunk:
+                        chunk.write(b"damage")
+            assert read(client(ring.url, ring.key, attempts=1), "damage", "k") == body
 
 
 def check_a_restore_keeps_labels(ring: Ring) -> None:

@@ -20,6 +20,7 @@ KILL_PAUSE = 4
 
 def variables(ring: Ring, url: str) -> dict[str, str]:
     own = {"AWS_ENDPOINT_URL": url, "AWS_ACCESS_KEY_ID": ring.key[0], "AWS_SECRET_ACCESS_KEY": ring.key[1]}
+    own |= {"AWS_DEFAULT_REGION": "us-east-1", "AWS_EC2_METADATA_DISABLED": "true"}
     return own | {"PATH": os.environ["PATH"], "HOME": str(ring.folder), "SSL_CERT_FILE": str(ring.certificate)}
 
 

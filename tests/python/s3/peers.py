@@ -115,10 +115,11 @@ def start_garage(ring: Ring) -> Server:
 
 def start_seaweedfs(ring: Ring) -> Server:
     def start(role: str, *words: str) -> str:
-        port, grpc = free_port(), free_port()
+        # Each process also takes the port 10,000 above its own.
+        port = until("a low port", lambda: (port := free_port()) < 55_000 and port)
         host = "-ip.bind=127.0.0.1" if role == "s3" else "-ip=127.0.0.1"
-        spawn(ring, "weed", role, host, f"-port={port}", f"-port.grpc={grpc}", *words)
-        return f"127.0.0.1:{port}.{grpc}"
+        spawn(ring, "weed", role, host, f"-port={port}", *words)
+        return f"127.0.0.1:{port}"
 
     key = ("bench", os.urandom(16).hex())
     for name in ("master", "filer", "volume0", "volume1", "volume2"):
@@ -133,7 +134,7 @@ def start_seaweedfs(ring: Ring) -> Server:
     identity = {"name": "bench", "credentials": [{"accessKey": key[0], "secretKey": key[1]}], "actions": ["Admin"]}
     (ring.folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
     address = start("s3", f"-filer={filer}", "-config=s3.json", "-port.iceberg=0")
-    return Server(f"http://{address.rsplit('.', 1)[0]}", key)
+    return Server(f"http://{address}", key)
 
 
 def small(server: Server, method: str, folder: Path, seconds: int) -> float:
@@ -159,9 +160,12 @@ def large(server: Server, method: str, key: str = "large") -> float:
 
 def prepare(server: Server) -> None:
     until("a bucket", lambda: server.ask("PUT", "/bench") >= 0)
-    until("a first write", lambda: server.ask("PUT", "/bench/first", SMALL) >= 0)
+
+    def store(number: int) -> None:
+        until(f"a write to {server.url}", lambda: server.ask("PUT", f"/bench/small/{number}", SMALL) >= 0)
+
     with ThreadPoolExecutor(CLIENTS) as pool:
-        assert -1 not in pool.map(lambda number: server.ask("PUT", f"/bench/small/{number}", SMALL), range(KEYS))
+        list(pool.map(store, range(KEYS)))
 
 
 def peak_memory(ring: Ring, ours: Server) -> float:

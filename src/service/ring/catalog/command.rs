@@ -106,17 +106,19 @@ pub enum Command {
         extent: Extent,
         settlement: Settlement,
     },
-    /// As `CompleteUpload`, but only while the name of some file begins with `folder`. Needs level 3.
+    /// As `CompleteUpload`, but only once, and only while the name of some file begins with `folder`. Needs level 3.
     CompleteIn {
         folder: FileName,
         completion: Completion,
     },
-    /// Deletes the file that marks a folder, unless the name of another file begins with its name. Needs level 3.
+    /// Deletes the file that marks a folder, unless the name of another file begins with its name. Also ends the
+    /// uploads of clients into that folder. Needs level 3.
     DeleteFolder {
         name: FileName,
         undo_ms: u64,
     },
-    /// Gives the `expected` version of a file other labels, and a new version. No undo reverses that. Needs level 3.
+    /// Gives the `expected` version of a file other labels. The version stays, so running downloads can go on at another
+    /// node. No undo reverses the change. Needs level 3.
     SetLabels {
         name: FileName,
         expected: u64,

@@ -174,17 +174,21 @@ impl Catalog {
                 });
             }
             Command::CompleteIn { folder, completion } => {
-                return self.check_folder(&folder).and_then(|()| self.complete(at, completion));
+                self.check_folder(&folder)?;
+                // Another client may have completed the upload with other parts, so this is no repetition.
+                check(self.uploads.get(completion.upload).is_some(), Refusal::NoUpload)?;
+                return self.complete(at, completion);
             }
             Command::DeleteFolder { name, undo_ms } => {
                 check(self.files.names_below(&name).all(|it| it == name.as_str().as_bytes()), Refusal::NotEmpty)?;
-                return self.perform(at, Command::Delete { name, expected: None, undo_ms });
+                let outcome = self.perform(at, Command::Delete { name: name.clone(), expected: None, undo_ms })?;
+                self.uploads.below(&name).into_iter().for_each(|upload| self.abort(at, upload));
+                return Ok(outcome);
             }
             Command::SetLabels { name, expected, labels, mtime_ms } => {
                 check(labels.is_valid(), Refusal::Invalid)?;
-                let version = self.files.next_version(&name, Some(ExpectedVersion::Version(expected)), at)?;
-                self.files.relabel(&name, version, labels, mtime_ms);
-                return Ok(self.file_changed(at, name, version, Vec::new()));
+                self.files.relabel(&name, expected, labels, mtime_ms)?;
+                return Ok(self.file_changed(at, name, expected, Vec::new()));
             }
             Command::Restore { name, file } => return self.restore_file(at, name, file),
             Command::BeginUpload { id, name, labels, follows_push } => {

@@ -638,7 +638,22 @@ fn a_folder_takes_files_only_while_it_exists_and_ends_only_when_it_is_empty() {
     assert_eq!(ring.apply(delete_folder()), Err(Refusal::NotFound));
     let complete = Command::CompleteIn { folder: name("b/"), completion };
     assert!(complete.needs_level_3() && ring.catalog.level_of(&postcard::to_stdvec(&complete).unwrap()) == 3);
-    assert_eq!(ring.apply(complete), Err(Refusal::NoFolder));
+    assert_eq!(ring.apply(complete.clone()), Err(Refusal::NoFolder));
+    ring.store("b/", 0);
+    assert_eq!(ring.apply(complete), Err(Refusal::NoUpload), "the upload has ended with its folder");
+}
+
+#[test]
+fn of_two_completions_with_different_parts_only_one_succeeds() {
+    let mut ring = Ring::new();
+    ring.store("b/", 0);
+    let upload = ring.begin_upload("b/x", false);
+    let pushes = [1, 2].map(|number| ring.add(upload, number, 1).unwrap());
+    let results = [&pushes[..1], &pushes].map(|pushes| {
+        let completion = Completion { upload, pushes: pushes.to_vec(), file: new_file("b/x") };
+        ring.apply(Command::CompleteIn { folder: name("b/"), completion }).err()
+    });
+    assert_eq!(results, [None, Some(Refusal::NoUpload)]);
 }
 
 #[test]
@@ -652,11 +667,11 @@ fn new_labels_need_the_version_and_keep_the_bytes_and_the_undo() {
     ring.store("a", 2);
     let (before, labels) = (content(&ring), Labels { tag: Some("new".into()), ..Labels::default() });
     let set = Command::SetLabels { name: name("a"), expected: before.version, labels: labels.clone(), mtime_ms: 77 };
-    assert_eq!(ring.apply(set.clone()), Ok(Outcome::Version(ring.index)));
-    assert_eq!(content(&ring), Content { version: ring.index, labels, mtime_ms: 77, ..before });
-    assert!(matches!(ring.apply(set), Err(Refusal::Version(_))));
+    assert_eq!(ring.apply(set.clone()), Ok(Outcome::Version(before.version)));
+    assert_eq!(content(&ring), Content { labels, mtime_ms: 77, ..before });
     ring.apply(undo("a")).unwrap();
     assert_eq!(content(&ring).size, 1);
+    assert!(matches!(ring.apply(set), Err(Refusal::Version(_))));
 }
 
 #[test]

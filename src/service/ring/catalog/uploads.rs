@@ -62,6 +62,12 @@ impl Uploads {
         self.get(id).filter(|upload| upload.until.is_some() && upload.name == *name)
     }
 
+    /// Returns the uploads of clients whose names begin with `folder`. It reads all uploads.
+    pub(super) fn below(&self, folder: &FileName) -> Vec<PushId> {
+        let is_inside = |upload: &Upload| upload.until.is_some() && upload.name.as_str().starts_with(folder.as_str());
+        self.by_id.after(&[]).filter(|(_, upload)| is_inside(upload)).filter_map(|(key, _)| push_in(key)).collect()
+    }
+
     /// Reads one page of all uploads, and returns those of clients whose names begin with `prefix`. Also returns the id
     /// behind which the next page begins.
     pub(super) fn list(&self, prefix: &str, after: Option<PushId>) -> (Vec<UploadRow>, Option<PushId>) {

@@ -8,7 +8,7 @@ use super::signal::{Asked, Asker, ClientId, Found, Heard, Host};
 use super::sources;
 use super::view::RingView;
 use crate::id::NodeId;
-use crate::service::ring::catalog::{Answer, File, Query};
+use crate::service::ring::catalog::{Answer, Extent, File, Query};
 use crate::service::ring::manifest::PushId;
 use crate::service::ring::name::FileName;
 use crate::service::ring::part_layout::BLOCK_BYTES;
@@ -34,6 +34,8 @@ struct Download {
     lost: Option<Unavailable>,
     /// Since when the read makes way for other transfers. It asks for no further blocks, and sends those that it has.
     yields_since: Option<Time>,
+    /// Whether only this node is asked for the parts that it holds. Ends with the first failure.
+    trusts_own_copies: bool,
     /// Takes the bytes in place of the client.
     assembly: Option<Box<Assembly>>,
 }
@@ -139,9 +141,18 @@ impl Pulls {
     }
 }
 
+/// Returns the extent without the other holders of the parts that `me` holds.
+fn with_own_copies(extent: &Extent, me: NodeId) -> Extent {
+    let mut extent = extent.clone();
+    extent.chunks.iter_mut().filter(|chunk| chunk.holders.contains(&me)).for_each(|chunk| chunk.holders = vec![me]);
+    extent
+}
+
 impl Download {
     fn new(name: FileName, view: RingView, assembly: Option<Box<Assembly>>) -> Self {
         Download {
+            // The older verbs ask all holders, and so notice missing copies.
+            trusts_own_copies: matches!(view, RingView::Described(..) | RingView::Parts),
             name,
             view,
             file: None,
@@ -205,7 +216,8 @@ impl Download {
                 return None;
             }
             let (pull, push) = self.pull.get_or_insert_with(|| {
-                let pull = Pull::new(extent, next - start, end - next);
+                let own = self.trusts_own_copies.then(|| with_own_copies(extent, env.me()));
+                let pull = Pull::new(own.as_ref().unwrap_or(extent), next - start, end - next);
                 sources::find(&pull, extent.push, asker, env);
                 (pull, extent.push)
             });
@@ -231,6 +243,7 @@ impl Download {
                 }
                 PullOutput::Later => return None,
                 PullOutput::Done => self.pull = None,
+                PullOutput::Lost(_) if self.trusts_own_copies => (self.pull, self.trusts_own_copies) = (None, false),
                 PullOutput::Lost(lost) => {
                     (self.pull, self.lost) = (None, Some(lost));
                     self.look_up(id, env);

@@ -25,6 +25,7 @@ use crate::service::ring::catalog::{Answer, Command, Labels, NewFile, Outcome, Q
 use crate::service::ring::chunk_store::StoreError;
 use crate::service::ring::hashing::Hash;
 use crate::service::ring::name::FileName;
+use crate::service::ring::part_layout::BLOCK_BYTES;
 use crate::service::ring::text::ExpectedVersion;
 use crate::service::ring::text::client_replies::PushReceipt;
 use crate::service::ring::text::json::{LabelledPush, PushTarget};
@@ -434,7 +435,12 @@ impl Push {
     ) -> Result<Stage, RequestError> {
         let ring = holders::choose(&self.avoided, self.last_error.take(), env)?;
         let is_small = self.size <= SMALL_BYTES;
-        let length = if is_small || self.stream.is_none() { Length::Exactly } else { Length::AtMost };
+        let length = match (&self.stream, &self.target) {
+            (Some(_), _) if !is_small => Length::AtMost,
+            // Gateways choose this node by the name. So these files spread evenly, and their reads find a copy at once.
+            (_, PushTarget::InFolder(_)) if self.size <= BLOCK_BYTES => Length::Whole,
+            _ => Length::Exactly,
+        };
         let puts = self.puts.insert(Puts::new(id, begun, length(self.size), &ring, env));
         if is_small {
             return self.seal(Some(self.body.clone().into()), env);

@@ -25,6 +25,8 @@ const HOLDER_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy)]
 pub(super) enum Length {
     Exactly(u64),
+    /// The extent has one part, and this node is its first holder if it can be.
+    Whole(u64),
     /// The extent has one part, which may end early.
     AtMost(u64),
 }
@@ -53,15 +55,17 @@ impl Puts {
         let (config, ring) = (&env.it.config, &interleave(ring, &env.it.zones));
         let parts = match length {
             Length::Exactly(size) => PartLayout::part_count(size, ring.len() as u16, config.min_part),
-            Length::AtMost(_) => 1,
+            Length::Whole(_) | Length::AtMost(_) => 1,
         };
         let width = parts.max(config.copies.into());
         // Extents with fewer parts than nodes take turns, so that they spread over all nodes.
         let first = if usize::from(width) < ring.len() { (number - 1) as usize % ring.len() } else { 0 };
+        let own = ring.iter().position(|node| matches!(length, Length::Whole(_)) && *node == env.me());
+        let first = own.unwrap_or(first);
         let slots = choose_nodes(ring, ring[first], width, |_| true);
         let layout = match length {
             Length::Exactly(size) => PartLayout::new(size, slots.len() as u16, config.exact),
-            Length::AtMost(size) => PartLayout::new(size, 1, false),
+            Length::Whole(size) | Length::AtMost(size) => PartLayout::new(size, 1, false),
         };
         let all = slots.iter().copied().collect();
         let chunk = |part: u16| {

@@ -33,7 +33,7 @@ pub enum JsonRequest {
     Read { name: FileName, offset: u64, length: u64 },
     /// Rows of [`ListEntry`](crate::service::ring::catalog::ListEntry), and whether more follow.
     List { prefix: String, after: String, delimiter: String, limit: u32 },
-    /// Replaces the labels of this version. The reply is that of `FILE DELETE-IF`.
+    /// Replaces the labels of this version, which stays. The reply is `OK v<version>`.
     Relabel { name: FileName, version: u64, labels: Labels },
     /// Deletes the file that marks an empty folder. The reply is that of `FILE DELETE`.
     DeleteFolder(FileName),
@@ -59,7 +59,7 @@ pub struct UploadEnd {
     /// These are added to the labels of the upload.
     pub labels: Labels,
     pub expected: Option<ExpectedVersion>,
-    /// The name of some file must begin with this text.
+    /// A folder above `name`, in which some file must be.
     pub folder: FileName,
 }
 
@@ -80,7 +80,7 @@ pub struct LabelledPush {
 pub enum PushTarget {
     /// A file.
     File,
-    /// A file, if the name of some file begins with this text. Needs a size.
+    /// A file, if this folder above it has some file. Needs a size.
     InFolder(FileName),
     /// The part of an upload with this number. It keeps only the tag of its labels. Needs a size, and takes no condition.
     Part(PushId, u16),
@@ -105,6 +105,10 @@ impl JsonRequest {
         }
     }
 
+    pub(super) fn is_valid(&self) -> bool {
+        !matches!(self, JsonRequest::CompleteUpload(end) if !is_in(&end.name, &end.folder))
+    }
+
     pub(crate) fn only_reads(&self) -> bool {
         use JsonRequest::*;
         matches!(self, Describe(_) | Read { .. } | List { .. } | Parts { .. } | Uploads { .. })
@@ -118,12 +122,17 @@ impl LabelledPush {
     }
 
     pub(super) fn is_valid(&self) -> bool {
-        match self.target {
+        match &self.target {
             PushTarget::File => true,
-            PushTarget::InFolder(_) => self.size.is_some(),
+            PushTarget::InFolder(folder) => self.size.is_some() && is_in(&self.name, folder),
             PushTarget::Part(..) => self.size.is_some() && self.expected.is_none(),
         }
     }
+}
+
+/// A write may ask only for a folder above its file. Any other text would let a key find names outside its prefixes.
+fn is_in(name: &FileName, folder: &FileName) -> bool {
+    folder.as_str().ends_with('/') && name.as_str().starts_with(folder.as_str())
 }
 
 /// Returns a value as one line, without a line ending.

@@ -138,9 +138,7 @@ fn file(verb: &[u8], rest: Option<&[u8]>) -> Parsed {
             };
             Ok(RingRequest::Get { offset, length, name: named("FILE GET", rest, 0)? })
         }
-        b"JSON" => serde_json::from_slice(rest.unwrap_or_default())
-            .map(RingRequest::Json)
-            .map_err(|why| InvalidRequest::line(format!("invalid request for FILE JSON: {why}"))),
+        b"JSON" => json_request(rest.unwrap_or_default()),
         b"PULL" => named("FILE PULL", rest, 0).map(RingRequest::Pull),
         b"STAT" => named("FILE STAT", rest, 0).map(RingRequest::Stat),
         b"MANIFEST" => named("FILE MANIFEST", rest, 0).map(RingRequest::Manifest),
@@ -247,11 +245,19 @@ fn push(verb: &str, rest: Option<&[u8]>, expected: Option<ExpectedVersion>) -> P
     Ok(RingRequest::push(named(verb, rest, size)?, Some(size), expected))
 }
 
+fn json_request(json: &[u8]) -> Parsed {
+    let wrong = |why: &str| InvalidRequest::line(format!("invalid request for FILE JSON: {why}"));
+    match serde_json::from_slice::<JsonRequest>(json).map_err(|why| wrong(&why.to_string()))? {
+        request if !request.is_valid() => Err(wrong("the file is not in the folder")),
+        request => Ok(RingRequest::Json(request)),
+    }
+}
+
 fn labelled_push(json: &[u8]) -> Parsed {
     let wrong = |why: &str| InvalidRequest::close(format!("invalid request for FILE PUSH json: {why}"));
     match serde_json::from_slice::<LabelledPush>(json).map_err(|why| wrong(&why.to_string()))? {
         push if push.size > Some(SIZE_MAX) => Err(wrong("the size is too large")),
-        push if !push.is_valid() => Err(wrong("this target needs a size, and a part takes no condition")),
+        push if !push.is_valid() => Err(wrong("this target needs a size, a folder above the file, or no condition")),
         push => Ok(RingRequest::PushLabelled(push)),
     }
 }

@@ -333,3 +333,16 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_write_can_ask_only_for_a_folder_above_its_file() {
+    let choice = super::json::to_json(&crate::service::ring::catalog::PartChoice::of([(1, None)]));
+    for (folder, is_valid) in [("mine/", true), ("other/", false), ("mi", false), ("mine/x/", false)] {
+        let push = format!(r#"FILE PUSH json {{"name":"mine/x","size":0,"target":{{"in_folder":"{folder}"}}}}"#);
+        let completion = format!(
+            r#"FILE JSON {{"complete_upload":{{"name":"mine/x","folder":"{folder}","choice":{choice},"labels":{{"attributes":{{}}}},
+            "upload":{{"incarnation":{{"node":1,"number":1}},"number":1}}}}}}"#
+        );
+        assert_eq!([push, completion].map(|line| parse(line.as_bytes()).is_ok()), [is_valid; 2], "{folder}");
+    }
+}
