@@ -44,7 +44,7 @@ impl IdleConnections {
             let mut all = self.fresh();
             all.iter().rposition(fits).and_then(|at| all.remove(at)).map(|it| it.link)
         };
-        std::iter::from_fn(next).find(NodeConnection::is_quiet)
+        std::iter::from_fn(next).find_map(|mut link| link.is_quiet().then_some(link))
     }
 
     pub(super) fn close_old(&self) {

@@ -162,10 +162,11 @@ impl NodeConnection {
         Ok(self.read.split_to(length).freeze())
     }
 
-    /// Returns false if the node has sent something that nobody has asked for, or has closed. Never waits.
-    pub(super) fn is_quiet(&self) -> bool {
+    /// Returns false if the node has sent something that nobody has asked for, or has closed. Never waits, and keeps
+    /// what it reads.
+    pub(super) fn is_quiet(&mut self) -> bool {
         let is_empty = |error: io::Error| error.kind() == io::ErrorKind::WouldBlock;
-        self.read.is_empty() && self.stream.try_read(&mut [0]).is_err_and(is_empty)
+        self.read.is_empty() && self.stream.try_read_buf(&mut self.read).is_err_and(is_empty)
     }
 
     /// Frees the buffer of a large read.

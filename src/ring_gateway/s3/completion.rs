@@ -70,7 +70,8 @@ pub(super) async fn complete(store: &Store, request: &S3Request, chosen: &[Chose
             // The client may have missed the answer to an earlier completion.
             Err(error) if error.code == NO_UPLOAD => match store.find(&upload.object.name).await? {
                 Some(file) if file.upload == Some(upload.id) && file.labels.tag == Some(tag_of(chosen)) => {
-                    break checksum_of(&file.labels);
+                    let stored = checksum_of(&file.labels);
+                    break check_claim(checksum_header(request)?, stored.as_ref()).map(|()| stored)?;
                 }
                 _ => return Err(error),
             },
@@ -152,11 +153,15 @@ fn checked_sum(request: &S3Request, upload: &UploadTag, parts: &[&UploadPart]) -
         sums.and_then(|sums| if is_composite { Some(algorithm.composite(&sums)) } else { algorithm.joined(&sums) });
     let why = "this checksum cannot be checked: name its algorithm when the upload begins";
     let own = own.ok_or_else(|| S3Error::bad("InvalidRequest", why))?;
+    check_claim(claimed, Some(&own)).map(|()| Some(own))
+}
+
+fn check_claim(claimed: Option<Checksum>, own: Option<&Checksum>) -> S3Result<()> {
+    let Some(claimed) = claimed else { return Ok(()) };
     // Clients may leave out the number of parts.
-    let is_own =
-        |it: &Checksum| *it == own || it.algorithm == algorithm && own.value.split('-').next() == Some(&it.value);
-    match claimed.as_ref().is_none_or(is_own) {
-        true => Ok(Some(own)),
+    let has_value = |own: &Checksum| own.value == claimed.value || own.value.split('-').next() == Some(&claimed.value);
+    match own.is_some_and(|own| own.algorithm == claimed.algorithm && has_value(own)) {
+        true => Ok(()),
         false => Err(S3Error::bad("BadDigest", "the parts do not have the checksum of the request")),
     }
 }

@@ -9,7 +9,7 @@ use super::response::{Response, empty, of_xml};
 use super::store::Store;
 use super::xml::{Element, Xml, malformed};
 use crate::access_key::Right;
-use crate::service::ring::name::FileName;
+use crate::service::ring::name::{FileName, NAME_BYTES_MAX};
 use crate::service::ring::text::{ExpectedVersion, RingRequest};
 use hyper::StatusCode;
 use tokio::sync::Semaphore;
@@ -52,6 +52,10 @@ fn wanted(object: &Element) -> S3Result<(String, Option<String>)> {
         return Err(S3Error::unsupported("versions"));
     }
     let key = object.text_of("Key")?.ok_or_else(|| malformed("an object has no key"))?;
+    // The answer repeats each key.
+    if key.len() > NAME_BYTES_MAX {
+        return Err(S3Error::bad("KeyTooLongError", format!("a key has more than {NAME_BYTES_MAX} bytes")));
+    }
     Ok((key.into(), object.text_of("ETag")?.map(|tag| tag.trim_matches('"').into())))
 }
 

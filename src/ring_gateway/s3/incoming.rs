@@ -17,6 +17,9 @@ const BATCH_TIME: Duration = Duration::from_millis(500);
 /// A larger batch is hashed on another thread, so that it delays no other connection.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 
+/// Each byte of a client buys so much time. A slower client would hold its reserved disk space for ever.
+const TIME_FOR_BYTE: Duration = Duration::from_millis(1);
+
 /// Where the bytes come from.
 pub(super) enum Source<'b> {
     /// With the time for which the client may be silent.
@@ -28,6 +31,8 @@ pub(super) enum Source<'b> {
 pub(super) struct Incoming<'b> {
     source: Source<'b>,
     size: u64,
+    /// By how much the client is behind its lowest rate.
+    delay: Duration,
     /// `None` after the last batch.
     payload: Option<Box<Payload>>,
 }
@@ -40,7 +45,7 @@ pub(super) struct Batch {
 
 impl<'b> Incoming<'b> {
     pub(super) fn new(source: Source<'b>, payload: Payload) -> Self {
-        Incoming { source, size: payload.size(), payload: Some(payload.into()) }
+        Incoming { source, size: payload.size(), delay: Duration::ZERO, payload: Some(payload.into()) }
     }
 
     /// Returns the length of the whole content, in bytes.
@@ -52,7 +57,19 @@ impl<'b> Incoming<'b> {
         let (mut inputs, mut bytes, mut has_ended, until) = (Vec::new(), 0, false, Instant::now() + BATCH_TIME);
         while !has_ended && bytes < BATCH_BYTES && Instant::now() < until {
             let input = match &mut self.source {
-                Source::Client(body, patience) => bodies::next(body, *patience).await?,
+                Source::Client(body, patience) => {
+                    let asked = Instant::now();
+                    let input = bodies::next(body, *patience).await?;
+                    let bought = TIME_FOR_BYTE * input.as_ref().map_or(u32::MAX, |bytes| bytes.len() as u32);
+                    self.delay = (self.delay + asked.elapsed()).saturating_sub(bought);
+                    if self.delay > *patience {
+                        return Err(S3Error::bad(
+                            "RequestTimeout",
+                            "the body must come with at least 1,000 bytes a second",
+                        ));
+                    }
+                    input
+                }
                 Source::Ring(reading) => reading.next().await?,
             };
             (has_ended, bytes) = (input.is_none(), bytes + input.as_ref().map_or(0, Bytes::len));
@@ -88,5 +105,22 @@ impl<'b> Incoming<'b> {
                 return Element::read(&all, name);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_that_stays_below_the_lowest_rate_is_given_up() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        let result = |bytes: usize| {
+            let (mut body, patience) = (Body::from(vec![0; bytes]), Duration::from_secs(30));
+            let mut incoming = Incoming::new(Source::Client(&mut body, patience), Payload::of_size(bytes as u64));
+            incoming.delay = patience + Duration::from_secs(1);
+            runtime.block_on(incoming.next()).map(drop).map_err(|error| error.code)
+        };
+        assert_eq!([result(500), result(50_000)], [Err("RequestTimeout"), Ok(())]);
     }
 }

@@ -172,7 +172,11 @@ impl Claim {
         if now.duration_since(UNIX_EPOCH).unwrap_or_default() > Duration::from_secs(expires) {
             return Err(expired());
         }
-        let [md5, kind] = ["content-md5", "content-type"].map(|name| request.header(name).unwrap_or_default());
+        // A second line of such a header would be stored, too.
+        let [md5, kind] = ["content-md5", "content-type"].map(|name| {
+            Vec::from_iter(request.headers.get_all(name).iter().map(|it| String::from_utf8_lossy(it.as_bytes())))
+                .join(",")
+        });
         let mut start = format!("{}\n{md5}\n{kind}\n{expires}\n", request.method).into_bytes();
         let mut names =
             Vec::from_iter(request.headers.keys().map(|it| it.as_str()).filter(|it| it.starts_with("x-amz-")));

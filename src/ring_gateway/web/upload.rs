@@ -16,7 +16,7 @@ use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, ExpectedVersion, RingRequest as Line, SIZE_MAX};
 use axum::body::{Body, HttpBody};
 use bytes::{Bytes, BytesMut};
-use hyper::header::{self, HeaderMap};
+use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Request, StatusCode};
 use serde_json::json;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(super) async fn put(shared: &Arc<GatewayState>, name: FileName, request: Req
 
 async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, body: &mut Body) -> HttpResult {
     check_plain(headers)?;
-    let labels = kept_headers(headers)?;
+    let labels = kept_headers(headers);
     let expected = expected(shared, &name, headers).await?;
     let (size, early) = match declared(headers, body)? {
         Some(size) => (Some(size), Bytes::new()),
@@ -67,14 +67,16 @@ async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, 
     Ok(response)
 }
 
-/// Returns the headers that a download will get again.
-fn kept_headers(headers: &HeaderMap) -> Result<Labels, GatewayProblem> {
-    // curl and other clients send this type for any body, if the user has named none.
-    let is_form = headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/x-www-form-urlencoded");
+/// Returns the headers that a download will get again. Programs have always been free to send any value, so a value that
+/// cannot be kept does not fail the upload.
+fn kept_headers(headers: &HeaderMap) -> Labels {
+    let can_be_kept = |value: &HeaderValue| {
+        // curl and other clients send this type for any body, if the user has named none.
+        value != "application/x-www-form-urlencoded" && str::from_utf8(value.as_bytes()).is_ok()
+    };
     // Only encodings that change nothing come this far.
-    let is_kept = |name: &str| name != "content-encoding" && !(is_form && name == "content-type");
-    labels_of(headers, |name| CONTENT_HEADERS.contains(&name) && is_kept(name))
-        .map_err(|why| GatewayProblem::new(StatusCode::BAD_REQUEST, "header", why))
+    let is_wanted = |name: &str| CONTENT_HEADERS.contains(&name) && name != "content-encoding";
+    labels_of(headers, |name| is_wanted(name) && headers.get_all(name).iter().all(can_be_kept)).unwrap_or_default()
 }
 
 /// Refuses a type of body that wraps the file's content, or a part of it.

@@ -94,7 +94,31 @@ def check_bad_writes_change_nothing(ring: Ring) -> None:
         assert send(method, url + query, b"", signed(method, url + query, ring.key)).status == 501
     refused = ring.s3.delete_objects(Bucket="bad", Delete={"Objects": [{"Key": "../bad/k"}, {"Key": "k", "ETag": "x"}]})
     assert [error["Code"] for error in refused["Errors"]] == ["InvalidArgument", "PreconditionFailed"]
+    overlong = {"Objects": [{"Key": "k"}, {"Key": "k" * 2000}]}
+    assert code(ring.s3.delete_objects, Bucket="bad", Delete=overlong) == "KeyTooLongError"
     assert read(ring.s3, "bad", "k") == b"old"
+
+
+def check_the_reason_of_an_early_refusal_reaches_the_client(ring: Ring) -> None:
+    with Ring(ring.program, ring.folder / "small", size=1, options=("--max-file-size", "1MiB")) as small:
+        small.s3.create_bucket(Bucket="small")
+        hasty = client(small.url, small.key, attempts=1)
+        for size in (2 * MIB, 6 * MIB):
+            assert code(hasty.put_object, Bucket="small", Key="k", Body=bytes(size)) == "EntityTooLarge"
+
+
+def check_a_copy_onto_itself_undoes_no_write(ring: Ring) -> None:
+    s3, place = ring.s3, {"Bucket": "itself", "Key": "k"}
+    s3.create_bucket(Bucket="itself")
+    how = {"CopySource": place, "MetadataDirective": "REPLACE", "ChecksumAlgorithm": "SHA256"}
+    for _ in range(3):
+        s3.put_object(**place, Body=bytes(4 * MIB))
+        with ThreadPoolExecutor(1) as pool:
+            copied = pool.submit(s3.copy_object, **place, **how)
+            s3.head_object(**place)
+            s3.put_object(**place, Body=b"new")
+            copied.result()
+        assert read(s3, "itself", "k") == b"new"
 
 
 def check_rights(ring: Ring) -> None:
@@ -149,6 +173,7 @@ def check_parts(ring: Ring) -> None:
     tag = hashlib.md5(b"".join(hashlib.md5(part).digest() for part in parts)).hexdigest()
     for _ in range(2):
         assert s3.complete_multipart_upload(**completion, ChecksumCRC32=crc)["ETag"] == f'"{tag}-2"'
+    assert code(s3.complete_multipart_upload, **completion, ChecksumCRC32="AAAAAA==") == "BadDigest"
     assert s3.head_object(**place)["ContentType"] == "a/b"
     # This command compares the bytes with the root that the completion has computed.
     ring.ring("pull", "s3/parts/whole", "--output", "whole")
@@ -268,7 +293,7 @@ def check_the_gateway_keeps_content_headers(ring: Ring) -> None:
     url, token = f"http://{ring.gateway}/files/s3/web/a.css", (ring.folder / "ring.token").read_text()
     own, kept = {"Authorization": f"Bearer {token}"}, {"Content-Type": "text/css", "Cache-Control": "max-age=60"}
     for body in (b"", b"a{}", iter([bytes(MIB), b"a stream"])):
-        assert send("PUT", url, body, own | kept).status in (200, 201)
+        assert send("PUT", url, body, own | kept | {"Content-Disposition": "Latin-1: \xe4"}).status in (200, 201)
         headers = send("HEAD", url, b"", own).headers
         assert all(headers[name] == value for name, value in (kept | {"Content-Security-Policy": "sandbox"}).items())
         head = ring.s3.head_object(Bucket="web", Key="a.css")

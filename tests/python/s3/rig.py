@@ -83,8 +83,8 @@ def signed(method: str, url: str, key: Key, body: bytes = b"", headers: dict[str
 class Ring:
     """The nodes n0 to n2, and two fronts: `url` without TLS, and `tls_url` with it."""
 
-    def __init__(self, program: Path, folder: Path, size: int = 3) -> None:
-        self.program, self.folder = program, folder
+    def __init__(self, program: Path, folder: Path, size: int = 3, options: tuple[str, ...] = ()) -> None:
+        self.program, self.folder, self.options = program, folder, options
         self.nodes = [f"127.0.0.1:{free_port()}" for _ in range(size)]
         self.processes: dict[object, subprocess.Popen] = {}
         self.certificate = folder / "front.crt"
@@ -122,7 +122,7 @@ class Ring:
         return json.loads(process.stdout.readline())
 
     def start(self, node: int) -> None:
-        place = ["--name", f"n{node}", "--dir", f"n{node}", "--listen", self.nodes[node]]
+        place = ["--name", f"n{node}", "--dir", f"n{node}", "--listen", self.nodes[node], *self.options]
         self.spawn(node, "serve", *place, "--peers", ",".join(self.nodes), "--secret-file", "cluster.secret")
 
     def start_front(self, *more: str) -> tuple[str, str]:

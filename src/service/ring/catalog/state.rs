@@ -187,6 +187,7 @@ impl Catalog {
             }
             Command::SetLabels { name, expected, labels, mtime_ms } => {
                 check(labels.is_valid(), Refusal::Invalid)?;
+                self.check_room()?;
                 self.files.relabel(&name, expected, labels, mtime_ms)?;
                 return Ok(self.file_changed(at, name, expected, Vec::new()));
             }
