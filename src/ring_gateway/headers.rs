@@ -54,6 +54,12 @@ pub(super) fn time_of(ms: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(ms.min(TIME_MS_MAX))
 }
 
+/// Returns whether the file is unchanged since the date in the header `name`, if there is a valid one.
+pub(super) fn is_unchanged_since(headers: &HeaderMap, name: &str, file: &Description) -> Option<bool> {
+    let date = httpdate::parse_http_date(headers.get(name)?.to_str().ok()?).ok()?;
+    Some(time_of(file.mtime_ms / 1000 * 1000) <= date)
+}
+
 /// Returns the response to a read, without the `ETag`. Without a `range`, the client's copy is current.
 pub(super) fn describe<B>(file: &Description, range: Option<ByteRange>, body: B) -> Response<B> {
     let mut response = Response::new(body);

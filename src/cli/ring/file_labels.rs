@@ -1,11 +1,12 @@
 //! The time and the mode of a local file, as labels in the ring. Names and formats are those of rclone.
 
 use super::transfer::local;
-use crate::ring_client::Client;
+use crate::ring_client::{Client, unchanged};
 use crate::service::ring::catalog::{Description, Labels};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::{FileStat, version};
 use crate::service::ring::text::json::{JsonRequest, description_in};
+use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, RingRequest};
 use std::fs::{File, Metadata, Permissions};
 use std::io;
@@ -51,13 +52,23 @@ fn describe(client: &Client, name: &FileName, stat: &FileStat) -> Result<Descrip
 
 /// Gives the ring's file with these bytes the time and the mode of `own`, and keeps its other labels.
 pub(super) fn update(client: &Client, name: &FileName, stat: &FileStat, own: &Labels) -> Result<(), ClientError> {
-    let Description { version: found, mut labels, .. } = describe(client, name, stat)?;
-    if (time_in(&labels), mode_in(&labels)) == (time_in(own), mode_in(own)) {
-        return Ok(());
-    }
-    labels.attributes.extend(own.attributes.clone());
-    let request = JsonRequest::Relabel { name: name.clone(), version: found, labels };
-    version(&client.ask(&RingRequest::Json(request))?.concat()).map(drop)
+    unchanged(|| {
+        let Description { version: found, mut labels, .. } = describe(client, name, stat)?;
+        if (time_in(&labels), mode_in(&labels)) == (time_in(own), mode_in(own)) {
+            return Ok(());
+        }
+        let replaces = labels.digest();
+        labels.attributes.extend(own.attributes.clone());
+        match client.ask(&RingRequest::Json(JsonRequest::Relabel {
+            name: name.clone(),
+            version: found,
+            replaces,
+            labels,
+        })) {
+            Err(error) if error.code() == Some(ErrorCode::Conflict) => Err(ClientError::Changed),
+            reply => version(&reply?.concat()).map(drop),
+        }
+    })
 }
 
 /// Gives a fetched file its time and its mode. A file that was stored without a time gets the time of its push.

@@ -228,5 +228,7 @@ pub(super) fn rebuild(args: &RebuildArgs, terminal: &Terminal) -> Result<(), Cli
         error
     })?;
     told(&target, &line);
+    terminal
+        .note("only one node's disk was read: repeat this for each other node, because a file may have no part here");
     Ok(())
 }

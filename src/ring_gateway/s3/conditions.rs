@@ -1,6 +1,6 @@
 //! The conditions of reads and writes (RFC 9110, section 13).
 
-use super::super::headers::{names, time_of};
+use super::super::headers::{is_unchanged_since, names};
 use super::error::{CONFLICT, NO_KEY, S3Error, S3Result};
 use super::metadata::etag;
 use super::request::{Object, S3Request};
@@ -14,10 +14,7 @@ pub(super) fn is_unmodified(request: &S3Request, prefix: &str, file: &Descriptio
         let name = format!("{prefix}{name}");
         request.headers.contains_key(&name).then(|| names(&request.headers, &name, &etag(file)))
     };
-    let is_older = |name: &str| {
-        let date = httpdate::parse_http_date(request.header(&format!("{prefix}{name}"))?).ok()?;
-        Some(time_of(file.mtime_ms / 1000 * 1000) <= date)
-    };
+    let is_older = |name: &str| is_unchanged_since(&request.headers, &format!("{prefix}{name}"), file);
     // A date counts only where no ETag is given.
     if matches("if-match").or_else(|| is_older("if-unmodified-since")) == Some(false) {
         return Err(S3Error::failed_condition());

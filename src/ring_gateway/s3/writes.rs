@@ -108,7 +108,8 @@ async fn copy_once(store: &Store, request: &S3Request, target: &Object, labels: 
     let (checksum, labels) = (checksum_of(&file.labels), labels.unwrap_or_else(|| file.labels.clone()));
     if is_itself && algorithm.is_none() {
         let labels = with_sums(labels, file.labels.tag.clone(), checksum);
-        store.call(JsonRequest::Relabel { name: source.name, version: file.version, labels }).await?;
+        let (version, replaces) = (file.version, file.labels.digest());
+        store.call(JsonRequest::Relabel { name: source.name, version, replaces, labels }).await?;
         return Ok(copied("CopyObjectResult", &etag(&file)));
     }
     let payload = Payload::of_size(file.size).summing(algorithm.or(checksum.map(|it| it.algorithm)))?;

@@ -2,7 +2,7 @@
 
 use super::super::bodies::{ResponseBody, json, streamed, whole};
 use super::super::failover_read::FailoverRead;
-use super::super::headers::{describe, names, set};
+use super::super::headers::{describe, is_unchanged_since, names, set};
 use super::super::node_request::{ask, ask_line};
 use super::super::range::{ByteRange, wanted};
 use super::super::state::GatewayState;
@@ -83,6 +83,11 @@ pub(super) async fn get(shared: &Arc<GatewayState>, name: FileName, request: &Pa
         let stat = stat(shared, &name).await?;
         let tag = tag(&stat.root);
         check_match(headers, &tag)?;
+        if !headers.contains_key(header::IF_MATCH)
+            && is_unchanged_since(headers, "if-unmodified-since", &stat) == Some(false)
+        {
+            return Err(conflict("the file has changed since that date"));
+        }
         if names(headers, header::IF_NONE_MATCH, &tag) {
             return Ok(headed(&stat, None, whole(Bytes::new())));
         }

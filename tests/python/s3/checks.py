@@ -296,6 +296,7 @@ def check_the_gateway_keeps_content_headers(ring: Ring) -> None:
         assert send("PUT", url, body, own | kept | {"Content-Disposition": "Latin-1: \xe4"}).status in (200, 201)
         headers = send("HEAD", url, b"", own).headers
         assert all(headers[name] == value for name, value in (kept | {"Content-Security-Policy": "sandbox"}).items())
+        assert send("GET", url, b"", own | {"If-Unmodified-Since": "Fri, 24 May 2013 00:00:00 GMT"}).status == 412
         head = ring.s3.head_object(Bucket="web", Key="a.css")
         assert head["ResponseMetadata"]["HTTPHeaders"]["last-modified"] == headers["Last-Modified"]
         assert head["ContentType"] == "text/css" and head["ETag"].endswith('-1"')

@@ -122,6 +122,8 @@ pub enum Command {
     SetLabels {
         name: FileName,
         expected: u64,
+        /// The [digest](Labels::digest) of the present labels. The version does not show a change of these.
+        replaces: Hash,
         labels: Labels,
         mtime_ms: u64,
     },

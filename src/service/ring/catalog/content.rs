@@ -122,6 +122,13 @@ impl Extent {
 }
 
 impl Labels {
+    /// Returns a hash by which a change names the labels that it replaces.
+    pub fn digest(&self) -> Hash {
+        let mut bytes = Vec::new();
+        crate::codec::put_head(&mut bytes, self);
+        blake3::hash(&bytes).into()
+    }
+
     pub(crate) fn is_valid(&self) -> bool {
         let attributes: usize = self.attributes.iter().map(|(name, value)| name.len().max(1) + value.len()).sum();
         attributes <= ATTRIBUTES_BYTES_MAX && self.tag.as_ref().is_none_or(|tag| tag.len() <= TAG_BYTES_MAX)

@@ -132,18 +132,11 @@ impl Files {
         gone
     }
 
-    /// Changes what is said about the current content, if it has this `version`.
-    pub(super) fn relabel(
-        &mut self,
-        name: &FileName,
-        version: u64,
-        labels: Labels,
-        mtime_ms: u64,
-    ) -> Result<(), Refusal> {
-        let content = self.get(name).ok_or(Refusal::NotFound)?;
-        Refusal::check_version(Some(ExpectedVersion::Version(version)), Some(content.version))?;
-        self.current.insert(key(name), &Content { labels, mtime_ms, is_restored: false, ..content });
-        Ok(())
+    /// Changes what is said about the current content.
+    pub(super) fn relabel(&mut self, name: &FileName, labels: Labels, mtime_ms: u64) {
+        if let Some(content) = self.get(name) {
+            self.current.insert(key(name), &Content { labels, mtime_ms, is_restored: false, ..content });
+        }
     }
 
     /// Iterates over the names that begin with `folder`.

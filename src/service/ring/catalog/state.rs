@@ -185,10 +185,12 @@ impl Catalog {
                 self.uploads.below(&name).into_iter().for_each(|upload| self.abort(at, upload));
                 return Ok(outcome);
             }
-            Command::SetLabels { name, expected, labels, mtime_ms } => {
+            Command::SetLabels { name, expected, replaces, labels, mtime_ms } => {
                 check(labels.is_valid(), Refusal::Invalid)?;
                 self.check_room()?;
-                self.files.relabel(&name, expected, labels, mtime_ms)?;
+                let found = self.files.get(&name).ok_or(Refusal::NotFound)?;
+                check((found.version, found.labels.digest()) == (expected, replaces), Refusal::Version(found.version))?;
+                self.files.relabel(&name, labels, mtime_ms.max(found.mtime_ms));
                 return Ok(self.file_changed(at, name, expected, Vec::new()));
             }
             Command::Restore { name, file } => return self.restore_file(at, name, file),
@@ -319,7 +321,14 @@ impl Catalog {
         // If the nodes have different times for undo, a deleted content can expire before the one that it has replaced.
         check(self.level < UNDO_LEVEL || self.files.has_newest(&name), Refusal::NothingBefore)?;
         self.touch(at, &name);
+        let undone = self.files.get(&name).filter(|_| self.level >= UNDO_LEVEL);
         let gone = self.files.undo(&name, version, self.until(undo_ms))?;
+        // S3 clients ask whether an object has changed since its last time, which they know to the second.
+        if let Some((undone, back)) = undone.zip(self.files.get(&name))
+            && (undone.labels.tag.is_some() || back.labels.tag.is_some())
+        {
+            self.files.relabel(&name, back.labels, back.mtime_ms.max(undone.mtime_ms.saturating_add(1000)));
+        }
         Ok(self.file_changed(at, name, version, gone))
     }
 

@@ -666,12 +666,15 @@ fn new_labels_need_the_version_and_keep_the_bytes_and_the_undo() {
     ring.store("a", 1);
     ring.store("a", 2);
     let (before, labels) = (content(&ring), Labels { tag: Some("new".into()), ..Labels::default() });
-    let set = Command::SetLabels { name: name("a"), expected: before.version, labels: labels.clone(), mtime_ms: 77 };
-    assert_eq!(ring.apply(set.clone()), Ok(Outcome::Version(before.version)));
+    let (expected, replaces) = (before.version, before.labels.digest());
+    let set = Command::SetLabels { name: name("a"), expected, replaces, labels: labels.clone(), mtime_ms: 77 };
+    assert_eq!(ring.apply(set.clone()), Ok(Outcome::Version(expected)));
     assert_eq!(content(&ring), Content { labels, mtime_ms: 77, ..before });
+    assert_eq!(ring.apply(set.clone()), Err(Refusal::Version(expected)), "its writer has not seen the new labels");
+    ring.catalog.set_level(3);
     ring.apply(undo("a")).unwrap();
-    assert_eq!(content(&ring).size, 1);
-    assert!(matches!(ring.apply(set), Err(Refusal::Version(_))));
+    assert_eq!((content(&ring).size, content(&ring).mtime_ms), (1, 1077), "the time of an object never goes back");
+    assert_eq!(ring.apply(set), Err(Refusal::Version(ring.index - 1)));
 }
 
 #[test]

@@ -29,8 +29,8 @@ impl JsonCommands {
                 self.aborting.insert(id, upload);
                 Query::Parts { upload, name, after: 0, limit: 0 }
             }
-            JsonRequest::Relabel { name, version, labels } => {
-                let command = Command::SetLabels { name, expected: version, labels, mtime_ms: env.wall_ms() };
+            JsonRequest::Relabel { name, version, replaces, labels } => {
+                let command = Command::SetLabels { name, expected: version, replaces, labels, mtime_ms: env.wall_ms() };
                 return env.propose(&command, Asker::FileCommand(id));
             }
             JsonRequest::DeleteFolder(name) => {

@@ -17,10 +17,16 @@ use super::client_error::ClientError;
 use super::client_replies::OK;
 use super::expected_version::ExpectedVersion;
 use crate::service::ring::catalog::{Description, Labels, PartChoice};
+use crate::service::ring::hashing::Hash;
 use crate::service::ring::manifest::PushId;
 use crate::service::ring::name::FileName;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+/// Maximum length of a file's labels as JSON, in bytes. A restore must be able to send them in one line again.
+pub(super) const LABELS_BYTES_MAX: usize = 7000;
+/// The share of it for the labels that a completion adds to those of its upload.
+const ADDED_BYTES_MAX: usize = 1000;
 
 /// The argument of `FILE JSON`. Each variant names its rows, and what follows `OK`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -33,8 +39,8 @@ pub enum JsonRequest {
     Read { name: FileName, offset: u64, length: u64 },
     /// Rows of [`ListEntry`](crate::service::ring::catalog::ListEntry), and whether more follow.
     List { prefix: String, after: String, delimiter: String, limit: u32 },
-    /// Replaces the labels of this version, which stays. The reply is `OK v<version>`.
-    Relabel { name: FileName, version: u64, labels: Labels },
+    /// Replaces the labels that have this [digest](Labels::digest) in this version, which stays. The reply is `OK v<version>`.
+    Relabel { name: FileName, version: u64, replaces: Hash, labels: Labels },
     /// Deletes the file that marks an empty folder. The reply is that of `FILE DELETE`.
     DeleteFolder(FileName),
     /// The id of the new upload. It ends after seven days without a new part.
@@ -106,7 +112,12 @@ impl JsonRequest {
     }
 
     pub(super) fn is_valid(&self) -> bool {
-        !matches!(self, JsonRequest::CompleteUpload(end) if !is_in(&end.name, &end.folder))
+        match self {
+            JsonRequest::Relabel { labels, .. } => fit(labels, LABELS_BYTES_MAX),
+            JsonRequest::BeginUpload { labels, .. } => fit(labels, LABELS_BYTES_MAX - ADDED_BYTES_MAX),
+            JsonRequest::CompleteUpload(end) => is_in(&end.name, &end.folder) && fit(&end.labels, ADDED_BYTES_MAX),
+            _ => true,
+        }
     }
 
     pub(crate) fn only_reads(&self) -> bool {
@@ -133,6 +144,10 @@ impl LabelledPush {
 /// A write may ask only for a folder above its file. Any other text would let a key find names outside its prefixes.
 fn is_in(name: &FileName, folder: &FileName) -> bool {
     folder.as_str().ends_with('/') && name.as_str().starts_with(folder.as_str())
+}
+
+pub(super) fn fit(labels: &Labels, bytes_max: usize) -> bool {
+    labels.is_valid() && to_json(labels).len() <= bytes_max
 }
 
 /// Returns a value as one line, without a line ending.

@@ -248,7 +248,7 @@ fn push(verb: &str, rest: Option<&[u8]>, expected: Option<ExpectedVersion>) -> P
 fn json_request(json: &[u8]) -> Parsed {
     let wrong = |why: &str| InvalidRequest::line(format!("invalid request for FILE JSON: {why}"));
     match serde_json::from_slice::<JsonRequest>(json).map_err(|why| wrong(&why.to_string()))? {
-        request if !request.is_valid() => Err(wrong("the file is not in the folder")),
+        request if !request.is_valid() => Err(wrong("the labels are too long, or the file is not in the folder")),
         request => Ok(RingRequest::Json(request)),
     }
 }

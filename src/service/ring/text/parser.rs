@@ -1,5 +1,6 @@
 //! Parses a client's byte stream into requests and bodies, regardless of chunk boundaries.
 
+use super::json::{LABELS_BYTES_MAX, fit};
 use super::parse::{number, parse};
 use super::request::{AfterError, InvalidRequest, RingRequest};
 use crate::service::ring::catalog::Labels;
@@ -186,10 +187,11 @@ impl RequestParser {
 
     /// Takes the line behind the body of a labelled push.
     fn labels_end(&mut self, is_skipped: bool) -> Option<ParsedInput> {
-        self.labels = serde_json::from_slice(&std::mem::take(&mut self.line)).ok().filter(Labels::is_valid);
+        self.labels =
+            serde_json::from_slice(&std::mem::take(&mut self.line)).ok().filter(|it| fit(it, LABELS_BYTES_MAX));
         if self.labels.is_none() {
             self.state = ParserState::Closed;
-            let text = "a line with labels must follow the body: nothing was stored";
+            let text = format!("labels of up to {LABELS_BYTES_MAX} bytes must follow the body: nothing was stored");
             return Some(ParsedInput::Refused(InvalidRequest::close(text)));
         }
         self.state = ParserState::Line;

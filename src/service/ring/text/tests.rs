@@ -346,3 +346,12 @@ fn a_write_can_ask_only_for_a_folder_above_its_file() {
         assert_eq!([push, completion].map(|line| parse(line.as_bytes()).is_ok()), [is_valid; 2], "{folder}");
     }
 }
+
+#[test]
+fn the_labels_of_an_upload_leave_room_for_those_of_its_completion() {
+    let begins = |quotes: usize| {
+        let labels = format!(r#"{{"attributes":{{"a":"{}"}}}}"#, r#"\""#.repeat(quotes));
+        parse(format!(r#"FILE JSON {{"begin_upload":{{"name":"x","labels":{labels}}}}}"#).as_bytes()).is_ok()
+    };
+    assert_eq!([2900, 3000].map(begins), [true, false]);
+}

@@ -22,6 +22,8 @@ fn add(ring: &mut RingWorld, right: Right, prefix: Option<&str>) -> AccessKey {
 
 #[test]
 fn each_verb_takes_exactly_the_keys_of_its_rule() {
+    let labels = format!(r#""replaces":{:?},"labels":{{"attributes":{{}}}}"#, [0; 32]);
+    let relabel = format!(r#"FILE JSON {{"relabel":{{"name":"@","version":1,{labels}}}}}"#);
     // A `@` stands for a name. A verb without one is for the whole cluster, except for the first row.
     let rules = [
         (Right::Monitor, "NODE PING|NODE CLUSTER|NODE STATUS|NETMAP GET"),
@@ -34,7 +36,7 @@ fn each_verb_takes_exactly_the_keys_of_its_rule() {
         (Right::Read, r#"FILE JSON {"describe":"@"}|FILE JSON {"read":{"name":"@","offset":0,"length":1}}"#),
         (Right::Read, r#"FILE JSON {"list":{"prefix":"@","after":"","delimiter":"","limit":1}}"#),
         (Right::Read, r#"FILE JSON {"uploads":{"prefix":"@"}}"#),
-        (Right::Write, r#"FILE JSON {"relabel":{"name":"@","version":1,"labels":{"attributes":{}}}}"#),
+        (Right::Write, relabel.as_str()),
         (Right::Write, r#"FILE JSON {"delete_folder":"@"}"#),
         (Right::Write, r#"FILE JSON {"begin_upload":{"name":"@","labels":{"attributes":{}}}}"#),
         (Right::Write, "FILE PUSH json {\"name\":\"@\",\"size\":0,\"target\":\"file\"}\n{\"attributes\":{}}"),
