@@ -2,7 +2,7 @@
 
 Usage: compare.py PROGRAM [SEED [REQUESTS]]     minio must be on the PATH
 
-The guide lists the differences that the requests avoid.
+The guide lists the differences that the requests avoid, and the one that is accepted.
 """
 
 import collections
@@ -144,7 +144,8 @@ def compare(servers: list[Server], seed: int, count: int) -> int:
         operation, arguments = requests.next()
         theirs, ours = (server.answer(operation, arguments) for server in servers)
         statuses[ours[0]] += 1
-        if theirs != ours:
+        is_known = "bytes 0--1/0" in str(theirs)[:999] and ours == (416, "InvalidRange")
+        if theirs != ours and not is_known:
             differences += 1
             shown = {name: value for name, value in arguments.items() if name != "Body"}
             print(f"{number}: {operation} {shown}\n  MinIO {theirs!s:.700}\n  ours  {ours!s:.700}")
