@@ -130,6 +130,9 @@ class Requests:
             self.open[arguments["UploadId"]][1][arguments["PartNumber"]] = answer["ETag"]
         elif operation in ("abort_multipart_upload", "complete_multipart_upload"):
             del self.open[arguments["UploadId"]]
+        elif operation == "delete_bucket":
+            # The ring ends the uploads of a deleted bucket, and MinIO keeps them.
+            self.open = {number: it for number, it in self.open.items() if it[0]["Bucket"] != place["Bucket"]}
         elif operation == "put_object":
             self.tags[tuple(place.values())] = answer["ETag"]
         elif operation.startswith("delete_object"):
