@@ -58,6 +58,13 @@ struct Backup {
     has_labels: bool,
 }
 
+/// What a finished backup holds, and what it lacks.
+struct Written {
+    totals: Totals,
+    missing: Vec<(String, String)>,
+    lacks_labels: bool,
+}
+
 impl From<io::Error> for Stop {
     fn from(error: io::Error) -> Self {
         Stop::Disk(error)
@@ -97,7 +104,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         Stop::Disk(error) => CliError::failed(format!("{path}: {error} (no backup was written)")),
         Stop::Cluster(error) => CliError::failed(format!("no backup was written: {}", error.message)),
     };
-    let (totals, missing) = match destination {
+    let Written { totals, missing, lacks_labels } = match destination {
         Destination::File(path) => {
             let partial = path.with_added_extension(format!("partial-{}", std::process::id()));
             let (file, partial) = scratch_file::create(&partial).map_err(|error| failed(error.into()))?;
@@ -121,6 +128,10 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         text += "\nThis is one member's copy, which may lack the newest writes.";
     }
     text.extend(lacks_outputs.then(|| format!("\n{OUTPUTS_LOST}")));
+    if lacks_labels {
+        text += "\nNot in the backup: the content types, times and permissions of files, if they have any. \
+            This node's version cannot give them: to keep them, back up through a node of version 0.3 or later.";
+    }
     let mut unpaused = Vec::new();
     for (name, pause) in &in_databases {
         text += &format!("\nNot in the backup: the database of the actors {name:?}. ");
@@ -135,7 +146,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     let names: Vec<&String> = missing.iter().map(|(name, _)| name).collect();
     let result = json!({
         "file": args.file.to_string_lossy(), "state_bytes": totals.state_bytes, "files": totals.files,
-        "file_bytes": totals.file_bytes, "missing": names, "lacks_outputs": lacks_outputs,
+        "file_bytes": totals.file_bytes, "missing": names, "lacks_outputs": lacks_outputs, "lacks_labels": lacks_labels,
         "actors_in_databases": Vec::from_iter(in_databases.iter().map(|it| &it.0)), "unpaused_actors": unpaused,
     });
     terminal.report(json, &result, &text);
@@ -152,7 +163,7 @@ fn remove_on_signal(partial: PathBuf) {
 }
 
 /// Writes the backup into `file`, and checks it.
-fn write(mut remote: Remote, file: &File, json: bool) -> Result<(Totals, Vec<(String, String)>), Stop> {
+fn write(mut remote: Remote, file: &File, json: bool) -> Result<Written, Stop> {
     let made_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     // The state comes first, so every picture that it lists has its file by the time the files are read.
     let OpenImage { number, head, bytes } = remote.ask(&ClusterRequest::OpenImage)?;
@@ -161,14 +172,14 @@ fn write(mut remote: Remote, file: &File, json: bool) -> Result<(Totals, Vec<(St
     let mut backup = Backup { remote, writer, totals: Totals::default(), missing: Vec::new(), bar, has_labels: true };
     backup.copy_state(number)?;
     backup.copy_files()?;
-    let Backup { writer, totals, missing, bar, .. } = backup;
+    let Backup { writer, totals, missing, bar, has_labels, .. } = backup;
     let totals = Totals { files_missing: missing.len() as u64, ..totals };
     writer.finish(&totals)?;
     drop(bar);
 
     let bar = progress_bar("checking", file.metadata()?.len(), json);
     archive::verify(file, |position| bar.set_position(position))?;
-    Ok((totals, missing))
+    Ok(Written { totals, missing, lacks_labels: !has_labels })
 }
 
 impl Backup {
