@@ -35,8 +35,8 @@ pub(super) fn labels_of(headers: &HeaderMap, wanted: impl Fn(&str) -> bool) -> R
     }
 }
 
-/// Whether a line of the header `name` names this tag. Clients also quote a `*`, or leave out the quotes of a tag. If
-/// those named nothing, `If-None-Match` would protect nothing.
+/// Whether a line of the header `name` names this tag. Clients also quote a `*`, or leave out the quotes of a tag.
+/// Both forms count, so that `If-None-Match` also protects the files of these clients.
 pub(super) fn names(headers: &HeaderMap, name: impl header::AsHeaderName, tag: &str) -> bool {
     let mut given = headers.get_all(name).into_iter().flat_map(|line| line.to_str().unwrap_or_default().split(','));
     given.any(|one| ["*", tag.trim_matches('"')].contains(&one.trim().trim_start_matches("W/").trim_matches('"')))

@@ -133,7 +133,7 @@ fn stored_as<'p>(chosen: &ChosenPart, all: &'p [UploadPart]) -> S3Result<&'p Upl
     found.ok_or_else(|| S3Error::bad("InvalidPart", why()))
 }
 
-/// Returns the checksum of the object, if its upload has asked for one. It must equal the one in the request.
+/// Returns the checksum of the object, if its upload has asked for one. A checksum in the request must match.
 fn checked_sum(request: &S3Request, upload: &UploadTag, parts: &[&UploadPart]) -> S3Result<Option<Checksum>> {
     let claimed = checksum_header(request)?;
     let Some(algorithm) = upload.algorithm.or(claimed.as_ref().map(|it| it.algorithm)) else { return Ok(None) };

@@ -22,7 +22,7 @@ pub(super) fn is_unmodified(request: &S3Request, prefix: &str, file: &Descriptio
     Ok(matches("if-none-match").or_else(|| is_older("if-modified-since")) == Some(true))
 }
 
-/// Checks the conditions of a write. Returns the version for which they hold, so that the log can compare it again.
+/// Checks the conditions of a write. Returns the checked version, which the log compares again.
 pub(super) async fn expected(store: &Store, request: &S3Request, object: &Object) -> S3Result<Option<ExpectedVersion>> {
     if request.headers.contains_key("if-match") || request.headers.contains_key("if-none-match") {
         let found = store.find(&object.name).await?;
@@ -44,8 +44,8 @@ pub(super) fn expected_of(request: &S3Request, found: Option<&Description>) -> S
     Ok(Some(ExpectedVersion::Version(file.version)))
 }
 
-/// Returns the result of a write that the log may have refused for another version. Such a write gets 412 if its
-/// conditions fail now, and otherwise 409: the client may repeat it.
+/// Returns the result of a write that the log may have refused for another version. A refused write gets 412 if
+/// its conditions fail now. Otherwise the status is 409, and the client may repeat the write.
 pub(super) async fn decided<T>(
     store: &Store,
     request: &S3Request,

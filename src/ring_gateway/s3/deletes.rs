@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 /// Maximum number of objects in one request.
 const OBJECTS_MAX: usize = 1000;
-/// So many of them are deleted at once.
+/// Number of objects that one request deletes in parallel.
 const AT_ONCE: usize = 16;
 /// Limits these deletions for all requests together. Each needs a connection, and a node takes only 200.
 static TURNS: Semaphore = Semaphore::const_new(32);

@@ -14,9 +14,9 @@ pub(super) const NO_BUCKET: &str = "NoSuchBucket";
 pub(super) const NO_KEY: &str = "NoSuchKey";
 pub(super) const NO_UPLOAD: &str = "NoSuchUpload";
 pub(super) const BAD_RANGE: &str = "InvalidRange";
-/// The object has another version than the one for which a condition has held.
+/// The object changed between the check of a condition and the write.
 pub(super) const CONFLICT: &str = "ConditionalRequestConflict";
-/// Another request has changed what this one was reading. A repetition decides anew.
+/// The data changed during the request. The client may repeat the request.
 pub(super) const OVERTAKEN: &str = "OperationAborted";
 
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -43,7 +43,7 @@ const BODY: &str = "x-amz-decoded-content-length x-amz-sdk-checksum-algorithm x-
 const NEW_OBJECT: &str = "x-amz-meta-* x-amz-checksum-algorithm";
 const COPY: &str = "x-amz-copy-source x-amz-copy-source-if-match x-amz-copy-source-if-none-match \
     x-amz-copy-source-if-modified-since x-amz-copy-source-if-unmodified-since";
-/// Headers with the one value that asks for what this server always does.
+/// Headers that are accepted only with the given value, which is the server's normal behaviour.
 const DEFAULTS: [(&str, &str); 5] = [
     ("x-amz-acl", "private"),
     ("x-amz-bucket-object-lock-enabled", "false"),

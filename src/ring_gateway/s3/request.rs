@@ -136,7 +136,7 @@ impl S3Request {
         self.parameter(name).filter(|text| !text.is_empty()).map(|text| text.parse().map_err(wrong)).transpose()
     }
 
-    /// Returns a header. One that is no UTF-8 has a text that matches nothing.
+    /// Returns a header's value. A value that is not UTF-8 becomes U+FFFD, so comparisons fail.
     pub(super) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).map(|value| str::from_utf8(value.as_bytes()).unwrap_or("\u{fffd}"))
     }

@@ -1,4 +1,4 @@
-//! What clients see of an upload whose parts they send themselves. Each part is one extent.
+//! The client's view of an upload in parts. Each part is one extent.
 
 use crate::service::ring::hashing::Hash;
 use crate::service::ring::manifest::PushId;

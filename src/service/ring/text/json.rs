@@ -39,7 +39,8 @@ pub enum JsonRequest {
     Read { name: FileName, offset: u64, length: u64 },
     /// Rows of [`ListEntry`](crate::service::ring::catalog::ListEntry), and whether more follow.
     List { prefix: String, after: String, delimiter: String, limit: u32 },
-    /// Replaces the labels that have this [digest](Labels::digest) in this version, which stays. The reply is `OK v<version>`.
+    /// Replaces a file's labels if `version` and the old labels' [digest](Labels::digest) match. The version stays
+    /// the same. The reply is `OK v<version>`.
     Relabel { name: FileName, version: u64, replaces: Hash, labels: Labels },
     /// Deletes the file that marks an empty folder. The reply is that of `FILE DELETE`.
     DeleteFolder(FileName),
