@@ -8,6 +8,7 @@
 //! | `marks` `whole` | stored values between older and newer types: the writer's part, and the reader's |
 //! | `names` `edits` `fallback` | for the reader: which texts are names; trials with edited bytes; fallback or migration |
 //! | `partners` `census` | for the reader: which element of a list has become which; a second search that needs no pairs |
+//! | `ignored` | for the reader: the values that its decoder skips |
 //! | `doubts` | the warning where the reader cannot tell |
 //! | `json` `shown` | typed documents; stored values for people |
 
@@ -19,6 +20,7 @@ mod doubts;
 mod edits;
 mod fallback;
 mod hash;
+mod ignored;
 mod json;
 mod layout;
 mod marks;

@@ -208,6 +208,11 @@ impl<'a> Item<'a> {
         is_mark(self.bytes())
     }
 
+    /// Returns the item that begins where this one ends: of a key, its value.
+    pub(super) fn next(self) -> Option<Self> {
+        Item::at(self.all, self.end, DEPTH_MAX)
+    }
+
     /// Lists the items in a list or behind a tag; of a map, keys and values in turn.
     pub(super) fn parts(self) -> impl Iterator<Item = Self> {
         let mut at = if matches!(self.major(), LIST | MAP | TAG) { self.head.end } else { self.end };

@@ -1,6 +1,7 @@
 //! Looks for unread fields and variants without pairing any parts, so that a wrong pair cannot hide one.
 //!
-//! A name that has become rarer was dropped, renamed or pruned somewhere. So each *site* with that name gets a trial.
+//! A name that has become rarer was dropped, renamed or pruned somewhere. It was dropped where the decoder has
+//! [skipped](super::ignored) its value. For the parts that serde buffers, each *site* with that name gets a trial.
 //! A site is the whole way to a field in the type, as far as the bytes show it.
 
 use super::cbor::{Item, LIST, MAP, TAG, TEXT, is_empty};
@@ -16,9 +17,27 @@ pub(super) fn check_names(
     is_sealed: bool,
     names: &Names,
     trials: Trials<'_>,
+    skipped_values: fn(&[u8]) -> BTreeSet<usize>,
 ) -> Result<(), String> {
     let rarer = rarer_texts(sent, kept);
-    if rarer.is_empty() { Ok(()) } else { Census { is_sealed, rarer, names, trials }.visit(sent, 0) }
+    if rarer.is_empty() {
+        return Ok(());
+    }
+    let skipped = skipped_values(sent.bytes());
+    // A type may skip a field that it computes and writes again. Its name does not become rarer.
+    let is_dropped = |key: &Item<'_>| skipped.contains(&key.range().end) && rarer.contains(&key.hash());
+    match sent.texts().filter(is_dropped).find(|key| key.next().is_some_and(|value| is_filled(*key, value))) {
+        Some(key) => Err(unknown_field(key)),
+        None => Census { is_sealed, rarer, names, trials }.visit(sent, 0),
+    }
+}
+
+fn is_filled(key: Item<'_>, value: Item<'_>) -> bool {
+    key.is_marked() || !is_empty(value.bytes())
+}
+
+fn unknown_field(key: Item<'_>) -> String {
+    format!("this program does not know the field `{}`", key.shown())
 }
 
 fn rarer_texts(sent: Item<'_>, kept: Item<'_>) -> BTreeSet<u64> {
@@ -75,12 +94,12 @@ impl Census<'_> {
         let is_lone = entries.len() == 1;
         for (key, value) in entries {
             let is_rarer = key.major() == TEXT && self.rarer.contains(&key.hash());
-            let is_filled = key.is_marked() || !is_empty(value.bytes());
             let path = Path::default().then(site);
             // A struct ignores one more entry. A collection or an enum does not.
-            let is_field = is_rarer && is_filled && !self.trials.one_more_entry(path, map, key)?.is_noticed();
+            let is_field =
+                is_rarer && is_filled(key, value) && !self.trials.one_more_entry(path, map, key)?.is_noticed();
             if is_field && !self.trials.replace(path, Edit::Name(key.hash()), value, NONSENSE)?.is_noticed() {
-                return Err(format!("this program does not know the field `{}`", key.shown()));
+                return Err(unknown_field(key));
             }
             // The only key of a map may be the alias of a variant.
             let is_name = is_field || self.names.has(key) || is_rarer && is_lone;

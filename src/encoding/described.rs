@@ -22,19 +22,7 @@ pub(crate) fn to_described<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, 
 /// Decodes exactly one value.
 pub(crate) fn from_described<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, String> {
     use ciborium::de::Error;
-    // Types that parse a borrowed string fail if the string does not fit into this buffer.
-    let (mut small, mut large) = ([0; 256], Vec::new());
-    let scratch = if bytes.len() <= small.len() {
-        &mut small[..]
-    } else {
-        large = SCRATCH.try_with(Cell::take).unwrap_or_default();
-        large.resize(bytes.len().min(BORROWED_BYTES_MAX), 0);
-        &mut large[..]
-    };
-    let decoded = ciborium::de::from_reader_with_buffer(&mut bytes, scratch);
-    if (1..=KEPT_BYTES_MAX).contains(&large.capacity()) {
-        let _ = SCRATCH.try_with(|kept| kept.set(large)); // fails only while the thread ends
-    }
+    let decoded = with_scratch(bytes.len(), |scratch| ciborium::de::from_reader_with_buffer(&mut bytes, scratch));
     match decoded {
         Ok(value) if bytes.is_empty() => Ok(value),
         Ok(_) => Err(format!("{} bytes follow the value", bytes.len())),
@@ -43,6 +31,24 @@ pub(crate) fn from_described<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T,
         Err(Error::Syntax(at)) => Err(format!("byte {at} is not valid CBOR")),
         Err(Error::RecursionLimitExceeded) => Err("the value has more than 256 levels".into()),
     }
+}
+
+/// Lends the decoder a buffer for a value of `length` bytes. A type fails if a text that it borrows does not fit.
+#[inline]
+pub(super) fn with_scratch<R>(length: usize, decode: impl FnOnce(&mut [u8]) -> R) -> R {
+    let (mut small, mut large) = ([0; 256], Vec::new());
+    let scratch = if length <= small.len() {
+        &mut small[..]
+    } else {
+        large = SCRATCH.try_with(Cell::take).unwrap_or_default();
+        large.resize(length.min(BORROWED_BYTES_MAX), 0);
+        &mut large[..]
+    };
+    let decoded = decode(scratch);
+    if (1..=KEPT_BYTES_MAX).contains(&large.capacity()) {
+        let _ = SCRATCH.try_with(|kept| kept.set(large)); // fails only while the thread ends
+    }
+    decoded
 }
 
 pub(super) struct DescribedWriter {

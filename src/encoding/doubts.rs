@@ -68,7 +68,13 @@ mod tests {
         reader!(Dated, String, |_| "unknown since 2024".into());
         reader!(Scopes, String, |it| it.replace(" admin", ""));
         reader!(Rounded, u32, |it| it / 100 * 100);
+        #[derive(Serialize, Deserialize)]
+        #[serde(untagged)]
+        enum Amount {
+            Float(f64),
+        }
         let all = [
+            reported::<Stored<Amount>>(5),
             reported::<Version>(2),
             reported::<Limit>(70),
             reported::<Dated>("gold".to_string()),
@@ -76,7 +82,7 @@ mod tests {
             reported::<Scopes>("read admin".to_string()),
             reported::<Rounded>(1234),
         ];
-        assert_eq!(all, [["the field `value`"]; 6]);
+        assert_eq!(all, [["the field `value`"]; 7]);
 
         reader!(Cents, u64, |it| it.saturating_mul(100));
         let set = HashSet::<String>::from_iter((0..40).map(|it| it.to_string()));

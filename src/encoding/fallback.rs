@@ -50,7 +50,9 @@ pub(super) fn judge(
 
 /// Returns whether the type makes one value of the text or number `sent` and of `kept`, so that their difference is lost.
 fn merges(trials: &mut Trials<'_>, path: Path, sent: Item<'_>, kept: Item<'_>) -> Result<bool, String> {
-    let is_alike = sent.major() == kept.major() && !matches!(sent.major(), LIST | MAP | TAG);
+    // An `untagged` enum without its variant for integers takes one for a float.
+    let is_widened = sent.integer().is_some() && float(kept).is_some();
+    let is_alike = is_widened || sent.major() == kept.major() && !matches!(sent.major(), LIST | MAP | TAG);
     Ok(is_alike && trials.replace(path, Edit::Kept, sent, kept.bytes())? == Outcome::Same)
 }
 

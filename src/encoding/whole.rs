@@ -1,7 +1,7 @@
 //! Decodes a stored value, unless the type would drop a part of it.
 //!
 //! The value is encoded again. A part that is missing then may only have another name now. So the type gets the bytes
-//! with nonsense in that place: if it does not notice, it does not read the part. Watching the decoder would not tell,
+//! with nonsense in that place: if it does not notice, it does not read the part. Watching the decoder is not enough,
 //! because serde reads everything into a buffer for `flatten`, `tag` and `untagged`.
 //!
 //! A part may also come back as another value. Without a [`seal`], the writer's own type may have done that, and the
@@ -14,6 +14,7 @@ use super::doubts;
 use super::edits::{Edit, NO_NAME, NONSENSE, OTHER_NAME, Outcome, Path, TRIALS_MAX, Trials};
 use super::fallback::{self, Change, float};
 use super::hash::join;
+use super::ignored::skipped_values;
 use super::names::Names;
 use super::partners::partners;
 use super::walk::walk;
@@ -52,7 +53,7 @@ fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8], is_sealed: bool) -> Res
             if search.replaces(sent, Some(kept), Path::default(), || "the value".into())? {
                 return Err("this program would replace the value, which it does not read".into());
             }
-            check_names((sent, kept), is_sealed, &search.names, Trials::new::<T>(bytes))?;
+            check_names((sent, kept), is_sealed, &search.names, Trials::new::<T>(bytes), skipped_values::<T>)?;
             doubts::report(std::any::type_name::<T>(), search.doubtful);
         }
     }

@@ -287,3 +287,26 @@ fn a_field_with_a_fresh_nonce_lets_an_older_type_drop_defaults() {
     assert!(read_as::<Full<u64>>(&Noted { plan: 1, note: None }).is_ok());
     refuses::<Full<u64>>(Noted { plan: 1, note: Some(0) }, "note");
 }
+
+#[test]
+fn a_dropped_field_is_found_behind_more_places_than_there_are_trials() {
+    values! {
+        struct Locked { id: u8, #[serde(default)] locked: bool }
+        struct Closed { id: u8, #[serde(alias = "locked")] closed: bool }
+        struct User { id: u8 }
+        #[derive(Eq, PartialOrd, Ord)]
+        struct Key { plan: u8, #[serde(default)] region: Option<u8> }
+    }
+    type Four<T> = [T; 4];
+    // The changed key leaves its value without a partner, and the renamed fields use up the trials.
+    type Stored<K, A, B> = BTreeMap<K, (Four<Four<Four<Four<A>>>>, Vec<B>)>;
+    let stored = |locked: bool| -> Stored<Key, Locked, Locked> {
+        fn four<T: Clone>(one: T) -> Four<T> {
+            std::array::from_fn(|_| one.clone())
+        }
+        let renamed = four(four(four(four(Locked { id: 1, locked: true }))));
+        BTreeMap::from([(Key { plan: 1, region: None }, (renamed, vec![Locked { id: 2, locked }]))])
+    };
+    assert!(read_as::<Stored<Full<u8>, Closed, User>>(&stored(false)).is_ok());
+    refuses::<Stored<Full<u8>, Closed, User>>(stored(true), "locked");
+}
