@@ -32,7 +32,6 @@ pub(super) async fn put(shared: &Arc<GatewayState>, name: FileName, request: Req
 
 async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, body: &mut Body) -> HttpResult {
     check_plain(headers)?;
-    let labels = kept_headers(headers);
     let expected = expected(shared, &name, headers).await?;
     let (size, early) = match declared(headers, body)? {
         Some(size) => (Some(size), Bytes::new()),
@@ -50,16 +49,21 @@ async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, 
     };
     let mut link = shared.nodes.open(&mut shared.nodes.order(Some(&name))).await?;
     // The versions that do not tell their cluster have no labels either.
-    let (line, end) = match link.cluster.is_none() || labels == Labels::default() {
+    let labels = if link.cluster.is_some() { kept_headers(headers) } else { Labels::default() };
+    let (line, end) = match labels == Labels::default() {
         true => (Line::push(name.clone(), size, expected), String::new()),
         false => (Line::PushLabelled(LabelledPush::of_file(name.clone(), size, expected)), labels_line(&labels)),
     };
     let pushed = push(&mut link, (&line, &end), (early, body), &shared.limits).await?;
     let PushReceipt { size, root, version, copies, durability, .. } = pushed;
-    let told = json!({
+    let mut told = json!({
         "name": name.as_str(), "size": size, "root": root, "version": version, "copies": copies,
         "durability": durability.name(),
     });
+    let lost = Vec::from_iter(content_headers(headers).filter(|name| !labels.attributes.contains_key(*name)));
+    if !lost.is_empty() {
+        told["headers_not_kept"] = json!(lost);
+    }
     let mut response = json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &told);
     if let Ok(tag) = tag(&root).parse() {
         response.headers_mut().insert(header::ETAG, tag);
@@ -67,16 +71,24 @@ async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, 
     Ok(response)
 }
 
-/// Returns the headers that a download will get again. Programs have always been free to send any value, so a value that
-/// cannot be kept does not fail the upload.
-fn kept_headers(headers: &HeaderMap) -> Labels {
-    let can_be_kept = |value: &HeaderValue| {
-        // curl and other clients send this type for any body, if the user has named none.
-        value != "application/x-www-form-urlencoded" && str::from_utf8(value.as_bytes()).is_ok()
-    };
+/// Lists the headers with which the user describes the file.
+fn content_headers(headers: &HeaderMap) -> impl Iterator<Item = &'static str> {
+    // curl and other clients send this type for any body, if the user has named none.
+    let is_given = |value: &HeaderValue| value != "application/x-www-form-urlencoded";
     // Only encodings that change nothing come this far.
-    let is_wanted = |name: &str| CONTENT_HEADERS.contains(&name) && name != "content-encoding";
-    labels_of(headers, |name| is_wanted(name) && headers.get_all(name).iter().all(can_be_kept)).unwrap_or_default()
+    let kept = CONTENT_HEADERS.into_iter().filter(|name| *name != "content-encoding");
+    kept.filter(move |name| headers.contains_key(*name) && headers.get_all(*name).iter().all(is_given))
+}
+
+/// Returns the headers that a download will get again. Programs have always been free to send any value, so a value that
+/// cannot be kept does not fail the upload, and does not take the others with it.
+fn kept_headers(headers: &HeaderMap) -> Labels {
+    let mut labels = Labels::default();
+    for next in content_headers(headers) {
+        let with_next = labels_of(headers, |name| name == next || labels.attributes.contains_key(name));
+        labels = with_next.unwrap_or(labels);
+    }
+    labels
 }
 
 /// Refuses a type of body that wraps the file's content, or a part of it.

@@ -293,7 +293,8 @@ def check_the_gateway_keeps_content_headers(ring: Ring) -> None:
     url, token = f"http://{ring.gateway}/files/s3/web/a.css", (ring.folder / "ring.token").read_text()
     own, kept = {"Authorization": f"Bearer {token}"}, {"Content-Type": "text/css", "Cache-Control": "max-age=60"}
     for body in (b"", b"a{}", iter([bytes(MIB), b"a stream"])):
-        assert send("PUT", url, body, own | kept | {"Content-Disposition": "Latin-1: \xe4"}).status in (200, 201)
+        stored = send("PUT", url, body, own | kept | {"Content-Disposition": "Latin-1: \xe4", "Expires": "x" * 5000})
+        assert json.load(stored)["headers_not_kept"] == ["content-disposition", "expires"]
         headers = send("HEAD", url, b"", own).headers
         assert all(headers[name] == value for name, value in (kept | {"Content-Security-Policy": "sandbox"}).items())
         assert send("GET", url, b"", own | {"If-Unmodified-Since": "Fri, 24 May 2013 00:00:00 GMT"}).status == 412
