@@ -26,3 +26,13 @@ pub fn use_one_arena() {
         }
     }
 }
+
+/// Lets glibc keep up to 16 MiB of freed memory, so that a stream of blocks reuses its pages.
+///
+/// It keeps twice the largest buffer that was ever freed (see `M_MMAP_THRESHOLD` in `man mallopt`). With blocks of 1 MiB
+/// that is less than one transfer holds, and each block would fault its pages in again. Setting the limit itself would
+/// end that rule for the program's larger buffers.
+#[cfg(feature = "ring")]
+pub(crate) fn keep_freed_blocks() {
+    drop(std::hint::black_box(Vec::<u8>::with_capacity(8 << 20)));
+}

@@ -55,6 +55,8 @@ mod tasks;
 mod tests;
 mod timers;
 
+#[cfg(feature = "ring")]
+pub(crate) use allocator::keep_freed_blocks;
 pub use allocator::use_one_arena;
 pub use calls::{CallResult, Pending};
 pub use counters::NodeCounters;

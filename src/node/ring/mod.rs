@@ -97,6 +97,7 @@ impl Node {
     /// assert!(Node::new("beta", 7001, 5).has_ring(Ring::from("nodes/7001").copies(3)).plan().is_ok());
     /// ```
     pub fn has_ring(&mut self, ring: impl Into<Ring>) -> &mut Self {
+        crate::runtime::keep_freed_blocks();
         let ring = ring.into();
         let call = format!(".has_ring({:?})", ring.dir);
         self.exchangeable_log_at(ring.dir.clone(), call.clone());

@@ -16,7 +16,7 @@
 use super::catalog::Extent;
 use super::chunk_store::PartInfo;
 use super::hashing::{Hash, block_hash, block_offset, part_digest};
-use super::part_layout::BlockRange;
+use super::part_layout::{BLOCK_BYTES, BlockRange};
 use crate::id::NodeId;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -99,6 +99,10 @@ pub struct Pull {
     sources: BTreeMap<u16, Vec<NodeId>>,
     /// Planning has succeeded: at some time, every part had a source.
     stands: bool,
+    /// The source was not asked: see [`Pull::expect_at`].
+    is_expecting: bool,
+    /// The source that comes before all others.
+    nearest: Option<NodeId>,
     pieces: VecDeque<BlockRange>,
     ahead: VecDeque<BlockSlot>,
     reports: BTreeSet<FaultReport>,
@@ -132,6 +136,8 @@ impl Pull {
             sums: BTreeMap::new(),
             sources: BTreeMap::new(),
             stands: false,
+            is_expecting: false,
+            nearest: None,
             pieces,
             ahead: VecDeque::new(),
             reports: BTreeSet::new(),
@@ -139,6 +145,24 @@ impl Pull {
             believes: false,
             #[cfg(test)]
             planted: None,
+        }
+    }
+
+    /// Reads each part from `node`, if that has a copy.
+    pub(crate) fn prefer(&mut self, node: NodeId) {
+        self.nearest = Some(node);
+    }
+
+    /// Skips the queries, if the range lies in a part of one block and `node` is its only holder. The part's digest
+    /// verifies such a block. A failure then gives no report, because it does not tell a missing copy from a corrupt one.
+    pub(crate) fn expect_at(&mut self, node: NodeId) {
+        let Some(BlockRange { part, .. }) = self.pieces.front().copied().filter(|_| self.pieces.len() == 1) else {
+            return;
+        };
+        if self.extent.layout.bytes(part) <= BLOCK_BYTES && self.asked == BTreeSet::from([(part, node)]) {
+            self.asked.clear();
+            self.sources.insert(part, vec![node]);
+            self.is_expecting = true;
         }
     }
 
@@ -220,25 +244,24 @@ impl Pull {
         {
             self.ahead.push_back(BlockSlot { piece, asked: None, bytes: None });
         }
-        let (sources, holders) = (&self.sources, &self.holders);
-        // Among the sources, prefer the owner, then the nearest backup.
+        let (sources, holders, nearest) = (&self.sources, &self.holders, self.nearest);
+        // Among the other sources, prefer the owner, then the nearest backup.
         let best = |part: u16| {
             let sources = sources.get(&part)?;
-            holders.get(&part)?.iter().copied().find(|node| sources.contains(node))
+            nearest.iter().chain(holders.get(&part)?).copied().find(|node| sources.contains(node))
         };
         let open = self.ahead.iter_mut().filter(|slot| slot.asked.is_none() && slot.bytes.is_none());
         let (node, slot) = open.into_iter().find_map(|slot| Some((best(slot.piece.part)?, slot)))?;
         let BlockRange { part, block, bytes, .. } = slot.piece;
         slot.asked = Some(node);
-        Some(Fetch { node, part, block, offset: block * super::part_layout::BLOCK_BYTES, bytes })
+        Some(Fetch { node, part, block, offset: block * BLOCK_BYTES, bytes })
     }
 
     /// Verifies a received block. A corrupt block is fetched again from another node.
     pub fn block_received(&mut self, fetch: Fetch, bytes: Bytes) {
         let Some(at) = self.slot(fetch) else { return };
-        let wanted = self.sums.get(&fetch.part).and_then(|sums| sums.get(fetch.block as usize));
         let offset = block_offset(&self.extent.layout, fetch.part, fetch.block);
-        let right = bytes.len() as u64 == fetch.bytes && wanted == Some(&block_hash(offset, &bytes));
+        let right = bytes.len() as u64 == fetch.bytes && self.has_hash(fetch, block_hash(offset, &bytes));
         let right = right || planted!(self.believes);
         #[cfg(test)]
         let right = right || self.planted == Some(tests::Bug::BelievesEveryBlock);
@@ -247,6 +270,13 @@ impl Pull {
             self.ahead[at].bytes = Some(bytes);
         } else {
             self.drop_source(fetch.part, fetch.node, CopyFault::Bad);
+        }
+    }
+
+    fn has_hash(&self, fetch: Fetch, hash: Hash) -> bool {
+        match self.sums.get(&fetch.part) {
+            Some(sums) => sums.get(fetch.block as usize) == Some(&hash),
+            None => self.extent.chunk(fetch.part).is_some_and(|chunk| chunk.digest == part_digest(&[hash])),
         }
     }
 
@@ -275,6 +305,7 @@ impl Pull {
     }
 
     /// Returns the next buffered bytes of the range: at most the rest of one block, and at most `bytes_max`.
+    /// They keep their whole block in memory.
     pub fn take_up_to(&mut self, bytes_max: u64) -> PullOutput {
         let Some(first) = self.ahead.front_mut() else {
             return if self.pieces.is_empty() { PullOutput::Done } else { PullOutput::Later };
@@ -287,8 +318,7 @@ impl Pull {
             if (end - start) as u64 > bytes_max {
                 let next = start + bytes_max as usize;
                 (first.piece.skip, first.piece.take) = (next as u64, (end - next) as u64);
-                // A copy, because a slow client may hold it for long, and a slice would keep the whole block.
-                return PullOutput::Bytes(Bytes::copy_from_slice(&bytes[start..next]));
+                return PullOutput::Bytes(bytes.slice(start..next));
             }
             let bytes = bytes.slice(start..end);
             self.ahead.pop_front();
@@ -326,7 +356,7 @@ impl Pull {
     }
 
     fn report(&mut self, part: u16, node: NodeId, what: CopyFault) {
-        self.reports.insert(FaultReport { node, part, what });
+        self.reports.extend((!self.is_expecting).then_some(FaultReport { node, part, what }));
     }
 
     fn unavailable(&self, part: u16) -> Unavailable {

@@ -35,6 +35,8 @@ pub(super) const CLIENTS_MAX: usize = 200;
 const YIELDS_AFTER: Duration = Duration::from_secs(5);
 /// Number of bytes that a client may send ahead of the parser.
 const LINE_CREDIT: u64 = 64 << 10;
+/// Short pieces of a reply share one write up to this length, because each write wakes the client.
+const JOINED_BYTES_MAX: usize = 8 << 10;
 /// Time after which a client that stalls during a request or reply is disconnected.
 const STALLED_AFTER: Duration = Duration::from_secs(30);
 /// Time after which an idle client is disconnected.
@@ -175,7 +177,15 @@ impl Connection {
             let fitting = bytes.split_to(self.writable.min(bytes.len() as u64) as usize);
             self.out.pop_front_if(|rest| rest.is_empty());
             self.writable -= fitting.len() as u64;
-            outputs.extend((!fitting.is_empty()).then(|| Output::Stream(stream, StreamOp::Write(fitting))));
+            match outputs.last_mut() {
+                _ if fitting.is_empty() => {}
+                Some(Output::Stream(to, StreamOp::Write(earlier)))
+                    if *to == stream && earlier.len() + fitting.len() <= JOINED_BYTES_MAX =>
+                {
+                    *earlier = [&earlier[..], &fitting].concat().into();
+                }
+                _ => outputs.push(Output::Stream(stream, StreamOp::Write(fitting))),
+            }
         }
     }
 }

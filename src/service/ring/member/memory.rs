@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// Maximum number of transfers that hold blocks. A transfer of less than one block counts only with its size.
-const TRANSFERS_MAX: u64 = 6;
+pub(super) const TRANSFERS_MAX: u64 = 6;
 /// The longest time for which reads that wait for their clients hold up a new transfer.
 const QUEUE_TIME: Duration = Duration::from_secs(3);
 /// Bytes that all transfers share. Each block is held several times over: as it was read, encrypted for each replica node,

@@ -3,7 +3,7 @@
 
 use super::assembly::Assembly;
 use super::env::{Env, unavailable};
-use super::memory::RESUMES_WITH_BYTES;
+use super::memory::{RESUMES_WITH_BYTES, TRANSFERS_MAX};
 use super::signal::{Asked, Asker, ClientId, Found, Heard, Host};
 use super::sources;
 use super::view::RingView;
@@ -16,6 +16,7 @@ use crate::service::ring::pull::{Pull, PullOutput, Unavailable};
 use crate::service::ring::text::json::UploadEnd;
 use crate::service::ring::text::reply::{RequestError, RingReply, error};
 use crate::time::Time;
+use bytes::Bytes;
 use std::collections::BTreeMap;
 
 struct Download {
@@ -87,8 +88,10 @@ impl Pulls {
 
     /// Requests more blocks, and sends as many bytes as the client accepts.
     pub(super) fn advance(&mut self, id: ClientId, env: &mut Env<'_, '_, impl Host>) {
+        let is_crowded = self.0.len() as u64 > TRANSFERS_MAX;
         let Some(download) = self.0.get_mut(&id) else { return };
-        if let Some(end) = if env.it.clients.is_open(id) { download.advance(id, env) } else { Some(End::Done) } {
+        let end = if env.it.clients.is_open(id) { download.advance(id, is_crowded, env) } else { Some(End::Done) };
+        if let Some(end) = end {
             self.end(id, end, env);
         }
     }
@@ -200,7 +203,7 @@ impl Download {
         Ok(())
     }
 
-    fn advance(&mut self, id: ClientId, env: &mut Env<'_, '_, impl Host>) -> Option<End> {
+    fn advance(&mut self, id: ClientId, is_crowded: bool, env: &mut Env<'_, '_, impl Host>) -> Option<End> {
         let (file, asker) = (self.file.as_ref().filter(|_| self.lost.is_none())?, |asked| Asker::Pull(id, Some(asked)));
         loop {
             let (next, end) = self.range;
@@ -217,7 +220,11 @@ impl Download {
             }
             let (pull, push) = self.pull.get_or_insert_with(|| {
                 let own = self.trusts_own_copies.then(|| with_own_copies(extent, env.me()));
-                let pull = Pull::new(own.as_ref().unwrap_or(extent), next - start, end - next);
+                let mut pull = Pull::new(own.as_ref().unwrap_or(extent), next - start, end - next);
+                pull.prefer(env.me());
+                if self.trusts_own_copies {
+                    pull.expect_at(env.me());
+                }
                 sources::find(&pull, extent.push, asker, env);
                 (pull, extent.push)
             });
@@ -238,6 +245,8 @@ impl Download {
                     self.header.take().into_iter().for_each(|header| env.it.clients.write(id, header));
                     match &mut self.assembly {
                         Some(assembly) => assembly.add(id, &bytes, env),
+                        // A slow client may hold its piece for long, and each piece would keep a whole block.
+                        None if is_crowded => env.it.clients.write(id, Bytes::copy_from_slice(&bytes)),
                         None => env.it.clients.write(id, bytes),
                     }
                 }

@@ -226,6 +226,30 @@ fn who_has_not_answered_yet_may_have_it() {
 }
 
 #[test]
+fn an_expected_block_is_verified_by_its_digest_and_a_larger_part_is_asked_for() {
+    let expecting = |ring: &Ring| {
+        let mut extent = super::super::first_ring::file(&ring.manifest, members()).extents.remove(0);
+        extent.chunks[0].holders.truncate(1);
+        let mut pull = Pull::new(&extent, 2, 5);
+        pull.expect_at(extent.chunks[0].holders[0]);
+        pull
+    };
+    for copy in [Copy::Right, Copy::Flipped, Copy::Other, Copy::Empty] {
+        let ring = Ring::new(30, true, &[copy]);
+        let mut pull = expecting(&ring);
+        assert_eq!(pull.part_queries().count(), 0);
+        let fetch = pull.next_fetch(AHEAD_MAX).expect("it has a source");
+        pull.block_received(fetch, ring.bytes(1, fetch.node).into());
+        match pull.take() {
+            PullOutput::Bytes(bytes) => assert_eq!((copy, &bytes[..]), (Copy::Right, &ring.content[2..7])),
+            other => assert!(copy != Copy::Right && matches!(other, PullOutput::Lost(_)), "{copy:?}: {other:?}"),
+        }
+        assert_eq!(pull.reports(), BTreeSet::new());
+    }
+    assert_eq!(expecting(&Ring::new(3 * BLOCK_BYTES + 3, true, &[Copy::Right])).part_queries().count(), 1);
+}
+
+#[test]
 fn planted_bugs_are_caught() {
     for (bug, copy) in [
         (Bug::BelievesEveryBlock, Copy::Flipped),
