@@ -16,7 +16,7 @@ use crate::error::Fault;
 use raft::eraftpb::{
     ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, Entry, HardState, Message, MessageType,
 };
-use raft::{Config, RawNode, SnapshotStatus, StateRole};
+use raft::{Config, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
 
 /// Ticks without a leader before an election: minimum (inclusive) and maximum (exclusive).
 const ELECTION_TICKS: (usize, usize) = (20, 60);
@@ -98,7 +98,7 @@ impl Engine {
             max_uncommitted_size: UNCOMMITTED_BYTES,
             // A read is answered after a round of heartbeats: no lease, which a
             // transfer of leadership makes stale.
-            read_only_option: raft::ReadOnlyOption::Safe,
+            read_only_option: ReadOnlyOption::Safe,
             check_quorum: true,
             pre_vote: true,
             ..Config::new(id)
@@ -150,13 +150,29 @@ impl Engine {
         let paused = flow::before_step(&mut self.raw.raft, &message);
         let (is_append, made) = (message.get_msg_type() == MessageType::MsgAppend, self.raw.raft.msgs.len());
         let is_empty = message.entries.is_empty();
+        if self.confirms_itself(&message) {
+            // This option only makes the engine answer without heartbeats. No lease is involved.
+            self.raw.raft.read_only.option = ReadOnlyOption::LeaseBased;
+        }
         let _ = self.raw.step(message);
+        self.raw.raft.read_only.option = ReadOnlyOption::Safe;
         if is_append && self.raw.raft.msgs.len() == made + 1 {
             self.drop_repeated_answer(is_empty && self.commit() > here.commit);
         }
         paused.into_iter().for_each(|paused| flow::keep_paused(&mut self.raw.raft, paused));
         self.settle();
         true
+    }
+
+    /// Returns whether this is a request for a read index whose sender and this leader are a majority.
+    ///
+    /// The sender has sent it after its read began, and only to the leader of its own term. So it says as much as the answer
+    /// to a heartbeat: neither replica had voted in a later term when the read began.
+    fn confirms_itself(&self, message: &Message) -> bool {
+        let raft = &self.raw.raft;
+        message.get_msg_type() == MessageType::MsgReadIndex
+            && self.leads()
+            && raft.prs().has_quorum(&[raft.id, message.from].into_iter().collect())
     }
 
     /// Drops the answer to an append that has only raised the commit index, if the leader has got the same answer before.
@@ -488,10 +504,50 @@ mod tests {
         assert!(!alone.propose(&[vec![]]) && alone.propose(&[vec![1], vec![2]]));
     }
 
+    /// Returns the leader 1 of term 2. The other voters have accepted its log up to `accepted`.
+    fn leader(conf: GroupConfig, accepted: u64) -> Engine {
+        let (voters, hard) = (conf.voters.clone(), DurableState { term: 1, vote: 0, commit: 1 });
+        let mut engine = Engine::new(1, 0, hard, SnapshotMeta { index: 1, term: 1, conf }, &[]).expect("sound");
+        engine.raw.raft.become_candidate();
+        engine.raw.raft.become_leader();
+        let round = engine.work().expect("sound").expect("its first entry");
+        engine.persisted(round.number);
+        for from in voters.into_iter().filter(|id| *id != 1) {
+            let mut answer = Message { from, to: 1, term: 2, index: accepted, ..Message::default() };
+            answer.set_msg_type(MessageType::MsgAppendResponse);
+            assert!(engine.step(&WireMessage::of(&answer).expect("it travels")));
+        }
+        while engine.work().expect("sound").is_some() {}
+        engine
+    }
+
+    #[test]
+    fn a_read_needs_no_heartbeats_only_if_its_sender_and_the_leader_are_a_majority() {
+        let answer = |engine: &mut Engine, from: u64| {
+            let mut request = Message { from, to: 1, ..Message::default() };
+            request.set_msg_type(MessageType::MsgReadIndex);
+            request.set_entries(vec![Entry { data: vec![from as u8].into(), ..Entry::default() }].into());
+            match from {
+                1 => engine.read_index(vec![1]),
+                _ => assert!(engine.step(&WireMessage::of(&request).expect("it travels"))),
+            }
+            engine.raw.raft.msgs.drain(..).next_back().map(|message| message.get_msg_type())
+        };
+        let (at_once, later) = (Some(MessageType::MsgReadIndexResp), Some(MessageType::MsgHeartbeat));
+        let three = GroupConfig { voters: vec![1, 2, 3], learners: vec![4], ..GroupConfig::default() };
+        let mut engine = leader(three.clone(), 2);
+        assert_eq!([2, 1, 4, 3].map(|from| answer(&mut engine, from)), [at_once, later, later, at_once]);
+        assert!(engine.raw.raft.read_states.is_empty(), "a request confirms no other read");
+        assert_eq!(answer(&mut leader(three.clone(), 1), 2), None, "its commit index may be outdated");
+        assert_eq!(answer(&mut leader(GroupConfig { voters: vec![1, 2, 3, 5], ..three.clone() }, 2), 2), later);
+        let mut joint = leader(GroupConfig { voters_outgoing: vec![1, 3], ..three }, 2);
+        assert_eq!([2, 3].map(|from| answer(&mut joint, from)), [later, at_once]);
+    }
+
     #[test]
     fn trap_2_and_3_reads_need_a_quorum_and_votes_have_no_priority() {
         let engine = engine(0);
-        assert_eq!(engine.raw.raft.read_only.option, raft::ReadOnlyOption::Safe);
+        assert_eq!(engine.raw.raft.read_only.option, ReadOnlyOption::Safe);
         assert!(engine.raw.raft.check_quorum && engine.raw.raft.pre_vote);
         assert_eq!(engine.raw.raft.priority, 0);
     }

@@ -31,7 +31,8 @@ impl MemberEvents {
 
     /// Publishes the sets that have changed.
     pub(super) fn publish(&mut self, state: &ReplicatedState, cx: &mut Context<'_, impl Host>) {
-        if std::mem::replace(&mut self.voters, state.seats.version) < state.seats.version {
+        let voters = std::mem::replace(&mut self.voters, state.seats.version);
+        if voters < state.seats.version {
             cx.publish(state.seats.list());
         }
         if state.applied >= self.last_change
@@ -42,6 +43,8 @@ impl MemberEvents {
         if !self.nodes.iter().eq(state.members.values()) {
             self.nodes = state.members.values().copied().collect();
             cx.publish(LogMembers { nodes: self.nodes.iter().copied().collect(), joined_at: self.joined_at });
+        } else if voters == state.seats.version {
+            return;
         }
         let crowd = Crowd::of(self.nodes.len(), state.seats.list().seats.iter().map(|seat| seat.node));
         if crowd != self.crowd {

@@ -1,8 +1,8 @@
 //! Pending reads. Each read waits for a read index, and then until that index is applied.
 //!
 //! A linearizable read requests an index from the engine. The leader answers once a majority has confirmed
-//! its leadership after the request. Each attempt has a unique context: replica, nonce of the incarnation,
-//! and counter. A reused context could receive an outdated index.
+//! its leadership after the request; a voter's request is its own confirmation. Each attempt has a unique context:
+//! replica, nonce of the incarnation, and counter. A reused context could receive an outdated index.
 //!
 //! An answer serves all reads that began before its attempt. So a late answer counts, however often the read was
 //! attempted again meanwhile.
