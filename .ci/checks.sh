@@ -197,6 +197,16 @@ check_examples() {
     done
 }
 
+check_readme() {
+    need_debug_build
+    python3 tests/python/recipes/first_steps.py readme "$TARGET/debug"
+}
+
+check_tutorial() {
+    need_programs curl curl
+    python3 tests/python/recipes/first_steps.py tutorial
+}
+
 # --- the package and the promises ---
 
 # Unpacks the package into the folder PACKAGE, outside of the workspace.

@@ -2,7 +2,9 @@
 
 use super::CliError;
 use super::cloud::LocalCloud;
+use super::peer::list_now;
 use super::serving::stop_requests;
+use super::store_folder::{FolderClaim, START_TIMEOUT};
 use super::supervise::{self, Supervised};
 use super::terminal::Terminal;
 use crate::node::sharing::draw_landscape;
@@ -51,6 +53,7 @@ pub(super) struct Args {
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let stop = stop_requests(false)?;
     let report = |event: &serde_json::Value, text: &str| terminal.report(args.json, event, text);
+    let starting = PEOPLE.map(|(name, _)| FolderClaim::of_starting_peer(&args.dir.join(name)));
     let mut cloud = LocalCloud::open(&args.dir.join("cloud"), None, None)?;
     cloud.start_nodes(&report)?;
     let invitation = cloud.first_circle(PEOPLE.len() as u32, Duration::from_secs(3600))?;
@@ -61,6 +64,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     if invitation.is_some() {
         wait_for_pictures(&args.dir).map_err(CliError::failed)?;
     }
+    drop(starting);
     let program = std::env::args().next().unwrap_or_default();
     let commands = TOUR.map(|(person, command, _)| {
         format!("{} peer --profile {} {command}", quoted(&program), quoted(&args.dir.join(person).to_string_lossy()))
@@ -97,7 +101,7 @@ fn start_peer(dir: &Path, person: usize, invitation: Option<&Invitation>) -> io:
         for (number, picture) in (2 * person as u32..).zip(pictures) {
             fs::write(folder.join(picture), draw_landscape(640, 400, number).map_err(io::Error::other)?)?;
         }
-    } else if !dir.join(name).exists() {
+    } else if fs::read_dir(dir.join(name))?.next().is_none() {
         return Err(io::Error::other(format!(
             "the first start was interrupted: delete {} and start again",
             dir.display()
@@ -110,11 +114,9 @@ fn start_peer(dir: &Path, person: usize, invitation: Option<&Invitation>) -> io:
 
 /// Waits until the watched folders have published the sample pictures, because the printed commands name them.
 fn wait_for_pictures(dir: &Path) -> io::Result<()> {
-    let mut list = Command::new(std::env::current_exe()?);
-    list.args(["peer", "list", "--profile"]).arg(dir.join(PEOPLE[0].0)).env_remove("NODEWRIGHT_INVITATION");
     let began = Instant::now();
-    while began.elapsed() < Duration::from_secs(60) {
-        let listed = String::from_utf8_lossy(&list.output()?.stdout).into_owned();
+    while began.elapsed() < START_TIMEOUT {
+        let listed = list_now(&dir.join(PEOPLE[0].0), START_TIMEOUT).unwrap_or_default();
         if PEOPLE.iter().flat_map(|(_, pictures)| pictures).all(|picture| listed.contains(picture)) {
             return Ok(());
         }

@@ -7,7 +7,7 @@
 //!
 //! | lock | state |
 //! |---|---|
-//! | exclusive | `up` is starting its cluster, and the addresses in the folder may be old |
+//! | exclusive | `up` is starting its cluster, and the addresses in the folder may be old; or a peer is starting |
 //! | shared | the cluster is ready, or a single node has begun its store |
 
 use super::CliError;
@@ -16,6 +16,7 @@ use crate::protocol::replicated_log;
 use crate::transport::private;
 use rustix::fs::FlockOperation::{self, NonBlockingLockExclusive, NonBlockingLockShared};
 use std::fs::{self, File};
+use std::io;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -89,6 +90,7 @@ impl Layout {
 }
 
 /// Keeps other stores out of a folder while the value lives.
+#[derive(Default)]
 pub(super) struct FolderClaim {
     /// `None` if the claim needs no lock.
     folder: Option<File>,
@@ -101,34 +103,45 @@ impl FolderClaim {
     pub(super) fn take(dir: &Path, layout: Layout) -> Result<Self, CliError> {
         layout.check(dir)?;
         let (is_node, is_new) = (layout == Layout::Node, !layout.is_in(dir));
-        let mut claim = FolderClaim { folder: None, made: None };
         // The node's log keeps clusters out, and the node's own lock keeps other nodes out.
         if is_node && !is_new {
-            return Ok(claim);
+            return Ok(FolderClaim::default());
         }
-        let missing = Vec::from_iter(dir.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists()));
-        let folder = match private::create_dir_all(dir).and_then(|()| File::open(dir)) {
-            Ok(folder) => folder,
+        let claim = match FolderClaim::lock(dir, if is_node { NonBlockingLockShared } else { NonBlockingLockExclusive })
+        {
+            Ok(claim) => claim.ok_or_else(|| running_already(dir))?,
             // The node's start names the cause in the words of its configuration.
-            Err(_) if is_node => return Ok(claim),
+            Err(_) if is_node => return Ok(FolderClaim::default()),
             Err(error) => return Err(CliError::usage(format!("{}: {error}", dir.display()))),
         };
-        for made in &missing {
-            let _ = File::open(folder_of(made)).and_then(|parent| parent.sync_all()); // it may be unreadable
-        }
-        let began = Instant::now();
-        while is_barred(&folder, if is_node { NonBlockingLockShared } else { NonBlockingLockExclusive }) {
-            if began.elapsed() > GLANCE_MAX {
-                return Err(running_already(dir));
-            }
-            std::thread::sleep(LOOK);
-        }
         // Another command may have begun its store since the first check.
         if is_new {
             layout.check(dir)?;
         }
-        (claim.folder, claim.made) = (Some(folder), missing.first().map(PathBuf::from));
         Ok(claim)
+    }
+
+    /// Lets the commands for a peer's `profile` wait while the value lives. The peer's start reports a bad folder.
+    #[cfg(feature = "cloud")]
+    pub(super) fn of_starting_peer(profile: &Path) -> Self {
+        FolderClaim::lock(profile, NonBlockingLockExclusive).ok().flatten().unwrap_or_default()
+    }
+
+    /// Returns `None` if another command keeps its lock.
+    fn lock(dir: &Path, lock: FlockOperation) -> io::Result<Option<Self>> {
+        let missing = Vec::from_iter(dir.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists()));
+        let folder = private::create_dir_all(dir).and_then(|()| File::open(dir))?;
+        for made in &missing {
+            let _ = File::open(folder_of(made)).and_then(|parent| parent.sync_all()); // it may be unreadable
+        }
+        let began = Instant::now();
+        while is_barred(&folder, lock) {
+            if began.elapsed() > GLANCE_MAX {
+                return Ok(None);
+            }
+            std::thread::sleep(LOOK);
+        }
+        Ok(Some(FolderClaim { folder: Some(folder), made: missing.first().map(PathBuf::from) }))
     }
 
     /// Marks the cluster as ready, so waiting commands continue.
@@ -217,8 +230,13 @@ pub(super) fn await_cluster(dir: &Path, timeout: Duration) {
     if Layout::Node.is_in(dir) && Layout::Node.other_in(dir).is_none() || dir.join("mesh.json").exists() {
         return;
     }
+    await_start(dir, timeout, || false);
+}
+
+/// Waits up to `timeout` while a claim on `dir` is not ready. Unless its program `is_up`, the claim may be yet to come.
+pub(super) fn await_start(dir: &Path, timeout: Duration, is_up: impl Fn() -> bool) {
     let (began, is_held) = (Instant::now(), |lock| File::open(dir).is_ok_and(|folder| is_barred(&folder, lock)));
-    while began.elapsed() < HEAD_START && !is_held(NonBlockingLockExclusive) {
+    while began.elapsed() < HEAD_START && !is_up() && !is_held(NonBlockingLockExclusive) {
         std::thread::sleep(LOOK);
     }
     while began.elapsed() < timeout && is_held(NonBlockingLockShared) {

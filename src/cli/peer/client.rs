@@ -7,6 +7,7 @@ use super::socket::HOW_TO_CONTINUE;
 use crate::runtime::stop_signals::on_stop_signal;
 
 use super::socket::{self, ControlMessage, ControlRequest, Ready};
+use crate::cli::store_folder::await_start;
 use crate::cli::terminal::Terminal;
 use crate::cli::{CliError, INTERRUPTED};
 use crate::node::sharing::PeerOptions;
@@ -36,7 +37,8 @@ pub(super) fn run(
         PeerCommand::View { .. } => Some(Delivery::open(None)?),
         _ => None,
     };
-    let socket = socket::with_path(&options.profile, |path| UnixStream::connect(path)).map_err(|error| {
+    await_start(&options.profile, options.timeout, || connect(&options.profile).is_ok());
+    let socket = connect(&options.profile).map_err(|error| {
         let profile = options.profile.display();
         let message = format!(
             "no peer is running with the profile '{profile}' ({error}): run `nodewright peer --profile {profile}`"
@@ -56,6 +58,18 @@ pub(super) fn run(
     socket::send(&socket, &request).map_err(|error| CliError::failed(format!("cannot send the command: {error}")))?;
     socket.set_read_timeout(Some(options.timeout + Duration::from_secs(2))).map_err(lost)?;
     show_messages(BufReader::new(socket), delivery, json, terminal)
+}
+
+fn connect(profile: &Path) -> io::Result<UnixStream> {
+    socket::with_path(profile, |path| UnixStream::connect(path))
+}
+
+/// Returns a running peer's whole answer to `list`, without waiting for any start.
+pub(in crate::cli) fn list_now(profile: &Path, timeout: Duration) -> io::Result<String> {
+    let socket = connect(profile)?;
+    socket::send(&socket, &ControlRequest { command: PeerCommand::List, timeout, dir: profile.into() })?;
+    socket.set_read_timeout(Some(timeout))?;
+    io::read_to_string(socket)
 }
 
 fn show_messages(

@@ -15,6 +15,8 @@ mod screen;
 mod server;
 mod socket;
 
+pub(super) use client::list_now;
+
 use super::CliError;
 use super::terminal::Terminal;
 use super::tls::ServerTlsArgs;

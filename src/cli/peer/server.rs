@@ -5,6 +5,7 @@ use super::socket::{self, ControlMessage, ControlRequest};
 use crate::cli::CliError;
 use crate::cli::cloud::how_to_join;
 use crate::cli::serving::stop_requests;
+use crate::cli::store_folder::FolderClaim;
 use crate::cli::terminal::Terminal;
 use crate::node::sharing::{Peer, PeerOptions};
 use flume::RecvTimeoutError;
@@ -22,6 +23,8 @@ const FIRST_INVITATION: (u32, Duration) = (10, Duration::from_secs(7 * 86_400));
 
 pub(super) fn run(options: PeerOptions, supervised: bool, json: bool, terminal: &Terminal) -> Result<(), CliError> {
     let (profile, has_invitation) = (options.profile.clone(), options.invitation.is_some());
+    // A supervisor holds the claim itself, until its whole system is ready.
+    let starting = (!supervised).then(|| FolderClaim::of_starting_peer(&profile));
     let peer = Peer::start(options)?;
     let stop = stop_requests(supervised)?;
     let listener = socket::with_path(&profile, |path| {
@@ -30,6 +33,7 @@ pub(super) fn run(options: PeerOptions, supervised: bool, json: bool, terminal: 
     });
     let (listener, served) = (listener.map_err(CliError::failed)?, Arc::new(peer.clone()));
     thread::spawn(move || accept(&listener, &served));
+    drop(starting);
 
     let catalog = peer.catalog()?;
     let me = catalog.person(peer.id());
