@@ -194,9 +194,7 @@ impl SendPlan<'_> {
         if let Some(token) = &self.token {
             client = client.token(token);
         }
-        if let Some(roots) = &self.roots {
-            client = client.trust(roots.clone());
-        }
+        client = self.roots.iter().cloned().fold(client, StegoClient::trust);
         // Clients that start together do not pause for the same times.
         let mut random = fastrand::Rng::with_seed(self.base ^ sender as u64);
         for number in numbers {
