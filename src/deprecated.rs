@@ -1,7 +1,7 @@
 //! The names and paths of the first release (commit 4a6ecef), as aliases of today's public API.
 //!
 //! The documentation hides every alias. The compiler's warning names the replacement; only a name that has merely
-//! moved gets no warning, because Rust cannot deprecate a re-export. `guide/upgrading.md` lists what has no alias.
+//! moved gets no warning, because Rust cannot deprecate a re-export. `guide/upgrading_from_0_1.md` lists what has no alias.
 //!
 //! An alias must not break a program of a later release. So these names are missing on purpose:
 //!

@@ -42,8 +42,8 @@
 //!
 //! # Features
 //!
-//! All features are on by default. [guide::features] shows what each one adds, and how to use the library with fewer
-//! dependencies.
+//! All features but `postgres` are on by default. [guide::features] shows what each one adds, and how to use the library
+//! with fewer dependencies.
 
 // The feature `lab` opens private modules for `tests/lab`: their documentation is for developers.
 #![cfg_attr(feature = "lab", allow(missing_docs))]
@@ -110,7 +110,7 @@ pub mod overview {
 /// Your own replicated state machines.
 ///
 /// Implement [`StateMachine`](machine::StateMachine), add it with [`Node::has_state_machine`], and use it through
-/// [`Running::machine`]. [The guide](guide::state_machines) has a complete program, and
+/// [`Running::machine`]. [The tutorial](guide::tutorial) has a complete program, and
 /// [`check`](machine::check) tests a machine under random faults. Needs the feature `replicated_log`.
 #[cfg(feature = "replicated_log")]
 pub mod machine {

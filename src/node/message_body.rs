@@ -24,7 +24,7 @@ use std::fmt::Write;
 /// ```
 ///
 /// The sender refuses a value that would arrive as another one: [`SendError::WouldNotArrive`].
-/// [The guide](crate::guide::messages) explains how a type can change in a running cluster.
+/// [The guide](crate::guide::changing_types) explains how a type can change in a running cluster.
 pub trait MessageBody: Serialize + DeserializeOwned {
     /// Stable name, unique among the types of a cluster.
     const KIND: &'static str;

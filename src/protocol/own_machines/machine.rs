@@ -9,8 +9,8 @@ use std::time::Duration;
 
 /// A state that all voters keep equal, by applying the same commands in the same order.
 ///
-/// Add it with [`Node::has_state_machine`](crate::Node::has_state_machine). [The guide](crate::guide::state_machines)
-/// has a complete program, and the rules for changing a machine.
+/// Add it with [`Node::has_state_machine`](crate::Node::has_state_machine). [The tutorial](crate::guide::tutorial)
+/// has a complete program, and [the guide](crate::guide::changing_types) the rules for changing a machine.
 ///
 /// All methods run on the thread of the log, so they must be short and must not wait.
 pub trait StateMachine: Serialize + DeserializeOwned + Send + 'static {

@@ -52,7 +52,7 @@ pub enum Refusal {
     NoCopy,
     #[error("your copies fill your space in the cluster: withdraw pictures, or publish without a copy")]
     NoSpace,
-    #[error("the limit of people, devices, invitations or pictures is reached: see the guide's page on sharing")]
+    #[error("the limit of people, devices, invitations or pictures is reached: see the guide's page on limits")]
     Limit,
     #[error("the peer is busy with this picture or with too many others: try again")]
     Busy,
