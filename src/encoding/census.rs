@@ -17,13 +17,13 @@ pub(super) fn check_names(
     is_sealed: bool,
     names: &Names,
     trials: Trials<'_>,
-    skipped_values: fn(&[u8]) -> BTreeSet<usize>,
+    skipped_values: fn(&[u8]) -> Result<BTreeSet<usize>, String>,
 ) -> Result<(), String> {
     let rarer = rarer_texts(sent, kept);
     if rarer.is_empty() {
         return Ok(());
     }
-    let skipped = skipped_values(sent.bytes());
+    let skipped = skipped_values(sent.bytes())?;
     // A type may skip a field that it computes and writes again. Its name does not become rarer.
     let is_dropped = |key: &Item<'_>| skipped.contains(&key.range().end) && rarer.contains(&key.hash());
     match sent.texts().filter(is_dropped).find(|key| key.next().is_some_and(|value| is_filled(*key, value))) {
