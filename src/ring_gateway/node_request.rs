@@ -3,8 +3,10 @@
 use super::node_connection::NodeConnection;
 use super::nodes::Nodes;
 use crate::service::ring::client::broken;
+use crate::service::ring::member::WRITES_END_AFTER;
 use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, RingRequest};
+use std::time::Duration;
 
 /// Tries the nodes in order until one answers. Returns the lines of its reply, and the connection for the bytes behind.
 pub(super) async fn ask(nodes: &Nodes, request: &RingRequest) -> Result<(Vec<String>, NodeConnection), ClientError> {
@@ -37,10 +39,12 @@ pub(super) async fn send_last(
         link.say(last).await.map_err(|error| broken(request, false, &node, error))?;
         link.reply(request, nodes.limits.answer_timeout).await
     };
+    // A client repeats a failed write at once. The first attempt must not arrive behind the client's next write.
+    let lasting = if request.is_repeatable() { Duration::ZERO } else { WRITES_END_AFTER };
     let reply = tokio::select! {
         biased;
         reply = exchange => reply,
-        () = nodes.falls_silent(&node) => Err(broken(request, true, &node, "the other nodes do not hear it")),
+        () = nodes.falls_silent(&node, lasting) => Err(broken(request, true, &node, "the other nodes do not hear it")),
     };
     if let Err(ClientError::Broken { .. }) = reply {
         nodes.failed(&node);

@@ -43,6 +43,8 @@ const STALLED_AFTER: Duration = Duration::from_secs(30);
 const IDLE_AFTER: Duration = Duration::from_secs(600);
 /// A longer time without any input, not even a tick, means that this node was paused.
 const GAP_MAX: Duration = Duration::from_secs(10);
+/// The log reports a command's timeout within this time after its deadline.
+const OUTCOME_DELAY: Duration = Duration::from_millis(500);
 /// Time after a pause in which new connections may be old ones: the system has accepted them meanwhile.
 const BACKLOG_TIME: Duration = Duration::from_secs(3);
 
@@ -98,6 +100,8 @@ struct Connection {
     /// The number and the consistency of the current request.
     request: u64,
     level: Consistency,
+    /// Until then, the log may take a command of the current request.
+    proposes_until: Time,
 }
 
 /// All client connections of this node.
@@ -241,6 +245,7 @@ impl Connections {
             heard: self.now,
             request: 0,
             level: Consistency::Linearizable,
+            proposes_until: Time::ZERO,
         };
         self.all.insert(self.numbered, connection);
         self.ready.push_back(self.numbered);
@@ -375,6 +380,7 @@ impl Connections {
             request => (request, Consistency::Linearizable),
         };
         (client.state, client.level, client.request) = (State::Busy, level, client.request + 1);
+        client.proposes_until = Time::ZERO;
         let id = ClientId { connection, request: client.request };
         if let Wire::Stream(_, counted) = client.wire {
             match self.limit.request_begins(counted, self.now) {
@@ -426,6 +432,16 @@ impl Connections {
     pub(super) fn with_keys(&self) -> impl Iterator<Item = (ClientId, &AccessKey)> {
         let ids = self.all.iter().map(|(number, client)| ClientId { connection: *number, request: client.request });
         ids.filter_map(|id| Some((id, self.key(id)?)))
+    }
+
+    /// Records a command of this request, with its deadline.
+    pub(super) fn proposes(&mut self, id: ClientId, until: Time) {
+        self.get_mut(id).into_iter().for_each(|(client, _)| client.proposes_until = until + OUTCOME_DELAY);
+    }
+
+    /// Returns whether a command of this request may still reach the log, or its outcome is about to arrive.
+    pub(super) fn may_take_effect(&self, id: ClientId) -> bool {
+        self.get(id).is_some_and(|client| self.now < client.proposes_until)
     }
 
     /// Returns the deadline of a client inside the process. Clients on connections have none.

@@ -117,7 +117,9 @@ impl<C: Host> Env<'_, '_, C> {
     pub(super) fn propose(&mut self, command: &Command, asker: Asker) {
         let is_new = command.needs_level_3();
         let fence = asker.client().and_then(|id| self.it.clients.key(id)).map(fence_of);
-        self.cx.call(catalog::proposal(command).fenced(fence.as_ref()), self.deadline(asker), move |result| {
+        let deadline = self.deadline(asker);
+        asker.client().into_iter().for_each(|id| self.it.clients.proposes(id, deadline));
+        self.cx.call(catalog::proposal(command).fenced(fence.as_ref()), deadline, move |result| {
             let decided = match result {
                 Ok(done) => catalog::outcome(&done.reply).map(|it| (it, done.index)).map_err(Failure::Refused),
                 Err(CallError::Refused(why)) if is_new && why.starts_with(NEEDS_LEVEL) => {

@@ -93,3 +93,23 @@ fn a_write_that_has_waited_through_the_removal_of_its_key_has_no_effect() {
         assert_eq!(ring.text(0, "FILE PULL f\n"), "kept", "seed {seed}");
     }
 }
+
+#[test]
+fn a_write_that_has_failed_at_a_cut_off_node_never_undoes_a_later_one() {
+    for seed in 0..6 {
+        let mut ring = RingWorld::built(seed, 3, &Ring::default());
+        let key = add(&mut ring, Right::Write, None);
+        ring.store(0, "f", b"old");
+        let leader = ring.leader();
+        let cut_off = (leader + 1) % 3;
+        assert_eq!(ring.text(cut_off, &format!("AUTH {}\n", key.text())), "OK\n");
+        ring.world.partition(&[NodeIndex(cut_off)]);
+        let delete = Talk(format!("AUTH {}\nFILE DELETE f\n", key.text()).into());
+        let answer = ring.world.call(NodeIndex(cut_off), delete, DEADLINE);
+        ring.store(leader, "f", b"new");
+        ring.world.heal();
+        ring.wait(10);
+        assert_eq!(ring.text(leader, "FILE PULL f\n"), "new", "seed {seed}");
+        assert!(answer.is_ok_and(|text| text.starts_with(b"OK\nERR UNAVAILABLE")), "seed {seed}");
+    }
+}
