@@ -24,7 +24,8 @@ Examples:
   nodewright upgrade --dir cluster
   nodewright upgrade --at 10.0.0.1:7000 --secret-file cluster.secret
 
-Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 no node answers (not done)")]
+Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 no node answers (not done),
+6 done but not reported")]
 pub(crate) struct UpgradeArgs {
     #[command(flatten)]
     target: Target,
@@ -43,7 +44,8 @@ Examples:
   nodewright limits --dir cluster
   nodewright limits --set documents.bytes_max=4GiB --at 10.0.0.1:7000 --secret-file cluster.secret
 
-Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 no node answers (not done)")]
+Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 no node answers (not done),
+6 done but not reported")]
 pub(crate) struct LimitsArgs {
     #[command(flatten)]
     target: Target,

@@ -150,6 +150,25 @@ enum CliCommand {
     Run(ring::ouroboros_compat::RunArgs),
 }
 
+impl CliCommand {
+    /// Returns whether the command changes data, and its exit status 1 says that it has not.
+    fn promises_effect(&self) -> bool {
+        match self {
+            #[cfg(feature = "http")]
+            CliCommand::Docs(args) => args.writes(),
+            #[cfg(feature = "ring")]
+            CliCommand::Ring(args) => args.writes(),
+            #[cfg(feature = "actors")]
+            CliCommand::Actors(_) => true,
+            #[cfg(feature = "cloud")]
+            CliCommand::Peer(_) => true,
+            #[cfg(feature = "replicated_log")]
+            CliCommand::Upgrade(_) | CliCommand::Limits(_) => true,
+            _ => false,
+        }
+    }
+}
+
 /// Runs the command with the arguments of the process.
 pub fn main() -> ExitCode {
     run(|terminal| {
@@ -160,7 +179,9 @@ pub fn main() -> ExitCode {
         if let Some(answer) = absent::explain(&name) {
             return Err(CliError::usage(answer));
         }
-        match arguments::parse::<Cli>()?.command {
+        let command = arguments::parse::<Cli>()?.command;
+        let promises_effect = command.promises_effect();
+        match command {
             CliCommand::Mesh(args) => mesh::run(args, terminal),
             CliCommand::Node(args) => node::run(args, terminal),
             CliCommand::Plan(args) => plan::run(&args, terminal),
@@ -197,6 +218,10 @@ pub fn main() -> ExitCode {
             CliCommand::SetNetwork(args) => ring::ouroboros_compat::set_network(&args, terminal),
             #[cfg(feature = "ring")]
             CliCommand::Run(args) => ring::ouroboros_compat::run(&args, terminal),
+        }?;
+        match terminal.error().filter(|_| promises_effect) {
+            Some(error) => Err(CliError { status: UNREPORTED, ..unwritten(error) }),
+            None => Ok(()),
         }
     })
 }
@@ -212,11 +237,6 @@ pub fn run(command: impl FnOnce(&Terminal) -> Result<(), CliError>) -> ExitCode 
     let _ = log::set_boxed_logger(Box::new(escape::EscapedLog(logger))); // a caller's own logger stays
     process::raise_file_limit();
     let terminal = Terminal::new();
-    let unwritten = |error| {
-        CliError::failed(format!(
-            "cannot write standard output: {error}. The output is incomplete; changes were made as usual"
-        ))
-    };
     match command(&terminal).and_then(|()| terminal.error().map(unwritten).map_or(Ok(()), Err)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -224,6 +244,12 @@ pub fn run(command: impl FnOnce(&Terminal) -> Result<(), CliError>) -> ExitCode 
             ExitCode::from(failure.status)
         }
     }
+}
+
+fn unwritten(error: &std::io::Error) -> CliError {
+    CliError::failed(format!(
+        "cannot write standard output: {error}. The output is incomplete; changes were made as usual"
+    ))
 }
 
 /// Writes `[time level target] message`. Further lines of the message are indented.
@@ -237,6 +263,8 @@ fn write_log_line(line: &mut env_logger::fmt::Formatter, record: &log::Record<'_
     writeln!(line, "[{time} {style}{:<5}{style:#} {}] {message}", record.level(), record.target())
 }
 
+/// The exit status of a change that was made, but whose report is lost.
+const UNREPORTED: u8 = 6;
 /// The usual exit status after Ctrl-C.
 const INTERRUPTED: u8 = 130;
 

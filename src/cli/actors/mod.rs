@@ -24,7 +24,8 @@ Examples:
   nodewright actors parked order
   nodewright actors move cart --to log
 
-Exit status: 0 done, 1 refused or not found (not done), 2 wrong usage, 3 unknown whether done, 4 no node answers (not done)")]
+Exit status: 0 done, 1 refused or not found (not done), 2 wrong usage, 3 unknown whether done, 4 no node answers (not done),
+6 done but not reported")]
 pub(super) struct Args {
     #[command(subcommand)]
     command: ActorsCommand,

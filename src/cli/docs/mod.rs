@@ -72,7 +72,7 @@ Examples:
   nodewright docs watch people --at 127.0.0.1:8080
 
 Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 no node was available
-(not done), 5 there is no such document")]
+(not done), 5 there is no such document, 6 done but not reported. After earlier batches, it describes the last batch")]
 pub struct Args {
     #[command(subcommand)]
     what: DocsCommand,
@@ -105,6 +105,26 @@ enum DocsCommand {
     Outcome(group::OutcomeArgs),
     Up(up::Args),
     Serve(serve::Args),
+}
+
+impl Args {
+    pub(super) fn writes(&self) -> bool {
+        use DocsCommand::*;
+        matches!(
+            self.what,
+            Create(_)
+                | Drop(_)
+                | Index(_)
+                | Add(_)
+                | Patch(_)
+                | Delete(_)
+                | FindAndUpdate(_)
+                | FindAndDelete(_)
+                | Import(_)
+                | Restore(_)
+                | Members(_)
+        )
+    }
 }
 
 /// Runs the subcommand.

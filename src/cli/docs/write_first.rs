@@ -5,8 +5,8 @@ use super::read::paths;
 use super::read_json;
 use super::target::StoreArgs;
 use super::write::of;
-use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
+use crate::cli::{CliError, UNREPORTED};
 use crate::http::client::HttpClientRequest;
 use crate::service::documents::query::lean::LeanValue;
 use serde_json::{Value, json};
@@ -80,6 +80,13 @@ fn send(args: &FirstArgs, route: &str, mut body: Value, terminal: &Terminal) -> 
         terminal.json(&result);
     } else if let Some(document) = result.field("document").filter(|_| is_found) {
         terminal.line(&document.to_string());
+    }
+    // A closed pipe counts too, because this output may be the only copy of the document.
+    if is_found && terminal.has_failed() {
+        return Err(CliError {
+            status: UNREPORTED,
+            message: format!("done, but standard output has failed: {result}"),
+        });
     }
     let message = if args.at.json { "" } else { "no document matches (nothing was changed)" };
     if is_found { Ok(()) } else { Err(CliError { status: 5, message: message.into() }) }

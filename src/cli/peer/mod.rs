@@ -45,7 +45,7 @@ Examples:
 Nobody can be kept from photographing a screen or from changing this program. The limit is for people who play fair.
 
 Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 the peer, the cluster or the picture
-cannot be reached (not done)")]
+cannot be reached (not done), 6 done but not reported")]
 pub(super) struct Args {
     #[command(subcommand)]
     command: Option<PeerCommand>,

@@ -55,7 +55,7 @@ Examples:
   printf 'FILE PULL photo.jpg\\n' | nc 127.0.0.1 8000 > photo.jpg
 
 Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 no node is reachable, too few
-nodes answer, or a part has no copy that answers (not done), 5 there is no such file")]
+nodes answer, or a part has no copy that answers (not done), 5 there is no such file, 6 done but not reported")]
 pub(crate) struct Args {
     #[command(subcommand)]
     what: RingCommand,
@@ -84,6 +84,13 @@ enum RingCommand {
     Forget(nodes::ForgetArgs),
     Rebuild(nodes::RebuildArgs),
     Rebalance(rebalance::Args),
+}
+
+impl Args {
+    pub(super) fn writes(&self) -> bool {
+        use RingCommand::*;
+        matches!(self.what, Push(_) | Rm(_) | Undo(_) | Drain(_) | Forget(_) | Rebuild(_) | Rebalance(_))
+    }
 }
 
 /// Runs the subcommand.

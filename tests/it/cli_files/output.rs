@@ -52,6 +52,10 @@ fn a_result_is_written_through_and_replaces_only_the_named_file() {
         ("docs export notes into", 2, "names a folder"),
         ("docs find notes --all > /dev/full", 1, "No space"),
         ("ring list > /dev/full", 1, "No space"),
+        // The status 1 would say that nothing was changed.
+        (r#"docs add jobs '{"task":"pay"}' --create > /dev/full"#, 6, "changes were made"),
+        ("docs find-and-delete jobs {} > /dev/full", 6, r#""task":"pay""#),
+        ("ring push note --name second > /dev/full", 6, "changes were made"),
         ("nodewright --help > /dev/full", 1, "No space"),
         ("docs watch notes --state | head -1", 0, "kept"),
         ("head -c 1000000 /dev/zero | ring push - --name big && ring pull big -o - | true", 141, ""),
