@@ -140,7 +140,8 @@ impl Encoding {
 ///
 /// The bytes are [self-describing](Encoding::SelfDescribing). They also tell which fields look empty but differ from
 /// their default, such as `Some(0)`. Each such field takes one more byte, or seven if its name has 24 bytes or more.
-/// Up to seven more bytes record that the writer's type has read the value back.
+/// Up to seven more bytes record that the writer's type has read the value back. A value with empty fields that have
+/// a default is decoded once more, without them.
 ///
 /// # Errors
 /// As [`Encoding::to_bytes`].

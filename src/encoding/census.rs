@@ -8,6 +8,7 @@ use super::cbor::{Item, LIST, MAP, TAG, TEXT, is_empty};
 use super::edits::{Edit, NO_NAME, NONSENSE, Path, TUPLE_MAX, Trials};
 use super::fallback::is_open_enum;
 use super::hash::join;
+use super::ignored::SkippedValues;
 use super::names::Names;
 use std::collections::BTreeSet;
 
@@ -17,19 +18,28 @@ pub(super) fn check_names(
     is_sealed: bool,
     names: &Names,
     trials: Trials<'_>,
-    skipped_values: fn(&[u8]) -> Result<BTreeSet<usize>, String>,
+    skipped_values: fn(&[u8]) -> Result<SkippedValues, String>,
 ) -> Result<(), String> {
     let rarer = rarer_texts(sent, kept);
     if rarer.is_empty() {
         return Ok(());
     }
     let skipped = skipped_values(sent.bytes())?;
-    // A type may skip a field that it computes and writes again. Its name does not become rarer.
-    let is_dropped = |key: &Item<'_>| skipped.contains(&key.range().end) && rarer.contains(&key.hash());
-    match sent.texts().filter(is_dropped).find(|key| key.next().is_some_and(|value| is_filled(*key, value))) {
-        Some(key) => Err(unknown_field(key)),
-        None => Census { is_sealed, rarer, names, trials }.visit(sent, 0),
+    // A struct also skips its tag, and a field that it computes. It writes these again, and skips them again.
+    let again =
+        if skipped.is_empty() { SkippedValues::new() } else { skipped_values(kept.bytes()).unwrap_or_default() };
+    let rewritten =
+        BTreeSet::from_iter(kept.texts().filter_map(|key| Some((again.get(&key.range().end)?, key.hash()))));
+    for key in sent.texts().filter(|key| rarer.contains(&key.hash())) {
+        let Some((owner, value)) = skipped.get(&key.range().end).and_then(|it| Some((it, key.next()?))) else {
+            continue;
+        };
+        let is_tag = !owner.0.is_empty() && value.text() == Some(owner.0);
+        if is_filled(key, value) && !is_tag && !rewritten.contains(&(owner, key.hash())) {
+            return Err(unknown_field(key));
+        }
     }
+    Census { is_sealed, rarer, skipped, names, trials }.visit(sent, 0)
 }
 
 fn is_filled(key: Item<'_>, value: Item<'_>) -> bool {
@@ -54,6 +64,8 @@ fn rarer_texts(sent: Item<'_>, kept: Item<'_>) -> BTreeSet<u64> {
 struct Census<'a> {
     is_sealed: bool,
     rarer: BTreeSet<u64>,
+    /// These are judged already.
+    skipped: SkippedValues,
     names: &'a Names,
     trials: Trials<'a>,
 }
@@ -93,6 +105,9 @@ impl Census<'_> {
         let site = join(known.fold(site, join), self.names.sort_of(&entries).1.unwrap_or(0));
         let is_lone = entries.len() == 1;
         for (key, value) in entries {
+            if self.skipped.contains_key(&value.range().start) {
+                continue;
+            }
             let is_rarer = key.major() == TEXT && self.rarer.contains(&key.hash());
             let path = Path::default().then(site);
             // A struct ignores one more entry. A collection or an enum does not.

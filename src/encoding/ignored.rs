@@ -9,7 +9,7 @@ use serde::de::{
     VariantAccess, Visitor,
 };
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Read};
 use std::marker::PhantomData;
@@ -19,11 +19,16 @@ thread_local! {
     static POSITION: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Returns the position of each value in `bytes` that `T` skips.
+/// The name and the fields of a struct or a variant, as it reads them. A variant has no name.
+pub(super) type Owner = (&'static str, &'static [&'static str]);
+/// The skipped values by their positions, each with the struct around it.
+pub(super) type SkippedValues = BTreeMap<usize, Owner>;
+
+/// Returns the values in `bytes` that `T` skips.
 ///
 /// # Errors
 /// `T` rejects the bytes.
-pub(super) fn skipped_values<T: DeserializeOwned>(bytes: &[u8]) -> Result<BTreeSet<usize>, String> {
+pub(super) fn skipped_values<T: DeserializeOwned>(bytes: &[u8]) -> Result<SkippedValues, String> {
     let reader = Counting { length: bytes.len(), rest: bytes };
     let decoded = with_scratch(bytes.len(), |scratch| ciborium::de::from_reader_with_buffer(reader, scratch));
     decoded
@@ -44,18 +49,24 @@ impl Read for Counting<'_> {
     }
 }
 
-struct Skipped<T>(BTreeSet<usize>, PhantomData<T>);
+struct Skipped<T>(SkippedValues, PhantomData<T>);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Skipped<T> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let positions = RefCell::default();
-        T::deserialize(Watch(from, &positions))?;
+        T::deserialize(Watch(from, Notes { all: &positions, owner: Owner::default() }))?;
         Ok(Skipped(positions.into_inner(), PhantomData))
     }
 }
 
 /// Stands in for each of serde's roles, and passes itself on to the next role.
-struct Watch<'p, X>(X, &'p RefCell<BTreeSet<usize>>);
+struct Watch<'p, X>(X, Notes<'p>);
+
+#[derive(Copy, Clone)]
+struct Notes<'p> {
+    all: &'p RefCell<SkippedValues>,
+    owner: Owner,
+}
 
 /// Passes each method on, with a watch around its last argument.
 macro_rules! with_visitor {
@@ -86,12 +97,20 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Watch<'_, D> {
         deserialize_option() deserialize_unit() deserialize_seq() deserialize_map() deserialize_tuple(length: usize)
         deserialize_unit_struct(name: &'static str) deserialize_newtype_struct(name: &'static str)
         deserialize_tuple_struct(name: &'static str, length: usize)
-        deserialize_struct(name: &'static str, fields: &'static [&'static str])
         deserialize_enum(name: &'static str, variants: &'static [&'static str])
     }
 
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, D::Error> {
+        self.0.deserialize_struct(name, fields, Watch(visitor, Notes { owner: (name, fields), ..self.1 }))
+    }
+
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.1.borrow_mut().insert(POSITION.get());
+        self.1.all.borrow_mut().insert(POSITION.get(), self.1.owner);
         self.0.deserialize_ignored_any(visitor)
     }
 
@@ -184,7 +203,15 @@ impl<'de, 'p, A: EnumAccess<'de>> EnumAccess<'de> for Watch<'p, A> {
 impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Watch<'_, A> {
     type Error = A::Error;
 
-    with_visitor! { tuple_variant(length: usize) struct_variant(fields: &'static [&'static str]) }
+    with_visitor! { tuple_variant(length: usize) }
+
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, A::Error> {
+        self.0.struct_variant(fields, Watch(visitor, Notes { owner: ("", fields), ..self.1 }))
+    }
 
     fn unit_variant(self) -> Result<(), A::Error> {
         self.0.unit_variant()

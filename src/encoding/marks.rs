@@ -4,24 +4,28 @@
 //! empty too, and so does a zero whose default is 5. Only the writer has the type that can tell. It decodes the value
 //! without the field, and marks the field if that makes a difference.
 //!
-//! A *case* is a type, a field and an empty value. Each case is tried only once.
+//! A *case* is a type, a field and an empty value. Each case is tried once by itself. But a default may depend on other
+//! fields, so each value is also decoded without all its unmarked empty fields.
 
 use super::cbor::{is_empty, mark, seal, with_entries};
 use super::described::DescribedWriter;
 use super::hash::{Hasher, ValueHash, join, of_bytes, of_text};
-use super::trial::{Probe, probe};
+use super::trial::{Probe, probe, try_described};
 use super::unsteady::{SteadyProbe, steady_probe};
 use super::walk::{Group, Leaf, Name, Part, Walker, walk};
 use serde::{Serialize, de::DeserializeOwned};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, PoisonError, RwLock};
 
 /// Maximum number of cases in one stored type. Further cases are marked without a trial.
 const CASES_MAX: usize = 4096;
 /// The trials of a larger value use only a few elements of each collection.
 const SAMPLE_BYTES: usize = 256 << 10;
+/// A larger snapshot relies on the trials of its cases, because decoding it needs the memory of a second state.
+const CONFIRMED_BYTES_MAX: usize = 64 << 20;
 const BUFFER_BYTES: usize = 64 << 10;
 
 /// For each case, whether the field has its default.
@@ -34,24 +38,60 @@ static KNOWN: RwLock<BTreeMap<usize, Cases>> = RwLock::new(BTreeMap::new());
 /// Encodes a value with marks and a seal. The caller checks that the value is read back.
 pub(super) fn to_marked<T: Serialize + DeserializeOwned>(value: &T) -> Result<(Vec<u8>, ValueHash), String> {
     let probe: Probe = probe::<T>;
-    let write = |cases| walk(value, (Marker::new(cases, Goal::Bytes), Hasher::default()));
-    let (mut marker, mut hasher) = write(known(probe))?;
+    let write = |cases| {
+        walk(value, (Marker::new(cases, Goal::Bytes), Hasher::default())).map(|(marker, it)| (marker, it.finish()))
+    };
+    let (mut marker, mut hash) = write(known(probe))?;
     if !marker.untried.is_empty() {
-        (marker, hasher) = write(learn(value, probe, marker)?)?;
+        (marker, hash) = write(learn(value, probe, marker)?)?;
+    }
+    if let Some(cases) = corrected(value, hash, &marker.cases, &marker.met)? {
+        (marker, hash) = write(cases)?;
     }
     let mut bytes = marker.writer.finish();
     seal(&mut bytes);
-    Ok((bytes, hasher.finish()))
+    Ok((bytes, hash))
 }
 
 /// As [`to_marked`], without holding all its bytes.
 pub(crate) fn write_marked<T: Serialize + DeserializeOwned>(value: &T, out: &mut dyn io::Write) -> io::Result<()> {
-    let (probe, mut nowhere): (Probe, _) = (probe::<T>, io::sink());
-    let first = walk(value, Marker::new(known(probe), Goal::Stream(&mut nowhere)));
-    let cases = first.and_then(|first| learn(value, probe, first)).map_err(io::Error::other)?;
+    let cases = cases_of_snapshot(value).map_err(io::Error::other)?;
     let mut marker = walk(value, Marker::new(cases, Goal::Stream(out))).map_err(io::Error::other)?;
     marker.flush();
     marker.error.map_or(Ok(()), Err)
+}
+
+fn cases_of_snapshot<T: Serialize + DeserializeOwned>(value: &T) -> Result<Cases, String> {
+    let (probe, mut nowhere): (Probe, _) = (probe::<T>, io::sink());
+    let (mut first, hasher) = walk(value, (Marker::new(known(probe), Goal::Stream(&mut nowhere)), Hasher::default()))?;
+    let met = if first.position() <= CONFIRMED_BYTES_MAX { std::mem::take(&mut first.met) } else { BTreeSet::new() };
+    let cases = learn(value, probe, first)?;
+    Ok(corrected(value, hasher.finish(), &cases, &met)?.unwrap_or(cases))
+}
+
+/// Returns other cases for this one value, if it needs a field that was the default in another value.
+fn corrected<T>(value: &T, hash: ValueHash, cases: &Cases, met: &BTreeSet<u64>) -> Result<Option<Cases>, String>
+where
+    T: Serialize + DeserializeOwned,
+{
+    let arrives_without = |left_out: &[u64]| {
+        let bytes = walk(value, Marker::new(cases.clone(), Goal::Without(left_out)))?.writer.finish();
+        Ok::<_, String>(catch_unwind(AssertUnwindSafe(|| try_described(value, hash, &bytes).is_ok())).unwrap_or(false))
+    };
+    let defaults = Vec::from_iter(met.iter().copied().filter(|case| cases.get(case) == Some(&true)));
+    // A value that changes even with all its fields proves nothing about them.
+    if defaults.is_empty() || arrives_without(&defaults)? || !arrives_without(&[])? {
+        return Ok(None);
+    }
+    let (mut own, mut harmless) = (BTreeMap::clone(cases), Vec::new());
+    for case in defaults {
+        harmless.push(case);
+        if !arrives_without(&harmless)? {
+            harmless.pop();
+            own.insert(case, false);
+        }
+    }
+    Ok(Some(own.into()))
 }
 
 fn known(probe: Probe) -> Cases {
@@ -84,6 +124,8 @@ enum Goal<'o> {
     Sample {
         is_thin: bool,
     },
+    /// Bytes without the fields of these cases, which are sorted.
+    Without(&'o [u64]),
 }
 
 struct Marker<'o> {
@@ -92,6 +134,8 @@ struct Marker<'o> {
     cases: Cases,
     /// The first field of each new case: where its map begins, and its entry. Only a sample has the right positions.
     untried: BTreeMap<u64, (usize, Range<usize>)>,
+    /// The value's cases that are tried, or will be.
+    met: BTreeSet<u64>,
     /// The hash of the part that has just ended, if that part is a label.
     label: Option<u64>,
     flushed: usize,
@@ -118,7 +162,7 @@ struct Place {
 impl<'o> Marker<'o> {
     fn new(cases: Cases, goal: Goal<'o>) -> Self {
         let (writer, untried) = (DescribedWriter::new(), BTreeMap::new());
-        Marker { writer, goal, cases, untried, label: None, flushed: 0, error: None }
+        Marker { writer, goal, cases, untried, met: BTreeSet::new(), label: None, flushed: 0, error: None }
     }
 
     /// Returns `None` if the type rejects this sample.
@@ -160,13 +204,21 @@ impl<'o> Marker<'o> {
         if !is_empty(value) {
             return;
         }
-        let is_default = place.field.is_some_and(|field| {
-            let words = [of_text(place.owner), of_text(type_name), place.variant, field, of_bytes(value)];
-            let case = words.into_iter().fold(0, join);
+        let case = place.field.map(|field| {
+            [of_text(place.owner), of_text(type_name), place.variant, field, of_bytes(value)].into_iter().fold(0, join)
+        });
+        if let Goal::Without(left_out) = self.goal {
+            if case.is_some_and(|case| left_out.binary_search(&case).is_ok()) {
+                out.truncate(entry_start);
+            }
+            return;
+        }
+        let is_default = case.is_some_and(|case| {
             let is_default = self.cases.get(&case).copied();
             if is_default.is_none() && self.cases.len() + self.untried.len() < CASES_MAX {
                 self.untried.entry(case).or_insert((place.start, entry_start..out.len()));
             }
+            self.met.extend((is_default.is_some() || self.untried.contains_key(&case)).then_some(case));
             is_default == Some(true)
         });
         if !is_default && !matches!(self.goal, Goal::Sample { .. }) {
@@ -193,6 +245,7 @@ impl Walker for Marker<'_> {
         let written = match group {
             Group::List(_, order) if self.thins(group) => Group::List(None, order),
             Group::Map(_) if self.thins(group) => Group::Map(None),
+            Group::Struct(..) if matches!(self.goal, Goal::Without(_)) => Group::Map(None),
             _ => group,
         };
         let start = self.position();

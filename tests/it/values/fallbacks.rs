@@ -1,9 +1,9 @@
 //! A reader's fallback is refused wherever it hides. A migration passes, and a type opens its own values.
 
 use super::values;
-use super::versions::{or_default, read_as, refuses};
+use super::versions::{Cards, or_default, read_as, refuses};
 use nodewright::Encoding;
-use nodewright::machine::{decode_whole, encode_whole};
+use nodewright::machine::{StateMachine, decode_whole, encode_whole};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::cell::Cell;
@@ -309,4 +309,61 @@ fn a_dropped_field_is_found_behind_more_places_than_there_are_trials() {
     };
     assert!(read_as::<Stored<Full<u8>, Closed, User>>(&stored(false)).is_ok());
     refuses::<Stored<Full<u8>, Closed, User>>(stored(true), "locked");
+}
+
+#[test]
+fn a_default_that_depends_on_another_field_is_tried_in_each_value() {
+    values! {
+        struct Before { total: u64 }
+        struct Stored { total: u64, left: Option<u64>, note: Option<String> }
+        #[serde(from = "Stored")]
+        struct Card { total: u64, left: u64, note: Option<String> }
+        struct WithoutNote { total: u64, left: u64 }
+    }
+    impl From<Stored> for Card {
+        fn from(Stored { total, left, note }: Stored) -> Card {
+            Card { total, left: left.unwrap_or(total), note }
+        }
+    }
+    let spent = |total| Card { total, left: 0, note: None };
+    for _ in 0..2 {
+        assert_eq!(read_as(&spent(0)), Ok(Before { total: 0 }));
+        refuses::<Before>(spent(100), "left");
+        assert_eq!(read_as(&spent(100)), Ok(WithoutNote { total: 100, left: 0 }));
+    }
+    refuses::<Vec<Before>>(vec![spent(0), spent(100)], "left");
+    for total in [0, 100] {
+        let mut snapshot = Vec::new();
+        Cards(vec![spent(0), spent(total)]).snapshot(&mut snapshot).unwrap();
+        assert_eq!(Cards::<Before>::restore(&mut &snapshot[..]).is_ok(), total == 0);
+    }
+}
+
+#[test]
+fn a_field_that_is_only_written_is_no_loss_when_its_name_gets_rarer() {
+    fn due<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Event>, D::Error> {
+        Ok(Vec::<Event>::deserialize(from)?.into_iter().filter(|event| event.id > 5).collect())
+    }
+    values! {
+        #[serde(tag = "type")]
+        struct Event { id: u8 }
+        struct Read { price: u8 }
+        #[serde(from = "Read")]
+        struct Line { price: u8, total: u8 }
+        struct After { event: Event, line: Line, r#type: Option<u8>, total: Option<u8> }
+        struct Before { event: Event, line: Line }
+        struct Pruned { #[serde(deserialize_with = "due")] plan: Vec<Event> }
+    }
+    impl From<Read> for Line {
+        fn from(Read { price }: Read) -> Line {
+            Line { price, total: 2 * price }
+        }
+    }
+    let after = |total| After { event: Event { id: 1 }, line: Line { price: 2, total: 4 }, r#type: None, total };
+    assert!(read_as::<Before>(&after(None)).is_ok());
+    refuses::<Before>(after(Some(4)), "total");
+    for left in [Vec::new(), vec![Event { id: 9 }]] {
+        let plan = [&[Event { id: 1 }], &left[..]].concat();
+        assert_eq!(read_as(&Full { plan }), Ok(Pruned { plan: left }));
+    }
 }

@@ -219,7 +219,7 @@ fn what_a_type_reads_is_known_and_nothing_else() {
 
 values! {
     #[derive(Default)]
-    struct Cards<T>(Vec<T>);
+    pub(super) struct Cards<T>(pub(super) Vec<T>);
 }
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> StateMachine for Cards<T> {
