@@ -6,6 +6,7 @@
 //! | `compact` `described` `cbor` | the two encodings; the items of the second |
 //! | `trial` `unsteady` | the sender decodes each value, and compares; parts that cannot be compared |
 //! | `marks` `whole` | stored values between older and newer types: the writer's part, and the reader's |
+//! | `defaults` | for the writer: defaults that depend on other fields |
 //! | `names` `edits` `fallback` | for the reader: which texts are names; trials with edited bytes; fallback or migration |
 //! | `partners` `census` | for the reader: which element of a list has become which; a second search that needs no pairs |
 //! | `ignored` | for the reader: the values that its decoder skips |
@@ -15,6 +16,7 @@
 mod cbor;
 mod census;
 mod compact;
+mod defaults;
 mod described;
 mod doubts;
 mod edits;

@@ -4,10 +4,11 @@
 //! empty too, and so does a zero whose default is 5. Only the writer has the type that can tell. It decodes the value
 //! without the field, and marks the field if that makes a difference.
 //!
-//! A *case* is a type, a field and an empty value. Each case is tried once by itself. But a default may depend on other
-//! fields, so each value is also decoded without all its unmarked empty fields.
+//! A *case* is a type, a field and an empty value. Each case is tried once by itself. Where a default depends on other
+//! fields, [`defaults`](super::defaults) corrects the result.
 
 use super::cbor::{is_empty, mark, seal, with_entries};
+use super::defaults::needed;
 use super::described::DescribedWriter;
 use super::hash::{Hasher, ValueHash, join, of_bytes, of_text};
 use super::trial::{Probe, probe, try_described};
@@ -45,7 +46,7 @@ pub(super) fn to_marked<T: Serialize + DeserializeOwned>(value: &T) -> Result<(V
     if !marker.untried.is_empty() {
         (marker, hash) = write(learn(value, probe, marker)?)?;
     }
-    if let Some(cases) = corrected(value, hash, &marker.cases, &marker.met)? {
+    if let Some(cases) = corrected(value, hash, marker.position(), &marker.cases, &marker.met) {
         (marker, hash) = write(cases)?;
     }
     let mut bytes = marker.writer.finish();
@@ -64,34 +65,26 @@ pub(crate) fn write_marked<T: Serialize + DeserializeOwned>(value: &T, out: &mut
 fn cases_of_snapshot<T: Serialize + DeserializeOwned>(value: &T) -> Result<Cases, String> {
     let (probe, mut nowhere): (Probe, _) = (probe::<T>, io::sink());
     let (mut first, hasher) = walk(value, (Marker::new(known(probe), Goal::Stream(&mut nowhere)), Hasher::default()))?;
-    let met = if first.position() <= CONFIRMED_BYTES_MAX { std::mem::take(&mut first.met) } else { BTreeSet::new() };
+    let (bytes, met) = (first.position(), std::mem::take(&mut first.met));
     let cases = learn(value, probe, first)?;
-    Ok(corrected(value, hasher.finish(), &cases, &met)?.unwrap_or(cases))
+    let own = (bytes <= CONFIRMED_BYTES_MAX).then(|| corrected(value, hasher.finish(), bytes, &cases, &met));
+    Ok(own.flatten().unwrap_or(cases))
 }
 
 /// Returns other cases for this one value, if it needs a field that was the default in another value.
-fn corrected<T>(value: &T, hash: ValueHash, cases: &Cases, met: &BTreeSet<u64>) -> Result<Option<Cases>, String>
+fn corrected<T>(value: &T, hash: ValueHash, bytes: usize, cases: &Cases, met: &BTreeSet<u64>) -> Option<Cases>
 where
     T: Serialize + DeserializeOwned,
 {
     let arrives_without = |left_out: &[u64]| {
-        let bytes = walk(value, Marker::new(cases.clone(), Goal::Without(left_out)))?.writer.finish();
-        Ok::<_, String>(catch_unwind(AssertUnwindSafe(|| try_described(value, hash, &bytes).is_ok())).unwrap_or(false))
+        let Ok(marker) = walk(value, Marker::new(cases.clone(), Goal::Without(left_out))) else { return false };
+        catch_unwind(AssertUnwindSafe(|| try_described(value, hash, &marker.writer.finish()).is_ok())).unwrap_or(false)
     };
     let defaults = Vec::from_iter(met.iter().copied().filter(|case| cases.get(case) == Some(&true)));
-    // A value that changes even with all its fields proves nothing about them.
-    if defaults.is_empty() || arrives_without(&defaults)? || !arrives_without(&[])? {
-        return Ok(None);
-    }
-    let (mut own, mut harmless) = (BTreeMap::clone(cases), Vec::new());
-    for case in defaults {
-        harmless.push(case);
-        if !arrives_without(&harmless)? {
-            harmless.pop();
-            own.insert(case, false);
-        }
-    }
-    Ok(Some(own.into()))
+    let pattern = met.iter().copied().fold(probe::<T> as Probe as usize as u64, join);
+    let needed = needed(&defaults, pattern, bytes, &arrives_without);
+    let marked = needed.iter().map(|case| (*case, false));
+    (!needed.is_empty()).then(|| Arc::new(BTreeMap::clone(cases).into_iter().chain(marked).collect()))
 }
 
 fn known(probe: Probe) -> Cases {
@@ -134,7 +127,7 @@ struct Marker<'o> {
     cases: Cases,
     /// The first field of each new case: where its map begins, and its entry. Only a sample has the right positions.
     untried: BTreeMap<u64, (usize, Range<usize>)>,
-    /// The value's cases that are tried, or will be.
+    /// The value's cases that are tried, or will be; and hashes of the cases that one struct has together.
     met: BTreeSet<u64>,
     /// The hash of the part that has just ended, if that part is a label.
     label: Option<u64>,
@@ -157,6 +150,8 @@ struct Place {
     entry_start: usize,
     value_start: usize,
     untried_before: usize,
+    /// A hash of the cases in this group.
+    cases: u64,
 }
 
 impl<'o> Marker<'o> {
@@ -196,7 +191,7 @@ impl<'o> Marker<'o> {
     }
 
     /// Marks the entry that has just ended, if it is empty and may not be its field's default.
-    fn judge(&mut self, place: &Place, type_name: Name) {
+    fn judge(&mut self, place: &mut Place, type_name: Name) {
         // Bytes are flushed behind a part, and a value with a part is not empty.
         let Some(entry_start) = place.entry_start.checked_sub(self.flushed) else { return };
         let out = self.writer.out();
@@ -219,6 +214,7 @@ impl<'o> Marker<'o> {
                 self.untried.entry(case).or_insert((place.start, entry_start..out.len()));
             }
             self.met.extend((is_default.is_some() || self.untried.contains_key(&case)).then_some(case));
+            place.cases = join(place.cases, case);
             is_default == Some(true)
         });
         if !is_default && !matches!(self.goal, Goal::Sample { .. }) {
@@ -245,7 +241,7 @@ impl Walker for Marker<'_> {
         let written = match group {
             Group::List(_, order) if self.thins(group) => Group::List(None, order),
             Group::Map(_) if self.thins(group) => Group::Map(None),
-            Group::Struct(..) if matches!(self.goal, Goal::Without(_)) => Group::Map(None),
+            Group::Struct(_, 1..) if matches!(self.goal, Goal::Without(_)) => Group::Map(None),
             _ => group,
         };
         let start = self.position();
@@ -260,6 +256,7 @@ impl Walker for Marker<'_> {
             entry_start: start,
             value_start: start,
             untried_before: 0,
+            cases: 0,
         }
     }
 
@@ -301,6 +298,9 @@ impl Walker for Marker<'_> {
     #[inline]
     fn close(&mut self, place: Place) {
         self.label = None;
+        if place.cases != 0 && self.met.len() < CASES_MAX {
+            self.met.insert(place.cases);
+        }
         self.writer.close(place.needs_end);
     }
 

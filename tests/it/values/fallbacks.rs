@@ -340,6 +340,29 @@ fn a_default_that_depends_on_another_field_is_tried_in_each_value() {
 }
 
 #[test]
+fn a_default_is_also_tried_beside_the_empty_fields_that_an_older_type_knows() {
+    values! {
+        struct Second { total: u64, paid: u64 }
+        #[serde(untagged)]
+        enum Stored { Third { total: u64, paid: u64, due: u64 }, Second(Second), First { total: u64 } }
+        #[serde(from = "Stored")]
+        struct Bill { total: u64, paid: u64, due: u64 }
+    }
+    impl From<Stored> for Bill {
+        fn from(stored: Stored) -> Bill {
+            match stored {
+                Stored::Third { total, paid, due } => Bill { total, paid, due },
+                Stored::Second(Second { total, paid }) => Bill { total, paid, due: total.saturating_sub(paid) },
+                Stored::First { total } => Bill { total, paid: 0, due: 0 },
+            }
+        }
+    }
+    let waived = |total| Bill { total, paid: 0, due: 0 };
+    assert!(read_as::<Vec<Second>>(&vec![waived(0)]).is_ok());
+    refuses::<Vec<Second>>(vec![waived(0), waived(100)], "due");
+}
+
+#[test]
 fn a_field_that_is_only_written_is_no_loss_when_its_name_gets_rarer() {
     fn due<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Event>, D::Error> {
         Ok(Vec::<Event>::deserialize(from)?.into_iter().filter(|event| event.id > 5).collect())
