@@ -29,6 +29,7 @@ fn no_command_takes_the_answer_of_another_server_for_a_success() {
         ("301 Moved\r\nlocation: /elsewhere", "", 3, "redirects to /elsewhere"),
         // A proxy answers so if a node dies during a write, and the proxy's own error page is missing.
         ("404 Not Found", "<html>", 3, "status 404"),
+        ("401 Unauthorized", "<html>", 3, "status 401"),
         ("413 Too Large", "<html>", 1, "proxy's limit"),
         ("200 OK", "<html>Back soon", 3, "status 200"),
         ("200 OK", r#"{"ok":true,"receipt":{}}"#, 3, "status 200"),

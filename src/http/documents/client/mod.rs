@@ -502,9 +502,8 @@ fn of_another_server(request: &HttpClientRequest, reply: &HttpResponse, endpoint
         429 => HttpAttempt::Elsewhere(Problem { code: "rate".into(), status, ..problem }),
         // A proxy has given up, perhaps while a node was working.
         408 | 499.. => HttpAttempt::Unknown(Problem { state: Effect::Unknown, ..problem }),
-        // These judge the request itself, or move it as a whole. So they come before it is passed on.
-        400 | 401 | 407 | 411 | 413 | 414 | 431 => HttpAttempt::Foreign(problem),
-        301 | 308 if location.is_some_and(|to| to.contains(&request.path)) => HttpAttempt::Foreign(problem),
+        // A request that is too large is not passed on.
+        413 | 414 | 431 => HttpAttempt::Foreign(problem),
         _ if request.reads => HttpAttempt::Foreign(problem),
         _ => HttpAttempt::Foreign(Problem { state: Effect::Unknown, ..problem }),
     }
@@ -550,22 +549,6 @@ impl std::fmt::Debug for HttpClient {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_a_redirect_of_the_write_itself_proves_that_it_was_not_passed_on() {
-        let effect = |status, to| {
-            let headers = HeaderMap::from_iter([(header::LOCATION, HeaderValue::from_static(to))]);
-            let reply = HttpResponse { status, headers, body: Default::default() };
-            let request = HttpClientRequest::new("PUT", "/v1/collections/a");
-            match judged(&request, reply, &Endpoint::new("proxy:80", None)) {
-                HttpAttempt::Foreign(problem) => problem.state,
-                _ => panic!("no node has answered"),
-            }
-        };
-        let (same, other) = ("https://proxy/v1/collections/a?within=5ms", "/maintenance");
-        assert_eq!([effect(301, same), effect(308, same)], [Effect::NotDone; 2]);
-        assert_eq!([effect(301, other), effect(302, same)], [Effect::Unknown; 2]);
-    }
 
     #[test]
     fn a_write_is_not_sent_when_its_key_may_have_expired() {
