@@ -21,7 +21,7 @@ use bytes::Bytes;
 use std::time::Duration;
 
 /// How long a command or a query waits for the log.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(8);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A read that no majority confirms within this time is sent again.
 const CONFIRMED_TIMEOUT: Duration = Duration::from_secs(2);

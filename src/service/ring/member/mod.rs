@@ -63,7 +63,7 @@ pub use component::{CheckOwnCopies, MarkNode, MemberStatus, NAME, ReadMemberStat
 pub use config::Config;
 #[cfg(feature = "lab")]
 pub use config::Mutant;
-#[cfg(feature = "http")]
-pub(crate) use keys::WRITES_END_AFTER;
 pub use message::Message;
 pub use node_commands::Meeting;
+#[cfg(feature = "http")]
+pub(crate) use {env::TIMEOUT as COMMAND_LIFE, keys::WRITES_END_AFTER};
