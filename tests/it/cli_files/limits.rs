@@ -26,8 +26,10 @@ fn many_tiny_objects_need_little_memory_and_long_lists_work() {
         check_http(desk.docs, &head, body, status, text);
     }
     let status = std::fs::read_to_string(format!("/proc/{}/status", desk.servers[1].0.id())).expect("it runs");
-    let peak = status.split_once("VmHWM:").and_then(|(_, rest)| rest.split_whitespace().next()?.parse::<u64>().ok());
-    assert!(peak.is_some_and(|kib| kib < 130 << 10), "{peak:?} KiB");
+    let kib = |name| status.split_once(name).and_then(|(_, rest)| rest.split_whitespace().next()?.parse::<u64>().ok());
+    // The mapped program takes about 60 MiB, and grows with each feature. One body as parsed values takes 137 MiB.
+    let peak = kib("VmHWM:").zip(kib("RssFile:")).map(|(all, program)| all - program);
+    assert!(peak.is_some_and(|kib| kib < 100 << 10), "{peak:?} KiB");
 }
 
 /// The reader of the pipe waits until more cursors were opened than a node keeps.
