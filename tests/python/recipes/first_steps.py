@@ -48,7 +48,8 @@ def paste(steps: list[tuple[str, str]], folder: Path, varying: str) -> None:
             os.killpg(shell.pid, signal.SIGKILL)
     outputs = [(step, path) for number, step in enumerate(steps) if (path := folder / f"{number}.out").exists()]
     for (command, printed), path in outputs:
-        output = re.sub(r"(?m)^\+.*\n", "", path.read_text())
+        # The shell adds its trace, and its notices of killed jobs.
+        output = re.sub(r"(?m)^(\+|.*: line \d+: +\d+ Killed ).*\n", "", path.read_text())
         pattern = re.sub(varying, lambda _: r"\d+", re.escape(printed.strip())).replace(r"\.\.\.", ".*")
         assert re.fullmatch(pattern, output.strip(), re.DOTALL), f"{command}\nprinted:\n{printed}\nseen:\n{output}"
     assert status == 0, f"the last command above has ended with {status}"
