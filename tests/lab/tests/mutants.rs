@@ -288,7 +288,7 @@ const SETUPS: &[(&str, &str, &str)] = &[
     ("locks", "renewal-unchecked", "--nodes 3 --faults delay,loss,pause,partition --operations 60"),
     ("locks", "valid-from-reply", "--nodes 3 --faults partition,delay --operations 300 --chaos 10"),
     ("actors", "fence-ignored", "--nodes 3 --faults jump --chaos 50"),
-    ("actors", "timers-early", "--nodes 3 --faults loss --operations 40"),
+    ("actors", "timers-early", "--nodes 3 --faults loss,delay --operations 40 --chaos 300"),
 ];
 
 /// Searches a world that violates the bug's own property, and is right without the bug. Returns the bug and the seed.
