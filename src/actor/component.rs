@@ -160,6 +160,8 @@ pub(super) struct ActorHost<A: Actor> {
     log_disabled: Option<String>,
     /// The number of tells that wait for others; `None` if the next flush must send.
     lingering: Option<usize>,
+    /// Whether an input since the last flush was for more than the sender. Each call causes several flushes.
+    concerns_owner: bool,
     /// The handovers to read again at the next tick.
     reopen: Vec<(u16, u64)>,
     handing_over: Vec<Reply<HandOver<A>>>,
@@ -195,6 +197,7 @@ impl<A: Actor> ActorHost<A> {
             has_hosted_with_tokio: false,
             log_disabled: None,
             lingering: None,
+            concerns_owner: false,
             reopen: Vec::new(),
             handing_over: Vec::new(),
             needed_at: Time::ZERO,
@@ -438,6 +441,7 @@ impl<A: Actor> ActorHost<A> {
 
     fn receive(&mut self, from: Incarnation, batch: Batch, body: &[u8], cx: Cx<'_, '_, A>) {
         let now = cx.now();
+        self.concerns_owner |= !matches!(batch, Batch::Responses);
         match batch {
             Batch::Requests => {
                 self.needed_at = now;
@@ -459,8 +463,9 @@ impl<A: Actor> ActorHost<A> {
                 }
             }
         }
-        let probes = self.arrivals.take_probes().into_iter().map(|peer| (peer, Vec::new()));
-        self.transmit(Batch::Probe, probes.collect(), cx);
+        for peer in self.arrivals.take_probes() {
+            self.transmit(Batch::Probe, vec![(peer, Vec::new())], cx);
+        }
     }
 
     fn admit(&mut self, from: Incarnation, body: &[u8], cx: &Context<'_, Self>) {
@@ -503,6 +508,9 @@ impl<A: Actor> ActorHost<A> {
         if tells.is_some_and(|tells| tells > 0) {
             cx.set_timer(Alarm::Linger, LINGER);
         }
+        if !self.sender.is_waiting() {
+            return;
+        }
         let (with_holds, mut out) = (self.level >= HOLDS_LEVEL, Outbox::default());
         let reach = |owner| {
             (is_alive(owner, cx), self.unacknowledged.get(&owner).is_none_or(|bytes| *bytes < UNACKNOWLEDGED_MAX))
@@ -511,13 +519,28 @@ impl<A: Actor> ActorHost<A> {
         self.transmit(if with_holds { Batch::HeldRequests } else { Batch::Requests }, out.take(), cx);
     }
 
+    fn run_owner(&mut self, cx: Cx<'_, '_, A>) {
+        let is_durable = self.settings.limits.is_durable;
+        if is_durable {
+            self.collect_tasks(cx);
+        }
+        self.run_actors(cx);
+        self.report_failures(cx);
+        self.call_log(cx);
+        if is_durable {
+            self.start_tasks(cx.now());
+        }
+    }
+
     fn run_actors(&mut self, cx: Cx<'_, '_, A>) {
         let now = cx.now();
         self.collect_turns(now);
         self.owner.fire_timers(now);
         self.owner.advance_moves(now);
-        self.owner.run_post(now);
-        self.owner.shrink(now);
+        if self.settings.limits.is_durable {
+            self.owner.run_post(now);
+            self.owner.shrink(now);
+        }
         let turns = self.owner.turns(self.pool.waiting(), self.clock, self.level, now);
         self.pool.submit(turns);
         if self.settings.limits.threads == 0 && self.pool.waiting() > 0 {
@@ -719,6 +742,7 @@ impl<A: Actor> Answers<Settings<A>> for ActorHost<A> {
 
 impl<A: Actor> Answers<Wake<A>> for ActorHost<A> {
     fn answer(&mut self, _: Wake<A>, reply: Reply<Wake<A>>, cx: Cx<'_, '_, A>) {
+        self.concerns_owner = true;
         reply.send(Ok(()), cx);
     }
 }
@@ -761,6 +785,7 @@ impl<A: Actor> NetComponent for ActorHost<A> {
     }
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
+        self.concerns_owner |= !matches!(input, Input::Message { .. } | Input::Credit { .. });
         match input {
             Input::Started(start) => {
                 self.seat.expect(start.voters);
@@ -794,14 +819,14 @@ impl<A: Actor> NetComponent for ActorHost<A> {
 
     fn flush(&mut self, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         self.check_seat(cx.now());
-        self.collect_tasks(cx);
         self.send_requests(cx);
-        self.run_actors(cx);
-        self.report_failures(cx);
-        self.call_log(cx);
-        self.start_tasks(cx.now());
-        let responses = self.owner.take_responses();
-        self.transmit(Batch::Responses, responses, cx);
+        if std::mem::take(&mut self.concerns_owner) {
+            self.run_owner(cx);
+        }
+        if self.owner.has_responses() {
+            let responses = self.owner.take_responses();
+            self.transmit(Batch::Responses, responses, cx);
+        }
         self.answer_callers(cx);
         Ok(())
     }

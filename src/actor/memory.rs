@@ -4,10 +4,13 @@ use super::definition::Actor;
 use super::fingerprint;
 use super::holds::ScopedKey;
 use super::ledger::{Handover, KEY_LIFE_MS, RECORD_BYTES, Receipt};
+use super::timer_message::recalled_answer;
 use super::wire::{Outcome, RequestHead, hash};
-use nodewright::component::Time;
+use nodewright::component::{Time, panic_text};
 use nodewright::id::Incarnation;
+use nodewright::{Bytes, Encoding};
 use std::collections::BTreeMap;
+use std::panic::catch_unwind;
 use std::time::Duration;
 
 const OTHER_MESSAGE: &str = "this idempotency key was used for another message: a new request needs a new key. If this \
@@ -43,7 +46,7 @@ impl Memory {
         let about = hash(key.as_bytes());
         if let Some((_, receipt)) = head.idempotency_key.and_then(|id| self.keyed.get(&(about, id))) {
             return Some(match fingerprint::fits::<A>(receipt.about, message) {
-                true => Outcome::Done(receipt.answer.clone()),
+                true => recalled::<A>(&receipt.answer),
                 false => Outcome::Refused(OTHER_MESSAGE.into()),
             });
         }
@@ -80,6 +83,21 @@ impl Memory {
             self.keyed_bytes -= RECORD_BYTES + receipt.answer.len() as u64;
         }
     }
+}
+
+/// Another version of the program may have given this answer.
+fn recalled<A: Actor>(kept: &Bytes) -> Outcome {
+    if A::ENCODING != Encoding::Compact {
+        return Outcome::Done(kept.clone());
+    }
+    let why = match catch_unwind(|| recalled_answer::<A::Answer>(kept)) {
+        Ok(Ok(answer)) => return Outcome::Done(answer.into()),
+        Ok(Err(why)) => why.to_string(),
+        Err(panic) => format!("has caused a panic: {}", panic_text(&*panic)),
+    };
+    Outcome::Failed(format!(
+        "the request is done, but the answer that an earlier program has kept {why}: give new names their old `alias`"
+    ))
 }
 
 fn is_old(at: Time, now: Time) -> bool {

@@ -199,6 +199,10 @@ impl<A: Actor> Owner<A> {
         self.openings.iter().map(|it| it.at).chain(self.next_timer).chain(self.post.next().map(|it| it.0)).min()
     }
 
+    pub(super) fn has_responses(&self) -> bool {
+        !self.responses.is_empty()
+    }
+
     pub(super) fn take_responses(&mut self) -> Vec<(Incarnation, Vec<u8>)> {
         self.responses.take()
     }
@@ -289,6 +293,9 @@ impl<A: Actor> Owner<A> {
     }
 
     fn open_due(&mut self, now: Time) {
+        if self.openings.is_empty() {
+            return;
+        }
         let due = Vec::from_iter(self.openings.extract_if(.., |it| it.at <= now));
         for Opening { shard, epoch, tenure, mut handover, clock, .. } in due {
             if self.shard(shard).is_some_and(|it| it.epoch() == epoch && !it.is_open()) {
@@ -441,6 +448,9 @@ impl<A: Actor> Owner<A> {
 
     /// Closes the halted shards that have become quiet, and lifts the other halts from time to time.
     pub(super) fn advance_moves(&mut self, now: Time) {
+        if !self.is_moving() {
+            return;
+        }
         for (number, mut halt) in std::mem::take(&mut self.halts) {
             let is_quiet = !self.shard(number).is_some_and(Shard::has_turns) && !self.storage.has_changes_of(number);
             if is_quiet || (now >= halt.until && halt.span >= HALT_MAX && !halt.is_lifted) {
@@ -517,9 +527,10 @@ impl<A: Actor> Owner<A> {
         self.post.delivered(waybill, outcome, now).into_iter().for_each(|change| self.storage.stage(change, now));
     }
 
-    /// Puts idle durable actors to rest while they take too much memory, shard by shard.
+    /// Puts idle actors to rest while they take too much memory, shard by shard. They must be durable.
     pub(super) fn shrink(&mut self, now: Time) {
-        if !self.limits.is_durable || !self.is_crowded() || now.since(self.shrunk.0) < LIFT {
+        debug_assert!(self.limits.is_durable, "other actors would lose their states");
+        if !self.is_crowded() || now.since(self.shrunk.0) < LIFT {
             return;
         }
         let (before, count, first) = (self.storage.stored_until(), self.shards.len() as u16, self.shrunk.1);

@@ -65,18 +65,23 @@ impl<A: Actor> Pool<A> {
     }
 
     pub(super) fn submit(&mut self, turns: VecDeque<Box<Turn<A>>>) {
-        self.unsettled += turns.len();
-        self.shared.turns().waiting.extend(turns);
+        if !turns.is_empty() {
+            self.unsettled += turns.len();
+            self.shared.turns().waiting.extend(turns);
+        }
     }
 
     pub(super) fn collect(&mut self) -> VecDeque<Box<Turn<A>>> {
+        if self.unsettled == 0 {
+            return VecDeque::new();
+        }
         let turns = &mut *self.shared.turns();
         self.unsettled -= turns.done.len();
         std::mem::take(&mut turns.done)
     }
 
     pub(super) fn waiting(&self) -> usize {
-        self.shared.turns().waiting.len()
+        if self.unsettled == 0 { 0 } else { self.shared.turns().waiting.len() }
     }
 
     /// Returns the start and the key of the turn that has had its thread for the longest time.

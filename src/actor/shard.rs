@@ -5,7 +5,7 @@ use super::clock::Clock;
 use super::definition::Actor;
 use super::holds::{Hold, ScopedKey};
 use super::inbox::Attempt;
-use super::ledger::{Handover, Receipt, StoredTimer};
+use super::ledger::{Handover, StoredTimer};
 use super::letter::{Letter, Source};
 use super::mail::{MESSAGE_BYTES, MailChange, StoredMessage};
 use super::memory::Memory;
@@ -56,6 +56,7 @@ pub(super) struct Load {
 
 impl Load {
     /// Updates a sum after one of its parts has changed.
+    #[inline]
     pub(super) fn replace(&mut self, old: Load, new: Load) {
         self.actors = self.actors + new.actors - old.actors;
         self.mail_bytes = self.mail_bytes + new.mail_bytes - old.mail_bytes;
@@ -351,7 +352,7 @@ impl<A: Actor> Shard<A> {
     ) -> Option<Uncalled> {
         let mut mailbox = self.actors.get_mut(key)?.mailbox.take()?;
         let mut ended = None;
-        for Handled { outcome, state, forgets, timers, sent, fingerprint, is_interrupted, is_excused } in results {
+        for Handled { outcome, state, forgets, timers, sent, receipt, is_interrupted, is_excused } in results {
             let Some(letter) = mailbox.letters.pop_front() else { break };
             mailbox.taken -= 1;
             self.mail_bytes -= letter.bytes();
@@ -386,9 +387,8 @@ impl<A: Actor> Shard<A> {
                     change.mail.push(MailChange::Remove(*number));
                     ended = Some(Uncalled::Stored(Attempt::Done));
                 }
-                (Source::Call(_), Outcome::Done(answer)) => {
-                    if let Some((scoped, about)) = letter.scoped_key(key).zip(fingerprint) {
-                        let receipt = Receipt { about, answer: answer.clone() };
+                (Source::Call(_), Outcome::Done(_)) => {
+                    if let Some((scoped, receipt)) = letter.scoped_key(key).zip(receipt.map(|it| *it)) {
                         let minutes = WAITING_MINUTES + self.limits.key_minutes - KEY_MINUTES;
                         // No ledger holds the keys of an actor that is not durable.
                         let unheld = if self.limits.is_durable { 0 } else { u64::from(minutes) };

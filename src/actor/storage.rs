@@ -158,6 +158,7 @@ impl Change {
         };
         let answer = if let Outcome::Done(answer) = &self.outcome { answer.len() } else { 0 };
         let state = self.state.as_ref().and_then(Option::as_ref).map_or(0, Bytes::len);
+        let answer = answer.max(self.keyed.as_ref().map_or(0, |used| used.receipt.answer.len()));
         let holds = self.keyed.as_ref().map_or(0, |used| 2 * HOLD_BYTES as usize * used.holds.len());
         let mail: usize = self.mail.iter().map(MailChange::bytes).sum();
         160 + mail + holds + self.key.len() + answer + state + self.timers.iter().map(timer).sum::<usize>()

@@ -1,4 +1,4 @@
-//! The stored bytes of a durable timer's message, and of a stored message. Either may outlive the program that has set it.
+//! The stored bytes of a durable timer's message, of a stored message and of a kept answer. Each may outlive its program.
 //!
 //! Compact bytes only number the variants, so a later program with one more variant could read another message. They
 //! get a second copy with names:
@@ -20,6 +20,7 @@ const COPY_BYTES_MAX: usize = 64 << 10;
 const TAIL_BYTES: usize = 12;
 /// Stands for the id of a stored message, which gets its own only after it is encoded.
 pub(super) const STORED_MESSAGE: u128 = 0;
+const KEPT_ANSWER: u128 = 1;
 
 /// Encodes the message of the timer `id`.
 pub(super) fn encode<M: Serialize + DeserializeOwned + 'static>(
@@ -30,16 +31,19 @@ pub(super) fn encode<M: Serialize + DeserializeOwned + 'static>(
     if encoding != Encoding::Compact {
         return encode_whole(message);
     }
-    let mut bytes = encoding.to_bytes(message)?;
+    Ok(with_copy(encoding.to_bytes(message)?, id, message))
+}
+
+fn with_copy<M: Serialize + DeserializeOwned>(mut bytes: Vec<u8>, id: u128, message: &M) -> Vec<u8> {
     if bytes.len() + TAIL_BYTES + COPY_BYTES_MAX > BODY_BYTES_MAX {
-        return Ok(bytes);
+        return bytes;
     }
     // Some types have only a compact form. They get a tail too, so that a user's bytes are never taken for one.
     let copy = encode_whole(message).ok().filter(|copy| copy.len() <= COPY_BYTES_MAX).unwrap_or_default();
     bytes.extend_from_slice(&copy);
     bytes.extend((copy.len() as u32).to_le_bytes());
     bytes.extend(check(id, &bytes));
-    Ok(bytes)
+    bytes
 }
 
 /// Decodes the message of the timer `id`, by its names if it has them.
@@ -55,6 +59,25 @@ pub(super) fn decode<M: Serialize + DeserializeOwned + 'static>(
         (compact, []) => encoding.from_bytes(compact),
         (_, copy) => decode_whole(copy),
     }
+}
+
+/// Adds a copy to the compact bytes of an answer that is kept for an idempotency key.
+pub(super) fn kept_answer<T: Serialize + DeserializeOwned>(compact: &[u8], answer: &T) -> Vec<u8> {
+    with_copy(compact.into(), KEPT_ANSWER, answer)
+}
+
+/// Returns the compact bytes that this program would give a [kept answer](kept_answer). The error is the cause.
+pub(super) fn recalled_answer<T: Serialize + DeserializeOwned>(kept: &[u8]) -> Result<Vec<u8>, EncodingError> {
+    let (compact, copy) = split(KEPT_ANSWER, kept).unwrap_or((kept, &[]));
+    if copy.is_empty() {
+        return Ok(compact.into());
+    }
+    let again = |answer: T| Encoding::Compact.to_bytes(&answer);
+    decode_whole(copy).and_then(again).or_else(|why| {
+        // A newer program may have appended a field, which its callers read.
+        let known = Encoding::SelfDescribing.from_bytes(copy).and_then(again);
+        known.is_ok_and(|known| compact.starts_with(&known)).then(|| compact.into()).ok_or(why)
+    })
 }
 
 /// Returns the self-describing copy of compact bytes. It may be empty.
@@ -91,6 +114,30 @@ mod tests {
             [&bytes[..], &bytes[..2]].map(|bytes| decode::<Alarm>(Encoding::Compact, 7, bytes).ok()),
             [Some(Err(5)); 2]
         );
+    }
+
+    #[test]
+    fn a_kept_answer_keeps_its_meaning_or_is_refused() {
+        #[derive(Serialize, serde::Deserialize)]
+        enum Swapped {
+            Err(u8),
+            Ok(u8),
+        }
+        #[derive(Serialize, serde::Deserialize)]
+        struct Old {
+            paid: u8,
+        }
+        #[derive(Serialize, serde::Deserialize)]
+        struct New {
+            paid: u8,
+            fee: u8,
+        }
+        let kept = kept_answer::<Alarm>(&[1, 5], &Err(5));
+        assert_eq!(recalled_answer::<Alarm>(&kept), Ok(vec![1, 5]));
+        assert_eq!(recalled_answer::<Swapped>(&kept), Ok(vec![0, 5]));
+        assert!(recalled_answer::<Option<u8>>(&kept).is_err());
+        assert_eq!(recalled_answer::<Swapped>(&[1, 5]), Ok(vec![1, 5]), "version 0.2 keeps no names");
+        assert_eq!(recalled_answer::<Old>(&kept_answer(&[7, 1], &New { paid: 7, fee: 1 })), Ok(vec![7, 1]));
     }
 
     #[test]

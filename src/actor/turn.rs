@@ -4,7 +4,7 @@ use super::LOG;
 use super::contained::Contained;
 use super::definition::{Actor, ActorContext, SendWish, Wishes, check_key, message_id};
 use super::fingerprint;
-use super::ledger::RECORD_BYTES;
+use super::ledger::{RECORD_BYTES, Receipt};
 use super::mail::StoredMessage;
 use super::origin::Origin;
 use super::settings::Actors;
@@ -113,7 +113,7 @@ pub(super) struct Handled {
     /// Each stored message with the type of its receiver. Its id is still a hash of its cause, ends and content.
     pub(super) sent: Vec<(&'static str, StoredMessage)>,
     /// That of a handled message with an idempotency key.
-    pub(super) fingerprint: Option<u64>,
+    pub(super) receipt: Option<Box<Receipt>>,
     /// The handler has failed at its deadline, or could not send. As after a crash, a timer runs again.
     pub(super) is_interrupted: bool,
     /// The same after the end of its runtime, or for a full log that waits for its database. That failure does not count for a stored message either.
@@ -122,8 +122,8 @@ pub(super) struct Handled {
 
 impl From<Outcome> for Handled {
     fn from(outcome: Outcome) -> Self {
-        let (state, forgets, timers, sent, fingerprint, is_interrupted, is_excused) = Default::default();
-        Handled { outcome, state, forgets, timers, sent, fingerprint, is_interrupted, is_excused }
+        let (state, forgets, timers, sent, receipt, is_interrupted, is_excused) = Default::default();
+        Handled { outcome, state, forgets, timers, sent, receipt, is_interrupted, is_excused }
     }
 }
 
@@ -401,16 +401,17 @@ impl<A: Actor> Turn<A> {
         returned: Returned<A>,
         running: &Running<A>,
     ) -> Result<Handled, String> {
-        let (actor, cx, answer) = returned;
+        let (actor, cx, value) = returned;
         let (letter_id, Wishes { failure, forgets, timers: wished, sent }) = cx.into_wishes();
         failure.map_or(Ok(()), Err)?;
         let address = |wish| self.address(settings, running, letter_id, wish);
         let sent: Vec<(&str, StoredMessage)> = sent.into_iter().map(address).collect::<Result<_, String>>()?;
         let sent_bytes: usize = sent.iter().map(|(_, message)| message.bytes()).sum();
         let answer = match running.wants_answer {
-            true => limited("the answer", A::ENCODING.to_bytes(&answer))?.into(),
+            true => limited("the answer", A::ENCODING.to_bytes(&value))?.into(),
             false => Bytes::new(),
         };
+        let mut receipt = running.fingerprint.map(|about| Box::new(Receipt { about, answer: answer.clone() }));
         let (mut timers, mut timer_bytes, mut frame_bytes) = (Vec::new(), 0, 0);
         for (name, wish) in wished {
             let timer = wish.map(|(after, message)| {
@@ -438,6 +439,13 @@ impl<A: Actor> Turn<A> {
             let has_changed = !forgets && (after != *before || !running.is_stored && keeps_first());
             let is_written = has_changed || forgets || goes_on || !timers.is_empty() || running.fingerprint.is_some();
             let bytes = after.len() + answer.len() + timer_bytes + sent_bytes;
+            if let Some(receipt) = receipt.as_mut().filter(|_| A::ENCODING == Encoding::Compact && !answer.is_empty()) {
+                let kept = timer_message::kept_answer(&answer, &value);
+                // A change that fits the limits by itself still does.
+                if bytes + frame_bytes + kept.len() - answer.len() <= WRITE_BYTES_MAX {
+                    receipt.answer = kept.into();
+                }
+            }
             let bytes = if bytes + frame_bytes > WRITE_BYTES_MAX { bytes + frame_bytes } else { bytes };
             if is_written && bytes > CHANGE_BYTES_MAX {
                 return Err(format!(
@@ -465,7 +473,7 @@ impl<A: Actor> Turn<A> {
                 state.clone().or(self.saved.take()),
             ),
         };
-        Ok(Handled { state, forgets, timers, sent, fingerprint: running.fingerprint, ..Outcome::Done(answer).into() })
+        Ok(Handled { state, forgets, timers, sent, receipt, ..Outcome::Done(answer).into() })
     }
 
     /// Checks a message that the handler has sent.

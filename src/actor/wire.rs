@@ -127,10 +127,7 @@ pub(super) fn records<'a, T: Deserialize<'a>>(mut body: &'a [u8]) -> impl Iterat
 
 /// Collects records in batches, for each receiver in their order.
 #[derive(Default)]
-pub(super) struct Outbox {
-    full: Vec<(Incarnation, Vec<u8>)>,
-    open: BTreeMap<Incarnation, Vec<u8>>,
-}
+pub(super) struct Outbox(Vec<(Incarnation, Vec<u8>)>);
 
 impl Outbox {
     /// With `rider`, the record is one of [`Batch::HeldRequests`].
@@ -156,17 +153,22 @@ impl Outbox {
         self.put(to, &Response { ticket, outcome });
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn take(&mut self) -> Vec<(Incarnation, Vec<u8>)> {
-        self.full.extend(std::mem::take(&mut self.open));
-        std::mem::take(&mut self.full)
+        std::mem::take(&mut self.0)
     }
 
     fn put(&mut self, to: Incarnation, record: &impl Serialize) {
-        let body = self.open.entry(to).or_insert_with(|| Vec::with_capacity(256));
+        let last = self.0.iter().rposition(|(receiver, _)| *receiver == to);
+        let at = last.filter(|at| self.0[*at].1.len() < BATCH_BYTES).unwrap_or_else(|| {
+            self.0.push((to, Vec::with_capacity(256)));
+            self.0.len() - 1
+        });
+        let body = &mut self.0[at].1;
         *body = postcard::to_extend(record, std::mem::take(body)).expect("records hold only plain values");
-        if body.len() >= BATCH_BYTES {
-            self.full.extend(self.open.remove_entry(&to));
-        }
     }
 }
 
