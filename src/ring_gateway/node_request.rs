@@ -3,10 +3,8 @@
 use super::node_connection::NodeConnection;
 use super::nodes::Nodes;
 use crate::service::ring::client::broken;
-use crate::service::ring::member::{COMMAND_LIFE, WRITES_END_AFTER};
 use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, RingRequest};
-use std::time::Duration;
 
 /// Tries the nodes in order until one answers. Returns the lines of its reply, and the connection for the bytes behind.
 pub(super) async fn ask(nodes: &Nodes, request: &RingRequest) -> Result<(Vec<String>, NodeConnection), ClientError> {
@@ -35,24 +33,14 @@ pub(super) async fn send_last(
     last: &[u8],
 ) -> Result<Vec<String>, ClientError> {
     let node = link.node.clone();
-    // A client repeats a failed write at once. The first attempt must not arrive behind the client's next write.
-    let is_write = !request.is_repeatable();
     let exchange = async {
         link.say(last).await.map_err(|error| broken(request, false, &node, error))?;
-        let reply = link.reply(request, nodes.limits.answer_timeout).await;
-        // The system of a crashed node still delivers its command to the leader.
-        if is_write && matches!(reply, Err(ClientError::Broken { .. })) {
-            nodes.failed(&node);
-            tokio::time::sleep(COMMAND_LIFE).await;
-        }
-        reply
+        link.reply(request, nodes.limits.answer_timeout).await
     };
     let reply = tokio::select! {
         biased;
         reply = exchange => reply,
-        () = nodes.falls_silent(&node, if is_write { WRITES_END_AFTER } else { Duration::ZERO }) => {
-            Err(broken(request, true, &node, "the other nodes do not hear it"))
-        }
+        () = nodes.falls_silent(&node) => Err(broken(request, true, &node, "the other nodes do not hear it")),
     };
     if let Err(ClientError::Broken { .. }) = reply {
         nodes.failed(&node);

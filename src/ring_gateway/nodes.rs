@@ -15,7 +15,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
 const FOREIGN: &str = "it is not in this gateway's cluster. After a restore or a recovery, restart the gateway";
 
@@ -93,17 +92,14 @@ impl Nodes {
         }
     }
 
-    /// Waits until the netmap has called `node` silent for the time `lasting`. A kept connection gets no ping that would
-    /// show a paused node.
-    pub(super) async fn falls_silent(&self, node: &str, lasting: Duration) {
+    /// Waits until the netmap calls `node` silent. A kept connection gets no ping that would show a paused node.
+    pub(super) async fn falls_silent(&self, node: &str) {
         if self.idle.is_none() {
             return std::future::pending().await;
         }
-        let mut since = None;
         loop {
             tokio::time::sleep(self.limits.connect_timeout).await;
-            since = self.seen().silent.contains(node).then(|| since.unwrap_or_else(Instant::now));
-            if since.is_some_and(|since| since.elapsed() >= lasting) {
+            if self.seen().silent.contains(node) {
                 return;
             }
             self.doubt.notify_one();

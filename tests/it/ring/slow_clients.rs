@@ -3,6 +3,8 @@
 use super::cluster::{Cluster, content};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc;
 
 /// More clients than the node allows to hold buffers at the same time.
 const SLOW: usize = 8;
@@ -48,4 +50,35 @@ fn slow_pushes_keep_nobody_waiting_and_are_stored() {
         pusher.read_to_string(&mut answer).expect("an answer");
         assert!(answer.ends_with("\nOK\n"), "{answer}");
     }
+}
+
+#[test]
+fn long_pushes_take_turns_with_a_new_one() {
+    let ring = Cluster::start(3, &[]);
+    ring.stores(0, "first", b"the ring is up");
+    let (block, has_ended) = (content(1 << 20), AtomicBool::new(false));
+    let (running, all_running) = mpsc::channel();
+    std::thread::scope(|scope| {
+        let push = |number| {
+            let (mut pusher, running) = (ring.connect(0), running.clone());
+            let (block, has_ended) = (&block, &has_ended);
+            scope.spawn(move || {
+                pusher.write_all(format!("FILE PUSH {} long-{number}\n", 1 << 29).as_bytes()).expect("taken");
+                (0..500).any(|sent| {
+                    pusher.write_all(block).expect("taken");
+                    // That is more than the sockets hold.
+                    if sent == 12 {
+                        running.send(()).expect("the test waits");
+                    }
+                    has_ended.load(Ordering::Relaxed)
+                })
+            })
+        };
+        let long: Vec<_> = (0..6).map(push).collect();
+        drop(running);
+        assert_eq!(all_running.iter().take(6).count(), 6);
+        ring.stores(0, "new", &content(2 << 20));
+        has_ended.store(true, Ordering::Relaxed);
+        assert!(long.into_iter().all(|pusher| pusher.join().expect("no panic")), "the new push has waited for an end");
+    });
 }

@@ -10,7 +10,7 @@ use serde::Serialize;
 /// The catalog's channel in the log.
 pub const CHANNEL: Kind = Kind::of("ring.catalog");
 
-pub(super) fn encoded(value: &impl Serialize) -> Vec<u8> {
+pub fn encoded(value: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::new();
     put_head(&mut bytes, value);
     bytes

@@ -9,6 +9,7 @@ use crate::service::ring::name::FileName;
 use crate::service::ring::part_log::PartId;
 use crate::service::ring::rebalance::RebalanceStatus;
 use crate::service::ring::text::ExpectedVersion;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -127,12 +128,42 @@ pub enum Command {
         labels: Labels,
         mtime_ms: u64,
     },
+    /// Applies an encoded command that has a [target](Command::target), unless that file has changed behind the index
+    /// `seen`. A refusal for that reason leaves the command's push open. Needs level 3.
+    Guarded {
+        seen: u64,
+        command: Bytes,
+    },
 }
 
 impl Command {
+    /// Returns the file that a client's command changes, and what the client expects of it.
+    pub fn target(&self) -> Option<(&FileName, Option<ExpectedVersion>)> {
+        use Command::*;
+        Some(match self {
+            Store { file, .. }
+            | StoreIn { file, .. }
+            | CompleteUpload(Completion { file, .. })
+            | CompleteIn { completion: Completion { file, .. }, .. } => (&file.name, file.expected),
+            Delete { name, expected, .. } => (name, expected.map(ExpectedVersion::Version)),
+            Undo { name, .. } | DeleteFolder { name, .. } => (name, None),
+            Undelete { name, .. } => (name, Some(ExpectedVersion::Nothing)),
+            SetLabels { name, expected, .. } => (name, Some(ExpectedVersion::Version(*expected))),
+            _ => return None,
+        })
+    }
+
     pub fn needs_level_3(&self) -> bool {
-        use Command::{CompleteIn, DeleteFolder, SetLabels, StoreIn, Undelete};
-        matches!(self, Undelete { .. } | StoreIn { .. } | CompleteIn { .. } | DeleteFolder { .. } | SetLabels { .. })
+        use Command::{CompleteIn, DeleteFolder, Guarded, SetLabels, StoreIn, Undelete};
+        matches!(
+            self,
+            Undelete { .. }
+                | StoreIn { .. }
+                | CompleteIn { .. }
+                | DeleteFolder { .. }
+                | SetLabels { .. }
+                | Guarded { .. }
+        )
     }
 }
 
@@ -257,6 +288,9 @@ pub enum Refusal {
     NoFolder,
     #[error("the folder is not empty")]
     NotEmpty,
+    /// Names the index or the version of that change.
+    #[error("another change of the file came first")]
+    Overtaken(u64),
 }
 
 impl Refusal {

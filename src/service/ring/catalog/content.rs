@@ -46,7 +46,7 @@ pub struct Labels {
 }
 
 /// One version of a file.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Content {
     /// The index of the entry that wrote it, or the previous version plus one if that is higher.
     pub version: u64,

@@ -18,6 +18,8 @@ pub(super) enum Displaced {
     Replaced,
     /// Replaced by equal bytes. No undo brings it back, but running downloads still read it. From level 3 on.
     Repeated,
+    /// No content: its version is that of a change which has left no other trace. From level 3 on.
+    Traced,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -108,6 +110,17 @@ impl Files {
         Refusal::check_version(expected, found)?;
         let older = [Displaced::Deleted, Displaced::Replaced].map(|how| Some(self.get_older(name, how)?.version));
         Ok(older.into_iter().chain([found]).flatten().fold(at, |next, known| next.max(known.saturating_add(1))))
+    }
+
+    /// Returns the version of the last change of this name, or 0 if it has left no trace.
+    pub(super) fn changed_at(&self, name: &FileName) -> u64 {
+        let older = [Displaced::Deleted, Displaced::Traced].map(|how| self.get_older(name, how));
+        older.into_iter().chain([self.get(name)]).flatten().map(|content| content.version).max().unwrap_or(0)
+    }
+
+    /// Lets [`Files::changed_at`] know a change `until` that time.
+    pub(super) fn trace(&mut self, name: &FileName, version: u64, until: Option<u64>) {
+        self.keep(name, Displaced::Traced, Content { version, ..Content::default() }, until);
     }
 
     /// Makes `content` current. The one before stays `until` that time, if there is one.

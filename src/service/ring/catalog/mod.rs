@@ -39,6 +39,7 @@
 //! - `apply` compares and decides, so no member reads and retries. It uses no local setting: the time for undo is part of
 //!   each command, and the budget is a limit of the log.
 //! - Commands need no idempotency key. A push is stored at most once, because its `Store` ends it.
+//! - A client's command is [guarded](Command::Guarded), so that it cannot arrive behind the client's next one and undo that.
 //! - Extents are apart from contents. A move or a verdict then costs the same in a file of 10,000 extents.
 //! - Clocks end only the time for undo, and idle uploads. No clock costs the current content of a file.
 
@@ -60,7 +61,7 @@ mod calls;
 mod snapshot;
 mod table;
 
-pub use calls::{CHANNEL, answer, outcome, proposal, question};
+pub use calls::{CHANNEL, answer, encoded, outcome, proposal, question};
 pub use command::{Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement};
 pub use content::{Chunk, Content, Description, Extent, File, FilePart, Labels};
 pub use multipart::{PartChoice, UploadPart, UploadRow};

@@ -40,6 +40,9 @@ pub const LEVEL: u8 = 2;
 /// From this level on, an undo gives the last different content, and the commands from [`Command::Undelete`] on exist.
 const UNDO_LEVEL: u8 = 3;
 
+/// For so many milliseconds, a guard also sees a change that leaves no version.
+const TRACE_MS: u64 = 60_000;
+
 /// Maximum number of parts in one command, and about so many extents expire with one entry.
 const STEP_MAX: usize = 1000;
 
@@ -104,6 +107,14 @@ type Decided<T = Outcome> = Result<T, Refusal>;
 
 fn check(holds: bool, otherwise: Refusal) -> Decided<()> {
     if holds { Ok(()) } else { Err(otherwise) }
+}
+
+/// Decodes a command, or the one inside its guard.
+fn unguarded(bytes: &[u8]) -> Option<Command> {
+    match whole(bytes).ok()? {
+        Command::Guarded { command, .. } => whole(&command).ok(),
+        other => Some(other),
+    }
 }
 
 impl Default for Catalog {
@@ -193,6 +204,9 @@ impl Catalog {
                 self.files.relabel(&name, labels, mtime_ms.max(found.mtime_ms));
                 return Ok(self.file_changed(at, name, expected, Vec::new()));
             }
+            Command::Guarded { seen, command } => {
+                return self.guarded(at, seen, whole(&command).map_err(|_| Refusal::Invalid)?);
+            }
             Command::Restore { name, file } => return self.restore_file(at, name, file),
             Command::BeginUpload { id, name, labels, follows_push } => {
                 check(labels.is_valid() && self.uploads.get(id).is_none(), Refusal::Invalid)?;
@@ -242,6 +256,27 @@ impl Catalog {
     }
 
     // --- pushes and files ---
+
+    fn guarded(&mut self, at: u64, seen: u64, command: Command) -> Decided {
+        let (name, expected) = command.target().map(|(name, it)| (name.clone(), it)).ok_or(Refusal::Invalid)?;
+        let changed_at = self.files.changed_at(&name);
+        // If the command's own condition fails, the client learns more from that.
+        let is_late = changed_at > seen && self.files.next_version(&name, expected, at).is_ok();
+        check(!is_late, Refusal::Overtaken(changed_at))?;
+        let (needs_trace, deletes_any) = match command {
+            Command::Delete { undo_ms, .. } | Command::DeleteFolder { undo_ms, .. } => {
+                (undo_ms < TRACE_MS, expected.is_none())
+            }
+            Command::SetLabels { .. } => (true, false),
+            _ => (false, false),
+        };
+        let outcome = self.perform(at, command);
+        // A client that deletes a missing file may be cleaning up after its failed push.
+        if outcome.as_ref().map_or_else(|why| deletes_any && *why == Refusal::NotFound, |_| needs_trace) {
+            self.files.trace(&name, at, self.until(TRACE_MS));
+        }
+        outcome
+    }
 
     /// Ends the push of `extent`. If it was open, `keep` decides about the extent.
     fn end_push(
@@ -604,6 +639,7 @@ impl Catalog {
             bytes: self.bytes(),
             bytes_max: self.bytes_max,
             clock: (self.files.waits_for_clock() || self.uploads.waits_for_clock()).then_some(self.head.clock),
+            has_guards: self.level >= UNDO_LEVEL,
         }
     }
 
@@ -704,7 +740,7 @@ impl StateMachine for Catalog {
     }
 
     fn needs_room(&self, command: &[u8]) -> bool {
-        matches!(whole(command), Ok(Command::Store { .. } | Command::StoreIn { .. } | Command::AddExtent { .. }))
+        matches!(unguarded(command), Some(Command::Store { .. } | Command::StoreIn { .. } | Command::AddExtent { .. }))
     }
 
     fn budget(&self) -> Option<(&'static str, u64, u64)> {
@@ -724,7 +760,7 @@ impl StateMachine for Catalog {
     }
 
     fn can_decode(&self, command: &[u8]) -> bool {
-        whole::<Command>(command).is_ok()
+        unguarded(command).is_some()
     }
 
     fn undecodable(&self) -> u64 {

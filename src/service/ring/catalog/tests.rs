@@ -695,3 +695,26 @@ fn an_upload_answers_only_under_its_name_and_for_the_parts_that_the_client_has_s
     let listed = ring.catalog.answer(0, &Query::Uploads { prefix: "a".into(), after: None });
     assert_eq!(listed, Some(Answer::Uploads(vec![UploadRow { id: upload, name: name("a"), tag: None }], None)));
 }
+
+#[test]
+fn a_guard_refuses_a_command_whose_file_has_changed_behind_its_index() {
+    let guarded = |seen, command: &Command| Command::Guarded { seen, command: encoded(command).into() };
+    let mut ring = Ring::new();
+    ring.store("a", 1);
+    let (stored, extent) = (ring.index, ring.extent(2));
+    let store = Command::Store { file: new_file("a"), extent, settlement: ring.settlement() };
+    assert_eq!(ring.apply(guarded(stored - 1, &store)), Err(Refusal::Overtaken(stored)));
+    assert!(ring.apply(guarded(stored, &store)).is_ok(), "the push has stayed open");
+    let version = ring.index;
+    let conditional = Command::Delete { name: name("a"), expected: Some(stored), undo_ms: UNDO_MS };
+    assert_eq!(ring.apply(guarded(stored, &conditional)), Err(Refusal::Version(version)));
+
+    let (replaces, labels) = (Labels::default().digest(), Labels::default());
+    let relabel = Command::SetLabels { name: name("a"), expected: version, replaces, labels, mtime_ms: 0 };
+    assert!(ring.apply(guarded(version, &relabel)).is_ok());
+    let relabelled = ring.index;
+    assert_eq!(ring.apply(guarded(version, &delete("a"))), Err(Refusal::Overtaken(relabelled)));
+
+    assert_eq!(ring.apply(guarded(u64::MAX, &guarded(u64::MAX, &delete("a")))), Err(Refusal::Invalid));
+    assert!(ring.catalog.needs_room(&encoded(&guarded(0, &store))));
+}

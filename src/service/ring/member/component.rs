@@ -22,7 +22,7 @@ use super::pulls::Pulls;
 use super::pushes::Pushes;
 use super::reconciler::Reconciler;
 use super::scrubber::Scrubber;
-use super::signal::{Asker, ClientId, Decided, Delivery, Found, Host, Signal, Source, Timer, Touched};
+use super::signal::{Asker, ClientId, Decided, Delivery, Failure, Found, Host, Signal, Source, Timer, Touched};
 use super::steward::Steward;
 use super::view::RingView;
 use crate::component::{
@@ -98,6 +98,7 @@ struct Machines {
     ticks: u64,
     served: usize,
     is_reading_overview: bool,
+    is_checking_contact: bool,
     /// This node has applied its own removal from the log.
     is_removed: bool,
     is_fenced: bool,
@@ -336,6 +337,7 @@ impl Machines {
     }
 
     fn decided(&mut self, asker: Asker, decided: Decided, env: Own<'_, '_, '_>) {
+        decided.iter().for_each(|(_, index)| env.it.clients.saw(*index));
         match asker {
             Asker::Push(id, number, _) => self.pushes.decided(id, number, decided, env),
             Asker::Entry(first) => self.pushes.registered(first, &decided, env),
@@ -356,6 +358,7 @@ impl Machines {
     }
 
     fn found(&mut self, asker: Asker, found: Found, env: Own<'_, '_, '_>) {
+        found.iter().for_each(|(_, applied)| env.it.clients.saw(*applied));
         if let Some((Answer::Overview(overview), applied)) = &found {
             env.it.topology.update(overview, *applied);
         }
@@ -383,6 +386,16 @@ impl Machines {
             Signal::Timer(Timer::Tick) => self.tick(env),
             Signal::Timer(Timer::Watch) => self.reconciler.watch(env),
             Signal::Decided(asker, decided) => self.decided(asker, decided, env),
+            Signal::Overtaken(attempt, seen) => {
+                let asker = attempt.asker;
+                if !env.propose_again(*attempt, seen) {
+                    self.decided(asker, Err(Failure::Overtaken), env);
+                }
+            }
+            Signal::Contact(asked, has_answered) => {
+                self.is_checking_contact = false;
+                env.it.clients.all_evidence().filter(|_| has_answered).for_each(|it| it.renew(asked, now));
+            }
             // A leader may be elected within the time that is left.
             Signal::Found(open, deadline, None) if deadline <= now && now < open.until => env.repeat(open),
             Signal::Found(open, _, found) => self.found(open.asker, found, env),
@@ -459,6 +472,7 @@ impl Machines {
         env.it.leads = !self.is_removed && self.deputy.leads(self.conversion.obstacle().is_some(), env);
         env.it.nodes.expire(now, |node| env.it.topology.is_suspected(node));
         env.it.clients.tick();
+        self.is_checking_contact = self.is_checking_contact || env.check_contact();
         self.keys.tick(env);
         self.release_keyed(env);
         for (id, request, until) in std::mem::take(&mut self.early) {

@@ -14,6 +14,7 @@
 //! earlier: [`ConnectionLimit`] decides which.
 
 use super::caller::{Caller, Ending, Form};
+use super::guard::Evidence;
 use super::signal::ClientId;
 use crate::access_key::{AccessKey, name_in};
 use crate::component::{StreamId, StreamInput, StreamOp};
@@ -43,8 +44,6 @@ const STALLED_AFTER: Duration = Duration::from_secs(30);
 const IDLE_AFTER: Duration = Duration::from_secs(600);
 /// A longer time without any input, not even a tick, means that this node was paused.
 const GAP_MAX: Duration = Duration::from_secs(10);
-/// The log reports a command's timeout within this time after its deadline.
-const OUTCOME_DELAY: Duration = Duration::from_millis(500);
 /// Time after a pause in which new connections may be old ones: the system has accepted them meanwhile.
 const BACKLOG_TIME: Duration = Duration::from_secs(3);
 
@@ -100,8 +99,8 @@ struct Connection {
     /// The number and the consistency of the current request.
     request: u64,
     level: Consistency,
-    /// Until then, the log may take a command of the current request.
-    proposes_until: Time,
+    /// Only for a request that changes something.
+    evidence: Option<Evidence>,
 }
 
 /// All client connections of this node.
@@ -118,6 +117,8 @@ pub(super) struct Connections {
     now: Time,
     /// Until then, clients on connections can change nothing: see [`BACKLOG_TIME`].
     backlog_until: Time,
+    /// The newest index of the log that this node knows.
+    seen: u64,
 }
 
 impl Default for Connections {
@@ -132,6 +133,7 @@ impl Default for Connections {
             outputs: Vec::new(),
             now: Time::ZERO,
             backlog_until: Time::ZERO,
+            seen: 0,
         }
     }
 }
@@ -245,7 +247,7 @@ impl Connections {
             heard: self.now,
             request: 0,
             level: Consistency::Linearizable,
-            proposes_until: Time::ZERO,
+            evidence: None,
         };
         self.all.insert(self.numbered, connection);
         self.ready.push_back(self.numbered);
@@ -280,6 +282,7 @@ impl Connections {
                 client.granted = client.granted.saturating_sub(bytes.len() as u64);
                 client.pending_bytes += bytes.len() as u64;
                 client.pending.push_back(bytes);
+                client.evidence = client.evidence.map(|_| Evidence::new(self.seen, self.now));
             }
             StreamInput::Writable(bytes) => {
                 client.writable += bytes;
@@ -380,7 +383,7 @@ impl Connections {
             request => (request, Consistency::Linearizable),
         };
         (client.state, client.level, client.request) = (State::Busy, level, client.request + 1);
-        client.proposes_until = Time::ZERO;
+        client.evidence = (!request.is_repeatable()).then(|| Evidence::new(self.seen, self.now));
         let id = ClientId { connection, request: client.request };
         if let Wire::Stream(_, counted) = client.wire {
             match self.limit.request_begins(counted, self.now) {
@@ -434,14 +437,18 @@ impl Connections {
         ids.filter_map(|id| Some((id, self.key(id)?)))
     }
 
-    /// Records a command of this request, with its deadline.
-    pub(super) fn proposes(&mut self, id: ClientId, until: Time) {
-        self.get_mut(id).into_iter().for_each(|(client, _)| client.proposes_until = until + OUTCOME_DELAY);
+    /// Records that the log has reached this index.
+    pub(super) fn saw(&mut self, index: u64) {
+        self.seen = self.seen.max(index);
     }
 
-    /// Returns whether a command of this request may still reach the log, or its outcome is about to arrive.
-    pub(super) fn may_take_effect(&self, id: ClientId) -> bool {
-        self.get(id).is_some_and(|client| self.now < client.proposes_until)
+    /// Returns `None` if the client is gone, or only reads.
+    pub(super) fn evidence(&self, id: ClientId) -> Option<Evidence> {
+        self.get(id)?.evidence
+    }
+
+    pub(super) fn all_evidence(&mut self) -> impl Iterator<Item = &mut Evidence> {
+        self.all.values_mut().filter_map(|client| client.evidence.as_mut())
     }
 
     /// Returns the deadline of a client inside the process. Clients on connections have none.
@@ -509,6 +516,7 @@ impl Connections {
     pub(super) fn end(&mut self, id: ClientId, closes: bool) {
         let Some((client, _)) = self.get_mut(id) else { return };
         client.parser.skip_body();
+        client.evidence = None;
         let closes = closes || client.parser.is_closed();
         client.state = if closes { State::Closing } else { State::Line };
         if let (Wire::Stream(_, counted), false) = (&client.wire, closes) {

@@ -3,9 +3,10 @@
 use super::chunk_client::ChunkClient;
 use super::config::Config;
 use super::connections::Connections;
+use super::guard::{self, Attempt, Evidence};
 use super::memory::Memory;
 use super::message::Request;
-use super::signal::{Asker, ClientId, Failure, Host, OpenQuery, Signal};
+use super::signal::{Asker, ClientId, Decided, Failure, Host, OpenQuery, Signal};
 use super::spread::is_crowded;
 use super::topology::Topology;
 use crate::component::{Context, Time, Zones};
@@ -13,7 +14,7 @@ use crate::error::{CallError, Effect};
 use crate::id::NodeId;
 use crate::protocol::access_keys::fence_of;
 use crate::protocol::replicated_log::{Consistency, NEEDS_LEVEL, NO_ROOM};
-use crate::service::ring::catalog::{self, Command, Query};
+use crate::service::ring::catalog::{self, Command, Query, Refusal};
 use crate::service::ring::chunk_store;
 use crate::service::ring::netmap::NodeStatus;
 use crate::service::ring::text::reply::{ErrorCode, RequestError, error_with_code, unconfirmed};
@@ -21,7 +22,7 @@ use bytes::Bytes;
 use std::time::Duration;
 
 /// How long a command or a query waits for the log.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(8);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A read that no majority confirms within this time is sent again.
 const CONFIRMED_TIMEOUT: Duration = Duration::from_secs(2);
@@ -113,14 +114,46 @@ impl<C: Host> Env<'_, '_, C> {
         own.into_iter().fold(self.now() + TIMEOUT, Time::min)
     }
 
-    /// Proposes a command once. The outcome arrives as [`Signal::Decided`].
+    /// Proposes a command. The outcome arrives as [`Signal::Decided`].
     pub(super) fn propose(&mut self, command: &Command, asker: Asker) {
+        let is_guarded = self.it.topology.overview().has_guards && command.target().is_some();
+        match self.evidence(asker).filter(|_| is_guarded) {
+            Some(evidence) => self.attempt(Attempt::first(asker, catalog::encoded(command).into(), evidence)),
+            None => self.call_log(command, asker, move |decided| Signal::Decided(asker, decided)),
+        }
+    }
+
+    /// Follows [`Signal::Overtaken`]. Returns false if the client may have gone: the command is then not done.
+    pub(super) fn propose_again(&mut self, refused: Attempt, seen: u64) -> bool {
+        let waits = self.evidence(refused.asker).is_some_and(|it| it.holds(self.now()));
+        if waits {
+            self.attempt(refused.next(seen));
+        }
+        waits
+    }
+
+    fn evidence(&self, asker: Asker) -> Option<Evidence> {
+        self.it.clients.evidence(asker.client()?)
+    }
+
+    fn attempt(&mut self, attempt: Attempt) {
+        let command = Command::Guarded { seen: attempt.seen, command: attempt.command.clone() };
+        self.call_log(&command, attempt.asker, move |decided| match decided {
+            Err(Failure::Refused(Refusal::Overtaken(seen))) => Signal::Overtaken(Box::new(attempt), seen),
+            decided => Signal::Decided(attempt.asker, decided),
+        });
+    }
+
+    fn call_log(
+        &mut self,
+        command: &Command,
+        asker: Asker,
+        signal: impl FnOnce(Decided) -> Signal + Clone + Send + 'static,
+    ) {
         let is_new = command.needs_level_3();
         let fence = asker.client().and_then(|id| self.it.clients.key(id)).map(fence_of);
-        let deadline = self.deadline(asker);
-        asker.client().into_iter().for_each(|id| self.it.clients.proposes(id, deadline));
-        self.cx.call(catalog::proposal(command).fenced(fence.as_ref()), deadline, move |result| {
-            let decided = match result {
+        self.cx.call(catalog::proposal(command).fenced(fence.as_ref()), self.deadline(asker), move |result| {
+            signal(match result {
                 Ok(done) => catalog::outcome(&done.reply).map(|it| (it, done.index)).map_err(Failure::Refused),
                 Err(CallError::Refused(why)) if is_new && why.starts_with(NEEDS_LEVEL) => {
                     Err(Failure::Unsupported(why))
@@ -128,9 +161,20 @@ impl<C: Host> Env<'_, '_, C> {
                 Err(CallError::Refused(why)) if why == NO_ROOM => Err(Failure::NoRoom),
                 Err(error) if error.effect() == Effect::NotDone => Err(Failure::NotDone),
                 Err(_) => Err(Failure::Unknown),
-            };
-            Signal::Decided(asker, decided)
+            })
         });
+    }
+
+    /// Asks a majority, if the evidence of a write gets old. Returns whether a [`Signal::Contact`] will follow.
+    pub(super) fn check_contact(&mut self) -> bool {
+        let now = self.now();
+        let is_needed =
+            self.it.topology.overview().has_guards && self.it.clients.all_evidence().any(|it| it.needs_renewal(now));
+        if is_needed {
+            let question = catalog::question(&Query::Overview, Consistency::Linearizable);
+            self.cx.call(question, now + guard::LASTS, move |answer| Signal::Contact(now, answer.is_ok()));
+        }
+        is_needed
     }
 
     /// Asks this node's replica. The answer arrives as [`Signal::Found`].
@@ -162,4 +206,9 @@ impl<C: Host> Env<'_, '_, C> {
 
 pub(super) fn unavailable(text: &str) -> RequestError {
     error_with_code(ErrorCode::Unavailable, text)
+}
+
+/// The answer for [`Failure::Overtaken`].
+pub(super) fn overtaken() -> RequestError {
+    unavailable("this request was held up, and another one has changed the file meanwhile: nothing was done")
 }

@@ -15,10 +15,6 @@ use std::time::Duration;
 /// A request in progress is cut if its key was not confirmed for this time.
 const CUT_AFTER: Duration = Duration::from_millis(4500);
 
-/// After so long without a majority, no write with a key can still reach the log from this node.
-#[cfg(feature = "http")]
-pub(crate) const WRITES_END_AFTER: Duration = CUT_AFTER.saturating_add(super::env::TIMEOUT);
-
 /// See the module.
 #[derive(Default)]
 pub(super) struct Keys {
@@ -92,11 +88,7 @@ impl Keys {
         let running = env.it.clients.with_keys().filter(|(id, _)| is_running(id));
         let running = Vec::from_iter(running.map(|(id, key)| (id, keys.find_equal(key).is_some())));
         for (id, is_valid) in running.iter().filter(|(_, is_valid)| !is_valid || age > CUT_AFTER) {
-            // The client would repeat its write at another node, and this command could then undo the client's next one.
-            // The log checks the key itself.
-            if !(*is_valid && env.it.clients.may_take_effect(*id)) {
-                env.it.clients.cut(*id, if *is_valid { UNCONFIRMED } else { UNKNOWN });
-            }
+            env.it.clients.cut(*id, if *is_valid { UNCONFIRMED } else { UNKNOWN });
         }
         if !running.is_empty() && age > CONFIRMED_FOR / 2 {
             self.read(env);

@@ -3,7 +3,8 @@
 //! A push or a read holds blocks of 1 MiB. The number of concurrent transfers is limited; further requests wait in a
 //! queue. While requests are queued, each transfer that waits for its client is *suspended*. A suspended read drops its
 //! blocks, and a suspended push gets no more credit. The transfer resumes when the client makes progress and memory is
-//! free. Slow clients can therefore stay connected without blocking other clients.
+//! free. Slow clients can therefore stay connected without blocking other clients. The other transfers take turns with
+//! the queue, so that no request waits for the end of a long one.
 
 use super::connections::CLIENTS_MAX;
 use super::signal::ClientId;
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 /// Maximum number of transfers that hold blocks. A transfer of less than one block counts only with its size.
 pub(super) const TRANSFERS_MAX: u64 = 6;
-/// The longest time for which reads that wait for their clients hold up a new transfer.
+/// The longest time for which running transfers hold up a new one, if the holders answer.
 const QUEUE_TIME: Duration = Duration::from_secs(3);
 /// Bytes that all transfers share. Each block is held several times over: as it was read, encrypted for each replica node,
 /// and on its way to sockets and disks.
@@ -65,7 +66,7 @@ impl Memory {
         !self.queue.is_empty()
     }
 
-    /// Returns how long a read may keep its blocks from the queue. The whole queue then moves within [`QUEUE_TIME`].
+    /// Returns how long a transfer may keep its blocks from the queue. The whole queue then moves within [`QUEUE_TIME`].
     pub(super) fn patience(&self) -> Duration {
         QUEUE_TIME / (self.queue.len() as u32).div_ceil(TRANSFERS_MAX as u32).max(1)
     }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `component` `signal` `env` `config` | the order of the machines; their inputs; what they share; settings |
 //! | `connections` `caller` `keys` `memory` | clients: requests, replies and flow control; clients in the process; their rights; their memory |
+//! | `guard` | keeps a write that was held up from undoing a later one |
 //! | `pushes` `puts` `stream` `entry` | receives files; sends their chunks; files of unknown length; the numbers of this node's pushes |
 //! | `pulls` `view` `sources` | sends files; the formats of the replies; reads from the holders |
 //! | `file_commands` `audits` `node_commands` | stat, list, delete; explain, scrub, rebuild; order, drain, rebalance |
@@ -20,6 +21,7 @@ mod signal;
 
 mod caller;
 mod connections;
+mod guard;
 mod keys;
 mod memory;
 
@@ -65,5 +67,3 @@ pub use config::Config;
 pub use config::Mutant;
 pub use message::Message;
 pub use node_commands::Meeting;
-#[cfg(feature = "http")]
-pub(crate) use {env::TIMEOUT as COMMAND_LIFE, keys::WRITES_END_AFTER};

@@ -120,7 +120,7 @@ impl Pulls {
         env.it.clients.end(id, download.view == RingView::Whole);
     }
 
-    /// Suspends the reads that wait for their clients, if other transfers wait for memory. A dropped block crosses the
+    /// Suspends the running reads, if other transfers wait for memory. A dropped block crosses the
     /// network again, so each read first gets some time to send its blocks.
     pub(super) fn tick(&mut self, env: &mut Env<'_, '_, impl Host>) {
         let (is_short, patience, now) = (env.it.memory.is_short(), env.it.memory.patience(), env.now());
@@ -129,7 +129,7 @@ impl Pulls {
             let waits = is_short && env.it.clients.room(*id) == 0;
             if waits && !env.it.memory.is_running(*id) {
                 env.it.memory.release(*id);
-            } else if waits {
+            } else if waits || is_short && download.has_begun && env.it.memory.is_running(*id) {
                 download.yields_since.get_or_insert(now);
             }
             if download.yields_since.take_if(|since| !is_short || now.since(*since) >= patience).is_some() {

@@ -12,7 +12,7 @@
 
 use super::connections::Body;
 use super::entry::Entry;
-use super::env::{Env, TIMEOUT, unavailable};
+use super::env::{Env, TIMEOUT, overtaken, unavailable};
 use super::holders;
 use super::memory::GRANTED_BYTES_MAX;
 use super::new_uploads::NewUploads;
@@ -79,6 +79,8 @@ struct Push {
     avoided: BTreeSet<NodeId>,
     /// Why the last of these nodes could not.
     last_error: Option<RequestError>,
+    /// Since when the push runs while other transfers wait for memory.
+    crowded_since: Option<Time>,
 }
 
 /// See the module.
@@ -122,6 +124,7 @@ impl Pushes {
             copies: u64::MAX,
             avoided: BTreeSet::new(),
             last_error: None,
+            crowded_since: None,
         };
         if let PushTarget::Part(upload, _) = push.target {
             // The client's rights were checked for the name, but the command takes only the id.
@@ -287,6 +290,7 @@ impl Pushes {
             Err(Failure::Unsupported(why)) => error(&format!("{why} (nothing was stored)")).into(),
             Err(Failure::Refused(why @ (Refusal::Version(_) | Refusal::NotFound))) => conflict(&why).into(),
             Err(Failure::Refused(why)) => refused(&why).into(),
+            Err(Failure::Overtaken) => overtaken().into(),
             Err(Failure::NoRoom) => error_with_code(ErrorCode::Full, &format!("{NO_ROOM} (nothing was stored)")).into(),
             // Whatever became of an extent, the upload ends.
             Err(failure) if failure == Failure::NotDone || push.stage == Stage::Adding => {
@@ -383,6 +387,12 @@ impl Push {
         }
     }
 
+    fn has_had_its_turn(&mut self, id: ClientId, env: &Env<'_, '_, impl Host>) -> bool {
+        let is_crowded = self.stage == Stage::Streaming && env.it.memory.is_short() && env.it.memory.is_running(id);
+        self.crowded_since = is_crowded.then(|| self.crowded_since.unwrap_or(env.now()));
+        self.crowded_since.is_some_and(|since| env.now().since(since) >= env.it.memory.patience())
+    }
+
     /// Takes the bytes that the client has sent. Returns whether the stage has all its bytes, and their puts are answered.
     fn receive(&mut self, id: ClientId, env: &mut Env<'_, '_, impl Host>) -> Result<bool, RequestError> {
         loop {
@@ -392,6 +402,13 @@ impl Push {
             // A client inside the process has sent everything, and needs no credit.
             if under_way >= WINDOW || has_all && under_way > 0 {
                 return Ok(false);
+            }
+            if self.has_had_its_turn(id, env) {
+                if under_way > 0 {
+                    return Ok(false);
+                }
+                env.it.memory.release(id);
+                self.crowded_since = None;
             }
             // A suspended push needs memory again only when its client has used its credit.
             let may_wait = env.it.clients.credit(id) > 0 && !env.it.memory.is_running(id);

@@ -1,5 +1,6 @@
 //! The inputs that the member's machines cause, and who waits for them.
 
+use super::guard::Attempt;
 use super::message::Message;
 use crate::access_key::KeyRing;
 use crate::component::{NetComponent, Time};
@@ -91,6 +92,8 @@ pub enum Failure {
     Unsupported(String),
     /// The log has no room for the command.
     NoRoom,
+    /// Another write has come first, and the client may have gone: see [`guard`](super::guard).
+    Overtaken,
     Unknown,
 }
 
@@ -131,6 +134,10 @@ pub enum Touched {
 pub enum Signal {
     Timer(Timer),
     Decided(Asker, Decided),
+    /// The catalog has refused an attempt, because its file had changed up to this index or version.
+    Overtaken(Box<Attempt>, u64),
+    /// Whether a majority has answered the question of this time.
+    Contact(Time, bool),
     /// The time is the deadline of this attempt.
     Found(Box<OpenQuery>, Time, Found),
     /// The local store has answered a member's request.

@@ -10,6 +10,7 @@ mod deletions;
 mod drain;
 mod first_push;
 mod keys;
+mod late_writes;
 mod majority;
 mod overwritten;
 mod races;

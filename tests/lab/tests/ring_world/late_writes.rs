@@ -1,0 +1,83 @@
+//! A write that is held up does not undo a later one. Writes of the same moment all succeed.
+
+use super::RingWorld;
+use nodewright::ring::Ring;
+use nodewright::sim::NodeIndex;
+use std::time::Duration;
+
+const DELETE: &str = "FILE DELETE f\n";
+const PUSH: &str = "FILE PUSH 4 f\nlate";
+
+/// Returns a ring with the file `f`, its leader, and a follower.
+fn ring_with_file(seed: u64, settings: &Ring) -> (RingWorld, usize, usize) {
+    let mut ring = RingWorld::built(seed, 3, settings);
+    (0..3).for_each(|node| _ = ring.store(node, "f", b"old"));
+    ring.wait(2);
+    let leader = ring.leader();
+    (ring, leader, (leader + 1) % 3)
+}
+
+/// Holds `late` up at a follower, while the leader answers `later`. Returns the late answer, and the file afterwards.
+fn overtake(mut ring: RingWorld, (leader, follower): (usize, usize), late: &str, later: &str) -> [String; 2] {
+    ring.world.partition(&[NodeIndex(follower)]);
+    let held_up = ring.begin(follower, late.into());
+    ring.wait(2);
+    let answer = ring.text(leader, later);
+    assert!(!answer.contains("UNAVAILABLE"), "{answer}");
+    ring.world.heal();
+    let answer = ring.end(&held_up);
+    ring.wait(10);
+    [answer, ring.text(leader, "FILE PULL f\n")]
+}
+
+#[test]
+fn a_write_at_a_cut_off_node_does_not_undo_a_later_one() {
+    let (usual, without_undo) = (Ring::default(), Ring::default().undo(Duration::ZERO));
+    let (new, missing) = ("FILE PUSH 3 f\nnew", "ERR file not found\n");
+    let cases = [
+        (&usual, DELETE, new, "new"),
+        (&usual, "FILE UNDO f\n", new, "new"),
+        (&usual, PUSH, new, "new"),
+        (&usual, PUSH, DELETE, missing),
+        (&without_undo, PUSH, DELETE, missing),
+    ];
+    for (seed, (settings, late, later, wanted)) in (0..).zip(cases.iter().cycle().take(3 * cases.len())) {
+        let (ring, leader, follower) = ring_with_file(seed, settings);
+        let [answer, file] = overtake(ring, (leader, follower), late, later);
+        assert_eq!(file, *wanted, "seed {seed}: {late:?} got {answer:?}");
+        assert!(answer.starts_with("ERR UNAVAILABLE"), "seed {seed}: {answer}");
+    }
+}
+
+#[test]
+fn a_push_at_a_cut_off_node_does_not_undo_the_deletion_that_found_nothing() {
+    for seed in 0..3 {
+        let (mut ring, leader, follower) = ring_with_file(seed, &Ring::default());
+        ring.text(leader, DELETE);
+        ring.wait(1);
+        let [answer, file] = overtake(ring, (leader, follower), PUSH, DELETE);
+        assert_eq!(file, "ERR file not found\n", "seed {seed}: {answer}");
+    }
+}
+
+#[test]
+fn a_write_at_a_cut_off_node_succeeds_if_its_file_has_not_changed() {
+    let (ring, leader, follower) = ring_with_file(0, &Ring::default());
+    let [answer, file] = overtake(ring, (leader, follower), DELETE, "FILE PUSH 3 other\nnew");
+    assert!(answer.starts_with("OK v") && file == "ERR file not found\n", "{answer} {file}");
+}
+
+#[test]
+fn writes_of_one_file_at_the_same_moment_all_succeed_even_if_they_are_slow() {
+    for (seed, bytes) in (0..).zip([3, 3, 3, 1 << 20]) {
+        let (mut ring, ..) = ring_with_file(seed, &Ring::default());
+        for (from, to) in (0..3).flat_map(|from| [(from, (from + 1) % 3), (from, (from + 2) % 3)]) {
+            ring.world.set_bandwidth(NodeIndex(from), NodeIndex(to), 2 << 20);
+        }
+        let push = [format!("FILE PUSH {bytes} f\n").into_bytes(), vec![7; bytes]].concat();
+        for pending in Vec::from_iter((0..12).map(|at| ring.begin(at % 3, push.clone()))) {
+            let answer = ring.end(&pending);
+            assert!(answer.contains("STORED "), "seed {seed}: {answer}");
+        }
+    }
+}
