@@ -6,7 +6,7 @@ use super::counters::count;
 use super::events::ComponentRestarted;
 use super::mailbox::{ComponentGuard, Mailbox};
 use super::node::SupervisorEvent;
-use super::supervisor::RestartBudget;
+use super::restart_budget::RestartBudget;
 use crate::component::{ErasedInput, RestartPolicy};
 use crate::error::Fault;
 use crate::event::AnyEvent;

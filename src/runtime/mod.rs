@@ -46,6 +46,7 @@ mod polling;
 mod pool;
 mod recorder;
 mod request_totals;
+mod restart_budget;
 #[cfg(feature = "cli")]
 pub(crate) mod stop_signals;
 mod streams;

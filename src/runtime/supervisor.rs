@@ -5,15 +5,14 @@ use super::events::NodeRestarted;
 use super::incarnation_number::IncarnationCounter;
 use super::network::LinkSink;
 use super::node::{ExitReason, NodePhase, NodeShared, SupervisorEvent};
+use super::restart_budget::RestartBudget;
 use super::{FirstStart, RuntimeStartError, component_thread};
 use crate::component::{ErasedInput, StartInfo};
 use crate::error::{CallError, Fault};
 use crate::event::AnyEvent;
 use crate::id::Incarnation;
-use crate::time::Time;
 use crate::trace::TraceEvent;
 use crate::transport::{BoundLinks, Links};
-use std::collections::VecDeque;
 use std::sync::{Arc, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
@@ -24,33 +23,6 @@ const RESTARTS_MAX: usize = 5;
 const RESTART_PERIOD: Duration = Duration::from_secs(60);
 /// Pause before the second restart within that span. Doubles with each further restart.
 const REST: Duration = Duration::from_millis(50);
-
-/// Limits the number of restarts within a time span. The pause before each restart gets longer.
-pub(super) struct RestartBudget {
-    max: usize,
-    within: Duration,
-    rest: Duration,
-    taken: VecDeque<Time>,
-}
-
-impl RestartBudget {
-    pub(super) fn new(max: usize, within: Duration, rest: Duration) -> Self {
-        RestartBudget { max, within, rest, taken: VecDeque::new() }
-    }
-
-    /// Counts a restart and returns the pause before it. Returns `None` if the budget is used up.
-    pub(super) fn take(&mut self, now: Time) -> Option<Duration> {
-        while self.taken.front().is_some_and(|taken| now.since(*taken) > self.within) {
-            self.taken.pop_front();
-        }
-        if self.taken.len() >= self.max {
-            return None;
-        }
-        self.taken.push_back(now);
-        let doublings = self.taken.len() as u32 - 1;
-        Some(if doublings == 0 { Duration::ZERO } else { self.rest * (1 << (doublings - 1)) })
-    }
-}
 
 /// Maximum length of a failure reason in the trace, in characters.
 const TOLD_CHARS_MAX: usize = 200;
@@ -305,22 +277,5 @@ fn end(begun: RunningThreads, leaving: bool) {
     for thread in begun.threads.into_iter().chain(begun.load) {
         // The thread catches the component's panics.
         let _ = thread.join();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_budget_rests_longer_each_time_and_ends() {
-        let second = Duration::from_secs(1);
-        let mut budget = RestartBudget::new(3, 30 * second, second);
-        let at = |s| Time::ZERO + s * second;
-        assert_eq!(budget.take(at(0)), Some(Duration::ZERO));
-        assert_eq!(budget.take(at(1)), Some(second));
-        assert_eq!(budget.take(at(2)), Some(2 * second));
-        assert_eq!(budget.take(at(3)), None);
-        assert_eq!(budget.take(at(31)), Some(2 * second), "the first is forgotten");
     }
 }

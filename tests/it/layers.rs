@@ -443,10 +443,7 @@ fn values_of_unknown_type_stay_in_component() {
 /// Remove an entry when its cycle is fixed. Do not add entries.
 const CIRCLES: &[(&str, &[&str])] = &[
     ("component", &["call", "context", "effect", "input"]),
-    (
-        "protocol::delivery",
-        &["broadcast", "ended_origins", "flow_control", "join", "observers", "requests", "voter_changes", "voters"],
-    ),
+    ("protocol::delivery", &["broadcast", "ended_origins", "join", "requests", "voter_changes", "voters"]),
     ("protocol::election", &["bully", "component", "safe", "textbook"]),
     (
         "runtime",
@@ -465,7 +462,6 @@ const CIRCLES: &[(&str, &[&str])] = &[
             "streams::peers",
         ],
     ),
-    ("runtime", &["component_thread", "supervisor"]),
     (
         "service::stego::service",
         &["admission", "assignment", "clients", "component", "dispatch", "forward", "history_sync", "tasks", "workers"],

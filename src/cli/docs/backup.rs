@@ -14,9 +14,9 @@
 //! at which the collections were listed, so the file shows exactly the state at that index.
 
 use super::read::has_duplicates;
+use super::routes::of;
 use super::target::{StoreArgs, StoreTarget};
 use super::transfer::{HeldLines, LineOutput, document_text, progress};
-use super::write::of;
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::http::client::{HttpClientRequest, HttpResponse};

@@ -39,6 +39,7 @@ mod lists;
 mod pages;
 mod read;
 mod restore;
+mod routes;
 mod serve;
 mod spelling;
 mod target;

@@ -1,10 +1,10 @@
 //! Read-only commands.
 
 use super::read_json;
+use super::routes::of;
 use super::spelling::check_paths;
 use super::target::StoreArgs;
 use super::transfer::document_text;
-use super::write::of;
 use crate::cli::CliError;
 use crate::cli::terminal::{Colour, Terminal};
 use crate::cli::values::duration;

@@ -4,9 +4,9 @@
 
 use super::backup::{VERSION, documents};
 use super::batch::ImportBatch;
+use super::routes::of;
 use super::target::{StoreArgs, StoreTarget};
 use super::transfer::progress;
-use super::write::of;
 use crate::cli::CliError;
 use crate::cli::input_file::InputFile;
 use crate::cli::serving::stop_requests;

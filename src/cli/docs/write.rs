@@ -3,6 +3,7 @@
 use super::idempotency::{IdempotencyArgs, with_key_until};
 use super::import::Conversions;
 use super::lists::{List, joined};
+use super::routes::of;
 use super::spelling::check_paths;
 use super::target::{StoreArgs, StoreTarget};
 use super::write_many::BatchArgs;
@@ -14,11 +15,6 @@ use crate::http::client::{HttpClientRequest, HttpResponse, segment};
 use crate::service::documents::query::{check_spelling, path::split_list};
 use serde_json::{Value, json};
 use std::time::Duration;
-
-/// Returns the URL path of `collection`, followed by `rest`.
-pub(super) fn of(collection: &str, rest: &str) -> String {
-    format!("/v1/collections/{}{rest}", segment(collection))
-}
 
 impl StoreTarget<'_> {
     pub(super) fn write(

@@ -3,8 +3,8 @@
 use super::idempotency::IdempotencyArgs;
 use super::read::paths;
 use super::read_json;
+use super::routes::of;
 use super::target::StoreArgs;
-use super::write::of;
 use crate::cli::terminal::Terminal;
 use crate::cli::{CliError, UNREPORTED};
 use crate::http::client::HttpClientRequest;

@@ -4,86 +4,290 @@
 //! in the sender's order. This needs no failure assumption. There is no repair: if the sender fails during
 //! a broadcast, some peers miss the message. The links provide the order. A watermark per incarnation also
 //! drops repeated and late batches. Source: Cachin, Guerraoui, Rodrigues, Algorithm 3.1 (basic broadcast).
+//!
+//! A batch is *in flight* until the links to all its receivers have acknowledged it. Each link acknowledges bytes in order.
+//! So a queue per peer is enough, with the byte count at which each batch is complete. Batches stop waiting for a peer that
+//! has ended. Acknowledgements from a peer that requests a pause count only after the peer resumes. This blocks only the senders.
 
-use super::best_effort_window::InFlightBatch;
-use super::broadcast::{Broadcast, Cx};
-use super::message::{BatchHeader, Message};
+use super::message::Message;
+use super::progress::DeliveryProgress;
 use super::stored_batch::StoredBatch;
-use crate::component::{Lane, Target, To};
-use crate::id::{Incarnation, NodeId};
+use crate::component::{Context, FailureReason, Lane, NetComponent, RequestNumber, Target, To};
+use crate::id::{Incarnation, Kind, NodeId};
 use crate::protocol::ordering::dependencies::Dependencies;
-use bytes::Bytes;
+use std::collections::{BTreeMap, VecDeque};
 
 /// Marks a batch for one node. Best effort has no causes, so their place carries the mark; versions before 0.3.0 skip it.
 fn marked_private(held: StoredBatch) -> StoredBatch {
     held.after(&Dependencies::of([(Incarnation::new(NodeId(0), 0), 1)]))
 }
 
-impl Broadcast {
-    /// Returns whether the batch is for this node alone, so that its observers must not get it.
-    pub(super) fn is_private(&self, held: &StoredBatch) -> bool {
-        !self.stores_batches() && held.run_bytes() < held.body().len()
+/// Returns whether a best-effort batch is for this node alone, so that its observers must not get it.
+pub(super) fn is_private(held: &StoredBatch) -> bool {
+    held.run_bytes() < held.body().len()
+}
+
+/// A batch in flight.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct InFlightBatch {
+    pub(super) channel: Kind,
+    pub(super) target: Target,
+    /// The request number of the batch's first message.
+    pub(super) first: u64,
+    pub(super) messages: u32,
+    pub(super) bytes: u64,
+    waiting: usize,
+}
+
+impl InFlightBatch {
+    pub(super) fn new(channel: Kind, target: Target, first: u64, messages: u32, bytes: u64) -> Self {
+        InFlightBatch { channel, target, first, messages, bytes, waiting: 0 }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+struct InFlight {
+    sent: u64,
+    acked: u64,
+    queue: VecDeque<(u64, u64)>,
+    paused: bool,
+}
+
+/// The batches in flight, and what has arrived.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) struct BestEffort {
+    incarnations: BTreeMap<Incarnation, InFlight>,
+    batches: BTreeMap<u64, InFlightBatch>,
+    /// The highest batch number received from each peer.
+    seen: BTreeMap<Incarnation, u64>,
+}
+
+impl BestEffort {
+    /// Starts tracking a connected peer. Data that was queued for the peer earlier is not counted.
+    pub(super) fn joined(&mut self, incarnation: Incarnation) {
+        self.incarnations.entry(incarnation).or_default();
     }
 
-    pub(super) fn send_best_effort(&mut self, target: Target, first: u64, seq: u64, held: StoredBatch, cx: Cx<'_, '_>) {
-        let (channel, messages) = (held.channel, held.count());
-        let sent = InFlightBatch::new(channel, target, first, messages, held.run_bytes() as u64);
-        let held = if target == Target::All { held } else { marked_private(held) };
-        let message = Message::Data(held.head(seq));
-        let to = match target {
-            Target::All => Some(To::All),
-            Target::Node(node) if node == self.me.node => None,
-            // Requests to unconnected nodes were rejected earlier. If the node has
-            // disconnected since then, the batch has no receivers and counts as complete.
-            Target::Node(node) => cx.members().get(node).map(|peer| To::Incarnation(peer.incarnation)),
-        };
-        if to == Some(To::All) && planted!(self.mutant, StopAtFirstError) {
-            return self.send_until_the_first_error(&message, seq, held, cx);
-        }
-        let mut bytes = 0;
-        match to {
-            Some(To::All) => bytes = self.send_to_all(Lane::Data, &message, held.body(), cx),
-            Some(to) => bytes = cx.send_with(to, Lane::Data, &message, held.body()),
-            None => {}
-        }
-        let voters = &self.voters;
-        let incarnations = cx.members().with_clients().map(|peer| peer.incarnation).filter(|incarnation| match to {
-            Some(To::All) => voters.index_of(*incarnation).is_some_and(|slot| voters.slots[slot].linked),
-            Some(To::Incarnation(one)) => *incarnation == one,
-            None => false,
-        });
-        self.window.send(seq, sent, incarnations, bytes, &mut self.receipts);
-        let to_self = matches!(target, Target::All) || target == Target::Node(self.me.node);
-        if to_self && !planted!(self.mutant, SkipSelf) {
-            self.deliver_to_channel(self.me, seq, held, cx);
-        }
-        if target == Target::All {
-            self.receipts.delivered(channel, target, messages);
+    /// Counts bytes that were sent to a peer outside of a tracked batch.
+    pub(super) fn passed(&mut self, incarnation: Incarnation, bytes: u64) {
+        if let Some(link) = self.incarnations.get_mut(&incarnation) {
+            link.sent += bytes;
         }
     }
 
-    /// The planted bug: who comes after one that fails is left out.
-    fn send_until_the_first_error(&mut self, message: &Message, seq: u64, held: StoredBatch, cx: Cx<'_, '_>) {
-        for (_, voter) in self.voters.listed() {
-            match voter.incarnation.filter(|_| voter.linked && !voter.suspected) {
-                Some(incarnation) => _ = cx.send_with(To::Incarnation(incarnation), Lane::Data, message, held.body()),
-                None => break,
+    /// Counts a batch that goes to `incarnations` as `bytes` on each link.
+    pub(super) fn send(
+        &mut self,
+        seq: u64,
+        mut sent: InFlightBatch,
+        incarnations: impl Iterator<Item = Incarnation>,
+        bytes: u64,
+        receipts: &mut DeliveryProgress,
+    ) {
+        for incarnation in incarnations {
+            if let Some(link) = self.incarnations.get_mut(&incarnation) {
+                link.sent += bytes;
+                link.queue.push_back((link.sent, seq));
+                sent.waiting += 1;
             }
         }
-        self.deliver_to_channel(self.me, seq, held, cx);
+        if sent.waiting == 0 {
+            through(&sent, receipts);
+        } else {
+            self.batches.insert(seq, sent);
+        }
     }
 
-    pub(super) fn best_effort_arrived(&mut self, from: Incarnation, head: BatchHeader, body: Bytes, cx: Cx<'_, '_>) {
-        let Some(held) = StoredBatch::arrived(&head, body) else {
-            self.dropped.malformed += 1;
-            return;
-        };
+    /// Sends a batch to one node. Returns the batch if that is this node.
+    pub(super) fn send_to<C: NetComponent<Message = Message>>(
+        &mut self,
+        node: NodeId,
+        (seq, sent, held): (u64, InFlightBatch, StoredBatch),
+        receipts: &mut DeliveryProgress,
+        cx: &mut Context<'_, C>,
+    ) -> Option<StoredBatch> {
+        let (held, is_own) = (marked_private(held), node == cx.me().node);
+        // Requests to unconnected nodes were rejected earlier. If the node has
+        // disconnected since then, the batch has no receivers and counts as complete.
+        let to = cx.members().get(node).filter(|_| !is_own).map(|peer| peer.incarnation);
+        let message = Message::Data(held.head(seq));
+        let bytes = to.map_or(0, |to| cx.send_with(To::Incarnation(to), Lane::Data, &message, held.body()));
+        self.send(seq, sent, to.into_iter(), bytes, receipts);
+        is_own.then_some(held)
+    }
+
+    pub(super) fn has_seen(&self, from: Incarnation, seq: u64) -> bool {
+        self.seen.get(&from).is_some_and(|seen| seq <= *seen)
+    }
+
+    /// Returns whether a batch that has arrived must be delivered. A planted bug `takes_repeats`.
+    pub(super) fn admit(&mut self, from: Incarnation, seq: u64, takes_repeats: bool) -> bool {
         let seen = self.seen.entry(from).or_insert(0);
-        if head.seq <= *seen && !planted!(self.mutant, DropDedupe) {
-            self.dropped.duplicates += 1;
+        let is_new = seq > *seen || takes_repeats;
+        if is_new {
+            *seen = seq;
+        }
+        is_new
+    }
+
+    /// A planted bug: the new incarnation's batches are taken for the old one's.
+    pub(super) fn mistake_for(&mut self, before: Incarnation, incarnation: Incarnation) {
+        if let Some(seen) = self.seen.remove(&before) {
+            self.seen.insert(incarnation, seen);
+        }
+    }
+
+    /// Records bytes that a peer's link has acknowledged. `hold` is true while a local consumer is slow.
+    pub(super) fn credit(&mut self, incarnation: Incarnation, bytes: u64, hold: bool, receipts: &mut DeliveryProgress) {
+        if let Some(link) = self.incarnations.get_mut(&incarnation) {
+            link.acked += bytes;
+        }
+        self.settle(incarnation, hold, receipts);
+    }
+
+    /// Handles a peer's request to pause or to resume.
+    pub(super) fn pause(
+        &mut self,
+        incarnation: Incarnation,
+        paused: bool,
+        hold: bool,
+        receipts: &mut DeliveryProgress,
+    ) {
+        if let Some(link) = self.incarnations.get_mut(&incarnation) {
+            link.paused = paused;
+        }
+        self.settle(incarnation, hold, receipts);
+    }
+
+    /// This node's own consumer has caught up.
+    pub(super) fn resume(&mut self, receipts: &mut DeliveryProgress) {
+        let incarnations: Vec<Incarnation> = self.incarnations.keys().copied().collect();
+        for incarnation in incarnations {
+            self.settle(incarnation, false, receipts);
+        }
+    }
+
+    /// Stops waiting for a peer that has ended. Batches addressed only to this peer fail.
+    pub(super) fn ended(&mut self, incarnation: Incarnation, receipts: &mut DeliveryProgress) {
+        self.seen.remove(&incarnation);
+        let Some(link) = self.incarnations.remove(&incarnation) else { return };
+        for (_, seq) in link.queue {
+            self.done(seq, true, receipts);
+        }
+    }
+
+    /// Returns the bytes in flight.
+    pub(super) fn bytes(&self) -> u64 {
+        self.batches.values().map(|sent| sent.bytes).sum()
+    }
+
+    /// Finds a request that is still in flight. Returns the batch number and the position in the batch.
+    pub(super) fn find(&self, request: &RequestNumber) -> Option<(u64, u32)> {
+        self.batches.iter().find_map(|(seq, sent)| {
+            let place = u32::try_from(request.number.checked_sub(sent.first)?).ok()?;
+            let is_it = (sent.channel, sent.target) == (request.channel, request.target) && place < sent.messages;
+            is_it.then_some((*seq, place))
+        })
+    }
+
+    /// The incarnations that have not acknowledged a batch yet.
+    pub(super) fn lacking(&self, seq: u64) -> impl Iterator<Item = Incarnation> {
+        self.incarnations
+            .iter()
+            .filter(move |(_, link)| link.queue.iter().any(|(_, it)| *it == seq))
+            .map(|(incarnation, _)| *incarnation)
+    }
+
+    fn settle(&mut self, incarnation: Incarnation, hold: bool, receipts: &mut DeliveryProgress) {
+        while let Some(link) = self.incarnations.get_mut(&incarnation) {
+            let through = link.queue.front().is_some_and(|(after, _)| *after <= link.acked);
+            if hold || link.paused || !through {
+                return;
+            }
+            if let Some((_, seq)) = link.queue.pop_front() {
+                self.done(seq, false, receipts);
+            }
+        }
+    }
+
+    fn done(&mut self, seq: u64, ended: bool, receipts: &mut DeliveryProgress) {
+        let Some(sent) = self.batches.get_mut(&seq) else { return };
+        sent.waiting -= 1;
+        if sent.waiting > 0 {
             return;
         }
-        *seen = head.seq;
-        self.deliver_to_channel(from, head.seq, held, cx);
+        if let Some(sent) = self.batches.remove(&seq) {
+            if ended && sent.target != Target::All {
+                let key = (sent.channel, sent.target);
+                receipts.failed(key, sent.first, sent.messages, sent.bytes, FailureReason::Ended);
+            } else {
+                through(&sent, receipts);
+            }
+        }
+    }
+}
+
+fn through(sent: &InFlightBatch, receipts: &mut DeliveryProgress) {
+    if sent.target != Target::All {
+        receipts.delivered(sent.channel, sent.target, sent.messages);
+    }
+    receipts.stable(sent.channel, sent.target, sent.messages, sent.bytes);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::component::Progress;
+    use crate::id::NodeId;
+
+    fn incarnation(n: u64) -> Incarnation {
+        Incarnation::new(NodeId(n), 1)
+    }
+
+    fn news(receipts: &mut DeliveryProgress) -> Option<Progress> {
+        let mut seen = None;
+        receipts.drain(Kind(9), |_, progress| seen = Some(progress));
+        seen
+    }
+
+    fn window() -> (BestEffort, DeliveryProgress) {
+        let (mut window, mut receipts) = (BestEffort::default(), DeliveryProgress::default());
+        window.joined(incarnation(1));
+        window.joined(incarnation(2));
+        let sent = InFlightBatch::new(Kind(1), Target::All, 1, 2, 50);
+        window.send(1, sent, [incarnation(1), incarnation(2)].into_iter(), 60, &mut receipts);
+        (window, receipts)
+    }
+
+    #[test]
+    fn released_when_all_acknowledged_or_ended() {
+        let (mut window, mut receipts) = window();
+        window.credit(incarnation(1), 60, false, &mut receipts);
+        window.credit(incarnation(2), 59, false, &mut receipts);
+        assert_eq!(news(&mut receipts), None);
+        window.ended(incarnation(2), &mut receipts);
+        assert_eq!(news(&mut receipts).map(|progress| (progress.stable, progress.released_bytes)), Some((2, 50)));
+        assert_eq!(window.bytes(), 0);
+    }
+
+    #[test]
+    fn a_pause_holds_the_room_back() {
+        let (mut window, mut receipts) = window();
+        window.pause(incarnation(1), true, false, &mut receipts);
+        window.credit(incarnation(1), 60, false, &mut receipts);
+        window.credit(incarnation(2), 60, false, &mut receipts);
+        assert_eq!(news(&mut receipts), None);
+        window.pause(incarnation(1), false, false, &mut receipts);
+        assert_eq!(news(&mut receipts).map(|progress| progress.stable), Some(2));
+    }
+
+    #[test]
+    fn what_was_for_an_ended_incarnation_alone_failed() {
+        let (mut window, mut receipts) = window();
+        let target = Target::Node(NodeId(1));
+        window.send(2, InFlightBatch::new(Kind(1), target, 1, 3, 10), [incarnation(1)].into_iter(), 12, &mut receipts);
+        window.ended(incarnation(1), &mut receipts);
+        let failed = news(&mut receipts).and_then(|progress| progress.failed).map(|failed| (failed.first, failed.last));
+        assert_eq!(failed, Some((1, 3)));
     }
 }

@@ -5,7 +5,7 @@
 //! broadcasts, delivers, releases, acknowledges and reports once. So the cost
 //! is per batch and per flush, not per message.
 
-use super::best_effort_window::BestEffortWindow;
+use super::best_effort::BestEffort;
 use super::config::Config;
 use super::flow_control::FlowControl;
 use super::inquiry::{Hole, Inquiry};
@@ -59,14 +59,12 @@ pub struct Broadcast {
     pub(super) joining: JoinState,
     pub(super) pressure: FlowControl,
     pub(super) receipts: DeliveryProgress,
-    pub(super) window: BestEffortWindow,
+    pub(super) best_effort: BestEffort,
     pub(super) feeds: ObserverStreams,
     pub(super) listening: ObserverState,
     pub(super) dropped: NotCompared<Dropped>,
     /// Origins to look at in the next flush.
     pub(super) dirty: Vec<Incarnation>,
-    /// Best effort: the highest batch number received from each peer, to drop duplicates and keep the order.
-    pub(super) seen: BTreeMap<Incarnation, u64>,
     pub(super) deliveries: u64,
     /// What the mutants delivered too early.
     pub(super) already: BTreeSet<(Incarnation, u64)>,
@@ -127,12 +125,11 @@ impl Broadcast {
             joining: JoinState::default(),
             pressure: FlowControl::default(),
             receipts: DeliveryProgress::default(),
-            window: BestEffortWindow::default(),
+            best_effort: BestEffort::default(),
             feeds: ObserverStreams::default(),
             listening: ObserverState::default(),
             dropped: NotCompared::default(),
             dirty: Vec::new(),
-            seen: BTreeMap::new(),
             deliveries: 0,
             already: BTreeSet::new(),
             scratch: NotCompared::default(),
@@ -205,19 +202,20 @@ impl Broadcast {
         match change {
             PeerChange::Known { incarnation, role, name } => {
                 if !self.stores_batches() {
-                    self.window.joined(*incarnation);
+                    self.best_effort.joined(*incarnation);
                 }
                 let joiner = *role == PeerRole::Joiner && self.config.voters_from_log;
                 if *role == PeerRole::Voter || joiner {
                     self.voter_joined(*incarnation, name.clone(), cx);
                 }
             }
-            PeerChange::Connected(_) | PeerChange::Disconnected(_) => self.follow_connection(cx),
+            PeerChange::Connected(_) | PeerChange::Disconnected(_) => {
+                self.listening.follow_connection(&mut self.best_effort, cx)
+            }
             PeerChange::Ended { incarnation, why } => {
                 let known = cx.ended_peer().or(cx.members().get(incarnation.node)).map(|peer| peer.role);
-                self.window.ended(*incarnation, &mut self.receipts);
+                self.best_effort.ended(*incarnation, &mut self.receipts);
                 self.feeds.end(*incarnation);
-                self.seen.remove(incarnation);
                 // An unknown peer must be a voter: other ends are reported only for connected peers.
                 let joiner = |role| role == PeerRole::Joiner && self.config.voters_from_log;
                 if known.is_none_or(|role| role == PeerRole::Voter || joiner(role)) {
@@ -300,7 +298,7 @@ impl NetComponent for Broadcast {
             }
             Input::Signal(timer) => self.timer(timer, cx),
             Input::Credit { incarnation, bytes } => {
-                self.window.credit(incarnation, bytes, self.pressure.withheld, &mut self.receipts);
+                self.best_effort.credit(incarnation, bytes, self.pressure.is_paused(), &mut self.receipts);
             }
             Input::Consumed { channel, bytes } => self.consumed(channel, bytes, cx),
             _ => {}

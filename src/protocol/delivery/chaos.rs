@@ -145,7 +145,7 @@ fn judge_by(
             }
         }
         let core = cluster.core_of(peer.incarnation);
-        let left = core.held_bytes() + core.window.bytes();
+        let left = core.held_bytes() + core.best_effort.bytes();
         let members = core.voters.list.as_ref().map_or(core.voters.configured, |list| list.seats.len());
         if left > 0 || core.origins.len() > members {
             return Err(format!("memory at {}: {left} B\n{}", peer.incarnation, cluster.state()));

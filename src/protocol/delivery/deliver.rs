@@ -15,6 +15,7 @@
 //! for stability.
 
 use super::Guarantee;
+use super::best_effort::is_private;
 use super::broadcast::{Broadcast, Cx};
 use super::message::Message;
 use super::origin_log::{OriginLog, Vouches};
@@ -44,7 +45,7 @@ impl Broadcast {
             self.release(incarnation);
             let Some(origin) = self.origins.get_mut(&incarnation) else { continue };
             origin.dirty = false;
-            let silent = self.pressure.withheld || !self.joining.joined || incarnation == self.me;
+            let silent = self.pressure.is_paused() || !self.joining.joined || incarnation == self.me;
             if !silent && origin.vouched(vouches) > origin.last_ack_sent {
                 origin.last_ack_sent = origin.vouched(vouches);
                 entries.push((incarnation, origin.last_ack_sent));
@@ -133,7 +134,7 @@ impl Broadcast {
     pub(super) fn deliver_to_channel(&mut self, incarnation: Incarnation, seq: u64, held: StoredBatch, cx: Cx<'_, '_>) {
         self.config.clocks.observe(&held.stamp, held.count());
         self.pressure.delivered(held.channel, held.run_bytes() as u64);
-        if !self.is_private(&held) {
+        if self.stores_batches() || !is_private(&held) {
             self.feeds.push(incarnation, seq, &held);
         }
         let id = MessageId { origin: incarnation, delivery: self.kind, batch: seq, index: 0 };
@@ -145,7 +146,7 @@ impl Broadcast {
     /// so these are kept while a local consumer is slow.
     fn release(&mut self, incarnation: Incarnation) {
         let own = incarnation == self.me;
-        if own && self.pressure.withheld {
+        if own && self.pressure.is_paused() {
             return;
         }
         let Some(origin) = self.origins.get_mut(&incarnation) else { return };

@@ -16,10 +16,10 @@ impl Broadcast {
             into.row("joined", format!("no: {why}"));
         } else if !self.voter {
             let sync_source =
-                self.listening.sync_source.map_or_else(|| "none".into(), |incarnation| self.name(incarnation));
+                self.listening.sync_source().map_or_else(|| "none".into(), |incarnation| self.name(incarnation));
             into.row("observer, sync source", sync_source);
             into.row("stream has begun", self.listening.has_begun());
-            for (origin, mark) in &self.listening.marks {
+            for (origin, mark) in self.listening.marks() {
                 into.row(format!("received from {}", self.name(*origin)), mark);
             }
         } else if self.stores_batches() {
@@ -38,7 +38,7 @@ impl Broadcast {
             }
             into.row("held unstable", format!("{} B", self.held_bytes()));
         } else {
-            into.row("in flight", format!("{} B", self.window.bytes()));
+            into.row("in flight", format!("{} B", self.best_effort.bytes()));
         }
         for origin in self.origins.values() {
             let over = if origin.over.is_some() { ", ended" } else { "" };
@@ -56,7 +56,7 @@ impl Broadcast {
             into.row("waiting for causal predecessors", causal.held_back());
         }
         into.row("delivered, not consumed", format!("{} B", self.pressure.backlog()));
-        if self.pressure.withheld {
+        if self.pressure.is_paused() {
             into.row("acknowledging", "no: a consumer here is slow");
         }
         if self.feeds.len() > 0 {
@@ -77,12 +77,12 @@ impl Broadcast {
     pub(super) fn explain_message(&self, message: MessageId) -> String {
         let (incarnation, seq) = (message.origin, message.batch);
         if !self.voter {
-            let heard = self.listening.marks.get(&incarnation).is_some_and(|mark| seq <= *mark);
+            let heard = self.listening.marks().get(&incarnation).is_some_and(|mark| seq <= *mark);
             return if heard { "delivered, or reported as a gap" } else { "never seen" }.into();
         }
         if !self.stores_batches() {
             let sent = incarnation == self.me && seq < self.next_seq;
-            let seen = sent || self.seen.get(&incarnation).is_some_and(|seen| seq <= *seen);
+            let seen = sent || self.best_effort.has_seen(incarnation, seq);
             return if seen { "delivered here; best effort keeps nothing" } else { "never seen" }.into();
         }
         let Some(origin) = self.origins.get(&incarnation) else {
@@ -148,7 +148,7 @@ impl Broadcast {
 
     /// The state of a broadcast that is not stable yet.
     pub(super) fn request_state(&self, request: &RequestNumber) -> Option<RequestState> {
-        let place = if self.stores_batches() { self.find_stored(request) } else { self.window.find(request) };
+        let place = if self.stores_batches() { self.find_stored(request) } else { self.best_effort.find(request) };
         let Some((batch, index)) = place else {
             let waits = self.requests.iter().any(|it| (it.channel, it.target) == (request.channel, request.target));
             let waits_for = "the replicated log has not said yet which nodes vote".to_string();
@@ -158,7 +158,8 @@ impl Broadcast {
         let waits_for = if self.stores_batches() {
             self.explain_message(id)
         } else {
-            let lacking: Vec<String> = self.window.lacking(batch).map(|incarnation| self.name(incarnation)).collect();
+            let lacking: Vec<String> =
+                self.best_effort.lacking(batch).map(|incarnation| self.name(incarnation)).collect();
             format!("not acknowledged by {}", lacking.join(", "))
         };
         Some(RequestState { id: Some(id), waits_for })

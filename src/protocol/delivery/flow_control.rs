@@ -5,13 +5,9 @@
 //! windows then fill up and their users wait.
 //!
 //! The bytes of unstable batches are counted too. If they exceed a limit and a lagging peer makes no
-//! progress for too long, this node publishes [`AckStalled`]. A majority may then exclude that peer.
+//! progress for too long, this node [reports it](super::pressure). A majority may then exclude that peer.
 
-use super::broadcast::{Broadcast, Cx, Timer};
-use super::message::Message;
-use crate::component::Lane;
-use crate::id::{Incarnation, Kind};
-use crate::protocol::membership::AckStalled;
+use crate::id::Kind;
 use std::collections::BTreeMap;
 
 /// Tracks the bytes that are delivered but not yet consumed.
@@ -19,7 +15,8 @@ use std::collections::BTreeMap;
 pub(super) struct FlowControl {
     backlog: BTreeMap<Kind, ConsumerLag>,
     /// Whether acknowledgements are paused until the consumers have caught up.
-    pub(super) withheld: bool,
+    withheld: bool,
+    /// Whether a timer runs, after which the peers that lag are reported.
     watching: bool,
 }
 
@@ -38,110 +35,32 @@ impl FlowControl {
     pub(super) fn backlog(&self) -> u64 {
         self.backlog.values().map(|channel| channel.delivered.saturating_sub(channel.consumed)).max().unwrap_or(0)
     }
-}
 
-impl Broadcast {
-    pub(super) fn consumed(&mut self, channel: Kind, bytes: u64, cx: Cx<'_, '_>) {
-        self.pressure.backlog.entry(channel).or_default().consumed += bytes;
-        if self.pressure.withheld && self.pressure.backlog() <= self.config.consumed_backlog_bytes_max / 2 {
-            self.pressure.withheld = false;
-            if self.stores_batches() {
-                self.touch_all();
-            } else {
-                self.window.resume(&mut self.receipts);
-                self.send_pause(false, cx);
-            }
-        }
+    pub(super) fn is_paused(&self) -> bool {
+        self.withheld
     }
 
-    /// Checks the limits for the consumer backlog and for unstable batches. Runs once per flush.
-    pub(super) fn watch_memory(&mut self, cx: Cx<'_, '_>) {
-        if !self.pressure.withheld && self.pressure.backlog() > self.config.consumed_backlog_bytes_max {
-            log::info!("{}: a consumer on {} is slow; acknowledgements are paused", self.config.delivery, self.me);
-            self.pressure.withheld = true;
-            if !self.stores_batches() {
-                self.send_pause(true, cx);
-            }
-        }
-        if !self.voter {
-            return;
-        }
-        let held = self.held_bytes();
-        if self.voters.awaits_absent() && held >= self.config.unstable_bytes_max / 2 && self.stores_batches() {
-            self.voters.absent_given_up = true;
-            self.touch_all();
-            self.process_changed_origins(cx);
-        }
-        if !self.pressure.watching && held >= self.config.unstable_bytes_max {
-            self.pressure.watching = true;
-            for voter in &mut self.voters.slots {
-                voter.progress_seen = voter.progress;
-            }
-            cx.set_timer(Timer::Patience, self.config.hold_patience);
-        }
+    /// Returns whether a pause begins now.
+    pub(super) fn pauses(&mut self, backlog_max: u64) -> bool {
+        let pauses = !self.withheld && self.backlog() > backlog_max;
+        self.withheld |= pauses;
+        pauses
     }
 
-    /// Reports the lagging peers that have made no progress since the timer was set.
-    pub(super) fn check_stalled_peers(&mut self, cx: Cx<'_, '_>) {
-        let too_much = self.held_bytes() >= self.config.unstable_bytes_max;
-        let mut accused_any = false;
-        for slot in 0..self.voters.slots.len() {
-            let voter = &self.voters.slots[slot];
-            let Some(incarnation) = voter.incarnation.filter(|_| voter.is_awaited()) else { continue };
-            let stuck = too_much && *voter.progress == *voter.progress_seen && self.lags(slot, incarnation);
-            if voter.accused && !voter.linked {
-                continue; // the report stands until the voter connects or ends
-            }
-            if stuck && !voter.accused {
-                self.voters.slots[slot].accused = true;
-                cx.publish(AckStalled { incarnation, holding: true });
-            } else if !stuck {
-                self.retract(slot, cx);
-            }
-            accused_any |= stuck;
-            self.voters.slots[slot].progress_seen = self.voters.slots[slot].progress;
-        }
-        self.pressure.watching = too_much || accused_any;
-        if self.pressure.watching {
-            cx.set_timer(Timer::Patience, self.config.hold_patience);
-        }
+    /// Counts consumed bytes, and returns whether a pause ends now.
+    pub(super) fn consumed(&mut self, channel: Kind, bytes: u64, backlog_max: u64) -> bool {
+        self.backlog.entry(channel).or_default().consumed += bytes;
+        let resumes = self.withheld && self.backlog() <= backlog_max / 2;
+        self.withheld &= !resumes;
+        resumes
     }
 
-    /// Reports a voter that only others have met. Stability waits for it, but no failure detector watches it.
-    pub(super) fn report_unmet(&mut self, incarnation: Incarnation, cx: Cx<'_, '_>) {
-        let Some(slot) = self.voters.index_of(incarnation) else { return };
-        let voter = &mut self.voters.slots[slot];
-        if voter.is_awaited() && !voter.linked && !std::mem::replace(&mut voter.accused, true) {
-            cx.publish(AckStalled { incarnation, holding: true });
-        }
+    /// Returns whether the timer for stalled peers must be set now. [`FlowControl::end_watch`] follows it.
+    pub(super) fn begin_watch(&mut self) -> bool {
+        !std::mem::replace(&mut self.watching, true)
     }
 
-    /// Withdraws the report that a peer is stalled.
-    pub(super) fn retract(&mut self, slot: usize, cx: Cx<'_, '_>) {
-        let voter = &mut self.voters.slots[slot];
-        if let Some(incarnation) = voter.incarnation.filter(|_| std::mem::take(&mut voter.accused)) {
-            cx.publish(AckStalled { incarnation, holding: false });
-        }
-    }
-
-    /// Returns the stored bytes of all origins.
-    pub(super) fn held_bytes(&self) -> u64 {
-        self.origins.values().map(|origin| origin.bytes).sum()
-    }
-
-    fn lags(&self, slot: usize, incarnation: Incarnation) -> bool {
-        self.origins
-            .values()
-            .any(|origin| origin.incarnation != incarnation && origin.acked_by(slot) < origin.vouched(self.vouches()))
-    }
-
-    fn send_pause(&mut self, paused: bool, cx: Cx<'_, '_>) {
-        let mut bytes = 0;
-        for to in self.all() {
-            bytes = cx.send(to, Lane::Control, &Message::Pause(paused));
-        }
-        for (_, incarnation) in self.voters.linked() {
-            self.window.passed(incarnation, bytes);
-        }
+    pub(super) fn end_watch(&mut self) {
+        self.watching = false;
     }
 }

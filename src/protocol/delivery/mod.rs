@@ -24,7 +24,7 @@
 //! | `requests` | combines broadcast requests into batches |
 //! | `receive` | validates and dispatches incoming messages |
 //! | `deliver` | when to deliver, release, acknowledge |
-//! | `best_effort`, `best_effort_window` | best-effort broadcast and its credit |
+//! | `best_effort` | best-effort broadcast and its credit |
 //! | `stored_batch` | a batch in memory |
 //! | `origin_log` | the stored batches of one origin |
 //! | `voters` | the voter table; majorities and stability |
@@ -36,8 +36,8 @@
 //! | `inquiry` | the proof that no voter has a batch |
 //! | `old_causes` | retired origins that a voter may still deliver |
 //! | `ended_origins` | retires ended origins |
-//! | `flow_control` | bounded memory: slow consumers, stalled peers |
-//! | `observers` | observers and their sync sources |
+//! | `flow_control`, `pressure` | bounded memory: the state of slow consumers; pauses and stalled peers |
+//! | `observers`, `observing` | the streams between observers and their sync sources; what goes into them, and comes out |
 //! | `progress` | receipts |
 //! | `explain` | inspection and explanations |
 //!
@@ -46,7 +46,6 @@
 //! majority-ack and all-ack algorithms. Each file describes its extensions.
 
 mod best_effort;
-mod best_effort_window;
 mod broadcast;
 #[cfg(test)]
 mod chaos;
@@ -66,8 +65,10 @@ mod join;
 mod manifest;
 mod message;
 mod observers;
+mod observing;
 mod old_causes;
 mod origin_log;
+mod pressure;
 mod progress;
 mod receive;
 mod repair;

@@ -33,10 +33,10 @@ impl Broadcast {
             (_, None) => self.dropped.unknown += 1,
             (Message::Data(head), Some(_)) if !self.stores_batches() => self.best_effort_arrived(from, head, body, cx),
             (Message::Pause(paused), Some(PeerRole::Voter | PeerRole::Joiner)) => {
-                let hold = self.pressure.withheld;
-                self.window.pause(from, paused, hold, &mut self.receipts);
+                let hold = self.pressure.is_paused();
+                self.best_effort.pause(from, paused, hold, &mut self.receipts);
             }
-            (Message::Listen, Some(PeerRole::Observer)) => self.observer_asked(from),
+            (Message::Listen, Some(PeerRole::Observer)) => self.feeds.ask(from),
             (Message::FeedAck { bytes }, Some(PeerRole::Observer)) => self.feeds.acked(from, bytes),
             (
                 message @ (Message::FeedStart(_) | Message::Feed { .. } | Message::FeedEnd { .. }),
@@ -53,6 +53,16 @@ impl Broadcast {
                 }
             }
             _ => self.dropped.unknown += 1,
+        }
+    }
+
+    fn best_effort_arrived(&mut self, from: Incarnation, head: BatchHeader, body: Bytes, cx: Cx<'_, '_>) {
+        match StoredBatch::arrived(&head, body) {
+            Some(held) if self.best_effort.admit(from, head.seq, planted!(self.mutant, DropDedupe)) => {
+                self.deliver_to_channel(from, head.seq, held, cx)
+            }
+            Some(_) => self.dropped.duplicates += 1,
+            None => self.dropped.malformed += 1,
         }
     }
 

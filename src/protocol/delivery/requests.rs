@@ -1,12 +1,13 @@
 //! Combines the broadcast requests of other components into batches.
 
 use super::Guarantee;
+use super::best_effort::InFlightBatch;
 use super::broadcast::{Broadcast, Cx};
 use super::message::Message;
 use super::stored_batch::StoredBatch;
 use crate::codec::{Batch, BatchBuilder};
-use crate::component::{FailureReason, Lane, Members, Target};
-use crate::id::Kind;
+use crate::component::{FailureReason, Lane, Members, Target, To};
+use crate::id::{Incarnation, Kind};
 
 /// Requests that will be sent as one batch.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -100,5 +101,42 @@ impl Broadcast {
         } else {
             self.send_best_effort(request.target, request.first, seq, held, cx);
         }
+    }
+
+    fn send_best_effort(&mut self, target: Target, first: u64, seq: u64, held: StoredBatch, cx: Cx<'_, '_>) {
+        let (channel, messages) = (held.channel, held.count());
+        let sent = InFlightBatch::new(channel, target, first, messages, held.run_bytes() as u64);
+        let own = match target {
+            Target::Node(node) => self.best_effort.send_to(node, (seq, sent, held), &mut self.receipts, cx),
+            Target::All => {
+                let message = Message::Data(held.head(seq));
+                if planted!(self.mutant, StopAtFirstError) {
+                    return self.send_until_the_first_error(&message, seq, held, cx);
+                }
+                let bytes = self.send_to_all(Lane::Data, &message, held.body(), cx);
+                let is_linked =
+                    |peer: &Incarnation| self.voters.index_of(*peer).is_some_and(|slot| self.voters.slots[slot].linked);
+                let receivers = cx.members().with_clients().map(|peer| peer.incarnation).filter(is_linked);
+                self.best_effort.send(seq, sent, receivers, bytes, &mut self.receipts);
+                Some(held)
+            }
+        };
+        if let Some(held) = own.filter(|_| !planted!(self.mutant, SkipSelf)) {
+            self.deliver_to_channel(self.me, seq, held, cx);
+        }
+        if target == Target::All {
+            self.receipts.delivered(channel, target, messages);
+        }
+    }
+
+    /// The planted bug: who comes after one that fails is left out.
+    fn send_until_the_first_error(&mut self, message: &Message, seq: u64, held: StoredBatch, cx: Cx<'_, '_>) {
+        for (_, voter) in self.voters.listed() {
+            match voter.incarnation.filter(|_| voter.linked && !voter.suspected) {
+                Some(incarnation) => _ = cx.send_with(To::Incarnation(incarnation), Lane::Data, message, held.body()),
+                None => break,
+            }
+        }
+        self.deliver_to_channel(self.me, seq, held, cx);
     }
 }

@@ -133,9 +133,7 @@ impl Broadcast {
                 origin.incarnation = incarnation;
                 self.origins.insert(incarnation, origin);
             }
-            if let Some(seen) = self.seen.remove(&before) {
-                self.seen.insert(incarnation, seen);
-            }
+            self.best_effort.mistake_for(before, incarnation);
         }
     }
 }

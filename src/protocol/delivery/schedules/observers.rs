@@ -31,7 +31,7 @@ fn an_observer_hears_its_sync_source_and_cannot_broadcast() {
         let failed = cluster.of(9).progress.and_then(|progress| progress.failed).map(|failed| failed.why);
         assert_eq!(failed, Some(FailureReason::NotAVoter));
         // The sync source crashes, and another voter continues the stream.
-        let sync_source = cluster.core(9).listening.sync_source.expect("has one");
+        let sync_source = cluster.core(9).listening.sync_source().expect("has one");
         cluster.crash(sync_source.node.0);
         for node in [0, 1, 2, 9].into_iter().filter(|node| *node != sync_source.node.0) {
             cluster.end_at(node, sync_source);
@@ -150,7 +150,7 @@ impl Fed {
     }
 
     fn feed(&mut self, message: &Message, body: &[u8]) {
-        let from = self.cluster.core(9).listening.sync_source.expect("has one");
+        let from = self.cluster.core(9).listening.sync_source().expect("has one");
         let mut block = Vec::new();
         put_item(&mut block, |out| {
             put_head(out, message);
@@ -243,7 +243,7 @@ fn an_observer_reports_the_batches_of_an_origin_that_is_too_old_to_order() {
 fn an_observer_gets_no_private_message_of_its_sync_source() {
     for delivery in [Delivery::BestEffort, Delivery::BestEffortFifo] {
         let mut cluster = Fed::new(delivery, None).cluster;
-        let source = cluster.core(9).listening.sync_source.expect("has one").node;
+        let source = cluster.core(9).listening.sync_source().expect("has one").node;
         for node in 0..3 {
             cluster.request(node, Target::Node(source), 10, 1);
             cluster.request(node, Target::All, 10, 2);

@@ -1,0 +1,109 @@
+//! Acts on the decisions of [flow control](super::flow_control): pauses the senders, and publishes [`AckStalled`].
+
+use super::broadcast::{Broadcast, Cx, Timer};
+use super::message::Message;
+use crate::component::Lane;
+use crate::id::{Incarnation, Kind};
+use crate::protocol::membership::AckStalled;
+
+impl Broadcast {
+    pub(super) fn consumed(&mut self, channel: Kind, bytes: u64, cx: Cx<'_, '_>) {
+        if self.pressure.consumed(channel, bytes, self.config.consumed_backlog_bytes_max) {
+            if self.stores_batches() {
+                self.touch_all();
+            } else {
+                self.best_effort.resume(&mut self.receipts);
+                self.send_pause(false, cx);
+            }
+        }
+    }
+
+    /// Checks the limits for the consumer backlog and for unstable batches. Runs once per flush.
+    pub(super) fn watch_memory(&mut self, cx: Cx<'_, '_>) {
+        if self.pressure.pauses(self.config.consumed_backlog_bytes_max) {
+            log::info!("{}: a consumer on {} is slow; acknowledgements are paused", self.config.delivery, self.me);
+            if !self.stores_batches() {
+                self.send_pause(true, cx);
+            }
+        }
+        if !self.voter {
+            return;
+        }
+        let held = self.held_bytes();
+        if self.voters.awaits_absent() && held >= self.config.unstable_bytes_max / 2 && self.stores_batches() {
+            self.voters.absent_given_up = true;
+            self.touch_all();
+            self.process_changed_origins(cx);
+        }
+        if held >= self.config.unstable_bytes_max && self.pressure.begin_watch() {
+            for voter in &mut self.voters.slots {
+                voter.progress_seen = voter.progress;
+            }
+            cx.set_timer(Timer::Patience, self.config.hold_patience);
+        }
+    }
+
+    /// Reports the lagging peers that have made no progress since the timer was set.
+    pub(super) fn check_stalled_peers(&mut self, cx: Cx<'_, '_>) {
+        let too_much = self.held_bytes() >= self.config.unstable_bytes_max;
+        let mut accused_any = false;
+        for slot in 0..self.voters.slots.len() {
+            let voter = &self.voters.slots[slot];
+            let Some(incarnation) = voter.incarnation.filter(|_| voter.is_awaited()) else { continue };
+            let stuck = too_much && *voter.progress == *voter.progress_seen && self.lags(slot, incarnation);
+            if voter.accused && !voter.linked {
+                continue; // the report stands until the voter connects or ends
+            }
+            if stuck && !voter.accused {
+                self.voters.slots[slot].accused = true;
+                cx.publish(AckStalled { incarnation, holding: true });
+            } else if !stuck {
+                self.retract(slot, cx);
+            }
+            accused_any |= stuck;
+            self.voters.slots[slot].progress_seen = self.voters.slots[slot].progress;
+        }
+        self.pressure.end_watch();
+        if (too_much || accused_any) && self.pressure.begin_watch() {
+            cx.set_timer(Timer::Patience, self.config.hold_patience);
+        }
+    }
+
+    /// Reports a voter that only others have met. Stability waits for it, but no failure detector watches it.
+    pub(super) fn report_unmet(&mut self, incarnation: Incarnation, cx: Cx<'_, '_>) {
+        let Some(slot) = self.voters.index_of(incarnation) else { return };
+        let voter = &mut self.voters.slots[slot];
+        if voter.is_awaited() && !voter.linked && !std::mem::replace(&mut voter.accused, true) {
+            cx.publish(AckStalled { incarnation, holding: true });
+        }
+    }
+
+    /// Withdraws the report that a peer is stalled.
+    pub(super) fn retract(&mut self, slot: usize, cx: Cx<'_, '_>) {
+        let voter = &mut self.voters.slots[slot];
+        if let Some(incarnation) = voter.incarnation.filter(|_| std::mem::take(&mut voter.accused)) {
+            cx.publish(AckStalled { incarnation, holding: false });
+        }
+    }
+
+    /// Returns the stored bytes of all origins.
+    pub(super) fn held_bytes(&self) -> u64 {
+        self.origins.values().map(|origin| origin.bytes).sum()
+    }
+
+    fn lags(&self, slot: usize, incarnation: Incarnation) -> bool {
+        self.origins
+            .values()
+            .any(|origin| origin.incarnation != incarnation && origin.acked_by(slot) < origin.vouched(self.vouches()))
+    }
+
+    fn send_pause(&mut self, paused: bool, cx: Cx<'_, '_>) {
+        let mut bytes = 0;
+        for to in self.all() {
+            bytes = cx.send(to, Lane::Control, &Message::Pause(paused));
+        }
+        for (_, incarnation) in self.voters.linked() {
+            self.best_effort.passed(incarnation, bytes);
+        }
+    }
+}
