@@ -87,4 +87,6 @@ pub enum Mutant {
     PlacesAtOnce,
     /// A needless chunk waits again for its deletion after each compaction.
     WaitsAgain,
+    /// A client's command has no guard.
+    Unguarded,
 }

@@ -117,7 +117,7 @@ impl<C: Host> Env<'_, '_, C> {
     /// Proposes a command. The outcome arrives as [`Signal::Decided`].
     pub(super) fn propose(&mut self, command: &Command, asker: Asker) {
         let is_guarded = self.it.topology.overview().has_guards && command.target().is_some();
-        match self.evidence(asker).filter(|_| is_guarded) {
+        match self.evidence(asker).filter(|_| is_guarded && !planted!(self.it.config.mutant, Unguarded)) {
             Some(evidence) => self.attempt(Attempt::first(asker, catalog::encoded(command).into(), evidence)),
             None => self.call_log(command, asker, move |decided| Signal::Decided(asker, decided)),
         }

@@ -2,6 +2,7 @@
 
 use super::RingWorld;
 use nodewright::ring::Ring;
+use nodewright::service::ring::member::{Config, Mutant};
 use nodewright::sim::NodeIndex;
 use std::time::Duration;
 
@@ -10,7 +11,10 @@ const PUSH: &str = "FILE PUSH 4 f\nlate";
 
 /// Returns a ring with the file `f`, its leader, and a follower.
 fn ring_with_file(seed: u64, settings: &Ring) -> (RingWorld, usize, usize) {
-    let mut ring = RingWorld::built(seed, 3, settings);
+    with_file(RingWorld::built(seed, 3, settings))
+}
+
+fn with_file(mut ring: RingWorld) -> (RingWorld, usize, usize) {
     (0..3).for_each(|node| _ = ring.store(node, "f", b"old"));
     ring.wait(2);
     let leader = ring.leader();
@@ -46,6 +50,15 @@ fn a_write_at_a_cut_off_node_does_not_undo_a_later_one() {
         let [answer, file] = overtake(ring, (leader, follower), late, later);
         assert_eq!(file, *wanted, "seed {seed}: {late:?} got {answer:?}");
         assert!(answer.starts_with("ERR UNAVAILABLE"), "seed {seed}: {answer}");
+    }
+}
+
+#[test]
+fn without_its_guard_a_late_write_undoes_the_later_one() {
+    for (late, wrong) in [(DELETE, "ERR file not found\n"), (PUSH, "late")] {
+        let config = Config { mutant: Some(Mutant::Unguarded), ..Config::default() };
+        let (ring, leader, follower) = with_file(RingWorld::start(3, &config));
+        assert_eq!(overtake(ring, (leader, follower), late, "FILE PUSH 3 f\nnew")[1], wrong);
     }
 }
 
