@@ -91,7 +91,7 @@ pub struct AccessKey {
 
 /// Compares all bytes, so that the duration says nothing about the secret.
 pub(crate) fn is_same_secret(own: &[u8], given: &[u8]) -> bool {
-    own.len() == given.len() && own.iter().zip(given).fold(0, |differences, (a, b)| differences | (a ^ b)) == 0
+    subtle::ConstantTimeEq::ct_eq(own, given).into()
 }
 
 /// Returns the name in a key's text, or `None` if the text is no key.

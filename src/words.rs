@@ -92,7 +92,7 @@ pub fn percent_encoded(text: &str) -> String {
 }
 
 /// Replaces each `%` and its two hexadecimal digits by that byte. Any other `%` stays, and makes the flag false.
-#[cfg(any(feature = "http", feature = "ring"))]
+#[cfg(any(feature = "pages", feature = "ring"))]
 pub fn percent_decoded(mut text: &[u8]) -> (Vec<u8>, bool) {
     let (mut out, mut is_well_formed) = (Vec::with_capacity(text.len()), true);
     let digit = |byte: u8| char::from(byte).to_digit(16);

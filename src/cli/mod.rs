@@ -19,6 +19,8 @@ mod output_file;
 mod pages;
 pub mod payload;
 pub mod process;
+#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+mod progress;
 pub mod records;
 mod report;
 #[cfg(feature = "s3")]

@@ -11,6 +11,7 @@
 //! The order is `H S* (F D*)* E`. Numbers are little-endian. Length and checksum cover the tag and the content.
 //! Files are names and bytes, so a backup does not depend on how a ring stores them.
 
+use crate::cli::progress::styled_bar;
 use crate::protocol::replicated_log::ImageHead;
 use crate::service::ring::catalog::Labels;
 use serde::de::DeserializeOwned;
@@ -230,10 +231,7 @@ pub(super) fn verify(file: &File, progress: impl Fn(u64)) -> io::Result<Verified
 
 /// Returns a bar for `total` bytes. It shows only on a terminal, and never with `json`.
 pub(super) fn progress_bar(what: &'static str, total: u64, json: bool) -> indicatif::ProgressBar {
-    let bar = if json { indicatif::ProgressBar::hidden() } else { indicatif::ProgressBar::new(total) };
-    if let Ok(style) = indicatif::ProgressStyle::with_template("{prefix} {wide_bar} {bytes}/{total_bytes} ({eta})") {
-        bar.set_style(style);
-    }
+    let bar = styled_bar(Some(total), "{prefix} {wide_bar} {bytes}/{total_bytes} ({eta})", json);
     bar.with_prefix(what).with_finish(indicatif::ProgressFinish::AndClear)
 }
 

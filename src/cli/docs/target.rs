@@ -2,6 +2,7 @@
 
 use super::failed;
 use crate::cli::CliError;
+use crate::cli::progress::styled_bar;
 use crate::cli::serving::no_documents;
 use crate::cli::store_folder::{FolderClaim, Layout, await_cluster, check_addresses};
 use crate::cli::terminal::Terminal;
@@ -14,7 +15,7 @@ use crate::protocol::replicated_log::{
 };
 use crate::tls::Endpoint;
 use crate::transport::private;
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use indicatif::{ProgressBar, ProgressFinish};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -270,9 +271,7 @@ fn serves_others_only(node: &Running, timeout: Duration) -> bool {
 
 /// Returns a progress bar for `total` bytes, which disappears when it is dropped.
 fn loading_bar(total: u64, is_hidden: bool) -> ProgressBar {
-    let style = ProgressStyle::with_template("loading the store {wide_bar} {percent} %");
-    let bar = if is_hidden { ProgressBar::hidden() } else { ProgressBar::new(total) };
-    bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar())).with_finish(ProgressFinish::AndClear)
+    styled_bar(Some(total), "loading the store {wide_bar} {percent} %", is_hidden).with_finish(ProgressFinish::AndClear)
 }
 
 impl StoreTarget<'_> {

@@ -2,7 +2,8 @@
 
 use crate::cli::CliError;
 use crate::cli::output_file::{OutputFile, unwritten};
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use crate::cli::progress::styled_bar;
+use indicatif::ProgressBar;
 use serde_json::Value;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
@@ -10,21 +11,11 @@ use std::path::{Path, PathBuf};
 
 /// Creates a progress bar on standard error. The bar is shown only on a terminal, and never with `json`.
 pub(super) fn progress(total: Option<u64>, what: &'static str, json: bool) -> ProgressBar {
-    let bar = match total {
-        Some(total) => ProgressBar::new(total),
-        None => ProgressBar::no_length(),
-    };
-    if json {
-        bar.set_draw_target(ProgressDrawTarget::hidden());
-    }
     let template = match total {
         Some(_) => "{prefix} {wide_bar} {bytes}/{total_bytes} {msg} ({eta})",
         None => "{prefix} {spinner} {human_pos} documents {per_sec}",
     };
-    if let Ok(style) = ProgressStyle::with_template(template) {
-        bar.set_style(style);
-    }
-    bar.with_prefix(what).with_finish(indicatif::ProgressFinish::AndClear)
+    styled_bar(total, template, json).with_prefix(what).with_finish(indicatif::ProgressFinish::AndClear)
 }
 
 /// Returns the JSON text of the document in an element of a page; see [`HttpResponse::page`](crate::http::client::HttpResponse::page).

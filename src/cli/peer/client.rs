@@ -4,6 +4,7 @@ use super::commands::PeerCommand;
 use super::delivery::Delivery;
 use super::lists::{count, relative, route};
 use super::socket::HOW_TO_CONTINUE;
+use crate::cli::progress::styled_bar;
 use crate::runtime::stop_signals::on_stop_signal;
 
 use super::socket::{self, ControlMessage, ControlRequest, Ready};
@@ -13,7 +14,7 @@ use crate::cli::{CliError, INTERRUPTED};
 use crate::node::sharing::PeerOptions;
 use crate::service::sharing::records::{PIECE_BYTES, PIECES_MAX, Terms};
 use crate::service::sharing::sealed_file::read_terms;
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
@@ -127,8 +128,7 @@ fn show_messages(
 }
 
 fn progress_bar(bytes: u64) -> ProgressBar {
-    let style = ProgressStyle::with_template("{bar:30} {bytes}/{total_bytes} {msg}, {eta} left");
-    ProgressBar::new(bytes).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
+    styled_bar(Some(bytes), "{bar:30} {bytes}/{total_bytes} {msg}, {eta} left", false)
 }
 
 fn lost(_: impl std::error::Error) -> CliError {

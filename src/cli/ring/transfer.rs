@@ -2,6 +2,7 @@
 
 use super::part_copy::PartCopy;
 use super::target::RingTarget;
+use crate::cli::progress::styled_bar;
 use crate::cli::scratch_file;
 use crate::cli::{free_name, output_file};
 use crate::ring_client::Client;
@@ -11,7 +12,7 @@ use crate::service::ring::text::client_replies::{FileStat, PushReceipt};
 use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, RingRequest};
 use crate::words::{counted, form};
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
+use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -25,9 +26,7 @@ pub(super) fn progress(total: Option<u64>, what: impl Display, json: bool) -> Pr
         Some(_) => "{prefix} {wide_bar} {msg} {bytes}/{total_bytes} {bytes_per_sec} ({eta})",
         None => "{prefix} {bytes} {bytes_per_sec}",
     };
-    let target = if json { ProgressDrawTarget::hidden() } else { ProgressDrawTarget::stderr() };
-    let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
-    let bar = ProgressBar::with_draw_target(total, target).with_style(style);
+    let bar = styled_bar(total, template, json);
     bar.with_prefix(what.to_string()).with_finish(ProgressFinish::AndClear)
 }
 

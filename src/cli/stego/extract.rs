@@ -1,6 +1,5 @@
 //! `nodewright stego extract`.
 
-use super::page::base64;
 use super::{FormatArg, LimitArgs, files, for_each, not_found, refused, session};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
@@ -141,7 +140,7 @@ fn finish(args: &Args, image: &Path, found: Extracted, place: Option<PathBuf>) -
         if out.is_none() {
             match std::str::from_utf8(payload.bytes()) {
                 Ok(text) => object["text"] = text.into(),
-                Err(_) => object["base64"] = base64(payload.bytes()).into(),
+                Err(_) => object["base64"] = data_encoding::BASE64.encode(payload.bytes()).into(),
             }
         }
         return Ok(object.to_string());

@@ -1,6 +1,8 @@
 //! The report as a self-contained HTML page: cover, result and changed bits side by side.
 
 use crate::service::stego::{Cover, Detection, Error, ImageLimits, ImageReport, Output, changed_bits};
+use crate::words::escape;
+use data_encoding::BASE64;
 
 const STYLE: &str = "\
 :root{color-scheme:light dark}body{font:15px/1.5 system-ui,sans-serif;margin:2rem auto;max-width:110rem;padding:0 1rem}\
@@ -25,7 +27,7 @@ pub(super) fn page(
     };
     let changed = changed_bits(image, &cover, limits)?.write(Output::Fast)?;
     let figure = |caption: &str, png: &[u8]| {
-        let data = base64(png);
+        let data = BASE64.encode(png);
         format!(
             "<figure><img alt=\"{caption}\" src=\"data:image/png;base64,{data}\"><figcaption>{caption}</figcaption></figure>\n"
         )
@@ -40,7 +42,7 @@ pub(super) fn page(
         report.cover.iter().map(|seen| row("cover", seen)).chain([row("result", &report.image)]).collect();
     let (changed, percent) = (report.changed.unwrap_or(0), report.changed_percent.unwrap_or(0.0));
     let psnr = report.psnr_db.map_or("no difference".into(), |db| format!("PSNR {db:.2} dB"));
-    let title = escaped(name);
+    let title = escape(name);
     let (width, height, samples) = (report.width, report.height, report.samples);
     Ok(format!(
         "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\">\n\
@@ -51,41 +53,4 @@ pub(super) fn page(
          <p>Estimates, not proofs: a natural image gives small values, a noisy or saturated one any.</p>\n</html>\n",
         figures.concat()
     ))
-}
-
-fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
-}
-
-/// RFC 4648, section 4.
-pub(super) fn base64(bytes: &[u8]) -> String {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let byte = |at: usize| u32::from(group.get(at).copied().unwrap_or(0));
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for at in 0..4 {
-            let letter = LETTERS[(bits >> (18 - 6 * at) & 63) as usize];
-            text.push(if at <= group.len() { letter.into() } else { '=' });
-        }
-    }
-    text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// RFC 4648, section 10.
-    #[test]
-    fn base64_is_the_standards() {
-        let known =
-            [("", ""), ("f", "Zg=="), ("fo", "Zm8="), ("foo", "Zm9v"), ("foob", "Zm9vYg=="), ("foobar", "Zm9vYmFy")];
-        known.into_iter().for_each(|(plain, text)| assert_eq!(base64(plain.as_bytes()), text));
-    }
-
-    #[test]
-    fn names_do_not_become_markup() {
-        assert_eq!(escaped("<a b=\"&\">"), "&lt;a b=&quot;&amp;&quot;&gt;");
-    }
 }

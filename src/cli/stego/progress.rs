@@ -1,9 +1,10 @@
 //! Progress of a client: a bar on a terminal, else a line from time to time.
 
 use super::send_report::SentRequest;
+use crate::cli::progress::styled_bar;
 use crate::cli::terminal::Terminal;
 use flume::{Receiver, RecvTimeoutError};
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use std::time::{Duration, Instant};
 
 /// Interval between progress lines if no bar is shown.
@@ -23,10 +24,7 @@ pub(super) struct SendProgress<'t> {
 impl<'t> SendProgress<'t> {
     /// Starts the progress display.
     pub(super) fn new(total: u64, terminal: &'t Terminal) -> Self {
-        let bar = ProgressBar::new(total);
-        if let Ok(style) = ProgressStyle::with_template("{bar:40} {pos}/{len} {msg} {elapsed}") {
-            bar.set_style(style);
-        }
+        let bar = styled_bar(Some(total), "{bar:40} {pos}/{len} {msg} {elapsed}", false);
         bar.enable_steady_tick(TICK);
         if bar.is_hidden() {
             terminal.complain(&format!("sending {total} requests"));

@@ -1,5 +1,7 @@
 //! Decodes queries and forms (`application/x-www-form-urlencoded`).
 
+use crate::words::percent_decoded;
+
 /// Maximum number of decoded fields. The limit keeps a large body from becoming many allocations.
 const FIELDS_MAX: usize = 4096;
 
@@ -28,17 +30,7 @@ impl Fields {
     }
 }
 
-fn decode(mut encoded: &[u8]) -> String {
-    let mut bytes = Vec::new();
-    while let Some(&first) = encoded.first() {
-        let digit = |at: usize| u8::try_from(char::from(*encoded.get(at)?).to_digit(16)?).ok();
-        let (byte, length) = match (first, digit(1), digit(2)) {
-            (b'%', Some(high), Some(low)) => (high * 16 + low, 3),
-            (b'+', ..) => (b' ', 1),
-            _ => (first, 1),
-        };
-        bytes.push(byte);
-        encoded = &encoded[length..];
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+fn decode(encoded: &[u8]) -> String {
+    let spaced = Vec::from_iter(encoded.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }));
+    String::from_utf8_lossy(&percent_decoded(&spaced).0).into_owned()
 }
