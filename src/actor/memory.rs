@@ -96,7 +96,7 @@ fn recalled<A: Actor>(kept: &Bytes) -> Outcome {
         Err(panic) => format!("has caused a panic: {}", panic_text(&*panic)),
     };
     Outcome::Failed(format!(
-        "the request is done, but the answer that an earlier program has kept {why}: give new names their old `alias`"
+        "the request is done, but the answer that an earlier program has kept {why}. Ask the actor for its state, or run that program"
     ))
 }
 

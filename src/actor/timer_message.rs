@@ -1,26 +1,38 @@
 //! The stored bytes of a durable timer's message, of a stored message and of a kept answer. Each may outlive its program.
 //!
 //! Compact bytes only number the variants, so a later program with one more variant could read another message. They
-//! get a second copy with names:
+//! get a second copy with names, or else a hash of the value with its names:
 //!
 //! ```text
 //!   [compact] [self-describing] [its length 4] [hash of the timer's id and all earlier bytes 8]
+//!   [compact] [fingerprint 8]   [all ones 4]   [the same]
 //! ```
 //!
 //! Version 0.2 writes and reads only the first part.
 
 use super::wire::{BODY_BYTES_MAX, hash, mix};
-use nodewright::machine::{decode_whole, encode_whole};
+use nodewright::machine::{decode_whole, encode_whole, fingerprint};
 use nodewright::{Encoding, EncodingError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// A larger copy is left out, so that a message which fits the limits by itself still does.
 const COPY_BYTES_MAX: usize = 64 << 10;
+/// Each call with a key keeps an answer, so larger copies would use up the budget of stored bytes.
+const ANSWER_COPY_BYTES_MAX: usize = 256;
 const TAIL_BYTES: usize = 12;
+/// Stands for the length behind a fingerprint.
+const HAS_FINGERPRINT: u32 = u32::MAX;
 /// Stands for the id of a stored message, which gets its own only after it is encoded.
 pub(super) const STORED_MESSAGE: u128 = 0;
 const KEPT_ANSWER: u128 = 1;
+
+/// What tells the meaning of compact bytes.
+enum Names<'a> {
+    Copy(&'a [u8]),
+    Fingerprint(u64),
+    Unknown,
+}
 
 /// Encodes the message of the timer `id`.
 pub(super) fn encode<M: Serialize + DeserializeOwned + 'static>(
@@ -31,17 +43,32 @@ pub(super) fn encode<M: Serialize + DeserializeOwned + 'static>(
     if encoding != Encoding::Compact {
         return encode_whole(message);
     }
-    Ok(with_copy(encoding.to_bytes(message)?, id, message))
+    Ok(with_names(encoding.to_bytes(message)?, id, message, COPY_BYTES_MAX))
 }
 
-fn with_copy<M: Serialize + DeserializeOwned>(mut bytes: Vec<u8>, id: u128, message: &M) -> Vec<u8> {
-    if bytes.len() + TAIL_BYTES + COPY_BYTES_MAX > BODY_BYTES_MAX {
+/// Adds the names to the compact bytes of an answer that is kept for an idempotency key.
+pub(super) fn kept_answer<T: Serialize + DeserializeOwned>(compact: &[u8], answer: &T) -> Vec<u8> {
+    with_names(compact.into(), KEPT_ANSWER, answer, ANSWER_COPY_BYTES_MAX)
+}
+
+fn with_names<M: Serialize + DeserializeOwned>(mut bytes: Vec<u8>, id: u128, value: &M, copy_max: usize) -> Vec<u8> {
+    let Some(room) = BODY_BYTES_MAX.checked_sub(bytes.len() + TAIL_BYTES).filter(|room| *room >= 8) else {
         return bytes;
-    }
-    // Some types have only a compact form. They get a tail too, so that a user's bytes are never taken for one.
-    let copy = encode_whole(message).ok().filter(|copy| copy.len() <= COPY_BYTES_MAX).unwrap_or_default();
-    bytes.extend_from_slice(&copy);
-    bytes.extend((copy.len() as u32).to_le_bytes());
+    };
+    let copy = (bytes.len() <= copy_max).then(|| encode_whole(value).ok()).flatten();
+    let (names, length) = match copy.filter(|copy| copy.len() <= copy_max.min(room)) {
+        Some(copy) => {
+            let length = copy.len() as u32;
+            (copy, length)
+        }
+        // Each decoding of some types differs. They get a tail too, so that a user's bytes are never taken for one.
+        None => match fingerprint(value).ok().filter(|own| by_order::<M>(&bytes, *own).is_ok()) {
+            Some(own) => (own.to_le_bytes().into(), HAS_FINGERPRINT),
+            None => (Vec::new(), 0),
+        },
+    };
+    bytes.extend(names);
+    bytes.extend(length.to_le_bytes());
     bytes.extend(check(id, &bytes));
     bytes
 }
@@ -55,41 +82,53 @@ pub(super) fn decode<M: Serialize + DeserializeOwned + 'static>(
     if encoding != Encoding::Compact {
         return decode_whole(bytes);
     }
-    match split(id, bytes).unwrap_or((bytes, &[])) {
-        (compact, []) => encoding.from_bytes(compact),
-        (_, copy) => decode_whole(copy),
+    match split(id, bytes) {
+        (_, Names::Copy(copy)) => decode_whole(copy),
+        (compact, Names::Fingerprint(stored)) => by_order(compact, stored),
+        (compact, Names::Unknown) => encoding.from_bytes(compact),
     }
 }
 
-/// Adds a copy to the compact bytes of an answer that is kept for an idempotency key.
-pub(super) fn kept_answer<T: Serialize + DeserializeOwned>(compact: &[u8], answer: &T) -> Vec<u8> {
-    with_copy(compact.into(), KEPT_ANSWER, answer)
-}
-
-/// Returns the compact bytes that this program would give a [kept answer](kept_answer). The error is the cause.
+/// Returns the compact bytes that this program would give a [kept answer](kept_answer).
 pub(super) fn recalled_answer<T: Serialize + DeserializeOwned>(kept: &[u8]) -> Result<Vec<u8>, EncodingError> {
-    let (compact, copy) = split(KEPT_ANSWER, kept).unwrap_or((kept, &[]));
-    if copy.is_empty() {
-        return Ok(compact.into());
-    }
     let again = |answer: T| Encoding::Compact.to_bytes(&answer);
-    decode_whole(copy).and_then(again).or_else(|why| {
-        // A newer program may have appended a field, which its callers read.
-        let known = Encoding::SelfDescribing.from_bytes(copy).and_then(again);
-        known.is_ok_and(|known| compact.starts_with(&known)).then(|| compact.into()).ok_or(why)
-    })
+    match split(KEPT_ANSWER, kept) {
+        (compact, Names::Copy(copy)) => decode_whole(copy).and_then(again).or_else(|why| {
+            // A newer program may have appended a field, which its callers read.
+            let known = Encoding::SelfDescribing.from_bytes(copy).and_then(again);
+            known.is_ok_and(|known| compact.starts_with(&known)).then(|| compact.into()).ok_or(why)
+        }),
+        (compact, Names::Fingerprint(stored)) => by_order::<T>(compact, stored).map(|_| compact.into()),
+        (compact, Names::Unknown) => Ok(compact.into()),
+    }
+}
+
+/// Decodes compact bytes, if that gives the value with the `stored` fingerprint.
+fn by_order<T: Serialize + DeserializeOwned>(compact: &[u8], stored: u64) -> Result<T, EncodingError> {
+    let value = Encoding::Compact.from_bytes(compact)?;
+    let why = "it was stored from a type with other names, or with another order of its fields or variants";
+    if fingerprint(&value)? == stored { Ok(value) } else { Err(EncodingError::Decode(why.into())) }
 }
 
 /// Returns the self-describing copy of compact bytes. It may be empty.
 pub(super) fn copy(id: u128, bytes: &[u8]) -> &[u8] {
-    split(id, bytes).unwrap_or_default().1
+    if let (_, Names::Copy(copy)) = split(id, bytes) { copy } else { &[] }
 }
 
-/// Returns the compact bytes and their copy; `None` if there is no tail.
-fn split(id: u128, bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (checked, _) = bytes.split_last_chunk().filter(|(checked, stored)| **stored == check(id, checked))?;
-    let (both, length) = checked.split_last_chunk()?;
-    both.split_at_checked(both.len().checked_sub(u32::from_le_bytes(*length) as usize)?)
+/// Returns the compact bytes, and what their tail says.
+fn split(id: u128, bytes: &[u8]) -> (&[u8], Names<'_>) {
+    let with_tail = || {
+        let (checked, _) = bytes.split_last_chunk().filter(|(checked, stored)| **stored == check(id, checked))?;
+        let (both, length) = checked.split_last_chunk()?;
+        match u32::from_le_bytes(*length) {
+            0 => Some((both, Names::Unknown)),
+            HAS_FINGERPRINT => both.split_last_chunk().map(|it| (it.0, Names::Fingerprint(u64::from_le_bytes(*it.1)))),
+            length => {
+                both.split_at_checked(both.len().checked_sub(length as usize)?).map(|it| (it.0, Names::Copy(it.1)))
+            }
+        }
+    };
+    with_tail().unwrap_or((bytes, Names::Unknown))
 }
 
 fn check(id: u128, bytes: &[u8]) -> [u8; 8] {
@@ -138,6 +177,28 @@ mod tests {
         assert!(recalled_answer::<Option<u8>>(&kept).is_err());
         assert_eq!(recalled_answer::<Swapped>(&[1, 5]), Ok(vec![1, 5]), "version 0.2 keeps no names");
         assert_eq!(recalled_answer::<Old>(&kept_answer(&[7, 1], &New { paid: 7, fee: 1 })), Ok(vec![7, 1]));
+    }
+
+    #[test]
+    fn a_value_without_a_copy_is_refused_by_a_type_with_another_order() {
+        #[derive(Serialize, serde::Deserialize)]
+        enum Swapped<T> {
+            Err(T),
+            Ok(T),
+        }
+        fn check<T: Serialize + DeserializeOwned + PartialEq + 'static>(content: T) {
+            let value = Ok::<T, T>(content);
+            let timer = encode(Encoding::Compact, 7, &value).expect("bytes");
+            assert!(decode::<Result<T, T>>(Encoding::Compact, 7, &timer).is_ok_and(|it| it == value));
+            assert!(decode::<Swapped<T>>(Encoding::Compact, 7, &timer).is_err());
+            let compact = Encoding::Compact.to_bytes(&value).expect("bytes");
+            let kept = kept_answer(&compact, &value);
+            assert_eq!(kept.len(), compact.len() + 20);
+            assert_eq!(recalled_answer::<Result<T, T>>(&kept), Ok(compact));
+            assert!(recalled_answer::<Swapped<T>>(&kept).is_err());
+        }
+        check(vec![Some(Ok::<u8, u8>(1)); 20_000]);
+        check(Some(None::<u8>));
     }
 
     #[test]
