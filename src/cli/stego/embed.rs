@@ -1,6 +1,6 @@
 //! `nodewright stego embed`.
 
-use super::{FormatArg, LimitArgs, covers, earlier_results, files, for_each, refused, session};
+use super::{EachImage, FormatArg, LimitArgs, covers, earlier_results, files, for_each, refused, session};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::lsb::{Bits, Channels};
@@ -169,7 +169,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let keeps_earlier = folder.is_some() && !args.force;
     if !args.over || covers.len() == 1 {
         let mut places = places.iter();
-        return for_each(&covers, args.json, terminal, &mut |cover| {
+        return for_each(&covers, args.json, EachImage::WritesFiles, terminal, &mut |cover| {
             let (place, file) = (places.next().cloned().unwrap_or_default(), covers::read(cover, args.first_frame)?);
             let hidden = embed(&file.bytes, &payload, &options, session.as_mut(), &mut random);
             let mut hidden = hidden.map_err(|error| explained(&error, &[&file.bytes], &options))?;

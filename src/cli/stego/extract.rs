@@ -1,6 +1,6 @@
 //! `nodewright stego extract`.
 
-use super::{FormatArg, LimitArgs, files, for_each, not_found, refused, session};
+use super::{EachImage, FormatArg, LimitArgs, files, for_each, not_found, refused, session};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::service::stego::{Error, ExtractOptions, Extracted, Format, PARTS_MISSING, Payload, extract, extract_over};
@@ -77,7 +77,8 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         }
         _ => Vec::new().into_iter(),
     };
-    for_each(&images, args.json, terminal, &mut |image| {
+    let effect = if args.out.is_some() { EachImage::WritesFiles } else { EachImage::OnlyPrints };
+    for_each(&images, args.json, effect, terminal, &mut |image| {
         let (place, file) = (places.next(), files::read(image)?);
         let found = extract(&file, &reading, session.as_mut()).map_err(|error| match error {
             Error::Options(PARTS_MISSING) => {

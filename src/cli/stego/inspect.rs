@@ -2,7 +2,7 @@
 
 use super::embed::{TRANSPARENT, channels};
 use super::page::page;
-use super::{FormatArg, LimitArgs, covers, files, for_each, not_found, refused};
+use super::{EachImage, FormatArg, LimitArgs, covers, files, for_each, not_found, refused};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::lsb::{Bits, Channels};
@@ -87,37 +87,51 @@ pub(super) fn capacity(args: &CapacityArgs, terminal: &Terminal) -> Result<(), C
         limits: args.limits.limits(),
         ..EmbedOptions::default()
     };
-    for_each(&files::expand(&args.covers, files::Wanted::Covers, terminal)?, args.json, terminal, &mut |cover| {
-        let image = covers::read(cover, args.first_frame)?.bytes;
-        let bytes = stego::capacity(&image, &options).map_err(|error| refused(&error))?;
-        let name = files::shown(cover);
-        Ok(match args.json {
-            true => json!({ "image": name, "status": "done", "format": options.format, "capacity_bytes": bytes })
-                .to_string(),
-            false if stego::is_mostly_transparent(&image, &options) => format!("{name}: {bytes} bytes; {TRANSPARENT}"),
-            false => format!("{name}: {bytes} bytes"),
-        })
-    })
+    for_each(
+        &files::expand(&args.covers, files::Wanted::Covers, terminal)?,
+        args.json,
+        EachImage::OnlyPrints,
+        terminal,
+        &mut |cover| {
+            let image = covers::read(cover, args.first_frame)?.bytes;
+            let bytes = stego::capacity(&image, &options).map_err(|error| refused(&error))?;
+            let name = files::shown(cover);
+            Ok(match args.json {
+                true => json!({ "image": name, "status": "done", "format": options.format, "capacity_bytes": bytes })
+                    .to_string(),
+                false if stego::is_mostly_transparent(&image, &options) => {
+                    format!("{name}: {bytes} bytes; {TRANSPARENT}")
+                }
+                false => format!("{name}: {bytes} bytes"),
+            })
+        },
+    )
 }
 
 pub(super) fn probe(args: &ProbeArgs, terminal: &Terminal) -> Result<(), CliError> {
-    for_each(&files::expand(&args.images, files::Wanted::Payloads, terminal)?, args.json, terminal, &mut |image| {
-        let file = files::read(image)?;
-        let found = stego::probe(&file, &args.limits.limits()).map_err(|error| not_found(&error, &file))?;
-        let name = files::shown(image);
-        if args.json {
-            return Ok(json!({ "image": name, "status": "done", "found": found }).to_string());
-        }
-        let (bytes, (part, of)) = (found.bytes, found.part);
-        let what = match found.format {
-            Format::Raw => format!("perhaps raw: its first 32 bits are a length that fits, {bytes} bytes"),
-            _ => format!(
-                "boxed, {bytes} bytes as stored, {} bits of {}, part {part} of {of}",
-                found.bits, found.channels
-            ),
-        };
-        Ok(format!("{name}: {what}"))
-    })
+    for_each(
+        &files::expand(&args.images, files::Wanted::Payloads, terminal)?,
+        args.json,
+        EachImage::OnlyPrints,
+        terminal,
+        &mut |image| {
+            let file = files::read(image)?;
+            let found = stego::probe(&file, &args.limits.limits()).map_err(|error| not_found(&error, &file))?;
+            let name = files::shown(image);
+            if args.json {
+                return Ok(json!({ "image": name, "status": "done", "found": found }).to_string());
+            }
+            let (bytes, (part, of)) = (found.bytes, found.part);
+            let what = match found.format {
+                Format::Raw => format!("perhaps raw: its first 32 bits are a length that fits, {bytes} bytes"),
+                _ => format!(
+                    "boxed, {bytes} bytes as stored, {} bits of {}, part {part} of {of}",
+                    found.bits, found.channels
+                ),
+            };
+            Ok(format!("{name}: {what}"))
+        },
+    )
 }
 
 pub(super) fn report(args: &ReportArgs, terminal: &Terminal) -> Result<(), CliError> {

@@ -182,11 +182,20 @@ fn word(status: u8) -> &'static str {
     }
 }
 
+/// What a command does with each image.
+#[derive(Clone, Copy, PartialEq)]
+enum EachImage {
+    OnlyPrints,
+    /// The work goes on if nobody reads the report.
+    WritesFiles,
+}
+
 /// Calls `each` for every image, even after a failure, and prints the text that it returns. The first failure
 /// determines the status. Shows a progress bar on a terminal if there are several images.
 fn for_each(
     images: &[PathBuf],
     json: bool,
+    effect: EachImage,
     terminal: &Terminal,
     each: &mut dyn FnMut(&PathBuf) -> Result<String, CliError>,
 ) -> Result<(), CliError> {
@@ -199,7 +208,10 @@ fn for_each(
         on_stop_signal(stop).map_err(CliError::failed)?;
     }
     let (mut outcomes, mut first) = (Outcomes::new(images.len(), "file"), None);
-    for image in images.iter().take_while(|_| interrupts.is_empty() && !terminal.has_failed()) {
+    for image in images
+        .iter()
+        .take_while(|_| interrupts.is_empty() && (effect == EachImage::WritesFiles || !terminal.has_failed()))
+    {
         let (name, outcome) = (files::shown(image), each(image));
         first = first.or(outcome.as_ref().err().map(|failure| failure.status));
         bar.suspend(|| {

@@ -56,6 +56,14 @@ fn a_result_is_written_through_and_replaces_only_the_named_file() {
         (r#"docs add jobs '{"task":"pay"}' --create > /dev/full"#, 6, "changes were made"),
         ("docs find-and-delete jobs {} > /dev/full", 6, r#""task":"pay""#),
         ("ring push note --name second > /dev/full", 6, "changes were made"),
+        ("! docs import notes <(echo '{}'; echo '{') --json > /dev/full", 0, "--from"),
+        (
+            "mkdir covers && for at in 1 2 3 4; do cp cover.png covers/$at.png; done
+             nodewright stego embed covers --text kept --out filled | true
+             nodewright stego extract filled --out found | true; echo $(ls filled | wc -l) and $(ls found | wc -l)",
+            0,
+            "4 and 4",
+        ),
         ("nodewright --help > /dev/full", 1, "No space"),
         ("docs watch notes --state | head -1", 0, "kept"),
         ("head -c 1000000 /dev/zero | ring push - --name big && ring pull big -o - | true", 141, ""),

@@ -462,9 +462,12 @@ impl Import<'_> {
             report["line"] = at.line.into();
             report["column"] = at.column.into();
             report["why"] = why.into();
-            (report["key"], report["key_until"]) = (key.into(), until.into());
+            (report["key"], report["key_until"]) = (key.clone().into(), until.clone().into());
             self.terminal.json(&report);
-            return CliError { status, message: String::new() };
+            // Otherwise, only the text can tell how to continue.
+            if !self.terminal.has_failed() {
+                return CliError { status, message: String::new() };
+            }
         }
         self.explain();
         let progress = format!("{done} documents before line {next} are imported");

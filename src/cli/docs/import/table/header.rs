@@ -89,9 +89,16 @@ pub(super) fn first_data(header: &Row) -> Option<&str> {
     header.filled().find(|cell| is_value(cell) && (!is_year(cell) || is_alone)).filter(|_| header.cells[0] != ID)
 }
 
-/// Returns whether a year stands above years, or an address for mail above others.
+/// Returns whether a year stands above years, or an address for mail or a code above others.
 pub(super) fn may_be_data(header: &Row, body: &[Row]) -> bool {
     differs(header, body, |cell, below| is_year(cell) && is_year(below) || cell.contains('@') && below.contains('@'))
+        || differs(header, body, |cell, below| code_signs(cell).is_some_and(|signs| code_signs(below) == Some(signs)))
+}
+
+/// Returns the signs between the letters and digits of a code, such as a time, a UUID or `$5.00`.
+fn code_signs(cell: &str) -> Option<String> {
+    let signs: String = cell.chars().filter(|it| !it.is_alphanumeric() && !" _".contains(*it)).collect();
+    (cell.chars().filter(char::is_ascii_digit).count() > 2 && !signs.is_empty()).then_some(signs)
 }
 
 /// Years are usual names of columns.

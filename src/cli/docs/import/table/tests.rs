@@ -353,3 +353,17 @@ fn any_text_passes_through_quotes_escapes_and_comments() {
         assert!(found == documents && report.contains("5 comments"), "seed {seed}: {text}{found:?}{report}");
     }
 }
+
+#[test]
+fn a_first_row_with_the_codes_of_the_next_rows_gets_a_note() {
+    for (first, next, is_noted) in [
+        ("2024-01-02T10:00:00+01", "2024-01-03T11:30:00+01", true),
+        ("6f9619ff-8b86-d011-b42d-00c04fc964ff", "123e4567-e89b-12d3-a456-426614174000", true),
+        ("$5.00", "$17.50", true),
+        ("price (2024)", "$17.50", false),
+        ("id_2024", "id_4711", false),
+    ] {
+        let (_, report) = read(format!("{first},login\n{next},logout\n{next},login\n"), "").expect("a table");
+        assert_eq!(report.contains("looks like data"), is_noted, "{first}: {report}");
+    }
+}
