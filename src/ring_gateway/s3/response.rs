@@ -10,6 +10,7 @@ use http_body_util::channel::Channel;
 use hyper::{StatusCode, header};
 use std::fmt::Display;
 use std::time::Duration;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 pub(super) type Response = hyper::Response<ResponseBody>;
@@ -50,13 +51,18 @@ pub(super) fn of_error(error: &S3Error) -> Response {
 /// waiting. An error then stands in the body, as S3 defines it for copies and completions.
 pub(super) async fn patiently(work: impl Future<Output = S3Result<Xml>> + Send + 'static) -> S3Result<Response> {
     let mut work = Box::pin(work);
-    if let Ok(result) = timeout(STATUS_WITHIN, &mut work).await {
-        return result.map(of_xml);
+    match timeout(STATUS_WITHIN, &mut work).await {
+        Ok(result) => result.map(of_xml),
+        Err(_) => Ok(with_spaces(work)),
     }
+}
+
+fn with_spaces(mut work: impl Future<Output = S3Result<Xml>> + Send + Unpin + 'static) -> Response {
     let (mut sender, body) = Channel::new(1);
-    tokio::spawn(async move {
+    // The body owns the task. So the work ends with its client at once, and cannot undo that client's next write.
+    let mut task = JoinSet::new();
+    task.spawn(async move {
         let mut filler = DECLARATION;
-        // The work ends with its client.
         while sender.send_data(Bytes::from_static(filler.as_bytes())).await.is_ok() {
             if let Ok(result) = timeout(SPACE_PAUSE, &mut work).await {
                 let text = result.unwrap_or_else(|error| error_xml(&error)).into_text();
@@ -65,7 +71,11 @@ pub(super) async fn patiently(work: impl Future<Output = S3Result<Xml>> + Send +
             filler = " ";
         }
     });
-    Ok(with_xml(body.boxed_unsync()))
+    let keeping_task = move |frame| {
+        let _owned = &task;
+        frame
+    };
+    with_xml(body.map_frame(keeping_task).boxed_unsync())
 }
 
 /// Formats milliseconds since 1970 for XML. Clients compare it with `Last-Modified`, which has whole seconds.
@@ -76,4 +86,27 @@ pub(super) fn timestamp(ms: u64) -> impl Display {
 /// Returns the one owner of everything.
 pub(super) fn owner(element: &'static str) -> Xml {
     Xml::new(element).with("ID", "nodewright").with("DisplayName", "nodewright")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_work_ends_with_its_body_before_the_next_space() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+        runtime.block_on(async {
+            let (running, watched) = flume::bounded::<()>(0);
+            let mut response = with_spaces(Box::pin(async move {
+                let _running = running;
+                std::future::pending().await
+            }));
+            assert!(response.body_mut().frame().await.is_some() && !watched.is_disconnected());
+            drop(response);
+            for _ in 0..10 {
+                tokio::task::yield_now().await;
+            }
+            assert!(watched.is_disconnected());
+        });
+    }
 }

@@ -89,6 +89,10 @@ impl Cluster {
         node
     }
 
+    pub(crate) fn pid(&self, node: usize) -> rustix::process::Pid {
+        rustix::process::Pid::from_child(self.nodes[node].as_ref().expect("it runs"))
+    }
+
     /// As `kill -9` does.
     pub(crate) fn kill(&mut self, node: usize) {
         if let Some(mut child) = self.nodes[node].take() {

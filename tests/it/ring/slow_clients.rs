@@ -1,10 +1,11 @@
 //! Clients that pause during a transfer must not block other clients, and can finish the transfer later.
 
 use super::cluster::{Cluster, content};
+use rustix::process::{Signal, kill_process};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 /// More clients than the node allows to hold buffers at the same time.
 const SLOW: usize = 8;
@@ -53,32 +54,34 @@ fn slow_pushes_keep_nobody_waiting_and_are_stored() {
 }
 
 #[test]
-fn long_pushes_take_turns_with_a_new_one() {
+fn long_pushes_take_turns() {
+    const MIB_MAX: u64 = 64;
     let ring = Cluster::start(3, &[]);
     ring.stores(0, "first", b"the ring is up");
-    let (block, has_ended) = (content(1 << 20), AtomicBool::new(false));
-    let (running, all_running) = mpsc::channel();
+    let (block, sent) = (content(1 << 20), [const { AtomicU64::new(0) }; 12]);
+    let all = || sent.iter().map(|mib| mib.load(Ordering::Relaxed));
+    // The sockets of a push that waits take less than 12 MiB.
+    let goes_on = || all().any(|mib| mib < 12) && all().all(|mib| mib < MIB_MAX);
+    let pushers = sent.each_ref().map(|_| ring.connect(0));
     std::thread::scope(|scope| {
-        let push = |number| {
-            let (mut pusher, running) = (ring.connect(0), running.clone());
-            let (block, has_ended) = (&block, &has_ended);
+        for (number, (mut pusher, sent)) in pushers.iter().zip(&sent).enumerate() {
+            let block = &block;
             scope.spawn(move || {
-                pusher.write_all(format!("FILE PUSH {} long-{number}\n", 1 << 29).as_bytes()).expect("taken");
-                (0..500).any(|sent| {
-                    pusher.write_all(block).expect("taken");
-                    // That is more than the sockets hold.
-                    if sent == 12 {
-                        running.send(()).expect("the test waits");
-                    }
-                    has_ended.load(Ordering::Relaxed)
-                })
-            })
-        };
-        let long: Vec<_> = (0..6).map(push).collect();
-        drop(running);
-        assert_eq!(all_running.iter().take(6).count(), 6);
-        ring.stores(0, "new", &content(2 << 20));
-        has_ended.store(true, Ordering::Relaxed);
-        assert!(long.into_iter().all(|pusher| pusher.join().expect("no panic")), "the new push has waited for an end");
+                pusher.write_all(format!("FILE PUSH {} long-{number}\n", 1 << 27).as_bytes()).expect("taken");
+                while goes_on() && pusher.write_all(block).is_ok() {
+                    sent.fetch_add(1, Ordering::Relaxed);
+                }
+            });
+        }
+        // With slow holders, no push gives up its place because it waits for its client.
+        let deadline = std::time::Instant::now() + Duration::from_secs(300);
+        while goes_on() && std::time::Instant::now() < deadline {
+            for signal in [Signal::STOP, Signal::CONT] {
+                [1, 2].into_iter().for_each(|node| kill_process(ring.pid(node), signal).expect("it runs"));
+                std::thread::sleep(Duration::from_millis(if signal == Signal::STOP { 90 } else { 30 }));
+            }
+        }
+        pushers.iter().for_each(|pusher| _ = pusher.shutdown(Shutdown::Both));
     });
+    assert!(all().all(|mib| mib >= 12), "a push has waited while another went on: {sent:?}");
 }

@@ -128,7 +128,7 @@ pub enum Command {
         labels: Labels,
         mtime_ms: u64,
     },
-    /// Applies an encoded command that has a [target](Command::target), unless that file has changed behind the index
+    /// Applies an encoded command that has a [target](Command::target), unless that has changed behind the index
     /// `seen`. A refusal for that reason leaves the command's push open. Needs level 3.
     Guarded {
         seen: u64,
@@ -137,10 +137,12 @@ pub enum Command {
 }
 
 impl Command {
-    /// Returns the file that a client's command changes, and what the client expects of it.
-    pub fn target(&self) -> Option<(&FileName, Option<ExpectedVersion>)> {
+    /// Returns what a client's command changes.
+    pub fn target(&self) -> Option<Target<'_>> {
         use Command::*;
-        Some(match self {
+        let (name, expected) = match self {
+            // The extents of a stream have no tag, and nobody replaces them.
+            AddExtent { upload, number, tag: Some(_), .. } => return Some(Target::Part(*upload, *number)),
             Store { file, .. }
             | StoreIn { file, .. }
             | CompleteUpload(Completion { file, .. })
@@ -150,7 +152,8 @@ impl Command {
             Undelete { name, .. } => (name, Some(ExpectedVersion::Nothing)),
             SetLabels { name, expected, .. } => (name, Some(ExpectedVersion::Version(*expected))),
             _ => return None,
-        })
+        };
+        Some(Target::File(name, expected))
     }
 
     pub fn needs_level_3(&self) -> bool {
@@ -165,6 +168,14 @@ impl Command {
                 | Guarded { .. }
         )
     }
+}
+
+/// See [`Command::target`].
+pub enum Target<'a> {
+    /// With what the client expects of it.
+    File(&'a FileName, Option<ExpectedVersion>),
+    /// The numbered part of an upload.
+    Part(PushId, u16),
 }
 
 /// The first byte of an encoded [`Command::Undelete`]. All later commands need its level, too.

@@ -3,10 +3,10 @@
 //! Older contents have a table of their own, so a page of the list costs the same however many files were deleted.
 //! Each change returns the contents that are gone for good; the caller removes their extents.
 
-use super::command::Refusal;
+use super::command::{Refusal, Target};
 use super::content::{Content, Labels};
 use super::query::{ListEntry, ListQuery, Totals};
-use super::table::{Rows, Table};
+use super::table::{Rows, Table, numbered_key};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::ExpectedVersion;
 use serde::{Deserialize, Serialize};
@@ -62,6 +62,14 @@ fn key(name: &FileName) -> &[u8] {
     name.as_str().as_bytes()
 }
 
+/// No name begins with a zero.
+pub(super) fn trace_key(target: &Target<'_>) -> Vec<u8> {
+    match *target {
+        Target::File(name, _) => key(name).into(),
+        Target::Part(upload, number) => [&[0], &numbered_key(upload, number)[..]].concat(),
+    }
+}
+
 fn older_key(name: &[u8], how: Displaced) -> Vec<u8> {
     [&[how as u8], name].concat()
 }
@@ -112,15 +120,19 @@ impl Files {
         Ok(older.into_iter().chain([found]).flatten().fold(at, |next, known| next.max(known.saturating_add(1))))
     }
 
-    /// Returns the version of the last change of this name, or 0 if it has left no trace.
-    pub(super) fn changed_at(&self, name: &FileName) -> u64 {
-        let older = [Displaced::Deleted, Displaced::Traced].map(|how| self.get_older(name, how));
-        older.into_iter().chain([self.get(name)]).flatten().map(|content| content.version).max().unwrap_or(0)
+    /// Returns the version of the last change of `target`, or 0 if that has left no trace.
+    pub(super) fn changed_at(&self, target: &Target<'_>) -> u64 {
+        let traced = self.older.get(&older_key(&trace_key(target), Displaced::Traced)).map(|older| older.content);
+        let contents = match target {
+            Target::File(name, _) => [self.get(name), self.get_older(name, Displaced::Deleted)],
+            Target::Part(..) => [None, None],
+        };
+        contents.into_iter().chain([traced]).flatten().map(|content| content.version).max().unwrap_or(0)
     }
 
-    /// Lets [`Files::changed_at`] know a change `until` that time.
-    pub(super) fn trace(&mut self, name: &FileName, version: u64, until: Option<u64>) {
-        self.keep(name, Displaced::Traced, Content { version, ..Content::default() }, until);
+    /// Lets [`Files::changed_at`] know a change `until` that time. The target is given by its [`trace_key`].
+    pub(super) fn trace(&mut self, target: &[u8], version: u64, until: Option<u64>) {
+        self.keep_under(target, Displaced::Traced, Content { version, ..Content::default() }, until);
     }
 
     /// Makes `content` current. The one before stays `until` that time, if there is one.
@@ -196,12 +208,16 @@ impl Files {
         content: Content,
         until: Option<u64>,
     ) -> Vec<Content> {
-        let mut gone = Vec::from_iter(self.take_older(key(name), how));
+        self.keep_under(key(name), how, content, until)
+    }
+
+    fn keep_under(&mut self, name: &[u8], how: Displaced, content: Content, until: Option<u64>) -> Vec<Content> {
+        let mut gone = Vec::from_iter(self.take_older(name, how));
         match until {
             None => gone.push(content),
             Some(until) => {
-                self.older.insert(&older_key(key(name), how), &OlderContent { content, until });
-                self.deadlines.insert(&deadline_key(key(name), how, until), &(until, how));
+                self.older.insert(&older_key(name, how), &OlderContent { content, until });
+                self.deadlines.insert(&deadline_key(name, how, until), &(until, how));
             }
         }
         gone

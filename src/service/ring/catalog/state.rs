@@ -3,11 +3,12 @@
 use super::calls::encoded;
 use super::changes::Changes;
 use super::command::{
-    Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement, UNDELETE_TAG,
+    Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement, Target,
+    UNDELETE_TAG,
 };
 use super::content::{Content, EXTENTS_MAX, Extent, File, Labels, are_valid_holders, size_of};
 use super::extents::Extents;
-use super::files::{Displaced, Files, Found};
+use super::files::{Displaced, Files, Found, trace_key};
 use super::multipart::{PartChoice, UploadPart};
 use super::nodes::Nodes;
 use super::open_pushes::{self, OpenPushes};
@@ -258,22 +259,30 @@ impl Catalog {
     // --- pushes and files ---
 
     fn guarded(&mut self, at: u64, seen: u64, command: Command) -> Decided {
-        let (name, expected) = command.target().map(|(name, it)| (name.clone(), it)).ok_or(Refusal::Invalid)?;
-        let changed_at = self.files.changed_at(&name);
-        // If the command's own condition fails, the client learns more from that.
-        let is_late = changed_at > seen && self.files.next_version(&name, expected, at).is_ok();
+        let target = command.target().ok_or(Refusal::Invalid)?;
+        let (changed_at, traced) = (self.files.changed_at(&target), trace_key(&target));
+        let is_late = changed_at > seen
+            && match target {
+                // A client that knows the last change has come after it. One whose condition fails learns more from that.
+                Target::File(name, expected) => {
+                    expected != Some(ExpectedVersion::Version(changed_at))
+                        && self.files.next_version(name, expected, at).is_ok()
+                }
+                Target::Part(..) => true,
+            };
         check(!is_late, Refusal::Overtaken(changed_at))?;
         let (needs_trace, deletes_any) = match command {
-            Command::Delete { undo_ms, .. } | Command::DeleteFolder { undo_ms, .. } => {
-                (undo_ms < TRACE_MS, expected.is_none())
-            }
-            Command::SetLabels { .. } => (true, false),
+            Command::Delete { undo_ms, expected, .. } => (undo_ms < TRACE_MS, expected.is_none()),
+            Command::DeleteFolder { undo_ms, .. } => (undo_ms < TRACE_MS, true),
+            Command::SetLabels { .. } | Command::AddExtent { .. } => (true, false),
             _ => (false, false),
         };
         let outcome = self.perform(at, command);
         // A client that deletes a missing file may be cleaning up after its failed push.
-        if outcome.as_ref().map_or_else(|why| deletes_any && *why == Refusal::NotFound, |_| needs_trace) {
-            self.files.trace(&name, at, self.until(TRACE_MS));
+        let needs_trace = outcome.as_ref().map_or_else(|why| deletes_any && *why == Refusal::NotFound, |_| needs_trace);
+        // Traces must not fill the catalog: deleting is the way to make room.
+        if needs_trace && self.bytes() < self.bytes_max / 4 * 3 {
+            self.files.trace(&traced, at, self.until(TRACE_MS));
         }
         outcome
     }

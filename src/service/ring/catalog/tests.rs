@@ -51,6 +51,10 @@ fn delete(text: &str) -> Command {
     Command::Delete { name: name(text), expected: None, undo_ms: UNDO_MS }
 }
 
+fn guarded(seen: u64, command: &Command) -> Command {
+    Command::Guarded { seen, command: encoded(command).into() }
+}
+
 fn undo(text: &str) -> Command {
     Command::Undo { name: name(text), undo_ms: UNDO_MS }
 }
@@ -698,7 +702,6 @@ fn an_upload_answers_only_under_its_name_and_for_the_parts_that_the_client_has_s
 
 #[test]
 fn a_guard_refuses_a_command_whose_file_has_changed_behind_its_index() {
-    let guarded = |seen, command: &Command| Command::Guarded { seen, command: encoded(command).into() };
     let mut ring = Ring::new();
     ring.store("a", 1);
     let (stored, extent) = (ring.index, ring.extent(2));
@@ -711,10 +714,36 @@ fn a_guard_refuses_a_command_whose_file_has_changed_behind_its_index() {
 
     let (replaces, labels) = (Labels::default().digest(), Labels::default());
     let relabel = Command::SetLabels { name: name("a"), expected: version, replaces, labels, mtime_ms: 0 };
-    assert!(ring.apply(guarded(version, &relabel)).is_ok());
+    assert!(ring.apply(guarded(stored, &relabel)).is_ok());
     let relabelled = ring.index;
     assert_eq!(ring.apply(guarded(version, &delete("a"))), Err(Refusal::Overtaken(relabelled)));
 
     assert_eq!(ring.apply(guarded(u64::MAX, &guarded(u64::MAX, &delete("a")))), Err(Refusal::Invalid));
     assert!(ring.catalog.needs_room(&encoded(&guarded(0, &store))));
+}
+
+#[test]
+fn a_late_part_does_not_replace_a_later_one() {
+    let mut ring = Ring::new();
+    let upload = ring.begin_upload("a", false);
+    let (seen, extents) = (ring.index, [1, 2, 3].map(|size| ring.extent(size)));
+    let mut add = |number, at: usize| {
+        let settlement = Settlement { below: extents[at].push.number + 1, except: BTreeSet::new() };
+        let (tag, extent) = (Some("tag".into()), extents[at].clone());
+        ring.apply(guarded(seen, &Command::AddExtent { upload, number, tag, extent, settlement }))
+    };
+    assert_eq!(
+        [add(1, 0), add(1, 1), add(2, 2)],
+        [Ok(Outcome::Done), Err(Refusal::Overtaken(seen + 1)), Ok(Outcome::Done)]
+    );
+}
+
+#[test]
+fn deletions_of_missing_files_do_not_fill_the_catalog() {
+    let mut ring = Ring::new();
+    ring.catalog.set_limit(BYTES_MAX, 20_000);
+    for number in 0..1000 {
+        assert_eq!(ring.apply(guarded(0, &delete(&format!("missing {number}")))), Err(Refusal::NotFound));
+    }
+    ring.store("a", 1);
 }

@@ -98,7 +98,6 @@ struct Machines {
     ticks: u64,
     served: usize,
     is_reading_overview: bool,
-    is_checking_contact: bool,
     /// This node has applied its own removal from the log.
     is_removed: bool,
     is_fenced: bool,
@@ -386,15 +385,12 @@ impl Machines {
             Signal::Timer(Timer::Tick) => self.tick(env),
             Signal::Timer(Timer::Watch) => self.reconciler.watch(env),
             Signal::Decided(asker, decided) => self.decided(asker, decided, env),
-            Signal::Overtaken(attempt, seen) => {
-                let asker = attempt.asker;
-                if !env.propose_again(*attempt, seen) {
-                    self.decided(asker, Err(Failure::Overtaken), env);
-                }
-            }
-            Signal::Contact(asked, has_answered) => {
-                self.is_checking_contact = false;
-                env.it.clients.all_evidence().filter(|_| has_answered).for_each(|it| it.renew(asked, now));
+            Signal::Overtaken(asker, attempt, seen) => match asker.client() {
+                Some(id) if env.it.clients.awaits(id, &attempt) => env.attempt(attempt.next(seen), asker),
+                _ => self.decided(asker, Err(Failure::Overtaken), env),
+            },
+            Signal::Contact(asked, applied) => {
+                applied.into_iter().for_each(|it| env.it.clients.majority_answered(asked, it))
             }
             // A leader may be elected within the time that is left.
             Signal::Found(open, deadline, None) if deadline <= now && now < open.until => env.repeat(open),
@@ -472,8 +468,8 @@ impl Machines {
         env.it.leads = !self.is_removed && self.deputy.leads(self.conversion.obstacle().is_some(), env);
         env.it.nodes.expire(now, |node| env.it.topology.is_suspected(node));
         env.it.clients.tick();
-        self.is_checking_contact = self.is_checking_contact || env.check_contact();
-        self.keys.tick(env);
+        env.check_contact();
+        self.keys.tick(|id| self.pulls.is_assembling(id), env);
         self.release_keyed(env);
         for (id, request, until) in std::mem::take(&mut self.early) {
             if env.it.clients.is_open(id) {

@@ -14,7 +14,7 @@
 //! earlier: [`ConnectionLimit`] decides which.
 
 use super::caller::{Caller, Ending, Form};
-use super::guard::Evidence;
+use super::guard::{Attempt, Evidence, Witness};
 use super::signal::ClientId;
 use crate::access_key::{AccessKey, name_in};
 use crate::component::{StreamId, StreamInput, StreamOp};
@@ -117,8 +117,7 @@ pub(super) struct Connections {
     now: Time,
     /// Until then, clients on connections can change nothing: see [`BACKLOG_TIME`].
     backlog_until: Time,
-    /// The newest index of the log that this node knows.
-    seen: u64,
+    witness: Witness,
 }
 
 impl Default for Connections {
@@ -133,7 +132,7 @@ impl Default for Connections {
             outputs: Vec::new(),
             now: Time::ZERO,
             backlog_until: Time::ZERO,
-            seen: 0,
+            witness: Witness::default(),
         }
     }
 }
@@ -213,6 +212,7 @@ impl Connections {
                 self.reset(number, "this node was paused");
             }
         }
+        self.witness.slept(self.now, now);
         self.now = now;
     }
 
@@ -282,7 +282,7 @@ impl Connections {
                 client.granted = client.granted.saturating_sub(bytes.len() as u64);
                 client.pending_bytes += bytes.len() as u64;
                 client.pending.push_back(bytes);
-                client.evidence = client.evidence.map(|_| Evidence::new(self.seen, self.now));
+                client.evidence.iter_mut().for_each(|it| self.witness.hear(it, self.now));
             }
             StreamInput::Writable(bytes) => {
                 client.writable += bytes;
@@ -383,7 +383,7 @@ impl Connections {
             request => (request, Consistency::Linearizable),
         };
         (client.state, client.level, client.request) = (State::Busy, level, client.request + 1);
-        client.evidence = (!request.is_repeatable()).then(|| Evidence::new(self.seen, self.now));
+        client.evidence = (!request.is_repeatable()).then(|| self.witness.begin(self.now));
         let id = ClientId { connection, request: client.request };
         if let Wire::Stream(_, counted) = client.wire {
             match self.limit.request_begins(counted, self.now) {
@@ -439,7 +439,7 @@ impl Connections {
 
     /// Records that the log has reached this index.
     pub(super) fn saw(&mut self, index: u64) {
-        self.seen = self.seen.max(index);
+        self.witness.saw(index);
     }
 
     /// Returns `None` if the client is gone, or only reads.
@@ -447,8 +447,20 @@ impl Connections {
         self.get(id)?.evidence
     }
 
-    pub(super) fn all_evidence(&mut self) -> impl Iterator<Item = &mut Evidence> {
-        self.all.values_mut().filter_map(|client| client.evidence.as_mut())
+    /// Returns whether the client of a refused attempt surely still waits.
+    pub(super) fn awaits(&self, id: ClientId, attempt: &Attempt) -> bool {
+        self.evidence(id).is_some_and(|evidence| self.witness.allows(attempt, evidence, self.now))
+    }
+
+    /// See [`Witness::asks`].
+    pub(super) fn asks_majority(&mut self) -> bool {
+        self.witness.asks(self.all.values().filter_map(|client| client.evidence), self.now)
+    }
+
+    /// A majority has confirmed the index `applied`, for a question of the time `asked`.
+    pub(super) fn majority_answered(&mut self, asked: Time, applied: u64) {
+        self.witness.saw(applied);
+        self.witness.answered(asked, self.all.values_mut().filter_map(|client| client.evidence.as_mut()), self.now);
     }
 
     /// Returns the deadline of a client inside the process. Clients on connections have none.

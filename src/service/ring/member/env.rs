@@ -3,7 +3,7 @@
 use super::chunk_client::ChunkClient;
 use super::config::Config;
 use super::connections::Connections;
-use super::guard::{self, Attempt, Evidence};
+use super::guard::Attempt;
 use super::memory::Memory;
 use super::message::Request;
 use super::signal::{Asker, ClientId, Decided, Failure, Host, OpenQuery, Signal};
@@ -116,31 +116,19 @@ impl<C: Host> Env<'_, '_, C> {
 
     /// Proposes a command. The outcome arrives as [`Signal::Decided`].
     pub(super) fn propose(&mut self, command: &Command, asker: Asker) {
-        let is_guarded = self.it.topology.overview().has_guards && command.target().is_some();
-        match self.evidence(asker).filter(|_| is_guarded && !planted!(self.it.config.mutant, Unguarded)) {
-            Some(evidence) => self.attempt(Attempt::first(asker, catalog::encoded(command).into(), evidence)),
+        let has_guards = self.it.topology.overview().has_guards && !planted!(self.it.config.mutant, Unguarded);
+        let evidence = asker.client().and_then(|id| self.it.clients.evidence(id));
+        match evidence.filter(|_| has_guards && command.target().is_some()) {
+            Some(evidence) => self.attempt(Attempt::first(command, evidence), asker),
             None => self.call_log(command, asker, move |decided| Signal::Decided(asker, decided)),
         }
     }
 
-    /// Follows [`Signal::Overtaken`]. Returns false if the client may have gone: the command is then not done.
-    pub(super) fn propose_again(&mut self, refused: Attempt, seen: u64) -> bool {
-        let waits = self.evidence(refused.asker).is_some_and(|it| it.holds(self.now()));
-        if waits {
-            self.attempt(refused.next(seen));
-        }
-        waits
-    }
-
-    fn evidence(&self, asker: Asker) -> Option<Evidence> {
-        self.it.clients.evidence(asker.client()?)
-    }
-
-    fn attempt(&mut self, attempt: Attempt) {
-        let command = Command::Guarded { seen: attempt.seen, command: attempt.command.clone() };
-        self.call_log(&command, attempt.asker, move |decided| match decided {
-            Err(Failure::Refused(Refusal::Overtaken(seen))) => Signal::Overtaken(Box::new(attempt), seen),
-            decided => Signal::Decided(attempt.asker, decided),
+    /// Proposes a guarded command. [`Signal::Overtaken`] may take the place of its outcome.
+    pub(super) fn attempt(&mut self, attempt: Attempt, asker: Asker) {
+        self.call_log(&attempt.command(), asker, move |decided| match decided {
+            Err(Failure::Refused(Refusal::Overtaken(seen))) => Signal::Overtaken(asker, Box::new(attempt), seen),
+            decided => Signal::Decided(asker, decided),
         });
     }
 
@@ -165,16 +153,14 @@ impl<C: Host> Env<'_, '_, C> {
         });
     }
 
-    /// Asks a majority, if the evidence of a write gets old. Returns whether a [`Signal::Contact`] will follow.
-    pub(super) fn check_contact(&mut self) -> bool {
-        let now = self.now();
-        let is_needed =
-            self.it.topology.overview().has_guards && self.it.clients.all_evidence().any(|it| it.needs_renewal(now));
-        if is_needed {
-            let question = catalog::question(&Query::Overview, Consistency::Linearizable);
-            self.cx.call(question, now + guard::LASTS, move |answer| Signal::Contact(now, answer.is_ok()));
+    /// Asks a majority, if the evidence of a write needs that. The answer arrives as [`Signal::Contact`].
+    pub(super) fn check_contact(&mut self) {
+        if self.it.topology.overview().has_guards && self.it.clients.asks_majority() {
+            let (question, now) = (catalog::question(&Query::Overview, Consistency::Linearizable), self.now());
+            self.cx.call(question, now + CONFIRMED_TIMEOUT, move |answer| {
+                Signal::Contact(now, answer.ok().map(|it| it.applied))
+            });
         }
-        is_needed
     }
 
     /// Asks this node's replica. The answer arrives as [`Signal::Found`].

@@ -5,69 +5,204 @@
 //! newest index that the node knew when the request's last bytes came. The catalog refuses it if the file has changed since.
 //!
 //! Mostly, that change is only a write of the same moment, and the node proposes the command again. It does so only while
-//! it has [`Evidence`] that the client still waits. A client that gives up resets its connection, but a node that is cut off
-//! misses that. So the evidence lasts only while a majority keeps answering.
+//! it has [`Evidence`] that the client still waits. A client that gives up resets its connection, but that can get lost:
+//!
+//! | how | so the evidence ends |
+//! |---|---|
+//! | the node is cut off | for good, when no majority has answered for [`CONTACT_LASTS`]. Later bytes may be from the socket's buffer |
+//! | the node is paused | the same, also for the requests that it finds on waking |
+//! | the client's machine dies | [`SILENCE_MAX`] after the client's last bytes |
 
-use super::signal::Asker;
+use crate::service::ring::catalog::{self, Command};
 use crate::time::Time;
 use bytes::Bytes;
 use std::time::Duration;
 
-/// Evidence ends after this time without a word from the client or from a majority.
-pub(super) const LASTS: Duration = Duration::from_secs(1);
-/// From this age on, the node asks a majority.
-const RENEWED_AFTER: Duration = Duration::from_millis(200);
+/// See the module.
+const CONTACT_LASTS: Duration = Duration::from_secs(1);
+/// See the module.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// The pause between two questions to a majority.
+const QUESTION_PAUSE: Duration = Duration::from_millis(200);
 /// The first refusal may only show that this replica lags. The second shows other clients that write the file at the same
 /// moment. A further guard would let a writer starve, and these clients overwrite each other anyway.
 const GUARDED_TRIES: u8 = 2;
 
 /// Shows that the client of a request still waits.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 pub(super) struct Evidence {
     /// No write that the client begins after this request has an index up to this one.
     seen: u64,
-    at: Time,
+    heard_at: Time,
+    /// Until then, the node had contact with a majority throughout. `None` after a pause.
+    contact_at: Option<Time>,
 }
 
 impl Evidence {
-    /// The client has sent bytes, and this node knows the log up to the index `seen`.
-    pub(super) fn new(seen: u64, now: Time) -> Self {
-        Evidence { seen, at: now }
+    fn has_contact(self, now: Time) -> bool {
+        self.contact_at.is_some_and(|at| now.since(at) <= CONTACT_LASTS)
     }
 
-    pub(super) fn holds(self, now: Time) -> bool {
-        now.since(self.at) <= LASTS
+    fn needs_question(self, now: Time) -> bool {
+        self.has_contact(now) && self.contact_at.is_some_and(|at| now.since(at) >= QUESTION_PAUSE)
+    }
+}
+
+/// What this node knows of the log, and so makes evidence from.
+#[derive(Default)]
+pub(super) struct Witness {
+    seen: u64,
+    /// Until the first answer of a majority, `seen` may be from before this node's last stop.
+    has_met_majority: bool,
+    next_question: Time,
+    /// The index before the last pause, and until when a new request may have waited through that pause.
+    before_pause: (u64, Time),
+}
+
+impl Witness {
+    /// Records that the log has reached this index.
+    pub(super) fn saw(&mut self, index: u64) {
+        self.seen = self.seen.max(index);
     }
 
-    pub(super) fn needs_renewal(self, now: Time) -> bool {
-        self.holds(now) && now.since(self.at) >= RENEWED_AFTER
+    /// Records that this node has not run between these times.
+    pub(super) fn slept(&mut self, from: Time, now: Time) {
+        if now.since(from) > CONTACT_LASTS && self.has_met_majority {
+            self.before_pause = (self.begin(from).seen, now + CONTACT_LASTS);
+        }
+    }
+
+    /// Returns the evidence of a new request.
+    pub(super) fn begin(&self, now: Time) -> Evidence {
+        match self.before_pause {
+            (seen, until) if now < until => Evidence { seen, heard_at: now, contact_at: None },
+            _ => Evidence { seen: self.seen, heard_at: now, contact_at: Some(now) },
+        }
+    }
+
+    /// The client has sent further bytes.
+    pub(super) fn hear(&self, evidence: &mut Evidence, now: Time) {
+        if evidence.has_contact(now) {
+            (evidence.seen, evidence.heard_at) = (self.seen, now);
+        }
+    }
+
+    /// Returns whether a majority must be asked now. Its answer goes to [`Witness::answered`].
+    pub(super) fn asks(&mut self, mut open: impl Iterator<Item = Evidence>, now: Time) -> bool {
+        let asks = now >= self.next_question && (!self.has_met_majority || open.any(|it| it.needs_question(now)));
+        if asks {
+            self.next_question = now + QUESTION_PAUSE;
+        }
+        asks
     }
 
     /// A majority has answered a question of the time `asked`. That cannot make up for an earlier gap.
-    pub(super) fn renew(&mut self, asked: Time, now: Time) {
-        if self.holds(now) {
-            self.at = self.at.max(asked);
+    pub(super) fn answered<'a>(&mut self, asked: Time, open: impl Iterator<Item = &'a mut Evidence>, now: Time) {
+        let is_first = !std::mem::replace(&mut self.has_met_majority, true);
+        for evidence in open {
+            if is_first {
+                *evidence = self.begin(now);
+            } else if evidence.has_contact(now) {
+                evidence.contact_at = evidence.contact_at.max(Some(asked));
+            }
         }
+    }
+
+    /// Returns whether a refused attempt may be repeated. A starting node has not missed a reset: it only lags.
+    pub(super) fn allows(&self, attempt: &Attempt, evidence: Evidence, now: Time) -> bool {
+        !self.has_met_majority || evidence.has_contact(now) && now.since(evidence.heard_at) <= attempt.silence_max
     }
 }
 
 /// One proposal of a client's command.
 #[derive(Clone)]
 pub struct Attempt {
-    pub(super) asker: Asker,
-    pub(super) command: Bytes,
-    pub(super) seen: u64,
+    command: Bytes,
+    seen: u64,
     refusals: u8,
+    silence_max: Duration,
 }
 
 impl Attempt {
-    pub(super) fn first(asker: Asker, command: Bytes, evidence: Evidence) -> Self {
-        Attempt { asker, command, seen: evidence.seen, refusals: 0 }
+    pub(super) fn first(command: &Command, evidence: Evidence) -> Self {
+        // The client of a completion is silent from the start, and can repeat it without sending the bytes again.
+        let silence_max = if let Command::CompleteIn { .. } = command { CONTACT_LASTS } else { SILENCE_MAX };
+        Attempt { command: catalog::encoded(command).into(), seen: evidence.seen, refusals: 0, silence_max }
     }
 
     /// Returns the attempt that follows a refusal, which has shown the file's changes up to `seen`.
     pub(super) fn next(self, seen: u64) -> Self {
         let refusals = self.refusals + 1;
         Attempt { seen: if refusals < GUARDED_TRIES { seen } else { u64::MAX }, refusals, ..self }
+    }
+
+    pub(super) fn command(&self) -> Command {
+        Command::Guarded { seen: self.seen, command: self.command.clone() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::ring::name::FileName;
+
+    fn at(ms: u64) -> Time {
+        Time::ZERO + Duration::from_millis(ms)
+    }
+
+    /// Returns a witness that has met a majority at the index 5.
+    fn witness() -> Witness {
+        let mut witness = Witness::default();
+        witness.saw(5);
+        witness.answered(at(0), std::iter::empty(), at(0));
+        witness
+    }
+
+    fn allows(witness: &Witness, evidence: Evidence, ms: u64) -> bool {
+        let undo = Command::Undo { name: FileName::from_bytes(b"a").expect("a name"), undo_ms: 0 };
+        witness.allows(&Attempt::first(&undo, evidence), evidence, at(ms))
+    }
+
+    #[test]
+    fn bytes_and_answers_after_a_cut_prove_nothing() {
+        let mut witness = witness();
+        let mut evidence = witness.begin(at(100));
+        witness.saw(9);
+        witness.answered(at(3000), [&mut evidence].into_iter(), at(3001));
+        witness.hear(&mut evidence, at(3002));
+        assert!(evidence.seen == 5 && !allows(&witness, evidence, 3003));
+    }
+
+    #[test]
+    fn answers_of_a_majority_do_not_speak_for_a_silent_client_for_ever() {
+        let mut witness = witness();
+        let mut evidence = witness.begin(at(0));
+        for ms in (200..8000).step_by(200) {
+            assert!(witness.asks([evidence].into_iter(), at(ms)));
+            witness.answered(at(ms), [&mut evidence].into_iter(), at(ms));
+            assert_eq!(allows(&witness, evidence, ms), ms <= 5000);
+        }
+        witness.hear(&mut evidence, at(8000));
+        assert!(allows(&witness, evidence, 8000));
+    }
+
+    #[test]
+    fn a_request_that_may_have_waited_through_a_pause_is_dated_before_it() {
+        let mut witness = witness();
+        witness.slept(at(100), at(3000));
+        witness.saw(9);
+        let (waiting, new) = (witness.begin(at(3010)), witness.begin(at(4000)));
+        assert!(waiting.seen == 5 && !allows(&witness, waiting, 3020));
+        assert!(new.seen == 9 && allows(&witness, new, 4010));
+    }
+
+    #[test]
+    fn a_request_at_a_starting_node_is_dated_when_the_node_has_caught_up() {
+        let mut witness = Witness::default();
+        let mut evidence = witness.begin(at(0));
+        assert!(allows(&witness, evidence, 4000));
+        witness.saw(9);
+        witness.answered(at(5000), [&mut evidence].into_iter(), at(5001));
+        assert!(evidence.seen == 9 && allows(&witness, evidence, 5002));
     }
 }

@@ -40,6 +40,9 @@ use std::time::Duration;
 /// A file of at most so many bytes is received whole before its holders are chosen.
 const SMALL_BYTES: u64 = 256 << 10;
 
+/// A push makes way for waiting transfers after so many bytes, at the latest.
+const TURN_BYTES: u64 = 8 << 20;
+
 /// A push waits for a second holder only while so much of its time is left.
 const TIME_TO_STORE: Duration = Duration::from_secs(4);
 
@@ -79,8 +82,8 @@ struct Push {
     avoided: BTreeSet<NodeId>,
     /// Why the last of these nodes could not.
     last_error: Option<RequestError>,
-    /// Since when the push runs while other transfers wait for memory.
-    crowded_since: Option<Time>,
+    /// Since when the push runs while other transfers wait for memory, and how many bytes its extent lacked then.
+    crowded_since: Option<(Time, u64)>,
 }
 
 /// See the module.
@@ -389,8 +392,11 @@ impl Push {
 
     fn has_had_its_turn(&mut self, id: ClientId, env: &Env<'_, '_, impl Host>) -> bool {
         let is_crowded = self.stage == Stage::Streaming && env.it.memory.is_short() && env.it.memory.is_running(id);
-        self.crowded_since = is_crowded.then(|| self.crowded_since.unwrap_or(env.now()));
-        self.crowded_since.is_some_and(|since| env.now().since(since) >= env.it.memory.patience())
+        let left = self.puts.as_ref().map_or(0, Puts::left);
+        self.crowded_since = is_crowded.then(|| self.crowded_since.unwrap_or((env.now(), left)));
+        self.crowded_since.is_some_and(|(since, before)| {
+            env.now().since(since) >= env.it.memory.patience() || before >= left + TURN_BYTES
+        })
     }
 
     /// Takes the bytes that the client has sent. Returns whether the stage has all its bytes, and their puts are answered.

@@ -135,9 +135,9 @@ pub enum Signal {
     Timer(Timer),
     Decided(Asker, Decided),
     /// The catalog has refused an attempt, because its file had changed up to this index or version.
-    Overtaken(Box<Attempt>, u64),
-    /// Whether a majority has answered the question of this time.
-    Contact(Time, bool),
+    Overtaken(Asker, Box<Attempt>, u64),
+    /// The index that a majority has confirmed, if it has answered the question of this time.
+    Contact(Time, Option<u64>),
     /// The time is the deadline of this attempt.
     Found(Box<OpenQuery>, Time, Found),
     /// The local store has answered a member's request.
