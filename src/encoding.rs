@@ -11,6 +11,7 @@
 //! | `partners` `census` | for the reader: which element of a list has become which; a second search that needs no pairs |
 //! | `ignored` | for the reader: the values that its decoder skips |
 //! | `doubts` | the warning where the reader cannot tell |
+//! | `positions` | stored compact values: the names of their positions |
 //! | `json` `shown` | typed documents; stored values for people |
 
 mod cbor;
@@ -29,6 +30,8 @@ mod marks;
 mod names;
 mod outline;
 mod partners;
+#[cfg(feature = "replicated_log")]
+mod positions;
 #[cfg(any(feature = "pages", all(feature = "cli", feature = "actors")))]
 mod shown;
 mod trial;
@@ -42,6 +45,8 @@ pub(crate) use json::check_json;
 pub(crate) use layout::Layout;
 pub(crate) use marks::write_marked;
 pub(crate) use outline::outline;
+#[cfg(feature = "replicated_log")]
+pub use positions::{check_positions, record_positions};
 #[cfg(any(feature = "pages", all(feature = "cli", feature = "actors")))]
 pub(crate) use shown::cbor_to_json;
 pub(crate) use trial::{check_head, try_json};

@@ -1,17 +1,17 @@
 //! The stored bytes of a durable timer's message, of a stored message and of a kept answer. Each may outlive its program.
 //!
 //! Compact bytes only number the variants, so a later program with one more variant could read another message. They
-//! get a second copy with names, or else a hash of the value with its names:
+//! get a second copy with names, or else a record of the names of their positions:
 //!
 //! ```text
 //!   [compact] [self-describing] [its length 4] [hash of the timer's id and all earlier bytes 8]
-//!   [compact] [fingerprint 8]   [all ones 4]   [the same]
+//!   [compact] [record]          [the same, with its highest bit set]
 //! ```
 //!
 //! Version 0.2 writes and reads only the first part.
 
 use super::wire::{BODY_BYTES_MAX, hash, mix};
-use nodewright::machine::{decode_whole, encode_whole, fingerprint};
+use nodewright::machine::{check_positions, decode_whole, encode_whole, record_positions};
 use nodewright::{Encoding, EncodingError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,8 +21,8 @@ const COPY_BYTES_MAX: usize = 64 << 10;
 /// Each call with a key keeps an answer, so larger copies would use up the budget of stored bytes.
 const ANSWER_COPY_BYTES_MAX: usize = 256;
 const TAIL_BYTES: usize = 12;
-/// Stands for the length behind a fingerprint.
-const HAS_FINGERPRINT: u32 = u32::MAX;
+/// Is added to the length of a record of positions.
+const IS_RECORD: u32 = 1 << 31;
 /// Stands for the id of a stored message, which gets its own only after it is encoded.
 pub(super) const STORED_MESSAGE: u128 = 0;
 const KEPT_ANSWER: u128 = 1;
@@ -30,7 +30,7 @@ const KEPT_ANSWER: u128 = 1;
 /// What tells the meaning of compact bytes.
 enum Names<'a> {
     Copy(&'a [u8]),
-    Fingerprint(u64),
+    Positions(&'a [u8]),
     Unknown,
 }
 
@@ -52,23 +52,14 @@ pub(super) fn kept_answer<T: Serialize + DeserializeOwned>(compact: &[u8], answe
 }
 
 fn with_names<M: Serialize + DeserializeOwned>(mut bytes: Vec<u8>, id: u128, value: &M, copy_max: usize) -> Vec<u8> {
-    let Some(room) = BODY_BYTES_MAX.checked_sub(bytes.len() + TAIL_BYTES).filter(|room| *room >= 8) else {
-        return bytes;
-    };
+    let Some(room) = BODY_BYTES_MAX.checked_sub(bytes.len() + TAIL_BYTES) else { return bytes };
     let copy = (bytes.len() <= copy_max).then(|| encode_whole(value).ok()).flatten();
-    let (names, length) = match copy.filter(|copy| copy.len() <= copy_max.min(room)) {
-        Some(copy) => {
-            let length = copy.len() as u32;
-            (copy, length)
-        }
-        // Each decoding of some types differs. They get a tail too, so that a user's bytes are never taken for one.
-        None => match fingerprint(value).ok().filter(|own| by_order::<M>(&bytes, *own).is_ok()) {
-            Some(own) => (own.to_le_bytes().into(), HAS_FINGERPRINT),
-            None => (Vec::new(), 0),
-        },
-    };
-    bytes.extend(names);
-    bytes.extend(length.to_le_bytes());
+    let copy = copy.filter(|copy| copy.len() <= copy_max.min(room)).map(|copy| (copy, 0));
+    let record = || record_positions(value).ok().filter(|record| record.len() <= room).map(|it| (it, IS_RECORD));
+    // Even without names there is a tail, so that a user's bytes are never taken for one.
+    let (names, flag) = copy.or_else(record).unwrap_or_default();
+    bytes.extend_from_slice(&names);
+    bytes.extend((names.len() as u32 | flag).to_le_bytes());
     bytes.extend(check(id, &bytes));
     bytes
 }
@@ -84,7 +75,7 @@ pub(super) fn decode<M: Serialize + DeserializeOwned + 'static>(
     }
     match split(id, bytes) {
         (_, Names::Copy(copy)) => decode_whole(copy),
-        (compact, Names::Fingerprint(stored)) => by_order(compact, stored),
+        (compact, Names::Positions(record)) => by_order(compact, record),
         (compact, Names::Unknown) => encoding.from_bytes(compact),
     }
 }
@@ -98,16 +89,14 @@ pub(super) fn recalled_answer<T: Serialize + DeserializeOwned>(kept: &[u8]) -> R
             let known = Encoding::SelfDescribing.from_bytes(copy).and_then(again);
             known.is_ok_and(|known| compact.starts_with(&known)).then(|| compact.into()).ok_or(why)
         }),
-        (compact, Names::Fingerprint(stored)) => by_order::<T>(compact, stored).map(|_| compact.into()),
+        (compact, Names::Positions(record)) => by_order::<T>(compact, record).map(|_| compact.into()),
         (compact, Names::Unknown) => Ok(compact.into()),
     }
 }
 
-/// Decodes compact bytes, if that gives the value with the `stored` fingerprint.
-fn by_order<T: Serialize + DeserializeOwned>(compact: &[u8], stored: u64) -> Result<T, EncodingError> {
+fn by_order<T: Serialize + DeserializeOwned>(compact: &[u8], record: &[u8]) -> Result<T, EncodingError> {
     let value = Encoding::Compact.from_bytes(compact)?;
-    let why = "it was stored from a type with other names, or with another order of its fields or variants";
-    if fingerprint(&value)? == stored { Ok(value) } else { Err(EncodingError::Decode(why.into())) }
+    check_positions(&value, record).map(|()| value)
 }
 
 /// Returns the self-describing copy of compact bytes. It may be empty.
@@ -120,13 +109,13 @@ fn split(id: u128, bytes: &[u8]) -> (&[u8], Names<'_>) {
     let with_tail = || {
         let (checked, _) = bytes.split_last_chunk().filter(|(checked, stored)| **stored == check(id, checked))?;
         let (both, length) = checked.split_last_chunk()?;
-        match u32::from_le_bytes(*length) {
-            0 => Some((both, Names::Unknown)),
-            HAS_FINGERPRINT => both.split_last_chunk().map(|it| (it.0, Names::Fingerprint(u64::from_le_bytes(*it.1)))),
-            length => {
-                both.split_at_checked(both.len().checked_sub(length as usize)?).map(|it| (it.0, Names::Copy(it.1)))
-            }
-        }
+        let length = u32::from_le_bytes(*length);
+        let (compact, names) = both.split_at_checked(both.len().checked_sub((length & !IS_RECORD) as usize)?)?;
+        Some(match length {
+            0 => (compact, Names::Unknown),
+            1..IS_RECORD => (compact, Names::Copy(names)),
+            IS_RECORD.. => (compact, Names::Positions(names)),
+        })
     };
     with_tail().unwrap_or((bytes, Names::Unknown))
 }
@@ -186,6 +175,19 @@ mod tests {
             Err(T),
             Ok(T),
         }
+        #[derive(Serialize, serde::Deserialize, Clone, PartialEq)]
+        #[serde(from = "Vec<u8>", into = "Vec<u8>")]
+        struct Shuffled(std::collections::HashSet<u8>);
+        impl From<Vec<u8>> for Shuffled {
+            fn from(list: Vec<u8>) -> Self {
+                Shuffled(list.into_iter().collect())
+            }
+        }
+        impl From<Shuffled> for Vec<u8> {
+            fn from(set: Shuffled) -> Self {
+                set.0.into_iter().collect()
+            }
+        }
         fn check<T: Serialize + DeserializeOwned + PartialEq + 'static>(content: T) {
             let value = Ok::<T, T>(content);
             let timer = encode(Encoding::Compact, 7, &value).expect("bytes");
@@ -193,12 +195,15 @@ mod tests {
             assert!(decode::<Swapped<T>>(Encoding::Compact, 7, &timer).is_err());
             let compact = Encoding::Compact.to_bytes(&value).expect("bytes");
             let kept = kept_answer(&compact, &value);
-            assert_eq!(kept.len(), compact.len() + 20);
+            assert_eq!(kept.len(), compact.len() + TAIL_BYTES + 8);
             assert_eq!(recalled_answer::<Result<T, T>>(&kept), Ok(compact));
             assert!(recalled_answer::<Swapped<T>>(&kept).is_err());
         }
         check(vec![Some(Ok::<u8, u8>(1)); 20_000]);
         check(Some(None::<u8>));
+        for _ in 0..20 {
+            check((Some(None::<u8>), Shuffled([1, 2].into())));
+        }
     }
 
     #[test]
