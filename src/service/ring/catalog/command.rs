@@ -299,7 +299,7 @@ pub enum Refusal {
     NoFolder,
     #[error("the folder is not empty")]
     NotEmpty,
-    /// Names the index or the version of that change.
+    /// Names the index of that change.
     #[error("another change of the file came first")]
     Overtaken(u64),
 }

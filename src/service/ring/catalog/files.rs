@@ -120,14 +120,22 @@ impl Files {
         Ok(older.into_iter().chain([found]).flatten().fold(at, |next, known| next.max(known.saturating_add(1))))
     }
 
-    /// Returns the version of the last change of `target`, or 0 if that has left no trace.
-    pub(super) fn changed_at(&self, target: &Target<'_>) -> u64 {
+    /// Returns the version of the last change of `target`, or 0 if that has left no trace. The version of a restored
+    /// file says nothing while it is ahead of the index `at`.
+    pub(super) fn changed_at(&self, target: &Target<'_>, at: u64) -> u64 {
         let traced = self.older.get(&older_key(&trace_key(target), Displaced::Traced)).map(|older| older.content);
         let contents = match target {
             Target::File(name, _) => [self.get(name), self.get_older(name, Displaced::Deleted)],
             Target::Part(..) => [None, None],
         };
-        contents.into_iter().chain([traced]).flatten().map(|content| content.version).max().unwrap_or(0)
+        contents
+            .into_iter()
+            .chain([traced])
+            .flatten()
+            .map(|content| content.version)
+            .filter(|it| *it < at)
+            .max()
+            .unwrap_or(0)
     }
 
     /// Lets [`Files::changed_at`] know a change `until` that time. The target is given by its [`trace_key`].

@@ -260,7 +260,7 @@ impl Catalog {
 
     fn guarded(&mut self, at: u64, seen: u64, command: Command) -> Decided {
         let target = command.target().ok_or(Refusal::Invalid)?;
-        let (changed_at, traced) = (self.files.changed_at(&target), trace_key(&target));
+        let (changed_at, traced) = (self.files.changed_at(&target, at), trace_key(&target));
         let is_late = changed_at > seen
             && match target {
                 // A client that knows the last change has come after it. One whose condition fails learns more from that.
@@ -279,7 +279,10 @@ impl Catalog {
         };
         let outcome = self.perform(at, command);
         // A client that deletes a missing file may be cleaning up after its failed push.
-        let needs_trace = outcome.as_ref().map_or_else(|why| deletes_any && *why == Refusal::NotFound, |_| needs_trace);
+        let needs_trace = outcome.as_ref().map_or_else(
+            |why| deletes_any && *why == Refusal::NotFound,
+            |done| needs_trace || matches!(done, Outcome::Version(version) if *version > at),
+        );
         // Traces must not fill the catalog: deleting is the way to make room.
         if needs_trace && self.bytes() < self.bytes_max / 4 * 3 {
             self.files.trace(&traced, at, self.until(TRACE_MS));

@@ -747,3 +747,14 @@ fn deletions_of_missing_files_do_not_fill_the_catalog() {
     }
     ring.store("a", 1);
 }
+
+#[test]
+fn a_version_ahead_of_the_log_is_no_recent_change() {
+    let mut ring = Ring::new();
+    let extent = ring.extent(1);
+    let content = Content { version: 1000, size: 1, pushes: vec![extent.push], ..Content::default() };
+    ring.apply(Command::Restore { name: name("a"), file: File { content, extents: vec![extent] } }).unwrap();
+    let seen = ring.index;
+    assert_eq!(ring.apply(guarded(seen, &delete("a"))), Ok(Outcome::Version(1001)));
+    assert_eq!(ring.apply(guarded(seen, &undo("a"))), Err(Refusal::Overtaken(seen + 1)));
+}

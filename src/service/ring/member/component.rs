@@ -469,7 +469,7 @@ impl Machines {
         env.it.nodes.expire(now, |node| env.it.topology.is_suspected(node));
         env.it.clients.tick();
         env.check_contact();
-        self.keys.tick(|id| self.pulls.is_assembling(id), env);
+        self.keys.tick(env);
         self.release_keyed(env);
         for (id, request, until) in std::mem::take(&mut self.early) {
             if env.it.clients.is_open(id) {

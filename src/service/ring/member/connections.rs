@@ -99,8 +99,10 @@ struct Connection {
     /// The number and the consistency of the current request.
     request: u64,
     level: Consistency,
-    /// Only for a request that changes something.
+    is_write: bool,
+    /// For a write, and for the requests that have arrived behind the current one.
     evidence: Option<Evidence>,
+    answered_at: Time,
 }
 
 /// All client connections of this node.
@@ -247,7 +249,9 @@ impl Connections {
             heard: self.now,
             request: 0,
             level: Consistency::Linearizable,
+            is_write: false,
             evidence: None,
+            answered_at: Time::ZERO,
         };
         self.all.insert(self.numbered, connection);
         self.ready.push_back(self.numbered);
@@ -367,6 +371,7 @@ impl Connections {
                 Some(ParsedInput::Body(_) | ParsedInput::BodyEnds) => continue,
                 None if client.has_ended => return self.finish(number),
                 None => {
+                    client.evidence = None;
                     client.grant_up_to(LINE_CREDIT, outputs);
                     return None;
                 }
@@ -383,7 +388,12 @@ impl Connections {
             request => (request, Consistency::Linearizable),
         };
         (client.state, client.level, client.request) = (State::Busy, level, client.request + 1);
-        client.evidence = (!request.is_repeatable()).then(|| self.witness.begin(self.now));
+        client.is_write = !request.is_repeatable();
+        // A request that has waited in the buffer may be older than a cut.
+        client.evidence.iter_mut().for_each(|it| self.witness.hear(it, self.now));
+        if client.is_write || client.pending_bytes > 0 {
+            client.evidence.get_or_insert_with(|| self.witness.begin(client.answered_at, self.now));
+        }
         let id = ClientId { connection, request: client.request };
         if let Wire::Stream(_, counted) = client.wire {
             match self.limit.request_begins(counted, self.now) {
@@ -437,12 +447,17 @@ impl Connections {
         ids.filter_map(|id| Some((id, self.key(id)?)))
     }
 
+    /// Returns whether the request is a write whose bytes have all arrived.
+    pub(super) fn is_whole_write(&self, id: ClientId) -> bool {
+        self.get(id).is_some_and(|client| client.is_write && client.state == State::Busy)
+    }
+
     /// Records that the log has reached this index.
     pub(super) fn saw(&mut self, index: u64) {
         self.witness.saw(index);
     }
 
-    /// Returns `None` if the client is gone, or only reads.
+    /// Returns `None` if the client is gone. A read may have none either.
     pub(super) fn evidence(&self, id: ClientId) -> Option<Evidence> {
         self.get(id)?.evidence
     }
@@ -526,9 +541,11 @@ impl Connections {
 
     /// Ends a request whose reply is complete. If it `closes`, the connection ends after all output is written.
     pub(super) fn end(&mut self, id: ClientId, closes: bool) {
+        let now = self.now;
         let Some((client, _)) = self.get_mut(id) else { return };
         client.parser.skip_body();
-        client.evidence = None;
+        client.answered_at = now;
+        client.evidence.take_if(|_| client.pending_bytes == 0);
         let closes = closes || client.parser.is_closed();
         client.state = if closes { State::Closing } else { State::Line };
         if let (Wire::Stream(_, counted), false) = (&client.wire, closes) {
@@ -556,7 +573,7 @@ impl Connections {
     /// Closes a connection whose output is written.
     fn finish<T>(&mut self, number: u64) -> Option<T> {
         let client = self.all.get_mut(&number)?;
-        client.state = State::Said;
+        (client.state, client.evidence) = (State::Said, None);
         if let Wire::Stream(stream, _) = client.wire {
             self.outputs.push(Output::Stream(stream, StreamOp::Finish));
             if !client.has_ended {

@@ -68,14 +68,16 @@ impl Witness {
     /// Records that this node has not run between these times.
     pub(super) fn slept(&mut self, from: Time, now: Time) {
         if now.since(from) > CONTACT_LASTS && self.has_met_majority {
-            self.before_pause = (self.begin(from).seen, now + CONTACT_LASTS);
+            self.before_pause = (self.begin(Time::ZERO, from).seen, now + CONTACT_LASTS);
         }
     }
 
-    /// Returns the evidence of a new request.
-    pub(super) fn begin(&self, now: Time) -> Evidence {
+    /// Returns the evidence of a new request, which the client has sent after an answer of the time `answered_at`.
+    pub(super) fn begin(&self, answered_at: Time, now: Time) -> Evidence {
         match self.before_pause {
-            (seen, until) if now < until => Evidence { seen, heard_at: now, contact_at: None },
+            (seen, until) if now < until && answered_at + CONTACT_LASTS < until => {
+                Evidence { seen, heard_at: now, contact_at: None }
+            }
             _ => Evidence { seen: self.seen, heard_at: now, contact_at: Some(now) },
         }
     }
@@ -101,7 +103,7 @@ impl Witness {
         let is_first = !std::mem::replace(&mut self.has_met_majority, true);
         for evidence in open {
             if is_first {
-                *evidence = self.begin(now);
+                *evidence = self.begin(now, now);
             } else if evidence.has_contact(now) {
                 evidence.contact_at = evidence.contact_at.max(Some(asked));
             }
@@ -166,7 +168,7 @@ mod tests {
     #[test]
     fn bytes_and_answers_after_a_cut_prove_nothing() {
         let mut witness = witness();
-        let mut evidence = witness.begin(at(100));
+        let mut evidence = witness.begin(Time::ZERO, at(100));
         witness.saw(9);
         witness.answered(at(3000), [&mut evidence].into_iter(), at(3001));
         witness.hear(&mut evidence, at(3002));
@@ -176,7 +178,7 @@ mod tests {
     #[test]
     fn answers_of_a_majority_do_not_speak_for_a_silent_client_for_ever() {
         let mut witness = witness();
-        let mut evidence = witness.begin(at(0));
+        let mut evidence = witness.begin(Time::ZERO, at(0));
         for ms in (200..8000).step_by(200) {
             assert!(witness.asks([evidence].into_iter(), at(ms)));
             witness.answered(at(ms), [&mut evidence].into_iter(), at(ms));
@@ -191,15 +193,16 @@ mod tests {
         let mut witness = witness();
         witness.slept(at(100), at(3000));
         witness.saw(9);
-        let (waiting, new) = (witness.begin(at(3010)), witness.begin(at(4000)));
+        let (waiting, new) = (witness.begin(Time::ZERO, at(3010)), witness.begin(Time::ZERO, at(4000)));
         assert!(waiting.seen == 5 && !allows(&witness, waiting, 3020));
         assert!(new.seen == 9 && allows(&witness, new, 4010));
+        assert_eq!(witness.begin(at(3005), at(3010)).seen, 9, "the client has got an answer since");
     }
 
     #[test]
     fn a_request_at_a_starting_node_is_dated_when_the_node_has_caught_up() {
         let mut witness = Witness::default();
-        let mut evidence = witness.begin(at(0));
+        let mut evidence = witness.begin(Time::ZERO, at(0));
         assert!(allows(&witness, evidence, 4000));
         witness.saw(9);
         witness.answered(at(5000), [&mut evidence].into_iter(), at(5001));

@@ -81,18 +81,17 @@ impl Keys {
     }
 
     /// Cuts the requests in progress whose key has ended. A transfer can last for hours.
-    ///
-    /// A request that `is_internal` moves no bytes from or to its client, and the log checks the key of its command. So it
-    /// needs no confirmations, which its own blocks can delay on a thin link.
-    pub(super) fn tick(&mut self, is_internal: impl Fn(ClientId) -> bool, env: &mut Env<'_, '_, impl Host>) {
+    pub(super) fn tick(&mut self, env: &mut Env<'_, '_, impl Host>) {
         let Some((read, keys)) = &self.confirmed else { return };
         let age = env.now().since(*read);
         let is_running = |id: &ClientId| self.waiting.iter().all(|(waiting, ..)| waiting != id);
         let running = env.it.clients.with_keys().filter(|(id, _)| is_running(id));
         let running = Vec::from_iter(running.map(|(id, key)| (id, keys.find_equal(key).is_some())));
-        for (id, is_valid) in running.iter().filter(|(id, is_valid)| !is_valid || age > CUT_AFTER && !is_internal(*id))
-        {
-            env.it.clients.cut(*id, if *is_valid { UNCONFIRMED } else { UNKNOWN });
+        for (id, is_valid) in running.iter().filter(|(_, is_valid)| !is_valid || age > CUT_AFTER) {
+            // The log checks the key of a write itself. On a thin link, the blocks of a completion delay the confirmations.
+            if !(*is_valid && env.it.clients.is_whole_write(*id)) {
+                env.it.clients.cut(*id, if *is_valid { UNCONFIRMED } else { UNKNOWN });
+            }
         }
         if !running.is_empty() && age > CONFIRMED_FOR / 2 {
             self.read(env);

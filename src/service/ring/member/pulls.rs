@@ -67,10 +67,6 @@ impl Pulls {
         self.add(id, Download::new(request.name.clone(), RingView::Parts, Some(Assembly::new(request))), env);
     }
 
-    pub(super) fn is_assembling(&self, id: ClientId) -> bool {
-        self.0.get(&id).is_some_and(|download| download.assembly.is_some())
-    }
-
     fn add(&mut self, id: ClientId, download: Download, env: &mut Env<'_, '_, impl Host>) {
         download.look_up(id, env);
         self.0.insert(id, download);

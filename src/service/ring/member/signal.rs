@@ -134,7 +134,7 @@ pub enum Touched {
 pub enum Signal {
     Timer(Timer),
     Decided(Asker, Decided),
-    /// The catalog has refused an attempt, because its file had changed up to this index or version.
+    /// The catalog has refused an attempt, because its file had changed up to this index.
     Overtaken(Asker, Box<Attempt>, u64),
     /// The index that a majority has confirmed, if it has answered the question of this time.
     Contact(Time, Option<u64>),

@@ -110,6 +110,6 @@ fn a_write_that_has_failed_at_a_cut_off_node_never_undoes_a_later_one() {
         ring.world.heal();
         ring.wait(10);
         assert_eq!(ring.text(leader, "FILE PULL f\n"), "new", "seed {seed}");
-        assert!(answer.is_err(), "seed {seed}: the node cuts a request whose key it cannot confirm");
+        assert!(answer.is_ok_and(|text| text.starts_with(b"OK\nERR UNAVAILABLE")), "seed {seed}");
     }
 }

@@ -42,6 +42,7 @@ fn a_write_at_a_cut_off_node_does_not_undo_a_later_one() {
         (&usual, DELETE, new, "new"),
         (&usual, "FILE UNDO f\n", new, "new"),
         (&usual, PUSH, new, "new"),
+        (&usual, "FILE DELETE other\nFILE DELETE f\n", new, "new"),
         (&usual, PUSH, DELETE, missing),
         (&without_undo, PUSH, DELETE, missing),
     ];
@@ -49,7 +50,7 @@ fn a_write_at_a_cut_off_node_does_not_undo_a_later_one() {
         let (ring, leader, follower) = ring_with_file(seed, settings);
         let [answer, file] = overtake(ring, (leader, follower), late, later);
         assert_eq!(file, *wanted, "seed {seed}: {late:?} got {answer:?}");
-        assert!(answer.starts_with("ERR UNAVAILABLE"), "seed {seed}: {answer}");
+        assert!(answer.contains("ERR UNAVAILABLE"), "seed {seed}: {answer}");
     }
 }
 
