@@ -195,7 +195,7 @@ mod tests {
             assert!(decode::<Swapped<T>>(Encoding::Compact, 7, &timer).is_err());
             let compact = Encoding::Compact.to_bytes(&value).expect("bytes");
             let kept = kept_answer(&compact, &value);
-            assert_eq!(kept.len(), compact.len() + TAIL_BYTES + 8);
+            assert_eq!(kept.len(), compact.len() + TAIL_BYTES + record_positions(&value).expect("a record").len());
             assert_eq!(recalled_answer::<Result<T, T>>(&kept), Ok(compact));
             assert!(recalled_answer::<Swapped<T>>(&kept).is_err());
         }
