@@ -1,4 +1,5 @@
-//! Records which name and which sort of content a value's type has at each position. Compact bytes have only the positions.
+//! Records the ways from a value's root to its pieces: the names, positions and sorts on each way. Compact bytes have only
+//! the positions.
 //!
 //! The content does not count, because it may differ after each decoding: a hash map has another order, or a field is
 //! computed from the clock. Records are stored, so their form must never change.
@@ -9,8 +10,8 @@ use super::walk::{Group, Leaf, Name, Part, Variant, Walker, walk};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
-/// A hash of the struct's or enum's name, the position, and a hash of the name there with the way to one piece.
-type Entry = (u16, u16, u32);
+/// Further elements of a tuple or an array share one way.
+const TUPLE_WAYS_MAX: u64 = 16;
 
 /// Returns a record of the fields and variants in `value`, with their positions: about 8 bytes for each distinct one. Store
 /// it beside [compact](crate::Encoding::Compact) bytes that a later program may read, for [`check_positions`].
@@ -18,9 +19,8 @@ type Entry = (u16, u16, u32);
 /// # Errors
 /// The value's `Serialize` has failed.
 pub fn record_positions<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, EncodingError> {
-    let entries = walk(value, Positions::default()).map_err(EncodingError::Encode)?.entries;
-    let word = |(of, at, name): Entry| u64::from(of) << 48 | u64::from(at) << 32 | u64::from(name);
-    Ok(entries.into_iter().flat_map(|entry| word(entry).to_le_bytes()).collect())
+    let ways = walk(value, Positions::default()).map_err(EncodingError::Encode)?.ways;
+    Ok(ways.into_iter().flat_map(u64::to_le_bytes).collect())
 }
 
 /// Checks a value that was decoded from compact bytes against the result of [`record_positions`].
@@ -28,108 +28,107 @@ pub fn record_positions<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Enc
 /// # Errors
 /// Fields or variants were reordered, renamed, added, removed or wrapped. A variant that the decoder computes looks the same.
 pub fn check_positions<T: Serialize + ?Sized>(value: &T, record: &[u8]) -> Result<(), EncodingError> {
-    let entry = |word: u64| ((word >> 48) as u16, (word >> 32) as u16, word as u32);
-    let stored: Vec<Entry> = record.as_chunks().0.iter().map(|word| entry(u64::from_le_bytes(*word))).collect();
-    // A type that the record lacks may only have a new name.
-    let fits = |&(of, at, way): &Entry| {
-        let is_known = stored.iter().any(|it| it.0 == of);
-        stored.iter().any(|it| (it.0 == of || !is_known) && (it.1, it.2) == (at, way))
-    };
-    let entries = walk(value, Positions::default()).map_err(EncodingError::Decode)?.entries;
+    let stored: Vec<u64> = record.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word)).collect();
+    let ways = walk(value, Positions::default()).map_err(EncodingError::Decode)?.ways;
+    let fits = |way: &u64| stored.binary_search(way).is_ok();
     let why = "it was stored from a type with other fields or variants, or with another order of these";
-    if entries.iter().all(fits) { Ok(()) } else { Err(EncodingError::Decode(why.into())) }
-}
-
-/// A field or a variant, and the way from there to the present piece.
-#[derive(Clone, Copy, Default)]
-struct Place {
-    of: u64,
-    at: u32,
-    way: u64,
-}
-
-impl Place {
-    fn of(variant: Variant) -> Self {
-        Place { of: of_text(variant.of), at: variant.index, way: of_text(variant.name) }
-    }
-
-    fn then(self, step: u64) -> Self {
-        Place { way: join(self.way, step), ..self }
-    }
+    if ways.iter().all(fits) { Ok(()) } else { Err(EncodingError::Decode(why.into())) }
 }
 
 #[derive(Default)]
 struct Positions {
-    entries: BTreeSet<Entry>,
-    place: Place,
+    ways: BTreeSet<u64>,
+    /// The hash of the way to the present piece.
+    way: u64,
+    /// The structs and enums around the present piece, each with whether it is an enum, and with the way to it.
+    around: Vec<(Name, bool, u64)>,
+}
+
+/// A group, with the way to its parts.
+struct Open {
+    way: u64,
+    /// The position of the next part. The parts of a list or a map have none.
+    next: Option<u64>,
+    /// The length of [`Positions::around`] outside the group.
+    depth: usize,
 }
 
 impl Positions {
-    /// Records a piece of this sort, and returns the place of its content.
-    fn add(&mut self, sort: u8) -> Place {
-        let place = self.place.then(sort.into());
-        self.entries.insert((place.of as u16, place.at as u16, place.way as u32));
-        place
+    fn add(&mut self, sort: u8, detail: u64) {
+        self.way = join(join(self.way, sort.into()), detail);
+        self.ways.insert(self.way);
+    }
+
+    fn add_variant(&mut self, sort: u8, variant: Variant) {
+        self.add(sort, join(variant.index.into(), of_text(variant.name)));
+    }
+
+    /// A recursive type starts again on its first way, so a tree needs no more ways than one node.
+    fn enter(&mut self, name: Name, is_enum: bool) {
+        match self.around.iter().position(|it| (it.0, it.1) == (name, is_enum)) {
+            Some(depth) => {
+                self.add(b'^', depth as u64);
+                self.way = self.around[depth].2;
+            }
+            None => self.around.push((name, is_enum, self.way)),
+        }
     }
 }
 
 impl Walker for Positions {
-    /// In a struct, this is the place of its next field.
-    type Open = Place;
+    type Open = Open;
 
     fn leaf(&mut self, leaf: Leaf<'_>) {
         // Numbers of more than 8 bits have the same bytes in each width.
-        self.add(match leaf {
-            Leaf::Bool(_) => b'b',
-            Leaf::Unsigned(_, 8) => b'u',
-            Leaf::Unsigned(..) => b'U',
-            Leaf::Signed(_, 8) => b'i',
-            Leaf::Signed(..) => b'I',
-            Leaf::F32(_) => b'f',
-            Leaf::F64(_) => b'F',
-            Leaf::Char(_) | Leaf::Text(_) | Leaf::Label(_) => b't',
-            Leaf::Bytes(_) | Leaf::ByteList(_) => b'[',
-            Leaf::None => b'?',
-            Leaf::Unit(_) => b'0',
-            Leaf::Variant(_) => b'v',
-        });
-        if let Leaf::Variant(variant) = leaf {
-            self.place = Place::of(variant);
-            self.add(b'0');
+        match leaf {
+            Leaf::Bool(_) => self.add(b'b', 0),
+            Leaf::Unsigned(_, bits) => self.add(b'u', (bits > 8).into()),
+            Leaf::Signed(_, bits) => self.add(b'i', (bits > 8).into()),
+            Leaf::F32(_) => self.add(b'f', 0),
+            Leaf::F64(_) => self.add(b'f', 1),
+            Leaf::Char(_) | Leaf::Text(_) | Leaf::Label(_) => self.add(b't', 0),
+            Leaf::Bytes(bytes) | Leaf::ByteList(bytes) => {
+                self.add(b'[', 0);
+                bytes.first().into_iter().for_each(|_| self.add(b'u', 0));
+            }
+            Leaf::None => self.add(b'?', 0),
+            Leaf::Unit(_) => self.add(b'0', 0),
+            Leaf::Variant(variant) => self.add_variant(b'v', variant),
         }
     }
 
-    fn open(&mut self, group: Group, _: Name) -> Place {
-        self.place = match group {
-            Group::Newtype(_) => self.place,
-            Group::Some => self.add(b'?'),
-            Group::List(..) => self.add(b'['),
-            Group::Map(_) => self.add(b'm'),
-            Group::Tuple(_, length) => self.add(b'(').then(length as u64),
+    fn open(&mut self, group: Group, _: Name) -> Open {
+        let depth = self.around.len();
+        match group {
+            Group::Newtype(_) => {}
+            Group::Some => self.add(b'?', 0),
+            Group::List(..) => self.add(b'[', 0),
+            Group::Map(_) => self.add(b'm', 0),
+            Group::Tuple(_, length) => self.add(b'(', length as u64),
             Group::Variant(variant) => {
-                self.add(b'v');
-                Place::of(variant)
+                self.enter(variant.of, true);
+                self.add_variant(b'V', variant);
             }
             Group::Struct(name, length) => {
-                // Two enums may have variants of one name.
-                let within = if self.place.way == of_text(name) { self.place.of } else { 0 };
-                self.add(b'{');
-                Place { of: join(within, of_text(name)), at: 0, way: length as u64 }
+                self.enter(name, false);
+                self.add(b'{', length as u64);
             }
-        };
-        self.place
+        }
+        Open { way: self.way, next: matches!(group, Group::Tuple(..) | Group::Struct(..)).then_some(0), depth }
     }
 
-    fn before(&mut self, open: &mut Place, part: Part) {
-        self.place = match part {
-            Part::Field(name) => {
-                let field = open.then(of_text(name));
-                open.at += 1;
-                field
-            }
-            Part::Item | Part::Key => *open,
-            Part::Value => open.then(1),
+    fn before(&mut self, open: &mut Open, part: Part) {
+        self.way = match (part, open.next) {
+            (Part::Field(name), Some(at)) => join(join(open.way, at), of_text(name)),
+            (_, Some(at)) => join(open.way, at.min(TUPLE_WAYS_MAX)),
+            (Part::Value, None) => join(open.way, 1),
+            (_, None) => open.way,
         };
+        open.next = open.next.map(|at| at + 1);
+    }
+
+    fn close(&mut self, open: Open) {
+        self.around.truncate(open.depth);
     }
 }
 
@@ -180,6 +179,28 @@ mod tests {
     }
 
     #[test]
+    fn a_sort_from_another_place_does_not_fit() {
+        assert!(!fits(&(500_u64, -1_i64), &(250_i64, -1_i64)));
+        assert!(!fits(&[item!(why: u8 = 7)], &[item!()]));
+        assert!(!fits(&vec![200_u16], &vec![200_u8]));
+        let stored = (item!(id: u8 = 1, age: u8 = 7), item!(id: u8 = 2));
+        assert!(!fits(&stored, &(item!(id: u8 = 1), item!(id: u8 = 7))));
+    }
+
+    #[test]
+    fn a_tree_needs_few_ways() {
+        #[derive(Serialize)]
+        enum Tree {
+            Leaf,
+            Fork { left: Box<Tree>, right: Box<Tree> },
+        }
+        fn tree(depth: u8) -> Box<Tree> {
+            Box::new(if depth == 0 { Tree::Leaf } else { Tree::Fork { left: tree(depth - 1), right: tree(depth - 1) } })
+        }
+        assert_eq!(record_positions(&tree(10)), record_positions(&tree(2)));
+    }
+
+    #[test]
     fn other_variants_do_not_fit() {
         #[derive(Serialize)]
         #[serde(rename = "State")]
@@ -196,6 +217,6 @@ mod tests {
     #[test]
     fn the_record_is_pinned() {
         let record = record_positions(&vec![Some(State::Held { why: 1 })]).expect("a record");
-        assert_eq!((record.len(), crc32c::crc32c(&record)), (40, 2_545_407_704));
+        assert_eq!((record.len(), crc32c::crc32c(&record)), (40, 4_200_336_944));
     }
 }
