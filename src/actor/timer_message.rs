@@ -5,7 +5,7 @@
 //!
 //! ```text
 //!   [compact] [self-describing] [its length 4] [hash of the timer's id and all earlier bytes 8]
-//!   [compact] [record]          [the same, with its highest bit set]
+//!   [compact] [unread bytes 4] [positions] [their length 4, with its highest bit set] [the same hash]
 //! ```
 //!
 //! Version 0.2 writes and reads only the first part.
@@ -55,7 +55,7 @@ fn with_names<M: Serialize + DeserializeOwned>(mut bytes: Vec<u8>, id: u128, val
     let Some(room) = BODY_BYTES_MAX.checked_sub(bytes.len() + TAIL_BYTES) else { return bytes };
     let copy = (bytes.len() <= copy_max).then(|| encode_whole(value).ok()).flatten();
     let copy = copy.filter(|copy| copy.len() <= copy_max.min(room)).map(|copy| (copy, 0));
-    let record = || record_positions(value).ok().filter(|record| record.len() <= room).map(|it| (it, IS_RECORD));
+    let record = || record_of(&bytes, value).filter(|record| record.len() <= room).map(|it| (it, IS_RECORD));
     // Even without names there is a tail, so that a user's bytes are never taken for one.
     let (names, flag) = copy.or_else(record).unwrap_or_default();
     bytes.extend_from_slice(&names);
@@ -95,8 +95,22 @@ pub(super) fn recalled_answer<T: Serialize + DeserializeOwned>(kept: &[u8]) -> R
 }
 
 fn by_order<T: Serialize + DeserializeOwned>(compact: &[u8], record: &[u8]) -> Result<T, EncodingError> {
-    let value = Encoding::Compact.from_bytes(compact)?;
-    check_positions(&value, record).map(|()| value)
+    match (take(compact), record.split_first_chunk()) {
+        (Some((value, unread)), Some((stored, positions))) if unread == *stored => {
+            check_positions(&value, positions).map(|()| value)
+        }
+        _ => Err(EncodingError::Decode("it was stored from a type that reads other fields".into())),
+    }
+}
+
+/// The positions show only what a type writes. The number of unread bytes shows whether it still reads as much.
+fn record_of<T: Serialize + DeserializeOwned>(compact: &[u8], value: &T) -> Option<Vec<u8>> {
+    Some([&take::<T>(compact)?.1[..], &record_positions(value).ok()?].concat())
+}
+
+/// Decodes compact bytes, and counts those that are left.
+fn take<T: DeserializeOwned>(compact: &[u8]) -> Option<(T, [u8; 4])> {
+    postcard::take_from_bytes(compact).ok().map(|(value, rest)| (value, (rest.len() as u32).to_le_bytes()))
 }
 
 /// Returns the self-describing copy of compact bytes. It may be empty.
@@ -195,7 +209,7 @@ mod tests {
             assert!(decode::<Swapped<T>>(Encoding::Compact, 7, &timer).is_err());
             let compact = Encoding::Compact.to_bytes(&value).expect("bytes");
             let kept = kept_answer(&compact, &value);
-            assert_eq!(kept.len(), compact.len() + TAIL_BYTES + record_positions(&value).expect("a record").len());
+            assert_eq!(kept.len(), compact.len() + TAIL_BYTES + 4 + record_positions(&value).expect("a record").len());
             assert_eq!(recalled_answer::<Result<T, T>>(&kept), Ok(compact));
             assert!(recalled_answer::<Swapped<T>>(&kept).is_err());
         }
@@ -204,6 +218,17 @@ mod tests {
         for _ in 0..20 {
             check((Some(None::<u8>), Shuffled([1, 2].into())));
         }
+    }
+
+    #[test]
+    fn a_value_without_a_copy_is_refused_by_a_type_that_skips_a_field() {
+        #[derive(Serialize, serde::Deserialize)]
+        struct Old(String, u8, u8);
+        #[derive(Serialize, serde::Deserialize)]
+        struct New(String, #[serde(skip_deserializing)] u8, u8);
+        let old = Old("x".repeat(300), 7, 5);
+        let kept = kept_answer(&Encoding::Compact.to_bytes(&old).expect("bytes"), &old);
+        assert!(recalled_answer::<Old>(&kept).is_ok() && recalled_answer::<New>(&kept).is_err());
     }
 
     #[test]

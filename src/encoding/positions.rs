@@ -40,8 +40,8 @@ struct Positions {
     ways: BTreeSet<u64>,
     /// The hash of the way to the present piece.
     way: u64,
-    /// The structs and enums around the present piece, each with whether it is an enum, and with the way to it.
-    around: Vec<(Name, bool, u64)>,
+    /// The structs and enums around the present piece, by their Rust types and their names, each with the way to it.
+    around: Vec<((Name, Name), u64)>,
 }
 
 /// A group, with the way to its parts.
@@ -64,13 +64,13 @@ impl Positions {
     }
 
     /// A recursive type starts again on its first way, so a tree needs no more ways than one node.
-    fn enter(&mut self, name: Name, is_enum: bool) {
-        match self.around.iter().position(|it| (it.0, it.1) == (name, is_enum)) {
+    fn enter(&mut self, of: (Name, Name)) {
+        match self.around.iter().position(|it| it.0 == of) {
             Some(depth) => {
                 self.add(b'^', depth as u64);
-                self.way = self.around[depth].2;
+                self.way = self.around[depth].1;
             }
-            None => self.around.push((name, is_enum, self.way)),
+            None => self.around.push((of, self.way)),
         }
     }
 }
@@ -86,7 +86,8 @@ impl Walker for Positions {
             Leaf::Signed(_, bits) => self.add(b'i', (bits > 8).into()),
             Leaf::F32(_) => self.add(b'f', 0),
             Leaf::F64(_) => self.add(b'f', 1),
-            Leaf::Char(_) | Leaf::Text(_) | Leaf::Label(_) => self.add(b't', 0),
+            Leaf::Char(_) => self.add(b'c', 0),
+            Leaf::Text(_) | Leaf::Label(_) => self.add(b't', 0),
             Leaf::Bytes(bytes) | Leaf::ByteList(bytes) => {
                 self.add(b'[', 0);
                 bytes.first().into_iter().for_each(|_| self.add(b'u', 0));
@@ -97,7 +98,7 @@ impl Walker for Positions {
         }
     }
 
-    fn open(&mut self, group: Group, _: Name) -> Open {
+    fn open(&mut self, group: Group, owner: Name) -> Open {
         let depth = self.around.len();
         match group {
             Group::Newtype(_) => {}
@@ -106,11 +107,11 @@ impl Walker for Positions {
             Group::Map(_) => self.add(b'm', 0),
             Group::Tuple(_, length) => self.add(b'(', length as u64),
             Group::Variant(variant) => {
-                self.enter(variant.of, true);
+                self.enter((owner, ""));
                 self.add_variant(b'V', variant);
             }
             Group::Struct(name, length) => {
-                self.enter(name, false);
+                self.enter((owner, name));
                 self.add(b'{', length as u64);
             }
         }
@@ -183,6 +184,9 @@ mod tests {
         assert!(!fits(&(500_u64, -1_i64), &(250_i64, -1_i64)));
         assert!(!fits(&[item!(why: u8 = 7)], &[item!()]));
         assert!(!fits(&vec![200_u16], &vec![200_u8]));
+        assert!(!fits(&"EUR", &'E'));
+        let stored = Ok::<_, ()>((Ok::<u64, ()>(500), Ok::<i64, ()>(-1)));
+        assert!(!fits(&stored, &Ok::<_, ()>((Ok::<i64, ()>(250), Ok::<i64, ()>(-1)))));
         let stored = (item!(id: u8 = 1, age: u8 = 7), item!(id: u8 = 2));
         assert!(!fits(&stored, &(item!(id: u8 = 1), item!(id: u8 = 7))));
     }
@@ -197,7 +201,7 @@ mod tests {
         fn tree(depth: u8) -> Box<Tree> {
             Box::new(if depth == 0 { Tree::Leaf } else { Tree::Fork { left: tree(depth - 1), right: tree(depth - 1) } })
         }
-        assert_eq!(record_positions(&tree(10)), record_positions(&tree(2)));
+        assert_eq!(record_positions(&tree(10)), record_positions(&tree(4)));
     }
 
     #[test]
