@@ -5,7 +5,7 @@
 //!
 //! ```text
 //!   [compact] [self-describing] [its length 4] [hash of the timer's id and all earlier bytes 8]
-//!   [compact] [unread bytes 4] [positions] [their length 4, with its highest bit set] [the same hash]
+//!   [compact] [hash of lengths 4] [positions] [their length 4, with its highest bit set] [the same hash]
 //! ```
 //!
 //! Version 0.2 writes and reads only the first part.
@@ -55,7 +55,7 @@ fn with_names<M: Serialize + DeserializeOwned>(mut bytes: Vec<u8>, id: u128, val
     let Some(room) = BODY_BYTES_MAX.checked_sub(bytes.len() + TAIL_BYTES) else { return bytes };
     let copy = (bytes.len() <= copy_max).then(|| encode_whole(value).ok()).flatten();
     let copy = copy.filter(|copy| copy.len() <= copy_max.min(room)).map(|copy| (copy, 0));
-    let record = || record_of(&bytes, value).filter(|record| record.len() <= room).map(|it| (it, IS_RECORD));
+    let record = || record_of::<M>(&bytes).filter(|record| record.len() <= room).map(|it| (it, IS_RECORD));
     // Even without names there is a tail, so that a user's bytes are never taken for one.
     let (names, flag) = copy.or_else(record).unwrap_or_default();
     bytes.extend_from_slice(&names);
@@ -96,21 +96,24 @@ pub(super) fn recalled_answer<T: Serialize + DeserializeOwned>(kept: &[u8]) -> R
 
 fn by_order<T: Serialize + DeserializeOwned>(compact: &[u8], record: &[u8]) -> Result<T, EncodingError> {
     match (take(compact), record.split_first_chunk()) {
-        (Some((value, unread)), Some((stored, positions))) if unread == *stored => {
+        (Some((value, lengths)), Some((stored, positions))) if lengths == *stored => {
             check_positions(&value, positions).map(|()| value)
         }
         _ => Err(EncodingError::Decode("it was stored from a type that reads other fields".into())),
     }
 }
 
-/// The positions show only what a type writes. The number of unread bytes shows whether it still reads as much.
-fn record_of<T: Serialize + DeserializeOwned>(compact: &[u8], value: &T) -> Option<Vec<u8>> {
-    Some([&take::<T>(compact)?.1[..], &record_positions(value).ok()?].concat())
+fn record_of<T: Serialize + DeserializeOwned>(compact: &[u8]) -> Option<Vec<u8>> {
+    let (value, lengths) = take::<T>(compact)?;
+    Some([&lengths[..], &record_positions(&value).ok()?].concat())
 }
 
-/// Decodes compact bytes, and counts those that are left.
-fn take<T: DeserializeOwned>(compact: &[u8]) -> Option<(T, [u8; 4])> {
-    postcard::take_from_bytes(compact).ok().map(|(value, rest)| (value, (rest.len() as u32).to_le_bytes()))
+/// Decodes compact bytes. Also hashes how many are left, and how many the value has when it is encoded again. The positions
+/// show only what a type writes, and these lengths show whether it still reads as much.
+fn take<T: Serialize + DeserializeOwned>(compact: &[u8]) -> Option<(T, [u8; 4])> {
+    let (value, rest) = postcard::take_from_bytes(compact).ok()?;
+    let again = postcard::to_stdvec(&value).ok()?.len();
+    Some((value, (mix(mix(rest.len() as u64) ^ again as u64) as u32).to_le_bytes()))
 }
 
 /// Returns the self-describing copy of compact bytes. It may be empty.
@@ -229,6 +232,13 @@ mod tests {
         let old = Old("x".repeat(300), 7, 5);
         let kept = kept_answer(&Encoding::Compact.to_bytes(&old).expect("bytes"), &old);
         assert!(recalled_answer::<Old>(&kept).is_ok() && recalled_answer::<New>(&kept).is_err());
+        // The skipped number is taken for the length of the list, which then reaches the end.
+        #[derive(Serialize, serde::Deserialize)]
+        struct Listed(String, #[serde(skip_deserializing)] u8, Vec<u8>);
+        let old = ("x".repeat(300), 2_u8, vec![7_u8]);
+        assert!(
+            recalled_answer::<Listed>(&kept_answer(&Encoding::Compact.to_bytes(&old).expect("bytes"), &old)).is_err()
+        );
     }
 
     #[test]

@@ -26,13 +26,11 @@ pub fn record_positions<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Enc
 /// Checks a value that was decoded from compact bytes against the result of [`record_positions`].
 ///
 /// # Errors
-/// Fields or variants were reordered, renamed, added, removed or wrapped. A variant that the decoder computes looks the same.
+/// Fields or variants were reordered, renamed, added, removed or wrapped. Or the decoder has computed another
+/// variant, or has emptied an option or a list, as a fallback does.
 pub fn check_positions<T: Serialize + ?Sized>(value: &T, record: &[u8]) -> Result<(), EncodingError> {
-    let stored: Vec<u64> = record.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word)).collect();
-    let ways = walk(value, Positions::default()).map_err(EncodingError::Decode)?.ways;
-    let fits = |way: &u64| stored.binary_search(way).is_ok();
     let why = "it was stored from a type with other fields or variants, or with another order of these";
-    if ways.iter().all(fits) { Ok(()) } else { Err(EncodingError::Decode(why.into())) }
+    if record_positions(value)? == record { Ok(()) } else { Err(EncodingError::Decode(why.into())) }
 }
 
 #[derive(Default)]
@@ -165,8 +163,8 @@ mod tests {
             states: Vec<State>,
         }
         let stored = item!(id: u32 = 1, states: Vec<State> = vec![State::Open, State::Held { why: 1 }]);
-        assert!(fits(&stored, &item!(id: u32 = 2, states: Vec<State> = vec![])));
-        assert!(fits(&stored, &Renamed { id: 1, states: vec![State::Held { why: 2 }, State::Open] }));
+        assert!(!fits(&stored, &item!(id: u32 = 1, states: Vec<State> = vec![])), "a fallback has emptied the list");
+        assert!(fits(&stored, &Renamed { id: 2, states: vec![State::Held { why: 2 }, State::Open] }));
     }
 
     #[test]
