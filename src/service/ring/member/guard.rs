@@ -4,8 +4,8 @@
 //! log after that: from a node that was cut off or paused, or from the socket of a crashed one. So the command names the
 //! newest index that the node knew when the request's last bytes came. The catalog refuses it if the file has changed since.
 //!
-//! Mostly, that change is only a write of the same moment, and the node proposes the command again. It does so only while
-//! it has [`Evidence`] that the client still waits. A client that gives up resets its connection, but that can get lost:
+//! Mostly, that change is only a write of the same moment, and the node proposes the command again. A repetition needs
+//! [`Evidence`] of a waiting client. A client that gives up resets its connection, but that can get lost:
 //!
 //! | how | so the evidence ends |
 //! |---|---|
@@ -31,7 +31,7 @@ const GUARDED_TRIES: u8 = 2;
 /// Shows that the client of a request still waits.
 #[derive(Clone, Copy)]
 pub(super) struct Evidence {
-    /// No write that the client begins after this request has an index up to this one.
+    /// Each later write of the client gets a higher index.
     seen: u64,
     heard_at: Time,
     /// Until then, the node had contact with a majority throughout. `None` after a pause.
@@ -48,7 +48,7 @@ impl Evidence {
     }
 }
 
-/// What this node knows of the log, and so makes evidence from.
+/// Makes evidence from the log's newest index, the answers of a majority, and the node's pauses.
 #[derive(Default)]
 pub(super) struct Witness {
     seen: u64,
@@ -60,12 +60,12 @@ pub(super) struct Witness {
 }
 
 impl Witness {
-    /// Records that the log has reached this index.
+    /// Records an index of the log.
     pub(super) fn saw(&mut self, index: u64) {
         self.seen = self.seen.max(index);
     }
 
-    /// Records that this node has not run between these times.
+    /// Records a gap between two inputs. A long gap is a pause of the node.
     pub(super) fn slept(&mut self, from: Time, now: Time) {
         if now.since(from) > CONTACT_LASTS && self.has_met_majority {
             self.before_pause = (self.begin(Time::ZERO, from).seen, now + CONTACT_LASTS);
