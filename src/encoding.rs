@@ -46,7 +46,7 @@ pub(crate) use layout::Layout;
 pub(crate) use marks::write_marked;
 pub(crate) use outline::outline;
 #[cfg(feature = "replicated_log")]
-pub use positions::{check_positions, record_positions};
+pub use positions::hash_positions;
 #[cfg(any(feature = "pages", all(feature = "cli", feature = "actors")))]
 pub(crate) use shown::cbor_to_json;
 pub(crate) use trial::{check_head, try_json};

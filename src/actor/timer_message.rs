@@ -1,17 +1,17 @@
 //! The stored bytes of a durable timer's message, of a stored message and of a kept answer. Each may outlive its program.
 //!
 //! Compact bytes only number the variants, so a later program with one more variant could read another message. They
-//! get a second copy with names, or else a record of the names of their positions:
+//! get a second copy with names, or else a record: a hash of their content, and of the names of their positions.
 //!
 //! ```text
 //!   [compact] [self-describing] [its length 4] [hash of the timer's id and all earlier bytes 8]
-//!   [compact] [hash of lengths 4] [positions] [their length 4, with its highest bit set] [the same hash]
+//!   [compact] [record 8] [its length 4, with its highest bit set] [the same hash]
 //! ```
 //!
 //! Version 0.2 writes and reads only the first part.
 
-use super::wire::{BODY_BYTES_MAX, hash, mix};
-use nodewright::machine::{check_positions, decode_whole, encode_whole, record_positions};
+use super::wire::{hash, mix};
+use nodewright::machine::{decode_whole, encode_whole, hash_positions};
 use nodewright::{Encoding, EncodingError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -20,8 +20,7 @@ use serde::de::DeserializeOwned;
 const COPY_BYTES_MAX: usize = 64 << 10;
 /// Each call with a key keeps an answer, so larger copies would use up the budget of stored bytes.
 const ANSWER_COPY_BYTES_MAX: usize = 256;
-const TAIL_BYTES: usize = 12;
-/// Is added to the length of a record of positions.
+/// Is added to the length of a record.
 const IS_RECORD: u32 = 1 << 31;
 /// Stands for the id of a stored message, which gets its own only after it is encoded.
 pub(super) const STORED_MESSAGE: u128 = 0;
@@ -30,7 +29,7 @@ const KEPT_ANSWER: u128 = 1;
 /// What tells the meaning of compact bytes.
 enum Names<'a> {
     Copy(&'a [u8]),
-    Positions(&'a [u8]),
+    Record(&'a [u8]),
     Unknown,
 }
 
@@ -52,10 +51,9 @@ pub(super) fn kept_answer<T: Serialize + DeserializeOwned>(compact: &[u8], answe
 }
 
 fn with_names<M: Serialize + DeserializeOwned>(mut bytes: Vec<u8>, id: u128, value: &M, copy_max: usize) -> Vec<u8> {
-    let Some(room) = BODY_BYTES_MAX.checked_sub(bytes.len() + TAIL_BYTES) else { return bytes };
     let copy = (bytes.len() <= copy_max).then(|| encode_whole(value).ok()).flatten();
-    let copy = copy.filter(|copy| copy.len() <= copy_max.min(room)).map(|copy| (copy, 0));
-    let record = || record_of::<M>(&bytes).filter(|record| record.len() <= room).map(|it| (it, IS_RECORD));
+    let copy = copy.filter(|copy| copy.len() <= copy_max).map(|copy| (copy, 0));
+    let record = || record_of::<M>(&bytes).map(|it| (it, IS_RECORD));
     // Even without names there is a tail, so that a user's bytes are never taken for one.
     let (names, flag) = copy.or_else(record).unwrap_or_default();
     bytes.extend_from_slice(&names);
@@ -75,7 +73,7 @@ pub(super) fn decode<M: Serialize + DeserializeOwned + 'static>(
     }
     match split(id, bytes) {
         (_, Names::Copy(copy)) => decode_whole(copy),
-        (compact, Names::Positions(record)) => by_order(compact, record),
+        (compact, Names::Record(record)) => by_order(compact, record),
         (compact, Names::Unknown) => encoding.from_bytes(compact),
     }
 }
@@ -89,31 +87,47 @@ pub(super) fn recalled_answer<T: Serialize + DeserializeOwned>(kept: &[u8]) -> R
             let known = Encoding::SelfDescribing.from_bytes(copy).and_then(again);
             known.is_ok_and(|known| compact.starts_with(&known)).then(|| compact.into()).ok_or(why)
         }),
-        (compact, Names::Positions(record)) => by_order::<T>(compact, record).map(|_| compact.into()),
+        (compact, Names::Record(record)) => by_order::<T>(compact, record).map(|_| compact.into()),
         (compact, Names::Unknown) => Ok(compact.into()),
     }
 }
 
+/// Decodes compact bytes, if the result is the value that was stored.
 fn by_order<T: Serialize + DeserializeOwned>(compact: &[u8], record: &[u8]) -> Result<T, EncodingError> {
-    match (take(compact), record.split_first_chunk()) {
-        (Some((value, lengths)), Some((stored, positions))) if lengths == *stored => {
-            check_positions(&value, positions).map(|()| value)
-        }
-        _ => Err(EncodingError::Decode("it was stored from a type that reads other fields".into())),
-    }
+    let why = "it was stored from a type with other fields or variants, or would be decoded to another value";
+    let is_stored = |it: &Reading<T>| [it.exact, it.loose].iter().any(|hash| hash.to_le_bytes() == record);
+    Reading::of(compact).filter(is_stored).map(|it| it.value).ok_or_else(|| EncodingError::Decode(why.into()))
 }
 
 fn record_of<T: Serialize + DeserializeOwned>(compact: &[u8]) -> Option<Vec<u8>> {
-    let (value, lengths) = take::<T>(compact)?;
-    Some([&lengths[..], &record_positions(&value).ok()?].concat())
+    let reading = Reading::<T>::of(compact)?;
+    Some(if reading.is_steady { reading.exact } else { reading.loose }.to_le_bytes().into())
 }
 
-/// Decodes compact bytes. Also hashes how many are left, and how many the value has when it is encoded again. The positions
-/// show only what a type writes, and these lengths show whether it still reads as much.
-fn take<T: Serialize + DeserializeOwned>(compact: &[u8]) -> Option<(T, [u8; 4])> {
-    let (value, rest) = postcard::take_from_bytes(compact).ok()?;
-    let again = postcard::to_stdvec(&value).ok()?.len();
-    Some((value, (mix(mix(rest.len() as u64) ^ again as u64) as u32).to_le_bytes()))
+/// What a type makes of compact bytes.
+struct Reading<T> {
+    value: T,
+    /// Hashes the value's positions, the length of its bytes, and how many bytes the type has left unread.
+    loose: u64,
+    /// Also hashes the value's bytes.
+    exact: u64,
+    /// False if each encoding gives other bytes, as with a field that is encrypted with a fresh nonce.
+    is_steady: bool,
+}
+
+impl<T: Serialize + DeserializeOwned> Reading<T> {
+    fn of(compact: &[u8]) -> Option<Self> {
+        let (value, rest) = postcard::take_from_bytes(compact).ok()?;
+        let again = postcard::to_stdvec(&value).ok()?;
+        let loose = mix(mix(hash_positions(&value).ok()? ^ rest.len() as u64) ^ again.len() as u64);
+        let content = hash_in_any_order(&again);
+        Some(Reading { value, loose, exact: mix(loose ^ content), is_steady: content == hash_in_any_order(compact) })
+    }
+}
+
+/// A hash map has another order after each decoding, also if it is written as a list or a text.
+fn hash_in_any_order(bytes: &[u8]) -> u64 {
+    bytes.iter().fold(0, |sum, byte| sum.wrapping_add(mix(u64::from(*byte) + 1)))
 }
 
 /// Returns the self-describing copy of compact bytes. It may be empty.
@@ -131,7 +145,7 @@ fn split(id: u128, bytes: &[u8]) -> (&[u8], Names<'_>) {
         Some(match length {
             0 => (compact, Names::Unknown),
             1..IS_RECORD => (compact, Names::Copy(names)),
-            IS_RECORD.. => (compact, Names::Positions(names)),
+            IS_RECORD.. => (compact, Names::Record(names)),
         })
     };
     with_tail().unwrap_or((bytes, Names::Unknown))
@@ -212,7 +226,7 @@ mod tests {
             assert!(decode::<Swapped<T>>(Encoding::Compact, 7, &timer).is_err());
             let compact = Encoding::Compact.to_bytes(&value).expect("bytes");
             let kept = kept_answer(&compact, &value);
-            assert_eq!(kept.len(), compact.len() + TAIL_BYTES + 4 + record_positions(&value).expect("a record").len());
+            assert_eq!(kept.len(), compact.len() + 20);
             assert_eq!(recalled_answer::<Result<T, T>>(&kept), Ok(compact));
             assert!(recalled_answer::<Swapped<T>>(&kept).is_err());
         }
@@ -239,6 +253,52 @@ mod tests {
         assert!(
             recalled_answer::<Listed>(&kept_answer(&Encoding::Compact.to_bytes(&old).expect("bytes"), &old)).is_err()
         );
+    }
+
+    #[test]
+    fn a_value_without_a_copy_is_refused_by_a_type_that_masks_its_flags() {
+        #[derive(Serialize, serde::Deserialize, PartialEq)]
+        #[serde(from = "u8")]
+        struct Masked(u8);
+        impl From<u8> for Masked {
+            fn from(flags: u8) -> Self {
+                Masked(flags & 0b11)
+            }
+        }
+        for (flags, is_whole) in [(0b011_u8, true), (0b111, false)] {
+            let value = ("x".repeat(COPY_BYTES_MAX), flags);
+            let timer = encode(Encoding::Compact, 7, &value).expect("bytes");
+            assert_eq!(decode::<(String, Masked)>(Encoding::Compact, 7, &timer).is_ok(), is_whole);
+            let kept = kept_answer(&Encoding::Compact.to_bytes(&value).expect("bytes"), &value);
+            assert_eq!(recalled_answer::<(String, Masked)>(&kept).is_ok(), is_whole);
+        }
+    }
+
+    #[test]
+    fn a_value_with_a_fresh_nonce_needs_only_its_positions_and_its_length() {
+        #[derive(serde::Deserialize)]
+        #[serde(from = "(u8, u8)")]
+        struct Sealed(u8);
+        impl From<(u8, u8)> for Sealed {
+            fn from((nonce, sealed): (u8, u8)) -> Self {
+                Sealed(sealed ^ nonce)
+            }
+        }
+        impl Serialize for Sealed {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                static NONCE: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);
+                let nonce = NONCE.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+                (nonce, self.0 ^ nonce).serialize(serializer)
+            }
+        }
+        let value = ("x".repeat(COPY_BYTES_MAX), Sealed(0x80));
+        let timer = encode(Encoding::Compact, 7, &value).expect("bytes");
+        assert_eq!(decode::<(String, Sealed)>(Encoding::Compact, 7, &timer).map(|it| it.1.0), Ok(0x80));
+    }
+
+    #[test]
+    fn the_record_is_pinned() {
+        assert_eq!(record_of::<Alarm>(&[1, 5]), Some(vec![226, 174, 1, 210, 0, 246, 194, 90]));
     }
 
     #[test]

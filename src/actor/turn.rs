@@ -440,11 +440,8 @@ impl<A: Actor> Turn<A> {
             let is_written = has_changed || forgets || goes_on || !timers.is_empty() || running.fingerprint.is_some();
             let bytes = after.len() + answer.len() + timer_bytes + sent_bytes;
             if let Some(receipt) = receipt.as_mut().filter(|_| A::ENCODING == Encoding::Compact && !answer.is_empty()) {
-                let kept = timer_message::kept_answer(&answer, &value);
-                // A change that fits the limits by itself still does.
-                if bytes + frame_bytes + kept.len() - answer.len() <= WRITE_BYTES_MAX {
-                    receipt.answer = kept.into();
-                }
+                // The names are small, and fit between our limits and that of the log.
+                receipt.answer = timer_message::kept_answer(&answer, &value).into();
             }
             let bytes = if bytes + frame_bytes > WRITE_BYTES_MAX { bytes + frame_bytes } else { bytes };
             if is_written && bytes > CHANGE_BYTES_MAX {

@@ -1,8 +1,8 @@
-//! Records the ways from a value's root to its pieces: the names, positions and sorts on each way. Compact bytes have only
+//! Hashes the ways from a value's root to its pieces: the names, positions and sorts on each way. Compact bytes have only
 //! the positions.
 //!
 //! The content does not count, because it may differ after each decoding: a hash map has another order, or a field is
-//! computed from the clock. Records are stored, so their form must never change.
+//! computed from the clock. The hashes are stored, so they must never change.
 
 use super::EncodingError;
 use super::hash::{join, of_text};
@@ -13,24 +13,17 @@ use std::collections::BTreeSet;
 /// Further elements of a tuple or an array share one way.
 const TUPLE_WAYS_MAX: u64 = 16;
 
-/// Returns a record of the fields and variants in `value`, with their positions: about 8 bytes for each distinct one. Store
-/// it beside [compact](crate::Encoding::Compact) bytes that a later program may read, for [`check_positions`].
+/// Returns a hash of the fields and variants in `value`, with their positions. All machines and versions give the same hash.
+///
+/// Store it beside [compact](crate::Encoding::Compact) bytes that a later program may read. The decoded value has another hash
+/// if fields or variants were reordered, renamed, added, removed or wrapped. It also has if the decoder has computed another
+/// variant, or has emptied an option or a list, as a fallback does.
 ///
 /// # Errors
 /// The value's `Serialize` has failed.
-pub fn record_positions<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, EncodingError> {
+pub fn hash_positions<T: Serialize + ?Sized>(value: &T) -> Result<u64, EncodingError> {
     let ways = walk(value, Positions::default()).map_err(EncodingError::Encode)?.ways;
-    Ok(ways.into_iter().flat_map(u64::to_le_bytes).collect())
-}
-
-/// Checks a value that was decoded from compact bytes against the result of [`record_positions`].
-///
-/// # Errors
-/// Fields or variants were reordered, renamed, added, removed or wrapped. Or the decoder has computed another
-/// variant, or has emptied an option or a list, as a fallback does.
-pub fn check_positions<T: Serialize + ?Sized>(value: &T, record: &[u8]) -> Result<(), EncodingError> {
-    let why = "it was stored from a type with other fields or variants, or with another order of these";
-    if record_positions(value)? == record { Ok(()) } else { Err(EncodingError::Decode(why.into())) }
+    Ok(ways.into_iter().fold(0, join))
 }
 
 #[derive(Default)]
@@ -152,7 +145,7 @@ mod tests {
     }
 
     fn fits(stored: &impl Serialize, read: &impl Serialize) -> bool {
-        check_positions(read, &record_positions(stored).expect("a record")).is_ok()
+        hash_positions(read).expect("a hash") == hash_positions(stored).expect("a hash")
     }
 
     #[test]
@@ -190,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_needs_few_ways() {
+    fn the_depth_of_a_tree_does_not_count() {
         #[derive(Serialize)]
         enum Tree {
             Leaf,
@@ -199,7 +192,7 @@ mod tests {
         fn tree(depth: u8) -> Box<Tree> {
             Box::new(if depth == 0 { Tree::Leaf } else { Tree::Fork { left: tree(depth - 1), right: tree(depth - 1) } })
         }
-        assert_eq!(record_positions(&tree(10)), record_positions(&tree(4)));
+        assert_eq!(hash_positions(&tree(10)), hash_positions(&tree(4)));
     }
 
     #[test]
@@ -217,8 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn the_record_is_pinned() {
-        let record = record_positions(&vec![Some(State::Held { why: 1 })]).expect("a record");
-        assert_eq!((record.len(), crc32c::crc32c(&record)), (40, 4_200_336_944));
+    fn the_hash_is_pinned() {
+        assert_eq!(hash_positions(&vec![Some(State::Held { why: 1 })]), Ok(18_187_941_392_347_762_190));
     }
 }
