@@ -258,6 +258,25 @@ impl Client {
         Listing::new(self.0.clone(), RingRequest::ListDeleted, first)
     }
 
+    /// Keeps held-up writes of a file or a folder from landing behind the next read. Changes no file.
+    #[cfg(feature = "cli")]
+    pub(crate) fn barrier(&self, place: &str) -> Result<(), ClientError> {
+        use crate::error::Effect;
+        use crate::service::ring::text::{json::JsonRequest, reply::ErrorCode};
+
+        let request = RingRequest::Json(JsonRequest::Barrier(place.into()));
+        self.0.retry(|| match self.ask_once(&request) {
+            Err(error) if error.is_temporary() && error.effect() == Effect::Unknown => {
+                Err(ClientError::Unreachable("no majority of the nodes answers".into()))
+            }
+            // The ring is too old to guard its writes, or this client may not write there.
+            Err(error) if error.lacks_labels() || error.lacks_level() || error.code() == Some(ErrorCode::Auth) => {
+                Ok(())
+            }
+            answer => answer.map(drop),
+        })
+    }
+
     /// Returns how many copies a new file should get, if a node says so at once. Version 0.2.0 does not.
     #[cfg(feature = "cli")]
     pub(crate) fn wanted_copies(&self) -> Option<u64> {

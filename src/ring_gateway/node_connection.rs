@@ -3,6 +3,7 @@
 use super::names::Names;
 use super::options::GatewayLimits;
 use crate::http::BearerToken;
+use crate::http::server::shared_socket::SharedSocket;
 use crate::service::ring::client::{BLOCK_BYTES, LINE_BYTES_MAX, ReplyLines, broken};
 use crate::service::ring::text::client_replies::accepted;
 use crate::service::ring::text::reply::ErrorCode;
@@ -23,6 +24,8 @@ pub(super) struct NodeConnection {
     /// Bytes that were received but not consumed yet.
     read: BytesMut,
     stall_timeout: Duration,
+    /// See [`NodeConnection::close_with`].
+    client: Option<SharedSocket>,
 }
 
 /// Why a node cannot be used.
@@ -77,6 +80,7 @@ impl NodeConnection {
             cluster: None,
             read: BytesMut::new(),
             stall_timeout: limits.stall_timeout,
+            client: None,
         };
         let proved = async {
             let hello = match token {
@@ -111,6 +115,17 @@ impl NodeConnection {
         said.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
     }
 
+    /// Tells that the last bytes of a write follow. While the reply is awaited, the write side closes when that of `client`
+    /// does. The node then knows that the client may have given up.
+    pub(super) fn close_with(&mut self, client: &SharedSocket) {
+        // The node must not act on the last bytes before it sees the close, so both go in one packet.
+        #[cfg(target_os = "linux")]
+        if client.has_closed() {
+            let _ = socket2::SockRef::from(&self.stream).set_tcp_cork(true); // the close follows in any case
+        }
+        self.client = Some(client.clone());
+    }
+
     /// Reads the next line, without its line break.
     pub(super) async fn line(&mut self) -> io::Result<String> {
         let mut looked = 0;
@@ -125,8 +140,21 @@ impl NodeConnection {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "a reply line is too long"));
             }
             self.read.reserve(4 << 10);
-            if self.stream.read_buf(&mut self.read).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
+            let read = match &self.client {
+                None => Some(self.stream.read_buf(&mut self.read).await?),
+                Some(client) => tokio::select! {
+                    biased;
+                    () = client.closes() => None,
+                    read = self.stream.read_buf(&mut self.read) => Some(read?),
+                },
+            };
+            match read {
+                Some(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Some(_) => {}
+                None => {
+                    self.client = None;
+                    let _ = self.stream.shutdown().await; // the next read reports a failure
+                }
             }
         }
     }

@@ -24,6 +24,8 @@ enum Way {
     Newer,
     /// Disconnects when a push begins.
     GoesAtPush,
+    /// Answers a write only when the gateway has closed its side.
+    WaitsForClose,
 }
 
 /// The file as the first version has it.
@@ -56,6 +58,7 @@ fn serve(mut stream: TcpStream, way: Way) {
     while let Ok(read) = stream.read(&mut block) {
         if read == 0 || way == Way::Silent {
             if read == 0 {
+                let _ = stream.write_all(if way == Way::WaitsForClose { b"ERR saw the close\n" } else { b"" });
                 return;
             }
             continue;
@@ -80,6 +83,11 @@ fn serve(mut stream: TcpStream, way: Way) {
                     written
                 }
                 ParsedInput::Request(RingRequest::Push { .. }) if way == Way::GoesAtPush => return,
+                ParsedInput::Request(RingRequest::Push { .. } | RingRequest::Delete(_))
+                    if way == Way::WaitsForClose =>
+                {
+                    Ok(())
+                }
                 ParsedInput::Request(RingRequest::Status) if way == Way::GoesAtPush => Ok(()), // the reply is lost
                 ParsedInput::Request(RingRequest::Status) => stream.write_all(b"PORT x:1\nNEXT <unset>\nOK\n"),
                 ParsedInput::Request(RingRequest::Json(_)) => stream.write_all(b"ERR unknown FILE command\n"),
@@ -240,4 +248,16 @@ fn a_push_behind_a_harmless_request_is_not_sent_twice() {
     let (all, _) = say(&gateway, b"NODE STATUS\nFILE PUSH 3 a\nabc");
     let text = String::from_utf8_lossy(&all);
     assert!(text.contains("not known whether"), "{text}");
+}
+
+#[test]
+fn the_node_learns_that_the_client_of_a_write_has_closed() {
+    let gateway = gateway(&[Way::WaitsForClose]);
+    for rest in ["Content-Length: 3\r\n\r\nabc", "Content-Length: 0\r\n\r\n", "\r\n"] {
+        let method = if rest.contains("Length") { "PUT" } else { "DELETE" };
+        let request = format!("{method} /files/a HTTP/1.1\r\nHost: localhost\r\n{rest}");
+        // On a busy machine, the gateway may refuse the request as held up.
+        let answer = || String::from_utf8_lossy(&say(&gateway, request.as_bytes()).0).into_owned();
+        crate::wait::state("the node's answer", answer, |answer| answer.contains("saw the close"));
+    }
 }

@@ -148,6 +148,8 @@ fn store(
     }
     if args.skip_stored {
         input = input.with_length().map_err(unreadable)?;
+        // A file that is skipped gets no new version, which would stop a held-up push of other bytes.
+        target.well(target.client.barrier(name.as_str()))?;
         if let Some(stat) = stored_alike(target, &mut input, name).map_err(unreadable)? {
             let text = format!("{name} is stored already: version {}, {}", stat.version, copies_text(stat.copies));
             target.terminal.report(target.json, &skipped_json(name, &stat), &text);

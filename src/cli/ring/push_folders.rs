@@ -85,10 +85,10 @@ pub(super) fn run(
     }
     for (path, name) in tops {
         let name = name.to_string_lossy();
-        match path.is_dir() {
-            true => compare(&prefix_of(&name), &mut files, target)?,
-            false => compare(&name, &mut files, target)?,
-        }
+        let place = if path.is_dir() { prefix_of(&name) } else { name.into() };
+        // A file that is skipped gets no new version, which would stop a held-up push of other bytes.
+        target.well(target.client.barrier(&place))?;
+        compare(&place, &mut files, target)?;
     }
     target.terminal.progress_done();
     let stops = stop_requests(false)?;

@@ -39,14 +39,22 @@ impl From<&HttpLimits> for ExchangeRules {
 }
 
 /// A socket that discards its unsent bytes if its connection is cut. The system would still deliver them.
-struct ResetIfCut<'a>(Socket, &'a AcceptedConnection);
+struct ResetIfCut<'a, S> {
+    socket: S,
+    connection: &'a AcceptedConnection,
+    reset: fn(&S),
+}
 
-impl Drop for ResetIfCut<'_> {
+impl<S> Drop for ResetIfCut<'_, S> {
     fn drop(&mut self) {
-        if self.1.is_cut() {
-            let _ = SockRef::from(self.0.tcp()).set_linger(Some(Duration::ZERO)); // the socket closes in any case
+        if self.connection.is_cut() {
+            (self.reset)(&self.socket);
         }
     }
+}
+
+fn reset(socket: &Socket) {
+    let _ = SockRef::from(socket.tcp()).set_linger(Some(Duration::ZERO)); // the socket closes in any case
 }
 
 /// Calls `answer` for each request. When the server stops, the request in progress is the last one.
@@ -56,21 +64,21 @@ pub(crate) async fn serve<F: Future<Output = Response> + Send>(
     rules: ExchangeRules,
     answer: impl Fn(Request) -> F + Send,
 ) -> io::Result<()> {
-    let mut socket = ResetIfCut(socket, &client.connection);
-    serve_stream(&mut socket.0, client, rules, answer).await
+    let mut guarded = ResetIfCut { socket, connection: &client.connection, reset };
+    serve_stream(&mut guarded.socket, client, rules, answer).await
 }
 
 /// Like [`serve`], for a socket from which the bytes `said` were read already.
 #[cfg(all(feature = "ring", feature = "http"))]
 pub(crate) async fn serve_after<F: Future<Output = Response> + Send>(
-    socket: Socket,
+    socket: super::shared_socket::SharedSocket,
     said: bytes::Bytes,
     client: &Client,
     rules: ExchangeRules,
     answer: impl Fn(Request) -> F + Send,
 ) -> io::Result<()> {
-    let mut socket = ResetIfCut(socket, &client.connection);
-    let (read, write) = tokio::io::split(&mut socket.0);
+    let (read, write) = (socket.clone(), socket.clone());
+    let _guarded = ResetIfCut { socket, connection: &client.connection, reset: |socket| reset(&socket.lock()) };
     let rewound = tokio::io::join(tokio::io::AsyncReadExt::chain(io::Cursor::new(said), read), write);
     serve_stream(rewound, client, rules, answer).await
 }

@@ -32,6 +32,8 @@ mod pauses;
 pub(crate) mod probes;
 #[cfg(feature = "http")]
 pub(crate) mod rate;
+#[cfg(all(feature = "ring", feature = "http"))]
+pub(crate) mod shared_socket;
 pub(crate) mod socket;
 mod spread;
 pub(crate) mod thread;

@@ -3,10 +3,11 @@
 use super::super::bodies::{ResponseBody, json, streamed, whole};
 use super::super::failover_read::FailoverRead;
 use super::super::headers::{describe, is_unchanged_since, names, set};
-use super::super::node_request::{ask, ask_line};
+use super::super::node_request::{ask, ask_line, send_last};
 use super::super::range::{ByteRange, wanted};
 use super::super::state::GatewayState;
 use super::problem::{GatewayProblem, HttpResult};
+use super::waiting::WaitingClient;
 use crate::service::ring::catalog::{Description, Labels};
 use crate::service::ring::client::{FolderEntry, ListPage, ReadPosition};
 use crate::service::ring::name::{FileName, percent_decode};
@@ -123,20 +124,28 @@ fn headed(file: &Description, range: Option<ByteRange>, body: ResponseBody) -> R
 }
 
 /// Deletes a file. The log compares the version again, because a push may come between the check and the deletion.
-pub(super) async fn delete(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap) -> HttpResult {
-    let request = match expected(shared, &name, headers).await? {
+pub(super) async fn delete(
+    shared: &Arc<GatewayState>,
+    name: FileName,
+    headers: &HeaderMap,
+    mut client: WaitingClient,
+) -> HttpResult {
+    let expected = expected(shared, &name, headers).await?;
+    let mut link = shared.nodes.open(&mut shared.nodes.order(Some(&name))).await?;
+    let request = match client.condition(expected)? {
         None => Line::Delete(name),
         Some(ExpectedVersion::Version(version)) => Line::DeleteIf { version, name },
         Some(ExpectedVersion::Nothing) => {
             return Err(GatewayProblem::new(StatusCode::NOT_FOUND, "no_file", "file not found"));
         }
     };
-    let line = match ask_line(&shared.nodes, &request).await {
+    link.close_with(client.socket());
+    let line = match send_last(&shared.nodes, &mut link, &request, format!("{request}\n").as_bytes()).await {
         Err(ClientError::Refused(why)) if why.text.starts_with("unknown FILE command") => {
             let why = "a node is too old to delete under a condition: upgrade all nodes";
             return Err(GatewayProblem::new(StatusCode::NOT_IMPLEMENTED, "refused", why));
         }
-        line => line?,
+        lines => lines?.concat(),
     };
     Ok(json(StatusCode::OK, &json!({ "version": version(&line)? })))
 }

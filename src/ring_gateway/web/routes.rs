@@ -4,6 +4,7 @@ use super::super::bodies::{ResponseBody, discard, json, whole};
 use super::super::node_request::{ask, ask_line};
 use super::super::state::GatewayState;
 use super::problem::{GatewayProblem, HttpResult};
+use super::waiting::WaitingClient;
 use super::{files, upload};
 use crate::http::IDEMPOTENCY_KEY;
 use crate::http::server::meaning::{self, OtherMeaning};
@@ -16,7 +17,7 @@ use hyper::{Method, Request, StatusCode, header};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
-pub(super) async fn answer(request: Request<Body>, shared: &Arc<GatewayState>) -> HttpResult {
+pub(super) async fn answer(request: Request<Body>, client: WaitingClient, shared: &Arc<GatewayState>) -> HttpResult {
     let uri = request.uri().clone();
     let path = uri.path();
     let method = request.method().clone();
@@ -31,8 +32,8 @@ pub(super) async fn answer(request: Request<Body>, shared: &Arc<GatewayState>) -
         let name = name(text)?;
         return match method {
             Method::GET | Method::HEAD => files::get(shared, name, &request.into_parts().0).await,
-            Method::PUT | Method::POST => upload::put(shared, name, request).await,
-            Method::DELETE => files::delete(shared, name, &request.into_parts().0.headers).await,
+            Method::PUT | Method::POST => upload::put(shared, name, request, client).await,
+            Method::DELETE => files::delete(shared, name, &request.into_parts().0.headers, client).await,
             _ => Err(not_allowed("GET, HEAD, PUT, POST, DELETE")),
         };
     }
@@ -52,7 +53,7 @@ pub(super) async fn answer(request: Request<Body>, shared: &Arc<GatewayState>) -
         "/api/upload" | "/file/push" if method == Method::POST || method == Method::PUT => {
             let given = request.headers().get("x-filename").map(|value| value.as_bytes().to_vec());
             let missing = || GatewayProblem::new(StatusCode::BAD_REQUEST, "name", "the header X-Filename is missing");
-            upload::put(shared, of_bytes(&given.ok_or_else(missing)?)?, request).await
+            upload::put(shared, of_bytes(&given.ok_or_else(missing)?)?, request, client).await
         }
         "/network/heal" if method == Method::POST => {
             meaning::check_unconditional(request.headers())?;

@@ -7,6 +7,8 @@ use super::super::options::GatewayLimits;
 use super::super::state::GatewayState;
 use super::files::{expected, stat, tag};
 use super::problem::{GatewayProblem, HttpResult};
+use super::waiting::WaitingClient;
+use crate::http::server::shared_socket::SharedSocket;
 use crate::service::ring::catalog::Labels;
 use crate::service::ring::client::{broken, frame_head};
 use crate::service::ring::name::FileName;
@@ -21,19 +23,35 @@ use hyper::{Request, StatusCode};
 use serde_json::json;
 use std::sync::Arc;
 
-pub(super) async fn put(shared: &Arc<GatewayState>, name: FileName, request: Request<Body>) -> HttpResult {
+pub(super) async fn put(
+    shared: &Arc<GatewayState>,
+    name: FileName,
+    request: Request<Body>,
+    client: WaitingClient,
+) -> HttpResult {
     let (head, mut body) = request.into_parts();
-    let answer = store(shared, name, &head.headers, &mut body).await;
+    let answer = store(shared, name, (&head.headers, &mut body), client).await;
     if answer.is_err() {
         discard(Request::from_parts(head, body)).await;
     }
     answer
 }
 
-async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, body: &mut Body) -> HttpResult {
+async fn store(
+    shared: &Arc<GatewayState>,
+    name: FileName,
+    (headers, body): (&HeaderMap, &mut Body),
+    mut client: WaitingClient,
+) -> HttpResult {
     check_plain(headers)?;
     let expected = expected(shared, &name, headers).await?;
-    let (size, early) = match declared(headers, body)? {
+    let declared = declared(headers, body)?;
+    let found = match expected {
+        Some(expected) => Some(expected),
+        None => version_of(shared, &name).await,
+    };
+    found.into_iter().for_each(|file| client.found(file));
+    let (size, early) = match declared {
         Some(size) => (Some(size), Bytes::new()),
         None => hold(body, &shared.limits).await?,
     };
@@ -43,19 +61,17 @@ async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, 
         return Err(GatewayProblem::new(StatusCode::BAD_REQUEST, "name", why));
     }
     // A client that creates a file gets 201. Versions do not tell this: they are positions in the log.
-    let is_new = match &expected {
-        Some(expected) => *expected == ExpectedVersion::Nothing,
-        None => stat(shared, &name).await.is_err_and(|trouble| trouble.code() == Some(ErrorCode::NotFound)),
-    };
+    let is_new = found == Some(ExpectedVersion::Nothing);
     let mut link = shared.nodes.open(&mut shared.nodes.order(Some(&name))).await?;
+    let expected = client.condition(expected)?;
     // The versions that do not tell their cluster have no labels either.
     let labels = if link.cluster.is_some() { kept_headers(headers) } else { Labels::default() };
     let (line, end) = match labels == Labels::default() {
         true => (Line::push(name.clone(), size, expected), String::new()),
         false => (Line::PushLabelled(LabelledPush::of_file(name.clone(), size, expected)), labels_line(&labels)),
     };
-    let pushed = push(&mut link, (&line, &end), (early, body), &shared.limits).await?;
-    let PushReceipt { size, root, version, copies, durability, .. } = pushed;
+    let pushed = push(&mut link, (&line, &end), (early, body, client.socket()), &shared.limits).await;
+    let PushReceipt { size, root, version, copies, durability, .. } = pushed.map_err(|error| client.explain(error))?;
     let mut told = json!({
         "name": name.as_str(), "size": size, "root": root, "version": version, "copies": copies,
         "durability": durability.name(),
@@ -69,6 +85,14 @@ async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, 
         response.headers_mut().insert(header::ETAG, tag);
     }
     Ok(response)
+}
+
+/// Returns `None` if no node tells whether the file exists.
+async fn version_of(shared: &GatewayState, name: &FileName) -> Option<ExpectedVersion> {
+    match stat(shared, name).await {
+        Ok(file) => Some(ExpectedVersion::Version(file.version)),
+        Err(trouble) => (trouble.code() == Some(ErrorCode::NotFound)).then_some(ExpectedVersion::Nothing),
+    }
 }
 
 /// Lists the headers with which the user describes the file.
@@ -151,7 +175,7 @@ async fn hold(body: &mut Body, limits: &GatewayLimits) -> Result<(Option<u64>, B
 async fn push(
     link: &mut NodeConnection,
     (line, end): (&Line, &str),
-    (mut held, body): (Bytes, &mut Body),
+    (mut held, body, client): (Bytes, &mut Body, &SharedSocket),
     limits: &GatewayLimits,
 ) -> Result<PushReceipt, ClientError> {
     let (node, is_stream, mut sent) = (link.node.clone(), line.has_frames(), 0);
@@ -160,6 +184,7 @@ async fn push(
     if !is_stream && line.body() == 0 {
         return match next(body, limits.stall_timeout).await? {
             None => {
+                link.close_with(client);
                 link.say(format!("{line}\n{end}")).await.map_err(lost)?;
                 PushReceipt::read(&link.reply(line, limits.answer_timeout).await?)
             }
@@ -184,6 +209,9 @@ async fn push(
         }
         if more.is_none() && got < size {
             return Err(ClientError::Local(format!("the body is shorter than it should be: {got} of {size} bytes")));
+        }
+        if more.is_none() {
+            link.close_with(client);
         }
         if is_stream {
             link.say(frame_head(held.len())).await.map_err(lost)?;

@@ -174,3 +174,38 @@ fn rows_that_are_appended_after_the_check_of_a_table_are_refused() {
     });
     desk.check(&format!(r"printf 'name,zip\na,10115\n' > t.csv; {import}"), 1, "has grown");
 }
+
+#[test]
+fn a_command_that_decides_by_a_read_stops_held_up_writes_first() {
+    let desk = Desk::new();
+    desk.check("mkdir f; echo a > f/a; ring push -r f", 0, "1 file");
+    let (proxy, ring) = (TcpListener::bind("127.0.0.1:0").unwrap(), desk.ring);
+    let (address, (record, recorded)) = (proxy.local_addr().unwrap(), flume::unbounded::<Vec<u8>>());
+    std::thread::spawn(move || {
+        for client in proxy.incoming().flatten() {
+            let (node, record) = (TcpStream::connect(ring).unwrap(), record.clone());
+            let (mut from_node, mut to_client) = (node.try_clone().unwrap(), client.try_clone().unwrap());
+            std::thread::spawn(move || std::io::copy(&mut from_node, &mut to_client));
+            std::thread::spawn(move || {
+                let mut block = [0; 4096];
+                while let Ok(length @ 1..) = (&client).read(&mut block)
+                    && record.send(block[..length].to_vec()).is_ok()
+                    && (&node).write_all(&block[..length]).is_ok()
+                {}
+                node.shutdown(Shutdown::Both)
+            });
+        }
+    });
+    let commands = [
+        ("push -r f", "f/", "FILE LIST "),
+        ("push f/a --keep-paths --skip-stored", "f/a", "FILE STAT "),
+        ("rm -r f", "f/", "FILE LIST "),
+        ("undo -r f", "f/", "FILE LIST-DELETED "),
+    ];
+    for (command, place, read) in commands {
+        desk.check(&format!("nodewright ring {command} --at {address}"), 0, "");
+        let sent = String::from_utf8(recorded.drain().flatten().collect()).unwrap();
+        let behind = sent.split_once(&format!("FILE JSON {{\"barrier\":\"{place}\"}}"));
+        assert!(behind.is_some_and(|(_, behind)| behind.contains(read)), "{command}: {sent}");
+    }
+}

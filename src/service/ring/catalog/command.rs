@@ -134,6 +134,9 @@ pub enum Command {
         seen: u64,
         command: Bytes,
     },
+    /// Counts as a change of these files for later guards, so that a client can rely on what it reads next. Takes the name
+    /// of a file, or of a folder with its `/`. The empty name is the whole ring. Needs level 3.
+    Barrier(String),
 }
 
 impl Command {
@@ -157,7 +160,7 @@ impl Command {
     }
 
     pub fn needs_level_3(&self) -> bool {
-        use Command::{CompleteIn, DeleteFolder, Guarded, SetLabels, StoreIn, Undelete};
+        use Command::{Barrier, CompleteIn, DeleteFolder, Guarded, SetLabels, StoreIn, Undelete};
         matches!(
             self,
             Undelete { .. }
@@ -166,6 +169,7 @@ impl Command {
                 | DeleteFolder { .. }
                 | SetLabels { .. }
                 | Guarded { .. }
+                | Barrier(_)
         )
     }
 }

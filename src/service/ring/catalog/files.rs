@@ -70,6 +70,16 @@ pub(super) fn trace_key(target: &Target<'_>) -> Vec<u8> {
     }
 }
 
+/// Returns the key under which the barrier of a file or a folder is traced. No name begins with a one either.
+pub(super) fn barrier_key(place: &str) -> Vec<u8> {
+    if place.is_empty() || place.ends_with('/') { [&[1], place.as_bytes()].concat() } else { place.into() }
+}
+
+/// Begins with the whole ring.
+fn folders_above(name: &str) -> impl Iterator<Item = &str> {
+    [""].into_iter().chain(name.match_indices('/').map(|(at, _)| &name[..=at]))
+}
+
 fn older_key(name: &[u8], how: Displaced) -> Vec<u8> {
     [&[how as u8], name].concat()
 }
@@ -123,14 +133,15 @@ impl Files {
     /// Returns the version of the last change of `target`, or 0 if that has left no trace. The version of a restored
     /// file says nothing while it is ahead of the index `at`.
     pub(super) fn changed_at(&self, target: &Target<'_>, at: u64) -> u64 {
-        let traced = self.older.get(&older_key(&trace_key(target), Displaced::Traced)).map(|older| older.content);
-        let contents = match target {
-            Target::File(name, _) => [self.get(name), self.get_older(name, Displaced::Deleted)],
-            Target::Part(..) => [None, None],
+        let (name, contents) = match target {
+            Target::File(name, _) => (Some(name.as_str()), [self.get(name), self.get_older(name, Displaced::Deleted)]),
+            Target::Part(..) => (None, [None, None]),
         };
+        let traced = name.into_iter().flat_map(folders_above).map(barrier_key).chain([trace_key(target)]);
+        let traced = traced.map(|key| self.older.get(&older_key(&key, Displaced::Traced)).map(|older| older.content));
         contents
             .into_iter()
-            .chain([traced])
+            .chain(traced)
             .flatten()
             .map(|content| content.version)
             .filter(|it| *it < at)
@@ -138,7 +149,7 @@ impl Files {
             .unwrap_or(0)
     }
 
-    /// Lets [`Files::changed_at`] know a change `until` that time. The target is given by its [`trace_key`].
+    /// Lets [`Files::changed_at`] know a change `until` that time. The target is given by its [`trace_key`] or [`barrier_key`].
     pub(super) fn trace(&mut self, target: &[u8], version: u64, until: Option<u64>) {
         self.keep_under(target, Displaced::Traced, Content { version, ..Content::default() }, until);
     }

@@ -8,7 +8,7 @@ use super::command::{
 };
 use super::content::{Content, EXTENTS_MAX, Extent, File, Labels, are_valid_holders, size_of};
 use super::extents::Extents;
-use super::files::{Displaced, Files, Found, trace_key};
+use super::files::{Displaced, Files, Found, barrier_key, trace_key};
 use super::multipart::{PartChoice, UploadPart};
 use super::nodes::Nodes;
 use super::open_pushes::{self, OpenPushes};
@@ -208,6 +208,10 @@ impl Catalog {
             Command::Guarded { seen, command } => {
                 return self.guarded(at, seen, whole(&command).map_err(|_| Refusal::Invalid)?);
             }
+            Command::Barrier(place) => {
+                check(place.is_empty() || FileName::from_bytes(place.as_bytes()).is_ok(), Refusal::Invalid)?;
+                self.trace(&barrier_key(&place), at);
+            }
             Command::Restore { name, file } => return self.restore_file(at, name, file),
             Command::BeginUpload { id, name, labels, follows_push } => {
                 check(labels.is_valid() && self.uploads.get(id).is_none(), Refusal::Invalid)?;
@@ -283,11 +287,17 @@ impl Catalog {
             |why| deletes_any && *why == Refusal::NotFound,
             |done| needs_trace || matches!(done, Outcome::Version(version) if *version > at),
         );
-        // Traces must not fill the catalog: deleting is the way to make room.
-        if needs_trace && self.bytes() < self.bytes_max / 4 * 3 {
-            self.files.trace(&traced, at, self.until(TRACE_MS));
+        if needs_trace {
+            self.trace(&traced, at);
         }
         outcome
+    }
+
+    fn trace(&mut self, key: &[u8], at: u64) {
+        // Traces must not fill the catalog: deleting is the way to make room.
+        if self.bytes() < self.bytes_max / 4 * 3 {
+            self.files.trace(key, at, self.until(TRACE_MS));
+        }
     }
 
     /// Ends the push of `extent`. If it was open, `keep` decides about the extent.

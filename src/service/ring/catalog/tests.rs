@@ -723,6 +723,22 @@ fn a_guard_refuses_a_command_whose_file_has_changed_behind_its_index() {
 }
 
 #[test]
+fn a_barrier_stops_the_late_writes_of_its_file_or_folder_and_no_others() {
+    let names = ["a", "a/b", "a/b/c", "ab"];
+    let cases = [("", [true; 4]), ("a", [true, false, false, false]), ("a/", [false, true, true, false])];
+    for (place, stopped) in cases {
+        let mut ring = Ring::new();
+        names.iter().for_each(|name| _ = ring.store(name, 1));
+        let seen = ring.index;
+        assert_eq!(ring.apply(Command::Barrier(place.into())), Ok(Outcome::Done));
+        let is_stopped = |name| ring.apply(guarded(seen, &delete(name))) == Err(Refusal::Overtaken(seen + 1));
+        assert_eq!(names.map(is_stopped), stopped, "{place}");
+        assert!(!matches!(ring.apply(guarded(ring.index, &delete("a"))), Err(Refusal::Overtaken(_))));
+        assert_eq!(ring.apply(Command::Barrier("\0".into())), Err(Refusal::Invalid));
+    }
+}
+
+#[test]
 fn a_late_part_does_not_replace_a_later_one() {
     let mut ring = Ring::new();
     let upload = ring.begin_upload("a", false);

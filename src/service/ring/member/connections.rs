@@ -292,7 +292,10 @@ impl Connections {
                 client.writable += bytes;
                 client.write(&mut self.outputs);
             }
-            StreamInput::Finished if client.state != State::Said => client.has_ended = true,
+            StreamInput::Finished if client.state != State::Said => {
+                client.has_ended = true;
+                client.evidence.iter_mut().for_each(|it| it.closed(self.now));
+            }
             _ => return drop(self.remove(number)),
         }
         client.heard = self.now;
@@ -390,7 +393,10 @@ impl Connections {
         (client.state, client.level, client.request) = (State::Busy, level, client.request + 1);
         client.is_write = !request.is_repeatable();
         // A request that has waited in the buffer may be older than a cut.
-        client.evidence.iter_mut().for_each(|it| self.witness.hear(it, self.now));
+        if let Some(evidence) = &mut client.evidence {
+            self.witness.hear(evidence, self.now);
+            evidence.next_request(self.now);
+        }
         if client.is_write || client.pending_bytes > 0 {
             client.evidence.get_or_insert_with(|| self.witness.begin(client.answered_at, self.now));
         }
@@ -509,11 +515,14 @@ impl Connections {
             Some(ParsedInput::Refused(refused)) => Body::Invalid(refused.text),
             Some(_) => {
                 client.state = State::Busy;
+                client.grant_up_to(1, outputs);
                 Body::End
             }
             None if client.has_ended => Body::Broken,
             None => {
-                client.grant_up_to(client.parser.body_left().unwrap_or(0).min(room), outputs);
+                // Without credit for one more byte, a close or a reset behind the body would not be seen.
+                client
+                    .grant_up_to(client.parser.body_left().map_or(0, |left| left.saturating_add(1)).min(room), outputs);
                 Body::Later
             }
         }
@@ -618,6 +627,29 @@ mod tests {
         assert!(clients.is_open(id));
         clients.set_time(Time::ZERO + GAP_MAX * 5);
         assert!(!clients.is_open(id) && clients.next_woken() == Some(id));
+    }
+
+    #[test]
+    fn a_close_behind_a_slow_body_is_read_and_ends_the_evidence() {
+        let (mut clients, access) = (Connections::default(), ClientAccess::default());
+        let at = |ms: u64| Time::ZERO + Duration::from_millis(ms);
+        clients.majority_answered(Time::ZERO, 5);
+        clients.stream(StreamId(1), StreamInput::Opened { peer: None, name: "127.0.0.1:9".into() }, &access);
+        clients.stream(StreamId(1), StreamInput::Chunk(Bytes::from_static(b"FILE PUSH 3 a\n")), &access);
+        let (id, request) = clients.next_request(&access).expect("a push");
+        assert!(matches!(clients.body(id, 100), Body::Later));
+        for ms in (200..=3000).step_by(200) {
+            clients.set_time(at(ms));
+            clients.majority_answered(at(ms), 5);
+        }
+        clients.stream(StreamId(1), StreamInput::Chunk(Bytes::from_static(b"old")), &access);
+        assert!(clients.credit(id) > 0, "the reader can see the close");
+        let undo =
+            crate::service::ring::catalog::Command::Undo { name: request.name().expect("a name").clone(), undo_ms: 0 };
+        let attempt = Attempt::first(&undo, clients.evidence(id).expect("a write"));
+        assert!(clients.awaits(id, &attempt));
+        clients.stream(StreamId(1), StreamInput::Finished, &access);
+        assert!(!clients.awaits(id, &attempt));
     }
 
     #[test]

@@ -12,6 +12,7 @@
 //! | the node is cut off | for good, when no majority has answered for [`CONTACT_LASTS`]. Later bytes may be from the socket's buffer |
 //! | the node is paused | the same, also for the requests that it finds on waking |
 //! | the client's machine dies | [`SILENCE_MAX`] after the client's last bytes |
+//! | the client closes without a reset | with the request's first [`CONTACT_LASTS`], if the close comes later. netcat still waits, but curl has given up, and the bytes since may be from its socket's buffer |
 
 use crate::service::ring::catalog::{self, Command};
 use crate::time::Time;
@@ -36,9 +37,37 @@ pub(super) struct Evidence {
     heard_at: Time,
     /// Until then, the node had contact with a majority throughout. `None` after a pause.
     contact_at: Option<Time>,
+    /// The start of the present request, and the value of `seen` in its first moment.
+    start: (Time, u64),
+    has_closed_late: bool,
 }
 
 impl Evidence {
+    fn new(seen: u64, contact_at: Option<Time>, now: Time) -> Self {
+        Evidence { seen, heard_at: now, contact_at, start: (now, seen), has_closed_late: false }
+    }
+
+    /// A further request of this client begins.
+    pub(super) fn next_request(&mut self, now: Time) {
+        (self.start, self.has_closed_late) = ((now, self.seen), false);
+    }
+
+    /// The client has closed its write side.
+    pub(super) fn closed(&mut self, now: Time) {
+        self.has_closed_late = !self.is_first_moment(now);
+    }
+
+    fn is_first_moment(self, now: Time) -> bool {
+        now.since(self.start.0) <= CONTACT_LASTS
+    }
+
+    /// The replica may have lagged at the start of the request.
+    fn catch_up(&mut self, seen: u64, now: Time) {
+        if self.is_first_moment(now) {
+            self.start.1 = seen;
+        }
+    }
+
     fn has_contact(self, now: Time) -> bool {
         self.contact_at.is_some_and(|at| now.since(at) <= CONTACT_LASTS)
     }
@@ -75,10 +104,8 @@ impl Witness {
     /// Returns the evidence of a new request, which the client has sent after an answer of the time `answered_at`.
     pub(super) fn begin(&self, answered_at: Time, now: Time) -> Evidence {
         match self.before_pause {
-            (seen, until) if now < until && answered_at + CONTACT_LASTS < until => {
-                Evidence { seen, heard_at: now, contact_at: None }
-            }
-            _ => Evidence { seen: self.seen, heard_at: now, contact_at: Some(now) },
+            (seen, until) if now < until && answered_at + CONTACT_LASTS < until => Evidence::new(seen, None, now),
+            _ => Evidence::new(self.seen, Some(now), now),
         }
     }
 
@@ -86,6 +113,7 @@ impl Witness {
     pub(super) fn hear(&self, evidence: &mut Evidence, now: Time) {
         if evidence.has_contact(now) {
             (evidence.seen, evidence.heard_at) = (self.seen, now);
+            evidence.catch_up(self.seen, now);
         }
     }
 
@@ -106,13 +134,15 @@ impl Witness {
                 *evidence = self.begin(now, now);
             } else if evidence.has_contact(now) {
                 evidence.contact_at = evidence.contact_at.max(Some(asked));
+                evidence.catch_up(self.seen, now);
             }
         }
     }
 
     /// Returns whether a refused attempt may be repeated. A starting node has not missed a reset: it only lags.
     pub(super) fn allows(&self, attempt: &Attempt, evidence: Evidence, now: Time) -> bool {
-        !self.has_met_majority || evidence.has_contact(now) && now.since(evidence.heard_at) <= attempt.silence_max
+        let is_heard = !evidence.has_closed_late && now.since(evidence.heard_at) <= attempt.silence_max;
+        !self.has_met_majority || evidence.has_contact(now) && is_heard
     }
 }
 
@@ -129,7 +159,8 @@ impl Attempt {
     pub(super) fn first(command: &Command, evidence: Evidence) -> Self {
         // The client of a completion is silent from the start, and can repeat it without sending the bytes again.
         let silence_max = if let Command::CompleteIn { .. } = command { CONTACT_LASTS } else { SILENCE_MAX };
-        Attempt { command: catalog::encoded(command).into(), seen: evidence.seen, refusals: 0, silence_max }
+        let seen = if evidence.has_closed_late { evidence.start.1 } else { evidence.seen };
+        Attempt { command: catalog::encoded(command).into(), seen, refusals: 0, silence_max }
     }
 
     /// Returns the attempt that follows a refusal, which has shown the file's changes up to `seen`.
@@ -186,6 +217,27 @@ mod tests {
         }
         witness.hear(&mut evidence, at(8000));
         assert!(allows(&witness, evidence, 8000));
+    }
+
+    #[test]
+    fn a_late_close_dates_the_request_by_its_first_moment() {
+        let undo = Command::Undo { name: FileName::from_bytes(b"a").expect("a name"), undo_ms: 0 };
+        // The index rises by one with each answer, and the client sends bytes all the time.
+        let closed_at = |end: u64| {
+            let mut witness = witness();
+            let mut evidence = witness.begin(Time::ZERO, at(0));
+            for ms in (200..=end).step_by(200) {
+                witness.saw(5 + ms / 200);
+                witness.answered(at(ms), [&mut evidence].into_iter(), at(ms));
+                witness.hear(&mut evidence, at(ms));
+            }
+            evidence.closed(at(end));
+            let first = (Attempt::first(&undo, evidence).seen, allows(&witness, evidence, end));
+            evidence.next_request(at(end));
+            [first, (Attempt::first(&undo, evidence).seen, allows(&witness, evidence, end))]
+        };
+        assert_eq!(closed_at(800), [(9, true), (9, true)]);
+        assert_eq!(closed_at(3000), [(10, false), (20, true)]);
     }
 
     #[test]

@@ -78,7 +78,7 @@ impl ClientError {
     }
 
     /// Returns whether the request needs a higher cluster level.
-    #[cfg(feature = "s3")]
+    #[cfg(any(feature = "cli", feature = "s3"))]
     pub(crate) fn lacks_level(&self) -> bool {
         matches!(self, ClientError::Refused(why) if why.text.starts_with(crate::protocol::replicated_log::NEEDS_LEVEL))
     }

@@ -54,6 +54,8 @@ pub enum JsonRequest {
     Uploads { prefix: String, after: Option<PushId> },
     /// The node reads the parts once, to hash the file. The reply is `OK v<version>`.
     CompleteUpload(Box<UploadEnd>),
+    /// Stops the held-up writes of a file, or of all files in a folder. Its name ends with `/`, or is empty. Nothing follows `OK`.
+    Barrier(String),
 }
 
 /// Makes a file of some parts of an upload.
@@ -97,7 +99,9 @@ impl JsonRequest {
     /// Returns the file that the request is about, or the start of all names in its list.
     pub(crate) fn place(&self) -> &str {
         match self {
-            JsonRequest::List { prefix, .. } | JsonRequest::Uploads { prefix, .. } => prefix,
+            JsonRequest::List { prefix, .. } | JsonRequest::Uploads { prefix, .. } | JsonRequest::Barrier(prefix) => {
+                prefix
+            }
             _ => self.name().map_or("", FileName::as_str),
         }
     }
@@ -108,7 +112,7 @@ impl JsonRequest {
             Describe(name) | DeleteFolder(name) | Read { name, .. } | Relabel { name, .. } => Some(name),
             BeginUpload { name, .. } | AbortUpload { name, .. } | Parts { name, .. } => Some(name),
             CompleteUpload(end) => Some(&end.name),
-            List { .. } | Uploads { .. } => None,
+            List { .. } | Uploads { .. } | Barrier(_) => None,
         }
     }
 

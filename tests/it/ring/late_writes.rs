@@ -1,0 +1,41 @@
+//! The write of an HTTP client that has closed its side does not undo a later one.
+
+use super::cluster::{Cluster, DEADLINE};
+use crate::wait;
+use nodewright::ring_gateway::{Gateway, GatewayOptions};
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::time::Duration;
+
+/// Sends a slow upload of the file `f`, and closes with its last bytes. Returns the answer.
+fn slow_put(gateway: &Gateway, meanwhile: impl Fn()) -> String {
+    let mut client = TcpStream::connect(gateway.local_addr()).unwrap();
+    client.set_read_timeout(Some(DEADLINE)).unwrap();
+    let head = "PUT /files/f HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nTransfer-Encoding: chunked\r\n\r\n";
+    client.write_all(head.as_bytes()).unwrap();
+    client.read_exact(&mut [0; b"HTTP/1.1 100 Continue\r\n\r\n".len()]).unwrap();
+    // A longer pause changes nothing.
+    std::thread::sleep(Duration::from_millis(1100));
+    meanwhile();
+    socket2::SockRef::from(&client).set_tcp_cork(true).unwrap();
+    client.write_all(b"4\r\nlate\r\n0\r\n\r\n").unwrap();
+    client.shutdown(Shutdown::Write).unwrap();
+    let mut answer = String::new();
+    client.read_to_string(&mut answer).unwrap();
+    answer
+}
+
+#[test]
+fn the_slow_upload_of_a_closed_client_is_stored_only_over_an_unchanged_file() {
+    let ring = Cluster::start(1, &[]);
+    ring.stores(0, "f", b"old");
+    let options = GatewayOptions { nodes: vec![ring.address(0).to_string()], ..GatewayOptions::default() };
+    let gateway = Gateway::start(TcpListener::bind("127.0.0.1:0").unwrap(), options).unwrap();
+
+    let answer = slow_put(&gateway, || ring.stores(0, "f", b"new"));
+    assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("not_done"), "{answer}");
+    assert_eq!(ring.pull(0, "f"), b"new");
+
+    wait::state("netcat's upload", || slow_put(&gateway, || ()), |answer| answer.starts_with("HTTP/1.1 200"));
+    assert_eq!(ring.pull(0, "f"), b"late");
+}
