@@ -1,7 +1,7 @@
 //! Tells whether a message is the one for which an idempotency key was used. Fingerprints are stored, so they never change.
 
 use super::definition::Actor;
-use super::message_marks::without_marks;
+use super::message_marks::{decode_exactly, without_marks};
 use super::wire::{hash, mix};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -23,9 +23,8 @@ pub(super) fn of_level_2(bytes: &[u8]) -> u64 {
 /// Returns whether a fingerprint of either kind is that of the message `bytes`.
 pub(super) fn fits<A: Actor>(fingerprint: u64, bytes: &[u8]) -> bool {
     let has_equal_value = || {
-        A::ENCODING
-            .from_bytes::<A::Message>(bytes)
-            .is_ok_and(|value| (fingerprint ^ of(bytes, &value)) & VALUE_BITS == 0)
+        // A field that this program does not know may be the very difference.
+        decode_exactly::<A>(bytes).is_ok_and(|value| (fingerprint ^ of(bytes, &value)) & VALUE_BITS == 0)
     };
     (fingerprint ^ hash(bytes)) & !VALUE_BITS == 0
         || fingerprint == of_level_2(bytes)

@@ -74,7 +74,7 @@ pub(super) fn decode<M: Serialize + DeserializeOwned + 'static>(
     match split(id, bytes) {
         (_, Names::Copy(copy)) => decode_whole(copy),
         (compact, Names::Record(record)) => by_order(compact, record),
-        (compact, Names::Unknown) => encoding.from_bytes(compact),
+        (compact, Names::Unknown) => of_other_encoding(compact).map_or_else(|| encoding.from_bytes(compact), Ok),
     }
 }
 
@@ -88,8 +88,20 @@ pub(super) fn recalled_answer<T: Serialize + DeserializeOwned>(kept: &[u8]) -> R
             known.is_ok_and(|known| compact.starts_with(&known)).then(|| compact.into()).ok_or(why)
         }),
         (compact, Names::Record(record)) => by_order::<T>(compact, record).map(|_| compact.into()),
-        (compact, Names::Unknown) => Ok(compact.into()),
+        (compact, Names::Unknown) => of_other_encoding(compact).map_or_else(|| Ok(compact.into()), again),
     }
+}
+
+/// Bytes without a tail are from version 0.2, or from a program with the self-describing encoding. Returns their value in the
+/// second case, unless they are just as well a whole compact value.
+fn of_other_encoding<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let is_compact = postcard::take_from_bytes::<T>(bytes).is_ok_and(|(_, rest)| rest.is_empty());
+    let value = (!is_compact).then(|| decode_whole(bytes).ok())??;
+    // The first byte of version 0.2 may be a whole item by chance.
+    [encode_whole(&value), Encoding::SelfDescribing.to_bytes(&value)]
+        .into_iter()
+        .any(|again| again.is_ok_and(|again| again.len() == bytes.len()))
+        .then_some(value)
 }
 
 /// Decodes compact bytes, if the result is the value that was stored.
@@ -294,6 +306,15 @@ mod tests {
         let value = ("x".repeat(COPY_BYTES_MAX), Sealed(0x80));
         let timer = encode(Encoding::Compact, 7, &value).expect("bytes");
         assert_eq!(decode::<(String, Sealed)>(Encoding::Compact, 7, &timer).map(|it| it.1.0), Ok(0x80));
+    }
+
+    #[test]
+    fn bytes_of_the_other_encoding_keep_their_meaning() {
+        let timer = encode(Encoding::SelfDescribing, 7, &100_u64).expect("bytes");
+        assert_eq!(decode::<u64>(Encoding::Compact, 7, &timer), Ok(100));
+        let kept = Encoding::SelfDescribing.to_bytes(&500_u64).expect("bytes");
+        assert_eq!(recalled_answer::<u64>(&kept), Encoding::Compact.to_bytes(&500_u64));
+        assert_eq!(decode::<i64>(Encoding::Compact, 7, &[5, 0]), Ok(-3), "version 0.2, with an appended field");
     }
 
     #[test]

@@ -6,6 +6,7 @@ use super::definition::{Actor, ActorContext, SendWish, Wishes, check_key, messag
 use super::fingerprint;
 use super::ledger::{RECORD_BYTES, Receipt};
 use super::mail::StoredMessage;
+use super::message_marks::decode_exactly;
 use super::origin::Origin;
 use super::settings::Actors;
 use super::tenure::Tenure;
@@ -14,7 +15,6 @@ use super::timers::Timer;
 use super::versions;
 use super::wire::{BODY_BYTES_MAX, Outcome, records, wide_hash};
 use nodewright::component::{Time, panic_text};
-use nodewright::machine::decode_whole;
 use nodewright::{Bytes, Encoding, EncodingError, NodeHandle};
 use serde::de::IgnoredAny;
 use std::collections::{BTreeMap, VecDeque};
@@ -311,7 +311,7 @@ impl<A: Actor> Turn<A> {
                 timer_message::decode(encoding, STORED_MESSAGE, &input.message)
             }
             // A field that this program does not know may change what the message means.
-            Encoding::SelfDescribing if settings.limits.is_durable => decode_whole(&input.message),
+            _ if settings.limits.is_durable => decode_exactly::<A>(&input.message),
             encoding => encoding.from_bytes(&input.message),
         };
         let message = message.map_err(|why| {

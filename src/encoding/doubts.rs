@@ -88,4 +88,30 @@ mod tests {
         let set = HashSet::<String>::from_iter((0..40).map(|it| it.to_string()));
         assert!(reported::<Cents>(7).is_empty() && reported::<Stored<HashSet<String>>>(set).is_empty());
     }
+
+    #[test]
+    fn a_collection_that_loses_elements_is_named() {
+        use std::collections::BTreeMap;
+        type Balances = BTreeMap<String, u32>;
+        reader!(Codes, Vec<u8>, |it| it.into_iter().filter(|code| *code < 2).collect());
+        reader!(Rights, Vec<String>, |it| it.into_iter().filter(|right| right == "read").collect());
+        reader!(Currencies, Balances, |it| it.into_iter().filter(|(name, _)| name == "EUR").collect());
+        reader!(Merged, Balances, |it| it.into_iter().map(|(name, sum)| (name.to_lowercase(), sum)).collect());
+        let balances = |first: &str, second: &str| Balances::from([(first.into(), 900), (second.into(), 5)]);
+        let all = [
+            reported::<Codes>(vec![1_u8, 3]),
+            reported::<Rights>(vec!["audit".to_string()]),
+            reported::<Currencies>(balances("CHF", "EUR")),
+            reported::<Merged>(balances("A", "a")),
+            reported::<Stored<HashSet<u8>>>(vec![1_u8, 1]),
+        ];
+        assert!(all.iter().all(|it| it.contains(&"the field `value`, which loses elements".into())), "{all:?}");
+    }
+
+    #[test]
+    fn a_text_that_is_not_parsed_is_refused_unless_it_may_have_expired() {
+        reader!(Currency, Option<String>, |it| it.filter(|name| name == "EUR"));
+        assert!(decode_whole::<Currency>(&encode_whole(&Stored { value: Some("CHF".to_string()) }).unwrap()).is_err());
+        assert_eq!(reported::<Currency>(Some("until 2026-01-01".to_string())), ["the field `value`"]);
+    }
 }

@@ -44,6 +44,7 @@ pub(super) fn judge(
     Ok(match judge_any(trials, path, (sent, kept), is_name)? {
         Change::Migration if drops_flags(trials, path, sent, kept)? => Change::Fallback,
         Change::Migration if !is_name && merges(trials, path, sent, kept)? => Change::Doubtful,
+        Change::Migration if kept.bytes() == [NULL] => Change::Doubtful,
         change => change,
     })
 }
@@ -94,7 +95,9 @@ fn judge_any(
     let is_lost = is_empty(kept.bytes());
     let codes = sent.integer().zip(kept.integer()).filter(|(sent, _)| is_lost || sent.abs() < CODES_MAX);
     let is_time = |text: &str| text.bytes().filter(u8::is_ascii_digit).count() >= TIME_DIGITS;
-    let is_text = sent.major() == TEXT && !is_name && kept.text().is_some_and(|text| !is_time(text));
+    // A text with a time in it may have expired.
+    let is_unparsed = kept.bytes() == [NULL] && sent.text().is_some_and(|text| !is_time(text));
+    let is_text = sent.major() == TEXT && !is_name && (is_unparsed || kept.text().is_some_and(|text| !is_time(text)));
     let is_ignored = |outcome| outcome == Outcome::Same;
     if !is_lost && !is_text && codes.is_none() {
         let other = match sent.major() {

@@ -48,7 +48,8 @@ fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8], is_sealed: bool) -> Res
         if sent.hash() != kept.hash() {
             let mut names = walk(&value, Names::default())?;
             names.count_losses(sent, kept);
-            let mut search = Search { is_sealed, names, trials: Trials::new::<T>(bytes), doubtful: BTreeSet::new() };
+            let mut search =
+                Search { is_sealed, names, trials: Trials::new::<T>(bytes), doubtful: BTreeSet::new(), field: None };
             search.compare(sent, Some(kept), Path::default())?;
             if search.replaces(sent, Some(kept), Path::default(), || "the value".into())? {
                 return Err("this program would replace the value, which it does not read".into());
@@ -69,9 +70,17 @@ struct Search<'a> {
     trials: Trials<'a>,
     /// The places with a [`Change::Doubtful`].
     doubtful: BTreeSet<String>,
+    /// The name of the field around the present part.
+    field: Option<String>,
 }
 
 impl Search<'_> {
+    /// A collection has lost elements. They may have expired, but the type may also not know them.
+    fn shrinks(&mut self) {
+        let of_field = |name| format!("the field `{name}`, which loses elements");
+        self.doubtful.insert(self.field.as_ref().map_or("a collection, which loses elements".into(), of_field));
+    }
+
     /// `kept` is what the type has probably made of `sent`. In a set or under a changed key, it may be wrong or unknown.
     fn compare(&mut self, sent: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<(), String> {
         if let Some(change) = kept.filter(|_| self.is_sealed).and_then(|kept| fallback::coarsens(sent, kept)) {
@@ -101,6 +110,7 @@ impl Search<'_> {
     fn compare_lists(&mut self, sent: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<(), String> {
         let variant = kept.into_iter().flat_map(Item::parts).find(|item| self.names.has(*item));
         if let Some(kept) = kept.filter(|kept| sent.major() == LIST && kept.parts().count() < sent.parts().count()) {
+            self.shrinks();
             let one_more = self.one_more_element(sent, path)?;
             if self.is_sealed
                 && matches!(one_more, Outcome::Same | Outcome::SameWhereSteady)
@@ -139,6 +149,7 @@ impl Search<'_> {
         let kept = kept.filter(|kept| {
             !matches!((self.names.sort_of(kept), tag), ((key, Some(other)), Some(tag)) if key == first && other != tag)
         });
+        let is_shorter = kept.as_ref().is_some_and(|kept| kept.len() < sent.len());
         let mut unclaimed: BTreeMap<_, _> = kept.iter().flatten().map(|entry| (entry.0.hash(), *entry)).collect();
         let partners: Vec<_> = sent.iter().map(|(key, _)| unclaimed.remove(&key.hash()).map(|it| it.1)).collect();
         let has_variant_keys = kept.iter().flatten().any(|(key, _)| self.names.has_variant_key(*key));
@@ -149,6 +160,7 @@ impl Search<'_> {
             let mut is_name = self.names.has(key);
             let is_filled = key.is_marked() || !is_empty(value.bytes());
             if partner.is_none() && may_prune && is_filled && self.prunes(map, (key, value), path)? {
+                self.shrinks();
                 continue;
             }
             if partner.is_none() && key.major() == TEXT && (is_filled || has_variant_keys) {
@@ -171,6 +183,9 @@ impl Search<'_> {
                     is_name = true;
                 } else if kept.is_some() && !self.names.is_kept(key.hash()) {
                     self.must_read_key(key, has_variant_keys, path)?;
+                    if is_shorter {
+                        self.shrinks();
+                    }
                 } else {
                     self.compare(key, None, path.then(0))?;
                 }
@@ -181,7 +196,10 @@ impl Search<'_> {
                 }
             }
             let path = if is_name { path.then(key.hash()) } else { path };
+            let is_changed = is_name && partner.is_none_or(|partner| partner.hash() != value.hash());
+            let outer = is_changed.then(|| self.field.replace(key.shown().to_string()));
             self.compare(value, partner, path)?;
+            outer.into_iter().for_each(|outer| self.field = outer);
             let place = || if is_name { format!("the field `{}`", key.shown()) } else { "an entry of a map".into() };
             if is_filled && replaced.is_ok() && self.replaces(value, partner, path, place)? {
                 replaced = Err(format!("this program would replace the value of {}, which it does not read", place()));
