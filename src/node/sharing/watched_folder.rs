@@ -35,6 +35,10 @@ const SKIPPED_PAUSE: Duration = Duration::from_secs(600);
 const SKIPPED_LISTED_MAX: usize = 100;
 /// A file counts as gone only after this time. Editors and copying programs remove a file while they replace it.
 const GONE_AFTER: Duration = Duration::from_secs(3);
+/// A new version with so many zeros at its end may be a copy that has got its length first, and has stalled.
+const ZEROS_OF_UNFINISHED: usize = 256;
+/// Such a version counts after this time, because its picture may really end in black.
+const UNFINISHED_FOR: Duration = Duration::from_secs(120);
 /// Browsers, editors and copying programs give these endings to unfinished files and to backups.
 const TEMPORARY_ENDINGS: [&str; 16] = [
     ".!qb",
@@ -67,6 +71,8 @@ struct Listing {
 enum WatchedFile {
     /// The last scan found a new stamp.
     Changing,
+    /// Since this time, the file of a picture has had other content, which ends in zeros.
+    Unfinished(u64, Instant),
     /// The hash of the content.
     Read(u64),
     /// The reason, and the time of the attempt.
@@ -78,6 +84,8 @@ pub(super) struct WatchedFolder {
     key: Secret,
     files: BTreeMap<OsString, (Option<FileStamp>, WatchedFile)>,
     seen: SeenFiles,
+    /// The content of each picture's file, by the hash of its name.
+    published: BTreeMap<u64, u64>,
     /// The files that have vanished less than [`GONE_AFTER`] ago, by the hash of their name.
     vanished: BTreeMap<u64, Instant>,
     publish_after: Instant,
@@ -96,8 +104,8 @@ impl WatchedFolder {
 
     pub(super) fn new(dir: PathBuf, profile: &Profile, memory: FolderMemory) -> Self {
         let key = profile.seed.derive("watched folder", &profile.device.to_le_bytes());
-        let ((files, vanished, report), seen) = (Default::default(), memory.seen().clone());
-        WatchedFolder { dir, key, files, seen, vanished, publish_after: Instant::now(), memory, report }
+        let ((files, vanished, report, published), seen) = (Default::default(), memory.seen().clone());
+        WatchedFolder { dir, key, files, seen, published, vanished, publish_after: Instant::now(), memory, report }
     }
 
     pub(super) fn report(&self) -> FolderReport {
@@ -175,8 +183,10 @@ impl WatchedFolder {
         // Only the files of pictures are witnesses: a text file may stay while all photos are replaced.
         let (catalog, withdrawn) = (peer.catalog()?, BTreeSet::from_iter(plan.withdraw));
         let kept = catalog.pictures.iter().filter(|it| !withdrawn.contains(&it.id));
-        let names: BTreeSet<_> = kept.filter_map(|it| Some(it.source?.name)).collect();
-        self.seen.retain(|name| names.contains(&name) || matches!(contents.get(&name), Some(FileContent::Read(_))));
+        let sources = kept.filter_map(|it| Some(self.memory.history().present(it.id, it.source?)));
+        let names: BTreeMap<_, _> = sources.map(|source| (source.name, source.content)).collect();
+        self.seen.retain(|name| names.contains_key(&name) || matches!(contents.get(&name), Some(FileContent::Read(_))));
+        self.published = names;
         self.memory.store_seen(&self.seen)?;
         let source = |name: &OsString| Some((name.clone(), *plan.publish.get(&self.hash(name.as_encoded_bytes()))?));
         let mut new: Vec<_> = self.files.keys().filter(|_| !plan.publish.is_empty()).filter_map(source).collect();
@@ -194,15 +204,21 @@ impl WatchedFolder {
                 (_, None) => WatchedFile::Changing,
                 (_, Some((_, WatchedFile::Skipped(_, at)))) if at.elapsed() > SKIPPED_PAUSE => WatchedFile::Changing,
                 (_, Some((_, WatchedFile::Changing))) => match read_picture_file(&self.dir.join(&name)) {
+                    Ok(bytes) if self.may_be_unfinished(&name, &bytes) => {
+                        WatchedFile::Unfinished(self.hash(&bytes), Instant::now())
+                    }
                     Ok(bytes) => WatchedFile::Read(self.hash(&bytes)),
                     Err(error) => skipped(&name, &cause(error)),
                 },
+                (_, Some((_, WatchedFile::Unfinished(content, since)))) if since.elapsed() > UNFINISHED_FOR => {
+                    WatchedFile::Read(*content)
+                }
                 (_, Some((_, state))) => state.clone(),
             };
             self.files.insert(name, (stamp.ok(), state));
         }
         let content = |state: &WatchedFile| match state {
-            WatchedFile::Changing => FileContent::Changing,
+            WatchedFile::Changing | WatchedFile::Unfinished(..) => FileContent::Changing,
             WatchedFile::Read(content) => FileContent::Read(*content),
             WatchedFile::Skipped(..) => FileContent::Skipped,
         };
@@ -219,6 +235,12 @@ impl WatchedFolder {
         self.vanished.retain(|name, since| since.elapsed() < GONE_AFTER && !contents.contains_key(name));
         contents.extend(self.vanished.keys().map(|name| (*name, FileContent::Changing)));
         contents
+    }
+
+    /// A new version ends the grants of the old one for good, so it must not be half a file.
+    fn may_be_unfinished(&self, name: &OsStr, bytes: &[u8]) -> bool {
+        let earlier = self.published.get(&self.hash(name.as_encoded_bytes()));
+        bytes.ends_with(&[0; ZEROS_OF_UNFINISHED]) && earlier.is_some_and(|content| *content != self.hash(bytes))
     }
 
     fn plan(&self, files: &BTreeMap<u64, FileContent>, catalog: &Catalog) -> FolderPlan {

@@ -114,6 +114,22 @@ fn a_folder_that_is_copied_back_slowly_keeps_its_pictures() {
 }
 
 #[test]
+fn a_stalled_copy_with_its_full_length_does_not_replace_its_picture() {
+    let scene = Scene::new("stalled-copy");
+    let first = || scene.ok("owner list")["pictures"][0]["id"].clone();
+    scene.picture("pictures/a.png", 5);
+    let _owner = scene.peer("owner", "--folder pictures");
+    scene.shows("owner list", "a.png");
+    let before = first();
+    // As with a half-copied TIFF file, the pixels differ, and the decoder has no complaint.
+    scene.write("pictures/a.png", &[scene.picture("other.png", 6), vec![0; 1000]].concat());
+    // The new picture shows that the peer has read the copy.
+    scene.picture("pictures/b.png", 7);
+    scene.shows("owner list", "b.png");
+    assert!(scene.ok("owner list").to_string().contains(&before.to_string()));
+}
+
+#[test]
 fn the_stego_commands_do_the_work_or_name_the_cause() {
     let scene = scene_with_photos("covers");
     let check = |line: &str, status: i32, text: &str| {
