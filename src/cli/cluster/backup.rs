@@ -18,6 +18,7 @@ use bytes::Bytes;
 use indicatif::ProgressBar;
 use serde_json::json;
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Seek};
 use std::path::PathBuf;
@@ -25,6 +26,8 @@ use std::time::{Instant, UNIX_EPOCH};
 
 /// How often a file is read before it counts as missing.
 const TRIES_MAX: usize = 4;
+/// How often the names are listed while files keep vanishing.
+const ROUNDS_MAX: usize = 10;
 
 /// Write everything that a cluster stores into one file, while the cluster runs
 #[derive(clap::Args)]
@@ -34,7 +37,8 @@ the ring as it was when it was read. It is read again and checked before it gets
 lacks the secret, tokens, certificates, and the states that actors keep in a database.
 --dir also takes the directory of one node that is not running.
 
-If a file cannot be read, the backup is written without it, and the exit status is 1.
+A file that is renamed meanwhile is in the backup under one of its names, or under both. If a file cannot be read, or
+files keep vanishing for ten rounds, the backup is written without them, and the exit status is 1.
 
 Examples:
   nodewright cluster backup monday.nwc --at 10.0.0.1:7400 --secret-file cluster.secret
@@ -53,15 +57,24 @@ struct Backup {
     totals: Totals,
     /// The files that could not be read, each with the reason.
     missing: Vec<(String, String)>,
+    /// The number of files that were listed, but gone when their turn came.
+    vanished: u64,
     bar: ProgressBar,
     /// False if the node's version gives no labels.
     has_labels: bool,
+}
+
+enum FileOutcome {
+    Copied,
+    Gone,
+    Failed(String),
 }
 
 /// What a finished backup holds, and what it lacks.
 struct Written {
     totals: Totals,
     missing: Vec<(String, String)>,
+    vanished: u64,
     lacks_labels: bool,
 }
 
@@ -104,7 +117,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         Stop::Disk(error) => CliError::failed(format!("{path}: {error} (no backup was written)")),
         Stop::Cluster(error) => CliError::failed(format!("no backup was written: {}", error.message)),
     };
-    let Written { totals, missing, lacks_labels } = match destination {
+    let Written { totals, missing, vanished, lacks_labels } = match destination {
         Destination::File(path) => {
             let partial = path.with_added_extension(format!("partial-{}", std::process::id()));
             let (file, partial) = scratch_file::create(&partial).map_err(|error| failed(error.into()))?;
@@ -132,6 +145,13 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         text += "\nNot in the backup: the content types, times and permissions of files, if they have any. \
             This node's version cannot give them: to keep them, back up through a node of version 0.3 or later.";
     }
+    if vanished > 0 {
+        text += &format!(
+            "\n{} vanished during the backup, which has the new names instead. It may also have old names, so an index \
+             of files, as restic keeps one, may need a repair after a restore.",
+            counted(vanished, "file")
+        );
+    }
     let mut unpaused = Vec::new();
     for (name, pause) in &in_databases {
         text += &format!("\nNot in the backup: the database of the actors {name:?}. ");
@@ -146,7 +166,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     let names: Vec<&String> = missing.iter().map(|(name, _)| name).collect();
     let result = json!({
         "file": args.file.to_string_lossy(), "state_bytes": totals.state_bytes, "files": totals.files,
-        "file_bytes": totals.file_bytes, "missing": names, "lacks_outputs": lacks_outputs, "lacks_labels": lacks_labels,
+        "file_bytes": totals.file_bytes, "missing": names, "vanished": vanished, "lacks_outputs": lacks_outputs, "lacks_labels": lacks_labels,
         "actors_in_databases": Vec::from_iter(in_databases.iter().map(|it| &it.0)), "unpaused_actors": unpaused,
     });
     terminal.report(json, &result, &text);
@@ -169,17 +189,18 @@ fn write(mut remote: Remote, file: &File, json: bool) -> Result<Written, Stop> {
     let OpenImage { number, head, bytes } = remote.ask(&ClusterRequest::OpenImage)?;
     let (writer, bar) =
         (Writer::begin(file.try_clone()?, &Head { made_ms, image: head })?, progress_bar("backing up", bytes, json));
-    let mut backup = Backup { remote, writer, totals: Totals::default(), missing: Vec::new(), bar, has_labels: true };
+    let mut backup =
+        Backup { remote, writer, totals: Totals::default(), missing: Vec::new(), vanished: 0, bar, has_labels: true };
     backup.copy_state(number)?;
     backup.copy_files()?;
-    let Backup { writer, totals, missing, bar, has_labels, .. } = backup;
+    let Backup { writer, totals, missing, vanished, bar, has_labels, .. } = backup;
     let totals = Totals { files_missing: missing.len() as u64, ..totals };
     writer.finish(&totals)?;
     drop(bar);
 
     let bar = progress_bar("checking", file.metadata()?.len(), json);
     archive::verify(file, |position| bar.set_position(position))?;
-    Ok(Written { totals, missing, lacks_labels: !has_labels })
+    Ok(Written { totals, missing, vanished, lacks_labels: !has_labels })
 }
 
 impl Backup {
@@ -195,23 +216,47 @@ impl Backup {
         }
     }
 
+    /// A file that is gone when its turn comes may live on under a new name. So the names are listed again, until a round
+    /// has read all its new ones. A second round always follows, because a rename can also slip between two pages of a list.
     fn copy_files(&mut self) -> Result<(), Stop> {
+        let mut copied = BTreeSet::new();
+        for round in 1..=ROUNDS_MAX {
+            let mut gone = Vec::new();
+            for name in self.names_except(&copied)? {
+                let mut outcome = self.copy_file(&name)?;
+                for _ in 1..TRIES_MAX {
+                    outcome = if let FileOutcome::Failed(_) = outcome { self.copy_file(&name)? } else { break };
+                }
+                match outcome {
+                    FileOutcome::Copied => _ = copied.insert(name),
+                    FileOutcome::Gone => gone.push(name),
+                    FileOutcome::Failed(why) => {
+                        self.missing.push((name.clone(), why));
+                        copied.insert(name);
+                    }
+                }
+            }
+            self.vanished += gone.len() as u64;
+            if gone.is_empty() && round > 1 {
+                break;
+            }
+            let why = "it vanished before it was read, and may have a new name: back up when fewer files change";
+            self.missing.extend(gone.into_iter().filter(|_| round == ROUNDS_MAX).map(|name| (name, why.into())));
+        }
+        Ok(())
+    }
+
+    fn names_except(&mut self, known: &BTreeSet<String>) -> Result<Vec<String>, Stop> {
         let (mut names, mut after) = (Vec::new(), Some(Vec::new()));
         while let Some(last) = after.take()
-            && let FileAnswer::Names { files, next } = self.remote.files(FileRequest::List { after: last })?
+            && let FileAnswer::Names { mut files, next } = self.remote.files(FileRequest::List { after: last })?
         {
+            files.retain(|(name, _)| !known.contains(name));
             self.bar.inc_length(files.iter().map(|(_, size)| size).sum());
             names.extend(files.into_iter().map(|(name, _)| name));
             after = next;
         }
-        for name in names {
-            let mut problem = self.copy_file(&name)?;
-            for _ in 1..TRIES_MAX {
-                problem = if problem.is_some() { self.copy_file(&name)? } else { break };
-            }
-            self.missing.extend(problem.map(|why| (name, why)));
-        }
-        Ok(())
+        Ok(names)
     }
 
     fn describe(&mut self, name: &str) -> Result<FileAnswer, CliError> {
@@ -224,8 +269,8 @@ impl Backup {
         self.remote.files(FileRequest::Describe { name: name.into() })
     }
 
-    /// Copies the present content of a file, unless the file was deleted. Returns why that has failed.
-    fn copy_file(&mut self, name: &str) -> Result<Option<String>, Stop> {
+    /// Copies the present content of a file.
+    fn copy_file(&mut self, name: &str) -> Result<FileOutcome, Stop> {
         let head = match self.describe(name)? {
             FileAnswer::File { size, root, copies } => {
                 FileHead { name: name.into(), size, root, copies, labels: Labels::default() }
@@ -233,8 +278,8 @@ impl Backup {
             FileAnswer::Labelled { size, root, copies, tag, attributes } => {
                 FileHead { name: name.into(), size, root, copies, labels: Labels { tag, attributes } }
             }
-            FileAnswer::Unreadable(why) => return Ok(Some(why)),
-            _ => return Ok(None),
+            FileAnswer::Unreadable(why) => return Ok(FileOutcome::Failed(why)),
+            _ => return Ok(FileOutcome::Gone),
         };
         let (position, mut hash) = (self.writer.file(&head)?, blake3::Hasher::new());
         let mut problem = "it changed each time while it was read".to_string();
@@ -256,10 +301,10 @@ impl Backup {
         if hash.finalize().to_hex().as_str() != head.root {
             self.bar.dec(hash.count());
             self.writer.drop_from(position)?;
-            return Ok(Some(problem));
+            return Ok(FileOutcome::Failed(problem));
         }
         self.totals.files += 1;
         self.totals.file_bytes += head.size;
-        Ok(None)
+        Ok(FileOutcome::Copied)
     }
 }
