@@ -59,7 +59,13 @@ impl<'b> Incoming<'b> {
             let input = match &mut self.source {
                 Source::Client(body, patience) => {
                     let asked = Instant::now();
-                    let input = bodies::next(body, *patience).await?;
+                    let input = match bodies::next(body, *patience).await {
+                        // Clients repeat a request only after this code.
+                        Err(stall) if asked.elapsed() >= *patience => {
+                            return Err(S3Error::bad("RequestTimeout", stall.to_string()));
+                        }
+                        input => input?,
+                    };
                     let bought = TIME_FOR_BYTE * input.as_ref().map_or(u32::MAX, |bytes| bytes.len() as u32);
                     self.delay = (self.delay + asked.elapsed()).saturating_sub(bought);
                     if self.delay > *patience {
@@ -122,5 +128,14 @@ mod tests {
             runtime.block_on(incoming.next()).map(drop).map_err(|error| error.code)
         };
         assert_eq!([result(500), result(50_000)], [Err("RequestTimeout"), Ok(())]);
+    }
+
+    #[test]
+    fn a_stalled_client_gets_the_code_that_it_repeats() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        let (_sender, body) = http_body_util::channel::Channel::<Bytes>::new(1);
+        let mut body = Body::new(body);
+        let mut incoming = Incoming::new(Source::Client(&mut body, Duration::from_millis(1)), Payload::of_size(1));
+        assert_eq!(runtime.block_on(incoming.next()).map(drop).map_err(|error| error.code), Err("RequestTimeout"));
     }
 }

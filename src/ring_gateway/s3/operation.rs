@@ -44,7 +44,9 @@ const NEW_OBJECT: &str = "x-amz-meta-* x-amz-checksum-algorithm";
 const COPY: &str = "x-amz-copy-source x-amz-copy-source-if-match x-amz-copy-source-if-none-match \
     x-amz-copy-source-if-modified-since x-amz-copy-source-if-unmodified-since";
 /// Headers that are accepted only with the given value, which is the server's normal behaviour.
-const DEFAULTS: [(&str, &str); 5] = [
+const DEFAULTS: [(&str, &str); 7] = [
+    ("x-amz-acl", ""),
+    ("x-amz-acl", "bucket-owner-full-control"),
     ("x-amz-acl", "private"),
     ("x-amz-bucket-object-lock-enabled", "false"),
     ("x-amz-security-token", ""),

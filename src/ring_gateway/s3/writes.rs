@@ -13,8 +13,8 @@ use super::xml::Xml;
 use crate::access_key::Right;
 use crate::http::server::auth::since_1970;
 use crate::service::ring::catalog::{Description, Labels};
-use crate::service::ring::text::ExpectedVersion;
 use crate::service::ring::text::json::{JsonRequest, LabelledPush, PushTarget};
+use crate::service::ring::text::{ClientError, ExpectedVersion};
 use hyper::{StatusCode, header};
 
 /// The bucket of a longer object is checked before the body, too.
@@ -90,7 +90,9 @@ pub(super) async fn copy(store: &Store, request: &S3Request) -> S3Result<Xml> {
             done => return done,
         }
     }
-    copy_once(store, request, &target, labels).await
+    // Clients repeat a request after status 503, but not after a conflict.
+    let overtaken = |error: S3Error| if error.code == CONFLICT { S3Error::from(ClientError::Changed) } else { error };
+    copy_once(store, request, &target, labels).await.map_err(overtaken)
 }
 
 /// Without `labels`, the target gets those of the source.
