@@ -118,11 +118,6 @@ impl NodeConnection {
     /// Tells that the last bytes of a write follow. While the reply is awaited, the write side closes when that of `client`
     /// does. The node then knows that the client may have given up.
     pub(super) fn close_with(&mut self, client: &SharedSocket) {
-        // The node must not act on the last bytes before it sees the close, so both go in one packet.
-        #[cfg(target_os = "linux")]
-        if client.has_closed() {
-            let _ = socket2::SockRef::from(&self.stream).set_tcp_cork(true); // the close follows in any case
-        }
         self.client = Some(client.clone());
     }
 

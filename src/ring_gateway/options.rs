@@ -25,7 +25,7 @@ pub struct GatewayLimits {
     pub connect_timeout: Duration,
     /// Timeout for a node's reply, excluding file transfers. Default: 75 s, because a heal may take 60 s.
     pub answer_timeout: Duration,
-    /// An HTTP body without a declared length is buffered up to so many bytes. A longer one becomes a stream.
+    /// An HTTP body without a declared length is buffered up to so many bytes, for half a second. Any other becomes a stream.
     /// Default: 256 KiB.
     pub unsized_body_bytes: usize,
 }

@@ -7,6 +7,8 @@ use super::options::GatewayLimits;
 use super::state::GatewayState;
 use crate::access_key::{self, name_in};
 use crate::http::server::connections::AcceptedConnection;
+use crate::http::server::listener::Client;
+use crate::http::server::shared_socket::SharedSocket;
 use crate::http::server::socket::{Socket, linger, send};
 use crate::service::ring::client::{BLOCK_BYTES, ReadPosition};
 use crate::service::ring::name::FileName;
@@ -27,9 +29,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 pub(super) async fn serve(
     mut client: Socket,
     said: Bytes,
-    connection: &AcceptedConnection,
+    from: &Client,
     shared: &Arc<GatewayState>,
 ) -> io::Result<()> {
+    let connection = &from.connection;
     SockRef::from(client.tcp()).set_linger(Some(Duration::ZERO))?;
     let admitted = admitted(&mut client, said, shared).await?;
     let Some((said, shared)) = admitted.filter(|(said, _)| !said.is_empty()) else { return Ok(()) };
@@ -42,7 +45,7 @@ pub(super) async fn serve(
         Err(InvalidRequest { text, then: AfterError::CloseIfFirst | AfterError::Close }) => {
             refuse(client, error(&text)).await
         }
-        request => pipe(client, said, request.ok(), connection, shared).await,
+        request => pipe(client, said, request.ok(), from, shared).await,
     }
 }
 
@@ -157,7 +160,7 @@ async fn pipe(
     mut client: Socket,
     said: Bytes,
     request: Option<RingRequest>,
-    connection: &AcceptedConnection,
+    from: &Client,
     shared: &Arc<GatewayState>,
 ) -> io::Result<()> {
     let nodes = &shared.nodes;
@@ -172,7 +175,7 @@ async fn pipe(
             Err(nobody) => return refuse(client, unavailable(&nobody)).await,
         };
         let node = link.node.clone();
-        match converse(&mut client, link, &mut replay, connection, &shared.limits).await {
+        match converse(&mut client, link, &mut replay, from, &shared.limits).await {
             ProxyEnd::Done => {
                 linger(&mut client).await;
                 return Ok(());
@@ -197,18 +200,19 @@ async fn converse(
     client: &mut Socket,
     link: NodeConnection,
     replay: &mut RequestReplay,
-    connection: &AcceptedConnection,
+    from: &Client,
     limits: &GatewayLimits,
 ) -> ProxyEnd {
     let (early, mut node) = link.into_parts();
     debug_assert!(early.is_empty(), "a node answers no more than it was asked");
     let (mut from_node, mut to_node) = node.split();
-    let (mut from_client, mut to_client) = tokio::io::split(client);
+    let mut from_client = SharedSocket::new(&mut **client);
+    let mut to_client = from_client.clone();
     let started = Instant::now();
     let (active, answered) = (AtomicU64::new(0), AtomicBool::new(false));
     let touch = || {
         active.store(started.elapsed().as_millis() as u64, Ordering::Relaxed);
-        connection.progress();
+        from.connection.progress();
     };
     // The node itself may wait for a stalled replica node for one stall timeout.
     let patience = limits.stall_timeout * 2;
@@ -216,6 +220,11 @@ async fn converse(
     let up = async {
         let mut block = replay.said.clone();
         loop {
+            // The node dates a write by its arrival, and this client may have written newer data since it gave up.
+            let has_given_up = || from_client.was_reset() || from.may_have_waited() && from_client.has_closed();
+            if !replay.whole && !block.is_empty() && has_given_up() {
+                return ProxyEnd::ClientGone;
+            }
             match timeout(patience, to_node.write_all(&block)).await {
                 Ok(Ok(())) => touch(),
                 // Keep forwarding the reply that the node has already sent.

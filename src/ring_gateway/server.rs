@@ -102,7 +102,7 @@ impl Front for GatewayState {
             Ok(Ok(())) if web::speaks_http(&said) => web::serve(socket, said.freeze(), &client, &self).await,
             Ok(Ok(())) => match client.connection.request() {
                 // A session counts as one request. It loses its place only if it stalls and another request needs the place.
-                Ok(_in_progress) => proxy::serve(socket, said.freeze(), &client.connection, &self).await,
+                Ok(_in_progress) => proxy::serve(socket, said.freeze(), &client, &self).await,
                 Err(full) => {
                     send(&mut socket, format!("ERR BUSY {full}: nothing was done, try again\n").as_bytes()).await?;
                     linger(&mut socket).await;

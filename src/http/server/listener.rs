@@ -68,6 +68,15 @@ pub(crate) struct Client {
     pub(crate) connection: AcceptedConnection,
     /// Changes when the server stops.
     pub(crate) stopping: watch::Receiver<bool>,
+    pauses: Arc<Pauses>,
+}
+
+impl Client {
+    /// Returns whether the bytes that are read now may have waited in the socket while the server stood still.
+    #[cfg_attr(not(all(feature = "ring", feature = "http")), expect(dead_code, reason = "only the gateway asks"))]
+    pub(crate) fn may_have_waited(&self) -> bool {
+        self.pauses.has_backlog()
+    }
 }
 
 /// Serves connections until `stopping` changes.
@@ -103,6 +112,7 @@ pub(crate) async fn serve(
             is_tls: acceptor.is_some(),
             connection: connection.clone(),
             stopping: stopping.clone(),
+            pauses: pauses.clone(),
         };
         // The socket must leave this thread's runtime before it can enter another.
         let serve = open(stream.into_std(), client, acceptor.clone(), rules.handshake_timeout, front.clone());

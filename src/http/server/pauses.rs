@@ -12,26 +12,59 @@ use std::task::Poll;
 use std::time::Duration;
 
 /// The longest time between two calls of [`Pauses::count`] while the server runs.
-pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// A longer time between two calls is a pause. The life of a key allows a minute for a request's way.
 const GAP_MAX: Duration = Duration::from_secs(30);
+/// A longer time between two calls is a stall: it ends no connection, but clients may have given up meanwhile.
+const STALL: Duration = Duration::from_millis(1500);
+/// For this time after a stall, the server may still be reading requests that have waited through it.
+const BACKLOG_TIME: Duration = Duration::from_secs(1);
 
 pub(super) struct Pauses {
     clock: TransportClock,
-    /// The time of the last look, and the number of pauses until then.
-    seen: Mutex<(Time, u64)>,
+    seen: Mutex<Looks>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Looks {
+    last: Time,
+    pauses: u64,
+    backlog_until: Time,
+}
+
+impl Looks {
+    fn add(&mut self, now: Time) {
+        let gap = now.since(std::mem::replace(&mut self.last, now));
+        self.pauses += u64::from(gap > GAP_MAX);
+        if gap > STALL {
+            self.backlog_until = now + BACKLOG_TIME;
+        }
+    }
+
+    fn has_backlog(self) -> bool {
+        self.last < self.backlog_until
+    }
 }
 
 impl Pauses {
     pub(super) fn new() -> Self {
-        Pauses { clock: TransportClock::start(), seen: Mutex::new((Time::ZERO, 0)) }
+        Pauses { clock: TransportClock::start(), seen: Mutex::default() }
+    }
+
+    fn look(&self) -> Looks {
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        seen.add(self.clock.now());
+        *seen
     }
 
     /// Returns the number of pauses so far.
     pub(super) fn count(&self) -> u64 {
-        let (mut seen, now) = (self.seen.lock().unwrap_or_else(PoisonError::into_inner), self.clock.now());
-        *seen = (now, seen.1 + u64::from(now.since(seen.0) > GAP_MAX));
-        seen.1
+        self.look().pauses
+    }
+
+    /// Returns whether the bytes that are read now may have waited through a stall.
+    pub(super) fn has_backlog(&self) -> bool {
+        self.look().has_backlog()
     }
 
     /// Runs `serve` while the number of pauses is `count`.
@@ -42,5 +75,20 @@ impl Pauses {
             false => Poll::Ready(Err(io::Error::other("the server was paused"))),
         })
         .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stall_leaves_a_backlog_for_a_moment_and_only_a_long_one_is_a_pause() {
+        let mut looks = Looks::default();
+        let seen = [250, 1700, 3700, 4600, 4700, 40_000].map(|ms| {
+            looks.add(Time::ZERO + Duration::from_millis(ms));
+            (looks.has_backlog(), looks.pauses)
+        });
+        assert_eq!(seen, [(false, 0), (false, 0), (true, 0), (true, 0), (false, 0), (true, 1)]);
     }
 }

@@ -1,8 +1,9 @@
 //! A socket that carries requests, while their handlers can see whether the client has closed its side.
 
-use super::socket::Socket;
+use super::socket::{ByteStream, Socket};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::io;
+use std::ops::DerefMut;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
@@ -18,22 +19,36 @@ const INPUT_ENDS: PollFlags = PollFlags::RDHUP;
 const INPUT_ENDS: PollFlags = PollFlags::HUP;
 
 /// See the module. Clones share the socket.
-#[derive(Clone)]
-pub(crate) struct SharedSocket(Arc<Mutex<Socket>>);
+pub(crate) struct SharedSocket<S = Socket>(Arc<Mutex<S>>);
 
-impl SharedSocket {
-    pub(crate) fn new(socket: Socket) -> Self {
+impl<S> Clone for SharedSocket<S> {
+    fn clone(&self) -> Self {
+        SharedSocket(self.0.clone())
+    }
+}
+
+impl<S: DerefMut<Target = dyn ByteStream>> SharedSocket<S> {
+    pub(crate) fn new(socket: S) -> Self {
         SharedSocket(Arc::new(Mutex::new(socket)))
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, Socket> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, S> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns whether the client has closed its write side, or has reset the connection.
     pub(crate) fn has_closed(&self) -> bool {
+        self.shows(INPUT_ENDS)
+    }
+
+    /// The system still delivers the bytes from before a reset.
+    pub(crate) fn was_reset(&self) -> bool {
+        self.shows(PollFlags::ERR)
+    }
+
+    fn shows(&self, event: PollFlags) -> bool {
         let socket = self.lock();
-        poll(&mut [PollFd::new(socket.tcp(), INPUT_ENDS)], Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
+        poll(&mut [PollFd::new(socket.tcp(), event)], Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
     }
 
     /// Waits until [`SharedSocket::has_closed`].
@@ -44,15 +59,15 @@ impl SharedSocket {
     }
 }
 
-impl AsyncRead for SharedSocket {
+impl<S: DerefMut<Target = dyn ByteStream>> AsyncRead for SharedSocket<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.lock()).poll_read(cx, buffer)
+        Pin::new(&mut **self.lock()).poll_read(cx, buffer)
     }
 }
 
-impl AsyncWrite for SharedSocket {
+impl<S: DerefMut<Target = dyn ByteStream>> AsyncWrite for SharedSocket<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.lock()).poll_write(cx, bytes)
+        Pin::new(&mut **self.lock()).poll_write(cx, bytes)
     }
 
     fn poll_write_vectored(
@@ -60,7 +75,7 @@ impl AsyncWrite for SharedSocket {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.lock()).poll_write_vectored(cx, slices)
+        Pin::new(&mut **self.lock()).poll_write_vectored(cx, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -68,10 +83,10 @@ impl AsyncWrite for SharedSocket {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.lock()).poll_flush(cx)
+        Pin::new(&mut **self.lock()).poll_flush(cx)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.lock()).poll_shutdown(cx)
+        Pin::new(&mut **self.lock()).poll_shutdown(cx)
     }
 }

@@ -128,18 +128,21 @@ pub(super) async fn delete(
     shared: &Arc<GatewayState>,
     name: FileName,
     headers: &HeaderMap,
-    mut client: WaitingClient,
+    mut client: WaitingClient<'_>,
 ) -> HttpResult {
-    let expected = expected(shared, &name, headers).await?;
-    let mut link = shared.nodes.open(&mut shared.nodes.order(Some(&name))).await?;
-    let request = match client.condition(expected)? {
+    let prepared = client.prepare(async {
+        let expected = expected(shared, &name, headers).await?;
+        Ok::<_, GatewayProblem>((expected, shared.nodes.open(&mut shared.nodes.order(Some(&name))).await?))
+    });
+    let (expected, mut link) = prepared.await?;
+    let request = match expected {
         None => Line::Delete(name),
         Some(ExpectedVersion::Version(version)) => Line::DeleteIf { version, name },
         Some(ExpectedVersion::Nothing) => {
             return Err(GatewayProblem::new(StatusCode::NOT_FOUND, "no_file", "file not found"));
         }
     };
-    link.close_with(client.socket());
+    link.close_with(client.confirm().await?);
     let line = match send_last(&shared.nodes, &mut link, &request, format!("{request}\n").as_bytes()).await {
         Err(ClientError::Refused(why)) if why.text.starts_with("unknown FILE command") => {
             let why = "a node is too old to delete under a condition: upgrade all nodes";

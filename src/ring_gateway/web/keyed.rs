@@ -18,7 +18,7 @@ use std::sync::Arc;
 pub(super) async fn answer(
     request: Request<Body>,
     key: &str,
-    (connection, client): (&AcceptedConnection, WaitingClient),
+    (connection, client): (&AcceptedConnection, WaitingClient<'_>),
     shared: &GatewayState,
 ) -> HttpResult {
     let keyed = shared.with_key(key).ok_or(AccessError::WrongKey)?;

@@ -113,7 +113,7 @@ async fn answer(
         let why = format!("more than {} requests a second", shared.limits.requests_per_second);
         return Err(GatewayProblem::new(StatusCode::TOO_MANY_REQUESTS, "rate", why));
     }
-    let (token, waiting) = (shared.token.as_ref(), WaitingClient::new(socket));
+    let (token, waiting) = (shared.token.as_ref(), WaitingClient::new(client, socket));
     let by_token = auth::admit(token, request.headers());
     let Some(text) = auth::key_in(token, request.headers()).filter(|_| token.is_some() || by_token.is_ok()) else {
         by_token?;

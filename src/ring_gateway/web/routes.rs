@@ -17,7 +17,11 @@ use hyper::{Method, Request, StatusCode, header};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
-pub(super) async fn answer(request: Request<Body>, client: WaitingClient, shared: &Arc<GatewayState>) -> HttpResult {
+pub(super) async fn answer(
+    request: Request<Body>,
+    client: WaitingClient<'_>,
+    shared: &Arc<GatewayState>,
+) -> HttpResult {
     let uri = request.uri().clone();
     let path = uri.path();
     let method = request.method().clone();

@@ -7,8 +7,7 @@ use super::super::options::GatewayLimits;
 use super::super::state::GatewayState;
 use super::files::{expected, stat, tag};
 use super::problem::{GatewayProblem, HttpResult};
-use super::waiting::WaitingClient;
-use crate::http::server::shared_socket::SharedSocket;
+use super::waiting::{FIRST_MOMENT, WaitingClient};
 use crate::service::ring::catalog::Labels;
 use crate::service::ring::client::{broken, frame_head};
 use crate::service::ring::name::FileName;
@@ -22,12 +21,13 @@ use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Request, StatusCode};
 use serde_json::json;
 use std::sync::Arc;
+use tokio::time::{Instant, timeout_at};
 
 pub(super) async fn put(
     shared: &Arc<GatewayState>,
     name: FileName,
     request: Request<Body>,
-    client: WaitingClient,
+    client: WaitingClient<'_>,
 ) -> HttpResult {
     let (head, mut body) = request.into_parts();
     let answer = store(shared, name, (&head.headers, &mut body), client).await;
@@ -41,37 +41,19 @@ async fn store(
     shared: &Arc<GatewayState>,
     name: FileName,
     (headers, body): (&HeaderMap, &mut Body),
-    mut client: WaitingClient,
+    mut client: WaitingClient<'_>,
 ) -> HttpResult {
     check_plain(headers)?;
-    let expected = expected(shared, &name, headers).await?;
-    let declared = declared(headers, body)?;
-    let found = match expected {
-        Some(expected) => Some(expected),
-        None => version_of(shared, &name).await,
-    };
-    found.into_iter().for_each(|file| client.found(file));
-    let (size, early) = match declared {
-        Some(size) => (Some(size), Bytes::new()),
-        None => hold(body, &shared.limits).await?,
-    };
-    // Some programs mark a folder by an empty file with its name.
-    if name.as_str().ends_with('/') && size != Some(0) {
-        let why = format!("'{name}' is a folder: add the file's name behind the last /");
-        return Err(GatewayProblem::new(StatusCode::BAD_REQUEST, "name", why));
-    }
-    // A client that creates a file gets 201. Versions do not tell this: they are positions in the log.
-    let is_new = found == Some(ExpectedVersion::Nothing);
-    let mut link = shared.nodes.open(&mut shared.nodes.order(Some(&name))).await?;
-    let expected = client.condition(expected)?;
+    let Prepared { expected, size, early, is_new, mut link } =
+        client.prepare(prepare(shared, &name, headers, body)).await?;
     // The versions that do not tell their cluster have no labels either.
     let labels = if link.cluster.is_some() { kept_headers(headers) } else { Labels::default() };
     let (line, end) = match labels == Labels::default() {
         true => (Line::push(name.clone(), size, expected), String::new()),
         false => (Line::PushLabelled(LabelledPush::of_file(name.clone(), size, expected)), labels_line(&labels)),
     };
-    let pushed = push(&mut link, (&line, &end), (early, body, client.socket()), &shared.limits).await;
-    let PushReceipt { size, root, version, copies, durability, .. } = pushed.map_err(|error| client.explain(error))?;
+    let pushed = push(&mut link, (&line, &end), (early, body, &client), &shared.limits).await?;
+    let PushReceipt { size, root, version, copies, durability, .. } = pushed;
     let mut told = json!({
         "name": name.as_str(), "size": size, "root": root, "version": version, "copies": copies,
         "durability": durability.name(),
@@ -87,12 +69,39 @@ async fn store(
     Ok(response)
 }
 
-/// Returns `None` if no node tells whether the file exists.
-async fn version_of(shared: &GatewayState, name: &FileName) -> Option<ExpectedVersion> {
-    match stat(shared, name).await {
-        Ok(file) => Some(ExpectedVersion::Version(file.version)),
-        Err(trouble) => (trouble.code() == Some(ErrorCode::NotFound)).then_some(ExpectedVersion::Nothing),
+/// What an upload needs before its first line goes to a node.
+struct Prepared {
+    expected: Option<ExpectedVersion>,
+    size: Option<u64>,
+    /// The bytes of the body that were read already.
+    early: Bytes,
+    is_new: bool,
+    link: NodeConnection,
+}
+
+async fn prepare(
+    shared: &GatewayState,
+    name: &FileName,
+    headers: &HeaderMap,
+    body: &mut Body,
+) -> Result<Prepared, GatewayProblem> {
+    let expected = expected(shared, name, headers).await?;
+    let (size, early) = match declared(headers, body)? {
+        Some(size) => (Some(size), Bytes::new()),
+        None => hold(body, &shared.limits).await?,
+    };
+    // Some programs mark a folder by an empty file with its name.
+    if name.as_str().ends_with('/') && size != Some(0) {
+        let why = format!("'{name}' is a folder: add the file's name behind the last /");
+        return Err(GatewayProblem::new(StatusCode::BAD_REQUEST, "name", why));
     }
+    // A client that creates a file gets 201. Versions do not tell this: they are positions in the log.
+    let is_new = match &expected {
+        Some(expected) => *expected == ExpectedVersion::Nothing,
+        None => stat(shared, name).await.is_err_and(|trouble| trouble.code() == Some(ErrorCode::NotFound)),
+    };
+    let link = shared.nodes.open(&mut shared.nodes.order(Some(name))).await?;
+    Ok(Prepared { expected, size, early, is_new, link })
 }
 
 /// Lists the headers with which the user describes the file.
@@ -161,9 +170,12 @@ fn declared(headers: &HeaderMap, body: &Body) -> Result<Option<u64>, GatewayProb
 
 /// Reads the start of a body without a declared length. Also returns the length, if the body ends soon.
 async fn hold(body: &mut Body, limits: &GatewayLimits) -> Result<(Option<u64>, Bytes), ClientError> {
-    let mut held = BytesMut::new();
-    while held.len() <= limits.unsized_body_bytes {
-        match next(body, limits.stall_timeout).await? {
+    // Only a node can tell whether a slow upload was overtaken, so it must know of the upload in time.
+    let (mut held, until) = (BytesMut::new(), Instant::now() + FIRST_MOMENT / 2);
+    while held.len() <= limits.unsized_body_bytes
+        && let Ok(more) = timeout_at(until, next(body, limits.stall_timeout)).await
+    {
+        match more? {
             Some(bytes) => held.extend_from_slice(&bytes),
             None => return Ok((Some(held.len() as u64), held.freeze())),
         }
@@ -175,7 +187,7 @@ async fn hold(body: &mut Body, limits: &GatewayLimits) -> Result<(Option<u64>, B
 async fn push(
     link: &mut NodeConnection,
     (line, end): (&Line, &str),
-    (mut held, body, client): (Bytes, &mut Body, &SharedSocket),
+    (mut held, body, client): (Bytes, &mut Body, &WaitingClient<'_>),
     limits: &GatewayLimits,
 ) -> Result<PushReceipt, ClientError> {
     let (node, is_stream, mut sent) = (link.node.clone(), line.has_frames(), 0);
@@ -184,7 +196,7 @@ async fn push(
     if !is_stream && line.body() == 0 {
         return match next(body, limits.stall_timeout).await? {
             None => {
-                link.close_with(client);
+                link.close_with(client.confirm().await?);
                 link.say(format!("{line}\n{end}")).await.map_err(lost)?;
                 PushReceipt::read(&link.reply(line, limits.answer_timeout).await?)
             }
@@ -211,9 +223,10 @@ async fn push(
             return Err(ClientError::Local(format!("the body is shorter than it should be: {got} of {size} bytes")));
         }
         if more.is_none() {
-            link.close_with(client);
+            link.close_with(client.confirm().await?);
         }
-        if is_stream {
+        // An empty frame would complete the file.
+        if is_stream && !held.is_empty() {
             link.say(frame_head(held.len())).await.map_err(lost)?;
         }
         link.say(&held).await.map_err(lost)?;

@@ -2,68 +2,54 @@
 //!
 //! curl gives up by closing its connection, and its system still sends the buffered bytes. netcat closes in the same way, but
 //! waits for the answer. So the write goes on, but only if its file has not changed since the request began. The node checks
-//! that when the gateway passes the close on. This module covers the time before the node has the request.
+//! that when the gateway passes the close on. It cannot if the gateway itself has held the request up.
 
-use super::problem::GatewayProblem;
+use crate::http::server::listener::Client;
 use crate::http::server::shared_socket::SharedSocket;
-use crate::service::ring::text::reply::ErrorCode;
-use crate::service::ring::text::{ClientError, ExpectedVersion};
-use hyper::StatusCode;
+use crate::service::ring::text::ClientError;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::timeout;
 
-/// A change within this time after the start of a request is a write of the same moment.
-const SAME_MOMENT: Duration = Duration::from_secs(1);
+/// A request that reaches its node within this time is not held up. A client that closes within it has not given up.
+pub(super) const FIRST_MOMENT: Duration = Duration::from_secs(1);
+/// The close can follow a client's last bytes by a round trip.
+const CLOSE_FOLLOWS: Duration = Duration::from_secs(1);
 
 /// The client of one write.
-pub(super) struct WaitingClient {
-    socket: SharedSocket,
-    began: Instant,
-    /// The file at the start of the request, if a node has told that at once.
-    found: Option<ExpectedVersion>,
-    has_own_condition: bool,
+pub(super) struct WaitingClient<'a> {
+    client: &'a Client,
+    socket: &'a SharedSocket,
+    is_held_up: bool,
 }
 
-impl WaitingClient {
-    pub(super) fn new(socket: &SharedSocket) -> Self {
-        WaitingClient { socket: socket.clone(), began: Instant::now(), found: None, has_own_condition: false }
+impl<'a> WaitingClient<'a> {
+    pub(super) fn new(client: &'a Client, socket: &'a SharedSocket) -> Self {
+        WaitingClient { client, socket, is_held_up: client.may_have_waited() }
     }
 
-    pub(super) fn socket(&self) -> &SharedSocket {
-        &self.socket
+    /// Runs a step that comes before a node has the request.
+    pub(super) async fn prepare<T>(&mut self, step: impl Future<Output = T>) -> T {
+        let mut step = std::pin::pin!(step);
+        let done = match timeout(FIRST_MOMENT, &mut step).await {
+            Ok(done) => done,
+            Err(_) => {
+                self.is_held_up |= !self.socket.has_closed() || self.client.may_have_waited();
+                step.await
+            }
+        };
+        self.is_held_up |= self.client.may_have_waited();
+        done
     }
 
-    /// Records what a node has said about the file.
-    pub(super) fn found(&mut self, file: ExpectedVersion) {
-        self.found = (self.began.elapsed() <= SAME_MOMENT).then_some(file);
-    }
-
-    /// Returns the condition with which the request must go to a node now. `asked` is that of the client.
+    /// Comes before the last bytes of the write. Returns the socket whose close the node must learn of.
     ///
     /// # Errors
-    /// The client may have given up, and nothing shows that it has not written the file since.
-    pub(super) fn condition(
-        &mut self,
-        asked: Option<ExpectedVersion>,
-    ) -> Result<Option<ExpectedVersion>, GatewayProblem> {
-        if asked.is_some() || self.began.elapsed() <= SAME_MOMENT || !self.socket.has_closed() {
-            return Ok(asked);
+    /// The client may have given up while the request was held up here.
+    pub(super) async fn confirm(&self) -> Result<&SharedSocket, ClientError> {
+        if self.is_held_up && timeout(CLOSE_FOLLOWS, self.socket.closes()).await.is_ok() {
+            let why = "the request was held up, and its client has closed, so it could undo a later write: try again";
+            return Err(ClientError::Unreachable(why.into()));
         }
-        self.has_own_condition = true;
-        self.found.map(Some).ok_or_else(may_have_given_up)
+        Ok(self.socket)
     }
-
-    /// Explains a node's refusal. The client does not know of a condition that the gateway has added.
-    pub(super) fn explain(&self, error: ClientError) -> GatewayProblem {
-        match error.code() {
-            Some(ErrorCode::Conflict) if self.has_own_condition => may_have_given_up(),
-            _ => error.into(),
-        }
-    }
-}
-
-fn may_have_given_up() -> GatewayProblem {
-    let why = "the client closed its side while the request was held up, so a later write could be undone: \
-               nothing was done, try again";
-    GatewayProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", why)
 }

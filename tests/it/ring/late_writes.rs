@@ -14,10 +14,9 @@ fn slow_put(gateway: &Gateway, meanwhile: impl Fn()) -> String {
     let head = "PUT /files/f HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nTransfer-Encoding: chunked\r\n\r\n";
     client.write_all(head.as_bytes()).unwrap();
     client.read_exact(&mut [0; b"HTTP/1.1 100 Continue\r\n\r\n".len()]).unwrap();
-    // A longer pause changes nothing.
-    std::thread::sleep(Duration::from_millis(1100));
+    // The request's first moment must be over. A longer pause changes nothing.
+    std::thread::sleep(Duration::from_secs(4));
     meanwhile();
-    socket2::SockRef::from(&client).set_tcp_cork(true).unwrap();
     client.write_all(b"4\r\nlate\r\n0\r\n\r\n").unwrap();
     client.shutdown(Shutdown::Write).unwrap();
     let mut answer = String::new();
@@ -32,9 +31,12 @@ fn the_slow_upload_of_a_closed_client_is_stored_only_over_an_unchanged_file() {
     let options = GatewayOptions { nodes: vec![ring.address(0).to_string()], ..GatewayOptions::default() };
     let gateway = Gateway::start(TcpListener::bind("127.0.0.1:0").unwrap(), options).unwrap();
 
-    let answer = slow_put(&gateway, || ring.stores(0, "f", b"new"));
-    assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("not_done"), "{answer}");
-    assert_eq!(ring.pull(0, "f"), b"new");
+    let (push, barrier) = ("FILE PUSH 3 f\nnew", "FILE JSON {\"barrier\":\"\"}\n");
+    for later in [push, barrier] {
+        let answer = slow_put(&gateway, || _ = ring.until(0, later, |answer| answer.ends_with("OK\n")));
+        assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("not_done"), "{answer}");
+        assert_eq!(ring.pull(0, "f"), b"new");
+    }
 
     wait::state("netcat's upload", || slow_put(&gateway, || ()), |answer| answer.starts_with("HTTP/1.1 200"));
     assert_eq!(ring.pull(0, "f"), b"late");

@@ -42,7 +42,7 @@ pub const LEVEL: u8 = 2;
 const UNDO_LEVEL: u8 = 3;
 
 /// For so many milliseconds, a guard also sees a change that leaves no version.
-const TRACE_MS: u64 = 60_000;
+const TRACE_MS: u64 = 600_000;
 
 /// Maximum number of parts in one command, and about so many extents expire with one entry.
 const STEP_MAX: usize = 1000;

@@ -12,6 +12,7 @@ use super::disk_watch::DiskWatch;
 use super::env::{Env, Shared, TIMEOUT, time_for, unavailable};
 use super::fetches::{Fetches, Reason};
 use super::file_commands::FileCommands;
+use super::guard::Verdict;
 use super::json_commands::JsonCommands;
 use super::keys::Keys;
 use super::memory::MEMORY_BYTES_MAX;
@@ -35,7 +36,8 @@ use crate::id::{Incarnation, NodeId};
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::VoterSet;
 use crate::protocol::replicated_log::{
-    Consistency, FENCED, LogLeader, LogMembers, MembersOverdue, REMOVED, ReadStatus, ReplicaDisabled, RunsAlone,
+    Consistency, FENCED, LogLeader, LogMembers, MembersOverdue, REMOVED, ReadDate, ReadStatus, ReplicaDisabled,
+    RunsAlone,
 };
 use crate::service::ring::catalog::{Answer, BYTES_MAX, NodeState, Query, USUAL_BUDGET};
 use crate::service::ring::chunk_store::{self, Ask, Damage, Response, StoreCallError, StoreError};
@@ -98,6 +100,8 @@ struct Machines {
     ticks: u64,
     served: usize,
     is_reading_overview: bool,
+    /// The refused attempts that wait for a verdict; at most one of each client.
+    overtaken: Vec<Signal>,
     /// This node has applied its own removal from the log.
     is_removed: bool,
     is_fenced: bool,
@@ -385,10 +389,13 @@ impl Machines {
             Signal::Timer(Timer::Tick) => self.tick(env),
             Signal::Timer(Timer::Watch) => self.reconciler.watch(env),
             Signal::Decided(asker, decided) => self.decided(asker, decided, env),
-            Signal::Overtaken(asker, attempt, seen) => match asker.client() {
-                Some(id) if env.it.clients.awaits(id, &attempt) => env.attempt(attempt.next(seen), asker),
-                _ => self.decided(asker, Err(Failure::Overtaken), env),
-            },
+            Signal::Overtaken(asker, attempt, seen) => {
+                match asker.client().map(|id| env.it.clients.judge(id, &attempt)) {
+                    Some(Verdict::Repeat) => env.attempt(attempt.next(seen), asker),
+                    Some(Verdict::Wait) => self.overtaken.push(Signal::Overtaken(asker, attempt, seen)),
+                    _ => self.decided(asker, Err(Failure::Overtaken), env),
+                }
+            }
             Signal::Contact(asked, applied) => {
                 applied.into_iter().for_each(|it| env.it.clients.majority_answered(asked, it))
             }
@@ -408,6 +415,9 @@ impl Machines {
                 self.keys.was_read(began, keys);
                 self.release_keyed(env);
             }
+            // A late answer would make a right clock look wrong.
+            Signal::Date(asked, date) if now.since(asked) <= TICK => date.into_iter().for_each(|it| env.set_date(it)),
+            Signal::Date(..) => {}
             Signal::LogStatus(status) => env.it.log = status.map_or(0, |status| status.group).max(env.it.log),
             Signal::Vote(id, reply) => self.node_commands.end(id, reply, env),
             Signal::Label(id, label) => self.audits.label(id, label, env),
@@ -459,6 +469,7 @@ impl Machines {
         }
         if self.ticks.is_multiple_of(OVERVIEW_TICKS) {
             self.disk_watch.ask(self.reconciler.is_complete(&self.fetches), env);
+            env.cx.call(ReadDate, now + TICK, move |date| Signal::Date(now, date.ok()));
         }
         // The other voters may have no ring, and then never enter it.
         if env.it.expects_founders && env.it.topology.overview().nodes.len() == 1 {
@@ -469,6 +480,7 @@ impl Machines {
         env.it.nodes.expire(now, |node| env.it.topology.is_suspected(node));
         env.it.clients.tick();
         env.check_contact();
+        std::mem::take(&mut self.overtaken).into_iter().for_each(|refusal| self.signal(refusal, env));
         self.keys.tick(env);
         self.release_keyed(env);
         for (id, request, until) in std::mem::take(&mut self.early) {

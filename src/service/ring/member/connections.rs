@@ -14,7 +14,7 @@
 //! earlier: [`ConnectionLimit`] decides which.
 
 use super::caller::{Caller, Ending, Form};
-use super::guard::{Attempt, Evidence, Witness};
+use super::guard::{Attempt, Evidence, Verdict, Witness};
 use super::signal::ClientId;
 use crate::access_key::{AccessKey, name_in};
 use crate::component::{StreamId, StreamInput, StreamOp};
@@ -392,11 +392,7 @@ impl Connections {
         };
         (client.state, client.level, client.request) = (State::Busy, level, client.request + 1);
         client.is_write = !request.is_repeatable();
-        // A request that has waited in the buffer may be older than a cut.
-        if let Some(evidence) = &mut client.evidence {
-            self.witness.hear(evidence, self.now);
-            evidence.next_request(self.now);
-        }
+        client.evidence.iter_mut().for_each(|it| self.witness.go_on(it, self.now));
         if client.is_write || client.pending_bytes > 0 {
             client.evidence.get_or_insert_with(|| self.witness.begin(client.answered_at, self.now));
         }
@@ -468,9 +464,9 @@ impl Connections {
         self.get(id)?.evidence
     }
 
-    /// Returns whether the client of a refused attempt surely still waits.
-    pub(super) fn awaits(&self, id: ClientId, attempt: &Attempt) -> bool {
-        self.evidence(id).is_some_and(|evidence| self.witness.allows(attempt, evidence, self.now))
+    /// See [`Witness::judge`].
+    pub(super) fn judge(&self, id: ClientId, attempt: &Attempt) -> Verdict {
+        self.evidence(id).map_or(Verdict::GiveUp, |evidence| self.witness.judge(attempt, evidence, self.now))
     }
 
     /// See [`Witness::asks`].
@@ -647,9 +643,9 @@ mod tests {
         let undo =
             crate::service::ring::catalog::Command::Undo { name: request.name().expect("a name").clone(), undo_ms: 0 };
         let attempt = Attempt::first(&undo, clients.evidence(id).expect("a write"));
-        assert!(clients.awaits(id, &attempt));
+        assert_eq!(clients.judge(id, &attempt), Verdict::Wait);
         clients.stream(StreamId(1), StreamInput::Finished, &access);
-        assert!(!clients.awaits(id, &attempt));
+        assert_eq!(clients.judge(id, &attempt), Verdict::GiveUp);
     }
 
     #[test]

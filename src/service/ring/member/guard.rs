@@ -1,18 +1,19 @@
 //! Keeps a write that was held up from undoing a later one.
 //!
 //! A client that gets no answer gives up, and writes the file again at another node. Its first command may still reach the
-//! log after that: from a node that was cut off or paused, or from the socket of a crashed one. So the command names the
-//! newest index that the node knew when the request's last bytes came. The catalog refuses it if the file has changed since.
+//! log after that: over a slow link, from a node that was cut off or paused, or from the socket of a crashed one. So the command
+//! names the newest index that the node knew in the request's first moment. The catalog refuses it if the file has changed since.
 //!
-//! Mostly, that change is only a write of the same moment, and the node proposes the command again. A repetition needs
-//! [`Evidence`] of a waiting client. A client that gives up resets its connection, but that can get lost:
+//! Mostly, that change is only another client's write, and the node proposes the command again. A repetition needs
+//! [`Evidence`] of a waiting client. A client that gives up resets or closes its connection, but that can get lost:
 //!
 //! | how | so the evidence ends |
 //! |---|---|
 //! | the node is cut off | for good, when no majority has answered for [`CONTACT_LASTS`]. Later bytes may be from the socket's buffer |
 //! | the node is paused | the same, also for the requests that it finds on waking |
 //! | the client's machine dies | [`SILENCE_MAX`] after the client's last bytes |
-//! | the client closes without a reset | with the request's first [`CONTACT_LASTS`], if the close comes later. netcat still waits, but curl has given up, and the bytes since may be from its socket's buffer |
+//! | the client only closes | with a close after the first moment. netcat still waits then, but curl has given up |
+//! | the close is behind buffered bytes | not at once: the repetition waits [`CLOSE_FOLLOWS`] for the close |
 
 use crate::service::ring::catalog::{self, Command};
 use crate::time::Time;
@@ -23,6 +24,8 @@ use std::time::Duration;
 const CONTACT_LASTS: Duration = Duration::from_secs(1);
 /// See the module.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// See the module. After an outage, the close follows the last bytes by a round trip.
+const CLOSE_FOLLOWS: Duration = Duration::from_secs(1);
 /// The pause between two questions to a majority.
 const QUESTION_PAUSE: Duration = Duration::from_millis(200);
 /// The first refusal may only show that this replica lags. The second shows other clients that write the file at the same
@@ -34,22 +37,25 @@ const GUARDED_TRIES: u8 = 2;
 pub(super) struct Evidence {
     /// Each later write of the client gets a higher index.
     seen: u64,
+    began_at: Time,
     heard_at: Time,
     /// Until then, the node had contact with a majority throughout. `None` after a pause.
     contact_at: Option<Time>,
-    /// The start of the present request, and the value of `seen` in its first moment.
-    start: (Time, u64),
     has_closed_late: bool,
+}
+
+/// What becomes of a refused attempt.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Verdict {
+    Repeat,
+    /// The client's close may still be on its way.
+    Wait,
+    GiveUp,
 }
 
 impl Evidence {
     fn new(seen: u64, contact_at: Option<Time>, now: Time) -> Self {
-        Evidence { seen, heard_at: now, contact_at, start: (now, seen), has_closed_late: false }
-    }
-
-    /// A further request of this client begins.
-    pub(super) fn next_request(&mut self, now: Time) {
-        (self.start, self.has_closed_late) = ((now, self.seen), false);
+        Evidence { seen, began_at: now, heard_at: now, contact_at, has_closed_late: false }
     }
 
     /// The client has closed its write side.
@@ -57,15 +63,8 @@ impl Evidence {
         self.has_closed_late = !self.is_first_moment(now);
     }
 
-    fn is_first_moment(self, now: Time) -> bool {
-        now.since(self.start.0) <= CONTACT_LASTS
-    }
-
-    /// The replica may have lagged at the start of the request.
-    fn catch_up(&mut self, seen: u64, now: Time) {
-        if self.is_first_moment(now) {
-            self.start.1 = seen;
-        }
+    fn is_first_moment(self, time: Time) -> bool {
+        time.since(self.began_at) <= CONTACT_LASTS
     }
 
     fn has_contact(self, now: Time) -> bool {
@@ -112,8 +111,14 @@ impl Witness {
     /// The client has sent further bytes.
     pub(super) fn hear(&self, evidence: &mut Evidence, now: Time) {
         if evidence.has_contact(now) {
-            (evidence.seen, evidence.heard_at) = (self.seen, now);
-            evidence.catch_up(self.seen, now);
+            evidence.heard_at = now;
+        }
+    }
+
+    /// A request begins that has waited behind another one. It may be older than a cut.
+    pub(super) fn go_on(&self, evidence: &mut Evidence, now: Time) {
+        if evidence.has_contact(now) {
+            *evidence = Evidence::new(self.seen, evidence.contact_at, now);
         }
     }
 
@@ -130,19 +135,29 @@ impl Witness {
     pub(super) fn answered<'a>(&mut self, asked: Time, open: impl Iterator<Item = &'a mut Evidence>, now: Time) {
         let is_first = !std::mem::replace(&mut self.has_met_majority, true);
         for evidence in open {
-            if is_first {
+            if is_first && !evidence.has_closed_late {
                 *evidence = self.begin(now, now);
             } else if evidence.has_contact(now) {
+                // The replica may have lagged when the request began. The first answer shows how far.
+                if evidence.contact_at == Some(evidence.began_at) && asked > evidence.began_at {
+                    evidence.seen = self.seen;
+                }
                 evidence.contact_at = evidence.contact_at.max(Some(asked));
-                evidence.catch_up(self.seen, now);
             }
         }
     }
 
-    /// Returns whether a refused attempt may be repeated. A starting node has not missed a reset: it only lags.
-    pub(super) fn allows(&self, attempt: &Attempt, evidence: Evidence, now: Time) -> bool {
-        let is_heard = !evidence.has_closed_late && now.since(evidence.heard_at) <= attempt.silence_max;
-        !self.has_met_majority || evidence.has_contact(now) && is_heard
+    /// Decides about a refused attempt.
+    pub(super) fn judge(&self, attempt: &Attempt, evidence: Evidence, now: Time) -> Verdict {
+        let silence = now.since(evidence.heard_at);
+        match self.has_met_majority {
+            _ if evidence.has_closed_late => Verdict::GiveUp,
+            // A starting node has not missed a reset: it only lags.
+            false => Verdict::Repeat,
+            true if !evidence.has_contact(now) || silence > attempt.silence_max => Verdict::GiveUp,
+            true if !evidence.is_first_moment(evidence.heard_at) && silence < CLOSE_FOLLOWS => Verdict::Wait,
+            true => Verdict::Repeat,
+        }
     }
 }
 
@@ -159,8 +174,7 @@ impl Attempt {
     pub(super) fn first(command: &Command, evidence: Evidence) -> Self {
         // The client of a completion is silent from the start, and can repeat it without sending the bytes again.
         let silence_max = if let Command::CompleteIn { .. } = command { CONTACT_LASTS } else { SILENCE_MAX };
-        let seen = if evidence.has_closed_late { evidence.start.1 } else { evidence.seen };
-        Attempt { command: catalog::encoded(command).into(), seen, refusals: 0, silence_max }
+        Attempt { command: catalog::encoded(command).into(), seen: evidence.seen, refusals: 0, silence_max }
     }
 
     /// Returns the attempt that follows a refusal, which has shown the file's changes up to `seen`.
@@ -192,8 +206,12 @@ mod tests {
     }
 
     fn allows(witness: &Witness, evidence: Evidence, ms: u64) -> bool {
+        verdict(witness, evidence, ms) != Verdict::GiveUp
+    }
+
+    fn verdict(witness: &Witness, evidence: Evidence, ms: u64) -> Verdict {
         let undo = Command::Undo { name: FileName::from_bytes(b"a").expect("a name"), undo_ms: 0 };
-        witness.allows(&Attempt::first(&undo, evidence), evidence, at(ms))
+        witness.judge(&Attempt::first(&undo, evidence), evidence, at(ms))
     }
 
     #[test]
@@ -220,24 +238,24 @@ mod tests {
     }
 
     #[test]
-    fn a_late_close_dates_the_request_by_its_first_moment() {
-        let undo = Command::Undo { name: FileName::from_bytes(b"a").expect("a name"), undo_ms: 0 };
-        // The index rises by one with each answer, and the client sends bytes all the time.
-        let closed_at = |end: u64| {
+    fn a_slow_request_is_dated_by_its_first_moment_and_waits_for_a_close() {
+        // The index rises by one with each answer. Returns the index of the request, and the verdict at its `end`.
+        let run = |last_bytes: u64, close: Option<u64>, end: u64| {
             let mut witness = witness();
             let mut evidence = witness.begin(Time::ZERO, at(0));
             for ms in (200..=end).step_by(200) {
                 witness.saw(5 + ms / 200);
                 witness.answered(at(ms), [&mut evidence].into_iter(), at(ms));
-                witness.hear(&mut evidence, at(ms));
+                (ms <= last_bytes).then(|| witness.hear(&mut evidence, at(ms)));
+                (Some(ms) == close).then(|| evidence.closed(at(ms)));
             }
-            evidence.closed(at(end));
-            let first = (Attempt::first(&undo, evidence).seen, allows(&witness, evidence, end));
-            evidence.next_request(at(end));
-            [first, (Attempt::first(&undo, evidence).seen, allows(&witness, evidence, end))]
+            (evidence.seen, verdict(&witness, evidence, end))
         };
-        assert_eq!(closed_at(800), [(9, true), (9, true)]);
-        assert_eq!(closed_at(3000), [(10, false), (20, true)]);
+        assert_eq!(run(200, Some(200), 400), (6, Verdict::Repeat));
+        assert_eq!(run(200, Some(2000), 2000), (6, Verdict::GiveUp));
+        assert_eq!(run(3000, None, 3000), (6, Verdict::Wait));
+        assert_eq!(run(3000, None, 4000), (6, Verdict::Repeat));
+        assert_eq!(run(3000, Some(3200), 4000), (6, Verdict::GiveUp));
     }
 
     #[test]

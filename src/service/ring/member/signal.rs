@@ -144,6 +144,8 @@ pub enum Signal {
     Served(Source, Option<Touched>, Heard),
     /// The access keys, as a majority has confirmed them after this time.
     AccessKeys(Time, Option<KeyRing>),
+    /// The date of the cluster, for a question of this time.
+    Date(Time, Option<u64>),
     LogStatus(Result<ReplicaStatus, CallError>),
     /// The log has answered the last step of a drain or forget.
     Vote(ClientId, RingReply),

@@ -61,3 +61,17 @@ fn a_push_that_meets_a_stopped_node_does_not_blame_a_disk() {
     let answer = answers.iter().find(|answer| !answer.contains("STORED")).expect("one push meets the crash");
     assert!(answer.contains("has stopped or does not answer: nothing was stored"), "{answer}");
 }
+
+#[test]
+fn one_wrong_clock_does_not_set_the_time_of_a_file() {
+    const HOUR_MS: u64 = 3_600_000;
+    let right = Config::default();
+    let clock = right.wall_ms.clone();
+    let ahead = Config { wall_ms: std::sync::Arc::new(move |now| clock(now) + HOUR_MS), ..Config::default() };
+    let mut ring = RingWorld::start_each(&[ahead, right.clone(), right]);
+    ring.wait(2);
+    ring.store(0, "file", b"content");
+    let stat = ring.text(1, "FILE STAT file\n");
+    let time = stat.split(' ').find_map(|word| word.strip_prefix("mtime=")?.parse::<u64>().ok());
+    assert!(time.is_some_and(|ms| (2000..HOUR_MS).contains(&ms)), "{stat}");
+}
