@@ -240,6 +240,9 @@ fn a_backup_has_the_files_that_are_renamed_meanwhile() {
     let ring = nodewright::ring::Client::new([nodes.ports[0][0].address.to_string()]).timeout(crate::wait::HANG);
     let text = |number: usize| format!("content of the file {number};");
     ring.push("a-large-first-file", vec![7; 12 << 20]).expect("stored");
+    // The first file takes the place of one that the backup has read.
+    let new_name = |number: usize| if number == 0 { "a".into() } else { format!("new/{number}") };
+    ring.push("a", "earlier").expect("stored");
     (0..FILES).for_each(|number| _ = ring.push(&format!("old/{number}"), text(number)).expect("stored"));
     let mut backup = nodes.site.start(&format!("cluster backup all.nwc {}", nodes.at(1)));
     // Once the first file is being copied, the names are listed.
@@ -250,7 +253,7 @@ fn a_backup_has_the_files_that_are_renamed_meanwhile() {
     let signal = |signal| _ = rustix::process::kill_process(rustix::process::Pid::from_child(&backup.0), signal);
     signal(rustix::process::Signal::STOP);
     for number in 0..FILES {
-        ring.push(&format!("new/{number}"), text(number)).expect("stored");
+        ring.push(&new_name(number), text(number)).expect("stored");
         ring.delete(&format!("old/{number}")).expect("deleted");
     }
     signal(rustix::process::Signal::CONT);

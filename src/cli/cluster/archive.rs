@@ -9,7 +9,7 @@
 //! ```
 //!
 //! The order is `H S* (F D*)* E`. Numbers are little-endian. Length and checksum cover the tag and the content.
-//! Files are names and bytes, so a backup does not depend on how a ring stores them.
+//! Files are names and bytes, so a backup does not depend on how a ring stores them. Of two files with one name, the later counts.
 
 use crate::cli::progress::styled_bar;
 use crate::protocol::replicated_log::ImageHead;

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use indicatif::ProgressBar;
 use serde_json::json;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Seek};
 use std::path::PathBuf;
@@ -26,8 +26,8 @@ use std::time::{Instant, UNIX_EPOCH};
 
 /// How often a file is read before it counts as missing.
 const TRIES_MAX: usize = 4;
-/// How often the names are listed while files keep vanishing.
-const ROUNDS_MAX: usize = 10;
+/// How often the names are listed while files keep vanishing. A file is lost only if it is renamed in each round.
+const ROUNDS_MAX: usize = 6;
 
 /// Write everything that a cluster stores into one file, while the cluster runs
 #[derive(clap::Args)]
@@ -37,8 +37,8 @@ the ring as it was when it was read. It is read again and checked before it gets
 lacks the secret, tokens, certificates, and the states that actors keep in a database.
 --dir also takes the directory of one node that is not running.
 
-A file that is renamed meanwhile is in the backup under one of its names, or under both. If a file cannot be read, or
-files keep vanishing for ten rounds, the backup is written without them, and the exit status is 1.
+A file that is renamed meanwhile is in the backup under one of its names, or under both. If a file cannot be read, the
+backup is written without it, and the exit status is 1.
 
 Examples:
   nodewright cluster backup monday.nwc --at 10.0.0.1:7400 --secret-file cluster.secret
@@ -59,6 +59,8 @@ struct Backup {
     missing: Vec<(String, String)>,
     /// The number of files that were listed, but gone when their turn came.
     vanished: u64,
+    /// The hash of each name that has had its turn.
+    roots: BTreeMap<String, String>,
     bar: ProgressBar,
     /// False if the node's version gives no labels.
     has_labels: bool,
@@ -147,8 +149,8 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     }
     if vanished > 0 {
         text += &format!(
-            "\n{} vanished during the backup, which has the new names instead. It may also have old names, so an index \
-             of files, as restic keeps one, may need a repair after a restore.",
+            "\nDeleted or renamed before the backup could read them: {}. After a restore, an index of files, as restic \
+             keeps one, may need a repair.",
             counted(vanished, "file")
         );
     }
@@ -189,8 +191,16 @@ fn write(mut remote: Remote, file: &File, json: bool) -> Result<Written, Stop> {
     let OpenImage { number, head, bytes } = remote.ask(&ClusterRequest::OpenImage)?;
     let (writer, bar) =
         (Writer::begin(file.try_clone()?, &Head { made_ms, image: head })?, progress_bar("backing up", bytes, json));
-    let mut backup =
-        Backup { remote, writer, totals: Totals::default(), missing: Vec::new(), vanished: 0, bar, has_labels: true };
+    let mut backup = Backup {
+        remote,
+        writer,
+        totals: Totals::default(),
+        missing: Vec::new(),
+        vanished: 0,
+        roots: BTreeMap::new(),
+        bar,
+        has_labels: true,
+    };
     backup.copy_state(number)?;
     backup.copy_files()?;
     let Backup { writer, totals, missing, vanished, bar, has_labels, .. } = backup;
@@ -216,47 +226,49 @@ impl Backup {
         }
     }
 
-    /// A file that is gone when its turn comes may live on under a new name. So the names are listed again, until a round
+    /// A file that is gone when its turn comes may live on under another name. So the names are listed again, until a round
     /// has read all its new ones. A second round always follows, because a rename can also slip between two pages of a list.
     fn copy_files(&mut self) -> Result<(), Stop> {
-        let mut copied = BTreeSet::new();
+        let mut gone_sizes = BTreeSet::new();
         for round in 1..=ROUNDS_MAX {
-            let mut gone = Vec::new();
-            for name in self.names_except(&copied)? {
+            for (name, size) in self.due_files(&std::mem::take(&mut gone_sizes))? {
                 let mut outcome = self.copy_file(&name)?;
                 for _ in 1..TRIES_MAX {
                     outcome = if let FileOutcome::Failed(_) = outcome { self.copy_file(&name)? } else { break };
                 }
                 match outcome {
-                    FileOutcome::Copied => _ = copied.insert(name),
-                    FileOutcome::Gone => gone.push(name),
+                    FileOutcome::Copied => {}
+                    FileOutcome::Gone => {
+                        self.vanished += 1;
+                        gone_sizes.insert(size);
+                    }
+                    // A name that was copied before is not missing.
+                    FileOutcome::Failed(_) if self.roots.contains_key(&name) => {}
                     FileOutcome::Failed(why) => {
-                        self.missing.push((name.clone(), why));
-                        copied.insert(name);
+                        self.roots.insert(name.clone(), String::new());
+                        self.missing.push((name, why));
                     }
                 }
             }
-            self.vanished += gone.len() as u64;
-            if gone.is_empty() && round > 1 {
+            if gone_sizes.is_empty() && round > 1 {
                 break;
             }
-            let why = "it vanished before it was read, and may have a new name: back up when fewer files change";
-            self.missing.extend(gone.into_iter().filter(|_| round == ROUNDS_MAX).map(|name| (name, why.into())));
         }
         Ok(())
     }
 
-    fn names_except(&mut self, known: &BTreeSet<String>) -> Result<Vec<String>, Stop> {
-        let (mut names, mut after) = (Vec::new(), Some(Vec::new()));
+    /// Lists the new names with their sizes, and the known ones that a vanished file may have replaced.
+    fn due_files(&mut self, gone_sizes: &BTreeSet<u64>) -> Result<Vec<(String, u64)>, Stop> {
+        let (mut due, mut after) = (Vec::new(), Some(Vec::new()));
         while let Some(last) = after.take()
             && let FileAnswer::Names { mut files, next } = self.remote.files(FileRequest::List { after: last })?
         {
-            files.retain(|(name, _)| !known.contains(name));
+            files.retain(|(name, size)| !self.roots.contains_key(name) || gone_sizes.contains(size));
             self.bar.inc_length(files.iter().map(|(_, size)| size).sum());
-            names.extend(files.into_iter().map(|(name, _)| name));
+            due.append(&mut files);
             after = next;
         }
-        Ok(names)
+        Ok(due)
     }
 
     fn describe(&mut self, name: &str) -> Result<FileAnswer, CliError> {
@@ -281,6 +293,10 @@ impl Backup {
             FileAnswer::Unreadable(why) => return Ok(FileOutcome::Failed(why)),
             _ => return Ok(FileOutcome::Gone),
         };
+        if self.roots.get(name) == Some(&head.root) {
+            self.bar.inc(head.size);
+            return Ok(FileOutcome::Copied);
+        }
         let (position, mut hash) = (self.writer.file(&head)?, blake3::Hasher::new());
         let mut problem = "it changed each time while it was read".to_string();
         // The hash decides, because a file gets a new version also when it only moves to other nodes.
@@ -303,6 +319,7 @@ impl Backup {
             self.writer.drop_from(position)?;
             return Ok(FileOutcome::Failed(problem));
         }
+        self.roots.insert(head.name, head.root);
         self.totals.files += 1;
         self.totals.file_bytes += head.size;
         Ok(FileOutcome::Copied)
