@@ -35,9 +35,9 @@ const SKIPPED_PAUSE: Duration = Duration::from_secs(600);
 const SKIPPED_LISTED_MAX: usize = 100;
 /// A file counts as gone only after this time. Editors and copying programs remove a file while they replace it.
 const GONE_AFTER: Duration = Duration::from_secs(3);
-/// A new version with so many zeros at its end may be a copy that has got its length first, and has stalled.
-const ZEROS_OF_UNFINISHED: usize = 256;
-/// Such a version counts after this time, because its picture may really end in black.
+/// A new version with so many zeros in a row may be a copy that has got its length first, and has stalled.
+const ZEROS: [u8; 256] = [0; 256];
+/// Such a version counts after this time, because its picture may really have a black area.
 const UNFINISHED_FOR: Duration = Duration::from_secs(120);
 /// Browsers, editors and copying programs give these endings to unfinished files and to backups.
 const TEMPORARY_ENDINGS: [&str; 16] = [
@@ -71,7 +71,7 @@ struct Listing {
 enum WatchedFile {
     /// The last scan found a new stamp.
     Changing,
-    /// Since this time, the file of a picture has had other content, which ends in zeros.
+    /// Since this time, the file of a picture has had other content, which has a run of zeros.
     Unfinished(u64, Instant),
     /// The hash of the content.
     Read(u64),
@@ -240,7 +240,9 @@ impl WatchedFolder {
     /// A new version ends the grants of the old one for good, so it must not be half a file.
     fn may_be_unfinished(&self, name: &OsStr, bytes: &[u8]) -> bool {
         let earlier = self.published.get(&self.hash(name.as_encoded_bytes()));
-        bytes.ends_with(&[0; ZEROS_OF_UNFINISHED]) && earlier.is_some_and(|content| *content != self.hash(bytes))
+        // The metadata of a JPEG file is often padded with zeros.
+        let has_hole = !bytes.starts_with(b"\xff\xd8") && bytes.chunks_exact(ZEROS.len()).any(|block| block == ZEROS);
+        (has_hole || bytes.ends_with(&ZEROS)) && earlier.is_some_and(|content| *content != self.hash(bytes))
     }
 
     fn plan(&self, files: &BTreeMap<u64, FileContent>, catalog: &Catalog) -> FolderPlan {
