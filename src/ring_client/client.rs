@@ -260,11 +260,11 @@ impl Client {
 
     /// Keeps held-up writes of a file or a folder from landing behind the next read. Changes no file.
     #[cfg(feature = "cli")]
-    pub(crate) fn barrier(&self, place: &str) -> Result<(), ClientError> {
+    pub(crate) fn barrier(&self, barrier: crate::service::ring::catalog::Barrier) -> Result<(), ClientError> {
         use crate::error::Effect;
         use crate::service::ring::text::{json::JsonRequest, reply::ErrorCode};
 
-        let request = RingRequest::Json(JsonRequest::Barrier(place.into()));
+        let request = RingRequest::Json(JsonRequest::Barrier(barrier));
         self.0.retry(|| match self.ask_once(&request) {
             Err(error) if error.is_temporary() && error.effect() == Effect::Unknown => {
                 Err(ClientError::Unreachable("no majority of the nodes answers".into()))

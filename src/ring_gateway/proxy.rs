@@ -146,6 +146,8 @@ enum ProxyEnd {
     Broken(String),
     /// The client disconnected, stopped reading, or was idle for too long.
     ClientGone,
+    /// The gateway has stood still, and the client has closed its side.
+    HeldUp,
 }
 
 /// The client's input so far, buffered for a retry if the request is safe to repeat.
@@ -192,6 +194,11 @@ async fn pipe(
                 return reset(client, &format!("lost the connection to {node}: {why}"));
             }
             ProxyEnd::ClientGone => return Ok(()),
+            ProxyEnd::HeldUp => {
+                let why =
+                    "the gateway stood still, so a late write is not passed on: it is not known whether it was done";
+                return refuse(client, unavailable(&why)).await;
+            }
         }
     }
 }
@@ -218,12 +225,16 @@ async fn converse(
     let patience = limits.stall_timeout * 2;
 
     let up = async {
-        let mut block = replay.said.clone();
+        let (mut block, mut has_stalled) = (replay.said.clone(), false);
         loop {
             // The node dates a write by its arrival, and this client may have written newer data since it gave up.
-            let has_given_up = || from_client.was_reset() || from.may_have_waited() && from_client.has_closed();
-            if !replay.whole && !block.is_empty() && has_given_up() {
-                return ProxyEnd::ClientGone;
+            if !replay.whole && !block.is_empty() {
+                has_stalled |= from.may_have_waited();
+                if from_client.was_reset() {
+                    return ProxyEnd::ClientGone;
+                } else if has_stalled && from_client.has_closed() {
+                    return ProxyEnd::HeldUp;
+                }
             }
             match timeout(patience, to_node.write_all(&block)).await {
                 Ok(Ok(())) => touch(),
@@ -284,6 +295,7 @@ async fn converse(
     match end {
         // The client has received part of a reply, so a retry is impossible.
         ProxyEnd::Silent(why) if answered.load(Ordering::Relaxed) => ProxyEnd::Broken(why),
+        ProxyEnd::HeldUp if answered.load(Ordering::Relaxed) => ProxyEnd::ClientGone,
         end => end,
     }
 }

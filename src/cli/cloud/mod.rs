@@ -62,7 +62,8 @@ Example:
 #[derive(clap::Args)]
 #[command(after_help = "\
 The first start prints an invitation. The cluster cannot print it again, because the cluster must not know the key in it.
-Later starts use the same ports. Nodes that exit are restarted.
+Later starts use the same ports for the nodes, but need --s3 and --s3-port again.
+Nodes that exit are restarted.
 
 Example:
   nodewright cloud up --nodes 3 --dir cloud --base-port 7400")]

@@ -7,6 +7,7 @@ use crate::cli::CliError;
 use crate::cli::escape::for_spreadsheet;
 use crate::cli::several::Outcomes;
 use crate::cli::terminal::{Colour, Terminal};
+use crate::service::ring::catalog::Barrier;
 use crate::service::ring::client::FolderEntry;
 use crate::service::ring::text::RingRequest;
 use crate::service::ring::text::client_replies::{FileRow, FileStat, version};
@@ -143,7 +144,7 @@ fn rm_folders(args: &RmArgs, target: &RingTarget<'_>) -> Result<(), CliError> {
         let whole = || CliError::usage(format!("'{folder}' is the whole ring (nothing was done): name its folders"));
         let prefix = Some(folder_prefix(folder)?).filter(|prefix| !prefix.is_empty()).ok_or_else(whole)?;
         // A held-up push of a new name is not in the list.
-        target.well(target.client.barrier(&prefix))?;
+        target.well(target.client.barrier(Barrier { place: prefix.clone(), stops_new: true }))?;
         files.append(&mut Listed::in_folder(target, &prefix)?);
     }
     files.sort_by(|a, b| a.name.cmp(&b.name));
@@ -206,7 +207,7 @@ pub(super) fn undo(args: &UndoArgs, terminal: &Terminal) -> Result<(), CliError>
 fn undo_folder(args: &UndoArgs, target: &RingTarget<'_>) -> Result<(), CliError> {
     let (prefix, listed) = (folder_prefix(&args.name)?, |(name, stat)| Listed { name, stat });
     // A held-up deletion is not in the list.
-    target.well(target.client.barrier(&prefix))?;
+    target.well(target.client.barrier(Barrier { place: prefix.clone(), stops_new: false }))?;
     let files: Vec<_> =
         target.well(target.client.list_deleted(&prefix).map(|row| Ok(listed(row?.into_stat()))).collect())?;
     if files.is_empty() {

@@ -12,6 +12,7 @@ use crate::cli::terminal::Terminal;
 use crate::cli::values::size;
 use crate::error::Effect;
 use crate::ring_client::{PushOptions, prefix_of};
+use crate::service::ring::catalog::Barrier;
 use crate::service::ring::client::AGAIN_AFTER;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::{FileStat, PushReceipt};
@@ -149,7 +150,7 @@ fn store(
     if args.skip_stored {
         input = input.with_length().map_err(unreadable)?;
         // A file that is skipped gets no new version, which would stop a held-up push of other bytes.
-        target.well(target.client.barrier(name.as_str()))?;
+        target.well(target.client.barrier(Barrier { place: name.as_str().into(), stops_new: false }))?;
         if let Some(stat) = stored_alike(target, &mut input, name).map_err(unreadable)? {
             let text = format!("{name} is stored already: version {}, {}", stat.version, copies_text(stat.copies));
             target.terminal.report(target.json, &skipped_json(name, &stat), &text);

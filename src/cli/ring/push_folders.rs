@@ -13,7 +13,7 @@ use crate::cli::input_file::InputFile;
 use crate::cli::serving::stop_requests;
 use crate::error::Effect;
 use crate::ring_client::{Client, PushOptions, prefix_of};
-use crate::service::ring::catalog::Labels;
+use crate::service::ring::catalog::{Barrier, Labels};
 use crate::service::ring::client::AGAIN_AFTER;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::ClientError;
@@ -87,7 +87,7 @@ pub(super) fn run(
         let name = name.to_string_lossy();
         let place = if path.is_dir() { prefix_of(&name) } else { name.into() };
         // A file that is skipped gets no new version, which would stop a held-up push of other bytes.
-        target.well(target.client.barrier(&place))?;
+        target.well(target.client.barrier(Barrier { place: place.clone(), stops_new: false }))?;
         compare(&place, &mut files, target)?;
     }
     target.terminal.progress_done();

@@ -5,6 +5,7 @@ use super::super::failover_read::FailoverRead;
 use super::error::{S3Error, S3Result};
 use super::payload::{Payload, Sums};
 use super::xml::{self, Element};
+use crate::service::ring::client::{CLOSE_FOLLOWS, FIRST_MOMENT};
 use axum::body::Body;
 use bytes::Bytes;
 use std::time::Duration;
@@ -33,6 +34,8 @@ pub(super) struct Incoming<'b> {
     size: u64,
     /// By how much the client is behind its lowest rate.
     delay: Duration,
+    /// How long the first batch took. Only then does a node learn of the write.
+    first_wait: Option<Duration>,
     /// `None` after the last batch.
     payload: Option<Box<Payload>>,
 }
@@ -45,7 +48,13 @@ pub(super) struct Batch {
 
 impl<'b> Incoming<'b> {
     pub(super) fn new(source: Source<'b>, payload: Payload) -> Self {
-        Incoming { source, size: payload.size(), delay: Duration::ZERO, payload: Some(payload.into()) }
+        Incoming {
+            source,
+            size: payload.size(),
+            delay: Duration::ZERO,
+            first_wait: None,
+            payload: Some(payload.into()),
+        }
     }
 
     /// Returns the length of the whole content, in bytes.
@@ -54,8 +63,8 @@ impl<'b> Incoming<'b> {
     }
 
     pub(super) async fn next(&mut self) -> S3Result<Batch> {
-        let (mut inputs, mut bytes, mut has_ended, until) = (Vec::new(), 0, false, Instant::now() + BATCH_TIME);
-        while !has_ended && bytes < BATCH_BYTES && Instant::now() < until {
+        let (mut inputs, mut bytes, mut has_ended, began) = (Vec::new(), 0, false, Instant::now());
+        while !has_ended && bytes < BATCH_BYTES && began.elapsed() < BATCH_TIME {
             let input = match &mut self.source {
                 Source::Client(body, patience) => {
                     let asked = Instant::now();
@@ -80,6 +89,11 @@ impl<'b> Incoming<'b> {
             };
             (has_ended, bytes) = (input.is_none(), bytes + input.as_ref().map_or(0, Bytes::len));
             inputs.extend(input);
+        }
+        // The client may have given up and written the key again, and its close ends this request.
+        let is_held_up = *self.first_wait.get_or_insert(began.elapsed()) > FIRST_MOMENT;
+        if has_ended && is_held_up && matches!(self.source, Source::Client(..)) {
+            tokio::time::sleep(CLOSE_FOLLOWS).await;
         }
         let mut payload = self.payload.take().ok_or_else(|| S3Error::unavailable("the body has ended"))?;
         let check = move || -> S3Result<_> {
@@ -128,6 +142,17 @@ mod tests {
             runtime.block_on(incoming.next()).map(drop).map_err(|error| error.code)
         };
         assert_eq!([result(500), result(50_000)], [Err("RequestTimeout"), Ok(())]);
+    }
+
+    #[test]
+    fn a_body_that_began_late_waits_for_the_close_of_its_client() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        let mut body = Body::from("a");
+        let mut incoming = Incoming::new(Source::Client(&mut body, Duration::from_secs(30)), Payload::of_size(1));
+        incoming.first_wait = Some(2 * FIRST_MOMENT);
+        let began = Instant::now();
+        while runtime.block_on(incoming.next()).unwrap().sums.is_none() {}
+        assert!(began.elapsed() >= CLOSE_FOLLOWS);
     }
 
     #[test]

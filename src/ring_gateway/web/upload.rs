@@ -7,9 +7,9 @@ use super::super::options::GatewayLimits;
 use super::super::state::GatewayState;
 use super::files::{expected, stat, tag};
 use super::problem::{GatewayProblem, HttpResult};
-use super::waiting::{FIRST_MOMENT, WaitingClient};
+use super::waiting::WaitingClient;
 use crate::service::ring::catalog::Labels;
-use crate::service::ring::client::{broken, frame_head};
+use crate::service::ring::client::{FIRST_MOMENT, broken, frame_head};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::{PushReceipt, accepted};
 use crate::service::ring::text::json::{LabelledPush, labels_line};
@@ -190,7 +190,7 @@ async fn push(
     (mut held, body, client): (Bytes, &mut Body, &WaitingClient<'_>),
     limits: &GatewayLimits,
 ) -> Result<PushReceipt, ClientError> {
-    let (node, is_stream, mut sent) = (link.node.clone(), line.has_frames(), 0);
+    let (node, is_stream, mut got) = (link.node.clone(), line.has_frames(), held.len() as u64);
     let lost = |error| broken(line, false, &node, error);
     // The line alone completes an empty file.
     if !is_stream && line.body() == 0 {
@@ -204,7 +204,14 @@ async fn push(
         };
     }
     link.say(format!("{line}\n")).await.map_err(lost)?;
+    let size = line.body();
     loop {
+        // An empty frame would complete a stream, and so would the last byte of any other body.
+        let ready = held.split_to(held.len() - usize::from(!is_stream && got == size));
+        if is_stream && !ready.is_empty() {
+            link.say(frame_head(ready.len())).await.map_err(lost)?;
+        }
+        link.say(&ready).await.map_err(lost)?;
         // A node may reject the push before it has received the whole body.
         let more = tokio::select! {
             biased;
@@ -214,28 +221,17 @@ async fn push(
             }
             more = next(body, limits.stall_timeout) => more?,
         };
-        sent += held.len() as u64;
-        let (got, size) = (sent + more.as_ref().map_or(0, |more| more.len() as u64), line.body());
+        let Some(more) = more else { break };
+        (got, held) = (got + more.len() as u64, more);
         if !is_stream && got > size {
             return Err(ClientError::Local(format!("the body is longer than {size} bytes")));
         }
-        if more.is_none() && got < size {
-            return Err(ClientError::Local(format!("the body is shorter than it should be: {got} of {size} bytes")));
-        }
-        if more.is_none() {
-            link.close_with(client.confirm().await?);
-        }
-        // An empty frame would complete the file.
-        if is_stream && !held.is_empty() {
-            link.say(frame_head(held.len())).await.map_err(lost)?;
-        }
-        link.say(&held).await.map_err(lost)?;
-        let Some(more) = more else { break };
-        held = more;
     }
-    if is_stream {
-        link.say(frame_head(0)).await.map_err(lost)?;
+    if got < size {
+        return Err(ClientError::Local(format!("the body is shorter than it should be: {got} of {size} bytes")));
     }
-    link.say(end).await.map_err(lost)?;
+    link.close_with(client.confirm().await?);
+    let last = if is_stream { frame_head(0).into() } else { held };
+    link.say([&last[..], end.as_bytes()].concat()).await.map_err(lost)?;
     PushReceipt::read(&link.reply(line, limits.answer_timeout).await?)
 }

@@ -6,14 +6,9 @@
 
 use crate::http::server::listener::Client;
 use crate::http::server::shared_socket::SharedSocket;
+use crate::service::ring::client::{CLOSE_FOLLOWS, FIRST_MOMENT};
 use crate::service::ring::text::ClientError;
-use std::time::Duration;
 use tokio::time::timeout;
-
-/// A request that reaches its node within this time is not held up. A client that closes within it has not given up.
-pub(super) const FIRST_MOMENT: Duration = Duration::from_secs(1);
-/// The close can follow a client's last bytes by a round trip.
-const CLOSE_FOLLOWS: Duration = Duration::from_secs(1);
 
 /// The client of one write.
 pub(super) struct WaitingClient<'a> {

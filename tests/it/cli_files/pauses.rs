@@ -205,7 +205,7 @@ fn a_command_that_decides_by_a_read_stops_held_up_writes_first() {
     for (command, place, read) in commands {
         desk.check(&format!("nodewright ring {command} --at {address}"), 0, "");
         let sent = String::from_utf8(recorded.drain().flatten().collect()).unwrap();
-        let behind = sent.split_once(&format!("FILE JSON {{\"barrier\":\"{place}\"}}"));
+        let behind = sent.split_once(&format!("FILE JSON {{\"barrier\":{{\"place\":\"{place}\""));
         assert!(behind.is_some_and(|(_, behind)| behind.contains(read)), "{command}: {sent}");
     }
 }

@@ -31,7 +31,7 @@ fn the_slow_upload_of_a_closed_client_is_stored_only_over_an_unchanged_file() {
     let options = GatewayOptions { nodes: vec![ring.address(0).to_string()], ..GatewayOptions::default() };
     let gateway = Gateway::start(TcpListener::bind("127.0.0.1:0").unwrap(), options).unwrap();
 
-    let (push, barrier) = ("FILE PUSH 3 f\nnew", "FILE JSON {\"barrier\":\"\"}\n");
+    let (push, barrier) = ("FILE PUSH 3 f\nnew", "FILE JSON {\"barrier\":{\"place\":\"\",\"stops_new\":false}}\n");
     for later in [push, barrier] {
         let answer = slow_put(&gateway, || _ = ring.until(0, later, |answer| answer.ends_with("OK\n")));
         assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("not_done"), "{answer}");

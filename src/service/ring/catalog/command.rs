@@ -134,9 +134,18 @@ pub enum Command {
         seen: u64,
         command: Bytes,
     },
-    /// Counts as a change of these files for later guards, so that a client can rely on what it reads next. Takes the name
-    /// of a file, or of a folder with its `/`. The empty name is the whole ring. Needs level 3.
-    Barrier(String),
+    /// Needs level 3.
+    Barrier(Barrier),
+}
+
+/// Counts as a change of some files for later guards, so that a client can rely on what it reads next.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Barrier {
+    /// The name of a file, or of a folder with its `/`. The empty name is the whole ring.
+    pub place: String,
+    /// Whether it also counts for the names that have no file.
+    pub stops_new: bool,
 }
 
 impl Command {

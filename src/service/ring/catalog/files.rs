@@ -70,14 +70,14 @@ pub(super) fn trace_key(target: &Target<'_>) -> Vec<u8> {
     }
 }
 
-/// Returns the key under which the barrier of a file or a folder is traced. No name begins with a one either.
-pub(super) fn barrier_key(place: &str) -> Vec<u8> {
-    if place.is_empty() || place.ends_with('/') { [&[1], place.as_bytes()].concat() } else { place.into() }
+/// Returns the key under which a barrier is traced. No name begins with a one or a two either.
+pub(super) fn barrier_key(place: &str, stops_new: bool) -> Vec<u8> {
+    [&[1 + u8::from(stops_new)], place.as_bytes()].concat()
 }
 
-/// Begins with the whole ring.
-fn folders_above(name: &str) -> impl Iterator<Item = &str> {
-    [""].into_iter().chain(name.match_indices('/').map(|(at, _)| &name[..=at]))
+/// Returns the places whose barriers count for a name: the whole ring, its folders, and itself.
+fn places_of(name: &str) -> impl Iterator<Item = &str> {
+    ["", name].into_iter().chain(name.match_indices('/').map(|(at, _)| &name[..=at]))
 }
 
 fn older_key(name: &[u8], how: Displaced) -> Vec<u8> {
@@ -137,7 +137,9 @@ impl Files {
             Target::File(name, _) => (Some(name.as_str()), [self.get(name), self.get_older(name, Displaced::Deleted)]),
             Target::Part(..) => (None, [None, None]),
         };
-        let traced = name.into_iter().flat_map(folders_above).map(barrier_key).chain([trace_key(target)]);
+        let kinds: &[bool] = if contents[0].is_some() { &[false, true] } else { &[true] };
+        let barriers = |place| kinds.iter().map(move |stops_new| barrier_key(place, *stops_new));
+        let traced = name.into_iter().flat_map(places_of).flat_map(barriers).chain([trace_key(target)]);
         let traced = traced.map(|key| self.older.get(&older_key(&key, Displaced::Traced)).map(|older| older.content));
         contents
             .into_iter()

@@ -63,7 +63,7 @@ mod table;
 
 pub use calls::{CHANNEL, answer, encoded, outcome, proposal, question};
 pub use command::{
-    Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement, Target,
+    Barrier, Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement, Target,
 };
 pub use content::{Chunk, Content, Description, Extent, File, FilePart, Labels};
 pub use multipart::{PartChoice, UploadPart, UploadRow};

@@ -3,8 +3,8 @@
 use super::calls::encoded;
 use super::changes::Changes;
 use super::command::{
-    Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement, Target,
-    UNDELETE_TAG,
+    Barrier, Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement,
+    Target, UNDELETE_TAG,
 };
 use super::content::{Content, EXTENTS_MAX, Extent, File, Labels, are_valid_holders, size_of};
 use super::extents::Extents;
@@ -208,9 +208,9 @@ impl Catalog {
             Command::Guarded { seen, command } => {
                 return self.guarded(at, seen, whole(&command).map_err(|_| Refusal::Invalid)?);
             }
-            Command::Barrier(place) => {
+            Command::Barrier(Barrier { place, stops_new }) => {
                 check(place.is_empty() || FileName::from_bytes(place.as_bytes()).is_ok(), Refusal::Invalid)?;
-                self.trace(&barrier_key(&place), at);
+                self.trace(&barrier_key(&place, stops_new), at);
             }
             Command::Restore { name, file } => return self.restore_file(at, name, file),
             Command::BeginUpload { id, name, labels, follows_push } => {
@@ -364,6 +364,9 @@ impl Catalog {
         let NewFile { name, root, mtime_ms, labels, expected, undo_ms } = file;
         check(labels.is_valid(), Refusal::Invalid)?;
         let version = self.files.next_version(&name, expected, at)?;
+        // A write that was repeated has its first time, and clients would take an earlier time for no change.
+        let replaced = self.files.get(&name).filter(|_| self.level >= UNDO_LEVEL);
+        let mtime_ms = replaced.map_or(mtime_ms, |replaced| mtime_ms.max(replaced.mtime_ms));
         let content = Content { version, size, root, mtime_ms, pushes, upload, labels, is_restored: false };
         self.touch(at, &name);
         let gone = match self.level {

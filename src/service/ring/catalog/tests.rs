@@ -55,6 +55,10 @@ fn guarded(seen: u64, command: &Command) -> Command {
     Command::Guarded { seen, command: encoded(command).into() }
 }
 
+fn barrier(place: &str, stops_new: bool) -> Command {
+    Command::Barrier(super::Barrier { place: place.into(), stops_new })
+}
+
 fn undo(text: &str) -> Command {
     Command::Undo { name: name(text), undo_ms: UNDO_MS }
 }
@@ -730,11 +734,23 @@ fn a_barrier_stops_the_late_writes_of_its_file_or_folder_and_no_others() {
         let mut ring = Ring::new();
         names.iter().for_each(|name| _ = ring.store(name, 1));
         let seen = ring.index;
-        assert_eq!(ring.apply(Command::Barrier(place.into())), Ok(Outcome::Done));
+        assert_eq!(ring.apply(barrier(place, true)), Ok(Outcome::Done));
         let is_stopped = |name| ring.apply(guarded(seen, &delete(name))) == Err(Refusal::Overtaken(seen + 1));
         assert_eq!(names.map(is_stopped), stopped, "{place}");
         assert!(!matches!(ring.apply(guarded(ring.index, &delete("a"))), Err(Refusal::Overtaken(_))));
-        assert_eq!(ring.apply(Command::Barrier("\0".into())), Err(Refusal::Invalid));
+        assert_eq!(ring.apply(barrier("\0", true)), Err(Refusal::Invalid));
+    }
+}
+
+#[test]
+fn a_barrier_can_spare_the_names_without_a_file() {
+    for stops_new in [false, true] {
+        let mut ring = Ring::new();
+        ring.store("a/old", 1);
+        let seen = ring.index;
+        ring.apply(barrier("a/", stops_new)).unwrap();
+        let is_stopped = |name| ring.apply(guarded(seen, &undo(name))) == Err(Refusal::Overtaken(seen + 1));
+        assert_eq!(["a/old", "a/new"].map(is_stopped), [true, stops_new]);
     }
 }
 

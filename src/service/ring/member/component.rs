@@ -416,7 +416,9 @@ impl Machines {
                 self.release_keyed(env);
             }
             // A late answer would make a right clock look wrong.
-            Signal::Date(asked, date) if now.since(asked) <= TICK => date.into_iter().for_each(|it| env.set_date(it)),
+            Signal::Date(asked, date) if now.since(asked) <= TICK => {
+                env.it.date = date.map(|it| (now, it)).or(env.it.date)
+            }
             Signal::Date(..) => {}
             Signal::LogStatus(status) => env.it.log = status.map_or(0, |status| status.group).max(env.it.log),
             Signal::Vote(id, reply) => self.node_commands.end(id, reply, env),
@@ -469,6 +471,8 @@ impl Machines {
         }
         if self.ticks.is_multiple_of(OVERVIEW_TICKS) {
             self.disk_watch.ask(self.reconciler.is_complete(&self.fetches), env);
+        }
+        if self.ticks.is_multiple_of(OVERVIEW_TICKS) || env.it.date.is_none() {
             env.cx.call(ReadDate, now + TICK, move |date| Signal::Date(now, date.ok()));
         }
         // The other voters may have no ring, and then never enter it.

@@ -39,8 +39,8 @@ pub(super) struct Shared {
     pub(super) leads: bool,
     /// Whether a ring of one node may only be waiting for its other founders.
     pub(super) expects_founders: bool,
-    /// What this node's clock lacks to the date of the cluster.
-    pub(super) clock_correction_ms: i64,
+    /// The last known date on which the voters agree, and when it was read.
+    pub(super) date: Option<(Time, u64)>,
     pub(super) topology: Topology,
     pub(super) zones: Zones,
     pub(super) clients: Connections,
@@ -69,14 +69,10 @@ impl<C: Host> Env<'_, '_, C> {
     }
 
     pub(super) fn wall_ms(&self) -> u64 {
-        (self.it.config.wall_ms)(self.now()).saturating_add_signed(self.it.clock_correction_ms)
-    }
-
-    /// Takes the present date on which the voters agree. Clients compare the times of files, so no single clock may set them.
-    pub(super) fn set_date(&mut self, date_ms: u64) {
-        let correction = date_ms.wrapping_sub((self.it.config.wall_ms)(self.now())) as i64;
-        // A small difference is only the delay of the answer.
-        self.it.clock_correction_ms = if correction.unsigned_abs() > 500 { correction } else { 0 };
+        let own = (self.it.config.wall_ms)(self.now());
+        let agreed = self.it.date.map(|(at, date_ms)| date_ms + self.now().since(at).as_millis() as u64);
+        // Clients compare the times of files, so no single clock may set them. A small difference is only a delay.
+        agreed.filter(|agreed| agreed.abs_diff(own) > 500).unwrap_or(own)
     }
 
     pub(super) fn undo_ms(&self) -> u64 {

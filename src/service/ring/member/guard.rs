@@ -16,6 +16,7 @@
 //! | the close is behind buffered bytes | not at once: the repetition waits [`CLOSE_FOLLOWS`] for the close |
 
 use crate::service::ring::catalog::{self, Command};
+use crate::service::ring::client::{CLOSE_FOLLOWS, FIRST_MOMENT};
 use crate::time::Time;
 use bytes::Bytes;
 use std::time::Duration;
@@ -24,8 +25,6 @@ use std::time::Duration;
 const CONTACT_LASTS: Duration = Duration::from_secs(1);
 /// See the module.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// See the module. After an outage, the close follows the last bytes by a round trip.
-const CLOSE_FOLLOWS: Duration = Duration::from_secs(1);
 /// The pause between two questions to a majority.
 const QUESTION_PAUSE: Duration = Duration::from_millis(200);
 /// The first refusal may only show that this replica lags. The second shows other clients that write the file at the same
@@ -64,7 +63,7 @@ impl Evidence {
     }
 
     fn is_first_moment(self, time: Time) -> bool {
-        time.since(self.began_at) <= CONTACT_LASTS
+        time.since(self.began_at) <= FIRST_MOMENT
     }
 
     fn has_contact(self, now: Time) -> bool {
@@ -115,9 +114,9 @@ impl Witness {
         }
     }
 
-    /// A request begins that has waited behind another one. It may be older than a cut.
+    /// A request begins that has waited behind another one. It may be older than a cut, or than a late close.
     pub(super) fn go_on(&self, evidence: &mut Evidence, now: Time) {
-        if evidence.has_contact(now) {
+        if evidence.has_contact(now) && !evidence.has_closed_late {
             *evidence = Evidence::new(self.seen, evidence.contact_at, now);
         }
     }
@@ -249,7 +248,10 @@ mod tests {
                 (ms <= last_bytes).then(|| witness.hear(&mut evidence, at(ms)));
                 (Some(ms) == close).then(|| evidence.closed(at(ms)));
             }
-            (evidence.seen, verdict(&witness, evidence, end))
+            let result = (evidence.seen, verdict(&witness, evidence, end));
+            witness.go_on(&mut evidence, at(end));
+            assert_eq!(evidence.seen == result.0, result.1 == Verdict::GiveUp, "the next request in the buffer");
+            result
         };
         assert_eq!(run(200, Some(200), 400), (6, Verdict::Repeat));
         assert_eq!(run(200, Some(2000), 2000), (6, Verdict::GiveUp));

@@ -16,7 +16,7 @@
 use super::client_error::ClientError;
 use super::client_replies::OK;
 use super::expected_version::ExpectedVersion;
-use crate::service::ring::catalog::{Description, Labels, PartChoice};
+use crate::service::ring::catalog::{Barrier, Description, Labels, PartChoice};
 use crate::service::ring::hashing::Hash;
 use crate::service::ring::manifest::PushId;
 use crate::service::ring::name::FileName;
@@ -54,8 +54,8 @@ pub enum JsonRequest {
     Uploads { prefix: String, after: Option<PushId> },
     /// The node reads the parts once, to hash the file. The reply is `OK v<version>`.
     CompleteUpload(Box<UploadEnd>),
-    /// Stops the held-up writes of a file, or of all files in a folder. Its name ends with `/`, or is empty. Nothing follows `OK`.
-    Barrier(String),
+    /// Stops the held-up writes of a file, or of all files in a folder. Nothing follows `OK`.
+    Barrier(Barrier),
 }
 
 /// Makes a file of some parts of an upload.
@@ -99,9 +99,8 @@ impl JsonRequest {
     /// Returns the file that the request is about, or the start of all names in its list.
     pub(crate) fn place(&self) -> &str {
         match self {
-            JsonRequest::List { prefix, .. } | JsonRequest::Uploads { prefix, .. } | JsonRequest::Barrier(prefix) => {
-                prefix
-            }
+            JsonRequest::List { prefix, .. } | JsonRequest::Uploads { prefix, .. } => prefix,
+            JsonRequest::Barrier(barrier) => &barrier.place,
             _ => self.name().map_or("", FileName::as_str),
         }
     }

@@ -45,8 +45,8 @@ fn a_write_at_a_cut_off_node_does_not_undo_a_later_one() {
         (&usual, "FILE DELETE other\nFILE DELETE f\n", new, "new"),
         (&usual, PUSH, DELETE, missing),
         (&without_undo, PUSH, DELETE, missing),
-        (&usual, PUSH, "FILE JSON {\"barrier\":\"f\"}\n", "old"),
-        (&usual, DELETE, "FILE JSON {\"barrier\":\"\"}\n", "old"),
+        (&usual, PUSH, "FILE JSON {\"barrier\":{\"place\":\"f\",\"stops_new\":false}}\n", "old"),
+        (&usual, DELETE, "FILE JSON {\"barrier\":{\"place\":\"\",\"stops_new\":false}}\n", "old"),
     ];
     for (seed, (settings, late, later, wanted)) in (0..).zip(cases.iter().cycle().take(3 * cases.len())) {
         let (ring, leader, follower) = ring_with_file(seed, settings);
