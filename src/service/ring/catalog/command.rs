@@ -1,5 +1,6 @@
 //! The catalog's entries in the log, and their outcomes.
 
+use super::barrier::Barrier;
 use super::content::{Extent, File, Labels};
 use super::query::RingNode;
 use crate::id::{Incarnation, NodeId};
@@ -136,16 +137,6 @@ pub enum Command {
     },
     /// Needs level 3.
     Barrier(Barrier),
-}
-
-/// Counts as a change of some files for later guards, so that a client can rely on what it reads next.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Barrier {
-    /// The name of a file, or of a folder with its `/`. The empty name is the whole ring.
-    pub place: String,
-    /// Whether it also counts for the names that have no file.
-    pub stops_new: bool,
 }
 
 impl Command {

@@ -57,13 +57,15 @@ mod nodes;
 mod open_pushes;
 mod uploads;
 
+mod barrier;
 mod calls;
 mod snapshot;
 mod table;
 
+pub use barrier::Barrier;
 pub use calls::{CHANNEL, answer, encoded, outcome, proposal, question};
 pub use command::{
-    Barrier, Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement, Target,
+    Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement, Target,
 };
 pub use content::{Chunk, Content, Description, Extent, File, FilePart, Labels};
 pub use multipart::{PartChoice, UploadPart, UploadRow};

@@ -1,10 +1,11 @@
 //! The state machine: it checks each command against all parts of the catalog, and only then changes them.
 
+use super::barrier::Barrier;
 use super::calls::encoded;
 use super::changes::Changes;
 use super::command::{
-    Barrier, Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement,
-    Target, UNDELETE_TAG,
+    Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement, Target,
+    UNDELETE_TAG,
 };
 use super::content::{Content, EXTENTS_MAX, Extent, File, Labels, are_valid_holders, size_of};
 use super::extents::Extents;
