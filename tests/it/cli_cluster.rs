@@ -242,7 +242,7 @@ fn a_backup_has_the_files_that_are_renamed_meanwhile() {
     ring.push("a-large-first-file", vec![7; 12 << 20]).expect("stored");
     // The first file takes the place of one that the backup has read.
     let new_name = |number: usize| if number == 0 { "a".into() } else { format!("new/{number}") };
-    ring.push("a", "earlier").expect("stored");
+    ["a", "a-changed"].into_iter().for_each(|name| _ = ring.push(name, "earlier").expect("stored"));
     (0..FILES).for_each(|number| _ = ring.push(&format!("old/{number}"), text(number)).expect("stored"));
     let mut backup = nodes.site.start(&format!("cluster backup all.nwc {}", nodes.at(1)));
     // Once the first file is being copied, the names are listed.
@@ -256,10 +256,12 @@ fn a_backup_has_the_files_that_are_renamed_meanwhile() {
         ring.push(&new_name(number), text(number)).expect("stored");
         ring.delete(&format!("old/{number}")).expect("deleted");
     }
+    // No file of this size vanishes.
+    ring.push("a-changed", "content that has moved here").expect("stored");
     signal(rustix::process::Signal::CONT);
     assert!(backup.0.wait().expect("it ends").success());
     let archive = String::from_utf8_lossy(&std::fs::read(nodes.site.0.path("all.nwc")).expect("a file")).into_owned();
-    assert!((0..FILES).all(|number| archive.contains(&text(number))));
+    assert!((0..FILES).all(|number| archive.contains(&text(number))) && archive.contains("has moved here"));
 }
 
 #[test]

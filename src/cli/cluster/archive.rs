@@ -204,6 +204,8 @@ impl Read for Content<'_> {
 pub(super) struct Verified {
     pub(super) head: Head,
     pub(super) totals: Totals,
+    /// The number of distinct names of files.
+    pub(super) names: u64,
     /// The highest number of copies of a file.
     pub(super) copies: u64,
 }
@@ -212,6 +214,7 @@ pub(super) struct Verified {
 pub(super) fn verify(file: &File, progress: impl Fn(u64)) -> io::Result<Verified> {
     let (mut reader, head) = Reader::open(file)?;
     let (mut found, mut copies) = (Totals::default(), 0);
+    let mut names = std::collections::BTreeSet::new();
     found.state_bytes = io::copy(&mut reader.state(), &mut io::sink())?;
     while let Some((file, mut content)) = reader.next_file()? {
         let mut hash = blake3::Hasher::new();
@@ -220,13 +223,14 @@ pub(super) fn verify(file: &File, progress: impl Fn(u64)) -> io::Result<Verified
         }
         (found.files, found.file_bytes, copies) =
             (found.files + 1, found.file_bytes + file.size, copies.max(file.copies));
+        names.insert(file.name);
         progress(reader.position());
     }
     let totals: Totals = reader.parse(b'E')?;
     if totals != (Totals { files_missing: totals.files_missing, ..found }) || reader.input.read(&mut [0])? > 0 {
         return Err(damaged("its content does not add up to its totals: use another copy"));
     }
-    Ok(Verified { head, totals, copies })
+    Ok(Verified { head, totals, names: names.len() as u64, copies })
 }
 
 /// Returns a bar for `total` bytes. It shows only on a terminal, and never with `json`.

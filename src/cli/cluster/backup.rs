@@ -26,8 +26,8 @@ use std::time::{Instant, UNIX_EPOCH};
 
 /// How often a file is read before it counts as missing.
 const TRIES_MAX: usize = 4;
-/// How often the names are listed while files keep vanishing. A file is lost only if it is renamed in each round.
-const ROUNDS_MAX: usize = 6;
+/// The most rounds of reading. A file that is written all the time is in the backup once for each.
+const ROUNDS_MAX: usize = 4;
 
 /// Write everything that a cluster stores into one file, while the cluster runs
 #[derive(clap::Args)]
@@ -37,7 +37,7 @@ the ring as it was when it was read. It is read again and checked before it gets
 lacks the secret, tokens, certificates, and the states that actors keep in a database.
 --dir also takes the directory of one node that is not running.
 
-A file that is renamed meanwhile is in the backup under one of its names, or under both. If a file cannot be read, the
+Files that are added, changed or renamed meanwhile are read in up to three further rounds. If a file cannot be read, the
 backup is written without it, and the exit status is 1.
 
 Examples:
@@ -57,13 +57,21 @@ struct Backup {
     totals: Totals,
     /// The files that could not be read, each with the reason.
     missing: Vec<(String, String)>,
-    /// The number of files that were listed, but gone when their turn came.
-    vanished: u64,
-    /// The hash of each name that has had its turn.
+    changes: Changes,
+    /// The hash of the last copy of each name.
     roots: BTreeMap<String, String>,
     bar: ProgressBar,
     /// False if the node's version gives no labels.
     has_labels: bool,
+}
+
+/// The numbers of files that were not left alone during a backup.
+#[derive(Default)]
+struct Changes {
+    /// They were listed, but gone when their turn came.
+    vanished: u64,
+    /// They were new or changed in the last list.
+    still_changing: u64,
 }
 
 enum FileOutcome {
@@ -76,7 +84,9 @@ enum FileOutcome {
 struct Written {
     totals: Totals,
     missing: Vec<(String, String)>,
-    vanished: u64,
+    /// The number of distinct names.
+    names: u64,
+    changes: Changes,
     lacks_labels: bool,
 }
 
@@ -119,7 +129,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         Stop::Disk(error) => CliError::failed(format!("{path}: {error} (no backup was written)")),
         Stop::Cluster(error) => CliError::failed(format!("no backup was written: {}", error.message)),
     };
-    let Written { totals, missing, vanished, lacks_labels } = match destination {
+    let Written { totals, missing, names: files_written, changes, lacks_labels } = match destination {
         Destination::File(path) => {
             let partial = path.with_added_extension(format!("partial-{}", std::process::id()));
             let (file, partial) = scratch_file::create(&partial).map_err(|error| failed(error.into()))?;
@@ -136,7 +146,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         }
     };
 
-    let (state, files) = (size(totals.state_bytes), counted(totals.files, "file"));
+    let (state, files) = (size(totals.state_bytes), counted(files_written, "file"));
     let mut text =
         format!("{path} is written and checked: {state} of state, and {files} with {}.", size(totals.file_bytes));
     if folder.and_then(|folder| folder.founded()).is_some_and(|founded| !founded.others.is_empty()) {
@@ -147,11 +157,18 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         text += "\nNot in the backup: the content types, times and permissions of files, if they have any. \
             This node's version cannot give them: to keep them, back up through a node of version 0.3 or later.";
     }
+    let Changes { vanished, still_changing } = changes;
     if vanished > 0 {
         text += &format!(
             "\nDeleted or renamed before the backup could read them: {}. After a restore, an index of files, as restic \
              keeps one, may need a repair.",
             counted(vanished, "file")
+        );
+    }
+    if still_changing > 0 {
+        text += &format!(
+            "\nWritten again and again during the backup, which lacks their newest content: {}.",
+            counted(still_changing, "file")
         );
     }
     let mut unpaused = Vec::new();
@@ -167,8 +184,9 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     text.extend(missing.iter().map(|(name, why)| format!("\nNot in the backup: {name:?}: {why}")));
     let names: Vec<&String> = missing.iter().map(|(name, _)| name).collect();
     let result = json!({
-        "file": args.file.to_string_lossy(), "state_bytes": totals.state_bytes, "files": totals.files,
-        "file_bytes": totals.file_bytes, "missing": names, "vanished": vanished, "lacks_outputs": lacks_outputs, "lacks_labels": lacks_labels,
+        "file": args.file.to_string_lossy(), "state_bytes": totals.state_bytes, "files": files_written,
+        "file_bytes": totals.file_bytes, "missing": names, "vanished": vanished,
+        "still_changing": still_changing, "lacks_outputs": lacks_outputs, "lacks_labels": lacks_labels,
         "actors_in_databases": Vec::from_iter(in_databases.iter().map(|it| &it.0)), "unpaused_actors": unpaused,
     });
     terminal.report(json, &result, &text);
@@ -196,21 +214,21 @@ fn write(mut remote: Remote, file: &File, json: bool) -> Result<Written, Stop> {
         writer,
         totals: Totals::default(),
         missing: Vec::new(),
-        vanished: 0,
+        changes: Changes::default(),
         roots: BTreeMap::new(),
         bar,
         has_labels: true,
     };
     backup.copy_state(number)?;
     backup.copy_files()?;
-    let Backup { writer, totals, missing, vanished, bar, has_labels, .. } = backup;
+    let Backup { writer, totals, missing, changes, bar, has_labels, .. } = backup;
     let totals = Totals { files_missing: missing.len() as u64, ..totals };
     writer.finish(&totals)?;
     drop(bar);
 
     let bar = progress_bar("checking", file.metadata()?.len(), json);
-    archive::verify(file, |position| bar.set_position(position))?;
-    Ok(Written { totals, missing, vanished, lacks_labels: !has_labels })
+    let names = archive::verify(file, |position| bar.set_position(position))?.names;
+    Ok(Written { totals, missing, names, changes, lacks_labels: !has_labels })
 }
 
 impl Backup {
@@ -226,49 +244,63 @@ impl Backup {
         }
     }
 
-    /// A file that is gone when its turn comes may live on under another name. So the names are listed again, until a round
-    /// has read all its new ones. A second round always follows, because a rename can also slip between two pages of a list.
+    /// Content can move from a name that is not read yet to any other. So the files are listed again, and the new and changed
+    /// ones are read, until a list shows none.
     fn copy_files(&mut self) -> Result<(), Stop> {
-        let mut gone_sizes = BTreeSet::new();
-        for round in 1..=ROUNDS_MAX {
-            for (name, size) in self.due_files(&std::mem::take(&mut gone_sizes))? {
-                let mut outcome = self.copy_file(&name)?;
+        let mut due = self.due_files()?;
+        for _ in 0..ROUNDS_MAX {
+            for name in &due {
+                let mut outcome = self.copy_file(name)?;
                 for _ in 1..TRIES_MAX {
-                    outcome = if let FileOutcome::Failed(_) = outcome { self.copy_file(&name)? } else { break };
+                    outcome = if let FileOutcome::Failed(_) = outcome { self.copy_file(name)? } else { break };
                 }
                 match outcome {
                     FileOutcome::Copied => {}
-                    FileOutcome::Gone => {
-                        self.vanished += 1;
-                        gone_sizes.insert(size);
-                    }
-                    // A name that was copied before is not missing.
-                    FileOutcome::Failed(_) if self.roots.contains_key(&name) => {}
-                    FileOutcome::Failed(why) => {
-                        self.roots.insert(name.clone(), String::new());
-                        self.missing.push((name, why));
-                    }
+                    FileOutcome::Gone => self.changes.vanished += 1,
+                    // The backup has an earlier content of this name.
+                    FileOutcome::Failed(_) if self.roots.contains_key(name) => {}
+                    FileOutcome::Failed(why) => self.missing.push((name.clone(), why)),
                 }
             }
-            if gone_sizes.is_empty() && round > 1 {
+            due = self.due_files()?;
+            if due.is_empty() {
                 break;
             }
         }
+        self.changes.still_changing = due.len() as u64;
         Ok(())
     }
 
-    /// Lists the new names with their sizes, and the known ones that a vanished file may have replaced.
-    fn due_files(&mut self, gone_sizes: &BTreeSet<u64>) -> Result<Vec<(String, u64)>, Stop> {
+    /// Lists the files whose present content the backup lacks, except those that cannot be read.
+    fn due_files(&mut self) -> Result<Vec<String>, Stop> {
+        let missing = BTreeSet::from_iter(self.missing.iter().map(|(name, _)| name.clone()));
         let (mut due, mut after) = (Vec::new(), Some(Vec::new()));
-        while let Some(last) = after.take()
-            && let FileAnswer::Names { mut files, next } = self.remote.files(FileRequest::List { after: last })?
-        {
-            files.retain(|(name, size)| !self.roots.contains_key(name) || gone_sizes.contains(size));
-            self.bar.inc_length(files.iter().map(|(_, size)| size).sum());
-            due.append(&mut files);
-            after = next;
+        while let Some(last) = after.take() {
+            let files;
+            (files, after) = match self.list(last)? {
+                FileAnswer::Rooted { files, next } => (files, next),
+                // Without a hash, each known name counts as unchanged.
+                FileAnswer::Names { files, next } => {
+                    let known = |name: &String| self.roots.get(name).cloned().unwrap_or_default();
+                    (Vec::from_iter(files.into_iter().map(|(name, size)| (name.clone(), size, known(&name)))), next)
+                }
+                _ => break,
+            };
+            for (name, size, root) in files {
+                if self.roots.get(&name) != Some(&root) && !missing.contains(&name) {
+                    self.bar.inc_length(size);
+                    due.push(name);
+                }
+            }
         }
         Ok(due)
+    }
+
+    fn list(&mut self, after: Vec<u8>) -> Result<FileAnswer, CliError> {
+        match self.remote.ask_if_known(&ClusterRequest::Files(FileRequest::Roots { after: after.clone() }))? {
+            Some(answer) => Ok(answer),
+            None => self.remote.files(FileRequest::List { after }),
+        }
     }
 
     fn describe(&mut self, name: &str) -> Result<FileAnswer, CliError> {

@@ -70,7 +70,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
 
     let Verified { head, totals, .. } = &backup;
     let age = ago((UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64).saturating_sub(head.made_ms));
-    let (state, files) = (size(totals.state_bytes), counted(totals.files, "file"));
+    let (state, files) = (size(totals.state_bytes), counted(backup.names, "file"));
     let mut text = format!(
         "The backup is intact, and was made {age}: {state} of state, and {files} with {}.",
         size(totals.file_bytes)
@@ -103,7 +103,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         revived = Some(Vec::from_iter(keys.iter().map(super::keys::to_json)));
     }
     let result = json!({
-        "restored": target.is_some(), "made_ms": head.made_ms, "state_bytes": totals.state_bytes, "files": totals.files,
+        "restored": target.is_some(), "made_ms": head.made_ms, "state_bytes": totals.state_bytes, "files": backup.names,
         "file_bytes": totals.file_bytes, "files_missing": totals.files_missing, "keys": revived,
     });
     terminal.report(json, &result, &text);

@@ -91,6 +91,10 @@ pub(super) fn answer(node: &Running, request: FileRequest, timeout: Duration) ->
             let (rows, next) = ring.page(RingRequest::ListPage, "", after).map_err(failed)?;
             FileAnswer::Names { files: rows.into_iter().map(|row| (row.name, row.size)).collect(), next }
         }
+        FileRequest::Roots { after } => {
+            let (rows, next) = ring.page(RingRequest::ListPage, "", after).map_err(failed)?;
+            FileAnswer::Rooted { files: rows.into_iter().map(|row| (row.name, row.size, row.root)).collect(), next }
+        }
         FileRequest::Describe { name } => match ring.stat(&name) {
             Ok(stat) if stat.deleted => FileAnswer::Gone,
             Ok(stat) => {

@@ -90,6 +90,10 @@ pub enum FileRequest {
     Labels {
         name: String,
     },
+    /// As `List`, with the hashes.
+    Roots {
+        after: Vec<u8>,
+    },
 }
 
 /// The answer to a [`FileRequest`].
@@ -123,6 +127,11 @@ pub enum FileAnswer {
         copies: u64,
         tag: Option<String>,
         attributes: std::collections::BTreeMap<String, String>,
+    },
+    /// As `Names`, with the hash behind each size.
+    Rooted {
+        files: Vec<(String, u64, String)>,
+        next: Option<Vec<u8>>,
     },
 }
 
