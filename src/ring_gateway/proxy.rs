@@ -225,14 +225,13 @@ async fn converse(
     let patience = limits.stall_timeout * 2;
 
     let up = async {
-        let (mut block, mut has_stalled) = (replay.said.clone(), false);
+        let mut block = replay.said.clone();
         loop {
             // The node dates a write by its arrival, and this client may have written newer data since it gave up.
             if !replay.whole && !block.is_empty() {
-                has_stalled |= from.may_have_waited();
                 if from_client.was_reset() {
                     return ProxyEnd::ClientGone;
-                } else if has_stalled && from_client.has_closed() {
+                } else if from.may_have_waited() && from_client.has_closed() {
                     return ProxyEnd::HeldUp;
                 }
             }

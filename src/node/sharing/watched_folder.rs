@@ -240,8 +240,9 @@ impl WatchedFolder {
     /// A new version ends the grants of the old one for good, so it must not be half a file.
     fn may_be_unfinished(&self, name: &OsStr, bytes: &[u8]) -> bool {
         let earlier = self.published.get(&self.hash(name.as_encoded_bytes()));
-        // The metadata of a JPEG file is often padded with zeros.
-        let has_hole = !bytes.starts_with(b"\xff\xd8") && bytes.chunks_exact(ZEROS.len()).any(|block| block == ZEROS);
+        // The metadata of a JPEG file is often padded with zeros. A PNG file has checksums, which find a hole.
+        let may_hide_hole = !bytes.starts_with(b"\xff\xd8") && !bytes.starts_with(b"\x89PNG");
+        let has_hole = may_hide_hole && bytes.chunks_exact(ZEROS.len()).any(|block| block == ZEROS);
         (has_hole || bytes.ends_with(&ZEROS)) && earlier.is_some_and(|content| *content != self.hash(bytes))
     }
 

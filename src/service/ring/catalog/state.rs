@@ -45,6 +45,9 @@ const UNDO_LEVEL: u8 = 3;
 /// For so many milliseconds, a guard also sees a change that leaves no version.
 const TRACE_MS: u64 = 600_000;
 
+/// A node repeats a refused write within so many milliseconds. A file whose time is further ahead had a wrong clock.
+const REPETITION_MS: u64 = 5000;
+
 /// Maximum number of parts in one command, and about so many extents expire with one entry.
 const STEP_MAX: usize = 1000;
 
@@ -367,7 +370,8 @@ impl Catalog {
         let version = self.files.next_version(&name, expected, at)?;
         // A write that was repeated has its first time, and clients would take an earlier time for no change.
         let replaced = self.files.get(&name).filter(|_| self.level >= UNDO_LEVEL);
-        let mtime_ms = replaced.map_or(mtime_ms, |replaced| mtime_ms.max(replaced.mtime_ms));
+        let is_near = |time: &u64| time.abs_diff(mtime_ms) <= REPETITION_MS;
+        let mtime_ms = replaced.map(|it| it.mtime_ms).filter(is_near).map_or(mtime_ms, |time| time.max(mtime_ms));
         let content = Content { version, size, root, mtime_ms, pushes, upload, labels, is_restored: false };
         self.touch(at, &name);
         let gone = match self.level {

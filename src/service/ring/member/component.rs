@@ -340,7 +340,10 @@ impl Machines {
     }
 
     fn decided(&mut self, asker: Asker, decided: Decided, env: Own<'_, '_, '_>) {
-        decided.iter().for_each(|(_, index)| env.it.clients.saw(*index));
+        if let Ok((_, index)) = &decided {
+            env.it.clients.saw(*index);
+            asker.client().into_iter().for_each(|id| env.it.clients.wrote(id, *index));
+        }
         match asker {
             Asker::Push(id, number, _) => self.pushes.decided(id, number, decided, env),
             Asker::Entry(first) => self.pushes.registered(first, &decided, env),
@@ -390,7 +393,7 @@ impl Machines {
             Signal::Timer(Timer::Watch) => self.reconciler.watch(env),
             Signal::Decided(asker, decided) => self.decided(asker, decided, env),
             Signal::Overtaken(asker, attempt, seen) => {
-                match asker.client().map(|id| env.it.clients.judge(id, &attempt)) {
+                match asker.client().map(|id| env.it.clients.judge(id, &attempt, seen)) {
                     Some(Verdict::Repeat) => env.attempt(attempt.next(seen), asker),
                     Some(Verdict::Wait) => self.overtaken.push(Signal::Overtaken(asker, attempt, seen)),
                     _ => self.decided(asker, Err(Failure::Overtaken), env),

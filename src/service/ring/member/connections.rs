@@ -102,6 +102,8 @@ struct Connection {
     is_write: bool,
     /// For a write, and for the requests that have arrived behind the current one.
     evidence: Option<Evidence>,
+    /// The indexes of this client's writes since its late close. Only the requests in its buffer can add any.
+    own_writes: Vec<u64>,
     answered_at: Time,
 }
 
@@ -251,6 +253,7 @@ impl Connections {
             level: Consistency::Linearizable,
             is_write: false,
             evidence: None,
+            own_writes: Vec::new(),
             answered_at: Time::ZERO,
         };
         self.all.insert(self.numbered, connection);
@@ -464,8 +467,20 @@ impl Connections {
         self.get(id)?.evidence
     }
 
-    /// See [`Witness::judge`].
-    pub(super) fn judge(&self, id: ClientId, attempt: &Attempt) -> Verdict {
+    /// Records that a command of this request has got this index.
+    pub(super) fn wrote(&mut self, id: ClientId, index: u64) {
+        if let Some((client, _)) = self.get_mut(id).filter(|(it, _)| it.evidence.is_some_and(Evidence::has_closed_late))
+        {
+            client.own_writes.push(index);
+        }
+    }
+
+    /// See [`Witness::judge`]. The attempt was refused for the change at the index `changed_at`.
+    pub(super) fn judge(&self, id: ClientId, attempt: &Attempt, changed_at: u64) -> Verdict {
+        // That write has passed its own guard, so the client has not written the file anywhere else.
+        if self.get(id).is_some_and(|client| client.own_writes.contains(&changed_at)) {
+            return Verdict::Repeat;
+        }
         self.evidence(id).map_or(Verdict::GiveUp, |evidence| self.witness.judge(attempt, evidence, self.now))
     }
 
@@ -643,9 +658,13 @@ mod tests {
         let undo =
             crate::service::ring::catalog::Command::Undo { name: request.name().expect("a name").clone(), undo_ms: 0 };
         let attempt = Attempt::first(&undo, clients.evidence(id).expect("a write"));
-        assert_eq!(clients.judge(id, &attempt), Verdict::Wait);
+        assert_eq!(clients.judge(id, &attempt, 9), Verdict::Wait);
         clients.stream(StreamId(1), StreamInput::Finished, &access);
-        assert_eq!(clients.judge(id, &attempt), Verdict::GiveUp);
+        clients.wrote(id, 8);
+        assert_eq!(
+            [9, 8].map(|changed_at| clients.judge(id, &attempt, changed_at)),
+            [Verdict::GiveUp, Verdict::Repeat]
+        );
     }
 
     #[test]

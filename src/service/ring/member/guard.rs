@@ -62,6 +62,10 @@ impl Evidence {
         self.has_closed_late = !self.is_first_moment(now);
     }
 
+    pub(super) fn has_closed_late(self) -> bool {
+        self.has_closed_late
+    }
+
     fn is_first_moment(self, time: Time) -> bool {
         time.since(self.began_at) <= FIRST_MOMENT
     }
