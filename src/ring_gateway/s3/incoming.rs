@@ -117,11 +117,16 @@ impl<'b> Incoming<'b> {
         if self.size > xml::BYTES_MAX {
             return Err(S3Error::bad("MaxMessageLengthExceeded", format!("XML has at most {} bytes", xml::BYTES_MAX)));
         }
-        let mut all = Vec::new();
+        let (mut all, began) = (Vec::new(), Instant::now());
+        // No node learns of the request before its last batch.
+        self.first_wait = Some(Duration::ZERO);
         loop {
             let Batch { content, sums } = self.next().await?;
             content.iter().for_each(|bytes| all.extend_from_slice(bytes));
             if sums.is_some() {
+                if began.elapsed() > FIRST_MOMENT {
+                    tokio::time::sleep(CLOSE_FOLLOWS).await;
+                }
                 return Element::read(&all, name);
             }
         }

@@ -43,12 +43,15 @@ const BODY: &str = "x-amz-decoded-content-length x-amz-sdk-checksum-algorithm x-
 const NEW_OBJECT: &str = "x-amz-meta-* x-amz-checksum-algorithm";
 const COPY: &str = "x-amz-copy-source x-amz-copy-source-if-match x-amz-copy-source-if-none-match \
     x-amz-copy-source-if-modified-since x-amz-copy-source-if-unmodified-since";
+/// No object has tags or annotations, so a copy has the same with each directive.
+const DIRECTIVES: &str = "x-amz-metadata-directive x-amz-tagging-directive x-amz-object-annotation-directive";
 /// Headers that are accepted only with the given value, which is the server's normal behaviour.
-const DEFAULTS: [(&str, &str); 7] = [
+const DEFAULTS: [(&str, &str); 8] = [
     ("x-amz-acl", ""),
     ("x-amz-acl", "bucket-owner-full-control"),
     ("x-amz-acl", "private"),
     ("x-amz-bucket-object-lock-enabled", "false"),
+    ("x-amz-metadata-directive", "REPLACE"),
     ("x-amz-security-token", ""),
     ("x-amz-storage-class", "STANDARD"),
     ("x-amz-tagging", ""),
@@ -129,9 +132,10 @@ impl Operation {
             GetBucketLocation => ("location", &[]),
             GetBucketVersioning => ("versioning", &[]),
             ListObjects => ("prefix delimiter max-keys encoding-type marker", &[]),
-            ListObjectsV2 => {
-                ("prefix delimiter max-keys encoding-type list-type start-after continuation-token fetch-owner", &[])
-            }
+            ListObjectsV2 => (
+                "prefix delimiter max-keys encoding-type list-type start-after continuation-token fetch-owner metadata",
+                &[],
+            ),
             DeleteObjects => ("delete", &[BODY, CHECKSUMS]),
             ListMultipartUploads => {
                 ("uploads prefix delimiter max-uploads encoding-type key-marker upload-id-marker", &[])
@@ -143,7 +147,7 @@ impl Operation {
             ),
             GetObjectTagging => ("tagging", &[]),
             PutObject => ("", &[BODY, CHECKSUMS, NEW_OBJECT]),
-            CopyObject => ("", &[COPY, NEW_OBJECT, "x-amz-metadata-directive x-amz-tagging-directive"]),
+            CopyObject => ("", &[COPY, NEW_OBJECT, DIRECTIVES]),
             CreateMultipartUpload => ("uploads", &[NEW_OBJECT, "x-amz-checksum-type"]),
             UploadPart => ("uploadId partNumber", &[BODY, CHECKSUMS, "x-amz-checksum-algorithm"]),
             UploadPartCopy => ("uploadId partNumber", &[COPY, "x-amz-copy-source-range"]),

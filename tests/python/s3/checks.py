@@ -97,6 +97,10 @@ def check_bad_writes_change_nothing(ring: Ring) -> None:
     overlong = {"Objects": [{"Key": "k"}, {"Key": "k" * 2000}]}
     assert code(ring.s3.delete_objects, Bucket="bad", Delete=overlong) == "KeyTooLongError"
     assert read(ring.s3, "bad", "k") == b"old"
+    # Common clients send these, and they ask for nothing unusual.
+    copy = {"x-amz-copy-source": "bad/k", "x-amz-object-annotation-directive": "EXCLUDE"}
+    for more in (copy, {"x-amz-metadata-directive": "REPLACE"}, {"x-amz-acl": "bucket-owner-full-control"}):
+        assert send("PUT", url + "2", b"", signed("PUT", url + "2", ring.key, headers=more)).status == 200, more
 
 
 def check_the_reason_of_an_early_refusal_reaches_the_client(ring: Ring) -> None:
