@@ -262,6 +262,7 @@ fn a_backup_has_the_files_that_are_renamed_meanwhile() {
     assert!(backup.0.wait().expect("it ends").success());
     let archive = String::from_utf8_lossy(&std::fs::read(nodes.site.0.path("all.nwc")).expect("a file")).into_owned();
     assert!((0..FILES).all(|number| archive.contains(&text(number))) && archive.contains("has moved here"));
+    nodes.expect("cluster restore all.nwc --dir restored --name n0", 0, "files");
 }
 
 #[test]

@@ -26,7 +26,7 @@ use std::time::{Instant, UNIX_EPOCH};
 
 /// How often a file is read before it counts as missing.
 const TRIES_MAX: usize = 4;
-/// The most rounds of reading. A file that is written all the time is in the backup once for each.
+/// The most rounds of reading. A file that is written all the time is in the backup once for each but the last.
 const ROUNDS_MAX: usize = 4;
 
 /// Write everything that a cluster stores into one file, while the cluster runs
@@ -70,7 +70,7 @@ struct Backup {
 struct Changes {
     /// They were listed, but gone when their turn came.
     vanished: u64,
-    /// They were new or changed in the last list.
+    /// They had changed again in the last list.
     still_changing: u64,
 }
 
@@ -247,8 +247,15 @@ impl Backup {
     /// Content can move from a name that is not read yet to any other. So the files are listed again, and the new and changed
     /// ones are read, until a list shows none.
     fn copy_files(&mut self) -> Result<(), Stop> {
-        let mut due = self.due_files()?;
-        for _ in 0..ROUNDS_MAX {
+        for round in 1..=ROUNDS_MAX {
+            let mut due = self.due_files()?;
+            if due.is_empty() {
+                break;
+            }
+            // A file that is read again may point to a file that is newer than this list, and no later round would get that.
+            if round == ROUNDS_MAX {
+                self.changes.still_changing = due.extract_if(.., |name| self.roots.contains_key(name)).count() as u64;
+            }
             for name in &due {
                 let mut outcome = self.copy_file(name)?;
                 for _ in 1..TRIES_MAX {
@@ -262,12 +269,7 @@ impl Backup {
                     FileOutcome::Failed(why) => self.missing.push((name.clone(), why)),
                 }
             }
-            due = self.due_files()?;
-            if due.is_empty() {
-                break;
-            }
         }
-        self.changes.still_changing = due.len() as u64;
         Ok(())
     }
 

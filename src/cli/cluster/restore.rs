@@ -162,7 +162,13 @@ fn build(
     terminal.progress_done();
     let ring = Client::new([folder.address()]).timeout(TIMEOUT);
     let bar = progress_bar("restoring files", backup.totals.file_bytes, json);
-    while let Some((file, content)) = reader.next_file().map_err(unreadable)? {
+    for number in 0.. {
+        let Some((file, content)) = reader.next_file().map_err(unreadable)? else { break };
+        // Its chunks would outlive the log that knows them, and never be collected.
+        if backup.replaced.contains(&number) {
+            io::copy(&mut bar.wrap_read(content), &mut io::sink()).map_err(unreadable)?;
+            continue;
+        }
         let options = PushOptions::default().size(file.size);
         let stored = ring.push_labelled(&file.name, bar.wrap_read(content), options, &file.labels);
         if stored.map_err(|why| CliError::failed(format!("{}: {why}", file.name)))?.root != file.root {
