@@ -72,7 +72,7 @@ async fn one_of_many(store: Store, bucket: Bucket, key: String, tag: Option<Stri
     deleted.map(drop).map_err(|error| if error.code == CONFLICT { S3Error::failed_condition() } else { error })
 }
 
-/// Deletes each object by itself, and reports each result.
+/// Deletes each object by itself, and reports each result. A failure of the ring fails the whole request.
 pub(super) async fn many(store: &Store, bucket: &Bucket, incoming: Incoming<'_>) -> S3Result<Response> {
     store.check_within(Right::Write, bucket)?;
     let root = incoming.xml("Delete").await?;
@@ -83,8 +83,7 @@ pub(super) async fn many(store: &Store, bucket: &Bucket, incoming: Incoming<'_>)
         return Err(malformed(format!("it must name 1 to {OBJECTS_MAX} objects")));
     }
     store.check_exists(bucket).await?;
-    let mut results =
-        vec![Err(S3Error::unavailable("the ring has failed for another object: try again")); objects.len()];
+    let mut results = vec![Ok(()); objects.len()];
     let (mut waiting, mut running, mut may_go_on) = (objects.iter().cloned().enumerate(), JoinSet::new(), true);
     loop {
         // Without a majority, each further object would wait for seconds.
@@ -99,6 +98,11 @@ pub(super) async fn many(store: &Store, bucket: &Bucket, incoming: Incoming<'_>)
         let (at, result) = ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
         may_go_on &= !result.as_ref().is_err_and(|error| error.status.is_server_error());
         results[at] = result;
+    }
+    // Clients repeat a request that has failed, but many overlook the errors inside a success.
+    if !may_go_on {
+        let why = "the ring has failed, and only some objects may be deleted: repeat the request";
+        return Err(S3Error::new(StatusCode::INTERNAL_SERVER_ERROR, "InternalError", why));
     }
     let row = |((key, _), result): (&(String, _), S3Result<()>)| match result {
         Ok(()) => (!is_quiet).then(|| Xml::new("Deleted").with("Key", key)),

@@ -66,6 +66,11 @@ fn is_header(parameter: &str) -> bool {
     !SIGNING.contains(&parameter) && (name.starts_with("x-amz-") || name == "content-type" || name == "content-md5")
 }
 
+/// Every name below `localhost` reaches this machine, so a client without path style works there without any set-up.
+fn may_name_bucket(host: &str) -> bool {
+    host.split(':').next().is_some_and(|name| name.ends_with(".localhost") && name != "s3.localhost")
+}
+
 impl S3Request {
     pub(super) fn read(head: &Parts) -> S3Result<Self> {
         let (mut query, mut headers, mut from_query) = (BTreeMap::new(), head.headers.clone(), Vec::new());
@@ -91,6 +96,12 @@ impl S3Request {
             if query.insert(name, value).is_some() {
                 return Err(S3Error::argument("a parameter is repeated"));
             }
+        }
+        if headers.get("host").and_then(|host| host.to_str().ok()).is_some_and(may_name_bucket) {
+            // The start of the key would be taken for the bucket.
+            return Err(S3Error::argument(
+                "the host name seems to hold the bucket: switch on path style in your client",
+            ));
         }
         let raw_path = head.uri.path().to_owned();
         Ok(S3Request { method: head.method.clone(), path: decoded(&raw_path)?, raw_path, query, headers, from_query })

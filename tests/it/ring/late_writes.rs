@@ -9,18 +9,18 @@ use std::time::Duration;
 
 /// Sends a slow upload of the file `f`, and closes with its last bytes. Returns the answer.
 fn slow_put(gateway: &Gateway, meanwhile: impl Fn()) -> String {
-    let mut client = TcpStream::connect(gateway.local_addr()).unwrap();
-    client.set_read_timeout(Some(DEADLINE)).unwrap();
+    let mut client = TcpStream::connect(gateway.local_addr()).expect("the gateway serves the connection");
+    client.set_read_timeout(Some(DEADLINE)).expect("the gateway serves the connection");
     let head = "PUT /files/f HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nTransfer-Encoding: chunked\r\n\r\n";
-    client.write_all(head.as_bytes()).unwrap();
-    client.read_exact(&mut [0; b"HTTP/1.1 100 Continue\r\n\r\n".len()]).unwrap();
+    client.write_all(head.as_bytes()).expect("the gateway serves the connection");
+    client.read_exact(&mut [0; b"HTTP/1.1 100 Continue\r\n\r\n".len()]).expect("the gateway serves the connection");
     // The request's first moment must be over. A longer pause changes nothing.
     std::thread::sleep(Duration::from_secs(4));
     meanwhile();
-    client.write_all(b"4\r\nlate\r\n0\r\n\r\n").unwrap();
-    client.shutdown(Shutdown::Write).unwrap();
+    client.write_all(b"4\r\nlate\r\n0\r\n\r\n").expect("the gateway serves the connection");
+    client.shutdown(Shutdown::Write).expect("the gateway serves the connection");
     let mut answer = String::new();
-    client.read_to_string(&mut answer).unwrap();
+    client.read_to_string(&mut answer).expect("the gateway serves the connection");
     answer
 }
 

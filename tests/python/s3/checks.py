@@ -97,6 +97,8 @@ def check_bad_writes_change_nothing(ring: Ring) -> None:
     overlong = {"Objects": [{"Key": "k"}, {"Key": "k" * 2000}]}
     assert code(ring.s3.delete_objects, Bucket="bad", Delete=overlong) == "KeyTooLongError"
     assert read(ring.s3, "bad", "k") == b"old"
+    hosted = signed("DELETE", url, ring.key, headers={"Host": "site.localhost"})
+    assert send("DELETE", url, b"", hosted).status == 400 and read(ring.s3, "bad", "k") == b"old"
     # Common clients send these, and they ask for nothing unusual.
     copy = {"x-amz-copy-source": "bad/k", "x-amz-object-annotation-directive": "EXCLUDE"}
     for more in (copy, {"x-amz-metadata-directive": "REPLACE"}, {"x-amz-acl": "bucket-owner-full-control"}):
