@@ -147,7 +147,8 @@ def compare(servers: list[Server], seed: int, count: int) -> int:
         operation, arguments = requests.next()
         theirs, ours = (server.answer(operation, arguments) for server in servers)
         statuses[ours[0]] += 1
-        is_known = "bytes 0--1/0" in str(theirs)[:999] and ours == (416, "InvalidRange")
+        # The answer to a HEAD has no body with a code.
+        is_known = "bytes 0--1/0" in str(theirs)[:999] and ours in ((416, "InvalidRange"), (416, "416"))
         if theirs != ours and not is_known:
             differences += 1
             shown = {name: value for name, value in arguments.items() if name != "Body"}
