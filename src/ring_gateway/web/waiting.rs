@@ -1,8 +1,8 @@
 //! Keeps the write of a client that has given up from undoing that client's next one.
 //!
 //! curl gives up by closing its connection, and its system still sends the buffered bytes. netcat closes in the same way, but
-//! waits for the answer. So the write goes on, but only if its file has not changed since the request began. The node checks
-//! that when the gateway passes the close on. It cannot if the gateway itself has held the request up.
+//! waits for the answer. So the gateway passes the close on, and the node refuses a write whose file has changed since
+//! the request began. A node cannot see delays inside the gateway, so the gateway refuses a delayed write of a closed client.
 
 use crate::http::server::listener::Client;
 use crate::http::server::shared_socket::SharedSocket;
@@ -39,7 +39,7 @@ impl<'a> WaitingClient<'a> {
     /// Comes before the last bytes of the write. Returns the socket whose close the node must learn of.
     ///
     /// # Errors
-    /// The client may have given up while the request was held up here.
+    /// The gateway has delayed the request, and the client has closed its side.
     pub(super) async fn confirm(&self) -> Result<&SharedSocket, ClientError> {
         if self.is_held_up && timeout(CLOSE_FOLLOWS, self.socket.closes()).await.is_ok() {
             let why = "the request was held up, and its client has closed, so it could undo a later write: try again";
