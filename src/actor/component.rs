@@ -23,7 +23,7 @@ use super::states::States;
 use super::storage::STAGED_BYTES_MAX;
 use super::suspended::Suspended;
 use super::tasks::Background;
-use super::tells::{Report, TellFailed, Tells, Unflushed};
+use super::tells::{Report, TellFailed, Teller, Tells, Unflushed};
 use super::tenure::Tenure;
 use super::timers::TimerFailed;
 use super::upkeep::{Chore, RoundChecked, RoundDue, Upkeep};
@@ -80,7 +80,7 @@ macro_rules! call {
 }
 
 call! { #[doc = "Asks or tells. The reply is the encoded answer."] Submit(Envelope) -> Bytes }
-call! { #[doc = "Waits for the tells so far."] Flush() -> Option<Report> }
+call! { #[doc = "Waits for the tells so far."] Flush() -> Report }
 call! { #[doc = "Ends this node's time as a host."] HandOver() -> () }
 call! { #[doc = "Returns the settings of this node."] Settings() -> Arc<Actors<A>> }
 call! { #[doc = "Does nothing but cause a flush, which collects the finished turns."] Wake() -> () }
@@ -131,6 +131,7 @@ struct Waiter<A> {
     reply: Option<Reply<Submit<A>>>,
     /// The serial number of a tell.
     tell: Option<u64>,
+    teller: Option<Teller>,
 }
 
 pub(super) struct ActorHost<A: Actor> {
@@ -652,8 +653,8 @@ impl<A: Actor> ActorHost<A> {
     }
 
     fn answer_callers(&mut self, cx: Cx<'_, '_, A>) {
-        for Ended { waiter: Waiter { reply, tell }, key, result } in self.sender.take_ended() {
-            tell.into_iter().for_each(|serial| self.tells.end(serial, result.as_ref().err()));
+        for Ended { waiter: Waiter { reply, tell, teller }, key, result } in self.sender.take_ended() {
+            tell.into_iter().for_each(|serial| self.tells.end(serial, teller.as_ref(), result.as_ref().err()));
             if let (Some(_), Err(error)) = (tell, &result) {
                 log::debug!(target: LOG, "a tell to {} {key:?} has failed: {error}", A::NAME);
                 cx.publish(TellFailed { actor: A::NAME, key: key.into(), error: error.clone() });
@@ -705,10 +706,10 @@ impl<A: Actor> Answers<Submit<A>> for ActorHost<A> {
             envelope.message = without_marks::<A>(&envelope.message).unwrap_or(envelope.message);
         }
         let deadline = envelope.safe_until.map_or(reply.deadline(), |until| until.min(reply.deadline()));
-        let (is_tell, mut is_accepted) = (envelope.is_tell, false);
+        let (is_tell, teller, mut is_accepted) = (envelope.is_tell, envelope.teller.take(), false);
         let opened = self.sender.open(envelope, deadline, |must_wait| {
             is_accepted = is_tell && !must_wait;
-            Waiter { reply: (!is_accepted).then(|| reply.clone()), tell: is_tell.then(|| self.tells.begin()) }
+            Waiter { reply: (!is_accepted).then(|| reply.clone()), tell: is_tell.then(|| self.tells.begin()), teller }
         });
         self.lingering = self.lingering.filter(|_| is_accepted).map(|tells| tells + 1);
         self.set_alarm(Alarm::Deadline, Some(deadline), cx);

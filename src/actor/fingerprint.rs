@@ -3,6 +3,7 @@
 use super::definition::Actor;
 use super::message_marks::{decode_exactly, without_marks};
 use super::wire::{hash, mix};
+use nodewright::machine::encode_whole;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 const VALUE_BITS: u64 = u32::MAX as u64;
@@ -30,4 +31,12 @@ pub(super) fn fits<A: Actor>(fingerprint: u64, bytes: &[u8]) -> bool {
         || fingerprint == of_level_2(bytes)
         || catch_unwind(AssertUnwindSafe(has_equal_value)).unwrap_or(false)
         || without_marks::<A>(bytes).is_some_and(|plain| fingerprint == of_level_2(&plain))
+}
+
+/// Returns whether a fingerprint is of the self-describing form of the compact message `bytes`. Its actor has changed its
+/// encoding since.
+pub(super) fn is_of_described<A: Actor>(fingerprint: u64, bytes: &[u8]) -> bool {
+    let is_of = |bytes: &[u8]| (fingerprint ^ hash(bytes)) & !VALUE_BITS == 0;
+    let described = || encode_whole(&decode_exactly::<A>(bytes).ok()?).ok();
+    !is_of(bytes) && catch_unwind(AssertUnwindSafe(described)).is_ok_and(|it| it.is_some_and(|it| is_of(&it)))
 }

@@ -5,7 +5,7 @@ use super::definition::{Actor, check_key};
 use super::message_marks;
 use super::origin::Origin;
 use super::sender::Envelope;
-use super::tells::Report;
+use super::tells::Teller;
 use super::turn::limited;
 use super::wire::Rider;
 use nodewright::machine::IdempotencyKey;
@@ -67,17 +67,19 @@ impl<A: Actor> ActorHandle<A> {
     /// # Errors
     /// As [`ActorHandle::ask`].
     pub fn tell(&self, key: &str, message: A::Message, timeout: Duration) -> Result<(), CallError> {
-        self.submit(envelope::<A>(&self.node, key, &message, None, true, timeout)).map(drop)
+        let envelope = envelope::<A>(&self.node, key, &message, None, true, timeout);
+        self.submit(envelope.map(|it| Envelope { teller: Teller::of_this_thread(), ..it })).map(drop)
     }
 
     /// Waits until all earlier tells of this node to these actors have ended. In a handler that has told its own key,
     /// this can only time out.
     ///
     /// # Errors
-    /// The error of the first tell that has failed since the last flush, or the timeout. `PeerGone` if this node
-    /// has restarted by itself, as after an exclusion, and may have lost tells.
+    /// The error of the first tell that has failed since the last flush, or the timeout. A thread also gets the
+    /// failure of its own `tell` if another thread's flush has returned it. `PeerGone` if this node has restarted by
+    /// itself, as after an exclusion, and may have lost tells.
     pub fn flush(&self, timeout: Duration) -> Result<(), CallError> {
-        self.node.call(Flush::<A>(PhantomData), timeout).map_err(explained::<A>).and_then(Report::deliver)
+        self.node.call(Flush::<A>(PhantomData), timeout).map_err(explained::<A>)?.deliver(Teller::of_this_thread())
     }
 
     /// Moves the shards of this node to the other hosts, without a failed call. Until its next start, the node then only
@@ -124,10 +126,11 @@ impl<A: Actor> ActorHandle<A> {
         async move { accepted.await.map(drop) }
     }
 
-    /// The future of [`ActorHandle::flush`].
+    /// The future of [`ActorHandle::flush`]. Only one flush gets each failure, so tasks that must each know their own
+    /// outcome use [`ActorHandle::ask_async`].
     pub fn flush_async(&self, timeout: Duration) -> impl Future<Output = Result<(), CallError>> + Send + use<A> {
         let flushed = self.node.call_async(Flush::<A>(PhantomData), timeout);
-        async move { flushed.await.map_err(explained::<A>).and_then(Report::deliver) }
+        async move { flushed.await.map_err(explained::<A>)?.deliver(None) }
     }
 
     /// The future of [`ActorHandle::hand_over`].
@@ -176,7 +179,7 @@ fn envelope<A: Actor>(
     let (holds, timeout) =
         if idempotency_key.is_some() { Origin::of_call(node, timeout)? } else { (Vec::new(), timeout) };
     let (rider, timeout) = (Rider { holds, ..Rider::default() }, timeout.min(TIMEOUT_MAX));
-    Ok(Envelope { key: key.into(), message, idempotency_key, rider, is_tell, timeout, safe_until: None })
+    Ok(Envelope { key: key.into(), message, idempotency_key, rider, is_tell, teller: None, timeout, safe_until: None })
 }
 
 /// Runs when the call leaves, because a handler may block between creating a future and awaiting it.

@@ -4,11 +4,12 @@ use super::definition::Actor;
 use super::fingerprint;
 use super::holds::ScopedKey;
 use super::ledger::{Handover, KEY_LIFE_MS, RECORD_BYTES, Receipt};
-use super::timer_message::recalled_answer;
+use super::timer_message::{described_answer, recalled_answer};
 use super::wire::{Outcome, RequestHead, hash};
+use nodewright::Encoding;
 use nodewright::component::{Time, panic_text};
 use nodewright::id::Incarnation;
-use nodewright::{Bytes, Encoding};
+use nodewright::machine::decode_whole;
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
 use std::time::Duration;
@@ -46,7 +47,7 @@ impl Memory {
         let about = hash(key.as_bytes());
         if let Some((_, receipt)) = head.idempotency_key.and_then(|id| self.keyed.get(&(about, id))) {
             return Some(match fingerprint::fits::<A>(receipt.about, message) {
-                true => recalled::<A>(&receipt.answer),
+                true => recalled::<A>(receipt, message),
                 false => Outcome::Refused(OTHER_MESSAGE.into()),
             });
         }
@@ -86,11 +87,16 @@ impl Memory {
 }
 
 /// Another version of the program may have given this answer.
-fn recalled<A: Actor>(kept: &Bytes) -> Outcome {
-    if A::ENCODING != Encoding::Compact {
-        return Outcome::Done(kept.clone());
-    }
-    let why = match catch_unwind(|| recalled_answer::<A::Answer>(kept)) {
+fn recalled<A: Actor>(Receipt { about, answer: kept }: &Receipt, message: &[u8]) -> Outcome {
+    let recall = || match A::ENCODING {
+        // A small number is valid in both encodings, with two meanings.
+        Encoding::Compact if fingerprint::is_of_described::<A>(*about, message) && !kept.is_empty() => {
+            Encoding::Compact.to_bytes(&decode_whole::<A::Answer>(kept)?)
+        }
+        Encoding::Compact => recalled_answer::<A::Answer>(kept),
+        _ => described_answer::<A::Answer>(kept),
+    };
+    let why = match catch_unwind(recall) {
         Ok(Ok(answer)) => return Outcome::Done(answer.into()),
         Ok(Err(why)) => why.to_string(),
         Err(panic) => format!("has caused a panic: {}", panic_text(&*panic)),

@@ -5,6 +5,7 @@
 
 use super::placement::{Placement, shard_of};
 use super::settings::Limits;
+use super::tells::Teller;
 use super::wire::{Errand, OpenCalls, Outbox, Outcome, RequestHead, Response, Rider, Ticket, hash};
 use nodewright::component::Time;
 use nodewright::id::Incarnation;
@@ -29,6 +30,8 @@ pub(super) struct Envelope {
     pub(super) idempotency_key: Option<u128>,
     pub(super) rider: Rider,
     pub(super) is_tell: bool,
+    /// The thread of a blocking tell.
+    pub(super) teller: Option<Teller>,
     pub(super) timeout: Duration,
     /// See [`Origin::deadline`](super::origin::Origin::deadline).
     pub(super) safe_until: Option<Time>,
@@ -39,7 +42,16 @@ impl Envelope {
     pub(super) fn errand(errand: Errand, key: &str, content: &impl Serialize, timeout: Duration) -> Self {
         let message = postcard::to_stdvec(content).expect("errands hold only plain values");
         let rider = Rider { errand, ..Rider::default() };
-        Envelope { key: key.into(), message, idempotency_key: None, rider, is_tell: false, timeout, safe_until: None }
+        Envelope {
+            key: key.into(),
+            message,
+            idempotency_key: None,
+            rider,
+            is_tell: false,
+            teller: None,
+            timeout,
+            safe_until: None,
+        }
     }
 }
 

@@ -2,8 +2,8 @@
 
 use nodewright::CallError;
 use nodewright::event::Event;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 /// Maximum number of flushes that wait.
 const FLUSHES_MAX: usize = 1024;
@@ -37,18 +37,45 @@ struct Marks {
     reported: AtomicU64,
 }
 
-/// The failure that a flush has found. Later flushes find it too, until [`Report::deliver`].
+/// The failures of one thread's blocking tells, one for each node and type. A flush of another thread does not clear them.
+#[derive(Clone, Default)]
+pub(super) struct Teller(Arc<Mutex<Vec<(Weak<Marks>, CallError)>>>);
+
+impl Teller {
+    /// Returns `None` while the thread ends.
+    pub(super) fn of_this_thread() -> Option<Self> {
+        thread_local!(static OWN: Teller = Teller::default());
+        OWN.try_with(Teller::clone).ok()
+    }
+
+    fn add(&self, of: &Unflushed, error: &CallError) {
+        let first = self.take(of).unwrap_or_else(|| error.clone());
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push((Arc::downgrade(&of.0), first));
+    }
+
+    fn take(&self, of: &Unflushed) -> Option<CallError> {
+        let mut failures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        failures.retain(|(marks, _)| marks.strong_count() > 0);
+        let at = failures.iter().position(|(marks, _)| marks.as_ptr() == Arc::as_ptr(&of.0))?;
+        Some(failures.swap_remove(at).1)
+    }
+}
+
+/// The result of a flush. Later flushes find its failure too, until [`Report::deliver`].
 pub(super) struct Report {
-    error: CallError,
+    failure: Option<CallError>,
     last: u64,
     unflushed: Unflushed,
 }
 
 impl Report {
-    pub(super) fn deliver(report: Option<Self>) -> Result<(), CallError> {
-        let Some(Report { error, last, unflushed }) = report else { return Ok(()) };
-        unflushed.0.reported.fetch_max(last, Ordering::Relaxed);
-        Err(error)
+    /// `teller` is the thread of a blocking flush.
+    pub(super) fn deliver(self, teller: Option<Teller>) -> Result<(), CallError> {
+        let Report { failure, last, unflushed } = self;
+        if failure.is_some() {
+            unflushed.0.reported.fetch_max(last, Ordering::Relaxed);
+        }
+        failure.or(teller.and_then(|teller| teller.take(&unflushed))).map_or(Ok(()), Err)
     }
 }
 
@@ -85,7 +112,8 @@ impl<W> Tells<W> {
         self.begun
     }
 
-    pub(super) fn end(&mut self, serial: u64, failure: Option<&CallError>) {
+    pub(super) fn end(&mut self, serial: u64, teller: Option<&Teller>, failure: Option<&CallError>) {
+        teller.zip(failure).into_iter().for_each(|(teller, error)| teller.add(&self.unflushed, error));
         self.open -= 1;
         for flush in self.flushes.iter_mut().filter(|flush| serial <= flush.last) {
             flush.open -= 1;
@@ -115,13 +143,13 @@ impl<W> Tells<W> {
     }
 
     /// Removes the flushes that are complete, and drops those that `is_gone`.
-    pub(super) fn complete(&mut self, is_gone: impl Fn(&W) -> bool) -> Vec<(W, Option<Report>)> {
+    pub(super) fn complete(&mut self, is_gone: impl Fn(&W) -> bool) -> Vec<(W, Report)> {
         self.flushes.retain(|flush| !is_gone(&flush.waiter));
         if self.open == 0 {
             self.unflushed.0.doubtful.store(self.failures.last().map_or(0, |latest| latest.0), Ordering::Relaxed);
         }
-        let report = |error, last| Report { error, last, unflushed: self.unflushed.clone() };
+        let report = |failure, last| Report { failure, last, unflushed: self.unflushed.clone() };
         let complete = self.flushes.extract_if(.., |flush| flush.open == 0);
-        complete.map(|flush| (flush.waiter, flush.failure.map(|error| report(error, flush.last)))).collect()
+        complete.map(|flush| (flush.waiter, report(flush.failure, flush.last))).collect()
     }
 }

@@ -92,6 +92,16 @@ pub(super) fn recalled_answer<T: Serialize + DeserializeOwned>(kept: &[u8]) -> R
     }
 }
 
+/// As [`recalled_answer`], for a program with the self-describing encoding.
+pub(super) fn described_answer<T: Serialize + DeserializeOwned>(kept: &[u8]) -> Result<Vec<u8>, EncodingError> {
+    let answer: T = match split(KEPT_ANSWER, kept) {
+        (_, Names::Copy(copy)) => decode_whole(copy)?,
+        (compact, Names::Record(record)) => by_order(compact, record)?,
+        (_, Names::Unknown) => return Ok(kept.into()),
+    };
+    Encoding::SelfDescribing.to_bytes(&answer)
+}
+
 /// Bytes without a tail are from version 0.2, or from a program with the self-describing encoding. Returns their value in the
 /// second case, unless they are just as well a whole compact value.
 fn of_other_encoding<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<T> {
@@ -283,6 +293,14 @@ mod tests {
             assert_eq!(decode::<(String, Masked)>(Encoding::Compact, 7, &timer).is_ok(), is_whole);
             let kept = kept_answer(&Encoding::Compact.to_bytes(&value).expect("bytes"), &value);
             assert_eq!(recalled_answer::<(String, Masked)>(&kept).is_ok(), is_whole);
+        }
+    }
+
+    #[test]
+    fn a_kept_answer_outlives_a_change_to_the_self_describing_encoding() {
+        for answer in [(5_i64, String::new()), (5, "x".repeat(300))] {
+            let kept = kept_answer(&Encoding::Compact.to_bytes(&answer).expect("bytes"), &answer);
+            assert_eq!(described_answer::<(i64, String)>(&kept), Encoding::SelfDescribing.to_bytes(&answer));
         }
     }
 

@@ -3,7 +3,7 @@ use crate::node_log::Directories;
 use crate::wait;
 use nodewright::actor::{Actor, ActorContext, Actors};
 use nodewright::error::Effect;
-use nodewright::{Node, Running, start_together};
+use nodewright::{Encoding, Node, Running, start_together};
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Barrier};
@@ -153,6 +153,50 @@ fn handlers_that_block_leave_the_last_thread_to_the_others() {
     (0..4).for_each(|_| open.send(()).unwrap());
     assert_eq!(gates.flush(T), Ok(()));
     node.stop();
+}
+
+#[test]
+fn a_thread_learns_of_its_failed_tell_although_another_thread_has_flushed() {
+    let dirs = Directories::new();
+    let node = node("alpha", &dirs, lists()).start().unwrap();
+    let lists = node.actors::<List>();
+    lists.tell("a", Order::PushAndPanic(1), T).unwrap();
+    let by_another = || std::thread::scope(|scope| scope.spawn(|| lists.flush(T).is_ok()).join().unwrap());
+    assert_eq!(
+        [by_another(), by_another(), lists.flush(T).is_ok(), lists.flush(T).is_ok()],
+        [false, true, false, true]
+    );
+    node.stop();
+}
+
+#[derive(Serialize, Deserialize, Default)]
+struct Stock<const IS_COMPACT: bool>(i64);
+
+impl<const IS_COMPACT: bool> Actor for Stock<IS_COMPACT> {
+    const NAME: &str = "stock";
+    const ENCODING: Encoding = if IS_COMPACT { Encoding::Compact } else { Encoding::SelfDescribing };
+    type Message = i64;
+    type Answer = i64;
+
+    async fn handle(&mut self, more: i64, _: &mut ActorContext<Self>) -> i64 {
+        self.0 += more;
+        self.0
+    }
+}
+
+#[test]
+fn a_repeated_call_gets_its_answer_after_a_change_of_the_encoding() {
+    fn add_five<const IS_COMPACT: bool>(dirs: &Directories) -> Option<i64> {
+        let stocks = Actors::new(|_| Stock::<IS_COMPACT>::default()).durable();
+        let node = node("alpha", dirs, stocks).start().expect("it starts");
+        let answer = node.actors::<Stock<IS_COMPACT>>().ask_with_key("a", 7, 5, T);
+        node.stop();
+        answer.ok()
+    }
+    let (one, other) = (Directories::new(), Directories::new());
+    let answers =
+        [add_five::<true>(&one), add_five::<false>(&one), add_five::<false>(&other), add_five::<true>(&other)];
+    assert_eq!(answers, [Some(5); 4]);
 }
 
 /// Two versions of one actor. Only the second knows stars.
