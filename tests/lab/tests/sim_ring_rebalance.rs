@@ -151,6 +151,21 @@ fn what_is_pushed_meanwhile_stays() {
     assert!(pushed_meanwhile());
 }
 
+#[test]
+fn it_ends_while_clients_go_on_writing() {
+    let mut world = joined(None, &content(1));
+    let mut random = fastrand::Rng::with_seed(1);
+    // A low rate lets new files arrive during each pass.
+    text(&mut world, NodeIndex(0), &format!("NODE REBALANCE {}\n", SIZE / 10));
+    let is_done = |number: usize| {
+        push(&mut world, &format!("new{number}"), &vec![7; random.usize(1..200_000)]);
+        world.run_for(millis(50));
+        text(&mut world, NodeIndex(0), "NODE REBALANCE status\n").starts_with("OK state=done ")
+    };
+    assert!((0..1000).any(is_done));
+    assert!(share(&mut world) > 0);
+}
+
 /// Returns whether the file has all its copies although the target's disk was full during a rebalance.
 fn target_was_full(mutant: Option<Mutant>) -> bool {
     let mut world = joined(mutant, &content(1));

@@ -35,6 +35,9 @@ const BATCH: usize = 500;
 /// Pause after a pass that has left work.
 const PAUSE: Duration = Duration::from_secs(2);
 
+/// A rebalance ends after so many passes during which clients have written. Each write makes the loads uneven again.
+const DISTURBED_PASSES_MAX: u8 = 3;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     /// Ends the moves of earlier leaders, which keep their targets from collecting and from leaving.
@@ -56,6 +59,8 @@ struct Pass {
     /// The number of extents that should have moved and have not.
     left: u64,
     has_moved: bool,
+    /// The bytes of all copies at the start. No move changes them.
+    total: u64,
 }
 
 struct Planned {
@@ -94,6 +99,8 @@ pub(super) struct Moves {
     next_batch: Time,
     /// Files and bytes that the status of the rebalance does not count yet.
     unsaved: (u64, u64),
+    /// The total of the last pass of this rebalance, and how often that has changed.
+    disturbed: (Option<u64>, u8),
     moved: u64,
 }
 
@@ -125,6 +132,9 @@ impl Moves {
 
     pub(super) fn advance(&mut self, env: &mut Env<'_, '_, impl Host>) {
         let is_ordered = env.it.topology.overview().rebalance.state == RebalanceState::Running;
+        if !is_ordered {
+            self.disturbed = (None, 0);
+        }
         let is_stopped = !is_ordered && self.pass.as_ref().is_some_and(|pass| pass.kind == Kind::Rebalance);
         if !env.it.leads || is_stopped {
             *self = Moves { round: self.round + 1, moved: self.moved, ..Moves::default() };
@@ -187,14 +197,20 @@ impl Moves {
     }
 
     fn end_pass(&mut self, env: &mut Env<'_, '_, impl Host>) {
-        let Some(Pass { kind, left, has_moved, .. }) = self.pass.take() else { return };
+        let Some(Pass { kind, left, has_moved, total, .. }) = self.pass.take() else { return };
+        if kind == Kind::Rebalance {
+            let (before, count) = self.disturbed;
+            self.disturbed = (Some(total), count.saturating_add(before.is_some_and(|it| it != total).into()));
+        }
         if left > 0 && kind != Kind::Urgent {
             self.rest(env.now());
         }
         match kind {
             Kind::Urgent => self.pass = Some(Pass::new(Kind::Repair, env)),
             // Only a pass without a move shows that the loads are even.
-            Kind::Rebalance if left > 0 || !has_moved => return self.save(Some(left), env),
+            Kind::Rebalance if left > 0 || !has_moved || self.disturbed.1 >= DISTURBED_PASSES_MAX => {
+                return self.save(Some(left), env);
+            }
             _ => {}
         }
         // The next pass must begin with the totals after this one.
@@ -319,8 +335,9 @@ impl Pass {
     fn new(kind: Kind, env: &Env<'_, '_, impl Host>) -> Self {
         let topology = &env.it.topology;
         let load = |node| (node, topology.overview().chunks.get(&node).map_or(0, |held| held.bytes));
-        let loads = topology.ring().into_iter().map(load).collect();
-        Pass { kind, todo: VecDeque::new(), next_page: Some(None), loads, left: 0, has_moved: false }
+        let loads: BTreeMap<NodeId, u64> = topology.ring().into_iter().map(load).collect();
+        let total = loads.values().sum();
+        Pass { kind, todo: VecDeque::new(), next_page: Some(None), loads, left: 0, has_moved: false, total }
     }
 
     fn choose(&mut self, extent: &Extent, env: &Env<'_, '_, impl Host>) -> Vec<PartMove> {
