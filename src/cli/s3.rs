@@ -9,7 +9,7 @@ use crate::access_key::name_in;
 use crate::http::BearerToken;
 use crate::ring_client::Client;
 use crate::ring_gateway::GatewayOptions;
-use crate::ring_gateway::s3::{ROOT, S3Front};
+use crate::ring_gateway::s3::{HostName, ROOT, S3Front};
 use crate::service::ring::text::{ClientError, RingRequest};
 use serde_json::json;
 use std::net::{IpAddr, TcpListener, ToSocketAddrs};
@@ -26,6 +26,9 @@ pub(super) struct S3Args {
     /// The port for S3; 0 lets the system choose
     #[arg(long, value_name = "PORT", default_value_t = 9000, requires = "s3")]
     s3_port: u16,
+    /// Host names under which S3 clients reach this machine; BUCKET.NAME then names a bucket
+    #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "s3")]
+    s3_host: Vec<HostName>,
 }
 
 /// The S3 front of a cluster on this machine. Stops when dropped.
@@ -39,10 +42,11 @@ pub(super) fn start(
     listen: impl ToSocketAddrs + std::fmt::Display,
     token_file: Option<&PathBuf>,
     options: GatewayOptions,
+    own_names: &[HostName],
 ) -> Result<S3Front, CliError> {
     let token = token(token_file)?.map(BearerToken::new).transpose().map_err(CliError::usage)?;
     TcpListener::bind(&listen)
-        .and_then(|listener| S3Front::start(listener, GatewayOptions { token, ..options }))
+        .and_then(|listener| S3Front::start(listener, GatewayOptions { token, ..options }, own_names.into()))
         .map_err(|error| CliError::usage(format!("S3 at {listen}: {error}: choose another port")))
 }
 
@@ -57,7 +61,7 @@ impl S3Args {
             return Ok(None);
         }
         let options = GatewayOptions { nodes: nodes.clone(), ..GatewayOptions::default() };
-        let front = start(std::net::SocketAddr::from((host, self.s3_port)), token_file, options)?;
+        let front = start(std::net::SocketAddr::from((host, self.s3_port)), token_file, options, &self.s3_host)?;
         Ok(Some(LocalS3 { front, nodes }))
     }
 }

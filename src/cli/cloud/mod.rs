@@ -62,7 +62,7 @@ Example:
 #[derive(clap::Args)]
 #[command(after_help = "\
 The first start prints an invitation. The cluster cannot print it again, because the cluster must not know the key in it.
-Later starts use the same ports for the nodes, but need --s3 and --s3-port again.
+Later starts use the same ports for the nodes, but need --s3 and its options again.
 Nodes that exit are restarted.
 
 Example:

@@ -37,6 +37,10 @@ pub(super) struct Args {
     #[cfg(feature = "s3")]
     #[arg(long, value_name = "HOST:PORT")]
     s3_listen: Option<String>,
+    /// Host names under which S3 clients reach this gateway; BUCKET.NAME then names a bucket
+    #[cfg(feature = "s3")]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "s3_listen")]
+    s3_host: Vec<crate::ring_gateway::s3::HostName>,
     /// Some nodes of the ring; the gateway discovers the others
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required = true)]
     nodes: Vec<String>,
@@ -99,7 +103,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let s3 = args
         .s3_listen
         .as_ref()
-        .map(|at| crate::cli::s3::start(at, args.token_file.as_ref(), options.clone()))
+        .map(|at| crate::cli::s3::start(at, args.token_file.as_ref(), options.clone(), &args.s3_host))
         .transpose()?;
     #[cfg(feature = "s3")]
     let s3_address = s3.as_ref().map(|front| front.local_addr());

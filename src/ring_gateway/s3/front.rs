@@ -4,6 +4,7 @@ use super::super::bodies::discard;
 use super::super::nodes::Nodes;
 use super::super::options::{GatewayLimits, GatewayOptions};
 use super::error::{S3Error, S3Result};
+use super::hosts::HostName;
 use super::incoming::{Incoming, Source};
 use super::keys::SigningKeys;
 use super::operation::Operation;
@@ -43,15 +44,16 @@ struct FrontState {
     nodes: Arc<Nodes>,
     keys: SigningKeys,
     limits: GatewayLimits,
+    own_names: Vec<HostName>,
 }
 
 impl S3Front {
     /// Serves on a bound listener, on threads of its own. The token of `options` goes only to the nodes, and its origins
-    /// are not used.
+    /// are not used. A request to a host name with a dot is served only at one of `own_names`, or below it.
     ///
     /// # Errors
     /// The thread cannot be started.
-    pub fn start(listener: TcpListener, options: GatewayOptions) -> io::Result<Self> {
+    pub fn start(listener: TcpListener, options: GatewayOptions, own_names: Vec<HostName>) -> io::Result<Self> {
         let GatewayOptions { nodes, poll, token, certificate, limits, .. } = options;
         let rules = PortRules {
             connections_max: limits.connections,
@@ -60,7 +62,7 @@ impl S3Front {
             threads_max: std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX),
         };
         let nodes = Arc::new(Nodes::new(nodes, token, limits.clone(), poll).keeping_connections());
-        let state = Arc::new(FrontState { keys: SigningKeys::new(&nodes), nodes: nodes.clone(), limits });
+        let state = Arc::new(FrontState { keys: SigningKeys::new(&nodes), nodes: nodes.clone(), limits, own_names });
         let serve = move |listener, stopping| async move {
             tokio::spawn(async move { nodes.watch().await });
             listener::serve(listener, stopping, rules, state).await;
@@ -109,7 +111,7 @@ impl FrontState {
     }
 
     async fn answer(&self, head: &Parts, body: &mut Body, client: &Client) -> S3Result<hyper::Response<Body>> {
-        let request = S3Request::read(head)?;
+        let request = S3Request::read(head, &self.own_names)?;
         let claim = Claim::read(&request, SystemTime::now())?;
         let key = self.keys.signer_of(&claim).await?;
         // Only now: a stranger's connection counts as idle, and makes room for others.

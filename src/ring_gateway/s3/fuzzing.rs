@@ -54,5 +54,5 @@ fn head_of(text: &[u8]) -> Option<S3Request> {
         let colon = line.iter().position(|byte| *byte == b':')?;
         head = head.header(&line[..colon], line[colon + 1..].trim_ascii());
     }
-    S3Request::read(&head.body(()).ok()?.into_parts().0).ok()
+    S3Request::read(&head.body(()).ok()?.into_parts().0, &[]).ok()
 }

@@ -3,7 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `front` | the server; passes each request through the files of the next row, in their order |
-//! | `request` `signature` `keys` `operation` | bucket, key and parameters; who has signed them; the cluster's keys; what is asked |
+//! | `request` `hosts` `signature` `keys` `operation` | bucket, key and parameters; a bucket in the host name; who has signed them; the cluster's keys; what is asked |
 //! | `buckets` `listing` `reads` `writes` `deletes` `multipart` `completion` | the operations |
 //! | `conditions` `metadata` | `If-Match` and its relatives; an object's headers as labels |
 //! | `incoming` `payload` `chunks` `checksum` | reads a body; checks it; its framing; its sums |
@@ -24,6 +24,7 @@
 
 mod front;
 
+mod hosts;
 mod keys;
 mod operation;
 mod request;
@@ -55,4 +56,5 @@ mod xml;
 pub mod fuzzing;
 
 pub use front::S3Front;
+pub use hosts::HostName;
 pub use request::ROOT;

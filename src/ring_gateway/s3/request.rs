@@ -1,6 +1,7 @@
 //! Reads the bucket, the key and the parameters of a request.
 
 use super::error::{S3Error, S3Result};
+use super::hosts::{HostName, bucket_in};
 use crate::service::ring::name::{FileName, NameError, percent_decode};
 use crate::words::percent_encoded;
 use hyper::Method;
@@ -32,6 +33,8 @@ pub(super) struct S3Request {
     /// The path as it was sent, and decoded.
     pub(super) raw_path: String,
     pub(super) path: String,
+    /// The bucket, if it stands in the host name.
+    hosted: Option<String>,
     /// All parameters, decoded.
     pub(super) query: BTreeMap<String, String>,
     /// With the headers that a signed address carries as parameters.
@@ -66,13 +69,8 @@ fn is_header(parameter: &str) -> bool {
     !SIGNING.contains(&parameter) && (name.starts_with("x-amz-") || name == "content-type" || name == "content-md5")
 }
 
-/// Every name below `localhost` reaches this machine, so a client without path style works there without any set-up.
-fn may_name_bucket(host: &str) -> bool {
-    host.split(':').next().is_some_and(|name| name.ends_with(".localhost") && name != "s3.localhost")
-}
-
 impl S3Request {
-    pub(super) fn read(head: &Parts) -> S3Result<Self> {
+    pub(super) fn read(head: &Parts, own_names: &[HostName]) -> S3Result<Self> {
         let (mut query, mut headers, mut from_query) = (BTreeMap::new(), head.headers.clone(), Vec::new());
         for pair in head.uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
             let pair = pair.replace('+', " ");
@@ -97,19 +95,26 @@ impl S3Request {
                 return Err(S3Error::argument("a parameter is repeated"));
             }
         }
-        if headers.get("host").and_then(|host| host.to_str().ok()).is_some_and(may_name_bucket) {
-            // The start of the key would be taken for the bucket.
-            return Err(S3Error::argument(
-                "the host name seems to hold the bucket: switch on path style in your client",
-            ));
+        let mut hosts = headers.get_all("host").iter().map(|host| String::from_utf8_lossy(host.as_bytes()));
+        let hosted = bucket_in(&hosts.next().unwrap_or_default(), own_names)?;
+        if hosts.next().is_some() {
+            return Err(S3Error::argument("the header Host is repeated"));
         }
-        let raw_path = head.uri.path().to_owned();
-        Ok(S3Request { method: head.method.clone(), path: decoded(&raw_path)?, raw_path, query, headers, from_query })
+        let (method, raw_path) = (head.method.clone(), head.uri.path().to_owned());
+        Ok(S3Request { method, path: decoded(&raw_path)?, raw_path, hosted, query, headers, from_query })
     }
 
     /// Returns the bucket and the key, as they were given. Both may be empty.
     pub(super) fn place(&self) -> (&str, &str) {
-        split(&self.path)
+        match &self.hosted {
+            Some(bucket) => (bucket, self.path.strip_prefix('/').unwrap_or(&self.path)),
+            None => split(&self.path),
+        }
+    }
+
+    /// Returns the path as it was sent, with the bucket first.
+    pub(super) fn raw_place(&self) -> String {
+        self.hosted.as_ref().map_or(String::new(), |bucket| format!("/{bucket}")) + &self.raw_path
     }
 
     pub(super) fn bucket(&self) -> S3Result<Bucket> {
@@ -169,7 +174,7 @@ impl Bucket {
         let is_valid =
             (3..=63).contains(&name.len()) && name.split('.').all(is_label) && name.parse::<Ipv4Addr>().is_err();
         let folder = FileName::from_bytes(format!("{ROOT}{name}/").as_bytes()).ok().filter(|_| is_valid);
-        let why = "the name of a bucket has 3 to 63 small letters, digits, '-' or '.', and stands first in the path";
+        let why = "the name of a bucket has 3 to 63 small letters, digits, '-' or '.'";
         folder.map(Bucket).ok_or_else(|| S3Error::bad("InvalidBucketName", why))
     }
 
@@ -213,7 +218,7 @@ pub(super) mod tests {
         let (method, uri) = line.split_once(' ').unwrap();
         let head = hyper::Request::builder().method(method).uri(uri);
         let head = headers.iter().fold(head, |head, (name, value)| head.header(*name, *value));
-        S3Request::read(&head.body(()).unwrap().into_parts().0)
+        S3Request::read(&head.body(()).unwrap().into_parts().0, &["s3.amazonaws.com".parse().unwrap()])
     }
 
     #[test]

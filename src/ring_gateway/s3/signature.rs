@@ -195,7 +195,7 @@ impl Claim {
         }
         // Clients sign a bucket with or without a slash behind it.
         let (bucket, key) = request.place();
-        let paths = [request.raw_path.clone()].into_iter().chain(key.is_empty().then(|| format!("/{bucket}/")));
+        let paths = [request.raw_place()].into_iter().chain(key.is_empty().then(|| format!("/{bucket}/")));
         Ok(Claim {
             key_name: key_name.into(),
             payload: request.header("x-amz-content-sha256").unwrap_or(UNSIGNED).into(),

@@ -97,12 +97,31 @@ def check_bad_writes_change_nothing(ring: Ring) -> None:
     overlong = {"Objects": [{"Key": "k"}, {"Key": "k" * 2000}]}
     assert code(ring.s3.delete_objects, Bucket="bad", Delete=overlong) == "KeyTooLongError"
     assert read(ring.s3, "bad", "k") == b"old"
-    hosted = signed("DELETE", url, ring.key, headers={"Host": "site.localhost"})
-    assert send("DELETE", url, b"", hosted).status == 400 and read(ring.s3, "bad", "k") == b"old"
+    for name, status in (("site.localhost", 404), ("site.example.com", 400)):
+        hosted = signed("DELETE", url, ring.key, headers={"Host": name})
+        assert send("DELETE", url, b"", hosted).status == status and read(ring.s3, "bad", "k") == b"old"
     # Common clients send these, and they ask for nothing unusual.
     copy = {"x-amz-copy-source": "bad/k", "x-amz-object-annotation-directive": "EXCLUDE"}
     for more in (copy, {"x-amz-metadata-directive": "REPLACE"}, {"x-amz-acl": "bucket-owner-full-control"}):
         assert send("PUT", url + "2", b"", signed("PUT", url + "2", ring.key, headers=more)).status == 200, more
+
+
+def check_a_bucket_can_stand_in_the_host_name(ring: Ring) -> None:
+    address = ring.start_front("--s3-host", "s3.example.com")[1]
+
+    def through(version: str, operation: str, method: str, body: bytes = b"", **place: str) -> bytes:
+        named = client("http://s3.example.com", ring.key, s3={"addressing_style": "virtual"}, signature_version=version)
+        host, path = named.generate_presigned_url(operation, place).removeprefix("http://").split("/", 1)
+        assert host == f"{place['Bucket']}.s3.example.com"
+        answer = send(method, f"http://{address}/{path}", body, {"Host": host})
+        assert answer.status == 200, answer.read()
+        return answer.read()
+
+    through("s3v4", "create_bucket", "PUT", Bucket="hosted")
+    for version in ("s3", "s3v4"):
+        through(version, "put_object", "PUT", version.encode(), Bucket="hosted", Key="other/a b")
+        assert read(ring.s3, "hosted", "other/a b") == version.encode()
+        assert b"other" in through(version, "list_objects", "GET", Bucket="hosted")
 
 
 def check_the_reason_of_an_early_refusal_reaches_the_client(ring: Ring) -> None:
