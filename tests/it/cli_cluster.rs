@@ -1,5 +1,6 @@
 //! `nodewright cluster` on real processes: members, backups, restores and recoveries.
 
+mod busy_backup;
 mod identity;
 mod second_day;
 
@@ -231,38 +232,6 @@ fn a_backup_of_a_ring_becomes_a_new_ring_with_all_copies() {
     nodes.site.until(&format!("cluster add n2 {}", nodes.at(1)), 0, "with a vote");
     drop(servers.remove(0));
     nodes.has_files(1, 4);
-}
-
-#[test]
-fn a_backup_has_the_files_that_are_renamed_meanwhile() {
-    const FILES: usize = 3;
-    let (nodes, _servers) = Nodes::ring(0);
-    let ring = nodewright::ring::Client::new([nodes.ports[0][0].address.to_string()]).timeout(crate::wait::HANG);
-    let text = |number: usize| format!("content of the file {number};");
-    ring.push("a-large-first-file", vec![7; 12 << 20]).expect("stored");
-    // The first file takes the place of one that the backup has read.
-    let new_name = |number: usize| if number == 0 { "a".into() } else { format!("new/{number}") };
-    ["a", "a-changed"].into_iter().for_each(|name| _ = ring.push(name, "earlier").expect("stored"));
-    (0..FILES).for_each(|number| _ = ring.push(&format!("old/{number}"), text(number)).expect("stored"));
-    let mut backup = nodes.site.start(&format!("cluster backup all.nwc {}", nodes.at(1)));
-    // Once the first file is being copied, the names are listed.
-    let partial = nodes.site.0.path(&format!("all.nwc.partial-{}", backup.0.id()));
-    let has_begun = |path| std::fs::metadata(path).is_ok_and(|file| file.len() > 1 << 19);
-    let done = nodes.site.0.path("all.nwc");
-    crate::wait::eventually("the copy has begun", || has_begun(&partial) || has_begun(&done));
-    let signal = |signal| _ = rustix::process::kill_process(rustix::process::Pid::from_child(&backup.0), signal);
-    signal(rustix::process::Signal::STOP);
-    for number in 0..FILES {
-        ring.push(&new_name(number), text(number)).expect("stored");
-        ring.delete(&format!("old/{number}")).expect("deleted");
-    }
-    // No file of this size vanishes.
-    ring.push("a-changed", "content that has moved here").expect("stored");
-    signal(rustix::process::Signal::CONT);
-    assert!(backup.0.wait().expect("it ends").success());
-    let archive = String::from_utf8_lossy(&std::fs::read(nodes.site.0.path("all.nwc")).expect("a file")).into_owned();
-    assert!((0..FILES).all(|number| archive.contains(&text(number))) && archive.contains("has moved here"));
-    nodes.expect("cluster restore all.nwc --dir restored --name n0", 0, "files");
 }
 
 #[test]

@@ -9,14 +9,13 @@
 //! ```
 //!
 //! The order is `H S* (F D*)* E`. Numbers are little-endian. Length and checksum cover the tag and the content.
-//! Files are names and bytes, so a backup does not depend on how a ring stores them. Of two files with one name, the later counts.
+//! Files are names and bytes, so a backup does not depend on how a ring stores them.
 
 use crate::cli::progress::styled_bar;
 use crate::protocol::replicated_log::ImageHead;
 use crate::service::ring::catalog::Labels;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
 
@@ -205,10 +204,6 @@ impl Read for Content<'_> {
 pub(super) struct Verified {
     pub(super) head: Head,
     pub(super) totals: Totals,
-    /// The number of distinct names of files.
-    pub(super) names: u64,
-    /// The numbers, from 0, of the files that a later one of their name replaces.
-    pub(super) replaced: BTreeSet<u64>,
     /// The highest number of copies of a file.
     pub(super) copies: u64,
 }
@@ -217,14 +212,12 @@ pub(super) struct Verified {
 pub(super) fn verify(file: &File, progress: impl Fn(u64)) -> io::Result<Verified> {
     let (mut reader, head) = Reader::open(file)?;
     let (mut found, mut copies) = (Totals::default(), 0);
-    let (mut names, mut replaced) = (BTreeMap::new(), BTreeSet::new());
     found.state_bytes = io::copy(&mut reader.state(), &mut io::sink())?;
     while let Some((file, mut content)) = reader.next_file()? {
         let mut hash = blake3::Hasher::new();
         if io::copy(&mut content, &mut hash)? != file.size || hash.finalize().to_hex().as_str() != file.root {
             return Err(damaged(format!("the file {:?} in it does not have its hash", file.name)));
         }
-        replaced.extend(names.insert(file.name, found.files));
         (found.files, found.file_bytes, copies) =
             (found.files + 1, found.file_bytes + file.size, copies.max(file.copies));
         progress(reader.position());
@@ -233,7 +226,7 @@ pub(super) fn verify(file: &File, progress: impl Fn(u64)) -> io::Result<Verified
     if totals != (Totals { files_missing: totals.files_missing, ..found }) || reader.input.read(&mut [0])? > 0 {
         return Err(damaged("its content does not add up to its totals: use another copy"));
     }
-    Ok(Verified { head, totals, names: names.len() as u64, replaced, copies })
+    Ok(Verified { head, totals, copies })
 }
 
 /// Returns a bar for `total` bytes. It shows only on a terminal, and never with `json`.

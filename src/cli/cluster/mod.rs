@@ -2,6 +2,8 @@
 
 mod archive;
 mod backup;
+mod backup_files;
+mod backup_source;
 mod copies;
 mod folder;
 mod keys;

@@ -70,7 +70,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
 
     let Verified { head, totals, .. } = &backup;
     let age = ago((UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64).saturating_sub(head.made_ms));
-    let (state, files) = (size(totals.state_bytes), counted(backup.names, "file"));
+    let (state, files) = (size(totals.state_bytes), counted(totals.files, "file"));
     let mut text = format!(
         "The backup is intact, and was made {age}: {state} of state, and {files} with {}.",
         size(totals.file_bytes)
@@ -103,7 +103,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         revived = Some(Vec::from_iter(keys.iter().map(super::keys::to_json)));
     }
     let result = json!({
-        "restored": target.is_some(), "made_ms": head.made_ms, "state_bytes": totals.state_bytes, "files": backup.names,
+        "restored": target.is_some(), "made_ms": head.made_ms, "state_bytes": totals.state_bytes, "files": totals.files,
         "file_bytes": totals.file_bytes, "files_missing": totals.files_missing, "keys": revived,
     });
     terminal.report(json, &result, &text);
@@ -162,13 +162,7 @@ fn build(
     terminal.progress_done();
     let ring = Client::new([folder.address()]).timeout(TIMEOUT);
     let bar = progress_bar("restoring files", backup.totals.file_bytes, json);
-    for number in 0.. {
-        let Some((file, content)) = reader.next_file().map_err(unreadable)? else { break };
-        // Its chunks would outlive the log that knows them, and never be collected.
-        if backup.replaced.contains(&number) {
-            io::copy(&mut bar.wrap_read(content), &mut io::sink()).map_err(unreadable)?;
-            continue;
-        }
+    while let Some((file, content)) = reader.next_file().map_err(unreadable)? {
         let options = PushOptions::default().size(file.size);
         let stored = ring.push_labelled(&file.name, bar.wrap_read(content), options, &file.labels);
         if stored.map_err(|why| CliError::failed(format!("{}: {why}", file.name)))?.root != file.root {

@@ -6,8 +6,10 @@ use super::messages::{FileAnswer, FileRequest, LOCAL_TIMEOUT, OwnCopies, RingNod
 use crate::error::CallError;
 use crate::id::NodeId;
 use crate::protocol::replicated_log::Consistency;
-use crate::service::ring::catalog::{self, Answer, Description, File, Labels, Query};
+use crate::service::ring::catalog::{self, Answer, Command, Query};
+use crate::service::ring::manifest::PushId;
 use crate::service::ring::member::{self, CheckOwnCopies, MarkNode, MemberStatus, ReadMemberStatus};
+use crate::service::ring::text::json::JsonRequest;
 use crate::service::ring::text::reply::{ErrorCode, RequestError, RingReply};
 use crate::service::ring::text::{RebalanceRate, RingRequest};
 use bytes::Bytes;
@@ -91,10 +93,6 @@ pub(super) fn answer(node: &Running, request: FileRequest, timeout: Duration) ->
             let (rows, next) = ring.page(RingRequest::ListPage, "", after).map_err(failed)?;
             FileAnswer::Names { files: rows.into_iter().map(|row| (row.name, row.size)).collect(), next }
         }
-        FileRequest::Roots { after } => {
-            let (rows, next) = ring.page(RingRequest::ListPage, "", after).map_err(failed)?;
-            FileAnswer::Rooted { files: rows.into_iter().map(|row| (row.name, row.size, row.root)).collect(), next }
-        }
         FileRequest::Describe { name } => match ring.stat(&name) {
             Ok(stat) if stat.deleted => FileAnswer::Gone,
             Ok(stat) => {
@@ -103,13 +101,17 @@ pub(super) fn answer(node: &Running, request: FileRequest, timeout: Duration) ->
             }
             Err(error) => unread(error)?,
         },
-        FileRequest::Labels { name } => match look_up(node, &name, Consistency::Linearizable, timeout)? {
-            None => FileAnswer::Gone,
-            Some(file) => {
-                let Description { size, root, labels: Labels { tag, attributes }, .. } = file.content.description();
-                FileAnswer::Labelled { size, root, copies: file.copies().into(), tag, attributes }
+        FileRequest::Hold { backup, through } => {
+            match node.call(catalog::proposal(&Command::Hold { backup, through }), timeout) {
+                Err(CallError::Refused(_)) => FileAnswer::Held(false),
+                answer => FileAnswer::Held(catalog::outcome(&answer?.reply).is_ok()),
             }
-        },
+        }
+        FileRequest::ReadExtent { name, push: (incarnation, number), offset } => {
+            let (name, push) = (checked(&name).map_err(|why| failed(why.into()))?, PushId { incarnation, number });
+            let request = JsonRequest::ReadExtent { name, push, offset, length: RANGE_BYTES };
+            ring.all(RingRequest::Json(request), Bytes::new()).map(range).or_else(unread)?
+        }
         FileRequest::Read { name, offset } => {
             let name = checked(&name).map_err(|why| failed(why.into()))?;
             ring.all(RingRequest::Get { offset, length: RANGE_BYTES, name }, Bytes::new()).map(range).or_else(unread)?
@@ -130,13 +132,9 @@ pub(super) fn answer(node: &Running, request: FileRequest, timeout: Duration) ->
 
 /// Returns the copies that a file should have. A restore must not make a present shortfall last.
 fn wanted_copies(node: &Running, name: &str) -> Result<Option<u64>, CallError> {
-    Ok(look_up(node, name, Consistency::Stale, LOCAL_TIMEOUT)?.map(|file| file.copies().into()))
-}
-
-fn look_up(node: &Running, name: &str, level: Consistency, timeout: Duration) -> Result<Option<File>, CallError> {
     let query = Query::File(checked(name).map_err(|why| failed(why.into()))?);
-    match catalog::answer(&node.call(catalog::question(&query, level), timeout)?.reply) {
-        Answer::File(file) => Ok(file),
+    match catalog::answer(&node.call(catalog::question(&query, Consistency::Stale), LOCAL_TIMEOUT)?.reply) {
+        Answer::File(file) => Ok(file.map(|file| file.copies().into())),
         _ => Err(CallError::Failed("the catalog answers another question".into())),
     }
 }

@@ -1,6 +1,6 @@
 //! The requests of `nodewright cluster`, and their answers, in postcard. Variants are only appended.
 
-use crate::id::NodeId;
+use crate::id::{Incarnation, NodeId};
 use crate::protocol::access_keys::KeyChange;
 use crate::protocol::replicated_log::ImageHead;
 use bytes::Bytes;
@@ -86,13 +86,16 @@ pub enum FileRequest {
     },
     /// Reads the progress of the rebalance, after starting (`true`) or stopping it.
     Spread(Option<bool>),
-    /// As `Describe`, with the labels.
-    Labels {
+    /// As `Read`, within one extent of a file. The push is given by its entry node and its number.
+    ReadExtent {
         name: String,
+        push: (Incarnation, u64),
+        offset: u64,
     },
-    /// As `List`, with the hashes.
-    Roots {
-        after: Vec<u8>,
+    /// Keeps the contents up to a version for a backup, or ends that.
+    Hold {
+        backup: u64,
+        through: Option<u64>,
     },
 }
 
@@ -120,19 +123,8 @@ pub enum FileAnswer {
         moved: u64,
         left: u64,
     },
-    /// As `File`, with the tag and the attributes.
-    Labelled {
-        size: u64,
-        root: String,
-        copies: u64,
-        tag: Option<String>,
-        attributes: std::collections::BTreeMap<String, String>,
-    },
-    /// As `Names`, with the hash behind each size.
-    Rooted {
-        files: Vec<(String, u64, String)>,
-        next: Option<Vec<u8>>,
-    },
+    /// Whether the log has taken the hold. Below level 3, it cannot.
+    Held(bool),
 }
 
 /// A node in the ring's record.

@@ -175,7 +175,7 @@ pub use outcomes::{KEY_BYTES_MAX, KEYS_MAX, NumberedKeys};
 pub use pieces::Pieces;
 pub use rivals::{ClusterFence, FENCE};
 pub use signal::Timer;
-pub use state_image::{ImageHead, StateImage};
+pub use state_image::{ImageHead, ImageReader, StateImage};
 pub use state_machine::{LogId, MachineReader, QueryOutcome, SnapshotWork, StateMachine, read_items};
 pub use visit::Visit;
 

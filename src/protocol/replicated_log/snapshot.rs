@@ -104,7 +104,11 @@ enum Expected {
 impl Decoder {
     /// Returns a decoder that reads the content for the machines of `config`.
     pub(super) fn new(config: &Config) -> Self {
-        Decoder { content: Some(StateReader::new(config)), ..Decoder::default() }
+        Decoder::with(StateReader::new(config))
+    }
+
+    pub(super) fn with(content: StateReader) -> Self {
+        Decoder { content: Some(content), ..Decoder::default() }
     }
 
     /// Reads the next bytes.

@@ -138,6 +138,23 @@ impl SnapshotContent {
     pub(super) fn whole(&self) -> Option<Bytes> {
         self.readers.is_empty().then(|| self.bytes.clone())
     }
+
+    /// Returns the machine of one channel at `index`. `empty` has had no command.
+    pub(super) fn into_machine(
+        self,
+        channel: Kind,
+        index: u64,
+        mut empty: Box<dyn StateMachine>,
+    ) -> Result<Box<dyn StateMachine>, String> {
+        if let Some((_, reader)) = self.readers.into_iter().find(|(tag, _)| *tag == channel) {
+            return Ok(reader.map_err(|why| unreadable(&why))?.finish(index));
+        }
+        let sections = head_length(&self.bytes).and_then(|at| sections(&self.bytes[at..]));
+        if let Some(section) = sections.ok_or_else(|| unreadable("its sections"))?.get(&channel) {
+            empty.restore(index, section).map_err(|why| unreadable(&why))?;
+        }
+        Ok(empty)
+    }
 }
 
 impl From<Bytes> for SnapshotContent {

@@ -1,15 +1,18 @@
 //! A copy of the replicated state for a backup, and the directory that a [`NewGroup`](super::NewGroup) starts from.
 
+use super::config::Config;
 use super::folder_marks::{write_format, write_limits};
 use super::identity::{IDENTITY, write_identity};
 use super::level::Limits;
 use super::load_directory::snapshot_name;
 use super::pieces::Pieces;
-use super::snapshot::Encoder;
+use super::snapshot::{Decoder, Encoder};
 use super::snapshot_meta::SnapshotMeta;
 use super::state::ReplicatedState;
+use super::state_machine::StateMachine;
+use super::state_reader::StateReader;
 use crate::component::DiskOp;
-use crate::id::NodeId;
+use crate::id::{Kind, NodeId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +49,35 @@ impl StateImage {
         let state = (self.encode)();
         let (bytes, mut encoder) = (state.len() as u64, Encoder::new(&self.meta, state));
         (self.head, bytes, std::iter::from_fn(move || encoder.next_part(part_bytes)))
+    }
+}
+
+/// Builds one state machine from the bytes of a [`StateImage`], without memory for the others.
+pub struct ImageReader {
+    decoder: Decoder,
+    channel: Kind,
+    empty: Box<dyn StateMachine>,
+}
+
+impl ImageReader {
+    /// `make` returns the machine of `channel` before its first command.
+    pub fn new(channel: Kind, make: fn() -> Box<dyn StateMachine>) -> Self {
+        let decoder = Decoder::with(StateReader::selecting(&Config::default().machine(channel, make)));
+        ImageReader { decoder, channel, empty: make() }
+    }
+
+    /// Reads the next bytes.
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.decoder.push(bytes);
+    }
+
+    /// Returns the machine.
+    ///
+    /// # Errors
+    /// The bytes are incomplete, damaged, or of a newer version.
+    pub fn finish(self) -> Result<Box<dyn StateMachine>, String> {
+        let (meta, content) = self.decoder.finish().ok_or("the copy of the state is incomplete or damaged")?;
+        content.into_machine(self.channel, meta.index, self.empty)
     }
 }
 

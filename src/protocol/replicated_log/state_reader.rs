@@ -26,6 +26,8 @@ pub(super) struct StateReader {
     place: Place,
     readers: Vec<SectionReader>,
     length: u64,
+    /// Whether a long section without a reader is dropped.
+    drops_others: bool,
 }
 
 #[derive(Default)]
@@ -47,6 +49,11 @@ enum Place {
 impl StateReader {
     pub(super) fn new(config: &Config) -> Self {
         StateReader { config: config.clone(), ..StateReader::default() }
+    }
+
+    /// As [`StateReader::new`], for a caller that needs only the machines of `config`.
+    pub(super) fn selecting(config: &Config) -> Self {
+        StateReader { drops_others: true, ..StateReader::new(config) }
     }
 
     /// Reads the next bytes of the content.
@@ -92,13 +99,14 @@ impl StateReader {
                 let (tag, tag_bytes) = take_head::<Kind>(&section[prefix..])?;
                 let is_long = is_current && length > (self.config.snapshot_bytes / 8).max(tag_bytes as u64);
                 let machine = self.config.machines.get(&tag).filter(|_| is_long);
-                let Some(reader) = machine.and_then(|make| make().reader()) else {
+                let dropped = || (is_long && self.drops_others).then(|| Err("it was dropped".into()));
+                let Some(reader) = machine.and_then(|make| make().reader()).map(Ok).or_else(dropped) else {
                     let offset = offset.checked_add(end_of_item(section)?)?;
                     self.place = Place::Before { offset, is_current: is_current || tag == OUTCOMES };
                     return Some(());
                 };
                 let arrived = self.kept.split_off(offset);
-                self.readers.push((tag, Ok(reader)));
+                self.readers.push((tag, reader));
                 self.place = Place::Inside { left: length - tag_bytes as u64, unread: Vec::new() };
                 let rest = self.feed(&arrived[prefix + tag_bytes..]);
                 self.kept.extend_from_slice(rest);

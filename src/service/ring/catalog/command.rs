@@ -137,6 +137,12 @@ pub enum Command {
     },
     /// Needs level 3.
     Barrier(Barrier),
+    /// Keeps the extents of all contents up to the version `through` for a backup, also if their files change. The hold
+    /// ends after five minutes unless it is repeated, or at once without a version. Needs level 3.
+    Hold {
+        backup: u64,
+        through: Option<u64>,
+    },
 }
 
 impl Command {
@@ -160,7 +166,7 @@ impl Command {
     }
 
     pub fn needs_level_3(&self) -> bool {
-        use Command::{Barrier, CompleteIn, DeleteFolder, Guarded, SetLabels, StoreIn, Undelete};
+        use Command::{Barrier, CompleteIn, DeleteFolder, Guarded, Hold, SetLabels, StoreIn, Undelete};
         matches!(
             self,
             Undelete { .. }
@@ -170,6 +176,7 @@ impl Command {
                 | SetLabels { .. }
                 | Guarded { .. }
                 | Barrier(_)
+                | Hold { .. }
         )
     }
 }

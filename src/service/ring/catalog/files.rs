@@ -1,12 +1,13 @@
 //! The contents of each name: the current one, and up to two that an undo can bring back.
 //!
 //! Older contents have a table of their own, so a page of the list costs the same however many files were deleted.
-//! Each change returns the contents that are gone for good; the caller removes their extents.
+//! Each change returns the contents that no name has any more; the caller passes them to [`Files::release`].
 
 use super::command::{Refusal, Target};
 use super::content::{Content, Labels};
 use super::query::{ListEntry, ListQuery, Totals};
-use super::table::{Rows, Table, numbered_key};
+use super::table::{Rows, Table, numbered_key, push_key};
+use crate::service::ring::manifest::PushId;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::ExpectedVersion;
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,10 @@ pub(super) enum Displaced {
     Repeated,
     /// No content: its version is that of a change which has left no other trace. From level 3 on.
     Traced,
+    /// No content: a backup needs all contents up to its version. From level 3 on.
+    Hold,
+    /// A content that a backup needs, under its first push. The row gets the pushes when no other row has them.
+    Held,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -245,7 +250,40 @@ impl Files {
     }
 
     fn take_current(&mut self, name: &FileName) -> Option<Content> {
-        self.current.remove(key(name)).inspect(|content| self.totals.remove(content.size))
+        let content = self.current.remove(key(name))?;
+        self.totals.remove(content.size);
+        // Only now is the version known under which a backup has seen the content: a deletion gives it another one.
+        if let Some((first, until)) = content.pushes.first().zip(self.held_until(content.version))
+            && !self.older.contains(&older_key(&push_key(*first), Displaced::Held))
+        {
+            let mark = Content { version: content.version, ..Content::default() };
+            self.keep_under(&push_key(*first), Displaced::Held, mark, Some(until));
+        }
+        Some(content)
+    }
+
+    /// Holds the contents up to a version for a backup `until` that time. Without a time, its hold ends.
+    pub(super) fn hold(&mut self, backup: u64, through: u64, until: Option<u64>) {
+        let row = Content { version: through, ..Content::default() };
+        self.keep_under(&backup.to_be_bytes(), Displaced::Hold, row, until);
+    }
+
+    /// Returns the end of the last hold that covers this version.
+    fn held_until(&self, version: u64) -> Option<u64> {
+        let holds = self.older.below(&[Displaced::Hold as u8]).map(|(_, hold)| hold);
+        holds.filter(|hold| version <= hold.content.version).map(|hold| hold.until).max()
+    }
+
+    /// Returns the pushes of a content that no name has any more, unless a backup needs them.
+    pub(super) fn release(&mut self, gone: Content) -> Vec<PushId> {
+        let Some(key) = gone.pushes.first().map(|first| older_key(&push_key(*first), Displaced::Held)) else {
+            return Vec::new();
+        };
+        let Some(mut held) = self.older.get(&key) else { return gone.pushes };
+        debug_assert!(held.content.pushes.is_empty(), "a content is gone only once");
+        held.content.pushes = gone.pushes;
+        self.older.insert(&key, &held);
+        Vec::new()
     }
 
     fn take_older(&mut self, name: &[u8], how: Displaced) -> Option<Content> {
@@ -258,11 +296,18 @@ impl Files {
         self.deadlines.rows().len() > 0
     }
 
-    /// Removes one content whose undo time has ended.
-    pub(super) fn take_due(&mut self, clock: u64) -> Option<Content> {
+    /// Ends one row whose time is over. Returns the pushes that nothing needs any more.
+    pub(super) fn take_due(&mut self, clock: u64) -> Option<Vec<PushId>> {
         let (key, (_, how)) = self.deadlines.after(&[]).next().filter(|(_, (until, _))| *until <= clock)?;
         let name = key.get(NAME_AT..)?.to_vec();
-        self.take_older(&name, how)
+        let content = self.take_older(&name, how)?;
+        Some(match self.held_until(content.version).filter(|until| how == Displaced::Held && *until > clock) {
+            Some(until) => {
+                self.keep_under(&name, how, content, Some(until));
+                Vec::new()
+            }
+            None => self.release(content),
+        })
     }
 
     /// Iterates over the deleted files of a list.

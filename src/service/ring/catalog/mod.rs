@@ -41,7 +41,8 @@
 //! - Commands need no idempotency key. A push is stored at most once, because its `Store` ends it.
 //! - A client's command is [guarded](Command::Guarded), so that it cannot arrive behind the client's next one and undo that.
 //! - Extents are apart from contents. A move or a verdict then costs the same in a file of 10,000 extents.
-//! - Clocks end only the time for undo, and idle uploads. No clock costs the current content of a file.
+//! - A backup [holds](Command::Hold) the contents of its moment. Their extents stay, so repairs and drains cover them.
+//! - Clocks end only the time for undo, holds, and idle uploads. No clock costs the current content of a file.
 
 mod state;
 

@@ -45,6 +45,9 @@ const UNDO_LEVEL: u8 = 3;
 /// For so many milliseconds, a guard also sees a change that leaves no version.
 const TRACE_MS: u64 = 600_000;
 
+/// A [`Command::Hold`] lasts so many milliseconds.
+const HOLD_MS: u64 = 300_000;
+
 /// A node repeats a refused write within so many milliseconds. A file whose time is further ahead had a wrong clock.
 const REPETITION_MS: u64 = 5000;
 
@@ -215,6 +218,9 @@ impl Catalog {
             Command::Barrier(Barrier { place, stops_new }) => {
                 check(place.is_empty() || FileName::from_bytes(place.as_bytes()).is_ok(), Refusal::Invalid)?;
                 self.trace(&barrier_key(&place, stops_new), at);
+            }
+            Command::Hold { backup, through } => {
+                self.files.hold(backup, through.unwrap_or(0), through.and(self.until(HOLD_MS)));
             }
             Command::Restore { name, file } => return self.restore_file(at, name, file),
             Command::BeginUpload { id, name, labels, follows_push } => {
@@ -418,7 +424,10 @@ impl Catalog {
     }
 
     fn file_changed(&mut self, at: u64, name: FileName, version: u64, gone: Vec<Content>) -> Outcome {
-        self.remove_extents(at, gone.into_iter().flat_map(|content| content.pushes));
+        for content in gone {
+            let pushes = self.files.release(content);
+            self.remove_extents(at, pushes);
+        }
         self.touch(at, &name);
         Outcome::Version(version)
     }
@@ -465,7 +474,7 @@ impl Catalog {
         let mut expired = 0;
         while expired < STEP_MAX {
             let pushes = match (self.files.take_due(self.head.clock), self.uploads.due(self.head.clock)) {
-                (Some(content), _) => content.pushes,
+                (Some(pushes), _) => pushes,
                 (None, Some(upload)) => self.uploads.remove(upload),
                 (None, None) => return,
             };

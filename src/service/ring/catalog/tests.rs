@@ -790,3 +790,75 @@ fn a_version_ahead_of_the_log_is_no_recent_change() {
     assert_eq!(ring.apply(guarded(seen, &delete("a"))), Ok(Outcome::Version(1001)));
     assert_eq!(ring.apply(guarded(seen, &undo("a"))), Err(Refusal::Overtaken(seen + 1)));
 }
+
+#[test]
+fn a_hold_keeps_the_contents_of_its_moment_and_no_later_ones() {
+    let mut ring = Ring::new();
+    ring.catalog.set_level(3);
+    let old = ["deleted", "replaced", "undone", "kept"].map(|name| ring.store(name, 1).push);
+    let hold = Command::Hold { backup: 7, through: Some(ring.index) };
+    ring.apply(hold.clone()).unwrap();
+    for command in [delete("deleted"), delete("undone"), undo("undone"), delete("undone")] {
+        ring.apply(command).unwrap();
+    }
+    let new = [2, 3, 4].map(|size| ring.store("replaced", size).push);
+    let is_kept = |ring: &Ring, push| ring.verdict(1, push) == Verdict::Needed;
+    for _ in 0..4 {
+        ring.pass(200);
+        ring.apply(hold.clone()).unwrap();
+        assert_eq!(old.map(|push| is_kept(&ring, push)), [true; 4]);
+        assert_eq!(new.map(|push| is_kept(&ring, push)), [false, false, true]);
+    }
+    assert_eq!(ring.apply(undo("deleted")), Err(Refusal::NothingBefore));
+    // The end of another backup changes nothing.
+    ring.apply(Command::Hold { backup: 8, through: None }).unwrap();
+    ring.pass(250);
+    assert!(is_kept(&ring, old[0]));
+    ring.pass(100);
+    assert_eq!(old.map(|push| is_kept(&ring, push)), [false, false, false, true]);
+    assert_eq!((ring.overview().clock, ring.overview().chunks[&NodeId(1)].count), (None, 2));
+}
+
+#[test]
+fn the_end_of_a_hold_takes_no_content_that_a_name_still_has() {
+    let mut ring = Ring::new();
+    ring.catalog.set_level(3);
+    let pushes = ["back", "deleted"].map(|name| ring.store(name, 1).push);
+    ring.apply(Command::Hold { backup: 7, through: Some(u64::MAX) }).unwrap();
+    let for_long = Command::Delete { name: name("deleted"), expected: None, undo_ms: 1_000_000 };
+    for command in [delete("back"), undo("back"), for_long, Command::Hold { backup: 7, through: None }] {
+        ring.apply(command).unwrap();
+    }
+    ring.pass(400);
+    assert_eq!(pushes.map(|push| ring.verdict(1, push)), [Verdict::Needed, Verdict::Needed]);
+    ring.pass(700);
+    assert_eq!(pushes.map(|push| ring.verdict(1, push)), [Verdict::Needed, Verdict::Garbage]);
+}
+
+#[test]
+fn overlapping_holds_keep_their_moments_and_leave_nothing_behind() {
+    for seed in 0..4 {
+        let (mut ring, mut random, mut uploads) = (Ring::new(), fastrand::Rng::with_seed(seed), Vec::new());
+        ring.catalog.set_level(3);
+        // The version and the pushes of each backup's moment.
+        let mut moments: [(u64, Vec<PushId>); 2] = Default::default();
+        for round in 0..12 {
+            let files = ring.list("", "", 1000).into_iter().filter_map(|name| ring.file(&name));
+            moments[round % 2] = (ring.index, files.flat_map(|file| file.content.pushes).collect());
+            for _ in 0..2 {
+                for (backup, (through, _)) in (0..).zip(&moments) {
+                    ring.apply(Command::Hold { backup, through: Some(*through) }).unwrap();
+                }
+                (0..150).for_each(|_| random_step(&mut ring, &mut random, &mut uploads));
+                ring.pass(200);
+            }
+            let is_kept = |push: &PushId| matches!(ring.ask(Query::Extent(*push)), Answer::Extent(Some(_), _));
+            assert!(moments.iter().flat_map(|(_, pushes)| pushes).all(is_kept), "{seed} {round}");
+        }
+        ring.list("", "", 1000).iter().for_each(|name| _ = ring.apply(delete(name)).unwrap());
+        uploads.iter().for_each(|(id, _)| _ = ring.apply(Command::AbortUpload(*id)));
+        ring.pass(110);
+        let Overview { bytes, chunks, clock, .. } = ring.overview();
+        assert_eq!((bytes, chunks, clock), (0, BTreeMap::new(), None));
+    }
+}

@@ -181,6 +181,9 @@ impl Machines {
             RingRequest::Json(JsonRequest::Read { name, offset, length }) => {
                 self.pulls.begin(id, name, RingView::Described(offset, length), env)
             }
+            RingRequest::Json(JsonRequest::ReadExtent { name, push, offset, length }) => {
+                self.pulls.begin(id, name, RingView::Extent(push, offset, length), env)
+            }
             RingRequest::Json(request) => self.json_commands.begin(id, request, env),
             RingRequest::Pull(name) => self.pulls.begin(id, name, RingView::Whole, env),
             RingRequest::Get { offset, length, name } => {

@@ -37,7 +37,10 @@ impl JsonCommands {
                 return env.propose(&Command::DeleteFolder { name, undo_ms: env.undo_ms() }, Asker::FileCommand(id));
             }
             JsonRequest::Barrier(barrier) => return env.propose(&Command::Barrier(barrier), Asker::FileCommand(id)),
-            JsonRequest::Read { .. } | JsonRequest::BeginUpload { .. } | JsonRequest::CompleteUpload(_) => {
+            JsonRequest::Read { .. }
+            | JsonRequest::ReadExtent { .. }
+            | JsonRequest::BeginUpload { .. }
+            | JsonRequest::CompleteUpload(_) => {
                 return debug_assert!(false, "the component gives {request:?} to another machine");
             }
         };

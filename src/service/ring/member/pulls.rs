@@ -8,7 +8,7 @@ use super::signal::{Asked, Asker, ClientId, Found, Heard, Host};
 use super::sources;
 use super::view::RingView;
 use crate::id::NodeId;
-use crate::service::ring::catalog::{Answer, Extent, File, Query};
+use crate::service::ring::catalog::{Answer, Content, Extent, File, Query};
 use crate::service::ring::manifest::PushId;
 use crate::service::ring::name::FileName;
 use crate::service::ring::part_layout::BLOCK_BYTES;
@@ -151,11 +151,16 @@ fn with_own_copies(extent: &Extent, me: NodeId) -> Extent {
     extent
 }
 
+fn as_file(extent: Extent) -> File {
+    let content = Content { size: extent.layout.size(), pushes: vec![extent.push], ..Content::default() };
+    File { content, extents: vec![extent] }
+}
+
 impl Download {
     fn new(name: FileName, view: RingView, assembly: Option<Box<Assembly>>) -> Self {
         Download {
             // The older verbs ask all holders, and so notice missing copies.
-            trusts_own_copies: matches!(view, RingView::Described(..) | RingView::Parts),
+            trusts_own_copies: matches!(view, RingView::Described(..) | RingView::Extent(..) | RingView::Parts),
             name,
             view,
             file: None,
@@ -170,13 +175,20 @@ impl Download {
     }
 
     fn look_up(&self, id: ClientId, env: &mut Env<'_, '_, impl Host>) {
-        let query = self.assembly.as_ref().map_or_else(|| Query::File(self.name.clone()), |it| it.query());
+        let query = match (&self.assembly, &self.view) {
+            (Some(assembly), _) => assembly.query(),
+            (_, RingView::Extent(push, ..)) => Query::Extent(*push),
+            _ => Query::File(self.name.clone()),
+        };
         env.query_for(id, query, Asker::Pull(id, None));
     }
 
     fn found(&mut self, id: ClientId, found: Found, env: &Env<'_, '_, impl Host>) -> Result<(), End> {
         let file = match found {
             Some((Answer::File(file), _)) => file.ok_or_else(|| self.view.not_found(&self.name)),
+            Some((Answer::Extent(found, _), _)) => {
+                found.map(|(_, extent)| as_file(extent)).ok_or_else(|| self.view.not_found(&self.name))
+            }
             _ => Err(env.unread(id)),
         };
         let file = match (self.lost.take(), file, &self.file) {

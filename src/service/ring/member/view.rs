@@ -1,6 +1,7 @@
 //! The reply formats of the commands that read files.
 
 use crate::service::ring::catalog::{File, Refusal};
+use crate::service::ring::manifest::PushId;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::ChunkName;
 use crate::service::ring::text::client_replies::RangeHeader;
@@ -17,6 +18,8 @@ pub(super) enum RingView {
     Range(u64, u64),
     /// As `Range`, with the file's description in the header.
     Described(u64, u64),
+    /// Offset and length within the extent of a push, without a header.
+    Extent(PushId, u64, u64),
     /// The chosen parts of an upload. No client reads them.
     Parts,
     /// `FILE GET-CHUNK`, `FILE GET-BACKUP-CHUNK`: one part, after a line with its size.
@@ -31,12 +34,14 @@ impl RingView {
         let (size, parts) = (file.content.size, u16::try_from(file.parts().count()).unwrap_or(0));
         match self {
             RingView::Whole | RingView::Parts => Ok((0, size)),
-            RingView::Range(offset, _) | RingView::Described(offset, _) if *offset > size => {
+            RingView::Range(offset, _) | RingView::Described(offset, _) | RingView::Extent(_, offset, _)
+                if *offset > size =>
+            {
                 Err(error_with_code(ErrorCode::Range, &format!("the file has {size} bytes")))
             }
-            RingView::Range(offset, length) | RingView::Described(offset, length) => {
-                Ok((*offset, (*length).min(size - offset)))
-            }
+            RingView::Range(offset, length)
+            | RingView::Described(offset, length)
+            | RingView::Extent(_, offset, length) => Ok((*offset, (*length).min(size - offset))),
             RingView::Chunk(chunk) | RingView::CountedChunk(chunk)
                 if (1..=parts).contains(&chunk.part) && chunk.parts == parts =>
             {
@@ -56,7 +61,7 @@ impl RingView {
     /// Returns the header of `length` bytes; `next` is the address of the next node.
     pub(super) fn header(&self, length: u64, file: &File, next: &str) -> Option<RingReply> {
         match self {
-            RingView::Whole | RingView::Parts => None,
+            RingView::Whole | RingView::Parts | RingView::Extent(..) => None,
             RingView::Described(..) => {
                 let range = RangeHeader::of(length, file).to_string();
                 Some(format!("{} {}\n", range.trim_end(), to_json(&file.content.description())).into())
@@ -69,7 +74,7 @@ impl RingView {
 
     pub(super) fn not_found(&self, name: &FileName) -> RequestError {
         match self {
-            RingView::Range(..) => error_with_code(ErrorCode::NotFound, name.as_str()),
+            RingView::Range(..) | RingView::Extent(..) => error_with_code(ErrorCode::NotFound, name.as_str()),
             RingView::Described(..) => reply::not_found(),
             RingView::Parts => reply::refused(&Refusal::Outdated),
             _ => error("file not found"),

@@ -56,6 +56,10 @@ pub enum JsonRequest {
     CompleteUpload(Box<UploadEnd>),
     /// Stops the held-up writes of a file, or of all files in a folder. Nothing follows `OK`.
     Barrier(Barrier),
+    /// Only the bytes of a range of one extent, also of a content that is not current. No client can send this: a key
+    /// for a name must not read what was deleted there.
+    #[serde(skip_deserializing)]
+    ReadExtent { name: FileName, push: PushId, offset: u64, length: u64 },
 }
 
 /// Makes a file of some parts of an upload.
@@ -110,6 +114,7 @@ impl JsonRequest {
         match self {
             Describe(name) | DeleteFolder(name) | Read { name, .. } | Relabel { name, .. } => Some(name),
             BeginUpload { name, .. } | AbortUpload { name, .. } | Parts { name, .. } => Some(name),
+            ReadExtent { name, .. } => Some(name),
             CompleteUpload(end) => Some(&end.name),
             List { .. } | Uploads { .. } | Barrier(_) => None,
         }
@@ -126,7 +131,7 @@ impl JsonRequest {
 
     pub(crate) fn only_reads(&self) -> bool {
         use JsonRequest::*;
-        matches!(self, Describe(_) | Read { .. } | List { .. } | Parts { .. } | Uploads { .. })
+        matches!(self, Describe(_) | Read { .. } | ReadExtent { .. } | List { .. } | Parts { .. } | Uploads { .. })
     }
 }
 
