@@ -52,6 +52,9 @@ pub(super) struct Totals {
     pub(super) file_bytes: u64,
     /// The number of files that could not be read, and are not in the backup.
     pub(super) files_missing: u64,
+    /// The number of files with a later content than that of the backup's moment.
+    #[serde(default)]
+    pub(super) files_newer: u64,
 }
 
 /// Writes a backup.
@@ -223,7 +226,9 @@ pub(super) fn verify(file: &File, progress: impl Fn(u64)) -> io::Result<Verified
         progress(reader.position());
     }
     let totals: Totals = reader.parse(b'E')?;
-    if totals != (Totals { files_missing: totals.files_missing, ..found }) || reader.input.read(&mut [0])? > 0 {
+    if totals != (Totals { files_missing: totals.files_missing, files_newer: totals.files_newer, ..found })
+        || reader.input.read(&mut [0])? > 0
+    {
         return Err(damaged("its content does not add up to its totals: use another copy"));
     }
     Ok(Verified { head, totals, copies })
@@ -254,7 +259,9 @@ mod tests {
                 writer.drop_from(position).expect("a file");
             }
         }
-        writer.finish(&Totals { state_bytes: 5, files: 2, file_bytes: 5, files_missing: 1 }).expect("room");
+        writer
+            .finish(&Totals { state_bytes: 5, files: 2, file_bytes: 5, files_missing: 1, files_newer: 0 })
+            .expect("room");
     }
 
     #[test]

@@ -100,7 +100,8 @@ impl<'a> FileCopier<'a> {
         })?;
         self.source.hold_through(newest);
         each_file(catalog, |name, file| self.copy(name.as_str(), file))?;
-        Ok((Totals { files_missing: self.gaps.missing.len() as u64, ..self.totals }, self.gaps))
+        let (files_missing, files_newer) = (self.gaps.missing.len() as u64, self.gaps.newer.len() as u64);
+        Ok((Totals { files_missing, files_newer, ..self.totals }, self.gaps))
     }
 
     fn copy(&mut self, name: &str, file: &File) -> Result<(), Stop> {

@@ -77,7 +77,12 @@ impl Source {
         let (request, mut until) = (ClusterRequest::Files(request), None);
         while self.knows_extents || !needs_extents {
             self.renew();
-            match self.remote.ask_if_known(&request) {
+            let answer = match self.remote.ask_if_known(&request) {
+                // A node that was removed or cut off says this of each file.
+                Ok(Some(answer @ FileAnswer::Unreadable(_))) => self.remote.confirmed_members().map(|_| Some(answer)),
+                answer => answer,
+            };
+            match answer {
                 Ok(None) if needs_extents => self.knows_extents = false,
                 Err(_) if Instant::now() < *until.get_or_insert_with(|| Instant::now() + SEARCH_MAX) => {
                     self.reconnect()

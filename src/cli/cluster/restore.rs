@@ -78,6 +78,12 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     if totals.files_missing > 0 {
         text += &format!("\nIt lacks {} that could not be read.", counted(totals.files_missing, "file"));
     }
+    if totals.files_newer > 0 {
+        text += &format!(
+            "\nIt has a later content of {}, so it is not of one moment.",
+            counted(totals.files_newer, "file")
+        );
+    }
     let mut revived = None;
     if let Some((dir, name)) = target {
         let unfinished = dir.join(UNFINISHED_RESTORE);
@@ -104,7 +110,8 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     }
     let result = json!({
         "restored": target.is_some(), "made_ms": head.made_ms, "state_bytes": totals.state_bytes, "files": totals.files,
-        "file_bytes": totals.file_bytes, "files_missing": totals.files_missing, "keys": revived,
+        "file_bytes": totals.file_bytes, "files_missing": totals.files_missing, "files_newer": totals.files_newer,
+        "keys": revived,
     });
     terminal.report(json, &result, &text);
     Ok(())

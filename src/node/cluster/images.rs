@@ -28,7 +28,8 @@ impl Images {
         }
         let (visit, image) = Visit::image();
         let (head, bytes, parts) = image.take(node.call(visit, timeout))?.encode(PART_BYTES);
-        let (sender, receiver) = flume::bounded(1);
+        // Without a buffer, the producer lives until the reader has its last part.
+        let (sender, receiver) = flume::bounded(0);
         let produce = move || _ = parts.chain([Bytes::new()]).try_for_each(|part| sender.send_timeout(part, IDLE_MAX));
         let thread = std::thread::Builder::new().name("nw-backup".into());
         thread.spawn(produce).map_err(|error| CallError::Refused(error.to_string()))?;

@@ -287,6 +287,13 @@ impl Pull {
         }
     }
 
+    /// Handles a fetch from a node that has deleted the part since its report.
+    pub(crate) fn vanished(&mut self, fetch: Fetch) {
+        if self.slot(fetch).is_some() {
+            self.drop_source(fetch.part, fetch.node, CopyFault::Missing);
+        }
+    }
+
     /// Returns whether blocks have arrived or are under way.
     pub(crate) fn holds_blocks(&self) -> bool {
         self.ahead.iter().any(|slot| slot.asked.is_some() || slot.bytes.is_some())

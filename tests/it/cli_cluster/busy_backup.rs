@@ -53,6 +53,15 @@ fn a_backup_has_the_files_of_one_moment_and_outlives_its_node() {
 }
 
 #[test]
+fn a_backup_leaves_a_node_that_is_removed_meanwhile() {
+    let (nodes, _servers) = Nodes::ring(0);
+    let mut backup = suspended_backup(&nodes);
+    nodes.site.until(&format!("cluster remove n1 {}", nodes.at(0)), 0, "n1 is removed");
+    let _ = kill_process(Pid::from_child(&backup.0), Signal::CONT);
+    assert!(backup.0.wait().expect("it ends").success());
+}
+
+#[test]
 fn a_backup_through_a_node_without_a_ring_names_the_files_that_it_lacks() {
     let (nodes, _servers) = Nodes::ring(2);
     let mut node = nodewright::Node::new("plain", 0, 1);

@@ -159,6 +159,7 @@ fn it_ends_while_clients_go_on_writing() {
     text(&mut world, NodeIndex(0), &format!("NODE REBALANCE {}\n", SIZE / 10));
     let is_done = |number: usize| {
         push(&mut world, &format!("new{number}"), &vec![7; random.usize(1..200_000)]);
+        push(&mut world, "replaced", &vec![number as u8; 50_000]);
         world.run_for(millis(50));
         text(&mut world, NodeIndex(0), "NODE REBALANCE status\n").starts_with("OK state=done ")
     };

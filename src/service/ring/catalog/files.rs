@@ -85,6 +85,15 @@ fn places_of(name: &str) -> impl Iterator<Item = &str> {
     ["", name].into_iter().chain(name.match_indices('/').map(|(at, _)| &name[..=at]))
 }
 
+/// Returns the row of a hold that has begun at the index `begun`, or of a content for which that is the newest hold.
+fn hold_row(version: u64, begun: u64) -> Content {
+    Content { version, size: begun, ..Content::default() }
+}
+
+fn begun_of(hold_row: &Content) -> u64 {
+    hold_row.size
+}
+
 fn older_key(name: &[u8], how: Displaced) -> Vec<u8> {
     [&[how as u8], name].concat()
 }
@@ -253,25 +262,26 @@ impl Files {
         let content = self.current.remove(key(name))?;
         self.totals.remove(content.size);
         // Only now is the version known under which a backup has seen the content: a deletion gives it another one.
-        if let Some((first, until)) = content.pushes.first().zip(self.held_until(content.version))
-            && !self.older.contains(&older_key(&push_key(*first), Displaced::Held))
-        {
-            let mark = Content { version: content.version, ..Content::default() };
-            self.keep_under(&push_key(*first), Displaced::Held, mark, Some(until));
+        if let Some((first, (until, begun))) = content.pushes.first().zip(self.held(content.version, u64::MAX)) {
+            // After an undo, an earlier backup may still need the content under its first version.
+            let version = self.take_older(&push_key(*first), Displaced::Held).map_or(content.version, |it| it.version);
+            self.keep_under(&push_key(*first), Displaced::Held, hold_row(version, begun), Some(until));
         }
         Some(content)
     }
 
     /// Holds the contents up to a version for a backup `until` that time. Without a time, its hold ends.
-    pub(super) fn hold(&mut self, backup: u64, through: u64, until: Option<u64>) {
-        let row = Content { version: through, ..Content::default() };
-        self.keep_under(&backup.to_be_bytes(), Displaced::Hold, row, until);
+    pub(super) fn hold(&mut self, at: u64, backup: u64, through: u64, until: Option<u64>) {
+        let key = backup.to_be_bytes();
+        let begun = self.take_older(&key, Displaced::Hold).map_or(at, |row| begun_of(&row));
+        self.keep_under(&key, Displaced::Hold, hold_row(through, begun), until);
     }
 
-    /// Returns the end of the last hold that covers this version.
-    fn held_until(&self, version: u64) -> Option<u64> {
+    /// Returns the last end and the last beginning of the holds that cover `version`, and have begun up to that index.
+    fn held(&self, version: u64, begun_by: u64) -> Option<(u64, u64)> {
         let holds = self.older.below(&[Displaced::Hold as u8]).map(|(_, hold)| hold);
-        holds.filter(|hold| version <= hold.content.version).map(|hold| hold.until).max()
+        let covering = holds.filter(|hold| version <= hold.content.version && begun_of(&hold.content) <= begun_by);
+        covering.map(|hold| (hold.until, begun_of(&hold.content))).reduce(|a, b| (a.0.max(b.0), a.1.max(b.1)))
     }
 
     /// Returns the pushes of a content that no name has any more, unless a backup needs them.
@@ -301,8 +311,10 @@ impl Files {
         let (key, (_, how)) = self.deadlines.after(&[]).next().filter(|(_, (until, _))| *until <= clock)?;
         let name = key.get(NAME_AT..)?.to_vec();
         let content = self.take_older(&name, how)?;
-        Some(match self.held_until(content.version).filter(|until| how == Displaced::Held && *until > clock) {
-            Some(until) => {
+        // A backup that has begun after a content was displaced does not need it.
+        let held = (how == Displaced::Held).then(|| self.held(content.version, begun_of(&content))).flatten();
+        Some(match held.filter(|(until, _)| *until > clock) {
+            Some((until, _)) => {
                 self.keep_under(&name, how, content, Some(until));
                 Vec::new()
             }

@@ -220,7 +220,7 @@ impl Catalog {
                 self.trace(&barrier_key(&place, stops_new), at);
             }
             Command::Hold { backup, through } => {
-                self.files.hold(backup, through.unwrap_or(0), through.and(self.until(HOLD_MS)));
+                self.files.hold(at, backup, through.unwrap_or(0), through.and(self.until(HOLD_MS)));
             }
             Command::Restore { name, file } => return self.restore_file(at, name, file),
             Command::BeginUpload { id, name, labels, follows_push } => {

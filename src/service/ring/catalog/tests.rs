@@ -814,8 +814,11 @@ fn a_hold_keeps_the_contents_of_its_moment_and_no_later_ones() {
     ring.apply(Command::Hold { backup: 8, through: None }).unwrap();
     ring.pass(250);
     assert!(is_kept(&ring, old[0]));
+    // A later backup does not need what was gone before it.
+    ring.apply(Command::Hold { backup: 9, through: Some(u64::MAX) }).unwrap();
     ring.pass(100);
     assert_eq!(old.map(|push| is_kept(&ring, push)), [false, false, false, true]);
+    ring.pass(250);
     assert_eq!((ring.overview().clock, ring.overview().chunks[&NodeId(1)].count), (None, 2));
 }
 

@@ -35,8 +35,8 @@ const BATCH: usize = 500;
 /// Pause after a pass that has left work.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// A rebalance ends after so many passes during which clients have written. Each write makes the loads uneven again.
-const DISTURBED_PASSES_MAX: u8 = 3;
+/// A rebalance ends after so many passes that move something. Each write of a client makes the loads uneven again.
+const MOVING_PASSES_MAX: u8 = 5;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -59,8 +59,6 @@ struct Pass {
     /// The number of extents that should have moved and have not.
     left: u64,
     has_moved: bool,
-    /// The bytes of all copies at the start. No move changes them.
-    total: u64,
 }
 
 struct Planned {
@@ -68,6 +66,8 @@ struct Planned {
     extent: Extent,
     /// The number of targets that have not answered.
     open: usize,
+    /// Whether the catalog has begun the move, and whether a target has then failed.
+    has_begun: bool,
     has_failed: bool,
 }
 
@@ -99,8 +99,8 @@ pub(super) struct Moves {
     next_batch: Time,
     /// Files and bytes that the status of the rebalance does not count yet.
     unsaved: (u64, u64),
-    /// The total of the last pass of this rebalance, and how often that has changed.
-    disturbed: (Option<u64>, u8),
+    /// The number of passes of this rebalance that have moved something.
+    moving_passes: u8,
     moved: u64,
 }
 
@@ -133,7 +133,7 @@ impl Moves {
     pub(super) fn advance(&mut self, env: &mut Env<'_, '_, impl Host>) {
         let is_ordered = env.it.topology.overview().rebalance.state == RebalanceState::Running;
         if !is_ordered {
-            self.disturbed = (None, 0);
+            self.moving_passes = 0;
         }
         let is_stopped = !is_ordered && self.pass.as_ref().is_some_and(|pass| pass.kind == Kind::Rebalance);
         if !env.it.leads || is_stopped {
@@ -159,7 +159,13 @@ impl Moves {
             for change in pass.choose(&extent, env) {
                 bytes += extent.layout.bytes(change.part.part)
                     * change.to.iter().filter(|it| !change.from.contains(it)).count() as u64;
-                self.batch.push(Planned { change, extent: extent.clone(), open: 0, has_failed: false });
+                self.batch.push(Planned {
+                    change,
+                    extent: extent.clone(),
+                    open: 0,
+                    has_begun: false,
+                    has_failed: false,
+                });
             }
         }
         if !self.batch.is_empty() {
@@ -197,18 +203,15 @@ impl Moves {
     }
 
     fn end_pass(&mut self, env: &mut Env<'_, '_, impl Host>) {
-        let Some(Pass { kind, left, has_moved, total, .. }) = self.pass.take() else { return };
-        if kind == Kind::Rebalance {
-            let (before, count) = self.disturbed;
-            self.disturbed = (Some(total), count.saturating_add(before.is_some_and(|it| it != total).into()));
-        }
+        let Some(Pass { kind, left, has_moved, .. }) = self.pass.take() else { return };
+        self.moving_passes = self.moving_passes.saturating_add((kind == Kind::Rebalance && has_moved).into());
         if left > 0 && kind != Kind::Urgent {
             self.rest(env.now());
         }
         match kind {
             Kind::Urgent => self.pass = Some(Pass::new(Kind::Repair, env)),
             // Only a pass without a move shows that the loads are even.
-            Kind::Rebalance if left > 0 || !has_moved || self.disturbed.1 >= DISTURBED_PASSES_MAX => {
+            Kind::Rebalance if left > 0 || !has_moved || self.moving_passes >= MOVING_PASSES_MAX => {
                 return self.save(Some(left), env);
             }
             _ => {}
@@ -272,16 +275,16 @@ impl Moves {
         let is_rebalance = self.pass.as_ref().is_some_and(|pass| pass.kind == Kind::Rebalance);
         let rate = if is_rebalance { env.it.topology.overview().rebalance.rate.max(1) } else { USUAL_RATE };
         self.asker(Step::Fetching(index));
-        for (at, Planned { change: PartMove { part, from, to }, extent, open, has_failed }) in
+        for (at, Planned { change: PartMove { part, from, to }, extent, open, has_begun, .. }) in
             self.batch.iter_mut().enumerate()
         {
-            *has_failed = !begun.contains(part);
+            *has_begun = begun.contains(part);
             // The end of a drain promises verified copies, so then the other holders must confirm theirs.
             let confirms = from.iter().any(|node| env.it.topology.state(*node) == NodeState::Draining);
             let is_asked =
                 |node: &&NodeId| !from.contains(node) || confirms && env.it.topology.state(**node) == NodeState::Member;
             let bytes = extent.layout.bytes(part.part);
-            for node in Vec::from_iter(to.iter().filter(is_asked).filter(|_| !*has_failed).copied()) {
+            for node in Vec::from_iter(to.iter().filter(is_asked).filter(|_| *has_begun).copied()) {
                 let fetch = Fetch {
                     extent: extent.clone(),
                     part: part.part,
@@ -309,7 +312,8 @@ impl Moves {
         if let Step::Fetching(begun) = self.step
             && self.batch.iter().all(|planned| planned.open == 0)
         {
-            let parts = self.batch.iter().filter(|it| !it.has_failed).map(|it| it.change.part).collect();
+            let parts =
+                self.batch.iter().filter(|it| it.has_begun && !it.has_failed).map(|it| it.change.part).collect();
             env.propose(&Command::Moved { begun, parts }, self.asker(Step::Finishing));
         }
     }
@@ -320,7 +324,10 @@ impl Moves {
         let Some(pass) = &mut self.pass else { return };
         for parts in batch.chunk_by(|one, other| one.extent.push == other.extent.push) {
             let done = Vec::from_iter(parts.iter().map(|it| it.change.part).filter(|part| moved.contains(part)));
-            pass.left += u64::from(done.len() < parts.len());
+            // The catalog drops the move of a file that was replaced meanwhile. That leaves no work for a rebalance.
+            let is_left =
+                |it: &Planned| it.has_failed || pass.kind != Kind::Rebalance && !moved.contains(&it.change.part);
+            pass.left += u64::from(parts.iter().any(is_left));
             pass.has_moved |= !done.is_empty();
             self.moved += done.len() as u64;
             if pass.kind == Kind::Rebalance && !done.is_empty() {
@@ -335,9 +342,8 @@ impl Pass {
     fn new(kind: Kind, env: &Env<'_, '_, impl Host>) -> Self {
         let topology = &env.it.topology;
         let load = |node| (node, topology.overview().chunks.get(&node).map_or(0, |held| held.bytes));
-        let loads: BTreeMap<NodeId, u64> = topology.ring().into_iter().map(load).collect();
-        let total = loads.values().sum();
-        Pass { kind, todo: VecDeque::new(), next_page: Some(None), loads, left: 0, has_moved: false, total }
+        let loads = topology.ring().into_iter().map(load).collect();
+        Pass { kind, todo: VecDeque::new(), next_page: Some(None), loads, left: 0, has_moved: false }
     }
 
     fn choose(&mut self, extent: &Extent, env: &Env<'_, '_, impl Host>) -> Vec<PartMove> {

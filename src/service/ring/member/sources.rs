@@ -55,7 +55,8 @@ pub(super) fn hear(
         (Asked::Has(id), Some(Ok((Response::Held(held), _)))) => pull.part_info_received(id.part, node, Some(held)),
         (Asked::Has(id), Some(_)) => pull.part_info_received(id.part, node, None),
         (Asked::Has(id), None) => pull.node_timed_out(id.part, node),
-        // A refusal counts as a wrong block, because the node has said that it has the chunk.
+        (Asked::Block(_, fetch), Some(Err(chunk_store::StoreError::Unknown))) => pull.vanished(fetch),
+        // Any other refusal counts as a wrong block, because the node has said that it has the chunk.
         (Asked::Block(_, fetch), Some(read)) => pull.block_received(fetch, read.map(|it| it.1).unwrap_or_default()),
         (Asked::Block(_, fetch), None) => pull.failed(fetch),
     }
