@@ -39,7 +39,9 @@ struct Marks {
 
 /// The failures of one thread's blocking tells, one for each node and type. A flush of another thread does not clear them.
 #[derive(Clone, Default)]
-pub(super) struct Teller(Arc<Mutex<Vec<(Weak<Marks>, CallError)>>>);
+pub(super) struct Teller(Arc<Mutex<Vec<OwnFailure>>>);
+
+type OwnFailure = (Weak<Marks>, CallError);
 
 impl Teller {
     /// Returns `None` while the thread ends.

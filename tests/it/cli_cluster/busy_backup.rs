@@ -64,7 +64,7 @@ fn a_backup_leaves_a_node_that_is_removed_meanwhile() {
 #[test]
 fn a_backup_through_a_node_without_a_ring_names_the_files_that_it_lacks() {
     let (nodes, _servers) = Nodes::ring(2);
-    let mut node = nodewright::Node::new("plain", 0, 1);
+    let mut node = nodewright::Node::new("plain", 0, 8);
     node.has_replicated_log(nodes.site.0.path("plain")).join([nodes.ports[0][0].address.to_string()]);
     let node = node.start().expect("it starts");
     let at = node.local_addr().expect("it listens");
