@@ -144,6 +144,21 @@ fn an_upsert_and_its_dry_run_report_the_same_losses() {
 }
 
 #[test]
+fn a_backslash_before_the_dot_of_an_inner_field_is_refused() {
+    let desk = Desk::new();
+    desk.import("t", "_id,price.net\na,1\nb,2\n", &[]);
+    for words in [
+        &["delete", "t", "--where", r#"{"price\\.net":{"$ne":1}}"#][..],
+        &["patch", "t", "a", r#"{"$inc":{"price\\.net":1}}"#],
+        &["count", "t", r#"{"price\\.net":1}"#],
+    ] {
+        desk.says(words, 1, r#"write that field as "price.net""#);
+    }
+    desk.says(&["patch", "t", "a", r#"{"$rename":{"price.net":"price\\.net"}}"#], 0, "");
+    assert_eq!(desk.json(&["export", "t"]).len(), 2);
+}
+
+#[test]
 fn no_conversion_loses_a_value_in_silence() {
     let desk = Desk::new();
     desk.import("t", r#"[{"_id":null,"a":1},{"A":2,"_id":null},{"_id":null}]"#, &["--upsert"]);
@@ -155,6 +170,10 @@ fn no_conversion_loses_a_value_in_silence() {
         (r#"{"_id":"k","a":1} {"_id":"k"}"#, "--upsert", 0, "1 new, 1 replaced, 1 of them from this input"),
         (r#"{"a":1,"a":2}"#, "--no-convert", 1, "two values for 'a'"),
         (r#"{"a":0.10000000000000001,"b":12345678901234567.89}"#, "--no-convert", 0, "1 number, first 1234"),
+        ("k,t\na,1.5\nb,-999.0\nc,-999\n", "--missing=-999", 0, "'-999.0' in line 3 is a value"),
+        ("k,a\u{a0}b\n1,2\n", "--upsert", 0, "invisible sign U+00A0"),
+        ("genres\nDrama|Comedy\nAction|Crime\nHorror|Drama\nWar\n", "--upsert", 1, "header of one column"),
+        ("to\na@x.org;b@x.org\nc@x.org;d@y.org\ne@x.org;f@x.org\n", "--upsert", 1, "header of one column"),
         ("x,y\nCafé,z\n", "--encoding=windows-1252", 0, "looks like UTF-8"),
         (r#"{"x":"Café"}"#, "--encoding=windows-1252", 0, "looks like UTF-8"),
     ] {

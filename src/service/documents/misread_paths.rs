@@ -1,6 +1,6 @@
 //! Refuses a path that misses the field which its text names: `PM2.5` means `5` inside `PM2`, not the field `PM2\.5`.
 //!
-//! The field `PM2\.5` is a *twin* of the path `PM2.5`. A path is *misread* if no checked document has the path, but one
+//! The field `PM2\.5` is a *twin* of the path `PM2.5`, and the reverse holds while no name is `PM2.5`. A path is *misread* if no checked document has the path, but one
 //! has a twin. A request that names both the path and the twin passes, because its author knows the difference.
 //!
 //! | request | is checked | in |
@@ -37,6 +37,9 @@ pub(super) struct Doubts(BTreeSet<(Path, Path)>);
 impl Doubts {
     /// Reads no document. `listed` are the paths that may come from a list with commas, in its order.
     fn new(odd: &OddNames, single: &[Path], listed: &[Path]) -> Self {
+        if odd.is_empty() && !single.iter().chain(listed).flat_map(Path::names).any(|name| name.contains('.')) {
+            return Doubts::default();
+        }
         let all = BTreeSet::from_iter(single.iter().chain(listed));
         let mut pairs = Vec::new();
         for path in &all {
@@ -71,7 +74,7 @@ impl Doubts {
         else {
             return None;
         };
-        let odd = Some(collections.get(name.as_str())?.odd_names()).filter(|odd| !odd.is_empty())?;
+        let odd = collections.get(name.as_str())?.odd_names();
         let (single, listed): (Vec<Path>, Vec<Path>) = match query {
             StoreQuery::Get { projection, .. } => (Vec::new(), projection.paths().cloned().collect()),
             StoreQuery::Find(_, find) | StoreQuery::FindHeld(_, find) | StoreQuery::Explain(_, find) => {
@@ -91,7 +94,6 @@ impl Doubts {
     pub(super) fn of_selector(collection: &Collection, selector: &Selector) -> Self {
         let odd = collection.odd_names();
         match selector {
-            _ if odd.is_empty() => Doubts::default(),
             Selector::All(filter) | Selector::Batch(filter, ..) => Doubts::new(odd, &filter.full_paths(), &[]),
             Selector::First(filter, sort) => {
                 Doubts::new(odd, &filter.full_paths(), &Vec::from_iter(sort.paths().cloned()))
@@ -116,7 +118,6 @@ impl Doubts {
 
 /// Checks the patches, projections and indexes of a log entry. Returns the position of a refused write, and the reason.
 pub(super) fn check_command(collections: &Collections, command: &StoreCommand) -> Result<(), (usize, StoreError)> {
-    let with_odd_names = |name: &str| collections.get(name).filter(|it| !it.odd_names().is_empty());
     let mut work = Work::new(WRITE_BYTES_MAX);
     let mut check_in = |collection: &Collection, id: Option<&str>, single: &[Path], listed: &[Path]| {
         let own = id.and_then(|id| collection.get(id)).map(|held| &held.document);
@@ -129,7 +130,9 @@ pub(super) fn check_command(collections: &Collections, command: &StoreCommand) -
         StoreCommand::Write(steps) => {
             steps.iter().enumerate().try_for_each(|(at, BatchWrite { collection, write })| {
                 let has_paths = write.patch().is_some() || matches!(write, Write::First(_));
-                let Some(collection) = has_paths.then(|| with_odd_names(collection)).flatten() else { return Ok(()) };
+                let Some(collection) = collections.get(collection.as_str()).filter(|_| has_paths) else {
+                    return Ok(());
+                };
                 let mut single = write.filter().map(Filter::full_paths).unwrap_or_default();
                 // The filter was checked in all documents. Here, it only shows which twins the request knows.
                 single.retain(|path| dotted_twins(collection.odd_names(), path).is_empty());
@@ -142,7 +145,7 @@ pub(super) fn check_command(collections: &Collections, command: &StoreCommand) -
                 check_in(collection, id, &single, &listed).map_err(|why| (at, why))
             })
         }
-        StoreCommand::CreateIndex(name, spec) => match (with_odd_names(name), spec.paths()) {
+        StoreCommand::CreateIndex(name, spec) => match (collections.get(name.as_str()), spec.paths()) {
             // Programs create their indexes again at each start.
             (Some(collection), Ok(paths)) if collection.indexes.iter().all(|index| *index.spec != *spec) => {
                 check_in(collection, None, &[], &paths).map_err(|why| (0, why))
@@ -157,7 +160,7 @@ fn documents(collection: &Collection) -> impl Iterator<Item = &Document> {
     collection.documents.iter().map(|(_, held)| &held.document)
 }
 
-/// Returns the paths that take some dots of `path` as parts of odd names.
+/// Returns the paths that take some dots of `path` as parts of odd names, and the one without its needless backslashes.
 fn dotted_twins(odd: &OddNames, path: &Path) -> Vec<Path> {
     let (mut found, mut next) = (vec![path.clone()], 0);
     while let Some(path) = found.get(next).cloned() {
@@ -169,6 +172,11 @@ fn dotted_twins(odd: &OddNames, path: &Path) -> Vec<Path> {
             }
         }
         next += 1;
+    }
+    let is_unknown = |name: &str| name.contains('.') && !odd.may_have(name);
+    if path.names().any(is_unknown) {
+        let parts = |name| if is_unknown(name) { Vec::from_iter(str::split(name, '.')) } else { vec![name] };
+        found.push(Path::of_names(path.names().flat_map(parts)));
     }
     found.split_off(1)
 }

@@ -28,13 +28,52 @@ pub(super) fn check_is_text(start: &[u8]) -> Result<(), &'static str> {
 /// The encoding that the user has named, and what its readers have seen.
 pub(super) struct Decoding {
     encoding: Option<&'static Encoding>,
-    /// Whether the first text outside of ASCII was valid UTF-8. In other encodings, that hardly ever happens.
-    is_utf8: Rc<Cell<Option<bool>>>,
+    found: Rc<Cell<Found>>,
+}
+
+/// What the lines with text outside of ASCII look like.
+#[derive(Clone, Copy, Default)]
+struct Found {
+    /// The first one that is valid UTF-8. In other encodings, that hardly ever happens.
+    utf8_line: Option<u64>,
+    has_other_line: bool,
+}
+
+/// Judges the lines of an input that arrives in pieces.
+#[derive(Default)]
+struct LineCheck {
+    lines: u64,
+    last: u8,
+    /// The start of a character.
+    begun: Vec<u8>,
+    /// Whether the present line is valid UTF-8; `None` while it has only ASCII.
+    is_utf8: Option<bool>,
+}
+
+impl LineCheck {
+    fn push(&mut self, byte: u8, found: &mut Found) {
+        if !byte.is_ascii() || !self.begun.is_empty() {
+            self.begun.push(byte);
+            let problem = str::from_utf8(&self.begun).err();
+            if problem.is_none_or(|it| it.error_len().is_some()) {
+                self.is_utf8 = Some(self.is_utf8 != Some(false) && problem.is_none());
+                self.begun.clear();
+            }
+        }
+        if byte == b'\r' || byte == b'\n' && self.last != b'\r' {
+            self.lines += 1;
+            match self.is_utf8.take() {
+                Some(true) => _ = found.utf8_line.get_or_insert(self.lines),
+                verdict => found.has_other_line |= verdict.is_some(),
+            }
+        }
+        self.last = byte;
+    }
 }
 
 impl Decoding {
     pub(super) fn new(encoding: Option<&'static Encoding>) -> Self {
-        Decoding { encoding, is_utf8: Rc::default() }
+        Decoding { encoding, found: Rc::default() }
     }
 
     /// Returns `input` as UTF-8. A byte order mark is stronger than the named encoding.
@@ -44,13 +83,21 @@ impl Decoding {
             input: BufReader::new(input),
             decoder: Some(encoding.new_decoder()),
             ready: io::Cursor::default(),
-            is_utf8: self.is_utf8.clone(),
+            check: LineCheck::default(),
+            found: self.found.clone(),
         })
     }
 
     pub(super) fn warning(&self) -> Option<String> {
-        let name = self.encoding.filter(|_| self.is_utf8.get() == Some(true))?.name();
-        Some(format!("warning: the input looks like UTF-8, whose letters {name} garbles: leave out --encoding"))
+        let Found { utf8_line, has_other_line } = self.found.get();
+        let (name, line) = (self.encoding?.name(), utf8_line?);
+        Some(match has_other_line {
+            true => format!(
+                "warning: line {line} looks like UTF-8, whose letters {name} garbles, but other lines do not: if the input \
+                 mixes two encodings, import its parts one by one"
+            ),
+            false => format!("warning: the input looks like UTF-8, whose letters {name} garbles: leave out --encoding"),
+        })
     }
 }
 
@@ -59,7 +106,8 @@ struct CodePage<R> {
     /// `None` after the end of the input.
     decoder: Option<encoding_rs::Decoder>,
     ready: io::Cursor<Vec<u8>>,
-    is_utf8: Rc<Cell<Option<bool>>>,
+    check: LineCheck,
+    found: Rc<Cell<Found>>,
 }
 
 impl<R: Read> Read for CodePage<R> {
@@ -74,16 +122,39 @@ impl<R: Read> Read for CodePage<R> {
                 let why = format!("the text is not {}: correct --encoding", decoder.encoding().name());
                 return Err(io::Error::new(ErrorKind::InvalidData, why));
             }
-            if self.is_utf8.get().is_none() && !raw.is_ascii() && decoder.encoding() != encoding_rs::UTF_8 {
-                // A read may end inside a character.
-                let is_cut =
-                    |error: std::str::Utf8Error| error.error_len().is_none() && !raw[..error.valid_up_to()].is_ascii();
-                self.is_utf8.set(Some(str::from_utf8(raw).err().is_none_or(is_cut)));
+            if decoder.encoding() != encoding_rs::UTF_8 && decoder.encoding().is_ascii_compatible() {
+                let mut found = self.found.get();
+                // The last line may lack its break.
+                raw[..used].iter().chain(is_last.then_some(&b'\n')).for_each(|byte| self.check.push(*byte, &mut found));
+                self.found.set(found);
             }
             self.input.consume(used);
             self.ready = io::Cursor::new(text.into_bytes());
             self.decoder.take_if(|_| is_last);
         }
         self.ready.read(buffer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_in_another_encoding_is_named_wherever_a_read_ends() {
+        let cases: [(&[u8], Option<&str>); 4] = [
+            (b"a\r\nZ\xfcrich\r\nK\xc3\xb6ln", Some("line 3 looks like UTF-8")),
+            (b"K\xc3\xb6ln\rZ\xfc\r", Some("line 1 looks like UTF-8")),
+            (b"a\nK\xc3\xb6ln\n", Some("the input looks like UTF-8")),
+            (b"\x84gro\xdf\x93\n\xc3\n", None),
+        ];
+        for (input, told) in cases {
+            for at in 0..input.len() {
+                let decoding = Decoding::new(Some(encoding_rs::WINDOWS_1252));
+                io::copy(&mut decoding.of(input[..at].chain(&input[at..])), &mut io::sink()).expect("text");
+                let warning = decoding.warning();
+                assert!(warning.as_ref().zip(told).map_or(warning.as_deref() == told, |(it, told)| it.contains(told)));
+            }
+        }
     }
 }

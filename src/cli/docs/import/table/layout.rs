@@ -62,6 +62,15 @@ impl Layout {
             ));
         }
         let title_rows = if is_guess { header::count_title_rows(&rows)? } else { 0 };
+        if title_rows == 1 && given.is_none() && header::may_head_one_column(&rows) {
+            return Err(format!(
+                "line {} may be a title, or the header of one column with '{}' in its text: confirm the title with \
+                 --header-line {}, or the one column with a --delimiter that the table lacks",
+                rows[0].line,
+                char::from(dialect.delimiter).escape_default(),
+                rows[1].line
+            ));
+        }
         let Some(first) = rows.get(title_rows) else {
             // The check names the cause better, if there is one.
             Rows::new(sample.as_bytes(), dialect).next()?;

@@ -99,7 +99,7 @@ impl Table {
         let (mut sum_line, mut joined_line, mut idless_line, mut header_line) = (None, None, None, None);
         let (mut narrowest, mut widest) = (usize::MAX, (0, 0));
         let id_column = id.or_else(|| names.iter().position(|name| name == ID));
-        let mut id_lines = IdLines::default();
+        let (mut id_lines, mut like_missing) = (IdLines::default(), None);
         let named_width = layout.names.iter().rposition(|name| !name.is_empty()).map_or(0, |at| at + 1);
         while let Some((line, cells)) = rows.next()? {
             let is_below_header = std::mem::take(&mut is_first);
@@ -130,6 +130,10 @@ impl Table {
                 |cell: &str| layout.names.iter().any(|name| name == cell.trim_start_matches('\u{feff}').trim());
             if layout.has_header && cells.len() == names.len() && cells.iter().all(is_name) {
                 header_line.get_or_insert(line);
+            }
+            if like_missing.is_none() && !options.missing.is_empty() {
+                like_missing =
+                    cells.iter().find(|cell| options.is_like_missing(cell)).map(|cell| (start(cell).to_string(), line));
             }
             narrowest = narrowest.min(cells.len());
             if cells.len() > widest.0 {
@@ -175,6 +179,9 @@ impl Table {
         }));
         table.notes.extend(joined_line.map(|line| {
             format!("quotes join lines that look like rows, first in line {line}; --no-quotes keeps them apart")
+        }));
+        table.notes.extend(like_missing.map(|(cell, line)| {
+            format!("'{cell}' in line {line} is a value, because --missing compares texts: add it there if it is none")
         }));
         table.notes.extend(idless_line.map(|line| format!("rows without '{ID}' get new ids, first in line {line}")));
         let id_type = table.options.types.iter().rfind(|it| it.0 == ID).filter(|it| !matches!(it.1, GivenType::Text));
@@ -224,6 +231,11 @@ impl Table {
                 return Err(format!("the column '{name}' is the same field as an earlier one: rename it"));
             } else if path.to_string() != name || name.contains(',') {
                 odd_names.push(format!("in queries, column '{name}' is {}", path.spelling()));
+            }
+            if let Some(sign) = name.chars().find(|it| is_invisible(*it)) {
+                let code = u32::from(sign);
+                odd_names
+                    .push(format!("column '{name}' has the invisible sign U+{code:04X}; in JSON, write \\u{code:04x}"));
             }
             self.columns.push(Column { name, steps, kind, is_shown, is_empty });
         }
@@ -303,6 +315,11 @@ fn may_be_several_rows(cells: &csv::StringRecord, delimiter: u8, width: usize) -
         let full_lines = text.lines().filter(|line| line.split(char::from(delimiter)).count() == width).count();
         full_lines > 1 || cells.len() + count(delimiter) + breaks == (breaks + 1) * width
     }
+}
+
+/// Returns whether a reader would take the sign for a space, or for nothing.
+fn is_invisible(sign: char) -> bool {
+    sign != ' ' && sign.is_whitespace() || matches!(sign, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}')
 }
 
 fn is_sum_label(cell: &str) -> bool {

@@ -102,6 +102,12 @@ impl Options {
     pub(super) fn is_filled(&self, cell: &str) -> bool {
         !cell.trim().is_empty() && !self.missing.iter().any(|missing| missing == cell.trim())
     }
+
+    /// Returns whether a filled cell has the number of a text for no value, as `-999.0` has that of `-999`.
+    pub(super) fn is_like_missing(&self, cell: &str) -> bool {
+        let number = |text: &str| text.trim().replace(',', ".").parse::<f64>().ok();
+        self.missing.iter().filter_map(|it| number(it)).any(|it| number(cell) == Some(it)) && self.is_filled(cell)
+    }
 }
 
 /// Only a comma after a type ends an item, so a name may have commas.
