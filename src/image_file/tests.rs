@@ -171,3 +171,10 @@ fn damaged_files_cause_no_panic() {
         }
     }
 }
+
+#[test]
+fn zeros_at_the_end_of_a_webp_file_get_a_note() {
+    let file = |end: u8| [&b"RIFF\x20\x02\0\0WEBPVP8 \x14\x02\0\0"[..], &[7; 20], &[end; 512]].concat();
+    assert!(note_on_further_images(&file(0)).is_some_and(|note| note.contains("zeros")));
+    assert_eq!(note_on_further_images(&file(7)), None);
+}

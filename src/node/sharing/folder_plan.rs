@@ -6,7 +6,8 @@
 //! |---|---|
 //! | is in another folder than before, with the same name and content | belongs to that folder from now on |
 //! | has new metadata only | stays, and the history has the new content |
-//! | has new content | is withdrawn when the new content is published |
+//! | has new content | is withdrawn when the new content is published, unless it is absent |
+//! | is not in the directory that has taken the folder's place | is absent, also if another file has its name |
 //! | was not seen since the folder was replaced or emptied | is *absent*: it stays until the owner withdraws it |
 //! | is gone, and files of other pictures are still there | is withdrawn |
 //! | is gone, and was the last such file in this very directory | is withdrawn |
@@ -59,6 +60,8 @@ pub(super) struct FolderScan<'a> {
     pub(super) files: &'a BTreeMap<u64, FileContent>,
     /// Whether a name was seen since the directory was last replaced, mounted or emptied.
     pub(super) was_seen: &'a dyn Fn(u64) -> bool,
+    /// Whether another directory has taken the folder's place since the last plan.
+    pub(super) is_replaced: bool,
     /// Whether the cluster lacks room. Then an outdated picture must go before its successor can come.
     pub(super) is_full: bool,
 }
@@ -86,12 +89,15 @@ impl FolderScan<'_> {
             let earlier_home = before.moved.get(&id).copied().unwrap_or(source.folder);
             let home = if has_file(&source) { self.folder } else { earlier_home };
             plan.history.moved.extend((home != source.folder).then_some((id, home)));
-            let is_absent = before.absent.contains(&id) && !has_file(&source);
+            let is_absent =
+                (before.absent.contains(&id) || self.is_replaced && home == self.folder) && !has_file(&source);
             plan.history.absent.extend(is_absent.then_some(id));
             match self.files.get(&source.name) {
                 _ if has_file(&source) => {}
                 Some(FileContent::Changing) => is_settled &= home != self.folder,
                 _ if home != self.folder => plan.without_file.extend(origins.contains(&source.folder).then_some(id)),
+                // Each card of a camera has the same names.
+                Some(FileContent::Read(_)) if is_absent => plan.without_file.push(id),
                 Some(FileContent::Read(_)) if self.is_full || published.contains(&source.name) => {
                     plan.withdraw.push(id)
                 }
@@ -131,20 +137,21 @@ mod tests {
         history: FolderHistory,
         folder: u64,
         seen: BTreeSet<u64>,
+        is_replaced: bool,
     }
 
     impl TestFolder {
         fn new(pictures: u8) -> Self {
             let picture = |n: u8| (PictureId([n; 16]), SourceFile { folder: 0, name: n.into(), content: n.into() });
             let (pictures, seen) = ((1..=pictures).map(picture).collect(), (1..=pictures.into()).collect());
-            TestFolder { pictures, history: FolderHistory::default(), folder: 0, seen }
+            TestFolder { pictures, history: FolderHistory::default(), folder: 0, seen, is_replaced: false }
         }
 
         /// Carries out the plan. Returns the withdrawn pictures, the published names and the pictures without a file.
         fn scan(&mut self, files: &[(u64, FileContent)]) -> String {
             let files = &files.iter().copied().collect();
-            let scan =
-                FolderScan { folder: self.folder, files, was_seen: &|name| self.seen.contains(&name), is_full: false };
+            let (is_replaced, was_seen) = (std::mem::take(&mut self.is_replaced), &|name| self.seen.contains(&name));
+            let scan = FolderScan { folder: self.folder, files, was_seen, is_replaced, is_full: false };
             let plan = scan.plan(&self.pictures, &self.history);
             self.pictures.retain(|(id, _)| !plan.withdraw.contains(id));
             self.pictures.extend(plan.publish.values().map(|source| (PictureId([source.content as u8; 16]), *source)));
@@ -173,6 +180,16 @@ mod tests {
 
         let mut single = TestFolder { seen: BTreeSet::new(), ..TestFolder::new(1) };
         assert_eq!(single.scan(&[]), "-[] +[] ?[1]");
+    }
+
+    #[test]
+    fn another_directory_with_an_equal_name_of_a_file_withdraws_nothing() {
+        let mut folder = TestFolder { is_replaced: true, ..TestFolder::new(1) };
+        assert_eq!(folder.scan(&[(1, Changing)]), "-[] +[] ?[]");
+        assert_eq!(folder.scan(&[(1, Read(9))]), "-[] +[1] ?[1]");
+        assert_eq!(folder.scan(&[(1, Read(9))]), "-[] +[] ?[1]");
+        folder.is_replaced = true;
+        assert_eq!(folder.scan(&[(1, Read(1))]), "-[] +[] ?[9]");
     }
 
     #[test]

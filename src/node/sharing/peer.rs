@@ -390,7 +390,7 @@ impl Peer {
     }
 }
 
-/// Returns whether a look at an own picture gives `bytes`. A picture that is lost or damaged does not.
+/// Returns whether a look at an own picture gives the picture in `bytes`. A picture that is lost or damaged does not.
 fn shows(
     mut look: impl FnMut() -> Result<OpenPicture, SharingError>,
     bytes: &Bytes,
@@ -399,7 +399,7 @@ fn shows(
     let begin = Instant::now();
     loop {
         match look() {
-            Ok(open) => return Ok(open.bytes == *bytes),
+            Ok(open) => return Ok(crate::service::sharing::metadata::are_alike(&open.bytes, bytes)),
             // The page may be opening the same picture for its thumbnail.
             Err(SharingError::Refused(Refusal::Busy)) if begin.elapsed() < timeout => std::thread::sleep(REFRESH_PAUSE),
             Err(error @ (SharingError::Refused(Refusal::Busy) | SharingError::Unreachable)) => return Err(error),

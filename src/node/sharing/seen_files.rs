@@ -26,6 +26,11 @@ impl SeenFiles {
         self.stamps.contains_key(&name)
     }
 
+    /// Returns whether the last scan has seen another directory.
+    pub(super) fn differs_from(&self, directory: DirectoryId) -> bool {
+        self.directory.is_some_and(|earlier| earlier != directory)
+    }
+
     /// Takes in one scan. Only files that were read completely count as seen.
     pub(super) fn update(
         &mut self,

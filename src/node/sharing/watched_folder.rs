@@ -11,7 +11,7 @@ use super::local;
 use super::options::PublishOptions;
 use super::peer::Peer;
 use super::seen_files::{DirectoryId, FileStamp, SeenFiles};
-use crate::image_file::note_on_further_images;
+use crate::image_file::{may_lack_its_end, note_on_further_images};
 use crate::service::sharing::error::{Refusal, SharingError};
 
 use crate::service::sharing::peer::{Catalog, PeerOperation, PictureInfo, Profile, SkippedFile};
@@ -88,6 +88,8 @@ pub(super) struct WatchedFolder {
     published: BTreeMap<u64, u64>,
     /// The files that have vanished less than [`GONE_AFTER`] ago, by the hash of their name.
     vanished: BTreeMap<u64, Instant>,
+    /// Whether another directory has taken the folder's place, and the history does not show that yet.
+    is_replaced: bool,
     publish_after: Instant,
     memory: FolderMemory,
     report: FolderReport,
@@ -105,7 +107,18 @@ impl WatchedFolder {
     pub(super) fn new(dir: PathBuf, profile: &Profile, memory: FolderMemory) -> Self {
         let key = profile.seed.derive("watched folder", &profile.device.to_le_bytes());
         let ((files, vanished, report, published), seen) = (Default::default(), memory.seen().clone());
-        WatchedFolder { dir, key, files, seen, published, vanished, publish_after: Instant::now(), memory, report }
+        WatchedFolder {
+            dir,
+            key,
+            files,
+            seen,
+            published,
+            vanished,
+            is_replaced: false,
+            publish_after: Instant::now(),
+            memory,
+            report,
+        }
     }
 
     pub(super) fn report(&self) -> FolderReport {
@@ -163,6 +176,7 @@ impl WatchedFolder {
     }
 
     fn update(&mut self, listing: Listing, peer: &Peer) -> Result<(), SharingError> {
+        self.is_replaced |= self.seen.differs_from(listing.directory);
         let contents = self.read_files(listing);
         self.report.set_files(contents.clone(), self.memory.history());
         self.report_skipped();
@@ -173,6 +187,7 @@ impl WatchedFolder {
             plan = self.plan(&contents, &*peer.catalog()?);
         }
         self.memory.store(plan.history)?;
+        self.is_replaced = false;
         let earlier =
             self.report.change_status(|status| std::mem::replace(&mut status.absent, plan.without_file.clone()));
         if plan.without_file.len() > earlier.len() {
@@ -243,7 +258,11 @@ impl WatchedFolder {
         // The metadata of a JPEG file is often padded with zeros. A PNG file has checksums, which find a hole.
         let may_hide_hole = !bytes.starts_with(b"\xff\xd8") && !bytes.starts_with(b"\x89PNG");
         let has_hole = may_hide_hole && bytes.chunks_exact(ZEROS.len()).any(|block| block == ZEROS);
-        (has_hole || bytes.ends_with(&ZEROS)) && earlier.is_some_and(|content| *content != self.hash(bytes))
+        match earlier {
+            Some(content) => (has_hole || bytes.ends_with(&ZEROS)) && *content != self.hash(bytes),
+            // The rest of the copy would end the first grants.
+            None => may_lack_its_end(bytes),
+        }
     }
 
     fn plan(&self, files: &BTreeMap<u64, FileContent>, catalog: &Catalog) -> FolderPlan {
@@ -251,7 +270,13 @@ impl WatchedFolder {
         // The key of the hash distinguishes the person's devices.
         let folder = self.hash(self.dir.as_os_str().as_encoded_bytes());
         let was_seen = &|name| self.seen.contains(name);
-        let scan = FolderScan { folder, files, was_seen, is_full: Instant::now() < self.publish_after };
+        let scan = FolderScan {
+            folder,
+            files,
+            was_seen,
+            is_replaced: self.is_replaced,
+            is_full: Instant::now() < self.publish_after,
+        };
         scan.plan(&pictures, self.memory.history())
     }
 

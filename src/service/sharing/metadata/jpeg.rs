@@ -27,3 +27,13 @@ pub(super) fn copy(file: &[u8], exif: &mut Exif) -> Result<Vec<u8>, FileFault> {
     out.extend(END_MARK);
     Ok(out)
 }
+
+pub(super) fn without_resolution(file: &[u8]) -> Result<Vec<u8>, FileFault> {
+    let mut out = Vec::new();
+    walk(file, |segment| {
+        if segment.marker != 0xe0 {
+            segment.write(&mut out);
+        }
+    })?;
+    Ok(out)
+}

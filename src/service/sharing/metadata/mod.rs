@@ -44,6 +44,16 @@ pub fn remove(file: &[u8]) -> Result<BareImage, FileFault> {
     Ok(BareImage { bytes, is_turned: exif.is_turned })
 }
 
+/// Returns whether two files differ at most in their resolution for printing. Editors change or drop that with the metadata.
+pub fn are_alike(one: &[u8], other: &[u8]) -> bool {
+    let bare = |file: &[u8]| match image::guess_format(file) {
+        Ok(ImageFormat::Jpeg) => jpeg::without_resolution(file).ok(),
+        Ok(ImageFormat::Png) => png::without_resolution(file).ok(),
+        _ => None,
+    };
+    one == other || bare(one).is_some_and(|one| Some(one) == bare(other))
+}
+
 /// Reduces the EXIF blocks of one file to their orientation.
 struct Exif {
     is_turned: bool,

@@ -21,3 +21,9 @@ pub(super) fn copy(file: &[u8], exif: &mut Exif) -> Result<Vec<u8>, FileFault> {
     out.extend(END_MARK);
     Ok(out)
 }
+
+pub(super) fn without_resolution(file: &[u8]) -> Result<Vec<u8>, FileFault> {
+    let mut out = Vec::new();
+    walk(file, |Chunk { name, bytes, .. }| out.extend_from_slice(if &name == b"pHYs" { &[] } else { bytes }))?;
+    Ok(out)
+}

@@ -155,3 +155,14 @@ fn damaged_files_are_refused_or_cleaned() {
         }
     }
 }
+
+#[test]
+fn another_resolution_makes_no_other_picture() {
+    let mut rng = fastrand::Rng::with_seed(1);
+    let [jpeg, other, png] = [ImageFormat::Jpeg, ImageFormat::Jpeg, ImageFormat::Png].map(|it| plain(it, &mut rng));
+    assert_eq!(&jpeg[6..10], b"JFIF");
+    let without_jfif = [&jpeg[..2], &jpeg[20..]].concat();
+    let with_dpi = [&png[..33], &chunk(b"pHYs", &[0, 0, 46, 35, 0, 0, 46, 35, 1]), &png[33..]].concat();
+    assert!(are_alike(&jpeg, &without_jfif) && are_alike(&png, &with_dpi));
+    assert!(!are_alike(&jpeg, &other) && !are_alike(&jpeg, &png));
+}
