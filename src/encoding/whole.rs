@@ -225,6 +225,10 @@ impl Search<'_> {
         {
             return Ok(());
         }
+        // A type of keys that rejects an unknown text has no fallback either.
+        if self.trials.replace(path.then(0), Edit::Other(0), key, NO_NAME)? == Outcome::Rejected {
+            return Ok(());
+        }
         self.must_read("field", key, path, key, NO_NAME)
     }
 
