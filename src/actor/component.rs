@@ -23,7 +23,7 @@ use super::states::States;
 use super::storage::STAGED_BYTES_MAX;
 use super::suspended::Suspended;
 use super::tasks::Background;
-use super::tells::{Report, TellFailed, Teller, Tells, Unflushed};
+use super::tells::{OpenTell, Report, TellFailed, Tells, Unflushed};
 use super::tenure::Tenure;
 use super::timers::TimerFailed;
 use super::upkeep::{Chore, RoundChecked, RoundDue, Upkeep};
@@ -129,9 +129,7 @@ impl From<Alarm> for Signal {
 /// Who learns the outcome of a call.
 struct Waiter<A> {
     reply: Option<Reply<Submit<A>>>,
-    /// The serial number of a tell.
-    tell: Option<u64>,
-    teller: Option<Teller>,
+    tell: Option<OpenTell>,
 }
 
 pub(super) struct ActorHost<A: Actor> {
@@ -653,9 +651,9 @@ impl<A: Actor> ActorHost<A> {
     }
 
     fn answer_callers(&mut self, cx: Cx<'_, '_, A>) {
-        for Ended { waiter: Waiter { reply, tell, teller }, key, result } in self.sender.take_ended() {
-            tell.into_iter().for_each(|serial| self.tells.end(serial, teller.as_ref(), result.as_ref().err()));
-            if let (Some(_), Err(error)) = (tell, &result) {
+        for Ended { waiter: Waiter { reply, tell }, key, result } in self.sender.take_ended() {
+            let is_tell = tell.map(|tell| self.tells.end(tell, result.as_ref().err())).is_some();
+            if let (true, Err(error)) = (is_tell, &result) {
                 log::debug!(target: LOG, "a tell to {} {key:?} has failed: {error}", A::NAME);
                 cx.publish(TellFailed { actor: A::NAME, key: key.into(), error: error.clone() });
             }
@@ -709,7 +707,7 @@ impl<A: Actor> Answers<Submit<A>> for ActorHost<A> {
         let (is_tell, teller, mut is_accepted) = (envelope.is_tell, envelope.teller.take(), false);
         let opened = self.sender.open(envelope, deadline, |must_wait| {
             is_accepted = is_tell && !must_wait;
-            Waiter { reply: (!is_accepted).then(|| reply.clone()), tell: is_tell.then(|| self.tells.begin()), teller }
+            Waiter { reply: (!is_accepted).then(|| reply.clone()), tell: is_tell.then(|| self.tells.begin(teller)) }
         });
         self.lingering = self.lingering.filter(|_| is_accepted).map(|tells| tells + 1);
         self.set_alarm(Alarm::Deadline, Some(deadline), cx);
@@ -808,7 +806,7 @@ impl<A: Actor> NetComponent for ActorHost<A> {
                     self.owner.set_disks_full(disks.are_full);
                 } else if let Some(due) = event.get::<RoundDue>().filter(|_| self.is_hosted(cx)) {
                     self.upkeep.check(due, cx);
-                } else if let Some(checked) = event.get::<RoundChecked>() {
+                } else if let Some(checked) = event.get::<RoundChecked>().filter(|_| self.is_hosted(cx)) {
                     self.upkeep.end_round(checked, cx);
                 }
             }

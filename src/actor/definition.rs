@@ -143,7 +143,8 @@ impl<A: Actor> ActorContext<A> {
         self.set_named_timer(name, after, message);
     }
 
-    /// As [`ActorContext::set_timer`], with a name that is made at run time. Both use the same names.
+    /// As [`ActorContext::set_timer`], with a name that is made at run time. Both use the same names. A name above
+    /// 4,096 bytes fails the message.
     ///
     /// Setting or running a timer takes time for each timer of its actor, so keep them below a thousand.
     pub fn set_named_timer(&mut self, name: &str, after: Duration, message: A::Message) {

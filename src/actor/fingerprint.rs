@@ -40,3 +40,9 @@ pub(super) fn is_of_described<A: Actor>(fingerprint: u64, bytes: &[u8]) -> bool 
     let described = || encode_whole(&decode_exactly::<A>(bytes).ok()?).ok();
     !is_of(bytes) && catch_unwind(AssertUnwindSafe(described)).is_ok_and(|it| it.is_some_and(|it| is_of(&it)))
 }
+
+/// Returns whether the message `bytes` has another fingerprint each time.
+pub(super) fn is_unsteady<A: Actor>(bytes: &[u8]) -> bool {
+    let differs = || decode_exactly::<A>(bytes).is_ok_and(|value| of(bytes, &value) != of(bytes, &value));
+    catch_unwind(AssertUnwindSafe(differs)).unwrap_or(false)
+}

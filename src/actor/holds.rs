@@ -2,7 +2,7 @@
 //! rule here may ever change.
 //!
 //! A key is *held* by each type of actors in the chain of handlers that has led to its call. A hold expires after a number
-//! of *rounds*. A round lasts at least a minute, and cannot end while the calling type has no host. A timer's hold is
+//! of *rounds*. A round lasts at least a minute, and cannot end while the calling or the called type has no host. A timer's hold is
 //! renewed as long as the timer is stored. So an outage or a wrong wall clock cannot make a hold expire.
 
 use serde::{Deserialize, Serialize};

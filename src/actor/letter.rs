@@ -6,7 +6,7 @@ use super::holds::{Hold, ScopedKey};
 use super::ledger::Receipt;
 use super::mail::{Number, StoredMessage};
 use super::origin::{Origin, SURELY_HELD};
-use super::settings::Limits;
+use super::settings::{KEY_MINUTES, Limits};
 use super::storage::{Caller, UsedKey};
 use super::timers::Timer;
 use super::turn::{Input, InputKind, OverBudget};
@@ -83,8 +83,12 @@ impl Letter {
             }
             Source::Call((_, head)) => {
                 let minutes = u32::try_from(self.deadline.since(now).as_secs().div_ceil(60)).unwrap_or(u32::MAX);
-                let is_from_outside = head.idempotency_key.is_some() && self.holds.is_empty();
-                let minutes = minutes.saturating_add(if is_from_outside { key_minutes + CALL_MINUTES } else { 0 });
+                // A handler may also retry for the whole life of a key, if the type has chosen a longer one.
+                let has_own_life =
+                    head.idempotency_key.is_some() && (self.holds.is_empty() || key_minutes > KEY_MINUTES);
+                let minutes = minutes.saturating_add(if has_own_life { key_minutes + CALL_MINUTES } else { 0 });
+                // During an outage of this type, the retries of its callers fail, and only its own hold does not age.
+                let minutes = self.holds.iter().map(|hold| hold.minutes).fold(minutes, u32::max);
                 let grace = self.grace_ms.map_or(SURELY_HELD, |ms| Duration::from_millis(ms.into()));
                 // A retry with an idempotency key looks like a first call.
                 let safe_until = head.may_have_twin().then(|| self.deadline + grace);

@@ -17,6 +17,10 @@ use std::time::Duration;
 const OTHER_MESSAGE: &str = "this idempotency key was used for another message: a new request needs a new key. If this \
     only repeats a request, and the message's type has changed since, the request is done";
 
+const UNCOMPARABLE: &str = "a request with this idempotency key is done, but it cannot be compared with this one, because \
+    the message is written differently each time, as with a fresh nonce: ask the actor for its state, and encrypt such a \
+    field once, before the first attempt";
+
 #[derive(Default)]
 pub(super) struct Memory {
     /// The receipts of former owners. A sender never repeats a call within an epoch, so this owner adds none.
@@ -48,6 +52,7 @@ impl Memory {
         if let Some((_, receipt)) = head.idempotency_key.and_then(|id| self.keyed.get(&(about, id))) {
             return Some(match fingerprint::fits::<A>(receipt.about, message) {
                 true => recalled::<A>(receipt, message),
+                false if fingerprint::is_unsteady::<A>(message) => Outcome::Failed(UNCOMPARABLE.into()),
                 false => Outcome::Refused(OTHER_MESSAGE.into()),
             });
         }

@@ -7,6 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 /// Maximum number of flushes that wait.
 const FLUSHES_MAX: usize = 1024;
+const RESTARTED: &str =
+    "this node has restarted, so its earlier tells may be lost: ask the actors what they have handled";
 
 /// An event: a message of [`ActorHandle::tell`](super::ActorHandle::tell) from this node has failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -63,6 +65,20 @@ impl Teller {
     }
 }
 
+/// A tell without an outcome. If a restart of the node drops it, its thread learns that.
+pub(super) struct OpenTell {
+    serial: u64,
+    teller: Option<(Teller, Unflushed)>,
+}
+
+impl Drop for OpenTell {
+    fn drop(&mut self) {
+        if let Some((teller, unflushed)) = &self.teller {
+            teller.add(unflushed, &CallError::PeerGone(RESTARTED.into()));
+        }
+    }
+}
+
 /// The result of a flush. Later flushes find its failure too, until [`Report::deliver`].
 pub(super) struct Report {
     failure: Option<CallError>,
@@ -100,22 +116,21 @@ struct Flush<W> {
 
 impl<W> Tells<W> {
     pub(super) fn new(unflushed: Unflushed) -> Self {
-        let why = "this node has restarted, so its earlier tells may be lost: ask the actors what they have handled";
-        let failures = vec![(unflushed.0.doubtful.load(Ordering::Relaxed), CallError::PeerGone(why.into()))];
+        let failures = vec![(unflushed.0.doubtful.load(Ordering::Relaxed), CallError::PeerGone(RESTARTED.into()))];
         Tells { begun: unflushed.0.begun.load(Ordering::Relaxed), open: 0, failures, flushes: Vec::new(), unflushed }
     }
 
-    /// Returns the serial number of a new tell.
-    pub(super) fn begin(&mut self) -> u64 {
+    pub(super) fn begin(&mut self, teller: Option<Teller>) -> OpenTell {
         self.open += 1;
         self.begun += 1;
         self.unflushed.0.begun.store(self.begun, Ordering::Relaxed);
         self.unflushed.0.doubtful.store(self.begun, Ordering::Relaxed);
-        self.begun
+        OpenTell { serial: self.begun, teller: teller.map(|teller| (teller, self.unflushed.clone())) }
     }
 
-    pub(super) fn end(&mut self, serial: u64, teller: Option<&Teller>, failure: Option<&CallError>) {
-        teller.zip(failure).into_iter().for_each(|(teller, error)| teller.add(&self.unflushed, error));
+    pub(super) fn end(&mut self, mut tell: OpenTell, failure: Option<&CallError>) {
+        let serial = tell.serial;
+        tell.teller.take().zip(failure).into_iter().for_each(|((teller, of), error)| teller.add(&of, error));
         self.open -= 1;
         for flush in self.flushes.iter_mut().filter(|flush| serial <= flush.last) {
             flush.open -= 1;
@@ -153,5 +168,25 @@ impl<W> Tells<W> {
         let report = |failure, last| Report { failure, last, unflushed: self.unflushed.clone() };
         let complete = self.flushes.extract_if(.., |flush| flush.open == 0);
         complete.map(|flush| (flush.waiter, report(flush.failure, flush.last))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_thread_learns_of_the_tells_that_a_restart_has_dropped() {
+        let (unflushed, [loser, other]) = (Unflushed::default(), [(); 2].map(|()| Teller::default()));
+        let mut before = Tells::<()>::new(unflushed.clone());
+        let (lost, done) = (before.begin(Some(loser.clone())), before.begin(Some(other.clone())));
+        before.end(done, None);
+        drop((lost, before));
+        let mut tells = Tells::new(unflushed);
+        let mut is_well = |teller: &Teller| {
+            tells.flush(()).expect("room");
+            tells.complete(|()| false).remove(0).1.deliver(Some(teller.clone())).is_ok()
+        };
+        assert_eq!([&other, &other, &loser, &loser].map(&mut is_well), [false, true, false, true]);
     }
 }

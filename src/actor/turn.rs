@@ -29,6 +29,8 @@ pub(super) const CHANGE_BYTES_MAX: usize = 900 << 10;
 /// The same with the key and the numbers that each timer has in the command.
 const WRITE_BYTES_MAX: usize = 1000 << 10;
 const TIMER_NUMBERS_BYTES: usize = 34;
+/// Maximum length of the name of a timer.
+const TIMER_NAME_BYTES_MAX: usize = 4096;
 /// The shortest sleep for a deadline, so that an early alarm does not repeat at once.
 const NAP_MIN: Duration = Duration::from_millis(1);
 pub(super) const BUDGET_USED: &str = "the stored actors have used their budget: raise `Actors::stored_bytes`, forget some with a plain \
@@ -414,6 +416,13 @@ impl<A: Actor> Turn<A> {
         let mut receipt = running.fingerprint.map(|about| Box::new(Receipt { about, answer: answer.clone() }));
         let (mut timers, mut timer_bytes, mut frame_bytes) = (Vec::new(), 0, 0);
         for (name, wish) in wished {
+            // The write that ends a timer also has its name, beside a state of the full size.
+            if wish.is_some() && name.len() > TIMER_NAME_BYTES_MAX {
+                return Err(format!(
+                    "a timer's name has {} bytes, and the limit is {TIMER_NAME_BYTES_MAX}",
+                    name.len()
+                ));
+            }
             let timer = wish.map(|(after, message)| {
                 // A handler that runs again for one message gives its timers the same ids.
                 let id = wide_hash(&[&letter_id.to_le_bytes(), name.as_bytes()]);

@@ -139,7 +139,7 @@ impl<A: Actor> Upkeep<A> {
         cx.call(read, cx.now() + ATTEMPT, |checked| Chore::Checked(checked.ok()).into());
     }
 
-    /// Ends a round, if these actors have asked for it.
+    /// Ends a round, if these actors have asked for it. The actor type must have a host: otherwise no retry can succeed.
     pub(super) fn end_round<C: NetComponent>(
         &self,
         RoundChecked(asker, round): &RoundChecked,

@@ -40,6 +40,45 @@ fn the_key_of_a_handler_outlasts_the_outage_of_its_host() {
 }
 
 #[test]
+fn a_longer_life_of_keys_covers_the_calls_of_a_handler_that_another_handler_asks() {
+    for seed in SEEDS {
+        let (mut world, [node]) = cluster(seed, |_, node| {
+            node.has_actors::<Payer>(accounts()).has_actors::<Shop>(accounts());
+            node.has_actors::<Broker>(accounts().key_life(3600 * SECOND))
+        });
+        for is_broken in [true, false] {
+            IS_BROKEN.set(is_broken);
+            let steps = vec![AskBroker(vec![Pay, PanicIfBroken]), PanicIfBroken];
+            assert_eq!(ask_once::<Payer>(&mut world, node, 7, steps).is_err(), is_broken);
+            pass_minutes(&mut world, if is_broken { 45 } else { 0 });
+        }
+        assert_eq!(ask::<Shop>(&mut world, node, vec![]), Ok(100));
+    }
+}
+
+#[test]
+fn an_outage_of_a_called_type_does_not_count_against_a_key() {
+    for (seed, is_shop_down) in SEEDS.into_iter().zip([true, false]) {
+        let (mut world, [payer, broker, shop]) = cluster(seed, |at, node| {
+            node.has_actors::<Payer>(accounts().hosts(at == 0)).has_actors::<Broker>(accounts().hosts(at == 1));
+            node.has_actors::<Shop>(accounts().hosts(at == 2))
+        });
+        let (steps, down) =
+            (vec![AskBroker(vec![Pay, PanicIfBroken]), PanicIfBroken], if is_shop_down { shop } else { broker });
+        IS_BROKEN.set(true);
+        assert!(ask_once::<Payer>(&mut world, payer, 7, steps.clone()).is_err());
+        IS_BROKEN.set(false);
+        world.crash(down);
+        pass_minutes(&mut world, 40);
+        world.restart(down, true);
+        world.run_for(10 * SECOND);
+        pass_minutes(&mut world, 15);
+        assert_eq!(ask_once::<Payer>(&mut world, payer, 7, steps), Ok(0));
+        assert_eq!(ask::<Shop>(&mut world, payer, vec![]), Ok(100));
+    }
+}
+
+#[test]
 fn the_key_of_a_timer_lives_while_the_timer_is_stored_and_then_ends() {
     let fails = vec![Pay, PanicIfBroken];
     for (seed, steps) in SEEDS.into_iter().zip([fails.clone(), vec![AskBroker(fails), PanicIfBroken]]) {

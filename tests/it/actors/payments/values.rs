@@ -284,3 +284,56 @@ fn a_compact_timer_keeps_its_meaning_in_a_program_with_another_order_of_variants
         }
     }
 }
+
+/// A number that is encrypted with a fresh nonce each time.
+#[derive(Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+#[serde(try_from = "String")]
+struct Secret(u64);
+
+impl Serialize for Secret {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        thread_local!(static NONCE: Cell<u64> = const { Cell::new(0) });
+        let nonce = NONCE.replace(NONCE.get() + 1);
+        serializer.serialize_str(&format!("{nonce}:{}", self.0 ^ nonce))
+    }
+}
+
+impl TryFrom<String> for Secret {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let parts =
+            text.split_once(':').and_then(|(nonce, rest)| nonce.parse::<u64>().ok().zip(rest.parse::<u64>().ok()));
+        parts.map(|(nonce, rest)| Secret(nonce ^ rest)).ok_or("no secret")
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Vault;
+
+impl Actor for Vault {
+    const NAME: &'static str = "vault";
+    type Message = (Secret, usize);
+    type Answer = ();
+
+    async fn handle(&mut self, (secret, name_bytes): (Secret, usize), cx: &mut ActorContext<Self>) {
+        cx.set_named_timer(&"n".repeat(name_bytes), 3600 * SECOND, (secret, 0));
+    }
+}
+
+#[test]
+fn a_repetition_that_cannot_be_compared_is_not_called_undone_and_a_long_name_of_a_timer_is_refused() {
+    let (mut world, [node]) = cluster(1, |_, node| node.has_actors(Actors::new(|_| Vault).durable()));
+    assert_eq!(ask_once::<Vault>(&mut world, node, 7, (Secret(1), 4096)), Ok(()));
+    let again = ask_once::<Vault>(&mut world, node, 7, (Secret(1), 4096));
+    assert_eq!(again.map_err(|error| error.effect()), Err(Effect::Unknown));
+    assert!(ask::<Vault>(&mut world, node, (Secret(1), 4097)).is_err_and(|it| it.to_string().contains("name")));
+}
+
+#[test]
+fn a_state_with_many_encrypted_keys_is_loaded() {
+    use nodewright::machine::{decode_whole, encode_whole};
+    type Cards = std::collections::BTreeMap<Secret, Result<u8, u8>>;
+    let bytes = encode_whole(&Cards::from_iter((0..1500).map(|it| (Secret(it), Ok(1))))).unwrap();
+    assert_eq!(decode_whole::<Cards>(&bytes).map(|cards| cards.len()), Ok(1500));
+}
