@@ -82,6 +82,11 @@ impl<R: Read> Decoder<R> {
         self.input.by_ref().take(missing as u64).read_to_end(&mut self.raw)?;
         let (encoding, mark) = Encoding::of(&self.raw);
         self.raw.drain(..mark);
+        // A program that takes the mark for text writes a second one.
+        if mark == 3 && self.raw == [0xef] {
+            self.input.by_ref().take(2).read_to_end(&mut self.raw)?;
+            self.raw.drain(..if self.raw.starts_with("\u{feff}".as_bytes()) { 3 } else { 0 });
+        }
         if encoding == Encoding::Utf8 {
             self.ready = io::Cursor::new(std::mem::take(&mut self.raw));
         }

@@ -144,18 +144,19 @@ fn an_upsert_and_its_dry_run_report_the_same_losses() {
 }
 
 #[test]
-fn a_backslash_before_the_dot_of_an_inner_field_is_refused() {
+fn a_needless_backslash_deletes_no_document() {
     let desk = Desk::new();
-    desk.import("t", "_id,price.net\na,1\nb,2\n", &[]);
-    for words in [
-        &["delete", "t", "--where", r#"{"price\\.net":{"$ne":1}}"#][..],
-        &["patch", "t", "a", r#"{"$inc":{"price\\.net":1}}"#],
-        &["count", "t", r#"{"price\\.net":1}"#],
-    ] {
-        desk.says(words, 1, r#"write that field as "price.net""#);
+    desk.import("t", r#"{"price":{"net":1}} {"price.net":1} {"air":{"PM2.5":1}}"#, &[]);
+    for (filter, spelling) in
+        [(r#"{"price\\.net":{"$ne":1}}"#, r#""price.net""#), (r#"{"air\\.PM2\\.5":{"$ne":1}}"#, r#""air.PM2\\.5""#)]
+    {
+        desk.says(&["delete", "t", "--where", filter], 1, &format!("write that field as {spelling}"));
     }
-    desk.says(&["patch", "t", "a", r#"{"$rename":{"price.net":"price\\.net"}}"#], 0, "");
-    assert_eq!(desk.json(&["export", "t"]).len(), 2);
+    // A clean-up can be repeated.
+    for _ in 0..2 {
+        desk.says(&["patch", "t", "--where", r#"{"price\\.net":1}"#, r#"{"$unset":{"price\\.net":""}}"#], 0, "");
+    }
+    assert_eq!(desk.json(&["export", "t"]).len(), 3);
 }
 
 #[test]
@@ -174,6 +175,8 @@ fn no_conversion_loses_a_value_in_silence() {
         ("k,a\u{a0}b\n1,2\n", "--upsert", 0, "invisible sign U+00A0"),
         ("genres\nDrama|Comedy\nAction|Crime\nHorror|Drama\nWar\n", "--upsert", 1, "header of one column"),
         ("to\na@x.org;b@x.org\nc@x.org;d@y.org\ne@x.org;f@x.org\n", "--upsert", 1, "header of one column"),
+        ("Contacts\nname,town,job\nAda,Graz,cook\nBob,Linz\nCy,Wien,smith\n", "--upsert", 0, "header is line 2"),
+        ("\u{feff}\u{feff}_id,a\nk,1\n", "--upsert", 0, "1 replaced"),
         ("x,y\nCafé,z\n", "--encoding=windows-1252", 0, "looks like UTF-8"),
         (r#"{"x":"Café"}"#, "--encoding=windows-1252", 0, "looks like UTF-8"),
     ] {

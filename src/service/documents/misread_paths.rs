@@ -1,6 +1,6 @@
 //! Refuses a path that misses the field which its text names: `PM2.5` means `5` inside `PM2`, not the field `PM2\.5`.
 //!
-//! The field `PM2\.5` is a *twin* of the path `PM2.5`, and the reverse holds while no name is `PM2.5`. A path is *misread* if no checked document has the path, but one
+//! The field `PM2\.5` is a *twin* of the path `PM2.5`. A path is *misread* if no checked document has the path, but one
 //! has a twin. A request that names both the path and the twin passes, because its author knows the difference.
 //!
 //! | request | is checked | in |
@@ -8,6 +8,8 @@
 //! | a query | where it is answered | all documents |
 //! | the filter and the sort of a write | before the log, at each cluster level | all documents, and each match alone |
 //! | a patch, an index | in the log, from cluster level 3 on | the patched document and the first 64 MiB |
+//!
+//! The reverse mistake, `price\.net` for `net` inside `price`, is checked only in each match of a write.
 //!
 //! Because of the last row, other rules need a new level.
 
@@ -32,14 +34,14 @@ const DOUBTS_MAX: usize = 32;
 
 /// The paths of a request that may be misread, each with a twin.
 #[derive(Default)]
-pub(super) struct Doubts(BTreeSet<(Path, Path)>);
+pub(super) struct Doubts {
+    lack_backslash: BTreeSet<(Path, Path)>,
+    have_backslash: BTreeSet<(Path, Path)>,
+}
 
 impl Doubts {
     /// Reads no document. `listed` are the paths that may come from a list with commas, in its order.
     fn new(odd: &OddNames, single: &[Path], listed: &[Path]) -> Self {
-        if odd.is_empty() && !single.iter().chain(listed).flat_map(Path::names).any(|name| name.contains('.')) {
-            return Doubts::default();
-        }
         let all = BTreeSet::from_iter(single.iter().chain(listed));
         let mut pairs = Vec::new();
         for path in &all {
@@ -58,7 +60,7 @@ impl Doubts {
             }
         }
         let doubts = pairs.into_iter().filter(|(_, twin)| !all.contains(twin)).take(DOUBTS_MAX);
-        Doubts(doubts.map(|(path, twin)| (path.clone(), twin)).collect())
+        Doubts { lack_backslash: doubts.map(|(path, twin)| (path.clone(), twin)).collect(), ..Doubts::default() }
     }
 
     /// Returns the name of a query's collection and the doubts, if there are any.
@@ -74,7 +76,7 @@ impl Doubts {
         else {
             return None;
         };
-        let odd = collections.get(name.as_str())?.odd_names();
+        let odd = Some(collections.get(name.as_str())?.odd_names()).filter(|odd| !odd.is_empty())?;
         let (single, listed): (Vec<Path>, Vec<Path>) = match query {
             StoreQuery::Get { projection, .. } => (Vec::new(), projection.paths().cloned().collect()),
             StoreQuery::Find(_, find) | StoreQuery::FindHeld(_, find) | StoreQuery::Explain(_, find) => {
@@ -92,36 +94,45 @@ impl Doubts {
     }
 
     pub(super) fn of_selector(collection: &Collection, selector: &Selector) -> Self {
-        let odd = collection.odd_names();
-        match selector {
-            Selector::All(filter) | Selector::Batch(filter, ..) => Doubts::new(odd, &filter.full_paths(), &[]),
-            Selector::First(filter, sort) => {
-                Doubts::new(odd, &filter.full_paths(), &Vec::from_iter(sort.paths().cloned()))
-            }
+        let (single, listed) = match selector {
+            Selector::All(filter) | Selector::Batch(filter, ..) => (filter.full_paths(), Vec::new()),
+            Selector::First(filter, sort) => (filter.full_paths(), Vec::from_iter(sort.paths().cloned())),
+        };
+        let (odd, mut have_backslash) = (collection.odd_names(), BTreeSet::new());
+        for path in
+            single.iter().chain(&listed).filter(|path| path.names().any(|name| name.contains('.'))).take(DOUBTS_MAX)
+        {
+            let split = Path::of_names(path.names().flat_map(|name| name.split('.')));
+            let twins = dotted_twins(odd, &split).into_iter().chain([split]);
+            let unnamed = twins.filter(|twin| !single.contains(twin) && !listed.contains(twin));
+            have_backslash.extend(unnamed.map(|twin| (path.clone(), twin)));
         }
+        let others = if odd.is_empty() { Doubts::default() } else { Doubts::new(odd, &single, &listed) };
+        Doubts { have_backslash, ..others }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.lack_backslash.is_empty() && self.have_backslash.is_empty()
     }
 
     /// Refuses a path that is misread in the collection. May read all documents.
     pub(super) fn check_all(&self, collection: &Collection) -> Result<(), StoreError> {
-        self.0.iter().try_for_each(|doubt| check(doubt, documents(collection)))
+        self.lack_backslash.iter().try_for_each(|doubt| check(doubt, documents(collection)))
     }
 
     /// Refuses a path that is misread in this document.
     pub(super) fn check_one(&self, document: &Document) -> Result<(), StoreError> {
-        self.0.iter().try_for_each(|doubt| check(doubt, [document]))
+        self.lack_backslash.iter().chain(&self.have_backslash).try_for_each(|doubt| check(doubt, [document]))
     }
 }
 
 /// Checks the patches, projections and indexes of a log entry. Returns the position of a refused write, and the reason.
 pub(super) fn check_command(collections: &Collections, command: &StoreCommand) -> Result<(), (usize, StoreError)> {
+    let with_odd_names = |name: &str| collections.get(name).filter(|it| !it.odd_names().is_empty());
     let mut work = Work::new(WRITE_BYTES_MAX);
     let mut check_in = |collection: &Collection, id: Option<&str>, single: &[Path], listed: &[Path]| {
         let own = id.and_then(|id| collection.get(id)).map(|held| &held.document);
-        Doubts::new(collection.odd_names(), single, listed).0.iter().try_for_each(|doubt| {
+        Doubts::new(collection.odd_names(), single, listed).lack_backslash.iter().try_for_each(|doubt| {
             let all = own.into_iter().chain(documents(collection));
             check(doubt, all.take_while(|document| work.add(document.len() as u64).is_ok()))
         })
@@ -130,9 +141,7 @@ pub(super) fn check_command(collections: &Collections, command: &StoreCommand) -
         StoreCommand::Write(steps) => {
             steps.iter().enumerate().try_for_each(|(at, BatchWrite { collection, write })| {
                 let has_paths = write.patch().is_some() || matches!(write, Write::First(_));
-                let Some(collection) = collections.get(collection.as_str()).filter(|_| has_paths) else {
-                    return Ok(());
-                };
+                let Some(collection) = has_paths.then(|| with_odd_names(collection)).flatten() else { return Ok(()) };
                 let mut single = write.filter().map(Filter::full_paths).unwrap_or_default();
                 // The filter was checked in all documents. Here, it only shows which twins the request knows.
                 single.retain(|path| dotted_twins(collection.odd_names(), path).is_empty());
@@ -145,7 +154,7 @@ pub(super) fn check_command(collections: &Collections, command: &StoreCommand) -
                 check_in(collection, id, &single, &listed).map_err(|why| (at, why))
             })
         }
-        StoreCommand::CreateIndex(name, spec) => match (collections.get(name.as_str()), spec.paths()) {
+        StoreCommand::CreateIndex(name, spec) => match (with_odd_names(name), spec.paths()) {
             // Programs create their indexes again at each start.
             (Some(collection), Ok(paths)) if collection.indexes.iter().all(|index| *index.spec != *spec) => {
                 check_in(collection, None, &[], &paths).map_err(|why| (0, why))
@@ -160,7 +169,7 @@ fn documents(collection: &Collection) -> impl Iterator<Item = &Document> {
     collection.documents.iter().map(|(_, held)| &held.document)
 }
 
-/// Returns the paths that take some dots of `path` as parts of odd names, and the one without its needless backslashes.
+/// Returns the paths that take some dots of `path` as parts of odd names.
 fn dotted_twins(odd: &OddNames, path: &Path) -> Vec<Path> {
     let (mut found, mut next) = (vec![path.clone()], 0);
     while let Some(path) = found.get(next).cloned() {
@@ -172,11 +181,6 @@ fn dotted_twins(odd: &OddNames, path: &Path) -> Vec<Path> {
             }
         }
         next += 1;
-    }
-    let is_unknown = |name: &str| name.contains('.') && !odd.may_have(name);
-    if path.names().any(is_unknown) {
-        let parts = |name| if is_unknown(name) { Vec::from_iter(str::split(name, '.')) } else { vec![name] };
-        found.push(Path::of_names(path.names().flat_map(parts)));
     }
     found.split_off(1)
 }

@@ -86,9 +86,9 @@ fn count_narrow_rows(rows: &[Row]) -> usize {
 /// Returns whether the rows look like `genres`, `Drama|Comedy`, `War`: one word stands directly above lists.
 pub(super) fn may_head_one_column(rows: &[Row]) -> bool {
     let [word, next, body @ ..] = rows else { return false };
-    let is_word = matches!(&word.cells[..], [cell] if !cell.contains([' ', ':', '#'])) && word.gap_to(next) == 0;
-    let has_lists = may_be_data(next, body) || body.iter().any(|row| row.cells.len() != next.cells.len());
-    is_word && has_lists && !names_values(next, body)
+    let is_word = |row: &Row| matches!(&row.cells[..], [cell] if !cell.contains([' ', ':', '#']));
+    let has_lists = may_be_data(next, body) || body.iter().any(is_word);
+    is_word(word) && word.gap_to(next) == 0 && has_lists && !names_values(next, body)
 }
 
 /// Returns a cell that does not look like the name of a column.

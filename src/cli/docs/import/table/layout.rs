@@ -62,12 +62,12 @@ impl Layout {
             ));
         }
         let title_rows = if is_guess { header::count_title_rows(&rows)? } else { 0 };
-        if title_rows == 1 && given.is_none() && header::may_head_one_column(&rows) {
+        if title_rows == 1 && given.is_none() && dialect.delimiter != b'\t' && header::may_head_one_column(&rows) {
             return Err(format!(
                 "line {} may be a title, or the header of one column with '{}' in its text: confirm the title with \
-                 --header-line {}, or the one column with a --delimiter that the table lacks",
+                 --header-line {}, or the one column with --delimiter tab",
                 rows[0].line,
-                char::from(dialect.delimiter).escape_default(),
+                char::from(dialect.delimiter),
                 rows[1].line
             ));
         }

@@ -232,13 +232,13 @@ impl Table {
             } else if path.to_string() != name || name.contains(',') {
                 odd_names.push(format!("in queries, column '{name}' is {}", path.spelling()));
             }
-            if let Some(sign) = name.chars().find(|it| is_invisible(*it)) {
-                let code = u32::from(sign);
-                odd_names
-                    .push(format!("column '{name}' has the invisible sign U+{code:04X}; in JSON, write \\u{code:04x}"));
-            }
             self.columns.push(Column { name, steps, kind, is_shown, is_empty });
         }
+        let invisible =
+            self.columns.iter().filter_map(|it| Some((&it.name, it.name.chars().find(|it| is_invisible(*it))?)));
+        self.notes.extend(invisible.take(SPELLINGS_SHOWN).map(|(name, sign)| {
+            format!("column '{name}' has the invisible sign U+{0:04X}; in JSON, write \\u{0:04x}", u32::from(sign))
+        }));
         let others = odd_names.len().saturating_sub(SPELLINGS_SHOWN) as u64;
         self.notes.extend(odd_names.into_iter().take(SPELLINGS_SHOWN));
         self.notes.extend(
@@ -319,7 +319,9 @@ fn may_be_several_rows(cells: &csv::StringRecord, delimiter: u8, width: usize) -
 
 /// Returns whether a reader would take the sign for a space, or for nothing.
 fn is_invisible(sign: char) -> bool {
-    sign != ' ' && sign.is_whitespace() || matches!(sign, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}')
+    sign != ' ' && sign.is_whitespace()
+        || sign.is_control()
+        || matches!(sign, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
 }
 
 fn is_sum_label(cell: &str) -> bool {
