@@ -43,16 +43,18 @@ pub(crate) fn with_end_mark(file: &[u8]) -> Result<Cow<'_, [u8]>, FileFault> {
 
 /// Returns whether a HEIC, AVIF or WebP file ends in many zeros, as a copy does that has got its length first. Their decoders
 /// make pixels of any bytes.
-pub(crate) fn may_lack_its_end(file: &[u8]) -> bool {
+fn may_lack_its_end(file: &[u8]) -> bool {
     let is_webp = image::guess_format(file).is_ok_and(|format| format == ImageFormat::WebP);
     file.ends_with(&[0; 256]) && (is_webp || heif::Heif::read(file).is_some())
 }
 
 /// Returns a note for the user if the picture is not all that the file shows in other programs.
 pub(crate) fn note_on_further_images(file: &[u8]) -> Option<&'static str> {
-    if may_lack_its_end(file) {
-        return Some("it ends in a long run of zeros, as an unfinished copy does, so look at the picture");
-    }
+    let unfinished = "it ends in a long run of zeros, as an unfinished copy does, so look at the picture";
+    further_images(file).or(may_lack_its_end(file).then_some(unfinished))
+}
+
+fn further_images(file: &[u8]) -> Option<&'static str> {
     if let Some(heif) = heif::Heif::read(file) {
         return match heif.is_animated() {
             true => Some("only the still image of its animation was taken"),

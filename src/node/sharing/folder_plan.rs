@@ -7,7 +7,7 @@
 //! | is in another folder than before, with the same name and content | belongs to that folder from now on |
 //! | has new metadata only | stays, and the history has the new content |
 //! | has new content | is withdrawn when the new content is published, unless it is absent |
-//! | is not in the directory that has taken the folder's place | is absent, also if another file has its name |
+//! | is not among the files that have taken the place of all earlier ones | is absent, also if another file has its name |
 //! | was not seen since the folder was replaced or emptied | is *absent*: it stays until the owner withdraws it |
 //! | is gone, and files of other pictures are still there | is withdrawn |
 //! | is gone, and was the last such file in this very directory | is withdrawn |
@@ -60,7 +60,7 @@ pub(super) struct FolderScan<'a> {
     pub(super) files: &'a BTreeMap<u64, FileContent>,
     /// Whether a name was seen since the directory was last replaced, mounted or emptied.
     pub(super) was_seen: &'a dyn Fn(u64) -> bool,
-    /// Whether another directory has taken the folder's place since the last plan.
+    /// Whether other files have taken the place of all earlier ones since the last plan.
     pub(super) is_replaced: bool,
     /// Whether the cluster lacks room. Then an outdated picture must go before its successor can come.
     pub(super) is_full: bool,

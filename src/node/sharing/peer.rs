@@ -11,6 +11,7 @@ use crate::node::converters::Converters;
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::{PersonId, PersonKeys, PictureId};
 use crate::service::sharing::invitation::Invitation;
+use crate::service::sharing::metadata::are_alike;
 use crate::service::sharing::peer::{
     AwaitChange, AwaitTransfer, Catalog, GrantOptions, Handover, Invite, KeyTrust, Look, LookMode, OpenPicture,
     PeerOperation, PeerStatus, PictureInfo, Profile, Publish, ReadCatalog, ReadPeerStatus, StagedLook,
@@ -169,8 +170,10 @@ impl Peer {
         may_be_equal: impl Fn(&PictureInfo) -> bool,
     ) -> Result<(PictureId, bool), SharingError> {
         let (picture, catalog) = (self.prepare(file, &options)?, self.catalog()?);
+        let keeps_metadata = options.keep_metadata.unwrap_or(self.nodes.keep_metadata);
         for earlier in catalog.pictures.iter().filter(|it| it.owner == self.id && may_be_equal(it)) {
-            if shows(|| self.look(earlier.id), &picture, self.timeout)? {
+            let is_same = |bytes: &[u8]| if keeps_metadata { bytes == picture } else { are_alike(bytes, &picture) };
+            if shows(|| self.look(earlier.id), is_same, self.timeout)? {
                 return Ok((earlier.id, false));
             }
         }
@@ -390,16 +393,16 @@ impl Peer {
     }
 }
 
-/// Returns whether a look at an own picture gives the picture in `bytes`. A picture that is lost or damaged does not.
+/// Returns whether a look at an own picture gives bytes that `is_same` accepts. A picture that is lost or damaged does not.
 fn shows(
     mut look: impl FnMut() -> Result<OpenPicture, SharingError>,
-    bytes: &Bytes,
+    is_same: impl Fn(&[u8]) -> bool,
     timeout: Duration,
 ) -> Result<bool, SharingError> {
     let begin = Instant::now();
     loop {
         match look() {
-            Ok(open) => return Ok(crate::service::sharing::metadata::are_alike(&open.bytes, bytes)),
+            Ok(open) => return Ok(is_same(&open.bytes)),
             // The page may be opening the same picture for its thumbnail.
             Err(SharingError::Refused(Refusal::Busy)) if begin.elapsed() < timeout => std::thread::sleep(REFRESH_PAUSE),
             Err(error @ (SharingError::Refused(Refusal::Busy) | SharingError::Unreachable)) => return Err(error),
@@ -417,8 +420,9 @@ mod tests {
     fn a_picture_that_cannot_be_opened_now_is_not_taken_for_another_one() {
         let (bytes, busy) = (Bytes::from("pixels"), || Err(SharingError::Refused(Refusal::Busy)));
         let mut looks = [busy(), Ok(OpenPicture { bytes: bytes.clone(), view: None })].into_iter();
-        assert!(shows(|| looks.next().expect("two looks"), &bytes, Duration::MAX).expect("the second look"));
-        assert!(shows(busy, &bytes, Duration::ZERO).is_err());
-        assert!(shows(|| Err(SharingError::Unreachable), &bytes, Duration::MAX).is_err());
+        let is_same = |shown: &[u8]| shown == bytes;
+        assert!(shows(|| looks.next().expect("two looks"), is_same, Duration::MAX).expect("the second look"));
+        assert!(shows(busy, is_same, Duration::ZERO).is_err());
+        assert!(shows(|| Err(SharingError::Unreachable), is_same, Duration::MAX).is_err());
     }
 }

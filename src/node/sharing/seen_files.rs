@@ -26,19 +26,16 @@ impl SeenFiles {
         self.stamps.contains_key(&name)
     }
 
-    /// Returns whether the last scan has seen another directory.
-    pub(super) fn differs_from(&self, directory: DirectoryId) -> bool {
-        self.directory.is_some_and(|earlier| earlier != directory)
-    }
-
-    /// Takes in one scan. Only files that were read completely count as seen.
+    /// Takes in one scan. Only files that were read completely count as seen. Returns whether the folder seems to be
+    /// replaced: no file is left untouched, and that is more than the edit of its only file.
     pub(super) fn update(
         &mut self,
         directory: DirectoryId,
         present: &[(u64, FileStamp)],
         is_read: impl Fn(u64) -> bool,
-    ) {
+    ) -> bool {
         let has_witness = present.iter().any(|(name, stamp)| self.stamps.get(name) == Some(stamp));
+        let is_replaced = !has_witness && (self.stamps.len() > 1 || self.directory.is_some_and(|it| it != directory));
         let is_same_filling = match self.directory.replace(directory) {
             // The deletion of the only file leaves no witness.
             Some(earlier) => earlier == directory && (has_witness || self.stamps.len() == 1),
@@ -48,6 +45,7 @@ impl SeenFiles {
             self.stamps.clear();
         }
         self.stamps.extend(present.iter().copied().filter(|(name, _)| is_read(*name)));
+        is_replaced
     }
 
     pub(super) fn retain(&mut self, is_needed: impl Fn(u64) -> bool) {
@@ -67,7 +65,7 @@ mod tests {
             let mut seen = SeenFiles::default();
             seen.update((0, 1, None), &[(7, (9, 1, 0)), (8, (9, 1, 0))], |_| true);
             seen.directory.take_if(|_| restarts);
-            seen.update((0, inode, None), &[(8, (9, time, 0))], |_| true);
+            assert_eq!(seen.update((0, inode, None), &[(8, (9, time, 0))], |_| true), time != 1);
             assert_eq!((seen.contains(7), seen.contains(8)), (stays, true), "{restarts} {inode} {time}");
         }
     }

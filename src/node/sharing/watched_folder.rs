@@ -11,7 +11,7 @@ use super::local;
 use super::options::PublishOptions;
 use super::peer::Peer;
 use super::seen_files::{DirectoryId, FileStamp, SeenFiles};
-use crate::image_file::{may_lack_its_end, note_on_further_images};
+use crate::image_file::note_on_further_images;
 use crate::service::sharing::error::{Refusal, SharingError};
 
 use crate::service::sharing::peer::{Catalog, PeerOperation, PictureInfo, Profile, SkippedFile};
@@ -88,7 +88,7 @@ pub(super) struct WatchedFolder {
     published: BTreeMap<u64, u64>,
     /// The files that have vanished less than [`GONE_AFTER`] ago, by the hash of their name.
     vanished: BTreeMap<u64, Instant>,
-    /// Whether another directory has taken the folder's place, and the history does not show that yet.
+    /// Whether the folder was replaced, and the history does not show that yet.
     is_replaced: bool,
     publish_after: Instant,
     memory: FolderMemory,
@@ -176,7 +176,6 @@ impl WatchedFolder {
     }
 
     fn update(&mut self, listing: Listing, peer: &Peer) -> Result<(), SharingError> {
-        self.is_replaced |= self.seen.differs_from(listing.directory);
         let contents = self.read_files(listing);
         self.report.set_files(contents.clone(), self.memory.history());
         self.report_skipped();
@@ -243,7 +242,8 @@ impl WatchedFolder {
             contents.insert(name, content(state));
             stamps.extend(stamp.map(|stamp| (name, stamp)));
         }
-        self.seen.update(directory, &stamps, |name| matches!(contents[&name], FileContent::Read(_)));
+        self.is_replaced |=
+            self.seen.update(directory, &stamps, |name| matches!(contents[&name], FileContent::Read(_)));
         let vanished = earlier.keys().filter(|name| !self.files.contains_key(*name));
         let vanished: Vec<_> = vanished.map(|name| (self.hash(name.as_encoded_bytes()), Instant::now())).collect();
         self.vanished.extend(vanished);
@@ -258,11 +258,7 @@ impl WatchedFolder {
         // The metadata of a JPEG file is often padded with zeros. A PNG file has checksums, which find a hole.
         let may_hide_hole = !bytes.starts_with(b"\xff\xd8") && !bytes.starts_with(b"\x89PNG");
         let has_hole = may_hide_hole && bytes.chunks_exact(ZEROS.len()).any(|block| block == ZEROS);
-        match earlier {
-            Some(content) => (has_hole || bytes.ends_with(&ZEROS)) && *content != self.hash(bytes),
-            // The rest of the copy would end the first grants.
-            None => may_lack_its_end(bytes),
-        }
+        (has_hole || bytes.ends_with(&ZEROS)) && earlier.is_some_and(|content| *content != self.hash(bytes))
     }
 
     fn plan(&self, files: &BTreeMap<u64, FileContent>, catalog: &Catalog) -> FolderPlan {

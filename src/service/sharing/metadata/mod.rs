@@ -38,17 +38,22 @@ pub fn remove(file: &[u8]) -> Result<BareImage, FileFault> {
         Ok(ImageFormat::WebP) => webp::copy(Reader(file), &mut exif),
         Ok(ImageFormat::Gif) => gif::copy(file),
         Ok(ImageFormat::Bmp) => bmp::copy(file),
-        Ok(ImageFormat::Tiff) => tiff::copy(file),
+        Ok(ImageFormat::Tiff) => tiff::copy(file, &[]),
         _ => Err(FileFault::UnknownFormat),
     }?;
     Ok(BareImage { bytes, is_turned: exif.is_turned })
 }
 
-/// Returns whether two files differ at most in their resolution for printing. Editors change or drop that with the metadata.
+/// Returns whether two files differ at most in their resolution for printing, or in the header that metadata needs.
+/// Editors change these with the metadata.
 pub fn are_alike(one: &[u8], other: &[u8]) -> bool {
     let bare = |file: &[u8]| match image::guess_format(file) {
         Ok(ImageFormat::Jpeg) => jpeg::without_resolution(file).ok(),
         Ok(ImageFormat::Png) => png::without_resolution(file).ok(),
+        Ok(ImageFormat::WebP) => webp::without_flags(Reader(file)).ok(),
+        // Comments need the later version, which stands in the first six bytes.
+        Ok(ImageFormat::Gif) => file.get(6..).map(<[u8]>::to_vec),
+        Ok(ImageFormat::Tiff) => tiff::copy(file, &tiff::RESOLUTION).ok(),
         _ => None,
     };
     one == other || bare(one).is_some_and(|one| Some(one) == bare(other))

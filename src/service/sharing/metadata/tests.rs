@@ -166,3 +166,19 @@ fn another_resolution_makes_no_other_picture() {
     assert!(are_alike(&jpeg, &without_jfif) && are_alike(&png, &with_dpi));
     assert!(!are_alike(&jpeg, &other) && !are_alike(&jpeg, &png));
 }
+
+#[test]
+fn metadata_makes_no_other_picture_in_any_format() {
+    let mut rng = fastrand::Rng::with_seed(2);
+    for format in [ImageFormat::WebP, ImageFormat::Gif, ImageFormat::Tiff] {
+        let [file, other] = [(); 2].map(|()| plain(format, &mut rng));
+        let edited = match format {
+            ImageFormat::WebP => {
+                webp::chunk(b"RIFF", &[&file[8..12], &webp::chunk(b"VP8X", &[0; 10]), &file[12..]].concat())
+            }
+            ImageFormat::Gif => [b"GIF87a", &file[6..]].concat(),
+            _ => tiff::copy(&file, &[282]).expect("a TIFF file"),
+        };
+        assert!(edited != file && are_alike(&file, &edited) && !are_alike(&file, &other), "{format:?}");
+    }
+}

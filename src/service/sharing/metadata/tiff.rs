@@ -9,6 +9,8 @@ const KEPT: [u16; 38] = [
     256, 257, 258, 259, 262, 266, 274, 277, 278, 279, 280, 281, 282, 283, 284, 292, 293, 296, 301, 317, 318, 319, 320,
     322, 323, 325, 332, 334, 338, 339, 340, 341, 347, 529, 530, 531, 532, 34675,
 ];
+/// Dots per unit in both directions, and that unit.
+pub(super) const RESOLUTION: [u16; 3] = [282, 283, 296];
 /// The tags with the positions and the lengths of the pixels: in strips, or in tiles.
 const PIXELS: [(u16, u16); 2] = [(273, 279), (324, 325)];
 /// Types of values.
@@ -28,10 +30,12 @@ impl Entry {
     }
 }
 
-pub(super) fn copy(file: &[u8]) -> Result<Vec<u8>, FileFault> {
+/// Also leaves out the `unwanted` tags.
+pub(super) fn copy(file: &[u8], unwanted: &[u16]) -> Result<Vec<u8>, FileFault> {
     let order = ByteOrder::of(file);
     let mut out = Reader(file).take(8)?.to_vec();
     let mut entries = read_directory(file, order.read(&out[4..]), order)?;
+    entries.retain(|tag, _| !unwanted.contains(tag));
     // Parts may overlap. Without this limit, a small file could ask for a huge copy.
     let bytes_max = 2 * file.len();
     for (positions_tag, lengths_tag) in PIXELS {

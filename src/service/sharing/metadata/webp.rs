@@ -31,6 +31,19 @@ pub(super) fn copy(mut file: Reader<'_>, exif: &mut Exif) -> Result<Vec<u8>, Fil
     Ok(chunk(b"RIFF", &out))
 }
 
+/// Returns the chunks except `VP8X`, which a still picture needs only for metadata.
+pub(super) fn without_flags(mut file: Reader<'_>) -> Result<Vec<u8>, FileFault> {
+    let mut chunks = Reader(next_chunk(&mut file)?.1);
+    let mut out = chunks.take(4)?.to_vec();
+    while !chunks.0.is_empty() {
+        let (name, body) = next_chunk(&mut chunks)?;
+        if &name != b"VP8X" {
+            out.extend(chunk(&name, body));
+        }
+    }
+    Ok(out)
+}
+
 fn copy_frame(mut frame: Reader<'_>) -> Result<Vec<u8>, FileFault> {
     let mut out = frame.take(FRAME_HEADER_BYTES)?.to_vec();
     while !frame.0.is_empty() {
