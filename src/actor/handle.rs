@@ -77,7 +77,8 @@ impl<A: Actor> ActorHandle<A> {
     /// # Errors
     /// The error of the first tell that has failed since the last flush, or the timeout. A thread also gets the
     /// failure of its own `tell` if another thread's flush has returned it. `PeerGone` if this node has restarted by
-    /// itself, as after an exclusion, and may have lost tells.
+    /// itself, as after an exclusion, and may have lost tells. The effect of an error says nothing about the other
+    /// tells, so do not send them again because of it.
     pub fn flush(&self, timeout: Duration) -> Result<(), CallError> {
         self.node.call(Flush::<A>(PhantomData), timeout).map_err(explained::<A>)?.deliver(Teller::of_this_thread())
     }

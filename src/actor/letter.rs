@@ -6,7 +6,7 @@ use super::holds::{Hold, ScopedKey};
 use super::ledger::Receipt;
 use super::mail::{Number, StoredMessage};
 use super::origin::{Origin, SURELY_HELD};
-use super::settings::{KEY_MINUTES, Limits};
+use super::settings::Limits;
 use super::storage::{Caller, UsedKey};
 use super::timers::Timer;
 use super::turn::{Input, InputKind, OverBudget};
@@ -69,9 +69,16 @@ impl Letter {
         self.caller()?.1.idempotency_key.map(|id| (hash(key.as_bytes()), id))
     }
 
-    pub(super) fn used_key(&self, key: ScopedKey, receipt: Receipt) -> Box<UsedKey> {
+    /// Returns the holds of the callers, each for at least this time. That of a timer lasts while the timer is stored.
+    fn holds_for(&self, minutes: u32) -> Vec<Hold> {
+        let longer = |hold: &Hold| Hold { minutes: hold.minutes.max(minutes), ..*hold };
+        self.holds.iter().map(|hold| if hold.timer.is_some() { *hold } else { longer(hold) }).collect()
+    }
+
+    /// The callers may repeat the letter for so many `minutes`.
+    pub(super) fn used_key(&self, key: ScopedKey, receipt: Receipt, minutes: u32) -> Box<UsedKey> {
         let about_at_level_2 = fingerprint::of_level_2(&self.message);
-        Box::new(UsedKey { key, receipt, about_at_level_2, holds: self.holds.to_vec() })
+        Box::new(UsedKey { key, receipt, about_at_level_2, holds: self.holds_for(minutes) })
     }
 
     /// Describes how the handler of this letter can come to run again.
@@ -83,16 +90,13 @@ impl Letter {
             }
             Source::Call((_, head)) => {
                 let minutes = u32::try_from(self.deadline.since(now).as_secs().div_ceil(60)).unwrap_or(u32::MAX);
-                // A handler may also retry for the whole life of a key, if the type has chosen a longer one.
-                let has_own_life =
-                    head.idempotency_key.is_some() && (self.holds.is_empty() || key_minutes > KEY_MINUTES);
-                let minutes = minutes.saturating_add(if has_own_life { key_minutes + CALL_MINUTES } else { 0 });
-                // During an outage of this type, the retries of its callers fail, and only its own hold does not age.
-                let minutes = self.holds.iter().map(|hold| hold.minutes).fold(minutes, u32::max);
+                let life = if head.idempotency_key.is_some() { key_minutes + CALL_MINUTES } else { 0 };
+                // During an outage of one type in the chain, retries fail, and only the hold of that type does not age.
+                let minutes = self.holds.iter().map(|hold| hold.minutes).fold(minutes.saturating_add(life), u32::max);
                 let grace = self.grace_ms.map_or(SURELY_HELD, |ms| Duration::from_millis(ms.into()));
                 // A retry with an idempotency key looks like a first call.
                 let safe_until = head.may_have_twin().then(|| self.deadline + grace);
-                Origin::new(&self.holds, Hold { holder, timer: None, minutes }, safe_until)
+                Origin::new(&self.holds_for(minutes), Hold { holder, timer: None, minutes }, safe_until)
             }
         }
     }

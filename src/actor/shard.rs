@@ -330,7 +330,7 @@ impl<A: Actor> Shard<A> {
                 // No ledger holds the keys of an actor that is not durable, so they must outlast a failing timer's pause.
                 let must_last = !self.limits.is_durable && letter.holds.iter().any(|hold| hold.timer.is_some());
                 let from = if must_last { now + PAUSE_MAX } else { now };
-                change.keyed = self.memory.renew(scoped, from).map(|receipt| letter.used_key(scoped, receipt));
+                change.keyed = self.memory.renew(scoped, from).map(|receipt| letter.used_key(scoped, receipt, 0));
             }
             changes.push(change);
         }
@@ -393,9 +393,8 @@ impl<A: Actor> Shard<A> {
                         // No ledger holds the keys of an actor that is not durable.
                         let unheld = if self.limits.is_durable { 0 } else { u64::from(minutes) };
                         self.memory.keep(scoped, receipt.clone(), now + Duration::from_secs(60 * unheld));
-                        let mut used = letter.used_key(scoped, receipt);
-                        let needs_hold = used.holds.is_empty() || minutes > WAITING_MINUTES;
-                        if needs_hold && level >= HOLDS_LEVEL && !planted!(self.limits.mutant, KeysNotHeld) {
+                        let mut used = letter.used_key(scoped, receipt, minutes);
+                        if level >= HOLDS_LEVEL && !planted!(self.limits.mutant, KeysNotHeld) {
                             used.holds.push(Hold { holder: hash(A::NAME.as_bytes()), timer: None, minutes });
                         }
                         change.keyed = Some(used);

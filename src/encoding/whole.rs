@@ -225,8 +225,12 @@ impl Search<'_> {
         {
             return Ok(());
         }
-        // A type of keys that rejects an unknown text has no fallback either.
-        if self.trials.replace(path.then(0), Edit::Other(0), key, NO_NAME)? == Outcome::Rejected {
+        // A type of keys that rejects an unknown text has no fallback either. Two maps can share a path, so a trial for
+        // each key is the better proof while trials are left.
+        if !are_variants
+            && !self.trials.has_spare()
+            && self.trials.replace(path.then(0), Edit::Other(0), key, NO_NAME)? == Outcome::Rejected
+        {
             return Ok(());
         }
         self.must_read("field", key, path, key, NO_NAME)

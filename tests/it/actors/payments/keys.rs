@@ -57,6 +57,18 @@ fn a_longer_life_of_keys_covers_the_calls_of_a_handler_that_another_handler_asks
 }
 
 #[test]
+fn a_key_that_a_handler_passes_on_lives_as_long_as_one_from_outside_and_then_ends() {
+    for (seed, (minutes, sum)) in SEEDS.into_iter().zip([(17, 100), (45, 200)]) {
+        let (mut world, [host, _, caller]) = market(seed, None);
+        for minutes in [minutes, 0] {
+            ask::<Payer>(&mut world, caller, vec![AskBrokerWith(7, vec![Add(100)])]).unwrap();
+            pass_minutes(&mut world, minutes);
+        }
+        assert_eq!(ask::<Broker>(&mut world, host, vec![]), Ok(sum));
+    }
+}
+
+#[test]
 fn an_outage_of_a_called_type_does_not_count_against_a_key() {
     for (seed, is_shop_down) in SEEDS.into_iter().zip([true, false]) {
         let (mut world, [payer, broker, shop]) = cluster(seed, |at, node| {

@@ -53,6 +53,7 @@ enum Step {
     PayInTask,
     PayInTaskAfter(u64),
     AskBroker(Vec<Step>),
+    AskBrokerWith(u128, Vec<Step>),
     PanicIfBroken,
     OverflowIfBroken,
     SleepIfBroken(u64),
@@ -90,6 +91,9 @@ impl<const TYPE: usize> Actor for Account<TYPE> {
                     cx.node().spawn(task).expect("room for a task")
                 }
                 Step::AskBroker(steps) => _ = cx.node().actors::<Broker>().ask_with_key_async("a", id, steps, T).await,
+                Step::AskBrokerWith(key, steps) => {
+                    _ = cx.node().actors::<Broker>().ask_with_key_async("a", key, steps, T).await
+                }
                 Step::PanicIfBroken => panic!("my bug"),
                 Step::OverflowIfBroken => self.note = "x".repeat(1 << 20),
             }
