@@ -49,7 +49,7 @@ pub(super) struct Gaps {
 
 /// Why a content was not copied.
 enum Unread {
-    /// The ring has other bytes in its place, or none.
+    /// The file was replaced or deleted.
     Gone,
     Failed(String),
 }

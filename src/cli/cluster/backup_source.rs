@@ -62,7 +62,7 @@ impl Source {
         self.renew();
     }
 
-    /// Without a hold, the backup goes on: the hash of each file shows whether its content has stayed.
+    /// A refused hold does not stop the backup, because the hash of each file shows a changed content.
     fn renew(&mut self) {
         if let Some(hold) = self.hold.as_mut().filter(|it| it.renewed_at.is_none_or(|at| at.elapsed() >= RENEW_AFTER)) {
             hold.renewed_at = Some(Instant::now());
