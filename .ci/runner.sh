@@ -24,15 +24,28 @@ trap 'stop_jobs; report || true; rm -rf "$SCRATCH"' EXIT
 # summary_line NAME BEGAN RESULT
 summary_line() { printf '%-14s %5d s  %s\n' "$1" $((SECONDS - $2)) "$3"; }
 
-# Prints the output of the steps in the background, and the summary; also if the run is interrupted.
+# Prints the last lines of a step's output, and names the tests that have failed or have not ended.
+excerpt() {
+    printf '\n=== end of the step %s ===\n' "$1"
+    tail -n 25 "$SCRATCH/output.$1" | cut -c -200
+    grep --text --max-count 5 --after-context 3 ' panicked at ' "$SCRATCH/output.$1" | cut -c -300 || true
+    awk '/^test .* has been running for over/ { open[$2] }
+         /^test .* \.\.\. / { delete open[$2] }
+         /^test .* \.\.\. FAILED/ { print "failed: " $2 }
+         END { for (name in open) print "has not ended: " name }' "$SCRATCH/output.$1"
+}
+
+# Prints the output of the steps in the background, the failures and the summary; also if the run is interrupted.
 report() {
     [ ! -e "$SCRATCH/beside" ] || cat "$SCRATCH/beside"
+    local file name
+    for file in "$SCRATCH"/running.*; do
+        [ ! -e "$file" ] || summary_line "${file##*.}" "$(<"$file")" INTERRUPTED >>"$SUMMARY"
+    done
+    # A log may keep only its end.
+    for name in $(awk '$3 == "s" && $4 ~ /^(FAILED|INTERRUPTED)/ { print $1 }' "$SUMMARY"); do excerpt "$name"; done
     printf '\n=== steps after %d s ===\n' "$SECONDS"
     cat "$SUMMARY"
-    local file
-    for file in "$SCRATCH"/running.*; do
-        [ ! -e "$file" ] || summary_line "${file##*.}" "$(<"$file")" INTERRUPTED
-    done
 }
 
 # Runs only these steps. Without names, all steps run.
@@ -47,16 +60,22 @@ select_steps() {
 
 # step NAME MINUTES: runs the function `check_NAME`.
 step() {
-    local name=$1 minutes=$2 began=$SECONDS status=0 result user system TIMEFORMAT='%0U %0S'
+    local name=$1 minutes=$2 began=$SECONDS status=0 result check user system
     [[ ${#selected[@]} -eq 0 || " ${selected[*]} " == *" $name "* ]] || return 0
     printf '\n=== %s ===\n' "$name"
     echo "$began" >"$SCRATCH/running.$name"
+    : >"$SCRATCH/output.$name"
     # Without job control, a background job would ignore SIGINT, which tests send to their nodes.
     set -m
-    timeout --kill-after 30 "${minutes}m" bash .ci/checks.sh "$name" &
+    # A shell of its own takes the time, because this one also counts the steps in the background when they end.
+    # shellcheck disable=SC2016
+    TIMEFORMAT='%0U %0S' timeout --kill-after 30 "${minutes}m" bash -c 'time bash .ci/checks.sh "$0" 2>&1' "$name" \
+        >>"$SCRATCH/output.$name" 2>"$SCRATCH/time.$name" &
+    check=$!
     set +m
-    { time wait $! || status=$?; } 2>"$SCRATCH/time.$name"
-    read -r user system < <(tail -n 1 "$SCRATCH/time.$name")
+    tail --lines +1 --follow --sleep-interval 0.2 --pid "$check" "$SCRATCH/output.$name" &
+    wait "$check" || status=$?
+    wait $! || true
     case $status in
         0) result=ok ;;
         77) result="NOT RUN" ;;
@@ -64,7 +83,10 @@ step() {
         *) result=FAILED ;;
     esac
     # Steps run side by side, so only the processor time shows what each one costs.
-    summary_line "$name" "$began" "$result ($((user + system)) processor seconds)" >>"$SUMMARY"
+    if read -r user system < <(grep -E '^[0-9]+ [0-9]+$' "$SCRATCH/time.$name"); then
+        result+=" ($((user + system)) processor seconds)"
+    fi
+    summary_line "$name" "$began" "$result" >>"$SUMMARY"
     rm "$SCRATCH/running.$name"
 }
 
