@@ -3,7 +3,8 @@
 //!
 //! A key is *held* by each type of actors in the chain of handlers that has led to its call. A hold expires after a number
 //! of *rounds*. A round lasts at least a minute, and cannot end while the calling or the called type has no host. A timer's hold is
-//! renewed as long as the timer is stored. So an outage or a wrong wall clock cannot make a hold expire.
+//! renewed as long as the timer is stored. A retry needs each type of the chain, so rounds stop counting for a key when
+//! another of its holders has ended none for two rounds. So no outage and no wrong wall clock can make a hold expire.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,8 +53,17 @@ pub(super) struct Holds(BTreeMap<u64, Holder>);
 #[derive(Serialize, Deserialize, Default)]
 struct Holder {
     round: u64,
+    /// How many rounds of all holders had ended when the last round began, and when the present one did.
+    #[serde(default)]
+    began_after: (u64, u64),
     /// For each key and timer, the last round of the hold.
     keys: BTreeMap<(ScopedKey, Option<u64>), u64>,
+}
+
+impl Holder {
+    fn has(&self, key: ScopedKey) -> bool {
+        self.keys.range((key, None)..=(key, Some(u64::MAX))).next().is_some()
+    }
 }
 
 impl Holds {
@@ -66,7 +76,7 @@ impl Holds {
     }
 
     pub(super) fn has(&self, key: ScopedKey) -> bool {
-        self.0.values().any(|holder| holder.keys.range((key, None)..=(key, Some(u64::MAX))).next().is_some())
+        self.0.values().any(|holder| holder.has(key))
     }
 
     /// Lists the holders that have keys, each with the number of its present round.
@@ -89,11 +99,18 @@ impl Holds {
 
     /// Ends a round, unless it is over. A hold that was added since [`Holds::round`] ends in a later round.
     pub(super) fn end_round(&mut self, round: &Round) {
-        let Some(holder) = self.0.get_mut(&round.holder).filter(|it| it.round == round.number) else { return };
-        holder.round += 1;
-        let mut released = Vec::new();
+        let ended: u64 = self.0.values().map(|holder| holder.round).sum();
+        let is_present = |_: &u64, holder: &mut Holder| holder.round == round.number;
+        let Some((_, mut holder)) = self.0.extract_if(round.holder..=round.holder, is_present).next() else { return };
+        // Two holders with hosts can end their rounds in any order, so one round without the other proves no outage.
+        let is_stalled = |other: &&Holder| other.began_after.1 < holder.began_after.0;
+        let stalled: Vec<&Holder> = self.0.values().filter(is_stalled).collect();
+        (holder.round, holder.began_after) = (round.number + 1, (holder.began_after.1, ended + 1));
+        let mut released: Vec<ScopedKey> = Vec::new();
         holder.keys.retain(|(key, timer), last| {
-            if *last <= round.number && timer.is_some_and(|timer| round.timers.contains(&timer)) {
+            if stalled.iter().any(|other| other.has(*key)) {
+                *last += 1;
+            } else if *last <= round.number && timer.is_some_and(|timer| round.timers.contains(&timer)) {
                 *last = round.number + ROUNDS;
             }
             released.extend((*last <= round.number && timer.is_some()).then_some(*key));
@@ -103,6 +120,7 @@ impl Holds {
             let last = holder.keys.entry((key, None)).or_default();
             *last = (round.number + ROUNDS_AFTER_TIMER).max(*last);
         }
+        self.0.insert(round.holder, holder);
     }
 }
 
@@ -126,6 +144,24 @@ mod tests {
             holds.end_round(&round);
             holds.end_round(&round);
         }
-        assert_eq!((lives, holds.bytes()), ([11, 14, 53, 31, 60], HOLD_BYTES));
+        assert_eq!((lives, holds.bytes()), ([11, 14, 53, 31, 60], 2 * HOLD_BYTES));
+    }
+
+    #[test]
+    fn a_key_ages_only_while_all_its_holders_end_rounds() {
+        let (mut holds, [shared, own]) = (Holds::default(), [(0, 1), (0, 2)]);
+        for (key, holder) in [(shared, 1), (shared, 2), (shared, 3), (own, 1)] {
+            holds.add(key, Hold { holder, timer: None, minutes: 0 });
+        }
+        let mut pass = |minutes: u32, down: u64| {
+            for _ in 0..minutes {
+                for (holder, number) in holds.rounds().into_iter().filter(|(holder, _)| *holder != down) {
+                    holds.end_round(&holds.round(holder, number).expect("the present round"));
+                }
+            }
+            [shared, own].map(|key| holds.has(key))
+        };
+        assert_eq!([1, 2, 3].map(|down| pass(100, down)), [[true, true], [true, false], [true, false]]);
+        assert_eq!([pass(4, 0), pass(7, 0)], [[true, false], [false, false]]);
     }
 }

@@ -91,7 +91,7 @@ impl Letter {
             Source::Call((_, head)) => {
                 let minutes = u32::try_from(self.deadline.since(now).as_secs().div_ceil(60)).unwrap_or(u32::MAX);
                 let life = if head.idempotency_key.is_some() { key_minutes + CALL_MINUTES } else { 0 };
-                // During an outage of one type in the chain, retries fail, and only the hold of that type does not age.
+                // An outage of this type stops the ageing of a key only while this type holds it.
                 let minutes = self.holds.iter().map(|hold| hold.minutes).fold(minutes.saturating_add(life), u32::max);
                 let grace = self.grace_ms.map_or(SURELY_HELD, |ms| Duration::from_millis(ms.into()));
                 // A retry with an idempotency key looks like a first call.

@@ -69,24 +69,29 @@ fn a_key_that_a_handler_passes_on_lives_as_long_as_one_from_outside_and_then_end
 }
 
 #[test]
-fn an_outage_of_a_called_type_does_not_count_against_a_key() {
-    for (seed, is_shop_down) in SEEDS.into_iter().zip([true, false]) {
-        let (mut world, [payer, broker, shop]) = cluster(seed, |at, node| {
+fn outages_of_the_types_in_a_chain_do_not_count_against_a_key() {
+    // The last case shows that the key ends at all in this world.
+    let cases: [(&[usize], u32, u64); 5] =
+        [(&[1], 15, 100), (&[2], 15, 100), (&[0, 1], 15, 100), (&[1, 0], 15, 100), (&[], 60, 200)];
+    for (seed, (outages, calm_minutes, sum)) in (1..).zip(cases) {
+        let (mut world, nodes) = cluster::<3>(seed, |at, node| {
             node.has_actors::<Payer>(accounts().hosts(at == 0)).has_actors::<Broker>(accounts().hosts(at == 1));
             node.has_actors::<Shop>(accounts().hosts(at == 2))
         });
-        let (steps, down) =
-            (vec![AskBroker(vec![Pay, PanicIfBroken]), PanicIfBroken], if is_shop_down { shop } else { broker });
+        let steps = vec![AskBroker(vec![Pay, PanicIfBroken]), PanicIfBroken];
         IS_BROKEN.set(true);
-        assert!(ask_once::<Payer>(&mut world, payer, 7, steps.clone()).is_err());
+        assert!(ask_once::<Payer>(&mut world, nodes[0], 7, steps.clone()).is_err());
         IS_BROKEN.set(false);
-        world.crash(down);
-        pass_minutes(&mut world, 40);
-        world.restart(down, true);
-        world.run_for(10 * SECOND);
-        pass_minutes(&mut world, 15);
-        assert_eq!(ask_once::<Payer>(&mut world, payer, 7, steps), Ok(0));
-        assert_eq!(ask::<Shop>(&mut world, payer, vec![]), Ok(100));
+        for &down in outages {
+            world.crash(nodes[down]);
+            world.run_for(10 * SECOND);
+            pass_minutes(&mut world, 40);
+            world.restart(nodes[down], true);
+            world.run_for(10 * SECOND);
+        }
+        pass_minutes(&mut world, calm_minutes);
+        assert_eq!(ask_once::<Payer>(&mut world, nodes[0], 7, steps), Ok(0));
+        assert_eq!(ask::<Shop>(&mut world, nodes[0], vec![]), Ok(sum), "outages of {outages:?}");
     }
 }
 
