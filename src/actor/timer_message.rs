@@ -40,9 +40,17 @@ pub(super) fn encode<M: Serialize + DeserializeOwned + 'static>(
     message: &M,
 ) -> Result<Vec<u8>, EncodingError> {
     if encoding != Encoding::Compact {
-        return encode_whole(message);
+        return encode_whole(message).map(widened);
     }
     Ok(with_names(encoding.to_bytes(message)?, id, message, COPY_BYTES_MAX))
+}
+
+/// Gives a small number a second byte. A lone byte would also be a whole compact value, and mostly another one.
+fn widened(described: Vec<u8>) -> Vec<u8> {
+    match described[..] {
+        [number @ (0..0x18 | 0x20..0x38)] => vec![number & 0x20 | 0x18, number & 0x1f],
+        _ => described,
+    }
 }
 
 /// Adds the names to the compact bytes of an answer that is kept for an idempotency key.
@@ -108,7 +116,7 @@ fn of_other_encoding<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<T>
     let is_compact = postcard::take_from_bytes::<T>(bytes).is_ok_and(|(_, rest)| rest.is_empty());
     let value = (!is_compact).then(|| decode_whole(bytes).ok())??;
     // The first byte of version 0.2 may be a whole item by chance.
-    [encode_whole(&value), Encoding::SelfDescribing.to_bytes(&value)]
+    [encode_whole(&value).map(widened), Encoding::SelfDescribing.to_bytes(&value)]
         .into_iter()
         .any(|again| again.is_ok_and(|again| again.len() == bytes.len()))
         .then_some(value)
@@ -330,6 +338,13 @@ mod tests {
     fn bytes_of_the_other_encoding_keep_their_meaning() {
         let timer = encode(Encoding::SelfDescribing, 7, &100_u64).expect("bytes");
         assert_eq!(decode::<u64>(Encoding::Compact, 7, &timer), Ok(100));
+        for number in -300..300_i64 {
+            let timer = encode(Encoding::SelfDescribing, 7, &number).expect("bytes");
+            assert_eq!(
+                [Encoding::Compact, Encoding::SelfDescribing].map(|it| decode(it, 7, &timer)),
+                [Ok(number), Ok(number)]
+            );
+        }
         let kept = Encoding::SelfDescribing.to_bytes(&500_u64).expect("bytes");
         assert_eq!(recalled_answer::<u64>(&kept), Encoding::Compact.to_bytes(&500_u64));
         assert_eq!(decode::<i64>(Encoding::Compact, 7, &[5, 0]), Ok(-3), "version 0.2, with an appended field");
