@@ -183,3 +183,16 @@ pub fn decode_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, 
 pub fn fingerprint<T: Serialize + ?Sized>(value: &T) -> Result<u64, EncodingError> {
     walk::walk(value, ContentHasher::default()).map(|hasher| hasher.finish().get()).map_err(EncodingError::Encode)
 }
+
+/// As [`fingerprint`], but leaves out the parts that are written differently each time, such as a field that is encrypted
+/// with a fresh nonce. So equal values always have the same hash, and so do values that differ only in such parts.
+///
+/// # Errors
+/// As [`fingerprint`].
+#[cfg(feature = "replicated_log")]
+pub fn steady_fingerprint<T: Serialize>(value: &T) -> Result<u64, EncodingError> {
+    match [fingerprint(value)?, fingerprint(value)?] {
+        [first, second] if first == second => Ok(first),
+        _ => unsteady::steady_content(value).map_err(EncodingError::Encode),
+    }
+}

@@ -3,7 +3,7 @@
 use super::timer_message::{self, STORED_MESSAGE};
 use super::wire::wide_hash;
 use nodewright::component::{Dependencies, Time};
-use nodewright::machine::IdempotencyKey;
+use nodewright::machine::{IdempotencyKey, steady_fingerprint};
 use nodewright::{Encoding, EncodingError, NodeHandle};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -125,9 +125,9 @@ impl<A: Actor> ActorContext<A> {
     /// [`Actors::sends_to`](super::Actors::sends_to), if the cluster is below level 3, or if the key or the message is
     /// beyond its limit.
     pub fn send<B: Actor>(&mut self, key: &str, message: B::Message) {
-        // Equal hash maps have different bytes.
         let body = timer_message::encode(B::ENCODING, STORED_MESSAGE, &message);
-        let body = body.and_then(|bytes| Ok((bytes, nodewright::machine::fingerprint(&message)?)));
+        // Equal messages can have different bytes: in a hash map, or with a fresh nonce.
+        let body = body.and_then(|bytes| Ok((bytes, steady_fingerprint(&message)?)));
         self.wishes.sent.push((B::NAME, key.into(), body));
     }
 

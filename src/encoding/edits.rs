@@ -57,6 +57,7 @@ pub(super) enum Edit {
     NoList,
     Emptied,
     TwoNames,
+    TwoKeys,
     Rounded,
     /// The field or variant with this hash.
     Name(u64),
@@ -107,6 +108,23 @@ impl<'a> Trials<'a> {
     pub(super) fn one_more_entry(&mut self, path: Path, map: Item<'_>, before: Item<'_>) -> Result<Outcome, String> {
         let (at, entry) = (before.range().start, [NO_NAME, NONSENSE].concat());
         self.run(path, Edit::OneMore, |bytes| with_entries(bytes, map.range().start, at..at, &entry, 1))
+    }
+
+    /// Returns whether `map` keeps two unknown keys apart. The number of its entries shows that even if no key can be compared.
+    pub(super) fn parts_keys(
+        &mut self,
+        path: Path,
+        map: Item<'_>,
+        [key, value]: [Item<'_>; 2],
+    ) -> Result<bool, String> {
+        let outcome = self.once(path, Edit::TwoKeys, |trials| {
+            let [equal, different] = [NO_NAME, OTHER_NAME].map(|second| {
+                let entries = [NO_NAME, value.bytes(), second].concat();
+                with_entries(trials.bytes, map.range().start, key.range(), &entries, 1)
+            });
+            trials.judge_where_steady(&equal, &different)
+        });
+        Ok(outcome? == Outcome::Other)
     }
 
     /// Returns the place for the parts at `path` that come back as `result`. One type can both convert and fall back.

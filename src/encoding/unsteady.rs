@@ -3,7 +3,7 @@
 //! Such a part differs even from itself, so it proves nothing about a copy. All other parts must be equal.
 
 use super::described::from_described;
-use super::hash::{Hasher, Sum, join, of_text};
+use super::hash::{HashWalker, Hasher, Sum, join, of_text};
 use super::walk::{Group, Leaf, Name, Part, Walker, walk};
 use serde::{Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,13 +39,21 @@ pub(super) fn steady_probe<T: Serialize + DeserializeOwned>(first: &[u8], second
     std::panic::catch_unwind(compare).ok()?
 }
 
+/// Hashes the content of the steady parts. These hashes are stored, so they must never change.
+#[cfg(feature = "replicated_log")]
+#[cold]
+pub(super) fn steady_content<T: Serialize>(value: &T) -> Result<u64, String> {
+    let ignored = unsteady_places(|| sums(value)).unwrap_or_default();
+    Ok(walk(value, PlaceHasher::<true> { ignored, ..PlaceHasher::default() })?.hasher.finish().get())
+}
+
 fn hash_without<T: Serialize>(value: &T, places: &BTreeSet<u64>) -> Option<u64> {
-    let walker = PlaceHasher { ignored: places.clone(), ..PlaceHasher::default() };
+    let walker = PlaceHasher::<false> { ignored: places.clone(), ..PlaceHasher::default() };
     walk(value, walker).ok().map(|walker| walker.hasher.finish().get())
 }
 
 fn sums<T: Serialize>(value: &T) -> Option<BTreeMap<u64, u64>> {
-    walk(value, PlaceHasher::default()).ok().map(|walker| walker.sums)
+    walk(value, PlaceHasher::<false>::default()).ok().map(|walker| walker.sums)
 }
 
 fn unsteady_places(sums: impl Fn() -> Option<BTreeMap<u64, u64>>) -> Option<BTreeSet<u64>> {
@@ -58,9 +66,9 @@ fn unsteady_places(sums: impl Fn() -> Option<BTreeMap<u64, u64>>) -> Option<BTre
 
 /// A *place* is the hash of a path in the type. The elements of a collection share one, since their order may change.
 #[derive(Default)]
-struct PlaceHasher {
+struct PlaceHasher<const IS_STORED: bool> {
     /// Gets all but the leaves in the `ignored` places.
-    hasher: Hasher,
+    hasher: HashWalker<IS_STORED>,
     ignored: BTreeSet<u64>,
     /// For each place, the sum of its leaves' hashes.
     sums: BTreeMap<u64, u64>,
@@ -76,7 +84,7 @@ struct OpenGroup {
     index: Option<u64>,
 }
 
-impl Walker for PlaceHasher {
+impl<const IS_STORED: bool> Walker for PlaceHasher<IS_STORED> {
     type Open = OpenGroup;
 
     fn leaf(&mut self, leaf: Leaf<'_>) {

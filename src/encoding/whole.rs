@@ -182,7 +182,7 @@ impl Search<'_> {
                     }
                     is_name = true;
                 } else if kept.is_some() && !self.names.is_kept(key.hash()) {
-                    self.must_read_key(key, has_variant_keys, path)?;
+                    self.must_read_key(map, (key, value), has_variant_keys, path)?;
                     if is_shorter {
                         self.shrinks();
                     }
@@ -218,12 +218,21 @@ impl Search<'_> {
     }
 
     /// Fails if a collection has put a fallback in place of a text `key`.
-    fn must_read_key(&mut self, key: Item<'_>, are_variants: bool, path: Path) -> Result<(), String> {
+    fn must_read_key(
+        &mut self,
+        map: Item<'_>,
+        (key, value): Entry<'_>,
+        are_variants: bool,
+        path: Path,
+    ) -> Result<(), String> {
         // A migration of free texts can change more keys than there are trials. It reads them all if it tells two apart.
-        if !are_variants
-            && self.trials.compare(path.then(0), Edit::TwoNames, key, [NO_NAME, OTHER_NAME])? == Outcome::Other
-        {
-            return Ok(());
+        if !are_variants {
+            match self.trials.compare(path.then(0), Edit::TwoNames, key, [NO_NAME, OTHER_NAME])? {
+                Outcome::Other => return Ok(()),
+                // Encrypted keys hide their difference.
+                Outcome::SameWhereSteady if self.trials.parts_keys(path.then(0), map, [key, value])? => return Ok(()),
+                _ => {}
+            }
         }
         // A type of keys that rejects an unknown text has no fallback either. Two maps can share a path, so a trial for
         // each key is the better proof while trials are left.

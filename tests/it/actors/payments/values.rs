@@ -337,3 +337,53 @@ fn a_state_with_many_encrypted_keys_is_loaded() {
     let bytes = encode_whole(&Cards::from_iter((0..1500).map(|it| (Secret(it), Ok(1))))).unwrap();
     assert_eq!(decode_whole::<Cards>(&bytes).map(|cards| cards.len()), Ok(1500));
 }
+
+#[test]
+fn an_encrypted_key_that_also_reads_plain_text_is_loaded_unless_it_has_a_fallback() {
+    use nodewright::machine::{decode_whole, encode_whole};
+    use std::collections::BTreeMap;
+    #[derive(Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+    #[serde(from = "String")]
+    struct Card<const IS_LOST: bool>(Secret);
+    impl<const IS_LOST: bool> From<String> for Card<IS_LOST> {
+        fn from(text: String) -> Self {
+            let plain = Secret(10_000 + text.len() as u64);
+            Card(if IS_LOST { Secret(0) } else { Secret::try_from(text).unwrap_or(plain) })
+        }
+    }
+    for count in [1, 2, 1500] {
+        let bytes = encode_whole(&BTreeMap::from_iter((1..=count).map(|it| (Card::<false>(Secret(it)), it)))).unwrap();
+        assert_eq!(decode_whole::<BTreeMap<Card<false>, u64>>(&bytes).map(|cards| cards.len() as u64), Ok(count));
+        assert!(decode_whole::<BTreeMap<Card<true>, u64>>(&bytes).is_err());
+    }
+}
+
+#[test]
+fn stored_messages_with_a_fresh_nonce_get_the_same_ids_in_each_run_of_their_timer() {
+    #[derive(Serialize, Deserialize)]
+    struct Biller;
+    impl Actor for Biller {
+        const NAME: &'static str = "biller";
+        type Message = (Secret, u64);
+        type Answer = ();
+
+        async fn handle(&mut self, (_, step): (Secret, u64), cx: &mut ActorContext<Self>) {
+            let order = if IS_BROKEN.get() { [3, 2] } else { [2, 3] };
+            match step {
+                0 => cx.set_timer("bill", SECOND, (Secret(9), 1)),
+                1 => order.into_iter().for_each(|step| cx.send::<Biller>("b", (Secret(9), step))),
+                _ => OUTSIDE.with_borrow_mut(|acts| acts.push((cx.message_id(), step))),
+            }
+        }
+    }
+    // Two worlds with one timer stand for a cluster and its restored backup.
+    let [first, second] = [false, true].map(|is_reversed| {
+        let billers = || Actors::new(|_| Biller).durable().sends_to::<Biller>();
+        let (mut world, [node]) = cluster(1, |_, node| node.has_actors(billers()));
+        IS_BROKEN.set(is_reversed);
+        ask_once::<Biller>(&mut world, node, 7, (Secret(9), 0)).unwrap();
+        world.run_for(5 * SECOND);
+        HashSet::<(u128, u64)>::from_iter(OUTSIDE.take())
+    });
+    assert_eq!((first.len(), &first), (2, &second));
+}
