@@ -58,7 +58,10 @@ impl Nodes {
 
     #[track_caller]
     fn json(&self, line: &str, status: i32) -> Value {
-        serde_json::from_str(&self.expect(&format!("{line} --json"), status, "")).expect("one object")
+        let output = self.site.run(&format!("{line} --json"));
+        assert_eq!(output.status.code(), Some(status), "{line}: {output:?}");
+        // A warning can appear on standard error at any time.
+        serde_json::from_slice(&output.stdout).expect("one object")
     }
 
     fn remove(&self, dir: &str) {

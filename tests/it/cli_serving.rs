@@ -58,7 +58,18 @@ impl Site {
     /// Repeats a command until it ends with `status` and its output contains `text`. Returns the output.
     #[track_caller]
     pub fn until(&self, line: &str, status: i32, text: &str) -> String {
-        said(&wait::state(line, || self.run(line), |it| it.status.code() == Some(status) && said(it).contains(text)))
+        said(&self.repeat(line, status, text))
+    }
+
+    /// As [`Site::until`] with `--json`. Standard error is no part of the result, because a warning can appear there.
+    #[track_caller]
+    pub fn until_json(&self, line: &str, status: i32, text: &str) -> Value {
+        serde_json::from_slice(&self.repeat(&format!("{line} --json"), status, text).stdout).expect("one object")
+    }
+
+    #[track_caller]
+    fn repeat(&self, line: &str, status: i32, text: &str) -> Output {
+        wait::state(line, || self.run(line), |it| it.status.code() == Some(status) && said(it).contains(text))
     }
 }
 
@@ -90,8 +101,7 @@ fn options_override_variables_override_the_file_and_the_folder_keeps_the_identit
         );
         let id_at = |address, name: &str| {
             site.until(&format!("status --at {address} --secret-file {secret}"), 0, "All is well");
-            let health = site.until(&format!("health --json --addr {address} --secret-file {secret}"), 0, "");
-            let health: Value = serde_json::from_str(&health).expect("JSON");
+            let health = site.until_json(&format!("health --addr {address} --secret-file {secret}"), 0, "");
             assert_eq!(health["node"], name, "{command}");
             let identity = std::fs::read_to_string(site.0.path("data/replicated_log/IDENTITY"));
             identity.expect("the folder has an identity")

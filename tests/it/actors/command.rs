@@ -32,8 +32,7 @@ fn the_command_lists_shows_deletes_and_unparks() {
 
     outside.is_broken.store(true, SeqCst);
     actors.ask("a", vec![Step::PassBack("z".into(), vec![Step::KeepUnlessBroken(1)])], T).unwrap();
-    let parked: Value =
-        serde_json::from_str(&site.until(&format!("actors parked first --json {at}"), 0, "provider")).unwrap();
+    let parked: Value = site.until_json(&format!("actors parked first {at}"), 0, "provider");
     assert_eq!((&parked["key"], &parked["message"]), (&json!("z"), &json!([{ "KeepUnlessBroken": 1 }])));
     outside.is_broken.store(false, SeqCst);
     let id = parked["id"].as_str().unwrap();
