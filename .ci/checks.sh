@@ -60,9 +60,8 @@ check_lints() {
     clippy --workspace --all-targets
     clippy --workspace --test lab
     # Only a build without the laboratory shows the code that nobody else uses.
-    clippy
-    clippy --package nodewright-old-paths --features alone
-    clippy --package nodewright-outside --features alone
+    clippy --package nodewright --package nodewright-old-paths --package nodewright-outside \
+        --features nodewright-old-paths/alone,nodewright-outside/alone
     clippy "${DBOS_PEER[@]}" --target-dir "$TARGET"
 }
 
@@ -303,15 +302,14 @@ worlds() {
     for scenario in "${@:2}"; do "$LAB" sim --scenario "$scenario" --seeds "0..$1"; done
 }
 
-# Goals are judged from 200 worlds on.
+# Goals are judged from 200 worlds on. The step `lab` runs the first worlds of the other scenarios.
 check_seeds() {
     build_lab worlds
     worlds 200 "${GUARANTEES[@]}" "${GUARANTEES[@]/#/core.}" detector link log voters election
-    worlds 50 "${SERVICES[@]}" overview.services
+    worlds 50 overview overview.services
     worlds 25 log.full log.rivals
     "$LAB" sim --scenario actors.mail --nodes 3 --seeds 0..20
     "$LAB" sim --scenario actors.database --nodes 3 --seeds 0..20
-    "$LAB" sim --scenario voters --nodes 7 --seeds 0..200
 }
 
 check_more_seeds() {
@@ -323,7 +321,10 @@ check_more_seeds() {
     worlds 200 "${SERVICES[@]}" actors.mail actors.database
     worlds 50 log.full log.rivals
     worlds 700 thin
+    "$LAB" sim --scenario voters --nodes 7 --seeds 0..200
 }
+
+check_traces() { NODEWRIGHT_WORLDS=all lab_tests worlds the_same_seeds_have worlds_that_are_right; }
 
 check_hunt() {
     build_lab worlds

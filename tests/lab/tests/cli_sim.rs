@@ -1,6 +1,7 @@
 //! `nodewright-lab sim`: what it prints, its exit status, and the same traces in
 //! two processes.
 
+use crate::worlds::worlds_of;
 use nodewright::sim::{ParallelRun, Setup};
 use nodewright_lab::scenario::scenarios;
 use nodewright_lab::sim::range;
@@ -101,8 +102,8 @@ fn one_seed_leaves_its_trace() {
 
 #[test]
 fn the_same_seeds_have_the_same_traces_in_another_process() {
-    let seeds = 20;
     for scenario in scenarios() {
+        let seeds = worlds_of(&*scenario);
         let here = ParallelRun { threads: 3, ..ParallelRun::of(0..seeds) };
         let here = here.run(|seed| scenario.run(&Setup::default().seeded(seed), None));
         let name = scenario.name();

@@ -1,5 +1,6 @@
 //! Saves and reloads traces of simulated worlds, and checks that they get the same verdict as the worlds.
 
+use crate::worlds::worlds_of;
 use nodewright::sim::recorded::{judge, record};
 use nodewright::sim::{RunResult, Setup};
 use nodewright::trace::{Trace, TraceEnd, TraceEvent, TraceRecord};
@@ -25,9 +26,8 @@ fn violated(trace: &Trace) -> Vec<String> {
 
 #[test]
 fn worlds_that_are_right_are_right_as_traces() {
-    let seeds = 20;
     for scenario in scenarios() {
-        for seed in 0..seeds {
+        for seed in 0..worlds_of(&*scenario) {
             let outcome = scenario.run(&setup(seed), None);
             assert_eq!(outcome.result, Ok(()));
             let judgement = judge(&kept(&outcome));
