@@ -48,7 +48,8 @@ impl Site {
     }
 
     pub fn run(&self, line: &str) -> Output {
-        self.command(line).output().expect("the command starts")
+        let child = self.command(line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        wait::output(line, child.expect("the command starts"))
     }
 
     pub fn start(&self, line: &str) -> Server {

@@ -2,6 +2,8 @@
 //!
 //! A test runs until a count or an event, never for a time. A deadline of the product is tested in virtual time.
 
+use rustix::process::{Pid, Signal, kill_process};
+use std::process::{Child, Output};
 use std::time::{Duration, Instant};
 
 /// Ends a test that hangs. No test may rely on this value: a slow and busy machine stays far below it.
@@ -41,4 +43,19 @@ pub(crate) fn state<S: std::fmt::Debug>(what: &str, mut read: impl FnMut() -> S,
 #[track_caller]
 pub(crate) fn eventually(what: &str, holds: impl FnMut() -> bool) {
     state(what, holds, |holds| *holds);
+}
+
+/// Waits for the end of a process, and returns what it has written to its pipes.
+///
+/// # Panics
+/// After twice [`HANG`], with `what` and the output so far. Some commands would wait for an hour.
+#[track_caller]
+pub(crate) fn output(what: &str, child: Child) -> Output {
+    let (pid, (sender, ended)) = (Pid::from_child(&child), flume::bounded(1));
+    std::thread::spawn(move || _ = sender.send(child.wait_with_output().expect("a child of this process")));
+    let Ok(output) = ended.recv_timeout(2 * HANG) else {
+        let _ = kill_process(pid, Signal::KILL); // it may have ended just now
+        panic!("no end: {what}\noutput: {:?}", ended.recv_timeout(HANG));
+    };
+    output
 }

@@ -6,11 +6,18 @@ use nodewright::error::Effect;
 use nodewright::{Encoding, Node, Running, start_together};
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 fn node<A: Actor>(name: &str, dirs: &Directories, actors: Actors<A>) -> Node {
     Node::new(name, 0, 8).has_replicated_log(dirs.path().join(name)).has_actors(actors).take()
+}
+
+/// A majority works before all nodes are connected, but a node may leave only if the others are known to be up.
+fn await_all_up(nodes: &[Running]) {
+    for node in nodes {
+        let members = || node.members().unwrap_or_default();
+        wait::state("all members are up", members, |all| all.iter().filter(|it| it.is_up).count() == nodes.len());
+    }
 }
 
 #[test]
@@ -44,28 +51,33 @@ fn no_call_fails_while_a_node_joins_and_leaves() {
 fn a_node_leaves_although_nobody_has_ever_hosted_its_actors() {
     let dirs = Directories::new();
     let nodes = start_together(NAMES.map(|name| node(name, &dirs, lists().hosts(false)))).unwrap();
+    await_all_up(&nodes);
     assert_eq!(nodes[2].leave(T), Ok(()));
     nodes.iter().for_each(Running::stop);
 }
 
 #[test]
 fn a_leave_succeeds_if_the_node_is_removed_meanwhile() {
-    let (dirs, gate) = (Directories::new(), Arc::new(Barrier::new(2)));
+    let (dirs, (arrive, arrived), (open, opened)) = (Directories::new(), flume::unbounded(), flume::unbounded());
     let nodes = start_together(NAMES.map(|name| {
-        let gate = gate.clone();
+        let (arrive, opened) = (arrive.clone(), opened.clone());
         let wait_for_removal = move |_: &_, _| {
-            (0..2).for_each(|_| _ = gate.wait());
+            arrive.send(()).unwrap();
+            opened.recv_timeout(2 * wait::HANG).expect("the test opens the gate");
             Ok(())
         };
         Node::new(name, 0, 8).has_replicated_log(dirs.path().join(name)).before_leave(wait_for_removal).take()
     }))
     .unwrap();
+    await_all_up(&nodes);
     std::thread::scope(|scope| {
         let leaving = scope.spawn(|| nodes[2].leave(T));
-        gate.wait();
+        if arrived.recv_timeout(wait::HANG).is_err() {
+            panic!("the leave has not come to its step: {:?}", leaving.join());
+        }
         let removed = nodes[0].remove_member(NAMES[2], T);
         wait::eventually("it knows of its removal", || removed.is_err() || nodes[2].members().is_err());
-        gate.wait();
+        open.send(()).unwrap();
         assert_eq!((removed, leaving.join().unwrap()), (Ok(()), Ok(())));
     });
     nodes.iter().for_each(Running::stop);
@@ -75,6 +87,7 @@ fn a_leave_succeeds_if_the_node_is_removed_meanwhile() {
 fn of_nodes_that_all_leave_together_one_stays_and_says_why() {
     let dirs = Directories::new();
     let nodes = start_together(NAMES.map(|name| node(name, &dirs, lists()))).unwrap();
+    await_all_up(&nodes);
     let errors: Vec<String> = std::thread::scope(|scope| {
         let leaving: Vec<_> = nodes.iter().map(|node| scope.spawn(|| node.leave(T))).collect();
         leaving.into_iter().filter_map(|it| it.join().unwrap().err()).map(|error| error.to_string()).collect()

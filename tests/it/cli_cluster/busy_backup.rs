@@ -2,7 +2,7 @@
 
 use super::Nodes;
 use crate::cli_serving::Server;
-use crate::wait::{HANG, eventually};
+use crate::wait::{HANG, eventually, until};
 use nodewright::ring::Client;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -28,6 +28,10 @@ fn suspended_backup(nodes: &Nodes) -> Server {
     backup
 }
 
+fn succeeds(backup: &mut Server) -> bool {
+    until("the backup ends", || backup.0.try_wait().expect("a child").ok_or("it runs".into())).success()
+}
+
 #[test]
 fn a_backup_has_the_files_of_one_moment_and_outlives_its_node() {
     let nodes = Nodes::new("ring");
@@ -41,7 +45,7 @@ fn a_backup_has_the_files_of_one_moment_and_outlives_its_node() {
     ["second", "third", "fourth"].into_iter().for_each(|text| _ = ring.push("replaced", text).expect("stored"));
     drop(servers.remove(1));
     let _ = kill_process(Pid::from_child(&backup.0), Signal::CONT);
-    assert!(backup.0.wait().expect("it ends").success());
+    assert!(succeeds(&mut backup));
 
     drop(servers);
     nodes.remove("n0");
@@ -58,7 +62,7 @@ fn a_backup_leaves_a_node_that_is_removed_meanwhile() {
     let mut backup = suspended_backup(&nodes);
     nodes.site.until(&format!("cluster remove n1 {}", nodes.at(0)), 0, "n1 is removed");
     let _ = kill_process(Pid::from_child(&backup.0), Signal::CONT);
-    assert!(backup.0.wait().expect("it ends").success());
+    assert!(succeeds(&mut backup));
 }
 
 #[test]
