@@ -185,7 +185,7 @@ pub fn fingerprint<T: Serialize + ?Sized>(value: &T) -> Result<u64, EncodingErro
 }
 
 /// As [`fingerprint`], but leaves out the parts that are written differently each time, such as a field that is encrypted
-/// with a fresh nonce. So equal values always have the same hash, and so do values that differ only in such parts.
+/// with a fresh nonce. So equal values have the same hash, and so do values that differ only in such parts.
 ///
 /// # Errors
 /// As [`fingerprint`].
