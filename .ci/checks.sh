@@ -23,6 +23,14 @@ not_tested() {
     exit $((failed ? 1 : 77))
 }
 
+# has_tests COMMAND.. FILTER: whether the command would run a test. `--list` alone also names the ignored ones.
+has_tests() {
+    local all ignored=0
+    all=$("$@" --list | grep -c ': test$' || true)
+    [[ " $* " == *" --ignored "* ]] || ignored=$("$@" --list --ignored | grep -c ': test$' || true)
+    [ "$all" -gt "$ignored" ]
+}
+
 # matching COMMAND.. -- ARGUMENT..: runs tests, and fails if a filter matches none. The test harness calls that a success.
 matching() {
     local command=() filters=() filter status=0
@@ -37,7 +45,7 @@ matching() {
     done
     "${command[@]}" "${filters[@]}" || return
     for filter in "${filters[@]}"; do
-        if [[ "$("${command[@]}" --list "$filter")" != *": test"* ]]; then
+        if ! has_tests "${command[@]}" "$filter"; then
             echo "no test matches '$filter', so it has checked nothing: correct the name in $0" >&2
             status=1
         fi
@@ -49,6 +57,12 @@ matching() {
 
 clippy() { cargo clippy --locked "$@" -- --deny warnings; }
 
+# Cargo locks its target folder, so a check needs another one to run beside a build.
+use_target_of_lints() {
+    TARGET=$TARGET/lints
+    export CARGO_TARGET_DIR=$TARGET
+}
+
 DBOS_PEER=(--manifest-path tests/peers/dbos/Cargo.toml)
 
 check_format() {
@@ -57,15 +71,17 @@ check_format() {
 }
 
 check_lints() {
+    use_target_of_lints
     clippy --workspace --all-targets
     clippy --workspace --test lab
     # Only a build without the laboratory shows the code that nobody else uses.
     clippy --package nodewright --package nodewright-old-paths --package nodewright-outside \
         --features nodewright-old-paths/alone,nodewright-outside/alone
-    clippy "${DBOS_PEER[@]}" --target-dir "$TARGET"
+    clippy "${DBOS_PEER[@]}"
 }
 
 check_slim() {
+    use_target_of_lints
     clippy --no-default-features
     clippy --no-default-features --features cli,pages # the small command of ./Run.sh
     local count
@@ -79,13 +95,15 @@ check_without_http() { clippy --no-default-features --features cli,documents,rin
 
 check_manual() { RUSTDOCFLAGS="--deny warnings" cargo doc --no-deps --locked; }
 
-# Cargo locks its target folder, so clippy needs another one to run beside a build.
-check_quick_lints() { clippy --target-dir "$TARGET/quick" --lib --test it --test lab; }
+check_quick_lints() {
+    use_target_of_lints
+    clippy --lib --test it --test lab
+}
 
 check_quick_tests() {
     cargo test --locked --no-fail-fast --lib --test it -- layers:: pinned released ${FILTER:+"$FILTER"} || exit
-    if [[ "$(cargo test --locked --quiet --lib --test it -- --list "$FILTER")" != *": test"* ]]; then
-        echo "no test matches '$FILTER'. For the laboratory's tests: cargo test --profile worlds --test lab -- $FILTER"
+    if ! has_tests cargo test --locked --lib --test it -- "$FILTER"; then
+        echo "no test matches '$FILTER', or all that do are ignored. For the laboratory's tests: cargo test --profile worlds --test lab -- $FILTER"
         failed=1
     fi
 }
@@ -223,6 +241,7 @@ need_python() { python3 -c 'import tomllib' || not_tested "the promises: they ne
 need_release() { git cat-file -e "$1^{commit}" || not_tested "the upgrade: this clone lacks $1 (git fetch --unshallow)"; }
 
 check_package() {
+    use_target_of_lints
     unpack
     # The scripts among the examples need only a running ring.
     if env --chdir "$PACKAGE" find . -name '*.sh' ! -path './examples/*' -o -path ./README.md | grep .; then

@@ -6,6 +6,8 @@ SCRIPT=$(realpath "$0")
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 exec </dev/null
 export CARGO_TERM_COLOR=never PYTHONDONTWRITEBYTECODE=1
+# A variable that is left from a replay would make each simulated test run other worlds.
+unset NODEWRIGHT_SEED NODEWRIGHT_SEEDS NODEWRIGHT_SETUP
 
 if [[ "${1:-}" =~ ^(-h|--help)$ ]]; then
     sed -n '2,/^[^#]/s/^# \?//p' "$SCRIPT"
@@ -16,7 +18,7 @@ fi
 SCRATCH=$(mktemp -d)
 export SUMMARY=$SCRATCH/summary
 : >"$SUMMARY"
-selected=() background=""
+selected=() background=()
 # shellcheck disable=SC2046
 stop_jobs() { kill $(jobs -p) 2>/dev/null || true; }
 trap 'stop_jobs; report || true; rm -rf "$SCRATCH"' EXIT
@@ -37,8 +39,8 @@ excerpt() {
 
 # Prints the output of the steps in the background, the failures and the summary; also if the run is interrupted.
 report() {
-    [ ! -e "$SCRATCH/beside" ] || cat "$SCRATCH/beside"
     local file name
+    for file in "$SCRATCH"/beside.*; do [ ! -e "$file" ] || cat "$file"; done
     for file in "$SCRATCH"/running.*; do
         [ ! -e "$file" ] || summary_line "${file##*.}" "$(<"$file")" INTERRUPTED >>"$SUMMARY"
     done
@@ -93,12 +95,18 @@ step() {
 # Runs a function with steps beside the next steps.
 beside() {
     # A signal to the process group comes a second time from the script's own trap.
-    { trap stop_jobs EXIT && trap "trap '' TERM HUP; exit 143" TERM HUP && "$1"; } >"$SCRATCH/beside" 2>&1 &
-    background=$!
+    { trap stop_jobs EXIT && trap "trap '' TERM HUP; exit 143" TERM HUP && "$1"; } >"$SCRATCH/beside.$1" 2>&1 &
+    background+=($!)
 }
+
+# In a function of `beside`: the next steps get only the processor time that the others leave.
+yield_processor() { renice -n 19 -p "$BASHPID" >/dev/null; }
 
 # Waits for the steps of `beside`, and fails if any step has failed.
 finish() {
-    [ -z "$background" ] || wait "$background" || echo "the steps in the background have FAILED" >>"$SUMMARY"
+    local job
+    for job in "${background[@]}"; do
+        wait "$job" || echo "the steps in the background have FAILED" >>"$SUMMARY"
+    done
     ! grep -q FAILED "$SUMMARY"
 }

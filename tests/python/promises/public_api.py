@@ -183,7 +183,7 @@ class Api:
 def api(tree: Path, *lints: str) -> set[str]:
     # If cargo saw this variable, it would compile many dependencies again.
     rustdoc = TARGET / "rustdoc-json"
-    TARGET.mkdir(exist_ok=True)
+    TARGET.mkdir(parents=True, exist_ok=True)
     rustdoc.write_text('#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc "$@"\n')
     rustdoc.chmod(0o755)
     output = TARGET / "doc/nodewright.json"
