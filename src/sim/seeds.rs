@@ -143,6 +143,9 @@ impl Seeds {
     fn tally<R: Into<RunResult>>(&self, world: &(impl Fn(u64) -> R + Sync)) -> Result<SeedSummary, String> {
         let count = variable(SEEDS)?.map(|text| number(SEEDS, &text)).transpose()?;
         let end = count.map_or(self.range.end, |count| self.range.start + count);
+        if end <= self.range.start {
+            return Err(format!("no world was run, so nothing is checked: give at least one seed, also in {SEEDS}"));
+        }
         Ok(ParallelRun { until_first_bad: true, ..ParallelRun::of(self.range.start..end) }.run(world))
     }
 
