@@ -1,6 +1,7 @@
 //! Tests that need the laboratory. The root package runs them: `cargo test --profile worlds --test lab -- FILTER`.
 #![allow(clippy::print_stdout, reason = "tests print how many seeds and states they have checked")]
 
+mod actor_schedules;
 mod bench;
 mod browser;
 mod cli_sim;

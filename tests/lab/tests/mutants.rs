@@ -23,8 +23,13 @@ pub struct Row {
 }
 
 /// Where rows come from; each panics if one of its bugs is not caught.
-const PROVIDERS: &[fn() -> Vec<Row>] =
-    &[simulated, crate::models::mutants::rows, crate::models::ring::rows, crate::sim_ring_planted::rows];
+const PROVIDERS: &[fn() -> Vec<Row>] = &[
+    simulated,
+    crate::models::mutants::rows,
+    crate::models::ring::rows,
+    crate::sim_ring_planted::rows,
+    crate::actor_schedules::rows,
+];
 
 /// Every property that is promised by now.
 const PROPERTIES: &[&str] = &[
@@ -238,7 +243,6 @@ const SIMULATED: &[(&str, &str, &str)] = &[
     ("actors: every call ends", "actors", "nobody-watches"),
     ("actors: durability", "actors", "fence-ignored"),
     ("actors: linearizability", "actors", "reads-trust-lease"),
-    ("actors: no timer is early", "actors", "timers-early"),
     ("actors: one effect outside", "actors", "timers-unstored"),
     ("actors: timers fire", "actors", "failed-timers-dropped"),
     ("actors: exactly once", "actors", "keys-not-held"),
