@@ -13,12 +13,16 @@ use crate::error::{CallError, Fault};
 use crate::id::Kind;
 use crate::time::Time;
 use std::collections::VecDeque;
+use std::time::Duration;
 
 /// Maximum number of items handled between two flushes.
 const DRAIN_ITEMS_MAX: usize = 256;
 /// Maximum bytes of blocks and batches handled between two flushes. Without this limit, acknowledgements would
 /// wait for a whole window.
 const DRAIN_BYTES_MAX: usize = 256 << 10;
+/// Time after which a run ends with its next delivered batch. Only the end of a run shows the other nodes that a slow
+/// consumer makes progress.
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The reason why a component failed.
 #[derive(Clone, Debug)]
@@ -148,7 +152,11 @@ impl ComponentCell {
             if let (ErasedInput::Delivered(delivered), Some(recorder)) = (&item, &live.node.recorder) {
                 recorder.delivered(now, live.me, Kind::of(self.name), delivered);
             }
+            let is_delivery = matches!(item, ErasedInput::Delivered(_));
             self.step(live, item, now, RetryState::First);
+            if is_delivery && live.now().since(now) >= DRAIN_TIME_MAX {
+                break;
+            }
         }
         let worked = begun || items > 0;
         if worked {

@@ -8,6 +8,7 @@
 //! A batch is *in flight* until the links to all its receivers have acknowledged it. Each link acknowledges bytes in order.
 //! So a queue per peer is enough, with the byte count at which each batch is complete. Batches stop waiting for a peer that
 //! has ended. Acknowledgements from a peer that requests a pause count only after the peer resumes. This blocks only the senders.
+//! A node is its own peer in this, so its slow consumer also blocks a sender that has no other receiver.
 
 use super::message::Message;
 use super::progress::DeliveryProgress;
@@ -50,7 +51,10 @@ struct InFlight {
     sent: u64,
     acked: u64,
     queue: VecDeque<(u64, u64)>,
+    /// Whether the peer has asked this node to pause.
     paused: bool,
+    /// Whether this node has asked the peer to pause.
+    is_asked_to_pause: bool,
 }
 
 /// The batches in flight, and what has arrived.
@@ -112,7 +116,7 @@ impl BestEffort {
         let to = cx.members().get(node).filter(|_| !is_own).map(|peer| peer.incarnation);
         let message = Message::Data(held.head(seq));
         let bytes = to.map_or(0, |to| cx.send_with(To::Incarnation(to), Lane::Data, &message, held.body()));
-        self.send(seq, sent, to.into_iter(), bytes, receipts);
+        self.send(seq, sent, to.into_iter().chain(is_own.then_some(cx.me())), bytes, receipts);
         is_own.then_some(held)
     }
 
@@ -159,10 +163,34 @@ impl BestEffort {
         self.settle(incarnation, hold, receipts);
     }
 
+    /// Records that this node has delivered its own batches. `hold` is true while a local consumer is slow.
+    pub(super) fn credit_own(&mut self, me: Incarnation, hold: bool, receipts: &mut DeliveryProgress) {
+        let owed = self.incarnations.get(&me).map_or(0, |link| link.sent - link.acked);
+        self.credit(me, owed, hold, receipts);
+    }
+
+    /// Asks a peer to pause or to resume, unless it was asked for that last.
+    pub(super) fn ask_to_pause<C: NetComponent<Message = Message>>(
+        &mut self,
+        peer: Incarnation,
+        paused: bool,
+        cx: &mut Context<'_, C>,
+    ) {
+        if let Some(link) = self.incarnations.get_mut(&peer).filter(|link| link.is_asked_to_pause != paused) {
+            link.is_asked_to_pause = paused;
+            link.sent += cx.send(To::Incarnation(peer), Lane::Control, &Message::Pause(paused));
+        }
+    }
+
     /// This node's own consumer has caught up.
-    pub(super) fn resume(&mut self, receipts: &mut DeliveryProgress) {
+    pub(super) fn resume<C: NetComponent<Message = Message>>(
+        &mut self,
+        receipts: &mut DeliveryProgress,
+        cx: &mut Context<'_, C>,
+    ) {
         let incarnations: Vec<Incarnation> = self.incarnations.keys().copied().collect();
         for incarnation in incarnations {
+            self.ask_to_pause(incarnation, false, cx);
             self.settle(incarnation, false, receipts);
         }
     }

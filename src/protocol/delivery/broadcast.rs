@@ -173,6 +173,9 @@ impl Broadcast {
     fn started(&mut self, boot: &StartInfo, cx: Cx<'_, '_>) {
         self.me = boot.me;
         self.config.clocks.begin(boot.me);
+        if !self.stores_batches() {
+            self.best_effort.joined(boot.me);
+        }
         if self.config.voters_from_log {
             self.voter = false;
             return; // wait for the voter set from the log

@@ -40,7 +40,7 @@ pub struct Config {
     /// Maximum bytes delivered to one channel but not yet consumed. Above this limit, the node stops
     /// acknowledging until the backlog falls to half of the limit. Best effort asks the senders to pause instead.
     pub consumed_backlog_bytes_max: u64,
-    /// Maximum bytes in flight to one observer. Ten times as many bytes may be queued.
+    /// Maximum bytes in flight to one observer. Ten times as many bytes may be queued, and one larger batch.
     /// Above that, the oldest batches are dropped and the observer reports a gap.
     pub feed_window_bytes: u64,
 }

@@ -5,7 +5,8 @@ use super::Delivery;
 use crate::event::Event;
 use crate::id::Incarnation;
 
-/// A range of batches that this incarnation will never deliver. The event is not retained.
+/// A range of batches that this incarnation will never deliver. The event is not retained, and a node's first gaps
+/// come during its start. So register [`Node::on_event`](crate::Node::on_event) to get them all.
 ///
 /// For [`Delivery::Total`], `from` and `to` are indexes of the replicated log, as in
 /// [`Delivered::log_index`](crate::component::Delivered::log_index). At least one entry in this range is a broadcast.

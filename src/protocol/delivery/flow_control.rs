@@ -2,7 +2,7 @@
 //!
 //! Each channel counts the bytes that are delivered but not yet consumed. Above a limit, this node stops
 //! acknowledging (best effort: requests a pause) until the backlog falls to half of the limit. The senders'
-//! windows then fill up and their users wait.
+//! windows then fill up and their users wait. Meanwhile, an empty acknowledgement shows each step of the consumer.
 //!
 //! The bytes of unstable batches are counted too. If they exceed a limit and a lagging peer makes no
 //! progress for too long, this node [reports it](super::pressure). A majority may then exclude that peer.

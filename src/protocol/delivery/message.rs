@@ -11,7 +11,8 @@
 //! any      --Report, Closed---------> all      last batch of an ended origin
 //! observer --Listen, FeedAck--------> sync source --FeedStart, Feed*, FeedEnd--> observer
 //! any      --Moved------------------> all      the sender has switched to this voter set
-//! any      --Pause------------------> all      best effort: a consumer on the sender is slow
+//! slow     --Pause------------------> senders  best effort: a consumer on this node is slow
+//! slow     --Ack without entries----> all      a consumer on this node is slow, but makes progress
 //! ```
 //!
 //! Payloads use the data lane. `Answer` and the observer stream use it too, to stay in order

@@ -20,7 +20,8 @@ use crate::id::Incarnation;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Size of the queue for one observer, in windows. Above this size, the oldest batches are dropped.
+/// Size of the queue for one observer, in windows, beside its largest batch if that exceeds a window. Above this size, the
+/// oldest batches are dropped.
 const QUEUED_WINDOWS: u64 = 10;
 
 /// Most queued ends and skips for one observer. Above this number, all batches are dropped, and the other items are sent.
@@ -45,6 +46,8 @@ pub(super) struct ObserverStreams {
 struct ObserverStream {
     queue: VecDeque<StreamItem>,
     queued_bytes: u64,
+    /// The cost of the largest batch since the queue was empty.
+    largest: u64,
     /// The number of `End` and `Skip` items in the queue.
     notices: usize,
     sent: u64,
@@ -62,6 +65,12 @@ enum StreamItem {
 }
 
 impl ObserverStream {
+    fn push(&mut self, origin: Incarnation, seq: u64, held: StoredBatch) {
+        self.largest = if self.queued_bytes == 0 { held.cost() } else { self.largest.max(held.cost()) };
+        self.queued_bytes += held.cost();
+        self.queue.push_back(StreamItem::Batch(origin, seq, held));
+    }
+
     /// Drops the oldest batches until at most `bytes` are queued. One item per origin takes their place.
     fn shrink_to(&mut self, bytes: u64) {
         while self.queued_bytes > bytes {
@@ -99,8 +108,7 @@ impl ObserverStreams {
         let queue = VecDeque::from_iter(ends.map(|(origin, end)| StreamItem::End(origin, end)));
         let mut feed = ObserverStream { notices: queue.len(), queue, ..ObserverStream::default() };
         for (origin, seq, held) in delivered {
-            feed.queued_bytes += held.cost();
-            feed.queue.push_back(StreamItem::Batch(origin, seq, held));
+            feed.push(origin, seq, held);
         }
         self.feeds.insert(observer, feed);
     }
@@ -115,7 +123,9 @@ impl ObserverStreams {
     ) {
         for (observer, feed) in &mut self.feeds {
             let overflows = feed.notices > QUEUED_NOTICES && feed.sent - feed.acked >= window;
-            feed.shrink_to(if overflows { 0 } else { window * QUEUED_WINDOWS });
+            // One message can be larger than all windows of the queue.
+            let room = window * QUEUED_WINDOWS + if feed.largest > window { feed.largest } else { 0 };
+            feed.shrink_to(if overflows { 0 } else { room });
             while overflows || feed.sent - feed.acked < window {
                 let Some(course) = feed.queue.pop_front() else { break };
                 feed.notices -= usize::from(matches!(course, StreamItem::End(..) | StreamItem::Skip(..)));
@@ -145,8 +155,7 @@ impl ObserverStreams {
 
     pub(super) fn push(&mut self, origin: Incarnation, seq: u64, held: &StoredBatch) {
         for feed in self.feeds.values_mut() {
-            feed.queued_bytes += held.cost();
-            feed.queue.push_back(StreamItem::Batch(origin, seq, held.clone()));
+            feed.push(origin, seq, held.clone());
         }
     }
 

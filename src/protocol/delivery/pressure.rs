@@ -12,9 +12,11 @@ impl Broadcast {
             if self.stores_batches() {
                 self.touch_all();
             } else {
-                self.best_effort.resume(&mut self.receipts);
-                self.send_pause(false, cx);
+                self.best_effort.resume(&mut self.receipts, cx);
             }
+        } else if self.pressure.is_paused() && self.stores_batches() && self.voter {
+            // Half of the backlog can take minutes, and a voter that shows no progress is excluded.
+            self.send_to_all(Lane::Control, &Message::Ack(Vec::new()), &[], cx);
         }
     }
 
@@ -22,9 +24,6 @@ impl Broadcast {
     pub(super) fn watch_memory(&mut self, cx: Cx<'_, '_>) {
         if self.pressure.pauses(self.config.consumed_backlog_bytes_max) {
             log::info!("{}: a consumer on {} is slow; acknowledgements are paused", self.config.delivery, self.me);
-            if !self.stores_batches() {
-                self.send_pause(true, cx);
-            }
         }
         if !self.voter {
             return;
@@ -95,15 +94,5 @@ impl Broadcast {
         self.origins
             .values()
             .any(|origin| origin.incarnation != incarnation && origin.acked_by(slot) < origin.vouched(self.vouches()))
-    }
-
-    fn send_pause(&mut self, paused: bool, cx: Cx<'_, '_>) {
-        let mut bytes = 0;
-        for to in self.all() {
-            bytes = cx.send(to, Lane::Control, &Message::Pause(paused));
-        }
-        for (_, incarnation) in self.voters.linked() {
-            self.best_effort.passed(incarnation, bytes);
-        }
     }
 }

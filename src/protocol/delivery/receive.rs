@@ -32,7 +32,7 @@ impl Broadcast {
         match (message, linked) {
             (_, None) => self.dropped.unknown += 1,
             (Message::Data(head), Some(_)) if !self.stores_batches() => self.best_effort_arrived(from, head, body, cx),
-            (Message::Pause(paused), Some(PeerRole::Voter | PeerRole::Joiner)) => {
+            (Message::Pause(paused), Some(_)) => {
                 let hold = self.pressure.is_paused();
                 self.best_effort.pause(from, paused, hold, &mut self.receipts);
             }
@@ -57,6 +57,10 @@ impl Broadcast {
     }
 
     fn best_effort_arrived(&mut self, from: Incarnation, head: BatchHeader, body: Bytes, cx: Cx<'_, '_>) {
+        // Each batch is a chance to ask, because a sender may have started after the pause has begun.
+        if self.pressure.is_paused() {
+            self.best_effort.ask_to_pause(from, true, cx);
+        }
         match StoredBatch::arrived(&head, body) {
             Some(held) if self.best_effort.admit(from, head.seq, planted!(self.mutant, DropDedupe)) => {
                 self.deliver_to_channel(from, head.seq, held, cx)
@@ -146,6 +150,7 @@ impl Broadcast {
                 self.arrived(from, head, body, cx);
             }
             Message::Relay { origin, head } => self.arrived(origin, head, body, cx),
+            Message::Ack(entries) if entries.is_empty() => self.voters.slots[slot].progress.0 += 1,
             Message::Ack(entries) => {
                 for (origin, upto) in entries {
                     self.acked(slot, origin, upto, cx);

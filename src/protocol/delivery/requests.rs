@@ -117,7 +117,7 @@ impl Broadcast {
                 let is_linked =
                     |peer: &Incarnation| self.voters.index_of(*peer).is_some_and(|slot| self.voters.slots[slot].linked);
                 let receivers = cx.members().with_clients().map(|peer| peer.incarnation).filter(is_linked);
-                self.best_effort.send(seq, sent, receivers, bytes, &mut self.receipts);
+                self.best_effort.send(seq, sent, receivers.chain([self.me]), bytes, &mut self.receipts);
                 Some(held)
             }
         };
@@ -127,6 +127,7 @@ impl Broadcast {
         if target == Target::All {
             self.receipts.delivered(channel, target, messages);
         }
+        self.best_effort.credit_own(self.me, self.pressure.is_paused(), &mut self.receipts);
     }
 
     /// The planted bug: who comes after one that fails is left out.

@@ -5,6 +5,7 @@ mod crash_loops;
 mod lists;
 mod observers;
 mod restarts;
+mod slow_consumers;
 mod switches;
 
 use super::cluster::{CHANNEL, Cluster, History};
@@ -83,31 +84,6 @@ fn a_peer_down_for_long_holds_back_no_more_than_the_ceiling() {
         cluster.broadcast(0, 10);
         cluster.heal();
         assert_eq!(cluster.of(2).delivered.len(), 1, "{delivery}: it is back");
-    }
-}
-
-#[test]
-fn a_slow_consumer_slows_the_senders_and_nothing_is_lost() {
-    for delivery in [Delivery::BestEffort, Delivery::Reliable, Delivery::Uniform] {
-        let mut cluster = Cluster::new(delivery, 3, 4);
-        cluster.config.consumed_backlog_bytes_max = 5_000;
-        for node in 0..3 {
-            cluster.start(node);
-        }
-        cluster.heal();
-        cluster.up.get_mut(&NodeId(2)).expect("is up").consumes = false;
-        for _ in 0..20 {
-            cluster.broadcast(0, 1000);
-            while cluster.arrive() {}
-        }
-        let released = cluster.of(0).progress.map_or(0, |progress| progress.released_bytes);
-        assert!(released < 10_000, "{delivery}: {released} released while one is slow");
-        cluster.up.get_mut(&NodeId(2)).expect("is up").consumes = true;
-        cluster.step(NodeId(2), vec![ErasedInput::Consumed { channel: CHANNEL, bytes: 20 * 1100 }]);
-        cluster.heal();
-        assert_eq!(cluster.of(2).delivered.len(), 20, "{delivery}");
-        let progress = cluster.of(0).progress.expect("reported");
-        assert_eq!((progress.stable, progress.delivered), (20, 20), "{delivery}");
     }
 }
 

@@ -102,7 +102,6 @@ impl Broadcast {
         voter.incarnation = None;
         voter.linked = false;
         voter.suspected = false;
-        voter.paused = false;
         voter.report = None;
         voter.under = VoterSetRef { list: CONFIGURED, seat: None };
         let keeps_acks = planted!(self.mutant, CountAmnesiacAcks);

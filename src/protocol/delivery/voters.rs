@@ -56,7 +56,6 @@ pub(super) struct VoterState {
     pub(super) progress: NotCompared<u64>,
     pub(super) progress_seen: NotCompared<u64>,
     pub(super) accused: bool,
-    pub(super) paused: bool,
 }
 
 impl VoterState {
@@ -164,7 +163,6 @@ impl VoterTable {
                 progress: NotCompared(0),
                 progress_seen: NotCompared(0),
                 accused: false,
-                paused: false,
             });
             self.slots.len() - 1
         })

@@ -310,3 +310,18 @@ fn an_observer_follows_its_connection_to_another_voter_and_back() {
         assert_eq!(cluster.of(9).gaps, []);
     }
 }
+
+#[test]
+fn a_message_that_is_larger_than_the_queue_reaches_an_observer() {
+    for (seed, delivery) in (0..6).zip([Delivery::BestEffort, Delivery::UniformCausal].into_iter().cycle()) {
+        let mut cluster = Cluster::new(delivery, 1, seed);
+        cluster.config.feed_window_bytes = 1000;
+        cluster.start(0);
+        cluster.start_as(9, PeerRole::Observer);
+        cluster.heal();
+        // The first one fills the window, so the others must wait in the queue.
+        [15_000, 100, 15_000, 100].into_iter().for_each(|bytes| cluster.broadcast(0, bytes));
+        cluster.heal();
+        assert_eq!((cluster.of(9).delivered.len(), &cluster.of(9).gaps[..]), (4, &[][..]), "{delivery}, seed {seed}");
+    }
+}
