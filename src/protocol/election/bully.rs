@@ -48,8 +48,13 @@ impl Election {
         self.begin(self.base() + 1, challenge, cx);
     }
 
-    /// Returns the highest known epoch number.
+    /// Returns the number above which this node's next epoch must lie.
     pub(super) fn base(&self) -> u64 {
+        self.highest_seen().max(if self.is_safe() { 0 } else { self.disk.spent() })
+    }
+
+    /// Returns the highest known epoch number.
+    fn highest_seen(&self) -> u64 {
         let known = self.known.map_or(0, |known| known.epoch.number);
         if self.is_safe() { known } else { known.max(self.disk.highest()) }
     }
@@ -133,7 +138,7 @@ impl Election {
         if self.leads(cx.now()) && !(challenge && self.consents(&rank, cx)) {
             return self.show(To::Incarnation(from), Lane::Control, cx);
         }
-        if number <= self.base() || !self.may_stand() {
+        if number <= self.highest_seen() || !self.may_stand() {
             self.counts.refused += 1; // the candidate's epoch would be outdated; the leader informs it
             return;
         }

@@ -52,7 +52,8 @@ pub(super) struct Leadership {
     pub(super) since: Time,
     /// The leader has said that it cannot work.
     pub(super) has_resigned: bool,
-    /// Safe mode: a program has deleted or overwritten the key that named this leader.
+    /// Safe mode: a program has deleted or overwritten the key that named this leader. Textbook mode: a higher epoch has
+    /// a leader, but cannot be written.
     pub(super) is_revoked: bool,
 }
 
@@ -174,8 +175,14 @@ impl Election {
 
     /// Follows the leader of a higher epoch, which is stored durably.
     pub(super) fn follow(&mut self, epoch: Epoch, incarnation: Incarnation, cx: Cx<'_, '_>) {
-        self.known = Some(Leadership { epoch, incarnation, since: cx.now(), has_resigned: false, is_revoked: false });
-        self.announced = None;
+        let next = Leadership { epoch, incarnation, since: cx.now(), has_resigned: false, is_revoked: false };
+        // `LeaderElected` tells a follower that the former leader is gone, but only once the next one is in sight.
+        if let Some((former, name)) = self.known.replace(next).zip(self.announced.take())
+            && former.incarnation != incarnation
+            && (former.incarnation == self.me || !self.is_led(cx.members()))
+        {
+            cx.publish(LeaderLost { epoch: former.epoch, leader: former.incarnation, name });
+        }
         self.advantage = None;
         self.rest(cx);
         if incarnation == self.me {

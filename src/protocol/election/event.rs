@@ -24,7 +24,7 @@ impl Event for LeaderElected {
 }
 
 /// This node no longer sees the leader of this epoch: the leader is suspected, has ended,
-/// or (on the leader's own node) its lease has expired. If the leader is still active,
+/// or (on the leader's own node) is replaced or its lease has expired. If the leader is still active,
 /// [`LeaderElected`] follows again. [`Running::leader`](crate::Running::leader) returns the present state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LeaderLost {

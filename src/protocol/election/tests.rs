@@ -162,6 +162,42 @@ fn an_epoch_that_cannot_be_written_is_not_led_in_and_not_used_again() {
     assert_eq!(did.events::<LeaderElected>(), [elected(of(2, 2))]);
 }
 
+/// Node 2 as the leader of epoch 1, while node 3 is away.
+fn leader() -> TestDriver<Election> {
+    let mut driven = node(Config::default());
+    driven.ended(incarnation(3), EndReason::Left);
+    let did = driven.run_for(millis(1300));
+    assert_eq!(written(&mut driven, &did).events::<LeaderElected>(), [elected(of(1, 2))]);
+    driven
+}
+
+#[test]
+fn a_replaced_leader_learns_of_its_loss_even_if_it_cannot_write_the_new_epoch() {
+    let lost = [LeaderLost { epoch: of(1, 2), leader: incarnation(2), name: "me".into() }];
+    let mut driven = leader();
+    let did = driven.message(incarnation(1), &coordinator(of(5, 1)), &[]);
+    let did = written(&mut driven, &did);
+    assert_eq!((did.events(), did.events()), (lost.to_vec(), vec![elected(of(5, 1))]));
+
+    let mut driven = leader();
+    let did = driven.message(incarnation(1), &coordinator(of(5, 1)), &[]);
+    let token = did.0.iter().find_map(|it| if let ComponentEffect::Disk(token, _) = it { Some(*token) } else { None });
+    let result = Err(io::ErrorKind::ReadOnlyFilesystem.into());
+    assert_eq!(driven.give(ErasedInput::Disk { token: token.expect("writes"), result }).events::<LeaderLost>(), lost);
+    let sent = messages(&driven.run_for(millis(5000)));
+    assert!(!sent.iter().any(|(_, message)| matches!(message, Message::Coordinator { .. })), "{sent:?}");
+}
+
+#[test]
+fn a_node_that_has_started_after_the_last_election_wins_against_a_worse_one() {
+    let mut driven = TestDriver::start(Election::new(Config::default()), Incarnation::new(NodeId(2), 1000), 3, true);
+    disk(&mut driven, Err(io::ErrorKind::NotFound.into()));
+    driven.joined(incarnation(1), PeerRole::Voter, "other");
+    let did = driven.message(incarnation(1), &seeks(6, 1, None), &[]);
+    assert_eq!(messages(&did), [(To::Incarnation(incarnation(1)), Message::Answer { number: 6 })]);
+    assert_eq!(written(&mut driven, &did).events::<LeaderElected>()[0].epoch, of(1000, 2));
+}
+
 #[test]
 fn a_mistaken_suspicion_that_is_taken_back_in_time_begins_nothing() {
     let mut driven = node(Config::default());

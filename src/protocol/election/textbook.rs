@@ -23,8 +23,10 @@ pub(super) struct EpochFile {
     /// `None` until the file is read.
     written: Option<Epoch>,
     writing: Option<Token>,
-    /// The highest number that may have been used, although the file is not known to contain it.
+    /// The highest number whose write has failed.
     used: u64,
+    /// The highest number that an earlier incarnation may have used, if its directory is lost.
+    used_earlier: u64,
     /// The epoch that is being written. The node follows its leader after the write.
     adopting: Option<(Epoch, Incarnation)>,
     /// A higher epoch that arrived during the write.
@@ -34,6 +36,11 @@ pub(super) struct EpochFile {
 impl EpochFile {
     pub(super) fn is_ready(&self) -> bool {
         self.written.is_some()
+    }
+
+    /// The number above which this node's own epochs must lie.
+    pub(super) fn spent(&self) -> u64 {
+        self.highest().max(self.used_earlier)
     }
 
     /// The highest number that is written or being written.
@@ -113,7 +120,7 @@ impl Election {
             },
         };
         // The directory may have been lost once. This node may follow any leader, but must not repeat an epoch.
-        self.disk.used = incarnation_number.number.saturating_sub(1);
+        self.disk.used_earlier = incarnation_number.number.saturating_sub(1);
         self.disk.written = Some(written);
         self.review(cx);
     }
@@ -125,6 +132,10 @@ impl Election {
             Err(error) if error.kind() != io::ErrorKind::Unsupported => {
                 log::warn!(target: "nodewright::election", "epoch {epoch} cannot be written ({error}): not followed");
                 self.disk.used = self.disk.used.max(epoch.number);
+                // Another node leads in that epoch, so the known leader is replaced, even if it is this node.
+                if let Some(known) = self.known.as_mut().filter(|known| incarnation != self.me && known.epoch < epoch) {
+                    known.is_revoked = true;
+                }
                 if next.is_none() {
                     return self.claim_failed(cx);
                 }
