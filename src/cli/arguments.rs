@@ -5,14 +5,18 @@ use super::escape;
 use super::output_file::unwritten;
 use crate::node::with_home;
 use clap::builder::{PathBufValueParser, TypedValueParser};
-use clap::{Command, Parser};
+use clap::{Arg, ArgMatches, Command, Parser};
 use std::any::TypeId;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 /// Returns the arguments. Help, the version and a mistake come back as an error with the right exit status.
 pub(super) fn parse<T: Parser>() -> Result<T, CliError> {
-    let parsed = with_home_in_paths(T::command()).try_get_matches().and_then(|mut it| T::from_arg_matches_mut(&mut it));
+    let mut command = with_home_in_paths(T::command());
+    let parsed = command.try_get_matches_from_mut(std::env::args_os()).and_then(|mut matches| {
+        check_values(&mut command, &matches)?;
+        T::from_arg_matches_mut(&mut matches)
+    });
     parsed.map_err(|error| {
         let steers = |text: &str| escape::for_terminal(text) != text;
         // The message quotes the wrong argument as it is.
@@ -24,6 +28,32 @@ pub(super) fn parse<T: Parser>() -> Result<T, CliError> {
             _ => CliError { status: error.exit_code() as u8, message: String::new() },
         }
     })
+}
+
+/// Refuses an option that has become the value of another. Some values may start with `-`, so an empty variable in
+/// `--after $LAST --dry-run` would make a real run.
+fn check_values(command: &mut Command, matches: &ArgMatches) -> Result<(), clap::Error> {
+    if let Some((name, matches)) = matches.subcommand() {
+        return command.find_subcommand_mut(name).map_or(Ok(()), |command| check_values(command, matches));
+    }
+    let option = |name: &str| {
+        let name = name.strip_prefix("--")?;
+        let is_named =
+            |it: &&Arg| it.get_long() == Some(name) || it.get_all_aliases().is_some_and(|all| all.contains(&name));
+        command.get_arguments().find(is_named)
+    };
+    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+    let words: Vec<String> = words.take_while(|word| word != "--").collect();
+    let lacks_value = |[first, second]: &&[String; 2]| {
+        let second = second.split_once('=').map_or(&**second, |(name, _)| name);
+        option(first).is_some_and(Arg::is_allow_hyphen_values_set) && option(second).is_some()
+    };
+    let Some([first, second]) = words.array_windows().find(lacks_value) else { return Ok(()) };
+    let message = format!(
+        "{first} has no value, because {second} is an option (nothing was done): write the value after {first}, or \
+         {first}={second} if that is the value"
+    );
+    Err(command.error(clap::error::ErrorKind::InvalidValue, message))
 }
 
 /// Lets all paths start with `~`. A shell leaves it alone in `--dir=~/data`, and a service manager always does.

@@ -139,3 +139,22 @@ fn usage_mistakes_end_with_two_and_say_what_is_wrong() {
         assert!(refused.stdout.is_empty() && !refused.stderr.is_empty(), "{wrong:?}");
     }
 }
+
+#[test]
+fn an_option_does_not_become_the_value_of_another() {
+    let dir = Dir::new("swallowed");
+    let run = |line: &str| nodewright(&dir.0, &Vec::from_iter(line.split(' ')));
+    for line in [
+        "docs delete people --where {} --after --dry-run",
+        "docs find people --sort --json",
+        "stego embed cover.png --out hidden.png --text --password-file=password",
+    ] {
+        let refused = run(line);
+        assert_eq!(refused.status.code(), Some(2), "{line}: {}", said(&refused));
+        assert!(said(&refused).contains("is an option (nothing was done)"), "{line}: {}", said(&refused));
+    }
+    for text in ["--text=--json", "--text --milk"] {
+        let failed = said(&run(&format!("stego embed absent.png --out hidden.png {text}")));
+        assert!(failed.contains("absent.png") && !failed.contains("is an option"), "{text}: {failed}");
+    }
+}
