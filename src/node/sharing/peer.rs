@@ -11,7 +11,7 @@ use crate::node::converters::Converters;
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::{PersonId, PersonKeys, PictureId};
 use crate::service::sharing::invitation::Invitation;
-use crate::service::sharing::metadata::are_alike;
+use crate::service::sharing::metadata::{are_alike, is_bare};
 use crate::service::sharing::peer::{
     AwaitChange, AwaitTransfer, Catalog, GrantOptions, Handover, Invite, KeyTrust, Look, LookMode, OpenPicture,
     PeerOperation, PeerStatus, PictureInfo, Profile, Publish, ReadCatalog, ReadPeerStatus, StagedLook,
@@ -172,7 +172,9 @@ impl Peer {
         let (picture, catalog) = (self.prepare(file, &options)?, self.catalog()?);
         let keeps_metadata = options.keep_metadata.unwrap_or(self.nodes.keep_metadata);
         for earlier in catalog.pictures.iter().filter(|it| it.owner == self.id && may_be_equal(it)) {
-            let is_same = |bytes: &[u8]| if keeps_metadata { bytes == picture } else { are_alike(bytes, &picture) };
+            // The earlier picture may have kept metadata that this one must not show.
+            let is_same =
+                |bytes: &[u8]| bytes == picture || !keeps_metadata && are_alike(bytes, &picture) && is_bare(bytes);
             if shows(|| self.look(earlier.id), is_same, self.timeout)? {
                 return Ok((earlier.id, false));
             }

@@ -29,11 +29,11 @@ pub(super) fn copy(file: &[u8], exif: &mut Exif) -> Result<Vec<u8>, FileFault> {
 }
 
 pub(super) fn without_resolution(file: &[u8]) -> Result<Vec<u8>, FileFault> {
-    let mut out = Vec::new();
-    walk(file, |segment| {
-        if segment.marker != 0xe0 {
-            segment.write(&mut out);
-        }
+    let [mut out, mut orientation] = [(); 2].map(|()| Vec::new());
+    walk(file, |segment| match segment.marker {
+        0xe0 => {}
+        0xe1 => segment.write(&mut orientation),
+        _ => segment.write(&mut out),
     })?;
-    Ok(out)
+    Ok([out, orientation].concat())
 }

@@ -44,8 +44,13 @@ pub fn remove(file: &[u8]) -> Result<BareImage, FileFault> {
     Ok(BareImage { bytes, is_turned: exif.is_turned })
 }
 
-/// Returns whether two files differ at most in their resolution for printing, or in the header that metadata needs.
-/// Editors change these with the metadata.
+/// Returns whether [`remove`] would leave the file as it is.
+pub fn is_bare(file: &[u8]) -> bool {
+    remove(file).is_ok_and(|bare| bare.bytes == file)
+}
+
+/// Returns whether two [bare](is_bare) files differ at most in their resolution for printing, in the header that metadata
+/// needs, or in how they store their orientation and colour profile. Editors change these with the metadata.
 pub fn are_alike(one: &[u8], other: &[u8]) -> bool {
     let bare = |file: &[u8]| match image::guess_format(file) {
         Ok(ImageFormat::Jpeg) => jpeg::without_resolution(file).ok(),

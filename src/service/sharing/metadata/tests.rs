@@ -182,3 +182,24 @@ fn metadata_makes_no_other_picture_in_any_format() {
         assert!(edited != file && are_alike(&file, &edited) && !are_alike(&file, &other), "{format:?}");
     }
 }
+
+#[test]
+fn only_a_file_without_metadata_is_bare() {
+    for (seed, format) in (0..12).zip(FORMATS.into_iter().cycle()) {
+        let file = with_secrets(format, plain(format, &mut fastrand::Rng::with_seed(seed)), 6);
+        assert!(!is_bare(&file) && is_bare(&remove(&file).unwrap().bytes), "{format:?}");
+    }
+}
+
+#[test]
+fn a_colour_profile_that_is_packed_again_makes_no_other_picture() {
+    use std::io::Write;
+    let png = remove(&plain(ImageFormat::Png, &mut fastrand::Rng::with_seed(3))).unwrap().bytes;
+    let with_profile = |name: &[u8], level, byte| {
+        let mut packer = flate2::write::ZlibEncoder::new([name, &[0, 0]].concat(), flate2::Compression::new(level));
+        packer.write_all(&[byte; 500]).unwrap();
+        [&png[..33], &chunk(b"iCCP", &packer.finish().unwrap()), &png[33..]].concat()
+    };
+    let first = with_profile(b"icc", 9, 7);
+    assert!(are_alike(&first, &with_profile(b"ICC profile", 0, 7)) && !are_alike(&first, &with_profile(b"icc", 9, 8)));
+}
