@@ -58,6 +58,10 @@ const PARAMETERS: [&str; 6] = [
     "if-* if_* ifmatch ifnonematch version revision rev dryrun dry-run dry_run recursive ttl checksum md5 sha256 _method",
 ];
 
+/// The values of the parameter `mode` that keep an existing file.
+#[cfg(all(feature = "http", feature = "ring"))]
+const MODES: &str = "append add";
+
 /// Why a write is refused.
 #[derive(Debug)]
 pub(crate) struct OtherMeaning {
@@ -169,7 +173,8 @@ pub(crate) fn check_parameter(name: &str, value: &str) -> Result<(), OtherMeanin
     let lower = name.to_ascii_lowercase();
     // A signed address carries its headers in the query.
     let is_header = asked_by(&lower, value.as_bytes()).is_some();
-    if !is_header && !PARAMETERS.iter().any(|names| is_in(names, &lower)) {
+    let is_mode = lower == "mode" && is_in(MODES, &value.to_ascii_lowercase());
+    if !is_header && !is_mode && !PARAMETERS.iter().any(|names| is_in(names, &lower)) {
         return Ok(());
     }
     let cause = format!("the parameter '{name}' asks for a feature of another storage protocol, such as S3");

@@ -65,6 +65,7 @@ fn a_write_with_another_meaning_is_refused_and_a_harmless_addition_is_not() {
         "?override=false",
         "?cas=0",
         "?objectMeta",
+        "?mode=append",
         "?chunkIndex=1",
         "|x-upsert: false",
     ] {
