@@ -291,7 +291,7 @@ pub enum Input<'a, C: NetComponent> {
     Consumed {
         /// The channel.
         channel: Kind,
-        /// Number of bytes handled.
+        /// Number of bytes handled. The built-in deliveries also get 0, while that component works on other batches.
         bytes: u64,
     },
     /// A sample of the machine's load.

@@ -11,6 +11,7 @@ use super::timers::Deadline;
 use crate::component::{AnyComponent, ComponentName, ErasedInput, RestartPolicy, StreamId, Token};
 use crate::error::{CallError, Fault};
 use crate::id::Kind;
+use crate::protocol::delivery::Delivery;
 use crate::time::Time;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,9 +21,8 @@ const DRAIN_ITEMS_MAX: usize = 256;
 /// Maximum bytes of blocks and batches handled between two flushes. Without this limit, acknowledgements would
 /// wait for a whole window.
 const DRAIN_BYTES_MAX: usize = 256 << 10;
-/// Time after which a run ends with its next delivered batch. Only the end of a run shows the other nodes that a slow
-/// consumer makes progress.
-const DRAIN_TIME_MAX: Duration = Duration::from_secs(1);
+/// How often a component that consumes batches shows its progress to all deliveries.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The reason why a component failed.
 #[derive(Clone, Debug)]
@@ -52,6 +52,7 @@ pub(super) struct ComponentCell {
     /// Bytes delivered to the component since its last flush, per delivery component. They are reported as
     /// consumed even if the component fails; otherwise the sender would wait forever.
     unconsumed: Vec<(Kind, u64)>,
+    progress_shown: Time,
 }
 
 /// Decides whether an item is retried if a restartable component fails on it.
@@ -86,6 +87,7 @@ impl ComponentCell {
             backlog: VecDeque::new(),
             suspect: false,
             unconsumed: Vec::new(),
+            progress_shown: Time::ZERO,
         }
     }
 
@@ -154,8 +156,8 @@ impl ComponentCell {
             }
             let is_delivery = matches!(item, ErasedInput::Delivered(_));
             self.step(live, item, now, RetryState::First);
-            if is_delivery && live.now().since(now) >= DRAIN_TIME_MAX {
-                break;
+            if is_delivery {
+                self.show_progress(live);
             }
         }
         let worked = begun || items > 0;
@@ -164,6 +166,16 @@ impl ComponentCell {
             mailbox.handled(items, bytes);
         }
         worked
+    }
+
+    /// Tells all deliveries that the component works on its mailbox. Other nodes exclude a voter whose consumer stands
+    /// still. But a run can take minutes, and the batches of one delivery can wait behind those of another.
+    fn show_progress(&mut self, live: &ActiveIncarnation) {
+        let now = live.now();
+        if now.since(self.progress_shown) >= PROGRESS_INTERVAL {
+            self.progress_shown = now;
+            Delivery::ALL.into_iter().for_each(|via| live.consumed(via.kind(), Kind::of(self.name), 0));
+        }
     }
 
     /// Replaces the failed component with a new instance, which receives the inputs in `told` first.

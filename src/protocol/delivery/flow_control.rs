@@ -26,6 +26,12 @@ struct ConsumerLag {
     consumed: u64,
 }
 
+impl ConsumerLag {
+    fn bytes(&self) -> u64 {
+        self.delivered.saturating_sub(self.consumed)
+    }
+}
+
 impl FlowControl {
     pub(super) fn delivered(&mut self, channel: Kind, bytes: u64) {
         self.backlog.entry(channel).or_default().delivered += bytes;
@@ -33,7 +39,12 @@ impl FlowControl {
 
     /// The greatest backlog of all channels, in bytes.
     pub(super) fn backlog(&self) -> u64 {
-        self.backlog.values().map(|channel| channel.delivered.saturating_sub(channel.consumed)).max().unwrap_or(0)
+        self.backlog.values().map(ConsumerLag::bytes).max().unwrap_or(0)
+    }
+
+    /// Returns whether the backlog of `channel` keeps the pause from ending.
+    pub(super) fn waits_for(&self, channel: Kind, backlog_max: u64) -> bool {
+        self.withheld && self.backlog.get(&channel).is_some_and(|lag| lag.bytes() > backlog_max / 2)
     }
 
     pub(super) fn is_paused(&self) -> bool {

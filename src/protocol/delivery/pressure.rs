@@ -8,13 +8,14 @@ use crate::protocol::membership::AckStalled;
 
 impl Broadcast {
     pub(super) fn consumed(&mut self, channel: Kind, bytes: u64, cx: Cx<'_, '_>) {
-        if self.pressure.consumed(channel, bytes, self.config.consumed_backlog_bytes_max) {
+        let backlog_max = self.config.consumed_backlog_bytes_max;
+        if self.pressure.consumed(channel, bytes, backlog_max) {
             if self.stores_batches() {
                 self.touch_all();
             } else {
                 self.best_effort.resume(&mut self.receipts, cx);
             }
-        } else if self.pressure.is_paused() && self.stores_batches() && self.voter {
+        } else if self.pressure.waits_for(channel, backlog_max) && self.stores_batches() && self.voter {
             // Half of the backlog can take minutes, and a voter that shows no progress is excluded.
             self.send_to_all(Lane::Control, &Message::Ack(Vec::new()), &[], cx);
         }

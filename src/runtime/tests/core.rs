@@ -528,3 +528,25 @@ fn gathered_calls_keep_their_order_and_never_wait_for_their_own_run() {
     }
     handle.stop();
 }
+
+#[test]
+fn a_consumer_shows_its_progress_to_a_delivery_whose_batches_it_has_not_reached() {
+    let shown = seen();
+    let told = shown.clone();
+    let waiting = little(named(crate::protocol::delivery::Delivery::Reliable.name()), move || {
+        let told = told.clone();
+        move |input: Input<'_, Little>, _: &mut Context<'_, Little>| {
+            if let Input::Consumed { channel, bytes } = input {
+                told.lock().expect("not poisoned").push((channel, bytes));
+            }
+            Ok(())
+        }
+    });
+    let eater = little(named("eater"), || |_: Input<'_, Little>, _: &mut Context<'_, Little>| Ok(()));
+    let handle = started(vec![waiting, super::falls::feeder(Arc::default()), eater]);
+    until("a sign of progress", || {
+        post(&handle, "feeder", 1);
+        shown.lock().expect("not poisoned").first() == Some(&(Kind::of("eater"), 0))
+    });
+    handle.stop();
+}

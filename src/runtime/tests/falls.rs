@@ -70,7 +70,7 @@ fn a_leaf_that_falls_too_often_takes_the_node_along_and_that_ends_too() {
 
 /// On a call with n, delivers the numbers 1 to n as one batch to "eater". Counts
 /// the bytes that were consumed; reports progress on its requests.
-fn feeder(fed: Arc<Mutex<(u64, u64)>>) -> Factory {
+pub(super) fn feeder(fed: Arc<Mutex<(u64, u64)>>) -> Factory {
     little(named("feeder"), move || {
         let fed = fed.clone();
         let (mut delivered, mut bytes) = (0, 0);

@@ -1,7 +1,7 @@
 //! Tests of flow control, while a consumer is slow.
 
 use crate::component::{ErasedInput, PeerRole, Target};
-use crate::id::NodeId;
+use crate::id::{Kind, NodeId};
 use crate::protocol::delivery::Delivery;
 use crate::protocol::delivery::cluster::{CHANNEL, Cluster};
 use std::time::Duration;
@@ -94,12 +94,16 @@ fn a_voter_is_reported_only_once_its_slow_consumer_stands_still() {
         cluster.history.values_mut().for_each(|history| history.holding.clear());
         flood(&mut cluster, 0, Target::All, 2);
         let is_reported = |cluster: &Cluster| [0, 1].map(|node| cluster.of(node).holding.iter().any(|it| it.holding));
-        for _ in 0..30 {
-            consume(&mut cluster, 2, 100);
+        // No bytes stand for the batches of another delivery.
+        for bytes in [[100; 15], [0; 15]].concat() {
+            consume(&mut cluster, 2, bytes);
             cluster.run_for(Duration::from_secs(2));
         }
         assert_eq!(is_reported(&cluster), [false; 2], "{delivery}, seed {seed}");
-        cluster.run_for(Duration::from_secs(15));
+        for _ in 0..10 {
+            cluster.step(NodeId(2), vec![ErasedInput::Consumed { channel: Kind::of("another"), bytes: 100 }]);
+            cluster.run_for(Duration::from_secs(2));
+        }
         assert_eq!(is_reported(&cluster), [true; 2], "{delivery}, seed {seed}");
     }
 }

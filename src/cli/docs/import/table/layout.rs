@@ -45,24 +45,26 @@ impl Layout {
         dialect.delimiter =
             given.map_or_else(|| delimiter::find(sample, dialect, options.is_named_tsv, &mut notes), Ok)?;
         let (rows, _) = first_rows(sample, dialect);
-        // Rows skips comments and empty rows, so the first row may be data.
-        let skipped_header = options.header_line.zip(rows.first()).filter(|(line, first)| *line < first.line);
-        if !options.columns.is_empty() {
-            notes.extend(skipped_header.map(|(line, first)| {
-                format!("line {line} is empty or a comment, so the data begins in line {}", first.line)
-            }));
-            let has_header = options.header_line.is_some() && skipped_header.is_none();
-            return Ok(Layout { dialect, has_header, names: options.columns.clone(), notes });
-        }
-        if let Some((line, Row { line: next, .. })) = skipped_header {
-            let text = sample.split_inclusive('\n').nth(line as usize - 1).unwrap_or_default();
-            if signs.comment.is_some_and(|sign| text.starts_with(char::from(sign))) {
+        let mut has_header = options.header_line.is_some();
+        // Comments and rows without text are skipped, so the first row may be data.
+        if let Some((line, Row { line: next, .. })) =
+            options.header_line.zip(rows.first()).filter(|it| it.0 < it.1.line)
+        {
+            let text = sample.lines().nth(line as usize - 1).unwrap_or_default();
+            if !options.columns.is_empty() && !text.trim().is_empty() {
+                has_header = false;
+                notes.push(format!("line {line} is a comment or has no names, so the data begins in line {next}"));
+            } else if signs.comment.is_some_and(|sign| text.starts_with(char::from(sign))) {
                 return Err(format!(
                     "line {line} should be the header, but is a comment: name the columns with --columns, or take them \
                      from the next row with --header-line {next}"
                 ));
+            } else {
+                notes.push(format!("line {line} is empty, so the header is line {next}"));
             }
-            notes.push(format!("line {line} is empty or a comment, so the header is line {next}"));
+        }
+        if !options.columns.is_empty() {
+            return Ok(Layout { dialect, has_header, names: options.columns.clone(), notes });
         }
         let is_guess = options.header_line.is_none() && !options.lacks_header;
         if is_guess && given.is_none() && may_be_one_column(sample, &rows) {

@@ -80,7 +80,7 @@ impl Table {
         };
         options.types.iter().try_for_each(|(name, _)| place(name).map(drop))?;
         let id = options.id.as_ref().map(place).transpose()?.filter(|at| names[*at] != ID);
-        if let Some(name) = names.iter().find(|name| id.is_some() && name.split('.').next() == Some(ID)) {
+        if let Some(name) = id.and_then(|id| names.iter().find(|name| **name != names[id] && steps(name)[0] == ID)) {
             return Err(format!("the table has a column '{name}': leave out --id, or rename that column"));
         }
         let given = |name: &String| options.types.iter().rfind(|it| it.0 == *name).map(|it| it.1);

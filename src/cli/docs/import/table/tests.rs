@@ -371,7 +371,7 @@ fn a_first_row_with_the_codes_of_the_next_rows_gets_a_note() {
 #[test]
 fn no_row_is_lost_for_a_header_that_is_empty_or_a_comment() {
     let both = vec![serde_json::json!({"a": "saw", "b": "Graz"}), serde_json::json!({"a": "nail", "b": "Linz"})];
-    for first in ["#item,town", ",", ""] {
+    for first in ["#item,town", ","] {
         let table = format!("{first}\nsaw,Graz\nnail,Linz\n");
         let (documents, report) = read(table, "--comment # --columns a,b --header-line 1").expect("a table");
         assert_eq!(documents, both, "{first}");
@@ -379,11 +379,14 @@ fn no_row_is_lost_for_a_header_that_is_empty_or_a_comment() {
     }
     let refused = read("#a,b\nsaw,Graz\nnail,Linz\n", "--comment # --header-line 1").expect_err("no header");
     assert!(refused.contains("is a comment"), "{refused}");
-    let (documents, report) = read(",\na,b\nsaw,Graz\nnail,Linz\n", "--header-line 1").expect("a table");
-    assert!(documents == both && report.contains("the header is line 2"), "{report}");
+    for (first, flags) in [(",", "--header-line 1"), ("", "--header-line 1 --columns a,b")] {
+        let (documents, report) = read(format!("{first}\na,b\nsaw,Graz\nnail,Linz\n"), flags).expect("a table");
+        assert!(documents == both && report.contains("the header is line 2"), "{report}");
+    }
 }
 
 #[test]
 fn the_id_replaces_no_column() {
     assert!(read("code,_id.x\na,b\n", "--id code").expect_err("two ids").contains("'_id.x'"));
+    assert_eq!(read("_id.$oid,name\na,b\n", "--id _id.$oid").expect("one id").0[0]["_id"], "a");
 }
