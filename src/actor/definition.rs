@@ -97,7 +97,8 @@ impl<A: Actor> ActorContext<A> {
     ///
     /// Pass it to [`ask_with_key`](super::ActorHandle::ask_with_key), so that a call to another actor has one effect.
     /// For several calls to one key, use `id ^ 1`, `id ^ 2` and so on. From cluster level 3 on, a durable actor keeps
-    /// such a key through an outage of any length.
+    /// such a key through an outage of any length of its own type or a calling one. A caller that is no actor must
+    /// still repeat a failed call within the life of its key.
     ///
     /// A new call has a new id, also if it is the caller's second attempt. For an effect outside the cluster, see
     /// [`ActorContext::effect_key`].

@@ -30,7 +30,7 @@ pub enum SendError {
         via: Delivery,
         /// Bytes sent and not yet released.
         outstanding: u64,
-        /// Size of the window in bytes.
+        /// Size of the window in bytes. With best effort, a callback has 12 MiB more.
         window: u64,
         /// Whether a callback tried to send.
         in_callback: bool,

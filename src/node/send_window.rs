@@ -12,7 +12,7 @@ use crate::codec::Batch;
 use crate::component::{FailedRange, FailureReason, Progress, Target};
 use crate::error::CallError;
 use crate::id::{Incarnation, Kind};
-use crate::protocol::delivery::Delivery;
+use crate::protocol::delivery::{Delivery, Guarantee};
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -38,6 +38,10 @@ pub(super) enum WaitPolicy {
 /// Maximum number of stored ranges of failed requests. Receipts up to the end of the last discarded range report
 /// an unknown outcome.
 const FAILED_RUNS_MAX: usize = 256;
+
+/// Room beyond a best-effort window that only callbacks may use. A callback cannot wait, and a thread that floods the same
+/// window would leave no room for its replies. This is enough to answer all messages that wait for a slow callback.
+const CALLBACK_RESERVE_BYTES: u64 = 12 << 20;
 
 #[derive(Default)]
 struct SendWindow {
@@ -314,17 +318,19 @@ impl SendWindows {
     ) -> Result<WindowReservation, SendError> {
         let bytes = batch.run().len() as u64;
         let key = (via.kind(), target);
+        let has_reserve = IN_CALLBACK.get() && via.guarantee() == Guarantee::BestEffort;
+        let window = self.bytes_max.saturating_add(if has_reserve { CALLBACK_RESERVE_BYTES } else { 0 });
         let mut state = self.state();
         let incarnation = loop {
             match state.phase {
                 WindowPhase::Over => return Err(SendError::Stopping),
                 WindowPhase::Open(incarnation) => {
                     let outstanding = state.windows.get(&key).map_or(0, SendWindow::outstanding_bytes);
-                    if outstanding == 0 || outstanding + bytes <= self.bytes_max {
+                    if outstanding == 0 || outstanding + bytes <= window {
                         break incarnation;
                     }
                     if patience == WaitPolicy::None || IN_CALLBACK.get() {
-                        let (window, in_callback) = (self.bytes_max, IN_CALLBACK.get());
+                        let in_callback = IN_CALLBACK.get();
                         return Err(SendError::WindowFull { via, outstanding, window, in_callback });
                     }
                 }
@@ -413,6 +419,18 @@ impl SendWindows {
 mod tests {
     use super::*;
     use crate::id::NodeId;
+
+    #[test]
+    fn a_callback_can_reply_although_a_thread_has_filled_the_window() {
+        let windows = SendWindows::new(1 << 20);
+        windows.open(Incarnation::new(NodeId(1), 1));
+        let mut batch = crate::codec::BatchBuilder::default();
+        batch.push(|out| out.resize(out.len() + 1_000_000, 0));
+        let (batch, target) = (batch.take().expect("one message"), Target::Node(NodeId(1)));
+        let reserve = || windows.reserve(Delivery::BestEffort, target, &batch, WaitPolicy::None).ok();
+        let fill = || std::iter::from_fn(reserve).take(100).count();
+        assert_eq!((fill(), as_callback(fill)), (1, 12));
+    }
 
     #[test]
     fn a_failure_that_is_no_longer_remembered_never_reads_as_delivered() {
