@@ -30,6 +30,25 @@ fn the_highest_name_leads_and_not_the_highest_hash() {
     assert_eq!(elected_in_calm(&["node-8", "node-9", "node-10"], by_id), "node-10");
 }
 
+#[test]
+fn two_nodes_without_a_link_do_not_replace_each_other_for_ever() {
+    let elections = (0..8).map(|seed| {
+        let mut world = World::new(seed);
+        let [alpha, beta, gamma] = ["alpha", "beta", "gamma"].map(|name| {
+            let stack = Node::new(name, 0, 5).has_replicated_log("data").has_election(RankBy::Id).stack();
+            world.add_node(name, stack.expect("it composes"))
+        });
+        world.run_for(Duration::from_secs(5));
+        let before = world.events::<LeaderElected>(alpha).count();
+        world.block(beta, gamma);
+        world.block(gamma, beta);
+        world.run_for(Duration::from_secs(20));
+        world.events::<LeaderElected>(alpha).count() - before
+    });
+    let elections = Vec::from_iter(elections);
+    assert!(elections.contains(&1) && elections.iter().all(|count| *count <= 2), "{elections:?}");
+}
+
 fn names_of_leaders(nodes: &[Running]) -> Vec<Option<String>> {
     nodes.iter().map(|node| node.leader().map(|leader| leader.name.to_string())).collect()
 }

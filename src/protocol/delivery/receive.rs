@@ -2,7 +2,7 @@
 
 use super::broadcast::{Broadcast, Cx};
 use super::message::{BatchHeader, DeliveryState, Message};
-use super::origin_log::{EARLY_MAX, Insertion, OriginEnd, OriginLog};
+use super::origin_log::{Insertion, OriginEnd, OriginLog};
 use super::stored_batch::StoredBatch;
 use super::voters::{VoterReport, promised};
 use crate::component::PeerRole;
@@ -139,10 +139,11 @@ impl Broadcast {
     fn receive_from_voter(&mut self, from: Incarnation, slot: usize, message: Message, body: Bytes, cx: Cx<'_, '_>) {
         match message {
             Message::Data(head) => {
-                // An origin stores its own batches, so sending a batch counts as an acknowledgement.
+                // An origin stores its own batches, so sending a batch counts as an acknowledgement. If this node
+                // has no room for the batch, that may be the only sign that it lacks one.
                 match self.record(from, cx) {
                     Some(origin) if origin.over.is_none() => {
-                        origin.ack(slot, head.seq.min(origin.have() + EARLY_MAX));
+                        origin.ack(slot, head.seq);
                     }
                     // A batch directly from an ended origin would make this node's report wrong.
                     _ => return self.dropped.unknown += 1,

@@ -176,6 +176,7 @@ impl Election {
     /// Follows the leader of a higher epoch, which is stored durably.
     pub(super) fn follow(&mut self, epoch: Epoch, incarnation: Incarnation, cx: Cx<'_, '_>) {
         let next = Leadership { epoch, incarnation, since: cx.now(), has_resigned: false, is_revoked: false };
+        let was_leader = self.known.is_some_and(|known| known.incarnation == self.me);
         // `LeaderElected` tells a follower that the former leader is gone, but only once the next one is in sight.
         if let Some((former, name)) = self.known.replace(next).zip(self.announced.take())
             && former.incarnation != incarnation
@@ -191,6 +192,11 @@ impl Election {
             cx.set_timer(Timer::Beacon, self.config.repeat());
         } else {
             cx.cancel_timer(&Timer::Beacon);
+            // The successor has reached a majority, so only the link between the two may be cut. They would replace each
+            // other for ever. If the successor fails, the nodes that see it start an election.
+            if was_leader && self.is_safe() && !self.is_led(cx.members()) {
+                cx.set_timer(Timer::Begin, self.config.tenure.max(self.config.timeout));
+            }
         }
         self.review(cx);
     }

@@ -49,7 +49,8 @@ pub struct Config {
     /// be better by 15 points and 30 % for [`Config::sustained`]. Off by default, because every leader change
     /// disturbs the leader's clients.
     pub pre_emption: bool,
-    /// Minimum time as leader before pre-emption, and between two challenges by the same node. Default: 60 s.
+    /// Minimum time as leader before pre-emption, and between two challenges by the same node. In safe mode, a replaced
+    /// leader also waits so long before it runs against a successor that it cannot reach. Default: 60 s.
     pub tenure: Duration,
     /// How long an advantage by load must last: 30 s.
     pub sustained: Duration,

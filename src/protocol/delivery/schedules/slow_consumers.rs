@@ -1,9 +1,10 @@
-//! Tests of flow control, while a consumer is slow.
+//! Tests of flow control, while a consumer or a voter is slow.
 
 use crate::component::{ErasedInput, PeerRole, Target};
 use crate::id::{Kind, NodeId};
 use crate::protocol::delivery::Delivery;
 use crate::protocol::delivery::cluster::{CHANNEL, Cluster};
+use crate::protocol::delivery::origin_log::EARLY_MAX;
 use std::time::Duration;
 
 #[test]
@@ -105,5 +106,23 @@ fn a_voter_is_reported_only_once_its_slow_consumer_stands_still() {
             cluster.run_for(Duration::from_secs(2));
         }
         assert_eq!(is_reported(&cluster), [true; 2], "{delivery}, seed {seed}");
+    }
+}
+
+#[test]
+fn a_voter_gets_all_batches_for_which_it_had_no_room() {
+    let count = EARLY_MAX + 200;
+    for (seed, delivery) in [Delivery::Reliable, Delivery::ReliableFifo].into_iter().enumerate() {
+        let mut cluster = Cluster::new(delivery, 3, seed as u64);
+        (cluster.config.origin_bytes_max, cluster.config.pull_bytes_max) = (10_000, 5_000);
+        (0..3).for_each(|node| _ = cluster.start(node));
+        cluster.heal();
+        let silent = cluster.crash(2);
+        (1..=count).for_each(|number| cluster.request(0, Target::All, 0, number));
+        cluster.run_for(Duration::from_secs(1));
+        assert!(cluster.of(1).delivered.len() < 200, "the silent voter keeps the batches unstable");
+        [0, 1].into_iter().for_each(|node| cluster.end_at(node, silent));
+        (0..10).for_each(|_| cluster.heal());
+        assert_eq!(cluster.of(1).delivered.len() as u64, count, "{delivery}");
     }
 }
