@@ -44,7 +44,7 @@ matching() {
         shift
     done
     "${command[@]}" "${filters[@]}" || return
-    for filter in "${filters[@]}"; do
+    for filter in "${filters[@]:-}"; do
         if ! has_tests "${command[@]}" "$filter"; then
             echo "no test matches '$filter', so it has checked nothing: correct the name in $0" >&2
             status=1

@@ -41,8 +41,8 @@
 //! The log counts on its own. So after a change to safe mode, a fence of the textbook mode rejects all commands: stop all
 //! nodes, and start with new fences.
 //!
-//! In a stable network, all nodes know the same running leader within three times
-//! [`Config::timeout`].
+//! In a stable network, all voters and learners know the same running leader within three times
+//! [`Config::timeout`]. An observer may know none.
 //!
 //! H. Garcia-Molina, *Elections in a Distributed Computing System*, IEEE
 //! Transactions on Computers C-31(1), 1982, section IV (the Bully algorithm), with
