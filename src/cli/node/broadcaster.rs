@@ -4,6 +4,7 @@ use super::recording::DemoSession;
 use crate::cli::payload;
 use crate::node::Running;
 use crate::protocol::delivery::Delivery;
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,7 +29,8 @@ impl Broadcaster {
     ) -> io::Result<Self> {
         let hushed = Arc::new(AtomicBool::new(false));
         let told = hushed.clone();
-        let seed = u64::from(std::process::id());
+        // In containers, all nodes have the same process id.
+        let seed = RandomState::new().hash_one(());
         let pace = move || {
             // Nodes that start together do not all broadcast at the same moment.
             let mut due = Instant::now() + interval.mul_f64(fastrand::Rng::with_seed(seed).f64());
