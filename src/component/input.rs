@@ -291,7 +291,7 @@ pub enum Input<'a, C: NetComponent> {
     Consumed {
         /// The channel.
         channel: Kind,
-        /// Number of bytes handled. The built-in deliveries also get 0, while that component works on other batches.
+        /// Number of bytes handled. It is 0 if that component only shows that it is still working.
         bytes: u64,
     },
     /// A sample of the machine's load.

@@ -28,6 +28,8 @@ pub(super) struct ActiveIncarnation {
     /// In start order, as the stack's factories.
     pub(super) mailboxes: Vec<Mailbox>,
     kinds: Vec<(Kind, usize)>,
+    /// For each component: whether it has delivered a batch.
+    is_delivery: Vec<AtomicBool>,
     subscribers: Vec<(EventType, usize)>,
     network: OnceLock<Box<dyn LinkAccess>>,
     pub(super) streams: StreamTable,
@@ -63,6 +65,7 @@ impl ActiveIncarnation {
             this: this.clone(),
             mailboxes,
             kinds,
+            is_delivery: node.stack.factories.iter().map(|_| AtomicBool::new(false)).collect(),
             subscribers,
             network: OnceLock::new(),
             streams: StreamTable::new(node.stack.factories.len()),
@@ -140,6 +143,20 @@ impl ActiveIncarnation {
     pub(super) fn consumed(&self, via: Kind, channel: Kind, bytes: u64) {
         if let Some(via) = self.index(via) {
             self.mailboxes[via].queue(ErasedInput::Consumed { channel, bytes });
+        }
+    }
+
+    pub(super) fn mark_as_delivery(&self, component: usize) {
+        // Without a write, the flag stays in the caches of all cores.
+        if !self.is_delivery[component].load(Ordering::Relaxed) {
+            self.is_delivery[component].store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Tells all deliveries that `channel` is consuming batches, even if none of theirs.
+    pub(super) fn report_consuming(&self, channel: Kind) {
+        for (mailbox, _) in self.mailboxes.iter().zip(&self.is_delivery).filter(|(_, is)| is.load(Ordering::Relaxed)) {
+            mailbox.queue(ErasedInput::Consumed { channel, bytes: 0 });
         }
     }
 

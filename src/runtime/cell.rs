@@ -11,7 +11,6 @@ use super::timers::Deadline;
 use crate::component::{AnyComponent, ComponentName, ErasedInput, RestartPolicy, StreamId, Token};
 use crate::error::{CallError, Fault};
 use crate::id::Kind;
-use crate::protocol::delivery::Delivery;
 use crate::time::Time;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -174,7 +173,7 @@ impl ComponentCell {
         let now = live.now();
         if now.since(self.progress_shown) >= PROGRESS_INTERVAL {
             self.progress_shown = now;
-            Delivery::ALL.into_iter().for_each(|via| live.consumed(via.kind(), Kind::of(self.name), 0));
+            live.report_consuming(Kind::of(self.name));
         }
     }
 

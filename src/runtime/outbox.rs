@@ -259,6 +259,7 @@ impl Outbox for ComponentOutbox<'_> {
 
     fn deliver(&mut self, channel: Kind, batch: DeliveredBatch) {
         let (via, bytes) = (batch.via, batch.batch.run().len() as u64);
+        self.live.mark_as_delivery(self.state.me);
         self.item(channel, ErasedInput::Delivered(batch));
         if self.live.index(channel).is_none() {
             self.consumed(via, channel, bytes); // The batch is dropped, so no consumer will report it.

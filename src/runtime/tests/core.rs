@@ -530,20 +530,31 @@ fn gathered_calls_keep_their_order_and_never_wait_for_their_own_run() {
 }
 
 #[test]
-fn a_consumer_shows_its_progress_to_a_delivery_whose_batches_it_has_not_reached() {
+fn a_consumer_shows_its_progress_to_each_delivery() {
     let shown = seen();
     let told = shown.clone();
-    let waiting = little(named(crate::protocol::delivery::Delivery::Reliable.name()), move || {
+    let waiting = little(named("waiting"), move || {
         let told = told.clone();
-        move |input: Input<'_, Little>, _: &mut Context<'_, Little>| {
-            if let Input::Consumed { channel, bytes } = input {
-                told.lock().expect("not poisoned").push((channel, bytes));
+        move |input: Input<'_, Little>, cx: &mut Context<'_, Little>| {
+            match input {
+                Input::Signal(Signal::Asked(..)) => {
+                    let mut batch = BatchBuilder::default();
+                    batch.push(|out| out.push(1));
+                    let (via, batch) = (Kind::of("waiting"), batch.take().expect("one message"));
+                    let id = crate::id::MessageId { origin: cx.me(), delivery: via, batch: 1, index: 0 };
+                    let stamp = crate::component::Timestamps::default();
+                    cx.deliver(Kind::of("eater"), crate::component::DeliveredBatch { id, via, stamp, batch });
+                }
+                Input::Consumed { channel, bytes } => told.lock().expect("not poisoned").push((channel, bytes)),
+                _ => {}
             }
             Ok(())
         }
     });
     let eater = little(named("eater"), || |_: Input<'_, Little>, _: &mut Context<'_, Little>| Ok(()));
     let handle = started(vec![waiting, super::falls::feeder(Arc::default()), eater]);
+    post(&handle, "waiting", 1);
+    until("the end of the only batch", || shown.lock().expect("not poisoned").drain(..).any(|(_, bytes)| bytes > 0));
     until("a sign of progress", || {
         post(&handle, "feeder", 1);
         shown.lock().expect("not poisoned").first() == Some(&(Kind::of("eater"), 0))
