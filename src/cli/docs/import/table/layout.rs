@@ -50,7 +50,7 @@ impl Layout {
         if let Some((line, Row { line: next, .. })) =
             options.header_line.zip(rows.first()).filter(|it| it.0 < it.1.line)
         {
-            let text = sample.lines().nth(line as usize - 1).unwrap_or_default();
+            let text = lines(sample).nth(line as usize - 1).unwrap_or_default();
             if !options.columns.is_empty() && !text.trim().is_empty() {
                 has_header = false;
                 notes.push(format!("line {line} is a comment or has no names, so the data begins in line {next}"));
@@ -112,7 +112,7 @@ impl Layout {
             None => {}
         }
         // The survey starts behind these lines, and a header such as `#id,name` may be among them.
-        let above = sample.lines().take(line as usize - 1).skip(first_line as usize - 1);
+        let above = lines(sample).take(line as usize - 1).skip(first_line as usize - 1);
         if let Some(last) = above.filter(|it| signs.comment.is_some_and(|sign| it.starts_with(char::from(sign)))).last()
         {
             notes.push(format!("skipped above line {line}: comments, up to '{}'", start(last)));
@@ -139,6 +139,11 @@ impl Layout {
     pub(in crate::cli::docs::import) fn width(&self) -> usize {
         self.names.len()
     }
+}
+
+/// Splits a text as [`Rows`] counts its lines: a lone carriage return ends one, too.
+fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().flat_map(|line| line.split('\r'))
 }
 
 /// Returns whether the rows look like `name`, `Smith, John`, `Doe, Jane`: a blank follows each comma, as in prose.

@@ -371,11 +371,11 @@ fn a_first_row_with_the_codes_of_the_next_rows_gets_a_note() {
 #[test]
 fn no_row_is_lost_for_a_header_that_is_empty_or_a_comment() {
     let both = vec![serde_json::json!({"a": "saw", "b": "Graz"}), serde_json::json!({"a": "nail", "b": "Linz"})];
-    for first in ["#item,town", ","] {
-        let table = format!("{first}\nsaw,Graz\nnail,Linz\n");
-        let (documents, report) = read(table, "--comment # --columns a,b --header-line 1").expect("a table");
-        assert_eq!(documents, both, "{first}");
-        assert!(report.contains("the data begins in line 2"), "{report}");
+    for (header, end) in [("#item,town", "\n"), (",", "\n"), ("#item,town", "\r"), (",", "\r\n")] {
+        let table = ["Stock", header, "saw,Graz", "nail,Linz", ""].join(end);
+        let (documents, report) = read(table, "--comment # --columns a,b --header-line 2").expect("a table");
+        assert_eq!(documents, both, "{header} {end:?}");
+        assert!(report.contains("the data begins in line 3"), "{report}");
     }
     let refused = read("#a,b\nsaw,Graz\nnail,Linz\n", "--comment # --header-line 1").expect_err("no header");
     assert!(refused.contains("is a comment"), "{refused}");
