@@ -40,7 +40,7 @@ pub(super) enum WaitPolicy {
 const FAILED_RUNS_MAX: usize = 256;
 
 /// Room beyond a best-effort window that only callbacks may use. A callback cannot wait, and a thread that floods the same
-/// window would leave no room for its replies. This is enough to answer all messages that wait for a slow callback.
+/// window would leave no room for its replies.
 const CALLBACK_RESERVE_BYTES: u64 = 12 << 20;
 
 #[derive(Default)]
