@@ -243,6 +243,7 @@ const SIMULATED: &[(&str, &str, &str)] = &[
     ("actors: every call ends", "actors", "nobody-watches"),
     ("actors: durability", "actors", "fence-ignored"),
     ("actors: linearizability", "actors", "reads-trust-lease"),
+    ("actors: no timer is early", "actors", "timers-early"),
     ("actors: one effect outside", "actors", "timers-unstored"),
     ("actors: timers fire", "actors", "failed-timers-dropped"),
     ("actors: exactly once", "actors", "keys-not-held"),
