@@ -3,6 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `walk` `hash` `outline` `layout` | the pieces of a serde value; when two values are equal; when their types are |
+//! | `any_value` | values without their type, so that programs compile the rare checks only once |
 //! | `compact` `described` `cbor` | the two encodings; the items of the second |
 //! | `trial` `unsteady` | the sender decodes each value, and compares; parts that cannot be compared |
 //! | `marks` `whole` | stored values between older and newer types: the writer's part, and the reader's |
@@ -14,6 +15,7 @@
 //! | `positions` | stored compact values: the names of their positions |
 //! | `json` `shown` | typed documents; stored values for people |
 
+mod any_value;
 mod cbor;
 mod census;
 mod compact;
@@ -39,6 +41,7 @@ mod unsteady;
 mod walk;
 mod whole;
 
+pub(crate) use compact::from_compact;
 pub(crate) use described::{from_described, to_described};
 pub(crate) use hash::{ValueHash, join};
 pub(crate) use json::check_json;
@@ -52,7 +55,7 @@ pub(crate) use shown::cbor_to_json;
 pub(crate) use trial::{check_head, try_json};
 pub(crate) use whole::{encode_again, from_unsealed, from_whole};
 
-use compact::{CompactWriter, from_compact};
+use compact::CompactWriter;
 use described::DescribedWriter;
 use hash::{ContentHasher, Hasher};
 use serde::{Serialize, de::DeserializeOwned};
@@ -191,8 +194,10 @@ pub fn fingerprint<T: Serialize + ?Sized>(value: &T) -> Result<u64, EncodingErro
 /// As [`fingerprint`].
 #[cfg(feature = "replicated_log")]
 pub fn steady_fingerprint<T: Serialize>(value: &T) -> Result<u64, EncodingError> {
-    match [fingerprint(value)?, fingerprint(value)?] {
-        [first, second] if first == second => Ok(first),
-        _ => unsteady::steady_content(value).map_err(EncodingError::Encode),
+    let first = fingerprint(value)?;
+    // Two equal hashes prove little if the nonce is short.
+    if (0..unsteady::WALKS).all(|_| fingerprint(value) == Ok(first)) {
+        return Ok(first);
     }
+    unsteady::steady_content(value).map_err(EncodingError::Encode)
 }

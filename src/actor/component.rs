@@ -748,6 +748,7 @@ impl<A: Actor> Answers<Wake<A>> for ActorHost<A> {
 
 impl<A: Actor> NetComponent for ActorHost<A> {
     const NAME: &'static str = A::FULL_NAME;
+    const HAS_PINNED_MESSAGES: bool = true;
     type Message = Batch;
     type Signal = Signal;
 

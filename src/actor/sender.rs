@@ -136,7 +136,10 @@ impl<W> Sender<W> {
         let calls =
             lanes.flat_map(|(shard, lane)| lane.calls.iter().map(move |(number, call)| ((shard, *number), call)));
         let twins = calls.filter(|(_, call)| call.may_be_done || call.envelope.idempotency_key.is_some());
-        twins.map(|(name, call)| (name, call.left_ms(now))).collect()
+        // `collect` would compile a sort for each type of actor.
+        let mut open = OpenCalls::new();
+        open.extend(twins.map(|(name, call)| (name, call.left_ms(now))));
+        open
     }
 
     /// Looks at all lanes again, after a change of the placement.

@@ -169,9 +169,7 @@ impl<A: Actor> Shard<A> {
         handover.senders.retain(|_, _| !planted!(self.limits.mutant, OutcomesForgotten));
         handover.keyed.retain(|_, _| !planted!(self.limits.mutant, KeysForgotten));
         handover.timers.retain(|_, _| !planted!(self.limits.mutant, TimersForgotten));
-        let mut timers = Vec::from_iter(std::mem::take(&mut handover.timers));
-        timers.sort_by_key(|(_, timer)| timer.due_ms);
-        for (rank, ((key, name), StoredTimer { id, due_ms, message })) in (0..).zip(timers) {
+        for (rank, ((key, name), StoredTimer { id, due_ms, message })) in (0..).zip(take_timers(&mut handover)) {
             // This node's clock cannot name a time before its start, so ranks keep the order of overdue timers.
             let due = Some(clock.to_local(due_ms)).filter(|due| *due > now).unwrap_or(Time(rank).min(now));
             self.timers.set((key.into(), name.into()), Some(Timer { id, due, due_ms, is_inherited: true, message }));
@@ -467,12 +465,7 @@ impl<A: Actor> Shard<A> {
 
     /// Ends the epoch. Returns the callers that still wait, each with whether its handler may have begun.
     pub(super) fn close(self) -> Vec<(Caller, bool)> {
-        let mailboxes = self.actors.values().filter_map(|slot| slot.mailbox.as_ref());
-        let letters =
-            mailboxes.flat_map(|it| it.letters.iter().enumerate().map(|(at, letter)| (letter, at < it.taken)));
-        let mut callers: Vec<_> = letters.filter_map(|(letter, is_taken)| Some((letter.caller()?, is_taken))).collect();
-        callers.sort_by_key(|((sender, head), _)| (*sender, head.ticket.number));
-        callers
+        waiting_callers(&mut self.actors.values().filter_map(|slot| slot.mailbox.as_deref()))
     }
 
     fn fall_idle(&mut self, key: &str) {
@@ -503,4 +496,20 @@ impl<A: Actor> Drop for Shard<A> {
     fn drop(&mut self) {
         self.tenure.iter().for_each(|tenure| tenure.end());
     }
+}
+
+// A sort inside of `Shard` would be compiled again for each type of actor.
+
+/// Takes the stored timers, the earliest first.
+fn take_timers(handover: &mut Handover) -> Vec<((String, String), StoredTimer)> {
+    let mut timers = Vec::from_iter(std::mem::take(&mut handover.timers));
+    timers.sort_by_key(|(_, timer)| timer.due_ms);
+    timers
+}
+
+fn waiting_callers(mailboxes: &mut dyn Iterator<Item = &Mailbox>) -> Vec<(Caller, bool)> {
+    let letters = mailboxes.flat_map(|it| it.letters.iter().enumerate().map(|(at, letter)| (letter, at < it.taken)));
+    let mut callers: Vec<_> = letters.filter_map(|(letter, is_taken)| Some((letter.caller()?, is_taken))).collect();
+    callers.sort_by_key(|((sender, head), _)| (*sender, head.ticket.number));
+    callers
 }

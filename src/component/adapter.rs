@@ -11,7 +11,7 @@ use super::parked::{self, ParkedCalls};
 use super::timers::NamedTimers;
 use super::{Manifest, NetComponent};
 use crate::codec::{Items, take_head};
-use crate::encoding::Encoding;
+use crate::encoding::from_compact;
 use crate::error::{CallError, Fault};
 use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::time::Time;
@@ -156,7 +156,7 @@ impl<C: NetComponent> Adapter<C> {
             }
             malformed += u64::from(items.malformed());
             if malformed > 0 {
-                let why = first_malformed.and_then(|item| Encoding::Compact.decode::<C::Message>(item).err());
+                let why = first_malformed.and_then(|item| from_compact::<C::Message>(item).err());
                 let why = why.unwrap_or_else(|| "the block ends inside a message".into());
                 let kind = std::any::type_name::<C::Message>();
                 cx.publish(Undecodable { component: name, origin: from, kind, version: None, count: malformed, why });

@@ -132,8 +132,8 @@ impl<'a, C: NetComponent> Context<'a, C> {
 
     /// Sends a message with a body, as [`Context::send`].
     pub fn send_with(&mut self, to: To, lane: Lane, head: &C::Message, body: &[u8]) -> u64 {
-        // The messages of this crate are plain types with pinned bytes, so its fast paths need no trial.
-        if !std::any::type_name::<C>().starts_with("nodewright::")
+        // A constant condition also spares the compiler the code of the trial.
+        if const { !C::HAS_PINNED_MESSAGES }
             && let Err(why) = check_head(head)
         {
             self.publish(Unsent { component: C::NAME, why });

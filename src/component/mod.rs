@@ -167,6 +167,9 @@ use serde::{Serialize, de::DeserializeOwned};
 pub trait NetComponent: Sized + Send + 'static {
     /// The component's name, unique in a node. Calls and messages find the component by this name.
     const NAME: &'static str;
+    /// Only for this crate, whose messages are plain types with pinned bytes: [`Context::send`] makes no trial decoding.
+    #[doc(hidden)]
+    const HAS_PINNED_MESSAGES: bool = false;
 
     /// Messages to the same component of other nodes; `()` if there are none.
     type Message: Serialize + DeserializeOwned;

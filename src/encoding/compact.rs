@@ -66,7 +66,7 @@ impl Walker for CompactWriter {
 
 /// Decodes a value. More bytes may follow: they are the fields that a newer sender has appended.
 #[inline]
-pub(super) fn from_compact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+pub(crate) fn from_compact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     postcard::from_bytes(bytes).map_err(|error| compact_error(&error))
 }
 

@@ -1,5 +1,6 @@
 //! Compares values by a hash of all that serde shows of them. Users' types need no `PartialEq`, and NaN equals NaN.
 
+use super::any_value::{AnyValue, walk_any};
 use super::walk::{Group, Leaf, Name, Order, Part, Variant, Walker, walk};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -209,10 +210,10 @@ pub(super) type Orders = BTreeSet<(u64, u64)>;
 
 /// Returns the hash by [`Compare::TypesInAnyOrder`], and the orders that it ignores. With `in_texts`, texts and byte
 /// strings count as lists of bytes.
-pub(super) fn with_orders<T: Serialize>(value: &T, in_texts: bool) -> Option<(u64, Orders)> {
+pub(super) fn with_orders(value: &dyn AnyValue, in_texts: bool) -> Option<(u64, Orders)> {
     let hasher = Hasher::by(Compare::TypesInAnyOrder);
     let OrderHasher { hasher, orders, .. } =
-        walk(value, OrderHasher { hasher, in_texts, ..OrderHasher::default() }).ok()?;
+        walk_any(value, OrderHasher { hasher, in_texts, ..OrderHasher::default() }).ok()?;
     Some((hasher.0.hash, orders))
 }
 

@@ -80,9 +80,20 @@ where
         let Ok(marker) = walk(value, Marker::new(cases.clone(), Goal::Without(left_out))) else { return false };
         catch_unwind(AssertUnwindSafe(|| try_described(value, hash, &marker.writer.finish()).is_ok())).unwrap_or(false)
     };
+    corrected_by(&arrives_without, probe::<T>, bytes, cases, met)
+}
+
+/// The part of [`corrected`] that is compiled once for all types.
+fn corrected_by(
+    arrives_without: &dyn Fn(&[u64]) -> bool,
+    probe: Probe,
+    bytes: usize,
+    cases: &Cases,
+    met: &BTreeSet<u64>,
+) -> Option<Cases> {
     let defaults = Vec::from_iter(met.iter().copied().filter(|case| cases.get(case) == Some(&true)));
-    let pattern = met.iter().copied().fold(probe::<T> as Probe as usize as u64, join);
-    let needed = needed(&defaults, pattern, bytes, &arrives_without);
+    let pattern = met.iter().copied().fold(probe as usize as u64, join);
+    let needed = needed(&defaults, pattern, bytes, arrives_without);
     let marked = needed.iter().map(|case| (*case, false));
     (!needed.is_empty()).then(|| Arc::new(BTreeMap::clone(cases).into_iter().chain(marked).collect()))
 }
@@ -92,15 +103,25 @@ fn known(probe: Probe) -> Cases {
 }
 
 /// Decides the cases that `first` has met in `value`, and returns all cases of the type.
-fn learn<T: Serialize + DeserializeOwned>(value: &T, probe: Probe, mut first: Marker<'_>) -> Result<Cases, String> {
+fn learn<T: Serialize + DeserializeOwned>(value: &T, probe: Probe, first: Marker<'_>) -> Result<Cases, String> {
+    learn_by(&|marker| walk(value, marker), probe, steady_probe::<T>, first)
+}
+
+/// The part of [`learn`] that is compiled once for all types.
+fn learn_by(
+    walk: &dyn Fn(Marker<'_>) -> Result<Marker<'_>, String>,
+    probe: Probe,
+    steady_probe: SteadyProbe,
+    mut first: Marker<'_>,
+) -> Result<Cases, String> {
     if first.untried.is_empty() {
         return Ok(first.cases);
     }
     // A type may reject a thin sample, even with a panic.
     let may_thin = first.position() > SAMPLE_BYTES && cfg!(panic = "unwind");
     for is_thin in [true, false].into_iter().skip(usize::from(!may_thin)) {
-        let sample = walk(value, Marker::new(first.cases.clone(), Goal::Sample { is_thin }))?;
-        if let Some(new) = sample.try_cases(probe, steady_probe::<T>) {
+        let sample = walk(Marker::new(first.cases.clone(), Goal::Sample { is_thin }))?;
+        if let Some(new) = sample.try_cases(probe, steady_probe) {
             let mut known = KNOWN.write().unwrap_or_else(PoisonError::into_inner);
             let cases = known.entry(probe as usize).or_default();
             Arc::make_mut(cases).extend(new);

@@ -2,11 +2,12 @@
 //!
 //! Each value has its own trial, because decoding can depend on any number or text in it.
 
+use super::any_value::{AnyValue, Decode, walk_any};
 use super::cbor::{Item, LIST, MAP};
 use super::compact::from_compact;
-use super::described::{from_described, to_described};
-use super::hash::{Compare, ValueHash, with_orders};
-use super::unsteady::is_equal_where_steady;
+use super::described::{DescribedWriter, from_described};
+use super::hash::{Compare, Hasher, ValueHash, with_orders};
+use super::unsteady::{WALKS, is_equal_where_steady};
 use serde::{Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
@@ -73,8 +74,15 @@ where
     if is_equal(value, sent, &copy, &|| decode().ok()) && !is_twin_variant(value, &copy) {
         return Ok(());
     }
-    let (ours, theirs) = (to_described(value)?, to_described(&copy)?);
-    let lost_nulls = ValueHash::of(&copy)?.wrapped_nulls() < sent.wrapped_nulls();
+    refuse(value, sent, &copy)
+}
+
+/// Fails with the reason why `copy` differs from `value`.
+#[cold]
+fn refuse(value: &dyn AnyValue, sent: ValueHash, copy: &dyn AnyValue) -> Result<(), String> {
+    let described = |value| walk_any(value, DescribedWriter::new()).map(DescribedWriter::finish);
+    let (ours, theirs) = (described(value)?, described(copy)?);
+    let lost_nulls = walk_any(copy, Hasher::default())?.finish().wrapped_nulls() < sent.wrapped_nulls();
     Err(match Item::root(&ours).zip(Item::root(&theirs)) {
         Some((ours, theirs)) if ours.hash() != theirs.hash() => difference(ours, theirs, "the value".into()),
         _ if lost_nulls => "`Some(None)`, `Some(())` or `Some(Value::Null)` would arrive as `None`".into(),
@@ -85,18 +93,23 @@ where
 #[inline]
 fn is_equal<T: Serialize>(value: &T, sent: ValueHash, copy: &T, again: &dyn Fn() -> Option<T>) -> bool {
     ValueHash::of(copy).is_ok_and(|arrived| arrived.get() == sent.get())
-        || [false, true].into_iter().any(|in_texts| is_only_shuffled(value, copy, again, in_texts))
-        || ValueHash::of(value).is_ok_and(|second| second.get() != sent.get()) && is_equal_where_steady(value, copy)
+        || differs_by_chance(value, sent, copy, &|| Some(Box::new(again()?)))
+}
+
+#[cold]
+fn differs_by_chance(value: &dyn AnyValue, sent: ValueHash, copy: &dyn AnyValue, again: Decode<'_>) -> bool {
+    let changes = |_| walk_any(value, Hasher::default()).is_ok_and(|next| next.finish().get() != sent.get());
+    [false, true].into_iter().any(|in_texts| is_only_shuffled(value, copy, again, in_texts))
+        || (0..WALKS).any(changes) && is_equal_where_steady(value, copy)
 }
 
 /// A type may turn its hash map into a `Vec` or a text. Equal bytes then give different orders, which mean nothing.
-#[cold]
-fn is_only_shuffled<T: Serialize>(value: &T, copy: &T, again: &dyn Fn() -> Option<T>, in_texts: bool) -> bool {
-    let with_orders = |value: &T| with_orders(value, in_texts);
+fn is_only_shuffled(value: &dyn AnyValue, copy: &dyn AnyValue, again: Decode<'_>, in_texts: bool) -> bool {
+    let with_orders = |value: &dyn AnyValue| with_orders(value, in_texts);
     let Some(((ours, sent), (theirs, arrived))) = with_orders(value).zip(with_orders(copy)) else { return false };
     let mut reordered: BTreeSet<u64> = sent.difference(&arrived).map(|(list, _)| *list).collect();
     ours == theirs
-        && (0..ORDER_TRIALS).map_while(|_| with_orders(&again()?)).any(|(_, other)| {
+        && (0..ORDER_TRIALS).map_while(|_| with_orders(&*again()?)).any(|(_, other)| {
             other.symmetric_difference(&arrived).for_each(|(list, _)| _ = reordered.remove(list));
             // Texts such as "12" and "21" may have changed places.
             reordered.is_empty() && (!in_texts || other != arrived)

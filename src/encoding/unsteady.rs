@@ -2,21 +2,23 @@
 //!
 //! Such a part differs even from itself, so it proves nothing about a copy. All other parts must be equal.
 
+use super::any_value::{AnyValue, Decode, walk_any};
 use super::described::from_described;
 use super::hash::{HashWalker, Hasher, Sum, join, of_text};
-use super::walk::{Group, Leaf, Name, Part, Walker, walk};
+use super::walk::{Group, Leaf, Name, Part, Walker};
 use serde::{Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// So many more walks make it certain enough that even a single random byte changes.
-const WALKS: usize = 6;
+pub(super) const WALKS: usize = 6;
 
 /// Returns whether two encoded values are equal in all steady parts, or `None` if they cannot be compared.
 pub(super) type SteadyProbe = fn(&[u8], &[u8]) -> Option<bool>;
 
 /// Returns whether `value` has unsteady parts, and equals `copy` in all others.
 #[cold]
-pub(super) fn is_equal_where_steady<T: Serialize>(value: &T, copy: &T) -> bool {
+pub(super) fn is_equal_where_steady(value: &dyn AnyValue, copy: &dyn AnyValue) -> bool {
     let Some(unsteady) = unsteady_places(|| sums(value)).filter(|places| !places.is_empty()) else { return false };
     hash_without(value, &unsteady).is_some_and(|ours| Some(ours) == hash_without(copy, &unsteady))
 }
@@ -24,36 +26,41 @@ pub(super) fn is_equal_where_steady<T: Serialize>(value: &T, copy: &T) -> bool {
 /// The [`SteadyProbe`] of a type. A part is also unsteady if each decoding gives another one, as with a random default.
 #[cold]
 pub(super) fn steady_probe<T: Serialize + DeserializeOwned>(first: &[u8], second: &[u8]) -> Option<bool> {
+    let decode = |bytes| move || Some(Box::new(from_described::<T>(bytes).ok()?) as Box<dyn AnyValue>);
+    decode_alike(&decode(first), &decode(second))
+}
+
+fn decode_alike(first: Decode<'_>, second: Decode<'_>) -> Option<bool> {
     let compare = || {
-        let hash = |bytes: &[u8], unsteady: &BTreeSet<u64>| hash_without(&from_described::<T>(bytes).ok()?, unsteady);
+        let hash = |decode: Decode<'_>, unsteady: &BTreeSet<u64>| hash_without(&*decode()?, unsteady);
         let none = BTreeSet::new();
         // Most types are steady, and a large value takes long to decode.
         let (ours, theirs) = (hash(first, &none)?, hash(second, &none)?);
         if ours == theirs || Some(ours) == hash(first, &none) {
             return Some(ours == theirs);
         }
-        let unsteady = &unsteady_places(|| sums(&from_described::<T>(first).ok()?))?;
+        let unsteady = &unsteady_places(|| sums(&*first()?))?;
         let (ours, theirs) = (hash(first, unsteady)?, hash(second, unsteady)?);
         (Some(ours) == hash(first, unsteady)).then_some(ours == theirs)
     };
-    std::panic::catch_unwind(compare).ok()?
+    catch_unwind(AssertUnwindSafe(compare)).ok()?
 }
 
 /// Hashes the content of the steady parts. These hashes are stored, so they must never change.
 #[cfg(feature = "replicated_log")]
 #[cold]
-pub(super) fn steady_content<T: Serialize>(value: &T) -> Result<u64, String> {
+pub(super) fn steady_content(value: &dyn AnyValue) -> Result<u64, String> {
     let ignored = unsteady_places(|| sums(value)).unwrap_or_default();
-    Ok(walk(value, PlaceHasher::<true> { ignored, ..PlaceHasher::default() })?.hasher.finish().get())
+    Ok(walk_any(value, PlaceHasher::<true> { ignored, ..PlaceHasher::default() })?.hasher.finish().get())
 }
 
-fn hash_without<T: Serialize>(value: &T, places: &BTreeSet<u64>) -> Option<u64> {
+fn hash_without(value: &dyn AnyValue, places: &BTreeSet<u64>) -> Option<u64> {
     let walker = PlaceHasher::<false> { ignored: places.clone(), ..PlaceHasher::default() };
-    walk(value, walker).ok().map(|walker| walker.hasher.finish().get())
+    walk_any(value, walker).ok().map(|walker| walker.hasher.finish().get())
 }
 
-fn sums<T: Serialize>(value: &T) -> Option<BTreeMap<u64, u64>> {
-    walk(value, PlaceHasher::<false>::default()).ok().map(|walker| walker.sums)
+fn sums(value: &dyn AnyValue) -> Option<BTreeMap<u64, u64>> {
+    walk_any(value, PlaceHasher::<false>::default()).ok().map(|walker| walker.sums)
 }
 
 fn unsteady_places(sums: impl Fn() -> Option<BTreeMap<u64, u64>>) -> Option<BTreeSet<u64>> {

@@ -7,6 +7,7 @@
 //! A part may also come back as another value. Without a [`seal`], the writer's own type may have done that, and the
 //! value must still open. With a seal, further trials tell a migration from a [fallback](super::fallback).
 
+use super::any_value::{AnyValue, walk_any};
 use super::cbor::{END, Item, LIST, MAP, NO_LENGTH, SIMPLE, TAG, TEXT, is_empty, is_sealed, seal};
 use super::census::check_names;
 use super::described::{from_described, to_described};
@@ -14,10 +15,9 @@ use super::doubts;
 use super::edits::{Edit, NO_NAME, NONSENSE, OTHER_NAME, Outcome, Path, TRIALS_MAX, Trials};
 use super::fallback::{self, Change, float};
 use super::hash::join;
-use super::ignored::skipped_values;
+use super::ignored::{SkippedValues, skipped_values};
 use super::names::Names;
 use super::partners::partners;
-use super::walk::walk;
 use serde::{Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,21 +44,33 @@ fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8], is_sealed: bool) -> Res
     let value: T = from_described(bytes)?;
     let again = encode_again(&value, bytes)?;
     if again != bytes {
-        let (sent, kept) = Item::root(bytes).zip(Item::root(&again)).ok_or("the value has too many levels")?;
-        if sent.hash() != kept.hash() {
-            let mut names = walk(&value, Names::default())?;
-            names.count_losses(sent, kept);
-            let mut search =
-                Search { is_sealed, names, trials: Trials::new::<T>(bytes), doubtful: BTreeSet::new(), field: None };
-            search.compare(sent, Some(kept), Path::default())?;
-            if search.replaces(sent, Some(kept), Path::default(), || "the value".into())? {
-                return Err("this program would replace the value, which it does not read".into());
-            }
-            check_names((sent, kept), is_sealed, &search.names, Trials::new::<T>(bytes), skipped_values::<T>)?;
-            doubts::report(std::any::type_name::<T>(), search.doubtful);
-        }
+        let doubtful = find_loss(&value, (bytes, &again), is_sealed, &|| Trials::new::<T>(bytes), skipped_values::<T>)?;
+        doubts::report(std::any::type_name::<T>(), doubtful);
     }
     Ok(value)
+}
+
+/// Fails if `value`, which is encoded as `again`, lacks a part of `bytes`. Returns the places where that is doubtful.
+fn find_loss<'a>(
+    value: &dyn AnyValue,
+    (bytes, again): (&[u8], &[u8]),
+    is_sealed: bool,
+    trials: &dyn Fn() -> Trials<'a>,
+    skipped_values: fn(&[u8]) -> Result<SkippedValues, String>,
+) -> Result<BTreeSet<String>, String> {
+    let (sent, kept) = Item::root(bytes).zip(Item::root(again)).ok_or("the value has too many levels")?;
+    if sent.hash() == kept.hash() {
+        return Ok(BTreeSet::new());
+    }
+    let mut names = walk_any(value, Names::default())?;
+    names.count_losses(sent, kept);
+    let mut search = Search { is_sealed, names, trials: trials(), doubtful: BTreeSet::new(), field: None };
+    search.compare(sent, Some(kept), Path::default())?;
+    if search.replaces(sent, Some(kept), Path::default(), || "the value".into())? {
+        return Err("this program would replace the value, which it does not read".into());
+    }
+    check_names((sent, kept), is_sealed, &search.names, trials(), skipped_values)?;
+    Ok(search.doubtful)
 }
 
 type Entry<'a> = (Item<'a>, Item<'a>);

@@ -255,6 +255,7 @@ impl Answers<Subscribe> for TopicHost {
 
 impl NetComponent for TopicHost {
     const NAME: &'static str = "topics";
+    const HAS_PINNED_MESSAGES: bool = true;
     type Message = Message;
     type Signal = ();
 

@@ -277,6 +277,7 @@ impl ModelState for Broadcast {
 
 impl NetComponent for Broadcast {
     const NAME: &'static str = "broadcast";
+    const HAS_PINNED_MESSAGES: bool = true;
     type Message = Message;
     type Signal = Timer;
 

@@ -422,6 +422,7 @@ impl From<Timer> for Signal {
 
 impl NetComponent for Election {
     const NAME: &'static str = NAME;
+    const HAS_PINNED_MESSAGES: bool = true;
     type Message = Message;
     type Signal = Signal;
 

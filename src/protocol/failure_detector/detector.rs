@@ -262,6 +262,7 @@ impl MonitoredPeer {
 
 impl NetComponent for Detector {
     const NAME: &'static str = "failure_detector";
+    const HAS_PINNED_MESSAGES: bool = true;
     type Message = Heartbeat;
     type Signal = HeartbeatTimer;
 

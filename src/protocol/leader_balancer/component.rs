@@ -176,6 +176,7 @@ impl From<Timer> for Signal {
 
 impl NetComponent for LeaderBalancer {
     const NAME: &'static str = NAME;
+    const HAS_PINNED_MESSAGES: bool = true;
     type Message = Message;
     type Signal = Signal;
 

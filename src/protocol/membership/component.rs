@@ -335,6 +335,7 @@ fn why_text(why: EndReason) -> &'static str {
 
 impl NetComponent for Membership {
     const NAME: &'static str = "membership";
+    const HAS_PINNED_MESSAGES: bool = true;
     type Message = MembershipMessage;
     type Signal = MembershipTimer;
 

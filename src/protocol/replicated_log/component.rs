@@ -551,6 +551,7 @@ impl Host for ReplicatedLog {}
 
 impl NetComponent for ReplicatedLog {
     const NAME: &'static str = NAME;
+    const HAS_PINNED_MESSAGES: bool = true;
     type Message = Message;
     type Signal = Signal;
 

@@ -290,6 +290,7 @@ impl From<DeadlineTimer> for Signal {
 
 impl NetComponent for Requests {
     const NAME: &'static str = "request";
+    const HAS_PINNED_MESSAGES: bool = true;
     type Message = Message;
     type Signal = Signal;
 

@@ -321,6 +321,7 @@ impl ClusterMonitor {
 
 impl NetComponent for ClusterMonitor {
     const NAME: &'static str = NAME;
+    const HAS_PINNED_MESSAGES: bool = true;
     type Message = Message;
     type Signal = Signal;
 

@@ -558,6 +558,7 @@ impl Machines {
 
 impl NetComponent for RingMember {
     const NAME: &'static str = NAME;
+    const HAS_PINNED_MESSAGES: bool = true;
     type Message = Message;
     type Signal = Signal;
 

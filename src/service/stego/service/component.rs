@@ -231,6 +231,7 @@ impl From<Timer> for Signal {
 
 impl NetComponent for StegoService {
     const NAME: &'static str = NAME;
+    const HAS_PINNED_MESSAGES: bool = true;
     type Message = Message;
     type Signal = Signal;
 
