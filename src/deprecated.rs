@@ -15,11 +15,8 @@ use crate::component::{
     ComponentStack, Context, EndReason, NetComponent, PeerRole, RestartPolicy, RunMode, To, WiringFault, WiringReport,
 };
 use crate::error::{CallError, Fault};
-use crate::id::{Incarnation, NodeId};
-use crate::sim::check::{DeliveryHistory, Violation};
-use crate::sim::{NodeIndex, RunResult, Seeds, Setup, SimTrace, SimTraceEvent, Smallest, World};
+use crate::id::Incarnation;
 use crate::{Delivery, EventStream, ExitReason, GapReason, Node, NodeClient, Running, SendError};
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 // Types
@@ -55,6 +52,7 @@ pub(crate) mod id {
 }
 
 /// Old names in the public module `sim`.
+#[cfg(not(as_command))]
 pub(crate) mod sim {
     renamed! {
         Counts = sim::EventCounts;
@@ -70,6 +68,7 @@ pub(crate) mod sim {
 }
 
 /// Old names in the public module `sim::check`.
+#[cfg(not(as_command))]
 pub(crate) mod check {
     renamed! {
         Broadcast = sim::check::BroadcastRecord;
@@ -335,7 +334,6 @@ renamed_variants! {
     RestartPolicy::Protocol = RestartNode;
     RunMode::InPlace = Inline;
     SendError::BetweenLives = BetweenIncarnations;
-    SimTraceEvent::Outlived = Superseded;
 }
 
 /// Declares old names of variants with one field. A function creates the variant, but is no pattern.
@@ -425,49 +423,61 @@ impl ComponentStack {
     }
 }
 
-impl World {
-    methods! {
-        "freeze_components" fn hang(&mut self, node: NodeIndex) { self.freeze_components(node) }
-        "block" fn part(&mut self, from: NodeIndex, to: NodeIndex) { self.block(from, to) }
-        "unblock" fn join(&mut self, from: NodeIndex, to: NodeIndex) { self.unblock(from, to) }
-        "disconnect" fn cut(&mut self, a: NodeIndex, b: NodeIndex) { self.disconnect(a, b) }
-        "advance_clock" fn jump(&mut self, node: NodeIndex, by: Duration) { self.advance_clock(node, by) }
-        "add_observer" fn add_listener(&mut self, name: &str, stack: ComponentStack, source: NodeIndex) -> NodeIndex {
-            self.add_observer(name, stack, source)
+#[cfg(not(as_command))]
+mod simulator {
+    use crate::component::ComponentStack;
+    use crate::id::{Incarnation, NodeId};
+    use crate::sim::check::{DeliveryHistory, Violation};
+    use crate::sim::{NodeIndex, RunResult, Seeds, Setup, SimTrace, SimTraceEvent, Smallest, World};
+    use std::collections::BTreeSet;
+    use std::time::Duration;
+
+    renamed_variants! { SimTraceEvent::Outlived = Superseded; }
+
+    impl World {
+        methods! {
+            "freeze_components" fn hang(&mut self, node: NodeIndex) { self.freeze_components(node) }
+            "block" fn part(&mut self, from: NodeIndex, to: NodeIndex) { self.block(from, to) }
+            "unblock" fn join(&mut self, from: NodeIndex, to: NodeIndex) { self.unblock(from, to) }
+            "disconnect" fn cut(&mut self, a: NodeIndex, b: NodeIndex) { self.disconnect(a, b) }
+            "advance_clock" fn jump(&mut self, node: NodeIndex, by: Duration) { self.advance_clock(node, by) }
+            "add_observer" fn add_listener(&mut self, name: &str, stack: ComponentStack, source: NodeIndex) -> NodeIndex {
+                self.add_observer(name, stack, source)
+            }
+            "change_sync_source" fn change_sponsor(&mut self, observer: NodeIndex, source: NodeIndex) {
+                self.change_sync_source(observer, source)
+            }
+            "set_ready_check" fn ready_when(&mut self, ready: impl Fn(&mut World, NodeIndex) -> bool + Send + Sync + 'static) {
+                self.set_ready_check(ready)
+            }
+            "set_consumer_delay" fn set_slowness(&mut self, node: NodeIndex, delay: Duration) {
+                self.set_consumer_delay(node, delay)
+            }
+            "observers" fn listeners(&self) -> BTreeSet<NodeId> { self.observers() }
+            "incarnation" fn life(&self, node: NodeIndex) -> Incarnation { self.incarnation(node) }
         }
-        "change_sync_source" fn change_sponsor(&mut self, observer: NodeIndex, source: NodeIndex) {
-            self.change_sync_source(observer, source)
-        }
-        "set_ready_check" fn ready_when(&mut self, ready: impl Fn(&mut World, NodeIndex) -> bool + Send + Sync + 'static) {
-            self.set_ready_check(ready)
-        }
-        "set_consumer_delay" fn set_slowness(&mut self, node: NodeIndex, delay: Duration) {
-            self.set_consumer_delay(node, delay)
-        }
-        "observers" fn listeners(&self) -> BTreeSet<NodeId> { self.observers() }
-        "incarnation" fn life(&self, node: NodeIndex) -> Incarnation { self.incarnation(node) }
     }
-}
 
-impl Seeds {
-    methods! {
-        "must_happen" fn sometimes(self, goals: &[&'static str]) -> Self { self.must_happen(goals) }
-        "start_with" fn measures(self, setup: Setup, smallest: Smallest) -> Self { self.start_with(setup, smallest) }
-        "expect_violation" fn catch<R: Into<RunResult>>(
-            self,
-            world: impl Fn(u64) -> R + Sync,
-        ) -> Result<(u64, Violation), String> {
-            self.expect_violation(world)
+    impl Seeds {
+        methods! {
+            "must_happen" fn sometimes(self, goals: &[&'static str]) -> Self { self.must_happen(goals) }
+            "start_with" fn measures(self, setup: Setup, smallest: Smallest) -> Self { self.start_with(setup, smallest) }
+            "expect_violation" fn catch<R: Into<RunResult>>(
+                self,
+                world: impl Fn(u64) -> R + Sync,
+            ) -> Result<(u64, Violation), String> {
+                self.expect_violation(world)
+            }
         }
     }
-}
 
-impl SimTrace {
-    methods! { "observers" fn listeners(&self) -> &BTreeSet<NodeId> { self.observers() } }
-}
+    impl SimTrace {
+        methods! { "observers" fn listeners(&self) -> &BTreeSet<NodeId> { self.observers() } }
+    }
 
-impl DeliveryHistory {
-    methods! { "is_observer" fn is_listener(&self, incarnation: Incarnation) -> bool { self.is_observer(incarnation) } }
+    impl DeliveryHistory {
+        methods! { "is_observer" fn is_listener(&self, incarnation: Incarnation) -> bool { self.is_observer(incarnation) } }
+    }
 }
 
 #[cfg(feature = "replicated_log")]

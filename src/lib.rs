@@ -318,6 +318,7 @@ mod image_file;
 pub mod invariants;
 #[cfg(any(feature = "documents", feature = "ring"))]
 mod lifetime;
+#[cfg(not(as_command))]
 pub mod lsb;
 mod settings;
 #[cfg(any(feature = "documents", feature = "ring"))]
@@ -370,6 +371,7 @@ pub mod tls;
 with_old_paths!(runtime);
 #[cfg(feature = "lab")]
 pub mod runtime;
+#[cfg(not(as_command))]
 pub mod sim;
 #[cfg(not(feature = "lab"))]
 with_old_paths!(transport);
@@ -387,15 +389,23 @@ pub mod actor;
 mod cli;
 #[cfg(all(feature = "cli", feature = "lab"))]
 pub mod cli;
+#[cfg(not(as_command))]
 mod extensions;
 pub mod guide;
+#[cfg(not(as_command))]
 pub mod topic;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use cli::main as command;
 // `Build.sh --small` compiles this file as a program. The compiler then generates no code for what only the API reaches.
+// It would still check that code, so this build also leaves out large modules that `Run.sh` does not need.
 #[cfg(as_command)]
 use cli::main;
+#[cfg(as_command)]
+mod sim {
+    mod port;
+    pub(crate) use port::{Port, PortWanted};
+}
 
 /// The programs in the project's README compile. The package lacks that file, and its tests lack the feature `lab`.
 #[cfg(all(doctest, feature = "lab"))]

@@ -1,8 +1,9 @@
 //! Commands that are missing from this build, because they need another Cargo feature.
 
 /// Optional commands: the name, whether this build contains the command, and its feature.
-const OPTIONAL: [(&str, bool, &str); 10] = [
+const OPTIONAL: [(&str, bool, &str); 12] = [
     ("actors", cfg!(feature = "actors"), "actors"),
+    ("check", cfg!(not(as_command)), "cli"),
     ("cloud", cfg!(feature = "cloud"), "cloud"),
     ("cluster", cfg!(feature = "ring"), "ring"),
     ("demo", cfg!(feature = "cloud"), "cloud"),
@@ -12,13 +13,14 @@ const OPTIONAL: [(&str, bool, &str); 10] = [
     ("run", cfg!(feature = "ring"), "ring"),
     ("set-network", cfg!(feature = "ring"), "ring"),
     ("stego", cfg!(feature = "stego"), "stego"),
+    ("trace", cfg!(not(as_command)), "cli"),
 ];
 
 /// Returns how to get the command `name`, if another build contains the command.
 pub(super) fn explain(name: &str) -> Option<String> {
     let (_, _, feature) = OPTIONAL.iter().find(|(command, contained, _)| *command == name && !contained)?;
     Some(format!(
-        "this small build has no command '{name}'. Run ./Build.sh for documents, ring and pictures, then \
+        "this small build has no command '{name}'. Run ./Build.sh for all commands, then \
          target/image/nodewright {name}. (The command needs the feature `{feature}`.)"
     ))
 }

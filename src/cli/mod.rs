@@ -47,6 +47,7 @@ pub mod verdict;
 
 #[cfg(feature = "actors")]
 mod actors;
+#[cfg(not(as_command))]
 mod check;
 #[cfg(feature = "cloud")]
 pub mod cloud;
@@ -74,6 +75,7 @@ pub mod ring;
 mod status;
 #[cfg(feature = "stego")]
 pub mod stego;
+#[cfg(not(as_command))]
 mod trace;
 pub mod verdict_args;
 
@@ -134,7 +136,9 @@ enum CliCommand {
     #[cfg(feature = "replicated_log")]
     Limits(levels::LimitsArgs),
     Verdict(verdict_args::Args),
+    #[cfg(not(as_command))]
     Check(check::Args),
+    #[cfg(not(as_command))]
     Trace(trace::Args),
     #[cfg(feature = "http")]
     Docs(docs::Args),
@@ -204,7 +208,9 @@ pub fn main() -> ExitCode {
             #[cfg(feature = "replicated_log")]
             CliCommand::Limits(args) => levels::limits(&args, terminal),
             CliCommand::Verdict(args) => verdict_args::run(&args, terminal),
+            #[cfg(not(as_command))]
             CliCommand::Check(args) => check::run(&args, terminal),
+            #[cfg(not(as_command))]
             CliCommand::Trace(args) => trace::run(&args, terminal),
             #[cfg(feature = "http")]
             CliCommand::Docs(args) => docs::run(args, terminal),

@@ -7,7 +7,9 @@ use crate::component::{AnyCall, BoxedTask, Call, CallResult, ComponentStack, Tas
 use crate::error::CallError;
 use crate::id::Kind;
 use crate::runtime::{Caller, Pending};
-use crate::sim::{NodeIndex, Port, PortWanted, World};
+#[cfg(not(as_command))]
+use crate::sim::{NodeIndex, World};
+use crate::sim::{Port, PortWanted};
 use crate::time::Time;
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -237,6 +239,7 @@ impl fmt::Debug for NodeHandle {
     }
 }
 
+#[cfg(not(as_command))]
 impl World {
     /// Returns a handle to a node, for all its incarnations. While the node is down, calls fail with
     /// [`CallError::Stopping`]. Calls that are open at a crash fail with [`CallError::PeerGone`].

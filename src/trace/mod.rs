@@ -29,6 +29,7 @@
 //! memory; [`crate::sim::recorded`] turns one into the other.
 
 mod body;
+#[cfg(not(as_command))]
 mod diagram;
 mod merge;
 mod pairs;
@@ -37,6 +38,7 @@ mod record;
 mod writer;
 
 pub use body::text;
+#[cfg(not(as_command))]
 pub use diagram::Replay;
 pub use merge::merge;
 pub use pairs::{match_arrivals, match_deliveries};
