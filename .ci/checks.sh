@@ -305,7 +305,10 @@ check_lab() { lab_tests worlds --skip bench:: --skip soak:: --skip mutants::; }
 
 check_mutants() { lab_tests worlds --nocapture mutants::; }
 
-check_rare_mutants() { lab_tests worlds --ignored --nocapture mutants::; }
+check_rare_mutants() {
+    lab_tests worlds --ignored --nocapture mutants::
+    matching cargo test --lib -- --ignored --nocapture planted_bugs_of_the_lists
+}
 
 check_models() { NODEWRIGHT_MODELS=full lab_tests worlds models::; }
 

@@ -287,6 +287,7 @@ fn every_rung_keeps_its_promise_with_members_that_have_no_vote() {
 /// Each is searched for from a seed on that once showed it, so that the search is short
 /// while nothing changes.
 #[test]
+#[ignore = "a search in random schedules: .ci/long rare_mutants"]
 fn planted_bugs_of_the_lists_are_caught() {
     for (mutant, from) in [(Mutant::MoveAtOnce, 200), (Mutant::CountAcrossLists, 41_536)] {
         let lost = |seed| run(Delivery::Uniform, Some(mutant), seed).err().filter(|fault| fault.contains("agreement"));
