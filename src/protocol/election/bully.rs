@@ -77,7 +77,11 @@ impl Election {
         let mut asked = 0;
         let leader = self.known.map(|known| known.incarnation);
         for peer in cx.members().iter().filter(|peer| self.standing.takes_part(peer)) {
-            let may_be_better = self.config.by == RankBy::Load || Candidate::of(peer).is_better(&self.candidate());
+            let may_be_better = match self.config.by {
+                RankBy::Id => Candidate::of(peer).is_better(&self.candidate()),
+                // The worse nodes would wait for this one, again and again.
+                RankBy::Load => !self.disk.has_failed(),
+            };
             if may_be_better || Some(peer.incarnation) == leader {
                 cx.send(
                     To::Incarnation(peer.incarnation),
@@ -142,7 +146,8 @@ impl Election {
             self.counts.refused += 1; // the candidate's epoch would be outdated; the leader informs it
             return;
         }
-        if self.config.by == RankBy::Load && self.score.is_none() {
+        // An answer would make the candidate wait for a node that cannot lead.
+        if self.config.by == RankBy::Load && self.score.is_none() || self.disk.has_failed() {
             return;
         }
         let (newest, mine) = self.rank(number, cx);

@@ -162,6 +162,20 @@ fn an_epoch_that_cannot_be_written_is_not_led_in_and_not_used_again() {
     assert_eq!(did.events::<LeaderElected>(), [elected(of(2, 2))]);
 }
 
+#[test]
+fn a_node_keeps_no_candidate_waiting_while_its_disk_is_full() {
+    let mut driven = node(Config::default());
+    let did = driven.message(incarnation(3), &coordinator(of(1, 3)), &[]);
+    let token = did.0.iter().find_map(|it| if let ComponentEffect::Disk(token, _) = it { Some(*token) } else { None });
+    driven.give(ErasedInput::Disk { token: token.expect("writes"), result: Err(io::ErrorKind::StorageFull.into()) });
+    assert_eq!(messages(&driven.message(incarnation(1), &seeks(7, 1, None), &[])), []);
+
+    let did = driven.message(incarnation(1), &coordinator(of(7, 1)), &[]);
+    written(&mut driven, &did);
+    let sent = messages(&driven.message(incarnation(1), &seeks(8, 1, None), &[]));
+    assert!(sent.contains(&(To::Incarnation(incarnation(1)), Message::Answer { number: 8 })), "{sent:?}");
+}
+
 /// Node 2 as the leader of epoch 1, while node 3 is away.
 fn leader() -> TestDriver<Election> {
     let mut driven = node(Config::default());

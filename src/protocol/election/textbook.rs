@@ -25,6 +25,8 @@ pub(super) struct EpochFile {
     writing: Option<Token>,
     /// The highest number whose write has failed.
     used: u64,
+    /// Whether the last write has failed.
+    has_failed: bool,
     /// The highest number that an earlier incarnation may have used, if its directory is lost.
     used_earlier: u64,
     /// The epoch that is being written. The node follows its leader after the write.
@@ -36,6 +38,11 @@ pub(super) struct EpochFile {
 impl EpochFile {
     pub(super) fn is_ready(&self) -> bool {
         self.written.is_some()
+    }
+
+    /// Returns whether this node would probably fail to write an epoch that it wins.
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed
     }
 
     /// The number above which this node's own epochs must lie.
@@ -131,6 +138,7 @@ impl Election {
         match result {
             Err(error) if error.kind() != io::ErrorKind::Unsupported => {
                 log::warn!(target: "nodewright::election", "epoch {epoch} cannot be written ({error}): not followed");
+                self.disk.has_failed = true;
                 self.disk.used = self.disk.used.max(epoch.number);
                 // Another node leads in that epoch, so the known leader is replaced, even if it is this node.
                 if let Some(known) = self.known.as_mut().filter(|known| incarnation != self.me && known.epoch < epoch) {
@@ -141,6 +149,7 @@ impl Election {
                 }
             }
             _ => {
+                self.disk.has_failed = false;
                 self.disk.written = self.disk.written.max(Some(epoch));
                 if next.is_none_or(|(next, _)| next < epoch) {
                     self.follow(epoch, incarnation, cx);
