@@ -46,7 +46,8 @@ limits! {
     /// At least 1 s; default: 0, which means never.
     forget_after: Duration = Duration::ZERO;
     /// Maximum number of bytes that one delivery stores for a node that does not acknowledge. Above this limit, the
-    /// voters exclude that node.
+    /// voters exclude that node. If the limit is at most `window_bytes`, half a window is enough, because a sender of
+    /// large messages waits from there on.
     ///
     /// A larger limit tolerates longer pauses and costs memory. At least 64 KiB.
     unstable_bytes_max: u64 = 4 << 20;

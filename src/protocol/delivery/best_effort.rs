@@ -9,7 +9,10 @@
 //! So a queue per peer is enough, with the byte count at which each batch is complete. Batches stop waiting for a peer that
 //! has ended. Acknowledgements from a peer that requests a pause count only after the peer resumes. This blocks only the senders.
 //! A node is its own peer in this, so its slow consumer also blocks a sender that has no other receiver.
+//!
+//! The count proves an arrival only if it has each byte on the link. So every message names the incarnation of its receiver.
 
+use super::late_voters::LateVoters;
 use super::message::Message;
 use super::progress::DeliveryProgress;
 use super::stored_batch::StoredBatch;
@@ -48,7 +51,10 @@ impl InFlightBatch {
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 struct InFlight {
+    /// The bytes on the data lane.
     sent: u64,
+    /// The bytes on the control lane. They can overtake a batch, and an acknowledgement does not name its lane.
+    sent_urgently: u64,
     acked: u64,
     queue: VecDeque<(u64, u64)>,
     /// Whether the peer has asked this node to pause.
@@ -64,15 +70,41 @@ pub(super) struct BestEffort {
     batches: BTreeMap<u64, InFlightBatch>,
     /// The highest batch number received from each peer.
     seen: BTreeMap<Incarnation, u64>,
+    late: LateVoters,
 }
 
 impl BestEffort {
-    /// Starts tracking a connected peer. Data that was queued for the peer earlier is not counted.
+    /// Starts tracking a connected peer.
     pub(super) fn joined(&mut self, incarnation: Incarnation) {
         self.incarnations.entry(incarnation).or_default();
     }
 
-    /// Counts bytes that were sent to a peer outside of a tracked batch.
+    /// See [`LateVoters::new`].
+    pub(super) fn await_voters(&mut self, missing: usize, room_bytes: u64) {
+        self.late = LateVoters::new(missing, room_bytes);
+    }
+
+    /// Sends a voter the batches from before its first connection.
+    pub(super) fn greet<C: NetComponent<Message = Message>>(&mut self, voter: Incarnation, cx: &mut Context<'_, C>) {
+        for (seq, held) in self.late.meet(voter.node) {
+            let bytes = cx.send_with(To::Incarnation(voter), Lane::Data, &Message::Data(held.head(seq)), held.body());
+            self.passed(voter, bytes);
+        }
+    }
+
+    /// Sends an observer's message to its sync source.
+    pub(super) fn tell<C: NetComponent<Message = Message>>(
+        &mut self,
+        source: Incarnation,
+        message: &Message,
+        cx: &mut Context<'_, C>,
+    ) {
+        // A steady flow of urgent bytes would keep the last batch from ever counting as acknowledged.
+        let lane = if self.incarnations.contains_key(&source) { Lane::Data } else { Lane::Control };
+        self.passed(source, cx.send(To::Incarnation(source), lane, message));
+    }
+
+    /// Counts bytes that were sent to a peer on the data lane, outside of a tracked batch.
     pub(super) fn passed(&mut self, incarnation: Incarnation, bytes: u64) {
         if let Some(link) = self.incarnations.get_mut(&incarnation) {
             link.sent += bytes;
@@ -80,7 +112,7 @@ impl BestEffort {
     }
 
     /// Counts a batch that goes to `incarnations` as `bytes` on each link.
-    pub(super) fn send(
+    fn send(
         &mut self,
         seq: u64,
         mut sent: InFlightBatch,
@@ -100,6 +132,20 @@ impl BestEffort {
         } else {
             self.batches.insert(seq, sent);
         }
+    }
+
+    /// Sends a batch to the connected `voters`, and keeps it for the late ones.
+    pub(super) fn send_to_all<C: NetComponent<Message = Message>>(
+        &mut self,
+        voters: impl Iterator<Item = Incarnation> + Clone,
+        (seq, sent, held): (u64, InFlightBatch, &StoredBatch),
+        receipts: &mut DeliveryProgress,
+        cx: &mut Context<'_, C>,
+    ) {
+        let (message, mut bytes) = (Message::Data(held.head(seq)), 0);
+        voters.clone().for_each(|to| bytes = cx.send_with(To::Incarnation(to), Lane::Data, &message, held.body()));
+        self.late.keep(seq, held);
+        self.send(seq, sent, voters.chain([cx.me()]), bytes, receipts);
     }
 
     /// Sends a batch to one node. Returns the batch if that is this node.
@@ -145,6 +191,7 @@ impl BestEffort {
     pub(super) fn credit(&mut self, incarnation: Incarnation, bytes: u64, hold: bool, receipts: &mut DeliveryProgress) {
         if let Some(link) = self.incarnations.get_mut(&incarnation) {
             link.acked += bytes;
+            debug_assert!(link.acked <= link.sent + link.sent_urgently, "each byte for {incarnation} is counted");
         }
         self.settle(incarnation, hold, receipts);
     }
@@ -178,7 +225,7 @@ impl BestEffort {
     ) {
         if let Some(link) = self.incarnations.get_mut(&peer).filter(|link| link.is_asked_to_pause != paused) {
             link.is_asked_to_pause = paused;
-            link.sent += cx.send(To::Incarnation(peer), Lane::Control, &Message::Pause(paused));
+            link.sent_urgently += cx.send(To::Incarnation(peer), Lane::Control, &Message::Pause(paused));
         }
     }
 
@@ -228,7 +275,7 @@ impl BestEffort {
 
     fn settle(&mut self, incarnation: Incarnation, hold: bool, receipts: &mut DeliveryProgress) {
         while let Some(link) = self.incarnations.get_mut(&incarnation) {
-            let through = link.queue.front().is_some_and(|(after, _)| *after <= link.acked);
+            let through = link.queue.front().is_some_and(|(after, _)| after + link.sent_urgently <= link.acked);
             if hold || link.paused || !through {
                 return;
             }

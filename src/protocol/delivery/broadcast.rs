@@ -182,6 +182,9 @@ impl Broadcast {
         }
         self.voter = boot.voter;
         (self.voters.configured, self.voters.version) = (boot.voters, CONFIGURED);
+        if self.voter && !self.stores_batches() {
+            self.best_effort.await_voters(boot.voters.saturating_sub(1), self.config.origin_bytes_max);
+        }
         self.begin_under_list(cx);
     }
 
@@ -209,6 +212,7 @@ impl Broadcast {
                 }
                 let joiner = *role == PeerRole::Joiner && self.config.voters_from_log;
                 if *role == PeerRole::Voter || joiner {
+                    self.best_effort.greet(*incarnation, cx);
                     self.voter_joined(*incarnation, name.clone(), cx);
                 }
             }

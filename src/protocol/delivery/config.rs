@@ -72,6 +72,13 @@ impl Config {
         self
     }
 
+    /// Returns the unstable bytes from which a peer without progress is reported.
+    pub(super) fn stalled_bytes(&self) -> u64 {
+        // A sender waits as soon as its next message does not fit, so it may never fill more than half of its window.
+        let is_for_one_sender = self.unstable_bytes_max <= self.window_bytes;
+        if is_for_one_sender { self.unstable_bytes_max.min(self.window_bytes / 2) } else { self.unstable_bytes_max }
+    }
+
     /// Returns the maximum bytes that the component stores in a cluster with `peers` other nodes.
     pub fn memory_ceiling(&self, peers: usize) -> u64 {
         self.origin_bytes_max * (peers as u64 + 1)

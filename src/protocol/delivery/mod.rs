@@ -25,6 +25,7 @@
 //! | `receive` | validates and dispatches incoming messages |
 //! | `deliver` | when to deliver, release, acknowledge |
 //! | `best_effort` | best-effort broadcast and its credit |
+//! | `late_voters` | the first best-effort batches, for voters that have never connected |
 //! | `stored_batch` | a batch in memory |
 //! | `origin_log` | the stored batches of one origin |
 //! | `voters` | the voter table; majorities and stability |
@@ -62,6 +63,7 @@ pub mod fuzzing;
 mod guarantees;
 mod inquiry;
 mod join;
+mod late_voters;
 mod manifest;
 mod message;
 mod observers;

@@ -249,8 +249,7 @@ impl ObserverState {
     ) {
         for (source, stream) in self.streams.iter_mut().filter(|(_, stream)| stream.handled > stream.told) {
             stream.told = stream.handled;
-            let bytes = cx.send(To::Incarnation(*source), Lane::Control, &Message::FeedAck { bytes: stream.handled });
-            links.passed(*source, bytes);
+            links.tell(*source, &Message::FeedAck { bytes: stream.handled }, cx);
         }
     }
 
@@ -263,8 +262,7 @@ impl ObserverState {
         self.sync_source = Some(voter);
         if let Entry::Vacant(stream) = self.streams.entry(voter) {
             stream.insert(StreamBytes::default());
-            let bytes = cx.send(To::Incarnation(voter), Lane::Control, &Message::Listen);
-            links.passed(voter, bytes);
+            links.tell(voter, &Message::Listen, cx);
         }
     }
 

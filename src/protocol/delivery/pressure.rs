@@ -35,7 +35,7 @@ impl Broadcast {
             self.touch_all();
             self.process_changed_origins(cx);
         }
-        if held >= self.config.unstable_bytes_max && self.pressure.begin_watch() {
+        if held >= self.config.stalled_bytes() && self.pressure.begin_watch() {
             for voter in &mut self.voters.slots {
                 voter.progress_seen = voter.progress;
             }
@@ -45,7 +45,7 @@ impl Broadcast {
 
     /// Reports the lagging peers that have made no progress since the timer was set.
     pub(super) fn check_stalled_peers(&mut self, cx: Cx<'_, '_>) {
-        let too_much = self.held_bytes() >= self.config.unstable_bytes_max;
+        let too_much = self.held_bytes() >= self.config.stalled_bytes();
         let mut accused_any = false;
         for slot in 0..self.voters.slots.len() {
             let voter = &self.voters.slots[slot];

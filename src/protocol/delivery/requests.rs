@@ -7,7 +7,7 @@ use super::message::Message;
 use super::stored_batch::StoredBatch;
 use crate::codec::{Batch, BatchBuilder};
 use crate::component::{FailureReason, Lane, Members, Target, To};
-use crate::id::{Incarnation, Kind};
+use crate::id::Kind;
 
 /// Requests that will be sent as one batch.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -109,15 +109,11 @@ impl Broadcast {
         let own = match target {
             Target::Node(node) => self.best_effort.send_to(node, (seq, sent, held), &mut self.receipts, cx),
             Target::All => {
-                let message = Message::Data(held.head(seq));
                 if planted!(self.mutant, StopAtFirstError) {
-                    return self.send_until_the_first_error(&message, seq, held, cx);
+                    return self.send_until_the_first_error(&Message::Data(held.head(seq)), seq, held, cx);
                 }
-                let bytes = self.send_to_all(Lane::Data, &message, held.body(), cx);
-                let is_linked =
-                    |peer: &Incarnation| self.voters.index_of(*peer).is_some_and(|slot| self.voters.slots[slot].linked);
-                let receivers = cx.members().with_clients().map(|peer| peer.incarnation).filter(is_linked);
-                self.best_effort.send(seq, sent, receivers.chain([self.me]), bytes, &mut self.receipts);
+                let voters = self.voters.linked().map(|(_, voter)| voter);
+                self.best_effort.send_to_all(voters, (seq, sent, &held), &mut self.receipts, cx);
                 Some(held)
             }
         };
@@ -134,7 +130,9 @@ impl Broadcast {
     fn send_until_the_first_error(&mut self, message: &Message, seq: u64, held: StoredBatch, cx: Cx<'_, '_>) {
         for (_, voter) in self.voters.listed() {
             match voter.incarnation.filter(|_| voter.linked && !voter.suspected) {
-                Some(incarnation) => _ = cx.send_with(To::Incarnation(incarnation), Lane::Data, message, held.body()),
+                Some(to) => {
+                    self.best_effort.passed(to, cx.send_with(To::Incarnation(to), Lane::Data, message, held.body()))
+                }
                 None => break,
             }
         }

@@ -4,6 +4,7 @@ mod causes;
 mod crash_loops;
 mod lists;
 mod observers;
+mod receipts;
 mod restarts;
 mod slow_consumers;
 mod switches;

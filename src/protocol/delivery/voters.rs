@@ -174,12 +174,12 @@ impl VoterTable {
     }
 
     /// Returns the voters with their indexes.
-    pub(super) fn listed(&self) -> impl Iterator<Item = (usize, &VoterState)> {
+    pub(super) fn listed(&self) -> impl Iterator<Item = (usize, &VoterState)> + Clone {
         self.slots.iter().enumerate().filter(|(_, voter)| voter.listed)
     }
 
     /// Returns the voters' current incarnations with their indexes.
-    pub(super) fn incarnations(&self) -> impl Iterator<Item = (usize, Incarnation)> {
+    pub(super) fn incarnations(&self) -> impl Iterator<Item = (usize, Incarnation)> + Clone {
         self.listed().filter_map(|(slot, voter)| Some((slot, voter.incarnation?)))
     }
 
@@ -194,7 +194,7 @@ impl VoterTable {
     }
 
     /// Returns the connected voters.
-    pub(super) fn linked(&self) -> impl Iterator<Item = (usize, Incarnation)> {
+    pub(super) fn linked(&self) -> impl Iterator<Item = (usize, Incarnation)> + Clone {
         self.incarnations().filter(|(slot, _)| self.slots[*slot].linked)
     }
 

@@ -126,3 +126,18 @@ fn a_voter_gets_all_batches_for_which_it_had_no_room() {
         assert_eq!(cluster.of(1).delivered.len() as u64, count, "{delivery}");
     }
 }
+
+#[test]
+fn a_stuck_voter_is_reported_although_large_messages_leave_room_in_the_window() {
+    for bytes in [6_000, 11_000, 16_000] {
+        let mut cluster = Cluster::new(Delivery::Reliable, 3, bytes);
+        (cluster.config.window_bytes, cluster.config.unstable_bytes_max) = (20_000, 20_000);
+        (0..3).for_each(|node| _ = cluster.start(node));
+        cluster.heal();
+        cluster.history.values_mut().for_each(|history| history.holding.clear());
+        cluster.crash(2);
+        (0..20_000 / bytes).for_each(|_| cluster.broadcast(0, bytes as usize));
+        cluster.run_for(Duration::from_secs(20));
+        assert_eq!([0, 1].map(|node| cluster.of(node).holding.iter().any(|it| it.holding)), [true; 2], "{bytes} B");
+    }
+}
