@@ -102,11 +102,12 @@ beside() {
 # In a function of `beside`: the next steps get only the processor time that the others leave.
 yield_processor() { renice -n 19 -p "$BASHPID" >/dev/null; }
 
-# Waits for the steps of `beside`, and fails if any step has failed.
+# Waits for the steps of `beside`, and fails if any step has failed, or if one that was asked for by name has not run.
 finish() {
     local job
     for job in "${background[@]}"; do
         wait "$job" || echo "the steps in the background have FAILED" >>"$SUMMARY"
     done
-    ! grep -q FAILED "$SUMMARY"
+    ! grep -q FAILED "$SUMMARY" || exit 1
+    [ ${#selected[@]} -eq 0 ] || ! grep -q 'NOT RUN' "$SUMMARY" || exit 3
 }
