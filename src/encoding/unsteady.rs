@@ -128,3 +128,26 @@ impl<const IS_STORED: bool> Walker for PlaceHasher<IS_STORED> {
         self.hasher.close(open.sum);
     }
 }
+
+#[cfg(all(test, feature = "replicated_log"))]
+mod tests {
+    use crate::encoding::steady_fingerprint;
+    use serde::{Serialize, Serializer};
+    use std::cell::Cell;
+
+    /// Shows each nonce twice, as a short one does by chance.
+    struct ShortNonce(Cell<u8>);
+
+    impl Serialize for ShortNonce {
+        fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            serializer.serialize_u8(self.0.replace(self.0.get() + 1) / 2)
+        }
+    }
+
+    #[test]
+    fn a_nonce_that_repeats_by_chance_is_no_part_of_a_steady_fingerprint() {
+        let of = |cents: u32, first| steady_fingerprint(&(cents, ShortNonce(Cell::new(first)))).expect("a hash");
+        assert!((1..10).all(|first| of(5, first) == of(5, 0)));
+        assert_ne!(of(6, 0), of(5, 0));
+    }
+}
