@@ -12,7 +12,7 @@
 //! observer --Listen, FeedAck--------> sync source --FeedStart, Feed*, FeedEnd--> observer
 //! any      --Moved------------------> all      the sender has switched to this voter set
 //! slow     --Pause------------------> senders  best effort: a consumer on this node is slow
-//! slow     --Ack without entries----> all      a consumer on this node is slow, but makes progress
+//! slow     --Ack without entries----> all      a consumer on this node is slow but makes progress, or a slower voter fills its memory
 //! ```
 //!
 //! Payloads use the data lane. `Answer` and the observer stream use it too, to stay in order

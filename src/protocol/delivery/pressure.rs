@@ -21,6 +21,16 @@ impl Broadcast {
         }
     }
 
+    /// Shows progress if this node takes no more batches of `origin` only because another voter is further behind.
+    pub(super) fn excuse_lack_of_room(&mut self, origin: Incarnation, cx: Cx<'_, '_>) {
+        let Some(origin) = self.origins.get(&origin).filter(|_| !self.pressure.is_paused()) else { return };
+        let is_behind =
+            |slot: usize| self.voters.slots[slot].is_awaited() && origin.acked_by(slot) < origin.last_ack_sent;
+        if (0..self.voters.slots.len()).any(is_behind) {
+            self.send_to_all(Lane::Control, &Message::Ack(Vec::new()), &[], cx);
+        }
+    }
+
     /// Checks the limits for the consumer backlog and for unstable batches. Runs once per flush.
     pub(super) fn watch_memory(&mut self, cx: Cx<'_, '_>) {
         if self.pressure.pauses(self.config.consumed_backlog_bytes_max) {

@@ -217,7 +217,7 @@ impl Broadcast {
         let after = holders.iter().position(|(_, holder)| Some(*holder) == asked).map_or(0, |at| at + 1);
         let Some((slot, whom)) = holders.get(after).or(holders.first()).copied() else { return };
         if origin.bytes > room {
-            return; // memory is full; the stored batches must be delivered first
+            return self.excuse_lack_of_room(incarnation, cx); // the stored batches must be released first
         }
         let to = origin.acked_by(slot).min(origin.first_early().map_or(u64::MAX, |early| early - 1));
         origin.pull = Some(BatchPull { whom, patience: PATIENCE_ROUNDS, marker: None });

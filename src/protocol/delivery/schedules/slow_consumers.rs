@@ -141,3 +141,20 @@ fn a_stuck_voter_is_reported_although_large_messages_leave_room_in_the_window() 
         assert_eq!([0, 1].map(|node| cluster.of(node).holding.iter().any(|it| it.holding)), [true; 2], "{bytes} B");
     }
 }
+
+#[test]
+fn a_voter_whose_memory_a_slow_one_has_filled_is_not_reported() {
+    for (seed, delivery) in (0..4).zip([Delivery::ReliableFifo, Delivery::Uniform].into_iter().cycle()) {
+        let mut cluster = Cluster::new(delivery, 3, seed);
+        let config = &mut cluster.config;
+        (config.consumed_backlog_bytes_max, config.unstable_bytes_max, config.origin_bytes_max) = (5_000, 5_000, 8_000);
+        (0..3).for_each(|node| _ = cluster.start(node));
+        cluster.heal();
+        cluster.history.values_mut().for_each(|history| history.holding.clear());
+        flood(&mut cluster, 0, Target::All, 2);
+        cluster.run_for(Duration::from_secs(30));
+        assert!(cluster.of(1).delivered.len() < 20, "{delivery}: voter 1 has no room");
+        let reported = Vec::from_iter(cluster.of(0).holding.iter().map(|it| it.incarnation.node));
+        assert_eq!(reported, [NodeId(2)], "{delivery}, seed {seed}");
+    }
+}
