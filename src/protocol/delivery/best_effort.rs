@@ -157,9 +157,8 @@ impl BestEffort {
         cx: &mut Context<'_, C>,
     ) -> Option<StoredBatch> {
         let (held, is_own) = (marked_private(held), node == cx.me().node);
-        // Requests to unconnected nodes were rejected earlier. If the node has
-        // disconnected since then, the batch has no receivers and counts as complete.
         let to = cx.members().get(node).filter(|_| !is_own).map(|peer| peer.incarnation);
+        debug_assert!(is_own || to.is_some(), "the requests for {node} have failed with its end");
         let message = Message::Data(held.head(seq));
         let bytes = to.map_or(0, |to| cx.send_with(To::Incarnation(to), Lane::Data, &message, held.body()));
         self.send(seq, sent, to.into_iter().chain(is_own.then_some(cx.me())), bytes, receipts);

@@ -222,6 +222,9 @@ impl Broadcast {
             PeerChange::Ended { incarnation, why } => {
                 let known = cx.ended_peer().or(cx.members().get(incarnation.node)).map(|peer| peer.role);
                 self.best_effort.ended(*incarnation, &mut self.receipts);
+                if cx.ended_peer().is_some() {
+                    self.fail_requests_for(incarnation.node);
+                }
                 self.feeds.end(*incarnation);
                 // An unknown peer must be a voter: other ends are reported only for connected peers.
                 let joiner = |role| role == PeerRole::Joiner && self.config.voters_from_log;

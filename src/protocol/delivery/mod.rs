@@ -39,7 +39,7 @@
 //! | `ended_origins` | retires ended origins |
 //! | `flow_control`, `pressure` | bounded memory: the state of slow consumers; pauses and stalled peers |
 //! | `observers`, `observing` | the streams between observers and their sync sources; what goes into them, and comes out |
-//! | `progress` | receipts |
+//! | `progress` | receipts, also those of the replicated log |
 //! | `explain` | inspection and explanations |
 //!
 //! Source: Cachin, Guerraoui, Rodrigues, *Introduction to Reliable and Secure
@@ -71,7 +71,7 @@ mod observing;
 mod old_causes;
 mod origin_log;
 mod pressure;
-mod progress;
+pub(super) mod progress;
 mod receive;
 mod repair;
 mod requests;

@@ -4,29 +4,34 @@ use super::Guarantee;
 use super::best_effort::InFlightBatch;
 use super::broadcast::{Broadcast, Cx};
 use super::message::Message;
+use super::progress::DeliveryProgress;
 use super::stored_batch::StoredBatch;
 use crate::codec::{Batch, BatchBuilder};
 use crate::component::{FailureReason, Lane, Members, Target, To};
-use crate::id::Kind;
+use crate::id::{Kind, NodeId};
 
 /// Requests that will be sent as one batch.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct BroadcastRequest {
     pub(super) channel: Kind,
     pub(super) target: Target,
-    pub(super) first: u64,
+    first: u64,
     one: Option<Batch>,
     joined: BatchBuilder,
 }
 
 impl BroadcastRequest {
     /// Returns the number of messages.
-    pub(super) fn count(&self) -> u32 {
+    fn count(&self) -> u32 {
         self.joined.count() + self.one.as_ref().map_or(0, Batch::count)
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         self.joined.bytes() + self.one.as_ref().map_or(0, |batch| batch.run().len())
+    }
+
+    pub(super) fn fail(self, why: FailureReason, receipts: &mut DeliveryProgress) {
+        receipts.failed((self.channel, self.target), self.first, self.count(), self.bytes() as u64, why);
     }
 }
 
@@ -79,6 +84,14 @@ impl Broadcast {
                     joined: BatchBuilder::default(),
                 });
             }
+        }
+    }
+
+    /// Fails the queued requests for a node that has ended. The counts of receipts are cumulative, so this cannot wait for
+    /// the flush: a later refusal would make these requests look stable.
+    pub(super) fn fail_requests_for(&mut self, node: NodeId) {
+        for request in self.requests.extract_if(.., |request| request.target == Target::Node(node)) {
+            request.fail(FailureReason::Ended, &mut self.receipts);
         }
     }
 

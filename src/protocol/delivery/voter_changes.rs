@@ -338,8 +338,7 @@ impl Broadcast {
             self.receipts.lost(key, held.count(), held.run_bytes() as u64, *held.delivered_as > 0);
         }
         for request in std::mem::take(&mut self.requests) {
-            let (key, bytes) = ((request.channel, request.target), request.bytes() as u64);
-            self.receipts.failed(key, request.first, request.count(), bytes, FailureReason::NotAVoter);
+            request.fail(FailureReason::NotAVoter, &mut self.receipts);
         }
         if !self.voter {
             return;

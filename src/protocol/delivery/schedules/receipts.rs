@@ -1,6 +1,7 @@
 //! A best-effort message is stable only after it has arrived, whatever else its link has carried.
 
-use crate::component::{ErasedInput, Lane, PeerRole, Target};
+use crate::codec::BatchBuilder;
+use crate::component::{EndReason, ErasedInput, FailedRange, FailureReason, Lane, PeerChange, PeerRole, Target};
 use crate::id::NodeId;
 use crate::protocol::delivery::Delivery;
 use crate::protocol::delivery::cluster::{CHANNEL, Cluster};
@@ -73,5 +74,22 @@ fn pauses_and_acknowledgements_that_overtake_a_message_do_not_acknowledge_it() {
         assert_eq!(stable(&cluster, sender), 0, "{role:?}");
         cluster.heal();
         assert_eq!(stable(&cluster, sender), 1, "{role:?}");
+    }
+}
+
+#[test]
+fn a_private_message_fails_if_its_receiver_ends_before_it_is_sent() {
+    for (before, after) in [(1, 0), (3, 0), (1, 1), (2, 2)] {
+        let mut cluster = Cluster::started(Delivery::BestEffort, 2, 0);
+        let request = |_| {
+            let mut batch = BatchBuilder::default();
+            batch.push(|out| out.push(7));
+            let batch = batch.take().expect("one message");
+            ErasedInput::Request { from: CHANNEL, target: Target::Node(NodeId(1)), batch }
+        };
+        let end = ErasedInput::Peer(PeerChange::Ended { incarnation: cluster.crash(1), why: EndReason::Left });
+        cluster.step(NodeId(0), (0..before).map(request).chain([end]).chain((0..after).map(request)).collect());
+        let failed = cluster.of(0).progress.and_then(|progress| progress.failed);
+        assert_eq!(failed, Some(FailedRange { first: 1, last: before + after, why: FailureReason::Ended }));
     }
 }
