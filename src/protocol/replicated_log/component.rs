@@ -160,11 +160,8 @@ impl ReplicatedLog {
             (Input::Stream { id, input: StreamInput::Opened { .. } }, _) => {
                 cx.stream(id, StreamOp::Reset("this replica does not run".into()));
             }
-            (Input::Request { from, target, batch }, phase) => {
-                let Callers { proposals, broadcasts, .. } = &mut self.callers;
-                // The requester's own window bounds the bytes.
-                let propose = |it| !matches!(phase, Phase::Disabled(_)) && proposals.add(it, u64::MAX).is_ok();
-                broadcasts.request(from, target, &batch, propose, cx);
+            (Input::Request { from, target, batch }, _) => {
+                self.callers.broadcasts.request(from, target, &batch, &mut self.callers.proposals);
             }
             (Input::Consumed { bytes, .. }, Phase::Running(replica)) => replica.consumed(bytes),
             // A short command may end before the next round.
@@ -448,6 +445,7 @@ impl ReplicatedLog {
         if why == REMOVED {
             cx.publish(RemovedFromLog);
         }
+        self.callers.broadcasts.disable(&self.callers.proposals);
         for reply in self.callers.reads.take_all() {
             reply.send(Err(disabled(&why)), cx);
         }

@@ -84,12 +84,20 @@ pub(super) struct Proposals {
 }
 
 impl Proposals {
-    /// Queues a proposal. Returns the proposal as an error if the queue is full.
+    /// Queues a broadcast. The requester's own window bounds the bytes.
+    pub(super) fn add_broadcast(&mut self, proposal: Proposal) {
+        self.held.as_mut().unwrap_or(&mut self.waiting).push_back(proposal);
+    }
+
+    /// Returns the broadcasts that have no outcome yet.
+    pub(super) fn broadcasts(&self) -> impl Iterator<Item = &Proposal> {
+        let all = self.open.iter().chain(&self.waiting).chain(self.held.iter().flatten());
+        all.filter(|it| matches!(it.asker, Proposer::Broadcast))
+    }
+
+    /// Queues a command. Returns the proposal as an error if the queue is full.
     pub(super) fn add(&mut self, proposal: Proposal, bytes_max: u64) -> Result<(), Proposal> {
-        if matches!(proposal.asker, Proposer::Broadcast) {
-            self.held.as_mut().unwrap_or(&mut self.waiting).push_back(proposal);
-            return Ok(());
-        }
+        debug_assert!(!matches!(proposal.asker, Proposer::Broadcast), "a broadcast takes no room of the commands");
         if self.bytes + proposal.body.len() as u64 > bytes_max && self.bytes > 0 {
             return Err(proposal);
         }

@@ -1,10 +1,14 @@
 //! Broadcasts in total order: log indexes, gaps, and slow consumers.
 
-use nodewright::component::{ComponentStack, Context, Factory, Input, Manifest, NetComponent};
+use nodewright::component::{
+    ComponentStack, Context, Factory, FailedRange, FailureReason, Input, Manifest, NetComponent,
+};
 use nodewright::error::Fault;
 use nodewright::id::Kind;
 use nodewright::protocol::delivery::{Delivery, Gap, GapReason};
-use nodewright::protocol::replicated_log::{Config, NAME, Propose, ReadStatus, ReplicaStatus, ReplicatedLog};
+use nodewright::protocol::replicated_log::{
+    Config, NAME, Propose, ReadStatus, RemoveMember, ReplicaStatus, ReplicatedLog,
+};
 use nodewright::protocol::replicated_map::{CHANNEL, MapState, Transaction};
 use nodewright::sim::{NodeIndex, World};
 use std::time::Duration;
@@ -216,5 +220,25 @@ fn each_message_has_the_index_of_its_entry() {
         let last = status(&mut world, node).applied;
         let seen: Vec<_> = world.events::<Seen>(node).map(|(.., seen)| seen.0).collect();
         assert_eq!(seen, [Some(last - 2), Some(last - 1), Some(last)]);
+    }
+}
+
+#[test]
+fn the_open_broadcasts_of_a_removed_node_fail() {
+    for seed in 0..5 {
+        let (mut world, leader, node) = cluster(seed, 1 << 20, 1 << 20);
+        send(&mut world, node, 0..2);
+        world.run_for(SECOND);
+        world.partition(&[node]);
+        send(&mut world, node, 2..5);
+        let removal = RemoveMember { node: world.incarnation(node).node };
+        world.call(leader, removal, 10 * SECOND).expect("two of three voters answer");
+        world.heal();
+        world.run_for(20 * SECOND);
+        let failed = |world: &mut World| world.progress(node, LOG).and_then(|progress| progress.failed);
+        assert_eq!(failed(&mut world), Some(FailedRange { first: 3, last: 5, why: FailureReason::Ended }));
+        send(&mut world, node, 5..6);
+        assert_eq!(failed(&mut world), Some(FailedRange { first: 6, last: 6, why: FailureReason::NotAVoter }));
+        assert!(world.progress(node, LOG).is_some_and(|progress| progress.released_bytes >= 6000));
     }
 }
