@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 pub enum DeliveryStage {
     /// The delivery's guarantee is met for the message.
     Delivered,
-    /// All live nodes have the message.
+    /// All live nodes have the message. With best effort, only those count that this node has met.
     Stable,
 }
 
@@ -47,6 +47,8 @@ const CALLBACK_RESERVE_BYTES: u64 = 12 << 20;
 struct SendWindow {
     requested: u64,
     requested_bytes: u64,
+    /// The part of `requested_bytes` that comes from callbacks with a reserve.
+    callback_bytes: u64,
     progress: Option<Progress>,
     failed: VecDeque<FailedRange>,
     /// The last request number of the discarded failed ranges.
@@ -321,11 +323,16 @@ impl SendWindows {
         let has_reserve = IN_CALLBACK.get() && via.guarantee() == Guarantee::BestEffort;
         let window = self.bytes_max.saturating_add(if has_reserve { CALLBACK_RESERVE_BYTES } else { 0 });
         let mut state = self.state();
+        let mut callback_bytes_before = None;
         let incarnation = loop {
             match state.phase {
                 WindowPhase::Over => return Err(SendError::Stopping),
                 WindowPhase::Open(incarnation) => {
-                    let outstanding = state.windows.get(&key).map_or(0, SendWindow::outstanding_bytes);
+                    let (outstanding, callback_bytes) =
+                        state.windows.get(&key).map_or((0, 0), |it| (it.outstanding_bytes(), it.callback_bytes));
+                    // Callbacks can keep the window full for ever, so a thread does not wait for their later messages.
+                    let later = callback_bytes.saturating_sub(*callback_bytes_before.get_or_insert(callback_bytes));
+                    let outstanding = outstanding.saturating_sub(later);
                     if outstanding == 0 || outstanding + bytes <= window {
                         break incarnation;
                     }
@@ -341,7 +348,9 @@ impl SendWindows {
             }
             state = self.moved.wait(state).unwrap_or_else(PoisonError::into_inner);
         };
-        state.windows.entry(key).or_default().requested_bytes += bytes;
+        let counts = state.windows.entry(key).or_default();
+        counts.requested_bytes += bytes;
+        counts.callback_bytes += if has_reserve { bytes } else { 0 };
         Ok(WindowReservation { incarnation, key, bytes, count: u64::from(batch.count()) })
     }
 
@@ -430,6 +439,31 @@ mod tests {
         let reserve = || windows.reserve(Delivery::BestEffort, target, &batch, WaitPolicy::None).ok();
         let fill = || std::iter::from_fn(reserve).take(100).count();
         assert_eq!((fill(), as_callback(fill)), (1, 12));
+    }
+
+    #[test]
+    fn a_thread_can_send_although_callbacks_keep_the_window_full() {
+        let windows = SendWindows::new(1 << 20);
+        windows.open(Incarnation::new(NodeId(1), 1));
+        let mut batch = crate::codec::BatchBuilder::default();
+        batch.push(|out| out.resize(out.len() + 1_000_000, 0));
+        let (batch, via, target) = (batch.take().expect("one message"), Delivery::BestEffort, Target::Node(NodeId(1)));
+        let reply = || as_callback(|| windows.reserve(via, target, &batch, WaitPolicy::None).expect("room"));
+        let bytes = [reply(), reply(), reply()][0].bytes;
+        let deadline = Instant::now() + Duration::from_secs(120);
+        std::thread::scope(|scope| {
+            let thread = scope.spawn(|| windows.reserve(via, target, &batch, WaitPolicy::Forever));
+            let mut released_bytes = 0;
+            while !thread.is_finished() && Instant::now() < deadline {
+                reply();
+                released_bytes += bytes;
+                let (via, failed) = (via.kind(), None);
+                windows.progress(Progress { via, target, delivered: 0, stable: 0, released_bytes, failed });
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            windows.end();
+            assert!(thread.join().expect("no panic").is_ok());
+        });
     }
 
     #[test]
