@@ -240,7 +240,9 @@ impl Election {
                 // If this node leads, its announcement makes the sender step down.
                 return self.show(To::Incarnation(from), Lane::Control, cx);
             }
-            if let Some(epoch) = highest.filter(|_| !self.is_safe()) {
+            // This node's own claim will probably not be written either, so the leader need not outbid it.
+            let is_doomed = |epoch: &Epoch| self.disk.has_failed() && Some(*epoch) > self.disk.written();
+            if let Some(epoch) = highest.filter(|it| !(self.is_safe() || it.leader == self.me.node && is_doomed(it))) {
                 cx.send(To::Incarnation(from), Lane::Control, &Message::Outdated { epoch });
             }
             return;

@@ -176,6 +176,17 @@ fn a_node_keeps_no_candidate_waiting_while_its_disk_is_full() {
     assert!(sent.contains(&(To::Incarnation(incarnation(1)), Message::Answer { number: 8 })), "{sent:?}");
 }
 
+#[test]
+fn a_claim_on_a_full_disk_outdates_no_leader() {
+    let mut driven = node(Config::default());
+    driven.ended(incarnation(3), EndReason::Left);
+    let did = driven.run_for(millis(1300));
+    let token = did.0.iter().find_map(|it| if let ComponentEffect::Disk(token, _) = it { Some(*token) } else { None });
+    driven.give(ErasedInput::Disk { token: token.expect("writes"), result: Err(io::ErrorKind::StorageFull.into()) });
+    assert!(driven.run_for(millis(2000)).0.iter().any(|it| matches!(it, ComponentEffect::Disk(..))), "claims again");
+    assert_eq!(messages(&driven.message(incarnation(1), &coordinator(of(1, 1)), &[])), []);
+}
+
 /// Node 2 as the leader of epoch 1, while node 3 is away.
 fn leader() -> TestDriver<Election> {
     let mut driven = node(Config::default());
