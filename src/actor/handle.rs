@@ -75,8 +75,8 @@ impl<A: Actor> ActorHandle<A> {
     /// this can only time out.
     ///
     /// # Errors
-    /// The error of the first tell that has failed since the last flush, or the timeout. A thread also gets the
-    /// failure of its own `tell` if another thread's flush has returned it. `PeerGone` if this node has restarted by
+    /// The error of the first tell that has failed since the last flush, or the timeout. A failure of this thread's own
+    /// `tell` goes first, also if another thread's flush has returned it. `PeerGone` if this node has restarted by
     /// itself, as after an exclusion, and may have lost tells. The effect of an error says nothing about the other
     /// tells, so do not send them again because of it.
     pub fn flush(&self, timeout: Duration) -> Result<(), CallError> {

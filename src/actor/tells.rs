@@ -93,7 +93,8 @@ impl Report {
         if failure.is_some() {
             unflushed.0.reported.fetch_max(last, Ordering::Relaxed);
         }
-        failure.or(teller.and_then(|teller| teller.take(&unflushed))).map_or(Ok(()), Err)
+        // The failure of another thread may say "not done", although this thread's tell may be done.
+        teller.and_then(|teller| teller.take(&unflushed)).or(failure).map_or(Ok(()), Err)
     }
 }
 
@@ -188,5 +189,19 @@ mod tests {
             tells.complete(|()| false).remove(0).1.deliver(Some(teller.clone())).is_ok()
         };
         assert_eq!([&other, &other, &loser, &loser].map(&mut is_well), [false, true, false, true]);
+    }
+
+    #[test]
+    fn a_thread_gets_the_failure_of_its_own_tell_and_not_an_earlier_one() {
+        let (mut tells, threads) = (Tells::new(Unflushed::default()), [(); 2].map(|()| Teller::default()));
+        let failures = [CallError::Refused("no".into()), CallError::PeerGone("perhaps".into())];
+        for (thread, failure) in threads.iter().zip(&failures) {
+            let tell = tells.begin(Some(thread.clone()));
+            tells.end(tell, Some(failure));
+        }
+        for (thread, failure) in threads.into_iter().zip(failures).rev() {
+            tells.flush(()).expect("room");
+            assert_eq!(tells.complete(|()| false).remove(0).1.deliver(Some(thread)), Err(failure));
+        }
     }
 }
