@@ -59,6 +59,13 @@ pub(super) enum Edit {
     TwoNames,
     TwoKeys,
     Rounded,
+    /// The two floats next to the middle between two `f32`.
+    Midway,
+    /// The entry whose key has this hash is left out.
+    Removed(u64),
+    /// Another entry stands beside it, or in its place. The hash is that of both keys.
+    Beside(u64),
+    Instead(u64),
     /// The field or variant with this hash.
     Name(u64),
 }
@@ -108,6 +115,27 @@ impl<'a> Trials<'a> {
     pub(super) fn one_more_entry(&mut self, path: Path, map: Item<'_>, before: Item<'_>) -> Result<Outcome, String> {
         let (at, entry) = (before.range().start, [NO_NAME, NONSENSE].concat());
         self.run(path, Edit::OneMore, |bytes| with_entries(bytes, map.range().start, at..at, &entry, 1))
+    }
+
+    /// Returns whether the field `old` of `map` has no effect, and is not another name of the field `new`.
+    pub(super) fn is_removed(
+        &mut self,
+        path: Path,
+        map: Item<'_>,
+        old: (Item<'_>, Item<'_>),
+        new: (Item<'_>, Item<'_>),
+    ) -> Result<bool, String> {
+        let (start, end, both) = (old.0.range().start, old.1.range().end, join(old.0.hash(), new.0.hash()));
+        let entry = [new.0.bytes(), new.1.bytes()].concat();
+        let mut with = |edit, end, entry: &[u8], more| {
+            self.run(path, edit, |bytes| with_entries(bytes, map.range().start, start..end, entry, more))
+        };
+        if !matches!(with(Edit::Removed(old.0.hash()), end, &[], -1)?, Outcome::Same | Outcome::SameWhereSteady) {
+            return Ok(false);
+        }
+        // A struct rejects a field that comes twice, also under two names.
+        Ok(with(Edit::Beside(both), start, &entry, 1)? != Outcome::Rejected
+            || with(Edit::Instead(both), end, &entry, 0)? == Outcome::Rejected)
     }
 
     /// Returns whether `map` keeps two unknown keys apart. The number of its entries shows that even if no key can be compared.

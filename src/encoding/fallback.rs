@@ -167,8 +167,14 @@ pub(super) fn coarsens(sent: Item<'_>, kept: Item<'_>) -> Option<&'static str> {
 pub(super) fn rounds(trials: &mut Trials<'_>, path: Path, sent: Item<'_>) -> Result<bool, String> {
     let Some(exact) = float(sent).filter(|it| it.is_finite() && f64::from(*it as f32) != *it) else { return Ok(false) };
     let rounded = to_described(&f64::from(exact as f32))?;
+    // A conversion to cents, or a removed field, does not notice the rounding either. But only an `f32` changes exactly
+    // in the middle between two of its values.
+    let near = (exact as f32).clamp(f32::MIN, f32::MAX);
+    let middle = f64::from(near).midpoint((if near > 0.0 { near.next_down() } else { near.next_up() }).into());
+    let (below, above) = (to_described(&middle.next_down())?, to_described(&middle.next_up())?);
     Ok(trials.replace(path, Edit::Rounded, sent, &rounded)? == Outcome::Same
-        && trials.replace(path, Edit::Nonsense, sent, NONSENSE)? == Outcome::Rejected)
+        && trials.replace(path, Edit::Nonsense, sent, NONSENSE)? == Outcome::Rejected
+        && trials.compare(path, Edit::Midway, sent, [&below, &above])? != Outcome::SameWhereSteady)
 }
 
 pub(super) fn float(item: Item<'_>) -> Option<f64> {

@@ -3,7 +3,7 @@
 use super::any_value::{AnyValue, walk_any};
 use super::walk::{Group, Leaf, Name, Order, Part, Variant, Walker, walk};
 use serde::Serialize;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 /// An arbitrary odd number with well-mixed bits.
 const FACTOR: u64 = 0xec1f_d2a9_4e87_b35b;
@@ -205,8 +205,9 @@ impl<const IS_STORED: bool> Walker for HashWalker<IS_STORED> {
     }
 }
 
-/// The order of each `Vec` in a value: a hash of its elements in any order, and one of their sequence.
-pub(super) type Orders = BTreeSet<(u64, u64)>;
+/// The order of each `Vec` in a value: a hash of its elements in any order, and one of their sequence. Among many
+/// equal lists, each order always occurs, so only its count shows that the orders change.
+pub(super) type Orders = BTreeMap<(u64, u64), usize>;
 
 /// Returns the hash by [`Compare::TypesInAnyOrder`], and the orders that it ignores. With `in_texts`, texts and byte
 /// strings count as lists of bytes.
@@ -239,7 +240,7 @@ impl Walker for OrderHasher {
             Leaf::Text(text) if self.in_texts => text.as_bytes(),
             _ => return self.hasher.leaf(leaf),
         };
-        self.orders.insert((sum_of(bytes), of_bytes(bytes)));
+        *self.orders.entry((sum_of(bytes), of_bytes(bytes))).or_default() += 1;
         self.hasher.leaf(Leaf::ByteList(bytes));
     }
 
@@ -270,7 +271,9 @@ impl Walker for OrderHasher {
 
     fn close(&mut self, (sum, sequence): Self::Open) {
         self.stand_in_depth = self.stand_in_depth.saturating_sub(1);
-        self.orders.extend(sum.as_ref().map(|sum| sum.parts).zip(sequence));
+        if let Some(order) = sum.as_ref().map(|sum| sum.parts).zip(sequence) {
+            *self.orders.entry(order).or_default() += 1;
+        }
         self.hasher.close(sum);
     }
 }

@@ -6,7 +6,7 @@ use super::any_value::{AnyValue, Decode, walk_any};
 use super::cbor::{Item, LIST, MAP};
 use super::compact::from_compact;
 use super::described::{DescribedWriter, from_described};
-use super::hash::{Compare, Hasher, ValueHash, with_orders};
+use super::hash::{Compare, Hasher, Orders, ValueHash, with_orders};
 use super::unsteady::{WALKS, is_equal_where_steady};
 use serde::{Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,13 +107,19 @@ fn differs_by_chance(value: &dyn AnyValue, sent: ValueHash, copy: &dyn AnyValue,
 fn is_only_shuffled(value: &dyn AnyValue, copy: &dyn AnyValue, again: Decode<'_>, in_texts: bool) -> bool {
     let with_orders = |value: &dyn AnyValue| with_orders(value, in_texts);
     let Some(((ours, sent), (theirs, arrived))) = with_orders(value).zip(with_orders(copy)) else { return false };
-    let mut reordered: BTreeSet<u64> = sent.difference(&arrived).map(|(list, _)| *list).collect();
+    let mut reordered: BTreeSet<u64> = lists_with_other_orders(&sent, &arrived).collect();
     ours == theirs
         && (0..ORDER_TRIALS).map_while(|_| with_orders(&*again()?)).any(|(_, other)| {
-            other.symmetric_difference(&arrived).for_each(|(list, _)| _ = reordered.remove(list));
+            let unsteady = lists_with_other_orders(&other, &arrived).chain(lists_with_other_orders(&arrived, &other));
+            unsteady.for_each(|list| _ = reordered.remove(&list));
             // Texts such as "12" and "21" may have changed places.
             reordered.is_empty() && (!in_texts || other != arrived)
         })
+}
+
+/// Returns the lists that have an order in `ours` which `theirs` lacks.
+fn lists_with_other_orders(ours: &Orders, theirs: &Orders) -> impl Iterator<Item = u64> {
+    ours.keys().filter(|order| !theirs.contains_key(order)).map(|(list, _)| *list)
 }
 
 fn in_any_order<T: Serialize>(value: &T) -> Option<u64> {

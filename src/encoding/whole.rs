@@ -177,12 +177,15 @@ impl Search<'_> {
             }
             if partner.is_none() && key.major() == TEXT && (is_filled || has_variant_keys) {
                 // The new name probably has the most similar value.
-                let others = unclaimed.values().take(TRIALS_MAX).map(|(_, other)| *other);
+                let others = unclaimed.values().take(TRIALS_MAX).copied();
                 let distance = |other: &Item<'_>| other.bytes().len().abs_diff(value.bytes().len());
-                let alike = others.filter(|other| other.major() == value.major());
-                partner = alike.min_by_key(|other| (other.hash() != value.hash(), distance(other)));
+                let alike = others.filter(|(_, other)| other.major() == value.major());
+                let guess = alike.min_by_key(|(_, other)| (other.hash() != value.hash(), distance(other)));
                 // A lone name that the type knows is a variant, and the fields of another variant prove nothing.
-                partner = partner.filter(|_| !(is_name && is_lone));
+                partner = match guess.filter(|_| !(is_name && is_lone)) {
+                    Some(guess) if self.is_removed(map, (key, value), guess, path)? => None,
+                    guess => guess.map(|(_, other)| other),
+                };
                 // A struct ignores one more entry. A collection or an enum reads all values, but may merge keys.
                 if !self.trials.one_more_entry(path, map, key)?.is_noticed() {
                     // A struct writes its tag, but does not read it.
@@ -218,6 +221,17 @@ impl Search<'_> {
             }
         }
         replaced
+    }
+
+    /// Returns whether the type has removed the field `old`, so that its field `new` is an unrelated one.
+    fn is_removed(&mut self, map: Item<'_>, old: Entry<'_>, new: Entry<'_>, path: Path) -> Result<bool, String> {
+        let is_removed = old.1.hash() != new.1.hash()
+            && self.names.has(new.0)
+            && !self.names.has_variant_key(new.0)
+            && self.trials.is_removed(path, map, old, new)?;
+        // With `#[serde(from)]`, a fallback into the new field looks the same.
+        self.doubtful.extend(is_removed.then(|| format!("the field `{}`", old.0.shown())));
+        Ok(is_removed)
     }
 
     /// Returns whether `map` is a collection that reads the `entry` and then drops it, such as an expired one.

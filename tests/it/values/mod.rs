@@ -3,6 +3,7 @@
 mod fallbacks;
 mod family;
 mod own_code;
+mod removed_fields;
 mod versions;
 mod ways;
 

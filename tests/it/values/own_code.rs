@@ -115,6 +115,11 @@ fn a_hash_set_arrives_inside_a_text() {
         arrives((tags(), tags()));
         assert!(encode_whole(&(tags(), Reversed("12".into()))).is_err());
     }
+    for count in [8, 20, 200] {
+        let many = || Vec::from_iter((0..count).map(|_| Tags([1, 2].into())));
+        arrives(many());
+        assert!(encode_whole(&(many(), Reversed("12".into()))).is_err());
+    }
     assert!(encode_whole(&["12", "21"].map(|text| Reversed(text.into()))).is_err());
 }
 
