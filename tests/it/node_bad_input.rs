@@ -69,7 +69,7 @@ fn more_peers_than_allowed_are_refused_by_name() {
     let address = pair.0[0].local_addr().expect("listens").to_string();
     let observer = |name| lone(Node::new(name, 0, 1).join([&address]));
     let first = observer("gamma");
-    eventually("gamma is linked", || pair.0[0].peers().len() == 2);
+    eventually("gamma is linked", || pair.0[0].peers().len() == 2 && first.0[0].peers().len() == 1);
     let second = observer("delta");
     eventually("delta is told that alpha has no more room", || {
         second.0[0].stats()["links"]["refused"]["too many peers"].as_u64() > Some(0)
