@@ -1,6 +1,7 @@
 //! Gives a type edited bytes, to see which parts of a value it reads.
 
 use super::cbor::{Item, with_entries};
+use super::described::from_described;
 use super::hash::join;
 use super::trial::{Probe, probe};
 use super::unsteady::{SteadyProbe, steady_probe};
@@ -59,13 +60,11 @@ pub(super) enum Edit {
     TwoNames,
     TwoKeys,
     Rounded,
-    /// The two floats next to the middle between two `f32`.
+    /// The two floats next to the middle between two `f32`; and one of them beside its `f32`.
     Midway,
+    Halfway,
     /// The entry whose key has this hash is left out.
     Removed(u64),
-    /// Another entry stands beside it, or in its place. The hash is that of both keys.
-    Beside(u64),
-    Instead(u64),
     /// The field or variant with this hash.
     Name(u64),
 }
@@ -94,21 +93,38 @@ pub(super) struct Trials<'a> {
     bytes: &'a [u8],
     probe: Probe,
     steady_probe: SteadyProbe,
+    rejection: fn(&[u8]) -> Option<String>,
     /// The last probe of `bytes`.
     unedited: Option<u64>,
     outcomes: BTreeMap<(Path, Edit), Outcome>,
     /// See [`Trials::place_of`].
     results: BTreeSet<Path>,
+    /// See [`Trials::reader_of`].
+    readers: BTreeMap<(Path, u64), Option<String>>,
 }
 
 impl<'a> Trials<'a> {
     pub(super) fn new<T: Serialize + DeserializeOwned>(bytes: &'a [u8]) -> Self {
-        let (outcomes, results) = (BTreeMap::new(), BTreeSet::new());
-        Trials { bytes, probe: probe::<T>, steady_probe: steady_probe::<T>, unedited: None, outcomes, results }
+        let (unedited, outcomes, results, readers) = Default::default();
+        let rejection = |edited: &[u8]| std::panic::catch_unwind(|| from_described::<T>(edited).err()).ok()?;
+        Trials {
+            bytes,
+            probe: probe::<T>,
+            steady_probe: steady_probe::<T>,
+            rejection,
+            unedited,
+            outcomes,
+            results,
+            readers,
+        }
     }
 
     pub(super) fn has_spare(&self) -> bool {
-        self.outcomes.len() < (SPARE_BYTES / self.bytes.len()).clamp(SPARE_TRIALS.0, SPARE_TRIALS.1)
+        self.outcomes.len() < self.spare()
+    }
+
+    fn spare(&self) -> usize {
+        (SPARE_BYTES / self.bytes.len()).clamp(SPARE_TRIALS.0, SPARE_TRIALS.1)
     }
 
     /// Tries `map` with an unknown entry in front of the key `before`.
@@ -117,25 +133,30 @@ impl<'a> Trials<'a> {
         self.run(path, Edit::OneMore, |bytes| with_entries(bytes, map.range().start, at..at, &entry, 1))
     }
 
-    /// Returns whether the field `old` of `map` has no effect, and is not another name of the field `new`.
-    pub(super) fn is_removed(
+    /// Returns the name of the field that reads an entry of `map`, which differs from the `key` if that is an alias. Serde
+    /// names it when the entry comes twice. `None` proves nothing.
+    pub(super) fn reader_of(&mut self, path: Path, map: Item<'_>, [key, value]: [Item<'_>; 2]) -> Option<String> {
+        if self.readers.len() < self.spare() {
+            self.readers.entry((path, key.hash())).or_insert_with(|| {
+                let (at, entry) = (key.range().start, [key.bytes(), value.bytes()].concat());
+                let why = (self.rejection)(&with_entries(self.bytes, map.range().start, at..at, &entry, 1))?;
+                Some(why.strip_prefix("duplicate field `")?.strip_suffix('`')?.into())
+            });
+        }
+        self.readers.get(&(path, key.hash())).cloned()?
+    }
+
+    /// Tries `map` without an entry.
+    pub(super) fn without(
         &mut self,
         path: Path,
         map: Item<'_>,
-        old: (Item<'_>, Item<'_>),
-        new: (Item<'_>, Item<'_>),
-    ) -> Result<bool, String> {
-        let (start, end, both) = (old.0.range().start, old.1.range().end, join(old.0.hash(), new.0.hash()));
-        let entry = [new.0.bytes(), new.1.bytes()].concat();
-        let mut with = |edit, end, entry: &[u8], more| {
-            self.run(path, edit, |bytes| with_entries(bytes, map.range().start, start..end, entry, more))
-        };
-        if !matches!(with(Edit::Removed(old.0.hash()), end, &[], -1)?, Outcome::Same | Outcome::SameWhereSteady) {
-            return Ok(false);
-        }
-        // A struct rejects a field that comes twice, also under two names.
-        Ok(with(Edit::Beside(both), start, &entry, 1)? != Outcome::Rejected
-            || with(Edit::Instead(both), end, &entry, 0)? == Outcome::Rejected)
+        [key, value]: [Item<'_>; 2],
+    ) -> Result<Outcome, String> {
+        let entry = key.range().start..value.range().end;
+        self.run(path, Edit::Removed(key.hash()), |bytes| {
+            with_entries(bytes, map.range().start, entry.clone(), &[], -1)
+        })
     }
 
     /// Returns whether `map` keeps two unknown keys apart. The number of its entries shows that even if no key can be compared.

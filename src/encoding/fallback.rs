@@ -167,14 +167,17 @@ pub(super) fn coarsens(sent: Item<'_>, kept: Item<'_>) -> Option<&'static str> {
 pub(super) fn rounds(trials: &mut Trials<'_>, path: Path, sent: Item<'_>) -> Result<bool, String> {
     let Some(exact) = float(sent).filter(|it| it.is_finite() && f64::from(*it as f32) != *it) else { return Ok(false) };
     let rounded = to_described(&f64::from(exact as f32))?;
-    // A conversion to cents, or a removed field, does not notice the rounding either. But only an `f32` changes exactly
-    // in the middle between two of its values.
+    // A conversion to cents or seconds, or a removed field, may not notice the rounding either. But only an `f32` stays
+    // the same up to the middle between two of its values, and changes there.
     let near = (exact as f32).clamp(f32::MIN, f32::MAX);
-    let middle = f64::from(near).midpoint((if near > 0.0 { near.next_down() } else { near.next_up() }).into());
-    let (below, above) = (to_described(&middle.next_down())?, to_described(&middle.next_up())?);
+    let (low, high) = if near > 0.0 { (near.next_down(), near) } else { (near, near.next_up()) };
+    let middle = f64::from(low).midpoint(high.into());
+    let [low, below, above] = [low.into(), middle.next_down(), middle.next_up()].map(|float| to_described(&float));
+    let (low, below, above) = (low?, below?, above?);
     Ok(trials.replace(path, Edit::Rounded, sent, &rounded)? == Outcome::Same
         && trials.replace(path, Edit::Nonsense, sent, NONSENSE)? == Outcome::Rejected
-        && trials.compare(path, Edit::Midway, sent, [&below, &above])? != Outcome::SameWhereSteady)
+        && trials.compare(path, Edit::Midway, sent, [&below, &above])? != Outcome::SameWhereSteady
+        && trials.compare(path, Edit::Halfway, sent, [&low, &below])? != Outcome::Other)
 }
 
 pub(super) fn float(item: Item<'_>) -> Option<f64> {

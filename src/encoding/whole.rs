@@ -176,16 +176,10 @@ impl Search<'_> {
                 continue;
             }
             if partner.is_none() && key.major() == TEXT && (is_filled || has_variant_keys) {
-                // The new name probably has the most similar value.
-                let others = unclaimed.values().take(TRIALS_MAX).copied();
-                let distance = |other: &Item<'_>| other.bytes().len().abs_diff(value.bytes().len());
-                let alike = others.filter(|(_, other)| other.major() == value.major());
-                let guess = alike.min_by_key(|(_, other)| (other.hash() != value.hash(), distance(other)));
                 // A lone name that the type knows is a variant, and the fields of another variant prove nothing.
-                partner = match guess.filter(|_| !(is_name && is_lone)) {
-                    Some(guess) if self.is_removed(map, (key, value), guess, path)? => None,
-                    guess => guess.map(|(_, other)| other),
-                };
+                if !(is_name && is_lone) {
+                    partner = self.successor(map, (key, value), &unclaimed, path)?;
+                }
                 // A struct ignores one more entry. A collection or an enum reads all values, but may merge keys.
                 if !self.trials.one_more_entry(path, map, key)?.is_noticed() {
                     // A struct writes its tag, but does not read it.
@@ -223,15 +217,34 @@ impl Search<'_> {
         replaced
     }
 
-    /// Returns whether the type has removed the field `old`, so that its field `new` is an unrelated one.
-    fn is_removed(&mut self, map: Item<'_>, old: Entry<'_>, new: Entry<'_>, path: Path) -> Result<bool, String> {
-        let is_removed = old.1.hash() != new.1.hash()
-            && self.names.has(new.0)
-            && !self.names.has_variant_key(new.0)
-            && self.trials.is_removed(path, map, old, new)?;
-        // With `#[serde(from)]`, a fallback into the new field looks the same.
-        self.doubtful.extend(is_removed.then(|| format!("the field `{}`", old.0.shown())));
-        Ok(is_removed)
+    /// Returns what has become of an entry whose key is gone: the value of one of the `new` entries, or nothing.
+    fn successor<'b>(
+        &mut self,
+        map: Item<'_>,
+        (key, value): Entry<'_>,
+        new: &BTreeMap<u64, Entry<'b>>,
+        path: Path,
+    ) -> Result<Option<Item<'b>>, String> {
+        let new = || new.values().take(TRIALS_MAX).copied();
+        let has_fields = new().any(|(other, _)| self.names.has(other) && !self.names.has_variant_key(other));
+        let reader = has_fields.then(|| self.trials.reader_of(path, map, [key, value])).flatten();
+        let is_reader = |name: Item<'_>| reader.is_some() && name.text() == reader.as_deref();
+        if let Some((_, renamed)) = new().find(|(other, _)| is_reader(*other)) {
+            return Ok(Some(renamed));
+        }
+        // Without a proof, the new name probably has the most similar value.
+        let distance = |other: &Item<'_>| other.bytes().len().abs_diff(value.bytes().len());
+        let alike = new().map(|(_, other)| other).filter(|other| other.major() == value.major());
+        let guess = alike.min_by_key(|other| (other.hash() != value.hash(), distance(other)));
+        if is_reader(key)
+            && guess.is_some_and(|guess| guess.hash() != value.hash())
+            && matches!(self.trials.without(path, map, [key, value])?, Outcome::Same | Outcome::SameWhereSteady)
+        {
+            // The field is removed. But with `#[serde(from)]`, a fallback into another field looks the same.
+            self.doubtful.insert(format!("the field `{}`", key.shown()));
+            return Ok(None);
+        }
+        Ok(guess)
     }
 
     /// Returns whether `map` is a collection that reads the `entry` and then drops it, such as an expired one.

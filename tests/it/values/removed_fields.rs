@@ -1,4 +1,4 @@
-//! A field that is removed or converted on purpose is no fallback.
+//! A field that is removed or converted on purpose is no fallback, and a new name hides none.
 
 use super::values;
 use super::versions::{or_default, read_as, refuses};
@@ -52,4 +52,37 @@ fn a_removed_field_is_not_taken_for_a_new_or_renamed_one() {
     assert_eq!(renamed.map(|it| it.title), Ok("shop".into()));
     refuses::<Lenient>(json!({"floor": 300}), "floor");
     refuses::<Account>(json!({"pager": "0316 1234"}), "pager");
+}
+
+#[test]
+fn a_time_can_be_cut_to_seconds() {
+    fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+        Ok(f64::deserialize(from)? as u64)
+    }
+    values! { struct Event { #[serde(deserialize_with = "seconds")] at: u64 } }
+    for at in 1_798_966_200..1_798_966_500 {
+        assert_eq!(read_as(&json!({"at": at as f64 + 0.25})), Ok(Event { at }));
+    }
+}
+
+#[test]
+fn a_renamed_field_is_not_taken_for_a_more_similar_one() {
+    fn code<'de, D: Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
+        u8::deserialize(from).map(|code| if code < 3 { code } else { 0 })
+    }
+    fn currency<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+        Ok(Option::deserialize(from)?.filter(|it: &String| it == "EUR"))
+    }
+    values! {
+        struct First { #[serde(default)] a: u8, #[serde(default, alias = "code", deserialize_with = "code")] b: u8 }
+        struct Second { #[serde(default, alias = "code", deserialize_with = "code")] a: u8, #[serde(default)] b: u8 }
+        struct Price { #[serde(alias = "price")] amount: f32, #[serde(alias = "rate")] tax: f64 }
+        struct Money { #[serde(default, alias = "unit", deserialize_with = "currency")] currency: Option<String> }
+    }
+    refuses::<First>(json!({"code": 7}), "code");
+    refuses::<Second>(json!({"code": 7}), "code");
+    assert_eq!(read_as(&json!({"code": 2})), Ok(First { a: 0, b: 2 }));
+    refuses::<Price>(json!({"price": 1_234_567.89, "rate": 0.19}), "f32");
+    assert_eq!(read_as(&json!({"price": 2.5, "rate": 0.19})), Ok(Price { amount: 2.5, tax: 0.19 }));
+    refuses::<Money>(json!({"unit": "CHF"}), "unit");
 }
