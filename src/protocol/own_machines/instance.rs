@@ -91,7 +91,8 @@ impl MachineType {
             if guarded("snapshot", || copy.digest())?.content != digest.content
                 || hash(copy.as_ref())?.map(ValueHash::get) != own.map(ValueHash::get)
             {
-                let causes = "as `Some(None)`, `Some(())` and some `untagged` variants do";
+                let causes = "as `Some(None)`, `Some(())` and some `untagged` variants do, or a hash map that your own \
+                              code writes as a list or a text: sort it there";
                 return Err(format!("its snapshot gives another state when it is read back, {causes}"));
             }
         }
