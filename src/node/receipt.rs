@@ -5,6 +5,7 @@ use super::send_window::{DeliveryStage, WindowTicket};
 use crate::component::RequestState;
 use crate::error::CallError;
 use crate::id::MessageId;
+use crate::protocol::delivery::Delivery;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -55,7 +56,7 @@ impl Receipt {
         self.wait_for(DeliveryStage::Delivered, timeout)
     }
 
-    /// Blocks until all live nodes have the message, at most for `timeout`.
+    /// Blocks until the message is [stable](DeliveryStage::Stable), at most for `timeout`.
     ///
     /// # Errors
     /// As [`Receipt::wait`].
@@ -73,7 +74,7 @@ impl Receipt {
         }
     }
 
-    /// A future that ends when all live nodes have the message.
+    /// A future that ends when the message is [stable](DeliveryStage::Stable).
     pub fn stable(&self) -> ReceiptFuture {
         let mut stable = self.delivered.clone();
         stable.wanted = DeliveryStage::Stable;
@@ -102,9 +103,11 @@ impl Receipt {
     pub fn explain(&self) -> String {
         let ReceiptFuture { path, ticket, .. } = &self.delivered;
         let mut reasons = path.lacks_delivery(ticket.via);
+        let all_take_part = reasons.is_empty();
         reasons.extend(self.state().map(|state| state.waits_for));
         match path.windows().wait(*ticket, DeliveryStage::Delivered, Duration::ZERO) {
-            Ok(DeliveryStage::Stable) => "all live nodes have the message".into(),
+            Ok(DeliveryStage::Stable) if ticket.via == Delivery::Total.kind() => "a majority has synced it".into(),
+            Ok(DeliveryStage::Stable) if all_take_part => "all live nodes have the message".into(),
             Err(error) if !matches!(error, CallError::TimedOut(_)) => error.to_string(),
             _ if reasons.is_empty() => "the delivery component does not answer: it is busy".into(),
             _ => reasons.join("; "),

@@ -14,7 +14,7 @@ use crate::error::CallError;
 use crate::id::{Incarnation, Kind};
 use crate::protocol::delivery::{Delivery, Guarantee};
 use std::cell::Cell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
@@ -24,7 +24,8 @@ use std::time::{Duration, Instant};
 pub enum DeliveryStage {
     /// The delivery's guarantee is met for the message.
     Delivered,
-    /// All live nodes have the message. With best effort, only those count that this node has met.
+    /// All live nodes have the message. With best effort, only those count that this node has met. In total order, a
+    /// majority has synced it, and the other nodes get it from the log.
     Stable,
 }
 
@@ -47,8 +48,8 @@ const CALLBACK_RESERVE_BYTES: u64 = 12 << 20;
 struct SendWindow {
     requested: u64,
     requested_bytes: u64,
-    /// The part of `requested_bytes` that comes from callbacks with a reserve.
-    callback_bytes: u64,
+    /// The threads that wait for room, by the numbers of their waits.
+    senders: BTreeSet<u64>,
     progress: Option<Progress>,
     failed: VecDeque<FailedRange>,
     /// The last request number of the discarded failed ranges.
@@ -323,22 +324,28 @@ impl SendWindows {
         let has_reserve = IN_CALLBACK.get() && via.guarantee() == Guarantee::BestEffort;
         let window = self.bytes_max.saturating_add(if has_reserve { CALLBACK_RESERVE_BYTES } else { 0 });
         let mut state = self.state();
-        let mut callback_bytes_before = None;
+        let (wait, mut requested_before) = (state.next_wait(), u64::MAX);
         let incarnation = loop {
             match state.phase {
                 WindowPhase::Over => return Err(SendError::Stopping),
                 WindowPhase::Open(incarnation) => {
-                    let (outstanding, callback_bytes) =
-                        state.windows.get(&key).map_or((0, 0), |it| (it.outstanding_bytes(), it.callback_bytes));
-                    // Callbacks can keep the window full for ever, so a thread does not wait for their later messages.
-                    let later = callback_bytes.saturating_sub(*callback_bytes_before.get_or_insert(callback_bytes));
-                    let outstanding = outstanding.saturating_sub(later);
+                    let counts = state.windows.entry(key).or_default();
+                    let later = counts.requested_bytes.saturating_sub(requested_before);
+                    let outstanding = counts.outstanding_bytes().saturating_sub(later);
                     if outstanding == 0 || outstanding + bytes <= window {
+                        counts.senders.remove(&wait);
+                        counts.requested_bytes += bytes;
                         break incarnation;
                     }
                     if patience == WaitPolicy::None || IN_CALLBACK.get() {
                         let in_callback = IN_CALLBACK.get();
                         return Err(SendError::WindowFull { via, outstanding, window, in_callback });
+                    }
+                    // Smaller messages and callbacks can keep the window full for ever. So the thread that has waited
+                    // longest does not count later messages, and may exceed the window by its one batch.
+                    counts.senders.insert(wait);
+                    if counts.senders.first() == Some(&wait) {
+                        requested_before = requested_before.min(counts.requested_bytes);
                     }
                 }
                 WindowPhase::Closed if patience == WaitPolicy::None || IN_CALLBACK.get() => {
@@ -348,9 +355,6 @@ impl SendWindows {
             }
             state = self.moved.wait(state).unwrap_or_else(PoisonError::into_inner);
         };
-        let counts = state.windows.entry(key).or_default();
-        counts.requested_bytes += bytes;
-        counts.callback_bytes += if has_reserve { bytes } else { 0 };
         Ok(WindowReservation { incarnation, key, bytes, count: u64::from(batch.count()) })
     }
 
@@ -442,28 +446,34 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_can_send_although_callbacks_keep_the_window_full() {
-        let windows = SendWindows::new(1 << 20);
-        windows.open(Incarnation::new(NodeId(1), 1));
-        let mut batch = crate::codec::BatchBuilder::default();
-        batch.push(|out| out.resize(out.len() + 1_000_000, 0));
-        let (batch, via, target) = (batch.take().expect("one message"), Delivery::BestEffort, Target::Node(NodeId(1)));
-        let reply = || as_callback(|| windows.reserve(via, target, &batch, WaitPolicy::None).expect("room"));
-        let bytes = [reply(), reply(), reply()][0].bytes;
-        let deadline = Instant::now() + Duration::from_secs(120);
-        std::thread::scope(|scope| {
-            let thread = scope.spawn(|| windows.reserve(via, target, &batch, WaitPolicy::Forever));
-            let mut released_bytes = 0;
-            while !thread.is_finished() && Instant::now() < deadline {
-                reply();
-                released_bytes += bytes;
-                let (via, failed) = (via.kind(), None);
-                windows.progress(Progress { via, target, delivered: 0, stable: 0, released_bytes, failed });
-                std::thread::sleep(Duration::from_millis(1));
-            }
-            windows.end();
-            assert!(thread.join().expect("no panic").is_ok());
-        });
+    fn a_thread_can_send_although_later_messages_keep_the_window_full() {
+        let of_size = |bytes: usize| {
+            let mut batch = crate::codec::BatchBuilder::default();
+            batch.push(|out| out.resize(out.len() + bytes, 0));
+            batch.take().expect("one message")
+        };
+        // Replies of callbacks in their reserve; and small messages of another thread before a large one.
+        for (in_callback, other, own) in [(true, 1_000_000, 8), (false, 100, 5_000_000)] {
+            let (windows, other, own) = (SendWindows::new(1 << 20), of_size(other), of_size(own));
+            windows.open(Incarnation::new(NodeId(1), 1));
+            let (via, target) = (Delivery::BestEffort, Target::Node(NodeId(1)));
+            let try_other = || windows.reserve(via, target, &other, WaitPolicy::None).is_ok();
+            let send_other = || if in_callback { as_callback(try_other) } else { try_other() };
+            assert!((0..3).all(|_| send_other()));
+            let deadline = Instant::now() + Duration::from_secs(120);
+            std::thread::scope(|scope| {
+                let thread = scope.spawn(|| windows.reserve(via, target, &own, WaitPolicy::Forever));
+                let mut released_bytes = 0;
+                while !thread.is_finished() && Instant::now() < deadline {
+                    released_bytes += if send_other() { other.run().len() as u64 } else { 0 };
+                    let (via, failed) = (via.kind(), None);
+                    windows.progress(Progress { via, target, delivered: 0, stable: 0, released_bytes, failed });
+                    std::thread::sleep(Duration::from_millis(1));
+                }
+                windows.end();
+                assert!(thread.join().expect("no panic").is_ok());
+            });
+        }
     }
 
     #[test]

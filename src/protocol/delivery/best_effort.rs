@@ -250,6 +250,24 @@ impl BestEffort {
         }
     }
 
+    /// Lets the broadcasts wait only for the nodes that are `listed`. A removed node need never answer again.
+    pub(super) fn wait_only_for(&mut self, listed: impl Fn(NodeId) -> bool, receipts: &mut DeliveryProgress) {
+        let is_broadcast = |seq: &u64| self.batches.get(seq).is_some_and(|sent| sent.target == Target::All);
+        let mut released = Vec::new();
+        for (_, link) in self.incarnations.iter_mut().filter(|(peer, _)| !listed(peer.node)) {
+            released.extend(link.queue.iter().map(|(_, seq)| *seq).filter(is_broadcast));
+            link.queue.retain(|(_, seq)| !is_broadcast(seq));
+        }
+        released.into_iter().for_each(|seq| self.done(seq, false, receipts));
+    }
+
+    /// Gives up the broadcasts in flight, because this node is removed. They may still arrive.
+    pub(super) fn give_up_broadcasts(&mut self, receipts: &mut DeliveryProgress) {
+        for (_, sent) in self.batches.extract_if(.., |_, sent| sent.target == Target::All) {
+            receipts.lost((sent.channel, sent.target), sent.messages, sent.bytes, true);
+        }
+    }
+
     /// Returns the bytes in flight.
     pub(super) fn bytes(&self) -> u64 {
         self.batches.values().map(|sent| sent.bytes).sum()

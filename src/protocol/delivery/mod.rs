@@ -71,7 +71,7 @@ mod observing;
 mod old_causes;
 mod origin_log;
 mod pressure;
-pub(super) mod progress;
+pub(crate) mod progress;
 mod receive;
 mod repair;
 mod requests;

@@ -17,7 +17,7 @@ struct DeliveryCounts {
 
 /// All counts of one delivery component.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(in crate::protocol) struct DeliveryProgress {
+pub(crate) struct DeliveryProgress {
     counts: BTreeMap<(Kind, Target), DeliveryCounts>,
     /// Counts whose failed range was replaced before the next report. Without them, that range would pass as stable.
     replaced: Vec<((Kind, Target), DeliveryCounts)>,
@@ -26,26 +26,26 @@ pub(in crate::protocol) struct DeliveryProgress {
 
 impl DeliveryProgress {
     /// Counts requested messages; returns the first one's number.
-    pub(in crate::protocol) fn requested(&mut self, channel: Kind, target: Target, messages: u32) -> u64 {
+    pub(crate) fn requested(&mut self, channel: Kind, target: Target, messages: u32) -> u64 {
         let counts = self.counts.entry((channel, target)).or_default();
         let first = counts.requested + 1;
         counts.requested += u64::from(messages);
         first
     }
 
-    pub(in crate::protocol) fn delivered(&mut self, channel: Kind, target: Target, messages: u32) {
+    pub(crate) fn delivered(&mut self, channel: Kind, target: Target, messages: u32) {
         self.mark_changed(channel, target).delivered += u64::from(messages);
     }
 
     /// Counts messages that have reached all live receivers and are released.
-    pub(in crate::protocol) fn stable(&mut self, channel: Kind, target: Target, messages: u32, bytes: u64) {
+    pub(crate) fn stable(&mut self, channel: Kind, target: Target, messages: u32, bytes: u64) {
         let counts = self.mark_changed(channel, target);
         counts.stable += u64::from(messages);
         counts.released_bytes += bytes;
     }
 
     /// Messages `first ..` failed; `delivered` and `stable` stay cumulative.
-    pub(in crate::protocol) fn failed(
+    pub(crate) fn failed(
         &mut self,
         (channel, target): (Kind, Target),
         first: u64,
@@ -65,13 +65,7 @@ impl DeliveryProgress {
     }
 
     /// Gives up the next unstable messages. Their outcome is unknown, even if this node has `delivered` them.
-    pub(in crate::protocol) fn lost(
-        &mut self,
-        (channel, target): (Kind, Target),
-        messages: u32,
-        bytes: u64,
-        delivered: bool,
-    ) {
+    pub(crate) fn lost(&mut self, (channel, target): (Kind, Target), messages: u32, bytes: u64, delivered: bool) {
         let counts = self.mark_changed(channel, target);
         if delivered {
             counts.delivered -= u64::from(messages); // `failed` counts them again
@@ -86,7 +80,7 @@ impl DeliveryProgress {
     }
 
     /// Calls `report` for all counts that have changed.
-    pub(in crate::protocol) fn drain(&mut self, via: Kind, mut report: impl FnMut(Kind, Progress)) {
+    pub(crate) fn drain(&mut self, via: Kind, mut report: impl FnMut(Kind, Progress)) {
         if !std::mem::take(&mut self.dirty) {
             return;
         }

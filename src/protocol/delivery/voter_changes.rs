@@ -234,6 +234,9 @@ impl Broadcast {
         let removed = self.update_voter_table(&list, step || self.voter && seat.is_some(), cx);
         (self.voters.version, self.voters.configured) = (list.version, list.voters().count());
         self.voters.learns = list.learners.contains(&self.me.node);
+        if seat.is_some() {
+            self.best_effort.wait_only_for(|node| list.seat(node).is_some(), &mut self.receipts);
+        }
         self.voters.list = Some(list);
         self.lists.seat = self.lists.seat.or(seat);
         if seat.is_none() {
@@ -337,6 +340,7 @@ impl Broadcast {
             let key = (held.channel, Target::All);
             self.receipts.lost(key, held.count(), held.run_bytes() as u64, *held.delivered_as > 0);
         }
+        self.best_effort.give_up_broadcasts(&mut self.receipts);
         for request in std::mem::take(&mut self.requests) {
             request.fail(FailureReason::NotAVoter, &mut self.receipts);
         }

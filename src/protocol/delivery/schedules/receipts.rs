@@ -93,3 +93,37 @@ fn a_private_message_fails_if_its_receiver_ends_before_it_is_sent() {
         assert_eq!(failed, Some(FailedRange { first: 1, last: before + after, why: FailureReason::Ended }));
     }
 }
+
+/// Three members of a log. Node 2 is cut off, and lacks two broadcasts of node 0.
+fn waiting_for_a_member() -> Cluster {
+    let mut cluster = Cluster::new(Delivery::BestEffort, 3, 0);
+    cluster.config.voters_from_log = true;
+    (0..3).for_each(|node| _ = cluster.start(node));
+    let first = cluster.list(&[0, 1, 2]);
+    (0..3).for_each(|node| cluster.applies(node, &first));
+    cluster.heal();
+    (0..2).for_each(|_| cluster.broadcast(0, 10));
+    drain(&mut cluster, (0, 1), Lane::Data, usize::MAX);
+    assert_eq!(stable(&cluster, 0), 0);
+    cluster
+}
+
+#[test]
+fn the_broadcasts_of_a_removed_sender_are_not_stable() {
+    let mut cluster = waiting_for_a_member();
+    let without_sender = cluster.list(&[1, 2]);
+    cluster.applies(0, &without_sender);
+    let failed = cluster.of(0).progress.and_then(|progress| progress.failed);
+    assert_eq!(failed, Some(FailedRange { first: 1, last: 2, why: FailureReason::Ended }));
+    cluster.broadcast(0, 10);
+    cluster.heal();
+    assert_eq!(cluster.of(0).progress.map(|progress| (progress.delivered, progress.stable)), Some((3, 3)));
+}
+
+#[test]
+fn a_broadcast_does_not_wait_for_a_removed_receiver() {
+    let mut cluster = waiting_for_a_member();
+    let without_receiver = cluster.list(&[0, 1]);
+    cluster.applies(0, &without_receiver);
+    assert_eq!(cluster.of(0).progress.map(|progress| (progress.stable, progress.failed)), Some((2, None)));
+}
