@@ -60,9 +60,10 @@ pub(super) enum Edit {
     TwoNames,
     TwoKeys,
     Rounded,
-    /// The two floats next to the middle between two `f32`; and one of them beside its `f32`.
-    Midway,
-    Halfway,
+    /// The two floats next to the middle between two `f32`; and one of them beside its `f32`. Each exponent has
+    /// its own trials, because a conversion may be exact only for small numbers.
+    Midway(u8),
+    Halfway(u8),
     /// The entry whose key has this hash is left out.
     Removed(u64),
     /// The field or variant with this hash.
@@ -133,12 +134,12 @@ impl<'a> Trials<'a> {
         self.run(path, Edit::OneMore, |bytes| with_entries(bytes, map.range().start, at..at, &entry, 1))
     }
 
-    /// Returns the name of the field that reads an entry of `map`, which differs from the `key` if that is an alias. Serde
-    /// names it when the entry comes twice. `None` proves nothing.
+    /// Adds an entry to `map`, and returns the name of the field that then comes twice. Serde names a field, not its
+    /// alias. `None` proves nothing.
     pub(super) fn reader_of(&mut self, path: Path, map: Item<'_>, [key, value]: [Item<'_>; 2]) -> Option<String> {
         if self.readers.len() < self.spare() {
             self.readers.entry((path, key.hash())).or_insert_with(|| {
-                let (at, entry) = (key.range().start, [key.bytes(), value.bytes()].concat());
+                let (at, entry) = (map.parts().next()?.range().start, [key.bytes(), value.bytes()].concat());
                 let why = (self.rejection)(&with_entries(self.bytes, map.range().start, at..at, &entry, 1))?;
                 Some(why.strip_prefix("duplicate field `")?.strip_suffix('`')?.into())
             });

@@ -174,10 +174,11 @@ pub(super) fn rounds(trials: &mut Trials<'_>, path: Path, sent: Item<'_>) -> Res
     let middle = f64::from(low).midpoint(high.into());
     let [low, below, above] = [low.into(), middle.next_down(), middle.next_up()].map(|float| to_described(&float));
     let (low, below, above) = (low?, below?, above?);
+    let exponent = (near.to_bits() >> (f32::MANTISSA_DIGITS - 1)) as u8;
     Ok(trials.replace(path, Edit::Rounded, sent, &rounded)? == Outcome::Same
         && trials.replace(path, Edit::Nonsense, sent, NONSENSE)? == Outcome::Rejected
-        && trials.compare(path, Edit::Midway, sent, [&below, &above])? != Outcome::SameWhereSteady
-        && trials.compare(path, Edit::Halfway, sent, [&low, &below])? != Outcome::Other)
+        && trials.compare(path, Edit::Midway(exponent), sent, [&below, &above])? != Outcome::SameWhereSteady
+        && trials.compare(path, Edit::Halfway(exponent), sent, [&low, &below])? != Outcome::Other)
 }
 
 pub(super) fn float(item: Item<'_>) -> Option<f64> {

@@ -236,7 +236,13 @@ impl Search<'_> {
         let distance = |other: &Item<'_>| other.bytes().len().abs_diff(value.bytes().len());
         let alike = new().map(|(_, other)| other).filter(|other| other.major() == value.major());
         let guess = alike.min_by_key(|other| (other.hash() != value.hash(), distance(other)));
+        // A field can also be written under its alias.
+        let mut is_alias = |(other, value): &Entry<'_>| self.trials.reader_of(path, map, [*other, *value]) == reader;
+        if let Some((_, renamed)) = is_reader(key).then(|| new().find(&mut is_alias)).flatten() {
+            return Ok(Some(renamed));
+        }
         if is_reader(key)
+            && !self.names.has_skipped(key)
             && guess.is_some_and(|guess| guess.hash() != value.hash())
             && matches!(self.trials.without(path, map, [key, value])?, Outcome::Same | Outcome::SameWhereSteady)
         {

@@ -86,3 +86,35 @@ fn a_renamed_field_is_not_taken_for_a_more_similar_one() {
     assert_eq!(read_as(&json!({"price": 2.5, "rate": 0.19})), Ok(Price { amount: 2.5, tax: 0.19 }));
     refuses::<Money>(json!({"unit": "CHF"}), "unit");
 }
+
+#[test]
+fn a_small_float_hides_no_rounding_of_a_large_one() {
+    fn cents<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
+        Ok((f64::from(f32::deserialize(from)?) * 100.0).round() as i64)
+    }
+    values! { struct Cents(#[serde(deserialize_with = "cents")] i64); }
+    assert_eq!(read_as(&[19.99, 0.5]), Ok([Cents(1999), Cents(50)]));
+    refuses::<Vec<Cents>>(vec![19.99, 1_234_567.89], "f32");
+}
+
+#[test]
+fn a_field_that_is_skipped_or_written_under_its_alias_is_not_removed() {
+    fn known<'de, D: Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
+        u8::deserialize(from).map(|bits| bits & 7)
+    }
+    fn is_zero(bits: &u8) -> bool {
+        *bits == 0
+    }
+    values! {
+        struct Skipped {
+            #[serde(default, deserialize_with = "known", skip_serializing_if = "is_zero")] bits: u8,
+            #[serde(default)] count: u8,
+        }
+        struct Aliased {
+            #[serde(default, deserialize_with = "known", rename(serialize = "flags"), alias = "flags")] bits: u8,
+        }
+    }
+    refuses::<Skipped>(json!({"bits": 8}), "bits");
+    refuses::<Aliased>(json!({"bits": 8}), "bits");
+    assert_eq!(read_as(&json!({"bits": 4})), Ok(Aliased { bits: 4 }));
+}
