@@ -54,7 +54,8 @@ limits! {
     /// Maximum number of bytes that one delivery has broadcast and not yet released. Above this limit, `broadcast`
     /// waits and `try_broadcast` fails.
     ///
-    /// A larger window is faster over long links and costs memory. At least 64 KiB.
+    /// A larger window is faster over long links and costs memory. At least 64 KiB. The thread that has waited longest
+    /// may exceed it by one batch.
     window_bytes: u64 = 4 << 20;
     /// Time after which a running callback is reported as slow.
     slow_callback_after: Duration = Duration::from_secs(1);
