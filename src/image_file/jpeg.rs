@@ -70,6 +70,18 @@ pub(crate) fn walk(file: &[u8], mut visit: impl FnMut(Segment<'_>)) -> Result<Op
     }
 }
 
+/// Writes a colour profile that fits into one segment.
+pub(crate) fn write_profile(profile: &[u8], out: &mut Vec<u8>) {
+    // Part 1 of 1.
+    Segment { marker: 0xe2, body: &[PROFILE_MARK, &[1, 1], profile].concat(), data: &[] }.write(out);
+}
+
+/// Returns the segments in front of the first scan, as far as they are whole.
+pub(super) fn header(file: &[u8]) -> impl Iterator<Item = Segment<'_>> {
+    let mut rest = Reader(file);
+    std::iter::from_fn(move || next_segment(&mut rest).ok()).take_while(|segment| segment.marker != START_OF_SCAN)
+}
+
 /// Looks at what follows the last pixel, which ends at `at`.
 fn missing_end(file: &[u8], at: usize) -> Result<Option<MissingEnd>, FileFault> {
     let mut rest = Reader::at(file, at)?;

@@ -6,22 +6,27 @@
 //! | file | content |
 //! |---|---|
 //! | `reader` | reads within the bounds of a file; the faults of a file |
-//! | `jpeg` `png` `gif` | the parts of a file up to its last pixel |
+//! | `jpeg` `png` `gif` `webp` | the parts of a file up to its last pixel |
 //! | `jpeg_scans` `jpeg_codes` | counts the blocks in the compressed data of a JPEG file |
 //! | `heif` `tiff` | files with several images |
+//! | `exif` `orientation` `profiles` | how the pixels must be turned, and what their colours mean |
 //! | `converted` | makes the metadata of a converter's result fit its pixels |
 
 pub(crate) mod converted;
+mod exif;
 pub(crate) mod gif;
 pub(crate) mod heif;
 pub(crate) mod jpeg;
 mod jpeg_codes;
 mod jpeg_scans;
+pub(crate) mod orientation;
 pub(crate) mod png;
+pub(crate) mod profiles;
 mod reader;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tiff;
+pub(crate) mod webp;
 
 pub(crate) use reader::{FileFault, Reader};
 
@@ -51,7 +56,10 @@ fn may_lack_its_end(file: &[u8]) -> bool {
 /// Returns a note for the user if the picture is not all that the file shows in other programs.
 pub(crate) fn note_on_further_images(file: &[u8]) -> Option<&'static str> {
     let unfinished = "it ends in a long run of zeros, as an unfinished copy does, so look at the picture";
-    further_images(file).or(may_lack_its_end(file).then_some(unfinished))
+    let unturned = "only its XMP data turns it, which browsers ignore, so it was not turned";
+    further_images(file)
+        .or(may_lack_its_end(file).then_some(unfinished))
+        .or_else(|| orientation::is_only_in_xmp(file).then_some(unturned))
 }
 
 fn further_images(file: &[u8]) -> Option<&'static str> {

@@ -51,7 +51,7 @@ pub(crate) fn chunk(name: &[u8; 4], body: &[u8]) -> Vec<u8> {
     [&(body.len() as u32).to_be_bytes(), name, body, &checksum.sum().to_be_bytes()].concat()
 }
 
-fn chunks(mut file: Reader<'_>) -> impl Iterator<Item = Chunk<'_>> {
+pub(super) fn chunks(mut file: Reader<'_>) -> impl Iterator<Item = Chunk<'_>> {
     std::iter::from_fn(move || {
         let length = Reader(file.0).number(4).ok()?;
         let bytes = file.take(length.checked_add(12)?).ok()?;

@@ -1,7 +1,8 @@
 //! The segments of a JPEG file that stay.
 
 use super::{Exif, FileFault};
-use crate::image_file::jpeg::{END_MARK, EXIF_MARK, PROFILE_MARK, START_MARK, Segment, walk};
+use crate::image_file::jpeg::{END_MARK, EXIF_MARK, PROFILE_MARK, START_MARK, Segment, walk, write_profile};
+use crate::image_file::profiles;
 
 /// The length of a JFIF header without the size of its thumbnail.
 const JFIF_BYTES: usize = 12;
@@ -9,8 +10,11 @@ const JFIF_BYTES: usize = 12;
 const ADOBE_BYTES: usize = 12;
 
 pub(super) fn copy(file: &[u8], exif: &mut Exif) -> Result<Vec<u8>, FileFault> {
-    let mut out = START_MARK.to_vec();
+    let (mut out, mut profile) = (START_MARK.to_vec(), profiles::implied_by_exif(file));
     walk(file, |Segment { marker, body, data }| {
+        if let Some(profile) = profile.take_if(|_| marker < 0xe0) {
+            write_profile(&profile, &mut out);
+        }
         let kept = match marker {
             0xe0 if body.starts_with(b"JFIF\0") => body.get(..JFIF_BYTES).map(|header| [header, &[0, 0]].concat()),
             0xe1 if body.starts_with(EXIF_MARK) => exif.reduce(body).map(|block| [EXIF_MARK, &block].concat()),

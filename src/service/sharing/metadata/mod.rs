@@ -15,10 +15,8 @@ mod tests;
 mod tiff;
 mod webp;
 
-use crate::image_file::jpeg::EXIF_MARK;
-use crate::image_file::{FileFault, Reader};
+use crate::image_file::{FileFault, Reader, orientation};
 use image::ImageFormat;
-use image::metadata::Orientation;
 
 /// An image file without metadata.
 #[derive(PartialEq, Eq, Debug)]
@@ -29,9 +27,9 @@ pub struct BareImage {
 }
 
 /// Returns the file without its metadata. A file that has none keeps its bytes, except for a TIFF file. A
-/// missing end mark is added.
+/// missing end mark is added, and so is a colour profile that only the metadata implies.
 pub fn remove(file: &[u8]) -> Result<BareImage, FileFault> {
-    let mut exif = Exif { is_turned: false };
+    let mut exif = Exif { first: None };
     let bytes = match image::guess_format(file) {
         Ok(ImageFormat::Jpeg) => jpeg::copy(file, &mut exif),
         Ok(ImageFormat::Png) => png::copy(file, &mut exif),
@@ -41,7 +39,7 @@ pub fn remove(file: &[u8]) -> Result<BareImage, FileFault> {
         Ok(ImageFormat::Tiff) => tiff::copy(file, &[]),
         _ => Err(FileFault::UnknownFormat),
     }?;
-    Ok(BareImage { bytes, is_turned: exif.is_turned })
+    Ok(BareImage { bytes, is_turned: exif.is_turned() })
 }
 
 /// Returns whether [`remove`] would leave the file as it is.
@@ -66,17 +64,22 @@ pub fn are_alike(one: &[u8], other: &[u8]) -> bool {
 
 /// Reduces the EXIF blocks of one file to their orientation.
 struct Exif {
-    is_turned: bool,
+    /// The first orientation of the file.
+    first: Option<u8>,
 }
 
 impl Exif {
+    fn is_turned(&self) -> bool {
+        self.first.is_some_and(|orientation| orientation != 1)
+    }
+
     /// Returns a block with only the orientation, or `None` if no block is needed.
     fn reduce(&mut self, block: &[u8]) -> Option<Vec<u8>> {
-        let orientation = Orientation::from_exif_chunk(block.strip_prefix(EXIF_MARK).unwrap_or(block))?.to_exif();
-        if orientation == 1 || self.is_turned {
+        let orientation = orientation::of_exif(block).filter(|_| self.first.is_none())?;
+        self.first = Some(orientation);
+        if !self.is_turned() {
             return None;
         }
-        self.is_turned = true;
         // A TIFF header, and one directory with one entry: tag 274, one 16-bit number.
         Some([&b"MM\0*\0\0\0\x08\0\x01\x01\x12\0\x03\0\0\0\x01\0"[..], &[orientation], &[0; 6]].concat())
     }

@@ -1,6 +1,9 @@
 use super::fuzzing::metadata;
 use super::*;
+use crate::image_file::jpeg::{EXIF_MARK, Segment, write_profile};
 use crate::image_file::png::chunk;
+use crate::service::stego::{Cover, ImageLimits, Output};
+use image::metadata::Orientation;
 use image::{DynamicImage, ImageDecoder, ImageReader};
 use std::io::Cursor;
 
@@ -116,6 +119,106 @@ fn secrets_go_and_pixels_profile_and_orientation_stay() {
         assert_eq!(appearance(&bare), (profile, orientation, pixels), "{format:?}, seed {seed}");
         assert!(format == ImageFormat::Tiff || remove(&plain).unwrap().bytes == plain, "{format:?}, seed {seed}");
     }
+}
+
+/// Returns a JPEG, a PNG and a WebP file that are wider than high, with these blocks.
+fn with_blocks(exif: Option<&[u8]>, xmp: &[u8]) -> [Vec<u8>; 3] {
+    let image = DynamicImage::new_rgb8(3, 2);
+    let [mut jpeg, mut webp] = [(); 2].map(|()| Vec::new());
+    image.write_with_encoder(image::codecs::jpeg::JpegEncoder::new(&mut jpeg)).unwrap();
+    image.write_with_encoder(image::codecs::webp::WebPEncoder::new_lossless(&mut webp)).unwrap();
+    let png = Cover::rgb8(3, 2, vec![0; 18]).write(Output::Fast).unwrap();
+    let segment = |body: &[u8]| [&[0xff, 0xe1][..], &(body.len() as u16 + 2).to_be_bytes(), body].concat();
+    let parts = |part: &dyn Fn(&[u8]) -> Vec<u8>| exif.map(part).unwrap_or_default();
+    let marked = parts(&|block| segment(&[EXIF_MARK, block.strip_prefix(EXIF_MARK).unwrap_or(block)].concat()));
+    let flags = webp::chunk(b"VP8X", &[if exif.is_some() { 0x0c } else { 4 }, 0, 0, 0, 2, 0, 0, 1, 0, 0]);
+    let riff = [b"WEBP", &flags[..], &webp[12..], &parts(&|it| webp::chunk(b"EXIF", it)), &webp::chunk(b"XMP ", xmp)];
+    let text = chunk(b"iTXt", &[b"XML:com.adobe.xmp\0\0\0\0\0", xmp].concat());
+    [
+        [&jpeg[..2], &marked, &segment(&[b"http://ns.adobe.com/xap/1.0/\0", xmp].concat()), &jpeg[2..]].concat(),
+        [&png[..33], &parts(&|block| chunk(b"eXIf", block)), &text, &png[33..]].concat(),
+        webp::chunk(b"RIFF", &riff.concat()),
+    ]
+}
+
+#[test]
+fn an_orientation_of_any_size_turns_pictures_and_covers() {
+    let little = |kind: u8| [&b"II*\0\x08\0\0\0\x01\0\x12\x01"[..], &[kind, 0, 1, 0, 0, 0, 6], &[0; 7]].concat();
+    let big = |kind: u8, value: [u8; 4]| {
+        [&b"MM\0*\0\0\0\x08\0\x01\x01\x12\0"[..], &[kind, 0, 0, 0, 1], &value, &[0; 4]].concat()
+    };
+    let others = [big(1, [6, 9, 9, 9]), big(8, [0, 6, 9, 9]), big(4, [0, 0, 0, 6]), [EXIF_MARK, &little(3)].concat()];
+    for block in [1, 3, 4, 6, 8, 9].map(little).into_iter().chain(others) {
+        for file in with_blocks(Some(&block), b"<x/>") {
+            assert_eq!(appearance(&remove(&file).unwrap().bytes).1, 6, "{block:?}");
+            let cover = Cover::read(&file, &ImageLimits::default(), false).unwrap();
+            assert_eq!((cover.width, cover.height), (2, 3), "{block:?}");
+        }
+    }
+    for block in [big(4, [0, 6, 0, 0]), big(3, [0, 9, 0, 0]), little(2), little(4)[..20].to_vec()] {
+        assert!(with_blocks(Some(&block), b"<x/>").iter().all(|file| !remove(file).unwrap().is_turned), "{block:?}");
+    }
+}
+
+#[test]
+fn pictures_and_covers_take_the_first_orientation_wherever_it_stands() {
+    let [jpeg, png, _] = with_blocks(None, b"<x/>");
+    let end = png.len() - 12;
+    for (first, second, expected) in [(1, 6, 1), (6, 1, 6), (6, 0, 6), (0, 6, 6)] {
+        let mut two = jpeg[..2].to_vec();
+        for turn in [first, second] {
+            Segment { marker: 0xe1, body: &[EXIF_MARK, &exif(turn)].concat(), data: &[] }.write(&mut two);
+        }
+        let late = [&png[..end], &chunk(b"eXIf", &exif(first)), &chunk(b"eXIf", &exif(second)), &png[end..]].concat();
+        for file in [[&two, &jpeg[2..]].concat(), late] {
+            let bare = remove(&file).unwrap();
+            assert_eq!(bare.is_turned, expected == 6, "{first}, {second}");
+            for file in [file, bare.bytes] {
+                let cover = Cover::read(&file, &ImageLimits::default(), false).unwrap();
+                assert_eq!(cover.width, if expected == 6 { 2 } else { 3 }, "{first}, {second}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_photo_in_adobe_rgb_gets_the_profile_that_its_exif_block_implies() {
+    let photo = |space: u32, rules: &[u8; 4]| {
+        let entry = |tag: u32, kind: u32, count: u32, value: u32| {
+            [tag | kind << 16, count, value].map(u32::to_le_bytes).concat()
+        };
+        let first = [&b"II*\0\x08\0\0\0\x01\0"[..], &entry(0x8769, 4, 1, 26), &[0; 4]].concat();
+        let camera = [&[2, 0][..], &entry(0xa001, 3, 1, space), &entry(0xa005, 4, 1, 56), &[0; 4]].concat();
+        let last = [&[1, 0][..], &entry(1, 2, 4, u32::from_le_bytes(*rules)), &[0; 4]].concat();
+        let [jpeg, ..] = with_blocks(Some(&[first, camera, last].concat()), b"<x/>");
+        jpeg
+    };
+    let profiles = |file: &[u8]| {
+        metadata(file);
+        [
+            appearance(&remove(file).unwrap().bytes).0,
+            Cover::read(file, &ImageLimits::default(), false).unwrap().colour.icc,
+        ]
+    };
+    let adobe = photo(0xffff, b"R03\0");
+    for profile in profiles(&adobe) {
+        let green = moxcms::ColorProfile::new_from_slice(&profile.unwrap()).unwrap().green_colorant;
+        assert!((green.x - 0.205).abs() < 0.001 && (green.y - 0.626).abs() < 0.001, "{green:?}");
+    }
+    assert_eq!([photo(1, b"R03\0"), photo(0xffff, b"R98\0")].map(|it| profiles(&it)), [[None, None], [None, None]]);
+    let mut edited = adobe[..2].to_vec();
+    write_profile(&[7; 131], &mut edited);
+    assert_eq!(appearance(&remove(&[&edited, &adobe[2..]].concat()).unwrap().bytes).0, Some(vec![7; 131]));
+}
+
+#[test]
+fn an_orientation_that_only_xmp_has_gets_a_note() {
+    let notes = |exif: Option<&[u8]>, turn: u8| {
+        let files = with_blocks(exif, format!("<a tiff:Orientation='{turn}'/>").as_bytes());
+        files.map(|file| crate::image_file::note_on_further_images(&file).is_some_and(|note| note.contains("XMP")))
+    };
+    assert_eq!([notes(None, 6), notes(Some(&exif(0)), 8)], [[true; 3]; 2]);
+    assert_eq!([notes(None, 1), notes(Some(&exif(1)), 6), notes(Some(&exif(6)), 6)], [[false; 3]; 3]);
 }
 
 #[test]

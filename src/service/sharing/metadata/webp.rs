@@ -1,6 +1,7 @@
-//! WebP (RFC 9649): chunks with a name and a length, in one RIFF chunk.
+//! The chunks of a WebP file that stay.
 
 use super::{Exif, FileFault, Reader};
+use crate::image_file::webp::next_chunk;
 
 /// Flags in the first byte of the chunk `VP8X`.
 const HAS_EXIF: u8 = 0x08;
@@ -26,7 +27,7 @@ pub(super) fn copy(mut file: Reader<'_>, exif: &mut Exif) -> Result<Vec<u8>, Fil
         }
     }
     if let Some(at) = flags_at {
-        out[at] &= !(HAS_XMP | if exif.is_turned { 0 } else { HAS_EXIF });
+        out[at] &= !(HAS_XMP | if exif.is_turned() { 0 } else { HAS_EXIF });
     }
     Ok(chunk(b"RIFF", &out))
 }
@@ -53,13 +54,6 @@ fn copy_frame(mut frame: Reader<'_>) -> Result<Vec<u8>, FileFault> {
         }
     }
     Ok(out)
-}
-
-fn next_chunk<'a>(file: &mut Reader<'a>) -> Result<([u8; 4], &'a [u8]), FileFault> {
-    let (name, length) = (file.array()?, u32::from_le_bytes(file.array()?) as usize);
-    let body = file.take(length)?;
-    let _ = file.take(length % 2); // some programs leave out the last padding
-    Ok((name, body))
 }
 
 pub(super) fn chunk(name: &[u8; 4], body: &[u8]) -> Vec<u8> {

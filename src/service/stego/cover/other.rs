@@ -1,6 +1,7 @@
 //! JPEG, WebP, BMP, GIF and TIFF, by the `image` crate.
 
 use super::{ColourChunks, Cover, CoverFormat, ImageLimits};
+use crate::image_file::{orientation, profiles};
 use crate::lsb::Layout;
 use crate::service::stego::Error;
 use image::codecs::gif::GifDecoder;
@@ -73,7 +74,11 @@ pub(super) fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Res
     // Under a limit, the TIFF decoder reads no tag that takes more memory than the pixels.
     let unlimited = || TiffDecoder::new(Cursor::new(bytes)).ok()?.icc_profile().ok()?;
     let icc = decoder.icc_profile().unwrap_or_default().or_else(|| (format == ImageFormat::Tiff).then(unlimited)?);
-    let orientation = decoder.orientation().map_or(1, |orientation| orientation.to_exif());
+    let icc = icc.or_else(|| profiles::implied_by_exif(bytes));
+    let orientation = match format {
+        ImageFormat::Tiff => decoder.orientation().map_or(1, |orientation| orientation.to_exif()),
+        _ => orientation::of_file(bytes).unwrap_or(1),
+    };
     let size = usize::try_from(decoder.total_bytes()).map_err(|_| Error::TooManyBytes)?;
     let mut pixels = vec![0; size];
     // The TIFF decoder panics at a valid file that has its own tiles for each colour.

@@ -1,9 +1,9 @@
 //! PNG, by the `png` crate directly: limits, rows, colour chunks, presets.
 
 use super::{ColourChunks, Cover, ImageLimits, Output};
+use crate::image_file::orientation;
 use crate::lsb::Layout;
 use crate::service::stego::Error;
-use image::metadata::Orientation;
 use png::{BitDepth, ColorType, DecodingError, Transformations};
 use std::borrow::Cow;
 use std::io::Cursor;
@@ -133,7 +133,6 @@ pub(super) fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Res
 pub(super) fn describe(mut rows: PngRows<'_>, pixels: Vec<u8>, bytes: &[u8], limits: &ImageLimits) -> (Cover, u8) {
     let mut notes = std::mem::take(&mut rows.notes);
     let info = rows.reader.info();
-    let exif = info.exif_metadata.as_deref().and_then(Orientation::from_exif_chunk);
     let chromaticities = info.chrm_chunk.map(|chunk| {
         [chunk.white, chunk.red, chunk.green, chunk.blue].map(|(x, y)| [x.into_scaled(), y.into_scaled()])
     });
@@ -153,7 +152,7 @@ pub(super) fn describe(mut rows: PngRows<'_>, pixels: Vec<u8>, bytes: &[u8], lim
     };
     let colour = colour.fitting(rows.layout.colours, &mut notes);
     let cover = Cover { width: rows.width, height: rows.height, layout: rows.layout, pixels, colour, notes };
-    (cover, exif.map_or(1, Orientation::to_exif))
+    (cover, orientation::of_file(bytes).unwrap_or(1))
 }
 
 pub(super) fn write(cover: &Cover, output: Output) -> Result<Vec<u8>, Error> {

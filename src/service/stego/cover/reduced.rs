@@ -2,10 +2,9 @@
 
 use super::png::{self, PngRows};
 use super::{ColourChunks, Cover, CoverFormat, ImageLimits, orient, other, to_rgb8};
-use crate::image_file::{jpeg, with_end_mark};
+use crate::image_file::{jpeg, orientation, profiles, with_end_mark};
 use crate::lsb::Layout;
 use crate::service::stego::Error;
-use image::metadata::Orientation;
 use jpeg_decoder::{CodingProcess, PixelFormat};
 
 /// A JPEG file with more pixels is decoded at a fraction of its size.
@@ -76,8 +75,9 @@ fn scaled_jpeg(bytes: &[u8], limits: &ImageLimits, side_max: u16) -> Result<Opti
     let damaged = |error: jpeg_decoder::Error| Error::BadImage(error.to_string());
     let (width, height) = decoder.scale(side_max, side_max).map_err(damaged)?;
     let (pixels, mut notes) = (decoder.decode().map_err(damaged)?, Vec::new());
-    let colour = ColourChunks { icc: decoder.icc_profile(), ..ColourChunks::default() }.fitting(colours, &mut notes);
-    let orientation = decoder.exif_data().and_then(Orientation::from_exif_chunk).map_or(1, Orientation::to_exif);
+    let icc = decoder.icc_profile().or_else(|| profiles::implied_by_exif(bytes));
+    let colour = ColourChunks { icc, ..ColourChunks::default() }.fitting(colours, &mut notes);
+    let orientation = orientation::of_file(bytes).unwrap_or(1);
     let layout = Layout { colours, alpha: false, sample_bytes: 1 };
     Ok(Some((Cover { width: width.into(), height: height.into(), layout, pixels, colour, notes }, orientation)))
 }
