@@ -94,7 +94,6 @@ fn judge_any(
 ) -> Result<Change, String> {
     let is_lost = is_empty(kept.bytes());
     let codes = sent.integer().zip(kept.integer()).filter(|(sent, _)| is_lost || sent.abs() < CODES_MAX);
-    let is_time = |text: &str| text.bytes().filter(u8::is_ascii_digit).count() >= TIME_DIGITS;
     // A text with a time in it may have expired.
     let is_unparsed = kept.bytes() == [NULL] && sent.text().is_some_and(|text| !is_time(text));
     let is_text = sent.major() == TEXT && !is_name && (is_unparsed || kept.text().is_some_and(|text| !is_time(text)));
@@ -137,6 +136,21 @@ fn judge_any(
         && is_ignored(with(next + 1, 1)?);
     let is_limit = (LIMIT_MIN..old).contains(&new) && with(next + 2, new - 1)? == Outcome::Other;
     Ok(if is_version || is_limit { Change::Doubtful } else { Change::Fallback })
+}
+
+fn is_time(text: &str) -> bool {
+    text.bytes().filter(u8::is_ascii_digit).count() >= TIME_DIGITS
+}
+
+/// Returns the empty value that stands for `sent` in a field that `skip_serializing_if` now leaves out.
+pub(super) fn left_out(sent: Item<'_>) -> Option<Item<'static>> {
+    Item::root(match sent.major() {
+        // True or a float is probably the default itself.
+        SIMPLE => return None,
+        POSITIVE | NEGATIVE => &[POSITIVE],
+        TEXT if !sent.text().is_some_and(is_time) => &[TEXT],
+        _ => &[NULL],
+    })
 }
 
 /// Returns whether the text `sent` is the variant of an enum with `#[serde(other)]`.

@@ -153,7 +153,7 @@ impl Search<'_> {
     fn compare_maps(&mut self, map: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<(), String> {
         let sent: Vec<_> = map.entries().collect();
         let is_lone = sent.len() == 1;
-        let kept = kept.map(|kept| kept.entries().collect::<Vec<_>>());
+        let (kept_map, kept) = (kept, kept.map(|kept| kept.entries().collect::<Vec<_>>()));
         let (first, tag) = self.names.sort_of(&sent);
         let path = path.then(join(first, tag.unwrap_or(0)));
         // The fields of another variant prove nothing.
@@ -161,6 +161,7 @@ impl Search<'_> {
         let kept = kept.filter(|kept| {
             !matches!((self.names.sort_of(kept), tag), ((key, Some(other)), Some(tag)) if key == first && other != tag)
         });
+        let kept_map = kept_map.filter(|_| kept.is_some());
         let is_shorter = kept.as_ref().is_some_and(|kept| kept.len() < sent.len());
         let mut unclaimed: BTreeMap<_, _> = kept.iter().flatten().map(|entry| (entry.0.hash(), *entry)).collect();
         let partners: Vec<_> = sent.iter().map(|(key, _)| unclaimed.remove(&key.hash()).map(|it| it.1)).collect();
@@ -177,8 +178,8 @@ impl Search<'_> {
             }
             if partner.is_none() && key.major() == TEXT && (is_filled || has_variant_keys) {
                 // A lone name that the type knows is a variant, and the fields of another variant prove nothing.
-                if !(is_name && is_lone) {
-                    partner = self.successor(map, (key, value), &unclaimed, path)?;
+                if let Some(kept_map) = kept_map.filter(|_| !(is_name && is_lone)) {
+                    partner = self.successor([map, kept_map], (key, value), &unclaimed, path)?;
                 }
                 // A struct ignores one more entry. A collection or an enum reads all values, but may merge keys.
                 if !self.trials.one_more_entry(path, map, key)?.is_noticed() {
@@ -217,10 +218,11 @@ impl Search<'_> {
         replaced
     }
 
-    /// Returns what has become of an entry whose key is gone: the value of one of the `new` entries, or nothing.
+    /// Returns what has become of an entry whose key is gone: the value of one of the `new` entries of `kept`, an empty
+    /// value, or nothing.
     fn successor<'b>(
         &mut self,
-        map: Item<'_>,
+        [map, kept]: [Item<'_>; 2],
         (key, value): Entry<'_>,
         new: &BTreeMap<u64, Entry<'b>>,
         path: Path,
@@ -238,11 +240,13 @@ impl Search<'_> {
         let guess = alike.min_by_key(|other| (other.hash() != value.hash(), distance(other)));
         // A field can also be written under its alias.
         let mut is_alias = |(other, value): &Entry<'_>| self.trials.reader_of(path, map, [*other, *value]) == reader;
-        if let Some((_, renamed)) = is_reader(key).then(|| new().find(&mut is_alias)).flatten() {
+        if let Some((_, renamed)) = reader.is_some().then(|| new().find(&mut is_alias)).flatten() {
             return Ok(Some(renamed));
         }
-        if is_reader(key)
-            && !self.names.has_skipped(key)
+        if reader.as_deref().or(key.text()).is_some_and(|name| self.names.has_skipped(name, kept)) {
+            return Ok(fallback::left_out(value));
+        }
+        if reader.is_some()
             && guess.is_some_and(|guess| guess.hash() != value.hash())
             && matches!(self.trials.without(path, map, [key, value])?, Outcome::Same | Outcome::SameWhereSteady)
         {

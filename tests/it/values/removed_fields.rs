@@ -118,3 +118,42 @@ fn a_field_that_is_skipped_or_written_under_its_alias_is_not_removed() {
     refuses::<Aliased>(json!({"bits": 8}), "bits");
     assert_eq!(read_as(&json!({"bits": 4})), Ok(Aliased { bits: 4 }));
 }
+
+#[test]
+fn a_removed_field_may_have_an_alias_or_share_its_name_with_a_skipped_one() {
+    values! {
+        struct Line { #[serde(default, skip_serializing_if = "Option::is_none")] note: Option<String> }
+        struct Order { #[serde(default, skip_serializing)] note: String, #[serde(default)] code: String, lines: Vec<Line> }
+        struct Account { #[serde(default, skip_serializing, alias = "fax")] number: String, #[serde(default)] mail: String }
+    }
+    assert_eq!(read_as::<Order>(&json!({"note": "by rail", "lines": [{}]})).map(|it| it.code), Ok(String::new()));
+    assert_eq!(read_as::<Account>(&json!({"fax": "0316 1234"})).map(|it| it.mail), Ok(String::new()));
+}
+
+#[test]
+fn a_fallback_is_refused_although_its_field_is_left_out() {
+    fn known<'de, D: Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
+        u8::deserialize(from).map(|bits| bits & 7)
+    }
+    fn currency<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+        Ok(Option::deserialize(from)?.filter(|it: &String| it == "EUR"))
+    }
+    fn is_usual<T: ToString>(value: &T) -> bool {
+        ["0", "5", "EUR"].contains(&value.to_string().as_str())
+    }
+    values! {
+        struct Lenient {
+            id: u8,
+            #[serde(default, deserialize_with = "known", skip_serializing_if = "is_usual")] bits: u8,
+            #[serde(default, deserialize_with = "currency", skip_serializing_if = "Option::is_none")] unit: Option<String>,
+        }
+        struct Exact {
+            id: u8,
+            #[serde(skip_serializing_if = "is_usual")] bits: u8,
+            #[serde(skip_serializing_if = "is_usual")] unit: String,
+        }
+    }
+    refuses::<Lenient>(json!({"id": 1, "bits": 8}), "bits");
+    refuses::<Lenient>(json!({"id": 1, "unit": "CHF"}), "unit");
+    assert_eq!(read_as(&json!({"id": 1, "bits": 5, "unit": "EUR"})), Ok(Exact { id: 1, bits: 5, unit: "EUR".into() }));
+}
