@@ -201,8 +201,11 @@ impl NumberSurvey {
             (may_be_list, &reading.marked),
             (reading.marked.is_none(), &reading.bare_exponent),
         ];
-        let change = changes.into_iter().filter(|(matters, _)| *matters).find_map(|(_, example)| example.get());
-        Ok((decimal, guessed.or(change.map(|change| format!("{change}; the type text in --types keeps the cells")))))
+        let first = changes.into_iter().filter(|(matters, _)| *matters).find_map(|(_, example)| example.get());
+        // A lost difference or lost digits need their own note, also beside another one.
+        let change = joined([first.filter(|_| guessed.is_none()), reading.merged.get(), reading.shortened.get()]);
+        let change = change.map(|change| format!("{change}; the type text in --types keeps the cells"));
+        Ok((decimal, joined([guessed, change])))
     }
 
     /// Returns the mark and a note, for a column that the user calls numbers.
@@ -214,7 +217,7 @@ impl NumberSurvey {
             Some(cell) if !may_round => {
                 Err(format!("{cell}: keep its digits with the type text, or give the type rounded"))
             }
-            rounded => Ok((decimal, guessed.or(rounded).or(reading.merged.get()))),
+            rounded => Ok((decimal, joined([guessed, rounded, reading.merged.get()]))),
         }
     }
 
@@ -242,4 +245,11 @@ impl NumberSurvey {
         let note = |cell| format!("{cell}, by the decimal mark of other columns; if that is wrong, {MARK_ADVICE}");
         Ok((decimal, self.reading(decimal).marked.get().map(note)))
     }
+}
+
+/// Makes one note of the different `notes`.
+fn joined<const N: usize>(notes: [Option<String>; N]) -> Option<String> {
+    let mut notes = Vec::from_iter(notes.into_iter().flatten());
+    notes.dedup();
+    (!notes.is_empty()).then(|| notes.join("; and "))
 }

@@ -369,6 +369,14 @@ fn a_first_row_with_the_codes_of_the_next_rows_gets_a_note() {
 }
 
 #[test]
+fn one_note_on_numbers_hides_no_other() {
+    let (_, report) = column(&["1.10", "1.1", "4.00638E+12"], "").expect("a table");
+    assert!(report.contains("'1.1'") && report.contains("'4.00638E+12'"), "{report}");
+    let (_, report) = column(&["1.10", "1.1", "0.12345678901234567890123"], "--types a=rounded").expect("a table");
+    assert!(report.contains("'1.1'") && report.contains("'0.1234"), "{report}");
+}
+
+#[test]
 fn no_row_is_lost_for_a_header_that_is_empty_or_a_comment() {
     let both = vec![serde_json::json!({"a": "saw", "b": "Graz"}), serde_json::json!({"a": "nail", "b": "Linz"})];
     for (header, end) in [("#item,town", "\n"), (",", "\n"), ("#item,town", "\r"), (",", "\r\n")] {
