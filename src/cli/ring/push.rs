@@ -48,7 +48,8 @@ pub(super) struct Args {
     files: Vec<PathBuf>,
     /// Name in the ring, for a single file or folder; default: the last segment of its path, none for . and ..
     ///
-    /// A name that ends with / is a folder, in which the files keep their own names
+    /// A name that ends with / is a folder, in which the files keep their own names. With -r, a folder's own name is
+    /// always replaced: `-r 2025 --name old/` stores 2025/a.txt as old/a.txt
     #[arg(long)]
     name: Option<String>,
     /// Use each file's path as its name in the ring, not only the last segment
@@ -83,6 +84,11 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         return Err(CliError::usage(format!("{why}: end the name with / to store them in that folder")));
     }
     if args.folder.recursive {
+        // One folder loses its own name. If several kept theirs, the number of a pattern's matches would decide the names.
+        if args.name.is_some() && args.files.len() > 1 && args.files.iter().any(|path| path.is_dir()) {
+            let why = "--name replaces the name of a folder, so it takes only one (nothing was done)";
+            return Err(CliError::usage(format!("{why}: push each folder with its own --name")));
+        }
         let tops = args.files.iter().map(|path| Ok((path.as_path(), top_name(path, args)?)));
         let tops = tops.collect::<Result<Vec<_>, CliError>>()?;
         return push_folders::run(&args.at.find(terminal)?, &tops, &args.folder, args.at.timeout);
@@ -285,7 +291,7 @@ fn top_name(path: &Path, args: &Args) -> Result<PathBuf, CliError> {
         return Err(CliError::usage("standard input is no folder (nothing was done): leave out -r"));
     }
     let top = match &args.name {
-        Some(folder) if path.is_dir() && args.files.len() == 1 => prefix_of(folder).into(),
+        Some(folder) if path.is_dir() => prefix_of(folder).into(),
         Some(folder) if folder.ends_with('/') => Path::new(&prefix_of(folder)).join(own_name(path, args)),
         Some(file) => file.into(),
         None => own_name(path, args),

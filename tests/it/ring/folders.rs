@@ -118,6 +118,7 @@ fn a_bad_file_fails_alone_and_two_files_never_share_a_name() {
     ["one/x/good", "one/x/line\nbreak", "two/x/good"].iter().for_each(|path| desk.write(path, b"content"));
     assert!(desk.run("push -r one/x two/x", 2).contains("would both be 'x/good'"));
     desk.run("push -r one none", 2);
+    assert!(desk.run("push -r one two --name both/", 2).contains("takes only one"));
     assert_eq!(desk.run("list", 0), "");
     let told = desk.run("push -r one --name /", 1);
     assert!(told.contains("control character") && told.contains("1 of 2 files done, 1 failed"), "{told}");
