@@ -66,6 +66,8 @@ pub(super) enum Edit {
     Halfway(u8),
     /// The entry whose key has this hash is left out.
     Removed(u64),
+    /// An entry with this key is added.
+    Added(u64),
     /// The field or variant with this hash.
     Name(u64),
 }
@@ -145,6 +147,16 @@ impl<'a> Trials<'a> {
             });
         }
         self.readers.get(&(path, key.hash())).cloned()?
+    }
+
+    /// Returns whether spare trials show that one more entry in `map` changes nothing.
+    pub(super) fn takes_beside(&mut self, path: Path, map: Item<'_>, [key, value]: [Item<'_>; 2]) -> bool {
+        let edit = Edit::Added(key.hash());
+        let may_try = self.has_spare() || self.outcomes.contains_key(&(path, edit));
+        let Some(at) = map.parts().next().map(|first| first.range().start).filter(|_| may_try) else { return false };
+        let entry = [key.bytes(), value.bytes()].concat();
+        let outcome = self.run(path, edit, |bytes| with_entries(bytes, map.range().start, at..at, &entry, 1));
+        matches!(outcome, Ok(Outcome::Same | Outcome::SameWhereSteady))
     }
 
     /// Tries `map` without an entry.

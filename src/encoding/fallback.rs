@@ -42,7 +42,9 @@ pub(super) fn judge(
     is_name: bool,
 ) -> Result<Change, String> {
     Ok(match judge_any(trials, path, (sent, kept), is_name)? {
-        Change::Migration if drops_flags(trials, path, sent, kept)? => Change::Fallback,
+        Change::Migration if kept.integer().map_or(Ok(false), |new| drops_flags(trials, path, sent, new))? => {
+            Change::Fallback
+        }
         Change::Migration if !is_name && merges(trials, path, sent, kept)? => Change::Doubtful,
         Change::Migration if kept.bytes() == [NULL] => Change::Doubtful,
         change => change,
@@ -59,29 +61,27 @@ fn merges(trials: &mut Trials<'_>, path: Path, sent: Item<'_>, kept: Item<'_>) -
 
 /// Returns whether the type keeps only the bits of a number that it knows. Rounding and a limit may also clear bits,
 /// but they do not take a large number for zero.
-fn drops_flags(trials: &mut Trials<'_>, path: Path, sent: Item<'_>, kept: Item<'_>) -> Result<bool, String> {
-    let Some((old, new)) = sent.integer().zip(kept.integer()).filter(|(old, new)| old > new && old & new == *new)
-    else {
-        return Ok(false);
-    };
+pub(super) fn drops_flags(trials: &mut Trials<'_>, path: Path, sent: Item<'_>, new: i128) -> Result<bool, String> {
+    let Some(old) = sent.integer().filter(|old| *old > new && old & new == new) else { return Ok(false) };
     let Ok(old) = u64::try_from(old) else { return Ok(false) };
     let encoded = |number: u64| {
         let mut bytes = Vec::new();
         put_head(&mut bytes, POSITIVE, number);
         bytes
     };
-    // In a set, `kept` may come from another element. So the type must show that it ignores a missing bit.
+    let beside_zero = |trials: &mut Trials<'_>, rank: usize, number: u64| {
+        trials.compare(path, Edit::Bits(rank as u8), sent, [&[POSITIVE], &encoded(number)])
+    };
+    // A removed field, and the byte of a nonce, ignore all bits.
+    if beside_zero(trials, 0, LOW_BITS)? != Outcome::Other {
+        return Ok(false);
+    }
+    // In a set, `new` may come from another element. So the type must show that it ignores a missing bit.
     let bit = (old ^ new as u64).ilog2();
     if trials.replace(path, Edit::Without(bit as u8), sent, &encoded(old ^ 1 << bit))?.is_noticed() {
         return Ok(false);
     }
-    let mut beside_zero =
-        |rank: usize, number: u64| trials.compare(path, Edit::Bits(rank as u8), sent, [&[POSITIVE], &encoded(number)]);
-    // The byte of a nonce seems to ignore all bits.
-    if beside_zero(0, LOW_BITS)? != Outcome::Other {
-        return Ok(false);
-    }
-    let mut high = (1..).zip(HIGH_BITS).map(|(rank, number)| beside_zero(rank, number));
+    let mut high = (1..).zip(HIGH_BITS).map(|(rank, number)| beside_zero(trials, rank, number));
     // A number that is too wide for the type has no outcome.
     Ok(high.find(|outcome| *outcome != Ok(Outcome::Unknown)).transpose()? == Some(Outcome::SameWhereSteady))
 }
@@ -94,6 +94,7 @@ fn judge_any(
 ) -> Result<Change, String> {
     let is_lost = is_empty(kept.bytes());
     let codes = sent.integer().zip(kept.integer()).filter(|(sent, _)| is_lost || sent.abs() < CODES_MAX);
+    let is_time = |text: &str| text.bytes().filter(u8::is_ascii_digit).count() >= TIME_DIGITS;
     // A text with a time in it may have expired.
     let is_unparsed = kept.bytes() == [NULL] && sent.text().is_some_and(|text| !is_time(text));
     let is_text = sent.major() == TEXT && !is_name && (is_unparsed || kept.text().is_some_and(|text| !is_time(text)));
@@ -136,21 +137,6 @@ fn judge_any(
         && is_ignored(with(next + 1, 1)?);
     let is_limit = (LIMIT_MIN..old).contains(&new) && with(next + 2, new - 1)? == Outcome::Other;
     Ok(if is_version || is_limit { Change::Doubtful } else { Change::Fallback })
-}
-
-fn is_time(text: &str) -> bool {
-    text.bytes().filter(u8::is_ascii_digit).count() >= TIME_DIGITS
-}
-
-/// Returns the empty value that stands for `sent` in a field that `skip_serializing_if` now leaves out.
-pub(super) fn left_out(sent: Item<'_>) -> Option<Item<'static>> {
-    Item::root(match sent.major() {
-        // True or a float is probably the default itself.
-        SIMPLE => return None,
-        POSITIVE | NEGATIVE => &[POSITIVE],
-        TEXT if !sent.text().is_some_and(is_time) => &[TEXT],
-        _ => &[NULL],
-    })
 }
 
 /// Returns whether the text `sent` is the variant of an enum with `#[serde(other)]`.

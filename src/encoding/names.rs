@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Names {
     /// The names of fields and variants.
     of_type: BTreeSet<u64>,
-    /// The fields that `skip_serializing_if` has left out, each with the sum of the written fields of its struct.
-    skipped: BTreeSet<(u64, u64)>,
+    /// The fields that `skip_serializing_if` has left out.
+    skipped: BTreeSet<u64>,
     /// The keys of collections.
     keys: BTreeSet<u64>,
     /// The variants that are keys of collections.
@@ -49,10 +49,8 @@ impl Names {
         item.text().is_some_and(|text| self.of_type.contains(&of_text(text)))
     }
 
-    /// Returns whether a struct that is written as `kept` has left out the field `name`.
-    pub(super) fn has_skipped(&self, name: &str, kept: Item<'_>) -> bool {
-        let written = kept.entries().filter_map(|(key, _)| key.text().map(of_text)).fold(0, u64::wrapping_add);
-        self.skipped.contains(&(of_text(name), written))
+    pub(super) fn has_skipped(&self, item: Item<'_>) -> bool {
+        item.text().is_some_and(|text| self.skipped.contains(&of_text(text)))
     }
 
     fn has_key(&self, item: Item<'_>) -> bool {
@@ -66,16 +64,8 @@ impl Names {
     }
 }
 
-/// The fields of an open struct.
-#[derive(Default)]
-pub(super) struct Fields {
-    /// The sum of the hashes of their names.
-    written: u64,
-    skipped: Vec<Name>,
-}
-
 impl Walker for Names {
-    type Open = Fields;
+    type Open = ();
 
     fn leaf(&mut self, leaf: Leaf<'_>) {
         match leaf {
@@ -89,27 +79,21 @@ impl Walker for Names {
         }
     }
 
-    fn open(&mut self, group: Group, _: Name) -> Fields {
+    fn open(&mut self, group: Group, _: Name) {
         self.has_sets |= matches!(group, Group::List(_, Order::Arbitrary | Order::Unknown));
         if let Group::Variant(variant) = group {
             self.of_type.insert(of_text(variant.name));
         }
-        Fields::default()
     }
 
-    fn before(&mut self, fields: &mut Fields, part: Part) {
+    fn before(&mut self, _: &mut (), part: Part) {
         self.is_in_key = matches!(part, Part::Key);
         if let Part::Field(name) = part {
             self.of_type.insert(of_text(name));
-            fields.written = fields.written.wrapping_add(of_text(name));
         }
     }
 
-    fn close(&mut self, fields: Fields) {
-        self.skipped.extend(fields.skipped.into_iter().map(|name| (of_text(name), fields.written)));
-    }
-
-    fn skipped(&mut self, fields: &mut Fields, name: Name) {
-        fields.skipped.push(name);
+    fn skipped(&mut self, _: &mut (), name: Name) {
+        self.skipped.insert(of_text(name));
     }
 }

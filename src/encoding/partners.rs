@@ -14,6 +14,18 @@ pub(super) fn partners<'a>(sent: &[Item<'_>], kept: &[Item<'a>], names: &Names) 
     if kept.len() < 2 || !names.has_sets() {
         return (0..sent.len()).map(|at| kept.get(at).or(kept.last()).copied()).collect();
     }
+    let mut pairs = by_traits(sent, kept, names);
+    pairs.add(&[sent.len(), kept.len()].map(|count| vec![Some(0); count]));
+    pairs.partners.into_iter().map(|at| at.map(|at| kept[at]).or(kept.last().copied())).collect()
+}
+
+/// As [`partners`], if the traits alone show where each element of `kept` comes from. Dropped elements have no partner.
+pub(super) fn survivors<'a>(sent: &[Item<'_>], kept: &[Item<'a>], names: &Names) -> Option<Vec<Option<Item<'a>>>> {
+    let Pairs { partners, is_taken } = by_traits(sent, kept, names);
+    is_taken.iter().all(|it| *it).then(|| partners.into_iter().map(|at| at.map(|at| kept[at])).collect())
+}
+
+fn by_traits(sent: &[Item<'_>], kept: &[Item<'_>], names: &Names) -> Pairs {
     let (ours, theirs) = (Traits::of(sent, names), Traits::of(kept, names));
     let shared = |traits: &Vec<u64>| {
         traits.iter().filter(|it| ours.count(**it) > 0 && theirs.count(**it) > 0).copied().reduce(u64::wrapping_add)
@@ -31,8 +43,7 @@ pub(super) fn partners<'a>(sent: &[Item<'_>], kept: &[Item<'a>], names: &Names) 
     }
     pairs.add(&alike);
     pairs.add(&keys(&id));
-    pairs.add(&keys(&|_| Some(0)));
-    pairs.partners.into_iter().map(|at| at.map(|at| kept[at]).or(kept.last().copied())).collect()
+    pairs
 }
 
 /// The traits of a list.

@@ -17,7 +17,7 @@ use super::fallback::{self, Change, float};
 use super::hash::join;
 use super::ignored::{SkippedValues, skipped_values};
 use super::names::Names;
-use super::partners::partners;
+use super::partners::{partners, survivors};
 use serde::{Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -110,8 +110,9 @@ impl Search<'_> {
             }
             (SIMPLE, kept) => {
                 let is_rounded = match float(sent).zip(kept.and_then(float)) {
-                    Some((sent, kept)) => sent != kept && f64::from(sent as f32) == kept,
-                    None => self.is_sealed && fallback::rounds(&mut self.trials, path, sent)?,
+                    Some((old, new)) if old == new => false,
+                    Some((old, new)) if f64::from(old as f32) == new => true,
+                    _ => self.is_sealed && fallback::rounds(&mut self.trials, path, sent)?,
                 };
                 if is_rounded { Err("this program would round an `f64` to an `f32`".into()) } else { Ok(()) }
             }
@@ -121,7 +122,9 @@ impl Search<'_> {
 
     fn compare_lists(&mut self, sent: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<(), String> {
         let variant = kept.into_iter().flat_map(Item::parts).find(|item| self.names.has(*item));
-        if let Some(kept) = kept.filter(|kept| sent.major() == LIST && kept.parts().count() < sent.parts().count()) {
+        let (old, new) = (Vec::from_iter(sent.parts()), Vec::from_iter(kept.into_iter().flat_map(Item::parts)));
+        let mut pruned = None;
+        if let Some(kept) = kept.filter(|_| sent.major() == LIST && new.len() < old.len()) {
             self.shrinks();
             let one_more = self.one_more_element(sent, path)?;
             if self.is_sealed
@@ -136,10 +139,17 @@ impl Search<'_> {
             {
                 return Ok(()); // the type reads the elements, and keeps only some, such as those that have not expired
             }
+            // The same, but the other elements have changed too, for example by a new field.
+            if one_more == Outcome::Rejected
+                && let Some(pairs) = survivors(&old, &new, &self.names)
+                && let Some((dropped, _)) = old.iter().zip(&pairs).find(|(it, to)| to.is_none() && it.major() != TEXT)
+                && self.trials.empties(path, sent, dropped.bytes())?
+            {
+                pruned = Some(pairs);
+            }
         }
-        let (sent, kept) = (Vec::from_iter(sent.parts()), Vec::from_iter(kept.into_iter().flat_map(Item::parts)));
-        let partners = partners(&sent, &kept, &self.names);
-        for (index, (item, partner)) in sent.into_iter().zip(partners).enumerate() {
+        let partners = pruned.unwrap_or_else(|| partners(&old, &new, &self.names));
+        for (index, (item, partner)) in old.into_iter().zip(partners).enumerate() {
             let path = if self.is_sealed && item.major() == TEXT { path.at(index) } else { path };
             let is_astray = item.major() == TEXT && partner.is_some_and(|partner| partner.major() != TEXT);
             self.compare(item, if is_astray { variant } else { partner }, path)?;
@@ -153,7 +163,7 @@ impl Search<'_> {
     fn compare_maps(&mut self, map: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<(), String> {
         let sent: Vec<_> = map.entries().collect();
         let is_lone = sent.len() == 1;
-        let (kept_map, kept) = (kept, kept.map(|kept| kept.entries().collect::<Vec<_>>()));
+        let kept = kept.map(|kept| kept.entries().collect::<Vec<_>>());
         let (first, tag) = self.names.sort_of(&sent);
         let path = path.then(join(first, tag.unwrap_or(0)));
         // The fields of another variant prove nothing.
@@ -161,7 +171,6 @@ impl Search<'_> {
         let kept = kept.filter(|kept| {
             !matches!((self.names.sort_of(kept), tag), ((key, Some(other)), Some(tag)) if key == first && other != tag)
         });
-        let kept_map = kept_map.filter(|_| kept.is_some());
         let is_shorter = kept.as_ref().is_some_and(|kept| kept.len() < sent.len());
         let mut unclaimed: BTreeMap<_, _> = kept.iter().flatten().map(|entry| (entry.0.hash(), *entry)).collect();
         let partners: Vec<_> = sent.iter().map(|(key, _)| unclaimed.remove(&key.hash()).map(|it| it.1)).collect();
@@ -178,8 +187,8 @@ impl Search<'_> {
             }
             if partner.is_none() && key.major() == TEXT && (is_filled || has_variant_keys) {
                 // A lone name that the type knows is a variant, and the fields of another variant prove nothing.
-                if let Some(kept_map) = kept_map.filter(|_| !(is_name && is_lone)) {
-                    partner = self.successor([map, kept_map], (key, value), &unclaimed, path)?;
+                if !(is_name && is_lone) {
+                    partner = self.successor(map, (key, value), &unclaimed, path)?;
                 }
                 // A struct ignores one more entry. A collection or an enum reads all values, but may merge keys.
                 if !self.trials.one_more_entry(path, map, key)?.is_noticed() {
@@ -189,6 +198,9 @@ impl Search<'_> {
                         // Two types can share a path. A field that has found its new name says nothing about the other.
                         let likeness = partner.map_or(0, |it| 1 + u64::from(it.hash() == value.hash()));
                         self.must_read("field", key, path.at(likeness as usize), value, NONSENSE)?;
+                        if self.is_sealed && kept.is_some() && partner.is_none() {
+                            self.check_unwritten((key, value), path.then(key.hash()))?;
+                        }
                     }
                     is_name = true;
                 } else if kept.is_some() && !self.names.is_kept(key.hash()) {
@@ -218,11 +230,20 @@ impl Search<'_> {
         replaced
     }
 
-    /// Returns what has become of an entry whose key is gone: the value of one of the `new` entries of `kept`, an empty
-    /// value, or nothing.
+    /// Looks at a field that the type reads and does not write. It is removed, has its default, or is a fallback.
+    fn check_unwritten(&mut self, (key, value): Entry<'_>, path: Path) -> Result<(), String> {
+        let place = || format!("the field `{}`", key.shown());
+        if fallback::drops_flags(&mut self.trials, path, value, 0)? {
+            return Err(format!("this program would drop bits of {}, which it does not read", place()));
+        }
+        self.doubtful.extend(self.names.has_skipped(key).then(place));
+        Ok(())
+    }
+
+    /// Returns what has become of an entry whose key is gone: the value of one of the `new` entries, or nothing.
     fn successor<'b>(
         &mut self,
-        [map, kept]: [Item<'_>; 2],
+        map: Item<'_>,
         (key, value): Entry<'_>,
         new: &BTreeMap<u64, Entry<'b>>,
         path: Path,
@@ -236,21 +257,20 @@ impl Search<'_> {
         }
         // Without a proof, the new name probably has the most similar value.
         let distance = |other: &Item<'_>| other.bytes().len().abs_diff(value.bytes().len());
-        let alike = new().map(|(_, other)| other).filter(|other| other.major() == value.major());
-        let guess = alike.min_by_key(|other| (other.hash() != value.hash(), distance(other)));
+        let alike = || new().filter(|(_, other)| other.major() == value.major());
+        let guess = alike().map(|it| it.1).min_by_key(|other| (other.hash() != value.hash(), distance(other)));
         // A field can also be written under its alias.
         let mut is_alias = |(other, value): &Entry<'_>| self.trials.reader_of(path, map, [*other, *value]) == reader;
         if let Some((_, renamed)) = reader.is_some().then(|| new().find(&mut is_alias)).flatten() {
             return Ok(Some(renamed));
         }
-        if reader.as_deref().or(key.text()).is_some_and(|name| self.names.has_skipped(name, kept)) {
-            return Ok(fallback::left_out(value));
-        }
-        if reader.is_some()
-            && guess.is_some_and(|guess| guess.hash() != value.hash())
+        // An `untagged` enum hides serde's error. But a field that can stand beside the stored ones is none of them.
+        let mut is_new = |(other, value): Entry<'_>| self.trials.takes_beside(path, map, [other, value]);
+        if guess.is_some_and(|guess| guess.hash() != value.hash())
+            && (reader.is_some() || has_fields && alike().all(&mut is_new))
             && matches!(self.trials.without(path, map, [key, value])?, Outcome::Same | Outcome::SameWhereSteady)
         {
-            // The field is removed. But with `#[serde(from)]`, a fallback into another field looks the same.
+            // The field is removed or skipped. But with `#[serde(from)]`, a fallback into another field looks the same.
             self.doubtful.insert(format!("the field `{}`", key.shown()));
             return Ok(None);
         }

@@ -131,29 +131,56 @@ fn a_removed_field_may_have_an_alias_or_share_its_name_with_a_skipped_one() {
 }
 
 #[test]
-fn a_fallback_is_refused_although_its_field_is_left_out() {
+fn unknown_flags_are_refused_although_their_field_is_left_out_and_a_default_is_not() {
     fn known<'de, D: Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
         u8::deserialize(from).map(|bits| bits & 7)
     }
-    fn currency<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
-        Ok(Option::deserialize(from)?.filter(|it: &String| it == "EUR"))
+    fn limited<'de, D: Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
+        u8::deserialize(from).map(|volume| volume.min(100))
     }
-    fn is_usual<T: ToString>(value: &T) -> bool {
-        ["0", "5", "EUR"].contains(&value.to_string().as_str())
+    fn full() -> u8 {
+        100
+    }
+    fn is<const USUAL: u8>(number: &u8) -> bool {
+        *number == USUAL
     }
     values! {
-        struct Lenient {
-            id: u8,
-            #[serde(default, deserialize_with = "known", skip_serializing_if = "is_usual")] bits: u8,
-            #[serde(default, deserialize_with = "currency", skip_serializing_if = "Option::is_none")] unit: Option<String>,
-        }
-        struct Exact {
-            id: u8,
-            #[serde(skip_serializing_if = "is_usual")] bits: u8,
-            #[serde(skip_serializing_if = "is_usual")] unit: String,
-        }
+        struct Flags { #[serde(default, alias = "old", deserialize_with = "known", skip_serializing_if = "is::<0>")] bits: u8 }
+        struct Volume { #[serde(default = "full", deserialize_with = "limited", skip_serializing_if = "is::<100>")] level: u8 }
     }
-    refuses::<Lenient>(json!({"id": 1, "bits": 8}), "bits");
-    refuses::<Lenient>(json!({"id": 1, "unit": "CHF"}), "unit");
-    assert_eq!(read_as(&json!({"id": 1, "bits": 5, "unit": "EUR"})), Ok(Exact { id: 1, bits: 5, unit: "EUR".into() }));
+    refuses::<Flags>(json!({"bits": 8}), "bits");
+    refuses::<Flags>(json!({"old": 8}), "old");
+    refuses::<Vec<Flags>>(json!([{"bits": 1}, {"bits": 8}]), "bits");
+    assert_eq!(read_as(&json!({"level": 100})), Ok(Volume { level: 100 }));
+}
+
+#[test]
+fn an_untagged_enum_hides_neither_a_removal_nor_a_rounding() {
+    values! {
+        #[serde(untagged)]
+        enum OneOrMany<T> { One(T), Many(Vec<T>) }
+        struct Account { id: u8, #[serde(default, skip_serializing)] fax: String, #[serde(default)] mail: String }
+        struct Price { #[serde(alias = "price")] amount: f32, #[serde(alias = "rate")] tax: f64 }
+    }
+    read_as::<OneOrMany<Account>>(&json!({"id": 1, "fax": "0316 1234"})).expect("the field is removed");
+    refuses::<OneOrMany<Price>>(json!({"price": 1_234_567.89, "rate": 0.19}), "f32");
+}
+
+#[test]
+fn expired_elements_can_go_while_the_others_change() {
+    fn alive<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Login>, D::Error> {
+        Vec::deserialize(from).map(|all: Vec<Login>| all.into_iter().filter(|it| it.until > 1_800_000_000).collect())
+    }
+    values! {
+        struct Login { user: String, until: u64, #[serde(default)] is_admin: bool }
+        struct Logins(#[serde(deserialize_with = "alive")] Vec<Login>);
+    }
+    let (gone, stays) = (json!({"user": "a", "until": 1_700_000_000}), json!({"user": "b", "until": 1_900_000_000}));
+    for stored in [json!([gone, stays]), json!([stays, gone])] {
+        assert_eq!(
+            read_as(&stored),
+            Ok(Logins(vec![Login { user: "b".into(), until: 1_900_000_000, is_admin: false }]))
+        );
+    }
+    refuses::<Logins>(json!([gone, {"user": "b", "until": 1_900_000_000, "role": "audit"}]), "role");
 }
