@@ -56,10 +56,10 @@ fn may_lack_its_end(file: &[u8]) -> bool {
 /// Returns a note for the user if the picture is not all that the file shows in other programs.
 pub(crate) fn note_on_further_images(file: &[u8]) -> Option<&'static str> {
     let unfinished = "it ends in a long run of zeros, as an unfinished copy does, so look at the picture";
-    let unturned = "only its XMP data turns it, which browsers ignore, so it was not turned";
+    let unturned = "it has an orientation in a place where browsers ignore it, so it was not turned";
     further_images(file)
         .or(may_lack_its_end(file).then_some(unfinished))
-        .or_else(|| orientation::is_only_in_xmp(file).then_some(unturned))
+        .or_else(|| orientation::is_ignored(file).then_some(unturned))
 }
 
 fn further_images(file: &[u8]) -> Option<&'static str> {

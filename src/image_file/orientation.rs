@@ -1,6 +1,6 @@
 //! How a file says that its pixels must be turned: a number from 1 (upright) to 8, in an EXIF or XMP block.
 //!
-//! The decoders miss an orientation that has 8 or 32 bits, or stands behind the pixels. Of two blocks, they take the last.
+//! The decoders miss an orientation that has 8 or 32 bits. Of two blocks, they take the last.
 
 use super::exif::Directory;
 use super::reader::Reader;
@@ -10,9 +10,9 @@ use image::ImageFormat;
 const TAG: usize = 274;
 const XMP_NAMES: [&[u8]; 3] = [b"tiff:Orientation=\"", b"tiff:Orientation='", b"<tiff:Orientation>"];
 
-/// Returns the first EXIF orientation in a JPEG, PNG or WebP file.
+/// Returns the first EXIF orientation in a JPEG, PNG or WebP file. In a PNG file, it must stand in front of the pixels.
 pub(crate) fn of_file(file: &[u8]) -> Option<u8> {
-    blocks(file).into_iter().find_map(of_exif)
+    blocks(file, b"IDAT").into_iter().find_map(of_exif)
 }
 
 pub(crate) fn of_exif(block: &[u8]) -> Option<u8> {
@@ -27,19 +27,20 @@ pub(super) fn upright(block: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Returns whether an XMP block turns the picture, and no EXIF block has an orientation.
+/// Returns whether only XMP, or EXIF behind the pixels of a PNG file, turns the picture.
 ///
-/// Such a number is no proof: programs that turn the pixels and remove the EXIF block may leave it behind.
-pub(super) fn is_only_in_xmp(file: &[u8]) -> bool {
-    of_file(file).is_none() && blocks(file).into_iter().flat_map(turns_in_xmp).next().is_some()
+/// Browsers ignore both, and they are no proof: programs that turn the pixels may leave them behind.
+pub(super) fn is_ignored(file: &[u8]) -> bool {
+    let turns = |block: &[u8]| of_exif(block).is_some_and(|it| it != 1) || turns_in_xmp(block).next().is_some();
+    of_file(file).is_none() && blocks(file, b"IEND").into_iter().any(turns)
 }
 
-/// Returns the parts of a file that can hold EXIF or XMP.
-fn blocks(file: &[u8]) -> Vec<&[u8]> {
+/// Returns the parts of a file that can hold EXIF or XMP; of a PNG file, those in front of the chunk `last`.
+fn blocks<'a>(file: &'a [u8], last: &[u8; 4]) -> Vec<&'a [u8]> {
     match image::guess_format(file) {
         Ok(ImageFormat::Jpeg) => jpeg::header(file).filter(|it| it.marker == 0xe1).map(|it| it.body).collect(),
         Ok(ImageFormat::Png) => {
-            let chunks = png::chunks(Reader(&file[png::START_MARK.len()..])).take_while(|it| &it.name != b"IEND");
+            let chunks = png::chunks(Reader(&file[png::START_MARK.len()..])).take_while(|it| &it.name != last);
             chunks.filter(|it| matches!(&it.name, b"eXIf" | b"iTXt")).map(|it| it.body).collect()
         }
         Ok(ImageFormat::WebP) => {

@@ -53,7 +53,11 @@ pub(crate) fn implied_by_exif(file: &[u8]) -> Option<Vec<u8>> {
         && camera.below(INTEROPERABILITY)?.value(RULES)?.bytes.starts_with(b"R03");
     // An RGB profile is invalid for gray.
     let has_colours = header().any(|it| matches!(it.marker, 0xc0..=0xc2) && it.body.get(5) == Some(&3));
-    (is_adobe && has_colours).then(ColorProfile::new_adobe_rgb).and_then(encoded)
+    (is_adobe && has_colours).then(adobe_rgb)?
+}
+
+pub(crate) fn adobe_rgb() -> Option<Vec<u8>> {
+    encoded(ColorProfile::new_adobe_rgb())
 }
 
 fn encoded(mut profile: ColorProfile) -> Option<Vec<u8>> {

@@ -34,8 +34,11 @@ pub(super) fn copy(file: &[u8], exif: &mut Exif) -> Result<Vec<u8>, FileFault> {
 
 pub(super) fn without_resolution(file: &[u8]) -> Result<Vec<u8>, FileFault> {
     let [mut out, mut orientation] = [(); 2].map(|()| Vec::new());
+    let implied = profiles::adobe_rgb();
     walk(file, |segment| match segment.marker {
         0xe0 => {}
+        // This profile comes and goes with the metadata, and older programs have not added it.
+        0xe2 if implied.as_ref().is_some_and(|profile| segment.body.ends_with(profile)) => {}
         0xe1 => segment.write(&mut orientation),
         _ => segment.write(&mut out),
     })?;

@@ -161,23 +161,17 @@ fn an_orientation_of_any_size_turns_pictures_and_covers() {
 }
 
 #[test]
-fn pictures_and_covers_take_the_first_orientation_wherever_it_stands() {
-    let [jpeg, png, _] = with_blocks(None, b"<x/>");
-    let end = png.len() - 12;
+fn pictures_and_covers_take_the_first_of_two_orientations() {
+    let [jpeg, ..] = with_blocks(None, b"<x/>");
     for (first, second, expected) in [(1, 6, 1), (6, 1, 6), (6, 0, 6), (0, 6, 6)] {
-        let mut two = jpeg[..2].to_vec();
+        let mut file = jpeg[..2].to_vec();
         for turn in [first, second] {
-            Segment { marker: 0xe1, body: &[EXIF_MARK, &exif(turn)].concat(), data: &[] }.write(&mut two);
+            Segment { marker: 0xe1, body: &[EXIF_MARK, &exif(turn)].concat(), data: &[] }.write(&mut file);
         }
-        let late = [&png[..end], &chunk(b"eXIf", &exif(first)), &chunk(b"eXIf", &exif(second)), &png[end..]].concat();
-        for file in [[&two, &jpeg[2..]].concat(), late] {
-            let bare = remove(&file).unwrap();
-            assert_eq!(bare.is_turned, expected == 6, "{first}, {second}");
-            for file in [file, bare.bytes] {
-                let cover = Cover::read(&file, &ImageLimits::default(), false).unwrap();
-                assert_eq!(cover.width, if expected == 6 { 2 } else { 3 }, "{first}, {second}");
-            }
-        }
+        file.extend(&jpeg[2..]);
+        assert_eq!(appearance(&remove(&file).unwrap().bytes).1, expected, "{first}, {second}");
+        let cover = Cover::read(&file, &ImageLimits::default(), false).unwrap();
+        assert_eq!(cover.width, if expected == 6 { 2 } else { 3 }, "{first}, {second}");
     }
 }
 
@@ -206,19 +200,27 @@ fn a_photo_in_adobe_rgb_gets_the_profile_that_its_exif_block_implies() {
         assert!((green.x - 0.205).abs() < 0.001 && (green.y - 0.626).abs() < 0.001, "{green:?}");
     }
     assert_eq!([photo(1, b"R03\0"), photo(0xffff, b"R98\0")].map(|it| profiles(&it)), [[None, None], [None, None]]);
+    assert!(are_alike(&remove(&adobe).unwrap().bytes, &remove(&photo(1, b"R98\0")).unwrap().bytes));
     let mut edited = adobe[..2].to_vec();
     write_profile(&[7; 131], &mut edited);
     assert_eq!(appearance(&remove(&[&edited, &adobe[2..]].concat()).unwrap().bytes).0, Some(vec![7; 131]));
 }
 
 #[test]
-fn an_orientation_that_only_xmp_has_gets_a_note() {
+fn an_orientation_that_browsers_ignore_gets_a_note() {
+    let is_noted =
+        |file: Vec<u8>| crate::image_file::note_on_further_images(&file).is_some_and(|it| it.contains("turned"));
     let notes = |exif: Option<&[u8]>, turn: u8| {
-        let files = with_blocks(exif, format!("<a tiff:Orientation='{turn}'/>").as_bytes());
-        files.map(|file| crate::image_file::note_on_further_images(&file).is_some_and(|note| note.contains("XMP")))
+        with_blocks(exif, format!("<a tiff:Orientation='{turn}'/>").as_bytes()).map(is_noted)
     };
     assert_eq!([notes(None, 6), notes(Some(&exif(0)), 8)], [[true; 3]; 2]);
     assert_eq!([notes(None, 1), notes(Some(&exif(1)), 6), notes(Some(&exif(6)), 6)], [[false; 3]; 3]);
+
+    let [_, png, _] = with_blocks(None, b"<x/>");
+    let (start, end) = png.split_at(png.len() - 12);
+    let late = [start, &chunk(b"eXIf", &exif(6)), end].concat();
+    assert_eq!(Cover::read(&late, &ImageLimits::default(), false).unwrap().width, 3);
+    assert!(is_noted(late));
 }
 
 #[test]
