@@ -157,7 +157,7 @@ impl StoreArgs {
     /// Returns false only if `--dir` names a folder without a store or a cluster.
     pub(super) fn has_store(&self) -> bool {
         self.await_cluster();
-        self.check_exists().is_ok()
+        self.check_exists().is_ok() || self.dir.as_ref().is_some_and(|dir| Layout::Node.other_in(dir).is_some())
     }
 
     /// A mistyped directory must not pass for an empty store.

@@ -79,16 +79,20 @@ fn expected(text: &str) -> Result<PushOptions, String> {
 }
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
+    // One folder loses its own name. If several kept theirs, the number of a pattern's matches would decide the names.
+    if args.folder.recursive
+        && args.name.is_some()
+        && args.files.len() > 1
+        && args.files.iter().any(|path| path.is_dir())
+    {
+        let why = "--name replaces the name of a folder, so it takes only one (nothing was done)";
+        return Err(CliError::usage(format!("{why}: push each folder with its own --name")));
+    }
     if args.name.is_some() && named_folder(args).is_none() && args.files.len() > 1 {
         let why = "--name needs a single file, but several were given (nothing was done)";
         return Err(CliError::usage(format!("{why}: end the name with / to store them in that folder")));
     }
     if args.folder.recursive {
-        // One folder loses its own name. If several kept theirs, the number of a pattern's matches would decide the names.
-        if args.name.is_some() && args.files.len() > 1 && args.files.iter().any(|path| path.is_dir()) {
-            let why = "--name replaces the name of a folder, so it takes only one (nothing was done)";
-            return Err(CliError::usage(format!("{why}: push each folder with its own --name")));
-        }
         let tops = args.files.iter().map(|path| Ok((path.as_path(), top_name(path, args)?)));
         let tops = tops.collect::<Result<Vec<_>, CliError>>()?;
         return push_folders::run(&args.at.find(terminal)?, &tops, &args.folder, args.at.timeout);

@@ -35,6 +35,8 @@ fn no_command_begins_a_second_store() {
         assert_eq!(fs::read_dir(site.0.path(&format!("d{layout}"))).unwrap().count(), marks.split(' ').count() + 1);
     }
     check(&site, "docs create c --dir d3", 2, "cloud up");
+    site.write("one.json", "{}");
+    check(&site, "docs import c one.json --create --dry-run --dir d2", 1, "ring up");
 }
 
 #[test]
