@@ -13,10 +13,11 @@ use super::names::Names;
 use std::collections::BTreeSet;
 
 /// Fails if the type does not read a filled field or a variant of `sent`. The error is the cause.
+/// `pruned` has the positions of the parts that their collections drop.
 pub(super) fn check_names(
     (sent, kept): (Item<'_>, Item<'_>),
     is_sealed: bool,
-    names: &Names,
+    (names, pruned): (&Names, &BTreeSet<usize>),
     trials: Trials<'_>,
     skipped_values: fn(&[u8]) -> Result<SkippedValues, String>,
 ) -> Result<(), String> {
@@ -39,7 +40,7 @@ pub(super) fn check_names(
             return Err(unknown_field(key));
         }
     }
-    Census { is_sealed, rarer, skipped, names, trials }.visit(sent, 0)
+    Census { is_sealed, rarer, skipped, names, pruned, is_in_pruned: false, trials }.visit(sent, 0)
 }
 
 fn is_filled(key: Item<'_>, value: Item<'_>) -> bool {
@@ -67,12 +68,16 @@ struct Census<'a> {
     /// These are judged already.
     skipped: SkippedValues,
     names: &'a Names,
+    pruned: &'a BTreeSet<usize>,
+    is_in_pruned: bool,
     trials: Trials<'a>,
 }
 
 impl Census<'_> {
     fn visit(&mut self, item: Item<'_>, site: u64) -> Result<(), String> {
-        match item.major() {
+        let outer = self.is_in_pruned;
+        self.is_in_pruned |= self.pruned.contains(&item.range().start);
+        let result = match item.major() {
             // A recursive type has any number of sites.
             _ if !self.trials.has_spare() => Ok(()),
             LIST | TAG => {
@@ -84,7 +89,9 @@ impl Census<'_> {
             MAP => self.visit_map(item, site),
             TEXT if self.is_sealed && self.rarer.contains(&item.hash()) => self.visit_text(item, site),
             _ => Ok(()),
-        }
+        };
+        self.is_in_pruned = outer;
+        result
     }
 
     /// Fails for a variant that `#[serde(other)]` has taken.
@@ -110,9 +117,11 @@ impl Census<'_> {
             }
             let is_rarer = key.major() == TEXT && self.rarer.contains(&key.hash());
             let path = Path::default().then(site);
-            // A struct ignores one more entry. A collection or an enum does not.
-            let is_field =
-                is_rarer && is_filled(key, value) && !self.trials.one_more_entry(path, map, key)?.is_noticed();
+            // A struct ignores one more entry. A collection or an enum does not. A pruned part ignores any edit.
+            let is_field = is_rarer
+                && !self.is_in_pruned
+                && is_filled(key, value)
+                && !self.trials.one_more_entry(path, map, key)?.is_noticed();
             if is_field && !self.trials.replace(path, Edit::Name(key.hash()), value, NONSENSE)?.is_noticed() {
                 return Err(unknown_field(key));
             }

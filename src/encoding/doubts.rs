@@ -109,6 +109,22 @@ mod tests {
     }
 
     #[test]
+    fn an_unknown_code_is_named_although_its_field_is_skipped_and_has_an_alias() {
+        fn known<'de, D: Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
+            u8::deserialize(from).map(|code| if code < 3 { code } else { 0 })
+        }
+        fn is_zero(code: &u8) -> bool {
+            *code == 0
+        }
+        #[derive(Serialize, Deserialize)]
+        struct Plan {
+            #[serde(default, alias = "value", deserialize_with = "known", skip_serializing_if = "is_zero")]
+            tier: u8,
+        }
+        assert_eq!(reported::<Plan>(3), ["the field `value`"]);
+    }
+
+    #[test]
     fn a_text_that_is_not_parsed_is_refused_unless_it_may_have_expired() {
         reader!(Currency, Option<String>, |it| it.filter(|name| name == "EUR"));
         assert!(decode_whole::<Currency>(&encode_whole(&Stored { value: Some("CHF".to_string()) }).unwrap()).is_err());

@@ -51,9 +51,13 @@ pub(super) enum Edit {
     Bits(u8),
     /// The number without this bit.
     Without(u8),
-    /// These two decide only about a warning.
+    /// Zero in place of the number with this hash.
+    Zero(u64),
+    /// These decide only about a warning.
     Discarded,
     Kept,
+    FarCode,
+    TwoCodes,
     OneMore,
     NoList,
     Emptied,

@@ -14,6 +14,8 @@ const ODD_TEXTS: [&[u8]; 2] = [b"\x41?", b"\xc6\x61?"];
 const CODES_MAX: i128 = 1 << 16;
 /// For each width of a number, a large value that is nobody's code.
 const FAR_NUMBERS: [u64; 5] = [(1 << 63) - 25, (1 << 31) - 19, 32_749, 251, 113];
+/// The last of these, encoded.
+const FAR_CODE: &[u8] = &[POSITIVE | 24, FAR_NUMBERS[4] as u8];
 /// For each width of a number, a bit that few types use as a flag.
 const HIGH_BITS: [u64; 4] = [1 << 62, 1 << 30, 1 << 14, 1 << 7];
 const LOW_BITS: u64 = 127;
@@ -61,7 +63,7 @@ fn merges(trials: &mut Trials<'_>, path: Path, sent: Item<'_>, kept: Item<'_>) -
 
 /// Returns whether the type keeps only the bits of a number that it knows. Rounding and a limit may also clear bits,
 /// but they do not take a large number for zero.
-pub(super) fn drops_flags(trials: &mut Trials<'_>, path: Path, sent: Item<'_>, new: i128) -> Result<bool, String> {
+fn drops_flags(trials: &mut Trials<'_>, path: Path, sent: Item<'_>, new: i128) -> Result<bool, String> {
     let Some(old) = sent.integer().filter(|old| *old > new && old & new == new) else { return Ok(false) };
     let Ok(old) = u64::try_from(old) else { return Ok(false) };
     let encoded = |number: u64| {
@@ -137,6 +139,24 @@ fn judge_any(
         && is_ignored(with(next + 1, 1)?);
     let is_limit = (LIMIT_MIN..old).contains(&new) && with(next + 2, new - 1)? == Outcome::Other;
     Ok(if is_version || is_limit { Change::Doubtful } else { Change::Fallback })
+}
+
+/// Finds out whether a field that the type reads, and does not write, holds a number that the type does not know.
+pub(super) fn judge_unwritten(trials: &mut Trials<'_>, path: Path, sent: Item<'_>) -> Result<Change, String> {
+    if drops_flags(trials, path, sent, 0)? {
+        // A migration may have moved some bits to another field.
+        let edit = Edit::Zero(if trials.has_spare() { sent.hash() } else { 0 });
+        return Ok(if trials.replace(path, edit, sent, &[POSITIVE])?.is_noticed() {
+            Change::Doubtful
+        } else {
+            Change::Fallback
+        });
+    }
+    let may_be_code = sent.integer().is_some()
+        && trials.has_spare()
+        && trials.replace(path, Edit::FarCode, sent, FAR_CODE)? == Outcome::Same
+        && trials.compare(path, Edit::TwoCodes, sent, [&[POSITIVE], &[POSITIVE | 1]])? == Outcome::Other;
+    Ok(if may_be_code { Change::Doubtful } else { Change::Migration })
 }
 
 /// Returns whether the text `sent` is the variant of an enum with `#[serde(other)]`.

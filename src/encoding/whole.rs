@@ -64,12 +64,13 @@ fn find_loss<'a>(
     }
     let mut names = walk_any(value, Names::default())?;
     names.count_losses(sent, kept);
-    let mut search = Search { is_sealed, names, trials: trials(), doubtful: BTreeSet::new(), field: None };
+    let mut search =
+        Search { is_sealed, names, trials: trials(), doubtful: BTreeSet::new(), pruned: BTreeSet::new(), field: None };
     search.compare(sent, Some(kept), Path::default())?;
     if search.replaces(sent, Some(kept), Path::default(), || "the value".into())? {
         return Err("this program would replace the value, which it does not read".into());
     }
-    check_names((sent, kept), is_sealed, &search.names, trials(), skipped_values)?;
+    check_names((sent, kept), is_sealed, (&search.names, &search.pruned), trials(), skipped_values)?;
     Ok(search.doubtful)
 }
 
@@ -82,6 +83,8 @@ struct Search<'a> {
     trials: Trials<'a>,
     /// The places with a [`Change::Doubtful`].
     doubtful: BTreeSet<String>,
+    /// The positions of the parts that a collection reads and then drops, such as expired ones.
+    pruned: BTreeSet<usize>,
     /// The name of the field around the present part.
     field: Option<String>,
 }
@@ -123,7 +126,7 @@ impl Search<'_> {
     fn compare_lists(&mut self, sent: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<(), String> {
         let variant = kept.into_iter().flat_map(Item::parts).find(|item| self.names.has(*item));
         let (old, new) = (Vec::from_iter(sent.parts()), Vec::from_iter(kept.into_iter().flat_map(Item::parts)));
-        let mut pruned = None;
+        let mut pairs = None;
         if let Some(kept) = kept.filter(|_| sent.major() == LIST && new.len() < old.len()) {
             self.shrinks();
             let one_more = self.one_more_element(sent, path)?;
@@ -133,23 +136,30 @@ impl Search<'_> {
             {
                 return Err("this program would leave out an element of a list that it does not read".into());
             }
-            if let Some(dropped) = only_dropped(sent, kept).filter(|it| it.major() != TEXT || variant.is_none())
+            if let Some(dropped) = only_dropped(sent, kept).filter(|it| it[0].major() != TEXT || variant.is_none())
                 && one_more == Outcome::Rejected
-                && self.trials.empties(path, sent, dropped.bytes())?
+                && self.trials.empties(path, sent, dropped[0].bytes())?
             {
-                return Ok(()); // the type reads the elements, and keeps only some, such as those that have not expired
+                // The type reads the elements, and keeps only some.
+                self.pruned.extend(dropped.iter().map(|it| it.range().start));
+                return Ok(());
             }
             // The same, but the other elements have changed too, for example by a new field.
             if one_more == Outcome::Rejected
-                && let Some(pairs) = survivors(&old, &new, &self.names)
-                && let Some((dropped, _)) = old.iter().zip(&pairs).find(|(it, to)| to.is_none() && it.major() != TEXT)
-                && self.trials.empties(path, sent, dropped.bytes())?
+                && let Some(found) = survivors(&old, &new, &self.names)
+                && let dropped = Vec::from_iter(old.iter().zip(&found).filter(|it| it.1.is_none()).map(|it| it.0))
+                && dropped.iter().all(|it| it.major() != TEXT)
+                && self.trials.empties(path, sent, dropped[0].bytes())?
             {
-                pruned = Some(pairs);
+                self.pruned.extend(dropped.iter().map(|it| it.range().start));
+                pairs = Some(found);
             }
         }
-        let partners = pruned.unwrap_or_else(|| partners(&old, &new, &self.names));
+        let partners = pairs.unwrap_or_else(|| partners(&old, &new, &self.names));
         for (index, (item, partner)) in old.into_iter().zip(partners).enumerate() {
+            if self.pruned.contains(&item.range().start) {
+                continue;
+            }
             let path = if self.is_sealed && item.major() == TEXT { path.at(index) } else { path };
             let is_astray = item.major() == TEXT && partner.is_some_and(|partner| partner.major() != TEXT);
             self.compare(item, if is_astray { variant } else { partner }, path)?;
@@ -183,6 +193,7 @@ impl Search<'_> {
             let is_filled = key.is_marked() || !is_empty(value.bytes());
             if partner.is_none() && may_prune && is_filled && self.prunes(map, (key, value), path)? {
                 self.shrinks();
+                self.pruned.insert(value.range().start);
                 continue;
             }
             if partner.is_none() && key.major() == TEXT && (is_filled || has_variant_keys) {
@@ -233,10 +244,11 @@ impl Search<'_> {
     /// Looks at a field that the type reads and does not write. It is removed, has its default, or is a fallback.
     fn check_unwritten(&mut self, (key, value): Entry<'_>, path: Path) -> Result<(), String> {
         let place = || format!("the field `{}`", key.shown());
-        if fallback::drops_flags(&mut self.trials, path, value, 0)? {
+        let change = fallback::judge_unwritten(&mut self.trials, path, value)?;
+        if change == Change::Fallback {
             return Err(format!("this program would drop bits of {}, which it does not read", place()));
         }
-        self.doubtful.extend(self.names.has_skipped(key).then(place));
+        self.doubtful.extend((change == Change::Doubtful || self.names.has_skipped(key)).then(place));
         Ok(())
     }
 
@@ -359,16 +371,16 @@ impl Search<'_> {
     }
 }
 
-/// Returns the first element that the list `kept` lacks, if it has nothing but elements of `sent`.
-fn only_dropped<'a>(sent: Item<'a>, kept: Item<'_>) -> Option<Item<'a>> {
+/// Returns the elements that the shorter list `kept` lacks, if it has nothing but elements of `sent`.
+fn only_dropped<'a>(sent: Item<'a>, kept: Item<'_>) -> Option<Vec<Item<'a>>> {
     let mut unclaimed = BTreeMap::<u64, usize>::new();
     kept.parts().for_each(|item| *unclaimed.entry(item.hash()).or_default() += 1);
-    let mut dropped = None;
+    let mut dropped = Vec::new();
     for item in sent.parts() {
         match unclaimed.get_mut(&item.hash()).filter(|count| **count > 0) {
             Some(count) => *count -= 1,
-            None => dropped = dropped.or(Some(item)),
+            None => dropped.push(item),
         }
     }
-    dropped.filter(|_| unclaimed.values().all(|count| *count == 0))
+    unclaimed.values().all(|count| *count == 0).then_some(dropped)
 }

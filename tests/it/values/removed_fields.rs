@@ -167,20 +167,22 @@ fn an_untagged_enum_hides_neither_a_removal_nor_a_rounding() {
 }
 
 #[test]
-fn expired_elements_can_go_while_the_others_change() {
+fn expired_elements_can_go_whatever_they_hold_and_while_the_others_change() {
     fn alive<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Login>, D::Error> {
         Vec::deserialize(from).map(|all: Vec<Login>| all.into_iter().filter(|it| it.until > 1_800_000_000).collect())
     }
     values! {
-        struct Login { user: String, until: u64, #[serde(default)] is_admin: bool }
+        struct Login { user: String, until: u64, data: serde_json::Value, #[serde(default)] is_admin: bool }
         struct Logins(#[serde(deserialize_with = "alive")] Vec<Login>);
     }
-    let (gone, stays) = (json!({"user": "a", "until": 1_700_000_000}), json!({"user": "b", "until": 1_900_000_000}));
-    for stored in [json!([gone, stays]), json!([stays, gone])] {
-        assert_eq!(
-            read_as(&stored),
-            Ok(Logins(vec![Login { user: "b".into(), until: 1_900_000_000, is_admin: false }]))
-        );
+    let gone = json!({"user": "a", "until": 1_700_000_000, "data": {"cart": 1}});
+    let stays = json!({"user": "b", "until": 1_900_000_000, "data": {"cart": 2}});
+    let rest = Login { user: "b".into(), until: 1_900_000_000, data: json!({"cart": 2}), is_admin: false };
+    for stored in [json!([gone, stays]), json!([stays, gone]), json!([gone, rest])] {
+        assert_eq!(read_as(&stored), Ok(Logins(vec![rest.clone()])));
     }
-    refuses::<Logins>(json!([gone, {"user": "b", "until": 1_900_000_000, "role": "audit"}]), "role");
+    assert_eq!(read_as(&json!([gone])), Ok(Logins(Vec::new())));
+    for until in [1_700_000_000, 1_900_000_000] {
+        refuses::<Logins>(json!([gone, {"user": "b", "until": until, "data": 1, "role": "audit"}]), "role");
+    }
 }
