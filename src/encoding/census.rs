@@ -4,13 +4,16 @@
 //! [skipped](super::ignored) its value. For the parts that serde buffers, each *site* with that name gets a trial.
 //! A site is the whole way to a field in the type, as far as the bytes show it.
 
-use super::cbor::{Item, LIST, MAP, TAG, TEXT, is_empty};
+use super::cbor::{Item, LIST, MAP, TAG, TEXT, is_empty, with_entries};
 use super::edits::{Edit, NO_NAME, NONSENSE, Path, TUPLE_MAX, Trials};
 use super::fallback::is_open_enum;
 use super::hash::join;
 use super::ignored::SkippedValues;
 use super::names::Names;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// So many sites of pruned parts are looked at. Each costs a decoding.
+const PRUNED_SITES_MAX: usize = 32;
 
 /// Fails if the type does not read a filled field or a variant of `sent`. The error is the cause.
 /// `pruned` has the positions of the parts that their collections drop.
@@ -40,7 +43,14 @@ pub(super) fn check_names(
             return Err(unknown_field(key));
         }
     }
-    Census { is_sealed, rarer, skipped, names, pruned, is_in_pruned: false, trials }.visit(sent, 0)
+    let is_watched = |map: Item<'_>| {
+        let (at, entry) =
+            (map.parts().next().map_or(map.range().end, |it| it.range().start), [NO_NAME, NONSENSE].concat());
+        let longer = with_entries(sent.bytes(), map.range().start, at..at, &entry, 1);
+        std::panic::catch_unwind(|| skipped_values(&longer)).is_ok_and(|it| it.is_ok_and(|it| it.len() > skipped.len()))
+    };
+    let pruned = Pruned { starts: pruned, is_inside: false, is_watched: &is_watched, sites: BTreeMap::new() };
+    Census { is_sealed, rarer, skipped: &skipped, names, pruned, trials }.visit(sent, 0)
 }
 
 fn is_filled(key: Item<'_>, value: Item<'_>) -> bool {
@@ -62,21 +72,43 @@ fn rarer_texts(sent: Item<'_>, kept: Item<'_>) -> BTreeSet<u64> {
     sent.chunk_by(u64::eq).filter(has_fewer).map(|equal| equal[0]).collect()
 }
 
+/// The parts that their collections drop. They ignore any edit, so a trial takes a field that reads anything for unread.
+struct Pruned<'a> {
+    starts: &'a BTreeSet<usize>,
+    /// Whether the present item is such a part, or inside one.
+    is_inside: bool,
+    /// Whether the decoder would show an unknown field of this map.
+    is_watched: &'a dyn Fn(Item<'_>) -> bool,
+    sites: BTreeMap<u64, bool>,
+}
+
+impl Pruned<'_> {
+    /// Returns whether the fields of `map` get no trials. An unknown field of the part itself may be what keeps it alive.
+    fn exempts(&mut self, map: Item<'_>, site: u64) -> bool {
+        if !self.starts.contains(&map.range().start) {
+            return self.is_inside;
+        }
+        if self.sites.len() < PRUNED_SITES_MAX {
+            self.sites.entry(site).or_insert_with(|| (self.is_watched)(map));
+        }
+        self.sites.get(&site) == Some(&true)
+    }
+}
+
 struct Census<'a> {
     is_sealed: bool,
     rarer: BTreeSet<u64>,
     /// These are judged already.
-    skipped: SkippedValues,
+    skipped: &'a SkippedValues,
     names: &'a Names,
-    pruned: &'a BTreeSet<usize>,
-    is_in_pruned: bool,
+    pruned: Pruned<'a>,
     trials: Trials<'a>,
 }
 
 impl Census<'_> {
     fn visit(&mut self, item: Item<'_>, site: u64) -> Result<(), String> {
-        let outer = self.is_in_pruned;
-        self.is_in_pruned |= self.pruned.contains(&item.range().start);
+        let outer = self.pruned.is_inside;
+        self.pruned.is_inside |= self.pruned.starts.contains(&item.range().start);
         let result = match item.major() {
             // A recursive type has any number of sites.
             _ if !self.trials.has_spare() => Ok(()),
@@ -90,7 +122,7 @@ impl Census<'_> {
             TEXT if self.is_sealed && self.rarer.contains(&item.hash()) => self.visit_text(item, site),
             _ => Ok(()),
         };
-        self.is_in_pruned = outer;
+        self.pruned.is_inside = outer;
         result
     }
 
@@ -110,16 +142,16 @@ impl Census<'_> {
         // The known fields tell untagged variants apart.
         let known = entries.iter().filter(|(key, _)| self.names.has(*key)).map(|(key, _)| key.hash());
         let site = join(known.fold(site, join), self.names.sort_of(&entries).1.unwrap_or(0));
-        let is_lone = entries.len() == 1;
+        let (is_lone, is_exempt) = (entries.len() == 1, self.pruned.exempts(map, site));
         for (key, value) in entries {
             if self.skipped.contains_key(&value.range().start) {
                 continue;
             }
             let is_rarer = key.major() == TEXT && self.rarer.contains(&key.hash());
             let path = Path::default().then(site);
-            // A struct ignores one more entry. A collection or an enum does not. A pruned part ignores any edit.
+            // A struct ignores one more entry. A collection or an enum does not.
             let is_field = is_rarer
-                && !self.is_in_pruned
+                && !is_exempt
                 && is_filled(key, value)
                 && !self.trials.one_more_entry(path, map, key)?.is_noticed();
             if is_field && !self.trials.replace(path, Edit::Name(key.hash()), value, NONSENSE)?.is_noticed() {

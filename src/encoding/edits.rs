@@ -1,7 +1,7 @@
 //! Gives a type edited bytes, to see which parts of a value it reads.
 
 use super::cbor::{Item, with_entries};
-use super::described::from_described;
+use super::described::{from_described, to_described};
 use super::hash::join;
 use super::trial::{Probe, probe};
 use super::unsteady::{SteadyProbe, steady_probe};
@@ -51,13 +51,13 @@ pub(super) enum Edit {
     Bits(u8),
     /// The number without this bit.
     Without(u8),
-    /// Zero in place of the number with this hash.
-    Zero(u64),
+    /// No flags, and all low ones, to see whether the field is written then.
+    Rewritten,
     /// These decide only about a warning.
     Discarded,
     Kept,
     FarCode,
-    TwoCodes,
+    SomeCode,
     OneMore,
     NoList,
     Emptied,
@@ -101,6 +101,7 @@ pub(super) struct Trials<'a> {
     probe: Probe,
     steady_probe: SteadyProbe,
     rejection: fn(&[u8]) -> Option<String>,
+    rewrite: fn(&[u8]) -> Option<Vec<u8>>,
     /// The last probe of `bytes`.
     unedited: Option<u64>,
     outcomes: BTreeMap<(Path, Edit), Outcome>,
@@ -114,11 +115,14 @@ impl<'a> Trials<'a> {
     pub(super) fn new<T: Serialize + DeserializeOwned>(bytes: &'a [u8]) -> Self {
         let (unedited, outcomes, results, readers) = Default::default();
         let rejection = |edited: &[u8]| std::panic::catch_unwind(|| from_described::<T>(edited).err()).ok()?;
+        let rewrite =
+            |edited: &[u8]| std::panic::catch_unwind(|| to_described(&from_described::<T>(edited).ok()?).ok()).ok()?;
         Trials {
             bytes,
             probe: probe::<T>,
             steady_probe: steady_probe::<T>,
             rejection,
+            rewrite,
             unedited,
             outcomes,
             results,
@@ -203,6 +207,29 @@ impl<'a> Trials<'a> {
     /// Tries `new` in place of `old`.
     pub(super) fn replace(&mut self, path: Path, edit: Edit, old: Item<'_>, new: &[u8]) -> Result<Outcome, String> {
         self.run(path, edit, |bytes| replaced(bytes, old, new))
+    }
+
+    /// Returns whether the type writes the field `key` if it has no flags, or all low ones.
+    pub(super) fn writes_again(&mut self, path: Path, map: Item<'_>, [key, value]: [Item<'_>; 2]) -> bool {
+        let outcome = self.once(path, Edit::Rewritten, |trials| {
+            let reader = trials.reader_of(path, map, [key, value]);
+            let is_name = |it: &Item<'_>| it.text() == key.text() || it.text() == reader.as_deref();
+            let count = |bytes: &[u8]| Some(Item::root(&(trials.rewrite)(bytes)?)?.texts().filter(is_name).count());
+            let before = count(trials.bytes);
+            let is_more =
+                [&b"\x18\x7f"[..], b"\0"].iter().any(|new| count(&replaced(trials.bytes, value, new)) > before);
+            if is_more { Outcome::Other } else { Outcome::Same }
+        });
+        outcome != Ok(Outcome::Same)
+    }
+
+    /// Returns whether one of `new` in place of `old` gives another value.
+    pub(super) fn notices_any(&mut self, path: Path, edit: Edit, old: Item<'_>, new: &[&[u8]]) -> Result<bool, String> {
+        let outcome = self.once(path, edit, |trials| {
+            let is_other = new.iter().any(|new| trials.judge(&replaced(trials.bytes, old, new)) == Outcome::Other);
+            if is_other { Outcome::Other } else { Outcome::Same }
+        });
+        Ok(outcome? == Outcome::Other)
     }
 
     fn run(&mut self, path: Path, edit: Edit, of: impl Fn(&[u8]) -> Vec<u8>) -> Result<Outcome, String> {

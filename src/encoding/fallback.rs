@@ -16,6 +16,9 @@ const CODES_MAX: i128 = 1 << 16;
 const FAR_NUMBERS: [u64; 5] = [(1 << 63) - 25, (1 << 31) - 19, 32_749, 251, 113];
 /// The last of these, encoded.
 const FAR_CODE: &[u8] = &[POSITIVE | 24, FAR_NUMBERS[4] as u8];
+/// Common codes, encoded: 0, 1, 2, 10, 20, 100, 200, and all flags of 8 and 16 bits.
+const NEAR_CODES: [&[u8]; 9] =
+    [b"\0", b"\x01", b"\x02", b"\x0a", b"\x14", b"\x18\x64", b"\x18\xc8", b"\x18\xff", b"\x19\xff\xff"];
 /// For each width of a number, a bit that few types use as a flag.
 const HIGH_BITS: [u64; 4] = [1 << 62, 1 << 30, 1 << 14, 1 << 7];
 const LOW_BITS: u64 = 127;
@@ -142,20 +145,20 @@ fn judge_any(
 }
 
 /// Finds out whether a field that the type reads, and does not write, holds a number that the type does not know.
-pub(super) fn judge_unwritten(trials: &mut Trials<'_>, path: Path, sent: Item<'_>) -> Result<Change, String> {
+pub(super) fn judge_unwritten(
+    trials: &mut Trials<'_>,
+    path: Path,
+    sent: Item<'_>,
+    is_skipped: impl FnOnce(&mut Trials<'_>) -> bool,
+) -> Result<Change, String> {
     if drops_flags(trials, path, sent, 0)? {
-        // A migration may have moved some bits to another field.
-        let edit = Edit::Zero(if trials.has_spare() { sent.hash() } else { 0 });
-        return Ok(if trials.replace(path, edit, sent, &[POSITIVE])?.is_noticed() {
-            Change::Doubtful
-        } else {
-            Change::Fallback
-        });
+        // A migration may have moved some bits to another field. It never writes the old one.
+        return Ok(if is_skipped(trials) { Change::Fallback } else { Change::Doubtful });
     }
     let may_be_code = sent.integer().is_some()
         && trials.has_spare()
         && trials.replace(path, Edit::FarCode, sent, FAR_CODE)? == Outcome::Same
-        && trials.compare(path, Edit::TwoCodes, sent, [&[POSITIVE], &[POSITIVE | 1]])? == Outcome::Other;
+        && trials.notices_any(path, Edit::SomeCode, sent, &NEAR_CODES)?;
     Ok(if may_be_code { Change::Doubtful } else { Change::Migration })
 }
 

@@ -210,7 +210,7 @@ impl Search<'_> {
                         let likeness = partner.map_or(0, |it| 1 + u64::from(it.hash() == value.hash()));
                         self.must_read("field", key, path.at(likeness as usize), value, NONSENSE)?;
                         if self.is_sealed && kept.is_some() && partner.is_none() {
-                            self.check_unwritten((key, value), path.then(key.hash()))?;
+                            self.check_unwritten(map, (key, value), path.then(key.hash()))?;
                         }
                     }
                     is_name = true;
@@ -242,9 +242,10 @@ impl Search<'_> {
     }
 
     /// Looks at a field that the type reads and does not write. It is removed, has its default, or is a fallback.
-    fn check_unwritten(&mut self, (key, value): Entry<'_>, path: Path) -> Result<(), String> {
+    fn check_unwritten(&mut self, map: Item<'_>, (key, value): Entry<'_>, path: Path) -> Result<(), String> {
         let place = || format!("the field `{}`", key.shown());
-        let change = fallback::judge_unwritten(&mut self.trials, path, value)?;
+        let is_skipped = |trials: &mut Trials<'_>| trials.writes_again(path, map, [key, value]);
+        let change = fallback::judge_unwritten(&mut self.trials, path, value, is_skipped)?;
         if change == Change::Fallback {
             return Err(format!("this program would drop bits of {}, which it does not read", place()));
         }

@@ -186,3 +186,33 @@ fn expired_elements_can_go_whatever_they_hold_and_while_the_others_change() {
         refuses::<Logins>(json!([gone, {"user": "b", "until": until, "data": 1, "role": "audit"}]), "role");
     }
 }
+
+#[test]
+fn an_unknown_field_that_may_keep_an_element_alive_is_refused_also_behind_a_tag() {
+    fn alive<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Entry>, D::Error> {
+        Vec::deserialize(from)
+            .map(|all: Vec<Entry>| all.into_iter().filter(|Entry::Note { until }| *until > 500).collect())
+    }
+    values! {
+        #[serde(tag = "kind")]
+        enum Entry { Note { until: u64 } }
+        struct Entries(#[serde(deserialize_with = "alive")] Vec<Entry>);
+    }
+    assert_eq!(read_as(&json!([{"kind": "Note", "until": 1}])), Ok(Entries(Vec::new())));
+    refuses::<Entries>(json!([{"kind": "Note", "until": 1, "pinned": true}]), "pinned");
+}
+
+#[test]
+fn a_migration_may_keep_only_some_bits_in_another_field() {
+    values! {
+        struct Old { mode: u32 }
+        #[serde(from = "Old")]
+        struct New { may_run: bool }
+    }
+    impl From<Old> for New {
+        fn from(old: Old) -> Self {
+            New { may_run: old.mode & 0o111 != 0 }
+        }
+    }
+    assert_eq!([0o644, 0o755].map(|mode| read_as(&Old { mode })), [false, true].map(|may_run| Ok(New { may_run })));
+}
