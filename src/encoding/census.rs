@@ -12,8 +12,8 @@ use super::ignored::SkippedValues;
 use super::names::Names;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// So many sites of pruned parts are looked at. Each costs a decoding.
-const PRUNED_SITES_MAX: usize = 32;
+/// So many kinds of pruned parts are looked at. Each costs a decoding.
+const PRUNED_KINDS_MAX: usize = 32;
 
 /// Fails if the type does not read a filled field or a variant of `sent`. The error is the cause.
 /// `pruned` has the positions of the parts that their collections drop.
@@ -49,7 +49,7 @@ pub(super) fn check_names(
         let longer = with_entries(sent.bytes(), map.range().start, at..at, &entry, 1);
         std::panic::catch_unwind(|| skipped_values(&longer)).is_ok_and(|it| it.is_ok_and(|it| it.len() > skipped.len()))
     };
-    let pruned = Pruned { starts: pruned, is_inside: false, is_watched: &is_watched, sites: BTreeMap::new() };
+    let pruned = Pruned { starts: pruned, is_inside: false, is_watched: &is_watched, kinds: BTreeMap::new() };
     Census { is_sealed, rarer, skipped: &skipped, names, pruned, trials }.visit(sent, 0)
 }
 
@@ -79,19 +79,22 @@ struct Pruned<'a> {
     is_inside: bool,
     /// Whether the decoder would show an unknown field of this map.
     is_watched: &'a dyn Fn(Item<'_>) -> bool,
-    sites: BTreeMap<u64, bool>,
+    /// The results of that, by the hash of the map's keys.
+    kinds: BTreeMap<u64, bool>,
 }
 
 impl Pruned<'_> {
     /// Returns whether the fields of `map` get no trials. An unknown field of the part itself may be what keeps it alive.
-    fn exempts(&mut self, map: Item<'_>, site: u64) -> bool {
+    fn exempts(&mut self, map: Item<'_>) -> bool {
         if !self.starts.contains(&map.range().start) {
             return self.is_inside;
         }
-        if self.sites.len() < PRUNED_SITES_MAX {
-            self.sites.entry(site).or_insert_with(|| (self.is_watched)(map));
+        // Each index of a short list has its own site, so the keys stand for the type here.
+        let kind = map.entries().map(|(key, _)| key.hash()).fold(0, join);
+        if self.kinds.len() < PRUNED_KINDS_MAX {
+            self.kinds.entry(kind).or_insert_with(|| (self.is_watched)(map));
         }
-        self.sites.get(&site) == Some(&true)
+        self.kinds.get(&kind) == Some(&true)
     }
 }
 
@@ -142,7 +145,7 @@ impl Census<'_> {
         // The known fields tell untagged variants apart.
         let known = entries.iter().filter(|(key, _)| self.names.has(*key)).map(|(key, _)| key.hash());
         let site = join(known.fold(site, join), self.names.sort_of(&entries).1.unwrap_or(0));
-        let (is_lone, is_exempt) = (entries.len() == 1, self.pruned.exempts(map, site));
+        let (is_lone, is_exempt) = (entries.len() == 1, self.pruned.exempts(map));
         for (key, value) in entries {
             if self.skipped.contains_key(&value.range().start) {
                 continue;

@@ -181,7 +181,7 @@ fn expired_elements_can_go_whatever_they_hold_and_while_the_others_change() {
     for stored in [json!([gone, stays]), json!([stays, gone]), json!([gone, rest])] {
         assert_eq!(read_as(&stored), Ok(Logins(vec![rest.clone()])));
     }
-    assert_eq!(read_as(&json!([gone])), Ok(Logins(Vec::new())));
+    assert_eq!(read_as(&vec![vec![gone.clone(); 7]; 7]), Ok(vec![Logins(Vec::new()); 7]));
     for until in [1_700_000_000, 1_900_000_000] {
         refuses::<Logins>(json!([gone, {"user": "b", "until": until, "data": 1, "role": "audit"}]), "role");
     }
