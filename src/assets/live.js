@@ -37,8 +37,8 @@ if (document.body.dataset.live === "true") {
     newest = markup || newest;
     heardAt = Date.now();
     silentSeconds = 0;
-    // A slow browser skips pages. Nothing moves under a pressed button.
-    requestAnimationFrame(() => newest === shown || body.querySelector("button:active") || showPage(shown = newest));
+    // A slow browser skips pages. Nothing moves under a pressed control.
+    requestAnimationFrame(() => newest === shown || body.querySelector(":is(a,button,input,summary):active") || showPage(shown = newest));
   };
   const connect = () => {
     stream = new EventSource("/events");

@@ -44,3 +44,23 @@ fn the_driver_finds_planted_mistakes() {
     drop(browser);
     assert!(!profile.exists());
 }
+
+#[test]
+#[ignore = "needs Chromium"]
+fn a_click_follows_a_control_that_moves() {
+    let browser = Browser::start();
+    let tab = browser.open(
+        "data:text/html,<!doctype html><style>button { display: block; width: 99px }</style>\
+         <button id=wanted onclick='result.value += id'>Wanted</button>\
+         <button id=other onclick='result.value += id'>Other</button><output id=result></output>",
+    );
+    let before_the_press = "document.elementFromPoint = () => (delete document.elementFromPoint, swap(), wanted)";
+    let during_the_press = "addEventListener('mousedown', swap, { once: true })";
+    for moment in [before_the_press, during_the_press] {
+        for click in [&(|| tab.click("#wanted")) as &dyn Fn(), &|| tab.click_named("Wanted")] {
+            tab.eval(&format!("result.value = ''; wanted.after(other); swap = () => wanted.before(other); {moment}"));
+            click();
+            assert_eq!(tab.eval("[result.value, other.nextSibling.id].join()"), "wanted,wanted", "{moment}");
+        }
+    }
+}

@@ -8,42 +8,41 @@ use std::path::Path;
 /// Most presses of the Tab key in search of a control.
 const TAB_STOPS_MAX: usize = 200;
 
-/// Scrolls to an element and returns its centre, or `null` while the element is covered or disabled.
-const CENTRE: &str = "function () {
-    this.scrollIntoView({ block: 'center', behavior: 'instant' });
-    const box = this.getClientRects()[0], x = box.x + box.width / 2, y = box.y + box.height / 2;
-    return !this.disabled && this.contains(document.elementFromPoint(x, y)) ? [x, y] : null;
-}";
+const AIM: &str = include_str!("aim.js");
 
 impl Tab {
     /// Waits until the mouse can reach the first element that matches a CSS selector, and clicks the element.
     #[track_caller]
     pub fn click(&self, selector: &str) {
-        self.click_at(&self.wait_for(&format!("({CENTRE}).call({})", element(selector))));
+        let aim: String = format!("({AIM}).call({})", element(selector));
+        if poll(|| self.click_at(&self.try_eval(&aim).ok().filter(Value::is_array)?)).is_none() {
+            self.give_up(&format!("the mouse cannot reach {selector:?}"));
+        }
     }
 
     /// Waits until the mouse can reach the first control with exactly this accessible name, and clicks the control.
     #[track_caller]
     pub fn click_named(&self, name: &str) {
-        match poll(|| self.centre_of_control(name)) {
-            Some(centre) => self.click_at(&centre),
-            None => self.give_up(&format!("the mouse cannot reach {name:?} among {:?}", self.controls())),
+        if poll(|| self.click_at(&self.centre_of_control(name)?)).is_none() {
+            self.give_up(&format!("the mouse cannot reach {name:?} among {:?}", self.controls()));
         }
     }
 
     fn centre_of_control(&self, name: &str) -> Option<Value> {
         let control = self.try_controls().ok()?.into_iter().find(|control| control.name == name)?;
         let node = self.try_call("DOM.resolveNode", json!({ "backendNodeId": control.node })).ok()?;
-        let call =
-            json!({ "objectId": node["object"]["objectId"], "functionDeclaration": CENTRE, "returnByValue": true });
+        let call = json!({ "objectId": node["object"]["objectId"], "functionDeclaration": AIM, "returnByValue": true });
         Some(self.try_call("Runtime.callFunctionOn", call).ok()?["result"]["value"].take()).filter(Value::is_array)
     }
 
-    fn click_at(&self, point: &Value) {
+    /// Returns `None` if the element has moved away from `point`.
+    fn click_at(&self, point: &Value) -> Option<()> {
         for kind in ["mousePressed", "mouseReleased"] {
             let event = json!({ "type": kind, "x": point[0], "y": point[1], "button": "left", "clickCount": 1 });
             self.call("Input.dispatchMouseEvent", event);
         }
+        // Only a click that hits can replace the document, and so make this question fail.
+        (self.try_eval("window.clickHasMissed") != Ok(json!(true))).then_some(())
     }
 
     /// Presses and releases a key: one character, or a name such as `Enter`, `Space`, `Shift+Tab` or `Control+a`.

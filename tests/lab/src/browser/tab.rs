@@ -83,7 +83,7 @@ impl Tab {
         }
     }
 
-    fn try_eval(&self, script: &str) -> Result<Value, String> {
+    pub(super) fn try_eval(&self, script: &str) -> Result<Value, String> {
         let parameters = json!({ "expression": script, "returnByValue": true, "awaitPromise": true });
         let mut answer = self.try_call("Runtime.evaluate", parameters)?;
         match answer.get("exceptionDetails") {
