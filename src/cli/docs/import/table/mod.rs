@@ -29,8 +29,8 @@ pub(super) use sample::sample;
 
 use super::reader::NO_SUCH_POSITION;
 use crate::cli::docs::format::Format;
-use crate::service::documents::Document;
 use crate::service::documents::query::{ID, Path};
+use crate::service::documents::{Document, ID_BYTES_MAX};
 use crate::words::counted;
 use cell::start;
 use column::{ColumnSurvey, ColumnType, GivenType};
@@ -39,7 +39,7 @@ use options::Options;
 use rows::Rows;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeSet, HashMap};
-use std::hash::{BuildHasher, Hash};
+use std::hash::BuildHasher;
 use std::io::Read;
 
 /// The most names whose spelling in queries the report shows.
@@ -141,15 +141,17 @@ impl Table {
             }
             if let Some(at) = id_column
                 && let Some(cell) = cells.get(at).filter(|cell| options.is_filled(cell))
-                && let Some(first) = id_lines.add(&text_type(&options).read(cell), line)
+                && let Some(Value::String(id)) = text_type(&options).read(cell)
             {
-                let (name, start) = (&names[at], start(cell));
-                return Err(format!(
-                    "lines {first} and {line} both have the id '{start}' in '{name}': change one of them, or take \
-                     another column for the ids"
-                ));
+                id_lines.add(&id, line, &names[at])?;
             }
-            sum_line = cells.iter().find(|cell| !cell.is_empty()).filter(|first| is_sum_label(first)).map(|_| line);
+            // A footer, such as the date of the export, has only one cell.
+            let mut filled = cells.iter().filter(|cell| !cell.is_empty());
+            if filled.next().is_some_and(is_sum_label) {
+                sum_line = Some(line);
+            } else if filled.next().is_some() || names.len() == 1 {
+                sum_line = None;
+            }
             if layout.dialect.signs.quote.is_some() && may_be_several_rows(cells, layout.dialect.delimiter, names.len())
             {
                 joined_line.get_or_insert(line);
@@ -299,10 +301,21 @@ impl Table {
 struct IdLines(HashMap<u64, u64>);
 
 impl IdLines {
-    /// Returns the earlier line with the same id.
-    fn add(&mut self, id: &impl Hash, line: u64) -> Option<u64> {
-        let hash = self.0.hasher().hash_one(id);
-        Some(*self.0.entry(hash).or_insert(line)).filter(|first| *first != line)
+    /// Fails if the id is too long, or if an earlier line has it.
+    fn add(&mut self, id: &str, line: u64, column: &str) -> Result<(), String> {
+        let hash: u64 = self.0.hasher().hash_one(id);
+        let first: u64 = *self.0.entry(hash).or_insert(line);
+        let why: String = if first != line {
+            format!("lines {first} and {line} both have the id '{}' in '{column}': change one of them", start(id))
+        } else if id.len() > ID_BYTES_MAX {
+            format!(
+                "line {line} has an id of {} bytes in '{column}', the limit is {ID_BYTES_MAX}: shorten it",
+                id.len()
+            )
+        } else {
+            return Ok(());
+        };
+        Err(format!("{why}, or take another column for the ids"))
     }
 }
 

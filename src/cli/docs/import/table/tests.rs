@@ -159,6 +159,7 @@ fn headers_and_short_rows_are_understood() {
         ("a;b\n1.234;1.002,5", "", json!({"a": 1234, "b": 1002.5}), "a (number)"),
         ("a;b\nx;2\nSumme;2", "", json!({"a": "x", "b": 2}), "line 3, looks like a sum"),
         ("a;b\nx;2\nTotal;2", "", json!({"a": "x", "b": 2}), "line 3, looks like a sum"),
+        ("a;b\nx;2\nTotal;2\nAs of May;", "", json!({"a": "x", "b": 2}), "line 3, looks like a sum"),
         ("07,x", "--columns a,b --id a", json!({"_id": "07", "a": "07", "b": "x"}), "leading zero"),
         ("a,b,c\n\n\"1\n\",2,3\n\n4,5", "", json!({"a": 1, "b": 2, "c": 3}), "1 row, first in line 6"),
         ("name\nSmith, John\nDoe, Jane", "--delimiter tab", json!({"name": "Smith, John"}), "name (text)"),
@@ -397,4 +398,11 @@ fn no_row_is_lost_for_a_header_that_is_empty_or_a_comment() {
 fn the_id_replaces_no_column() {
     assert!(read("code,_id.x\na,b\n", "--id code").expect_err("two ids").contains("'_id.x'"));
     assert_eq!(read("_id.$oid,name\na,b\n", "--id _id.$oid").expect("one id").0[0]["_id"], "a");
+}
+
+#[test]
+fn a_long_id_is_refused_by_the_check_of_the_whole_table() {
+    let table = |length| format!("a,b\nx,1\n{},2\n", "y".repeat(length));
+    assert!(read(table(256), "--id a").is_ok());
+    assert!(read(table(257), "--id a").unwrap_err().contains("line 3 has an id of 257 bytes in 'a'"));
 }
