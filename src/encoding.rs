@@ -11,7 +11,7 @@
 //! | `names` `edits` `fallback` | for the reader: which texts are names; trials with edited bytes; fallback or migration |
 //! | `partners` `census` | for the reader: which element of a list has become which; a second search that needs no pairs |
 //! | `ignored` | for the reader: the values that its decoder skips |
-//! | `doubts` | the warning where the reader cannot tell |
+//! | `tally` `doubts` | for the reader: each change that has passed; its warning |
 //! | `positions` | stored compact values: the names of their positions |
 //! | `json` `shown` | typed documents; stored values for people |
 
@@ -36,6 +36,7 @@ mod partners;
 mod positions;
 #[cfg(any(feature = "pages", all(feature = "cli", feature = "actors")))]
 mod shown;
+mod tally;
 mod trial;
 mod unsteady;
 mod walk;
@@ -171,8 +172,8 @@ pub(crate) fn to_whole<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec
 /// The bytes are no value of the type `T`, or have a field or a variant that `T` does not read, not even by an `alias`.
 /// An unknown field passes if it is none, false, zero or without elements, unless [`encode_whole`] has found that this
 /// is not its default. It is also an error if `T` puts a fallback in place of a value from [`encode_whole`], as with
-/// `skip_deserializing` or a lenient `deserialize_with`. A replacement that may be a time, a version or a limit passes.
-/// So does the loss of a detail, such as a word in a text. The log gets one warning for its type and field.
+/// `skip_deserializing` or a lenient `deserialize_with`. Any other change by `T` counts as its migration. The log gets one
+/// warning for each type and field whose stored content does not come back.
 pub fn decode_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     from_whole(bytes).map_err(EncodingError::Decode)
 }

@@ -13,8 +13,8 @@ pub(super) fn report(owner: &'static str, places: BTreeSet<String>) {
         if is_new {
             log::warn!(
                 target: "nodewright::encoding",
-                "{owner} replaces what is stored in {place}. That counts as its migration, and the next write keeps the \
-                 replacement. If it is a fallback instead, stop this program and use the one that wrote the value"
+                "{owner} changes or drops what is stored in {place}. That counts as its migration, and the next write \
+                 keeps it. If you do not intend that, stop this program and use the one that wrote the value"
             );
         }
     }
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_that_may_be_a_migration_is_named_and_a_conversion_is_not() {
+    fn a_replacement_that_may_be_a_migration_is_named() {
         #[derive(Serialize, Deserialize)]
         struct Unread {
             #[serde(skip_deserializing, default = "large")]
@@ -85,8 +85,63 @@ mod tests {
         assert_eq!(all, [["the field `value`"]; 7]);
 
         reader!(Cents, u64, |it| it.saturating_mul(100));
-        let set = HashSet::<String>::from_iter((0..40).map(|it| it.to_string()));
-        assert!(reported::<Cents>(7).is_empty() && reported::<Stored<HashSet<String>>>(set).is_empty());
+        assert_eq!(reported::<Cents>(7), ["the field `value`"]);
+    }
+
+    #[test]
+    fn another_order_a_new_name_a_new_field_and_a_fresh_nonce_are_not_named() {
+        fn five() -> u8 {
+            5
+        }
+        #[derive(Serialize, Deserialize)]
+        struct Grown {
+            #[serde(alias = "value")]
+            tags: HashSet<String>,
+            #[serde(default = "five")]
+            limit: u8,
+        }
+        #[derive(Deserialize)]
+        struct Nonce(std::cell::Cell<u64>);
+        impl Serialize for Nonce {
+            fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+                self.0.set(self.0.get() + 1);
+                to.serialize_u64(self.0.get())
+            }
+        }
+        let set = || HashSet::<String>::from_iter((0..40).map(|it| it.to_string()));
+        let all =
+            [reported::<Stored<HashSet<String>>>(set()), reported::<Grown>(set()), reported::<Stored<Nonce>>(1 << 20)];
+        assert_eq!(all, [[""; 0]; 3]);
+    }
+
+    /// No trial can know each rule that a user's code may have.
+    #[test]
+    fn any_rule_for_one_value_is_refused_or_named() {
+        fn without<'de, D: Deserializer<'de>, const CODE: u8>(from: D) -> Result<Option<u8>, D::Error> {
+            u8::deserialize(from).map(|code| Some(code).filter(|code| *code != CODE))
+        }
+        #[derive(Serialize, Deserialize)]
+        struct Plan {
+            #[serde(alias = "value", deserialize_with = "without::<_, 8>", skip_serializing_if = "Option::is_none")]
+            tier: Option<u8>,
+        }
+        #[derive(Serialize, Deserialize)]
+        struct Flat {
+            #[serde(flatten)]
+            plan: Plan,
+        }
+        type Balances = std::collections::BTreeMap<String, u32>;
+        reader!(Halved, Vec<u8>, |it| it.into_iter().rev().map(|code| code / 2).collect());
+        reader!(Raised, u8, |it| it.max(1));
+        reader!(Cut, Balances, |it| it.into_iter().map(|(name, sum)| (name.replace("-old", ""), sum)).collect());
+        let all = [
+            reported::<Plan>(8),
+            reported::<Flat>(8),
+            reported::<Halved>(vec![9_u8, 21]),
+            reported::<Raised>(0),
+            reported::<Cut>(Balances::from([("private-old".into(), 4)])),
+        ];
+        assert_eq!(all, [["the field `value`"]; 5]);
     }
 
     #[test]
@@ -105,7 +160,7 @@ mod tests {
             reported::<Merged>(balances("A", "a")),
             reported::<Stored<HashSet<u8>>>(vec![1_u8, 1]),
         ];
-        assert!(all.iter().all(|it| it.contains(&"the field `value`, which loses elements".into())), "{all:?}");
+        assert_eq!(all, [["the field `value`"]; 5]);
     }
 
     #[test]

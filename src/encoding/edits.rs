@@ -53,11 +53,6 @@ pub(super) enum Edit {
     Without(u8),
     /// No flags, and all low ones, to see whether the field is written then.
     Rewritten,
-    /// These decide only about a warning.
-    Discarded,
-    Kept,
-    FarCode,
-    SomeCode,
     OneMore,
     NoList,
     Emptied,
@@ -221,15 +216,6 @@ impl<'a> Trials<'a> {
             if is_more { Outcome::Other } else { Outcome::Same }
         });
         outcome != Ok(Outcome::Same)
-    }
-
-    /// Returns whether one of `new` in place of `old` gives another value.
-    pub(super) fn notices_any(&mut self, path: Path, edit: Edit, old: Item<'_>, new: &[&[u8]]) -> Result<bool, String> {
-        let outcome = self.once(path, edit, |trials| {
-            let is_other = new.iter().any(|new| trials.judge(&replaced(trials.bytes, old, new)) == Outcome::Other);
-            if is_other { Outcome::Other } else { Outcome::Same }
-        });
-        Ok(outcome? == Outcome::Other)
     }
 
     fn run(&mut self, path: Path, edit: Edit, of: impl Fn(&[u8]) -> Vec<u8>) -> Result<Outcome, String> {

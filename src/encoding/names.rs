@@ -10,8 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Names {
     /// The names of fields and variants.
     of_type: BTreeSet<u64>,
-    /// The fields that `skip_serializing_if` has left out.
-    skipped: BTreeSet<u64>,
     /// The keys of collections.
     keys: BTreeSet<u64>,
     /// The variants that are keys of collections.
@@ -47,10 +45,6 @@ impl Names {
 
     pub(super) fn has(&self, item: Item<'_>) -> bool {
         item.text().is_some_and(|text| self.of_type.contains(&of_text(text)))
-    }
-
-    pub(super) fn has_skipped(&self, item: Item<'_>) -> bool {
-        item.text().is_some_and(|text| self.skipped.contains(&of_text(text)))
     }
 
     fn has_key(&self, item: Item<'_>) -> bool {
@@ -91,9 +85,5 @@ impl Walker for Names {
         if let Part::Field(name) = part {
             self.of_type.insert(of_text(name));
         }
-    }
-
-    fn skipped(&mut self, _: &mut (), name: Name) {
-        self.skipped.insert(of_text(name));
     }
 }

@@ -10,14 +10,15 @@
 use super::any_value::{AnyValue, walk_any};
 use super::cbor::{END, Item, LIST, MAP, NO_LENGTH, SIMPLE, TAG, TEXT, is_empty, is_sealed, seal};
 use super::census::check_names;
-use super::described::{from_described, to_described};
+use super::described::{DescribedWriter, from_described, to_described};
 use super::doubts;
 use super::edits::{Edit, NO_NAME, NONSENSE, OTHER_NAME, Outcome, Path, TRIALS_MAX, Trials};
-use super::fallback::{self, Change, float};
+use super::fallback::{self, float};
 use super::hash::join;
 use super::ignored::{SkippedValues, skipped_values};
 use super::names::Names;
 use super::partners::{partners, survivors};
+use super::tally::changed_fields;
 use serde::{Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,13 +45,13 @@ fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8], is_sealed: bool) -> Res
     let value: T = from_described(bytes)?;
     let again = encode_again(&value, bytes)?;
     if again != bytes {
-        let doubtful = find_loss(&value, (bytes, &again), is_sealed, &|| Trials::new::<T>(bytes), skipped_values::<T>)?;
-        doubts::report(std::any::type_name::<T>(), doubtful);
+        let changed = find_loss(&value, (bytes, &again), is_sealed, &|| Trials::new::<T>(bytes), skipped_values::<T>)?;
+        doubts::report(std::any::type_name::<T>(), changed);
     }
     Ok(value)
 }
 
-/// Fails if `value`, which is encoded as `again`, lacks a part of `bytes`. Returns the places where that is doubtful.
+/// Fails if `value`, which is encoded as `again`, lacks a part of `bytes`. Returns the fields that it has migrated.
 fn find_loss<'a>(
     value: &dyn AnyValue,
     (bytes, again): (&[u8], &[u8]),
@@ -65,13 +66,14 @@ fn find_loss<'a>(
     let mut names = walk_any(value, Names::default())?;
     names.count_losses(sent, kept);
     let mut search =
-        Search { is_sealed, names, trials: trials(), doubtful: BTreeSet::new(), pruned: BTreeSet::new(), field: None };
+        Search { is_sealed, names, trials: trials(), former_fields: BTreeSet::new(), pruned: BTreeSet::new() };
     search.compare(sent, Some(kept), Path::default())?;
-    if search.replaces(sent, Some(kept), Path::default(), || "the value".into())? {
+    if search.replaces(sent, Some(kept), Path::default())? {
         return Err("this program would replace the value, which it does not read".into());
     }
     check_names((sent, kept), is_sealed, (&search.names, &search.pruned), trials(), skipped_values)?;
-    Ok(search.doubtful)
+    let encode = || walk_any(value, DescribedWriter::new()).ok().map(DescribedWriter::finish);
+    Ok(changed_fields((sent, kept), (&search.names, &search.former_fields), &encode))
 }
 
 type Entry<'a> = (Item<'a>, Item<'a>);
@@ -81,21 +83,13 @@ struct Search<'a> {
     is_sealed: bool,
     names: Names,
     trials: Trials<'a>,
-    /// The places with a [`Change::Doubtful`].
-    doubtful: BTreeSet<String>,
+    /// The hashes of the stored names of fields that the type does not write.
+    former_fields: BTreeSet<u64>,
     /// The positions of the parts that a collection reads and then drops, such as expired ones.
     pruned: BTreeSet<usize>,
-    /// The name of the field around the present part.
-    field: Option<String>,
 }
 
 impl Search<'_> {
-    /// A collection has lost elements. They may have expired, but the type may also not know them.
-    fn shrinks(&mut self) {
-        let of_field = |name| format!("the field `{name}`, which loses elements");
-        self.doubtful.insert(self.field.as_ref().map_or("a collection, which loses elements".into(), of_field));
-    }
-
     /// `kept` is what the type has probably made of `sent`. In a set or under a changed key, it may be wrong or unknown.
     fn compare(&mut self, sent: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<(), String> {
         if let Some(change) = kept.filter(|_| self.is_sealed).and_then(|kept| fallback::coarsens(sent, kept)) {
@@ -128,7 +122,6 @@ impl Search<'_> {
         let (old, new) = (Vec::from_iter(sent.parts()), Vec::from_iter(kept.into_iter().flat_map(Item::parts)));
         let mut pairs = None;
         if let Some(kept) = kept.filter(|_| sent.major() == LIST && new.len() < old.len()) {
-            self.shrinks();
             let one_more = self.one_more_element(sent, path)?;
             if self.is_sealed
                 && matches!(one_more, Outcome::Same | Outcome::SameWhereSteady)
@@ -163,7 +156,7 @@ impl Search<'_> {
             let path = if self.is_sealed && item.major() == TEXT { path.at(index) } else { path };
             let is_astray = item.major() == TEXT && partner.is_some_and(|partner| partner.major() != TEXT);
             self.compare(item, if is_astray { variant } else { partner }, path)?;
-            if !is_empty(item.bytes()) && self.replaces(item, partner, path, || "an element of a list".into())? {
+            if !is_empty(item.bytes()) && self.replaces(item, partner, path)? {
                 return Err("this program would replace an element of a list that it does not read".into());
             }
         }
@@ -181,7 +174,6 @@ impl Search<'_> {
         let kept = kept.filter(|kept| {
             !matches!((self.names.sort_of(kept), tag), ((key, Some(other)), Some(tag)) if key == first && other != tag)
         });
-        let is_shorter = kept.as_ref().is_some_and(|kept| kept.len() < sent.len());
         let mut unclaimed: BTreeMap<_, _> = kept.iter().flatten().map(|entry| (entry.0.hash(), *entry)).collect();
         let partners: Vec<_> = sent.iter().map(|(key, _)| unclaimed.remove(&key.hash()).map(|it| it.1)).collect();
         let has_variant_keys = kept.iter().flatten().any(|(key, _)| self.names.has_variant_key(*key));
@@ -192,7 +184,6 @@ impl Search<'_> {
             let mut is_name = self.names.has(key);
             let is_filled = key.is_marked() || !is_empty(value.bytes());
             if partner.is_none() && may_prune && is_filled && self.prunes(map, (key, value), path)? {
-                self.shrinks();
                 self.pruned.insert(value.range().start);
                 continue;
             }
@@ -214,11 +205,9 @@ impl Search<'_> {
                         }
                     }
                     is_name = true;
+                    self.former_fields.insert(key.hash());
                 } else if kept.is_some() && !self.names.is_kept(key.hash()) {
                     self.must_read_key(map, (key, value), has_variant_keys, path)?;
-                    if is_shorter {
-                        self.shrinks();
-                    }
                 } else {
                     self.compare(key, None, path.then(0))?;
                 }
@@ -229,12 +218,9 @@ impl Search<'_> {
                 }
             }
             let path = if is_name { path.then(key.hash()) } else { path };
-            let is_changed = is_name && partner.is_none_or(|partner| partner.hash() != value.hash());
-            let outer = is_changed.then(|| self.field.replace(key.shown().to_string()));
             self.compare(value, partner, path)?;
-            outer.into_iter().for_each(|outer| self.field = outer);
             let place = || if is_name { format!("the field `{}`", key.shown()) } else { "an entry of a map".into() };
-            if is_filled && replaced.is_ok() && self.replaces(value, partner, path, place)? {
+            if is_filled && replaced.is_ok() && self.replaces(value, partner, path)? {
                 replaced = Err(format!("this program would replace the value of {}, which it does not read", place()));
             }
         }
@@ -243,13 +229,11 @@ impl Search<'_> {
 
     /// Looks at a field that the type reads and does not write. It is removed, has its default, or is a fallback.
     fn check_unwritten(&mut self, map: Item<'_>, (key, value): Entry<'_>, path: Path) -> Result<(), String> {
-        let place = || format!("the field `{}`", key.shown());
-        let is_skipped = |trials: &mut Trials<'_>| trials.writes_again(path, map, [key, value]);
-        let change = fallback::judge_unwritten(&mut self.trials, path, value, is_skipped)?;
-        if change == Change::Fallback {
-            return Err(format!("this program would drop bits of {}, which it does not read", place()));
+        // A migration may have moved some bits to another field. It never writes the old one.
+        if fallback::drops_flags(&mut self.trials, path, value, 0)? && self.trials.writes_again(path, map, [key, value])
+        {
+            return Err(format!("this program would drop bits of the field `{}`, which it does not read", key.shown()));
         }
-        self.doubtful.extend((change == Change::Doubtful || self.names.has_skipped(key)).then(place));
         Ok(())
     }
 
@@ -284,7 +268,6 @@ impl Search<'_> {
             && matches!(self.trials.without(path, map, [key, value])?, Outcome::Same | Outcome::SameWhereSteady)
         {
             // The field is removed or skipped. But with `#[serde(from)]`, a fallback into another field looks the same.
-            self.doubtful.insert(format!("the field `{}`", key.shown()));
             return Ok(None);
         }
         Ok(guess)
@@ -332,24 +315,16 @@ impl Search<'_> {
         let is_skipped = self.is_sealed
             && other.is_none()
             && self.trials.replace(path.at(1), Edit::Nonsense, value, NONSENSE)? == Outcome::Same;
-        if is_skipped || key.integer().is_some() && self.replaces(key, other, path.then(0), || "a key".into())? {
+        if is_skipped || key.integer().is_some() && self.replaces(key, other, path.then(0))? {
             return Err("this program would leave out an entry of a map that it does not read".into());
         }
         Ok(())
     }
 
     /// Returns whether the type has put a fallback in place of `sent`. Other changes are the type's own migration.
-    fn replaces(
-        &mut self,
-        sent: Item<'_>,
-        kept: Option<Item<'_>>,
-        path: Path,
-        place: impl Fn() -> String,
-    ) -> Result<bool, String> {
+    fn replaces(&mut self, sent: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<bool, String> {
         let Some(kept) = kept.filter(|kept| self.is_sealed && kept.hash() != sent.hash()) else { return Ok(false) };
-        let change = fallback::judge(&mut self.trials, path, (sent, kept), self.names.is_kept(sent.hash()))?;
-        self.doubtful.extend((change == Change::Doubtful).then(place));
-        Ok(change == Change::Fallback)
+        fallback::is_fallback(&mut self.trials, path, (sent, kept), self.names.is_kept(sent.hash()))
     }
 
     fn one_more_element(&mut self, list: Item<'_>, path: Path) -> Result<Outcome, String> {
