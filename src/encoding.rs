@@ -11,13 +11,14 @@
 //! | `names` `edits` `fallback` | for the reader: which texts are names; trials with edited bytes; fallback or migration |
 //! | `partners` `census` | for the reader: which element of a list has become which; a second search that needs no pairs |
 //! | `ignored` | for the reader: the values that its decoder skips |
-//! | `tally` `doubts` | for the reader: each change that has passed; its warning |
+//! | `changes` `doubts` | for the reader: each change that has passed; its warning |
 //! | `positions` | stored compact values: the names of their positions |
 //! | `json` `shown` | typed documents; stored values for people |
 
 mod any_value;
 mod cbor;
 mod census;
+mod changes;
 mod compact;
 mod defaults;
 mod described;
@@ -36,7 +37,6 @@ mod partners;
 mod positions;
 #[cfg(any(feature = "pages", all(feature = "cli", feature = "actors")))]
 mod shown;
-mod tally;
 mod trial;
 mod unsteady;
 mod walk;

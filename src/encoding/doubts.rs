@@ -116,7 +116,7 @@ mod tests {
 
     /// No trial can know each rule that a user's code may have.
     #[test]
-    fn any_rule_for_one_value_is_refused_or_named() {
+    fn a_change_that_no_trial_refuses_is_named() {
         fn without<'de, D: Deserializer<'de>, const CODE: u8>(from: D) -> Result<Option<u8>, D::Error> {
             u8::deserialize(from).map(|code| Some(code).filter(|code| *code != CODE))
         }
@@ -134,14 +134,31 @@ mod tests {
         reader!(Halved, Vec<u8>, |it| it.into_iter().rev().map(|code| code / 2).collect());
         reader!(Raised, u8, |it| it.max(1));
         reader!(Cut, Balances, |it| it.into_iter().map(|(name, sum)| (name.replace("-old", ""), sum)).collect());
+        reader!(Known, Balances, |it| it.into_iter().filter(|(name, _)| name == "read").collect());
+        reader!(Negated, Balances, |it| it.into_iter().map(|(name, sum)| (name, sum ^ 1)).collect());
+        reader!(Rows, Vec<Vec<u8>>, |it| it.into_iter().filter(|row| !row.is_empty()).collect());
+        #[derive(Serialize, Deserialize)]
+        struct Removed {
+            #[serde(skip_serializing, rename = "value")]
+            _is_paid: bool,
+            #[serde(default = "yes")]
+            is_active: bool,
+        }
+        fn yes() -> bool {
+            true
+        }
+        assert_eq!(reported::<Removed>(true), ["the field `value`"]);
+        let rights = || Balances::from([("read".into(), 1), ("export".into(), 0)]);
+        assert_eq!([reported::<Plan>(8), reported::<Flat>(8)], [["the field `tier`"]; 2]);
         let all = [
-            reported::<Plan>(8),
-            reported::<Flat>(8),
+            reported::<Known>(rights()),
+            reported::<Negated>(rights()),
+            reported::<Rows>(vec![vec![1_u8], vec![]]),
             reported::<Halved>(vec![9_u8, 21]),
             reported::<Raised>(0),
             reported::<Cut>(Balances::from([("private-old".into(), 4)])),
         ];
-        assert_eq!(all, [["the field `value`"]; 5]);
+        assert_eq!(all, [["the field `value`"]; 6]);
     }
 
     #[test]
@@ -176,7 +193,7 @@ mod tests {
             #[serde(default, alias = "value", deserialize_with = "known", skip_serializing_if = "is_zero")]
             tier: u8,
         }
-        assert_eq!(reported::<Plan>(3), ["the field `value`"]);
+        assert_eq!(reported::<Plan>(3), ["the field `tier`"]);
     }
 
     #[test]

@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Names {
     /// The names of fields and variants.
     of_type: BTreeSet<u64>,
+    /// The fields that `skip_serializing_if` has left out.
+    skipped: BTreeSet<u64>,
     /// The keys of collections.
     keys: BTreeSet<u64>,
     /// The variants that are keys of collections.
@@ -45,6 +47,15 @@ impl Names {
 
     pub(super) fn has(&self, item: Item<'_>) -> bool {
         item.text().is_some_and(|text| self.of_type.contains(&of_text(text)))
+    }
+
+    /// Returns whether `item` is a name, and the key of no collection.
+    pub(super) fn has_field(&self, item: Item<'_>) -> bool {
+        self.has(item) && !self.has_key(item) && !self.has_variant_key(item)
+    }
+
+    pub(super) fn has_skipped(&self, item: Item<'_>) -> bool {
+        item.text().is_some_and(|text| self.skipped.contains(&of_text(text)))
     }
 
     fn has_key(&self, item: Item<'_>) -> bool {
@@ -85,5 +96,9 @@ impl Walker for Names {
         if let Part::Field(name) = part {
             self.of_type.insert(of_text(name));
         }
+    }
+
+    fn skipped(&mut self, _: &mut (), name: Name) {
+        self.skipped.insert(of_text(name));
     }
 }

@@ -10,6 +10,7 @@
 use super::any_value::{AnyValue, walk_any};
 use super::cbor::{END, Item, LIST, MAP, NO_LENGTH, SIMPLE, TAG, TEXT, is_empty, is_sealed, seal};
 use super::census::check_names;
+use super::changes::changed_fields;
 use super::described::{DescribedWriter, from_described, to_described};
 use super::doubts;
 use super::edits::{Edit, NO_NAME, NONSENSE, OTHER_NAME, Outcome, Path, TRIALS_MAX, Trials};
@@ -18,7 +19,6 @@ use super::hash::join;
 use super::ignored::{SkippedValues, skipped_values};
 use super::names::Names;
 use super::partners::{partners, survivors};
-use super::tally::changed_fields;
 use serde::{Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,15 +65,14 @@ fn find_loss<'a>(
     }
     let mut names = walk_any(value, Names::default())?;
     names.count_losses(sent, kept);
-    let mut search =
-        Search { is_sealed, names, trials: trials(), former_fields: BTreeSet::new(), pruned: BTreeSet::new() };
+    let mut search = Search { is_sealed, names, trials: trials(), pruned: BTreeSet::new() };
     search.compare(sent, Some(kept), Path::default())?;
     if search.replaces(sent, Some(kept), Path::default())? {
         return Err("this program would replace the value, which it does not read".into());
     }
     check_names((sent, kept), is_sealed, (&search.names, &search.pruned), trials(), skipped_values)?;
     let encode = || walk_any(value, DescribedWriter::new()).ok().map(DescribedWriter::finish);
-    Ok(changed_fields((sent, kept), (&search.names, &search.former_fields), &encode))
+    Ok(changed_fields((sent, kept), &search.names, trials(), &encode))
 }
 
 type Entry<'a> = (Item<'a>, Item<'a>);
@@ -83,8 +82,6 @@ struct Search<'a> {
     is_sealed: bool,
     names: Names,
     trials: Trials<'a>,
-    /// The hashes of the stored names of fields that the type does not write.
-    former_fields: BTreeSet<u64>,
     /// The positions of the parts that a collection reads and then drops, such as expired ones.
     pruned: BTreeSet<usize>,
 }
@@ -205,7 +202,6 @@ impl Search<'_> {
                         }
                     }
                     is_name = true;
-                    self.former_fields.insert(key.hash());
                 } else if kept.is_some() && !self.names.is_kept(key.hash()) {
                     self.must_read_key(map, (key, value), has_variant_keys, path)?;
                 } else {
