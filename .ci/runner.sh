@@ -99,8 +99,8 @@ beside() {
     background+=($!)
 }
 
-# In a function of `beside`: the next steps get only the processor time that the others leave.
-yield_processor() { renice -n 19 -p "$BASHPID" >/dev/null; }
+# yield_processor NICENESS: in a function of `beside`, the next steps get the processor time that the others leave.
+yield_processor() { renice -n "$1" -p "$BASHPID" >/dev/null; }
 
 # Waits for the steps of `beside`, and fails if any step has failed, or if one that was asked for by name has not run.
 finish() {
