@@ -236,6 +236,11 @@ impl<'a> Item<'a> {
         .filter(|string| string.major() == TEXT)
     }
 
+    /// Returns the entry of a map with the length one, which is also the form of a variant with content.
+    pub(super) fn lone_entry(self) -> Option<(Self, Self)> {
+        (self.major() == MAP && self.head.number == Some(1)).then(|| self.entries().next())?
+    }
+
     pub(super) fn entries(self) -> impl Iterator<Item = (Self, Self)> {
         let mut parts = self.parts();
         std::iter::from_fn(move || parts.next().zip(parts.next()))

@@ -80,7 +80,9 @@ impl Comparison<'_> {
     fn compare_maps(&mut self, sent: Item<'_>, kept: Item<'_>, field: Option<&str>) {
         let names: &Names = self.names;
         let mut unclaimed: BTreeMap<u64, (Item<'_>, Item<'_>)> = kept.entries().map(|it| (it.0.hash(), it)).collect();
-        let is_struct: bool = !unclaimed.is_empty() && unclaimed.values().all(|(key, _)| names.has_field(*key));
+        let is_variant: bool = kept.lone_entry().is_some_and(|(key, _)| names.has_variant(key));
+        let is_struct: bool =
+            !unclaimed.is_empty() && !is_variant && unclaimed.values().all(|(key, _)| names.has_field(*key));
         let mut gone: Vec<(Item<'_>, Item<'_>)> = Vec::new();
         for (key, value) in sent.entries() {
             let is_default: bool = key.major() == TEXT && !key.is_marked() && is_empty(value.bytes());
@@ -91,7 +93,7 @@ impl Comparison<'_> {
             }
         }
         let mut new_fields: Vec<(Item<'_>, Item<'_>)> =
-            unclaimed.into_values().filter(|it| names.has_field(it.0)).collect();
+            unclaimed.into_values().filter(|it| !is_variant && names.has_field(it.0)).collect();
         // Renamed fields mostly keep their order.
         new_fields.sort_unstable_by_key(|(key, _)| key.range().start);
         let path: Path = Path::default().then(sent.parts().next().filter(|key| names.has(*key)).map_or(0, Item::hash));

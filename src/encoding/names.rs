@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Names {
     /// The names of fields and variants.
     of_type: BTreeSet<u64>,
+    /// The names of variants alone.
+    variants: BTreeSet<u64>,
     /// The fields that `skip_serializing_if` has left out.
     skipped: BTreeSet<u64>,
     /// The keys of collections.
@@ -54,6 +56,11 @@ impl Names {
         self.has(item) && !self.has_key(item) && !self.has_variant_key(item)
     }
 
+    /// Returns whether `item` is the name of a variant.
+    pub(super) fn has_variant(&self, item: Item<'_>) -> bool {
+        item.text().is_some_and(|text| self.variants.contains(&of_text(text)))
+    }
+
     pub(super) fn has_skipped(&self, item: Item<'_>) -> bool {
         item.text().is_some_and(|text| self.skipped.contains(&of_text(text)))
     }
@@ -78,6 +85,7 @@ impl Walker for Names {
             Leaf::Label(name) => _ = self.of_type.insert(of_text(name)),
             Leaf::Variant(variant) => {
                 self.of_type.insert(of_text(variant.name));
+                self.variants.insert(of_text(variant.name));
                 self.variant_keys.extend(self.is_in_key.then(|| of_text(variant.name)));
             }
             _ => {}
@@ -88,6 +96,7 @@ impl Walker for Names {
         self.has_sets |= matches!(group, Group::List(_, Order::Arbitrary | Order::Unknown));
         if let Group::Variant(variant) = group {
             self.of_type.insert(of_text(variant.name));
+            self.variants.insert(of_text(variant.name));
         }
     }
 

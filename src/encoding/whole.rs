@@ -92,6 +92,9 @@ impl Search<'_> {
         if let Some(change) = kept.filter(|_| self.is_sealed).and_then(|kept| fallback::coarsens(sent, kept)) {
             return Err(format!("this program would {change}"));
         }
+        if let Some(kept) = kept.filter(|_| self.is_sealed) {
+            self.check_empty_variant(sent, kept, path)?;
+        }
         match (sent.major(), kept.filter(|kept| kept.major() == sent.major())) {
             (_, Some(kept)) if kept.hash() == sent.hash() => Ok(()),
             (MAP, kept) => self.compare_maps(sent, kept, path),
@@ -114,12 +117,27 @@ impl Search<'_> {
         }
     }
 
+    /// Fails if another variant has replaced an unknown one such as `Limit(0)`, which looks like a struct with an empty field.
+    fn check_empty_variant(&mut self, sent: Item<'_>, kept: Item<'_>, path: Path) -> Result<(), String> {
+        let Some((name, _)) = sent.lone_entry().filter(|(key, value)| key.major() == TEXT && is_empty(value.bytes()))
+        else {
+            return Ok(());
+        };
+        let new: Item<'_> = kept.lone_entry().map_or(kept, |(key, _)| key);
+        // A struct may have a wrong partner, but it takes no text.
+        if self.names.has_variant(new) && new.hash() != name.hash() && !self.reads(sent, path.then(name.hash()))? {
+            self.must_read("variant", name, path, name, NO_NAME)?;
+        }
+        Ok(())
+    }
+
     fn compare_lists(&mut self, sent: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<(), String> {
         let variant = kept.into_iter().flat_map(Item::parts).find(|item| self.names.has(*item));
         let (old, new) = (Vec::from_iter(sent.parts()), Vec::from_iter(kept.into_iter().flat_map(Item::parts)));
         let mut pairs = None;
         if let Some(kept) = kept.filter(|_| sent.major() == LIST && new.len() < old.len()) {
             let one_more = self.one_more_element(sent, path)?;
+            // If the type does not read the list, its field is the better cause.
             if self.is_sealed
                 && matches!(one_more, Outcome::Same | Outcome::SameWhereSteady)
                 && self.reads(sent, path)?
@@ -329,9 +347,9 @@ impl Search<'_> {
         self.trials.replace(path, Edit::OneMore, list, &longer)
     }
 
-    /// Returns whether the type reads `list` at all. If not, its field is the better cause.
-    fn reads(&mut self, list: Item<'_>, path: Path) -> Result<bool, String> {
-        Ok(self.trials.replace(path, Edit::NoList, list, NO_NAME)?.is_noticed())
+    /// Returns whether the type reads `part` at all.
+    fn reads(&mut self, part: Item<'_>, path: Path) -> Result<bool, String> {
+        Ok(self.trials.replace(path, Edit::NoList, part, NO_NAME)?.is_noticed())
     }
 
     /// Fails unless the type notices `new` in place of `old`.

@@ -390,3 +390,19 @@ fn a_field_that_is_only_written_is_no_loss_when_its_name_gets_rarer() {
         assert_eq!(read_as(&Full { plan }), Ok(Pruned { plan: left }));
     }
 }
+
+#[test]
+fn an_unknown_variant_with_empty_content_is_no_empty_field() {
+    values! {
+        enum Rule { Limit(u8), Only(Vec<u8>), Closed {} }
+        struct Stored { rule: Rule }
+        #[derive(Default)]
+        enum Known { #[default] Everyone, #[serde(alias = "Limit")] AtMost(u8) }
+        struct Lenient { #[serde(deserialize_with = "or_default")] rule: Known }
+        struct Unread { #[serde(skip_deserializing)] rule: Known }
+    }
+    refuses::<Lenient>(Stored { rule: Rule::Only(Vec::new()) }, "Only");
+    refuses::<Lenient>(Stored { rule: Rule::Closed {} }, "Closed");
+    refuses::<Unread>(Stored { rule: Rule::Limit(0) }, "Limit");
+    assert_eq!(read_as(&Stored { rule: Rule::Limit(0) }), Ok(Lenient { rule: Known::AtMost(0) }));
+}
