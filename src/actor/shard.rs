@@ -277,8 +277,8 @@ impl<A: Actor> Shard<A> {
                     return Next::Stored(slot.used_at);
                 }
                 // The actor has cancelled or replaced the timer since it fired.
-                Some(Letter { source: Source::Timer { id, .. }, .. }) => {
-                    self.timers.of(&key).all(|(_, timer)| timer.id != *id).then_some(None)
+                Some(Letter { source: Source::Timer { id, name }, .. }) => {
+                    self.timers.get(&key, name).is_none_or(|timer| timer.id != *id).then_some(None)
                 }
             };
             let Some(outcome) = settled else {

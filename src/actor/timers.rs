@@ -13,6 +13,8 @@ const FIRST_PAUSE: Duration = Duration::from_secs(1);
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// How far the stored time of a running timer may lie ahead. The next owner waits for such timers.
 pub(super) const DELAY_MAX_MS: u64 = 100;
+/// A new timer is stored behind so many of its actor's timers. The earlier ones are stored before these already.
+const PREDECESSORS_MAX: usize = 32;
 
 /// An event: the message of a [timer](super::ActorContext::set_timer) was not handled to its end on this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -50,11 +52,38 @@ pub(super) struct Timer {
     pub(super) message: Bytes,
 }
 
+/// The names of each actor's timers, ordered by a time. One actor can have many thousands.
+#[derive(Default)]
+struct Order(BTreeSet<(Arc<str>, u64, Arc<str>)>);
+
+impl Order {
+    fn insert(&mut self, (key, name): &Name, time: u64) {
+        self.0.insert((key.clone(), time, name.clone()));
+    }
+
+    fn remove(&mut self, (key, name): &Name, time: u64) {
+        let was_listed: bool = self.0.remove(&(key.clone(), time, name.clone()));
+        debug_assert!(was_listed, "each timer of the table is listed with its present time");
+    }
+
+    /// Lists an actor's timers, with the earliest first.
+    fn of<'a>(&'a self, key: &'a Arc<str>) -> impl Iterator<Item = (u64, &'a Arc<str>)> {
+        self.0.range((key.clone(), 0, Arc::default())..).take_while(move |it| it.0 == *key).map(|it| (it.1, &it.2))
+    }
+
+    /// Lists an actor's timers before this time and name, with the latest first.
+    fn before(&self, key: &Arc<str>, time: u64, name: &Arc<str>) -> impl Iterator<Item = &Arc<str>> {
+        self.0.range((key.clone(), 0, Arc::default())..(key.clone(), time, name.clone())).rev().map(|it| &it.2)
+    }
+}
+
 /// A timer stays in the table after it has fired, until its message is handled.
 #[derive(Default)]
 pub(super) struct Timers {
     table: BTreeMap<Name, Timer>,
     unfired: BTreeSet<(Time, Name)>,
+    by_due: Order,
+    by_stored_time: Order,
     /// The last pause of each timer that has failed.
     pauses: BTreeMap<Name, Duration>,
 }
@@ -65,27 +94,38 @@ impl Timers {
         self.pauses.remove(&name);
         if let Some(old) = self.table.remove(&name) {
             self.unfired.remove(&(old.due, name.clone()));
+            self.by_due.remove(&name, old.due.0);
+            self.by_stored_time.remove(&name, old.due_ms);
         }
         if let Some(timer) = timer {
             self.unfired.insert((timer.due, name.clone()));
+            self.by_due.insert(&name, timer.due.0);
+            self.by_stored_time.insert(&name, timer.due_ms);
             self.table.insert(name, timer);
         }
     }
 
     /// Returns the time to store for a new timer. `estimate_ms` is too coarse to keep it behind the actor's earlier ones.
     pub(super) fn stored_time(&self, key: &Arc<str>, name: &Arc<str>, due: Time, estimate_ms: u64) -> u64 {
-        let earlier = self.of(key).filter(|(other, timer)| *other != name && (timer.due, *other) < (due, name));
-        earlier.map(|(_, timer)| timer.due_ms + 1).fold(estimate_ms, u64::max).min(estimate_ms + DELAY_MAX_MS)
+        let earlier = self.by_due.before(key, due.0, name).filter(|other| *other != name).take(PREDECESSORS_MAX);
+        earlier
+            .filter_map(|other| self.get(key, other))
+            .map(|timer| timer.due_ms + 1)
+            .fold(estimate_ms, u64::max)
+            .min(estimate_ms + DELAY_MAX_MS)
     }
 
     /// Makes sure that the next owner would find a due timer overdue, and first. Returns the timer if that has changed it.
     pub(super) fn promote(&mut self, key: &Arc<str>, name: &Arc<str>, now_ms: u64) -> Option<Timer> {
-        let (first_name, first) = self.of(key).min_by_key(|(_, timer)| timer.due_ms)?;
-        if first_name == name && first.due_ms <= now_ms + DELAY_MAX_MS {
+        let (first_ms, first_name): (u64, &Arc<str>) = self.by_stored_time.of(key).next()?;
+        if first_name == name && first_ms <= now_ms + DELAY_MAX_MS {
             return None;
         }
-        let due_ms = first.due_ms.checked_sub(1)?.min(now_ms);
-        let timer = self.table.get_mut(&(key.clone(), name.clone()))?;
+        let due_ms = first_ms.checked_sub(1)?.min(now_ms);
+        let name: Name = (key.clone(), name.clone());
+        let timer = self.table.get_mut(&name)?;
+        self.by_stored_time.remove(&name, timer.due_ms);
+        self.by_stored_time.insert(&name, due_ms);
         timer.due_ms = due_ms;
         Some(timer.clone())
     }
@@ -118,6 +158,10 @@ impl Timers {
         self.pauses.len()
     }
 
+    pub(super) fn get(&self, key: &Arc<str>, name: &Arc<str>) -> Option<&Timer> {
+        self.table.get(&(key.clone(), name.clone()))
+    }
+
     /// Lists the timers of one actor.
     pub(super) fn of<'a>(&'a self, key: &'a Arc<str>) -> impl Iterator<Item = (&'a Arc<str>, &'a Timer)> {
         let from = self.table.range((key.clone(), Arc::default())..);
@@ -138,10 +182,33 @@ impl Timers {
         if self.unfired.first().is_none_or(|(due, _)| *due > now) {
             return Vec::new();
         }
-        let due = self.of(key).filter(|(_, timer)| timer.due <= now);
-        let mut due: Vec<_> = due.map(|(name, timer)| (name.clone(), timer.clone())).collect();
-        due.retain(|(name, timer)| self.unfired.remove(&(timer.due, (key.clone(), name.clone()))));
-        due.sort_by_key(|(_, timer)| timer.due);
-        due
+        let due = self.by_due.of(key).take_while(|(due, _)| *due <= now.0);
+        let fired = due.filter_map(|(due, name)| self.unfired.take(&(Time(due), (key.clone(), name.clone()))));
+        fired.map(|(_, name)| (name.1.clone(), self.table[&name].clone())).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_timers_of_an_actor_are_stored_and_fired_in_their_order() {
+        let (mut timers, keys) = (Timers::default(), ["a", "b"].map(Arc::<str>::from));
+        let name = |number: u64| Arc::<str>::from((999 - number).to_string());
+        for (number, key) in (0..90).flat_map(|number| keys.iter().map(move |key| (number, key))) {
+            let due_ms = timers.stored_time(key, &name(number), Time(number), 1000);
+            assert_eq!(due_ms, 1000 + number);
+            let timer =
+                Timer { id: number.into(), due: Time(number), due_ms, is_inherited: false, message: Bytes::new() };
+            timers.set((key.clone(), name(number)), Some(timer));
+        }
+        let promoted = [0, 7, 7, 0].map(|number| timers.promote(&keys[1], &name(number), 2000).map(|it| it.due_ms));
+        assert_eq!(promoted, [None, Some(999), None, Some(998)]);
+        timers.set((keys[1].clone(), name(0)), None);
+        for (now, ids) in [(49, 1..50), (200, 50..90)] {
+            assert!(timers.fire(&keys[1], Time(now)).iter().map(|(_, timer)| timer.id).eq(ids));
+        }
+        assert_eq!(timers.fired(), 89);
     }
 }
