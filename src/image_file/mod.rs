@@ -26,6 +26,7 @@ mod reader;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tiff;
+pub(crate) mod tiff_samples;
 pub(crate) mod webp;
 
 pub(crate) use reader::{FileFault, Reader};

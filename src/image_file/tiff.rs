@@ -1,6 +1,7 @@
 //! TIFF and BigTIFF: a chain of directories, each with one image. Decoders read the first image.
 
 use super::reader::{FileFault, Reader};
+use std::slice::ChunksExact;
 
 /// Tags.
 const SUBFILE_TYPE: usize = 254;
@@ -56,12 +57,44 @@ pub(crate) fn check_first_image(file: &[u8]) -> Result<(), FileFault> {
     if first_image(file) == Some(FirstImage::Preview) { Err(FileFault::OnlyPreview) } else { Ok(()) }
 }
 
-pub(super) fn first_image(file: &[u8]) -> Option<FirstImage> {
-    let word_bytes = match file.first_chunk::<4>()? {
-        b"II*\0" | b"MM\0*" => 4,
-        b"II+\0" | b"MM\0+" => 8,
-        _ => return None,
+/// Returns the size of an offset, or `None` for a file of another format.
+fn word_bytes(file: &[u8]) -> Option<usize> {
+    match file.first_chunk::<4>()? {
+        b"II*\0" | b"MM\0*" => Some(4),
+        b"II+\0" | b"MM\0+" => Some(8),
+        _ => None,
+    }
+}
+
+/// Lists the unsigned numbers under a tag of the first image.
+pub(super) fn numbers(file: &[u8], tag: usize) -> impl Iterator<Item = usize> {
+    let order: ByteOrder = ByteOrder::of(file);
+    let find = || -> Option<ChunksExact<'_, u8>> {
+        let word: usize = word_bytes(file)?;
+        let mut rest: Reader<'_> = Reader::at(file, order.read(file.get(word..2 * word)?)).ok()?;
+        let entry: &[u8] = entries(&mut rest, order, word).ok()?.find(|entry| order.read(&entry[..2]) == tag)?;
+        let width: usize = match order.read(&entry[2..4]) {
+            3 => 2,
+            4 => 4,
+            16 => 8,
+            _ => return None,
+        };
+        let (count, value): (&[u8], &[u8]) = entry[4..].split_at(word);
+        let length: usize = order.read(count).checked_mul(width)?;
+        // Numbers that do not fit the entry stand at an offset.
+        Some(value.get(..length).or_else(|| file.get(order.read(value)..)?.get(..length))?.chunks_exact(width))
     };
+    find().into_iter().flatten().map(move |number| order.read(number))
+}
+
+fn entries<'a>(rest: &mut Reader<'a>, order: ByteOrder, word_bytes: usize) -> Result<ChunksExact<'a, u8>, FileFault> {
+    let count: usize = order.read(rest.take(if word_bytes == 4 { 2 } else { 8 })?).min(u16::MAX.into());
+    let entry_bytes: usize = 4 + 2 * word_bytes;
+    Ok(rest.take(count * entry_bytes)?.chunks_exact(entry_bytes))
+}
+
+pub(super) fn first_image(file: &[u8]) -> Option<FirstImage> {
+    let word_bytes: usize = word_bytes(file)?;
     let read = |at: usize| if at == 0 { None } else { read_directory(file, at, word_bytes).ok() };
     let first = read(ByteOrder::of(file).read(file.get(word_bytes..2 * word_bytes)?))?;
     let mut others = std::iter::successors(read(first.next), |it| read(it.next)).take(DIRECTORIES_MAX);
@@ -74,8 +107,7 @@ pub(super) fn first_image(file: &[u8]) -> Option<FirstImage> {
 
 fn read_directory(file: &[u8], at: usize, word_bytes: usize) -> Result<Directory, FileFault> {
     let (order, mut rest, mut directory) = (ByteOrder::of(file), Reader::at(file, at)?, Directory::default());
-    for _ in 0..order.read(rest.take(if word_bytes == 4 { 2 } else { 8 })?).min(u16::MAX.into()) {
-        let entry = rest.take(4 + 2 * word_bytes)?;
+    for entry in entries(&mut rest, order, word_bytes)? {
         match order.read(&entry[..2]) {
             SUBFILE_TYPE => {
                 let flags = order.read(&entry[4 + word_bytes..][..4]);

@@ -1,7 +1,7 @@
 //! JPEG, WebP, BMP, GIF and TIFF, by the `image` crate.
 
 use super::{ColourChunks, Cover, CoverFormat, ImageLimits};
-use crate::image_file::{orientation, profiles};
+use crate::image_file::{orientation, profiles, tiff_samples};
 use crate::lsb::Layout;
 use crate::service::stego::Error;
 use image::codecs::gif::GifDecoder;
@@ -56,6 +56,7 @@ pub(super) fn header(bytes: &[u8], limits: &ImageLimits) -> Result<(u32, u32, La
 
 pub(super) fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Result<(Cover, u8), Error> {
     let format = image::guess_format(bytes).map_err(|_| Error::NotAnImage)?;
+    let bytes: &[u8] = &tiff_samples::with_highest_bit_first(bytes);
     let (mut decoder, layout) = open(bytes, format, limits)?;
     let (width, height) = decoder.dimensions();
     limits.check(width, height, layout.pixel_bytes())?;
@@ -87,6 +88,9 @@ pub(super) fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Res
         .map_err(fault)?;
     if layout.sample_bytes == 2 && cfg!(target_endian = "little") {
         pixels.chunks_exact_mut(2).for_each(|sample| sample.swap(0, 1));
+    }
+    if layout.alpha {
+        tiff_samples::separate_alpha(bytes, &mut pixels, layout.pixel_bytes(), layout.sample_bytes);
     }
     let colour = ColourChunks { icc, ..ColourChunks::default() }.fitting(layout.colours, &mut notes);
     Ok((Cover { width, height, layout, pixels, colour, notes }, orientation))
@@ -133,6 +137,22 @@ mod tests {
     fn a_tiff_with_tiles_for_each_colour_is_refused() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/metadata/a-tiff-in-tiled-planes");
         assert!(matches!(read(&std::fs::read(path).unwrap(), &ImageLimits::default(), false), Err(Error::Unusable(_))));
+    }
+
+    #[test]
+    fn a_tiff_with_reversed_bytes_or_multiplied_colours_keeps_its_colours() {
+        let pixel_of = |stored: [u8; 4], fill_order: u16, alpha: u16| {
+            let tags =
+                [(256, 1), (257, 1), (258, 8), (262, 2), (266, fill_order), (273, 8), (277, 4), (279, 4), (338, alpha)];
+            let entries = tags.into_iter().flat_map(|(tag, value)| [tag, 3, 1, 0, value, 0]);
+            let directory = Vec::from_iter([9].into_iter().chain(entries).chain([0, 0]).flat_map(u16::to_le_bytes));
+            let file = [&b"II*\0\x0c\0\0\0"[..], &stored, &directory].concat();
+            read(&file, &ImageLimits::default(), false).unwrap().0.pixels
+        };
+        let pixel = [255, 30, 0, 85];
+        assert_eq!(pixel_of(pixel, 1, 2), pixel);
+        assert_eq!(pixel_of(pixel.map(u8::reverse_bits), 2, 2), pixel);
+        assert_eq!(pixel_of([85, 10, 0, 85], 1, 1), pixel);
     }
 
     #[test]
