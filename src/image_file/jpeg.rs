@@ -2,6 +2,7 @@
 
 use super::jpeg_scans::{Frame, ScanSettings};
 use super::reader::{FileFault, MissingEnd, Reader};
+use std::ops::RangeInclusive;
 
 pub(crate) const START_MARK: &[u8] = &[0xff, START_OF_IMAGE];
 pub(crate) const END_MARK: &[u8] = &[0xff, END_OF_IMAGE];
@@ -80,6 +81,21 @@ pub(crate) fn write_profile(profile: &[u8], out: &mut Vec<u8>) {
 pub(super) fn header(file: &[u8]) -> impl Iterator<Item = Segment<'_>> {
     let mut rest = Reader(file);
     std::iter::from_fn(move || next_segment(&mut rest).ok()).take_while(|segment| segment.marker != START_OF_SCAN)
+}
+
+/// Returns whether a JPEG file orders its blocks in another way than cameras and common programs do. Those begin with one
+/// scan of all colours, in which only the first has up to two by two blocks at a time.
+pub(crate) fn has_rare_order(file: &[u8]) -> bool {
+    let Some(mut rest) = file.strip_prefix(START_MARK).map(Reader) else { return false };
+    let mut body_of = |markers: RangeInclusive<u8>| -> Option<&[u8]> {
+        std::iter::from_fn(|| next_segment(&mut rest).ok()).find(|it| markers.contains(&it.marker)).map(|it| it.body)
+    };
+    let Some([_, _, _, _, _, count, _, first, _, others @ ..]) = body_of(0xc0..=PROGRESSIVE_FRAME) else {
+        return false;
+    };
+    !matches!(first, 0x11 | 0x12 | 0x21 | 0x22)
+        || others.chunks_exact(3).any(|colour| colour[1] != 0x11)
+        || body_of(START_OF_SCAN..=START_OF_SCAN).is_some_and(|scan| scan.first() != Some(count))
 }
 
 /// Looks at what follows the last pixel, which ends at `at`.

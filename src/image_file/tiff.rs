@@ -1,6 +1,7 @@
 //! TIFF and BigTIFF: a chain of directories, each with one image. Decoders read the first image.
 
 use super::reader::{FileFault, Reader};
+use std::ops::Range;
 use std::slice::ChunksExact;
 
 /// Tags.
@@ -66,13 +67,21 @@ fn word_bytes(file: &[u8]) -> Option<usize> {
     }
 }
 
+/// Returns where the first image has its entry with a tag.
+pub(super) fn entry(file: &[u8], tag: usize) -> Option<Range<usize>> {
+    let (order, word): (ByteOrder, usize) = (ByteOrder::of(file), word_bytes(file)?);
+    let mut rest: Reader<'_> = Reader::at(file, order.read(file.get(word..2 * word)?)).ok()?;
+    let mut later: ChunksExact<'_, u8> = entries(&mut rest, order, word).ok()?;
+    let length: usize = later.find(|entry| order.read(&entry[..2]) == tag)?.len();
+    let end: usize = file.len() - rest.0.len() - later.len() * length;
+    Some(end - length..end)
+}
+
 /// Lists the unsigned numbers under a tag of the first image.
 pub(super) fn numbers(file: &[u8], tag: usize) -> impl Iterator<Item = usize> {
     let order: ByteOrder = ByteOrder::of(file);
     let find = || -> Option<ChunksExact<'_, u8>> {
-        let word: usize = word_bytes(file)?;
-        let mut rest: Reader<'_> = Reader::at(file, order.read(file.get(word..2 * word)?)).ok()?;
-        let entry: &[u8] = entries(&mut rest, order, word).ok()?.find(|entry| order.read(&entry[..2]) == tag)?;
+        let (entry, word): (&[u8], usize) = (&file[entry(file, tag)?], word_bytes(file)?);
         let width: usize = match order.read(&entry[2..4]) {
             3 => 2,
             4 => 4,

@@ -1,12 +1,18 @@
-//! Two ways to store the samples of a TIFF file that the decoder ignores: in reversed bytes, and multiplied by their alpha.
+//! Samples of a TIFF file that the decoder misreads: in reversed bytes, beside further channels, or multiplied by their alpha.
 
-use super::tiff::numbers;
+use super::tiff::{ByteOrder, entry, numbers};
 use std::borrow::Cow;
 
+/// Tags.
+const COLOURS: usize = 262;
+const FURTHER_CHANNELS: usize = 338;
 /// Tags, each with the value that matters here.
 const JPEG_COMPRESSION: (usize, usize) = (259, 7);
 const LOWEST_BIT_FIRST: (usize, usize) = (266, 2);
-const ASSOCIATED_ALPHA: (usize, usize) = (338, 1);
+const RGB: (usize, usize) = (COLOURS, 2);
+const CMYK: (usize, usize) = (COLOURS, 5);
+const PLANES: (usize, usize) = (284, 2);
+const ASSOCIATED_ALPHA: (usize, usize) = (FURTHER_CHANNELS, 1);
 /// The tags with the positions and the lengths of strips, and of tiles.
 const PIECES: [(usize, usize); 2] = [(273, 279), (324, 325)];
 
@@ -31,6 +37,28 @@ pub(crate) fn with_highest_bit_first(file: &[u8]) -> Cow<'_, [u8]> {
         done = done.max(end);
     }
     out.into()
+}
+
+pub(crate) fn is_cmyk(file: &[u8]) -> bool {
+    has(file, CMYK)
+}
+
+/// If each pixel has more than its colours and alpha, such as a saved selection, returns the file with channels that have
+/// no meaning. The decoder reads all of those, whereas it mixes up the samples when it leaves some out.
+pub(crate) fn with_plain_channels(file: &[u8]) -> Option<Vec<u8>> {
+    let has_more: bool = numbers(file, FURTHER_CHANNELS).enumerate().any(|(at, kind)| at > 0 || kind == 0);
+    if !has_more || !(has(file, RGB) || is_cmyk(file)) || has(file, PLANES) || has(file, JPEG_COMPRESSION) {
+        return None;
+    }
+    let (mut out, order): (Vec<u8>, ByteOrder) = (file.to_vec(), ByteOrder::of(file));
+    // Nobody knows this tag.
+    out[entry(file, FURTHER_CHANNELS)?][..2].fill(0xff);
+    // The value is the second half of what follows tag and type. A short 1 stands for gray.
+    let colours: &mut [u8] = &mut out[entry(file, COLOURS)?];
+    let value: usize = 2 + colours.len() / 2;
+    colours[2..4].copy_from_slice(&order.short(3));
+    colours[value..][..2].copy_from_slice(&order.short(1));
+    Some(out)
 }
 
 /// Divides the colours by their alpha, if the file has multiplied them. `pixels` has big-endian samples, with alpha last.

@@ -4,6 +4,7 @@ mod colour;
 mod orient;
 mod other;
 mod png;
+mod rare;
 #[cfg(feature = "sharing")]
 mod reduced;
 

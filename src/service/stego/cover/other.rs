@@ -1,6 +1,6 @@
 //! JPEG, WebP, BMP, GIF and TIFF, by the `image` crate.
 
-use super::{ColourChunks, Cover, CoverFormat, ImageLimits};
+use super::{ColourChunks, Cover, CoverFormat, ImageLimits, rare};
 use crate::image_file::{orientation, profiles, tiff_samples};
 use crate::lsb::Layout;
 use crate::service::stego::Error;
@@ -81,11 +81,16 @@ pub(super) fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Res
         _ => orientation::of_file(bytes).unwrap_or(1),
     };
     let size = usize::try_from(decoder.total_bytes()).map_err(|_| Error::TooManyBytes)?;
-    let mut pixels = vec![0; size];
+    let decode = || match rare::pixels(bytes, layout, size / layout.pixel_bytes(), limits)? {
+        Some(pixels) => Ok(pixels),
+        None => {
+            let mut pixels: Vec<u8> = vec![0; size];
+            decoder.read_image(&mut pixels).map(|()| pixels).map_err(fault)
+        }
+    };
     // The TIFF decoder panics at a valid file that has its own tiles for each colour.
-    catch_unwind(AssertUnwindSafe(|| decoder.read_image(&mut pixels)))
-        .map_err(|_| Error::Unusable("the decoder fails at this kind of file: save it as PNG or JPEG".into()))?
-        .map_err(fault)?;
+    let mut pixels: Vec<u8> = catch_unwind(AssertUnwindSafe(decode))
+        .map_err(|_| Error::Unusable("the decoder fails at this kind of file: save it as PNG or JPEG".into()))??;
     if layout.sample_bytes == 2 && cfg!(target_endian = "little") {
         pixels.chunks_exact_mut(2).for_each(|sample| sample.swap(0, 1));
     }
@@ -139,16 +144,39 @@ mod tests {
         assert!(matches!(read(&std::fs::read(path).unwrap(), &ImageLimits::default(), false), Err(Error::Unusable(_))));
     }
 
+    /// Reads a TIFF file with one row of RGB pixels that have a fourth channel.
+    fn tiff_row(stored: &[u8], fill_order: u16, predictor: u16, fourth: u16) -> Vec<u8> {
+        let length = stored.len() as u16;
+        let tags = [256, 257, 258, 262, 266, 273, 277, 279, 317, 338];
+        let values = [length / 4, 1, 8, 2, fill_order, 8, 4, length, predictor, fourth];
+        let entries = tags.into_iter().zip(values).flat_map(|(tag, value)| [tag, 3, 1, 0, value, 0]);
+        let directory = Vec::from_iter([10].into_iter().chain(entries).chain([0, 0]).flat_map(u16::to_le_bytes));
+        let file = [b"II*\0", &u32::from(8 + length).to_le_bytes(), stored, &directory].concat();
+        read(&file, &ImageLimits::default(), false).unwrap().0.pixels
+    }
+
+    #[test]
+    fn a_further_channel_of_a_tiff_changes_no_colour() {
+        let differences = [10, 20, 30, 99, 1, 2, 3, 50, 1, 2, 3, 50];
+        assert_eq!(tiff_row(&differences, 1, 2, 0), [10, 20, 30, 11, 22, 33, 12, 24, 36]);
+    }
+
+    #[test]
+    fn a_jpeg_with_a_rare_order_of_blocks_keeps_its_colours() {
+        for name in ["a-jpeg-subsampled-in-three-scans", "a-jpeg-with-coarse-brightness"] {
+            let file = std::fs::read(format!("{}/tests/corpus/metadata/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+            let pixels = read(&file, &ImageLimits::default(), false).unwrap().0.pixels;
+            let gradient = (0..48).flat_map(|y| (0..48).flat_map(move |x| [5 * x, 5 * y, 100]));
+            assert_eq!(
+                pixels.iter().zip(gradient).filter(|(read, wanted)| read.abs_diff(*wanted) < 16).count(),
+                48 * 48 * 3
+            );
+        }
+    }
+
     #[test]
     fn a_tiff_with_reversed_bytes_or_multiplied_colours_keeps_its_colours() {
-        let pixel_of = |stored: [u8; 4], fill_order: u16, alpha: u16| {
-            let tags =
-                [(256, 1), (257, 1), (258, 8), (262, 2), (266, fill_order), (273, 8), (277, 4), (279, 4), (338, alpha)];
-            let entries = tags.into_iter().flat_map(|(tag, value)| [tag, 3, 1, 0, value, 0]);
-            let directory = Vec::from_iter([9].into_iter().chain(entries).chain([0, 0]).flat_map(u16::to_le_bytes));
-            let file = [&b"II*\0\x0c\0\0\0"[..], &stored, &directory].concat();
-            read(&file, &ImageLimits::default(), false).unwrap().0.pixels
-        };
+        let pixel_of = |stored: [u8; 4], fill_order, alpha| tiff_row(&stored, fill_order, 1, alpha);
         let pixel = [255, 30, 0, 85];
         assert_eq!(pixel_of(pixel, 1, 2), pixel);
         assert_eq!(pixel_of(pixel.map(u8::reverse_bits), 2, 2), pixel);
