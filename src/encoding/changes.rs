@@ -80,20 +80,18 @@ impl Comparison<'_> {
     fn compare_maps(&mut self, sent: Item<'_>, kept: Item<'_>, field: Option<&str>) {
         let names: &Names = self.names;
         let mut unclaimed: BTreeMap<u64, (Item<'_>, Item<'_>)> = kept.entries().map(|it| (it.0.hash(), it)).collect();
-        let is_variant: bool = kept.lone_entry().is_some_and(|(key, _)| names.has_variant(key));
-        let is_struct: bool =
-            !unclaimed.is_empty() && !is_variant && unclaimed.values().all(|(key, _)| names.has_field(*key));
+        let (is_struct, mut lacks_default): (bool, bool) = (names.is_struct(kept), false);
         let mut gone: Vec<(Item<'_>, Item<'_>)> = Vec::new();
         for (key, value) in sent.entries() {
             let is_default: bool = key.major() == TEXT && !key.is_marked() && is_empty(value.bytes());
             match unclaimed.remove(&key.hash()) {
                 Some((_, partner)) => self.compare(value, partner, key.text().filter(|_| names.has(key)).or(field)),
-                None if is_default && (is_struct || names.has_skipped(key)) => {}
+                None if is_default && (is_struct || names.has_skipped(key)) => lacks_default |= !names.has_skipped(key),
                 None => gone.push((key, value)),
             }
         }
         let mut new_fields: Vec<(Item<'_>, Item<'_>)> =
-            unclaimed.into_values().filter(|it| !is_variant && names.has_field(it.0)).collect();
+            unclaimed.into_values().filter(|it| is_struct && names.has(it.0)).collect();
         // Renamed fields mostly keep their order.
         new_fields.sort_unstable_by_key(|(key, _)| key.range().start);
         let path: Path = Path::default().then(sent.parts().next().filter(|key| names.has(*key)).map_or(0, Item::hash));
@@ -110,6 +108,10 @@ impl Comparison<'_> {
                 Some((name, renamed)) => self.compare(value, renamed, name.text()),
                 None => self.note(reader.as_deref().or(field)),
             }
+        }
+        // An empty field that is gone may have become a filled one, as after a forgotten alias.
+        for (name, _) in new_fields.into_iter().filter(|(_, value)| lacks_default && !is_empty(value.bytes())) {
+            self.note(name.text());
         }
     }
 

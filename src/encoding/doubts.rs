@@ -114,6 +114,29 @@ mod tests {
         assert_eq!(all, [[""; 0]; 3]);
     }
 
+    #[test]
+    fn a_dropped_default_is_named_only_if_a_filled_field_takes_its_place() {
+        #[derive(Serialize, Deserialize, Default)]
+        struct New {
+            extras: std::collections::BTreeMap<String, u8>,
+            limit: Option<u8>,
+        }
+        #[derive(Serialize, Deserialize)]
+        struct Old {
+            extras: serde_json::Value,
+        }
+        #[derive(Serialize, Deserialize)]
+        struct Renamed {
+            #[serde(default = "thirty")]
+            most: u8,
+        }
+        fn thirty() -> u8 {
+            30
+        }
+        assert_eq!(reported::<Stored<Old>>(New { extras: [("extras".into(), 1)].into(), limit: None }), [""; 0]);
+        assert_eq!(reported::<Renamed>(None::<u8>), ["the field `most`"]);
+    }
+
     /// No trial can know each rule that a user's code may have.
     #[test]
     fn a_change_that_no_trial_refuses_is_named() {

@@ -129,6 +129,11 @@ impl<'a> Trials<'a> {
         self.outcomes.len() < self.spare()
     }
 
+    /// Returns whether a quarter of all trials is used.
+    pub(super) fn is_scarce(&self) -> bool {
+        self.outcomes.len() >= TRIALS_MAX / 4
+    }
+
     fn spare(&self) -> usize {
         (SPARE_BYTES / self.bytes.len()).clamp(SPARE_TRIALS.0, SPARE_TRIALS.1)
     }

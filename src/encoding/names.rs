@@ -1,6 +1,6 @@
 //! Tells the names in an encoded value from its other texts.
 
-use super::cbor::Item;
+use super::cbor::{Item, MAP, NO_LENGTH};
 use super::hash::of_text;
 use super::walk::{Group, Leaf, Name, Order, Part, Walker};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +12,9 @@ pub(super) struct Names {
     of_type: BTreeSet<u64>,
     /// The names of variants alone.
     variants: BTreeSet<u64>,
+    /// For each struct, the sum of its written fields.
+    structs: BTreeSet<u64>,
+    has_empty_map: bool,
     /// The fields that `skip_serializing_if` has left out.
     skipped: BTreeSet<u64>,
     /// The keys of collections.
@@ -51,9 +54,14 @@ impl Names {
         item.text().is_some_and(|text| self.of_type.contains(&of_text(text)))
     }
 
-    /// Returns whether `item` is a name, and the key of no collection.
-    pub(super) fn has_field(&self, item: Item<'_>) -> bool {
-        self.has(item) && !self.has_key(item) && !self.has_variant_key(item)
+    /// Returns whether `map` has exactly the fields of a struct in the value, or is a struct with `flatten`.
+    pub(super) fn is_struct(&self, map: Item<'_>) -> bool {
+        let mut keys = map.entries().map(|(key, _)| key);
+        if map.bytes()[0] == MAP | NO_LENGTH {
+            return keys.any(|key| self.has(key));
+        }
+        let sum: Option<u64> = keys.try_fold(0, |sum: u64, key| Some(sum.wrapping_add(of_text(key.text()?))));
+        sum.is_some_and(|sum| self.structs.contains(&sum) && (sum != 0 || !self.has_empty_map))
     }
 
     /// Returns whether `item` is the name of a variant.
@@ -77,7 +85,8 @@ impl Names {
 }
 
 impl Walker for Names {
-    type Open = ();
+    /// In a struct, the sum of its fields so far.
+    type Open = Option<u64>;
 
     fn leaf(&mut self, leaf: Leaf<'_>) {
         match leaf {
@@ -92,22 +101,29 @@ impl Walker for Names {
         }
     }
 
-    fn open(&mut self, group: Group, _: Name) {
+    fn open(&mut self, group: Group, _: Name) -> Option<u64> {
+        self.has_empty_map |= matches!(group, Group::Map(Some(0)));
         self.has_sets |= matches!(group, Group::List(_, Order::Arbitrary | Order::Unknown));
         if let Group::Variant(variant) = group {
             self.of_type.insert(of_text(variant.name));
             self.variants.insert(of_text(variant.name));
         }
+        matches!(group, Group::Struct(..)).then_some(0)
     }
 
-    fn before(&mut self, _: &mut (), part: Part) {
+    fn close(&mut self, fields: Option<u64>) {
+        self.structs.extend(fields);
+    }
+
+    fn before(&mut self, fields: &mut Option<u64>, part: Part) {
         self.is_in_key = matches!(part, Part::Key);
         if let Part::Field(name) = part {
+            *fields = fields.map(|sum| sum.wrapping_add(of_text(name)));
             self.of_type.insert(of_text(name));
         }
     }
 
-    fn skipped(&mut self, _: &mut (), name: Name) {
+    fn skipped(&mut self, _: &mut Option<u64>, name: Name) {
         self.skipped.insert(of_text(name));
     }
 }

@@ -183,7 +183,10 @@ impl Search<'_> {
         let is_lone = sent.len() == 1;
         let kept = kept.map(|kept| kept.entries().collect::<Vec<_>>());
         let (first, tag) = self.names.sort_of(&sent);
-        let path = path.then(join(first, tag.unwrap_or(0)));
+        // An enum in the first field, or as a key, may decide the type of the rest. Mostly it is data with many values.
+        let is_data: bool =
+            self.trials.is_scarce() && sent.iter().any(|(_, it)| Some(it.hash()) == tag && self.names.has_variant(*it));
+        let path = path.then(join(first, tag.filter(|_| !is_data).unwrap_or(0)));
         // The fields of another variant prove nothing.
         let tag = tag.filter(|tag| self.names.is_kept(*tag));
         let kept = kept.filter(|kept| {
@@ -231,7 +234,8 @@ impl Search<'_> {
                     self.must_read_entry((key, value), unclaimed.values().next().map(|it| it.0), path)?;
                 }
             }
-            let path = if is_name { path.then(key.hash()) } else { path };
+            let is_data: bool = self.trials.is_scarce() && self.names.has_variant_key(key);
+            let path = if is_name && !is_data { path.then(key.hash()) } else { path };
             self.compare(value, partner, path)?;
             let place = || if is_name { format!("the field `{}`", key.shown()) } else { "an entry of a map".into() };
             if is_filled && replaced.is_ok() && self.replaces(value, partner, path)? {

@@ -216,3 +216,18 @@ fn a_migration_may_keep_only_some_bits_in_another_field() {
     }
     assert_eq!([0o644, 0o755].map(|mode| read_as(&Old { mode })), [false, true].map(|may_run| Ok(New { may_run })));
 }
+
+#[test]
+fn fields_can_be_removed_from_records_that_begin_with_enums() {
+    values! {
+        enum Code { A, B, C, D, E, F, G, H, I, J, K, L, M, N, O, P }
+        struct Line { kind: Code, #[serde(default, skip_serializing)] note: String, #[serde(default, skip_serializing)] weight: u32 }
+        struct Order { class: Code, line: Line }
+    }
+    let order =
+        |status, kind| json!({"class": status, "line": {"kind": kind, "note": format!("{status}{kind}"), "weight": 7}});
+    let mut orders = Vec::from_iter(('A'..='P').flat_map(|status| ('A'..='P').map(move |kind| order(status, kind))));
+    assert_eq!(read_as::<Vec<Order>>(&orders).map(|it| it.len()), Ok(256));
+    orders[255]["line"]["price"] = 5.into();
+    refuses::<Vec<Order>>(orders, "price");
+}
