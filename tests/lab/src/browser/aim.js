@@ -12,8 +12,9 @@ function aim() {
       event.preventDefault();
       event.stopImmediatePropagation();
     }
-    if (event.type === "click") window.aiming.abort();
+    // A page may draw the element anew as soon as the button is up.
+    if (event.type === (window.clickHasMissed ? "click" : "pointerup")) window.aiming.abort();
   };
-  for (const type of ["mousedown", "mouseup", "click"]) addEventListener(type, judge, { capture: true, signal });
+  for (const type of ["pointerdown", "pointerup", "click"]) addEventListener(type, judge, { capture: true, signal });
   return [x, y];
 }
