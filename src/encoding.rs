@@ -150,14 +150,17 @@ impl Encoding {
 /// Encodes a value that is stored, such as a state, for [`decode_whole`] in this or another version of the program.
 ///
 /// The bytes are [self-describing](Encoding::SelfDescribing). They also tell which fields look empty but differ from
-/// their default, such as `Some(0)`. Each such field takes one more byte, or seven if its name has 24 bytes or more.
-/// Up to seven more bytes record that the writer's type has read the value back. A value with empty fields that have
-/// a default is decoded once more, without them.
+/// their default, such as `Some(0)`. Each such field, and each variant with empty content, takes one more byte, or seven
+/// if its name has 24 bytes or more. Up to seven more bytes record that the writer's type has read the value back. A value
+/// with empty fields that have a default is decoded once more, without them.
 ///
 /// # Errors
 /// As [`Encoding::to_bytes`].
 pub fn encode_whole<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, EncodingError> {
-    to_whole(value).map_err(EncodingError::Encode)
+    let mut bytes: Vec<u8> = to_whole(value).map_err(EncodingError::Encode)?;
+    // Callers keep these bytes, and their budgets count only the length.
+    bytes.shrink_to_fit();
+    Ok(bytes)
 }
 
 /// As [`encode_whole`], with only the cause as its error.

@@ -129,6 +129,11 @@ impl<'a> Trials<'a> {
         self.outcomes.len() < self.spare()
     }
 
+    /// Returns whether [`Trials::reader_of`] can try another field.
+    pub(super) fn can_find_readers(&self) -> bool {
+        self.readers.len() < self.spare()
+    }
+
     /// Returns whether a quarter of all trials is used.
     pub(super) fn is_scarce(&self) -> bool {
         self.outcomes.len() >= TRIALS_MAX / 4
@@ -147,7 +152,7 @@ impl<'a> Trials<'a> {
     /// Adds an entry to `map`, and returns the name of the field that then comes twice. Serde names a field, not its
     /// alias. `None` proves nothing.
     pub(super) fn reader_of(&mut self, path: Path, map: Item<'_>, [key, value]: [Item<'_>; 2]) -> Option<String> {
-        if self.readers.len() < self.spare() {
+        if self.can_find_readers() {
             self.readers.entry((path, key.hash())).or_insert_with(|| {
                 let (at, entry) = (map.parts().next()?.range().start, [key.bytes(), value.bytes()].concat());
                 let why = (self.rejection)(&with_entries(self.bytes, map.range().start, at..at, &entry, 1))?;

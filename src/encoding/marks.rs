@@ -2,7 +2,8 @@
 //!
 //! A program drops an unknown field that is empty, so that a type can gain fields node by node. But `Some(0)` looks
 //! empty too, and so does a zero whose default is 5. Only the writer has the type that can tell. It decodes the value
-//! without the field, and marks the field if that makes a difference.
+//! without the field, and marks the field if that makes a difference. A variant such as `Limit(0)` looks like a struct with
+//! an empty field, so it always gets the mark.
 //!
 //! A *case* is a type, a field and an empty value. Each case is tried once by itself. Where a default depends on other
 //! fields, [`defaults`](super::defaults) corrects the result.
@@ -243,6 +244,16 @@ impl<'o> Marker<'o> {
         }
     }
 
+    /// Marks the variant that has just ended, if its content is empty.
+    fn judge_variant(&mut self, place: &Place) {
+        let Some(start) = place.start.checked_sub(self.flushed) else { return };
+        let out: &mut Vec<u8> = self.writer.out();
+        // A CBOR tag passes as a variant, but has no name.
+        if place.value_start > place.start && is_empty(&out[place.value_start - self.flushed..]) {
+            mark(out, start + 1);
+        }
+    }
+
     fn thins(&self, group: Group) -> bool {
         matches!(self.goal, Goal::Sample { is_thin: true })
             && matches!(group, Group::List(Some(2..), _) | Group::Map(Some(2..)))
@@ -262,7 +273,7 @@ impl Walker for Marker<'_> {
         let written = match group {
             Group::List(_, order) if self.thins(group) => Group::List(None, order),
             Group::Map(_) if self.thins(group) => Group::Map(None),
-            Group::Struct(_, 1..) if matches!(self.goal, Goal::Without(_)) => Group::Map(None),
+            Group::Struct(_, 1..) | Group::Map(Some(1..)) if matches!(self.goal, Goal::Without(_)) => Group::Map(None),
             _ => group,
         };
         let start = self.position();
@@ -275,7 +286,7 @@ impl Walker for Marker<'_> {
             variant: 0,
             field: None,
             entry_start: start,
-            value_start: start,
+            value_start: self.position(),
             untried_before: 0,
             cases: 0,
         }
@@ -301,6 +312,8 @@ impl Walker for Marker<'_> {
             (_, Group::Struct(name, _)) => self.judge(place, name),
             // A type with `flatten` is a map without a length.
             (_, Group::Map(None)) => self.judge(place, ""),
+            // A user's own `Serialize` may write a struct as a map.
+            (_, Group::Map(_)) if place.field.is_some() => self.judge(place, ""),
             _ => {}
         }
         let counts = matches!(part, Part::Field(_)) || place.entries == 0 || self.label.is_some();
@@ -323,6 +336,9 @@ impl Walker for Marker<'_> {
             self.met.insert(place.cases);
         }
         self.writer.close(place.needs_end);
+        if let (Group::Variant(_), Goal::Bytes | Goal::Stream(_)) = (place.group, &self.goal) {
+            self.judge_variant(&place);
+        }
     }
 
     fn skipped(&mut self, place: &mut Place, name: Name) {

@@ -279,10 +279,12 @@ impl Search<'_> {
         if let Some((_, renamed)) = reader.is_some().then(|| new().find(&mut is_alias)).flatten() {
             return Ok(Some(renamed));
         }
+        // The size of a state must not decide whether it opens. The comparison at the end still names this field.
+        let is_untried: bool = has_fields && !self.trials.can_find_readers();
         // An `untagged` enum hides serde's error. But a field that can stand beside the stored ones is none of them.
         let mut is_new = |(other, value): Entry<'_>| self.trials.takes_beside(path, map, [other, value]);
         if guess.is_some_and(|guess| guess.hash() != value.hash())
-            && (reader.is_some() || has_fields && alike().all(&mut is_new))
+            && (reader.is_some() || is_untried || has_fields && alike().all(&mut is_new))
             && matches!(self.trials.without(path, map, [key, value])?, Outcome::Same | Outcome::SameWhereSteady)
         {
             // The field is removed or skipped. But with `#[serde(from)]`, a fallback into another field looks the same.

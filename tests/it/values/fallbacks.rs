@@ -406,3 +406,36 @@ fn an_unknown_variant_with_empty_content_is_no_empty_field() {
     refuses::<Unread>(Stored { rule: Rule::Limit(0) }, "Limit");
     assert_eq!(read_as(&Stored { rule: Rule::Limit(0) }), Ok(Lenient { rule: Known::AtMost(0) }));
 }
+
+#[test]
+fn a_variant_that_takes_anything_does_not_swallow_one_with_empty_content() {
+    values! {
+        enum Order { Pay(u8), Limit(u8), Pause { #[serde(skip_serializing_if = "Option::is_none")] until: Option<u8> } }
+        enum Known { Pay(u8), #[serde(untagged)] Unknown {} }
+    }
+    refuses::<Known>(Order::Limit(0), "Limit");
+    refuses::<Vec<Known>>(vec![Order::Pay(1), Order::Pause { until: None }], "Pause");
+    assert_eq!(read_as(&Order::Pay(0)), Ok(Known::Pay(0)));
+}
+
+#[test]
+fn a_struct_that_is_written_as_a_map_keeps_a_filled_zero() {
+    #[derive(Deserialize, Debug)]
+    struct ByHand {
+        limit: Option<u8>,
+    }
+    impl Serialize for ByHand {
+        fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+            use serde::ser::SerializeMap;
+            let mut map = to.serialize_map(Some(2))?;
+            map.serialize_entry("id", &1)?;
+            map.serialize_entry("limit", &self.limit)?;
+            map.end()
+        }
+    }
+    values! {
+        struct Before { id: u8 }
+    }
+    refuses::<Before>(ByHand { limit: Some(0) }, "limit");
+    assert_eq!(read_as(&ByHand { limit: None }), Ok(Before { id: 1 }));
+}

@@ -231,3 +231,19 @@ fn fields_can_be_removed_from_records_that_begin_with_enums() {
     orders[255]["line"]["price"] = 5.into();
     refuses::<Vec<Order>>(orders, "price");
 }
+
+#[test]
+fn a_large_state_can_lose_a_field_and_gain_others_at_once() {
+    values! {
+        enum Status { A, B, C, D, E, F, G, H, I }
+        struct Order {
+            status: Status,
+            #[serde(default, skip_serializing)] points: u32,
+            #[serde(default)] discount: u32,
+            coupon: Option<String>,
+            #[serde(default)] is_gift: bool,
+        }
+    }
+    let orders = Vec::from_iter(('A'..='I').map(|status| json!({"status": status, "points": 10})));
+    assert_eq!(read_as::<(Vec<Order>, String)>(&(orders, "x".repeat(2_200_000))).map(|it| it.0.len()), Ok(9));
+}
