@@ -17,11 +17,12 @@ use std::time::Duration;
 /// Maximum number of loads at once, and of keys in one.
 const LOADS_MAX: usize = 3;
 const LOAD_KEYS_MAX: usize = 256;
+/// While a load is younger, further keys gather for the next one. So few connections are open, each with its large buffers.
+const GATHER_MAX: Duration = Duration::from_millis(20);
 const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
-/// Changes gather for this time, unless they are many. So a busy actor costs the database one write in this time.
+/// Changes gather for this time, unless they fill a shipment. So a busy actor costs the database one write in this time.
 const SHIP_EVERY: Duration = Duration::from_secs(1);
-const MANY_STATES: u64 = 4000;
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// Calls wait for a database that fails, as during its restart, but no longer than this.
@@ -48,6 +49,8 @@ pub(super) struct Depot {
     tasks: Background<Done>,
     wanted: VecDeque<Address>,
     loads: usize,
+    /// When the newest load has begun.
+    loaded_at: Time,
     /// When the last step has ended, and whether it has moved something. `None` while one is open.
     stepped: Option<(Time, bool)>,
     load_trouble: Trouble,
@@ -57,7 +60,8 @@ pub(super) struct Depot {
 impl Depot {
     pub(super) fn new(states: States, notify: fn(&NodeHandle)) -> Self {
         let (tasks, stepped) = (Background::new(states.node.clone(), notify), Some((Time::ZERO, true)));
-        Depot { states, tasks, wanted: VecDeque::new(), loads: 0, stepped, load_trouble: None, step_trouble: None }
+        let (wanted, loads, loaded_at) = Default::default();
+        Depot { states, tasks, wanted, loads, loaded_at, stepped, load_trouble: None, step_trouble: None }
     }
 
     /// Describes a failure that needs an operator, or has lasted.
@@ -72,10 +76,13 @@ impl Depot {
     /// Starts loads. While the memory is full, one at a time goes on, because handlers may wait for these actors.
     pub(super) fn load(&mut self, is_full: bool, now: Time) {
         while !self.wanted.is_empty() && self.loads < if is_full { 1 } else { LOADS_MAX } {
+            if self.loads > 0 && self.wanted.len() < LOAD_KEYS_MAX && now.since(self.loaded_at) < GATHER_MAX {
+                return;
+            }
             let actors = Vec::from_iter(self.wanted.drain(..self.wanted.len().min(LOAD_KEYS_MAX)));
             let keys = Vec::from_iter(actors.iter().map(|(.., key)| key.to_string()));
             let states = self.states(now + LOAD_TIMEOUT);
-            self.loads += 1;
+            (self.loads, self.loaded_at) = (self.loads + 1, now);
             // This replica has applied the start of the epoch, and all that this node has stored since.
             self.tasks.start(async move { states.load(keys, Consistency::Stale).await }, |it| Done::Load(actors, it));
         }
@@ -84,7 +91,7 @@ impl Depot {
     /// Starts the next step if it is due. Only one host `ships`; the others check the database from time to time.
     pub(super) fn tend(&mut self, usage: &Usage, ships: bool, now: Time) {
         let Some((at, has_moved)) = self.stepped.filter(|_| self.states.store.is_some()) else { return };
-        let is_urgent = usage.states >= MANY_STATES || usage.bytes > self.states.limits.stored_bytes / 8;
+        let is_urgent = usage.fills_shipment || usage.bytes > self.states.limits.stored_bytes / 8;
         let work_after = match usage.phase {
             _ if !ships => None,
             _ if usage.shipment_ms.is_some() => Some(Duration::ZERO),

@@ -106,6 +106,8 @@ pub(super) struct Usage {
     pub(super) rounds: Vec<(u64, u64)>,
     /// The number of states and deletions.
     pub(super) states: u64,
+    /// Whether enough states wait for the database to fill a shipment.
+    pub(super) fills_shipment: bool,
     pub(super) phase: Phase,
     /// When the open shipment was packed.
     pub(super) shipment_ms: Option<u64>,
@@ -167,10 +169,19 @@ impl Ledger {
             expired_at_ms: self.expired_at_ms,
             rounds: self.holds.rounds(),
             states: self.tables().map(|states| states.len() as u64).sum(),
+            fills_shipment: self.shipping.may_pack() && self.fills_shipment(),
             phase: self.shipping.phase().clone(),
             shipment_ms: self.shipping.packed_ms(),
             paused_until_ms: self.shipping.paused_until_ms(),
         }
+    }
+
+    fn fills_shipment(&self) -> bool {
+        let mut bytes: usize = 0;
+        self.tables().flatten().zip(1..).any(|((key, state), count)| {
+            bytes += key.len() + state.len();
+            count >= SHIPMENT_STATES || bytes >= SHIPMENT_BYTES
+        })
     }
 
     pub(super) fn holds(&self) -> &Holds {
@@ -388,4 +399,21 @@ fn replace<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, new: Option<V>, sum: &mu
         None => map.remove(&key),
     };
     *sum -= counted(old.as_ref());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shipment_is_full_by_the_size_or_the_number_of_its_states() {
+        let fills = |count: usize, bytes: usize| {
+            let states = (0..count).map(|key| (key.to_string(), Some(vec![1; bytes].into()))).collect();
+            let mut ledger = Ledger::default();
+            ledger.ship(ShippingStep::Attach, 1, 0, 0);
+            ledger.write((ShardWrite { number: 1, states, ..ShardWrite::default() }, Supplement::default()), 0);
+            ledger.usage().fills_shipment
+        };
+        assert_eq!([fills(3, 1 << 20), fills(4, 1 << 20), fills(3999, 1), fills(4000, 1)], [false, true, false, true]);
+    }
 }

@@ -92,7 +92,7 @@ impl Bench<'_> {
         show(Measurement { p50_us: None, clients: Some(64), ..self.figure(figure.into(), "1/s", 3, &paired) });
         drop((resting, live));
 
-        let mut hosts = Hosts::start(Work::Stored, 3, 4096)?;
+        let mut hosts = Hosts::start(Work::Large, 3, 4096)?;
         let mut peak = |count: u64| {
             // Each question must end within the time for an answer.
             for stored in (0..count).step_by(10_000) {

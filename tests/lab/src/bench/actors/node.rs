@@ -33,6 +33,8 @@ pub(in crate::bench) enum Work {
     Stored,
     /// The same, but each call finds its cart at rest.
     Resting,
+    /// As `Stored`, with the allocator's setting that the manual gives for large states.
+    Large,
 }
 
 /// Arguments of a node with actors.
@@ -74,6 +76,9 @@ impl<const KIND: usize> MessageBody for Plain<KIND> {
 }
 
 pub(in super::super) fn run(args: &Args) -> io::Result<()> {
+    if args.work == Work::Large {
+        nodewright::use_one_arena();
+    }
     let counter = Arc::new(ReceiveCounter::new());
     let running = compose(args, &counter)?.start().map_err(io::Error::other)?;
     let (first, payload) = (NodeId::from_name(&name(0)), Bytes::from(vec![0x5a; args.size]));
@@ -149,7 +154,9 @@ fn compose(args: &Args, counter: &Arc<ReceiveCounter>) -> io::Result<Node> {
         let carts = Actors::new(|_| Cart::default()).durable();
         match args.work {
             Work::Senders => node.has_actors(carts).has_actors(stores::senders()),
-            Work::Stored => node.has_actors(carts.store(stores::schema("bench_stored", args.index == 0)?)),
+            Work::Stored | Work::Large => {
+                node.has_actors(carts.store(stores::schema("bench_stored", args.index == 0)?))
+            }
             Work::Resting => {
                 node.has_actors(carts.store(stores::schema("bench_resting", args.index == 0)?).live_bytes(1))
             }
