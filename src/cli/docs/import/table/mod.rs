@@ -195,9 +195,9 @@ impl Table {
         if short_rows > 0 {
             table.notes.push(format!("too few cells in {}, first in line {first_short}", counted(short_rows, "row")));
         }
-        table.notes.extend(
-            sum_line.map(|line| format!("the last row, in line {line}, looks like a sum; it is a document too")),
-        );
+        table
+            .notes
+            .extend(sum_line.map(|line| format!("the row in line {line} looks like a sum; it is a document too")));
         Ok(table)
     }
 

@@ -192,8 +192,9 @@ impl NumberSurvey {
         } else if !reading.has_non_version {
             reading.merged_version.forbid()?;
         }
-        // Between commas, `"1,2"` may be a list.
-        let may_be_list = hints.given.is_none() && decimal == Decimal::Comma && hints.delimiter == b',';
+        // `1,2` may be a list. Semicolons between the cells speak against that, unless another column has decimal points.
+        let is_usual: bool = hints.delimiter == b';' && hints.usual.is_some();
+        let may_be_list = hints.given.is_none() && decimal == Decimal::Comma && !is_usual;
         let changes = [
             (true, &reading.merged),
             (reading.has_needless_zero() || !reading.has_non_month, &reading.padded.1),
