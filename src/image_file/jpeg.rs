@@ -2,6 +2,7 @@
 
 use super::jpeg_scans::{Frame, ScanSettings};
 use super::reader::{FileFault, MissingEnd, Reader};
+use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
 pub(crate) const START_MARK: &[u8] = &[0xff, START_OF_IMAGE];
@@ -96,6 +97,41 @@ pub(crate) fn has_rare_order(file: &[u8]) -> bool {
     !matches!(first, 0x11 | 0x12 | 0x21 | 0x22)
         || others.chunks_exact(3).any(|colour| colour[1] != 0x11)
         || body_of(START_OF_SCAN..=START_OF_SCAN).is_some_and(|scan| scan.first() != Some(count))
+}
+
+/// What the segments in front of a file's pixels say about its three samples.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Samples {
+    /// Adobe's segment calls them red, green and blue.
+    Rgb,
+    /// The same, but a JFIF segment denies it, and wins in other programs. Tools copy these segments between files.
+    Disputed,
+    Usual,
+}
+
+pub(crate) fn samples(file: &[u8]) -> Samples {
+    let find = |marker: u8, name: &[u8]| header(file).find(|it| it.marker == marker && it.body.starts_with(name));
+    let is_rgb: bool = file.starts_with(START_MARK)
+        && find(0xee, b"Adobe").is_some_and(|adobe| adobe.body.get(11) == Some(&0))
+        && has_three_colours(file);
+    match is_rgb {
+        true if find(0xe0, b"JFIF\0").is_some() => Samples::Disputed,
+        true => Samples::Rgb,
+        false => Samples::Usual,
+    }
+}
+
+pub(super) fn has_three_colours(file: &[u8]) -> bool {
+    header(file).any(|it| matches!(it.marker, 0xc0..=PROGRESSIVE_FRAME) && it.body.get(5) == Some(&3))
+}
+
+/// Returns the file with Huffman tables, which webcams leave out.
+pub(crate) fn with_tables(file: &[u8]) -> Cow<'_, [u8]> {
+    let lacks_tables: bool = file.starts_with(START_MARK) && header(file).all(|it| it.marker != HUFFMAN_TABLES);
+    let Some(Ok(tables)) = lacks_tables.then(standard_tables) else { return file.into() };
+    let mut out: Vec<u8> = START_MARK.to_vec();
+    Segment { marker: HUFFMAN_TABLES, body: &tables, data: &file[START_MARK.len()..] }.write(&mut out);
+    out.into()
 }
 
 /// Looks at what follows the last pixel, which ends at `at`.

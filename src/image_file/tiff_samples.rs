@@ -1,18 +1,24 @@
-//! Samples of a TIFF file that the decoder misreads: in reversed bytes, beside further channels, or multiplied by their alpha.
+//! Samples of a TIFF file that the decoder misreads: in reversed bytes, with an idle predictor, beside further channels,
+//! or multiplied by their alpha.
 
 use super::tiff::{ByteOrder, entry, numbers};
 use std::borrow::Cow;
 
 /// Tags.
+const COMPRESSION: usize = 259;
 const COLOURS: usize = 262;
+const PREDICTOR: usize = 317;
+const TILE_WIDTH: usize = 322;
 const FURTHER_CHANNELS: usize = 338;
 /// Tags, each with the value that matters here.
-const JPEG_COMPRESSION: (usize, usize) = (259, 7);
+const JPEG_COMPRESSION: (usize, usize) = (COMPRESSION, 7);
 const LOWEST_BIT_FIRST: (usize, usize) = (266, 2);
 const RGB: (usize, usize) = (COLOURS, 2);
 const CMYK: (usize, usize) = (COLOURS, 5);
 const PLANES: (usize, usize) = (284, 2);
 const ASSOCIATED_ALPHA: (usize, usize) = (FURTHER_CHANNELS, 1);
+/// No compression, JPEG and PackBits.
+const WITHOUT_PREDICTOR: [usize; 3] = [1, 7, 32773];
 /// The tags with the positions and the lengths of strips, and of tiles.
 const PIECES: [(usize, usize); 2] = [(273, 279), (324, 325)];
 
@@ -20,8 +26,24 @@ fn has(file: &[u8], (tag, value): (usize, usize)) -> bool {
     numbers(file, tag).next() == Some(value)
 }
 
+/// Returns the file in a form of which the decoder makes the same samples as other programs.
+pub(crate) fn for_decoder(file: &[u8]) -> Cow<'_, [u8]> {
+    let mut out: Cow<'_, [u8]> = with_highest_bit_first(file);
+    // Programs leave this tag behind when they save a file with another compression.
+    let is_idle: bool = WITHOUT_PREDICTOR.contains(&numbers(file, COMPRESSION).next().unwrap_or(1));
+    if let Some(predictor) = entry(file, PREDICTOR).filter(|_| is_idle) {
+        hide(&mut out.to_mut()[predictor]);
+    }
+    out
+}
+
+/// Gives an entry a tag that nobody knows.
+fn hide(entry: &mut [u8]) {
+    entry[..2].fill(0xff);
+}
+
 /// Returns the file with the bits of its first image in the usual order. Faxes often have the other one.
-pub(crate) fn with_highest_bit_first(file: &[u8]) -> Cow<'_, [u8]> {
+fn with_highest_bit_first(file: &[u8]) -> Cow<'_, [u8]> {
     // JPEG data has only one order.
     if !has(file, LOWEST_BIT_FIRST) || has(file, JPEG_COMPRESSION) {
         return file.into();
@@ -43,16 +65,24 @@ pub(crate) fn is_cmyk(file: &[u8]) -> bool {
     has(file, CMYK)
 }
 
+fn has_further_channels(file: &[u8]) -> bool {
+    numbers(file, FURTHER_CHANNELS).enumerate().any(|(at, kind)| at > 0 || kind == 0)
+}
+
+/// Returns whether the decoder would mix up the samples, and [`with_plain_channels`] cannot help.
+pub(crate) fn is_misread(file: &[u8]) -> bool {
+    has_further_channels(file) && has(file, JPEG_COMPRESSION) && entry(file, TILE_WIDTH).is_some()
+}
+
 /// If each pixel has more than its colours and alpha, such as a saved selection, returns the file with channels that have
 /// no meaning. The decoder reads all of those, whereas it mixes up the samples when it leaves some out.
 pub(crate) fn with_plain_channels(file: &[u8]) -> Option<Vec<u8>> {
-    let has_more: bool = numbers(file, FURTHER_CHANNELS).enumerate().any(|(at, kind)| at > 0 || kind == 0);
+    let has_more: bool = has_further_channels(file);
     if !has_more || !(has(file, RGB) || is_cmyk(file)) || has(file, PLANES) || has(file, JPEG_COMPRESSION) {
         return None;
     }
     let (mut out, order): (Vec<u8>, ByteOrder) = (file.to_vec(), ByteOrder::of(file));
-    // Nobody knows this tag.
-    out[entry(file, FURTHER_CHANNELS)?][..2].fill(0xff);
+    hide(&mut out[entry(file, FURTHER_CHANNELS)?]);
     // The value is the second half of what follows tag and type. A short 1 stands for gray.
     let colours: &mut [u8] = &mut out[entry(file, COLOURS)?];
     let value: usize = 2 + colours.len() / 2;

@@ -189,6 +189,14 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let mut hidden = embed_over(&images, &payload, &options, session.as_mut(), &mut random).map_err(|error| {
         let mut failure = explained(&error, &images, &options);
         // The library does not say which cover it has refused.
+        if matches!(error, Error::TooLarge { needed: 0, .. })
+            && let Some(at) = images.iter().position(|image| capacity(image, &options) == Ok(0))
+        {
+            let name: String = files::shown(&covers[at]);
+            return CliError::usage(format!(
+                "{name} is too small or too transparent (nothing was written): leave it out"
+            ));
+        }
         if !matches!(error, Error::TooLarge { .. } | Error::Options(_))
             && let Some(at) = images.iter().position(|image| capacity(image, &options).is_err())
         {

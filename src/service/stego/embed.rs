@@ -75,6 +75,11 @@ fn prepare(bytes: &[u8], options: &EmbedOptions) -> Result<PreparedCover, Error>
     if options.output == Output::Webp && cover.layout.sample_bytes == 2 && view == CarrierView::Native {
         return Err(Error::Options("WebP has 8 bits per sample, but the cover has 16: write a PNG"));
     }
+    if options.output == Output::Webp && cover.colour.needs_png() {
+        cover
+            .notes
+            .push("WebP cannot hold its gamma or colour space, so the colours may look different: PNG keeps them");
+    }
     if cover.layout.colours == 3 && cover.layout.sample_bytes == 1 {
         cover = PreparedCover::new(cover, CarrierView::Raw).wiped().cover;
     }

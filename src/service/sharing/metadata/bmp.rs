@@ -1,11 +1,11 @@
 //! BMP has no metadata. Only the bytes behind the pixels and the colour profile are removed.
 
 use super::{FileFault, Reader};
+use crate::image_file::profiles;
 
 const FILE_HEADER_BYTES: u64 = 14;
-/// The lengths of the oldest header, and of the header that can name a colour profile.
+/// The length of the oldest header.
 const CORE_HEADER: u64 = 12;
-const V5_HEADER: u64 = 124;
 
 pub(super) fn copy(file: &[u8]) -> Result<Vec<u8>, FileFault> {
     let short = |at| Reader::at(file, at)?.array().map(|bytes| u64::from(u16::from_le_bytes(bytes)));
@@ -23,8 +23,7 @@ pub(super) fn copy(file: &[u8]) -> Result<Vec<u8>, FileFault> {
         _ if long(34)? == 0 => (file.len() as u64).saturating_sub(pixels_at),
         _ => long(34)?,
     };
-    let has_profile = header >= V5_HEADER && Reader::at(file, 70)?.take(4)? == b"DEBM";
-    let profile_end = if has_profile { FILE_HEADER_BYTES + long(126)? + long(130)? } else { 0 };
+    let profile_end = profiles::place_in_bmp(file).map_or(0, |(at, length)| at + length);
     if header != CORE_HEADER && header < 40 || pixels_at < FILE_HEADER_BYTES + header {
         return Err(FileFault::Malformed);
     }

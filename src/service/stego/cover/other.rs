@@ -1,7 +1,7 @@
 //! JPEG, WebP, BMP, GIF and TIFF, by the `image` crate.
 
 use super::{ColourChunks, Cover, CoverFormat, ImageLimits, rare};
-use crate::image_file::{orientation, profiles, tiff_samples};
+use crate::image_file::{jpeg, orientation, profiles, tiff_samples};
 use crate::lsb::Layout;
 use crate::service::stego::Error;
 use image::codecs::gif::GifDecoder;
@@ -15,7 +15,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 fn fault(error: ImageError) -> Error {
     match error {
         ImageError::Limits(_) => Error::TooManyBytes,
-        ImageError::Unsupported(why) => Error::Unusable(why.to_string()),
+        ImageError::Unsupported(why) => Error::Unusable(format!("{why}: save it as PNG")),
         ImageError::IoError(_) => Error::BadImage("the file ends early".into()),
         other => Error::BadImage(other.to_string()),
     }
@@ -56,7 +56,8 @@ pub(super) fn header(bytes: &[u8], limits: &ImageLimits) -> Result<(u32, u32, La
 
 pub(super) fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Result<(Cover, u8), Error> {
     let format = image::guess_format(bytes).map_err(|_| Error::NotAnImage)?;
-    let bytes: &[u8] = &tiff_samples::with_highest_bit_first(bytes);
+    let bytes: &[u8] =
+        &if format == ImageFormat::Jpeg { jpeg::with_tables(bytes) } else { tiff_samples::for_decoder(bytes) };
     let (mut decoder, layout) = open(bytes, format, limits)?;
     let (width, height) = decoder.dimensions();
     limits.check(width, height, layout.pixel_bytes())?;
@@ -75,7 +76,7 @@ pub(super) fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Res
     // Under a limit, the TIFF decoder reads no tag that takes more memory than the pixels.
     let unlimited = || TiffDecoder::new(Cursor::new(bytes)).ok()?.icc_profile().ok()?;
     let icc = decoder.icc_profile().unwrap_or_default().or_else(|| (format == ImageFormat::Tiff).then(unlimited)?);
-    let icc = icc.or_else(|| profiles::implied_by_exif(bytes));
+    let icc = icc.or_else(|| profiles::implied_by_exif(bytes)).or_else(|| profiles::of_bmp(bytes));
     let orientation = match format {
         ImageFormat::Tiff => decoder.orientation().map_or(1, |orientation| orientation.to_exif()),
         _ => orientation::of_file(bytes).unwrap_or(1),
@@ -144,21 +145,63 @@ mod tests {
         assert!(matches!(read(&std::fs::read(path).unwrap(), &ImageLimits::default(), false), Err(Error::Unusable(_))));
     }
 
-    /// Reads a TIFF file with one row of RGB pixels that have a fourth channel.
-    fn tiff_row(stored: &[u8], fill_order: u16, predictor: u16, fourth: u16) -> Vec<u8> {
-        let length = stored.len() as u16;
-        let tags = [256, 257, 258, 262, 266, 273, 277, 279, 317, 338];
-        let values = [length / 4, 1, 8, 2, fill_order, 8, 4, length, predictor, fourth];
+    /// Reads a TIFF file with one row of RGB pixels that have a fourth channel. `packing` is compression and predictor.
+    fn tiff_row(samples: &[u8], fill_order: u16, packing: [u16; 2], fourth: u16) -> Vec<u8> {
+        let mut deflated = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::fast());
+        std::io::Write::write_all(&mut deflated, samples).unwrap();
+        let stored = &match packing[0] {
+            8 => deflated.finish().unwrap(),
+            32773 => [&[samples.len() as u8 - 1], samples].concat(),
+            _ => samples.to_vec(),
+        };
+        let (width, length) = (samples.len() as u16 / 4, stored.len() as u16);
+        let tags = [256, 257, 258, 259, 262, 266, 273, 277, 279, 317, 338];
+        let values = [width, 1, 8, packing[0], 2, fill_order, 8, 4, length, packing[1], fourth];
         let entries = tags.into_iter().zip(values).flat_map(|(tag, value)| [tag, 3, 1, 0, value, 0]);
-        let directory = Vec::from_iter([10].into_iter().chain(entries).chain([0, 0]).flat_map(u16::to_le_bytes));
-        let file = [b"II*\0", &u32::from(8 + length).to_le_bytes(), stored, &directory].concat();
+        let directory = Vec::from_iter([11].into_iter().chain(entries).chain([0, 0]).flat_map(u16::to_le_bytes));
+        let file = [b"II*\0", &u32::from(8 + length).to_le_bytes(), &stored[..], &directory].concat();
         read(&file, &ImageLimits::default(), false).unwrap().0.pixels
     }
 
     #[test]
     fn a_further_channel_of_a_tiff_changes_no_colour() {
         let differences = [10, 20, 30, 99, 1, 2, 3, 50, 1, 2, 3, 50];
-        assert_eq!(tiff_row(&differences, 1, 2, 0), [10, 20, 30, 11, 22, 33, 12, 24, 36]);
+        assert_eq!(tiff_row(&differences, 1, [8, 2], 0), [10, 20, 30, 11, 22, 33, 12, 24, 36]);
+    }
+
+    #[test]
+    fn a_predictor_counts_only_with_a_compression_that_has_one() {
+        let samples = [10, 20, 30, 99, 1, 2, 3, 50];
+        assert_eq!([1, 32773].map(|compression| tiff_row(&samples, 1, [compression, 2], 2)), [samples; 2]);
+    }
+
+    #[test]
+    fn a_jpeg_keeps_its_colours_with_a_copied_segment_and_without_tables() {
+        let mut file = Vec::new();
+        let mut encoder = image::codecs::jpeg::JpegEncoder::new_with_quality(&mut file, 100);
+        encoder.encode(&[200, 50, 130].repeat(64), 8, 8, ExtendedColorType::Rgb8).unwrap();
+        let mut tableless = jpeg::START_MARK.to_vec();
+        jpeg::walk(&file, |segment| {
+            if segment.marker != 0xc4 {
+                segment.write(&mut tableless);
+            }
+        })
+        .unwrap();
+        tableless.extend(jpeg::END_MARK);
+        let with_adobe = [&file[..20], b"\xff\xee\0\x0eAdobe\0\x64\0\0\0\0\0", &file[20..]].concat();
+        for file in [tableless, with_adobe] {
+            let pixels = read(&file, &ImageLimits::default(), false).unwrap().0.pixels;
+            assert!(pixels.iter().zip([200, 50, 130]).all(|(read, wanted)| read.abs_diff(wanted) < 4), "{pixels:?}");
+        }
+    }
+
+    #[test]
+    fn a_bmp_keeps_its_colour_profile() {
+        let mut file = [&b"BM"[..], &[0; 140], &[7; 16], b"RGB "].concat();
+        let numbers = [(10, 138), (14, 124), (18, 1), (22, 1), (26, 24 << 16 | 1), (126, 128), (130, 20_u32)];
+        numbers.into_iter().for_each(|(at, number)| file[at..at + 4].copy_from_slice(&number.to_le_bytes()));
+        file[70..74].copy_from_slice(b"DEBM");
+        assert_eq!(read(&file, &ImageLimits::default(), false).unwrap().0.colour.icc.unwrap(), file[142..]);
     }
 
     #[test]
@@ -176,7 +219,7 @@ mod tests {
 
     #[test]
     fn a_tiff_with_reversed_bytes_or_multiplied_colours_keeps_its_colours() {
-        let pixel_of = |stored: [u8; 4], fill_order, alpha| tiff_row(&stored, fill_order, 1, alpha);
+        let pixel_of = |stored: [u8; 4], fill_order, alpha| tiff_row(&stored, fill_order, [1, 1], alpha);
         let pixel = [255, 30, 0, 85];
         assert_eq!(pixel_of(pixel, 1, 2), pixel);
         assert_eq!(pixel_of(pixel.map(u8::reverse_bits), 2, 2), pixel);

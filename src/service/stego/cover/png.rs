@@ -172,8 +172,9 @@ pub(super) fn write(cover: &Cover, output: Output) -> Result<Vec<u8>, Error> {
         png::SrgbRenderingIntent::Saturation,
         png::SrgbRenderingIntent::AbsoluteColorimetric,
     ];
-    info.srgb = colour.srgb.and_then(|intent| srgb.get(usize::from(intent)).copied());
-    info.icc_profile = colour.icc.as_deref().filter(|_| info.srgb.is_none()).map(Cow::Borrowed);
+    // The encoder writes only one of the two, and viewers prefer the profile.
+    info.srgb = colour.srgb.filter(|_| colour.icc.is_none()).and_then(|intent| srgb.get(usize::from(intent)).copied());
+    info.icc_profile = colour.icc.as_deref().map(Cow::Borrowed);
     info.source_gamma = colour.gamma.map(png::ScaledFloat::from_scaled);
     info.source_chromaticities = colour.chromaticities.map(|c| {
         let pair = |at: usize| (png::ScaledFloat::from_scaled(c[at]), png::ScaledFloat::from_scaled(c[at + 1]));

@@ -1,7 +1,8 @@
 //! Valid JPEG and TIFF files of which the general decoder makes wrong pixels, without an error.
 
 use super::ImageLimits;
-use crate::image_file::{jpeg, tiff_samples, with_end_mark};
+use crate::image_file::jpeg::{self, Samples};
+use crate::image_file::{tiff_samples, with_end_mark};
 use crate::lsb::Layout;
 use crate::service::stego::Error;
 use std::borrow::Cow;
@@ -15,16 +16,20 @@ pub(super) fn pixels(
     count: usize,
     limits: &ImageLimits,
 ) -> Result<Option<Vec<u8>>, Error> {
-    let (mut samples, is_cmyk): (Vec<u8>, bool) = if jpeg::has_rare_order(file) {
+    let unusable = || Error::Unusable("the decoder fails at its channels: save it as PNG".into());
+    let is_rare_jpeg: bool = jpeg::has_rare_order(file) || jpeg::samples(file) == Samples::Disputed;
+    let (mut samples, is_cmyk): (Vec<u8>, bool) = if is_rare_jpeg {
         of_jpeg(file)?
     } else if let Some(plain) = tiff_samples::with_plain_channels(file) {
         (of_tiff(&plain, limits)?, tiff_samples::is_cmyk(file))
+    } else if tiff_samples::is_misread(file) {
+        return Err(unusable());
     } else {
         return Ok(None);
     };
     let (stored, wanted): (usize, usize) = (samples.len() / count.max(1), layout.pixel_bytes());
     if stored < wanted + usize::from(is_cmyk) || is_cmyk && wanted != 3 {
-        return Err(Error::Unusable("the decoder fails at its channels: save it as PNG".into()));
+        return Err(unusable());
     }
     for at in 0..count {
         if let Some([inks @ .., black]) = samples[at * stored..].first_chunk_mut::<4>().filter(|_| is_cmyk) {
@@ -40,10 +45,20 @@ fn damaged(error: impl ToString) -> Error {
     Error::BadImage(error.to_string())
 }
 
+/// Opens the second decoder of JPEG files.
+pub(super) fn open_jpeg(file: &[u8]) -> jpeg_decoder::Decoder<&[u8]> {
+    let mut decoder: jpeg_decoder::Decoder<&[u8]> = jpeg_decoder::Decoder::new(file);
+    // By itself, it would trust the numbers of the colours more than Adobe's segment.
+    if jpeg::samples(file) == Samples::Rgb {
+        decoder.set_color_transform(jpeg_decoder::ColorTransform::RGB);
+    }
+    decoder
+}
+
 /// Returns the samples, and whether they are inks.
 fn of_jpeg(file: &[u8]) -> Result<(Vec<u8>, bool), Error> {
     let marked: Cow<'_, [u8]> = with_end_mark(file).unwrap_or(file.into());
-    let mut decoder: jpeg_decoder::Decoder<&[u8]> = jpeg_decoder::Decoder::new(&marked[..]);
+    let mut decoder: jpeg_decoder::Decoder<&[u8]> = open_jpeg(&marked);
     let samples: Vec<u8> = decoder.decode().map_err(damaged)?;
     Ok((samples, decoder.info().is_some_and(|info| info.pixel_format == jpeg_decoder::PixelFormat::CMYK32)))
 }

@@ -1,7 +1,7 @@
 //! Reads a small version of a picture. A large JPEG or PNG file never has all its pixels in memory.
 
 use super::png::{self, PngRows};
-use super::{ColourChunks, Cover, CoverFormat, ImageLimits, orient, other, to_rgb8};
+use super::{ColourChunks, Cover, CoverFormat, ImageLimits, orient, other, rare, to_rgb8};
 use crate::image_file::{jpeg, orientation, profiles, with_end_mark};
 use crate::lsb::Layout;
 use crate::service::stego::Error;
@@ -59,8 +59,8 @@ fn scaled_jpeg(bytes: &[u8], limits: &ImageLimits, side_max: u16) -> Result<Opti
     limits.check(width, height, 0)?;
     // This decoder needs the end mark, and older versions have published files without it.
     let marked = if bytes.ends_with(jpeg::END_MARK) { None } else { with_end_mark(bytes).ok() };
-    let bytes = marked.as_deref().unwrap_or(bytes);
-    let (pixels, mut decoder) = (u64::from(width) * u64::from(height), jpeg_decoder::Decoder::new(bytes));
+    let bytes: &[u8] = &jpeg::with_tables(marked.as_deref().unwrap_or(bytes));
+    let (pixels, mut decoder) = (u64::from(width) * u64::from(height), rare::open_jpeg(bytes));
     let Some(info) = decoder.read_info().ok().and(decoder.info()).filter(|_| pixels > WHOLE_JPEG_PIXELS_MAX) else {
         return Ok(None);
     };

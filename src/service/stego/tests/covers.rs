@@ -124,3 +124,24 @@ fn what_colours_mean_is_carried() {
     let result = Cover::read(&hidden.image, &ImageLimits::default(), false).expect("an image");
     assert_eq!(result.colour.srgb, Some(1));
 }
+
+#[test]
+fn a_profile_wins_over_srgb_and_webp_names_the_colours_that_it_cannot_hold() {
+    let mut cover = image(40, 40, LAYOUTS[2]);
+    let is_noted = |cover: &Cover| {
+        let (file, options) = (cover.write(Output::Fast).expect("is written"), EmbedOptions::default());
+        let options = EmbedOptions { output: Output::Webp, ..options };
+        let hidden = embed(&file, &Payload::Text("hi".into()), &options, None, &mut random(1));
+        hidden.expect("it fits").notes.iter().any(|note| note.contains("PNG keeps them"))
+    };
+    cover.colour.gamma = Some(45_455);
+    assert!(!is_noted(&cover));
+    cover.colour.gamma = Some(100_000);
+    assert!(is_noted(&cover));
+    (cover.colour.icc, cover.colour.srgb) = (Some([&[7; 16][..], b"RGB "].concat()), Some(0));
+    assert!(!is_noted(&cover));
+    let result = Cover::read(&cover.write(Output::Fast).expect("is written"), &ImageLimits::default(), false);
+    assert_eq!(result.expect("an image").colour.icc, cover.colour.icc);
+    cover.colour.code_points = Some([12, 13, 0, 1]);
+    assert!(is_noted(&cover));
+}
