@@ -153,6 +153,8 @@ struct Marker<'o> {
     met: BTreeSet<u64>,
     /// The hash of the part that has just ended, if that part is a label.
     label: Option<u64>,
+    /// Whether the part that has just ended is a `Some`.
+    is_some: bool,
     flushed: usize,
     error: Option<io::Error>,
 }
@@ -179,7 +181,17 @@ struct Place {
 impl<'o> Marker<'o> {
     fn new(cases: Cases, goal: Goal<'o>) -> Self {
         let (writer, untried) = (DescribedWriter::new(), BTreeMap::new());
-        Marker { writer, goal, cases, untried, met: BTreeSet::new(), label: None, flushed: 0, error: None }
+        Marker {
+            writer,
+            goal,
+            cases,
+            untried,
+            met: BTreeSet::new(),
+            label: None,
+            is_some: false,
+            flushed: 0,
+            error: None,
+        }
     }
 
     /// Returns `None` if the type rejects this sample.
@@ -266,6 +278,7 @@ impl Walker for Marker<'_> {
     #[cfg_attr(not(debug_assertions), inline(always))]
     fn leaf(&mut self, leaf: Leaf<'_>) {
         self.label = if let Leaf::Label(text) = leaf { Some(of_text(text)) } else { None };
+        self.is_some = false;
         self.writer.leaf(leaf);
     }
 
@@ -273,7 +286,7 @@ impl Walker for Marker<'_> {
         let written = match group {
             Group::List(_, order) if self.thins(group) => Group::List(None, order),
             Group::Map(_) if self.thins(group) => Group::Map(None),
-            Group::Struct(_, 1..) | Group::Map(Some(1..)) if matches!(self.goal, Goal::Without(_)) => Group::Map(None),
+            Group::Struct(_, 1..) if matches!(self.goal, Goal::Without(_)) => Group::Map(None),
             _ => group,
         };
         let start = self.position();
@@ -312,8 +325,8 @@ impl Walker for Marker<'_> {
             (_, Group::Struct(name, _)) => self.judge(place, name),
             // A type with `flatten` is a map without a length.
             (_, Group::Map(None)) => self.judge(place, ""),
-            // A user's own `Serialize` may write a struct as a map.
-            (_, Group::Map(_)) if place.field.is_some() => self.judge(place, ""),
+            // A user's own `Serialize` may write a struct as a map. Keys may be data too, so they get no trials.
+            (_, Group::Map(_)) if self.is_some => self.judge(&mut Place { field: None, ..*place }, ""),
             _ => {}
         }
         let counts = matches!(part, Part::Field(_)) || place.entries == 0 || self.label.is_some();
@@ -332,6 +345,7 @@ impl Walker for Marker<'_> {
     #[inline]
     fn close(&mut self, place: Place) {
         self.label = None;
+        self.is_some = matches!((place.group, self.is_some), (Group::Some, _) | (Group::Newtype(_), true));
         if place.cases != 0 && self.met.len() < CASES_MAX {
             self.met.insert(place.cases);
         }

@@ -280,7 +280,7 @@ impl Search<'_> {
             return Ok(Some(renamed));
         }
         // The size of a state must not decide whether it opens. The comparison at the end still names this field.
-        let is_untried: bool = has_fields && !self.trials.can_find_readers();
+        let is_untried: bool = has_fields && !(self.trials.can_find_readers() && self.trials.has_spare());
         // An `untagged` enum hides serde's error. But a field that can stand beside the stored ones is none of them.
         let mut is_new = |(other, value): Entry<'_>| self.trials.takes_beside(path, map, [other, value]);
         if guess.is_some_and(|guess| guess.hash() != value.hash())

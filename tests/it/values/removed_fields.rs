@@ -243,7 +243,11 @@ fn a_large_state_can_lose_a_field_and_gain_others_at_once() {
             coupon: Option<String>,
             #[serde(default)] is_gift: bool,
         }
+        #[serde(untagged)]
+        enum Untagged { Order(Order) }
     }
     let orders = Vec::from_iter(('A'..='I').map(|status| json!({"status": status, "points": 10})));
-    assert_eq!(read_as::<(Vec<Order>, String)>(&(orders, "x".repeat(2_200_000))).map(|it| it.0.len()), Ok(9));
+    let state = (orders, "x".repeat(2_200_000));
+    assert_eq!(read_as::<(Vec<Order>, String)>(&state).map(|it| it.0.len()), Ok(9));
+    assert_eq!(read_as::<(Vec<Untagged>, String)>(&state).map(|it| it.0.len()), Ok(9));
 }
