@@ -153,6 +153,10 @@ impl ColumnSurvey {
         self.numbers.notation()
     }
 
+    pub(super) fn has_points(&self) -> bool {
+        self.numbers.has_points()
+    }
+
     /// Returns the type of the column `name`, and adds each doubt to `notes`.
     ///
     /// # Errors

@@ -207,7 +207,9 @@ impl Table {
             proven().max_by_key(|it| it.has_groups).filter(|usual| proven().all(|it| it.decimal == usual.decimal));
         let filled = names.iter().zip(surveys).filter(|(_, survey)| !survey.is_empty());
         let all: BTreeSet<Vec<String>> = filled.map(|(name, _)| steps(name)).collect();
-        let hints = MarkHints { given: self.options.decimal, usual, delimiter: self.layout.dialect.delimiter };
+        let has_points: bool = surveys.iter().any(ColumnSurvey::has_points);
+        let hints =
+            MarkHints { given: self.options.decimal, usual, delimiter: self.layout.dialect.delimiter, has_points };
         let (mut fields, mut odd_names) = (BTreeSet::new(), Vec::new());
         for ((name, survey), written) in names.into_iter().zip(surveys).zip(&self.layout.names) {
             let (is_empty, is_shown) = (survey.is_empty(), !written.is_empty() || !survey.is_empty());

@@ -26,6 +26,8 @@ pub(super) struct MarkHints {
     /// What the other columns prove.
     pub(super) usual: Option<Notation>,
     pub(super) delimiter: u8,
+    /// Whether some column has decimal points, even among other texts.
+    pub(super) has_points: bool,
 }
 
 /// The evidence for one decimal mark.
@@ -175,6 +177,11 @@ impl NumberSurvey {
         (reading.fraction_lengths > 1).then_some(Notation { decimal, has_groups: reading.has_groups })
     }
 
+    /// Returns whether more cells are numbers with a decimal point than with a decimal comma.
+    pub(super) fn has_points(&self) -> bool {
+        self.reading(Decimal::Point).fitting > self.reading(Decimal::Comma).fitting
+    }
+
     fn reading(&self, decimal: Decimal) -> &Reading {
         &self.readings[decimal as usize]
     }
@@ -193,7 +200,7 @@ impl NumberSurvey {
             reading.merged_version.forbid()?;
         }
         // `1,2` may be a list. Semicolons between the cells speak against that, unless another column has decimal points.
-        let is_usual: bool = hints.delimiter == b';' && hints.usual.is_some();
+        let is_usual: bool = hints.delimiter == b';' && !hints.has_points;
         let may_be_list = hints.given.is_none() && decimal == Decimal::Comma && !is_usual;
         let changes = [
             (true, &reading.merged),
@@ -223,7 +230,7 @@ impl NumberSurvey {
     }
 
     /// Returns the decimal mark, and a note if it is a guess.
-    fn mark(&self, MarkHints { given, usual, delimiter }: MarkHints) -> Result<(Decimal, Option<String>), String> {
+    fn mark(&self, MarkHints { given, usual, delimiter, .. }: MarkHints) -> Result<(Decimal, Option<String>), String> {
         let best = DECIMALS[usize::from(self.readings[1].fitting > self.readings[0].fitting)];
         if let Some(misfit) = self.reading(given.unwrap_or(best)).misfit.get() {
             return Err(format!("{misfit}; --missing names texts that stand for no value"));

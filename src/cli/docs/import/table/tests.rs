@@ -246,6 +246,7 @@ fn a_cell_with_two_meanings_stays_text_or_is_shown_before_and_after() {
     for table in ["s\tp\n1,2\t2.5", "s|p\n1,2|2.5", "s;p\n1,2;2.5"] {
         check(table, "", 1, json!({"s": 1.2, "p": 2.5}), "'1,2' in line 2 becomes 1.2");
     }
+    check("s;p\n1,2;NA\n3;2.5", "", 2, json!({"s": 1.2, "p": "NA"}), "'1,2' in line 2 becomes 1.2");
     check("s,p\n\"1,2\",\"1,250\"", "", 1, json!({"s": 1.2, "p": "1,250"}), "'1,2' in line 2 becomes 1.2");
     check("ip;n\n192.168.100.200;1.234,50", "", 1, json!({"ip": "192.168.100.200", "n": 1234.5}), "IP address");
     check("v\n1.9\n1.10", "", 2, json!({"v": 1.9}), "'1.10' in line 3 becomes 1.1");
