@@ -88,6 +88,10 @@ impl<'a> Heif<'a> {
         properties.any(|it| &it.name == b"auxC" && ALPHA_NAMES.iter().any(|name| it.skip(4).body.starts_with(name)))
     }
 
+    pub(super) fn is_premultiplied(&self) -> bool {
+        !self.references(b"prem").is_empty()
+    }
+
     fn primary_and_tile(&self) -> Vec<usize> {
         let primary = self.primary();
         let tile = self.references(b"dimg").into_iter().find(|(image, _)| Some(*image) == primary);

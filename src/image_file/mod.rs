@@ -8,10 +8,12 @@
 //! | `reader` | reads within the bounds of a file; the faults of a file |
 //! | `jpeg` `png` `gif` `webp` | the parts of a file up to its last pixel |
 //! | `jpeg_scans` `jpeg_codes` | counts the blocks in the compressed data of a JPEG file |
+//! | `bmp` `tiff_samples` | what their decoders miss |
 //! | `heif` `tiff` | files with several images |
 //! | `exif` `orientation` `profiles` | how the pixels must be turned, and what their colours mean |
 //! | `converted` | makes the metadata of a converter's result fit its pixels |
 
+pub(crate) mod bmp;
 pub(crate) mod converted;
 mod exif;
 pub(crate) mod gif;
@@ -55,12 +57,29 @@ fn may_lack_its_end(file: &[u8]) -> bool {
 }
 
 /// Returns a note for the user if the picture is not all that the file shows in other programs.
-pub(crate) fn note_on_further_images(file: &[u8]) -> Option<&'static str> {
+pub(crate) fn note_on_file(file: &[u8]) -> Option<&'static str> {
     let unfinished = "it ends in a long run of zeros, as an unfinished copy does, so look at the picture";
     let unturned = "it has an orientation in a place where browsers ignore it, so it was not turned";
     further_images(file)
         .or(may_lack_its_end(file).then_some(unfinished))
         .or_else(|| orientation::is_ignored(file).then_some(unturned))
+        .or_else(|| disputed_samples(file))
+}
+
+fn disputed_samples(file: &[u8]) -> Option<&'static str> {
+    let has_alpha_in_colours: bool = heif::Heif::read(file).is_some_and(|heif| heif.is_premultiplied());
+    let doubts: [(bool, &'static str); 3] = [
+        (
+            tiff_samples::has_idle_predictor(file),
+            "it has a predictor that only some programs apply, so look at the picture",
+        ),
+        (
+            has_alpha_in_colours,
+            "its colours are multiplied by their alpha, so partly transparent places may be too dark",
+        ),
+        (bmp::has_unnamed_alpha(file), "its fourth channel was left out, which some programs show as transparency"),
+    ];
+    doubts.into_iter().find_map(|(applies, note)| applies.then_some(note))
 }
 
 fn further_images(file: &[u8]) -> Option<&'static str> {

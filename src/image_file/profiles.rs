@@ -1,4 +1,4 @@
-//! ICC profiles that the decoders do not find, or that a file only names. Equal input gives equal bytes.
+//! ICC profiles for files that name their colour space in another way. Equal input gives equal bytes.
 
 use super::exif::Directory;
 use super::heif::ColourCodes;
@@ -53,18 +53,6 @@ pub(crate) fn implied_by_exif(file: &[u8]) -> Option<Vec<u8>> {
         && camera.below(INTEROPERABILITY)?.value(RULES)?.bytes.starts_with(b"R03");
     // An RGB profile is invalid for gray.
     (is_adobe && jpeg::has_three_colours(file)).then(adobe_rgb)?
-}
-
-/// Returns the position and the length of the profile in a BMP file. Only a header of version 5 can name one.
-pub(crate) fn place_in_bmp(file: &[u8]) -> Option<(u64, u64)> {
-    let long = |at: usize| file.get(at..)?.first_chunk().map(|bytes| u64::from(u32::from_le_bytes(*bytes)));
-    let has_profile: bool = file.starts_with(b"BM") && long(14)? >= 124 && file.get(70..74)? == b"DEBM";
-    has_profile.then_some((14 + long(126)?, long(130)?))
-}
-
-pub(crate) fn of_bmp(file: &[u8]) -> Option<Vec<u8>> {
-    let (at, length): (u64, u64) = place_in_bmp(file)?;
-    file.get(usize::try_from(at).ok()?..usize::try_from(at + length).ok()?).map(<[u8]>::to_vec)
 }
 
 pub(crate) fn adobe_rgb() -> Option<Vec<u8>> {

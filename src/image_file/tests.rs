@@ -70,8 +70,8 @@ fn a_part_of_an_animation_is_refused_or_noted() {
         let unwritten = [&gif[..gif.len() - 20], &[0; 20]].concat();
         assert_eq!(with_end_mark(&unwritten), Err(FileFault::EndsEarly));
         assert_eq!(with_end_mark(&gif[..gif.len() - 2]).as_deref(), Ok(&gif[..]));
-        assert_eq!(note_on_further_images(&gif), None);
-        assert!(note_on_further_images(&gif[..gif.len() - 1]).unwrap().contains("later frames"));
+        assert_eq!(note_on_file(&gif), None);
+        assert!(note_on_file(&gif[..gif.len() - 1]).unwrap().contains("later frames"));
     }
 }
 
@@ -101,7 +101,7 @@ fn heic(primary: u8, hidden: u8) -> Vec<u8> {
 fn a_converter_sees_only_the_primary_image() {
     for (primary, other, primaries) in [(1, 2, 1), (2, 1, 12)] {
         let (file, alone) = (heic(primary, 0), heic(primary, other));
-        assert!(note_on_further_images(&file).is_some() && note_on_further_images(&alone).is_none());
+        assert!(note_on_file(&file).is_some() && note_on_file(&alone).is_none());
         assert_eq!(Heif::read(&file).unwrap().primary_alone(), Ok(alone));
         assert_eq!(Heif::read(&file).unwrap().has_alpha(), primary == 2);
         assert_eq!(Heif::read(&file).unwrap().colour_codes(), Some(ColourCodes { primaries, transfer: 13 }));
@@ -118,8 +118,8 @@ fn tiff_of(types: [u8; 2]) -> Vec<u8> {
 #[test]
 fn a_preview_is_not_taken_for_the_picture_and_further_pages_are_noted() {
     assert_eq!(tiff::check_first_image(&tiff_of([1, 0])), Err(FileFault::OnlyPreview));
-    assert_eq!((tiff::check_first_image(&tiff_of([0, 1])), note_on_further_images(&tiff_of([0, 1]))), (Ok(()), None));
-    assert!(note_on_further_images(&tiff_of([2, 2])).unwrap().contains("several pages"));
+    assert_eq!((tiff::check_first_image(&tiff_of([0, 1])), note_on_file(&tiff_of([0, 1]))), (Ok(()), None));
+    assert!(note_on_file(&tiff_of([2, 2])).unwrap().contains("several pages"));
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn damaged_files_cause_no_panic() {
                 damaged[rng.usize(..file.len() - 2)] = [0, 1, 0xff, rng.u8(..)][rng.usize(..4)];
             }
             let heif = Heif::read(&damaged).map(|heif| (heif.primary_alone(), heif.colour_codes(), heif.has_alpha()));
-            drop((heif, with_end_mark(&damaged), note_on_further_images(&damaged)));
+            drop((heif, with_end_mark(&damaged), note_on_file(&damaged)));
         }
     }
 }
@@ -175,6 +175,6 @@ fn damaged_files_cause_no_panic() {
 #[test]
 fn zeros_at_the_end_of_a_webp_file_get_a_note() {
     let file = |end: u8| [&b"RIFF\x20\x02\0\0WEBPVP8 \x14\x02\0\0"[..], &[7; 20], &[end; 512]].concat();
-    assert!(note_on_further_images(&file(0)).is_some_and(|note| note.contains("zeros")));
-    assert_eq!(note_on_further_images(&file(7)), None);
+    assert!(note_on_file(&file(0)).is_some_and(|note| note.contains("zeros")));
+    assert_eq!(note_on_file(&file(7)), None);
 }

@@ -68,7 +68,7 @@ fn word_bytes(file: &[u8]) -> Option<usize> {
 }
 
 /// Returns where the first image has its entry with a tag.
-pub(super) fn entry(file: &[u8], tag: usize) -> Option<Range<usize>> {
+pub(crate) fn entry(file: &[u8], tag: usize) -> Option<Range<usize>> {
     let (order, word): (ByteOrder, usize) = (ByteOrder::of(file), word_bytes(file)?);
     let mut rest: Reader<'_> = Reader::at(file, order.read(file.get(word..2 * word)?)).ok()?;
     let mut later: ChunksExact<'_, u8> = entries(&mut rest, order, word).ok()?;

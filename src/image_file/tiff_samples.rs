@@ -29,12 +29,31 @@ fn has(file: &[u8], (tag, value): (usize, usize)) -> bool {
 /// Returns the file in a form of which the decoder makes the same samples as other programs.
 pub(crate) fn for_decoder(file: &[u8]) -> Cow<'_, [u8]> {
     let mut out: Cow<'_, [u8]> = with_highest_bit_first(file);
-    // Programs leave this tag behind when they save a file with another compression.
-    let is_idle: bool = WITHOUT_PREDICTOR.contains(&numbers(file, COMPRESSION).next().unwrap_or(1));
-    if let Some(predictor) = entry(file, PREDICTOR).filter(|_| is_idle) {
+    if let Some(predictor) = entry(file, PREDICTOR).filter(|_| has_idle_predictor(file)) {
         hide(&mut out.to_mut()[predictor]);
     }
     out
+}
+
+/// Programs leave this tag behind when they save a file with another compression. Only a few apply it there.
+pub(super) fn has_idle_predictor(file: &[u8]) -> bool {
+    numbers(file, PREDICTOR).any(|kind| kind > 1)
+        && WITHOUT_PREDICTOR.contains(&numbers(file, COMPRESSION).next().unwrap_or(1))
+}
+
+/// Lists the position and the length of each strip or tile.
+fn pieces(file: &[u8]) -> impl Iterator<Item = (usize, usize)> {
+    PIECES.into_iter().flat_map(|(starts, lengths)| numbers(file, starts).zip(numbers(file, lengths)))
+}
+
+/// Returns whether a TIFF file has all its strips or tiles.
+pub(crate) fn has_all_pieces(file: &[u8]) -> bool {
+    pieces(file).map(|(start, length)| start.saturating_add(length)).max().is_some_and(|end| end <= file.len())
+}
+
+/// Returns whether the decoder would invent the end of the pixels.
+pub(crate) fn is_cut_jpeg(file: &[u8]) -> bool {
+    has(file, JPEG_COMPRESSION) && !has_all_pieces(file)
 }
 
 /// Gives an entry a tag that nobody knows.
@@ -48,8 +67,7 @@ fn with_highest_bit_first(file: &[u8]) -> Cow<'_, [u8]> {
     if !has(file, LOWEST_BIT_FIRST) || has(file, JPEG_COMPRESSION) {
         return file.into();
     }
-    let pieces = PIECES.into_iter().flat_map(|(starts, lengths)| numbers(file, starts).zip(numbers(file, lengths)));
-    let mut pieces: Vec<(usize, usize)> = pieces.collect();
+    let mut pieces: Vec<(usize, usize)> = pieces(file).collect();
     pieces.sort_unstable();
     let (mut out, mut done): (Vec<u8>, usize) = (file.to_vec(), 0);
     for (start, length) in pieces {

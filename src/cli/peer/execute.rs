@@ -8,7 +8,7 @@ use super::socket::{self, ControlMessage, Ready};
 use crate::cli::CliError;
 use crate::cli::cloud::how_to_join;
 use crate::cli::several::Outcomes;
-use crate::image_file::note_on_further_images;
+use crate::image_file::note_on_file;
 use crate::node::sharing::{Peer, PublishOptions, read_picture_file};
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::{PersonId, PictureId};
@@ -300,7 +300,7 @@ impl Execution {
 
     fn publish(&self, file: &Path, title: &str, options: PublishOptions) -> Result<(Value, String), CliError> {
         let file = read_picture_file(&self.dir.join(file))?;
-        let notes = Vec::from_iter(note_on_further_images(&file));
+        let notes = Vec::from_iter(note_on_file(&file));
         let (id, is_new) = self.peer.publish_once(file.into(), options)?;
         let is_uploading = self.wait_for_transfer(id).is_err();
         let note = if is_uploading { " The cluster's copy is not complete yet: keep the peer running." } else { "" };

@@ -3,7 +3,7 @@
 use super::{files, refused};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
-use crate::image_file::{heif::Heif, note_on_further_images};
+use crate::image_file::{heif::Heif, jpeg, note_on_file};
 use crate::node::converters::{Converters, ForeignFormat};
 use crate::service::stego::Error;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,11 @@ pub(super) fn read(path: &Path, first_frame: bool) -> Result<CoverFile, CliError
     files::random()?(&mut name);
     let dir = std::env::temp_dir().join(format!("nodewright-{:x}", u128::from_le_bytes(name)));
     let bytes = Converters::new(dir).convert(&file, format).map_err(CliError::usage)?;
-    let notes = ["an installed program has converted it"].into_iter().chain(note_on_further_images(&file)).collect();
+    let converted: &str = match bytes.starts_with(jpeg::START_MARK) {
+        true => "an installed program has converted it to JPEG, which blurs sharp edges: a PNG of it would keep them",
+        false => "an installed program has converted it",
+    };
+    let notes = [converted].into_iter().chain(note_on_file(&file)).collect();
     Ok(CoverFile { bytes, notes })
 }
 

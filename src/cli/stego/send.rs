@@ -9,10 +9,9 @@ use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::ClientTlsArgs;
 use crate::cli::token::token;
-use crate::image_file::note_on_further_images;
 use crate::node::{StegoClient, TaskError};
-use crate::service::stego::Format;
 use crate::service::stego::service::TaskInput;
+use crate::service::stego::{EmbedOptions, Format, notes_on_cover};
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -99,6 +98,12 @@ struct SendPlan<'a> {
     begun: Instant,
 }
 
+impl Args {
+    fn format(&self) -> Format {
+        if self.format == SentFormat::Raw { Format::Raw } else { Format::Boxed }
+    }
+}
+
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let file = ClientFile::load(&args.config)?;
     files::folder(&args.out)?;
@@ -119,7 +124,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         schedule: file.requests.schedule().map_err(CliError::usage)?,
         token: token(args.token_file.as_ref())?,
         roots: args.tls.roots()?,
-        images: images(folder, terminal)?,
+        images: images(folder, args.format(), terminal)?,
         base: u64::try_from(since.as_micros()).unwrap_or(u64::MAX / 2),
         begun: Instant::now(),
     };
@@ -140,12 +145,16 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
 }
 
 /// Reads the images of a folder, or the one image.
-fn images(path: &Path, terminal: &Terminal) -> Result<Vec<(String, Bytes)>, CliError> {
+fn images(path: &Path, format: Format, terminal: &Terminal) -> Result<Vec<(String, Bytes)>, CliError> {
     let arguments = [path.to_path_buf()];
     let found = files::expand(&arguments, files::Wanted::Covers, terminal)?;
     let images = covers::read_all(&arguments, found, false, terminal)?.into_iter().map(|(path, file)| {
         let name = files::shown(&path);
-        let notes = file.notes.into_iter().chain(note_on_further_images(&file.bytes));
+        // A server's answer has no notes.
+        let notes = file
+            .notes
+            .into_iter()
+            .chain(notes_on_cover(&file.bytes, &EmbedOptions { format, ..EmbedOptions::default() }));
         notes.for_each(|note| terminal.note(&format!("{name}: {note}")));
         (name, file.bytes.into())
     });
@@ -201,7 +210,7 @@ impl SendPlan<'_> {
             let request = self.base.wrapping_add(number);
             let (name, cover) = &self.images[number as usize % self.images.len()];
             let text = self.args.text.clone().unwrap_or_else(|| format!("{} {number} {name}", self.name));
-            let format = if self.args.format == SentFormat::Raw { Format::Raw } else { Format::Boxed };
+            let format = self.args.format();
             let work = TaskInput { cover: Some(cover.clone()), payload: text.into(), is_text: true, format };
             let until = self.args.give_up_after.and_then(|time| Instant::now().checked_add(time));
             let result = client.embed(request, work, until).and_then(|embedded| self.keep(number, embedded));

@@ -11,7 +11,7 @@ use super::local;
 use super::options::PublishOptions;
 use super::peer::Peer;
 use super::seen_files::{DirectoryId, FileStamp, SeenFiles};
-use crate::image_file::note_on_further_images;
+use crate::image_file::note_on_file;
 use crate::service::sharing::error::{Refusal, SharingError};
 
 use crate::service::sharing::peer::{Catalog, PeerOperation, PictureInfo, Profile, SkippedFile};
@@ -303,7 +303,7 @@ impl WatchedFolder {
         let Some(bytes) = bytes else { return Ok(()) };
         let options = PublishOptions { source: Some(source), ..name.to_string_lossy().into() };
         let is_earlier = |it: &PictureInfo| it.source.is_some_and(|earlier| earlier.name == source.name);
-        let note = note_on_further_images(&bytes);
+        let note = note_on_file(&bytes);
         match peer.publish_unless_equal(bytes.into(), options, is_earlier) {
             // Only the metadata has changed, which the viewers do not get. So the picture keeps its grants.
             Ok((picture, false)) => self.memory.store(self.memory.history().with_edit(picture, source.content)),

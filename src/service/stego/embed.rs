@@ -158,6 +158,12 @@ pub(crate) fn is_mostly_transparent(cover: &[u8], options: &EmbedOptions) -> boo
     })
 }
 
+/// Returns the notes that embedding would give, or none for a cover that it would refuse.
+#[cfg(all(feature = "cli", feature = "stego_service"))]
+pub(crate) fn notes_on_cover(cover: &[u8], options: &EmbedOptions) -> Vec<&'static str> {
+    prepare(cover, options).map_or(Vec::new(), |it| it.cover.notes)
+}
+
 /// Embeds a payload into a cover.
 ///
 /// # Errors

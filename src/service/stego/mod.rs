@@ -65,6 +65,8 @@ pub use cover::{ColourChunks, Cover, ImageLimits, Output};
 pub use detect::Detection;
 #[cfg(feature = "cli")]
 pub(crate) use embed::is_mostly_transparent;
+#[cfg(all(feature = "cli", feature = "stego_service"))]
+pub(crate) use embed::notes_on_cover;
 pub use embed::{EmbedOptions, StegoImage, capacity, embed, embed_over};
 pub use error::{Error, ErrorKind};
 pub use extract::{ExtractOptions, Extracted, ProbeResult, extract, extract_over, probe};

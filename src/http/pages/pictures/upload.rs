@@ -1,7 +1,7 @@
 //! Publishes the files of a form (`multipart/form-data`, RFC 7578).
 
 use super::backend::PeerBackend;
-use crate::image_file::note_on_further_images;
+use crate::image_file::note_on_file;
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::titles::printable;
 use bytes::Bytes;
@@ -32,7 +32,7 @@ fn split<'a>(bytes: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> 
 
 /// Publishes a file, unless an own picture has the same title and content. So a repeated POST adds nothing.
 pub(super) fn publish(peer: &dyn PeerBackend, title: &str, content: Bytes) -> Result<String, SharingError> {
-    let note = note_on_further_images(&content).map(|note| format!(": {note}")).unwrap_or_default();
+    let note = note_on_file(&content).map(|note| format!(": {note}")).unwrap_or_default();
     let is_new = peer.publish_once(content, title)?;
     Ok(if is_new { format!("You put up {title}{note}.") } else { format!("You have put up {title} before.") })
 }

@@ -1,7 +1,7 @@
 //! BMP has no metadata. Only the bytes behind the pixels and the colour profile are removed.
 
 use super::{FileFault, Reader};
-use crate::image_file::profiles;
+use crate::image_file::bmp::place_of_profile;
 
 const FILE_HEADER_BYTES: u64 = 14;
 /// The length of the oldest header.
@@ -23,7 +23,7 @@ pub(super) fn copy(file: &[u8]) -> Result<Vec<u8>, FileFault> {
         _ if long(34)? == 0 => (file.len() as u64).saturating_sub(pixels_at),
         _ => long(34)?,
     };
-    let profile_end = profiles::place_in_bmp(file).map_or(0, |(at, length)| at + length);
+    let profile_end = place_of_profile(file).map_or(0, |(at, length)| at + length);
     if header != CORE_HEADER && header < 40 || pixels_at < FILE_HEADER_BYTES + header {
         return Err(FileFault::Malformed);
     }

@@ -208,8 +208,7 @@ fn a_photo_in_adobe_rgb_gets_the_profile_that_its_exif_block_implies() {
 
 #[test]
 fn an_orientation_that_browsers_ignore_gets_a_note() {
-    let is_noted =
-        |file: Vec<u8>| crate::image_file::note_on_further_images(&file).is_some_and(|it| it.contains("turned"));
+    let is_noted = |file: Vec<u8>| crate::image_file::note_on_file(&file).is_some_and(|it| it.contains("turned"));
     let notes = |exif: Option<&[u8]>, turn: u8| {
         with_blocks(exif, format!("<a tiff:Orientation='{turn}'/>").as_bytes()).map(is_noted)
     };

@@ -177,7 +177,7 @@ impl Cover {
             marked => marked.unwrap_or(bytes.into()),
         };
         let mut cover = Cover::read(&marked, limits, first_frame)?;
-        cover.notes.extend(image_file::note_on_further_images(&marked));
+        cover.notes.extend(image_file::note_on_file(&marked));
         Ok(cover)
     }
 
@@ -229,7 +229,8 @@ impl Cover {
         }
         if layout.colours == 1 {
             notes.push("gray became red, green and blue");
-            colour.icc = None; // a gray profile is invalid for RGB
+            // A gray profile is invalid for RGB.
+            notes.extend(colour.icc.take().map(|_| "its gray profile was left out, so the tones may look different"));
         }
         let mut out = Vec::with_capacity(pixels.len() / layout.pixel_bytes() * (3 + usize::from(layout.alpha)));
         to_rgb8(layout, &pixels, &mut out);

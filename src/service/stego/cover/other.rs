@@ -1,7 +1,7 @@
 //! JPEG, WebP, BMP, GIF and TIFF, by the `image` crate.
 
 use super::{ColourChunks, Cover, CoverFormat, ImageLimits, rare};
-use crate::image_file::{jpeg, orientation, profiles, tiff_samples};
+use crate::image_file::{bmp, jpeg, orientation, profiles, tiff_samples};
 use crate::lsb::Layout;
 use crate::service::stego::Error;
 use image::codecs::gif::GifDecoder;
@@ -76,22 +76,26 @@ pub(super) fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Res
     // Under a limit, the TIFF decoder reads no tag that takes more memory than the pixels.
     let unlimited = || TiffDecoder::new(Cursor::new(bytes)).ok()?.icc_profile().ok()?;
     let icc = decoder.icc_profile().unwrap_or_default().or_else(|| (format == ImageFormat::Tiff).then(unlimited)?);
-    let icc = icc.or_else(|| profiles::implied_by_exif(bytes)).or_else(|| profiles::of_bmp(bytes));
+    let icc = icc.or_else(|| profiles::implied_by_exif(bytes)).or_else(|| bmp::profile(bytes));
     let orientation = match format {
         ImageFormat::Tiff => decoder.orientation().map_or(1, |orientation| orientation.to_exif()),
         _ => orientation::of_file(bytes).unwrap_or(1),
     };
     let size = usize::try_from(decoder.total_bytes()).map_err(|_| Error::TooManyBytes)?;
+    let undecodable = || Error::Unusable("the decoder fails at this kind of file: save it as PNG or JPEG".into());
     let decode = || match rare::pixels(bytes, layout, size / layout.pixel_bytes(), limits)? {
         Some(pixels) => Ok(pixels),
         None => {
             let mut pixels: Vec<u8> = vec![0; size];
-            decoder.read_image(&mut pixels).map(|()| pixels).map_err(fault)
+            match decoder.read_image(&mut pixels) {
+                // The TIFF decoder takes some valid tiles for the end of the file.
+                Err(ImageError::IoError(_)) if tiff_samples::has_all_pieces(bytes) => Err(undecodable()),
+                read => read.map(|()| pixels).map_err(fault),
+            }
         }
     };
     // The TIFF decoder panics at a valid file that has its own tiles for each colour.
-    let mut pixels: Vec<u8> = catch_unwind(AssertUnwindSafe(decode))
-        .map_err(|_| Error::Unusable("the decoder fails at this kind of file: save it as PNG or JPEG".into()))??;
+    let mut pixels: Vec<u8> = catch_unwind(AssertUnwindSafe(decode)).map_err(|_| undecodable())??;
     if layout.sample_bytes == 2 && cfg!(target_endian = "little") {
         pixels.chunks_exact_mut(2).for_each(|sample| sample.swap(0, 1));
     }
@@ -145,8 +149,12 @@ mod tests {
         assert!(matches!(read(&std::fs::read(path).unwrap(), &ImageLimits::default(), false), Err(Error::Unusable(_))));
     }
 
-    /// Reads a TIFF file with one row of RGB pixels that have a fourth channel. `packing` is compression and predictor.
     fn tiff_row(samples: &[u8], fill_order: u16, packing: [u16; 2], fourth: u16) -> Vec<u8> {
+        read(&tiff_file(samples, fill_order, packing, fourth), &ImageLimits::default(), false).unwrap().0.pixels
+    }
+
+    /// Returns a file with one row of RGB pixels that have a fourth channel. `packing` is compression and predictor.
+    fn tiff_file(samples: &[u8], fill_order: u16, packing: [u16; 2], fourth: u16) -> Vec<u8> {
         let mut deflated = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::fast());
         std::io::Write::write_all(&mut deflated, samples).unwrap();
         let stored = &match packing[0] {
@@ -159,8 +167,7 @@ mod tests {
         let values = [width, 1, 8, packing[0], 2, fill_order, 8, 4, length, packing[1], fourth];
         let entries = tags.into_iter().zip(values).flat_map(|(tag, value)| [tag, 3, 1, 0, value, 0]);
         let directory = Vec::from_iter([11].into_iter().chain(entries).chain([0, 0]).flat_map(u16::to_le_bytes));
-        let file = [b"II*\0", &u32::from(8 + length).to_le_bytes(), &stored[..], &directory].concat();
-        read(&file, &ImageLimits::default(), false).unwrap().0.pixels
+        [b"II*\0", &u32::from(8 + length).to_le_bytes(), &stored[..], &directory].concat()
     }
 
     #[test]
@@ -173,6 +180,29 @@ mod tests {
     fn a_predictor_counts_only_with_a_compression_that_has_one() {
         let samples = [10, 20, 30, 99, 1, 2, 3, 50];
         assert_eq!([1, 32773].map(|compression| tiff_row(&samples, 1, [compression, 2], 2)), [samples; 2]);
+        let is_noted = |packing| crate::image_file::note_on_file(&tiff_file(&samples, 1, packing, 2)).is_some();
+        assert_eq!([[32773, 2], [32773, 1], [8, 2]].map(is_noted), [true, false, false]);
+    }
+
+    #[test]
+    fn a_tiff_with_half_of_its_jpeg_data_is_refused() {
+        let mut file = tiff_file(&[0; 8], 1, [7, 1], 2);
+        let length = crate::image_file::tiff::entry(&file, 279).unwrap();
+        file[length][9] = 9;
+        let refusal =
+            rare::pixels(&file, Layout { colours: 3, alpha: true, sample_bytes: 1 }, 2, &ImageLimits::default());
+        assert_eq!(refusal, Err(Error::BadImage("the file ends early".into())));
+    }
+
+    #[test]
+    fn a_fourth_channel_that_a_bmp_does_not_name_gets_a_note() {
+        let is_noted = |fourth: u8| {
+            let mut file = [&b"BM"[..], &[0; 52], &[1, 2, 3, 0, 4, 5, 6, fourth]].concat();
+            let numbers = [(10, 54), (14, 40), (18, 2), (22, 1), (26, 32 << 16 | 1_u32)];
+            numbers.into_iter().for_each(|(at, number)| file[at..at + 4].copy_from_slice(&number.to_le_bytes()));
+            Cover::read_whole(&file, &ImageLimits::default(), false).unwrap().notes.len() == 1
+        };
+        assert_eq!([0, 255].map(is_noted), [false, true]);
     }
 
     #[test]

@@ -22,6 +22,8 @@ pub(super) fn pixels(
         of_jpeg(file)?
     } else if let Some(plain) = tiff_samples::with_plain_channels(file) {
         (of_tiff(&plain, limits)?, tiff_samples::is_cmyk(file))
+    } else if tiff_samples::is_cut_jpeg(file) {
+        return Err(damaged("the file ends early"));
     } else if tiff_samples::is_misread(file) {
         return Err(unusable());
     } else {

@@ -144,4 +144,8 @@ fn a_profile_wins_over_srgb_and_webp_names_the_colours_that_it_cannot_hold() {
     assert_eq!(result.expect("an image").colour.icc, cover.colour.icc);
     cover.colour.code_points = Some([12, 13, 0, 1]);
     assert!(is_noted(&cover));
+
+    let mut gray = image(40, 40, LAYOUTS[0]);
+    gray.colour.icc = Some([&[7; 16][..], b"GRAY"].concat());
+    assert!(gray.into_rgb8().notes.iter().any(|note| note.contains("gray profile")));
 }
