@@ -1,21 +1,30 @@
-//! The bytes of a message. Their marks let an older durable actor see that a field such as `Some(0)` is not empty.
+//! The bytes of a message or a state. Their marks let an older durable actor see that a field such as `Some(0)` is not empty.
 
 use super::definition::Actor;
-use super::wire::BODY_BYTES_MAX;
+use super::wire::{BODY_BYTES_MAX, CHANGE_BYTES_MAX};
 use nodewright::machine::{decode_whole, encode_whole};
 use nodewright::{Encoding, EncodingError};
+use serde::{Serialize, de::DeserializeOwned};
 use std::panic::catch_unwind;
 
-/// Encodes a message. The marks are left out if it fits the limit only without them.
 #[inline]
 pub(super) fn encode<A: Actor>(message: &A::Message) -> Result<Vec<u8>, EncodingError> {
     if A::ENCODING == Encoding::SelfDescribing {
-        let marked = encode_whole(message)?;
-        if marked.len() <= BODY_BYTES_MAX {
-            return Ok(marked);
-        }
+        within(BODY_BYTES_MAX, message)
+    } else {
+        A::ENCODING.to_bytes(message)
     }
-    A::ENCODING.to_bytes(message)
+}
+
+pub(super) fn encode_state<T: Serialize + DeserializeOwned>(state: &T) -> Result<Vec<u8>, EncodingError> {
+    within(CHANGE_BYTES_MAX, state)
+}
+
+/// The marks are left out if a value fits its limit only without them, because it has fitted in version 0.2.
+#[inline]
+fn within<T: Serialize + DeserializeOwned>(limit: usize, value: &T) -> Result<Vec<u8>, EncodingError> {
+    let marked: Vec<u8> = encode_whole(value)?;
+    if marked.len() <= limit { Ok(marked) } else { Encoding::SelfDescribing.to_bytes(value) }
 }
 
 /// Decodes a message, unless it has a filled field that this program does not know.
@@ -45,7 +54,7 @@ pub(super) fn without_marks<A: Actor>(bytes: &[u8]) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
     use crate::actor::{ActorContext, fingerprint};
-    use serde::{Deserialize, Serialize};
+    use serde::Deserialize;
 
     #[derive(Serialize, Deserialize)]
     struct Pay {
@@ -67,6 +76,15 @@ mod tests {
         type Answer = ();
 
         async fn handle(&mut self, _: Pay, _: &mut ActorContext<Self>) {}
+    }
+
+    #[test]
+    fn marks_push_no_state_over_its_limit() {
+        let state = |count| vec![Ok::<u8, ()>(0); count];
+        assert_eq!(encode_state(&state(10)), encode_whole(&state(10)));
+        let large = state(CHANGE_BYTES_MAX / 5 - 1);
+        assert!(encode_whole(&large).expect("bytes").len() > CHANGE_BYTES_MAX);
+        assert_eq!(encode_state(&large).expect("bytes").len(), CHANGE_BYTES_MAX);
     }
 
     #[test]

@@ -3,11 +3,12 @@
 use super::contained::Contained;
 use super::courier::Run;
 use super::definition::{Actor, NAME_BYTES_MAX};
+use super::message_marks::encode_state;
 use super::store::Store;
 use super::tasks::Boxed;
 use super::versions::{self, Migrations};
 use nodewright::component::Dependencies;
-use nodewright::machine::{decode_whole, encode_whole};
+use nodewright::machine::decode_whole;
 use nodewright::overview::PageAccess;
 use nodewright::{CallError, EncodingError, NodeHandle};
 use serde::Serialize;
@@ -131,7 +132,7 @@ impl<A: Actor> Actors<A> {
     where
         A: Serialize + DeserializeOwned,
     {
-        self.codec = Some(StateCodec { encode: encode_whole, decode: decode_whole });
+        self.codec = Some(StateCodec { encode: encode_state, decode: decode_whole });
         self.limits.is_durable = true;
         self
     }

@@ -13,7 +13,7 @@ use super::tenure::Tenure;
 use super::timer_message::{self, STORED_MESSAGE};
 use super::timers::Timer;
 use super::versions;
-use super::wire::{BODY_BYTES_MAX, Outcome, records, wide_hash};
+use super::wire::{BODY_BYTES_MAX, CHANGE_BYTES_MAX, Outcome, records, wide_hash};
 use nodewright::component::{Time, panic_text};
 use nodewright::{Bytes, Encoding, EncodingError, NodeHandle};
 use serde::de::IgnoredAny;
@@ -24,9 +24,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// Maximum size of what one message stores: state, answer, timers and stored messages. A command of the log has 1 MiB.
-pub(super) const CHANGE_BYTES_MAX: usize = 900 << 10;
-/// The same with the key and the numbers that each timer has in the command.
+/// [`CHANGE_BYTES_MAX`] with the key and the numbers that each timer has in the command.
 const WRITE_BYTES_MAX: usize = 1000 << 10;
 const TIMER_NUMBERS_BYTES: usize = 34;
 /// Maximum length of the name of a timer.

@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 
 /// Maximum size of an encoded message or answer.
 pub(super) const BODY_BYTES_MAX: usize = 1 << 20;
+/// Maximum size of what one message stores: state, answer, timers and stored messages. A command of the log has 1 MiB.
+pub(super) const CHANGE_BYTES_MAX: usize = 900 << 10;
 /// A batch ends after the record that passes this size.
 const BATCH_BYTES: usize = 128 << 10;
 

@@ -338,7 +338,9 @@ fn committed<M: StateMachine>(index: u64, reply: &[u8], echo: Echo) -> Result<Co
     };
     let decoded = postcard::take_from_bytes::<Outcome>(reply);
     if decoded.as_ref().is_ok_and(|(_, echoed)| echo.contradicts(echoed)) {
-        return Err(CallError::Refused(log::KEY_REUSED.into()));
+        let repetition: &str =
+            "If this only repeats a request, and the command's type has changed since, the request is done";
+        return Err(CallError::Refused(format!("{}. {repetition}", log::KEY_REUSED)));
     }
     match decoded.map(|(outcome, _)| outcome) {
         Ok(Outcome::Done { time_ms, output }) => done(FIRST_LEVEL, time_ms, output),
