@@ -1,4 +1,4 @@
-//! What the decoder of BMP files does not read: a colour profile, and a fourth channel without a name.
+//! Finds the colour profile and an unnamed fourth channel in a BMP file. The decoder reads neither.
 
 const FILE_HEADER_BYTES: u64 = 14;
 /// The lengths of the common header, and of the header that can name a colour profile.
