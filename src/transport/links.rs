@@ -160,6 +160,7 @@ impl Links {
             dialects: config.dialects,
             client_cipher: config.client_cipher,
             counters: HandshakeCounts::default(),
+            handshakes: Arc::default(),
             thread_group: ThreadGroup::default(),
             end_notifier: Mutex::new(Some(end_notifier)),
             superseded: AtomicBool::new(false),
@@ -232,6 +233,7 @@ impl Links {
     pub fn leave(&self) {
         let deadline = Instant::now() + self.shared.limits.leave_within;
         lock(&self.shared.registry).stopping = true;
+        self.shared.handshakes.wait_for_all(deadline);
         let told = Vec::from_iter(self.all().into_iter().filter(|peer| peer.leave(deadline)));
         // A closed socket answers the peer's next write with a reset, which discards a `Leave` frame that is still unread.
         let deadline = deadline.max(Instant::now() + GOODBYE_TIME);

@@ -15,6 +15,7 @@
 
 mod accept;
 mod admission;
+mod admitted;
 mod bound;
 pub mod client;
 mod client_cipher;

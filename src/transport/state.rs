@@ -2,6 +2,7 @@
 
 use super::LinkEvents;
 use super::admission::{ConnectionOrigin, INCARNATION_MAX, PeerRegistry};
+use super::admitted::{Admitted, OpenHandshakes};
 use super::client_cipher::ClientCipher;
 use super::config::{PeerAddr, TransportLimits};
 use super::handshake::{HandshakeFailure, HandshakeResult};
@@ -84,6 +85,7 @@ pub(super) struct TransportState {
     pub(super) dialects: Vec<(&'static [u8], Kind)>,
     pub(super) client_cipher: Option<Arc<dyn ClientCipher>>,
     pub(super) counters: HandshakeCounts,
+    pub(super) handshakes: Arc<OpenHandshakes>,
     pub(super) thread_group: ThreadGroup,
     /// Queue of the `nw-end_notifier` thread. Dropped when the links stop, which ends that thread.
     pub(super) end_notifier: Mutex<Option<flume::Sender<EndNotice>>>,
@@ -107,8 +109,10 @@ impl TransportState {
         key: Option<PublicKey>,
         via: ConnectionOrigin,
         remote: SocketAddr,
-    ) -> Result<(Arc<PeerLink>, PeerIdentity), HandshakeError> {
+    ) -> Result<Admitted, HandshakeError> {
         use HandshakeError::{Ended, NotAPeer, OtherCluster, SlotTaken, Superseded};
+        // A leaving node either finds this handshake open, or the registry refuses it.
+        let handshake = self.handshakes.open();
         let judged = lock(&self.registry).authorize(hello, key, via, remote);
         // A claim can fence this node, so it counts only after the check of the key.
         if let Ok(_) | Err(OtherCluster | NotAPeer { .. } | SlotTaken { .. } | Ended { .. } | Superseded { .. }) =
@@ -121,7 +125,7 @@ impl TransportState {
             let (node, name) = (hello.incarnation.node, hello.name.clone());
             self.sink.met(ClusterMet { node, name, claim, was_dialled: via != ConnectionOrigin::Accepted });
         }
-        judged
+        judged.map(|(peer, who)| Admitted { peer, who, handshake })
     }
 
     /// Returns whether the sender of `hello` is known to belong to another cluster.
@@ -150,9 +154,9 @@ impl TransportState {
     pub(super) fn attach(
         self: &Arc<Self>,
         stream: TcpStream,
-        agreed: HandshakeResult<(Arc<PeerLink>, PeerIdentity)>,
+        agreed: HandshakeResult<Admitted>,
     ) -> Option<(Arc<PeerLink>, SessionReader)> {
-        let (peer, who) = agreed.judged;
+        let Admitted { peer, who, handshake } = agreed.judged;
         stream.set_read_timeout(None).ok()?;
         stream.set_write_timeout(None).ok()?;
         let (socket, seal) = (Arc::new(stream), Arc::new(agreed.seal));
@@ -164,6 +168,7 @@ impl TransportState {
             secret: agreed.secret,
         };
         let begun = peer.attach(connection, who.clone())?;
+        drop(handshake);
         self.counters.sessions.fetch_add(1, Ordering::Relaxed);
         for (incarnation, why) in begun.ended {
             self.tell_ended(incarnation, why);

@@ -1,6 +1,7 @@
 //! Sent blocks arrive exactly once and in order, across connection cuts and restarts.
 
 use super::*;
+use crate::proxy::{Faults, Proxy, Way};
 use nodewright::component::{EndReason, PeerRole};
 use nodewright::transport::Disconnect;
 use std::net::TcpListener;
@@ -202,6 +203,22 @@ fn a_goodbye_reaches_a_peer_that_reads_late_and_keeps_sending() {
         }
         drop(busy);
     });
+    let left = PeerChange::Ended { incarnation: a.incarnation, why: EndReason::Left };
+    b.sink.wait("the goodbye", |told| told.changes.last() == Some(&left));
+}
+
+#[test]
+fn a_node_says_goodbye_to_a_peer_that_has_ended_the_handshake_first() {
+    let secret = secret();
+    let (b, b_incarnation) = bind(config("beta", &secured(&secret)));
+    let proxy = Proxy::to(b.local_addr(), 1);
+    proxy.set(Way::Down, Faults { latency: Duration::from_millis(300), ..Faults::default() });
+    let mut a = config("alpha", &secured(&secret));
+    (a.join, a.limits.leave_within) = (vec![proxy.address.into()], PATIENCE);
+    let (a, a_incarnation) = bind(a);
+    let (b, a) = (start(b, b_incarnation), start(a, a_incarnation));
+    b.sink.wait_joined(a.incarnation);
+    a.links.leave();
     let left = PeerChange::Ended { incarnation: a.incarnation, why: EndReason::Left };
     b.sink.wait("the goodbye", |told| told.changes.last() == Some(&left));
 }
