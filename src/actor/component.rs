@@ -615,7 +615,7 @@ impl<A: Actor> ActorHost<A> {
     }
 
     fn start_tasks(&mut self, now: Time) {
-        self.depot.load(self.owner.is_crowded(), now);
+        self.depot.load(self.owner.is_crowded(), self.owner.is_storing(), now);
         for (to_type, (waybill, runs)) in self.owner.post().depart(now) {
             let Some(receiver) = self.settings.receivers.get(to_type.as_str()) else {
                 let unknown = CallError::Refused("this node's program lacks `Actors::sends_to` for that type".into());

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// Maximum number of loads at once, and of keys in one.
 const LOADS_MAX: usize = 3;
 const LOAD_KEYS_MAX: usize = 256;
-/// While a load is younger, further keys gather for the next one. So few connections are open, each with its large buffers.
+/// While the last load is younger, a busy host gathers keys. A query costs far more than a key, and a connection has large buffers.
 const GATHER_MAX: Duration = Duration::from_millis(20);
 const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -74,9 +74,12 @@ impl Depot {
     }
 
     /// Starts loads. While the memory is full, one at a time goes on, because handlers may wait for these actors.
-    pub(super) fn load(&mut self, is_full: bool, now: Time) {
+    ///
+    /// Keys gather while a load is open, or while this host `is_storing`. The ends of both cause another call.
+    pub(super) fn load(&mut self, is_full: bool, is_storing: bool, now: Time) {
         while !self.wanted.is_empty() && self.loads < if is_full { 1 } else { LOADS_MAX } {
-            if self.loads > 0 && self.wanted.len() < LOAD_KEYS_MAX && now.since(self.loaded_at) < GATHER_MAX {
+            let is_busy: bool = self.loads > 0 || is_storing;
+            if is_busy && self.wanted.len() < LOAD_KEYS_MAX && now.since(self.loaded_at) < GATHER_MAX {
                 return;
             }
             let actors = Vec::from_iter(self.wanted.drain(..self.wanted.len().min(LOAD_KEYS_MAX)));

@@ -191,6 +191,11 @@ impl<A: Actor> Owner<A> {
         self.limits.live_bytes.is_some_and(|most| self.load.live_bytes() > most)
     }
 
+    /// Returns whether a command with changes is open.
+    pub(super) fn is_storing(&self) -> bool {
+        self.storage.is_proposing()
+    }
+
     pub(super) fn is_moving(&self) -> bool {
         !self.halts.is_empty()
     }

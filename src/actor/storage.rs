@@ -71,6 +71,10 @@ impl Storage {
         self.bytes >= STAGED_BYTES_MAX
     }
 
+    pub(super) fn is_proposing(&self) -> bool {
+        self.is_proposing
+    }
+
     pub(super) fn has_changes_of(&self, shard: u16) -> bool {
         self.per_shard.get(&shard).is_some_and(|count| *count > 0)
     }

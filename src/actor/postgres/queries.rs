@@ -133,6 +133,31 @@ fn with_binding(rows: &str, condition: &str) -> String {
 }
 
 async fn load(client: &Client, actor: &str, keys: &[String]) -> Result<Vec<Row>, Error> {
+    if keys.is_empty() {
+        return load_first(client, actor, keys).await;
+    }
+    // The server plans each query anew, because a pooler may change its session. This one is planned in half the time.
+    let sql = "SELECT (SELECT state FROM nodewright_states WHERE actor = $1 AND key = ''), wanted,
+            (SELECT substring(state FOR $3) FROM nodewright_states WHERE actor = $1 AND key = nullif(wanted, ''))
+        FROM unnest($2) AS wanted";
+    let (wanted, share) = (Vec::from_iter(keys.iter().map(String::as_bytes)), LOAD_BYTES / keys.len());
+    let parameters: [Parameter<'_>; 3] =
+        [(&actor, Type::TEXT), (&wanted, Type::BYTEA_ARRAY), (&(share as i32), Type::INT4)];
+    let found = client.query_typed(sql, &parameters).await?;
+    // Without `ORDER BY`, no engine promises the order of the rows. A state that fills its share may be cut.
+    let is_exact = |(row, key): (&Row, &&[u8])| {
+        let [binding, found, state] = [0, 1, 2].map(|at| row.try_get::<_, Option<&[u8]>>(at).ok().flatten());
+        binding.is_some() && found == Some(key) && state.is_none_or(|state| state.len() < share)
+    };
+    if found.len() == keys.len() && found.iter().zip(&wanted).all(is_exact) {
+        return Ok(found);
+    }
+    drop(found);
+    load_first(client, actor, keys).await
+}
+
+/// Loads the first states, until they reach [`LOAD_BYTES`].
+async fn load_first(client: &Client, actor: &str, keys: &[String]) -> Result<Vec<Row>, Error> {
     // `OFFSET 0` keeps one lookup in the index for each key, whatever the statistics say.
     let rows = "SELECT wanted.key, place, state, coalesce(octet_length(state), 0) AS size
         FROM unnest($2) WITH ORDINALITY AS wanted (key, place) LEFT JOIN LATERAL (
