@@ -278,8 +278,8 @@ impl<A: Actor> ActorHost<A> {
         let uses_database = matches!(usage.phase, Phase::Database | Phase::Returning(_));
         self.owner.tidy(usage.bytes + sender_bytes, uses_database, usage.states > 0, now);
         if has_holds {
-            self.seat
-                .declare(Ability { version: self.settings.limits.version, has_store: self.settings.store.is_some() });
+            let ability = Ability { version: self.settings.limits.version, has_store: self.settings.store.is_some() };
+            self.seat.declare(ability, self.depot.problem(now).is_some());
         }
         let is_urgent = usage.bytes + 4 * sender_bytes > self.settings.limits.stored_bytes;
         if sender_bytes > 0 && (is_urgent || self.sender.len() == 0) {
@@ -307,11 +307,13 @@ impl<A: Actor> ActorHost<A> {
         self.depot.tend(usage, is_first && (usage.phase != Phase::Unused || all_have_store()), now);
     }
 
-    /// Returns whether each shard has an owner that seems to be alive.
+    /// Returns whether each shard has an owner that seems to be alive, and that can load its states.
     fn is_hosted(&self, cx: &Context<'_, Self>) -> bool {
         let owner = |place: &Place| self.placement.hosts().get(&place.owner).map(|host| host.incarnation);
         let places = self.placement.places();
-        !places.is_empty() && places.iter().all(|place| owner(place).is_some_and(|owner| is_alive(owner, cx)))
+        let is_served =
+            |place: &Place| !self.placement.is_cut_off(place.owner) && owner(place).is_some_and(|it| is_alive(it, cx));
+        !places.is_empty() && places.iter().all(is_served)
     }
 
     fn tick(&mut self, cx: Cx<'_, '_, A>) {

@@ -45,15 +45,17 @@ pub(super) struct Failure {
     pub(super) why: String,
     /// Whether only an operator can end the failure. Calls are then refused at once.
     pub(super) is_lasting: bool,
+    /// Whether a load without one of its keys might succeed.
+    pub(super) is_of_state: bool,
 }
 
 impl Failure {
     pub(super) fn passing(why: impl Into<String>) -> Self {
-        Failure { why: why.into(), is_lasting: false }
+        Failure { why: why.into(), is_lasting: false, is_of_state: false }
     }
 
     pub(super) fn lasting(why: impl Into<String>) -> Self {
-        Failure { why: why.into(), is_lasting: true }
+        Failure { why: why.into(), is_lasting: true, is_of_state: false }
     }
 }
 

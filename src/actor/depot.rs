@@ -12,6 +12,7 @@ use nodewright::component::Time;
 use nodewright::machine::Consistency;
 use nodewright::{Bytes, NodeHandle};
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum number of loads at once, and of keys in one.
@@ -44,10 +45,21 @@ enum Done {
 /// Since when something fails, and the last cause.
 type Trouble = Option<(Time, Failure)>;
 
+/// The last state that the database could not read.
+struct Damage {
+    key: Arc<str>,
+    why: String,
+    /// Until then, its caller may still repeat the call.
+    until: Time,
+}
+
 pub(super) struct Depot {
     states: States,
     tasks: Background<Done>,
     wanted: VecDeque<Address>,
+    /// The halves of loads that have met a damaged state. Each is tried alone, until that state is found.
+    halves: Vec<Vec<Address>>,
+    damage: Option<Damage>,
     loads: usize,
     /// When the newest load has begun.
     loaded_at: Time,
@@ -60,13 +72,14 @@ pub(super) struct Depot {
 impl Depot {
     pub(super) fn new(states: States, notify: fn(&NodeHandle)) -> Self {
         let (tasks, stepped) = (Background::new(states.node.clone(), notify), Some((Time::ZERO, true)));
-        let (wanted, loads, loaded_at) = Default::default();
-        Depot { states, tasks, wanted, loads, loaded_at, stepped, load_trouble: None, step_trouble: None }
+        let (wanted, halves, damage, loads, loaded_at, load_trouble, step_trouble) = Default::default();
+        Depot { states, tasks, wanted, halves, damage, loads, loaded_at, stepped, load_trouble, step_trouble }
     }
 
     /// Describes a failure that needs an operator, or has lasted.
     pub(super) fn problem(&self, now: Time) -> Option<&str> {
-        lasting(&self.step_trouble, now).or(lasting(&self.load_trouble, now))
+        let damage: Option<&str> = self.damage.as_ref().filter(|it| now < it.until).map(|it| it.why.as_str());
+        lasting(&self.step_trouble, now).or(lasting(&self.load_trouble, now)).or(damage)
     }
 
     pub(super) fn want(&mut self, actor: Address) {
@@ -77,18 +90,21 @@ impl Depot {
     ///
     /// Keys gather while a load is open, or while this host `is_storing`. The ends of both cause another call.
     pub(super) fn load(&mut self, is_full: bool, is_storing: bool, now: Time) {
-        while !self.wanted.is_empty() && self.loads < if is_full { 1 } else { LOADS_MAX } {
-            let is_busy: bool = self.loads > 0 || is_storing;
-            if is_busy && self.wanted.len() < LOAD_KEYS_MAX && now.since(self.loaded_at) < GATHER_MAX {
-                return;
-            }
-            let actors = Vec::from_iter(self.wanted.drain(..self.wanted.len().min(LOAD_KEYS_MAX)));
+        while self.loads < if is_full { 1 } else { LOADS_MAX }
+            && let Some(actors) = self.halves.pop().or_else(|| self.next_keys(is_storing, now))
+        {
             let keys = Vec::from_iter(actors.iter().map(|(.., key)| key.to_string()));
             let states = self.states(now + LOAD_TIMEOUT);
             (self.loads, self.loaded_at) = (self.loads + 1, now);
             // This replica has applied the start of the epoch, and all that this node has stored since.
             self.tasks.start(async move { states.load(keys, Consistency::Stale).await }, |it| Done::Load(actors, it));
         }
+    }
+
+    fn next_keys(&mut self, is_storing: bool, now: Time) -> Option<Vec<Address>> {
+        let gathers: bool = (self.loads > 0 || is_storing) && now.since(self.loaded_at) < GATHER_MAX;
+        let count: usize = self.wanted.len().min(LOAD_KEYS_MAX);
+        (count == LOAD_KEYS_MAX || count > 0 && !gathers).then(|| self.wanted.drain(..count).collect())
     }
 
     /// Starts the next step if it is due. Only one host `ships`; the others check the database from time to time.
@@ -105,7 +121,7 @@ impl Depot {
             Phase::Unused | Phase::Database | Phase::Returning(_) => Some(Duration::ZERO),
         };
         if work_after.is_none() && usage.phase == Phase::Returned {
-            (self.step_trouble, self.load_trouble) = (None, None);
+            (self.step_trouble, self.load_trouble, self.damage) = (None, None, None);
             return;
         }
         let wait = match self.step_trouble {
@@ -141,7 +157,12 @@ impl Depot {
                 Done::Load(mut actors, Ok(states)) => {
                     (self.loads, self.load_trouble) = (self.loads - 1, None);
                     actors.drain(states.len()..).rev().for_each(|actor| self.wanted.push_front(actor));
+                    self.damage.take_if(|damage| actors.iter().any(|(.., key)| *key == damage.key));
                     loaded.push(Loaded::States(actors, states));
+                }
+                Done::Load(actors, Err(failure)) if failure.is_of_state => {
+                    self.loads -= 1;
+                    loaded.extend(self.narrow_down(actors, &failure, now));
                 }
                 Done::Load(actors, Err(failure)) => {
                     self.loads -= 1;
@@ -152,6 +173,22 @@ impl Depot {
             }
         }
         (loaded, has_stepped)
+    }
+
+    /// Splits a load that has met a damaged state. Only a load of one actor fails.
+    fn narrow_down(&mut self, mut actors: Vec<Address>, failure: &Failure, now: Time) -> Option<Loaded> {
+        let [(.., key)] = &actors[..] else {
+            let later: Vec<Address> = actors.split_off(actors.len() / 2);
+            self.halves.extend([later, actors]);
+            return None;
+        };
+        let why = format!("the state of {key:?} cannot be loaded: {}. Restore or delete that row", failure.why);
+        let until: Time = now + Duration::from_secs(60) * (self.states.limits.key_minutes + 1);
+        let before: Option<Damage> = self.damage.replace(Damage { key: key.clone(), why: why.clone(), until });
+        if before.is_none_or(|it| it.until <= now) {
+            log::warn!(target: LOG, "the actors '{}' have lost a state: {why}", self.states.name);
+        }
+        Some(Loaded::Failed(actors, Some(why)))
     }
 
     fn states(&self, until: Time) -> States {

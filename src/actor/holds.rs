@@ -2,10 +2,10 @@
 //! rule here may ever change.
 //!
 //! A key is *held* by each type of actors in the chain of handlers that has led to its call. A hold expires after a number
-//! of *rounds*. A round lasts at least a minute, and cannot end while the calling or the called type has no host.
-//! A retry needs each type of the chain, so rounds stop counting for a key when another of its holders has ended none for
-//! two rounds. A timer's hold is renewed as long as the timer is stored. So neither a long outage nor a wrong wall clock
-//! can make a hold expire.
+//! of *rounds*. A round lasts at least a minute, and cannot end while the calling or the called type lacks a host or its
+//! database. A retry needs each type of the chain, so rounds stop counting for a key when another of its holders has ended
+//! none for two rounds. A timer's hold is renewed as long as the timer is stored. So neither a long outage nor a wrong wall
+//! clock can make a hold expire.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

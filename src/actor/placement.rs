@@ -5,7 +5,7 @@
 
 use nodewright::id::Incarnation;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Identifies a host for the time of one lease: the number of its fencing token. 0 is nobody.
 pub(super) type HostId = u64;
@@ -46,6 +46,9 @@ struct Demands {
     /// The highest version that each shard has stored.
     versions: BTreeMap<u16, u16>,
     needs_store: bool,
+    /// The hosts that may refuse calls, because their database fails.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    cut_off: BTreeSet<HostId>,
 }
 
 impl Demands {
@@ -103,6 +106,16 @@ impl Placement {
             self.demands.abilities.insert(host, ability);
             self.reconsider(index);
         }
+    }
+
+    pub(super) fn is_cut_off(&self, host: HostId) -> bool {
+        self.demands.cut_off.contains(&host)
+    }
+
+    pub(super) fn set_cut_off(&mut self, host: HostId, is_cut_off: bool, index: u64) {
+        self.demands.cut_off.retain(|other| *other != host);
+        self.demands.cut_off.extend((is_cut_off && self.hosts.contains_key(&host)).then_some(host));
+        self.version = index;
     }
 
     /// Notes that a shard has stored a state of this version.
@@ -221,6 +234,7 @@ impl Placement {
         }
         self.hosts.retain(|id, host| !host.is_leaving || self.places.iter().any(|place| place.owner == *id));
         self.demands.abilities.retain(|id, _| self.hosts.contains_key(id));
+        self.demands.cut_off.retain(|id| self.hosts.contains_key(id));
         self.version = index;
     }
 }

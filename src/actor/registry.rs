@@ -47,6 +47,8 @@ pub enum Command {
     Ship(ShippingStep),
     /// As `Store`, with a list of [`WholeWrite`].
     StoreWhole(Bytes),
+    /// Whether the database fails for a host.
+    CutOff(HostId, bool),
 }
 
 impl Command {
@@ -132,6 +134,7 @@ impl Records {
             Command::EndRound(round) => self.ledger.end_round(&round),
             Command::Settle { sender, floors } => self.ledger.settle(sender, &floors),
             Command::Declare(host, ability) => self.placement.declare(host, ability, at.index),
+            Command::CutOff(host, is_cut_off) => self.placement.set_cut_off(host, is_cut_off, at.index),
             Command::Ship(step) => self.ship(step, at.index, at.time.as_millis() as u64),
         }
         Ok(Vec::new())

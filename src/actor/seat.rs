@@ -32,6 +32,7 @@ pub(super) struct Seat {
     limits: Limits,
     voters: u16,
     ability: Ability,
+    is_cut_off: bool,
     attempts: u64,
     holding: Option<Holding>,
     /// When the next lock or proposal may begin. `None` while one is open.
@@ -56,6 +57,7 @@ impl Seat {
             limits,
             voters: 0,
             ability: Ability::default(),
+            is_cut_off: false,
             attempts: 0,
             holding: None,
             free_at: Some(Time::ZERO),
@@ -69,9 +71,9 @@ impl Seat {
         self.voters = u16::try_from(voters).unwrap_or(u16::MAX);
     }
 
-    /// Tells the placement what this node can do. That needs level 3.
-    pub(super) fn declare(&mut self, ability: Ability) {
-        self.ability = ability;
+    /// Tells the placement what this node can do, and whether its database fails. That needs level 3.
+    pub(super) fn declare(&mut self, ability: Ability, is_cut_off: bool) {
+        (self.ability, self.is_cut_off) = (ability, is_cut_off);
     }
 
     /// Returns this node's id and lease, once it has joined.
@@ -173,6 +175,8 @@ impl Seat {
             Some(Command::Release(closed.to_vec()))
         } else if placement.hosts().contains_key(&holding.id) && placement.ability(holding.id) != self.ability {
             Some(Command::Declare(holding.id, self.ability))
+        } else if placement.hosts().contains_key(&holding.id) && placement.is_cut_off(holding.id) != self.is_cut_off {
+            Some(Command::CutOff(holding.id, self.is_cut_off))
         } else {
             (now > joined_at + GATHER_TIME && placement.is_unassigned()).then_some(Command::Balance)
         }

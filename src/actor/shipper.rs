@@ -19,7 +19,6 @@ const POLL: Duration = Duration::from_millis(50);
 const STUCK: &str = "a shipment has not reached the database for 10 s: `nodewright status` names the cause";
 const NO_ROOM: &str = "the states do not fit the log: raise `Actors::stored_bytes`, or move them back to the database";
 const NOT_ATTACHED: &str = "these actors have no database yet: give all hosts `Actors::store`, at cluster level 3";
-const ORPHANS: &str = "the database has states of these actors, but not their row with the empty key: restore it";
 
 /// Proves that this node can use the database, and changes no state.
 pub(super) async fn check(states: &States) -> Result<(), Failure> {
@@ -40,9 +39,7 @@ pub(super) async fn advance(states: &States) -> Result<bool, Failure> {
     match phase {
         _ if seen.open.is_some() => return ship(states).await,
         Phase::Unused => {
-            states.query(Query::Bind(states.cluster().await?)).await?;
-            states.query(Query::Load(Vec::new())).await?.binding.ok_or_else(|| Failure::lasting(ORPHANS))?;
-            states.proven(Query::Load(Vec::new()), seen).await?;
+            states.check_unused().await?;
             states.propose(ShippingStep::Attach).await?;
         }
         Phase::Database => {

@@ -5,7 +5,7 @@ use super::definition::Actor;
 use super::ledger::Found;
 use super::registry::{Command, Records, Registry};
 use super::settings::{Actors, Limits};
-use super::shipping::{Heads, ShippingStep, Timeline};
+use super::shipping::{Head, Heads, ShippingStep, Timeline};
 use super::store::Store;
 use super::tasks::{Boxed, before};
 use super::versions;
@@ -23,6 +23,7 @@ const RETRIES: usize = 3;
 pub(super) const NO_STORE: &str =
     "these actors keep their states in a database, and this node has none: add `Actors::store`";
 const ABSENT: &str = "the database lacks the states of these actors: correct its address or its schema, or restore it";
+const ORPHANS: &str = "the database has states of these actors, but not their row with the empty key: restore it";
 const FOREIGN: &str = "the database holds these actors for another cluster: use another database or schema. After a \
     restore or a recovery of this cluster, see `nodewright actors adopt --help`";
 pub(super) const OLDER: &str = "the database lacks states that it has confirmed: it is an older copy, or has lost \
@@ -113,8 +114,20 @@ impl States {
     }
 
     /// Proves that a log which has never used the database is not outdated by it. The nodes may have new or older folders.
+    ///
+    /// A missing binding may only be hidden, or the schema may be wrong. So the proof is this cluster's own binding.
     pub(super) async fn check_unused(&self) -> Result<(), Failure> {
-        if self.query(Query::Load(Vec::new())).await?.binding.is_some() {
+        let cluster: u64 = self.cluster().await?;
+        let mut binding: Option<Binding> = self.query(Query::Load(Vec::new())).await?.binding;
+        if binding.is_none() {
+            if cluster == 0 {
+                return Err(Failure::passing("this node has no cluster yet"));
+            }
+            self.query(Query::Bind(cluster)).await?;
+            binding = self.query(Query::Load(Vec::new())).await?.binding;
+        }
+        // Any other binding of this cluster follows a shipment, and so proves the level that the next step needs.
+        if binding.ok_or_else(|| Failure::lasting(ORPHANS))? != (Binding { cluster, head: Head::default() }) {
             self.proven(Query::Load(Vec::new()), Heads::default()).await?;
         }
         Ok(())

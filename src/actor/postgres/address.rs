@@ -97,7 +97,7 @@ impl Address {
         let failures = Vec::from_iter(failures.into_values());
         let why = Vec::from_iter(failures.iter().map(|it| it.why.as_str())).join("; ");
         let why = format!("PostgreSQL at {why}. Check the server, and its address in `Store::postgres`");
-        Err(Failure { why, is_lasting: failures.iter().all(|it| it.is_lasting) })
+        Err(Failure { is_lasting: failures.iter().all(|it| it.is_lasting), ..Failure::passing(why) })
     }
 
     fn port(&self, at: usize) -> u16 {

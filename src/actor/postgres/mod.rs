@@ -103,15 +103,19 @@ impl Pool {
         let mut rows = queries::run(&session.client, actor, query).await;
         // If its wait for the standby is cancelled, a commit succeeds with only a warning.
         if let Some(warning) = session.take_warning().filter(|_| writes) {
-            rows = rows.and(Err(Failure { why: format!("a write ends with a warning: {warning}"), is_lasting: false }));
+            rows = rows.and(Err(Failure::passing(format!("a write ends with a warning: {warning}"))));
         }
-        let rows = rows.map_err(|failure| Failure { why: format!("PostgreSQL: {}", failure.why), ..failure })?;
+        let rows = rows.map_err(|failure| Failure { why: format!("PostgreSQL: {}", failure.why), ..failure });
+        // A damaged state is no reason to doubt the connections.
+        if rows.as_ref().is_err_and(|failure| !failure.is_of_state) {
+            return rows;
+        }
         doubt.0 = None;
-        let rows = Rows { timeline: session.timeline(), ..rows };
+        let rows = rows.map(|rows| Rows { timeline: session.timeline(), ..rows });
         let mut idle = self.idle();
         idle.sessions.push(session);
         idle.host = host;
-        Ok(rows)
+        rows
     }
 }
 

@@ -22,12 +22,20 @@ const CREATE: &str = "CREATE TABLE IF NOT EXISTS nodewright_states (
 /// Only a warning tells that this wait was cut short.
 const DURABLY: &str =
     "set_config('synchronous_commit', 'on', true), set_config('client_min_messages', 'warning', true)";
-/// A query that waited for this lock would keep its server process after its client has given up.
-const LOCKED: &str = "EXISTS (SELECT 1 FROM nodewright_states WHERE actor = $1 AND key = '' FOR UPDATE NOWAIT)";
+/// A query that waited for this lock would keep its server process after its client has given up. Under a policy for
+/// rows, a shipment would skip the deletions of hidden states.
+const LOCKED: &str = "NOT row_security_active('nodewright_states'::regclass)
+    AND EXISTS (SELECT 1 FROM nodewright_states WHERE actor = $1 AND key = '' FOR UPDATE NOWAIT)";
+/// The binding in the row `head`, or the reason why a missing row proves nothing. A dump creates the index after all rows.
+const BINDING: &str = "CASE WHEN row_security_active('nodewright_states'::regclass) THEN 'policy'
+    WHEN pg_indexes_size(head.tableoid) = 0 THEN 'no index' ELSE head.state END";
+/// The simple load takes at most so many bytes, which are wasted if one state is too large for it.
+const SIMPLE_LOAD_BYTES: usize = 512 << 10;
 
 type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 pub(super) async fn run(client: &Client, actor: &str, query: Query) -> Result<Rows, Failure> {
+    let is_load: bool = matches!(&query, Query::Load(keys) if !keys.is_empty());
     let found = match query {
         Query::Bind(cluster) => return bind(client, actor, cluster).await.map(|()| Rows::default()).map_err(explained),
         Query::Rebind(old, new) => rebind(client, actor, old, new).await,
@@ -42,13 +50,32 @@ pub(super) async fn run(client: &Client, actor: &str, query: Query) -> Result<Ro
                 "the table is locked, or an earlier write has not ended: check the locks and the synchronous standby",
             ));
         }
+        // This class is about damaged data.
+        Err(error) if is_load && error.code().is_some_and(|it| it.code().starts_with("XX")) => {
+            return Err(damaged(&explained(error).why));
+        }
         found => found.map_err(explained)?,
     };
     let Some(first) = found.first() else { return Ok(Rows::default()) };
-    let unknown = || Failure::lasting("`nodewright_states` has another format: run the release that has written it");
-    let binding = decoded(first.try_get(0).map_err(explained)?).ok_or_else(unknown)?;
+    let head: &[u8] = first.try_get(0).map_err(explained)?;
+    let binding = decoded(head).ok_or_else(|| unusable(head))?;
     let rows = found.iter().map(state).filter_map(Result::transpose).collect::<Result<_, _>>()?;
     Ok(Rows { binding: Some(binding), rows, timeline: None })
+}
+
+/// Explains a result of [`BINDING`] that is no binding.
+fn unusable(head: &[u8]) -> Failure {
+    Failure::lasting(match head {
+        b"policy" => {
+            "row-level security may hide rows of `nodewright_states`: switch it off, or connect as the table's owner"
+        }
+        b"no index" => "`nodewright_states` has no primary key, so its restore has not ended: restore a whole dump",
+        _ => "`nodewright_states` has another format: run the release that has written it",
+    })
+}
+
+fn damaged(how: &str) -> Failure {
+    Failure { is_of_state: true, ..Failure::lasting(format!("a row of `nodewright_states` is damaged: {how}")) }
 }
 
 fn state(row: &Row) -> Result<Option<(String, Option<Bytes>)>, Failure> {
@@ -56,8 +83,8 @@ fn state(row: &Row) -> Result<Option<(String, Option<Bytes>)>, Failure> {
     let (Some(key), state) = (column(1)?, column(2)?) else { return Ok(None) };
     // In the log, empty bytes are a deletion.
     let key = String::from_utf8(key).ok().filter(|_| state.as_ref().is_none_or(|state| !state.is_empty()));
-    let damaged = || Failure::lasting("`nodewright_states` has an empty state, or a key that is no text: restore it");
-    Ok(Some((key.ok_or_else(damaged)?, state.map(Bytes::from))))
+    let key: String = key.ok_or_else(|| damaged("its state is empty, or its key is no text"))?;
+    Ok(Some((key, state.map(Bytes::from))))
 }
 
 fn encoded(Binding { cluster, head }: Binding) -> Vec<u8> {
@@ -126,7 +153,7 @@ async fn ship(client: &Client, actor: &str, old: Binding, shipment: &Shipment) -
 /// Returns the binding with each row of `rows` that passes `condition`, or alone. `sum` is the size of the rows so far.
 fn with_binding(rows: &str, condition: &str) -> String {
     format!(
-        "SELECT head.state, sized.key, sized.state FROM nodewright_states AS head LEFT JOIN (
+        "SELECT {BINDING}, sized.key, sized.state FROM nodewright_states AS head LEFT JOIN (
              SELECT *, sum(size) OVER (ORDER BY place) AS sum FROM ({rows}) AS found
          ) AS sized ON {condition} WHERE head.actor = $1 AND head.key = '' ORDER BY place"
     )
@@ -137,22 +164,24 @@ async fn load(client: &Client, actor: &str, keys: &[String]) -> Result<Vec<Row>,
         return load_first(client, actor, keys).await;
     }
     // The server plans each query anew, because a pooler may change its session. This one is planned in half the time.
-    let sql = "SELECT (SELECT state FROM nodewright_states WHERE actor = $1 AND key = ''), wanted,
-            (SELECT substring(state FOR $3) FROM nodewright_states WHERE actor = $1 AND key = nullif(wanted, ''))
-        FROM unnest($2) AS wanted";
-    let (wanted, share) = (Vec::from_iter(keys.iter().map(String::as_bytes)), LOAD_BYTES / keys.len());
-    let parameters: [Parameter<'_>; 3] =
-        [(&actor, Type::TEXT), (&wanted, Type::BYTEA_ARRAY), (&(share as i32), Type::INT4)];
-    let found = client.query_typed(sql, &parameters).await?;
-    // Without `ORDER BY`, no engine promises the order of the rows. A state that fills its share may be cut.
-    let is_exact = |(row, key): (&Row, &&[u8])| {
+    let sql = format!(
+        "SELECT (SELECT {BINDING} FROM nodewright_states AS head WHERE actor = $1 AND key = ''), wanted, (
+             SELECT CASE WHEN octet_length(state) <= $3 THEN state ELSE '' END FROM nodewright_states
+             WHERE actor = $1 AND key = nullif(wanted, '')
+         ) FROM unnest($2) AS wanted"
+    );
+    let wanted: Vec<&[u8]> = keys.iter().map(String::as_bytes).collect();
+    let share: i32 = (SIMPLE_LOAD_BYTES / keys.len()) as i32;
+    let found: Vec<Row> =
+        client.query_typed(&sql, &[(&actor, Type::TEXT), (&wanted, Type::BYTEA_ARRAY), (&share, Type::INT4)]).await?;
+    // Without `ORDER BY`, no engine promises the order of the rows. A state above its share comes back empty.
+    let is_exact = |(row, key): (&Row, &&[u8])| -> bool {
         let [binding, found, state] = [0, 1, 2].map(|at| row.try_get::<_, Option<&[u8]>>(at).ok().flatten());
-        binding.is_some() && found == Some(key) && state.is_none_or(|state| state.len() < share)
+        binding.is_some() && found == Some(key) && state.is_none_or(|state| !state.is_empty())
     };
     if found.len() == keys.len() && found.iter().zip(&wanted).all(is_exact) {
         return Ok(found);
     }
-    drop(found);
     load_first(client, actor, keys).await
 }
 

@@ -110,7 +110,7 @@ pub(super) fn explained(error: tokio_postgres::Error) -> Failure {
     if let Some(refusal) = error.as_db_error() {
         // These classes are about the login, the database, the schema and the rights.
         let is_lasting = ["28", "3D", "3F", "42"].iter().any(|class| refusal.code().code().starts_with(class));
-        return Failure { why: refusal.message().into(), is_lasting };
+        return Failure { is_lasting, ..Failure::passing(refusal.message()) };
     }
     let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
     Failure::passing(Vec::from_iter(causes.map(ToString::to_string)).join(": "))

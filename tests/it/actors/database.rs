@@ -1,10 +1,11 @@
 //! States in a database, in the simulator. The scenario `actors.database` has the random faults.
 
 use super::{List, Order, SECOND, T, cluster, composed, lists, reasons};
-use nodewright::CallError;
-use nodewright::actor::{Actors, SimulatedDatabase, StatesHome, Store, StoreOrder, StoreStatus};
+use nodewright::actor::{Actor, ActorContext, Actors, SimulatedDatabase, StatesHome, Store, StoreOrder, StoreStatus};
 use nodewright::error::Effect;
 use nodewright::sim::{NodeIndex, World};
+use nodewright::{CallError, Node};
+use serde::{Deserialize, Serialize};
 
 fn stored(database: &SimulatedDatabase) -> Actors<List> {
     lists().durable().store(Store::simulated(database)).rest_after(SECOND)
@@ -166,4 +167,43 @@ fn a_pause_waits_for_the_open_shipment_and_live_actors_follow_an_adopted_databas
     database.copy_from(&older);
     order(&mut world, StoreOrder::AdoptAnyway).unwrap();
     assert_eq!(ask(&mut world, 0, Order::Read).unwrap(), [0]);
+}
+
+/// Adds to a list with the id of its own message as the key, and then fails.
+#[derive(Serialize, Deserialize)]
+struct Payer;
+
+impl Actor for Payer {
+    const NAME: &str = "payer";
+    type Message = ();
+    type Answer = ();
+
+    async fn handle(&mut self, (): (), cx: &mut ActorContext<Self>) {
+        _ = cx.node().actors::<List>().ask_with_key_async("000", cx.message_id(), Order::Push(100), T / 2).await;
+        cx.fail("a later step fails");
+    }
+}
+
+#[test]
+fn an_outage_of_the_database_ends_no_key_of_a_call_that_is_repeated() {
+    let (database, mut world) = (SimulatedDatabase::new(11), World::new(9));
+    let payers = Actors::new(|_| Payer).durable().shards(1).rest_after(SECOND).store(Store::simulated(&database));
+    let mut node = Node::new("alpha", 0, 1);
+    node.has_replicated_log("data").has_actors(payers).has_actors(stored(&database).shards(1));
+    let alpha = world.add_node("alpha", node.stack().unwrap());
+    let pay = |world: &mut World| {
+        world.block_on(world.handle(alpha).actors::<Payer>().ask_with_key_async("p", 7, (), T)).unwrap_err()
+    };
+    world.run_for(10 * SECOND);
+    assert!(pay(&mut world).to_string().contains("a later step"));
+    world.run_for(5 * SECOND);
+    database.set_down(true);
+    for _ in 0..8 {
+        world.run_for(300 * SECOND);
+        pay(&mut world);
+    }
+    database.set_down(false);
+    world.run_for(10 * SECOND);
+    assert!(pay(&mut world).to_string().contains("a later step"));
+    assert_eq!(ask(&mut world, 0, Order::Read).unwrap(), [100]);
 }

@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -96,6 +97,44 @@ def wrong_addresses(shop: Shop, server: Server) -> None:
     ):
         shop.start(0, address)
         refuses(shop, cause)
+
+
+def hidden_rows(shop: Shop, server: Server) -> None:
+    """A row that a query cannot see is no actor without a state, also for a node with a new folder."""
+    table = "ALTER TABLE nodewright_states"
+    server.sql("CREATE POLICY few ON nodewright_states USING (key = '')")
+    server.sql(f"{table} ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
+    shop.start(0, url(server))
+    refuses(shop, "row-level security")
+    server.sql(f"{table} DISABLE ROW LEVEL SECURITY, DROP CONSTRAINT nodewright_states_pkey")
+    refuses(shop, "no primary key")
+    server.sql(f"{table} ADD PRIMARY KEY (actor, key); DROP POLICY few ON nodewright_states")
+    shop.stop()
+    new = Shop(shop.programs, shop.folder.with_name("new"), shop.provider, 1)
+    try:
+        new.start(0, url(server, options="?options=-csearch_path%3Dabsent"))
+        refuses(new, "no schema has been selected")
+    finally:
+        new.stop()
+
+
+def damaged_row(shop: Shop, server: Server) -> None:
+    """Calls that are loaded together with a damaged state succeed."""
+    server.sql("INSERT INTO nodewright_states VALUES ('order', '500', '')")
+    shop.start(0, url(server))
+    assert shop.read("/orders/1") == "Paid"
+
+    def place(order: int) -> tuple[int, str]:
+        return shop.request(0, "PUT", f"/orders/{order}?customer=c&item=tea&count=5000")
+
+    until("a host", lambda: place(400)[0] == 200)
+    with ThreadPoolExecutor(64) as pool:
+        answers = dict(zip(range(468, 532), pool.map(place, range(468, 532)), strict=True))
+    status, body = answers.pop(500)
+    assert status == 503 and '"500" cannot be loaded' in body, (status, body)
+    assert all(status == 200 for status, _ in answers.values()), answers
+    server.sql("DELETE FROM nodewright_states WHERE actor = 'order' AND key = '500'")
+    assert place(500)[0] == 200
 
 
 def tls(shop: Shop, server: Server) -> None:
@@ -203,7 +242,8 @@ def main(programs: str) -> None:
         stack.callback(server.crash)
         returned_primary(shop, former, server)
         print("ok: returned_primary", flush=True)
-        for check in (rival_servers, wrong_addresses, tls, locked_table, cancelled_wait, backup_and_restore, move_back):
+        faults = (rival_servers, wrong_addresses, hidden_rows, damaged_row, tls, locked_table, cancelled_wait)
+        for check in (*faults, backup_and_restore, move_back):
             check(shop, server)
             print(f"ok: {check.__name__}", flush=True)
 
