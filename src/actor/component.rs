@@ -279,7 +279,7 @@ impl<A: Actor> ActorHost<A> {
         self.owner.tidy(usage.bytes + sender_bytes, uses_database, usage.states > 0, now);
         if has_holds {
             let ability = Ability { version: self.settings.limits.version, has_store: self.settings.store.is_some() };
-            self.seat.declare(ability, self.depot.problem(now).is_some());
+            self.seat.declare(ability, self.depot.is_cut_off(now));
         }
         let is_urgent = usage.bytes + 4 * sender_bytes > self.settings.limits.stored_bytes;
         if sender_bytes > 0 && (is_urgent || self.sender.len() == 0) {
@@ -608,7 +608,12 @@ impl<A: Actor> ActorHost<A> {
                 Loaded::States(actors, states) => {
                     actors.into_iter().zip(states).for_each(|(actor, state)| self.owner.loaded(actor, state));
                 }
-                Loaded::Failed(actors, why) => self.owner.load_failed(actors, why.as_deref(), now),
+                Loaded::Failed(actors, why) => {
+                    if actors.iter().any(|actor| self.owner.has_keyed_call(actor)) {
+                        self.depot.await_repetition(now);
+                    }
+                    self.owner.load_failed(actors, why.as_deref(), now);
+                }
             }
         }
         if has_stepped {
@@ -808,7 +813,7 @@ impl<A: Actor> NetComponent for ActorHost<A> {
                 } else if let Some(disks) = event.get::<DisksFull>() {
                     self.owner.set_disks_full(disks.are_full);
                 } else if let Some(due) = event.get::<RoundDue>().filter(|_| self.is_hosted(cx)) {
-                    self.upkeep.check(due, cx);
+                    self.upkeep.check(due, self.owner.refuses_new_keys(), cx);
                 } else if let Some(checked) = event.get::<RoundChecked>().filter(|_| self.is_hosted(cx)) {
                     self.upkeep.end_round(checked, cx);
                 }

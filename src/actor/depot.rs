@@ -38,6 +38,8 @@ pub(super) enum Loaded {
 
 enum Done {
     Load(Vec<Address>, Result<Vec<Option<Bytes>>, Failure>),
+    /// A load that only shows whether a damaged state is repaired.
+    Probe(Arc<str>, bool),
     /// With `true`, the step has moved something.
     Step(Result<bool, Failure>),
 }
@@ -49,8 +51,10 @@ type Trouble = Option<(Time, Failure)>;
 struct Damage {
     key: Arc<str>,
     why: String,
-    /// Until then, its caller may still repeat the call.
-    until: Time,
+    /// When a load of this key has last begun or failed.
+    tried_at: Time,
+    /// Until then, a call with an idempotency key may be repeated that such a state has refused.
+    awaited_until: Time,
 }
 
 pub(super) struct Depot {
@@ -78,8 +82,23 @@ impl Depot {
 
     /// Describes a failure that needs an operator, or has lasted.
     pub(super) fn problem(&self, now: Time) -> Option<&str> {
-        let damage: Option<&str> = self.damage.as_ref().filter(|it| now < it.until).map(|it| it.why.as_str());
+        let damage: Option<&str> = self.damage.as_ref().map(|it| it.why.as_str());
         lasting(&self.step_trouble, now).or(lasting(&self.load_trouble, now)).or(damage)
+    }
+
+    /// Returns whether the database keeps this host from running calls that may be repeated.
+    pub(super) fn is_cut_off(&self, now: Time) -> bool {
+        // Only expiring keys may make the room for a move.
+        lasting(&self.step_trouble, now).is_some_and(|why| why != shipper::NO_ROOM)
+            || lasting(&self.load_trouble, now).is_some()
+            || self.damage.as_ref().is_some_and(|it| now < it.awaited_until)
+    }
+
+    /// Notes that a load has failed for a call with an idempotency key.
+    pub(super) fn await_repetition(&mut self, now: Time) {
+        if let Some(damage) = &mut self.damage {
+            damage.awaited_until = now + Duration::from_secs(60) * (self.states.limits.key_minutes + 1);
+        }
     }
 
     pub(super) fn want(&mut self, actor: Address) {
@@ -109,6 +128,7 @@ impl Depot {
 
     /// Starts the next step if it is due. Only one host `ships`; the others check the database from time to time.
     pub(super) fn tend(&mut self, usage: &Usage, ships: bool, now: Time) {
+        self.probe(now);
         let Some((at, has_moved)) = self.stepped.filter(|_| self.states.store.is_some()) else { return };
         let is_urgent = usage.fills_shipment || usage.bytes > self.states.limits.stored_bytes / 8;
         let work_after = match usage.phase {
@@ -144,6 +164,15 @@ impl Depot {
         self.tasks.start(step, Done::Step);
     }
 
+    fn probe(&mut self, now: Time) {
+        let Some(damage) = self.damage.as_mut().filter(|it| now.since(it.tried_at) >= LOAD_TIMEOUT) else { return };
+        damage.tried_at = now;
+        let key: Arc<str> = damage.key.clone();
+        let (keys, states): (Vec<String>, States) = (vec![key.to_string()], self.states(now + LOAD_TIMEOUT));
+        let load = async move { states.load(keys, Consistency::Stale).await };
+        self.tasks.start(load, |loaded| Done::Probe(key, loaded.is_ok()));
+    }
+
     /// Returns the loads that have ended, and whether a step has.
     pub(super) fn collect(&mut self, now: Time) -> (Vec<Loaded>, bool) {
         let (mut loaded, mut has_stepped) = (Vec::new(), false);
@@ -154,6 +183,7 @@ impl Depot {
                     self.load_trouble.take_if(|_| outcome.is_ok() && self.loads == 0 && self.step_trouble.is_none());
                     note(self.states.name, &mut self.step_trouble, outcome.err(), now);
                 }
+                Done::Probe(key, is_whole) => _ = self.damage.take_if(|damage| is_whole && damage.key == key),
                 Done::Load(mut actors, Ok(states)) => {
                     (self.loads, self.load_trouble) = (self.loads - 1, None);
                     actors.drain(states.len()..).rev().for_each(|actor| self.wanted.push_front(actor));
@@ -183,9 +213,8 @@ impl Depot {
             return None;
         };
         let why = format!("the state of {key:?} cannot be loaded: {}. Restore or delete that row", failure.why);
-        let until: Time = now + Duration::from_secs(60) * (self.states.limits.key_minutes + 1);
-        let before: Option<Damage> = self.damage.replace(Damage { key: key.clone(), why: why.clone(), until });
-        if before.is_none_or(|it| it.until <= now) {
+        let awaited_until: Time = self.damage.as_ref().map_or(Time::ZERO, |it| it.awaited_until);
+        if self.damage.replace(Damage { key: key.clone(), why: why.clone(), tried_at: now, awaited_until }).is_none() {
             log::warn!(target: LOG, "the actors '{}' have lost a state: {why}", self.states.name);
         }
         Some(Loaded::Failed(actors, Some(why)))

@@ -226,6 +226,13 @@ impl<A: Actor> Shard<A> {
         }
     }
 
+    /// Returns whether a call with an idempotency key waits, whose keys no stored timer holds.
+    pub(super) fn has_keyed_call(&self, key: &str) -> bool {
+        let mailbox: Option<&Mailbox> = self.actors.get(key).and_then(|slot| slot.mailbox.as_deref());
+        let is_keyed = |it: &Letter| it.scoped_key(key).is_some() && it.holds.iter().all(|hold| hold.timer.is_none());
+        mailbox.is_some_and(|mailbox| mailbox.letters.iter().any(is_keyed))
+    }
+
     /// Refuses the calls that wait for an actor whose state cannot be loaded. Its other messages stay.
     pub(super) fn refuse_calls(&mut self, key: &Arc<str>, why: &str, changes: &mut Vec<Change>) {
         let Some(mailbox) = self.actors.get_mut(key).and_then(|slot| slot.mailbox.as_mut()) else { return };

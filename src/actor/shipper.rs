@@ -17,7 +17,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(3600);
 const SHIPMENT_MS_MAX: u64 = 10_000;
 const POLL: Duration = Duration::from_millis(50);
 const STUCK: &str = "a shipment has not reached the database for 10 s: `nodewright status` names the cause";
-const NO_ROOM: &str = "the states do not fit the log: raise `Actors::stored_bytes`, or move them back to the database";
+pub(super) const NO_ROOM: &str =
+    "the states do not fit the log: raise `Actors::stored_bytes`, or move them back to the database";
 const NOT_ATTACHED: &str = "these actors have no database yet: give all hosts `Actors::store`, at cluster level 3";
 
 /// Proves that this node can use the database, and changes no state.

@@ -50,8 +50,8 @@ pub(super) async fn run(client: &Client, actor: &str, query: Query) -> Result<Ro
                 "the table is locked, or an earlier write has not ended: check the locks and the synchronous standby",
             ));
         }
-        // This class is about damaged data.
-        Err(error) if is_load && error.code().is_some_and(|it| it.code().starts_with("XX")) => {
+        // These classes are about damaged data, and about files that cannot be read.
+        Err(error) if is_load && error.code().is_some_and(|it| ["XX", "58"].contains(&&it.code()[..2])) => {
             return Err(damaged(&explained(error).why));
         }
         found => found.map_err(explained)?,

@@ -7,7 +7,10 @@ const FIELDS_MAX: usize = 4096;
 
 /// The names and values of a query or a form, in their order.
 #[derive(Clone, Default, Debug)]
-pub struct Fields(Vec<(String, String)>);
+pub struct Fields {
+    fields: Vec<(String, String)>,
+    has_replacements: bool,
+}
 
 impl Fields {
     /// Decodes `name=value&name=value`. A malformed escape stays as it is.
@@ -16,7 +19,16 @@ impl Fields {
             let mut halves = pair.splitn(2, |byte| *byte == b'=').map(decode);
             (halves.next().unwrap_or_default(), halves.next().unwrap_or_default())
         };
-        Fields(encoded.split(|byte| *byte == b'&').take(FIELDS_MAX).map(field).collect())
+        let fields: Vec<(String, String)> = encoded.split(|byte| *byte == b'&').take(FIELDS_MAX).map(field).collect();
+        let is_replaced = |(_, value): &(String, String)| value.contains(char::REPLACEMENT_CHARACTER);
+        let has_replacements: bool =
+            fields.iter().any(is_replaced) && std::str::from_utf8(&percent_decoded(encoded).0).is_err();
+        Fields { fields, has_replacements }
+    }
+
+    /// Returns whether bytes that are no UTF-8 were replaced in a value.
+    pub(super) fn has_replacements(&self) -> bool {
+        self.has_replacements
     }
 
     /// Returns the first value with this name.
@@ -26,7 +38,7 @@ impl Fields {
 
     /// Returns all values with this name, such as the values of checked boxes.
     pub fn all(&self, name: &str) -> Vec<&str> {
-        self.0.iter().filter(|(key, _)| key == name).map(|(_, value)| value.as_str()).collect()
+        self.fields.iter().filter(|(key, _)| key == name).map(|(_, value)| value.as_str()).collect()
     }
 }
 

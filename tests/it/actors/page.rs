@@ -65,6 +65,7 @@ fn the_page_shows_and_deletes_only_the_states_that_the_program_opens() {
 
     let refused = ["POST /states?of=second&key=a", "GET /states?of=list", "POST /states?of=first"];
     assert_eq!(refused.map(|request| ask(address, request, &token).0), [403, 404, 400]);
+    assert_eq!(ask(address, "POST /states?of=first&key=%FF", &token).0, 400);
     assert!(second.state("a", T).unwrap().is_some());
     node.stop();
 }

@@ -133,7 +133,9 @@ def damaged_row(shop: Shop, server: Server) -> None:
     status, body = answers.pop(500)
     assert status == 503 and '"500" cannot be loaded' in body, (status, body)
     assert all(status == 200 for status, _ in answers.values()), answers
+    until("the warning", lambda: "damaged" in shop.command("status")[1])
     server.sql("DELETE FROM nodewright_states WHERE actor = 'order' AND key = '500'")
+    until("the end of the warning", lambda: "damaged" not in shop.command("status")[1])
     assert place(500)[0] == 200
 
 

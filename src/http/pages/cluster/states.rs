@@ -45,6 +45,9 @@ impl StateLists {
         };
         let back = html!(r#"<p class="wide"><a href="{}">All keys of {}</a></p>"#, address(name, &[]), name);
         let answer = match (request.is_post, field("key")) {
+            _ if request.query.has_replacements() => {
+                Ok(page(400, "The address is no UTF-8".into(), "Nothing was done.", &back))
+            }
             (false, None) => list(name, &**source, field("prefix").unwrap_or_default(), field("after")),
             (false, Some(key)) => show(name, &**source, key, *access, &back),
             (true, Some(key)) if *access == PageAccess::Delete => source.delete(key).map(|had_state| {
