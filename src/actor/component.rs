@@ -609,8 +609,9 @@ impl<A: Actor> ActorHost<A> {
                     actors.into_iter().zip(states).for_each(|(actor, state)| self.owner.loaded(actor, state));
                 }
                 Loaded::Failed(actors, why) => {
-                    if actors.iter().any(|actor| self.owner.has_keyed_call(actor)) {
-                        self.depot.await_repetition(now);
+                    let awaited = actors.iter().filter_map(|it| Some((self.owner.repeatable_for(it)?, &it.2)));
+                    if let Some((time, key)) = awaited.max() {
+                        self.depot.await_repetition(key, why.as_deref(), time, now);
                     }
                     self.owner.load_failed(actors, why.as_deref(), now);
                 }
@@ -813,7 +814,7 @@ impl<A: Actor> NetComponent for ActorHost<A> {
                 } else if let Some(disks) = event.get::<DisksFull>() {
                     self.owner.set_disks_full(disks.are_full);
                 } else if let Some(due) = event.get::<RoundDue>().filter(|_| self.is_hosted(cx)) {
-                    self.upkeep.check(due, self.owner.refuses_new_keys(), cx);
+                    self.upkeep.check(due, cx);
                 } else if let Some(checked) = event.get::<RoundChecked>().filter(|_| self.is_hosted(cx)) {
                     self.upkeep.end_round(checked, cx);
                 }

@@ -38,7 +38,7 @@ pub(super) enum Loaded {
 
 enum Done {
     Load(Vec<Address>, Result<Vec<Option<Bytes>>, Failure>),
-    /// A load that only shows whether a damaged state is repaired.
+    /// A load that only shows whether a state can be read again.
     Probe(Arc<str>, bool),
     /// With `true`, the step has moved something.
     Step(Result<bool, Failure>),
@@ -47,13 +47,14 @@ enum Done {
 /// Since when something fails, and the last cause.
 type Trouble = Option<(Time, Failure)>;
 
-/// The last state that the database could not read.
-struct Damage {
+/// A state that could not be loaded. The checks of the database may pass meanwhile, so it is tried until a load succeeds.
+struct Unreadable {
     key: Arc<str>,
-    why: String,
+    /// `None` while its calls still wait.
+    why: Option<String>,
     /// When a load of this key has last begun or failed.
     tried_at: Time,
-    /// Until then, a call with an idempotency key may be repeated that such a state has refused.
+    /// Until then, a call that has needed such a state may be repeated.
     awaited_until: Time,
 }
 
@@ -63,7 +64,7 @@ pub(super) struct Depot {
     wanted: VecDeque<Address>,
     /// The halves of loads that have met a damaged state. Each is tried alone, until that state is found.
     halves: Vec<Vec<Address>>,
-    damage: Option<Damage>,
+    unreadable: Option<Unreadable>,
     loads: usize,
     /// When the newest load has begun.
     loaded_at: Time,
@@ -76,14 +77,14 @@ pub(super) struct Depot {
 impl Depot {
     pub(super) fn new(states: States, notify: fn(&NodeHandle)) -> Self {
         let (tasks, stepped) = (Background::new(states.node.clone(), notify), Some((Time::ZERO, true)));
-        let (wanted, halves, damage, loads, loaded_at, load_trouble, step_trouble) = Default::default();
-        Depot { states, tasks, wanted, halves, damage, loads, loaded_at, stepped, load_trouble, step_trouble }
+        let (wanted, halves, unreadable, loads, loaded_at, load_trouble, step_trouble) = Default::default();
+        Depot { states, tasks, wanted, halves, unreadable, loads, loaded_at, stepped, load_trouble, step_trouble }
     }
 
     /// Describes a failure that needs an operator, or has lasted.
     pub(super) fn problem(&self, now: Time) -> Option<&str> {
-        let damage: Option<&str> = self.damage.as_ref().map(|it| it.why.as_str());
-        lasting(&self.step_trouble, now).or(lasting(&self.load_trouble, now)).or(damage)
+        let unreadable: Option<&str> = self.unreadable.as_ref().and_then(|it| it.why.as_deref());
+        lasting(&self.step_trouble, now).or(lasting(&self.load_trouble, now)).or(unreadable)
     }
 
     /// Returns whether the database keeps this host from running calls that may be repeated.
@@ -91,14 +92,18 @@ impl Depot {
         // Only expiring keys may make the room for a move.
         lasting(&self.step_trouble, now).is_some_and(|why| why != shipper::NO_ROOM)
             || lasting(&self.load_trouble, now).is_some()
-            || self.damage.as_ref().is_some_and(|it| now < it.awaited_until)
+            || self.unreadable.as_ref().is_some_and(|it| now < it.awaited_until)
     }
 
-    /// Notes that a load has failed for a call with an idempotency key.
-    pub(super) fn await_repetition(&mut self, now: Time) {
-        if let Some(damage) = &mut self.damage {
-            damage.awaited_until = now + Duration::from_secs(60) * (self.states.limits.key_minutes + 1);
-        }
+    /// Notes that a load has failed for a call that may be repeated within `time`.
+    pub(super) fn await_repetition(&mut self, key: &Arc<str>, why: Option<&str>, time: Duration, now: Time) {
+        self.note_unreadable(key, why.map(str::to_owned), now + time, now);
+    }
+
+    fn note_unreadable(&mut self, key: &Arc<str>, why: Option<String>, awaited_until: Time, now: Time) {
+        let awaited_until: Time =
+            self.unreadable.as_ref().map_or(awaited_until, |it| it.awaited_until.max(awaited_until));
+        self.unreadable = Some(Unreadable { key: key.clone(), why, tried_at: now, awaited_until });
     }
 
     pub(super) fn want(&mut self, actor: Address) {
@@ -141,7 +146,7 @@ impl Depot {
             Phase::Unused | Phase::Database | Phase::Returning(_) => Some(Duration::ZERO),
         };
         if work_after.is_none() && usage.phase == Phase::Returned {
-            (self.step_trouble, self.load_trouble, self.damage) = (None, None, None);
+            (self.step_trouble, self.load_trouble, self.unreadable) = (None, None, None);
             return;
         }
         let wait = match self.step_trouble {
@@ -165,9 +170,9 @@ impl Depot {
     }
 
     fn probe(&mut self, now: Time) {
-        let Some(damage) = self.damage.as_mut().filter(|it| now.since(it.tried_at) >= LOAD_TIMEOUT) else { return };
-        damage.tried_at = now;
-        let key: Arc<str> = damage.key.clone();
+        let Some(state) = self.unreadable.as_mut().filter(|it| now.since(it.tried_at) >= LOAD_TIMEOUT) else { return };
+        state.tried_at = now;
+        let key: Arc<str> = state.key.clone();
         let (keys, states): (Vec<String>, States) = (vec![key.to_string()], self.states(now + LOAD_TIMEOUT));
         let load = async move { states.load(keys, Consistency::Stale).await };
         self.tasks.start(load, |loaded| Done::Probe(key, loaded.is_ok()));
@@ -183,11 +188,11 @@ impl Depot {
                     self.load_trouble.take_if(|_| outcome.is_ok() && self.loads == 0 && self.step_trouble.is_none());
                     note(self.states.name, &mut self.step_trouble, outcome.err(), now);
                 }
-                Done::Probe(key, is_whole) => _ = self.damage.take_if(|damage| is_whole && damage.key == key),
+                Done::Probe(key, is_whole) => _ = self.unreadable.take_if(|it| is_whole && it.key == key),
                 Done::Load(mut actors, Ok(states)) => {
                     (self.loads, self.load_trouble) = (self.loads - 1, None);
                     actors.drain(states.len()..).rev().for_each(|actor| self.wanted.push_front(actor));
-                    self.damage.take_if(|damage| actors.iter().any(|(.., key)| *key == damage.key));
+                    self.unreadable.take_if(|it| actors.iter().any(|(.., key)| *key == it.key));
                     loaded.push(Loaded::States(actors, states));
                 }
                 Done::Load(actors, Err(failure)) if failure.is_of_state => {
@@ -212,11 +217,14 @@ impl Depot {
             self.halves.extend([later, actors]);
             return None;
         };
-        let why = format!("the state of {key:?} cannot be loaded: {}. Restore or delete that row", failure.why);
-        let awaited_until: Time = self.damage.as_ref().map_or(Time::ZERO, |it| it.awaited_until);
-        if self.damage.replace(Damage { key: key.clone(), why: why.clone(), tried_at: now, awaited_until }).is_none() {
-            log::warn!(target: LOG, "the actors '{}' have lost a state: {why}", self.states.name);
+        let why = format!(
+            "the state of {key:?} cannot be loaded: {}. Repair the database; delete that row only if it is lost",
+            failure.why
+        );
+        if self.unreadable.as_ref().is_none_or(|it| it.why.is_none()) {
+            log::warn!(target: LOG, "the actors '{}' refuse calls: {why}", self.states.name);
         }
+        self.note_unreadable(key, Some(why.clone()), Time::ZERO, now);
         Some(Loaded::Failed(actors, Some(why)))
     }
 

@@ -166,11 +166,6 @@ impl<A: Actor> Owner<A> {
         self.stored_bytes > self.limits.stored_bytes
     }
 
-    /// Returns whether a call with a new idempotency key is refused, for the budget or for full disks.
-    pub(super) fn refuses_new_keys(&self) -> bool {
-        self.counted_bytes() > self.limits.stored_bytes
-    }
-
     pub(super) fn failing_timers(&self) -> usize {
         self.shards.iter().flatten().map(|shard| shard.timers().failing()).sum()
     }
@@ -354,9 +349,9 @@ impl<A: Actor> Owner<A> {
         self.unreadable.extend(actors);
     }
 
-    /// See [`Shard::has_keyed_call`].
-    pub(super) fn has_keyed_call(&self, (shard, _, key): &Address) -> bool {
-        self.shard(*shard).is_some_and(|it| it.has_keyed_call(key))
+    /// See [`Shard::repeatable_for`].
+    pub(super) fn repeatable_for(&self, (shard, _, key): &Address) -> Option<Duration> {
+        self.shard(*shard)?.repeatable_for(key)
     }
 
     pub(super) fn retry_loads(&mut self) {

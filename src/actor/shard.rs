@@ -25,6 +25,7 @@ use std::time::Duration;
 const TURN_MESSAGES_MAX: usize = 256;
 /// A retry that begins in time may wait for its whole timeout before its key is looked up. One minute is for its way.
 const WAITING_MINUTES: u32 = 11;
+const NOT_RENEWED: &str = "If an earlier attempt has run, repeat it only within `key_life` of that run";
 const NEEDS_LEVEL: &str = "stored messages need cluster level 3: see `nodewright upgrade`";
 
 /// What a turn depends on, beside its shard.
@@ -226,11 +227,16 @@ impl<A: Actor> Shard<A> {
         }
     }
 
-    /// Returns whether a call with an idempotency key waits, whose keys no stored timer holds.
-    pub(super) fn has_keyed_call(&self, key: &str) -> bool {
-        let mailbox: Option<&Mailbox> = self.actors.get(key).and_then(|slot| slot.mailbox.as_deref());
-        let is_keyed = |it: &Letter| it.scoped_key(key).is_some() && it.holds.iter().all(|hold| hold.timer.is_none());
-        mailbox.is_some_and(|mailbox| mailbox.letters.iter().any(is_keyed))
+    /// Returns how long the calls that wait for an actor may still be repeated. A stored timer holds its keys by itself.
+    pub(super) fn repeatable_for(&self, key: &str) -> Option<Duration> {
+        let letters: &VecDeque<Letter> = &self.actors.get(key)?.mailbox.as_ref()?.letters;
+        let minutes = |letter: &Letter| -> Option<u32> {
+            let own: Option<u32> = letter.scoped_key(key).map(|_| self.limits.key_minutes);
+            letter.holds.iter().map(|hold| hold.minutes).chain(own).max()
+        };
+        let calls =
+            letters.iter().filter(|it| it.caller().is_some() && it.holds.iter().all(|hold| hold.timer.is_none()));
+        calls.filter_map(minutes).max().map(|minutes| Duration::from_secs(60 * (u64::from(minutes) + 1)))
     }
 
     /// Refuses the calls that wait for an actor whose state cannot be loaded. Its other messages stay.
@@ -275,7 +281,11 @@ impl<A: Actor> Shard<A> {
                 Some(letter) if letter.is_plain() => None,
                 Some(Letter { source: Source::Stored { .. }, .. }) => None,
                 Some(Letter { source: Source::Call((sender, head)), message, .. }) => {
-                    let no_room = || Outcome::Refused(format!("no room for an idempotency key, because {BUDGET_USED}"));
+                    let no_room = || {
+                        Outcome::Refused(format!(
+                            "no room for an idempotency key, because {BUDGET_USED}. {NOT_RENEWED}"
+                        ))
+                    };
                     let refusal = (is_full && !is_of_timer && head.idempotency_key.is_some()).then(no_room);
                     self.memory.recall::<A>(*sender, head, &key, message).or(refusal).map(Some)
                 }

@@ -126,16 +126,8 @@ impl<A: Actor> Upkeep<A> {
     }
 
     /// Checks a round, if these actors are its holder. The actor type must have a host.
-    ///
-    /// A type that `is_full` refuses the repetitions that would renew its holds in other types. Its own rounds go on,
-    /// because they make room.
-    pub(super) fn check<C: NetComponent<Signal: From<Chore>>>(
-        &self,
-        due: &RoundDue,
-        is_full: bool,
-        cx: &mut Context<'_, C>,
-    ) {
-        if due.1.holder != hash(A::NAME.as_bytes()) || is_full && due.0 != A::NAME {
+    pub(super) fn check<C: NetComponent<Signal: From<Chore>>>(&self, due: &RoundDue, cx: &mut Context<'_, C>) {
+        if due.1.holder != hash(A::NAME.as_bytes()) {
             return;
         }
         let (asker, mut round) = (due.0, due.1.clone());

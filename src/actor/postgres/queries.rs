@@ -75,7 +75,10 @@ fn unusable(head: &[u8]) -> Failure {
 }
 
 fn damaged(how: &str) -> Failure {
-    Failure { is_of_state: true, ..Failure::lasting(format!("a row of `nodewright_states` is damaged: {how}")) }
+    Failure {
+        is_of_state: true,
+        ..Failure::lasting(format!("a row of `nodewright_states` is damaged or unreadable: {how}"))
+    }
 }
 
 fn state(row: &Row) -> Result<Option<(String, Option<Bytes>)>, Failure> {

@@ -171,61 +171,39 @@ fn a_pause_waits_for_the_open_shipment_and_live_actors_follow_an_adopted_databas
 
 /// Adds to a list with the id of its own message as the key, and then fails.
 #[derive(Serialize, Deserialize)]
-struct Payer(String);
+struct Payer;
 
 impl Actor for Payer {
     const NAME: &str = "payer";
-    /// Above zero, the payer only stores so many bytes.
-    type Message = usize;
+    type Message = ();
     type Answer = ();
 
-    async fn handle(&mut self, bytes: usize, cx: &mut ActorContext<Self>) {
-        if bytes > 0 {
-            self.0 = "x".repeat(bytes);
-            return;
-        }
+    async fn handle(&mut self, (): (), cx: &mut ActorContext<Self>) {
         _ = cx.node().actors::<List>().ask_with_key_async("000", cx.message_id(), Order::Push(100), T / 2).await;
         cx.fail("a later step fails");
     }
 }
 
-/// Pays, and repeats that for longer than a key lives, between `hinder(true)` and `hinder(false)`.
-fn pays_once(payers: Actors<Payer>, lists: Actors<List>, hinder: impl Fn(&mut World, bool)) {
-    let (mut world, mut node) = (World::new(9), Node::new("alpha", 0, 1));
-    node.has_replicated_log("data").has_actors(payers.durable().shards(1)).has_actors(lists.shards(1));
+#[test]
+fn an_outage_of_the_database_ends_no_key_of_a_call_that_is_repeated() {
+    let (database, mut world, mut node) = (SimulatedDatabase::new(11), World::new(9), Node::new("alpha", 0, 1));
+    let payers = Actors::new(|_| Payer).durable().shards(1).rest_after(SECOND).store(Store::simulated(&database));
+    node.has_replicated_log("data").has_actors(payers).has_actors(stored(&database).shards(1));
     let alpha = world.add_node("alpha", node.stack().unwrap());
     let runs = |world: &mut World| {
-        let paid = world.block_on(world.handle(alpha).actors::<Payer>().ask_with_key_async("p", 7, 0, T));
+        let paid = world.block_on(world.handle(alpha).actors::<Payer>().ask_with_key_async("p", 7, (), T));
         paid.unwrap_err().to_string().contains("a later step")
     };
     world.run_for(10 * SECOND);
     assert!(runs(&mut world));
     world.run_for(5 * SECOND);
-    hinder(&mut world, true);
+    database.set_down(true);
     for _ in 0..8 {
         world.run_for(300 * SECOND);
         assert!(!runs(&mut world));
     }
-    hinder(&mut world, false);
+    database.set_down(false);
     world.run_for(10 * SECOND);
     assert!(runs(&mut world));
     assert_eq!(ask(&mut world, 0, Order::Read).unwrap(), [100]);
-}
-
-#[test]
-fn an_outage_of_the_database_ends_no_key_of_a_call_that_is_repeated() {
-    let database = SimulatedDatabase::new(11);
-    let payers = Actors::new(|_| Payer(String::new())).rest_after(SECOND).store(Store::simulated(&database));
-    pays_once(payers, stored(&database), |_, is_down| database.set_down(is_down));
-}
-
-#[test]
-fn a_full_budget_of_the_caller_ends_no_key_of_a_call_that_is_repeated() {
-    pays_once(Actors::new(|_| Payer(String::new())).stored_bytes(100_000), lists().durable(), |world, is_full| {
-        let payers = world.handle(NodeIndex(0)).actors::<Payer>();
-        match is_full {
-            true => world.block_on(payers.ask_async("large", 120_000, T)).unwrap(),
-            false => assert!(world.block_on(payers.delete_async("large", T)).unwrap()),
-        }
-    });
 }
