@@ -2,6 +2,7 @@
 
 use super::component::{Flush, HandOver, Submit};
 use super::definition::{Actor, check_key};
+use super::holds::Hold;
 use super::message_marks;
 use super::origin::Origin;
 use super::sender::Envelope;
@@ -177,8 +178,9 @@ fn envelope<A: Actor>(
 ) -> Result<Envelope, CallError> {
     check_key(key).map_err(CallError::Refused)?;
     let message = limited("the message", message_marks::encode::<A>(message)).map_err(CallError::Refused)?;
-    let (holds, timeout) =
-        if idempotency_key.is_some() { Origin::of_call(node, timeout)? } else { (Vec::new(), timeout) };
+    let timeout: Duration = if idempotency_key.is_some() { Origin::timeout(timeout)? } else { timeout };
+    // A plain ask may have an id in its message, for the called handler to use as a key. A chain of tells may never end.
+    let holds: Vec<Hold> = if is_tell { Vec::new() } else { Origin::holds(node) };
     let (rider, timeout) = (Rider { holds, ..Rider::default() }, timeout.min(TIMEOUT_MAX));
     Ok(Envelope { key: key.into(), message, idempotency_key, rider, is_tell, teller: None, timeout, safe_until: None })
 }

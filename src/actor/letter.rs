@@ -25,7 +25,7 @@ pub(super) struct Letter {
     pub(super) kind: InputKind,
     pub(super) message: Arc<[u8]>,
     pub(super) deadline: Time,
-    /// The holds for its idempotency key.
+    /// The holds for its idempotency key, and for those that its handler uses.
     pub(super) holds: Box<[Hold]>,
     /// See [`Rider::grace_ms`](super::wire::Rider::grace_ms).
     pub(super) grace_ms: Option<u32>,
@@ -63,6 +63,12 @@ impl Letter {
     /// Returns whether the letter is surely new.
     pub(super) fn is_plain(&self) -> bool {
         matches!(&self.source, Source::Call((_, head)) if !head.may_have_twin())
+    }
+
+    /// Returns whether a stored timer or message holds the idempotency key of this call.
+    pub(super) fn has_key_of_timer(&self) -> bool {
+        self.caller().is_some_and(|(_, head)| head.idempotency_key.is_some())
+            && self.holds.iter().any(|hold| hold.timer.is_some())
     }
 
     pub(super) fn scoped_key(&self, key: &str) -> Option<ScopedKey> {
@@ -117,7 +123,8 @@ impl Letter {
             }
         };
         let has_idempotency_key = self.caller().is_some_and(|(_, head)| head.idempotency_key.is_some());
-        let origin = (limits.is_durable || has_idempotency_key).then(|| self.origin::<A>(limits.key_minutes, now));
+        let may_run_again: bool = limits.is_durable || has_idempotency_key || !self.holds.is_empty();
+        let origin = may_run_again.then(|| self.origin::<A>(limits.key_minutes, now));
         let (message, deadline, kind) = (self.message.clone(), self.deadline, self.kind);
         Input { message, id, deadline, kind, send_refusal, wants_answer, has_idempotency_key, origin, over_budget }
     }

@@ -1,4 +1,4 @@
-//! Tells a call with an idempotency key which handler makes it, so that the key gets that handler's holds.
+//! Tells a call which handler makes it, so that the idempotency keys behind that call get the handler's holds.
 //!
 //! A key is a plain number, and does not name its handler. So a call reads the origin from a thread-local, which is set
 //! while a handler runs. A call from another task reads the holds from a tag on the handle that `cx.node()` returns.
@@ -82,22 +82,24 @@ impl Origin {
         Entered(PRESENT.replace(Some(Present { origin: self.clone(), tenure: tenure.clone(), entered_at: now })))
     }
 
-    /// Returns the holds for a call through `node`, and its timeout.
+    /// Returns the holds for a call through `node`.
+    pub(super) fn holds(node: &NodeHandle) -> Vec<Hold> {
+        Present::get().map_or_else(|| tag_of(node).unwrap_or_default().0, |present| present.origin.holds.clone())
+    }
+
+    /// Returns the timeout of a call with an idempotency key.
     ///
     /// # Errors
     /// Another run of the handler may have made this call, and its key may have expired.
-    pub(super) fn of_call(node: &NodeHandle, timeout: Duration) -> Result<(Vec<Hold>, Duration), CallError> {
-        let Some(present) = Present::get() else {
-            return Ok((tag_of(node).unwrap_or_default().0, timeout));
-        };
-        Ok((present.origin.holds.clone(), present.limit(timeout)?))
+    pub(super) fn timeout(wanted: Duration) -> Result<Duration, CallError> {
+        Present::get().map_or(Ok(wanted), |present| present.limit(wanted))
     }
 
     /// Returns the time of `node` by which a handler's call must end, also if the process is paused before it sends.
     /// Also returns for how much longer the called handler may use keys, so that no chain outlasts the limit of its start.
     ///
     /// # Errors
-    /// As [`Origin::of_call`].
+    /// As [`Origin::timeout`].
     pub(super) fn deadline(
         node: &NodeHandle,
         actor: (&str, &str),
@@ -178,7 +180,7 @@ mod tests {
                 world.advance_clock(index, 5 * minute);
                 world.run_for(minute / 60);
                 assert_eq!(
-                    [Origin::of_call(&node, minute).is_ok(), Origin::deadline(&node, ("a", "a"), 0, minute).is_ok()],
+                    [Origin::timeout(minute).is_ok(), Origin::deadline(&node, ("a", "a"), 0, minute).is_ok()],
                     [expected; 2]
                 );
             }

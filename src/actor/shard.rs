@@ -25,7 +25,7 @@ use std::time::Duration;
 const TURN_MESSAGES_MAX: usize = 256;
 /// A retry that begins in time may wait for its whole timeout before its key is looked up. One minute is for its way.
 const WAITING_MINUTES: u32 = 11;
-const NOT_RENEWED: &str = "If an earlier attempt has run, repeat it only within `key_life` of that run";
+const NOT_RENEWED: &str = "Repeat it only within `key_life` of its first attempt";
 const NEEDS_LEVEL: &str = "stored messages need cluster level 3: see `nodewright upgrade`";
 
 /// What a turn depends on, beside its shard.
@@ -265,8 +265,7 @@ impl<A: Actor> Shard<A> {
             let Some(mailbox) = &mut slot.mailbox else { return Next::Nothing };
             // A timer frees its room only after its calls have succeeded, so these always get room for their keys, and
             // a second budget for states.
-            let is_of_timer =
-                mailbox.letters.front().is_some_and(|it| it.holds.iter().any(|hold| hold.timer.is_some()));
+            let is_of_timer = mailbox.letters.front().is_some_and(Letter::has_key_of_timer);
             // So do stored messages, so that a circle of them drains.
             let is_stored = mailbox.letters.front().is_some_and(|it| it.kind == InputKind::Stored);
             let is_twice_full = stored_bytes > self.limits.stored_bytes.saturating_mul(2);
@@ -343,7 +342,7 @@ impl<A: Actor> Shard<A> {
                 && let Some(scoped) = letter.scoped_key(&key).filter(|_| !letter.holds.is_empty())
             {
                 // No ledger holds the keys of an actor that is not durable, so they must outlast a failing timer's pause.
-                let must_last = !self.limits.is_durable && letter.holds.iter().any(|hold| hold.timer.is_some());
+                let must_last = !self.limits.is_durable && letter.has_key_of_timer();
                 let from = if must_last { now + PAUSE_MAX } else { now };
                 change.keyed = self.memory.renew(scoped, from).map(|receipt| letter.used_key(scoped, receipt, 0));
             }

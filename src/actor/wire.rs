@@ -78,7 +78,7 @@ pub enum Errand {
 #[derive(Serialize, Deserialize, Default)]
 pub struct Rider {
     pub errand: Errand,
-    /// A call with an idempotency key inherits these from the handlers that have led to it.
+    /// An ask inherits these from the handlers that have led to it.
     pub holds: Vec<Hold>,
     /// How long after the call's deadline the keys of their other runs are surely held. `None` if they set no limit.
     pub grace_ms: Option<u32>,

@@ -96,6 +96,34 @@ fn outages_of_the_types_in_a_chain_do_not_count_against_a_key() {
 }
 
 #[test]
+fn an_id_in_the_message_of_a_plain_ask_keeps_its_life() {
+    for (seed, (is_timer, is_durable)) in (1..).zip([(true, true), (true, false), (false, true), (false, false)]) {
+        let (mut world, [host, other, _]) = cluster::<3>(seed, |at, node| {
+            let brokers = if is_durable { accounts() } else { Actors::new(|_| Broker::default()).lease(3600 * SECOND) };
+            node.has_actors::<Payer>(accounts().hosts(at == 0)).has_actors(brokers.hosts(at == 1));
+            node.has_actors::<Shop>(accounts().hosts(at == 1))
+        });
+        let steps = vec![PayThroughBroker, PanicIfBroken];
+        let pay = |world: &mut World| match is_timer {
+            true => ask::<Payer>(world, host, vec![Later(0, steps.clone())]),
+            false => ask_once::<Payer>(world, host, 7, steps.clone()),
+        };
+        IS_BROKEN.set(true);
+        assert_eq!(pay(&mut world).is_ok(), is_timer);
+        world.run_for(SECOND);
+        assert_eq!(ask::<Shop>(&mut world, other, vec![]), Ok(100));
+        world.crash(host);
+        world.run_for(10 * SECOND);
+        pass_minutes(&mut world, 40);
+        IS_BROKEN.set(false);
+        world.restart(host, true);
+        world.run_for(10 * SECOND);
+        let again = if is_timer { ask::<Payer>(&mut world, host, vec![]) } else { pay(&mut world) };
+        assert_eq!([again, ask::<Shop>(&mut world, other, vec![])], [Ok(0), Ok(100)], "case {seed}");
+    }
+}
+
+#[test]
 fn the_key_of_a_timer_lives_while_the_timer_is_stored_and_then_ends() {
     let fails = vec![Pay, PanicIfBroken];
     for (seed, steps) in SEEDS.into_iter().zip([fails.clone(), vec![AskBroker(fails), PanicIfBroken]]) {

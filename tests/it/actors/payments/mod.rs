@@ -54,6 +54,9 @@ enum Step {
     PayInTaskAfter(u64),
     AskBroker(Vec<Step>),
     AskBrokerWith(u128, Vec<Step>),
+    /// Asks the broker without a key to pay with this message's id.
+    PayThroughBroker,
+    PayWith(u128),
     PanicIfBroken,
     OverflowIfBroken,
     SleepIfBroken(u64),
@@ -66,7 +69,7 @@ impl<const TYPE: usize> Actor for Account<TYPE> {
 
     async fn handle(&mut self, steps: Vec<Step>, cx: &mut ActorContext<Self>) -> u64 {
         for step in steps {
-            let (node, id) = (cx.node().clone(), cx.message_id());
+            let (node, id) = (cx.node().clone(), if let Step::PayWith(id) = step { id } else { cx.message_id() });
             let pay = move || node.actors::<Shop>().ask_with_key_async("a", id, vec![Step::Add(100)], T);
             match step {
                 Step::Add(amount) => self.balance += amount,
@@ -80,7 +83,7 @@ impl<const TYPE: usize> Actor for Account<TYPE> {
                     cx.node().sleep(Duration::from_secs(seconds)).await
                 }
                 Step::ActOutside => OUTSIDE.with_borrow_mut(|acts| acts.push((id, self.balance))),
-                Step::Pay => self.balance += u64::from(pay().await.is_err()),
+                Step::Pay | Step::PayWith(_) => self.balance += u64::from(pay().await.is_err()),
                 Step::PayInTask => cx.node().spawn(async move { _ = pay().await }).expect("room for a task"),
                 Step::PayInTaskAfter(seconds) => {
                     let pause = cx.node().sleep(Duration::from_secs(seconds));
@@ -93,6 +96,9 @@ impl<const TYPE: usize> Actor for Account<TYPE> {
                 Step::AskBroker(steps) => _ = cx.node().actors::<Broker>().ask_with_key_async("a", id, steps, T).await,
                 Step::AskBrokerWith(key, steps) => {
                     _ = cx.node().actors::<Broker>().ask_with_key_async("a", key, steps, T).await
+                }
+                Step::PayThroughBroker => {
+                    _ = cx.node().actors::<Broker>().ask_async("a", vec![Step::PayWith(id)], T).await
                 }
                 Step::PanicIfBroken => panic!("my bug"),
                 Step::OverflowIfBroken => self.note = "x".repeat(1 << 20),
