@@ -127,6 +127,9 @@ async fn pause(states: &States, time: Duration) -> Result<(), CallError> {
 async fn adopt(states: &States, anyway: bool) -> Result<(), CallError> {
     let look = |it: &Records| (it.ledger().shipping().is_unused(), it.ledger().shipping().heads());
     let ((is_unused, seen), cluster) = (states.read(Consistency::Linearizable, look).await?, states.cluster().await?);
+    if anyway {
+        states.query(Query::AcceptCopy).await?;
+    }
     // A former primary that fits the log has lost nothing.
     let Rows { binding: found, timeline, .. } = states.query(Query::Load(Vec::new())).await?;
     let head = found.map_or(Head::default(), |it| it.head);

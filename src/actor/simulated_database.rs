@@ -130,6 +130,8 @@ impl Table {
                 self.binding = if self.binding == old { Some(new) } else { self.binding };
                 return Rows::default();
             }
+            // A simulated copy is always whole.
+            Query::AcceptCopy => return Rows::default(),
             Query::Ship(old, shipment) => {
                 let new = Binding { head: shipment.head, ..old };
                 if self.binding != Some(old) && self.binding != Some(new) {

@@ -2,6 +2,10 @@
 //!
 //! The binding of a type is its row with the empty key. In a table of its own, a dump would restore it before the states,
 //! and they would look deleted meanwhile. Keys are `bytea`, because they may have a NUL.
+//!
+//! A restore can end early without an error, and a missing row would be an actor without a state. So the binding's row
+//! has the `total` of the states, and the transaction that is its `writer`. If another transaction has created that row,
+//! the table is a *copy*, and is used only after a count of its states.
 
 use super::super::database::{Binding, Failure, LOAD_BYTES, PAGE_BYTES, Query, Rows};
 use super::super::shipping::{Head, Shipment};
@@ -16,7 +20,9 @@ use tokio_postgres::{Client, Error, Row};
 const FORMAT: u8 = 1;
 
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS nodewright_states (
-    actor text COLLATE \"C\", key bytea, state bytea NOT NULL, PRIMARY KEY (actor, key))";
+    actor text COLLATE \"C\", key bytea, state bytea NOT NULL, total bigint, writer xid, PRIMARY KEY (actor, key))";
+const WRITER: &str = "pg_current_xact_id()::xid";
+const COUNT: &str = "(SELECT count(*) FROM nodewright_states WHERE actor = $1 AND key > '')";
 
 /// The log drops what this commit confirms, so it waits for the disk and for a synchronous standby, whatever the default is.
 /// Only a warning tells that this wait was cut short.
@@ -25,42 +31,67 @@ const DURABLY: &str =
 /// A query that waited for this lock would keep its server process after its client has given up. Under a policy for
 /// rows, a shipment would skip the deletions of hidden states.
 const LOCKED: &str = "NOT row_security_active('nodewright_states'::regclass)
-    AND EXISTS (SELECT 1 FROM nodewright_states WHERE actor = $1 AND key = '' FOR UPDATE NOWAIT)";
-/// The binding in the row `head`, or the reason why a missing row proves nothing. A dump creates the index after all rows.
+    AND EXISTS (SELECT 1 FROM nodewright_states WHERE actor = $1 AND key = '' AND writer = xmin FOR UPDATE NOWAIT)";
+/// The binding in the row `head`, or the reason why a missing row proves nothing.
 const BINDING: &str = "CASE WHEN row_security_active('nodewright_states'::regclass) THEN 'policy'
-    WHEN pg_indexes_size(head.tableoid) = 0 THEN 'no index' ELSE head.state END";
+    WHEN head.writer = head.xmin THEN head.state ELSE 'copy' END";
 /// The simple load takes at most so many bytes, which are wasted if one state is too large for it.
 const SIMPLE_LOAD_BYTES: usize = 512 << 10;
 
 type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 pub(super) async fn run(client: &Client, actor: &str, query: Query) -> Result<Rows, Failure> {
-    let is_load: bool = matches!(&query, Query::Load(keys) if !keys.is_empty());
-    let found = match query {
-        Query::Bind(cluster) => return bind(client, actor, cluster).await.map(|()| Rows::default()).map_err(explained),
-        Query::Rebind(old, new) => rebind(client, actor, old, new).await,
-        Query::Ship(old, shipment) => ship(client, actor, old, &shipment).await,
-        Query::Load(keys) => load(client, actor, &keys).await,
-        Query::Scan { prefix, after, limit, is_whole } => scan(client, actor, &prefix, &after, limit, is_whole).await,
-    };
-    let found = match found {
-        Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Vec::new(),
-        Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
-            return Err(Failure::passing(
-                "the table is locked, or an earlier write has not ended: check the locks and the synchronous standby",
-            ));
+    let mut found: Vec<Row> = rows_of(client, actor, &query).await?;
+    if found.first().is_some_and(|row| row.try_get::<_, &[u8]>(0).is_ok_and(|head| head == b"copy")) {
+        if let Some(wrong) = count_copy(client, actor, false).await.map_err(failure)?.first() {
+            return Err(incomplete(wrong));
         }
-        // These classes are about damaged data, and about files that cannot be read.
-        Err(error) if is_load && error.code().is_some_and(|it| ["XX", "58"].contains(&&it.code()[..2])) => {
-            return Err(damaged(&explained(error).why));
-        }
-        found => found.map_err(explained)?,
-    };
+        found = rows_of(client, actor, &query).await?;
+    }
     let Some(first) = found.first() else { return Ok(Rows::default()) };
     let head: &[u8] = first.try_get(0).map_err(explained)?;
     let binding = decoded(head).ok_or_else(|| unusable(head))?;
     let rows = found.iter().map(state).filter_map(Result::transpose).collect::<Result<_, _>>()?;
     Ok(Rows { binding: Some(binding), rows, timeline: None })
+}
+
+async fn rows_of(client: &Client, actor: &str, query: &Query) -> Result<Vec<Row>, Failure> {
+    let is_load: bool = matches!(query, Query::Load(keys) if !keys.is_empty());
+    let found = match query {
+        Query::Bind(cluster) => return bind(client, actor, *cluster).await.map(|()| Vec::new()).map_err(explained),
+        Query::Rebind(old, new) => rebind(client, actor, *old, *new).await,
+        Query::AcceptCopy => count_copy(client, actor, true).await,
+        Query::Ship(old, shipment) => ship(client, actor, *old, shipment).await,
+        Query::Load(keys) => load(client, actor, keys).await,
+        Query::Scan { prefix, after, limit, is_whole } => scan(client, actor, prefix, after, *limit, *is_whole).await,
+    };
+    match found {
+        Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(Vec::new()),
+        // These classes are about damaged data, and about files that cannot be read.
+        Err(error) if is_load && error.code().is_some_and(|it| ["XX", "58"].contains(&&it.code()[..2])) => {
+            Err(damaged(&explained(error).why))
+        }
+        found => found.map_err(failure),
+    }
+}
+
+fn failure(error: Error) -> Failure {
+    if error.code() != Some(&SqlState::LOCK_NOT_AVAILABLE) {
+        return explained(error);
+    }
+    Failure::passing(
+        "the table is locked, a restored table is being counted, or an earlier write has not ended: check the locks and \
+         the synchronous standby",
+    )
+}
+
+/// Explains a row of [`count_copy`].
+fn incomplete(row: &Row) -> Failure {
+    let [total, count] = [0, 1].map(|at| row.try_get::<_, i64>(at).map_or("none".into(), |it| it.to_string()));
+    Failure::lasting(format!(
+        "`nodewright_states` is a copy with {count} states of these actors, but the original had {total}: restore a whole \
+         dump into an empty database. If you have changed rows yourself, see `nodewright actors adopt --help`"
+    ))
 }
 
 /// Explains a result of [`BINDING`] that is no binding.
@@ -69,7 +100,7 @@ fn unusable(head: &[u8]) -> Failure {
         b"policy" => {
             "row-level security may hide rows of `nodewright_states`: switch it off, or connect as the table's owner"
         }
-        b"no index" => "`nodewright_states` has no primary key, so its restore has not ended: restore a whole dump",
+        b"copy" => "another program keeps writing the row with the empty key in `nodewright_states`: stop it",
         _ => "`nodewright_states` has another format: run the release that has written it",
     })
 }
@@ -102,9 +133,10 @@ fn decoded(bytes: &[u8]) -> Option<Binding> {
 
 async fn bind(client: &Client, actor: &str, cluster: u64) -> Result<(), Error> {
     let sql = format!(
-        "INSERT INTO nodewright_states SELECT $1, '', $2
+        "INSERT INTO nodewright_states SELECT $1, '', $2, 0, {WRITER}
          WHERE NOT EXISTS (SELECT 1 FROM nodewright_states WHERE actor = $1 AND key > '')
-         ON CONFLICT (actor, key) DO UPDATE SET state = nodewright_states.state RETURNING {DURABLY}"
+         ON CONFLICT (actor, key) DO UPDATE SET writer = CASE nodewright_states.total WHEN 0 THEN excluded.writer END
+         RETURNING {DURABLY}"
     );
     let binding = encoded(Binding { cluster, head: Head::default() });
     let parameters: [Parameter<'_>; 2] = [(&actor, Type::TEXT), (&binding, Type::BYTEA)];
@@ -121,13 +153,36 @@ async fn bind(client: &Client, actor: &str, cluster: u64) -> Result<(), Error> {
 async fn rebind(client: &Client, actor: &str, old: Option<Binding>, new: Binding) -> Result<Vec<Row>, Error> {
     let change = match old {
         Some(_) => {
-            format!("UPDATE nodewright_states SET state = $2 WHERE actor = $1 AND key = '' AND state = $3 AND {LOCKED}")
+            format!(
+                "UPDATE nodewright_states SET state = $2, writer = {WRITER}
+             WHERE actor = $1 AND key = '' AND state = $3 AND {LOCKED}"
+            )
         }
-        None => "INSERT INTO nodewright_states VALUES ($1, '', $2) ON CONFLICT (actor, key) DO NOTHING".into(),
+        None => format!(
+            "INSERT INTO nodewright_states VALUES ($1, '', $2, {COUNT}, {WRITER}) ON CONFLICT (actor, key) DO NOTHING"
+        ),
     };
     let (sql, new, old) = (format!("{change} RETURNING {DURABLY}"), encoded(new), old.map(encoded));
     let parameters: [Parameter<'_>; 3] = [(&actor, Type::TEXT), (&new, Type::BYTEA), (&old, Type::BYTEA)];
     client.query_typed(&sql, &parameters).await.map(|_| Vec::new())
+}
+
+/// Puts a copy into use if it has all states, or `anyway`. Otherwise, returns a row with its total and its count.
+///
+/// The statement goes on if its client gives up, so a count may last longer than any timeout.
+async fn count_copy(client: &Client, actor: &str, anyway: bool) -> Result<Vec<Row>, Error> {
+    // The lock comes before the count, so that only one host reads the whole table.
+    let sql: String = format!(
+        "WITH head AS (
+             SELECT total FROM nodewright_states WHERE actor = $1 AND key = '' AND writer IS DISTINCT FROM xmin
+             AND NOT row_security_active('nodewright_states'::regclass) FOR UPDATE NOWAIT),
+         found AS MATERIALIZED (SELECT total, {COUNT} AS count FROM head),
+         used AS (
+             UPDATE nodewright_states SET total = count, writer = {WRITER} FROM found
+             WHERE actor = $1 AND key = '' AND ($2 OR found.total = count) RETURNING 1)
+         SELECT total, count FROM found WHERE NOT EXISTS (SELECT 1 FROM used)"
+    );
+    client.query_typed(&sql, &[(&actor, Type::TEXT), (&anyway, Type::BOOL)]).await
 }
 
 /// A repeated shipment is written again. The first commit may be visible although no standby has it.
@@ -136,9 +191,18 @@ async fn ship(client: &Client, actor: &str, old: Binding, shipment: &Shipment) -
     let gone = Vec::from_iter(gone.into_iter().map(|(key, _)| key.as_bytes()));
     let (keys, states): (Vec<&[u8]>, Vec<&[u8]>) = kept.into_iter().map(|(key, it)| (key.as_bytes(), &it[..])).unzip();
     let which = if shipment.clears() { "key > ''" } else { "key = ANY($4)" };
+    // The subquery sees the rows from before this statement. One lookup for each key does not depend on statistics.
+    let untouched: &str = match shipment.clears() {
+        true => "0",
+        false => {
+            "total - (SELECT count((SELECT 1 FROM nodewright_states WHERE actor = $1 AND key = shipped))
+             FROM unnest($4 || $5) AS shipped)"
+        }
+    };
     let sql = format!(
         "WITH head AS (
-             UPDATE nodewright_states SET state = $2
+             UPDATE nodewright_states SET state = $2, writer = {WRITER},
+                 total = CASE WHEN state = $2 THEN total ELSE {untouched} + cardinality($5) END
              WHERE actor = $1 AND key = '' AND state IN ($2, $3) AND {LOCKED} RETURNING state),
          gone AS (DELETE FROM nodewright_states WHERE actor = $1 AND {which} AND EXISTS (SELECT 1 FROM head)),
          kept AS (

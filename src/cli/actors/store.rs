@@ -44,7 +44,8 @@ Example:
     /// Bind the database to this cluster, after a restore or a recovery
     #[command(after_help = "\
 A restored or recovered cluster has a new id, and uses the database only after this command. The former cluster is refused
-from then on, so give a trial cluster a copy of the database. The command refuses a database that is older or newer than the log.")]
+from then on, so give a trial cluster a copy of the database. The command refuses a database that is older or newer than the log,
+and a restored table that has more or fewer states than its original.")]
     Adopt {
         #[command(flatten)]
         target: Target,

@@ -22,6 +22,9 @@ def contract(server: Server) -> None:
     variables = os.environ | {"DATABASE_URL": url(server, database="contract")}
     done = subprocess.run(command, env=variables, stdout=subprocess.PIPE, text=True, check=False)
     assert done.returncode == 0 and " 1 passed" in done.stdout, done.stdout
+    totals = server.sql("SELECT max(total), count(*) - 1 FROM nodewright_states GROUP BY actor", "contract")
+    pairs = [line.split("|") for line in totals.split()]
+    assert all(total == count for total, count in pairs) and any(total != "0" for total, _ in pairs), pairs
 
 
 def buy(shop: Shop, order: int) -> None:
@@ -106,9 +109,7 @@ def hidden_rows(shop: Shop, server: Server) -> None:
     server.sql(f"{table} ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
     shop.start(0, url(server))
     refuses(shop, "row-level security")
-    server.sql(f"{table} DISABLE ROW LEVEL SECURITY, DROP CONSTRAINT nodewright_states_pkey")
-    refuses(shop, "no primary key")
-    server.sql(f"{table} ADD PRIMARY KEY (actor, key); DROP POLICY few ON nodewright_states")
+    server.sql(f"{table} DISABLE ROW LEVEL SECURITY; DROP POLICY few ON nodewright_states")
     shop.stop()
     new = Shop(shop.programs, shop.folder.with_name("new"), shop.provider, 1)
     try:
@@ -116,6 +117,26 @@ def hidden_rows(shop: Shop, server: Server) -> None:
         refuses(new, "no schema has been selected")
     finally:
         new.stop()
+
+
+def cut_restore(shop: Shop, server: Server) -> None:
+    """The server takes the end of a dump for the end of the rows."""
+    server.sql("CREATE TABLE saved AS SELECT * FROM nodewright_states")
+    lost = "actor = 'order' AND key = '1'"
+
+    def restore(rows: str) -> None:
+        server.sql(f"TRUNCATE nodewright_states; INSERT INTO nodewright_states SELECT * FROM saved WHERE {rows}")
+
+    restore(f"NOT ({lost})")
+    shop.start(0, url(server))
+    refuses(shop, "a copy with 0 states of these actors, but the original had 1")
+    shop.await_command(1, "the original had 1", "actors", "adopt", "order")
+    assert shop.read("/stock/tea") == 999
+    shop.await_command(0, "go to the database", "actors", "adopt", "order", "--anyway")
+    assert shop.read("/orders/1") is None
+    restore("true")
+    assert shop.read("/orders/1") == "Paid"
+    server.sql("DROP TABLE saved")
 
 
 def damaged_row(shop: Shop, server: Server) -> None:
@@ -244,8 +265,8 @@ def main(programs: str) -> None:
         stack.callback(server.crash)
         returned_primary(shop, former, server)
         print("ok: returned_primary", flush=True)
-        faults = (rival_servers, wrong_addresses, hidden_rows, damaged_row, tls, locked_table, cancelled_wait)
-        for check in (*faults, backup_and_restore, move_back):
+        faults = (rival_servers, wrong_addresses, hidden_rows, cut_restore, damaged_row, tls, locked_table)
+        for check in (*faults, cancelled_wait, backup_and_restore, move_back):
             check(shop, server)
             print(f"ok: {check.__name__}", flush=True)
 
