@@ -49,7 +49,9 @@ use std::time::Duration;
 const TICK: Duration = Duration::from_millis(100);
 const QUICK_TICK: Duration = Duration::from_millis(10);
 /// The wait for another host's lock begins anew after this time, because that host may no longer be the next.
-const WATCH_TIME: Duration = Duration::from_secs(60);
+/// Each new wait costs entries of the log, and each outdated one a lease. Level 2 has few leases.
+const WATCH_TIME: Duration = Duration::from_secs(600);
+const WATCH_TIME_AT_LEVEL_2: Duration = Duration::from_secs(60);
 /// Tells that follow each other within this time share a batch, up to a number.
 const LINGER: Duration = Duration::from_millis(1);
 const LINGERING_MAX: usize = 256;
@@ -397,7 +399,8 @@ impl<A: Actor> ActorHost<A> {
         let ttl = self.settings.limits.lease;
         if let Some((host, lock)) = self.seat.watch(&self.placement, |host| is_alive(host, cx)) {
             let watched = move |got| Signal::Watched(host, matches!(got, Ok(Some(_))));
-            cx.call(AcquireLease::lock(lock, ttl), now + WATCH_TIME, watched);
+            let time: Duration = if self.level >= HOLDS_LEVEL { WATCH_TIME } else { WATCH_TIME_AT_LEVEL_2 };
+            cx.call(AcquireLease::lock(lock, ttl), now + time, watched);
         }
         while let Some(step) = self.seat.step(cx.me(), &self.placement, &closed, now) {
             match step {

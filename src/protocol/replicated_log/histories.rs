@@ -2,8 +2,8 @@
 //!
 //! Consensus assumes that a majority keeps what it has synced. If older copies of their directories are put back, the
 //! same index and term can hold two different entries, and the engine does not notice. So each replica reports its
-//! [`Position`] at the first contact, and in each round after a change. Only voters decide, so two learners report no
-//! changes to each other. Two replicas differ if:
+//! [`Position`] at the first contact, and in each round after a change; in a crowd, in each second round. Only voters
+//! decide, so two learners report no changes to each other. Two replicas differ if:
 //!
 //! - they have committed different entries at one index, or
 //! - a leader lacks an entry that was committed in its own or an earlier term, or
@@ -17,7 +17,7 @@ use super::group::Group;
 use super::message::{LogMessage, Position};
 use super::signal::Host;
 use super::state::ReplicatedState;
-use crate::component::Context;
+use crate::component::{Context, SMALL_CLUSTER_MAX};
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 
@@ -35,6 +35,7 @@ pub(super) struct Histories {
     /// The replicas that differ, each with the index at which this was found.
     differing: BTreeMap<u64, u64>,
     reported: Option<Position>,
+    skips_round: bool,
     rounds_outside: u32,
 }
 
@@ -76,7 +77,9 @@ impl Histories {
         cx: &mut Context<'_, impl Host>,
     ) {
         let now = position(engine, state);
-        if self.reported.replace(now) == Some(now) {
+        // The renewals of a crowd change the position in each round.
+        self.skips_round = state.members.len() > SMALL_CLUSTER_MAX && !self.skips_round;
+        if self.skips_round || self.reported.replace(now) == Some(now) {
             return;
         }
         // A replica that lags may not know yet that its leader votes.
