@@ -63,11 +63,11 @@ use_target_of_lints() {
     export CARGO_TARGET_DIR=$TARGET
 }
 
-DBOS_PEER=(--manifest-path tests/peers/dbos/Cargo.toml)
+PEERS=(--manifest-path tests/peers/Cargo.toml)
 
 check_format() {
     cargo fmt --all --check
-    cargo fmt "${DBOS_PEER[@]}" --check
+    cargo fmt --all "${PEERS[@]}" --check
 }
 
 check_lints() {
@@ -77,7 +77,7 @@ check_lints() {
     # Only a build without the laboratory shows the code that nobody else uses.
     clippy --package nodewright --package nodewright-old-paths --package nodewright-outside \
         --features nodewright-old-paths/alone,nodewright-outside/alone
-    clippy "${DBOS_PEER[@]}"
+    clippy --workspace "${PEERS[@]}"
 }
 
 check_slim() {

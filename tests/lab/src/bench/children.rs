@@ -47,13 +47,15 @@ impl Child {
     ) -> io::Result<Child> {
         let arguments: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
         let what = arguments.join(" ".as_ref()).to_string_lossy().into_owned();
-        let mut process = Command::new(program)
-            .arg(SUBCOMMAND)
-            .args(&arguments)
-            .envs(variables.iter().copied())
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()?;
+        Child::spawn_command(
+            what,
+            Command::new(program).arg(SUBCOMMAND).args(&arguments).envs(variables.iter().copied()),
+        )
+    }
+
+    /// Starts any program that answers as a child does. Errors call it `what`.
+    pub(super) fn spawn_command(what: String, command: &mut Command) -> io::Result<Child> {
+        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let asks = process.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
         let answers = BufReader::new(process.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?);
         Ok(Child { what, process, asks, answers, greeting: String::new() })

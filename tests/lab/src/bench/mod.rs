@@ -20,8 +20,10 @@
 //! | `stego service` | images of 800x600 through one server, assigned, done and acknowledged; per second of the server's cores | the library alone, per second of its core |
 //! | `stego service 2 workers` | the same with two workers, in wall-clock time | twice the rate of one worker |
 //! | `machine` | the same for commands of a user's state machine | `log`, in turn |
+//! | `hiqlite: machine ..` | commands of a user's state machine | synced writes to its cache on three nodes, if installed |
 //! | `actors ask`, `actors tell` | a call to an actor on another node | a request with the same kind of handler; typed messages, one call each |
 //! | `actors ask, 64 clients`, `actors durable` | asks per second; calls that store 256 B on three nodes | one client; `machine` |
+//! | `ractor: actors ..` | tells, and asks of 64 tasks, to actors on another node | the same there, if installed |
 //! | `actors stored message` | durable calls that each cause one handled stored message | `actors durable` |
 //! | `actors on PostgreSQL`, `actors at rest` | durable calls with a database; the same to resting actors | one `UPDATE` each; live actors |
 //! | `DBOS: actors ..` | durable calls with a database | workflows without steps on the same database, if installed |
@@ -70,6 +72,7 @@ pub mod figure;
 mod machine;
 mod node;
 mod pages;
+mod peer_programs;
 mod plain_log;
 mod plain_ping;
 mod plain_ring;
@@ -121,9 +124,9 @@ enum BenchCommand {
     Trace,
     /// Total-order broadcasts per second from 1, 16 and 64 clients of one node, synced on two of three disks.
     Log,
-    /// Commands of a user's state machine per second from 1, 16 and 64 clients, compared with `log`.
+    /// Commands of a user's state machine per second from 1, 16 and 64 clients, compared with `log` and hiqlite.
     Machine,
-    /// Asks, tells and durable calls of actors, compared with requests, messages and `machine`; memory of live actors.
+    /// Asks, tells and durable calls of actors, compared with requests, messages, ractor and `machine`; memory of live actors.
     Actors,
     /// Actors with the empty PostgreSQL database at DATABASE_URL, compared with pgbench; memory with --actors states.
     ActorsPostgres,
@@ -333,6 +336,9 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
                 let size = args.size.unwrap_or(256) as usize;
                 for clients in [1, 16, 64] {
                     show(bench.machine(size, clients)?);
+                }
+                if bench.has_peer("hiqlite") {
+                    bench.machine_beside_hiqlite(size, &show)?;
                 }
             }
             BenchCommand::Actors => bench.actors(size, args.actors, &show)?,
@@ -546,6 +552,20 @@ impl Bench<'_> {
             clients: Some(clients),
             ..self.figure(figure, "1/s", 3, &paired)
         })
+    }
+
+    /// Compares the commands of a user's state machine with writes to the replicated cache of hiqlite.
+    fn machine_beside_hiqlite(&self, size: usize, show: &dyn Fn(Measurement)) -> io::Result<()> {
+        let plan = ClusterOptions { machine: true, ..ClusterOptions::new(3, Delivery::Total, size) };
+        let mut clusters: [MeshCluster; 2] = [MeshCluster::start(&plan)?, peer_programs::hiqlite(size)?];
+        for clients in [1, 16, 64] {
+            let figure = format!("hiqlite: machine {clients}");
+            let [mut ours, mut theirs] =
+                clusters.each_mut().map(|it| clients::ClientLoad { child: &mut it.nodes[0], clients });
+            let paired = self.pair(&figure, &mut ours, &mut theirs)?;
+            show(Measurement { p50_us: None, clients: Some(clients), ..self.figure(figure, "1/s", 3, &paired) });
+        }
+        Ok(())
     }
 
     /// Simulates worlds sequentially, each with five nodes and twenty broadcasts.

@@ -13,7 +13,7 @@ use super::cluster::{ClusterOptions, MeshCluster};
 use super::figure::Measurement;
 use super::process_use::ProcessUse;
 use super::rounds::{Measure, Measured, RoundTrip, Throughput, TimedSample};
-use super::{Bench, bytes};
+use super::{Bench, bytes, peer_programs};
 pub(super) use hosts::Hosts;
 use node::Work;
 use nodewright::Delivery;
@@ -42,6 +42,9 @@ impl Bench<'_> {
             show(Measurement { rss_bytes_max, clients: Some(1), ..self.figure(figure, "us", 2, &paired) });
         }
         self.tells(&mut tells, size, show)?;
+        if self.has_peer("ractor") {
+            self.beside_ractor(&mut tells.cluster, size, show)?;
+        }
         drop(tells);
         show(self.durable_actors(256, 64)?);
         show(self.stored_messages(256, 64)?);
@@ -74,10 +77,10 @@ impl Bench<'_> {
             let paired =
                 self.pair(&figure, &mut ClientLoad { child: &mut live.cluster.nodes[0], clients }, &mut updates)?;
             show(Measurement { p50_us: None, clients: Some(clients), ..self.figure(figure, "1/s", 3, &paired) });
-            let Some(mut workflows) = stores::Workflows::prepare(clients)? else {
-                self.terminal.note("DBOS is not measured: `dbos-peer` of tests/peers/dbos is not in PATH.");
+            if !self.has_peer("dbos") {
                 continue;
-            };
+            }
+            let mut workflows = stores::Workflows::prepare(clients)?;
             let figure = format!("DBOS: actors 256 B on PostgreSQL, {clients} clients");
             let paired =
                 self.pair(&figure, &mut ClientLoad { child: &mut live.cluster.nodes[0], clients }, &mut workflows)?;
@@ -131,6 +134,23 @@ impl Bench<'_> {
             let rss_bytes_max = Some(ProcessUse(asker.borrow().pid()).resident_bytes_max()?);
             show(Measurement { rss_bytes_max, clients: Some(64), ..self.figure(figure, "1/s", 2, &paired) });
         }
+        Ok(())
+    }
+
+    /// Compares the tells and asks of two nodes, which are set to flood with tells, with those of ractor.
+    fn beside_ractor(&self, echoes: &mut MeshCluster, size: usize, show: &dyn Fn(Measurement)) -> io::Result<()> {
+        let mut ractor: MeshCluster = peer_programs::ractor(size)?;
+        let figure = format!("ractor: actors {} tell", bytes(size));
+        let [mut ours, mut theirs] =
+            [&mut *echoes, &mut ractor].map(|it| Throughput { children: &mut it.nodes, sources: 1..2, sinks: 0..1 });
+        let paired = self.pair(&figure, &mut ours, &mut theirs)?;
+        show(self.figure(figure, "1/s", 2, &paired));
+
+        let figure = format!("ractor: actors {} ask, 64 tasks", bytes(size));
+        let [mut ours, mut theirs] =
+            [echoes, &mut ractor].map(|it| Measure(|time| ask_rate(&mut it.nodes[1], "tasks", 64, time)));
+        let paired = self.pair(&figure, &mut ours, &mut theirs)?;
+        show(Measurement { clients: Some(64), ..self.figure(figure, "1/s", 2, &paired) });
         Ok(())
     }
 

@@ -158,11 +158,8 @@ const DBOS: &str = "dbos-peer";
 pub(super) struct Workflows(usize);
 
 impl Workflows {
-    /// Returns `None` if the program is not in PATH.
-    pub(super) fn prepare(clients: usize) -> io::Result<Option<Self>> {
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let is_installed = std::env::split_paths(&path).any(|folder| folder.join(DBOS).is_file());
-        is_installed.then(|| new_schema("dbos", "").map(|()| Workflows(clients))).transpose()
+    pub(super) fn prepare(clients: usize) -> io::Result<Self> {
+        new_schema("dbos", "").map(|()| Workflows(clients))
     }
 }
 
