@@ -6,6 +6,9 @@
 //! A restore can end early without an error, and a missing row would be an actor without a state. So the binding's row
 //! has the `total` of the states, and the transaction that is its `writer`. If another transaction has created that row,
 //! the table is a *copy*, and is used only after a count of its states.
+//!
+//! A restore also keeps the rows that it meets, which may be older. So each state has the `mark` of its shipment, and
+//! the binding's row has the sum of these marks.
 
 use super::super::database::{Binding, Failure, LOAD_BYTES, PAGE_BYTES, Query, Rows};
 use super::super::shipping::{Head, Shipment};
@@ -20,9 +23,12 @@ use tokio_postgres::{Client, Error, Row};
 const FORMAT: u8 = 1;
 
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS nodewright_states (
-    actor text COLLATE \"C\", key bytea, state bytea NOT NULL, total bigint, writer xid, PRIMARY KEY (actor, key))";
+    actor text COLLATE \"C\", key bytea, state bytea NOT NULL, total bigint, writer xid,
+    mark bigint NOT NULL DEFAULT 0, PRIMARY KEY (actor, key))";
 const WRITER: &str = "pg_current_xact_id()::xid";
-const COUNT: &str = "(SELECT count(*) FROM nodewright_states WHERE actor = $1 AND key > '')";
+/// The number of the states, and the sum of their marks.
+const TALLY: &str =
+    "(SELECT ARRAY[count(*), coalesce(sum(mark), 0)::bigint] FROM nodewright_states WHERE actor = $1 AND key > '')";
 
 /// The log drops what this commit confirms, so it waits for the disk and for a synchronous standby, whatever the default is.
 /// Only a warning tells that this wait was cut short.
@@ -43,7 +49,7 @@ type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 pub(super) async fn run(client: &Client, actor: &str, query: Query) -> Result<Rows, Failure> {
     let mut found: Vec<Row> = rows_of(client, actor, &query).await?;
     if found.first().is_some_and(|row| row.try_get::<_, &[u8]>(0).is_ok_and(|head| head == b"copy")) {
-        if let Some(wrong) = count_copy(client, actor, false).await.map_err(failure)?.first() {
+        if let Some(wrong) = count_copy(client, actor, false).await?.first() {
             return Err(incomplete(wrong));
         }
         found = rows_of(client, actor, &query).await?;
@@ -60,7 +66,7 @@ async fn rows_of(client: &Client, actor: &str, query: &Query) -> Result<Vec<Row>
     let found = match query {
         Query::Bind(cluster) => return bind(client, actor, *cluster).await.map(|()| Vec::new()).map_err(explained),
         Query::Rebind(old, new) => rebind(client, actor, *old, *new).await,
-        Query::AcceptCopy => count_copy(client, actor, true).await,
+        Query::AcceptCopy => return count_copy(client, actor, true).await,
         Query::Ship(old, shipment) => ship(client, actor, *old, shipment).await,
         Query::Load(keys) => load(client, actor, keys).await,
         Query::Scan { prefix, after, limit, is_whole } => scan(client, actor, prefix, after, *limit, *is_whole).await,
@@ -88,9 +94,13 @@ fn failure(error: Error) -> Failure {
 /// Explains a row of [`count_copy`].
 fn incomplete(row: &Row) -> Failure {
     let [total, count] = [0, 1].map(|at| row.try_get::<_, i64>(at).map_or("none".into(), |it| it.to_string()));
+    let fault: String = match total == count {
+        true => "states of these actors from different times".into(),
+        false => format!("{count} states of these actors, but the original had {total}"),
+    };
     Failure::lasting(format!(
-        "`nodewright_states` is a copy with {count} states of these actors, but the original had {total}: restore a whole \
-         dump into an empty database. If you have changed rows yourself, see `nodewright actors adopt --help`"
+        "`nodewright_states` is a copy with {fault}: restore a whole dump into an empty database. If you have changed \
+         rows yourself, see `nodewright actors adopt --help`"
     ))
 }
 
@@ -159,7 +169,8 @@ async fn rebind(client: &Client, actor: &str, old: Option<Binding>, new: Binding
             )
         }
         None => format!(
-            "INSERT INTO nodewright_states VALUES ($1, '', $2, {COUNT}, {WRITER}) ON CONFLICT (actor, key) DO NOTHING"
+            "INSERT INTO nodewright_states SELECT $1, '', $2, tally[1], {WRITER}, tally[2] FROM {TALLY} AS found (tally)
+             ON CONFLICT (actor, key) DO NOTHING"
         ),
     };
     let (sql, new, old) = (format!("{change} RETURNING {DURABLY}"), encoded(new), old.map(encoded));
@@ -167,22 +178,29 @@ async fn rebind(client: &Client, actor: &str, old: Option<Binding>, new: Binding
     client.query_typed(&sql, &parameters).await.map(|_| Vec::new())
 }
 
-/// Puts a copy into use if it has all states, or `anyway`. Otherwise, returns a row with its total and its count.
+/// Puts a copy into use if its tally is right, or `anyway`. Otherwise, returns a row with its total and its count.
 ///
-/// The statement goes on if its client gives up, so a count may last longer than any timeout.
-async fn count_copy(client: &Client, actor: &str, anyway: bool) -> Result<Vec<Row>, Error> {
+/// The statement goes on if its client gives up, so only the server's timeout limits a count.
+async fn count_copy(client: &Client, actor: &str, anyway: bool) -> Result<Vec<Row>, Failure> {
     // The lock comes before the count, so that only one host reads the whole table.
     let sql: String = format!(
         "WITH head AS (
-             SELECT total FROM nodewright_states WHERE actor = $1 AND key = '' AND writer IS DISTINCT FROM xmin
+             SELECT total, mark FROM nodewright_states WHERE actor = $1 AND key = '' AND writer IS DISTINCT FROM xmin
              AND NOT row_security_active('nodewright_states'::regclass) FOR UPDATE NOWAIT),
-         found AS MATERIALIZED (SELECT total, {COUNT} AS count FROM head),
+         found AS MATERIALIZED (SELECT total, mark, {TALLY} AS tally FROM head),
          used AS (
-             UPDATE nodewright_states SET total = count, writer = {WRITER} FROM found
-             WHERE actor = $1 AND key = '' AND ($2 OR found.total = count) RETURNING 1)
-         SELECT total, count FROM found WHERE NOT EXISTS (SELECT 1 FROM used)"
+             UPDATE nodewright_states SET total = tally[1], mark = tally[2], writer = {WRITER} FROM found
+             WHERE actor = $1 AND key = '' AND ($2 OR ARRAY[found.total, found.mark] = tally) RETURNING 1)
+         SELECT total, tally[1] FROM found WHERE NOT EXISTS (SELECT 1 FROM used)"
     );
-    client.query_typed(&sql, &[(&actor, Type::TEXT), (&anyway, Type::BOOL)]).await
+    match client.query_typed(&sql, &[(&actor, Type::TEXT), (&anyway, Type::BOOL)]).await {
+        Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(Vec::new()),
+        Err(error) if error.code() == Some(&SqlState::QUERY_CANCELED) => Err(Failure::passing(
+            "the server has cancelled the count of a restored `nodewright_states`: raise `statement_timeout` for this \
+             user, and restart the nodes",
+        )),
+        found => found.map_err(failure),
+    }
 }
 
 /// A repeated shipment is written again. The first commit may be visible although no standby has it.
@@ -191,30 +209,33 @@ async fn ship(client: &Client, actor: &str, old: Binding, shipment: &Shipment) -
     let gone = Vec::from_iter(gone.into_iter().map(|(key, _)| key.as_bytes()));
     let (keys, states): (Vec<&[u8]>, Vec<&[u8]>) = kept.into_iter().map(|(key, it)| (key.as_bytes(), &it[..])).unzip();
     let which = if shipment.clears() { "key > ''" } else { "key = ANY($4)" };
-    // The subquery sees the rows from before this statement. One lookup for each key does not depend on statistics.
-    let untouched: &str = match shipment.clears() {
-        true => "0",
-        false => {
-            "total - (SELECT count((SELECT 1 FROM nodewright_states WHERE actor = $1 AND key = shipped))
-             FROM unnest($4 || $5) AS shipped)"
-        }
+    let [new, old] = [Binding { head: shipment.head, ..old }, old].map(encoded);
+    let mark: i64 = crc32c::crc32c(&new).into();
+    let [other_states, other_marks]: [&str; 2] = match shipment.clears() {
+        true => ["0", "0"],
+        false => ["total - (SELECT count(was) FROM replaced)", "mark - (SELECT coalesce(sum(was), 0) FROM replaced)"],
     };
+    // `replaced` sees the rows from before this statement. One lookup for each key does not depend on statistics.
     let sql = format!(
-        "WITH head AS (
+        "WITH replaced AS MATERIALIZED (
+             SELECT (SELECT mark FROM nodewright_states WHERE actor = $1 AND key = shipped) AS was
+             FROM unnest($4 || $5) AS shipped),
+         head AS (
              UPDATE nodewright_states SET state = $2, writer = {WRITER},
-                 total = CASE WHEN state = $2 THEN total ELSE {untouched} + cardinality($5) END
+                 total = CASE WHEN state = $2 THEN total ELSE {other_states} + cardinality($5) END,
+                 mark = CASE WHEN state = $2 THEN mark ELSE {other_marks} + cardinality($5) * $7 END
              WHERE actor = $1 AND key = '' AND state IN ($2, $3) AND {LOCKED} RETURNING state),
          gone AS (DELETE FROM nodewright_states WHERE actor = $1 AND {which} AND EXISTS (SELECT 1 FROM head)),
          kept AS (
-             INSERT INTO nodewright_states SELECT $1, key, state FROM unnest($5, $6) AS new (key, state)
-             WHERE EXISTS (SELECT 1 FROM head) ON CONFLICT (actor, key) DO UPDATE SET state = excluded.state)
+             INSERT INTO nodewright_states (actor, key, state, mark)
+             SELECT $1, key, state, $7 FROM unnest($5, $6) AS new (key, state) WHERE EXISTS (SELECT 1 FROM head)
+             ON CONFLICT (actor, key) DO UPDATE SET state = excluded.state, mark = $7)
          SELECT state, NULL::bytea, NULL::bytea, {DURABLY} FROM head"
     );
-    let [new, old] = [Binding { head: shipment.head, ..old }, old].map(encoded);
     let [gone, keys, states] = [&gone, &keys, &states].map(|array| -> Parameter<'_> { (array, Type::BYTEA_ARRAY) });
-    client
-        .query_typed(&sql, &[(&actor, Type::TEXT), (&new, Type::BYTEA), (&old, Type::BYTEA), gone, keys, states])
-        .await
+    let parameters: [Parameter<'_>; 7] =
+        [(&actor, Type::TEXT), (&new, Type::BYTEA), (&old, Type::BYTEA), gone, keys, states, (&mark, Type::INT8)];
+    client.query_typed(&sql, &parameters).await
 }
 
 /// Returns the binding with each row of `rows` that passes `condition`, or alone. `sum` is the size of the rows so far.

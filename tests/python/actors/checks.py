@@ -22,9 +22,10 @@ def contract(server: Server) -> None:
     variables = os.environ | {"DATABASE_URL": url(server, database="contract")}
     done = subprocess.run(command, env=variables, stdout=subprocess.PIPE, text=True, check=False)
     assert done.returncode == 0 and " 1 passed" in done.stdout, done.stdout
-    totals = server.sql("SELECT max(total), count(*) - 1 FROM nodewright_states GROUP BY actor", "contract")
-    pairs = [line.split("|") for line in totals.split()]
-    assert all(total == count for total, count in pairs) and any(total != "0" for total, _ in pairs), pairs
+    for columns in ("max(total), count(*) - 1", "2 * sum(mark) FILTER (WHERE key = ''), sum(mark)"):
+        totals = server.sql(f"SELECT {columns} FROM nodewright_states GROUP BY actor", "contract")
+        pairs = [line.split("|") for line in totals.split()]
+        assert all(total == count for total, count in pairs) and any(total != "0" for total, _ in pairs), pairs
 
 
 def buy(shop: Shop, order: int) -> None:
@@ -160,6 +161,39 @@ def damaged_row(shop: Shop, server: Server) -> None:
     assert place(500)[0] == 200
 
 
+def mixed_restore(shop: Shop, server: Server) -> None:
+    """A restore keeps the rows that the aborted restore of an older dump has left."""
+    for table in ("older", "newest"):
+        shop.start(0, url(server))
+        shop.await_command(0, "", "actors", "delete", "order", "400")
+        until("the order", lambda: shop.request(0, "PUT", "/orders/400?customer=c&item=tea&count=5000")[0] == 200)
+        shop.await_shipped()
+        shop.stop()
+        server.sql(f"CREATE TABLE {table} AS SELECT * FROM nodewright_states")
+    newest = "INSERT INTO nodewright_states SELECT * FROM newest ON CONFLICT DO NOTHING"
+    server.sql(
+        f"TRUNCATE nodewright_states; INSERT INTO nodewright_states SELECT * FROM older WHERE key = '400'; {newest}"
+    )
+    shop.start(0, url(server))
+    refuses(shop, "from different times")
+    shop.stop()
+    server.sql(f"TRUNCATE nodewright_states; {newest}; DROP TABLE older, newest")
+
+
+def slow_count(shop: Shop, server: Server) -> None:
+    """A trigger makes the count of the copy slower than the server allows."""
+    server.sql(
+        "CREATE FUNCTION slow() RETURNS trigger AS 'BEGIN PERFORM pg_sleep(60); RETURN NEW; END' LANGUAGE plpgsql;"
+        "CREATE TRIGGER slow BEFORE UPDATE ON nodewright_states FOR EACH ROW EXECUTE FUNCTION slow()"
+    )
+    shop.start(0, url(server, options="?options=-cstatement_timeout%3D300"))
+    shop.await_command(1, "raise `statement_timeout`", "actors", "store", "order")
+    shop.stop()
+    server.sql("DROP FUNCTION slow CASCADE")
+    shop.start(0, url(server))
+    assert shop.read("/orders/1") == "Paid"
+
+
 def tls(shop: Shop, server: Server) -> None:
     for name in ("server", "stranger"):
         subject = ["-subj", f"/CN={name}", "-addext", "subjectAltName=IP:127.0.0.1"]
@@ -265,8 +299,8 @@ def main(programs: str) -> None:
         stack.callback(server.crash)
         returned_primary(shop, former, server)
         print("ok: returned_primary", flush=True)
-        faults = (rival_servers, wrong_addresses, hidden_rows, cut_restore, damaged_row, tls, locked_table)
-        for check in (*faults, cancelled_wait, backup_and_restore, move_back):
+        faults = (rival_servers, wrong_addresses, hidden_rows, cut_restore, damaged_row, mixed_restore, slow_count)
+        for check in (*faults, tls, locked_table, cancelled_wait, backup_and_restore, move_back):
             check(shop, server)
             print(f"ok: {check.__name__}", flush=True)
 
