@@ -7,6 +7,7 @@ use super::desk::{DEADLINE, DESKS, Desk, Fate, Note, take_runs};
 use super::judge::{DURABLE, ENDS, check};
 use super::mail_judge::{DELETED, Ending, Entry, IN_ORDER, IN_TIME, ONE_EFFECT, ONE_KEY, judge};
 use nodewright::actor::{Actor, Actors, Mutant, SimulatedDatabase, StatesHome, Store, StoreOrder};
+use nodewright::component::Time;
 use nodewright::sim::check::Violation;
 use nodewright::sim::{EventCounts, FaultClass, NodeIndex, RunResult, Setup, World};
 use nodewright::{CallError, Node};
@@ -16,6 +17,8 @@ use std::time::Duration;
 
 const STEP: Duration = millis(20);
 const TIMEOUT: Duration = millis(3000);
+/// After many losses, a simulated link waits up to 3.2 s before it sends again. A call then waits for its timeout at most.
+const LATE_CALLS: Duration = millis(3200).saturating_add(TIMEOUT);
 /// The keys that get entries by calls, and are deleted.
 pub(super) const SHEETS: usize = 8;
 
@@ -189,10 +192,13 @@ impl<'a> MailRun<'a> {
     fn finish(&mut self) -> Result<Ending, Violation> {
         chaos::end(&mut self.world);
         self.database.iter().for_each(|database| database.set_down(false));
+        // The states before and after a move can be compared only if no call with an unknown effect is still on its way.
+        let quiet_from: Time = self.world.now() + if self.database.is_some() { LATE_CALLS } else { Duration::ZERO };
         let mut ending = None;
         // Each failure of a message holds up its key for a second or two.
         for _ in 0..40 {
-            for _ in 0..6 {
+            let until: Time = quiet_from.max(self.world.now() + millis(3000));
+            while self.world.now() < until {
                 self.world.all().for_each(|node| self.world.restart(node, true));
                 self.world.run_for(millis(500));
             }
