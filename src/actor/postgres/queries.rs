@@ -210,7 +210,8 @@ async fn ship(client: &Client, actor: &str, old: Binding, shipment: &Shipment) -
     let (keys, states): (Vec<&[u8]>, Vec<&[u8]>) = kept.into_iter().map(|(key, it)| (key.as_bytes(), &it[..])).unzip();
     let which = if shipment.clears() { "key > ''" } else { "key = ANY($4)" };
     let [new, old] = [Binding { head: shipment.head, ..old }, old].map(encoded);
-    let mark: i64 = crc32c::crc32c(&new).into();
+    // A recovered cluster may repeat the shipment under another id, which must not change the mark.
+    let mark: i64 = crc32c::crc32c(&encoded(Binding { cluster: 0, head: shipment.head })).into();
     let [other_states, other_marks]: [&str; 2] = match shipment.clears() {
         true => ["0", "0"],
         false => ["total - (SELECT count(was) FROM replaced)", "mark - (SELECT coalesce(sum(was), 0) FROM replaced)"],

@@ -55,5 +55,13 @@ fn postgres_answers_as_the_simulated_database_does() {
             assert!(answer.timeline.take().is_some());
             assert!(answer == model.run(query), "{actor}, step {step}: {:?}", answer.binding);
         }
+        // A recovered cluster repeats a shipment. The script then compares the sums.
+        let run = |query| block_on(postgres.run(&node, actor, query, None)).unwrap().binding;
+        let old = run(Query::Load(Vec::new())).unwrap();
+        let head = Head { number: old.head.number + 1, ..old.head };
+        let shipment = Arc::new(Shipment { head, states: [("last".into(), Bytes::from("1"))].into() });
+        let shipped = run(Query::Ship(old, shipment.clone()));
+        run(Query::Rebind(shipped, Binding { cluster: 7, head }));
+        assert_eq!(run(Query::Ship(Binding { cluster: 7, ..old }, shipment)), Some(Binding { cluster: 7, head }));
     }
 }
