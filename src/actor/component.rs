@@ -571,7 +571,7 @@ impl<A: Actor> ActorHost<A> {
             if self.settings.limits.is_durable && turn.has_failed() && self.is_stopping() {
                 continue;
             }
-            if self.has_lost_tokio() {
+            if turn.has_failed() && (self.has_lost_tokio() || self.node.tokio().is_some_and(is_shutting_down)) {
                 turn.excuse_failures();
             }
             if let Some(turn) = self.owner.collect(turn, self.clock, self.level, now) {
@@ -685,6 +685,14 @@ impl<A: Actor> ActorHost<A> {
             cx.set_timer(alarm, at.since(cx.now()));
         }
     }
+}
+
+/// Returns whether a runtime has begun to cancel its tasks. It cancels a new one at once from then on.
+fn is_shutting_down(runtime: &tokio::runtime::Handle) -> bool {
+    let probe: tokio::task::JoinHandle<()> = runtime.spawn(std::future::pending());
+    let is_cancelled: bool = probe.is_finished();
+    probe.abort();
+    is_cancelled
 }
 
 /// Returns whether a node seems to be alive.

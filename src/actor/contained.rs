@@ -1,17 +1,20 @@
-//! Keeps a panic in an actor's destructor from its node.
+//! Gives an actor's destructor its Tokio runtime, and keeps its panic from the node.
 
 use super::LOG;
 use nodewright::component::panic_text;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::ops::{Deref, DerefMut};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use tokio::runtime::Handle;
 
 /// An actor that may be dropped anywhere: in the component, or while its handler's panic unwinds.
-pub(super) struct Contained<A>(Option<Box<A>>);
+///
+/// It keeps the runtime in which it was created, because connections of a pool spawn a task when they are dropped.
+pub(super) struct Contained<A>(Option<Box<(A, Option<Handle>)>>);
 
 impl<A> Contained<A> {
     pub(super) fn new(actor: A) -> Self {
-        Contained(Some(Box::new(actor)))
+        Contained(Some(Box::new((actor, Handle::try_current().ok()))))
     }
 }
 
@@ -19,13 +22,13 @@ impl<A> Deref for Contained<A> {
     type Target = A;
 
     fn deref(&self) -> &A {
-        self.0.as_ref().expect("only `drop` takes the actor")
+        &self.0.as_ref().expect("only `drop` takes the actor").0
     }
 }
 
 impl<A> DerefMut for Contained<A> {
     fn deref_mut(&mut self) -> &mut A {
-        self.0.as_mut().expect("only `drop` takes the actor")
+        &mut self.0.as_mut().expect("only `drop` takes the actor").0
     }
 }
 
@@ -44,7 +47,13 @@ impl<'de, A: Deserialize<'de>> Deserialize<'de> for Contained<A> {
 
 impl<A> Drop for Contained<A> {
     fn drop(&mut self) {
-        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| drop(self.0.take()))) {
+        let Some(mut boxed) = self.0.take() else { return };
+        let runtime: Option<Handle> = boxed.1.take();
+        let in_runtime = || {
+            let _entered = runtime.as_ref().map(Handle::enter);
+            drop(boxed);
+        };
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(in_runtime)) {
             log::warn!(target: LOG, "an actor {} has panicked in `drop`, without any effect: {}", std::any::type_name::<A>(), panic_text(&*panic));
         }
     }

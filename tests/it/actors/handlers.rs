@@ -115,7 +115,7 @@ impl Background {
         Background { handle, _stop }
     }
 
-    fn build(&self, dirs: &Directories, actors: Actors<Worker>) -> Node {
+    fn build<A: Actor>(&self, dirs: &Directories, actors: Actors<A>) -> Node {
         let _entered = self.handle.enter();
         Node::new("alpha", 0, 8).has_replicated_log(dirs.path().join("alpha")).has_actors(actors).take()
     }
@@ -138,6 +138,39 @@ fn handlers_and_tasks_use_the_runtime_in_which_their_node_was_built() {
     }
 }
 
+/// Reports its end from a task, as a connection of a pool does.
+struct Pooled(std::sync::mpsc::Sender<()>);
+
+impl Drop for Pooled {
+    fn drop(&mut self) {
+        let ended = self.0.clone();
+        tokio::spawn(async move { ended.send(()) });
+    }
+}
+
+impl Actor for Pooled {
+    const NAME: &str = "pooled";
+    type Message = ();
+    type Answer = ();
+
+    async fn handle(&mut self, (): (), _: &mut ActorContext<Self>) {}
+}
+
+#[test]
+fn an_actor_is_dropped_in_the_runtime_when_it_rests_and_when_its_node_stops() {
+    for (threads, rests) in [(0, true), (4, true), (0, false), (4, false)] {
+        let (dirs, tokio, (ended, ends)) = (Directories::new(), Background::new(), std::sync::mpsc::channel());
+        let actors = Actors::new(move |_| Pooled(ended.clone())).shards(1).threads(threads);
+        let node = tokio.build(&dirs, if rests { actors.rest_after(SECOND / 10) } else { actors }).start().unwrap();
+        node.actors::<Pooled>().ask("key", (), T).unwrap();
+        if !rests {
+            node.stop();
+        }
+        assert_eq!(ends.recv_timeout(T), Ok(()), "{threads} threads, rests: {rests}");
+        node.stop();
+    }
+}
+
 #[test]
 fn the_end_of_the_runtime_uses_up_no_timer() {
     let (dirs, tokio, begun) = (Directories::new(), Background::new(), Begun::default());
@@ -149,6 +182,53 @@ fn the_end_of_the_runtime_uses_up_no_timer() {
     assert!(failures.next_timeout(T).unwrap().retry_after.is_some());
     wait::eventually("the second run", || node.actors::<Worker>().state("key", T).unwrap().unwrap().0 == 2);
     assert!(node.node_handle().tokio().is_none());
+    node.stop();
+}
+
+/// Says that its runtime has begun to shut down, and holds it there until the test ends.
+struct SlowEnd(flume::Sender<()>, flume::Receiver<()>);
+
+impl Drop for SlowEnd {
+    fn drop(&mut self) {
+        _ = self.0.send(());
+        _ = self.1.recv();
+    }
+}
+
+/// Its timer fails once the runtime shuts down.
+#[derive(Serialize, Deserialize)]
+struct Cancelled;
+
+impl Actor for Cancelled {
+    const NAME: &str = "cancelled";
+    type Message = bool;
+    type Answer = ();
+
+    async fn handle(&mut self, is_timer: bool, cx: &mut ActorContext<Self>) {
+        if !is_timer {
+            return cx.set_timer("pay", Duration::ZERO, true);
+        }
+        _ = cx.get::<flume::Receiver<()>>().recv_async().await;
+        panic!("a task of the handler is cancelled");
+    }
+}
+
+#[test]
+fn a_timer_that_fails_while_the_runtime_shuts_down_is_not_used_up() {
+    let (dirs, tokio) = (Directories::new(), Background::new());
+    let ((begins, begun), (_release, released)) = (flume::unbounded(), flume::unbounded());
+    // The runtime cancels the oldest task of each of its lists first.
+    for end in (0..64).map(|_| SlowEnd(begins.clone(), released.clone())) {
+        tokio.handle.spawn(async move {
+            let _end = end;
+            std::future::pending::<()>().await;
+        });
+    }
+    let node = tokio.build(&dirs, Actors::new(|_| Cancelled).durable().shards(1).with(begun)).start().unwrap();
+    let failures = node.events::<TimerFailed>();
+    node.actors::<Cancelled>().ask("key", false, T).unwrap();
+    drop(tokio);
+    assert!(failures.next_timeout(T).unwrap().retry_after.is_some());
     node.stop();
 }
 
