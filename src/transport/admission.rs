@@ -333,9 +333,9 @@ impl PeerRegistry {
             {
                 return Err(HandshakeError::OtherDial); // The peer has two addresses, or connected first.
             }
-            (HelloRole::Voter, ConnectionOrigin::SeedNode) => (self.without_slot(incarnation.node)?, PeerRole::Voter),
-            (HelloRole::Joiner, _) => (self.without_slot(incarnation.node)?, PeerRole::Joiner),
-            (HelloRole::Observer, _) => (self.without_slot(incarnation.node)?, PeerRole::Observer),
+            (HelloRole::Voter, ConnectionOrigin::SeedNode) => (self.without_slot(hello)?, PeerRole::Voter),
+            (HelloRole::Joiner, _) => (self.without_slot(hello)?, PeerRole::Joiner),
+            (HelloRole::Observer, _) => (self.without_slot(hello)?, PeerRole::Observer),
             (HelloRole::Voter, via) => (self.voter(hello, via, listen, remote)?, PeerRole::Voter),
         };
         let (client, may_vote) = (role == PeerRole::Client, role.may_vote());
@@ -420,13 +420,20 @@ impl PeerRegistry {
     }
 
     /// Returns the link for a peer without a slot: an observer, a joining node or a seed node.
-    fn without_slot(&self, node: NodeId) -> Result<Arc<PeerLink>, HandshakeError> {
+    fn without_slot(&self, hello: &HandshakeHello) -> Result<Arc<PeerLink>, HandshakeError> {
+        let node: NodeId = hello.incarnation.node;
         if let Some(known) = self.known.get(&node) {
             return Ok(known.peer.clone());
         }
         let members = self.known.values().filter(|known| !known.client).count();
         // The limit keeps newcomers out. Members of the log need each other, and the log limits their number.
-        if members >= self.max_peers && !self.member_ids().contains(&node) {
+        // A member that lags or has lost its folder learns the others only from the leader, so the peer's list counts too.
+        let lists_both = |theirs: &ClusterClaim| -> bool {
+            let both: [NodeId; 2] = [node, self.mine.incarnation.node];
+            !self.is_other_cluster(theirs.cluster) && both.iter().all(|it| theirs.members.contains(it))
+        };
+        let is_member: bool = self.member_ids().contains(&node) || hello.claim.as_ref().is_some_and(lists_both);
+        if members >= self.max_peers && !is_member {
             return Err(HandshakeError::TooManyPeers { name: self.mine.name.clone(), max: self.max_peers as u32 });
         }
         Ok(Arc::new(PeerLink::new(self.link, self.clock, self.watch.clone())))

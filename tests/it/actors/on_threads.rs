@@ -134,10 +134,18 @@ fn members_of_the_log_reach_each_other_beyond_their_limit_of_peers() {
         node.start().unwrap()
     };
     let alpha = start("alpha", 8, None);
-    let joiners = ["beta", "gamma", "delta"].map(|name| start(name, 1, Some(&alpha)));
-    for node in &joiners {
+    let mut joiners = ["beta", "gamma", "delta"].map(|name| start(name, 1, Some(&alpha)));
+    let await_links = |node: &Running| {
         crate::wait::state("all links", || node.peers(), |it| it.iter().filter(|peer| peer.connected).count() == 3);
-    }
+    };
+    joiners.iter().for_each(await_links);
+
+    // A member that has lost its folder knows no members, and its seed node is not the leader.
+    wait::eventually("beta leads", || alpha.log_transfer(joiners[0].incarnation().node, T).is_ok());
+    joiners[2].stop();
+    std::fs::remove_dir_all(dirs.path().join("delta")).unwrap();
+    joiners[2] = start("delta", 1, Some(&alpha));
+    await_links(&joiners[2]);
     joiners.iter().chain([&alpha]).for_each(Running::stop);
 }
 
