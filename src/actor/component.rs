@@ -15,6 +15,7 @@ use super::placement::{Ability, HostId, Place, Placement};
 use super::pool::{Pool, SLICE};
 use super::post::ERRAND_BYTES_MAX;
 use super::registry::{ATTEMPT, Command, Registry};
+use super::runtime_end::is_shutting_down;
 use super::seat::{Seat, Step};
 use super::sender::{CALL_BYTES_MAX, Ended, Envelope, Sender};
 use super::settings::Actors;
@@ -571,7 +572,7 @@ impl<A: Actor> ActorHost<A> {
             if self.settings.limits.is_durable && turn.has_failed() && self.is_stopping() {
                 continue;
             }
-            if turn.has_failed() && (self.has_lost_tokio() || self.node.tokio().is_some_and(is_shutting_down)) {
+            if self.has_lost_tokio() || turn.has_failed() && self.node.tokio().is_some_and(is_shutting_down) {
                 turn.excuse_failures();
             }
             if let Some(turn) = self.owner.collect(turn, self.clock, self.level, now) {
@@ -685,14 +686,6 @@ impl<A: Actor> ActorHost<A> {
             cx.set_timer(alarm, at.since(cx.now()));
         }
     }
-}
-
-/// Returns whether a runtime has begun to cancel its tasks. It cancels a new one at once from then on.
-fn is_shutting_down(runtime: &tokio::runtime::Handle) -> bool {
-    let probe: tokio::task::JoinHandle<()> = runtime.spawn(std::future::pending());
-    let is_cancelled: bool = probe.is_finished();
-    probe.abort();
-    is_cancelled
 }
 
 /// Returns whether a node seems to be alive.

@@ -49,6 +49,7 @@ mod post;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod registry;
+mod runtime_end;
 mod seat;
 mod sender;
 mod service;

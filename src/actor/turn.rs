@@ -209,9 +209,11 @@ impl<A: Actor> Turn<A> {
         self.handled.iter().any(|it| matches!(it.outcome, Outcome::Failed(_)))
     }
 
-    /// Marks the failures so far as [excused](Handled::is_excused).
+    /// Marks the failures and refusals so far as [excused](Handled::is_excused). A start function's failure is a refusal.
     pub(super) fn excuse_failures(&mut self) {
-        self.handled.iter_mut().for_each(|it| it.is_excused |= matches!(it.outcome, Outcome::Failed(_)));
+        self.handled
+            .iter_mut()
+            .for_each(|it| it.is_excused |= matches!(it.outcome, Outcome::Failed(_) | Outcome::Refused(_)));
     }
 
     /// Returns the results so far, in the order of the inputs.

@@ -109,9 +109,16 @@ struct Background {
 
 impl Background {
     fn new() -> Self {
+        Background::ending_with(drop)
+    }
+
+    fn ending_with(end: fn(Runtime)) -> Self {
         let runtime: Runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let (handle, (_stop, stopped)) = (runtime.handle().clone(), tokio::sync::oneshot::channel());
-        std::thread::spawn(move || runtime.block_on(stopped));
+        std::thread::spawn(move || {
+            _ = runtime.block_on(stopped);
+            end(runtime);
+        });
         Background { handle, _stop }
     }
 
@@ -228,6 +235,24 @@ fn a_timer_that_fails_while_the_runtime_shuts_down_is_not_used_up() {
     let failures = node.events::<TimerFailed>();
     node.actors::<Cancelled>().ask("key", false, T).unwrap();
     drop(tokio);
+    assert!(failures.next_timeout(T).unwrap().retry_after.is_some());
+    node.stop();
+}
+
+#[test]
+fn a_timer_that_fails_after_the_blocking_pool_has_closed_is_not_used_up() {
+    // A runtime with several threads closes its pool first, too.
+    let (dirs, tokio) = (Directories::new(), Background::ending_with(|runtime| runtime.shutdown_timeout(10 * T)));
+    let ((begins, begun), (_release, released)) = (flume::unbounded(), flume::unbounded());
+    let (end, handle) = (SlowEnd(begins.clone(), released), tokio.handle.clone());
+    handle.spawn_blocking(move || drop(end));
+    begun.recv().unwrap();
+    let node = tokio.build(&dirs, Actors::new(|_| Cancelled).durable().shards(1).with(begun)).start().unwrap();
+    let failures = node.events::<TimerFailed>();
+    node.actors::<Cancelled>().ask("key", false, T).unwrap();
+    drop(tokio);
+    wait::eventually("the pool is closed", || handle.block_on(handle.spawn_blocking(|| ())).is_err());
+    begins.send(()).unwrap();
     assert!(failures.next_timeout(T).unwrap().retry_after.is_some());
     node.stop();
 }
