@@ -52,7 +52,8 @@ pub(super) struct Inbox {
     due: BTreeSet<(Time, Name)>,
     /// The size of all queues.
     bytes: usize,
-    parked: BTreeMap<(u16, u128), (Number, Received)>,
+    /// By shard and id. Two messages have one id if an idempotency key was used again after its end.
+    parked: BTreeMap<(u16, u128, Number), Received>,
     marks: BTreeMap<(u16, Stream), Number>,
     numbered: u64,
 }
@@ -79,7 +80,7 @@ impl Inbox {
     /// Adds a message that is stored.
     pub(super) fn add(&mut self, shard: u16, number: Number, received: Received, now: Time) {
         if received.parked.is_some() {
-            self.parked.insert((shard, received.message.id), (number, received));
+            self.parked.insert((shard, received.message.id, number), received);
             return;
         }
         let name: Name = (shard, received.message.to.as_str().into());
@@ -95,7 +96,7 @@ impl Inbox {
             self.bytes -= queue.messages.iter().map(|(_, it)| it.bytes()).sum::<usize>();
         }
         self.due.retain(|(_, name)| name.0 != shard);
-        self.parked.extract_if((shard, 0)..(shard + 1, 0), |_, _| true).for_each(drop);
+        self.parked.extract_if((shard, 0, (0, 0))..(shard + 1, 0, (0, 0)), |_, _| true).for_each(drop);
         self.marks.extract_if((shard, (0, 0))..(shard + 1, (0, 0)), |_, _| true).for_each(drop);
     }
 
@@ -116,7 +117,10 @@ impl Inbox {
 
     /// Returns the changes that drop a parked message, or put it behind the waiting ones. Empty if it is not parked.
     pub(super) fn unpark(&mut self, shard: u16, epoch: u64, id: u128, retries: bool) -> Vec<MailChange> {
-        let Some((number, received)) = self.parked.remove(&(shard, id)) else { return Vec::new() };
+        let with_id = (shard, id, (0, 0))..=(shard, id, (u64::MAX, u64::MAX));
+        let Some(((_, _, number), received)) = self.parked.extract_if(with_id, |_, _| true).next() else {
+            return Vec::new();
+        };
         let again = retries.then(|| self.keep(epoch, Received { parked: None, ..received }));
         again.into_iter().chain([MailChange::Remove(number)]).collect()
     }
@@ -172,5 +176,38 @@ impl Inbox {
         let parked = Received { parked: Some(why?), ..received };
         self.add(name.0, number, parked.clone(), now);
         Some((number, parked))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Actor, ActorContext, Actors};
+    use super::*;
+
+    struct Idle;
+
+    impl Actor for Idle {
+        const NAME: &str = "idle";
+        type Message = ();
+        type Answer = ();
+
+        async fn handle(&mut self, (): (), _: &mut ActorContext<Self>) {}
+    }
+
+    #[test]
+    fn parked_messages_with_one_id_are_dropped_one_after_the_other() {
+        let mut inbox = Inbox::new(Actors::new(|_| Idle).limits);
+        for number in [(1, 1), (1, 2)] {
+            let message = StoredMessage { id: 7, from: "a".into(), to: "b".into(), body: Default::default() };
+            inbox.add(
+                0,
+                number,
+                Received { from_type: "idle".into(), message, parked: Some("failed".into()) },
+                Time::ZERO,
+            );
+        }
+        assert!(matches!(inbox.unpark(0, 1, 7, false)[..], [MailChange::Remove((1, 1))]));
+        assert!(matches!(inbox.unpark(0, 1, 7, false)[..], [MailChange::Remove((1, 2))]));
+        assert!(inbox.unpark(0, 1, 7, false).is_empty());
     }
 }
