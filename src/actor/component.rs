@@ -350,16 +350,11 @@ impl<A: Actor> ActorHost<A> {
             placement: &self.placement,
             seat_error: self.seat.last_error(),
             open_calls: self.sender.len(),
-            has_lost_tokio: self.has_lost_tokio(),
+            has_lost_tokio: self.has_hosted_with_tokio && self.node.has_lost_tokio(),
             database_problem: self.depot.problem(now).filter(|_| self.seat.tenancy().is_some()),
             oldest_handler: self.pool.oldest().into_iter().chain(self.suspended.oldest(now)).min(),
         };
         self.condition.publish(&observed, cx);
-    }
-
-    /// Returns whether handlers may fail because their runtime is gone. That happens when `main` returns before `stop`.
-    fn has_lost_tokio(&self) -> bool {
-        self.has_hosted_with_tokio && self.node.tokio().is_none()
     }
 
     fn poll(&mut self, cx: Cx<'_, '_, A>) {
@@ -572,9 +567,7 @@ impl<A: Actor> ActorHost<A> {
             if self.settings.limits.is_durable && turn.has_failed() && self.is_stopping() {
                 continue;
             }
-            if self.has_lost_tokio() || turn.has_failed() && self.node.tokio().is_some_and(is_shutting_down) {
-                turn.excuse_failures();
-            }
+            turn.excuse_failures(|| self.node.tokio().map_or_else(|| self.node.has_lost_tokio(), is_shutting_down));
             if let Some(turn) = self.owner.collect(turn, self.clock, self.level, now) {
                 self.suspended.add(turn, now);
             }

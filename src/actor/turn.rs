@@ -209,11 +209,13 @@ impl<A: Actor> Turn<A> {
         self.handled.iter().any(|it| matches!(it.outcome, Outcome::Failed(_)))
     }
 
-    /// Marks the failures and refusals so far as [excused](Handled::is_excused). A start function's failure is a refusal.
-    pub(super) fn excuse_failures(&mut self) {
-        self.handled
-            .iter_mut()
-            .for_each(|it| it.is_excused |= matches!(it.outcome, Outcome::Failed(_) | Outcome::Refused(_)));
+    /// Marks the failures so far as [excused](Handled::is_excused), if there are any and the runtime `has_ended`.
+    pub(super) fn excuse_failures(&mut self, has_ended: impl FnOnce() -> bool) {
+        // The failure of a start function is a refusal.
+        let is_failure = |it: &Handled| -> bool { matches!(it.outcome, Outcome::Failed(_) | Outcome::Refused(_)) };
+        if self.handled.iter().any(is_failure) && has_ended() {
+            self.handled.iter_mut().for_each(|it| it.is_excused |= is_failure(it));
+        }
     }
 
     /// Returns the results so far, in the order of the inputs.

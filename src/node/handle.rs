@@ -170,6 +170,12 @@ impl NodeHandle {
         self.slot.tokio.get()?.handle()
     }
 
+    /// Returns whether the node has started with a Tokio runtime that has shut down since.
+    #[cfg(feature = "tokio")]
+    pub fn has_lost_tokio(&self) -> bool {
+        self.slot.tokio.get().is_some_and(TokioRuntime::is_lost)
+    }
+
     /// Returns a handle to the same node that carries `tag` in place of any earlier one, as all its clones do. With it,
     /// a service learns on whose behalf a call is made, also from another task. The handle of an actor has such a tag.
     #[must_use]

@@ -10,11 +10,17 @@ pub(super) struct TokioRuntime {
     handle: Handle,
     /// A task that ends only with the runtime. A handle does not tell whether its runtime still exists.
     witness: JoinHandle<()>,
+    ran_at_start: bool,
 }
 
 impl TokioRuntime {
     pub(super) fn new(handle: Handle) -> Self {
-        TokioRuntime { witness: handle.spawn(std::future::pending()), handle }
+        let witness: JoinHandle<()> = handle.spawn(std::future::pending());
+        TokioRuntime { ran_at_start: !witness.is_finished(), witness, handle }
+    }
+
+    pub(super) fn is_lost(&self) -> bool {
+        self.ran_at_start && self.witness.is_finished()
     }
 
     /// Returns `None` once the runtime has shut down.

@@ -258,6 +258,20 @@ fn a_timer_that_fails_after_the_blocking_pool_has_closed_is_not_used_up() {
 }
 
 #[test]
+fn a_timer_is_not_used_up_if_the_runtime_ends_before_its_node_is_a_host() {
+    let (dirs, runtime) = (Directories::new(), tokio::runtime::Builder::new_current_thread().build().unwrap());
+    let actors = Actors::new(|_| Cancelled).durable().shards(1).with(flume::unbounded::<()>().1);
+    let node = runtime.block_on(async {
+        Node::new("alpha", 0, 8).has_replicated_log(dirs.path().join("alpha")).has_actors(actors).start().unwrap()
+    });
+    drop(runtime);
+    let failures = node.events::<TimerFailed>();
+    node.actors::<Cancelled>().ask("key", false, T).unwrap();
+    assert!(failures.next_timeout(T).unwrap().retry_after.is_some());
+    node.stop();
+}
+
+#[test]
 fn a_missing_dependency_is_named() {
     let mut world = world(1, || Actors::new(|_| Worker::default()).shards(4).with("text"));
     let error = ask(&mut world, Job::Hang(0)).unwrap_err().to_string();
