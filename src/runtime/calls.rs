@@ -82,10 +82,28 @@ struct OpenCall {
 #[derive(Default)]
 struct CallTable {
     next: u64,
+    /// Many calls are answered before the next one opens, and so never enter the two trees.
+    newest: Option<(Token, OpenCall)>,
     open: BTreeMap<Token, OpenCall>,
     deadlines: BTreeSet<(Time, Token)>,
     /// Time of the supervisor's next deadline check.
     armed: Option<Time>,
+}
+
+impl CallTable {
+    fn file_newest(&mut self) {
+        if let Some((token, call)) = self.newest.take() {
+            self.deadlines.insert((call.at, token));
+            self.open.insert(token, call);
+        }
+    }
+
+    fn remove(&mut self, token: Token) -> Option<OpenCall> {
+        if let Some((_, call)) = self.newest.take_if(|(newest, _)| *newest == token) {
+            return Some(call);
+        }
+        self.open.remove(&token).inspect(|call| _ = self.deadlines.remove(&(call.at, token)))
+    }
 }
 
 /// The table of open calls, shared by calling and answering threads. The lock is held for a few instructions only.
@@ -113,8 +131,8 @@ impl Calls {
         let mut table = self.table();
         let token = Token(table.next);
         table.next += 1;
-        table.open.insert(token, OpenCall { at, deadline, answer });
-        table.deadlines.insert((at, token));
+        table.file_newest();
+        table.newest = Some((token, OpenCall { at, deadline, answer }));
         let sooner = table.armed.is_none_or(|armed| at < armed);
         if sooner {
             table.armed = Some(at);
@@ -124,10 +142,7 @@ impl Calls {
 
     /// Answers a call; false if it is no longer open.
     pub(super) fn answer(&self, token: Token, answer: CallResult) -> bool {
-        let mut table = self.table();
-        let Some(open) = table.open.remove(&token) else { return false };
-        table.deadlines.remove(&(open.at, token));
-        drop(table);
+        let Some(open) = self.table().remove(token) else { return false };
         // The channel holds one answer and this is the only one.
         open.answer.try_send(answer).is_ok()
     }
@@ -135,6 +150,7 @@ impl Calls {
     /// Ends the calls whose deadline has passed. Returns the time of the next check.
     pub(super) fn expire(&self, now: Time) -> Option<Time> {
         let mut table = self.table();
+        table.file_newest();
         while let Some((at, token)) = table.deadlines.first().copied().filter(|(at, _)| *at <= now) {
             table.deadlines.remove(&(at, token));
             if let Some(open) = table.open.remove(&token) {
@@ -148,6 +164,7 @@ impl Calls {
     /// Ends all open calls with `error`.
     pub(super) fn end(&self, error: &CallError) {
         let mut table = self.table();
+        table.file_newest();
         table.deadlines.clear();
         for (_, open) in std::mem::take(&mut table.open) {
             let _ = open.answer.try_send(Err(error.clone()));

@@ -23,10 +23,12 @@ impl Handle {
         call: AnyCall,
         timeout: Duration,
     ) -> (flume::Receiver<CallResult>, Option<GatheredCalls>) {
-        let (to, deadline, mut gathered) = (call.to(), self.node().clock.now() + timeout, None);
-        let answered = place_by(self.node(), to, (timeout, SLACK), |live, to, reply_to| {
-            let is_first = live.mailboxes[to].gather(live, ErasedInput::Call { call, reply_to, deadline });
-            gathered = is_first.then(|| GatheredCalls { live: live.weak(), component: to });
+        let (to, now, mut gathered) = (call.to(), self.now(), None);
+        let answered = place_by(self.node(), to, (now, timeout, SLACK), |live, to, reply_to| {
+            let is_left =
+                live.mailboxes[to].gather(live, ErasedInput::Call { call, reply_to, deadline: now + timeout });
+            gathered = (is_left && live.mailboxes[to].promise_run())
+                .then(|| GatheredCalls { live: live.weak(), component: to });
         });
         (answered, gathered)
     }

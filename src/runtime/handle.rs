@@ -8,6 +8,7 @@ use super::dead_letters::DeadLetter;
 use super::mailbox::ComponentGuard;
 use super::node::{ExitReason, NodePhase, NodeShared, SupervisorEvent};
 use super::pool::on_worker;
+use super::tasks;
 use crate::codec::Batch;
 use crate::component::{
     AnyCall, BoxedTask, Call, ComponentName, Erased, ErasedInput, Inspection, ReplyTo, RequestNumber, RequestState,
@@ -21,6 +22,7 @@ use crate::transport::Links;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::task::Poll;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -68,7 +70,7 @@ impl Handle {
         Handle { shared: Arc::new(HandleState { node, ended, supervisor, result }) }
     }
 
-    pub(super) fn node(&self) -> &NodeShared {
+    pub(super) fn node(&self) -> &Arc<NodeShared> {
         &self.shared.node
     }
 
@@ -143,8 +145,7 @@ impl Handle {
     }
 
     pub(super) fn send(&self, call: AnyCall, timeout: Duration) -> flume::Receiver<CallResult> {
-        let (to, deadline) = (call.to(), self.node().clock.now() + timeout);
-        self.place(to, (timeout, SLACK), |reply_to| ErasedInput::Call { call, reply_to, deadline })
+        send_call(self.node(), call, timeout)
     }
 
     fn ask(
@@ -153,16 +154,7 @@ impl Handle {
         deadline: Duration,
         item: impl FnOnce(ReplyTo) -> ErasedInput,
     ) -> flume::Receiver<CallResult> {
-        self.place(to, (deadline, Duration::ZERO), item)
-    }
-
-    fn place(
-        &self,
-        to: Kind,
-        (timeout, slack): (Duration, Duration),
-        item: impl FnOnce(ReplyTo) -> ErasedInput,
-    ) -> flume::Receiver<CallResult> {
-        place(self.node(), to, (timeout, slack), item)
+        place(self.node(), to, (self.now(), deadline, Duration::ZERO), item)
     }
 
     /// Subscribes to an event type. Retained events arrive first. Up to 1,024 events are queued; then the oldest
@@ -309,11 +301,19 @@ impl Handle {
     }
 }
 
+fn send_call(node: &NodeShared, call: AnyCall, timeout: Duration) -> flume::Receiver<CallResult> {
+    let (to, now): (Kind, Time) = (call.to(), node.clock.now());
+    place(node, to, (now, timeout, SLACK), |reply_to| ErasedInput::Call { call, reply_to, deadline: now + timeout })
+}
+
+/// The start of a call, its timeout, and the time for which its caller waits longer.
+type Times = (Time, Duration, Duration);
+
 /// Opens a call and sends it. Blocks like [`Handle::send_input`].
 fn place(
     node: &NodeShared,
     to: Kind,
-    times: (Duration, Duration),
+    times: Times,
     item: impl FnOnce(ReplyTo) -> ErasedInput,
 ) -> flume::Receiver<CallResult> {
     place_by(node, to, times, |live, to, reply_to| {
@@ -326,10 +326,10 @@ fn place(
 pub(super) fn place_by(
     node: &NodeShared,
     to: Kind,
-    (timeout, slack): (Duration, Duration),
+    times: Times,
     send: impl FnOnce(&ActiveIncarnation, usize, ReplyTo),
 ) -> flume::Receiver<CallResult> {
-    let (reply_to, answered) = open(node, timeout, slack);
+    let (reply_to, answered) = open(node, times);
     let sent = node.current().map_err(|Stopped| CallError::Stopping).and_then(|live| {
         let to = live.index(to).ok_or_else(no_such_component)?;
         send(&live, to, reply_to);
@@ -341,12 +341,23 @@ pub(super) fn place_by(
     answered
 }
 
-fn open(node: &NodeShared, timeout: Duration, slack: Duration) -> (ReplyTo, flume::Receiver<CallResult>) {
-    let (token, answered, sooner) = node.calls.open(node.clock.now(), timeout, slack);
+fn open(node: &NodeShared, (now, timeout, slack): Times) -> (ReplyTo, flume::Receiver<CallResult>) {
+    let (token, answered, sooner) = node.calls.open(now, timeout, slack);
     if sooner {
         node.notify(SupervisorEvent::Deadline);
     }
     (ReplyTo { component: ReplyTo::USER, token }, answered)
+}
+
+/// Sends a task's call, and leaves the run of its component for later.
+fn gather(live: &ActiveIncarnation, to: usize, call: ErasedInput) {
+    // This takes no promise of the mailbox, or a task that blocks would hold up the calls of other threads.
+    if live.mailboxes[to].gather(live, call) {
+        let weak: Weak<ActiveIncarnation> = live.weak();
+        tasks::run_later((weak.as_ptr().addr(), to), move || {
+            weak.upgrade().into_iter().for_each(|live| live.mailboxes[to].run_gathered(&live));
+        });
+    }
 }
 
 fn no_such_component() -> CallError {
@@ -406,8 +417,7 @@ impl Caller {
     /// As [`Handle::call_later`].
     pub(crate) fn send(&self, call: AnyCall, timeout: Duration) -> flume::Receiver<CallResult> {
         let Some(node) = self.node.upgrade() else { return failed_call(CallError::Stopping) };
-        let (to, deadline) = (call.to(), self.now() + timeout);
-        place(&node, to, (timeout, SLACK), |reply_to| ErasedInput::Call { call, reply_to, deadline })
+        send_call(&node, call, timeout)
     }
 
     /// Sends a call as soon as the node runs and the mailbox has room. Never blocks the thread.
@@ -415,7 +425,8 @@ impl Caller {
         let deadline = self.now() + timeout;
         let (mut left, mut pause) = (timeout, RETRY_MIN);
         loop {
-            call = match self.try_send(call, left, deadline) {
+            let gathers: bool = std::future::poll_fn(|cx| Poll::Ready(tasks::gathers(cx.waker()))).await;
+            call = match self.try_send(call, left, deadline, gathers) {
                 Ok(answered) => return answered,
                 Err(call) => call,
             };
@@ -433,10 +444,11 @@ impl Caller {
         call: AnyCall,
         timeout: Duration,
         deadline: Time,
+        gathers: bool,
     ) -> Result<flume::Receiver<CallResult>, AnyCall> {
         let Some(node) = self.node.upgrade() else { return Ok(failed_call(CallError::Stopping)) };
         // Opened before the phase is read: a node that stops later then finds the call, and ends it.
-        let (reply_to, answered) = open(&node, timeout, SLACK);
+        let (reply_to, answered) = open(&node, (self.now(), timeout, SLACK));
         let refuse = |why| node.calls.answer(reply_to.token, Err(why));
         match node.now() {
             NodePhase::Running(live) => match live.index(call.to()) {
@@ -444,6 +456,7 @@ impl Caller {
                     refuse(CallError::NotReady);
                     return Err(call);
                 }
+                Some(to) if gathers => gather(&live, to, ErasedInput::Call { call, reply_to, deadline }),
                 Some(to) => live.hand(to, ErasedInput::Call { call, reply_to, deadline }),
                 None => _ = refuse(no_such_component()),
             },

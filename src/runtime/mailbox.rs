@@ -157,8 +157,8 @@ impl Mailbox {
         self.run_or_wake(live, sent);
     }
 
-    /// Sends an external sender's item, and leaves it for a run together with later items. If the result is true, the
-    /// sender must call [`Mailbox::run_gathered`] soon.
+    /// Sends an external sender's item, and leaves it for a run together with later items. If the result is true,
+    /// somebody must call [`Mailbox::run_gathered`] soon.
     pub(super) fn gather(&self, live: &ActiveIncarnation, item: ErasedInput) -> bool {
         // The promised run may be this thread's. So gathered items alone must never make a sender wait for room.
         if self.pending() >= GATHERED_ITEMS_MAX || self.is_full() {
@@ -168,6 +168,11 @@ impl Mailbox {
             return false;
         }
         self.send(item);
+        true
+    }
+
+    /// Returns whether the sender must call [`Mailbox::run_gathered`], because no other has promised that.
+    pub(super) fn promise_run(&self) -> bool {
         !self.is_gathering.swap(true, Ordering::SeqCst)
     }
 

@@ -1,10 +1,12 @@
 //! Runs the user's futures on one thread per node. The thread starts with the first future.
 //!
+//! While further tasks are ready, the calls of a task wait for theirs. So one run of a component, and one frame, serves all.
+//!
 //! **Bound.** `NodeHandle::spawn` limits the number of tasks, and a task is in the queue at most once.
 
 use crate::component::BoxedTask;
 use crate::error::CallError;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,13 +14,42 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{Builder, JoinHandle};
 
+/// A call waits for at most so many polls of tasks.
+const GATHERED_POLLS_MAX: usize = 32;
+
+/// The address of an incarnation, and the index of one of its components.
+type Component = (usize, usize);
+type PlannedRun = (Component, Box<dyn FnOnce()>);
+
 thread_local! {
+    /// Identifies the waker of the running task while its calls gather.
+    static GATHERING: Cell<Option<*const ()>> = const { Cell::new(None) };
+    static GATHERED: RefCell<Vec<PlannedRun>> = const { RefCell::new(Vec::new()) };
     static RUNS_TASKS: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Returns whether the current thread runs the tasks of a node.
 pub(super) fn on_task_thread() -> bool {
     RUNS_TASKS.get()
+}
+
+/// Returns whether a call that is polled with `waker` may wait for [`run_later`]. Another waker may belong to an executor inside
+/// the task, which would wait for the answer on this thread.
+pub(super) fn gathers(waker: &Waker) -> bool {
+    GATHERING.get() == Some(waker.data())
+}
+
+/// Runs a component after the next polls, unless that is planned already.
+pub(super) fn run_later(component: Component, run: impl FnOnce() + 'static) {
+    GATHERED.with_borrow_mut(|runs| {
+        if runs.iter().all(|(other, _)| *other != component) {
+            runs.push((component, Box::new(run)));
+        }
+    });
+}
+
+fn run_gathered() {
+    GATHERED.take().into_iter().for_each(|(_, run)| run());
 }
 
 enum Work {
@@ -85,8 +116,12 @@ impl Wake for TaskWaker {
 fn run(queued: &flume::Receiver<Work>, queue: &flume::Sender<Work>) {
     RUNS_TASKS.set(true);
     let mut tasks = BTreeMap::new();
-    let mut started = 0;
+    let (mut started, mut polls) = (0, 0);
     loop {
+        if polls >= GATHERED_POLLS_MAX || queued.is_empty() {
+            run_gathered();
+            polls = 0;
+        }
         let number = match queued.recv() {
             Ok(Work::Start(task)) => {
                 started += 1;
@@ -95,13 +130,17 @@ fn run(queued: &flume::Receiver<Work>, queue: &flume::Sender<Work>) {
                 started
             }
             Ok(Work::Poll(number)) => number,
-            Ok(Work::Stop) | Err(_) => return,
+            Ok(Work::Stop) | Err(_) => return run_gathered(),
         };
         let Some((task, waker)) = tasks.get_mut(&number) else { continue };
         // Before the poll, so that a wake during the poll is not lost.
         waker.queued.swap(false, Ordering::AcqRel);
         let waker = Waker::from(waker.clone());
-        match catch_unwind(AssertUnwindSafe(|| task.as_mut().poll(&mut Context::from_waker(&waker)))) {
+        polls += 1;
+        GATHERING.set((!queued.is_empty()).then(|| waker.data()));
+        let polled = catch_unwind(AssertUnwindSafe(|| task.as_mut().poll(&mut Context::from_waker(&waker))));
+        GATHERING.set(None);
+        match polled {
             Ok(Poll::Pending) => continue,
             Ok(Poll::Ready(())) => {}
             Err(_) => log::error!(target: "nodewright::runtime", "a spawned task panicked and was dropped"),

@@ -7,6 +7,7 @@ mod falls;
 mod leaks;
 mod links;
 mod streams;
+mod tasks;
 
 use super::*;
 use crate::component::{
