@@ -71,6 +71,7 @@ mod timers;
 mod turn;
 mod upkeep;
 mod versions;
+mod window;
 mod wire;
 
 pub use definition::{Actor, ActorContext};

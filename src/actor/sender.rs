@@ -6,12 +6,14 @@
 use super::placement::{Placement, shard_of};
 use super::settings::Limits;
 use super::tells::Teller;
+use super::window::Window;
 use super::wire::{Errand, OpenCalls, Outbox, Outcome, RequestHead, Response, Rider, Ticket, hash};
 use nodewright::component::Time;
 use nodewright::id::Incarnation;
 use nodewright::{Bytes, CallError};
 use serde::Serialize;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::time::Duration;
 
 /// Limits of all open calls. Above half of a limit, a tell waits for its outcome.
@@ -83,8 +85,7 @@ struct Route {
 
 struct Lane<W> {
     route: Option<Route>,
-    calls: BTreeMap<u64, Open<W>>,
-    next_number: u64,
+    calls: Window<Open<W>>,
     /// No call from this number on is sent.
     unsent_from: u64,
     sent: usize,
@@ -127,14 +128,14 @@ impl<W> Sender<W> {
 
     /// Returns for each shard the number below which no owner needs a receipt.
     pub(super) fn floors(&self) -> impl Iterator<Item = u64> {
-        self.lanes.iter().map(|lane| if lane.needs_receipts { 0 } else { lane.floor() })
+        self.lanes.iter().map(|lane| if lane.needs_receipts { 0 } else { lane.calls.floor() })
     }
 
     /// Returns the answer to a probe of `owner`.
     pub(super) fn echo(&self, owner: Incarnation, now: Time) -> OpenCalls {
         let lanes = (0..).zip(&self.lanes).filter(|(_, lane)| lane.route.is_some_and(|route| route.owner == owner));
         let calls =
-            lanes.flat_map(|(shard, lane)| lane.calls.iter().map(move |(number, call)| ((shard, *number), call)));
+            lanes.flat_map(|(shard, lane)| lane.calls.iter().map(move |(number, call)| ((shard, number), call)));
         let twins = calls.filter(|(_, call)| call.may_be_done || call.envelope.idempotency_key.is_some());
         // `collect` would compile a sort for each type of actor.
         let mut open = OpenCalls::new();
@@ -146,8 +147,7 @@ impl<W> Sender<W> {
     pub(super) fn reconsider(&mut self, placement: &Placement) {
         let lane = || Lane {
             route: None,
-            calls: BTreeMap::new(),
-            next_number: 0,
+            calls: Window::new(),
             unsent_from: 0,
             sent: 0,
             is_listed: false,
@@ -170,7 +170,7 @@ impl<W> Sender<W> {
         let key_hash = hash(envelope.key.as_bytes());
         let shard = shard_of(key_hash, self.lanes.len()).ok_or("no node has ever hosted these actors")?;
         let lane = &mut self.lanes[usize::from(shard)];
-        let span = lane.calls.first_key_value().map_or(0, |(floor, _)| lane.next_number - floor);
+        let span = lane.calls.next_number() - lane.calls.floor();
         if self.calls >= CALLS_MAX || self.bytes >= CALL_BYTES_MAX || (self.limits.is_durable && span >= SPAN_MAX) {
             return Err("busy: this node has too many open calls to actors; try again later".into());
         }
@@ -184,9 +184,8 @@ impl<W> Sender<W> {
         *for_key += 1;
         self.calls += 1;
         self.bytes += envelope.message.len();
-        let open = Open { envelope, key_hash, waiter: waiter(must_wait), deadline, is_sent: false, may_be_done: false };
-        lane.calls.insert(lane.next_number, open);
-        lane.next_number += 1;
+        let waiter: W = waiter(must_wait);
+        lane.calls.push(Open { envelope, key_hash, waiter, deadline, is_sent: false, may_be_done: false });
         self.list(shard);
         Ok(())
     }
@@ -205,13 +204,14 @@ impl<W> Sender<W> {
             let lane = &mut self.lanes[usize::from(shard)];
             let route = lane.route.filter(|route| is_current && !route.is_closed && reach(route.owner) == (true, true));
             if let Some(route) = route {
-                let floor = lane.floor();
-                let mut unsent = lane.calls.range_mut(lane.unsent_from..);
+                let floor = lane.calls.floor();
+                let first: u64 = std::mem::replace(&mut lane.unsent_from, lane.calls.next_number());
+                let mut unsent = lane.calls.tail_mut(first);
                 let is_reversed = planted!(self.limits.mutant, ResendsReversed);
                 while let Some((number, call)) = if is_reversed { unsent.next_back() } else { unsent.next() } {
                     let Envelope { key, message, idempotency_key, rider, is_tell, .. } = &call.envelope;
                     let head = RequestHead {
-                        ticket: Ticket { shard, epoch: route.epoch, number: *number },
+                        ticket: Ticket { shard, epoch: route.epoch, number },
                         floor,
                         timeout_ms: call.left_ms(now),
                         is_tell: *is_tell,
@@ -222,7 +222,6 @@ impl<W> Sender<W> {
                     call.is_sent = true;
                     lane.sent += 1;
                 }
-                lane.unsent_from = lane.next_number;
             }
             // A lane that cannot send stays listed, so a change of a peer or of a link needs no call.
             lane.is_listed = route.is_none() && !lane.calls.is_empty();
@@ -237,7 +236,7 @@ impl<W> Sender<W> {
             Some(route) if route.epoch == place.epoch => return true,
             Some(route) if lane.sent > 0 && is_alive(route.owner) => return false,
             Some(route) => {
-                let sent: Vec<u64> = lane.calls.iter().filter(|(_, call)| call.is_sent).map(|it| *it.0).collect();
+                let sent: Vec<u64> = lane.calls.iter().filter(|(_, call)| call.is_sent).map(|it| it.0).collect();
                 sent.into_iter().for_each(|number| self.take_back(shard, number, true, route.is_durable));
             }
             None => {}
@@ -253,7 +252,7 @@ impl<W> Sender<W> {
     /// Keeps a sent call for the next owner, unless it could have two effects.
     fn take_back(&mut self, shard: u16, number: u64, may_be_done: bool, is_durable: bool) {
         let lane = &mut self.lanes[usize::from(shard)];
-        let Some(call) = lane.calls.get_mut(&number).filter(|call| call.is_sent) else { return };
+        let Some(call) = lane.calls.get_mut(number).filter(|call| call.is_sent) else { return };
         if may_be_done && !is_durable {
             let why = "the actor's node has failed, and the actor is not durable: it starts with a new state";
             return self.end(shard, number, Err(CallError::PeerGone(why.into())));
@@ -274,7 +273,7 @@ impl<W> Sender<W> {
                 lane.needs_receipts = false;
                 Ok(answer)
             }
-            Outcome::Refused(why) if lane.calls.get(&number).is_some_and(|it| it.may_be_done) => {
+            Outcome::Refused(why) if lane.calls.get(number).is_some_and(|it| it.may_be_done) => {
                 Err(CallError::Failed(why))
             }
             Outcome::Refused(why) => Err(CallError::Refused(why)),
@@ -293,11 +292,11 @@ impl<W> Sender<W> {
     pub(super) fn expire(&mut self, now: Time) -> Option<Time> {
         let (mut overdue, mut next) = (Vec::new(), None::<Time>);
         for (shard, lane) in self.lanes.iter_mut().enumerate() {
-            for (number, call) in &lane.calls {
+            for (number, call) in lane.calls.iter() {
                 match call.deadline {
                     deadline if deadline <= now => {
                         lane.needs_receipts |= call.may_be_done;
-                        overdue.push((shard as u16, *number, call.timeout_error(lane.route)))
+                        overdue.push((shard as u16, number, call.timeout_error(lane.route)))
                     }
                     deadline => next = Some(next.map_or(deadline, |next| next.min(deadline))),
                 }
@@ -309,13 +308,13 @@ impl<W> Sender<W> {
 
     fn end(&mut self, shard: u16, number: u64, result: Result<Bytes, CallError>) {
         let lane = &mut self.lanes[usize::from(shard)];
-        let Some(Open { envelope, key_hash, waiter, is_sent, .. }) = lane.calls.remove(&number) else { return };
+        let Some(Open { envelope, key_hash, waiter, is_sent, .. }) = lane.calls.remove(number) else { return };
         lane.sent -= usize::from(is_sent);
         self.calls -= 1;
         self.bytes -= envelope.message.len();
-        match self.per_key.get_mut(&key_hash) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => _ = self.per_key.remove(&key_hash),
+        match self.per_key.entry(key_hash) {
+            Entry::Occupied(count) if *count.get() == 1 => _ = count.remove(),
+            count => _ = count.and_modify(|count| *count -= 1),
         }
         self.ended.push(Ended { waiter, key: envelope.key, result });
     }
@@ -325,12 +324,6 @@ impl<W> Sender<W> {
         if !lane.calls.is_empty() && !std::mem::replace(&mut lane.is_listed, true) {
             self.listed.push(shard);
         }
-    }
-}
-
-impl<W> Lane<W> {
-    fn floor(&self) -> u64 {
-        self.calls.keys().next().copied().unwrap_or(self.next_number)
     }
 }
 

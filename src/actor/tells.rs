@@ -162,10 +162,14 @@ impl<W> Tells<W> {
 
     /// Removes the flushes that are complete, and drops those that `is_gone`.
     pub(super) fn complete(&mut self, is_gone: impl Fn(&W) -> bool) -> Vec<(W, Report)> {
-        self.flushes.retain(|flush| !is_gone(&flush.waiter));
         if self.open == 0 {
             self.unflushed.0.doubtful.store(self.failures.last().map_or(0, |latest| latest.0), Ordering::Relaxed);
         }
+        // This runs after each tell.
+        if self.flushes.is_empty() {
+            return Vec::new();
+        }
+        self.flushes.retain(|flush| !is_gone(&flush.waiter));
         let report = |failure, last| Report { failure, last, unflushed: self.unflushed.clone() };
         let complete = self.flushes.extract_if(.., |flush| flush.open == 0);
         complete.map(|flush| (flush.waiter, report(flush.failure, flush.last))).collect()
