@@ -9,6 +9,9 @@
 //!
 //! A restore also keeps the rows that it meets, which may be older. So each state has the `mark` of its shipment, and
 //! the binding's row has the sum of these marks.
+//!
+//! A restore into the table in use adds the rows of deleted actors. So each state has its `writer` too. A row that another
+//! transaction has created after the table was last `counted` makes the table a copy again.
 
 use super::super::database::{Binding, Failure, LOAD_BYTES, PAGE_BYTES, Query, Rows};
 use super::super::shipping::{Head, Shipment};
@@ -24,7 +27,7 @@ const FORMAT: u8 = 1;
 
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS nodewright_states (
     actor text COLLATE \"C\", key bytea, state bytea NOT NULL, total bigint, writer xid,
-    mark bigint NOT NULL DEFAULT 0, PRIMARY KEY (actor, key))";
+    mark bigint NOT NULL DEFAULT 0, counted xid, PRIMARY KEY (actor, key))";
 const WRITER: &str = "pg_current_xact_id()::xid";
 /// The number of the states, and the sum of their marks.
 const TALLY: &str =
@@ -41,6 +44,10 @@ const LOCKED: &str = "NOT row_security_active('nodewright_states'::regclass)
 /// The binding in the row `head`, or the reason why a missing row proves nothing.
 const BINDING: &str = "CASE WHEN row_security_active('nodewright_states'::regclass) THEN 'policy'
     WHEN head.writer = head.xmin THEN head.state ELSE 'copy' END";
+/// Whether another program has written a state since the last count. Transaction numbers wrap after 32 bits, so an old row
+/// can look new, which only costs a count.
+const IS_FOREIGN: &str = "writer IS DISTINCT FROM xmin AND age(xmin)::bigint & 4294967295
+    < (SELECT age(counted)::bigint & 4294967295 FROM nodewright_states WHERE actor = $1 AND key = '')";
 /// The simple load takes at most so many bytes, which are wasted if one state is too large for it.
 const SIMPLE_LOAD_BYTES: usize = 512 << 10;
 
@@ -48,17 +55,25 @@ type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 pub(super) async fn run(client: &Client, actor: &str, query: Query) -> Result<Rows, Failure> {
     let mut found: Vec<Row> = rows_of(client, actor, &query).await?;
-    if found.first().is_some_and(|row| row.try_get::<_, &[u8]>(0).is_ok_and(|head| head == b"copy")) {
+    if found.iter().any(is_of_copy) {
+        // Later queries may not meet the foreign row.
+        let doubt: String =
+            format!("UPDATE nodewright_states SET writer = NULL WHERE actor = $1 AND key = '' AND {LOCKED}");
+        client.query_typed(&doubt, &[(&actor, Type::TEXT)]).await.map_err(failure)?;
         if let Some(wrong) = count_copy(client, actor, false).await?.first() {
             return Err(incomplete(wrong));
         }
         found = rows_of(client, actor, &query).await?;
     }
-    let Some(first) = found.first() else { return Ok(Rows::default()) };
+    let Some(first) = found.iter().find(|row| is_of_copy(row)).or(found.first()) else { return Ok(Rows::default()) };
     let head: &[u8] = first.try_get(0).map_err(explained)?;
     let binding = decoded(head).ok_or_else(|| unusable(head))?;
     let rows = found.iter().map(state).filter_map(Result::transpose).collect::<Result<_, _>>()?;
     Ok(Rows { binding: Some(binding), rows, timeline: None })
+}
+
+fn is_of_copy(row: &Row) -> bool {
+    row.try_get::<_, &[u8]>(0).is_ok_and(|head| head == b"copy")
 }
 
 async fn rows_of(client: &Client, actor: &str, query: &Query) -> Result<Vec<Row>, Failure> {
@@ -99,8 +114,8 @@ fn incomplete(row: &Row) -> Failure {
         false => format!("{count} states of these actors, but the original had {total}"),
     };
     Failure::lasting(format!(
-        "`nodewright_states` is a copy with {fault}: restore a whole dump into an empty database. If you have changed \
-         rows yourself, see `nodewright actors adopt --help`"
+        "`nodewright_states` was restored or changed, and has {fault}: restore a whole dump into an empty database, or \
+         delete the rows that were added. To keep them, see `nodewright actors adopt --help`"
     ))
 }
 
@@ -110,7 +125,7 @@ fn unusable(head: &[u8]) -> Failure {
         b"policy" => {
             "row-level security may hide rows of `nodewright_states`: switch it off, or connect as the table's owner"
         }
-        b"copy" => "another program keeps writing the row with the empty key in `nodewright_states`: stop it",
+        b"copy" => "another program keeps writing rows of `nodewright_states`: stop it",
         _ => "`nodewright_states` has another format: run the release that has written it",
     })
 }
@@ -143,9 +158,10 @@ fn decoded(bytes: &[u8]) -> Option<Binding> {
 
 async fn bind(client: &Client, actor: &str, cluster: u64) -> Result<(), Error> {
     let sql = format!(
-        "INSERT INTO nodewright_states SELECT $1, '', $2, 0, {WRITER}
+        "INSERT INTO nodewright_states SELECT $1, '', $2, 0, {WRITER}, 0, {WRITER}
          WHERE NOT EXISTS (SELECT 1 FROM nodewright_states WHERE actor = $1 AND key > '')
-         ON CONFLICT (actor, key) DO UPDATE SET writer = CASE nodewright_states.total WHEN 0 THEN excluded.writer END
+         ON CONFLICT (actor, key) DO UPDATE
+         SET writer = CASE nodewright_states.total WHEN 0 THEN excluded.writer END, counted = excluded.counted
          RETURNING {DURABLY}"
     );
     let binding = encoded(Binding { cluster, head: Head::default() });
@@ -169,8 +185,8 @@ async fn rebind(client: &Client, actor: &str, old: Option<Binding>, new: Binding
             )
         }
         None => format!(
-            "INSERT INTO nodewright_states SELECT $1, '', $2, tally[1], {WRITER}, tally[2] FROM {TALLY} AS found (tally)
-             ON CONFLICT (actor, key) DO NOTHING"
+            "INSERT INTO nodewright_states SELECT $1, '', $2, tally[1], {WRITER}, tally[2], {WRITER}
+             FROM {TALLY} AS found (tally) ON CONFLICT (actor, key) DO NOTHING"
         ),
     };
     let (sql, new, old) = (format!("{change} RETURNING {DURABLY}"), encoded(new), old.map(encoded));
@@ -185,11 +201,12 @@ async fn count_copy(client: &Client, actor: &str, anyway: bool) -> Result<Vec<Ro
     // The lock comes before the count, so that only one host reads the whole table.
     let sql: String = format!(
         "WITH head AS (
-             SELECT total, mark FROM nodewright_states WHERE actor = $1 AND key = '' AND writer IS DISTINCT FROM xmin
+             SELECT total, mark FROM nodewright_states WHERE actor = $1 AND key = ''
+             AND ($2 OR writer IS DISTINCT FROM xmin)
              AND NOT row_security_active('nodewright_states'::regclass) FOR UPDATE NOWAIT),
          found AS MATERIALIZED (SELECT total, mark, {TALLY} AS tally FROM head),
          used AS (
-             UPDATE nodewright_states SET total = tally[1], mark = tally[2], writer = {WRITER} FROM found
+             UPDATE nodewright_states SET total = tally[1], mark = tally[2], writer = {WRITER}, counted = {WRITER} FROM found
              WHERE actor = $1 AND key = '' AND ($2 OR ARRAY[found.total, found.mark] = tally) RETURNING 1)
          SELECT total, tally[1] FROM found WHERE NOT EXISTS (SELECT 1 FROM used)"
     );
@@ -228,9 +245,9 @@ async fn ship(client: &Client, actor: &str, old: Binding, shipment: &Shipment) -
              WHERE actor = $1 AND key = '' AND state IN ($2, $3) AND {LOCKED} RETURNING state),
          gone AS (DELETE FROM nodewright_states WHERE actor = $1 AND {which} AND EXISTS (SELECT 1 FROM head)),
          kept AS (
-             INSERT INTO nodewright_states (actor, key, state, mark)
-             SELECT $1, key, state, $7 FROM unnest($5, $6) AS new (key, state) WHERE EXISTS (SELECT 1 FROM head)
-             ON CONFLICT (actor, key) DO UPDATE SET state = excluded.state, mark = $7)
+             INSERT INTO nodewright_states (actor, key, state, mark, writer)
+             SELECT $1, key, state, $7, {WRITER} FROM unnest($5, $6) AS new (key, state) WHERE EXISTS (SELECT 1 FROM head)
+             ON CONFLICT (actor, key) DO UPDATE SET state = excluded.state, mark = $7, writer = excluded.writer)
          SELECT state, NULL::bytea, NULL::bytea, {DURABLY} FROM head"
     );
     let [gone, keys, states] = [&gone, &keys, &states].map(|array| -> Parameter<'_> { (array, Type::BYTEA_ARRAY) });
@@ -242,7 +259,8 @@ async fn ship(client: &Client, actor: &str, old: Binding, shipment: &Shipment) -
 /// Returns the binding with each row of `rows` that passes `condition`, or alone. `sum` is the size of the rows so far.
 fn with_binding(rows: &str, condition: &str) -> String {
     format!(
-        "SELECT {BINDING}, sized.key, sized.state FROM nodewright_states AS head LEFT JOIN (
+        "SELECT CASE WHEN is_foreign THEN 'copy' ELSE {BINDING} END, sized.key, sized.state
+         FROM nodewright_states AS head LEFT JOIN (
              SELECT *, sum(size) OVER (ORDER BY place) AS sum FROM ({rows}) AS found
          ) AS sized ON {condition} WHERE head.actor = $1 AND head.key = '' ORDER BY place"
     )
@@ -255,7 +273,7 @@ async fn load(client: &Client, actor: &str, keys: &[String]) -> Result<Vec<Row>,
     // The server plans each query anew, because a pooler may change its session. This one is planned in half the time.
     let sql = format!(
         "SELECT (SELECT {BINDING} FROM nodewright_states AS head WHERE actor = $1 AND key = ''), wanted, (
-             SELECT CASE WHEN octet_length(state) <= $3 THEN state ELSE '' END FROM nodewright_states
+             SELECT CASE WHEN octet_length(state) > $3 OR {IS_FOREIGN} THEN '' ELSE state END FROM nodewright_states
              WHERE actor = $1 AND key = nullif(wanted, '')
          ) FROM unnest($2) AS wanted"
     );
@@ -263,7 +281,7 @@ async fn load(client: &Client, actor: &str, keys: &[String]) -> Result<Vec<Row>,
     let share: i32 = (SIMPLE_LOAD_BYTES / keys.len()) as i32;
     let found: Vec<Row> =
         client.query_typed(&sql, &[(&actor, Type::TEXT), (&wanted, Type::BYTEA_ARRAY), (&share, Type::INT4)]).await?;
-    // Without `ORDER BY`, no engine promises the order of the rows. A state above its share comes back empty.
+    // Without `ORDER BY`, no engine promises the order of the rows. A state that is foreign, or above its share, comes back empty.
     let is_exact = |(row, key): (&Row, &&[u8])| -> bool {
         let [binding, found, state] = [0, 1, 2].map(|at| row.try_get::<_, Option<&[u8]>>(at).ok().flatten());
         binding.is_some() && found == Some(key) && state.is_none_or(|state| !state.is_empty())
@@ -277,11 +295,11 @@ async fn load(client: &Client, actor: &str, keys: &[String]) -> Result<Vec<Row>,
 /// Loads the first states, until they reach [`LOAD_BYTES`].
 async fn load_first(client: &Client, actor: &str, keys: &[String]) -> Result<Vec<Row>, Error> {
     // `OFFSET 0` keeps one lookup in the index for each key, whatever the statistics say.
-    let rows = "SELECT wanted.key, place, state, coalesce(octet_length(state), 0) AS size
+    let rows: String = format!("SELECT wanted.key, place, state, is_foreign, coalesce(octet_length(state), 0) AS size
         FROM unnest($2) WITH ORDINALITY AS wanted (key, place) LEFT JOIN LATERAL (
-            SELECT state FROM nodewright_states WHERE actor = $1 AND key = wanted.key OFFSET 0
-        ) AS stored ON wanted.key > ''";
-    let (sql, keys) = (with_binding(rows, &format!("sum - size < {LOAD_BYTES}")), keys.iter().map(String::as_bytes));
+            SELECT state, {IS_FOREIGN} AS is_foreign FROM nodewright_states WHERE actor = $1 AND key = wanted.key OFFSET 0
+        ) AS stored ON wanted.key > ''");
+    let (sql, keys) = (with_binding(&rows, &format!("sum - size < {LOAD_BYTES}")), keys.iter().map(String::as_bytes));
     client.query_typed(&sql, &[(&actor, Type::TEXT), (&Vec::from_iter(keys), Type::BYTEA_ARRAY)]).await
 }
 
@@ -298,7 +316,7 @@ async fn scan(
         false => format!("substring(state FOR {PREFIX_BYTES}) AS state, 0 AS size"),
     };
     let rows = format!(
-        "SELECT key, key AS place, {columns} FROM nodewright_states
+        "SELECT key, key AS place, {columns}, {IS_FOREIGN} AS is_foreign FROM nodewright_states
          WHERE actor = $1 AND key > $2 AND key >= $3 AND key < $4 ORDER BY key LIMIT {limit}"
     );
     // No text has this byte.
