@@ -15,7 +15,7 @@ use super::placement::{Ability, HostId, Place, Placement};
 use super::pool::{Pool, SLICE};
 use super::post::ERRAND_BYTES_MAX;
 use super::registry::{ATTEMPT, Command, Registry};
-use super::runtime_end::is_shutting_down;
+use super::runtime_end::Probes;
 use super::seat::{Seat, Step};
 use super::sender::{CALL_BYTES_MAX, Ended, Envelope, Sender};
 use super::settings::Actors;
@@ -156,8 +156,9 @@ pub(super) struct ActorHost<A: Actor> {
     /// The times of the alarms `Deadline` and `ActorTimer`.
     alarms: [Option<Time>; 2],
     is_polling: bool,
-    /// Whether this node has been a host while it had a Tokio runtime.
-    has_hosted_with_tokio: bool,
+    /// Whether this node has been a host while it had a Tokio runtime, or a handler has failed after its end.
+    needs_tokio: bool,
+    probes: Probes,
     /// Why this node's log has stopped. The placement is outdated from then on.
     log_disabled: Option<String>,
     /// The number of tells that wait for others; `None` if the next flush must send.
@@ -196,7 +197,8 @@ impl<A: Actor> ActorHost<A> {
             unacknowledged: BTreeMap::new(),
             alarms: [None; 2],
             is_polling: false,
-            has_hosted_with_tokio: false,
+            needs_tokio: false,
+            probes: Probes::default(),
             log_disabled: None,
             lingering: None,
             concerns_owner: false,
@@ -350,7 +352,7 @@ impl<A: Actor> ActorHost<A> {
             placement: &self.placement,
             seat_error: self.seat.last_error(),
             open_calls: self.sender.len(),
-            has_lost_tokio: self.has_hosted_with_tokio && self.node.has_lost_tokio(),
+            has_lost_tokio: self.needs_tokio && self.node.has_lost_tokio(),
             database_problem: self.depot.problem(now).filter(|_| self.seat.tenancy().is_some()),
             oldest_handler: self.pool.oldest().into_iter().chain(self.suspended.oldest(now)).min(),
         };
@@ -388,7 +390,7 @@ impl<A: Actor> ActorHost<A> {
         let now = cx.now();
         self.check_seat(now);
         let me = self.seat.tenancy().map(|(id, _)| id);
-        self.has_hosted_with_tokio |= me.is_some() && self.node.tokio().is_some();
+        self.needs_tokio |= me.is_some() && self.node.tokio().is_some();
         self.owner.follow(&self.placement, me, now);
         self.owner.advance_moves(now);
         let closed = me.map_or_else(Vec::new, |me| self.owner.unreleased(&self.placement, me));
@@ -567,7 +569,11 @@ impl<A: Actor> ActorHost<A> {
             if self.settings.limits.is_durable && turn.has_failed() && self.is_stopping() {
                 continue;
             }
-            turn.excuse_failures(|| self.node.tokio().map_or_else(|| self.node.has_lost_tokio(), is_shutting_down));
+            self.needs_tokio |= self.settings.limits.is_durable
+                && turn.excuse_failure(|| match self.node.tokio() {
+                    Some(runtime) => self.probes.is_shutting_down(runtime),
+                    None => self.node.has_lost_tokio(),
+                });
             if let Some(turn) = self.owner.collect(turn, self.clock, self.level, now) {
                 self.suspended.add(turn, now);
             }
@@ -662,7 +668,9 @@ impl<A: Actor> ActorHost<A> {
                 log::debug!(target: LOG, "a tell to {} {key:?} has failed: {error}", A::NAME);
                 cx.publish(TellFailed { actor: A::NAME, key: key.into(), error: error.clone() });
             }
-            reply.into_iter().for_each(|reply| reply.send(result.clone(), cx));
+            if let Some(reply) = reply {
+                reply.send(result, cx);
+            }
         }
         let now = cx.now();
         self.tells

@@ -18,7 +18,12 @@ const HANGS_AFTER: Duration = Duration::from_secs(30);
 const RETURN_TIME: Duration = Duration::from_millis(100);
 
 const TIMERS_FAIL: &str = "timers fail, and are kept: the log of this node names their actors and the cause";
+const MESSAGES_FAIL: &str =
+    "stored messages fail, and run again: the log of this node names their actors and the cause";
 const PARKED: &str = "stored messages are parked: see `nodewright actors parked`";
+
+/// A cause, and the next step.
+type Problem = (String, &'static str);
 
 /// The parts of the component at one moment.
 pub(super) struct Observed<'a, A: Actor> {
@@ -52,7 +57,9 @@ impl Condition {
         let rate = (handled - self.handled) as f64 / now.since(self.at).as_secs_f64();
         let is_unhosted = placement.hosts().is_empty() && !placement.places().is_empty();
         let (failing_timers, (waiting, parked)) = (owner.failing_timers(), owner.peek_post().counts());
-        let stuck = owner.peek_post().stuck(now);
+        let (stuck, failing_messages) = (owner.peek_post().stuck(now), owner.peek_post().failing());
+        // The verdict prefers a warning of the gauges, but the problem may be the cause of the failures.
+        let problem: Option<Problem> = seen.problem(now);
         let gauges = Gauges::new("actors", A::NAME)
             .with("shards", shards)
             .with("live", live)
@@ -63,39 +70,46 @@ impl Condition {
             .with("stored_bytes", owner.stored_bytes())
             .with("failing_timers", failing_timers as u64)
             .with("waiting_messages", waiting as u64)
+            .with("failing_messages", failing_messages as u64)
             .with("parked_messages", parked as u64)
             .warn(
                 seen.seat_error
                     .or(is_unhosted.then_some(NO_HOST))
-                    .or((failing_timers > 0).then_some(TIMERS_FAIL))
+                    .or((failing_timers > 0 && problem.is_none()).then_some(TIMERS_FAIL))
                     .or(stuck.as_deref())
-                    .or((parked > 0).then_some(PARKED)),
+                    .or((parked > 0).then_some(PARKED))
+                    .or((failing_messages > 0 && problem.is_none()).then_some(MESSAGES_FAIL)),
             );
         if self.gauges.as_ref() != Some(&gauges) {
             cx.publish(gauges.clone());
         }
         *self = Condition { gauges: Some(gauges), at: now, handled };
-        cx.publish(seen.proof(cx.me(), now));
+        cx.publish(seen.proof(cx.me(), problem));
     }
 }
 
 impl<A: Actor> Observed<'_, A> {
-    fn proof(&self, me: Incarnation, now: Time) -> Proof {
+    fn proof(&self, me: Incarnation, problem: Option<Problem>) -> Proof {
         let service = format!("actor type '{}'", A::NAME);
         let mut hosts = self.placement.hosts().values().filter(|host| !host.is_leaving).peekable();
         let is_only_host = hosts.peek().is_some() && hosts.all(|host| host.incarnation == me);
-        let proof = if self.has_lost_tokio {
-            Proof::warns(&service, "its Tokio runtime has shut down", "Keep the runtime until the node has stopped.")
-        } else if let Some(cause) = self.database_problem {
-            Proof::warns(&service, cause, "See `nodewright actors store`.")
-        } else if let Some(cause) = self.hanging_handler(now) {
-            Proof::warns(&service, &cause, "Restart the node, and limit its handlers with `Actors::deadline`.")
-        } else if self.owner.is_full() {
-            Proof::warns(&service, "its budget is used up", "Raise `Actors::stored_bytes`, or forget actors.")
-        } else {
-            Proof::works(&service)
-        };
+        let proof =
+            problem.map_or_else(|| Proof::works(&service), |(cause, step)| Proof::warns(&service, &cause, step));
         proof.needs_this_node(is_only_host)
+    }
+
+    fn problem(&self, now: Time) -> Option<Problem> {
+        Some(if self.has_lost_tokio {
+            ("its Tokio runtime has shut down".into(), "Keep the runtime until the node has stopped.")
+        } else if let Some(cause) = self.database_problem {
+            (cause.into(), "See `nodewright actors store`.")
+        } else if let Some(cause) = self.hanging_handler(now) {
+            (cause, "Restart the node, and limit its handlers with `Actors::deadline`.")
+        } else if self.owner.is_full() {
+            ("its budget is used up".into(), "Raise `Actors::stored_bytes`, or forget actors.")
+        } else {
+            return None;
+        })
     }
 
     fn hanging_handler(&self, now: Time) -> Option<String> {

@@ -73,6 +73,11 @@ impl Inbox {
         (self.queues.values().map(|queue| queue.messages.len()).sum(), self.parked.len())
     }
 
+    /// Returns the number of actors whose first message has failed, and runs again.
+    pub(super) fn failing(&self) -> usize {
+        self.queues.values().filter(|queue| queue.failures > 0).count()
+    }
+
     pub(super) fn mark(&mut self, shard: u16, stream: Stream, number: Number) {
         self.marks.insert((shard, stream), number);
     }

@@ -31,6 +31,7 @@ mod definition;
 mod delivery;
 mod depot;
 mod fingerprint;
+mod halt;
 mod handle;
 mod holds;
 mod inbox;

@@ -3,12 +3,13 @@
 //! **Fairness.** Busy actors wait in one queue. After a turn, an actor with more messages goes to its end.
 //!
 //! **Moving.** A shard that must move is *halted*: no turn begins. When its last turn has ended and is stored, the shard
-//! closes, and the senders take their waiting messages to the next owner. A running turn may wait for an actor that is
-//! halted. So the halt is lifted briefly, after times that double.
+//! closes, and the senders take their waiting messages to the next owner. [`Halt`] limits how long a slow turn holds up
+//! the other actors of its shard.
 
 use super::clock::Clock;
 use super::courier::Waybill;
 use super::definition::Actor;
+use super::halt::Halt;
 use super::holds::ScopedKey;
 use super::ledger::Handover;
 use super::letter::{Letter, Source};
@@ -37,19 +38,14 @@ const TURNS_MAX: usize = 1024;
 const FIRED_MAX: usize = 1 << 15;
 /// The time between two looks for old idempotency keys.
 const EXPIRE_EVERY: Duration = Duration::from_secs(30);
-const FIRST_HALT: Duration = Duration::from_millis(125);
-const LIFT: Duration = Duration::from_millis(20);
-/// After a halt of this length, the shard closes although turns are running.
-const HALT_MAX: Duration = Duration::from_secs(16);
+/// The time until a stored message looks for room again, and a timer.
+const MESSAGE_PAUSE: Duration = Duration::from_millis(125);
+const TIMER_PAUSE: Duration = Duration::from_millis(20);
+/// The shortest time between two searches for idle actors.
+const SHRINK_EVERY: Duration = Duration::from_millis(20);
 
 /// Names an actor in one epoch of its shard.
 pub(super) type Address = (u16, u64, Arc<str>);
-
-struct Halt {
-    is_lifted: bool,
-    until: Time,
-    span: Duration,
-}
 
 /// An epoch that opens when all timers are due that the former owner may have begun.
 struct Opening {
@@ -237,7 +233,7 @@ impl<A: Actor> Owner<A> {
                 // A sender may know a later epoch than this placement.
                 self.close(shard, place.epoch - u64::from(place.epoch > 0));
             } else if self.begin(shard, place.epoch) && place.destination != place.owner {
-                self.halts.entry(shard).or_insert(Halt { is_lifted: false, until: now + FIRST_HALT, span: FIRST_HALT });
+                self.halts.entry(shard).or_insert(Halt::new(now));
             } else if self.halts.remove(&shard).is_some() {
                 self.unpark(shard);
             }
@@ -374,7 +370,7 @@ impl<A: Actor> Owner<A> {
             && let Some((shard, epoch, key)) = self.ready.pop_front()
         {
             let Some(found) = self.shard(shard).filter(|it| it.epoch() == epoch) else { continue };
-            if !found.is_open() || self.halts.get(&shard).is_some_and(|halt| !halt.is_lifted) {
+            if !found.is_open() || self.halts.get(&shard).is_some_and(|halt| !halt.is_lifted()) {
                 self.parked.entry(shard).or_default().push((shard, epoch, key));
                 continue;
             }
@@ -462,15 +458,13 @@ impl<A: Actor> Owner<A> {
             return;
         }
         for (number, mut halt) in std::mem::take(&mut self.halts) {
-            let is_quiet = !self.shard(number).is_some_and(Shard::has_turns) && !self.storage.has_changes_of(number);
-            if is_quiet || (now >= halt.until && halt.span >= HALT_MAX && !halt.is_lifted) {
+            let (shard, is_stored) = (self.shard(number), !self.storage.has_changes_of(number));
+            let is_quiet = is_stored && !shard.is_some_and(Shard::has_turns);
+            if is_quiet || halt.advance(&|| shard.and_then(Shard::turn_starts), is_stored, now) {
                 self.close(number, u64::MAX);
                 continue;
             }
-            if now >= halt.until && halt.is_lifted {
-                halt = Halt { is_lifted: false, until: now + 2 * halt.span, span: 2 * halt.span };
-            } else if now >= halt.until {
-                (halt.is_lifted, halt.until) = (true, now + LIFT);
+            if halt.is_lifted() {
                 self.unpark(number);
             }
             self.halts.insert(number, halt);
@@ -504,14 +498,14 @@ impl<A: Actor> Owner<A> {
         }
         let next = self.shards.iter().flatten().filter_map(Shard::next_timer).map(|it| it.1).min();
         // A timer that is still due waits for room.
-        self.next_timer = next.map(|due| if due <= now { now + LIFT } else { due });
+        self.next_timer = next.map(|due| if due <= now { now + TIMER_PAUSE } else { due });
     }
 
     /// Stores the parcels that have arrived, and gives stored messages to their actors.
     pub(super) fn run_post(&mut self, now: Time) {
         let (shards, halts, is_full) = (&self.shards, &self.halts, self.storage.is_full());
         let is_open = |shard: u16| shards[usize::from(shard)].as_ref().is_some_and(Shard::is_open);
-        let is_ready = |shard: u16| !is_full && is_open(shard) && halts.get(&shard).is_none_or(|halt| halt.is_lifted);
+        let is_ready = |shard: u16| !is_full && is_open(shard) && halts.get(&shard).is_none_or(Halt::is_lifted);
         for change in self.post.run_errands(is_ready, self.stored_bytes) {
             match (change.caller, &change.outcome) {
                 (Some((to, head)), Outcome::Refused(_)) => self.responses.respond(to, head.ticket, change.outcome),
@@ -524,7 +518,7 @@ impl<A: Actor> Owner<A> {
             let id = message.id ^ if planted!(self.limits.mutant, IdsDrift) { epoch.into() } else { 0 };
             let letter = Letter::of_stored(number, id, message);
             let must_wait = self.refusal(shard, &key, true).is_some();
-            self.post.settle_next(must_wait.then_some(now + FIRST_HALT));
+            self.post.settle_next(must_wait.then_some(now + MESSAGE_PAUSE));
             if !must_wait {
                 let busy = self.with(shard, |it, _| it.post(&key, letter, now)).flatten();
                 self.ready.extend(busy.map(|key| (shard, epoch, key)));
@@ -540,7 +534,7 @@ impl<A: Actor> Owner<A> {
     /// Puts idle actors to rest while they take too much memory, shard by shard. They must be durable.
     pub(super) fn shrink(&mut self, now: Time) {
         debug_assert!(self.limits.is_durable, "other actors would lose their states");
-        if !self.is_crowded() || now.since(self.shrunk.0) < LIFT {
+        if !self.is_crowded() || now.since(self.shrunk.0) < SHRINK_EVERY {
             return;
         }
         let (before, count, first) = (self.storage.stored_until(), self.shards.len() as u16, self.shrunk.1);
@@ -599,6 +593,9 @@ impl<A: Actor> Owner<A> {
     /// Returns why a message finds no room. The windows of the senders limit the tells for one key.
     fn refusal(&mut self, shard: u16, key: &str, is_tell: bool) -> Option<String> {
         let Limits { mailbox, live, .. } = self.limits;
+        if is_tell && self.load.mail_bytes < MAIL_BYTES_MAX && self.load.actors < live {
+            return None;
+        }
         match self.shard(shard)?.waiting(key) {
             _ if self.load.mail_bytes >= MAIL_BYTES_MAX => {
                 Some("busy: the mailboxes of the actor's node are full; try again later".into())

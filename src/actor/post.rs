@@ -38,6 +38,11 @@ impl Post {
         (waiting + self.courier.waiting(), parked)
     }
 
+    /// See [`Inbox::failing`].
+    pub(super) fn failing(&self) -> usize {
+        self.inbox.failing()
+    }
+
     /// See [`Courier::stuck`].
     pub(super) fn stuck(&self, now: Time) -> Option<String> {
         self.courier.stuck(now)

@@ -1,6 +1,5 @@
 //! The actors of one shard in one epoch, with their mailboxes.
 
-use super::HOLDS_LEVEL;
 use super::clock::Clock;
 use super::definition::Actor;
 use super::holds::{Hold, ScopedKey};
@@ -15,9 +14,11 @@ use super::tenure::Tenure;
 use super::timers::{PAUSE_MAX, Timer, TimerFailed, Timers};
 use super::turn::{BUDGET_USED, Handled, Input, InputKind, OverBudget, State, Turn};
 use super::wire::{Outcome, hash, wide_hash};
+use super::{HOLDS_LEVEL, LOG};
 use nodewright::Bytes;
 use nodewright::component::Time;
 use std::collections::{HashMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -97,6 +98,8 @@ struct Mailbox {
     letters: VecDeque<Letter>,
     /// So many of the first letters are in the present turn.
     taken: usize,
+    /// The start of the present turn.
+    turn_start: Option<Time>,
 }
 
 pub(super) struct Shard<A: Actor> {
@@ -133,6 +136,12 @@ impl<A: Actor> Shard<A> {
 
     pub(super) fn has_turns(&self) -> bool {
         self.turns > 0
+    }
+
+    /// Returns the earliest and the latest start of the running turns. Looks at each live actor.
+    pub(super) fn turn_starts(&self) -> Option<RangeInclusive<Time>> {
+        let starts = self.actors.values().filter_map(|slot| slot.mailbox.as_ref()?.turn_start);
+        Some(starts.clone().min()?..=starts.max()?)
     }
 
     pub(super) fn has_idle(&self) -> bool {
@@ -190,7 +199,7 @@ impl<A: Actor> Shard<A> {
         let earlier_timers = usize::from(letter.kind == InputKind::Timer);
         let state = (!self.limits.is_durable).then_some(State::New);
         let slot = self.actors.entry(key.clone()).or_insert(Slot { state, mailbox: None, used_at: now, bytes: 0 });
-        slot.mailbox = Some(Box::new(Mailbox { letters: [letter].into(), taken: 0 }));
+        slot.mailbox.insert(Box::default()).letters.push_back(letter);
         self.busy += 1;
         self.put_timers_first(&key, earlier_timers, now);
         Some(key)
@@ -327,7 +336,7 @@ impl<A: Actor> Shard<A> {
                 };
                 let inputs: VecDeque<Input> = mailbox.letters.front().into_iter().chain(plain).map(input).collect();
                 invariant!(ONE_TURN, mailbox.taken == 0 && self.turns < self.busy, "{key:?} has a turn already");
-                mailbox.taken = inputs.len();
+                (mailbox.taken, mailbox.turn_start) = (inputs.len(), Some(now));
                 self.turns += 1;
                 let state = slot.state.take().unwrap_or_default();
                 return Next::Run(Box::new(Turn::new(self.number, key, tenure.clone(), state, inputs)));
@@ -390,7 +399,11 @@ impl<A: Actor> Shard<A> {
                     ended = Some(Uncalled::TimerFailed(failure));
                 }
                 (Source::Timer { name, .. }, _) => change.timers.push((name.clone(), None)),
-                (Source::Stored { .. }, Outcome::Refused(why) | Outcome::Failed(why)) => {
+                (Source::Stored { .. }, outcome @ (Outcome::Refused(why) | Outcome::Failed(why))) => {
+                    // The turn has logged the failure of a handler.
+                    if matches!(outcome, Outcome::Refused(_)) {
+                        log::warn!(target: LOG, "a stored message for the actor {} {key:?} has failed: {why}", A::NAME);
+                    }
                     ended = Some(Uncalled::Stored(if is_excused {
                         Attempt::Excused
                     } else {
@@ -463,7 +476,7 @@ impl<A: Actor> Shard<A> {
         let Some(slot) = self.actors.get_mut(key) else { return false };
         slot.keep(state, &mut self.state_bytes);
         let mailbox = slot.mailbox.as_mut().filter(|mailbox| !mailbox.letters.is_empty());
-        let is_busy = mailbox.map(|mailbox| mailbox.taken = 0).is_some();
+        let is_busy = mailbox.map(|mailbox| (mailbox.taken, mailbox.turn_start) = (0, None)).is_some();
         if !is_busy {
             self.fall_idle(key);
         }

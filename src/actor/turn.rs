@@ -173,6 +173,8 @@ pub(super) struct Turn<A: Actor> {
     /// The encoded state of a durable actor before the next or the running message.
     saved: Option<Bytes>,
     inputs: VecDeque<Input>,
+    /// Whether the first input is a timer or a stored message. No other input can be one.
+    begins_uncalled: bool,
     running: Option<Running<A>>,
     handled: Vec<Handled>,
 }
@@ -193,7 +195,9 @@ impl<A: Actor> Turn<A> {
             }
             other => (other, None),
         };
-        Turn { shard, key, tenure, state, saved, inputs, running: None, handled }
+        let begins_uncalled: bool =
+            inputs.front().is_some_and(|it| matches!(it.kind, InputKind::Timer | InputKind::Stored));
+        Turn { shard, key, tenure, state, saved, inputs, begins_uncalled, running: None, handled }
     }
 
     pub(super) fn place(&self) -> (u16, &Arc<str>, &Arc<Tenure>) {
@@ -209,13 +213,13 @@ impl<A: Actor> Turn<A> {
         self.handled.iter().any(|it| matches!(it.outcome, Outcome::Failed(_)))
     }
 
-    /// Marks the failures so far as [excused](Handled::is_excused), if there are any and the runtime `has_ended`.
-    pub(super) fn excuse_failures(&mut self, has_ended: impl FnOnce() -> bool) {
+    /// Marks the failure of a timer or a stored message as [excused](Handled::is_excused) if the runtime `has_ended`.
+    /// Returns whether it has done so.
+    pub(super) fn excuse_failure(&mut self, has_ended: impl FnOnce() -> bool) -> bool {
         // The failure of a start function is a refusal.
-        let is_failure = |it: &Handled| -> bool { matches!(it.outcome, Outcome::Failed(_) | Outcome::Refused(_)) };
-        if self.handled.iter().any(is_failure) && has_ended() {
-            self.handled.iter_mut().for_each(|it| it.is_excused |= is_failure(it));
-        }
+        let is_failure = |it: &&mut Handled| -> bool { matches!(it.outcome, Outcome::Failed(_) | Outcome::Refused(_)) };
+        let failure = self.handled.first_mut().filter(is_failure).filter(|_| self.begins_uncalled && has_ended());
+        failure.map(|it| it.is_excused = true).is_some()
     }
 
     /// Returns the results so far, in the order of the inputs.
@@ -461,14 +465,14 @@ impl<A: Actor> Turn<A> {
                      use more keys"
                 ));
             }
-            let is_first = !running.is_stored && has_changed;
             let (old_bytes, new_bytes) = match &running.over_budget {
+                _ if !running.is_stored && has_changed => (0, RECORD_BYTES as usize + self.key.len() + after.len()),
                 Some(budget) if budget.frees_no_state => (0, if has_changed { after.len() } else { 0 }),
                 _ if running.is_stored => (before.len(), after.len()),
                 _ => (0, 0),
             };
             if let Some((added, freed)) = running.over_budget.as_ref().map(|it| it.balance(&timers, forgets))
-                && (is_first || added + sent_bytes + new_bytes > freed + old_bytes)
+                && added + sent_bytes + new_bytes > freed + old_bytes
             {
                 return Err(BUDGET_USED.into());
             }

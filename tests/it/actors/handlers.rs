@@ -262,12 +262,15 @@ fn a_timer_is_not_used_up_if_the_runtime_ends_before_its_node_is_a_host() {
     let (dirs, runtime) = (Directories::new(), tokio::runtime::Builder::new_current_thread().build().unwrap());
     let actors = Actors::new(|_| Cancelled).durable().shards(1).with(flume::unbounded::<()>().1);
     let node = runtime.block_on(async {
-        Node::new("alpha", 0, 8).has_replicated_log(dirs.path().join("alpha")).has_actors(actors).start().unwrap()
+        let mut node = Node::new("alpha", 0, 8);
+        node.has_replicated_log(dirs.path().join("alpha")).has_overview().has_actors(actors).start().unwrap()
     });
     drop(runtime);
     let failures = node.events::<TimerFailed>();
     node.actors::<Cancelled>().ask("key", false, T).unwrap();
     assert!(failures.next_timeout(T).unwrap().retry_after.is_some());
+    let verdict = || format!("{:?}", node.call(ReadOverview, T).unwrap().verdict);
+    wait::state("the verdict names the runtime", verdict, |it| it.contains("Tokio runtime has shut down"));
     node.stop();
 }
 

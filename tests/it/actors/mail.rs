@@ -90,6 +90,7 @@ fn a_failing_message_holds_up_only_its_key_until_it_is_parked_and_keeps_its_effe
     ask(&mut world, [&steps[..], &[pass("d", Step::KeepUnlessBroken(4)), Step::Forget]].concat()).unwrap();
     world.run_for(10 * SECOND);
     assert_eq!([kept::<1>(&mut world, "b"), kept::<1>(&mut world, "c")], [vec![], vec![3]]);
+    assert!(reasons(&mut world).contains("stored messages fail, and run again"));
     world.run_for(10 * SECOND);
     assert_eq!(kept::<1>(&mut world, "b"), [2]);
 
@@ -114,7 +115,7 @@ fn a_failing_message_holds_up_only_its_key_until_it_is_parked_and_keeps_its_effe
     }
     world.run_for(5 * SECOND);
     assert_eq!([kept::<1>(&mut world, "b"), kept::<1>(&mut world, "d")], [vec![2, 1], vec![]]);
-    assert!(!reasons(&mut world).contains("parked"));
+    assert!(!reasons(&mut world).contains("stored messages"));
     let mut keys = outside.keys.lock().unwrap().clone();
     assert_eq!(keys.len(), 11);
     keys.sort();
@@ -220,4 +221,25 @@ fn an_actor_that_sends_to_itself_goes_on_above_the_budget() {
     ask(&mut world, chain).unwrap();
     world.run_for(20 * SECOND);
     assert_eq!(kept::<0>(&mut world, "a"), Vec::from_iter((0..20).rev()));
+}
+
+#[test]
+fn parked_messages_beyond_twice_the_budget_drain_into_new_actors() {
+    let outside = Arc::new(Outside { is_broken: true.into(), ..Outside::default() });
+    let mut world = cluster(4, |_, node| {
+        node.has_actors(trays::<0>(&outside).sends_to::<Tray<1>>());
+        node.has_actors(trays::<1>(&outside).stored_bytes(20 << 10).park_after(1));
+    });
+    for number in 0..6 {
+        let steps = vec![Step::KeepUnlessBroken(number), Step::Pad("x".repeat(8 << 10))];
+        ask(&mut world, vec![Step::Pass(number.to_string(), steps)]).unwrap();
+        world.run_for(SECOND);
+    }
+    outside.is_broken.store(false, SeqCst);
+    let receivers = world.handle(NodeIndex(1)).actors::<Tray<1>>();
+    for parked in world.block_on(receivers.parked_async(None, 9, T)).unwrap() {
+        assert!(world.block_on(receivers.retry_parked_async(&parked.key, parked.id, T)).unwrap());
+    }
+    world.run_for(5 * SECOND);
+    (0..6).for_each(|number| assert_eq!(kept::<1>(&mut world, &number.to_string()), [number]));
 }

@@ -86,6 +86,38 @@ fn a_join_moves_only_the_share_of_the_new_node() {
     assert!(moved > 0 && moved as u64 == rows(&mut world, "live actors")[3], "{moved}");
 }
 
+/// Hands the only shard over while the handler of `slow` waits, and asks another key all the time.
+/// Returns the longest of these calls.
+fn longest_call_in_a_move(seed: u64, slow_seconds: u64, other_seconds: u64) -> Duration {
+    let mut world = World::new(seed);
+    NAMES.iter().for_each(|name| _ = world.add_node(name, stack(name, lists().shards(1))));
+    world.run_for(5 * SECOND);
+    let owner = rows(&mut world, "shards").iter().position(|shards| *shards == 1).expect("an owner");
+    tell(&mut world, "slow", Order::Wait(slow_seconds));
+    world.run_for(SECOND / 10);
+    let handed_over = world.handle(NodeIndex(owner)).actors::<List>().hand_over_async(33 * SECOND);
+    let (report, reported) = flume::bounded(1);
+    world.spawn(async move { report.send(handed_over.await).expect("a receiver") });
+    let mut longest = Duration::ZERO;
+    while reported.is_empty() {
+        let began = world.now();
+        ask(&mut world, "other", Order::Wait(other_seconds)).expect("no handler below 16 s is given up");
+        longest = longest.max(world.now().since(began));
+        world.run_for(SECOND / 10);
+    }
+    reported.recv().expect("a report").expect("a move within 33 s");
+    assert_eq!(flush(&mut world).is_ok(), slow_seconds < 16);
+    longest
+}
+
+#[test]
+fn a_slow_handler_does_not_hold_up_its_shard_in_a_move() {
+    for (seed, (slow, other)) in (0..).zip([(3600, 0), (15, 0), (3600, 15), (15, 7)]) {
+        let longest = longest_call_in_a_move(seed, slow, other);
+        assert!(longest < Duration::from_secs(other + 1), "{longest:?} beside a handler of {slow} s");
+    }
+}
+
 #[test]
 fn a_panic_restarts_one_actor_from_its_stored_state() {
     for (is_durable, after) in [(true, vec![1]), (false, vec![])] {
