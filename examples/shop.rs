@@ -20,17 +20,22 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_STOCK: u64 = 1000;
 const PRICE_CENTS: u64 = 450;
 
-#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Default, Debug)]
-enum Order {
+#[derive(Serialize, Deserialize, Clone, Copy, Default, Debug)]
+enum Status {
     #[default]
-    Unknown,
     Open,
     SoldOut,
     Declined,
     Paid,
 }
 
-#[derive(Serialize, Deserialize, Clone)]
+#[derive(Serialize, Deserialize, Default)]
+struct Order {
+    purchase: Option<Purchase>,
+    status: Status,
+}
+
+#[derive(Serialize, Deserialize, Clone, PartialEq)]
 struct Purchase {
     customer: String,
     item: String,
@@ -47,34 +52,36 @@ enum OrderStep {
 impl Actor for Order {
     const NAME: &str = "order";
     type Message = OrderStep;
-    type Answer = Order;
+    /// `None` if the key belongs to another purchase.
+    type Answer = Option<Status>;
 
-    async fn handle(&mut self, step: OrderStep, cx: &mut ActorContext<Self>) -> Order {
+    async fn handle(&mut self, step: OrderStep, cx: &mut ActorContext<Self>) -> Option<Status> {
         match step {
             // The client chooses the order's key, so it can repeat its request.
-            OrderStep::Place(_) if *self != Order::Unknown => {}
+            OrderStep::Place(purchase) if self.purchase.as_ref() == Some(&purchase) => {}
+            OrderStep::Place(_) if self.purchase.is_some() => return None,
             OrderStep::Place(purchase) => {
-                *self = Order::Open;
+                self.purchase = Some(purchase.clone());
                 cx.send::<Stock>(&purchase.item.clone(), StockStep::Reserve(cx.key().into(), purchase));
             }
-            OrderStep::SoldOut => *self = Order::SoldOut,
+            OrderStep::SoldOut => self.status = Status::SoldOut,
             OrderStep::Reserved(Purchase { customer, item, count }) => {
                 let cents = PRICE_CENTS * u64::from(count);
                 // Each run of this stored message gives the provider the same key.
                 match cx.get::<Provider>().charge(cx.effect_key("charge"), cx.key(), cents).await {
                     Ok(true) => {
-                        *self = Order::Paid;
+                        self.status = Status::Paid;
                         cx.send::<Account>(&customer, cents);
                     }
                     Ok(false) => {
-                        *self = Order::Declined;
+                        self.status = Status::Declined;
                         cx.send::<Stock>(&item, StockStep::Release(count));
                     }
                     Err(error) => cx.fail(error),
                 }
             }
         }
-        *self
+        Some(self.status)
     }
 }
 
@@ -133,7 +140,7 @@ impl Provider {
         match self {
             Provider::At(address) => {
                 match request(address, "POST", &format!("/charges/{key}?order={order}&cents={cents}")).await? {
-                    (status @ (200 | 402), _) => Ok(status == 200),
+                    (status @ (200..300 | 402), _) => Ok(status != 402),
                     (status, _) => Err(io::Error::other(format!("the provider answers {status}"))),
                 }
             }
@@ -144,7 +151,7 @@ impl Provider {
 }
 
 fn shop(name: &str, dir: &std::path::Path, provider: &Provider) -> Node {
-    let orders = Actors::new(|_| Order::Unknown).sends_to::<Stock>().sends_to::<Account>();
+    let orders = Actors::new(|_| Order::default()).sends_to::<Stock>().sends_to::<Account>();
     Node::new(name, 0, 8)
         .has_replicated_log(dir.join(name))
         .has_overview()
@@ -162,7 +169,9 @@ fn durable<A: Actor + Serialize + DeserializeOwned>(actors: Actors<A>) -> Actors
     match env::var("DATABASE_URL") {
         #[cfg(feature = "postgres")]
         Ok(url) => actors.durable().store(STORE.get_or_init(|| Store::postgres(&url)).clone()),
-        _ => actors.durable(),
+        #[cfg(not(feature = "postgres"))]
+        Ok(_) => panic!("DATABASE_URL needs `--features postgres`"),
+        Err(_) => actors.durable(),
     }
 }
 
@@ -170,11 +179,17 @@ type Answer = Result<String, (StatusCode, String)>;
 
 async fn place(State(node): State<NodeHandle>, Path(id): Path<u64>, Query(purchase): Query<Purchase>) -> Answer {
     // A key beyond its limit would fail a later step, when nobody waits for the answer.
-    if [&purchase.item, &purchase.customer].iter().any(|name| !(1..=100).contains(&name.len())) {
-        return Err((StatusCode::BAD_REQUEST, "item and customer need 1 to 100 bytes".into()));
+    if purchase.count == 0 || [&purchase.item, &purchase.customer].iter().any(|it| !(1..=100).contains(&it.len())) {
+        return Err((StatusCode::BAD_REQUEST, "item and customer need 1 to 100 bytes, and count at least 1".into()));
     }
     let placed = node.actors::<Order>().ask_async(&id.to_string(), OrderStep::Place(purchase), TIMEOUT);
-    Ok(format!("{:?}", placed.await.map_err(unavailable)?))
+    let status: Option<Status> = placed.await.map_err(unavailable)?;
+    status.map(|it| format!("{it:?}")).ok_or((StatusCode::CONFLICT, "this id belongs to another purchase".into()))
+}
+
+async fn status(State(node): State<NodeHandle>, Path(id): Path<u64>) -> Answer {
+    let order = node.actors::<Order>().state_async(&id.to_string(), TIMEOUT).await.map_err(unavailable)?;
+    order.map(|it| format!("\"{:?}\"", it.status)).ok_or((StatusCode::NOT_FOUND, "unknown".into()))
 }
 
 async fn show<A: Actor + Serialize + DeserializeOwned>(
@@ -191,7 +206,7 @@ fn unavailable(error: CallError) -> (StatusCode, String) {
 
 fn front(node: NodeHandle) -> Router {
     Router::new()
-        .route("/orders/{id}", get(show::<Order>).put(place))
+        .route("/orders/{id}", get(status).put(place))
         .route("/stock/{item}", get(show::<Stock>))
         .route("/accounts/{customer}", get(show::<Account>))
         .with_state(node)
@@ -250,6 +265,7 @@ async fn demo() -> Result<(), Box<dyn Error>> {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
+    env_logger::init(); // with `RUST_LOG=warn`, a node prints why a handler has failed
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async { if let Ok(name) = env::var("SHOP_NAME") { one_node(&name).await } else { demo().await } })
 }

@@ -130,7 +130,7 @@ def cut_restore(shop: Shop, server: Server) -> None:
 
     restore(f"NOT ({lost})")
     shop.start(0, url(server))
-    refuses(shop, "a copy with 0 states of these actors, but the original had 1")
+    refuses(shop, "has 0 states of these actors, but the original had 1")
     shop.await_command(1, "the original had 1", "actors", "adopt", "order")
     assert shop.read("/stock/tea") == 999
     shop.await_command(0, "go to the database", "actors", "adopt", "order", "--anyway")
@@ -142,7 +142,7 @@ def cut_restore(shop: Shop, server: Server) -> None:
 
 def damaged_row(shop: Shop, server: Server) -> None:
     """Calls that are loaded together with a damaged state succeed."""
-    server.sql("INSERT INTO nodewright_states VALUES ('order', '500', '')")
+    server.sql("INSERT INTO nodewright_states VALUES ('order', '500', '', NULL, pg_current_xact_id()::xid)")
     shop.start(0, url(server))
     assert shop.read("/orders/1") == "Paid"
 
@@ -178,6 +178,24 @@ def mixed_restore(shop: Shop, server: Server) -> None:
     refuses(shop, "from different times")
     shop.stop()
     server.sql(f"TRUNCATE nodewright_states; {newest}; DROP TABLE older, newest")
+
+
+def restore_into_use(shop: Shop, server: Server) -> None:
+    """Such a restore skips the rows that exist, and adds those of deleted actors."""
+    shop.start(0, url(server))
+    server.run("pg_dump", *server.login(), "--inserts", "--data-only", "-f", "inserts.sql", "shop")
+    shop.await_command(0, "", "actors", "delete", "order", "400")
+    shop.await_shipped()
+    for meet in (lambda: shop.request(0, "GET", "/orders/400")[1], lambda: shop.command("actors", "list", "order")[1]):
+        server.run("psql", *server.login(), "-X", "-d", "shop", "-f", "inserts.sql")
+        assert "was restored or changed" in (said := meet()), said
+        shop.await_command(1, "but the original had", "actors", "store", "order")
+        server.sql("DELETE FROM nodewright_states WHERE actor = 'order' AND key = '400'")
+        assert shop.read("/orders/400") is None
+    # A row that is repaired by hand only causes a count.
+    server.sql("UPDATE nodewright_states SET state = state WHERE actor = 'order' AND key = '1'")
+    assert shop.read("/orders/1") == "Paid"
+    shop.stop()
 
 
 def slow_count(shop: Shop, server: Server) -> None:
@@ -293,6 +311,8 @@ def main(programs: str) -> None:
         stack.callback(shop.stop)
         shop.start(0, None)
         buy(shop, 1)
+        again = [shop.request(0, "PUT", f"/orders/01?customer=c&item=tea&count={count}")[0] for count in range(3)]
+        assert again == [400, 200, 409] and shop.read("/orders/001") == "Paid", again
         shop.start(0, url(server))
         shop.await_shipped()
         former, server = server, Server(folder / "standby", server)
@@ -300,7 +320,7 @@ def main(programs: str) -> None:
         returned_primary(shop, former, server)
         print("ok: returned_primary", flush=True)
         faults = (rival_servers, wrong_addresses, hidden_rows, cut_restore, damaged_row, mixed_restore, slow_count)
-        for check in (*faults, tls, locked_table, cancelled_wait, backup_and_restore, move_back):
+        for check in (*faults, restore_into_use, tls, locked_table, cancelled_wait, backup_and_restore, move_back):
             check(shop, server)
             print(f"ok: {check.__name__}", flush=True)
 
