@@ -10,8 +10,8 @@
 //! A restore also keeps the rows that it meets, which may be older. So each state has the `mark` of its shipment, and
 //! the binding's row has the sum of these marks.
 //!
-//! A restore into the table in use adds the rows of deleted actors. So each state has its `writer` too. A row that another
-//! transaction has created after the table was last `counted` makes the table a copy again.
+//! A restore into the table in use adds the rows of deleted actors. So each state has its `writer` too, and a count writes
+//! the states of a copy again. A state that another transaction has created is *foreign*, and is refused.
 
 use super::super::database::{Binding, Failure, LOAD_BYTES, PAGE_BYTES, Query, Rows};
 use super::super::shipping::{Head, Shipment};
@@ -27,7 +27,7 @@ const FORMAT: u8 = 1;
 
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS nodewright_states (
     actor text COLLATE \"C\", key bytea, state bytea NOT NULL, total bigint, writer xid,
-    mark bigint NOT NULL DEFAULT 0, counted xid, PRIMARY KEY (actor, key))";
+    mark bigint NOT NULL DEFAULT 0, PRIMARY KEY (actor, key))";
 const WRITER: &str = "pg_current_xact_id()::xid";
 /// The number of the states, and the sum of their marks.
 const TALLY: &str =
@@ -44,10 +44,7 @@ const LOCKED: &str = "NOT row_security_active('nodewright_states'::regclass)
 /// The binding in the row `head`, or the reason why a missing row proves nothing.
 const BINDING: &str = "CASE WHEN row_security_active('nodewright_states'::regclass) THEN 'policy'
     WHEN head.writer = head.xmin THEN head.state ELSE 'copy' END";
-/// Whether another program has written a state since the last count. Transaction numbers wrap after 32 bits, so an old row
-/// can look new, which only costs a count.
-const IS_FOREIGN: &str = "writer IS DISTINCT FROM xmin AND age(xmin)::bigint & 4294967295
-    < (SELECT age(counted)::bigint & 4294967295 FROM nodewright_states WHERE actor = $1 AND key = '')";
+const IS_FOREIGN: &str = "writer IS DISTINCT FROM xmin";
 /// The simple load takes at most so many bytes, which are wasted if one state is too large for it.
 const SIMPLE_LOAD_BYTES: usize = 512 << 10;
 
@@ -55,25 +52,20 @@ type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 pub(super) async fn run(client: &Client, actor: &str, query: Query) -> Result<Rows, Failure> {
     let mut found: Vec<Row> = rows_of(client, actor, &query).await?;
-    if found.iter().any(is_of_copy) {
-        // Later queries may not meet the foreign row.
-        let doubt: String =
-            format!("UPDATE nodewright_states SET writer = NULL WHERE actor = $1 AND key = '' AND {LOCKED}");
-        client.query_typed(&doubt, &[(&actor, Type::TEXT)]).await.map_err(failure)?;
+    if found.first().is_some_and(|row| row.try_get::<_, &[u8]>(0).is_ok_and(|head| head == b"copy")) {
         if let Some(wrong) = count_copy(client, actor, false).await?.first() {
             return Err(incomplete(wrong));
         }
         found = rows_of(client, actor, &query).await?;
     }
-    let Some(first) = found.iter().find(|row| is_of_copy(row)).or(found.first()) else { return Ok(Rows::default()) };
+    if let Some(row) = found.iter().find(|row| row.try_get::<_, &[u8]>(0).is_ok_and(|head| head == b"foreign")) {
+        return Err(foreign(&String::from_utf8_lossy(row.try_get(1).map_err(explained)?)));
+    }
+    let Some(first) = found.first() else { return Ok(Rows::default()) };
     let head: &[u8] = first.try_get(0).map_err(explained)?;
     let binding = decoded(head).ok_or_else(|| unusable(head))?;
     let rows = found.iter().map(state).filter_map(Result::transpose).collect::<Result<_, _>>()?;
     Ok(Rows { binding: Some(binding), rows, timeline: None })
-}
-
-fn is_of_copy(row: &Row) -> bool {
-    row.try_get::<_, &[u8]>(0).is_ok_and(|head| head == b"copy")
 }
 
 async fn rows_of(client: &Client, actor: &str, query: &Query) -> Result<Vec<Row>, Failure> {
@@ -114,8 +106,8 @@ fn incomplete(row: &Row) -> Failure {
         false => format!("{count} states of these actors, but the original had {total}"),
     };
     Failure::lasting(format!(
-        "`nodewright_states` was restored or changed, and has {fault}: restore a whole dump into an empty database, or \
-         delete the rows that were added. To keep them, see `nodewright actors adopt --help`"
+        "`nodewright_states` is a copy with {fault}: restore a whole dump into an empty database. If you have changed \
+         rows yourself, see `nodewright actors adopt --help`"
     ))
 }
 
@@ -125,9 +117,19 @@ fn unusable(head: &[u8]) -> Failure {
         b"policy" => {
             "row-level security may hide rows of `nodewright_states`: switch it off, or connect as the table's owner"
         }
-        b"copy" => "another program keeps writing rows of `nodewright_states`: stop it",
+        b"copy" => "another program keeps writing the row with the empty key in `nodewright_states`: stop it",
         _ => "`nodewright_states` has another format: run the release that has written it",
     })
+}
+
+fn foreign(key: &str) -> Failure {
+    Failure {
+        is_of_state: true,
+        ..Failure::lasting(format!(
+            "another program, such as a restore, has written the row of {key:?} in `nodewright_states`: delete it in SQL, \
+             or keep all such rows with `nodewright actors adopt --anyway`"
+        ))
+    }
 }
 
 fn damaged(how: &str) -> Failure {
@@ -158,10 +160,9 @@ fn decoded(bytes: &[u8]) -> Option<Binding> {
 
 async fn bind(client: &Client, actor: &str, cluster: u64) -> Result<(), Error> {
     let sql = format!(
-        "INSERT INTO nodewright_states SELECT $1, '', $2, 0, {WRITER}, 0, {WRITER}
+        "INSERT INTO nodewright_states SELECT $1, '', $2, 0, {WRITER}
          WHERE NOT EXISTS (SELECT 1 FROM nodewright_states WHERE actor = $1 AND key > '')
-         ON CONFLICT (actor, key) DO UPDATE
-         SET writer = CASE nodewright_states.total WHEN 0 THEN excluded.writer END, counted = excluded.counted
+         ON CONFLICT (actor, key) DO UPDATE SET writer = CASE nodewright_states.total WHEN 0 THEN excluded.writer END
          RETURNING {DURABLY}"
     );
     let binding = encoded(Binding { cluster, head: Head::default() });
@@ -184,9 +185,10 @@ async fn rebind(client: &Client, actor: &str, old: Option<Binding>, new: Binding
              WHERE actor = $1 AND key = '' AND state = $3 AND {LOCKED}"
             )
         }
+        // Without a writer, the next query counts the states, and takes them.
         None => format!(
-            "INSERT INTO nodewright_states SELECT $1, '', $2, tally[1], {WRITER}, tally[2], {WRITER}
-             FROM {TALLY} AS found (tally) ON CONFLICT (actor, key) DO NOTHING"
+            "INSERT INTO nodewright_states SELECT $1, '', $2, tally[1], NULL, tally[2] FROM {TALLY} AS found (tally)
+             ON CONFLICT (actor, key) DO NOTHING"
         ),
     };
     let (sql, new, old) = (format!("{change} RETURNING {DURABLY}"), encoded(new), old.map(encoded));
@@ -201,13 +203,15 @@ async fn count_copy(client: &Client, actor: &str, anyway: bool) -> Result<Vec<Ro
     // The lock comes before the count, so that only one host reads the whole table.
     let sql: String = format!(
         "WITH head AS (
-             SELECT total, mark FROM nodewright_states WHERE actor = $1 AND key = ''
-             AND ($2 OR writer IS DISTINCT FROM xmin)
+             SELECT total, mark FROM nodewright_states WHERE actor = $1 AND key = '' AND ($2 OR {IS_FOREIGN})
              AND NOT row_security_active('nodewright_states'::regclass) FOR UPDATE NOWAIT),
          found AS MATERIALIZED (SELECT total, mark, {TALLY} AS tally FROM head),
          used AS (
-             UPDATE nodewright_states SET total = tally[1], mark = tally[2], writer = {WRITER}, counted = {WRITER} FROM found
-             WHERE actor = $1 AND key = '' AND ($2 OR ARRAY[found.total, found.mark] = tally) RETURNING 1)
+             UPDATE nodewright_states SET total = tally[1], mark = tally[2], writer = {WRITER} FROM found
+             WHERE actor = $1 AND key = '' AND ($2 OR ARRAY[found.total, found.mark] = tally) RETURNING 1),
+         taken AS (
+             UPDATE nodewright_states SET writer = {WRITER}
+             WHERE actor = $1 AND key > '' AND {IS_FOREIGN} AND EXISTS (SELECT 1 FROM used))
          SELECT total, tally[1] FROM found WHERE NOT EXISTS (SELECT 1 FROM used)"
     );
     match client.query_typed(&sql, &[(&actor, Type::TEXT), (&anyway, Type::BOOL)]).await {
@@ -233,10 +237,10 @@ async fn ship(client: &Client, actor: &str, old: Binding, shipment: &Shipment) -
         true => ["0", "0"],
         false => ["total - (SELECT count(was) FROM replaced)", "mark - (SELECT coalesce(sum(was), 0) FROM replaced)"],
     };
-    // `replaced` sees the rows from before this statement. One lookup for each key does not depend on statistics.
+    // `replaced` sees the counted rows from before this statement. One lookup for each key does not depend on statistics.
     let sql = format!(
         "WITH replaced AS MATERIALIZED (
-             SELECT (SELECT mark FROM nodewright_states WHERE actor = $1 AND key = shipped) AS was
+             SELECT (SELECT mark FROM nodewright_states WHERE actor = $1 AND key = shipped AND writer = xmin) AS was
              FROM unnest($4 || $5) AS shipped),
          head AS (
              UPDATE nodewright_states SET state = $2, writer = {WRITER},
@@ -259,7 +263,7 @@ async fn ship(client: &Client, actor: &str, old: Binding, shipment: &Shipment) -
 /// Returns the binding with each row of `rows` that passes `condition`, or alone. `sum` is the size of the rows so far.
 fn with_binding(rows: &str, condition: &str) -> String {
     format!(
-        "SELECT CASE WHEN is_foreign THEN 'copy' ELSE {BINDING} END, sized.key, sized.state
+        "SELECT CASE WHEN is_foreign AND head.writer = head.xmin THEN 'foreign' ELSE {BINDING} END, sized.key, sized.state
          FROM nodewright_states AS head LEFT JOIN (
              SELECT *, sum(size) OVER (ORDER BY place) AS sum FROM ({rows}) AS found
          ) AS sized ON {condition} WHERE head.actor = $1 AND head.key = '' ORDER BY place"
@@ -273,7 +277,7 @@ async fn load(client: &Client, actor: &str, keys: &[String]) -> Result<Vec<Row>,
     // The server plans each query anew, because a pooler may change its session. This one is planned in half the time.
     let sql = format!(
         "SELECT (SELECT {BINDING} FROM nodewright_states AS head WHERE actor = $1 AND key = ''), wanted, (
-             SELECT CASE WHEN octet_length(state) > $3 OR {IS_FOREIGN} THEN '' ELSE state END FROM nodewright_states
+             SELECT CASE WHEN octet_length(state) <= $3 AND writer = xmin THEN state ELSE '' END FROM nodewright_states
              WHERE actor = $1 AND key = nullif(wanted, '')
          ) FROM unnest($2) AS wanted"
     );
@@ -281,7 +285,7 @@ async fn load(client: &Client, actor: &str, keys: &[String]) -> Result<Vec<Row>,
     let share: i32 = (SIMPLE_LOAD_BYTES / keys.len()) as i32;
     let found: Vec<Row> =
         client.query_typed(&sql, &[(&actor, Type::TEXT), (&wanted, Type::BYTEA_ARRAY), (&share, Type::INT4)]).await?;
-    // Without `ORDER BY`, no engine promises the order of the rows. A state that is foreign, or above its share, comes back empty.
+    // Without `ORDER BY`, no engine promises the order of the rows. A foreign state, or one above its share, is empty.
     let is_exact = |(row, key): (&Row, &&[u8])| -> bool {
         let [binding, found, state] = [0, 1, 2].map(|at| row.try_get::<_, Option<&[u8]>>(at).ok().flatten());
         binding.is_some() && found == Some(key) && state.is_none_or(|state| !state.is_empty())
@@ -295,10 +299,12 @@ async fn load(client: &Client, actor: &str, keys: &[String]) -> Result<Vec<Row>,
 /// Loads the first states, until they reach [`LOAD_BYTES`].
 async fn load_first(client: &Client, actor: &str, keys: &[String]) -> Result<Vec<Row>, Error> {
     // `OFFSET 0` keeps one lookup in the index for each key, whatever the statistics say.
-    let rows: String = format!("SELECT wanted.key, place, state, is_foreign, coalesce(octet_length(state), 0) AS size
-        FROM unnest($2) WITH ORDINALITY AS wanted (key, place) LEFT JOIN LATERAL (
-            SELECT state, {IS_FOREIGN} AS is_foreign FROM nodewright_states WHERE actor = $1 AND key = wanted.key OFFSET 0
-        ) AS stored ON wanted.key > ''");
+    let rows: String = format!(
+        "SELECT wanted.key, place, state, is_foreign, coalesce(octet_length(state), 0) AS size
+         FROM unnest($2) WITH ORDINALITY AS wanted (key, place) LEFT JOIN LATERAL (
+             SELECT state, {IS_FOREIGN} AS is_foreign FROM nodewright_states WHERE actor = $1 AND key = wanted.key OFFSET 0
+         ) AS stored ON wanted.key > ''"
+    );
     let (sql, keys) = (with_binding(&rows, &format!("sum - size < {LOAD_BYTES}")), keys.iter().map(String::as_bytes));
     client.query_typed(&sql, &[(&actor, Type::TEXT), (&Vec::from_iter(keys), Type::BYTEA_ARRAY)]).await
 }

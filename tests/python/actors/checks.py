@@ -130,12 +130,15 @@ def cut_restore(shop: Shop, server: Server) -> None:
 
     restore(f"NOT ({lost})")
     shop.start(0, url(server))
-    refuses(shop, "has 0 states of these actors, but the original had 1")
+    refuses(shop, "a copy with 0 states of these actors, but the original had 1")
     shop.await_command(1, "the original had 1", "actors", "adopt", "order")
     assert shop.read("/stock/tea") == 999
     shop.await_command(0, "go to the database", "actors", "adopt", "order", "--anyway")
     assert shop.read("/orders/1") is None
     restore("true")
+    assert shop.read("/orders/1") == "Paid"
+    restore("NOT (actor = 'order' AND key = '')")
+    shop.await_command(0, "go to the database", "actors", "adopt", "order", "--anyway")
     assert shop.read("/orders/1") == "Paid"
     server.sql("DROP TABLE saved")
 
@@ -186,15 +189,16 @@ def restore_into_use(shop: Shop, server: Server) -> None:
     server.run("pg_dump", *server.login(), "--inserts", "--data-only", "-f", "inserts.sql", "shop")
     shop.await_command(0, "", "actors", "delete", "order", "400")
     shop.await_shipped()
-    for meet in (lambda: shop.request(0, "GET", "/orders/400")[1], lambda: shop.command("actors", "list", "order")[1]):
+    for repair in ("delete", "keep"):
         server.run("psql", *server.login(), "-X", "-d", "shop", "-f", "inserts.sql")
-        assert "was restored or changed" in (said := meet()), said
-        shop.await_command(1, "but the original had", "actors", "store", "order")
-        server.sql("DELETE FROM nodewright_states WHERE actor = 'order' AND key = '400'")
-        assert shop.read("/orders/400") is None
-    # A row that is repaired by hand only causes a count.
-    server.sql("UPDATE nodewright_states SET state = state WHERE actor = 'order' AND key = '1'")
-    assert shop.read("/orders/1") == "Paid"
+        for said in (shop.request(0, "GET", "/orders/400")[1], shop.command("actors", "list", "order")[1]):
+            assert 'has written the row of "400"' in said, said
+        assert shop.read("/orders/1") == "Paid"
+        if repair == "delete":
+            server.sql("DELETE FROM nodewright_states WHERE writer IS DISTINCT FROM xmin AND key > ''")
+        else:
+            shop.await_command(0, "go to the database", "actors", "adopt", "order", "--anyway")
+        assert (shop.read("/orders/400") is None) == (repair == "delete") and shop.read("/orders/1") == "Paid"
     shop.stop()
 
 
