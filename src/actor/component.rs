@@ -35,7 +35,7 @@ use nodewright::component::{
     Time, To, Token,
 };
 use nodewright::error::Fault;
-use nodewright::event::EventType;
+use nodewright::event::{Event, EventType};
 use nodewright::id::Incarnation;
 use nodewright::machine::{Committed, Consistency, Propose, Read, ReadTime};
 use nodewright::map::calls::{AcquireLease, HeldLease};
@@ -84,9 +84,17 @@ macro_rules! call {
 
 call! { #[doc = "Asks or tells. The reply is the encoded answer."] Submit(Envelope) -> Bytes }
 call! { #[doc = "Waits for the tells so far."] Flush() -> Report }
-call! { #[doc = "Ends this node's time as a host."] HandOver() -> () }
+call! { #[doc = "Ends this node's time as a host; with `true`, also for the other types."] HandOver(bool) -> () }
 call! { #[doc = "Returns the settings of this node."] Settings() -> Arc<Actors<A>> }
 call! { #[doc = "Does nothing but cause a flush, which collects the finished turns."] Wake() -> () }
+
+/// All types hand their shards over at once, so that their waits for slow handlers do not add up.
+#[derive(Clone, Debug)]
+struct Leaving;
+
+impl Event for Leaving {
+    const NAME: &'static str = "actors_leaving";
+}
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Alarm {
@@ -392,7 +400,7 @@ impl<A: Actor> ActorHost<A> {
         let me = self.seat.tenancy().map(|(id, _)| id);
         self.needs_tokio |= me.is_some() && self.node.tokio().is_some();
         self.owner.follow(&self.placement, me, now);
-        self.owner.advance_moves(now);
+        self.advance_moves(now);
         let closed = me.map_or_else(Vec::new, |me| self.owner.unreleased(&self.placement, me));
         let ttl = self.settings.limits.lease;
         if let Some((host, lock)) = self.seat.watch(&self.placement, |host| is_alive(host, cx)) {
@@ -536,9 +544,12 @@ impl<A: Actor> ActorHost<A> {
 
     fn run_actors(&mut self, cx: Cx<'_, '_, A>) {
         let now = cx.now();
+        if self.owner.is_moving() {
+            self.pool.recall(|shard, key| self.owner.admits(shard, key));
+        }
         self.collect_turns(now);
         self.owner.fire_timers(now);
-        self.owner.advance_moves(now);
+        self.advance_moves(now);
         if self.settings.limits.is_durable {
             self.owner.run_post(now);
             self.owner.shrink(now);
@@ -560,6 +571,11 @@ impl<A: Actor> ActorHost<A> {
             cx.set_timer(Alarm::Stall, SLICE);
         }
         self.set_alarm(Alarm::ActorTimer, self.owner.next_timer(), cx);
+    }
+
+    fn advance_moves(&mut self, now: Time) {
+        let underway = || self.pool.underway(now).into_iter().chain(self.suspended.underway(now)).collect();
+        self.owner.advance_moves(&underway, now);
     }
 
     fn collect_turns(&mut self, now: Time) {
@@ -740,7 +756,10 @@ impl<A: Actor> Answers<Flush<A>> for ActorHost<A> {
 }
 
 impl<A: Actor> Answers<HandOver<A>> for ActorHost<A> {
-    fn answer(&mut self, _: HandOver<A>, reply: Reply<HandOver<A>>, _: Cx<'_, '_, A>) {
+    fn answer(&mut self, HandOver(is_leaving, _): HandOver<A>, reply: Reply<HandOver<A>>, cx: Cx<'_, '_, A>) {
+        if is_leaving {
+            cx.publish(Leaving);
+        }
         self.seat.retire();
         self.handing_over.push(reply);
     }
@@ -773,6 +792,7 @@ impl<A: Actor> NetComponent for ActorHost<A> {
                 EventType::of::<Suspicion>(),
                 EventType::of::<ReplicaDisabled>(),
                 EventType::of::<DisksFull>(),
+                EventType::of::<Leaving>(),
                 EventType::of::<RoundDue>(),
                 EventType::of::<RoundChecked>(),
             ],
@@ -816,6 +836,8 @@ impl<A: Actor> NetComponent for ActorHost<A> {
             Input::Event(event) => {
                 if let Some(disabled) = event.get::<ReplicaDisabled>() {
                     self.log_disabled = Some(disabled.why.clone());
+                } else if event.get::<Leaving>().is_some() {
+                    self.seat.retire();
                 } else if let Some(disks) = event.get::<DisksFull>() {
                     self.owner.set_disks_full(disks.are_full);
                 } else if let Some(due) = event.get::<RoundDue>().filter(|_| self.is_hosted(cx)) {

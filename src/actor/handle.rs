@@ -7,7 +7,7 @@ use super::message_marks;
 use super::origin::Origin;
 use super::sender::Envelope;
 use super::tells::Teller;
-use super::turn::limited;
+use super::turn::{ask_depth, limited};
 use super::wire::Rider;
 use nodewright::machine::IdempotencyKey;
 use nodewright::{Bytes, CallError, NodeHandle};
@@ -91,7 +91,7 @@ impl<A: Actor> ActorHandle<A> {
     /// # Errors
     /// The shards have not moved in time, for example without a majority. The move goes on.
     pub fn hand_over(&self, timeout: Duration) -> Result<(), CallError> {
-        self.node.call(HandOver::<A>(PhantomData), timeout).map_err(explained::<A>)
+        self.node.call(HandOver::<A>(false, PhantomData), timeout).map_err(explained::<A>)
     }
 
     /// The future of [`ActorHandle::ask`].
@@ -137,7 +137,7 @@ impl<A: Actor> ActorHandle<A> {
 
     /// The future of [`ActorHandle::hand_over`].
     pub fn hand_over_async(&self, timeout: Duration) -> impl Future<Output = Result<(), CallError>> + Send + use<A> {
-        let handed_over = self.node.call_async(HandOver::<A>(PhantomData), timeout);
+        let handed_over = self.node.call_async(HandOver::<A>(false, PhantomData), timeout);
         async move { handed_over.await.map_err(explained::<A>) }
     }
 
@@ -180,8 +180,8 @@ fn envelope<A: Actor>(
     let message = limited("the message", message_marks::encode::<A>(message)).map_err(CallError::Refused)?;
     let timeout: Duration = if idempotency_key.is_some() { Origin::timeout(timeout)? } else { timeout };
     // A plain ask may have an id in its message, for the called handler to use as a key. A chain of tells may never end.
-    let holds: Vec<Hold> = if is_tell { Vec::new() } else { Origin::holds(node) };
-    let (rider, timeout) = (Rider { holds, ..Rider::default() }, timeout.min(TIMEOUT_MAX));
+    let (holds, depth): (Vec<Hold>, u8) = if is_tell { (Vec::new(), 0) } else { (Origin::holds(node), ask_depth()) };
+    let (rider, timeout) = (Rider { holds, depth, ..Rider::default() }, timeout.min(TIMEOUT_MAX));
     Ok(Envelope { key: key.into(), message, idempotency_key, rider, is_tell, teller: None, timeout, safe_until: None })
 }
 

@@ -29,6 +29,8 @@ pub(super) struct Letter {
     pub(super) holds: Box<[Hold]>,
     /// See [`Rider::grace_ms`](super::wire::Rider::grace_ms).
     pub(super) grace_ms: Option<u32>,
+    /// See [`Rider::depth`](super::wire::Rider::depth).
+    pub(super) depth: u8,
 }
 
 pub(super) enum Source {
@@ -49,7 +51,7 @@ impl Letter {
     }
 
     fn uncalled(source: Source, kind: InputKind, message: Arc<[u8]>) -> Self {
-        Letter { source, kind, message, deadline: Time(u64::MAX), holds: Box::default(), grace_ms: None }
+        Letter { source, kind, message, deadline: Time(u64::MAX), holds: Box::default(), grace_ms: None, depth: 0 }
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -125,7 +127,18 @@ impl Letter {
         let has_idempotency_key = self.caller().is_some_and(|(_, head)| head.idempotency_key.is_some());
         let may_run_again: bool = limits.is_durable || has_idempotency_key || !self.holds.is_empty();
         let origin = may_run_again.then(|| self.origin::<A>(limits.key_minutes, now));
-        let (message, deadline, kind) = (self.message.clone(), self.deadline, self.kind);
-        Input { message, id, deadline, kind, send_refusal, wants_answer, has_idempotency_key, origin, over_budget }
+        let (message, deadline, kind, depth) = (self.message.clone(), self.deadline, self.kind, self.depth);
+        Input {
+            message,
+            id,
+            deadline,
+            kind,
+            depth,
+            send_refusal,
+            wants_answer,
+            has_idempotency_key,
+            origin,
+            over_budget,
+        }
     }
 }

@@ -3,13 +3,13 @@
 //! **Fairness.** Busy actors wait in one queue. After a turn, an actor with more messages goes to its end.
 //!
 //! **Moving.** A shard that must move is *halted*: no turn begins. When its last turn has ended and is stored, the shard
-//! closes, and the senders take their waiting messages to the next owner. [`Halt`] limits how long a slow turn holds up
-//! the other actors of its shard.
+//! closes, and the senders take their waiting messages to the next owner. [`Halt`] makes the exceptions, for turns that
+//! wait.
 
 use super::clock::Clock;
 use super::courier::Waybill;
 use super::definition::Actor;
-use super::halt::Halt;
+use super::halt::{Halt, Turns, Underway};
 use super::holds::ScopedKey;
 use super::ledger::Handover;
 use super::letter::{Letter, Source};
@@ -26,6 +26,7 @@ use super::wire::{Errand, Outbox, Outcome, RequestHead, Rider, Ticket};
 use nodewright::component::Time;
 use nodewright::id::Incarnation;
 use nodewright::{Bytes, CallError};
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -246,7 +247,7 @@ impl<A: Actor> Owner<A> {
         head: RequestHead,
         key: &str,
         message: &[u8],
-        Rider { errand, mut holds, grace_ms }: Rider,
+        Rider { errand, mut holds, grace_ms, depth }: Rider,
         now: Time,
     ) {
         let Ticket { shard, epoch, .. } = head.ticket;
@@ -267,7 +268,7 @@ impl<A: Actor> Owner<A> {
             return self.refuse(from, head.ticket, why);
         }
         let (source, deadline) = (Source::Call((from, head)), now + Duration::from_millis(head.timeout_ms.into()));
-        let letter = Letter { source, kind, message: message.into(), deadline, holds: holds.into(), grace_ms };
+        let letter = Letter { source, kind, message: message.into(), deadline, holds: holds.into(), grace_ms, depth };
         let busy = self.with(shard, |it, _| it.post(key, letter, now)).flatten();
         self.ready.extend(busy.map(|key| (shard, epoch, key)));
     }
@@ -370,7 +371,7 @@ impl<A: Actor> Owner<A> {
             && let Some((shard, epoch, key)) = self.ready.pop_front()
         {
             let Some(found) = self.shard(shard).filter(|it| it.epoch() == epoch) else { continue };
-            if !found.is_open() || self.halts.get(&shard).is_some_and(|halt| !halt.is_lifted()) {
+            if !found.is_open() || !self.admits(shard, &key) {
                 self.parked.entry(shard).or_default().push((shard, epoch, key));
                 continue;
             }
@@ -452,19 +453,25 @@ impl<A: Actor> Owner<A> {
         }
     }
 
-    /// Closes the halted shards that have become quiet, and lifts the other halts from time to time.
-    pub(super) fn advance_moves(&mut self, now: Time) {
+    /// Returns whether a move lets an actor begin a turn.
+    pub(super) fn admits(&self, shard: u16, key: &str) -> bool {
+        self.halts.get(&shard).is_none_or(|halt| halt.admits(|| self.shard(shard).map_or(0, |it| it.depth(key))))
+    }
+
+    /// Closes the halted shards that have become quiet, and looks at the turns of the others from time to time.
+    pub(super) fn advance_moves(&mut self, underway: &dyn Fn() -> Vec<Underway>, now: Time) {
         if !self.is_moving() {
             return;
         }
+        let turns = LazyCell::new(|| Turns::by_shard(underway(), now));
         for (number, mut halt) in std::mem::take(&mut self.halts) {
-            let (shard, is_stored) = (self.shard(number), !self.storage.has_changes_of(number));
-            let is_quiet = is_stored && !shard.is_some_and(Shard::has_turns);
-            if is_quiet || halt.advance(&|| shard.and_then(Shard::turn_starts), is_stored, now) {
+            let (is_stored, is_due): (bool, bool) = (!self.storage.has_changes_of(number), halt.is_due(now));
+            let is_quiet = is_stored && !self.shard(number).is_some_and(Shard::has_turns);
+            if is_quiet || is_due && halt.look(turns.get(&number).copied().unwrap_or_default(), is_stored, now) {
                 self.close(number, u64::MAX);
                 continue;
             }
-            if halt.is_lifted() {
+            if is_due {
                 self.unpark(number);
             }
             self.halts.insert(number, halt);

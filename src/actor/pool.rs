@@ -4,6 +4,7 @@
 //! thread switches. When a job takes longer, further jobs take the turns behind it.
 
 use super::definition::Actor;
+use super::halt::Underway;
 use super::settings::Actors;
 use super::turn::Turn;
 use nodewright::NodeHandle;
@@ -37,13 +38,13 @@ struct Shared<A: Actor> {
 struct Turns<A: Actor> {
     waiting: VecDeque<Box<Turn<A>>>,
     done: VecDeque<Box<Turn<A>>>,
-    /// The keys of the turns that jobs are running, with their starts.
-    running: Vec<(Time, Arc<str>)>,
+    /// The turns that jobs are running, with their keys.
+    running: Vec<(Underway, Arc<str>)>,
 }
 
 impl<A: Actor> Turns<A> {
     fn begin(&mut self, now: Time) -> Option<Box<Turn<A>>> {
-        self.waiting.pop_front().inspect(|turn| self.running.push((now, turn.place().1.clone())))
+        self.waiting.pop_front().inspect(|turn| self.running.push((turn.underway(now), turn.place().1.clone())))
     }
 
     fn end(&mut self, turn: Box<Turn<A>>) {
@@ -86,7 +87,22 @@ impl<A: Actor> Pool<A> {
 
     /// Returns the start and the key of the turn that has had its thread for the longest time.
     pub(super) fn oldest(&self) -> Option<(Time, Arc<str>)> {
-        self.shared.turns().running.iter().min().cloned()
+        self.shared.turns().running.iter().map(|(turn, key)| (turn.start, key.clone())).min()
+    }
+
+    pub(super) fn underway(&self, now: Time) -> Vec<Underway> {
+        let turns = self.shared.turns();
+        let others = turns.waiting.iter().chain(&turns.done).map(|turn| turn.underway(now));
+        turns.running.iter().map(|(turn, _)| *turn).chain(others).collect()
+    }
+
+    /// Ends the turns that wait for a thread and may not begin. They can be collected, and have no results.
+    pub(super) fn recall(&mut self, may_begin: impl Fn(u16, &str) -> bool) {
+        let turns = &mut *self.shared.turns();
+        let (kept, recalled): (VecDeque<_>, _) =
+            turns.waiting.drain(..).partition(|turn| may_begin(turn.place().0, turn.place().1));
+        turns.waiting = kept;
+        turns.done.extend(recalled);
     }
 
     /// Returns whether a slow handler could delay other turns, or their results, although a thread is free.

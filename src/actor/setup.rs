@@ -1,9 +1,9 @@
 //! Adds one type of actors to a node.
 
-use super::component::{ActorHost, Flush};
+use super::component::{ActorHost, Flush, HandOver};
 use super::definition::Actor;
 use super::delivery::Receivers;
-use super::handle::ActorHandle;
+use super::handle::{ActorHandle, explained};
 use super::registry::Registry;
 use super::service::{PageStates, serve, service_name};
 use super::settings::Actors;
@@ -30,13 +30,13 @@ impl<A: Actor> Actors<A> {
             node.has_component(move || Receivers::<A>::new(receivers.clone()));
         }
         node.before_leave(move |node, timeout| {
-            let (actors, until) = (ActorHandle::<A>::new(node.clone()), node.now() + timeout);
+            let until = node.now() + timeout;
             // The component takes no call before the first host has joined, and that may never happen.
             let is_unused = Read::new(Consistency::Stale, |it: &Registry<A>| it.placement().places().is_empty());
             if !hosts && node.call(is_unused, timeout)? {
                 return Ok(());
             }
-            actors.hand_over(timeout)?;
+            node.call(HandOver::<A>(true, PhantomData), timeout).map_err(explained::<A>)?;
             // Failed tells are no reason to stay. If the node stays anyway, the next flush reports them.
             let _ = node.call(Flush::<A>(PhantomData), until.since(node.now()));
             Ok(())

@@ -18,7 +18,6 @@ use super::{HOLDS_LEVEL, LOG};
 use nodewright::Bytes;
 use nodewright::component::Time;
 use std::collections::{HashMap, VecDeque};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -98,8 +97,6 @@ struct Mailbox {
     letters: VecDeque<Letter>,
     /// So many of the first letters are in the present turn.
     taken: usize,
-    /// The start of the present turn.
-    turn_start: Option<Time>,
 }
 
 pub(super) struct Shard<A: Actor> {
@@ -138,10 +135,10 @@ impl<A: Actor> Shard<A> {
         self.turns > 0
     }
 
-    /// Returns the earliest and the latest start of the running turns. Looks at each live actor.
-    pub(super) fn turn_starts(&self) -> Option<RangeInclusive<Time>> {
-        let starts = self.actors.values().filter_map(|slot| slot.mailbox.as_ref()?.turn_start);
-        Some(starts.clone().min()?..=starts.max()?)
+    /// Returns the greatest [depth](super::halt) among the messages of an actor.
+    pub(super) fn depth(&self, key: &str) -> u8 {
+        let mailbox: Option<&Mailbox> = self.actors.get(key).and_then(|slot| slot.mailbox.as_deref());
+        mailbox.and_then(|it| it.letters.iter().map(|letter| letter.depth).max()).unwrap_or(0)
     }
 
     pub(super) fn has_idle(&self) -> bool {
@@ -336,7 +333,7 @@ impl<A: Actor> Shard<A> {
                 };
                 let inputs: VecDeque<Input> = mailbox.letters.front().into_iter().chain(plain).map(input).collect();
                 invariant!(ONE_TURN, mailbox.taken == 0 && self.turns < self.busy, "{key:?} has a turn already");
-                (mailbox.taken, mailbox.turn_start) = (inputs.len(), Some(now));
+                mailbox.taken = inputs.len();
                 self.turns += 1;
                 let state = slot.state.take().unwrap_or_default();
                 return Next::Run(Box::new(Turn::new(self.number, key, tenure.clone(), state, inputs)));
@@ -476,7 +473,7 @@ impl<A: Actor> Shard<A> {
         let Some(slot) = self.actors.get_mut(key) else { return false };
         slot.keep(state, &mut self.state_bytes);
         let mailbox = slot.mailbox.as_mut().filter(|mailbox| !mailbox.letters.is_empty());
-        let is_busy = mailbox.map(|mailbox| (mailbox.taken, mailbox.turn_start) = (0, None)).is_some();
+        let is_busy = mailbox.map(|mailbox| mailbox.taken = 0).is_some();
         if !is_busy {
             self.fall_idle(key);
         }

@@ -3,6 +3,7 @@
 //! **Bound.** A live actor has one turn at most, and a turn is among the woken ones at most once.
 
 use super::definition::Actor;
+use super::halt::Underway;
 use super::settings::Actors;
 use super::tenure::Tenure;
 use super::turn::Turn;
@@ -21,8 +22,8 @@ const PURGE_EVERY: u64 = 1 << 14;
 pub(super) struct Suspended<A: Actor> {
     shared: Arc<Shared<A>>,
     numbered: u64,
-    /// For each turn that is not collected yet: the start of its wait, its key and its tenure.
-    waits: BTreeMap<u64, (Time, Arc<str>, Arc<Tenure>)>,
+    /// For each turn that is not collected yet: the turn from the start of its wait on, its key and its tenure.
+    waits: BTreeMap<u64, (Underway, Arc<str>, Arc<Tenure>)>,
     has_task: bool,
     /// The value of [`Queues::polled`] at the last look for a hanging handler.
     seen_poll: Option<(u64, u64)>,
@@ -68,7 +69,7 @@ impl<A: Actor> Suspended<A> {
     pub(super) fn add(&mut self, turn: Box<Turn<A>>, now: Time) {
         self.numbered += 1;
         let (_, key, tenure) = turn.place();
-        self.waits.insert(self.numbered, (now, key.clone(), tenure.clone()));
+        self.waits.insert(self.numbered, (turn.underway(now), key.clone(), tenure.clone()));
         self.shared.change(|queues| queues.woken.push_back((self.numbered, Some(turn))));
     }
 
@@ -94,8 +95,12 @@ impl<A: Actor> Suspended<A> {
         let polled = self.shared.queues().polled;
         let blocking = std::mem::replace(&mut self.seen_poll, polled).filter(|seen| Some(*seen) == polled);
         let longest = || self.waits.values().find(|(.., tenure)| tenure.is_valid(now));
-        let (start, key, _) = blocking.and_then(|(_, number)| self.waits.get(&number)).or_else(longest)?;
-        Some((*start, key.clone()))
+        let (turn, key, _) = blocking.and_then(|(_, number)| self.waits.get(&number)).or_else(longest)?;
+        Some((turn.start, key.clone()))
+    }
+
+    pub(super) fn underway(&self, now: Time) -> impl Iterator<Item = Underway> {
+        self.waits.values().filter(move |(.., tenure)| tenure.is_valid(now)).map(|(turn, ..)| *turn)
     }
 }
 

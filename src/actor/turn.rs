@@ -4,6 +4,7 @@ use super::LOG;
 use super::contained::Contained;
 use super::definition::{Actor, ActorContext, SendWish, Wishes, check_key, message_id};
 use super::fingerprint;
+use super::halt::Underway;
 use super::ledger::{RECORD_BYTES, Receipt};
 use super::mail::StoredMessage;
 use super::message_marks::decode_exactly;
@@ -17,6 +18,7 @@ use super::wire::{BODY_BYTES_MAX, CHANGE_BYTES_MAX, Outcome, records, wide_hash}
 use nodewright::component::{Time, panic_text};
 use nodewright::{Bytes, Encoding, EncodingError, NodeHandle};
 use serde::de::IgnoredAny;
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -33,6 +35,13 @@ const TIMER_NAME_BYTES_MAX: usize = 4096;
 const NAP_MIN: Duration = Duration::from_millis(1);
 pub(super) const BUDGET_USED: &str = "the stored actors have used their budget: raise `Actors::stored_bytes`, forget some with a plain \
      `ask`, or wait 15 to 45 minutes for idempotency keys to expire. Full disks leave no budget: see `nodewright status`";
+
+thread_local!(static ASK_DEPTH: Cell<u8> = const { Cell::new(0) });
+
+/// Returns the [depth](super::halt) of an ask that this thread makes now.
+pub(super) fn ask_depth() -> u8 {
+    ASK_DEPTH.get()
+}
 
 /// The state of an actor between two turns.
 #[derive(Default)]
@@ -75,6 +84,7 @@ pub(super) struct Input {
     pub(super) id: u128,
     pub(super) deadline: Time,
     pub(super) kind: InputKind,
+    pub(super) depth: u8,
     /// Why the handler may not send stored messages.
     pub(super) send_refusal: Option<&'static str>,
     pub(super) wants_answer: bool,
@@ -175,6 +185,8 @@ pub(super) struct Turn<A: Actor> {
     inputs: VecDeque<Input>,
     /// Whether the first input is a timer or a stored message. No other input can be one.
     begins_uncalled: bool,
+    /// That of the first input, and then of the one that has begun last.
+    depth: u8,
     running: Option<Running<A>>,
     handled: Vec<Handled>,
 }
@@ -197,11 +209,16 @@ impl<A: Actor> Turn<A> {
         };
         let begins_uncalled: bool =
             inputs.front().is_some_and(|it| matches!(it.kind, InputKind::Timer | InputKind::Stored));
-        Turn { shard, key, tenure, state, saved, inputs, begins_uncalled, running: None, handled }
+        let depth: u8 = inputs.front().map_or(0, |it| it.depth);
+        Turn { shard, key, tenure, state, saved, inputs, begins_uncalled, depth, running: None, handled }
     }
 
     pub(super) fn place(&self) -> (u16, &Arc<str>, &Arc<Tenure>) {
         (self.shard, &self.key, &self.tenure)
+    }
+
+    pub(super) fn underway(&self, start: Time) -> Underway {
+        Underway { shard: self.shard, start, depth: self.depth }
     }
 
     /// Returns whether a handler waits for something. [`Turn::poll`] continues it.
@@ -240,6 +257,7 @@ impl<A: Actor> Turn<A> {
         while self.tenure.is_valid(now)
             && let Some(input) = self.inputs.pop_front()
         {
+            self.depth = input.depth;
             let begun = guarded(|| match input.kind {
                 _ if input.deadline <= now => Err("the actor was busy until the timeout: try again later".into()),
                 InputKind::Delete => Ok(Some(self.delete(settings))),
@@ -373,6 +391,7 @@ impl<A: Actor> Turn<A> {
     fn resume(&mut self, settings: &Actors<A>, node: &NodeHandle, now: Time, cx: &mut Context<'_>) -> Poll<()> {
         let Some(mut running) = self.running.take() else { return Poll::Ready(()) };
         let _entered = running.origin.as_ref().map(|origin| origin.enter(&self.tenure, now));
+        let outer_depth: u8 = ASK_DEPTH.replace(self.depth.saturating_add(1));
         let polled = guarded(|| {
             running.deadline.take_if(|_| planted!(settings.limits.mutant, LateHandlersStore));
             running.check_deadline(node)?;
@@ -384,6 +403,7 @@ impl<A: Actor> Turn<A> {
                 Poll::Pending => Ok(None),
             }
         });
+        ASK_DEPTH.set(outer_depth);
         match polled {
             Ok(Some(handled)) => self.handled.push(handled),
             Ok(None) => {

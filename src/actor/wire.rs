@@ -82,6 +82,8 @@ pub struct Rider {
     pub holds: Vec<Hold>,
     /// How long after the call's deadline the keys of their other runs are surely held. `None` if they set no limit.
     pub grace_ms: Option<u32>,
+    /// The number of handlers that wait for this request, as far as it is known.
+    pub depth: u8,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -45,6 +45,8 @@ enum Order {
     PassOn(String),
     Fill(usize),
     Ignore(String),
+    /// Waits so many milliseconds, and then reads that key.
+    WaitAndAsk(u64, String),
 }
 
 /// A list with this number panics when it is dropped.
@@ -74,6 +76,10 @@ impl Actor for List {
             Order::Cancel => cx.cancel_timer("reminder"),
             Order::Forget => cx.forget(),
             Order::Wait(seconds) => cx.node().sleep(Duration::from_secs(seconds)).await,
+            Order::WaitAndAsk(ms, key) => {
+                cx.node().sleep(Duration::from_millis(ms)).await;
+                cx.node().actors::<List>().ask_async(&key, Order::Read, T).await.expect("an answer");
+            }
             Order::Chain(mut keys) => {
                 if let Some(next) = keys.pop() {
                     let timeout = Duration::from_secs(2 * keys.len() as u64 + 2);

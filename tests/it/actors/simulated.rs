@@ -119,6 +119,31 @@ fn a_slow_handler_does_not_hold_up_its_shard_in_a_move() {
 }
 
 #[test]
+fn handlers_that_ask_their_own_type_all_the_time_move_without_a_failed_call() {
+    for (seed, (shards, is_durable, hangs)) in (0..).zip([(1, false, true), (1, true, false), (9, false, false)]) {
+        let mut world = World::new(seed);
+        let actors = || if is_durable { lists().shards(shards).durable() } else { lists().shards(shards) };
+        NAMES.iter().for_each(|name| _ = world.add_node(name, stack(name, actors())));
+        world.run_for(5 * SECOND);
+        let owner = rows(&mut world, "shards").iter().position(|shards| *shards > 0).expect("an owner");
+        hangs.then(|| tell(&mut world, "slow", Order::Wait(3600)));
+        let (report, failures) = flume::unbounded();
+        for client in 0..30 {
+            let (node, report) = (world.handle(FIRST), report.clone());
+            world.spawn(async move {
+                let order = || Order::WaitAndAsk(200 + 17 * client, format!("inner {}", client % 7));
+                while node.actors::<List>().ask_async(&client.to_string(), order(), 10 * SECOND).await.is_ok() {}
+                _ = report.send(client);
+            });
+        }
+        world.run_for(2 * SECOND);
+        world.block_on(world.handle(NodeIndex(owner)).actors::<List>().hand_over_async(33 * SECOND)).unwrap();
+        world.run_for(2 * SECOND);
+        assert_eq!(Vec::from_iter(failures.try_iter()), [0u64; 0], "{shards} shards");
+    }
+}
+
+#[test]
 fn a_panic_restarts_one_actor_from_its_stored_state() {
     for (is_durable, after) in [(true, vec![1]), (false, vec![])] {
         let mut world = world(|| if is_durable { lists().durable().shards(1) } else { lists().shards(1) });
