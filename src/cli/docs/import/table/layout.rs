@@ -106,10 +106,10 @@ impl Layout {
                 counted(title_rows as u64, "row"),
                 start(rows[0].filled().next().unwrap_or_default())
             )),
-            None if is_guess && header::may_be_data(first, &rows[1..]) => {
-                notes.push(format!("line {line} is taken as the header, but looks like data: --no-header imports it"));
-            }
             None => {}
+        }
+        if data.is_none() && is_guess && header::may_be_data(first, &rows[title_rows + 1..]) {
+            notes.push(format!("line {line} is taken as the header, but looks like data: --no-header imports it"));
         }
         // The survey starts behind these lines, and a header such as `#id,name` may be among them.
         let above = lines(sample).take(line as usize - 1).skip(first_line as usize - 1);

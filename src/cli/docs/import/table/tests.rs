@@ -368,8 +368,11 @@ fn a_first_row_with_the_codes_of_the_next_rows_gets_a_note() {
         ("price (2024)", "$17.50", false),
         ("id_2024", "id_4711", false),
     ] {
-        let (_, report) = read(format!("{first},login\n{next},logout\n{next},login\n"), "").expect("a table");
-        assert_eq!(report.contains("looks like data"), is_noted, "{first}: {report}");
+        for title in ["", "Visits,,\n\n"] {
+            let table = format!("{title}{first},login,web\n{next},logout,app\n{next},login,app\n");
+            let (_, report) = read(table, "").expect("a table");
+            assert_eq!(report.contains("looks like data"), is_noted, "{title}{first}: {report}");
+        }
     }
 }
 
