@@ -8,13 +8,15 @@ use crate::service::overview::Composition;
 use crate::settings::Wrong;
 #[cfg(feature = "replicated_log")]
 use crate::{
-    component::Factory,
+    component::{Factory, WiringFault},
     protocol::access_keys::{self, KeyMachine},
     protocol::leader_balancer::{self, LeaderBalancer},
     protocol::replicated_log::{self, ReplicatedLog},
     protocol::replicated_map::{self, MapState, ReplicatedMap},
     protocol::request,
 };
+#[cfg(feature = "replicated_log")]
+use std::path::Path;
 use std::path::PathBuf;
 
 /// The log in a node under construction.
@@ -225,6 +227,21 @@ impl Part for LogPart {
             wrong.push(Wrong::new(call, problem, "build it with the feature `replicated_log`"));
         }
         wrong
+    }
+
+    /// A log beside the nodes of an `up` command would be a second, empty store.
+    #[cfg(feature = "replicated_log")]
+    fn check_host(&self, node: &Node) -> Vec<WiringFault> {
+        let (Some(call), Some(dir)) = (&self.call, &node.dir) else { return Vec::new() };
+        let has_log = |dir: &Path| -> bool { dir.join(replicated_log::NAME).exists() };
+        let has_list: bool = ["cluster.json", "ring.json", "cloud.json"].iter().any(|name| dir.join(name).exists());
+        let has_nodes = || -> bool { dir.read_dir().into_iter().flatten().flatten().any(|it| has_log(&it.path())) };
+        let fault = || WiringFault::BadValue {
+            call: call.clone(),
+            problem: format!("{} holds a cluster of an `up` command, and a folder has only one store", dir.display()),
+            fix: "choose another folder, or be a client of that cluster".into(),
+        };
+        Vec::from_iter((has_list && !has_log(dir) && has_nodes()).then(fault))
     }
 
     /// Every log has the replicated map and the access keys.

@@ -54,7 +54,10 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     args.server.serve_documents(&mut config);
     let adds_to_service = config.has_part("ring") || config.has_part("stego_service");
     let server = Server::of_service(config)?;
-    server.node.log_dir().filter(|_| !adds_to_service).map_or(Ok(()), no_documents::check)?;
+    if let Some(dir) = server.node.log_dir().filter(|_| !adds_to_service) {
+        no_documents::check(dir)?;
+        no_documents::check_stopped_log(dir)?;
+    }
     server.serve(args.server.supervised, args.json, terminal, |running| {
         let http = running.http_addr().map(|address| address.to_string()).unwrap_or_default();
         let line =

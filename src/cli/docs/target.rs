@@ -10,9 +10,7 @@ use crate::cli::tls::ClientTlsArgs;
 use crate::cli::values::duration;
 use crate::http::{BearerToken, HttpClient, Problem, client};
 use crate::node::{Http, Node, Running};
-use crate::protocol::replicated_log::{
-    Consistency, GroupFounded, GroupSource, LogLeader, LogLoading, NewGroup, ReplicaStatus,
-};
+use crate::protocol::replicated_log::{GroupFounded, GroupSource, LogLeader, LogLoading, NewGroup, ReplicaStatus};
 use crate::tls::Endpoint;
 use crate::transport::private;
 use indicatif::{ProgressBar, ProgressFinish};
@@ -247,26 +245,13 @@ impl StoreArgs {
             let others = crate::words::list(&founded.others, "and");
             terminal.note(&format!("This is one member's copy. Newer writes may be only on {others}."));
         }
-        if !only_reads && target.embedded.as_ref().is_some_and(|node| serves_others_only(node, self.timeout)) {
-            return Err(CliError::failed(format!(
-                "{} belongs to another service, such as a ring, which would not start with documents in its log \
-                 (nothing was done): choose another directory, or reach a running cloud with --at",
-                dir.display()
-            )));
-        }
+        target.embedded.iter().filter(|_| !only_reads).try_for_each(|node| no_documents::check_log(node, dir))?;
         Ok(target)
     }
 
     fn target<'t>(&self, client: HttpClient, embedded: Option<Running>, terminal: &'t Terminal) -> StoreTarget<'t> {
         StoreTarget { client: client.timeout(self.timeout), timeout: self.timeout, embedded, json: self.json, terminal }
     }
-}
-
-/// Returns whether the node's log has no collection, but keys in the map.
-fn serves_others_only(node: &Running, timeout: Duration) -> bool {
-    let keys = node.map().list("", None, 1, Consistency::Linearizable, timeout);
-    keys.is_ok_and(|page| !page.value.entries.is_empty())
-        && node.documents().timeout(timeout).collections().is_ok_and(|stats| stats.value.collections.is_empty())
 }
 
 /// Returns a progress bar for `total` bytes, which disappears when it is dropped.

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 /// The name of the mark, an empty file.
 const MARK: &str = "no-documents";
+/// The mark of a server with documents, whose log may have none yet.
+const CONTRARY_MARK: &str = "has-documents";
 /// Time limit for a read of the log, and the pause after a failed one.
 const RETRY: Duration = Duration::from_secs(2);
 
@@ -17,6 +19,7 @@ pub(super) fn update(running: &Running, dir: &Path, has_documents: bool) {
     // The mark only guards against a mistake, so the node also serves if the disk refuses the change.
     if has_documents {
         let _ = std::fs::remove_file(mark);
+        let _ = private::file_options().create(true).append(true).open(dir.join(CONTRARY_MARK));
     } else if !mark.exists() {
         std::thread::spawn(move || {
             // This server may be the mistake. Only a read proves that it can apply the whole log.
@@ -43,4 +46,41 @@ pub(in crate::cli) fn check(dir: &Path) -> Result<(), crate::cli::CliError> {
          longer needed, delete the file {MARK} there",
         dir.display()
     )))
+}
+
+/// Refuses the folder of `node` if its log has data of others, but has never had documents. Programs leave no mark.
+#[cfg(feature = "http")]
+pub(in crate::cli) fn check_log(node: &Running, dir: &Path) -> Result<(), crate::cli::CliError> {
+    use crate::protocol::{access_keys, replicated_log::ReadChannels};
+    // A log that does not answer takes no document either, and the write names the cause.
+    let channels: Vec<(crate::id::Kind, bool)> = node.call(ReadChannels, RETRY).unwrap_or_default();
+    if dir.join(CONTRARY_MARK).exists()
+        || channels.iter().any(|(channel, _)| *channel == crate::service::documents::CHANNEL)
+        || channels.iter().all(|(channel, has_data)| *channel == access_keys::CHANNEL || !has_data)
+    {
+        return Ok(());
+    }
+    Err(crate::cli::CliError::failed(format!(
+        "{} belongs to another service or program, which may not start with documents in its log (nothing was done): \
+         choose another directory. If it has documents too, start it, and create the first collection there",
+        dir.display()
+    )))
+}
+
+/// As [`check_log`], before a server starts. Changes no file.
+#[cfg(feature = "http")]
+pub(in crate::cli) fn check_stopped_log(dir: &Path) -> Result<(), crate::cli::CliError> {
+    use crate::protocol::replicated_log::{GroupSource, NewGroup};
+    /// Time limit for loading the log.
+    const LOADING: Duration = Duration::from_secs(60);
+    if dir.join(CONTRARY_MARK).exists() || !crate::node::has_group(dir) {
+        return Ok(());
+    }
+    let mut node = crate::node::Node::new("reader", 0, 1);
+    node.opens_any_log(dir).dir_unchanged().founds(NewGroup { index: None, source: GroupSource::Log, replaces: None });
+    // The server's own start reports a folder that is locked, and repairs one that is damaged.
+    let Ok(reader) = node.start() else { return Ok(()) };
+    let checked = reader.call(ReadOutcome { key: 0 }, LOADING).map_or(Ok(()), |_| check_log(&reader, dir));
+    reader.stop();
+    checked
 }

@@ -107,6 +107,10 @@ pub struct ReadStatus;
 #[derive(Clone, Copy, Debug)]
 pub struct ReadNames;
 
+/// Lists the channels of the machines that have got a command, each with whether it has data that a user has written.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadChannels;
+
 /// Asks whether this is the only node in reach with a service, which it names by one of its limits. False if unknown.
 #[derive(Clone, Copy, Debug)]
 pub struct RunsAlone(pub &'static str);

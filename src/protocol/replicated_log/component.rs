@@ -5,8 +5,9 @@
 use super::ballast::remove_ballast;
 use super::callers::Callers;
 use super::calls::{
-    ClientRequest, CompactLog, Consistency, LevelRequest, LogFigures, Propose, ProposeDated, Query, ReadDate,
-    ReadFigures, ReadNames, ReadOutcome, ReadStatus, RemoveMember, RunsAlone, TakeWriteTimes, TransferLeadership,
+    ClientRequest, CompactLog, Consistency, LevelRequest, LogFigures, Propose, ProposeDated, Query, ReadChannels,
+    ReadDate, ReadFigures, ReadNames, ReadOutcome, ReadStatus, RemoveMember, RunsAlone, TakeWriteTimes,
+    TransferLeadership,
 };
 use super::cluster_time::{ClusterTime, Moment};
 use super::config::Config;
@@ -672,6 +673,19 @@ impl Answers<ReadNames> for ReplicatedLog {
     fn answer(&mut self, _: ReadNames, reply: Reply<ReadNames>, cx: Cx<'_, '_>) {
         let names = if let Phase::Running(replica) = &self.phase { Some(replica.names().all()) } else { None };
         reply.send(Ok(names.cloned().unwrap_or_default()), cx);
+    }
+}
+
+impl Call for ReadChannels {
+    type To = ReplicatedLog;
+    type Reply = Vec<(Kind, bool)>;
+    type Error = CallError;
+}
+
+impl Answers<ReadChannels> for ReplicatedLog {
+    fn answer(&mut self, _: ReadChannels, reply: Reply<ReadChannels>, cx: Cx<'_, '_>) {
+        let state = if let Phase::Running(replica) = &self.phase { replica.state() } else { None };
+        reply.send(state.map(|state| state.used_channels().collect()).ok_or(CallError::NotReady), cx);
     }
 }
 

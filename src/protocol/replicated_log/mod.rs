@@ -149,8 +149,8 @@ mod wal;
 mod wire;
 
 pub use calls::{
-    CompactLog, Consistency, LevelRequest, LogFigures, Propose, ProposeDated, Query, ReadDate, ReadFigures, ReadNames,
-    ReadOutcome, ReadStatus, RemoveMember, RunsAlone, TakeWriteTimes, TransferLeadership,
+    CompactLog, Consistency, LevelRequest, LogFigures, Propose, ProposeDated, Query, ReadChannels, ReadDate,
+    ReadFigures, ReadNames, ReadOutcome, ReadStatus, RemoveMember, RunsAlone, TakeWriteTimes, TransferLeadership,
 };
 pub use component::{ReplicatedLog, route};
 #[cfg(feature = "lab")]

@@ -2,6 +2,8 @@
 
 use crate::cli_serving::{Site, said};
 use crate::process::Port;
+use nodewright::Node;
+use nodewright::machine::{Applied, StateMachine};
 use std::fs;
 
 #[track_caller]
@@ -137,4 +139,49 @@ fn a_stopped_node_with_files_and_documents_takes_its_first_collection() {
     site.until(&format!("ring push both.toml --at {}", port.address), 0, "stored");
     node.0.kill().and_then(|()| node.0.wait()).unwrap();
     check(&site, "docs create c --dir s --timeout 90s", 0, "created");
+}
+
+#[derive(serde::Serialize, serde::Deserialize, Default)]
+struct Sum(u32);
+
+impl StateMachine for Sum {
+    const NAME: &str = "sum";
+    type Command = u32;
+    type Output = u32;
+
+    fn apply(&mut self, _: Applied, more: u32) -> u32 {
+        self.0 += more;
+        self.0
+    }
+}
+
+#[test]
+fn a_document_does_not_lock_a_program_out_of_its_folder() {
+    let site = Site::new();
+    let add = || {
+        let mut node = Node::new("alpha", 0, 1);
+        let node = node.has_replicated_log(site.0.path("s")).has_state_machine(Sum::default).start().unwrap();
+        let sum = node.machine::<Sum>().propose(1, crate::wait::HANG);
+        node.stop();
+        sum
+    };
+    assert_eq!(add(), Ok(1));
+    for line in
+        ["docs add c {} --dir s", "docs create c --dir s", "docs serve --dir s --collections c --http 127.0.0.1:0"]
+    {
+        check(&site, line, 1, "belongs to another service");
+    }
+    assert_eq!(add(), Ok(2));
+}
+
+#[test]
+fn a_program_begins_no_second_store_in_the_folder_of_a_cluster() {
+    let site = Site::new();
+    let start = |dir: &str| Node::new("alpha", 0, 1).has_replicated_log(site.0.path(dir)).start().map(|it| it.stop());
+    for dir in ["own", "cluster/n1/replicated_log"] {
+        fs::create_dir_all(site.0.path(dir)).unwrap();
+    }
+    ["own", "cluster"].iter().for_each(|dir| site.write(&format!("{dir}/cluster.json"), "{}"));
+    start("own").unwrap();
+    assert!(start("cluster").unwrap_err().to_string().contains("holds a cluster"));
 }
