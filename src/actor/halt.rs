@@ -1,7 +1,7 @@
 //! Decides which turns a shard that must move still begins.
 //!
 //! A running turn may wait for an actor of a halted shard. So each ask has a *depth*, the number of handlers that wait for
-//! it, and a halt admits the asks that are deeper than a running turn. The least depth of the turns then only rises.
+//! it, and a halt admits the asks that are deeper than a running turn. Their actors also handle the messages before them.
 //!
 //! A turn may also wait for an ask without a depth, such as that of a task, or for ever. So a halt is lifted after a time
 //! that doubles, until the turns that have outlasted it have ended. Only the last halt is never lifted.

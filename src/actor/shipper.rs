@@ -129,6 +129,8 @@ async fn adopt(states: &States, anyway: bool) -> Result<(), CallError> {
     let ((is_unused, seen), cluster) = (states.read(Consistency::Linearizable, look).await?, states.cluster().await?);
     if anyway {
         states.query(Query::AcceptCopy).await?;
+        // The head may be unchanged, and a live actor would write over its accepted row.
+        states.propose(ShippingStep::Reload).await.map_err(|why| CallError::Failed(format!("{why}: repeat this")))?;
     }
     // A former primary that fits the log has lost nothing.
     let Rows { binding: found, timeline, .. } = states.query(Query::Load(Vec::new())).await?;

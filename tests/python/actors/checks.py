@@ -189,6 +189,7 @@ def restore_into_use(shop: Shop, server: Server) -> None:
     server.run("pg_dump", *server.login(), "--inserts", "--data-only", "-f", "inserts.sql", "shop")
     shop.await_command(0, "", "actors", "delete", "order", "400")
     shop.await_shipped()
+    another = "/orders/400?customer=c&item=tea&count=5001"
     for repair in ("delete", "keep"):
         server.run("psql", *server.login(), "-X", "-d", "shop", "-f", "inserts.sql")
         for said in (shop.request(0, "GET", "/orders/400")[1], shop.command("actors", "list", "order")[1]):
@@ -199,6 +200,8 @@ def restore_into_use(shop: Shop, server: Server) -> None:
         else:
             shop.await_command(0, "go to the database", "actors", "adopt", "order", "--anyway")
         assert (shop.read("/orders/400") is None) == (repair == "delete") and shop.read("/orders/1") == "Paid"
+    # The deleted actor was live. With its old, empty state, it would take another purchase.
+    assert until("a host", lambda: {200: "new", 409: "kept"}.get(shop.request(0, "PUT", another)[0])) == "kept"
     shop.stop()
 
 
