@@ -51,12 +51,19 @@ pub(in crate::cli) fn check(dir: &Path) -> Result<(), crate::cli::CliError> {
 /// Refuses the folder of `node` if its log has data of others, but has never had documents. Programs leave no mark.
 #[cfg(feature = "http")]
 pub(in crate::cli) fn check_log(node: &Running, dir: &Path) -> Result<(), crate::cli::CliError> {
-    use crate::protocol::{access_keys, replicated_log::ReadChannels};
+    use crate::id::Kind;
+    use crate::protocol::replicated_log::{self, ReadChannels};
+    use crate::protocol::{access_keys, own_machines};
     // A log that does not answer takes no document either, and the write names the cause.
-    let channels: Vec<(crate::id::Kind, bool)> = node.call(ReadChannels, RETRY).unwrap_or_default();
-    if dir.join(CONTRARY_MARK).exists()
-        || channels.iter().any(|(channel, _)| *channel == crate::service::documents::CHANNEL)
-        || channels.iter().all(|(channel, has_data)| *channel == access_keys::CHANNEL || !has_data)
+    let channels: Vec<(Kind, bool)> = node.call(ReadChannels, RETRY).unwrap_or_default();
+    // No server writes these two, so its mark may be a mistake.
+    let is_of_program =
+        |channel: Kind| -> bool { [own_machines::CHANNEL, Kind::of(replicated_log::NAME)].contains(&channel) };
+    let is_marked: bool = dir.join(CONTRARY_MARK).exists();
+    let is_of_others =
+        |channel: Kind| -> bool { is_of_program(channel) || !is_marked && channel != access_keys::CHANNEL };
+    if channels.iter().any(|(channel, _)| *channel == crate::service::documents::CHANNEL)
+        || !channels.iter().any(|(channel, has_data)| *has_data && is_of_others(*channel))
     {
         return Ok(());
     }

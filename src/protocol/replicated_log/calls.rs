@@ -108,6 +108,7 @@ pub struct ReadStatus;
 pub struct ReadNames;
 
 /// Lists the channels of the machines that have got a command, each with whether it has data that a user has written.
+/// Broadcasts count for the log's own name.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadChannels;
 

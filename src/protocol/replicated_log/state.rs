@@ -394,13 +394,14 @@ impl ReplicatedState {
 
     /// Returns whether the state has no data of users.
     fn is_blank(&self) -> bool {
-        self.delivered == 0 && !self.is_undecided() && self.used_channels().all(|(_, has_data)| !has_data)
+        !self.is_undecided() && self.used_channels().all(|(_, has_data)| !has_data)
     }
 
     /// See [`ReadChannels`](super::calls::ReadChannels).
     pub(super) fn used_channels(&self) -> impl Iterator<Item = (Kind, bool)> {
         let used = self.machines.iter().filter(|(kind, _)| self.used.contains(kind));
-        used.map(|(kind, machine)| (*kind, !machine.is_blank()))
+        let broadcasts: Option<(Kind, bool)> = (self.delivered != 0).then_some((Kind::of(super::NAME), true));
+        used.map(|(kind, machine)| (*kind, !machine.is_blank())).chain(broadcasts)
     }
 
     /// Returns a hash of all broadcasts so far; zero before the first.

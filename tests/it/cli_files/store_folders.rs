@@ -171,6 +171,8 @@ fn a_document_does_not_lock_a_program_out_of_its_folder() {
     {
         check(&site, line, 1, "belongs to another service");
     }
+    site.write("s/has-documents", "");
+    check(&site, "docs create c --dir s", 1, "belongs to another service");
     assert_eq!(add(), Ok(2));
 }
 
