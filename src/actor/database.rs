@@ -23,7 +23,7 @@ pub(super) enum Query {
     Bind(u64),
     /// Replaces the first binding by the second.
     Rebind(Option<Binding>, Binding),
-    /// Puts a restored or changed table into use although it has lost or gained states.
+    /// Puts a restored or changed table into use although it has lost or gained states. Its head gets a new stamp.
     AcceptCopy,
     /// Stores a shipment if the type has this binding, or the shipment's. The answer has a binding only then.
     Ship(Binding, Arc<Shipment>),

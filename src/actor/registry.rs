@@ -165,8 +165,7 @@ impl Records {
     fn ship(&mut self, step: ShippingStep, index: u64, now_ms: u64) {
         let confirmed = self.ledger.shipping().heads().confirmed;
         // Live actors may have states that the adopted database lacks.
-        let is_other: bool = matches!(step, ShippingStep::Adopt(former, head) if former == confirmed && head != former);
-        if is_other || matches!(step, ShippingStep::Reload) {
+        if matches!(step, ShippingStep::Adopt(former, head) if former == confirmed && head != former) {
             self.placement.restart(index);
         }
         self.ledger.ship(step, self.placement.places().len(), mix(mix(index) ^ now_ms), now_ms);

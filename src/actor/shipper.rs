@@ -5,6 +5,7 @@ use super::registry::Records;
 use super::shipping::{Head, Phase, ShippingStep};
 use super::states::{NEWER, OLDER, States};
 use super::store::{StatesHome, StoreOrder, StoreStatus};
+use super::wire::mix;
 use nodewright::CallError;
 use nodewright::machine::{Consistency, ReadTime};
 use std::sync::Arc;
@@ -19,6 +20,8 @@ const POLL: Duration = Duration::from_millis(50);
 const STUCK: &str = "a shipment has not reached the database for 10 s: `nodewright status` names the cause";
 pub(super) const NO_ROOM: &str =
     "the states do not fit the log: raise `Actors::stored_bytes`, or move them back to the database";
+const HAS_LEFT: &str =
+    "the states are in the log, so the rows of this database are outdated: give these actors an empty one";
 const NOT_ATTACHED: &str = "these actors have no database yet: give all hosts `Actors::store`, at cluster level 3";
 
 /// Proves that this node can use the database, and changes no state.
@@ -124,17 +127,29 @@ async fn pause(states: &States, time: Duration) -> Result<(), CallError> {
     Ok(())
 }
 
+/// Takes the rows as they are. The database then fits the log only after `Adopt`, which restarts all actors.
+async fn accept_rows(states: &States) -> Result<(), CallError> {
+    let has_left =
+        |it: &Records| *it.ledger().shipping().phase() == Phase::Returned && it.ledger().shipping().open().is_none();
+    let first = Query::Scan { prefix: String::new(), after: String::new(), limit: 1, is_whole: false };
+    if states.read(Consistency::Linearizable, has_left).await? && !states.query(first).await?.rows.is_empty() {
+        return Err(CallError::Refused(HAS_LEFT.into()));
+    }
+    // The statement may go on after its failure here.
+    let unknown = |failure: Failure| CallError::Failed(format!("{}. Repeat this afterwards", failure.why));
+    states.query(Query::AcceptCopy).await.map(drop).map_err(unknown)
+}
+
 async fn adopt(states: &States, anyway: bool) -> Result<(), CallError> {
+    if anyway {
+        accept_rows(states).await?;
+    }
     let look = |it: &Records| (it.ledger().shipping().is_unused(), it.ledger().shipping().heads());
     let ((is_unused, seen), cluster) = (states.read(Consistency::Linearizable, look).await?, states.cluster().await?);
-    if anyway {
-        states.query(Query::AcceptCopy).await?;
-        // The head may be unchanged, and a live actor would write over its accepted row.
-        states.propose(ShippingStep::Reload).await.map_err(|why| CallError::Failed(format!("{why}: repeat this")))?;
-    }
     // A former primary that fits the log has lost nothing.
     let Rows { binding: found, timeline, .. } = states.query(Query::Load(Vec::new())).await?;
-    let head = found.map_or(Head::default(), |it| it.head);
+    // With the first head, a host would take the table for an empty one, and no live actor would restart.
+    let head = found.map_or(Head { stamp: mix(seen.confirmed.stamp ^ cluster) | 1, ..Head::default() }, |it| it.head);
     if found.is_none() || !seen.has(head) {
         // A cluster that works may have moved on since the first look.
         if !is_unused && check(states).await.is_ok() {
@@ -149,6 +164,7 @@ async fn adopt(states: &States, anyway: bool) -> Result<(), CallError> {
     let rebind = async {
         if found.is_none() {
             states.query(Query::Bind(cluster)).await?;
+            states.query(Query::Rebind(Some(Binding { cluster, head: Head::default() }), wanted)).await?;
         }
         states.query(Query::Rebind(found, wanted)).await?;
         if is_unused || !seen.has(head) {

@@ -77,8 +77,6 @@ pub enum ShippingStep {
     Adopt(Head, Head),
     /// Replaces the log's timeline, if it still is the first one.
     Follow(Option<Timeline>, Timeline),
-    /// An operator has accepted rows that no shipment has written, so all actors load their states again.
-    Reload,
 }
 
 /// The two heads that the database may have, and its earliest timeline.

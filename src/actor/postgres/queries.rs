@@ -45,6 +45,9 @@ const LOCKED: &str = "NOT row_security_active('nodewright_states'::regclass)
 const BINDING: &str = "CASE WHEN row_security_active('nodewright_states'::regclass) THEN 'policy'
     WHEN head.writer = head.xmin THEN head.state ELSE 'copy' END";
 const IS_FOREIGN: &str = "writer IS DISTINCT FROM xmin";
+/// A binding with another stamp, its third number. It fits no log, and no earlier dump, until a log adopts it.
+const RESTAMPED: &str =
+    "overlay(state PLACING substring(sha256(state || pg_current_xact_id()::text::bytea) FOR 8) FROM 18 FOR 8)";
 /// The simple load takes at most so many bytes, which are wasted if one state is too large for it.
 const SIMPLE_LOAD_BYTES: usize = 512 << 10;
 
@@ -207,7 +210,9 @@ async fn count_copy(client: &Client, actor: &str, anyway: bool) -> Result<Vec<Ro
              AND NOT row_security_active('nodewright_states'::regclass) FOR UPDATE NOWAIT),
          found AS MATERIALIZED (SELECT total, mark, {TALLY} AS tally FROM head),
          used AS (
-             UPDATE nodewright_states SET total = tally[1], mark = tally[2], writer = {WRITER} FROM found
+             UPDATE nodewright_states SET total = tally[1], mark = tally[2], writer = {WRITER},
+                 state = CASE WHEN $2 THEN {RESTAMPED} ELSE state END
+             FROM found
              WHERE actor = $1 AND key = '' AND ($2 OR ARRAY[found.total, found.mark] = tally) RETURNING 1),
          taken AS (
              UPDATE nodewright_states SET writer = {WRITER}

@@ -135,7 +135,10 @@ def cut_restore(shop: Shop, server: Server) -> None:
     assert shop.read("/stock/tea") == 999
     shop.await_command(0, "go to the database", "actors", "adopt", "order", "--anyway")
     assert shop.read("/orders/1") is None
+    # The dump is older than the adoption.
     restore("true")
+    shop.await_command(1, "adopt", "actors", "store", "order")
+    shop.await_command(0, "go to the database", "actors", "adopt", "order", "--anyway")
     assert shop.read("/orders/1") == "Paid"
     restore("NOT (actor = 'order' AND key = '')")
     shop.await_command(0, "go to the database", "actors", "adopt", "order", "--anyway")
@@ -302,6 +305,9 @@ def move_back(shop: Shop, server: Server) -> None:
     for name in TYPES:
         shop.await_command(0, "are in the log", "actors", "move", name, "--to", "log")
     assert server.sql("SELECT count(*) FROM nodewright_states WHERE key > ''", "restored") == "0"
+    server.sql("DROP TABLE nodewright_states", "restored")
+    server.run("psql", *server.login(), "-X", "-d", "restored", "-f", "dump.sql")
+    shop.await_command(1, "give these actors an empty one", "actors", "adopt", "order", "--anyway")
     shop.start(0, None)
     assert shop.read("/orders/1") == "Paid"
     buy(shop, 3)
