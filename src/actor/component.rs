@@ -725,7 +725,7 @@ impl<A: Actor> Answers<Submit<A>> for ActorHost<A> {
             return reply
                 .send(Err(CallError::Refused(format!("this node cannot find actors without its log: {why}"))), cx);
         }
-        if envelope.rider.errand != Errand::Handle && self.level < HOLDS_LEVEL {
+        if !matches!(envelope.rider.errand, Errand::Handle | Errand::HandleNested(_)) && self.level < HOLDS_LEVEL {
             return reply
                 .send(Err(CallError::Refused("this needs cluster level 3: see `nodewright upgrade`".into())), cx);
         }

@@ -3,7 +3,7 @@
 //! A running turn may wait for an actor of a halted shard. So each ask has a *depth*, the number of handlers that wait for
 //! it, and a halt admits the asks that are deeper than a running turn. Their actors also handle the messages before them.
 //!
-//! A turn may also wait for an ask without a depth, such as that of a task, or for ever. So a halt is lifted after a time
+//! A task's ask has no depth, and a turn can hang. So a halt is lifted after a time
 //! that doubles, until the turns that have outlasted it have ended. Only the last halt is never lifted.
 
 use nodewright::component::Time;
@@ -28,7 +28,7 @@ pub(super) struct Underway {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Turns {
     first_start: Option<Time>,
-    /// Of those that do not hang.
+    /// The least depth among the turns that do not hang.
     least_depth: Option<u8>,
 }
 

@@ -8,7 +8,7 @@ use super::origin::Origin;
 use super::sender::Envelope;
 use super::tells::Teller;
 use super::turn::{ask_depth, limited};
-use super::wire::Rider;
+use super::wire::{Errand, Rider};
 use nodewright::machine::IdempotencyKey;
 use nodewright::{Bytes, CallError, NodeHandle};
 use std::fmt;
@@ -181,7 +181,8 @@ fn envelope<A: Actor>(
     let timeout: Duration = if idempotency_key.is_some() { Origin::timeout(timeout)? } else { timeout };
     // A plain ask may have an id in its message, for the called handler to use as a key. A chain of tells may never end.
     let (holds, depth): (Vec<Hold>, u8) = if is_tell { (Vec::new(), 0) } else { (Origin::holds(node), ask_depth()) };
-    let (rider, timeout) = (Rider { holds, depth, ..Rider::default() }, timeout.min(TIMEOUT_MAX));
+    let errand: Errand = if depth > 0 { Errand::HandleNested(depth) } else { Errand::Handle };
+    let (rider, timeout) = (Rider { errand, holds, ..Rider::default() }, timeout.min(TIMEOUT_MAX));
     Ok(Envelope { key: key.into(), message, idempotency_key, rider, is_tell, teller: None, timeout, safe_until: None })
 }
 

@@ -29,7 +29,7 @@ pub(super) struct Letter {
     pub(super) holds: Box<[Hold]>,
     /// See [`Rider::grace_ms`](super::wire::Rider::grace_ms).
     pub(super) grace_ms: Option<u32>,
-    /// See [`Rider::depth`](super::wire::Rider::depth).
+    /// The number of handlers that wait for this letter, as far as it is known.
     pub(super) depth: u8,
 }
 

@@ -247,7 +247,7 @@ impl<A: Actor> Owner<A> {
         head: RequestHead,
         key: &str,
         message: &[u8],
-        Rider { errand, mut holds, grace_ms, depth }: Rider,
+        Rider { errand, mut holds, grace_ms }: Rider,
         now: Time,
     ) {
         let Ticket { shard, epoch, .. } = head.ticket;
@@ -255,10 +255,11 @@ impl<A: Actor> Owner<A> {
         if !self.begin(shard, epoch) {
             return self.responses.respond(from, head.ticket, Outcome::Moved { may_be_done: false });
         }
-        let kind = match errand {
-            Errand::Handle => InputKind::Call,
-            Errand::Delete => InputKind::Delete,
-            Errand::Migrate => InputKind::Migrate,
+        let (kind, depth): (InputKind, u8) = match errand {
+            Errand::Handle => (InputKind::Call, 0),
+            Errand::HandleNested(depth) => (InputKind::Call, depth),
+            Errand::Delete => (InputKind::Delete, 0),
+            Errand::Migrate => (InputKind::Migrate, 0),
             Errand::Accept | Errand::Retry | Errand::Drop => {
                 let kept = self.post.request((from, head), errand, message);
                 return kept.unwrap_or_else(|why| self.refuse(from, head.ticket, why));

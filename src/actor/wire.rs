@@ -59,7 +59,7 @@ impl RequestHead {
     }
 }
 
-/// What a request asks for. Except for `Handle`, the answer is one byte: whether there was something to do.
+/// What a request asks for. Unless a handler runs, the answer is one byte: whether there was something to do.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Default)]
 pub enum Errand {
     #[default]
@@ -72,6 +72,8 @@ pub enum Errand {
     /// The message is the id of a parked one.
     Retry,
     Drop,
+    /// As `Handle`, with the number of handlers that wait for this request.
+    HandleNested(u8),
 }
 
 /// What a request has from level 3 on.
@@ -82,8 +84,6 @@ pub struct Rider {
     pub holds: Vec<Hold>,
     /// How long after the call's deadline the keys of their other runs are surely held. `None` if they set no limit.
     pub grace_ms: Option<u32>,
-    /// The number of handlers that wait for this request, as far as it is known.
-    pub depth: u8,
 }
 
 #[derive(Serialize, Deserialize)]
