@@ -53,15 +53,26 @@ pub(super) async fn advance(states: &States) -> Result<bool, Failure> {
         // The rest of the budget is for the calls.
         Phase::Returning(_) if !has_room(states, bytes) => return Err(Failure::lasting(NO_ROOM)),
         Phase::Returning(after) => {
-            let query =
-                Query::Scan { prefix: String::new(), after: after.clone(), limit: PAGE_STATES_MAX, is_whole: true };
-            let Some(page) = states.proven(query, seen).await? else { return Ok(false) };
+            let Some(page) = states.proven(page_after(&after), seen).await? else { return Ok(false) };
             let page = page.rows.into_iter().filter_map(|(key, state)| Some((key, state?))).collect();
             states.propose(ShippingStep::Import(seen.confirmed, after, page)).await?;
         }
         Phase::Returned => return Ok(false),
     }
     Ok(true)
+}
+
+fn page_after(key: &str) -> Query {
+    Query::Scan { prefix: String::new(), after: key.into(), limit: PAGE_STATES_MAX, is_whole: true }
+}
+
+/// Proves that a move to the log can read its next states.
+async fn check_return(states: &States) -> Result<(), Failure> {
+    let look = |it: &Records| (it.ledger().shipping().phase().clone(), it.ledger().shipping().heads());
+    match states.read(Consistency::Stale, look).await? {
+        (Phase::Returning(after), seen) => states.proven(page_after(&after), seen).await.map(drop),
+        _ => Ok(()),
+    }
 }
 
 fn has_room(states: &States, bytes: u64) -> bool {
@@ -194,8 +205,11 @@ async fn status(states: &States) -> Result<StoreStatus, CallError> {
     };
     let is_needed = home != StatesHome::Log || usage.phase == Phase::Unused && states.store.is_some();
     let mut problem = if is_needed { check(states).await.err().map(|failure| failure.why) } else { None };
-    if matches!(usage.phase, Phase::Returning(_)) && !has_room(states, usage.bytes) {
-        problem.get_or_insert(NO_ROOM.into());
+    if problem.is_none() && matches!(usage.phase, Phase::Returning(_)) {
+        problem = match has_room(states, usage.bytes) {
+            true => check_return(states).await.err().map(|failure| failure.why),
+            false => Some(NO_ROOM.into()),
+        };
     }
     if usage.shipment_ms.is_some_and(|packed| date.as_millis() as u64 > packed + SHIPMENT_MS_MAX) {
         problem.get_or_insert(STUCK.into());

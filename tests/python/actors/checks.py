@@ -199,6 +199,8 @@ def restore_into_use(shop: Shop, server: Server) -> None:
             assert 'has written the row of "400"' in said, said
         assert shop.read("/orders/1") == "Paid"
         if repair == "delete":
+            shop.await_command(3, 'has written the row of "400"', "actors", "move", "order", "--to", "log")
+            shop.await_command(0, "go to the database", "actors", "move", "order", "--to", "postgres")
             server.sql("DELETE FROM nodewright_states WHERE writer IS DISTINCT FROM xmin AND key > ''")
         else:
             shop.await_command(0, "go to the database", "actors", "adopt", "order", "--anyway")
