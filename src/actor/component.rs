@@ -332,7 +332,8 @@ impl<A: Actor> ActorHost<A> {
     fn tick(&mut self, cx: Cx<'_, '_, A>) {
         let now = cx.now();
         self.poll(cx);
-        self.owner.retry_loads();
+        self.note_outlived(now);
+        self.owner.retry();
         std::mem::take(&mut self.reopen).into_iter().for_each(|epoch| read_handover(epoch, cx));
         if !self.seat.is_vacant() {
             self.needed_at = now;
@@ -441,12 +442,20 @@ impl<A: Actor> ActorHost<A> {
         match (place.filter(|place| place.epoch == epoch), self.seat.tenancy()) {
             (Some(place), Some((me, lease))) if place.owner == me => {
                 let tenure = Tenure::new(lease.clone(), self.node.clone());
+                self.note_outlived(now);
                 // After a slow command, the clock lags. A timer that the former owner has begun must still be overdue.
                 self.owner.open((shard, epoch), tenure, handover, self.clock.at_least(time, now), now)
             }
             (Some(place), None) if self.seat.is_joining_as(place.owner) => self.reopen.push((shard, epoch)),
             _ => self.owner.close(shard, epoch),
         }
+    }
+
+    /// A shard can get its next epoch on the same node, as after an adoption, while a handler of the last one blocks.
+    fn note_outlived(&mut self, now: Time) {
+        let blocking = self.pool.running().into_iter().chain(self.suspended.polled());
+        let outlived = blocking.filter(|(turn, _, tenure)| !tenure.is_valid(now) && !turn.hangs(now));
+        self.owner.set_outlived(outlived.map(|(_, key, _)| key).collect());
     }
 
     fn receive(&mut self, from: Incarnation, batch: Batch, body: &[u8], cx: Cx<'_, '_, A>) {

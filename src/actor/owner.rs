@@ -73,8 +73,10 @@ pub(super) struct Owner<A: Actor> {
     /// Actors whose timers wait until the changes up to this time are stored.
     unstored: BTreeMap<Time, Vec<Address>>,
     unloaded: Vec<Address>,
-    /// Their states could not be read.
-    unreadable: Vec<Address>,
+    /// Their states could not be read, or they are `outlived`.
+    postponed: Vec<Address>,
+    /// The keys whose handlers of an ended epoch still block a thread.
+    outlived: Vec<Arc<str>>,
     /// The sum of [`Shard::load`].
     load: Load,
     /// When idle actors last rested for `live_bytes`, and the shard with which that goes on.
@@ -99,7 +101,7 @@ pub(super) struct Owner<A: Actor> {
 
 impl<A: Actor> Owner<A> {
     pub(super) fn new(limits: Limits) -> Self {
-        let (shards, closed, unopened, halts, ready, parked, unloaded, unreadable, changes, storage, responses) =
+        let (shards, closed, unopened, halts, ready, parked, unloaded, postponed, changes, storage, responses) =
             Default::default();
         let (load, shrunk, next_timer, rested_at, stored_bytes, handled, failed) = Default::default();
         let (unstored, fired_last, failed_timers, expired_at) = Default::default();
@@ -114,7 +116,8 @@ impl<A: Actor> Owner<A> {
             parked,
             unstored,
             unloaded,
-            unreadable,
+            postponed,
+            outlived: Vec::new(),
             load,
             shrunk,
             next_timer,
@@ -336,7 +339,7 @@ impl<A: Actor> Owner<A> {
         }
     }
 
-    /// Keeps actors whose states could not be read for [`Owner::retry_loads`]. With a cause, their calls are refused.
+    /// Keeps actors whose states could not be read for [`Owner::retry`]. With a cause, their calls are refused.
     pub(super) fn load_failed(&mut self, actors: Vec<Address>, why: Option<&str>, now: Time) {
         for (shard, epoch, key) in &actors {
             if let Some(why) = why.filter(|_| self.has(*shard, *epoch)) {
@@ -344,7 +347,7 @@ impl<A: Actor> Owner<A> {
             }
         }
         self.pass_changes(now);
-        self.unreadable.extend(actors);
+        self.postponed.extend(actors);
     }
 
     /// See [`Shard::repeatable_for`].
@@ -352,8 +355,13 @@ impl<A: Actor> Owner<A> {
         self.shard(*shard)?.repeatable_for(key)
     }
 
-    pub(super) fn retry_loads(&mut self) {
-        self.ready.extend(self.unreadable.drain(..));
+    /// Keeps these actors from their turns, in place of those of the last call.
+    pub(super) fn set_outlived(&mut self, keys: Vec<Arc<str>>) {
+        self.outlived = keys;
+    }
+
+    pub(super) fn retry(&mut self) {
+        self.ready.extend(self.postponed.drain(..));
     }
 
     /// Returns whether [`Owner::turns`] has more to do.
@@ -376,6 +384,12 @@ impl<A: Actor> Owner<A> {
                 self.parked.entry(shard).or_default().push((shard, epoch, key));
                 continue;
             }
+            if self.outlived.contains(&key) {
+                self.postponed.push((shard, epoch, key));
+                continue;
+            }
+            let is_halted: bool = self.halts.get(&shard).is_some_and(|halt| !halt.is_lifted());
+            let least_depth: u8 = if is_halted { found.depth(&key) } else { 0 };
             let (stored_bytes, stored_until) = (self.counted_bytes(), self.storage.stored_until());
             let conditions = Conditions {
                 stored_bytes,
@@ -383,6 +397,7 @@ impl<A: Actor> Owner<A> {
                 level,
                 uses_database: self.uses_database,
                 has_states: self.has_states,
+                least_depth,
             };
             match self.with(shard, |it, changes| it.next(key.clone(), conditions, clock, now, changes)) {
                 Some(Next::Run(turn)) => turns.push_back(turn),
@@ -423,6 +438,7 @@ impl<A: Actor> Owner<A> {
         if turn.is_suspended() {
             return Some(turn);
         }
+        self.halts.get_mut(&shard).into_iter().for_each(|halt| halt.turn_ended(now));
         if self.with(shard, |it, _| it.end_turn(&key, turn.into_state()))? {
             self.ready.push_back((shard, epoch, key));
         }
@@ -456,7 +472,8 @@ impl<A: Actor> Owner<A> {
 
     /// Returns whether a move lets an actor begin a turn.
     pub(super) fn admits(&self, shard: u16, key: &str) -> bool {
-        self.halts.get(&shard).is_none_or(|halt| halt.admits(|| self.shard(shard).map_or(0, |it| it.depth(key))))
+        let admits = |halt: &Halt| self.shard(shard).is_some_and(|it| halt.admits(it.has_turns(), || it.depth(key)));
+        self.halts.get(&shard).is_none_or(admits)
     }
 
     /// Closes the halted shards that have become quiet, and looks at the turns of the others from time to time.

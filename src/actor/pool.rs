@@ -6,7 +6,7 @@
 use super::definition::Actor;
 use super::halt::Underway;
 use super::settings::Actors;
-use super::turn::Turn;
+use super::turn::{Sighting, Turn};
 use nodewright::NodeHandle;
 use nodewright::component::{Time, Token};
 use std::collections::VecDeque;
@@ -38,17 +38,17 @@ struct Shared<A: Actor> {
 struct Turns<A: Actor> {
     waiting: VecDeque<Box<Turn<A>>>,
     done: VecDeque<Box<Turn<A>>>,
-    /// The turns that jobs are running, with their keys.
-    running: Vec<(Underway, Arc<str>)>,
+    /// The turns that jobs are running.
+    running: Vec<Sighting>,
 }
 
 impl<A: Actor> Turns<A> {
     fn begin(&mut self, now: Time) -> Option<Box<Turn<A>>> {
-        self.waiting.pop_front().inspect(|turn| self.running.push((turn.underway(now), turn.place().1.clone())))
+        self.waiting.pop_front().inspect(|turn| self.running.push(turn.sighting(now)))
     }
 
     fn end(&mut self, turn: Box<Turn<A>>) {
-        self.running.retain(|(_, key)| !Arc::ptr_eq(key, turn.place().1));
+        self.running.retain(|(_, key, _)| !Arc::ptr_eq(key, turn.place().1));
         self.done.push_back(turn);
     }
 }
@@ -87,13 +87,17 @@ impl<A: Actor> Pool<A> {
 
     /// Returns the start and the key of the turn that has had its thread for the longest time.
     pub(super) fn oldest(&self) -> Option<(Time, Arc<str>)> {
-        self.shared.turns().running.iter().map(|(turn, key)| (turn.start, key.clone())).min()
+        self.shared.turns().running.iter().map(|(turn, key, _)| (turn.start, key.clone())).min()
+    }
+
+    pub(super) fn running(&self) -> Vec<Sighting> {
+        self.shared.turns().running.clone()
     }
 
     pub(super) fn underway(&self, now: Time) -> Vec<Underway> {
         let turns = self.shared.turns();
         let others = turns.waiting.iter().chain(&turns.done).map(|turn| turn.underway(now));
-        turns.running.iter().map(|(turn, _)| *turn).chain(others).collect()
+        turns.running.iter().map(|(turn, ..)| *turn).chain(others).collect()
     }
 
     /// Ends the turns that wait for a thread and may not begin. They can be collected, and have no results.

@@ -39,6 +39,8 @@ pub(super) struct Conditions {
     pub(super) uses_database: bool,
     /// Whether the log holds states, whose shipment would make room.
     pub(super) has_states: bool,
+    /// The [depth](super::halt) that the messages of this turn inherit.
+    pub(super) least_depth: u8,
 }
 
 /// The end of a message that has no caller.
@@ -261,7 +263,7 @@ impl<A: Actor> Shard<A> {
     pub(super) fn next(
         &mut self,
         key: Arc<str>,
-        Conditions { stored_bytes, stored_until, level, uses_database, has_states }: Conditions,
+        Conditions { stored_bytes, stored_until, level, uses_database, has_states, least_depth }: Conditions,
         clock: Clock,
         now: Time,
         changes: &mut Vec<Change>,
@@ -329,7 +331,10 @@ impl<A: Actor> Shard<A> {
                     let send_refusal = (level < HOLDS_LEVEL)
                         .then_some(NEEDS_LEVEL)
                         .or((is_timer && is_twice_full).then_some(BUDGET_USED));
-                    letter.input::<A>(&self.limits, (is_full && !is_timer).then(over), send_refusal, now)
+                    let mut input: Input =
+                        letter.input::<A>(&self.limits, (is_full && !is_timer).then(over), send_refusal, now);
+                    input.depth = input.depth.max(least_depth);
+                    input
                 };
                 let inputs: VecDeque<Input> = mailbox.letters.front().into_iter().chain(plain).map(input).collect();
                 invariant!(ONE_TURN, mailbox.taken == 0 && self.turns < self.busy, "{key:?} has a turn already");

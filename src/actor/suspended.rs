@@ -5,8 +5,7 @@
 use super::definition::Actor;
 use super::halt::Underway;
 use super::settings::Actors;
-use super::tenure::Tenure;
-use super::turn::Turn;
+use super::turn::{Sighting, Turn};
 use nodewright::NodeHandle;
 use nodewright::component::Time;
 use std::collections::{BTreeMap, VecDeque};
@@ -22,8 +21,8 @@ const PURGE_EVERY: u64 = 1 << 14;
 pub(super) struct Suspended<A: Actor> {
     shared: Arc<Shared<A>>,
     numbered: u64,
-    /// For each turn that is not collected yet: the turn from the start of its wait on, its key and its tenure.
-    waits: BTreeMap<u64, (Underway, Arc<str>, Arc<Tenure>)>,
+    /// For each turn that is not collected yet, from the start of its wait on.
+    waits: BTreeMap<u64, Sighting>,
     has_task: bool,
     /// The value of [`Queues::polled`] at the last look for a hanging handler.
     seen_poll: Option<(u64, u64)>,
@@ -68,8 +67,7 @@ impl<A: Actor> Suspended<A> {
 
     pub(super) fn add(&mut self, turn: Box<Turn<A>>, now: Time) {
         self.numbered += 1;
-        let (_, key, tenure) = turn.place();
-        self.waits.insert(self.numbered, (turn.underway(now), key.clone(), tenure.clone()));
+        self.waits.insert(self.numbered, turn.sighting(now));
         self.shared.change(|queues| queues.woken.push_back((self.numbered, Some(turn))));
     }
 
@@ -97,6 +95,11 @@ impl<A: Actor> Suspended<A> {
         let longest = || self.waits.values().find(|(.., tenure)| tenure.is_valid(now));
         let (turn, key, _) = blocking.and_then(|(_, number)| self.waits.get(&number)).or_else(longest)?;
         Some((turn.start, key.clone()))
+    }
+
+    /// Returns the turn whose handler has the task now.
+    pub(super) fn polled(&self) -> Option<Sighting> {
+        self.shared.queues().polled.and_then(|(_, number)| self.waits.get(&number).cloned())
     }
 
     pub(super) fn underway(&self, now: Time) -> impl Iterator<Item = Underway> {

@@ -137,6 +137,9 @@ impl From<Outcome> for Handled {
     }
 }
 
+/// What the component knows of a turn that is elsewhere: its progress, its key and its tenure.
+pub(super) type Sighting = (Underway, Arc<str>, Arc<Tenure>);
+
 type Returned<A> = (Contained<A>, ActorContext<A>, <A as Actor>::Answer);
 
 /// A handler that has begun.
@@ -215,6 +218,10 @@ impl<A: Actor> Turn<A> {
 
     pub(super) fn place(&self) -> (u16, &Arc<str>, &Arc<Tenure>) {
         (self.shard, &self.key, &self.tenure)
+    }
+
+    pub(super) fn sighting(&self, start: Time) -> Sighting {
+        (self.underway(start), self.key.clone(), self.tenure.clone())
     }
 
     pub(super) fn underway(&self, start: Time) -> Underway {

@@ -4,6 +4,7 @@ mod command;
 mod database;
 mod handlers;
 mod mail;
+mod moves;
 mod on_threads;
 mod page;
 mod payments;
