@@ -19,6 +19,9 @@ pub struct Measurement {
     pub p50_us: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub p99_us: Option<f64>,
+    /// That of the baseline.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub roofline_p99_us: Option<f64>,
     /// The highest peak resident memory of all measured nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rss_bytes_max: Option<u64>,

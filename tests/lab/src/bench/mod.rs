@@ -136,7 +136,7 @@ enum BenchCommand {
     Stego,
     /// Document writes, reads, batches and claims on three processes; sorts, large documents and array indexes.
     Docs,
-    /// The part of `docs` that compares with etcd and MongoDB, if these are installed.
+    /// The part of `docs` that compares with etcd and MongoDB, if these are installed; with etcd also in full stores.
     DocsPeers,
     /// Memory, processor time and disk writes of a store with a million documents.
     Growth,
@@ -200,7 +200,7 @@ pub struct Args {
     /// Documents per batch for `docs`
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
     batch: u16,
-    /// Number of documents for `docs-find`, `growth` and `snapshot`, and for the newest ten in `docs`
+    /// Number of documents for `docs-find`, `docs-peers`, `growth` and `snapshot`, and for the newest ten in `docs`
     #[arg(long, default_value_t = 1_000_000)]
     documents: u64,
     /// The command `nodewright-lab` of an earlier version, as a baseline of `earlier`, `request`, `growth`, `growth-writes`, `ring-peers` and `ring-refill`
@@ -359,9 +359,11 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
                 bench.docs(size, &args.clients, args.batch.into(), &show)?;
                 bench.docs_tasks(size, args.documents, &show)?;
                 show(bench.array_index()?);
-                bench.docs_peers(size, &args.clients, &show)?;
+                bench.docs_peers(size, &args.clients, 0, &show)?;
             }
-            BenchCommand::DocsPeers => bench.docs_peers(args.size.unwrap_or(256) as usize, &args.clients, &show)?,
+            BenchCommand::DocsPeers => {
+                bench.docs_peers(args.size.unwrap_or(256) as usize, &args.clients, args.documents, &show)?
+            }
             BenchCommand::Growth => bench.growth(
                 args.size.unwrap_or(256) as usize,
                 args.documents.max(1),
@@ -597,6 +599,7 @@ impl Bench<'_> {
             ratio: paired.ratio,
             p50_us: paired.p99_us.map(|_| paired.ours),
             p99_us: paired.p99_us,
+            roofline_p99_us: paired.roofline_p99_us,
             nodes: Some(nodes),
             runs: self.rounds,
             ..Measurement::default()

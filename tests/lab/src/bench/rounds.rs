@@ -46,6 +46,7 @@ pub(super) struct Paired {
     pub(super) roofline: f64,
     pub(super) ratio: f64,
     pub(super) p99_us: Option<f64>,
+    pub(super) roofline_p99_us: Option<f64>,
 }
 
 /// Measures for `time`. On a busy machine, nothing may be completed in so short a time: then it measures for longer.
@@ -88,11 +89,13 @@ pub(super) fn pair(
     terminal.progress_done();
     let of = |pick: &dyn Fn(&(TimedSample, TimedSample)) -> f64| median(samples.iter().map(pick).collect());
     let p99s: Vec<f64> = samples.iter().filter_map(|(a, _)| a.p99_us).collect();
+    let roofline_p99s: Vec<f64> = samples.iter().filter_map(|(_, b)| b.p99_us).collect();
     Ok(Paired {
         ours: of(&|(a, _)| a.value),
         roofline: of(&|(_, b)| b.value),
         ratio: of(&|(a, b)| a.value / b.value),
         p99_us: (!p99s.is_empty()).then(|| median(p99s)),
+        roofline_p99_us: (!roofline_p99s.is_empty()).then(|| median(roofline_p99s)),
     })
 }
 

@@ -69,26 +69,21 @@ impl Client {
         stream.write_all(&out).map(|()| Client { stream: BufReader::new(stream), next: 1 })
     }
 
-    /// Sends a message of byte fields, which are numbered from 1, and returns the answer. An error has no answer.
-    fn call(&mut self, method: &str, fields: &[&str]) -> io::Result<Vec<u8>> {
+    /// Sends a message that fits one frame, and returns the answer. An error has no answer.
+    fn call(&mut self, method: &str, message: &[u8]) -> io::Result<Vec<u8>> {
         // HPACK: POST, http, and then the path, the host and the content type as literals.
         let mut head = vec![0x83, 0x86];
         for (name, value) in [(&[4][..], method), (&[1], "localhost"), (&[15, 16], "application/grpc")] {
             head.extend([name, &[value.len() as u8], value.as_bytes()].concat());
         }
-        let (mut message, mut out) = (Vec::new(), Vec::new());
-        for (number, field) in (1_u8..).zip(fields) {
-            message.push(number << 3 | 2);
-            put_varint(&mut message, field.len() as u64);
-            message.extend_from_slice(field.as_bytes());
-        }
+        let mut out: Vec<u8> = Vec::new();
         put_frame(&mut out, HEADERS, END_HEADERS, self.next, &head);
         put_frame(
             &mut out,
             DATA,
             END_STREAM,
             self.next,
-            &[&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat(),
+            &[&[0][..], &(message.len() as u32).to_be_bytes(), message].concat(),
         );
         self.next += 2;
         self.stream.get_mut().write_all(&out)?;
@@ -125,13 +120,32 @@ impl Client {
 
 impl StoreClient for Client {
     fn write(&mut self, id: &str, text: &str) -> io::Result<()> {
-        self.call("/etcdserverpb.KV/Put", &[id, text]).map(drop)
+        self.call("/etcdserverpb.KV/Put", &put_request(id, text)).map(drop)
+    }
+
+    fn write_all(&mut self, ids: &[String], text: &str) -> io::Result<()> {
+        // The steps of a transaction are its field 2, and so is the put within a step.
+        let step = |id: &String| with_field(Vec::new(), 2, &put_request(id, text));
+        let transaction: Vec<u8> = ids.iter().fold(Vec::new(), |message, id| with_field(message, 2, &step(id)));
+        self.call("/etcdserverpb.KV/Txn", &transaction).map(drop)
     }
 
     fn read(&mut self, id: &str) -> io::Result<()> {
-        let range = self.call("/etcdserverpb.KV/Range", &[id])?;
+        let range = self.call("/etcdserverpb.KV/Range", &with_field(Vec::new(), 1, id.as_bytes()))?;
         field(&range, 2).map(drop).ok_or_else(|| io::Error::other(format!("etcd lacks {id}")))
     }
+}
+
+fn put_request(id: &str, text: &str) -> Vec<u8> {
+    with_field(with_field(Vec::new(), 1, id.as_bytes()), 2, text.as_bytes())
+}
+
+/// Appends a field of bytes to a protobuf message.
+fn with_field(mut message: Vec<u8>, number: u8, bytes: &[u8]) -> Vec<u8> {
+    message.push(number << 3 | 2);
+    put_varint(&mut message, bytes.len() as u64);
+    message.extend_from_slice(bytes);
+    message
 }
 
 fn put_frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {

@@ -30,6 +30,10 @@ const PATIENCE: Duration = Duration::from_secs(280);
 trait StoreClient: Send {
     /// Stores a text under an id. Returns when a majority has synced it.
     fn write(&mut self, id: &str, text: &str) -> io::Result<()>;
+    /// Stores the same text under several ids, which together with it have less than 16 KiB.
+    fn write_all(&mut self, ids: &[String], text: &str) -> io::Result<()> {
+        ids.iter().try_for_each(|id| self.write(id, text))
+    }
     /// Reads an id that exists, linearizably.
     fn read(&mut self, id: &str) -> io::Result<()>;
 }

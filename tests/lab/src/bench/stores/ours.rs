@@ -109,6 +109,10 @@ impl StoreClient for HttpClient {
         self.insert(COLLECTION, &json!({ "_id": id, "text": text })).map(drop).map_err(Error::other)
     }
 
+    fn write_all(&mut self, ids: &[String], text: &str) -> io::Result<()> {
+        put_all(self, ids.iter().map(|id| json!({ "_id": id, "text": text })).collect())
+    }
+
     fn read(&mut self, id: &str) -> io::Result<()> {
         self.get(COLLECTION, id)
             .map_err(Error::other)?
