@@ -455,7 +455,7 @@ impl<A: Actor> ActorHost<A> {
     fn note_outlived(&mut self, now: Time) {
         let blocking = self.pool.running().into_iter().chain(self.suspended.polled());
         let outlived = blocking.filter(|(turn, _, tenure)| !tenure.is_valid(now) && !turn.hangs(now));
-        self.owner.set_outlived(outlived.map(|(_, key, _)| key).collect());
+        self.owner.set_outlived(outlived.map(|(turn, key, _)| (turn.shard, key)).collect());
     }
 
     fn receive(&mut self, from: Incarnation, batch: Batch, body: &[u8], cx: Cx<'_, '_, A>) {
@@ -604,6 +604,9 @@ impl<A: Actor> ActorHost<A> {
             }
         }
         self.suspended.start();
+        if self.owner.take_has_closed() {
+            self.suspended.purge();
+        }
     }
 
     /// Returns whether the node refuses calls, which begins before [`Input::Stop`] arrives.
@@ -666,7 +669,9 @@ impl<A: Actor> ActorHost<A> {
         let now = cx.now();
         self.owner.take_unopened().into_iter().for_each(|epoch| read_handover(epoch, cx));
         let actors = self.owner.take_unloaded();
-        if !actors.is_empty() {
+        if !actors.is_empty() && !self.depot.trusts_log() {
+            self.owner.load_failed(actors, self.depot.outdated(), now);
+        } else if !actors.is_empty() {
             // This replica has applied the start of the epoch, and all that this node has stored since.
             let (wanted, has_store) = (actors.clone(), self.settings.store.is_some());
             let read = move |it: &Registry<A>| {

@@ -25,6 +25,8 @@ pub(super) enum Query {
     Rebind(Option<Binding>, Binding),
     /// Puts a restored or changed table into use although it has lost or gained states. Its head gets a new stamp.
     AcceptCopy,
+    /// The answer has a row without key and state if the type has any state, also if it lacks its binding.
+    AnyState,
     /// Stores a shipment if the type has this binding, or the shipment's. The answer has a binding only then.
     Ship(Binding, Arc<Shipment>),
     /// The answer has a row for each of the first keys.
@@ -40,6 +42,13 @@ pub(super) struct Rows {
     pub(super) rows: Vec<(String, Option<Bytes>)>,
     /// That of the server which has answered, if it tells.
     pub(super) timeline: Option<Timeline>,
+}
+
+impl Rows {
+    /// Returns the answer to [`Query::AnyState`].
+    pub(super) fn any(has_states: bool) -> Self {
+        Rows { rows: Vec::from_iter(has_states.then(Default::default)), ..Rows::default() }
+    }
 }
 
 #[derive(Clone, Debug)]

@@ -42,6 +42,18 @@ enum Done {
     Probe(Arc<str>, bool),
     /// With `true`, the step has moved something.
     Step(Result<bool, Failure>),
+    /// See [`shipper::check_left`].
+    Left(Result<bool, Failure>),
+}
+
+/// What a host knows about a database from which the states may have moved back before its start.
+#[derive(PartialEq)]
+enum Doubt {
+    Unasked,
+    Unanswered,
+    /// The database is ahead of the log, with this cause.
+    Ahead(String),
+    None,
 }
 
 /// Since when something fails, and the last cause.
@@ -72,19 +84,46 @@ pub(super) struct Depot {
     stepped: Option<(Time, bool)>,
     load_trouble: Trouble,
     step_trouble: Trouble,
+    doubt: Doubt,
+    /// When the last question about that has begun.
+    doubted_at: Option<Time>,
 }
 
 impl Depot {
     pub(super) fn new(states: States, notify: fn(&NodeHandle)) -> Self {
         let (tasks, stepped) = (Background::new(states.node.clone(), notify), Some((Time::ZERO, true)));
         let (wanted, halves, unreadable, loads, loaded_at, load_trouble, step_trouble) = Default::default();
-        Depot { states, tasks, wanted, halves, unreadable, loads, loaded_at, stepped, load_trouble, step_trouble }
+        let doubt: Doubt = if states.store.is_some() { Doubt::Unasked } else { Doubt::None };
+        Depot {
+            states,
+            tasks,
+            wanted,
+            halves,
+            unreadable,
+            loads,
+            loaded_at,
+            stepped,
+            load_trouble,
+            step_trouble,
+            doubt,
+            doubted_at: None,
+        }
     }
 
     /// Describes a failure that needs an operator, or has lasted.
     pub(super) fn problem(&self, now: Time) -> Option<&str> {
         let unreadable: Option<&str> = self.unreadable.as_ref().and_then(|it| it.why.as_deref());
-        lasting(&self.step_trouble, now).or(lasting(&self.load_trouble, now)).or(unreadable)
+        lasting(&self.step_trouble, now).or(lasting(&self.load_trouble, now)).or(unreadable).or(self.outdated())
+    }
+
+    /// Returns whether the states in the log may be loaded.
+    pub(super) fn trusts_log(&self) -> bool {
+        matches!(self.doubt, Doubt::Unanswered | Doubt::None)
+    }
+
+    /// Returns why the states in the log are outdated.
+    pub(super) fn outdated(&self) -> Option<&str> {
+        if let Doubt::Ahead(why) = &self.doubt { Some(why) } else { None }
     }
 
     /// Returns whether the database keeps this host from running calls that may be repeated.
@@ -92,6 +131,7 @@ impl Depot {
         // Only expiring keys may make the room for a move.
         lasting(&self.step_trouble, now).is_some_and(|why| why != shipper::NO_ROOM)
             || lasting(&self.load_trouble, now).is_some()
+            || self.outdated().is_some()
             || self.unreadable.as_ref().is_some_and(|it| now < it.awaited_until)
     }
 
@@ -134,6 +174,12 @@ impl Depot {
     /// Starts the next step if it is due. Only one host `ships`; the others check the database from time to time.
     pub(super) fn tend(&mut self, usage: &Usage, ships: bool, now: Time) {
         self.probe(now);
+        // In the other phases, each step checks the database.
+        if usage.phase != Phase::Returned {
+            self.doubt = Doubt::None;
+        } else if self.doubt != Doubt::None {
+            self.check_left(now);
+        }
         let Some((at, has_moved)) = self.stepped.filter(|_| self.states.store.is_some()) else { return };
         let is_urgent = usage.fills_shipment || usage.bytes > self.states.limits.stored_bytes / 8;
         let work_after = match usage.phase {
@@ -169,6 +215,14 @@ impl Depot {
         self.tasks.start(step, Done::Step);
     }
 
+    fn check_left(&mut self, now: Time) {
+        if self.doubted_at.is_none_or(|at| now.since(at) >= CHECK_EVERY) {
+            self.doubted_at = Some(now);
+            let states: States = self.states(now + shipper::LEFT_TIMEOUT);
+            self.tasks.start(async move { shipper::check_left(&states).await }, Done::Left);
+        }
+    }
+
     fn probe(&mut self, now: Time) {
         let Some(state) = self.unreadable.as_mut().filter(|it| now.since(it.tried_at) >= LOAD_TIMEOUT) else { return };
         state.tried_at = now;
@@ -188,6 +242,13 @@ impl Depot {
                     self.load_trouble.take_if(|_| outcome.is_ok() && self.loads == 0 && self.step_trouble.is_none());
                     note(self.states.name, &mut self.step_trouble, outcome.err(), now);
                 }
+                Done::Left(outcome) => match outcome {
+                    _ if self.doubt == Doubt::None => {}
+                    Ok(true) => self.doubt = Doubt::None,
+                    Ok(false) if self.doubt == Doubt::Unasked => self.doubt = Doubt::Unanswered,
+                    Err(failure) if failure.is_lasting => self.doubt = Doubt::Ahead(failure.why),
+                    Ok(false) | Err(_) => {}
+                },
                 Done::Probe(key, is_whole) => _ = self.unreadable.take_if(|it| is_whole && it.key == key),
                 Done::Load(mut actors, Ok(states)) => {
                     (self.loads, self.load_trouble) = (self.loads - 1, None);

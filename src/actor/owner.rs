@@ -75,8 +75,10 @@ pub(super) struct Owner<A: Actor> {
     unloaded: Vec<Address>,
     /// Their states could not be read, or they are `outlived`.
     postponed: Vec<Address>,
-    /// The keys whose handlers of an ended epoch still block a thread.
-    outlived: Vec<Arc<str>>,
+    /// The shards and keys whose handlers of an ended epoch still block a thread.
+    outlived: Vec<(u16, Arc<str>)>,
+    /// Whether an epoch has ended with a turn.
+    has_closed: bool,
     /// The sum of [`Shard::load`].
     load: Load,
     /// When idle actors last rested for `live_bytes`, and the shard with which that goes on.
@@ -118,6 +120,7 @@ impl<A: Actor> Owner<A> {
             unloaded,
             postponed,
             outlived: Vec::new(),
+            has_closed: false,
             load,
             shrunk,
             next_timer,
@@ -317,6 +320,7 @@ impl<A: Actor> Owner<A> {
         let Some(slot) = self.shards.get_mut(usize::from(number)) else { return };
         let Some(shard) = slot.take_if(|shard| shard.epoch() <= epoch) else { return };
         self.closed.insert(number, shard.epoch());
+        self.has_closed |= shard.has_turns();
         self.halts.remove(&number);
         self.parked.remove(&number);
         self.load.replace(shard.load(), Load::default());
@@ -356,8 +360,13 @@ impl<A: Actor> Owner<A> {
     }
 
     /// Keeps these actors from their turns, in place of those of the last call.
-    pub(super) fn set_outlived(&mut self, keys: Vec<Arc<str>>) {
-        self.outlived = keys;
+    pub(super) fn set_outlived(&mut self, actors: Vec<(u16, Arc<str>)>) {
+        self.outlived = actors;
+    }
+
+    /// Returns whether an epoch has ended with a turn since the last call.
+    pub(super) fn take_has_closed(&mut self) -> bool {
+        std::mem::take(&mut self.has_closed)
     }
 
     pub(super) fn retry(&mut self) {
@@ -384,7 +393,7 @@ impl<A: Actor> Owner<A> {
                 self.parked.entry(shard).or_default().push((shard, epoch, key));
                 continue;
             }
-            if self.outlived.contains(&key) {
+            if self.outlived.iter().any(|(_, other)| *other == key) {
                 self.postponed.push((shard, epoch, key));
                 continue;
             }
@@ -484,7 +493,8 @@ impl<A: Actor> Owner<A> {
         let turns = LazyCell::new(|| Turns::by_shard(underway(), now));
         for (number, mut halt) in std::mem::take(&mut self.halts) {
             let (is_stored, is_due): (bool, bool) = (!self.storage.has_changes_of(number), halt.is_due(now));
-            let is_quiet = is_stored && !self.shard(number).is_some_and(Shard::has_turns);
+            let is_outlived: bool = self.outlived.iter().any(|(shard, _)| *shard == number);
+            let is_quiet = is_stored && !is_outlived && !self.shard(number).is_some_and(Shard::has_turns);
             if is_quiet || is_due && halt.look(turns.get(&number).copied().unwrap_or_default(), is_stored, now) {
                 self.close(number, u64::MAX);
                 continue;

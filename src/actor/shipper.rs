@@ -16,12 +16,18 @@ const PAGE_STATES_MAX: usize = 1000;
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// A shipment that is open for longer is a problem.
 const SHIPMENT_MS_MAX: u64 = 10_000;
+/// The time for [`check_left`].
+pub(super) const LEFT_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(50);
 const STUCK: &str = "a shipment has not reached the database for 10 s: `nodewright status` names the cause";
 pub(super) const NO_ROOM: &str =
     "the states do not fit the log: raise `Actors::stored_bytes`, or move them back to the database";
 const HAS_LEFT: &str =
     "the states are in the log, so the rows of this database are outdated: give these actors an empty one";
+const OUTDATED_LOG: &str = "the states are back in the log, but the database has gone on since: the nodes have older \
+    disks. Use the newest disks. To keep only the database's states, run `nodewright actors adopt --anyway` on new \
+    folders; to keep only the log's, remove `Actors::store`";
+const STILL_PROMOTED: &str = "this is a former primary, and the nodes have just met the promoted server: stop that one, and repeat this after 40 s";
 const NOT_ATTACHED: &str = "these actors have no database yet: give all hosts `Actors::store`, at cluster level 3";
 
 /// Proves that this node can use the database, and changes no state.
@@ -32,6 +38,18 @@ pub(super) async fn check(states: &States) -> Result<(), Failure> {
         return states.check_unused().await;
     }
     states.proven(Query::Load(Vec::new()), seen).await.map(drop)
+}
+
+/// Looks for a database that is ahead of a log whose states are back. Returns whether the database has answered.
+///
+/// The states need no database any more, so its failure is no problem.
+pub(super) async fn check_left(states: &States) -> Result<bool, Failure> {
+    let Ok(Rows { binding, .. }) = states.query(Query::Load(Vec::new())).await else { return Ok(false) };
+    let seen = states.read(Consistency::Linearizable, |it| it.ledger().shipping().heads()).await?;
+    match binding.is_some_and(|it| it.head.number >= seen.confirmed.number && !seen.has(it.head)) {
+        true => Err(Failure::lasting(OUTDATED_LOG)),
+        false => Ok(true),
+    }
 }
 
 /// Takes the next step. Returns whether there was one.
@@ -138,23 +156,39 @@ async fn pause(states: &States, time: Duration) -> Result<(), CallError> {
     Ok(())
 }
 
-/// Takes the rows as they are. The database then fits the log only after `Adopt`, which restarts all actors.
-async fn accept_rows(states: &States) -> Result<(), CallError> {
-    let has_left =
-        |it: &Records| *it.ledger().shipping().phase() == Phase::Returned && it.ledger().shipping().open().is_none();
-    let first = Query::Scan { prefix: String::new(), after: String::new(), limit: 1, is_whole: false };
-    if states.read(Consistency::Linearizable, has_left).await? && !states.query(first).await?.rows.is_empty() {
-        return Err(CallError::Refused(HAS_LEFT.into()));
+async fn adopt(states: &States, anyway: bool) -> Result<(), CallError> {
+    let found: Rows = states.query(Query::AnyState).await?;
+    if found.timeline.zip(states.store.as_ref()).is_some_and(|(timeline, store)| store.may_outdate(timeline)) {
+        return Err(CallError::Refused(STILL_PROMOTED.into()));
     }
-    // The statement may go on after its failure here.
-    let unknown = |failure: Failure| CallError::Failed(format!("{}. Repeat this afterwards", failure.why));
-    states.query(Query::AcceptCopy).await.map(drop).map_err(unknown)
+    if !anyway {
+        return bind(states, Misfit::Refuse).await;
+    }
+    // The last step of a move would delete these rows, and a move back would revive deleted actors.
+    let has_left = |it: &Records| *it.ledger().shipping().phase() == Phase::Returned;
+    if states.read(Consistency::Linearizable, has_left).await? && !found.rows.is_empty() {
+        return bind(states, Misfit::HasLeft).await;
+    }
+    // The new stamp fits the log only after `Adopt`, which restarts all actors. Its statement may go on after a failure.
+    let accepted = async {
+        states.query(Query::AcceptCopy).await?;
+        bind(states, Misfit::Take).await
+    };
+    accepted.await.map_err(|error: CallError| match error {
+        CallError::Refused(why) | CallError::Failed(why) => CallError::Failed(format!("{why}. Repeat this afterwards")),
+        other => CallError::Failed(format!("{other}. Repeat this afterwards")),
+    })
 }
 
-async fn adopt(states: &States, anyway: bool) -> Result<(), CallError> {
-    if anyway {
-        accept_rows(states).await?;
-    }
+/// What happens to a database that does not fit the log.
+enum Misfit {
+    Refuse,
+    HasLeft,
+    Take,
+}
+
+/// Gives the database to this cluster.
+async fn bind(states: &States, misfit: Misfit) -> Result<(), CallError> {
     let look = |it: &Records| (it.ledger().shipping().is_unused(), it.ledger().shipping().heads());
     let ((is_unused, seen), cluster) = (states.read(Consistency::Linearizable, look).await?, states.cluster().await?);
     // A former primary that fits the log has lost nothing.
@@ -166,9 +200,11 @@ async fn adopt(states: &States, anyway: bool) -> Result<(), CallError> {
         if !is_unused && check(states).await.is_ok() {
             return Ok(());
         }
-        if !anyway {
-            let is_older = found.is_none() || head.number < seen.confirmed.number;
-            return Err(CallError::Refused(if is_older { OLDER } else { NEWER }.into()));
+        let is_older: bool = found.is_none() || head.number < seen.confirmed.number;
+        match misfit {
+            Misfit::Refuse => return Err(CallError::Refused(if is_older { OLDER } else { NEWER }.into())),
+            Misfit::HasLeft => return Err(CallError::Refused(if is_older { HAS_LEFT } else { OUTDATED_LOG }.into())),
+            Misfit::Take => {}
         }
     }
     let wanted = Binding { cluster, head };
@@ -205,6 +241,11 @@ async fn status(states: &States) -> Result<StoreStatus, CallError> {
     };
     let is_needed = home != StatesHome::Log || usage.phase == Phase::Unused && states.store.is_some();
     let mut problem = if is_needed { check(states).await.err().map(|failure| failure.why) } else { None };
+    if !is_needed && usage.phase == Phase::Returned {
+        let mut briefly: States = states.clone();
+        briefly.until = states.node.now() + LEFT_TIMEOUT.min(states.left() / 2);
+        problem = check_left(&briefly).await.err().filter(|failure| failure.is_lasting).map(|failure| failure.why);
+    }
     if problem.is_none() && matches!(usage.phase, Phase::Returning(_)) {
         problem = match has_room(states, usage.bytes) {
             true => check_return(states).await.err().map(|failure| failure.why),

@@ -132,6 +132,7 @@ impl Table {
             }
             // A simulated copy is always whole.
             Query::AcceptCopy => return Rows::default(),
+            Query::AnyState => return Rows::any(!self.states.is_empty()),
             Query::Ship(old, shipment) => {
                 let new = Binding { head: shipment.head, ..old };
                 if self.binding != Some(old) && self.binding != Some(new) {

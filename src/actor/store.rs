@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 /// Each type stores a later timeline within this time. Afterwards, an operator can adopt an earlier one.
 const TIMELINE_MEMORY: Duration = Duration::from_secs(30);
+/// Other hosts may have met a server so much later than this one.
+const CHECKS_APART: Duration = Duration::from_secs(10);
 
 /// A database for the states of durable actors: see [`Actors::store`](super::Actors::store).
 ///
@@ -46,8 +48,17 @@ impl Store {
 
     /// Returns the latest timeline that a type has accepted lately.
     pub(super) fn timeline(&self) -> Option<Timeline> {
+        self.timeline_within(TIMELINE_MEMORY)
+    }
+
+    /// Returns whether a host may still remember a later timeline.
+    pub(super) fn may_outdate(&self, timeline: Timeline) -> bool {
+        self.timeline_within(TIMELINE_MEMORY + CHECKS_APART).is_some_and(|later| timeline.is_before(later))
+    }
+
+    fn timeline_within(&self, time: Duration) -> Option<Timeline> {
         let timeline = *self.timeline.lock().unwrap_or_else(PoisonError::into_inner);
-        timeline.filter(|(_, at)| at.elapsed() < TIMELINE_MEMORY).map(|(timeline, _)| timeline)
+        timeline.filter(|(_, at)| at.elapsed() < time).map(|(timeline, _)| timeline)
     }
 
     pub(super) fn set_timeline(&self, timeline: Timeline) {

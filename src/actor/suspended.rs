@@ -15,8 +15,6 @@ use std::task::{Context, Poll, Wake, Waker};
 
 /// After so many turns, the task makes way for the other tasks of the node.
 const POLLS_MAX: usize = 64;
-/// After so many new turns, those of shards that have left are ended. Nothing else may ever wake them.
-const PURGE_EVERY: u64 = 1 << 14;
 
 pub(super) struct Suspended<A: Actor> {
     shared: Arc<Shared<A>>,
@@ -46,6 +44,7 @@ struct Queues<A: Actor> {
     polls: u64,
     /// The number of the running poll, and of its turn.
     polled: Option<(u64, u64)>,
+    must_purge: bool,
     is_closed: bool,
 }
 
@@ -60,7 +59,15 @@ type Waiting<A> = BTreeMap<u64, (Box<Turn<A>>, Arc<TurnWaker<A>>)>;
 impl<A: Actor> Suspended<A> {
     pub(super) fn new(settings: Arc<Actors<A>>, node: NodeHandle, notify: fn(&NodeHandle)) -> Self {
         let (woken, ended) = Default::default();
-        let queues = Mutex::new(Queues { woken, ended, task: None, polls: 0, polled: None, is_closed: false });
+        let queues = Mutex::new(Queues {
+            woken,
+            ended,
+            task: None,
+            polls: 0,
+            polled: None,
+            must_purge: false,
+            is_closed: false,
+        });
         let shared = Arc::new(Shared { settings, node, notify, queues });
         Suspended { shared, numbered: 0, waits: BTreeMap::new(), has_task: false, seen_poll: None }
     }
@@ -69,6 +76,11 @@ impl<A: Actor> Suspended<A> {
         self.numbered += 1;
         self.waits.insert(self.numbered, turn.sighting(now));
         self.shared.change(|queues| queues.woken.push_back((self.numbered, Some(turn))));
+    }
+
+    /// Ends the turns of the epochs that are over. Nothing else may ever wake them.
+    pub(super) fn purge(&self) {
+        self.shared.change(|queues| queues.must_purge = true);
     }
 
     /// Starts the task once a handler needs it. If the node has no room, the handlers wait for a later call.
@@ -134,6 +146,12 @@ impl<A: Actor> Shared<A> {
             if queues.is_closed {
                 return Poll::Ready(());
             }
+            if std::mem::take(&mut queues.must_purge) {
+                drop(queues);
+                let now: Time = self.node.now();
+                waiting.values().filter(|(turn, _)| !turn.place().2.is_valid(now)).for_each(|it| it.1.wake_by_ref());
+                continue;
+            }
             let Some((number, new)) = queues.woken.pop_front() else {
                 (queues.task, queues.polled) = (Some(cx.waker().clone()), None);
                 return Poll::Pending;
@@ -144,13 +162,6 @@ impl<A: Actor> Shared<A> {
             if let Some(turn) = new {
                 let waker = TurnWaker { number, is_woken: AtomicBool::new(true), shared: Arc::downgrade(self) };
                 waiting.insert(number, (turn, Arc::new(waker)));
-                if number.is_multiple_of(PURGE_EVERY) {
-                    let now = self.node.now();
-                    waiting
-                        .values()
-                        .filter(|(turn, _)| !turn.place().2.is_valid(now))
-                        .for_each(|it| it.1.wake_by_ref());
-                }
             }
             self.resume(number, waiting);
         }

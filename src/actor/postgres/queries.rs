@@ -7,8 +7,8 @@
 //! has the `total` of the states, and the transaction that is its `writer`. If another transaction has created that row,
 //! the table is a *copy*, and is used only after a count of its states.
 //!
-//! A restore also keeps the rows that it meets, which may be older. So each state has the `mark` of its shipment, and
-//! the binding's row has the sum of these marks.
+//! A restore also keeps the rows that it meets, which may be older. So each state has a `mark`, a hash of its key and
+//! its shipment, and the binding's row has the sum of these marks.
 //!
 //! A restore into the table in use adds the rows of deleted actors. So each state has its `writer` too, and a count writes
 //! the states of a copy again. A state that another transaction has created is *foreign*, and is refused.
@@ -16,6 +16,7 @@
 use super::super::database::{Binding, Failure, LOAD_BYTES, PAGE_BYTES, Query, Rows};
 use super::super::shipping::{Head, Shipment};
 use super::super::versions::PREFIX_BYTES;
+use super::super::wire::{hash, mix};
 use super::session::explained;
 use nodewright::Bytes;
 use tokio_postgres::error::SqlState;
@@ -44,6 +45,10 @@ const LOCKED: &str = "NOT row_security_active('nodewright_states'::regclass)
 /// The binding in the row `head`, or the reason why a missing row proves nothing.
 const BINDING: &str = "CASE WHEN row_security_active('nodewright_states'::regclass) THEN 'policy'
     WHEN head.writer = head.xmin THEN head.state ELSE 'copy' END";
+/// A restore creates the primary key after the rows. Without it, a second restore doubles them.
+const HAS_KEY: &str =
+    "EXISTS (SELECT 1 FROM pg_index WHERE indrelid = 'nodewright_states'::regclass AND indisunique AND indisvalid)";
+const ANY_STATE: &str = "SELECT 1 FROM nodewright_states WHERE actor = $1 AND key > '' LIMIT 1";
 const IS_FOREIGN: &str = "writer IS DISTINCT FROM xmin";
 /// A binding with another stamp, its third number. It fits no log, and no earlier dump, until a log adopts it.
 const RESTAMPED: &str =
@@ -55,10 +60,11 @@ type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 pub(super) async fn run(client: &Client, actor: &str, query: Query) -> Result<Rows, Failure> {
     let mut found: Vec<Row> = rows_of(client, actor, &query).await?;
+    if matches!(query, Query::AnyState) {
+        return Ok(Rows::any(!found.is_empty()));
+    }
     if found.first().is_some_and(|row| row.try_get::<_, &[u8]>(0).is_ok_and(|head| head == b"copy")) {
-        if let Some(wrong) = count_copy(client, actor, false).await?.first() {
-            return Err(incomplete(wrong));
-        }
+        count_copy(client, actor, false).await?;
         found = rows_of(client, actor, &query).await?;
     }
     if let Some(row) = found.iter().find(|row| row.try_get::<_, &[u8]>(0).is_ok_and(|head| head == b"foreign")) {
@@ -76,7 +82,8 @@ async fn rows_of(client: &Client, actor: &str, query: &Query) -> Result<Vec<Row>
     let found = match query {
         Query::Bind(cluster) => return bind(client, actor, *cluster).await.map(|()| Vec::new()).map_err(explained),
         Query::Rebind(old, new) => rebind(client, actor, *old, *new).await,
-        Query::AcceptCopy => return count_copy(client, actor, true).await,
+        Query::AcceptCopy => return count_copy(client, actor, true).await.map(|()| Vec::new()),
+        Query::AnyState => client.query_typed(ANY_STATE, &[(&actor, Type::TEXT)]).await,
         Query::Ship(old, shipment) => ship(client, actor, *old, shipment).await,
         Query::Load(keys) => load(client, actor, keys).await,
         Query::Scan { prefix, after, limit, is_whole } => scan(client, actor, prefix, after, *limit, *is_whole).await,
@@ -103,6 +110,12 @@ fn failure(error: Error) -> Failure {
 
 /// Explains a row of [`count_copy`].
 fn incomplete(row: &Row) -> Failure {
+    if row.try_get::<_, bool>(2).is_ok_and(|has_key| !has_key) {
+        return Failure::lasting(
+            "`nodewright_states` lacks its primary key: wait for the end of its restore, or restore a whole dump into an \
+             empty database",
+        );
+    }
     let [total, count] = [0, 1].map(|at| row.try_get::<_, i64>(at).map_or("none".into(), |it| it.to_string()));
     let fault: String = match total == count {
         true => "states of these actors from different times".into(),
@@ -199,10 +212,10 @@ async fn rebind(client: &Client, actor: &str, old: Option<Binding>, new: Binding
     client.query_typed(&sql, &parameters).await.map(|_| Vec::new())
 }
 
-/// Puts a copy into use if its tally is right, or `anyway`. Otherwise, returns a row with its total and its count.
+/// Puts a copy into use if it has its primary key, and if its tally is right or `anyway`.
 ///
 /// The statement goes on if its client gives up, so only the server's timeout limits a count.
-async fn count_copy(client: &Client, actor: &str, anyway: bool) -> Result<Vec<Row>, Failure> {
+async fn count_copy(client: &Client, actor: &str, anyway: bool) -> Result<(), Failure> {
     // The lock comes before the count, so that only one host reads the whole table.
     let sql: String = format!(
         "WITH head AS (
@@ -213,19 +226,19 @@ async fn count_copy(client: &Client, actor: &str, anyway: bool) -> Result<Vec<Ro
              UPDATE nodewright_states SET total = tally[1], mark = tally[2], writer = {WRITER},
                  state = CASE WHEN $2 THEN {RESTAMPED} ELSE state END
              FROM found
-             WHERE actor = $1 AND key = '' AND ($2 OR ARRAY[found.total, found.mark] = tally) RETURNING 1),
+             WHERE actor = $1 AND key = '' AND ($2 OR ARRAY[found.total, found.mark] = tally) AND {HAS_KEY} RETURNING 1),
          taken AS (
              UPDATE nodewright_states SET writer = {WRITER}
              WHERE actor = $1 AND key > '' AND {IS_FOREIGN} AND EXISTS (SELECT 1 FROM used))
-         SELECT total, tally[1] FROM found WHERE NOT EXISTS (SELECT 1 FROM used)"
+         SELECT total, tally[1], {HAS_KEY} FROM found WHERE NOT EXISTS (SELECT 1 FROM used)"
     );
     match client.query_typed(&sql, &[(&actor, Type::TEXT), (&anyway, Type::BOOL)]).await {
-        Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(Vec::new()),
+        Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(()),
         Err(error) if error.code() == Some(&SqlState::QUERY_CANCELED) => Err(Failure::passing(
             "the server has cancelled the count of a restored `nodewright_states`: raise `statement_timeout` for this \
              user, and restart the nodes",
         )),
-        found => found.map_err(failure),
+        found => found.map_err(failure)?.first().map_or(Ok(()), |wrong| Err(incomplete(wrong))),
     }
 }
 
@@ -236,8 +249,10 @@ async fn ship(client: &Client, actor: &str, old: Binding, shipment: &Shipment) -
     let (keys, states): (Vec<&[u8]>, Vec<&[u8]>) = kept.into_iter().map(|(key, it)| (key.as_bytes(), &it[..])).unzip();
     let which = if shipment.clears() { "key > ''" } else { "key = ANY($4)" };
     let [new, old] = [Binding { head: shipment.head, ..old }, old].map(encoded);
-    // A recovered cluster may repeat the shipment under another id, which must not change the mark.
-    let mark: i64 = crc32c::crc32c(&encoded(Binding { cluster: 0, head: shipment.head })).into();
+    // A recovered cluster may repeat the shipment under another id, which must not change the marks.
+    let salt: u64 = mix(shipment.head.stamp ^ mix(shipment.head.number));
+    let marks: Vec<i64> = keys.iter().map(|key| (mix(salt ^ hash(key)) >> 32) as i64).collect();
+    let sum: i64 = marks.iter().sum();
     let [other_states, other_marks]: [&str; 2] = match shipment.clears() {
         true => ["0", "0"],
         false => ["total - (SELECT count(was) FROM replaced)", "mark - (SELECT coalesce(sum(was), 0) FROM replaced)"],
@@ -250,18 +265,20 @@ async fn ship(client: &Client, actor: &str, old: Binding, shipment: &Shipment) -
          head AS (
              UPDATE nodewright_states SET state = $2, writer = {WRITER},
                  total = CASE WHEN state = $2 THEN total ELSE {other_states} + cardinality($5) END,
-                 mark = CASE WHEN state = $2 THEN mark ELSE {other_marks} + cardinality($5) * $7 END
+                 mark = CASE WHEN state = $2 THEN mark ELSE {other_marks} + $8 END
              WHERE actor = $1 AND key = '' AND state IN ($2, $3) AND {LOCKED} RETURNING state),
          gone AS (DELETE FROM nodewright_states WHERE actor = $1 AND {which} AND EXISTS (SELECT 1 FROM head)),
          kept AS (
              INSERT INTO nodewright_states (actor, key, state, mark, writer)
-             SELECT $1, key, state, $7, {WRITER} FROM unnest($5, $6) AS new (key, state) WHERE EXISTS (SELECT 1 FROM head)
-             ON CONFLICT (actor, key) DO UPDATE SET state = excluded.state, mark = $7, writer = excluded.writer)
+             SELECT $1, key, state, mark, {WRITER} FROM unnest($5, $6, $7) AS new (key, state, mark)
+             WHERE EXISTS (SELECT 1 FROM head)
+             ON CONFLICT (actor, key) DO UPDATE SET state = excluded.state, mark = excluded.mark, writer = excluded.writer)
          SELECT state, NULL::bytea, NULL::bytea, {DURABLY} FROM head"
     );
     let [gone, keys, states] = [&gone, &keys, &states].map(|array| -> Parameter<'_> { (array, Type::BYTEA_ARRAY) });
-    let parameters: [Parameter<'_>; 7] =
-        [(&actor, Type::TEXT), (&new, Type::BYTEA), (&old, Type::BYTEA), gone, keys, states, (&mark, Type::INT8)];
+    let [new, old] = [&new, &old].map(|binding| -> Parameter<'_> { (binding, Type::BYTEA) });
+    let parameters: [Parameter<'_>; 8] =
+        [(&actor, Type::TEXT), new, old, gone, keys, states, (&marks, Type::INT8_ARRAY), (&sum, Type::INT8)];
     client.query_typed(&sql, &parameters).await
 }
 

@@ -45,6 +45,7 @@ fn postgres_answers_as_the_simulated_database_does() {
                     ));
                     shipments[shipments.len() - 1].clone()
                 }
+                30 => Query::AnyState,
                 20..30 => Query::Load((0..rng.usize(0..30)).map(|_| key(&mut rng) + "a").collect()),
                 _ => {
                     let (prefix, after) = (key(&mut rng).chars().take(1).collect(), key(&mut rng));

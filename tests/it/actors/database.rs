@@ -169,6 +169,40 @@ fn a_pause_waits_for_the_open_shipment_and_live_actors_follow_an_adopted_databas
     assert_eq!(ask(&mut world, 0, Order::Read).unwrap(), [0]);
 }
 
+#[test]
+fn a_log_from_after_a_move_back_neither_serves_nor_deletes_beside_a_newer_database() {
+    for seed in 20..23 {
+        // Both clusters have the same history up to the move. Then only the second goes on.
+        let [database, newer] = [seed; 2].map(SimulatedDatabase::new);
+        let [mut world, mut later] = [&database, &newer].map(|database| {
+            let mut world = cluster(seed, |_, node| _ = node.has_actors(stored(database)));
+            push_all(&mut world, 0..2);
+            order(&mut world, StoreOrder::MoveToLog).unwrap();
+            world.run_for(10 * SECOND);
+            world
+        });
+        order(&mut later, StoreOrder::MoveToDatabase).unwrap();
+        push_all(&mut later, 0..3);
+        let restart = |world: &mut World| {
+            world.all().for_each(|node| world.stop(node));
+            world.all().for_each(|node| _ = world.restart(node, true));
+        };
+        database.set_down(true);
+        restart(&mut world);
+        world.run_for(10 * SECOND);
+        assert_eq!(ask(&mut world, 0, Order::Read).unwrap(), [0], "the log needs no database");
+
+        database.copy_from(&newer);
+        database.set_down(false);
+        restart(&mut world);
+        world.run_for(10 * SECOND);
+        assert_refused(ask(&mut world, 2, Order::Push(1)), "has gone on since");
+        assert_refused(order(&mut world, StoreOrder::AdoptAnyway), "has gone on since");
+        assert!(order(&mut world, StoreOrder::Look).unwrap().problem.is_some());
+        assert!(reasons(&mut world).contains("has gone on since") && database.states() == 3);
+    }
+}
+
 /// Adds to a list with the id of its own message as the key, and then fails.
 #[derive(Serialize, Deserialize)]
 struct Payer;

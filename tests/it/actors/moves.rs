@@ -6,6 +6,7 @@ use nodewright::Node;
 use nodewright::actor::{Actor, ActorContext, Actors, SimulatedDatabase, StatesHome, Store, StoreOrder};
 use nodewright::sim::NodeIndex;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Waits so many milliseconds, and passes the message on to the last of the keys.
@@ -49,6 +50,33 @@ fn shards_move_quickly_while_handlers_ask_actors_that_also_get_direct_calls() {
         world.run_for(2 * SECOND);
         assert_eq!(failures.try_recv().ok(), None);
     }
+}
+
+/// Waits for ever, and holds a clone of its dependency meanwhile.
+#[derive(Serialize, Deserialize)]
+struct Sleeper;
+
+impl Actor for Sleeper {
+    const NAME: &str = "sleeper";
+    type Message = ();
+    type Answer = ();
+
+    async fn handle(&mut self, (): (), cx: &mut ActorContext<Self>) {
+        let _guard = cx.get::<Arc<()>>();
+        std::future::pending().await
+    }
+}
+
+#[test]
+fn a_waiting_handler_is_dropped_when_its_shard_has_left() {
+    let guards = [(); 3].map(Arc::new);
+    let mut world = cluster(1, |at, node| _ = node.has_actors(Actors::new(|_| Sleeper).with(guards[at].clone())));
+    let (sleepers, idle) = (world.handle(NodeIndex(0)).actors::<Sleeper>(), Arc::strong_count(&guards[0]));
+    (0..20).for_each(|key| world.block_on(sleepers.tell_async(&key.to_string(), (), T)).unwrap());
+    world.run_for(SECOND);
+    assert!(Arc::strong_count(&guards[0]) > idle);
+    world.block_on(sleepers.hand_over_async(T)).unwrap();
+    assert_eq!(Arc::strong_count(&guards[0]), idle);
 }
 
 /// With `true`, a handler reports its start and blocks until the gate closes.

@@ -26,6 +26,9 @@ def contract(server: Server) -> None:
         totals = server.sql(f"SELECT {columns} FROM nodewright_states GROUP BY actor", "contract")
         pairs = [line.split("|") for line in totals.split()]
         assert all(total == count for total, count in pairs) and any(total != "0" for total, _ in pairs), pairs
+    # Otherwise, a row too many could make up for a missing one of the same shipment.
+    equal = "SELECT mark FROM nodewright_states WHERE key > '' GROUP BY actor, mark HAVING count(*) > 1"
+    assert server.sql(equal, "contract") == ""
 
 
 def buy(shop: Shop, order: int) -> None:
@@ -144,6 +147,17 @@ def cut_restore(shop: Shop, server: Server) -> None:
     shop.await_command(0, "go to the database", "actors", "adopt", "order", "--anyway")
     assert shop.read("/orders/1") == "Paid"
     server.sql("DROP TABLE saved")
+
+
+def missing_key(shop: Shop, server: Server) -> None:
+    """A restore that ends behind the rows lacks the primary key."""
+    server.sql("ALTER TABLE nodewright_states DROP CONSTRAINT nodewright_states_pkey")
+    server.sql("UPDATE nodewright_states SET state = state")
+    shop.start(0, url(server))
+    refuses(shop, "lacks its primary key")
+    shop.await_command(3, "lacks its primary key", "actors", "adopt", "order", "--anyway")
+    server.sql("ALTER TABLE nodewright_states ADD PRIMARY KEY (actor, key)")
+    until("a read", lambda: shop.request(0, "GET", "/orders/1")[0] == 200)
 
 
 def damaged_row(shop: Shop, server: Server) -> None:
@@ -309,7 +323,9 @@ def move_back(shop: Shop, server: Server) -> None:
     assert server.sql("SELECT count(*) FROM nodewright_states WHERE key > ''", "restored") == "0"
     server.sql("DROP TABLE nodewright_states", "restored")
     server.run("psql", *server.login(), "-X", "-d", "restored", "-f", "dump.sql")
-    shop.await_command(1, "give these actors an empty one", "actors", "adopt", "order", "--anyway")
+    for _ in ("with the row that has the empty key", "without it"):
+        shop.await_command(1, "give these actors an empty one", "actors", "adopt", "order", "--anyway")
+        server.sql("DELETE FROM nodewright_states WHERE key = ''", "restored")
     shop.start(0, None)
     assert shop.read("/orders/1") == "Paid"
     buy(shop, 3)
@@ -335,7 +351,8 @@ def main(programs: str) -> None:
         returned_primary(shop, former, server)
         print("ok: returned_primary", flush=True)
         faults = (rival_servers, wrong_addresses, hidden_rows, cut_restore, damaged_row, mixed_restore, slow_count)
-        for check in (*faults, restore_into_use, tls, locked_table, cancelled_wait, backup_and_restore, move_back):
+        faults += (missing_key, restore_into_use, tls, locked_table, cancelled_wait)
+        for check in (*faults, backup_and_restore, move_back):
             check(shop, server)
             print(f"ok: {check.__name__}", flush=True)
 
