@@ -7,9 +7,11 @@ use super::parked::ParkedMessage;
 use super::registry::Records;
 use super::sender::Envelope;
 use super::shipper;
+use super::shipping::Phase;
 use super::states::States;
 use super::store::{StoreOrder, StoreStatus};
 use super::tasks::{all, block_on};
+use super::turn::BUDGET_USED;
 use super::versions;
 use super::wire::Errand;
 use nodewright::component::panic_text;
@@ -25,6 +27,8 @@ use std::time::Duration;
 pub(super) const PAGE_MAX: usize = 1000;
 /// So many states are migrated at once.
 const MIGRATING_MAX: usize = 64;
+/// The time after which a migration looks for room in the log again.
+const ROOM_PAUSE: Duration = Duration::from_millis(250);
 
 impl<A: Actor> ActorHandle<A> {
     /// Lists the keys that have a stored state and begin with `prefix`, ordered by their bytes. A page has `limit` keys,
@@ -298,7 +302,15 @@ pub(super) async fn migrate_page<A: Actor>(states: &States, after: &str) -> Resu
         let mut calls = Vec::new();
         for key in keys {
             calls.push(async move {
-                let done = errand::<A>(states, Errand::Migrate, key, present.into()).await;
+                let mut done = errand::<A>(states, Errand::Migrate, key, present.into()).await;
+                // The next shipment makes room.
+                while matches!(&done, Err(CallError::Refused(why)) if why == BUDGET_USED)
+                    && states.left() > 2 * ROOM_PAUSE
+                    && states.read(Consistency::Stale, |it| *it.ledger().shipping().phase() == Phase::Database).await?
+                {
+                    states.node.sleep(ROOM_PAUSE).await;
+                    done = errand::<A>(states, Errand::Migrate, key, present.into()).await;
+                }
                 done.map_err(|error| CallError::Failed(format!("{key:?} is not migrated: {error}")))
             });
         }

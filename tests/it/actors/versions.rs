@@ -1,7 +1,7 @@
 //! States that change their type, node by node.
 
 use super::{SECOND, T, cluster, composed};
-use nodewright::actor::{Actor, ActorContext, Actors};
+use nodewright::actor::{Actor, ActorContext, Actors, SimulatedDatabase, Store};
 use nodewright::sim::{NodeIndex, World};
 use nodewright::{CallError, Node};
 use serde::{Deserialize, Serialize};
@@ -95,6 +95,15 @@ fn migrated_shards_avoid_old_hosts_and_all_states_can_be_rewritten() {
     assert_eq!(world.block_on(purses.migrate_all_async(T)).unwrap(), 0);
     deploy(&mut world, &[0, 1, 2], unmigrated);
     (1..=30).for_each(|key| assert_eq!(add::<New>(&mut world, 0, key, 0).unwrap(), 100 * (key + u32::from(key <= 15))));
+}
+
+#[test]
+fn a_migration_waits_for_the_shipments_that_make_room() {
+    let store = Store::simulated(&SimulatedDatabase::new(1));
+    let mut world = cluster(1, |_, node| _ = node.has_actors(old().store(store.clone())));
+    (1..=300).for_each(|key| _ = add::<Old>(&mut world, 0, key, key).expect("a host"));
+    deploy(&mut world, &[0, 1, 2], || migrating().store(store.clone()).stored_bytes(4 << 10));
+    assert_eq!(world.block_on(world.handle(NodeIndex(0)).actors::<New>().migrate_all_async(T)), Ok(300));
 }
 
 #[test]
