@@ -401,6 +401,9 @@ impl<A: Actor> ActorHost<A> {
         let me = self.seat.tenancy().map(|(id, _)| id);
         self.needs_tokio |= me.is_some() && self.node.tokio().is_some();
         self.owner.follow(&self.placement, me, now);
+        if self.owner.is_moving() {
+            self.note_outlived(now);
+        }
         self.advance_moves(now);
         let closed = me.map_or_else(Vec::new, |me| self.owner.unreleased(&self.placement, me));
         let ttl = self.settings.limits.lease;
@@ -669,8 +672,8 @@ impl<A: Actor> ActorHost<A> {
         let now = cx.now();
         self.owner.take_unopened().into_iter().for_each(|epoch| read_handover(epoch, cx));
         let actors = self.owner.take_unloaded();
-        if !actors.is_empty() && !self.depot.trusts_log() {
-            self.owner.load_failed(actors, self.depot.outdated(), now);
+        if !self.depot.trusts_log() {
+            actors.into_iter().for_each(|actor| self.depot.want(actor));
         } else if !actors.is_empty() {
             // This replica has applied the start of the epoch, and all that this node has stored since.
             let (wanted, has_store) = (actors.clone(), self.settings.store.is_some());

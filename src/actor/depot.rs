@@ -42,17 +42,17 @@ enum Done {
     Probe(Arc<str>, bool),
     /// With `true`, the step has moved something.
     Step(Result<bool, Failure>),
-    /// See [`shipper::check_left`].
-    Left(Result<bool, Failure>),
+    /// See [`shipper::check_log`].
+    LogCheck(Result<bool, Failure>),
 }
 
-/// What a host knows about a database from which the states may have moved back before its start.
+/// A host may have started with an older folder. Only the database can reveal that the states in its log are outdated.
 #[derive(PartialEq)]
 enum Doubt {
     Unasked,
     Unanswered,
-    /// The database is ahead of the log, with this cause.
-    Ahead(String),
+    /// The database does not fit the log, or cannot be used, with this cause.
+    Unproven(String),
     None,
 }
 
@@ -113,17 +113,16 @@ impl Depot {
     /// Describes a failure that needs an operator, or has lasted.
     pub(super) fn problem(&self, now: Time) -> Option<&str> {
         let unreadable: Option<&str> = self.unreadable.as_ref().and_then(|it| it.why.as_deref());
-        lasting(&self.step_trouble, now).or(lasting(&self.load_trouble, now)).or(unreadable).or(self.outdated())
+        lasting(&self.step_trouble, now).or(lasting(&self.load_trouble, now)).or(unreadable).or(self.unproven())
     }
 
-    /// Returns whether the states in the log may be loaded.
+    /// Returns whether the states in the log may be loaded without [`Depot::want`].
     pub(super) fn trusts_log(&self) -> bool {
         matches!(self.doubt, Doubt::Unanswered | Doubt::None)
     }
 
-    /// Returns why the states in the log are outdated.
-    pub(super) fn outdated(&self) -> Option<&str> {
-        if let Doubt::Ahead(why) = &self.doubt { Some(why) } else { None }
+    fn unproven(&self) -> Option<&str> {
+        if let Doubt::Unproven(why) = &self.doubt { Some(why) } else { None }
     }
 
     /// Returns whether the database keeps this host from running calls that may be repeated.
@@ -131,7 +130,7 @@ impl Depot {
         // Only expiring keys may make the room for a move.
         lasting(&self.step_trouble, now).is_some_and(|why| why != shipper::NO_ROOM)
             || lasting(&self.load_trouble, now).is_some()
-            || self.outdated().is_some()
+            || self.unproven().is_some()
             || self.unreadable.as_ref().is_some_and(|it| now < it.awaited_until)
     }
 
@@ -158,10 +157,18 @@ impl Depot {
             && let Some(actors) = self.halves.pop().or_else(|| self.next_keys(is_storing, now))
         {
             let keys = Vec::from_iter(actors.iter().map(|(.., key)| key.to_string()));
-            let states = self.states(now + LOAD_TIMEOUT);
+            let (states, trusts_log): (States, bool) = (self.states(now + LOAD_TIMEOUT), self.trusts_log());
+            let failure: Option<String> = self.unproven().map(str::to_owned);
             (self.loads, self.loaded_at) = (self.loads + 1, now);
             // This replica has applied the start of the epoch, and all that this node has stored since.
-            self.tasks.start(async move { states.load(keys, Consistency::Stale).await }, |it| Done::Load(actors, it));
+            let load = async move {
+                // A database that falls silent has not disproved an earlier failure.
+                if !trusts_log && !shipper::check_log(&states).await? {
+                    failure.map_or(Ok(()), |why| Err(Failure::lasting(why)))?;
+                }
+                states.load(keys, Consistency::Stale).await
+            };
+            self.tasks.start(load, |it| Done::Load(actors, it));
         }
     }
 
@@ -174,12 +181,7 @@ impl Depot {
     /// Starts the next step if it is due. Only one host `ships`; the others check the database from time to time.
     pub(super) fn tend(&mut self, usage: &Usage, ships: bool, now: Time) {
         self.probe(now);
-        // In the other phases, each step checks the database.
-        if usage.phase != Phase::Returned {
-            self.doubt = Doubt::None;
-        } else if self.doubt != Doubt::None {
-            self.check_left(now);
-        }
+        self.check_log(usage, now);
         let Some((at, has_moved)) = self.stepped.filter(|_| self.states.store.is_some()) else { return };
         let is_urgent = usage.fills_shipment || usage.bytes > self.states.limits.stored_bytes / 8;
         let work_after = match usage.phase {
@@ -215,11 +217,18 @@ impl Depot {
         self.tasks.start(step, Done::Step);
     }
 
-    fn check_left(&mut self, now: Time) {
-        if self.doubted_at.is_none_or(|at| now.since(at) >= CHECK_EVERY) {
+    fn check_log(&mut self, usage: &Usage, now: Time) {
+        let pause: Duration = match self.doubt {
+            Doubt::None => return,
+            // Until its first use, each load checks the database.
+            _ if usage.phase == Phase::Unused => return self.doubt = Doubt::None,
+            Doubt::Unproven(_) => SHIP_EVERY,
+            Doubt::Unasked | Doubt::Unanswered => CHECK_EVERY,
+        };
+        if self.doubted_at.is_none_or(|at| now.since(at) >= pause) {
             self.doubted_at = Some(now);
-            let states: States = self.states(now + shipper::LEFT_TIMEOUT);
-            self.tasks.start(async move { shipper::check_left(&states).await }, Done::Left);
+            let states: States = self.states(now + LOAD_TIMEOUT);
+            self.tasks.start(async move { shipper::check_log(&states).await }, Done::LogCheck);
         }
     }
 
@@ -242,11 +251,11 @@ impl Depot {
                     self.load_trouble.take_if(|_| outcome.is_ok() && self.loads == 0 && self.step_trouble.is_none());
                     note(self.states.name, &mut self.step_trouble, outcome.err(), now);
                 }
-                Done::Left(outcome) => match outcome {
+                Done::LogCheck(outcome) => match outcome {
                     _ if self.doubt == Doubt::None => {}
                     Ok(true) => self.doubt = Doubt::None,
                     Ok(false) if self.doubt == Doubt::Unasked => self.doubt = Doubt::Unanswered,
-                    Err(failure) if failure.is_lasting => self.doubt = Doubt::Ahead(failure.why),
+                    Err(failure) if failure.is_lasting => self.doubt = Doubt::Unproven(failure.why),
                     Ok(false) | Err(_) => {}
                 },
                 Done::Probe(key, is_whole) => _ = self.unreadable.take_if(|it| is_whole && it.key == key),

@@ -2,7 +2,7 @@
 
 use super::database::{Binding, Failure, Query, Rows};
 use super::registry::Records;
-use super::shipping::{Head, Phase, ShippingStep};
+use super::shipping::{Head, Heads, Phase, ShippingStep};
 use super::states::{NEWER, OLDER, States};
 use super::store::{StatesHome, StoreOrder, StoreStatus};
 use super::wire::mix;
@@ -16,17 +16,16 @@ const PAGE_STATES_MAX: usize = 1000;
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// A shipment that is open for longer is a problem.
 const SHIPMENT_MS_MAX: u64 = 10_000;
-/// The time for [`check_left`].
-pub(super) const LEFT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time for [`check_log`].
+const BRIEF_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(50);
 const STUCK: &str = "a shipment has not reached the database for 10 s: `nodewright status` names the cause";
 pub(super) const NO_ROOM: &str =
     "the states do not fit the log: raise `Actors::stored_bytes`, or move them back to the database";
-const HAS_LEFT: &str =
-    "the states are in the log, so the rows of this database are outdated: give these actors an empty one";
-const OUTDATED_LOG: &str = "the states are back in the log, but the database has gone on since: the nodes have older \
-    disks. Use the newest disks. To keep only the database's states, run `nodewright actors adopt --anyway` on new \
-    folders; to keep only the log's, remove `Actors::store`";
+/// Numbers cannot tell which side is older, because an adoption may lower them.
+const HAS_LEFT: &str = "the states are back in the log, but the database has another history of these actors. If it is \
+    outdated, give these actors an empty one, or remove `Actors::store`. If the nodes have older disks, use the newest \
+    ones, or keep only the database's states with `nodewright actors adopt --anyway` on new folders";
 const STILL_PROMOTED: &str = "this is a former primary, and the nodes have just met the promoted server: stop that one, and repeat this after 40 s";
 const NOT_ATTACHED: &str = "these actors have no database yet: give all hosts `Actors::store`, at cluster level 3";
 
@@ -40,15 +39,30 @@ pub(super) async fn check(states: &States) -> Result<(), Failure> {
     states.proven(Query::Load(Vec::new()), seen).await.map(drop)
 }
 
-/// Looks for a database that is ahead of a log whose states are back. Returns whether the database has answered.
+/// Looks for a sign that the log's own states are outdated. Returns whether the database has answered.
 ///
-/// The states need no database any more, so its failure is no problem.
-pub(super) async fn check_left(states: &States) -> Result<bool, Failure> {
-    let Ok(Rows { binding, .. }) = states.query(Query::Load(Vec::new())).await else { return Ok(false) };
-    let seen = states.read(Consistency::Linearizable, |it| it.ledger().shipping().heads()).await?;
-    match binding.is_some_and(|it| it.head.number >= seen.confirmed.number && !seen.has(it.head)) {
-        true => Err(Failure::lasting(OUTDATED_LOG)),
-        false => Ok(true),
+/// These states need no database, so an outage is no failure, and the look is brief.
+pub(super) async fn check_log(states: &States) -> Result<bool, Failure> {
+    let mut states: States = states.clone();
+    states.until = states.node.now() + BRIEF_TIMEOUT.min(states.left() / 2);
+    let look = |it: &Records| (it.ledger().shipping().phase().clone(), it.ledger().shipping().heads());
+    let (phase, seen): (Phase, Heads) = states.read(Consistency::Stale, look).await?;
+    if phase != Phase::Returned || seen.open.is_some() {
+        return check(&states)
+            .await
+            .map_or_else(|failure| if failure.is_lasting { Err(failure) } else { Ok(false) }, |()| Ok(true));
+    }
+    let fits = async {
+        let is_empty: bool = states.query(Query::AnyState).await?.rows.is_empty();
+        Ok(is_empty && states.query(Query::Load(Vec::new())).await?.binding.is_none_or(|it| seen.has(it.head)))
+    };
+    match fits.await {
+        Ok(true) => Ok(true),
+        Ok(false) => match states.read(Consistency::Linearizable, look).await? {
+            (Phase::Returned, now) if now.newest() == seen.confirmed => Err(Failure::lasting(HAS_LEFT)),
+            _ => Err(Failure::passing("the states have begun to move meanwhile")),
+        },
+        Err(Failure { .. }) => Ok(false),
     }
 }
 
@@ -165,7 +179,7 @@ async fn adopt(states: &States, anyway: bool) -> Result<(), CallError> {
         return bind(states, Misfit::Refuse).await;
     }
     // The last step of a move would delete these rows, and a move back would revive deleted actors.
-    let has_left = |it: &Records| *it.ledger().shipping().phase() == Phase::Returned;
+    let has_left = |it: &Records| it.ledger().shipping().has_left();
     if states.read(Consistency::Linearizable, has_left).await? && !found.rows.is_empty() {
         return bind(states, Misfit::HasLeft).await;
     }
@@ -203,7 +217,7 @@ async fn bind(states: &States, misfit: Misfit) -> Result<(), CallError> {
         let is_older: bool = found.is_none() || head.number < seen.confirmed.number;
         match misfit {
             Misfit::Refuse => return Err(CallError::Refused(if is_older { OLDER } else { NEWER }.into())),
-            Misfit::HasLeft => return Err(CallError::Refused(if is_older { HAS_LEFT } else { OUTDATED_LOG }.into())),
+            Misfit::HasLeft => return Err(CallError::Refused(HAS_LEFT.into())),
             Misfit::Take => {}
         }
     }
@@ -242,9 +256,7 @@ async fn status(states: &States) -> Result<StoreStatus, CallError> {
     let is_needed = home != StatesHome::Log || usage.phase == Phase::Unused && states.store.is_some();
     let mut problem = if is_needed { check(states).await.err().map(|failure| failure.why) } else { None };
     if !is_needed && usage.phase == Phase::Returned {
-        let mut briefly: States = states.clone();
-        briefly.until = states.node.now() + LEFT_TIMEOUT.min(states.left() / 2);
-        problem = check_left(&briefly).await.err().filter(|failure| failure.is_lasting).map(|failure| failure.why);
+        problem = check_log(states).await.err().filter(|failure| failure.is_lasting).map(|failure| failure.why);
     }
     if problem.is_none() && matches!(usage.phase, Phase::Returning(_)) {
         problem = match has_room(states, usage.bytes) {

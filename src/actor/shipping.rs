@@ -141,6 +141,11 @@ impl Shipping {
         matches!(self.phase, Phase::Database | Phase::Returning(_)) && !self.open().is_some_and(Shipment::clears)
     }
 
+    /// Returns whether a move has emptied the database, or is about to. That also holds after an order to move back.
+    pub(super) fn has_left(&self) -> bool {
+        self.phase == Phase::Returned || self.open().is_some_and(Shipment::clears)
+    }
+
     pub(super) fn may_pack(&self) -> bool {
         self.phase == Phase::Database && self.is_still()
     }

@@ -169,38 +169,59 @@ fn a_pause_waits_for_the_open_shipment_and_live_actors_follow_an_adopted_databas
     assert_eq!(ask(&mut world, 0, Order::Read).unwrap(), [0]);
 }
 
+fn restart_all(world: &mut World) {
+    world.all().for_each(|node| world.stop(node));
+    world.all().for_each(|node| _ = world.restart(node, true));
+    world.run_for(10 * SECOND);
+}
+
 #[test]
 fn a_log_from_after_a_move_back_neither_serves_nor_deletes_beside_a_newer_database() {
-    for seed in 20..23 {
+    for seed in 20..24 {
         // Both clusters have the same history up to the move. Then only the second goes on.
         let [database, newer] = [seed; 2].map(SimulatedDatabase::new);
         let [mut world, mut later] = [&database, &newer].map(|database| {
             let mut world = cluster(seed, |_, node| _ = node.has_actors(stored(database)));
-            push_all(&mut world, 0..2);
+            (0..5).for_each(|key| push_all(&mut world, key..key + 1));
             order(&mut world, StoreOrder::MoveToLog).unwrap();
             world.run_for(10 * SECOND);
             world
         });
+        if seed % 2 == 0 {
+            // The shipments to a new database count from the start again.
+            newer.copy_from(&SimulatedDatabase::new(0));
+            order(&mut later, StoreOrder::AdoptAnyway).unwrap();
+        }
         order(&mut later, StoreOrder::MoveToDatabase).unwrap();
-        push_all(&mut later, 0..3);
-        let restart = |world: &mut World| {
-            world.all().for_each(|node| world.stop(node));
-            world.all().for_each(|node| _ = world.restart(node, true));
-        };
+        push_all(&mut later, 0..6);
         database.set_down(true);
-        restart(&mut world);
-        world.run_for(10 * SECOND);
+        restart_all(&mut world);
         assert_eq!(ask(&mut world, 0, Order::Read).unwrap(), [0], "the log needs no database");
 
         database.copy_from(&newer);
         database.set_down(false);
-        restart(&mut world);
-        world.run_for(10 * SECOND);
-        assert_refused(ask(&mut world, 2, Order::Push(1)), "has gone on since");
-        assert_refused(order(&mut world, StoreOrder::AdoptAnyway), "has gone on since");
+        restart_all(&mut world);
+        assert_refused(ask(&mut world, 5, Order::Push(1)), "another history");
+        assert_refused(order(&mut world, StoreOrder::AdoptAnyway), "another history");
         assert!(order(&mut world, StoreOrder::Look).unwrap().problem.is_some());
-        assert!(reasons(&mut world).contains("has gone on since") && database.states() == 3);
+        assert!(reasons(&mut world).contains("another history") && database.states() == 6);
     }
+}
+
+#[test]
+fn an_older_log_does_not_serve_the_states_that_it_has_not_shipped() {
+    let [database, newer] = [30; 2].map(SimulatedDatabase::new);
+    let [mut world, mut later] = [&database, &newer].map(|database| {
+        let mut world = cluster(30, |_, node| _ = node.has_actors(stored(database)));
+        order(&mut world, StoreOrder::Pause(10 * T)).unwrap();
+        push_all(&mut world, 0..1);
+        world
+    });
+    order(&mut later, StoreOrder::Pause(std::time::Duration::ZERO)).unwrap();
+    push_all(&mut later, 0..1);
+    database.copy_from(&newer);
+    restart_all(&mut world);
+    assert_refused(ask(&mut world, 0, Order::Read), "older disks");
 }
 
 /// Adds to a list with the id of its own message as the key, and then fails.

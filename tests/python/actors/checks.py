@@ -317,6 +317,31 @@ def backup_and_restore(shop: Shop, server: Server) -> None:
     assert found == ["Paid", "Paid", None, 998, 900], found
 
 
+def move_taken_back(shop: Shop, server: Server) -> None:
+    """The shipment that empties the table stays open after the order to move back. It must meet no adopted rows."""
+    command = [program("psql"), *server.login(), "-X", "-d", "restored"]
+    flip_stamp = (
+        "UPDATE nodewright_states SET state = set_byte(state, 17, get_byte(state, 17) # 1), "
+        "writer = pg_current_xact_id()::xid WHERE actor = 'stock' AND key = ''"
+    )
+    shop.await_shipped()
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as holder:
+        print("BEGIN; SELECT FROM nodewright_states WHERE actor = 'stock' AND key > '' FOR UPDATE;", file=holder.stdin)
+        holder.stdin.flush()
+        assert any("row" in line for line in holder.stdout)
+        shop.await_command(3, "has not reached the database", "actors", "move", "stock", "--to", "log")
+        shop.await_command(3, "go to the database", "actors", "move", "stock", "--to", "postgres")
+        shop.stop()
+        sessions = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'"
+        until("the end of the shipment", lambda: server.sql(sessions) == "0")
+    server.sql(flip_stamp, "restored")
+    shop.start(0, url(server, database="restored"))
+    shop.await_command(1, "another history", "actors", "adopt", "stock", "--anyway")
+    server.sql(flip_stamp, "restored")
+    shop.await_shipped()
+    assert shop.read("/stock/tea") == 998
+
+
 def move_back(shop: Shop, server: Server) -> None:
     for name in TYPES:
         shop.await_command(0, "are in the log", "actors", "move", name, "--to", "log")
@@ -352,7 +377,7 @@ def main(programs: str) -> None:
         print("ok: returned_primary", flush=True)
         faults = (rival_servers, wrong_addresses, hidden_rows, cut_restore, damaged_row, mixed_restore, slow_count)
         faults += (missing_key, restore_into_use, tls, locked_table, cancelled_wait)
-        for check in (*faults, backup_and_restore, move_back):
+        for check in (*faults, backup_and_restore, move_taken_back, move_back):
             check(shop, server)
             print(f"ok: {check.__name__}", flush=True)
 
