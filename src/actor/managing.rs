@@ -15,7 +15,7 @@ use super::turn::BUDGET_USED;
 use super::versions;
 use super::wire::Errand;
 use nodewright::component::panic_text;
-use nodewright::machine::{Consistency, decode_whole};
+use nodewright::machine::{Consistency, ReadTime, decode_whole};
 use nodewright::{Bytes, CallError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -28,7 +28,7 @@ pub(super) const PAGE_MAX: usize = 1000;
 /// So many states are migrated at once.
 const MIGRATING_MAX: usize = 64;
 /// The time after which a migration looks for room in the log again.
-const ROOM_PAUSE: Duration = Duration::from_millis(250);
+const ROOM_PAUSE: Duration = Duration::from_millis(50);
 
 impl<A: Actor> ActorHandle<A> {
     /// Lists the keys that have a stored state and begin with `prefix`, ordered by their bytes. A page has `limit` keys,
@@ -285,6 +285,34 @@ async fn migrate_all<A: Actor>(mut states: States, timeout: Duration) -> Result<
     Ok(migrated)
 }
 
+/// Waits while migrated states take the half of the budget that is for calls, and shipments can free it.
+async fn leave_room(states: &States) -> Result<(), String> {
+    let look = |it: &Records| (it.ledger().usage(), it.ledger().shipping().heads().confirmed.number);
+    let mut first_shipment: Option<u64> = None;
+    loop {
+        let (usage, shipment) = states.read(Consistency::Stale, look).await.map_err(|error| error.to_string())?;
+        if usage.phase != Phase::Database {
+            return Ok(());
+        }
+        let date =
+            states.node.call_async(ReadTime::default(), states.left()).await.map_err(|error| error.to_string())?;
+        if Duration::from_millis(usage.paused_until_ms) > date {
+            return Err("the shipments are paused, so a migration would fill the log: repeat it after the pause".into());
+        }
+        // After two shipments, the rest of the log is not this migration's.
+        let has_backlog: bool = usage.fills_shipment
+            || (usage.states > 0 || usage.shipment_ms.is_some())
+                && shipment < *first_shipment.get_or_insert(shipment) + 2;
+        if usage.bytes <= states.limits.stored_bytes / 2 || !has_backlog {
+            return Ok(());
+        }
+        if states.left() <= 2 * ROOM_PAUSE {
+            return Err("the database has not taken the migrated states in time: repeat this to go on".into());
+        }
+        states.node.sleep(ROOM_PAUSE).await;
+    }
+}
+
 /// Returns the number of migrated states, and the key behind which the next page begins.
 pub(super) async fn migrate_page<A: Actor>(states: &States, after: &str) -> Result<(u64, Option<String>), CallError> {
     let (page, present) = (states.keys("", after, PAGE_MAX).await?, states.limits.version);
@@ -299,6 +327,9 @@ pub(super) async fn migrate_page<A: Actor>(states: &States, after: &str) -> Resu
     let old = Vec::from_iter(page.iter().filter(|(_, version)| *version < present).map(|(key, _)| key.clone()));
     let mut migrated = 0;
     for keys in old.chunks(MIGRATING_MAX) {
+        leave_room(states)
+            .await
+            .map_err(|why| if migrated > 0 { CallError::Failed(why) } else { CallError::Refused(why) })?;
         let mut calls = Vec::new();
         for key in keys {
             calls.push(async move {

@@ -1,7 +1,7 @@
 //! States that change their type, node by node.
 
 use super::{SECOND, T, cluster, composed};
-use nodewright::actor::{Actor, ActorContext, Actors, SimulatedDatabase, Store};
+use nodewright::actor::{Actor, ActorContext, Actors, SimulatedDatabase, Store, StoreOrder};
 use nodewright::sim::{NodeIndex, World};
 use nodewright::{CallError, Node};
 use serde::{Deserialize, Serialize};
@@ -103,7 +103,12 @@ fn a_migration_waits_for_the_shipments_that_make_room() {
     let mut world = cluster(1, |_, node| _ = node.has_actors(old().store(store.clone())));
     (1..=300).for_each(|key| _ = add::<Old>(&mut world, 0, key, key).expect("a host"));
     deploy(&mut world, &[0, 1, 2], || migrating().store(store.clone()).stored_bytes(4 << 10));
-    assert_eq!(world.block_on(world.handle(NodeIndex(0)).actors::<New>().migrate_all_async(T)), Ok(300));
+    let purses = world.handle(NodeIndex(0)).actors::<New>();
+    world.block_on(purses.manage_store_async(StoreOrder::Pause(T), T)).unwrap();
+    assert!(world.block_on(purses.migrate_all_async(T)).unwrap_err().to_string().contains("after the pause"));
+    world.block_on(purses.manage_store_async(StoreOrder::Pause(std::time::Duration::ZERO), T)).unwrap();
+    world.run_for(SECOND);
+    assert_eq!(world.block_on(purses.migrate_all_async(T)), Ok(300));
 }
 
 #[test]
