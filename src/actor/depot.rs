@@ -42,18 +42,6 @@ enum Done {
     Probe(Arc<str>, bool),
     /// With `true`, the step has moved something.
     Step(Result<bool, Failure>),
-    /// See [`shipper::check_log`].
-    LogCheck(Result<bool, Failure>),
-}
-
-/// A host may have started with an older folder. Only the database can reveal that the states in its log are outdated.
-#[derive(PartialEq)]
-enum Doubt {
-    Unasked,
-    Unanswered,
-    /// The database does not fit the log, or cannot be used, with this cause.
-    Unproven(String),
-    None,
 }
 
 /// Since when something fails, and the last cause.
@@ -84,16 +72,15 @@ pub(super) struct Depot {
     stepped: Option<(Time, bool)>,
     load_trouble: Trouble,
     step_trouble: Trouble,
-    doubt: Doubt,
-    /// When the last question about that has begun.
-    doubted_at: Option<Time>,
+    /// A host may have started with an older folder. Only the database can reveal that the states in its log are outdated.
+    trusts_log: bool,
 }
 
 impl Depot {
     pub(super) fn new(states: States, notify: fn(&NodeHandle)) -> Self {
         let (tasks, stepped) = (Background::new(states.node.clone(), notify), Some((Time::ZERO, true)));
         let (wanted, halves, unreadable, loads, loaded_at, load_trouble, step_trouble) = Default::default();
-        let doubt: Doubt = if states.store.is_some() { Doubt::Unasked } else { Doubt::None };
+        let trusts_log: bool = states.store.is_none();
         Depot {
             states,
             tasks,
@@ -105,24 +92,19 @@ impl Depot {
             stepped,
             load_trouble,
             step_trouble,
-            doubt,
-            doubted_at: None,
+            trusts_log,
         }
     }
 
     /// Describes a failure that needs an operator, or has lasted.
     pub(super) fn problem(&self, now: Time) -> Option<&str> {
         let unreadable: Option<&str> = self.unreadable.as_ref().and_then(|it| it.why.as_deref());
-        lasting(&self.step_trouble, now).or(lasting(&self.load_trouble, now)).or(unreadable).or(self.unproven())
+        lasting(&self.step_trouble, now).or(lasting(&self.load_trouble, now)).or(unreadable)
     }
 
     /// Returns whether the states in the log may be loaded without [`Depot::want`].
     pub(super) fn trusts_log(&self) -> bool {
-        matches!(self.doubt, Doubt::Unanswered | Doubt::None)
-    }
-
-    fn unproven(&self) -> Option<&str> {
-        if let Doubt::Unproven(why) = &self.doubt { Some(why) } else { None }
+        self.trusts_log
     }
 
     /// Returns whether the database keeps this host from running calls that may be repeated.
@@ -130,7 +112,6 @@ impl Depot {
         // Only expiring keys may make the room for a move.
         lasting(&self.step_trouble, now).is_some_and(|why| why != shipper::NO_ROOM)
             || lasting(&self.load_trouble, now).is_some()
-            || self.unproven().is_some()
             || self.unreadable.as_ref().is_some_and(|it| now < it.awaited_until)
     }
 
@@ -157,14 +138,12 @@ impl Depot {
             && let Some(actors) = self.halves.pop().or_else(|| self.next_keys(is_storing, now))
         {
             let keys = Vec::from_iter(actors.iter().map(|(.., key)| key.to_string()));
-            let (states, trusts_log): (States, bool) = (self.states(now + LOAD_TIMEOUT), self.trusts_log());
-            let failure: Option<String> = self.unproven().map(str::to_owned);
+            let (states, trusts_log): (States, bool) = (self.states(now + LOAD_TIMEOUT), self.trusts_log);
             (self.loads, self.loaded_at) = (self.loads + 1, now);
             // This replica has applied the start of the epoch, and all that this node has stored since.
             let load = async move {
-                // A database that falls silent has not disproved an earlier failure.
-                if !trusts_log && !shipper::check_log(&states).await? {
-                    failure.map_or(Ok(()), |why| Err(Failure::lasting(why)))?;
+                if !trusts_log {
+                    shipper::check(&states).await?;
                 }
                 states.load(keys, Consistency::Stale).await
             };
@@ -181,7 +160,6 @@ impl Depot {
     /// Starts the next step if it is due. Only one host `ships`; the others check the database from time to time.
     pub(super) fn tend(&mut self, usage: &Usage, ships: bool, now: Time) {
         self.probe(now);
-        self.check_log(usage, now);
         let Some((at, has_moved)) = self.stepped.filter(|_| self.states.store.is_some()) else { return };
         let is_urgent = usage.fills_shipment || usage.bytes > self.states.limits.stored_bytes / 8;
         let work_after = match usage.phase {
@@ -193,7 +171,7 @@ impl Depot {
             _ if usage.paused_until_ms > 0 => Some(SHIP_EVERY),
             Phase::Unused | Phase::Database | Phase::Returning(_) => Some(Duration::ZERO),
         };
-        if work_after.is_none() && usage.phase == Phase::Returned {
+        if work_after.is_none() && usage.phase == Phase::Returned && self.trusts_log {
             (self.step_trouble, self.load_trouble, self.unreadable) = (None, None, None);
             return;
         }
@@ -217,21 +195,6 @@ impl Depot {
         self.tasks.start(step, Done::Step);
     }
 
-    fn check_log(&mut self, usage: &Usage, now: Time) {
-        let pause: Duration = match self.doubt {
-            Doubt::None => return,
-            // Until its first use, each load checks the database.
-            _ if usage.phase == Phase::Unused => return self.doubt = Doubt::None,
-            Doubt::Unproven(_) => SHIP_EVERY,
-            Doubt::Unasked | Doubt::Unanswered => CHECK_EVERY,
-        };
-        if self.doubted_at.is_none_or(|at| now.since(at) >= pause) {
-            self.doubted_at = Some(now);
-            let states: States = self.states(now + LOAD_TIMEOUT);
-            self.tasks.start(async move { shipper::check_log(&states).await }, Done::LogCheck);
-        }
-    }
-
     fn probe(&mut self, now: Time) {
         let Some(state) = self.unreadable.as_mut().filter(|it| now.since(it.tried_at) >= LOAD_TIMEOUT) else { return };
         state.tried_at = now;
@@ -248,19 +211,13 @@ impl Depot {
             match done {
                 Done::Step(outcome) => {
                     (self.stepped, has_stepped) = (Some((now, matches!(outcome, Ok(true)))), true);
+                    self.trusts_log |= outcome.is_ok();
                     self.load_trouble.take_if(|_| outcome.is_ok() && self.loads == 0 && self.step_trouble.is_none());
                     note(self.states.name, &mut self.step_trouble, outcome.err(), now);
                 }
-                Done::LogCheck(outcome) => match outcome {
-                    _ if self.doubt == Doubt::None => {}
-                    Ok(true) => self.doubt = Doubt::None,
-                    Ok(false) if self.doubt == Doubt::Unasked => self.doubt = Doubt::Unanswered,
-                    Err(failure) if failure.is_lasting => self.doubt = Doubt::Unproven(failure.why),
-                    Ok(false) | Err(_) => {}
-                },
                 Done::Probe(key, is_whole) => _ = self.unreadable.take_if(|it| is_whole && it.key == key),
                 Done::Load(mut actors, Ok(states)) => {
-                    (self.loads, self.load_trouble) = (self.loads - 1, None);
+                    (self.loads, self.load_trouble, self.trusts_log) = (self.loads - 1, None, true);
                     actors.drain(states.len()..).rev().for_each(|actor| self.wanted.push_front(actor));
                     self.unreadable.take_if(|it| actors.iter().any(|(.., key)| *key == it.key));
                     loaded.push(Loaded::States(actors, states));

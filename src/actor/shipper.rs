@@ -16,54 +16,31 @@ const PAGE_STATES_MAX: usize = 1000;
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// A shipment that is open for longer is a problem.
 const SHIPMENT_MS_MAX: u64 = 10_000;
-/// The time for [`check_log`].
-const BRIEF_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(50);
 const STUCK: &str = "a shipment has not reached the database for 10 s: `nodewright status` names the cause";
 pub(super) const NO_ROOM: &str =
     "the states do not fit the log: raise `Actors::stored_bytes`, or move them back to the database";
 /// Numbers cannot tell which side is older, because an adoption may lower them.
 const HAS_LEFT: &str = "the states are back in the log, but the database has another history of these actors. If it is \
-    outdated, give these actors an empty one, or remove `Actors::store`. If the nodes have older disks, use the newest \
-    ones, or keep only the database's states with `nodewright actors adopt --anyway` on new folders";
-const STILL_PROMOTED: &str = "this is a former primary, and the nodes have just met the promoted server: stop that one, and repeat this after 40 s";
+    outdated, remove `Actors::store`, or give these actors an empty one and adopt that. If the nodes have older disks, use \
+    the newest ones, or keep only the database's states with `nodewright actors adopt --anyway` on new folders";
+const STILL_PROMOTED: &str = "this is a former primary, and the nodes have just met the promoted server: stop that \
+    one, and repeat this after 40 s";
+const NOT_NEEDED: &str = "The states are back in the log: if the nodes have the newest disks, remove `Actors::store`";
 const NOT_ATTACHED: &str = "these actors have no database yet: give all hosts `Actors::store`, at cluster level 3";
 
 /// Proves that this node can use the database, and changes no state.
 pub(super) async fn check(states: &States) -> Result<(), Failure> {
-    let look = |it: &Records| (it.ledger().shipping().is_unused(), it.ledger().shipping().heads());
-    let (is_unused, seen) = states.read(Consistency::Stale, look).await?;
-    if is_unused {
-        return states.check_unused().await;
-    }
-    states.proven(Query::Load(Vec::new()), seen).await.map(drop)
-}
-
-/// Looks for a sign that the log's own states are outdated. Returns whether the database has answered.
-///
-/// These states need no database, so an outage is no failure, and the look is brief.
-pub(super) async fn check_log(states: &States) -> Result<bool, Failure> {
-    let mut states: States = states.clone();
-    states.until = states.node.now() + BRIEF_TIMEOUT.min(states.left() / 2);
     let look = |it: &Records| (it.ledger().shipping().phase().clone(), it.ledger().shipping().heads());
     let (phase, seen): (Phase, Heads) = states.read(Consistency::Stale, look).await?;
-    if phase != Phase::Returned || seen.open.is_some() {
-        return check(&states)
-            .await
-            .map_or_else(|failure| if failure.is_lasting { Err(failure) } else { Ok(false) }, |()| Ok(true));
+    if phase == Phase::Unused {
+        return states.check_unused().await;
     }
-    let fits = async {
-        let is_empty: bool = states.query(Query::AnyState).await?.rows.is_empty();
-        Ok(is_empty && states.query(Query::Load(Vec::new())).await?.binding.is_none_or(|it| seen.has(it.head)))
-    };
-    match fits.await {
-        Ok(true) => Ok(true),
-        Ok(false) => match states.read(Consistency::Linearizable, look).await? {
-            (Phase::Returned, now) if now.newest() == seen.confirmed => Err(Failure::lasting(HAS_LEFT)),
-            _ => Err(Failure::passing("the states have begun to move meanwhile")),
-        },
-        Err(Failure { .. }) => Ok(false),
-    }
+    states.proven(Query::Load(Vec::new()), seen).await.map(drop).map_err(|failure| match failure.why.as_str() {
+        _ if phase != Phase::Returned || seen.open.is_some() => failure,
+        OLDER | NEWER => Failure::lasting(HAS_LEFT),
+        why => Failure { why: format!("{why}. {NOT_NEEDED}"), ..failure },
+    })
 }
 
 /// Takes the next step. Returns whether there was one.
@@ -253,11 +230,8 @@ async fn status(states: &States) -> Result<StoreStatus, CallError> {
         Phase::Returned if usage.shipment_ms.is_some() => StatesHome::Returning,
         Phase::Unused | Phase::Returned => StatesHome::Log,
     };
-    let is_needed = home != StatesHome::Log || usage.phase == Phase::Unused && states.store.is_some();
+    let is_needed = home != StatesHome::Log || states.store.is_some();
     let mut problem = if is_needed { check(states).await.err().map(|failure| failure.why) } else { None };
-    if !is_needed && usage.phase == Phase::Returned {
-        problem = check_log(states).await.err().filter(|failure| failure.is_lasting).map(|failure| failure.why);
-    }
     if problem.is_none() && matches!(usage.phase, Phase::Returning(_)) {
         problem = match has_room(states, usage.bytes) {
             true => check_return(states).await.err().map(|failure| failure.why),

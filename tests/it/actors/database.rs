@@ -196,11 +196,18 @@ fn a_log_from_after_a_move_back_neither_serves_nor_deletes_beside_a_newer_databa
         push_all(&mut later, 0..6);
         database.set_down(true);
         restart_all(&mut world);
-        assert_eq!(ask(&mut world, 0, Order::Read).unwrap(), [0], "the log needs no database");
+        assert_refused(ask(&mut world, 0, Order::Read), "remove `Actors::store`");
+        database.set_down(false);
+        world.run_for(2 * SECOND);
+        assert_eq!(ask(&mut world, 0, Order::Read).unwrap(), [0]);
+
+        // A restore has not begun yet.
+        database.copy_from(&SimulatedDatabase::new(0));
+        restart_all(&mut world);
+        assert_refused(ask(&mut world, 0, Order::Read), "lacks the states");
 
         database.copy_from(&newer);
-        database.set_down(false);
-        restart_all(&mut world);
+        world.run_for(2 * SECOND);
         assert_refused(ask(&mut world, 5, Order::Push(1)), "another history");
         assert_refused(order(&mut world, StoreOrder::AdoptAnyway), "another history");
         assert!(order(&mut world, StoreOrder::Look).unwrap().problem.is_some());
@@ -220,7 +227,10 @@ fn an_older_log_does_not_serve_the_states_that_it_has_not_shipped() {
     order(&mut later, StoreOrder::Pause(std::time::Duration::ZERO)).unwrap();
     push_all(&mut later, 0..1);
     database.copy_from(&newer);
+    database.set_down(true);
     restart_all(&mut world);
+    assert_refused(ask(&mut world, 0, Order::Read), "is down");
+    database.set_down(false);
     assert_refused(ask(&mut world, 0, Order::Read), "older disks");
 }
 
