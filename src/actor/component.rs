@@ -679,7 +679,8 @@ impl<A: Actor> ActorHost<A> {
             let (wanted, has_store) = (actors.clone(), self.settings.store.is_some());
             let read = move |it: &Registry<A>| {
                 // The folders of the nodes may be new or old, while the database has the states.
-                let is_unchecked = has_store && it.ledger().shipping().is_unused();
+                let shipping = it.ledger().shipping();
+                let is_unchecked: bool = if has_store { shipping.is_unused() } else { shipping.needs_store() };
                 let find = |(shard, _, key): &Address| {
                     if is_unchecked { Found::InDatabase } else { it.ledger().find(*shard, key) }
                 };

@@ -142,7 +142,8 @@ impl Depot {
             (self.loads, self.loaded_at) = (self.loads + 1, now);
             // This replica has applied the start of the epoch, and all that this node has stored since.
             let load = async move {
-                if !trusts_log {
+                // A host without a store gets here only while the states need one.
+                if !trusts_log || states.store.is_none() {
                     shipper::check(&states).await?;
                 }
                 states.load(keys, Consistency::Stale).await

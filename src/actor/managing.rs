@@ -105,8 +105,8 @@ impl<A: Actor> ActorHandle<A> {
     /// `timeout` holds for each page of 1,000 keys.
     ///
     /// # Errors
-    /// A migration has failed, and its state is kept; or as [`ActorHandle::ask`]. The call is safe to repeat. Needs
-    /// cluster level 3.
+    /// A migration has failed, and its state is kept; the shipments are paused, or the states move to the log; or as
+    /// [`ActorHandle::ask`]. The call is safe to repeat. Needs cluster level 3.
     pub fn migrate_all(&self, timeout: Duration) -> Result<u64, CallError> {
         block_on(migrate_all::<A>(self.states(timeout)?, timeout))
     }
@@ -291,8 +291,12 @@ async fn leave_room(states: &States) -> Result<(), String> {
     let mut first_shipment: Option<u64> = None;
     loop {
         let (usage, shipment) = states.read(Consistency::Stale, look).await.map_err(|error| error.to_string())?;
-        if usage.phase != Phase::Database {
-            return Ok(());
+        match usage.phase {
+            Phase::Database => {}
+            Phase::Returning(_) => {
+                return Err("the states are on their way to the log: repeat this after the move".into());
+            }
+            Phase::Unused | Phase::Returned => return Ok(()),
         }
         let date =
             states.node.call_async(ReadTime::default(), states.left()).await.map_err(|error| error.to_string())?;

@@ -169,8 +169,7 @@ impl Records {
             self.placement.restart(index);
         }
         self.ledger.ship(step, self.placement.places().len(), mix(mix(index) ^ now_ms), now_ms);
-        let shipping = self.ledger.shipping();
-        self.placement.demand_store(shipping.uses_database() || shipping.open().is_some(), index);
+        self.placement.demand_store(self.ledger.shipping().needs_store(), index);
     }
 
     /// Returns the shards whose writes come from a former owner, and are not stored.

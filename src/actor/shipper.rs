@@ -26,7 +26,8 @@ const HAS_LEFT: &str = "the states are back in the log, but the database has ano
     the newest ones, or keep only the database's states with `nodewright actors adopt --anyway` on new folders";
 const STILL_PROMOTED: &str = "this is a former primary, and the nodes have just met the promoted server: stop that \
     one, and repeat this after 40 s";
-const NOT_NEEDED: &str = "The states are back in the log: if the nodes have the newest disks, remove `Actors::store`";
+const NOT_NEEDED: &str = "The states are back in the log: if the nodes have the newest disks, remove \
+    `Actors::store`, or take a new, empty database with `nodewright actors adopt --anyway`";
 const NOT_ATTACHED: &str = "these actors have no database yet: give all hosts `Actors::store`, at cluster level 3";
 
 /// Proves that this node can use the database, and changes no state.

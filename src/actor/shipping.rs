@@ -141,6 +141,10 @@ impl Shipping {
         matches!(self.phase, Phase::Database | Phase::Returning(_)) && !self.open().is_some_and(Shipment::clears)
     }
 
+    pub(super) fn needs_store(&self) -> bool {
+        self.uses_database() || self.open.is_some()
+    }
+
     /// Returns whether a move has emptied the database, or is about to. That also holds after an order to move back.
     pub(super) fn has_left(&self) -> bool {
         self.phase == Phase::Returned || self.open().is_some_and(Shipment::clears)

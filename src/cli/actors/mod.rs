@@ -237,7 +237,14 @@ fn migrate(remote: &mut Remote<'_>) -> Result<(), CliError> {
     let (mut migrated, mut after) = (0, Some(String::new()));
     while let Some(from) = after {
         remote.terminal.progress(&format!("{} migrated", counted(migrated, "state")));
-        let ServiceAnswer::Migrated(count, next) = remote.ask(&ServiceRequest::Migrate(from))? else {
+        let in_part = |error: CliError| match migrated {
+            0 => error,
+            _ => CliError {
+                status: 3,
+                message: format!("migrated {}; then: {}", counted(migrated, "state"), error.message),
+            },
+        };
+        let ServiceAnswer::Migrated(count, next) = remote.ask(&ServiceRequest::Migrate(from)).map_err(in_part)? else {
             return Err(unreadable());
         };
         (migrated, after) = (migrated + count, next);

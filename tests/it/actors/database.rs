@@ -171,7 +171,7 @@ fn a_pause_waits_for_the_open_shipment_and_live_actors_follow_an_adopted_databas
 
 fn restart_all(world: &mut World) {
     world.all().for_each(|node| world.stop(node));
-    world.all().for_each(|node| _ = world.restart(node, true));
+    world.all().for_each(|node| world.restart(node, true));
     world.run_for(10 * SECOND);
 }
 
@@ -232,6 +232,13 @@ fn an_older_log_does_not_serve_the_states_that_it_has_not_shipped() {
     assert_refused(ask(&mut world, 0, Order::Read), "is down");
     database.set_down(false);
     assert_refused(ask(&mut world, 0, Order::Read), "older disks");
+    for node in world.all() {
+        world.stop(node);
+        world.replace_stack(node, composed(node.0, |it| _ = it.has_actors(lists().durable())));
+    }
+    world.all().for_each(|node| world.restart(node, true));
+    world.run_for(10 * SECOND);
+    assert_refused(ask(&mut world, 0, Order::Read), "add `Actors::store`");
 }
 
 /// Adds to a list with the id of its own message as the key, and then fails.
