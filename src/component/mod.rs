@@ -17,6 +17,7 @@
 //! then calls [`NetComponent::flush`] once, and only then sends the blocks, so that messages are batched.
 
 mod adapter;
+mod answer;
 pub(crate) mod call;
 mod claim;
 mod context;
@@ -47,6 +48,7 @@ pub use crate::codec::Batch;
 pub use crate::deprecated::component::*;
 pub use crate::time::Time;
 pub use adapter::Inspection;
+pub(crate) use answer::{AnswerReceiver, AnswerSender, answer_slot};
 pub(crate) use call::CallResult;
 pub use call::{Answers, Call, Reply, SLACK};
 #[cfg(feature = "replicated_log")]

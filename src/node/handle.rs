@@ -3,7 +3,7 @@
 #[cfg(feature = "tokio")]
 use super::tokio_runtime::TokioRuntime;
 use crate::component::call::outcome;
-use crate::component::{AnyCall, BoxedTask, Call, CallResult, ComponentStack, TaskLimit};
+use crate::component::{AnswerReceiver, AnyCall, BoxedTask, Call, CallResult, ComponentStack, TaskLimit};
 use crate::error::CallError;
 use crate::id::Kind;
 use crate::runtime::{Caller, Pending};
@@ -103,7 +103,7 @@ impl NodeHandle {
     }
 
     // The type of a call is erased first, so that programs compile its way only once.
-    fn send(&self, call: AnyCall, timeout: Duration) -> Result<flume::Receiver<CallResult>, CallError> {
+    fn send(&self, call: AnyCall, timeout: Duration) -> Result<AnswerReceiver, CallError> {
         Ok(match self.driver_of(&call)? {
             Driver::Threads(caller) => caller.send(call, timeout),
             Driver::Simulated(port) => port.call(call, timeout),
@@ -115,7 +115,7 @@ impl NodeHandle {
             Driver::Threads(caller) => caller.send_when_free(call, timeout).await,
             Driver::Simulated(port) => port.call(call, timeout),
         };
-        answered.into_recv_async().await.unwrap_or(Err(CallError::Stopping))
+        answered.answer().await
     }
 
     /// Returns the time of the node's monotonic clock, which its components see too. Zero before the start.

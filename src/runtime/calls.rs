@@ -2,7 +2,7 @@
 
 use super::polling::poll_briefly;
 use crate::component::call::outcome;
-use crate::component::{Call, Erased, Token};
+use crate::component::{AnswerReceiver, AnswerSender, Call, Erased, Token, answer_slot};
 use crate::error::CallError;
 use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,18 +13,18 @@ use std::time::{Duration, Instant};
 /// The future answer to a [typed call](crate::component::Call).
 #[must_use = "the answer is dropped"]
 pub struct Pending<Q> {
-    answered: flume::Receiver<CallResult>,
+    answered: AnswerReceiver,
     call: PhantomData<fn(Q)>,
 }
 
 impl<Q: Call> Pending<Q> {
-    pub(crate) fn new(answered: flume::Receiver<CallResult>) -> Self {
+    pub(crate) fn new(answered: AnswerReceiver) -> Self {
         Pending { answered, call: PhantomData }
     }
 
     /// A call that has failed before it was sent.
     pub(crate) fn failed(why: CallError) -> Self {
-        Pending::new(failed_call(why))
+        Pending::new(AnswerReceiver::failed(why))
     }
 
     /// Blocks the thread until the answer arrives: at the latest
@@ -41,33 +41,24 @@ impl<Q: Call> Pending<Q> {
     /// # Errors
     /// As [`Pending::wait`].
     pub async fn answer(self) -> Result<Q::Reply, Q::Error> {
-        outcome(self.answered.into_recv_async().await.unwrap_or(Err(CallError::Stopping)))
+        outcome(self.answered.answer().await)
     }
 
     /// Blocks the thread until the answer arrives, at the latest until `end`. Returns `None` if there is no
     /// answer yet. The answer is returned once.
     pub fn wait_until(&self, end: Instant) -> Option<Result<Q::Reply, Q::Error>> {
-        match self.answered.recv_deadline(end) {
-            Err(flume::RecvTimeoutError::Timeout) => None,
-            answer => Some(outcome(answer.unwrap_or(Err(CallError::Stopping)))),
-        }
+        self.answered.wait_until(end).map(outcome)
     }
 
     /// Returns the answer if it has arrived. The answer is returned once.
     pub fn try_take(&self) -> Option<Result<Q::Reply, Q::Error>> {
-        self.answered.try_recv().ok().map(outcome)
+        self.answered.try_take().map(outcome)
     }
 }
 
-pub(super) fn failed_call(why: CallError) -> flume::Receiver<CallResult> {
-    let (answer, answered) = flume::bounded(1);
-    let _ = answer.try_send(Err(why));
-    answered
-}
-
-fn wait_for(answered: &flume::Receiver<CallResult>) -> CallResult {
-    poll_briefly(|| !answered.is_empty());
-    answered.recv().unwrap_or(Err(CallError::Stopping))
+fn wait_for(answered: &AnswerReceiver) -> CallResult {
+    poll_briefly(|| answered.has_ended());
+    answered.wait()
 }
 
 /// The type-erased result of a call.
@@ -76,7 +67,7 @@ pub type CallResult = Result<Erased, CallError>;
 struct OpenCall {
     at: Time,
     deadline: Duration,
-    answer: flume::Sender<CallResult>,
+    answer: AnswerSender,
 }
 
 #[derive(Default)]
@@ -120,13 +111,8 @@ impl Calls {
 
     /// Opens a call that times out after `deadline` plus `slack`. The returned flag is true if the supervisor
     /// must be notified, because the call expires before its next check.
-    pub(super) fn open(
-        &self,
-        now: Time,
-        deadline: Duration,
-        slack: Duration,
-    ) -> (Token, flume::Receiver<CallResult>, bool) {
-        let (answer, answered) = flume::bounded(1);
+    pub(super) fn open(&self, now: Time, deadline: Duration, slack: Duration) -> (Token, AnswerReceiver, bool) {
+        let (answer, answered) = answer_slot();
         let at = now + deadline + slack;
         let mut table = self.table();
         let token = Token(table.next);
@@ -143,8 +129,7 @@ impl Calls {
     /// Answers a call; false if it is no longer open.
     pub(super) fn answer(&self, token: Token, answer: CallResult) -> bool {
         let Some(open) = self.table().remove(token) else { return false };
-        // The channel holds one answer and this is the only one.
-        open.answer.try_send(answer).is_ok()
+        open.answer.send(answer)
     }
 
     /// Ends the calls whose deadline has passed. Returns the time of the next check.
@@ -154,7 +139,7 @@ impl Calls {
         while let Some((at, token)) = table.deadlines.first().copied().filter(|(at, _)| *at <= now) {
             table.deadlines.remove(&(at, token));
             if let Some(open) = table.open.remove(&token) {
-                let _ = open.answer.try_send(Err(CallError::TimedOut(open.deadline)));
+                open.answer.send(Err(CallError::TimedOut(open.deadline)));
             }
         }
         table.armed = table.deadlines.first().map(|(at, _)| *at);
@@ -167,7 +152,7 @@ impl Calls {
         table.file_newest();
         table.deadlines.clear();
         for (_, open) in std::mem::take(&mut table.open) {
-            let _ = open.answer.try_send(Err(error.clone()));
+            open.answer.send(Err(error.clone()));
         }
     }
 }
@@ -186,12 +171,12 @@ mod tests {
         assert!(!sooner, "the supervisor looks in time anyway");
         assert!(calls.answer(first, Ok(Box::new(7u32))));
         assert!(!calls.answer(first, Ok(Box::new(8u32))));
-        let value = answered.try_recv().expect("answered").expect("not refused");
+        let value = answered.try_take().expect("answered").expect("not refused");
         assert_eq!(value.downcast_ref(), Some(&7u32));
         assert_eq!(calls.expire(Time::ZERO + second), Some(Time::ZERO + 2 * second));
-        assert!(timed_out.try_recv().is_err());
+        assert!(timed_out.try_take().is_none());
         assert_eq!(calls.expire(Time::ZERO + 2 * second), None);
-        assert!(matches!(timed_out.try_recv(), Ok(Err(CallError::TimedOut(_)))));
+        assert!(matches!(timed_out.try_take(), Some(Err(CallError::TimedOut(_)))));
         assert!(!calls.answer(late, Ok(Box::new(9u32))));
     }
 }

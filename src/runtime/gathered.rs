@@ -2,9 +2,8 @@
 //! component, and the log one round of messages.
 
 use super::active_incarnation::ActiveIncarnation;
-use super::calls::CallResult;
 use super::handle::{Handle, place_by};
-use crate::component::{AnyCall, ErasedInput, SLACK};
+use crate::component::{AnswerReceiver, AnyCall, ErasedInput, SLACK};
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -18,11 +17,7 @@ pub(crate) struct GatheredCalls {
 impl Handle {
     /// Like [`Handle::call_later`], but the component runs only when the [`GatheredCalls`] is dropped. Only the first of
     /// the calls that gather gets one.
-    pub(crate) fn call_gathered(
-        &self,
-        call: AnyCall,
-        timeout: Duration,
-    ) -> (flume::Receiver<CallResult>, Option<GatheredCalls>) {
+    pub(crate) fn call_gathered(&self, call: AnyCall, timeout: Duration) -> (AnswerReceiver, Option<GatheredCalls>) {
         let (to, now, mut gathered) = (call.to(), self.now(), None);
         let answered = place_by(self.node(), to, (now, timeout, SLACK), |live, to, reply_to| {
             let is_left =

@@ -1,7 +1,7 @@
 //! The interface between the user's threads and a running node.
 
 use super::active_incarnation::ActiveIncarnation;
-use super::calls::{CallResult, Pending, failed_call};
+use super::calls::Pending;
 use super::clock::NodeClock;
 use super::counters::NodeCounters;
 use super::dead_letters::DeadLetter;
@@ -11,8 +11,8 @@ use super::pool::on_worker;
 use super::tasks;
 use crate::codec::Batch;
 use crate::component::{
-    AnyCall, BoxedTask, Call, ComponentName, Erased, ErasedInput, Inspection, ReplyTo, RequestNumber, RequestState,
-    SLACK, Target, TaskLimit, description,
+    AnswerReceiver, AnyCall, BoxedTask, Call, ComponentName, Erased, ErasedInput, Inspection, ReplyTo, RequestNumber,
+    RequestState, SLACK, Target, TaskLimit, description,
 };
 use crate::error::CallError;
 use crate::event::{AnyEvent, EventType};
@@ -144,16 +144,11 @@ impl Handle {
         Pending::new(self.send(AnyCall::new(call), timeout))
     }
 
-    pub(super) fn send(&self, call: AnyCall, timeout: Duration) -> flume::Receiver<CallResult> {
+    pub(super) fn send(&self, call: AnyCall, timeout: Duration) -> AnswerReceiver {
         send_call(self.node(), call, timeout)
     }
 
-    fn ask(
-        &self,
-        to: Kind,
-        deadline: Duration,
-        item: impl FnOnce(ReplyTo) -> ErasedInput,
-    ) -> flume::Receiver<CallResult> {
+    fn ask(&self, to: Kind, deadline: Duration, item: impl FnOnce(ReplyTo) -> ErasedInput) -> AnswerReceiver {
         place(self.node(), to, (self.now(), deadline, Duration::ZERO), item)
     }
 
@@ -219,7 +214,7 @@ impl Handle {
     /// Waits for the component, at most for `timeout`.
     pub fn explain_request(&self, via: Kind, request: RequestNumber, timeout: Duration) -> Option<RequestState> {
         let answered = self.ask(via, timeout, |reply_to| ErasedInput::ExplainRequest(request, reply_to));
-        let answer = answered.recv_timeout(timeout).ok()?.ok()?;
+        let answer = answered.wait_timeout(timeout)?.ok()?;
         description::<Option<RequestState>>(answer)?
     }
 
@@ -228,8 +223,7 @@ impl Handle {
         let until = Instant::now() + timeout;
         let names = self.node().stack.factories.iter().map(|factory| factory.manifest().name);
         let asked: Vec<_> = names.map(|name| (name, self.ask(Kind::of(name), timeout, &item))).collect();
-        let answers =
-            asked.into_iter().map(|(name, answered)| (name, answered.recv_deadline(until).ok().and_then(Result::ok)));
+        let answers = asked.into_iter().map(|(name, answered)| (name, answered.wait_until(until).and_then(Result::ok)));
         answers.collect()
     }
 
@@ -301,7 +295,7 @@ impl Handle {
     }
 }
 
-fn send_call(node: &NodeShared, call: AnyCall, timeout: Duration) -> flume::Receiver<CallResult> {
+fn send_call(node: &NodeShared, call: AnyCall, timeout: Duration) -> AnswerReceiver {
     let (to, now): (Kind, Time) = (call.to(), node.clock.now());
     place(node, to, (now, timeout, SLACK), |reply_to| ErasedInput::Call { call, reply_to, deadline: now + timeout })
 }
@@ -310,12 +304,7 @@ fn send_call(node: &NodeShared, call: AnyCall, timeout: Duration) -> flume::Rece
 type Times = (Time, Duration, Duration);
 
 /// Opens a call and sends it. Blocks like [`Handle::send_input`].
-fn place(
-    node: &NodeShared,
-    to: Kind,
-    times: Times,
-    item: impl FnOnce(ReplyTo) -> ErasedInput,
-) -> flume::Receiver<CallResult> {
+fn place(node: &NodeShared, to: Kind, times: Times, item: impl FnOnce(ReplyTo) -> ErasedInput) -> AnswerReceiver {
     place_by(node, to, times, |live, to, reply_to| {
         live.mailboxes[to].room();
         live.hand(to, item(reply_to));
@@ -328,7 +317,7 @@ pub(super) fn place_by(
     to: Kind,
     times: Times,
     send: impl FnOnce(&ActiveIncarnation, usize, ReplyTo),
-) -> flume::Receiver<CallResult> {
+) -> AnswerReceiver {
     let (reply_to, answered) = open(node, times);
     let sent = node.current().map_err(|Stopped| CallError::Stopping).and_then(|live| {
         let to = live.index(to).ok_or_else(no_such_component)?;
@@ -341,7 +330,7 @@ pub(super) fn place_by(
     answered
 }
 
-fn open(node: &NodeShared, (now, timeout, slack): Times) -> (ReplyTo, flume::Receiver<CallResult>) {
+fn open(node: &NodeShared, (now, timeout, slack): Times) -> (ReplyTo, AnswerReceiver) {
     let (token, answered, sooner) = node.calls.open(now, timeout, slack);
     if sooner {
         node.notify(SupervisorEvent::Deadline);
@@ -415,13 +404,13 @@ impl Caller {
     }
 
     /// As [`Handle::call_later`].
-    pub(crate) fn send(&self, call: AnyCall, timeout: Duration) -> flume::Receiver<CallResult> {
-        let Some(node) = self.node.upgrade() else { return failed_call(CallError::Stopping) };
+    pub(crate) fn send(&self, call: AnyCall, timeout: Duration) -> AnswerReceiver {
+        let Some(node) = self.node.upgrade() else { return AnswerReceiver::failed(CallError::Stopping) };
         send_call(&node, call, timeout)
     }
 
     /// Sends a call as soon as the node runs and the mailbox has room. Never blocks the thread.
-    pub(crate) async fn send_when_free(&self, mut call: AnyCall, timeout: Duration) -> flume::Receiver<CallResult> {
+    pub(crate) async fn send_when_free(&self, mut call: AnyCall, timeout: Duration) -> AnswerReceiver {
         let deadline = self.now() + timeout;
         let (mut left, mut pause) = (timeout, RETRY_MIN);
         loop {
@@ -433,7 +422,7 @@ impl Caller {
             Caller::sleep(pause.min(left)).await;
             (left, pause) = (deadline.since(self.now()), (2 * pause).min(RETRY_MAX));
             if left.is_zero() {
-                return failed_call(CallError::NotReady);
+                return AnswerReceiver::failed(CallError::NotReady);
             }
         }
     }
@@ -445,8 +434,8 @@ impl Caller {
         timeout: Duration,
         deadline: Time,
         gathers: bool,
-    ) -> Result<flume::Receiver<CallResult>, AnyCall> {
-        let Some(node) = self.node.upgrade() else { return Ok(failed_call(CallError::Stopping)) };
+    ) -> Result<AnswerReceiver, AnyCall> {
+        let Some(node) = self.node.upgrade() else { return Ok(AnswerReceiver::failed(CallError::Stopping)) };
         // Opened before the phase is read: a node that stops later then finds the call, and ends it.
         let (reply_to, answered) = open(&node, (self.now(), timeout, SLACK));
         let refuse = |why| node.calls.answer(reply_to.token, Err(why));

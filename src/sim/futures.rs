@@ -7,7 +7,7 @@ use super::port::{Order, Port};
 use super::queue::{SimEvent, TaskEvent};
 use super::randomness::Source;
 use super::world::{NodeIndex, World};
-use crate::component::{AnyCall, CallResult, ReplyTo, SLACK};
+use crate::component::{AnswerSender, AnyCall, ReplyTo, SLACK};
 use crate::error::CallError;
 use crate::time::Time;
 use std::sync::Arc;
@@ -100,7 +100,7 @@ impl World {
         }
     }
 
-    fn call_for_handle(&mut self, node: usize, call: AnyCall, timeout: Duration, answer: flume::Sender<CallResult>) {
+    fn call_for_handle(&mut self, node: usize, call: AnyCall, timeout: Duration, answer: AnswerSender) {
         self.trace.note_call(self.now, self.nodes[node].incarnation(), &call);
         let (token, up) = (self.token(), self.nodes[node].up);
         self.tasks.open_call(token.0, up.then_some(node), answer);

@@ -2,7 +2,7 @@
 //!
 //! **Bound.** The queue holds what one event, or the test between two runs, has ordered.
 
-use crate::component::{AnyCall, BoxedTask, CallResult, ComponentStack, TaskLimit};
+use crate::component::{AnswerReceiver, AnswerSender, AnyCall, BoxedTask, ComponentStack, TaskLimit, answer_slot};
 use crate::error::CallError;
 use crate::id::Kind;
 use crate::time::Time;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// What a handle or a waker asks of the world.
 pub(super) enum Order {
-    Call { node: usize, call: AnyCall, timeout: Duration, answer: flume::Sender<CallResult> },
+    Call { node: usize, call: AnyCall, timeout: Duration, answer: AnswerSender },
     Sleep { node: usize, until: Time, ended: flume::Sender<()> },
     Spawn { node: Option<usize>, task: BoxedTask },
     Wake { task: u64 },
@@ -126,8 +126,8 @@ impl Port {
         Time(self.orders.now.load(Ordering::Relaxed) + self.skew.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn call(&self, call: AnyCall, timeout: Duration) -> flume::Receiver<CallResult> {
-        let (answer, answered) = flume::bounded(1);
+    pub(crate) fn call(&self, call: AnyCall, timeout: Duration) -> AnswerReceiver {
+        let (answer, answered) = answer_slot();
         self.orders.push(Order::Call { node: self.node, call, timeout, answer });
         answered
     }

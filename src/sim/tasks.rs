@@ -1,7 +1,7 @@
 //! The futures of a world: its tasks, and the calls and sleeps that they wait for.
 
 use super::port::{Order, Orders, Port, TaskWaker};
-use crate::component::{BoxedTask, CallResult, ComponentStack};
+use crate::component::{AnswerSender, BoxedTask, CallResult, ComponentStack};
 use crate::error::CallError;
 use crate::time::Time;
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ pub(super) struct Tasks {
     tasks: BTreeMap<u64, Task>,
     sleeps: BTreeMap<u64, Sleep>,
     /// By token: the node that was called, and the caller.
-    calls: BTreeMap<u64, (Option<usize>, flume::Sender<CallResult>)>,
+    calls: BTreeMap<u64, (Option<usize>, AnswerSender)>,
 }
 
 impl Tasks {
@@ -103,7 +103,7 @@ impl Tasks {
     }
 
     /// Keeps the caller of a call. `node` is `None` if the call has reached no node.
-    pub(super) fn open_call(&mut self, token: u64, node: Option<usize>, answer: flume::Sender<CallResult>) {
+    pub(super) fn open_call(&mut self, token: u64, node: Option<usize>, answer: AnswerSender) {
         self.calls.insert(token, (node, answer));
     }
 
@@ -113,15 +113,14 @@ impl Tasks {
 
     pub(super) fn answer(&mut self, token: u64, result: CallResult) {
         if let Some((_, answer)) = self.calls.remove(&token) {
-            // The caller may be gone.
-            let _ = answer.try_send(result);
+            answer.send(result);
         }
     }
 
     /// Ends the calls to an incarnation that has ended. They may have taken effect.
     pub(super) fn end_calls(&mut self, node: usize) {
         for (_, (_, answer)) in self.calls.extract_if(.., |_, (called, _)| *called == Some(node)) {
-            let _ = answer.try_send(Err(CallError::PeerGone("the node has ended".into())));
+            answer.send(Err(CallError::PeerGone("the node has ended".into())));
         }
     }
 }

@@ -1,0 +1,191 @@
+//! The way of one answer from a driver to the thread or task that has made the call.
+//!
+//! A channel would do, but it allocates several times for each call. It also wakes the caller while it holds its lock,
+//! so on a busy machine the caller has to sleep again.
+
+use super::call::CallResult;
+use crate::error::CallError;
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::task::{Poll, Waker};
+use std::time::{Duration, Instant};
+
+#[derive(Default)]
+struct Slot {
+    content: Mutex<Content>,
+    /// The sender is gone, with or without an answer. Set while `content` is locked.
+    has_ended: AtomicBool,
+    ended: Condvar,
+}
+
+#[derive(Default)]
+struct Content {
+    answer: Option<CallResult>,
+    task: Option<Waker>,
+    has_sleeper: bool,
+}
+
+impl Slot {
+    fn content(&self) -> MutexGuard<'_, Content> {
+        self.content.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn end(&self, answer: Option<CallResult>) {
+        let (task, has_sleeper) = {
+            let mut content = self.content();
+            content.answer = answer;
+            self.has_ended.store(true, Ordering::Release);
+            (content.task.take(), content.has_sleeper)
+        };
+        task.into_iter().for_each(Waker::wake);
+        if has_sleeper {
+            self.ended.notify_all();
+        }
+    }
+}
+
+impl Content {
+    fn take(&mut self) -> CallResult {
+        self.answer.take().unwrap_or(Err(CallError::Stopping))
+    }
+}
+
+/// Ends one call. If it is dropped, the caller gets [`CallError::Stopping`].
+pub(crate) struct AnswerSender(Arc<Slot>);
+
+/// Gives the answer once, and [`CallError::Stopping`] to each later wait.
+pub(crate) struct AnswerReceiver(Arc<Slot>);
+
+pub(crate) fn answer_slot() -> (AnswerSender, AnswerReceiver) {
+    let slot: Arc<Slot> = Arc::default();
+    (AnswerSender(slot.clone()), AnswerReceiver(slot))
+}
+
+impl AnswerSender {
+    /// Returns whether the caller still wanted the answer.
+    pub(crate) fn send(self, answer: CallResult) -> bool {
+        let is_wanted: bool = Arc::strong_count(&self.0) > 1;
+        self.0.end(Some(answer));
+        is_wanted
+    }
+}
+
+impl Drop for AnswerSender {
+    fn drop(&mut self) {
+        if !self.0.has_ended.load(Ordering::Acquire) {
+            self.0.end(None);
+        }
+    }
+}
+
+impl AnswerReceiver {
+    /// Stands for a call that has failed before it was sent.
+    pub(crate) fn failed(why: CallError) -> Self {
+        let (sender, receiver) = answer_slot();
+        sender.send(Err(why));
+        receiver
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.0.has_ended.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn try_take(&self) -> Option<CallResult> {
+        self.0.content().answer.take()
+    }
+
+    pub(crate) fn wait(&self) -> CallResult {
+        let content = self.0.ended.wait_while(self.0.content(), |content| self.must_sleep(content));
+        content.unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    /// Returns `None` if the call is still open at `end`.
+    pub(crate) fn wait_until(&self, end: Instant) -> Option<CallResult> {
+        self.wait_timeout(end.saturating_duration_since(Instant::now()))
+    }
+
+    pub(crate) fn wait_timeout(&self, timeout: Duration) -> Option<CallResult> {
+        let waited = self.0.ended.wait_timeout_while(self.0.content(), timeout, |content| self.must_sleep(content));
+        let (mut content, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        self.has_ended().then(|| content.take())
+    }
+
+    pub(crate) async fn answer(self) -> CallResult {
+        poll_fn(|cx| {
+            let mut content = self.0.content();
+            if self.has_ended() {
+                return Poll::Ready(content.take());
+            }
+            content.task = Some(cx.waker().clone());
+            Poll::Pending
+        })
+        .await
+    }
+
+    fn must_sleep(&self, content: &mut Content) -> bool {
+        content.has_sleeper = true;
+        !self.has_ended()
+    }
+}
+
+impl Drop for AnswerReceiver {
+    fn drop(&mut self) {
+        // A waker can keep its task's memory until the call ends.
+        if !self.has_ended() {
+            let _task: Option<Waker> = self.0.content().task.take();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::pin::pin;
+    use std::task::{Context, Wake};
+
+    fn number(answer: CallResult) -> Result<u32, CallError> {
+        answer.map(|it| *it.downcast().expect("a number"))
+    }
+
+    #[test]
+    fn one_of_the_waiting_threads_gets_the_answer_and_none_sleeps_on() {
+        for round in 0..500 {
+            let (sender, receiver) = answer_slot();
+            let far = Instant::now() + Duration::from_secs(600);
+            let results = std::thread::scope(|scope| {
+                let threads =
+                    [scope.spawn(|| receiver.wait()), scope.spawn(|| receiver.wait_until(far).expect("ended"))];
+                (0..round % 8).for_each(|_| std::thread::yield_now());
+                assert!(sender.send(Ok(Box::new(7u32))));
+                threads.map(|thread| number(thread.join().expect("no panic")))
+            });
+            assert!(results.contains(&Ok(7)) && results.contains(&Err(CallError::Stopping)), "{results:?}");
+        }
+    }
+
+    #[test]
+    fn a_dropped_sender_wakes_the_task_that_polled_last() {
+        #[derive(Default)]
+        struct Woken(AtomicBool);
+        impl Wake for Woken {
+            fn wake(self: Arc<Self>) {
+                self.0.store(true, Ordering::SeqCst);
+            }
+        }
+        let ((sender, receiver), tasks) = (answer_slot(), [(); 2].map(|()| Arc::new(Woken::default())));
+        assert!(receiver.wait_until(Instant::now()).is_none() && receiver.try_take().is_none());
+        let mut answer = pin!(receiver.answer());
+        let mut poll = |task: &Arc<Woken>| answer.as_mut().poll(&mut Context::from_waker(&task.clone().into()));
+        assert!(tasks.iter().all(|task| poll(task).is_pending()));
+        drop(sender);
+        assert_eq!(tasks.each_ref().map(|task| task.0.load(Ordering::SeqCst)), [false, true]);
+        assert_eq!(poll(&tasks[1]).map(number), Poll::Ready(Err(CallError::Stopping)));
+    }
+
+    #[test]
+    fn the_sender_learns_that_the_caller_is_gone() {
+        let (sender, _) = answer_slot();
+        assert!(!sender.send(Ok(Box::new(()))));
+    }
+}
