@@ -12,8 +12,8 @@ use nodewright::component::Time;
 use nodewright::id::Incarnation;
 use nodewright::{Bytes, CallError};
 use serde::Serialize;
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 /// Limits of all open calls. Above half of a limit, a tell waits for its outcome.
@@ -86,6 +86,8 @@ struct Route {
 struct Lane<W> {
     route: Option<Route>,
     calls: Window<Open<W>>,
+    /// The number of open calls for each hash of a key.
+    per_key: BTreeMap<u64, usize>,
     /// No call from this number on is sent.
     unsent_from: u64,
     sent: usize,
@@ -100,8 +102,6 @@ pub(super) struct Sender<W> {
     lanes: Vec<Lane<W>>,
     /// The lanes that may have calls to send.
     listed: Vec<u16>,
-    /// The number of open calls for each hash of a key.
-    per_key: HashMap<u64, usize>,
     calls: usize,
     bytes: usize,
     ended: Vec<Ended<W>>,
@@ -110,7 +110,7 @@ pub(super) struct Sender<W> {
 impl<W> Sender<W> {
     pub(super) fn new(limits: Limits) -> Self {
         let (lanes, listed, ended) = (Vec::new(), Vec::new(), Vec::new());
-        Sender { limits, lanes, listed, per_key: HashMap::new(), calls: 0, bytes: 0, ended }
+        Sender { limits, lanes, listed, calls: 0, bytes: 0, ended }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -148,6 +148,7 @@ impl<W> Sender<W> {
         let lane = || Lane {
             route: None,
             calls: Window::new(),
+            per_key: BTreeMap::new(),
             unsent_from: 0,
             sent: 0,
             is_listed: false,
@@ -174,7 +175,7 @@ impl<W> Sender<W> {
         if self.calls >= CALLS_MAX || self.bytes >= CALL_BYTES_MAX || (self.limits.is_durable && span >= SPAN_MAX) {
             return Err("busy: this node has too many open calls to actors; try again later".into());
         }
-        let for_key = self.per_key.entry(key_hash).or_default();
+        let for_key = lane.per_key.entry(key_hash).or_default();
         let is_key_full = *for_key >= self.limits.mailbox;
         // Each task may bring one tell that waits. There are more tasks than a mailbox should take.
         if is_key_full && (!envelope.is_tell || *for_key >= self.limits.mailbox + 1024) {
@@ -312,7 +313,7 @@ impl<W> Sender<W> {
         lane.sent -= usize::from(is_sent);
         self.calls -= 1;
         self.bytes -= envelope.message.len();
-        match self.per_key.entry(key_hash) {
+        match lane.per_key.entry(key_hash) {
             Entry::Occupied(count) if *count.get() == 1 => _ = count.remove(),
             count => _ = count.and_modify(|count| *count -= 1),
         }

@@ -2,6 +2,8 @@
 
 use nodewright::CallError;
 use nodewright::event::Event;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -65,18 +67,11 @@ impl Teller {
     }
 }
 
-/// A tell without an outcome. If a restart of the node drops it, its thread learns that.
+/// A tell without an outcome.
 pub(super) struct OpenTell {
     serial: u64,
-    teller: Option<(Teller, Unflushed)>,
-}
-
-impl Drop for OpenTell {
-    fn drop(&mut self) {
-        if let Some((teller, unflushed)) = &self.teller {
-            teller.add(unflushed, &CallError::PeerGone(RESTARTED.into()));
-        }
-    }
+    /// The key in [`Tells::tellers`]. A clone would make two threads share its counter for each tell.
+    teller: Option<usize>,
 }
 
 /// The result of a flush. Later flushes find its failure too, until [`Report::deliver`].
@@ -105,7 +100,18 @@ pub(super) struct Tells<W> {
     /// The first failure, and that of the latest tell, by rising serial numbers.
     failures: Vec<(u64, CallError)>,
     flushes: Vec<Flush<W>>,
+    /// By address, the threads that have open tells, and how many.
+    tellers: BTreeMap<usize, (Teller, u64)>,
     unflushed: Unflushed,
+}
+
+/// If a restart of the node drops open tells, their threads learn that.
+impl<W> Drop for Tells<W> {
+    fn drop(&mut self) {
+        for (teller, _) in self.tellers.values() {
+            teller.add(&self.unflushed, &CallError::PeerGone(RESTARTED.into()));
+        }
+    }
 }
 
 struct Flush<W> {
@@ -118,7 +124,8 @@ struct Flush<W> {
 impl<W> Tells<W> {
     pub(super) fn new(unflushed: Unflushed) -> Self {
         let failures = vec![(unflushed.0.doubtful.load(Ordering::Relaxed), CallError::PeerGone(RESTARTED.into()))];
-        Tells { begun: unflushed.0.begun.load(Ordering::Relaxed), open: 0, failures, flushes: Vec::new(), unflushed }
+        let begun: u64 = unflushed.0.begun.load(Ordering::Relaxed);
+        Tells { begun, open: 0, failures, flushes: Vec::new(), tellers: BTreeMap::new(), unflushed }
     }
 
     pub(super) fn begin(&mut self, teller: Option<Teller>) -> OpenTell {
@@ -126,12 +133,23 @@ impl<W> Tells<W> {
         self.begun += 1;
         self.unflushed.0.begun.store(self.begun, Ordering::Relaxed);
         self.unflushed.0.doubtful.store(self.begun, Ordering::Relaxed);
-        OpenTell { serial: self.begun, teller: teller.map(|teller| (teller, self.unflushed.clone())) }
+        let teller: Option<usize> = teller.map(|teller| {
+            let address: usize = Arc::as_ptr(&teller.0).addr();
+            self.tellers.entry(address).or_insert((teller, 0)).1 += 1;
+            address
+        });
+        OpenTell { serial: self.begun, teller }
     }
 
-    pub(super) fn end(&mut self, mut tell: OpenTell, failure: Option<&CallError>) {
-        let serial = tell.serial;
-        tell.teller.take().zip(failure).into_iter().for_each(|((teller, of), error)| teller.add(&of, error));
+    pub(super) fn end(&mut self, OpenTell { serial, teller }: OpenTell, failure: Option<&CallError>) {
+        if let Some(Entry::Occupied(mut entry)) = teller.map(|address| self.tellers.entry(address)) {
+            let (teller, open) = entry.get_mut();
+            failure.into_iter().for_each(|error| teller.add(&self.unflushed, error));
+            *open -= 1;
+            if *open == 0 {
+                entry.remove();
+            }
+        }
         self.open -= 1;
         for flush in self.flushes.iter_mut().filter(|flush| serial <= flush.last) {
             flush.open -= 1;
