@@ -5,6 +5,9 @@ use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
+/// A wait of this length means "for ever". Unlike `Duration::MAX`, it can be added to the system's clocks.
+pub(crate) const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+
 /// Nanoseconds since the driver of this node started. Monotonic; two nodes'
 /// times cannot be compared.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]

@@ -1,8 +1,8 @@
 //! The clock of a running node.
 
-use crate::time::Time;
+use crate::time::{CENTURY, Time};
 use crate::transport::TransportClock;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// Measures [`Time`] from the start of the driver. Keeps running across incarnations and, on Linux, during a suspend.
 #[derive(Copy, Clone, Debug)]
@@ -26,7 +26,6 @@ impl NodeClock {
     /// the conversion starts from the present. Very distant times mean "never" and are limited to a century, which
     /// every platform's clock can represent.
     pub(super) fn instant(&self, time: Time) -> Instant {
-        const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
         let left = time.since(self.now());
         Instant::now() + left.min(CENTURY)
     }

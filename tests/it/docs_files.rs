@@ -318,3 +318,23 @@ fn an_import_continues_in_the_middle_of_an_array_on_one_line() {
     assert_eq!(json(&[&import[..], &["--from", "1:22"]].concat())[0]["imported"], 2);
     assert_eq!(json(&["count", "people", "--at", &served.at])[0]["count"], 4);
 }
+
+#[test]
+fn a_restore_keeps_what_another_client_stores_meanwhile_and_says_so() {
+    let dir = Directory::new();
+    let (served, file) = (Served::start(&dir.path("store")), dir.path("all.backup"));
+    let mut lines = vec![value!({"backup": 2})];
+    lines.extend((0..20_000).map(|id| value!({"c": "people", "d": {"_id": id.to_string()}})));
+    lines.extend([value!({"c": "people", "deleted": "0"}), value!({"c": "people", "put": {"_id": "1", "v": 2}})]);
+    lines.push(value!({"collection": {"name": "people", "options": {}, "indexes": [], "documents": 19_999}}));
+    std::fs::write(&file, backup_of(&lines)).expect("it is written");
+    let mut client = served.client();
+    std::thread::scope(|scope| {
+        scope.spawn(|| refused(&["restore", &file, "--at", &served.at], 1, "1 of the backup's ids"));
+        crate::wait::eventually("the insert", || client.insert("people", &value!({"_id": "19999", "v": 3})).is_ok());
+    });
+    let found =
+        ["0", "1", "19999"].map(|id| client.get("people", id).expect("read").map(|it| it.document["v"].clone()));
+    assert_eq!(found, [None, Some(value!(2)), Some(value!(3))]);
+    assert_eq!(json(&["count", "people", "--at", &served.at])[0]["count"], 19_999);
+}

@@ -220,3 +220,60 @@ fn an_idempotency_key_does_a_write_once_and_is_refused_for_another_write() {
     assert_eq!((late.status, &*late.code, late.state), (409, "key_superseded", nodewright::error::Effect::Unknown));
     assert_eq!(client.count("people", &json!({})).expect("counted"), 4);
 }
+
+#[test]
+fn a_write_of_a_batch_that_is_a_list_is_refused() {
+    let served = Served::start();
+    let mut client = served.client();
+    client.create_collection("people").expect("new");
+    refused(client.batch(&[json!(["insert", "people", r#"{"_id":"bad","x":nonsense}"#])]), 400, "request");
+    assert_eq!(client.find("people", &json!({})).expect("valid JSON")["documents"], json!([]));
+}
+
+#[test]
+fn a_watch_with_the_token_of_another_store_starts_again_with_the_state() {
+    let served = Served::start();
+    let mut client = served.client().timeout(Duration::MAX);
+    client.create_collection("numbers").expect("new");
+    fill(&mut client, "numbers", 0, 1);
+    let mut watch = client.watch(Some("numbers"), Some(999_999), None);
+    let names = [(); 3].map(|()| watch.next_timeout(DEADLINE).expect("it answers").expect("an event").name);
+    assert_eq!(names, ["gone", "document", "state"]);
+}
+
+#[test]
+fn a_cursor_outlives_those_that_nobody_uses_and_is_refused_by_a_store_that_is_behind_it() {
+    let (served, other) = (Served::start(), Served::start());
+    let (mut client, mut behind) = (served.client(), other.client());
+    client.create_collection("numbers").expect("new");
+    behind.create_collection("numbers").expect("new");
+    fill(&mut client, "numbers", 0, 100);
+    let mut page = client.find("numbers", &json!({"limit": 1})).expect("a page");
+    for n in 0..70 {
+        client.put("numbers", "000000", &json!({"n": -n}), None).expect("it is put");
+        client.find("numbers", &json!({"limit": 10})).expect("a page");
+        page = client.find("numbers", &json!({"limit": 1, "cursor": page["cursor"]})).expect("the state is kept");
+    }
+    let newest = client.find("numbers", &json!({"limit": 1})).expect("a page");
+    refused(behind.find("numbers", &json!({"limit": 1, "cursor": newest["cursor"]})), 410, "cursor_expired");
+}
+
+#[test]
+fn a_watch_of_all_collections_gets_one_that_is_created_during_its_state() {
+    let served = Served::start();
+    let (mut reader, mut writer) = (served.client(), served.client());
+    writer.create_collection("first").expect("new");
+    for round in 0..100 {
+        let name = format!("new{round}");
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                writer.create_collection(&name).expect("new");
+                writer.insert(&name, &json!({})).expect("new");
+            });
+            let mut watch = reader.watch(None, None, None);
+            let mut events = std::iter::from_fn(|| watch.next_timeout(DEADLINE).expect("it answers"));
+            assert!(events.any(|event| event.data["collection"] == name.as_str()), "{name} is missing");
+        });
+        writer.drop_collection(&name).expect("it is there");
+    }
+}

@@ -1,7 +1,8 @@
 //! Writes that take effect together.
 
+use crate::error::Effect;
+use crate::http::Problem;
 use crate::http::client::{HttpClient, HttpClientRequest};
-use crate::http::{Problem, client::HttpResponse};
 use crate::service::documents::BATCH_BYTES_MAX;
 use serde_json::Value;
 
@@ -49,8 +50,10 @@ impl ImportBatch {
             return Ok(0);
         }
         let ImportBatch { body, writes, .. } = std::mem::replace(self, ImportBatch::new(self.writes_max));
-        let _: HttpResponse = client.call(HttpClientRequest::new("POST", "/v1/batch").body(body + "]}"))?;
-        Ok(writes)
+        match client.call(HttpClientRequest::new("POST", "/v1/batch").body(body + "]}")) {
+            Err(problem) if problem.state != Effect::Done => Err(problem),
+            _ => Ok(writes),
+        }
     }
 }
 

@@ -35,6 +35,7 @@ mod idempotency;
 mod import;
 #[cfg(feature = "lab")]
 pub mod import;
+mod inserts;
 mod lists;
 mod pages;
 mod read;
@@ -163,6 +164,7 @@ pub fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
 fn status_of(problem: &Problem) -> u8 {
     match (problem.state, problem.code.as_str()) {
         (Effect::Unknown, _) => 3,
+        (Effect::Done, _) => 6,
         (_, "unreachable" | "unavailable" | "connections" | "watches" | "rate" | "busy") => 4,
         (_, "no_document") => 5,
         _ => 1,

@@ -339,12 +339,14 @@ pub(super) fn watch(args: &WatchArgs, terminal: &Terminal) -> Result<(), CliErro
     // An access key for one collection cannot list the others.
     let path = args.collection.as_ref().map_or("/v1/collections".into(), |name| of(name, ""));
     let now = match (target.client.call(HttpClientRequest::new("GET", path)), &args.collection) {
+        // The collection may have been dropped since that index.
+        (Err(problem), _) if problem.code == "no_collection" && args.after.is_some() => None,
         (Err(problem), Some(name)) if problem.code == "no_collection" => {
             return Err(CliError::failed(format!("there is no collection '{name}': `nodewright docs list` shows all")));
         }
-        (reply, _) => target.well(reply)?,
+        (reply, _) => Some(target.well(reply)?),
     };
-    let index = now.headers.get(crate::http::INDEX).and_then(|index| index.to_str().ok()?.parse().ok());
+    let index = now.and_then(|now| now.headers.get(crate::http::INDEX)?.to_str().ok()?.parse().ok());
     if let Some(name) = args.collection.as_ref().filter(|_| args.after.is_none()) {
         let checked = check_paths(&mut target.client, name, &json!({ "filter": filter }));
         target.well(checked)?;

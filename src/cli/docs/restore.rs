@@ -3,7 +3,7 @@
 //! Version 1 of the format lists the collections in its first line, as they were when the backup began.
 
 use super::backup::{VERSION, documents};
-use super::batch::ImportBatch;
+use super::inserts::{Inserts, id_of};
 use super::routes::of;
 use super::target::{StoreArgs, StoreTarget};
 use super::transfer::progress;
@@ -21,8 +21,6 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read};
 use std::path::PathBuf;
 
-/// Maximum number of writes per batch.
-const BATCH: usize = 500;
 /// Longest line of a backup, in bytes: a document, the name of its collection, and some punctuation.
 const LINE_BYTES_MAX: u64 = DOCUMENT_BYTES_MAX as u64 + 4096;
 
@@ -34,6 +32,8 @@ const INDEX_REFUSALS: [&str; 3] = ["duplicates", "index_refused", "query"];
 #[command(after_help = "\
 The whole file is checked first. If the restore fails later, or at Ctrl-C, the collections that it created are dropped again.
 After `kill -9` or a power failure, drop them yourself: they may be incomplete.
+Stop the programs that write to these collections. If one stores an id before the restore does, its document stays, and the
+exit status is 1. Revisions and the tokens of watches start anew, so let those programs forget theirs.
 Backups of all earlier versions can be restored. If their documents break today's rules for an index, all documents are
 restored, and a warning names the index that was not created.
 
@@ -64,9 +64,9 @@ pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), Cli
         )));
     }
     let bar = progress(file.length(), "restore", args.at.json);
-    let (batch, created, refused_indexes) = (ImportBatch::new(BATCH), Vec::new(), Vec::new());
+    let (inserts, created, refused_indexes) = (Inserts::new(), Vec::new(), Vec::new());
     let stops = stop_requests(false)?;
-    let mut restoring = Restoring { target: &mut target, plan: &plan, batch, created, refused_indexes, stops };
+    let mut restoring = Restoring { target: &mut target, plan: &plan, inserts, created, refused_indexes, stops };
     if let Err(failure) = restoring.run(&mut file, |bytes| bar.inc(bytes)) {
         bar.abandon();
         return Err(restoring.undo(failure));
@@ -79,6 +79,7 @@ pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), Cli
              the documents, then create the index with `nodewright docs index`"
         ));
     }
+    restoring.inserts.check_taken()?;
     if args.at.json {
         let refused = &restoring.refused_indexes;
         terminal.json(&json!({ "restored": plan.documents, "collections": names, "refused_indexes": refused }));
@@ -92,6 +93,8 @@ pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), Cli
 struct RestorePlan {
     collections: BTreeMap<String, RestoredCollection>,
     documents: u64,
+    /// By collection and id, the number of the last line that changes a document. Earlier lines for it are ignored.
+    changed: BTreeMap<(String, String), u64>,
 }
 
 struct RestoredCollection {
@@ -115,7 +118,7 @@ impl RestorePlan {
         let mut lines = Lines::new(BufReader::new(Decoder::new(file)));
         let (mut checksum, mut number, mut end) = (0, 0, None);
         let (mut collections, mut dropped) = (Vec::new(), BTreeMap::new());
-        let mut first_version = None;
+        let (mut first_version, mut changed) = (None, BTreeMap::new());
         while let Some(line) = lines.next()? {
             number += 1;
             // A copy through Windows may have changed the line breaks.
@@ -144,6 +147,8 @@ impl RestorePlan {
             if let Some(name) = value["dropped"].as_str() {
                 dropped.insert(name.to_string(), number);
             }
+            let id = value["put"].as_str().and_then(id_of).or(value["deleted"].as_str().map(String::from));
+            changed.extend(value["c"].as_str().zip(id).map(|(name, id)| ((name.to_string(), id), number)));
             if let Some(first_version) = &mut first_version {
                 first_version.follow(&value);
             }
@@ -167,7 +172,7 @@ impl RestorePlan {
         };
         let documents = documents(&collections);
         let collections = collections.iter().filter_map(described).collect();
-        Ok(RestorePlan { collections, documents })
+        Ok(RestorePlan { collections, documents, changed })
     }
 }
 
@@ -196,7 +201,7 @@ impl FirstVersion {
 struct Restoring<'a, 't> {
     target: &'a mut StoreTarget<'t>,
     plan: &'a RestorePlan,
-    batch: ImportBatch,
+    inserts: Inserts<'a>,
     created: Vec<&'a str>,
     refused_indexes: Vec<RefusedIndex<'a>>,
     stops: flume::Receiver<()>,
@@ -262,36 +267,37 @@ impl<'a> Restoring<'a, '_> {
 
     fn line(&mut self, number: u64, line: &[u8]) -> Result<(), CliError> {
         let value = parse(line).map_err(CliError::failed)?;
-        let name = value["c"].as_str().unwrap_or_default();
-        if self.plan.collections.get(name).is_none_or(|collection| number < collection.dropped) {
+        let collection = self.plan.collections.get_key_value(value["c"].as_str().unwrap_or_default());
+        let Some((name, _)) = collection.filter(|(_, collection)| number >= collection.dropped) else { return Ok(()) };
+        let Some(document) = value["d"].as_str().or(value["put"].as_str()) else { return Ok(()) };
+        let last_change = id_of(document).and_then(|id| self.plan.changed.get(&(name.clone(), id)));
+        if last_change.is_some_and(|last| number < *last) {
             return Ok(());
         }
-        let (op, field, value) = match (value.get("d").or(value.get("put")), value.get("deleted")) {
-            (Some(Value::String(document)), _) => ("upsert", "document", document.clone()),
-            (_, Some(id)) => ("delete", "id", id.to_string()),
-            _ => return Ok(()),
-        };
-        if !self.batch.has_room(&value) {
-            self.send()?;
-        }
-        self.batch.add(op, name, field, &value);
-        Ok(())
+        let added = self.inserts.add(name, document, &mut self.target.client);
+        self.target.well(added)
     }
 
     fn send(&mut self) -> Result<(), CliError> {
-        let sent = self.batch.send(&mut self.target.client);
-        self.target.well(sent).map(drop)
+        let sent = self.inserts.send(&mut self.target.client);
+        self.target.well(sent)
     }
 
     /// Drops the created collections, so that the restore can be tried again. Returns `failure` with the result of this
     /// cleanup added to its message.
     fn undo(&mut self, failure: CliError) -> CliError {
         let client = &mut self.target.client;
-        let left: Vec<&str> = std::mem::take(&mut self.created)
-            .into_iter()
-            .filter(|name| client.call(HttpClientRequest::new("DELETE", of(name, ""))).is_err())
-            .collect();
-        let outcome = if left.is_empty() {
+        let (shared, mut left): (Vec<&str>, Vec<&str>) =
+            std::mem::take(&mut self.created).into_iter().partition(|name| self.inserts.has_other_writer(name, client));
+        left.retain(|name| client.call(HttpClientRequest::new("DELETE", of(name, ""))).is_err());
+        let outcome = if !shared.is_empty() {
+            format!(
+                "the restore is not complete, and another client has written to {}: save what you need, remove {} by \
+                 `nodewright docs drop`, then try again",
+                shared.join(", "),
+                [shared.clone(), left].concat().join(", ")
+            )
+        } else if left.is_empty() {
             "the restore is undone: the store is as before".to_string()
         } else {
             format!("the restore is not complete: remove {} by `nodewright docs drop`, then try again", left.join(", "))

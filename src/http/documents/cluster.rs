@@ -3,11 +3,13 @@
 use super::problem::Problem;
 use super::replies::{self, ReceiptBody, answer};
 use super::request::{HttpRequest, read_key};
+use super::rights::Caller;
 use super::state::AppState;
 use super::worker;
+use crate::access_key::{Need, Right};
 use crate::id::NodeId;
 use crate::protocol::replicated_log::{Consistency, GroupMember, ReplicaStatus};
-use crate::service::documents::{CommandResult, DocumentError, QueryAnswer, StoreQuery};
+use crate::service::documents::{CommandResult, DocumentError, IndexState, QueryAnswer, StoreQuery, StoreStats};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use serde_json::{Value, json};
@@ -25,12 +27,12 @@ pub(super) async fn describe(front: Arc<AppState>, _: HttpRequest) -> Result<Res
     Ok(replies::json(200, HeaderMap::new(), front.description.clone().into_bytes()))
 }
 
-pub(super) async fn status(front: Arc<AppState>, _: HttpRequest) -> Result<Response, Problem> {
+pub(super) async fn status(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     let log = front.store.status().await?;
     let store = front.store.ask(StoreQuery::Collections, Consistency::Stale, GLANCE).await;
     let store = match store {
         Ok(Some(got)) => match got.value {
-            QueryAnswer::Collections(stats) => json!(stats),
+            QueryAnswer::Collections(stats) => json!(readable(stats, &asked.caller)),
             _ => Value::Null,
         },
         _ => Value::Null,
@@ -54,6 +56,20 @@ pub(super) async fn status(front: Arc<AppState>, _: HttpRequest) -> Result<Respo
         "store": store,
     });
     answer(200, HeaderMap::new(), &body)
+}
+
+/// Leaves out the ids and values that a failed index names, unless the caller may read its collection.
+fn readable(mut stats: StoreStats, caller: &Caller) -> StoreStats {
+    let closed =
+        stats.collections.iter_mut().filter(|it| caller.check(Need::Collection(Right::Read, &it.name)).is_err());
+    for index in closed.flat_map(|collection| &mut collection.indexes) {
+        match &mut index.state {
+            IndexState::Failed { holders, values } => (*holders, *values) = Default::default(),
+            IndexState::Refused(why) => why.clear(),
+            IndexState::Ready | IndexState::Building(_) => {}
+        }
+    }
+    stats
 }
 
 pub(super) async fn members(front: Arc<AppState>, _: HttpRequest) -> Result<Response, Problem> {
@@ -109,6 +125,7 @@ pub(super) async fn outcome(front: Arc<AppState>, asked: HttpRequest) -> Result<
         Err(error @ DocumentError::Refused { at, .. }) if at > 0 => {
             json!({ "known": true, "state": "not_done", "problem": Problem::from(error) })
         }
+        Err(DocumentError::Done(why)) => json!({ "known": true, "state": "done", "hint": why }),
         Err(error) => return Err(error.into()),
     };
     answer(200, HeaderMap::new(), &body)

@@ -148,7 +148,7 @@ impl From<DocumentError> for Problem {
                 (StatusCode::SERVICE_UNAVAILABLE, "unavailable", hint, None)
             }
             DocumentError::Done(_) => {
-                let hint = "if the write had an idempotency key, GET /v1/outcome/KEY returns its result";
+                let hint = "do not repeat the write; read its documents, or ask GET /v1/outcome/KEY if it had an idempotency key";
                 (StatusCode::INTERNAL_SERVER_ERROR, "answer_lost", hint, None)
             }
             DocumentError::Unknown(why) if why == KEY_SUPERSEDED => (StatusCode::CONFLICT, SUPERSEDED, "", None),

@@ -91,17 +91,13 @@ impl HttpRequest {
     /// Reads the body, a JSON object, as the type that a route takes. The members `document` and `patch` arrive as
     /// strings with their compact text.
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, Problem> {
-        let refused = |why: &dyn std::fmt::Display| {
-            let hint = "see /v1/openapi.json for the request format; nothing was done";
-            Problem::new(StatusCode::BAD_REQUEST, "request", format!("invalid request body: {why}"), hint)
-        };
         let text = self.text()?;
         // Without this check, serde would read a list as the fields of the type, in their order.
         if !is_object(&text) {
-            return Err(refused(&"it has to be an object"));
+            return Err(invalid(&"it has to be an object"));
         }
         check_parsed(parsed_in_request(&text)?)?;
-        T::deserialize(outline(&text, &KEPT_AS_TEXT, WRITES)).map_err(|error| refused(&error))
+        T::deserialize(outline(&text, &KEPT_AS_TEXT, WRITES)).map_err(|error| invalid(&error))
     }
 
     /// Like [`HttpRequest::json`], but returns the default value for an empty body.
@@ -278,7 +274,11 @@ fn parsed_in_request(text: &[u8]) -> Result<(usize, usize), Problem> {
         "patch" => Ok(sum(all, parsed_in_patch(value))),
         WRITES if value.starts_with(b"[") => {
             check_writes(value)?;
-            elements(value).try_fold(all, |all, write| Ok(sum(all, parsed_in_request(write)?)))
+            elements(value).enumerate().try_fold(all, |all, (at, write)| match is_object(write) {
+                true => Ok(sum(all, parsed_in_request(write)?)),
+                // Serde would take the elements of a list for the fields, and so a string for a checked document.
+                false => Err(Problem { write: Some(at), ..invalid(&"each write has to be an object") }),
+            })
         }
         // A name takes about as much memory as two more values.
         _ => Ok(sum(all, sum((2, 0), count_values(value)))),
@@ -299,6 +299,11 @@ fn check_parsed((values, objects): (usize, usize)) -> Result<(), Problem> {
         return Err(too_large(why, "split the request"));
     }
     Ok(())
+}
+
+fn invalid(why: &dyn std::fmt::Display) -> Problem {
+    let hint = "see /v1/openapi.json for the request format; nothing was done";
+    Problem::new(StatusCode::BAD_REQUEST, "request", format!("invalid request body: {why}"), hint)
 }
 
 fn too_large(why: String, hint: &str) -> Problem {

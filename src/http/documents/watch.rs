@@ -14,8 +14,8 @@
 //! If several changes share an index (a batch), only the last has an id, so an interrupted reader misses nothing.
 //! A node without a majority ends its watches within 15 s.
 //!
-//! `/v1/watch?state` reads the collections one after another and reports the earliest index.
-//! The following changes may therefore repeat data that the state of a later collection already contained.
+//! `/v1/watch?state` lists the collections, reads them one after another, and reports the index of the list.
+//! The following changes may therefore repeat data that the state already contained.
 
 use super::body::UNCOUNTED_BYTES_MAX;
 use super::problem::Problem;
@@ -301,8 +301,8 @@ impl Stream {
             None => stats.collections.into_iter().map(|it| it.name).collect(),
         };
         let mut index = start;
-        for (at, name) in names.iter().enumerate() {
-            let mut find = Find { filter: self.filter.clone(), limit: PAGE, ..Find::default() };
+        for name in &names {
+            let mut find = Find { filter: self.filter.clone(), limit: PAGE, ..Find::default() }.max_examined(u64::MAX);
             loop {
                 let asked = self
                     .ask(StoreQuery::Find(name.clone(), find.clone()), Consistency::AtLeast(start), timeout)
@@ -310,8 +310,8 @@ impl Stream {
                 let Some((_, QueryAnswer::Page(page), room)) = asked else { return Err(strange().into()) };
                 let (collection, documents) = (Value::from(name.as_str()), page.documents);
                 self.send_answer(room, move || document_events(&collection, &documents)).await?;
-                // Each collection is read at its own index. Use the earliest; later writes are sent again as changes.
-                index = if at == 0 { page.at } else { index.min(page.at) };
+                // A watch of all collections needs each change since their list, which lacks the newer ones.
+                index = if self.collection.is_some() { page.at } else { start };
                 match page.cursor {
                     Some(cursor) => find.cursor = Some(cursor),
                     None => break,

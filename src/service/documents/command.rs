@@ -179,7 +179,7 @@ pub enum CommandOutcome {
         why: StoreError,
     },
     /// The command took effect and returned the documents with these ids. The log had no room to remember the documents
-    /// for a repeated request.
+    /// for a repeated request. Without ids, it had no room for the results of a batch.
     DocumentsForgotten(Vec<String>),
 }
 

@@ -107,20 +107,20 @@ impl HoldEnd {
 /// The states that are kept for cursors.
 #[derive(Default)]
 pub(super) struct PinnedStates {
-    /// The oldest first.
+    /// In both lists, the one that was used longest ago comes first.
     pins: VecDeque<PinnedState>,
-    /// The one that was used longest ago first.
     holds: VecDeque<(PinnedState, HoldEnd)>,
 }
 
 impl PinnedStates {
     /// Keeps a state for cursors at index `at`.
     pub(super) fn pin(&mut self, state: &Arc<Collection>, at: u64, written: u64, limits: &StoreLimits) {
-        if let Some(pin) = self.pins.iter_mut().find(|pin| Arc::ptr_eq(&pin.state, state)) {
-            pin.through = pin.through.max(at);
-            return;
-        }
-        self.pins.push_back(PinnedState { state: state.clone(), through: at, written });
+        let earlier = self.pins.iter().position(|pin| Arc::ptr_eq(&pin.state, state));
+        let pin = match earlier.and_then(|place| self.pins.remove(place)) {
+            Some(pin) => PinnedState { through: pin.through.max(at), ..pin },
+            None => PinnedState { state: state.clone(), through: at, written },
+        };
+        self.pins.push_back(pin);
         while self.pins.len() > limits.pins_max {
             self.pins.pop_front();
         }
@@ -149,9 +149,7 @@ impl PinnedStates {
 
     /// Drops the pins that have expired.
     pub(super) fn age(&mut self, written: u64, limits: &StoreLimits) {
-        while self.pins.front().is_some_and(|pin| written.saturating_sub(pin.written) > limits.pin_bytes_max) {
-            self.pins.pop_front();
-        }
+        self.pins.retain(|pin| written.saturating_sub(pin.written) <= limits.pin_bytes_max);
         self.holds.retain(|(_, end)| !end.is_reached());
         // A hold keeps at most the documents that were replaced since. Together, they stay within a second budget.
         let kept = |(hold, _): &(PinnedState, HoldEnd)| hold.state.bytes.min(written.saturating_sub(hold.written));

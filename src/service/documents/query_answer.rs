@@ -69,9 +69,8 @@ impl DocumentState {
             }
             StoreQuery::Changes(watch) => {
                 let watched = self.history.watch(applied, &watch, false);
-                Ok(QueryAnswer::Watched(
-                    watched.unwrap_or(DocumentChanges::Changes { changes: Vec::new(), through: applied }),
-                ))
+                let through: u64 = applied.max(watch.after);
+                Ok(QueryAnswer::Watched(watched.unwrap_or(DocumentChanges::Changes { changes: Vec::new(), through })))
             }
             StoreQuery::Chores => Ok(QueryAnswer::Chores(self.chores())),
             StoreQuery::Match(selectors) => {
@@ -148,6 +147,10 @@ impl DocumentState {
             None => (self.collection(&name)?.clone(), applied, None),
             Some(text) => {
                 let Cursor { at, place, .. } = Cursor::read(text, &name, &find)?;
+                // This replica is behind the first page, or the cursor is from another store.
+                if at > applied {
+                    return Err(StoreError::CursorExpired { at });
+                }
                 (self.state_at(&name, at)?, at, Some(place))
             }
         };

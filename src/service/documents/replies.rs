@@ -65,6 +65,9 @@ fn judged(term: u64, index: u64, synced: usize, reply: &[u8]) -> Result<WriteRec
     match decoded::<CommandOutcome>(reply)? {
         CommandOutcome::Done(value) => Ok(WriteReceipt { term, index, synced, value }),
         CommandOutcome::Refused { step, why } => Err(DocumentError::Refused { at: index, step, why }),
+        CommandOutcome::DocumentsForgotten(ids) if ids.is_empty() => {
+            Err(DocumentError::Done("the batch is written, but its results were not kept".into()))
+        }
         CommandOutcome::DocumentsForgotten(ids) => Err(DocumentError::Done(format!(
             "the write has changed '{}', but the returned copy was not kept",
             ids.join("', '")

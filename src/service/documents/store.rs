@@ -27,6 +27,8 @@ use std::sync::Arc;
 
 /// Maximum number of documents per collection that expire with one log entry.
 const EXPIRED_MAX: usize = 1000;
+/// The result of one write without a document is shorter.
+const SHORT_REPLY_BYTES_MAX: usize = 512;
 
 /// The replicated state machine of the document store.
 #[derive(Default)]
@@ -311,6 +313,10 @@ impl StateMachine for DocumentState {
             return reply.clone();
         };
         let ids: Vec<String> = written.into_iter().filter_map(|it| it.document.and(it.id)).collect();
+        // The results of a few large batches would otherwise fill the room of all keys.
+        if self.is_strict && reply.len() > SHORT_REPLY_BYTES_MAX && ids.len() != 1 {
+            return encoded(&CommandOutcome::DocumentsForgotten(Vec::new()));
+        }
         if ids.is_empty() { reply.clone() } else { encoded(&CommandOutcome::DocumentsForgotten(ids)) }
     }
 

@@ -7,6 +7,7 @@ use super::{
 use crate::http::documents::problem::Problem;
 use crate::service::documents::DOCUMENT_BYTES_MAX;
 use crate::service::documents::json;
+use crate::time::CENTURY;
 use axum::http::{HeaderMap, HeaderValue, header};
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -83,14 +84,18 @@ impl ServerEvents<'_> {
     /// # Errors
     /// The watch is refused; or no node answers within the time.
     pub fn next_timeout(&mut self, within: Duration) -> Result<Option<ServerEvent>, Problem> {
-        let until = Instant::now() + within;
+        let until = Instant::now() + within.min(CENTURY);
         // Attempts in a row that failed at TLS.
         let mut tls_failures: usize = 0;
         loop {
             while let Some(event) = self.ready.pop_front() {
                 if event.name == "problem" {
                     self.broke(); // this node cannot continue, so try the next node
-                    continue;
+                    match serde_json::from_value::<Problem>(event.data) {
+                        // Each node would do the same work again, and refuse it too.
+                        Ok(problem) if ["scan", "work"].contains(&problem.code.as_str()) => return Err(problem),
+                        _ => continue,
+                    }
                 }
                 if event.name == "gone" {
                     // A new state follows, which repeats no earlier event. The next node must send a state too, even
@@ -136,8 +141,7 @@ impl ServerEvents<'_> {
         self.ready.clear();
         // The next state may lack documents that the caller has got already.
         if self.token.is_none() && self.behind > 0 {
-            let data = serde_json::json!({ "after": 0, "oldest": 0 });
-            self.ready.push_back(ServerEvent { name: "gone".into(), token: None, data });
+            self.ready.push_back(gone(0));
         }
         // A further break can come before all repeated events were skipped.
         self.skip = if self.token.is_some() { self.skip + self.behind } else { 0 };
@@ -214,12 +218,16 @@ impl ServerEvents<'_> {
             }
             Ok(Err(reply)) => match judged(&request, reply, &endpoint) {
                 HttpAttempt::Foreign(problem) if self.client.addresses.len() == 1 => return Err(problem),
-                // The code "token" means that the node lags behind the token, so a retry may succeed.
-                HttpAttempt::Refused(problem) if problem.code != "token" => return Err(problem),
-                HttpAttempt::Refused(problem)
-                | HttpAttempt::Elsewhere(problem)
-                | HttpAttempt::Unknown(problem)
-                | HttpAttempt::Foreign(problem) => problem,
+                // The token is from another store, such as the one before a restore. If the client waited until this
+                // store has reached it, the caller would miss all differences.
+                HttpAttempt::Refused(problem) if problem.code == "token" && self.token.is_some() => {
+                    self.ready.push_back(gone(self.token.unwrap_or(0)));
+                    return Ok(Ok(()));
+                }
+                HttpAttempt::Refused(problem) => return Err(problem),
+                HttpAttempt::Elsewhere(problem) | HttpAttempt::Unknown(problem) | HttpAttempt::Foreign(problem) => {
+                    problem
+                }
                 HttpAttempt::Answered(_) => nobody("no stream", ""),
             },
             Err(ConnectionError::Tls(error)) => no_handshake(&endpoint, error),
@@ -230,6 +238,10 @@ impl ServerEvents<'_> {
         self.broke();
         Ok(Err(problem))
     }
+}
+
+fn gone(after: u64) -> ServerEvent {
+    ServerEvent { name: "gone".into(), token: None, data: serde_json::json!({ "after": after, "oldest": 0 }) }
 }
 
 impl OpenStream {

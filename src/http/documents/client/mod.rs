@@ -41,6 +41,7 @@ use crate::http::server::auth::BearerToken;
 use crate::http::server::limits::HttpLimits;
 use crate::protocol::replicated_log::{IdempotencyKey, NumberedKeys};
 use crate::service::documents::json;
+use crate::time::CENTURY;
 use crate::tls::{Endpoint, HandshakeError, TrustedRoots};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use bytes::Bytes;
@@ -243,7 +244,7 @@ impl HttpClient {
     /// idempotency key.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.timeout = timeout.min(CENTURY);
         self
     }
 

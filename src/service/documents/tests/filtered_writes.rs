@@ -187,6 +187,18 @@ fn a_short_reply_names_the_document_that_it_leaves_out() {
 }
 
 #[test]
+fn the_short_reply_of_a_large_batch_is_short_from_level_3_on() {
+    let mut it = Machinery::with_people();
+    let written = vec![Written { id: Some("x".repeat(200)), ..Written::default() }; 100];
+    let reply = encoding::encoded(&CommandOutcome::Done(CommandResult::Written(written)));
+    for (level, short) in [(2, reply.clone()), (3, encoding::encoded(&CommandOutcome::DocumentsForgotten(Vec::new())))]
+    {
+        it.store.set_level(level);
+        assert_eq!(it.store.short_reply(&reply), short);
+    }
+}
+
+#[test]
 fn a_large_patch_counts_for_each_document_even_without_an_effect() {
     let mut it = Machinery::with_people();
     it.load((0..200).map(|n| json!({"_id": format!("{n}")})));
