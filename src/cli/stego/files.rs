@@ -194,7 +194,7 @@ pub(super) fn check_apart<'a>(
     let Some(out) = out.and_then(|out| fs::canonicalize(out).ok()).filter(|out| out.is_file()) else { return Ok(()) };
     match inputs.into_iter().find(|input| fs::canonicalize(input).is_ok_and(|input| input == out)) {
         Some(input) => {
-            Err(CliError::usage(format!("--out would replace the input {}: name another file", input.display())))
+            Err(CliError::usage(format!("the output would replace the input {}: name another file", input.display())))
         }
         None => Ok(()),
     }

@@ -62,8 +62,9 @@ pub(super) struct FolderScan<'a> {
     pub(super) was_seen: &'a dyn Fn(u64) -> bool,
     /// Whether other files have taken the place of all earlier ones since the last plan.
     pub(super) is_replaced: bool,
-    /// Whether the cluster lacks room. Then an outdated picture must go before its successor can come.
-    pub(super) is_full: bool,
+    /// The names and new contents for which the cluster has just lacked room. Their outdated pictures must go first, and
+    /// nothing is published meanwhile.
+    pub(super) without_room: &'a BTreeSet<(u64, u64)>,
 }
 
 #[derive(Default, PartialEq, Eq, Debug)]
@@ -98,7 +99,9 @@ impl FolderScan<'_> {
                 _ if home != self.folder => plan.without_file.extend(origins.contains(&source.folder).then_some(id)),
                 // Each card of a camera has the same names.
                 Some(FileContent::Read(_)) if is_absent => plan.without_file.push(id),
-                Some(FileContent::Read(_)) if self.is_full || published.contains(&source.name) => {
+                Some(&FileContent::Read(content))
+                    if self.without_room.contains(&(source.name, content)) || published.contains(&source.name) =>
+                {
                     plan.withdraw.push(id)
                 }
                 Some(_) => {}
@@ -117,7 +120,7 @@ impl FolderScan<'_> {
             plan.history.absent.extend(gone.clone());
             plan.without_file.extend(gone);
         }
-        let new = self.files.iter().filter(|(name, _)| !self.is_full && !published.contains(name));
+        let new = self.files.iter().filter(|(name, _)| self.without_room.is_empty() && !published.contains(name));
         plan.publish.extend(new.filter_map(|(&name, content)| {
             let FileContent::Read(content) = *content else { return None };
             Some((name, SourceFile { folder: self.folder, name, content }))
@@ -138,20 +141,29 @@ mod tests {
         folder: u64,
         seen: BTreeSet<u64>,
         is_replaced: bool,
+        without_room: BTreeSet<(u64, u64)>,
     }
 
     impl TestFolder {
         fn new(pictures: u8) -> Self {
             let picture = |n: u8| (PictureId([n; 16]), SourceFile { folder: 0, name: n.into(), content: n.into() });
             let (pictures, seen) = ((1..=pictures).map(picture).collect(), (1..=pictures.into()).collect());
-            TestFolder { pictures, history: FolderHistory::default(), folder: 0, seen, is_replaced: false }
+            TestFolder {
+                pictures,
+                history: FolderHistory::default(),
+                folder: 0,
+                seen,
+                is_replaced: false,
+                without_room: BTreeSet::new(),
+            }
         }
 
         /// Carries out the plan. Returns the withdrawn pictures, the published names and the pictures without a file.
         fn scan(&mut self, files: &[(u64, FileContent)]) -> String {
             let files = &files.iter().copied().collect();
             let (is_replaced, was_seen) = (std::mem::take(&mut self.is_replaced), &|name| self.seen.contains(&name));
-            let scan = FolderScan { folder: self.folder, files, was_seen, is_replaced, is_full: false };
+            let scan =
+                FolderScan { folder: self.folder, files, was_seen, is_replaced, without_room: &self.without_room };
             let plan = scan.plan(&self.pictures, &self.history);
             self.pictures.retain(|(id, _)| !plan.withdraw.contains(id));
             self.pictures.extend(plan.publish.values().map(|source| (PictureId([source.content as u8; 16]), *source)));
@@ -200,6 +212,13 @@ mod tests {
         folder.folder = 6;
         assert_eq!(folder.scan(&[(1, Read(9))]), "-[] +[1] ?[]");
         assert_eq!(folder.scan(&[(1, Read(9))]), "-[] +[] ?[]");
+    }
+
+    #[test]
+    fn a_full_cluster_withdraws_only_a_picture_whose_own_successor_has_found_no_room() {
+        let mut folder = TestFolder { without_room: [(2, 8)].into(), ..TestFolder::new(2) };
+        assert_eq!(folder.scan(&[(1, Read(9)), (2, Read(7))]), "-[] +[] ?[]");
+        assert_eq!(folder.scan(&[(1, Read(9)), (2, Read(8))]), "-[2] +[] ?[]");
     }
 
     #[test]

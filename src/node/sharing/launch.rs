@@ -34,6 +34,9 @@ impl Peer {
         }
         let folder = ProfileFolder::lock(&options.profile)?;
         let (saved, has_joined) = (folder.read()?, folder.has_joined());
+        if saved.is_none() {
+            folder.prepare_new_person(options.invitation.is_some())?;
+        }
         let has_own_cluster =
             if saved.is_some() { folder.cluster_dir().exists() } else { options.invitation.is_none() };
         if !has_own_cluster && (options.cluster_listen.is_some() || options.cluster_advertise.is_some()) {

@@ -48,6 +48,20 @@ impl ProfileFolder {
         self.dir.join(MIRROR).exists()
     }
 
+    /// Checks that a folder without keys is new. A guest gets no cluster that a failed first start has left.
+    pub(super) fn prepare_new_person(&self, is_guest: bool) -> Result<(), SharingError> {
+        if self.has_joined() {
+            let why = "the file is missing, although this profile was in use (nothing was changed): restore it from any \
+                       older copy, or use another --profile for a new person";
+            return Err(problem(&self.dir.join(KEYS), why));
+        }
+        let cluster: PathBuf = self.cluster_dir();
+        if is_guest && cluster.exists() {
+            fs::rename(&cluster, cluster.with_extension("unused")).map_err(|error| problem(&cluster, error))?;
+        }
+        Ok(())
+    }
+
     pub(super) fn read(&self) -> Result<Option<Profile>, SharingError> {
         let path = self.dir.join(KEYS);
         let bytes = match fs::read(&path) {

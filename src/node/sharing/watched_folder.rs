@@ -91,6 +91,8 @@ pub(super) struct WatchedFolder {
     /// Whether the folder was replaced, and the history does not show that yet.
     is_replaced: bool,
     publish_after: Instant,
+    /// See [`FolderScan::without_room`].
+    without_room: BTreeSet<(u64, u64)>,
     memory: FolderMemory,
     report: FolderReport,
 }
@@ -116,6 +118,7 @@ impl WatchedFolder {
             vanished,
             is_replaced: false,
             publish_after: Instant::now(),
+            without_room: BTreeSet::new(),
             memory,
             report,
         }
@@ -205,7 +208,27 @@ impl WatchedFolder {
         let source = |name: &OsString| Some((name.clone(), *plan.publish.get(&self.hash(name.as_encoded_bytes()))?));
         let mut new: Vec<_> = self.files.keys().filter(|_| !plan.publish.is_empty()).filter_map(source).collect();
         new.sort_by_cached_key(|(name, _)| name_order(&name.to_string_lossy()));
-        new.into_iter().try_for_each(|(name, source)| self.publish(name, source, peer))
+        self.publish_all(new, peer)
+    }
+
+    /// Goes on after a file that finds no room: a smaller one may fit, and a new version can take the room of the old.
+    fn publish_all(&mut self, files: Vec<(OsString, SourceFile)>, peer: &Peer) -> Result<(), SharingError> {
+        let (mut outcome, mut refused_bytes, mut without_room) = (Ok(()), u64::MAX, BTreeSet::new());
+        for (name, source) in files {
+            let bytes: u64 = self.files.get(&name).and_then(|(stamp, _)| *stamp).map_or(0, |stamp| stamp.0);
+            if bytes >= refused_bytes && !self.published.contains_key(&source.name) {
+                continue;
+            }
+            match self.publish(name, source, peer) {
+                Err(error @ (SharingError::Refused(Refusal::NoSpace | Refusal::Limit) | SharingError::Local(_))) => {
+                    without_room.insert((source.name, source.content));
+                    (self.without_room, self.publish_after) = (without_room.clone(), Instant::now() + FULL_PAUSE);
+                    (outcome, refused_bytes) = (Err(error), refused_bytes.min(bytes));
+                }
+                published => published?,
+            }
+        }
+        outcome
     }
 
     /// Reads the files that have stopped changing. Returns all contents by the hash of their name.
@@ -266,13 +289,8 @@ impl WatchedFolder {
         // The key of the hash distinguishes the person's devices.
         let folder = self.hash(self.dir.as_os_str().as_encoded_bytes());
         let was_seen = &|name| self.seen.contains(name);
-        let scan = FolderScan {
-            folder,
-            files,
-            was_seen,
-            is_replaced: self.is_replaced,
-            is_full: Instant::now() < self.publish_after,
-        };
+        let without_room = if Instant::now() < self.publish_after { &self.without_room } else { &BTreeSet::new() };
+        let scan = FolderScan { folder, files, was_seen, is_replaced: self.is_replaced, without_room };
         scan.plan(&pictures, self.memory.history())
     }
 
@@ -311,10 +329,6 @@ impl WatchedFolder {
                 let state = skipped(&name, &cause(error));
                 self.files.entry(name).and_modify(|file| file.1 = state);
                 Ok(())
-            }
-            Err(error @ (SharingError::Refused(Refusal::NoSpace | Refusal::Limit) | SharingError::Local(_))) => {
-                self.publish_after = Instant::now() + FULL_PAUSE;
-                Err(error)
             }
             outcome => outcome.map(|_| {
                 if let Some(note) = note {

@@ -141,7 +141,7 @@ pub struct Terms {
     pub body_hash: [u8; 32],
     pub owner: PersonId,
     pub viewer: PersonId,
-    /// Counts the grants for this picture and this viewer, from 1.
+    /// Rises with each grant for this picture and this viewer: by 1, or to [`Loan::guarded_version`].
     pub version: u32,
     /// Number of views, including the views that were used under earlier versions.
     pub views: u32,
@@ -241,6 +241,12 @@ impl Loan {
     /// Returns whether the list of devices is wrong about `device`, and has room for the correction.
     pub fn needs_report(&self, device: DeviceId, has_file: bool) -> bool {
         self.devices.get(&device).map_or(has_file && self.devices.len() < DEVICES_MAX, |listed| *listed != has_file)
+    }
+
+    /// Returns the version for a grant that must not be applied if this loan ends first. An end leaves the signed version
+    /// as it is, so the step says which state the owner has seen. Below cluster level 3, such a grant is a conflict.
+    pub fn guarded_version(&self) -> Option<u32> {
+        self.terms().version.checked_add(if self.allows_display() { 2 } else { 3 })
     }
 
     /// Returns whether a counted view may stay on the screen.

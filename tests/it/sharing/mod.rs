@@ -6,6 +6,7 @@ mod cloud;
 mod exact_pictures;
 mod journeys;
 mod ordinary_use;
+mod profiles;
 mod refresh;
 mod strangers;
 

@@ -16,6 +16,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The cluster level that [`Loan::guarded_version`] needs.
+const GUARD_LEVEL: u8 = 3;
+
 /// The cluster's share of each active grant. Shares are no records, so no query can return a share.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct ClusterShares(BTreeMap<(PictureId, PersonId), Secret>);
@@ -50,7 +53,8 @@ impl Loans<'_> {
         let earlier = records.loan(terms.picture, terms.viewer).ok();
         // The version makes an old grant worthless, also after a revocation.
         let earlier_version = earlier.map_or(0, |loan| loan.terms().version);
-        require(earlier_version.checked_add(1) == Some(terms.version), Refusal::Conflict)?;
+        let guarded = earlier.filter(|_| self.entry.level >= GUARD_LEVEL).and_then(Loan::guarded_version);
+        require([earlier_version.checked_add(1), guarded].contains(&Some(terms.version)), Refusal::Conflict)?;
         self.feed.has_room(owner, RecordKey::Loan(terms.picture, terms.viewer))?;
 
         let (used, reserved, devices) = match earlier {

@@ -63,6 +63,7 @@ impl crate::event::Event for ShareReleased {
 #[derive(Clone, Copy)]
 struct EntryContext {
     index: u64,
+    level: u8,
     now: u64,
     /// Bytes of copies that one person may store. `None` if the cluster stores no copies.
     copy_quota: Option<u64>,

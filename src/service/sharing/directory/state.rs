@@ -95,6 +95,7 @@ pub struct DirectoryState {
     circles: Circles,
     /// See [`StateMachine::undecodable`]. Not part of the replicated state.
     undecodable: u64,
+    level: u8,
     #[cfg(feature = "lab")]
     pub mutant: Option<super::Mutant>,
 }
@@ -228,6 +229,7 @@ impl StateMachine for DirectoryState {
         };
         let entry = EntryContext {
             index: at.index,
+            level: self.level,
             now,
             copy_quota,
             #[cfg(feature = "lab")]
@@ -299,6 +301,10 @@ impl StateMachine for DirectoryState {
             Ok(DirectoryChange::Command(.., Command { action: Action::HandOver(_), .. })) => HAND_OVER_LEVEL,
             _ => 1,
         }
+    }
+
+    fn set_level(&mut self, level: u8) {
+        self.level = level;
     }
 
     fn can_decode(&self, command: &[u8]) -> bool {

@@ -3,7 +3,7 @@
 use super::mirror::Mirror;
 use crate::service::sharing::error::{Refusal, require};
 use crate::service::sharing::identity::{ExchangeKey, PersonId, PictureId};
-use crate::service::sharing::records::{Grant, Label, Terms};
+use crate::service::sharing::records::{Grant, Label, Loan, Terms};
 use crate::service::sharing::secret::Entropy;
 use crate::service::sharing::wire::Action;
 use bytes::Bytes;
@@ -88,6 +88,7 @@ pub struct GrantOptions {
     views: Option<u32>,
     valid_for: Option<Option<Duration>>,
     may_save: Option<bool>,
+    is_unguarded: bool,
 }
 
 impl GrantOptions {
@@ -104,6 +105,12 @@ impl GrantOptions {
     /// Allows or forbids writing the picture to a file.
     pub fn may_save(self, may_save: bool) -> Self {
         GrantOptions { may_save: Some(may_save), ..self }
+    }
+
+    /// Gives the grant the version that clusters below level 3 demand. It then also applies after a revocation that this
+    /// peer has not seen.
+    pub(crate) fn unguarded(self) -> Self {
+        GrantOptions { is_unguarded: true, ..self }
     }
 }
 
@@ -158,13 +165,14 @@ impl PeerOperation {
                 // `now` is rounded down. The additional second gives the viewer at least the whole time.
                 let end = |time: Duration| now.saturating_add(time.as_secs()).saturating_add(1);
                 let earlier_end = earlier.filter(|loan| loan.allows_display()).and_then(|loan| loan.terms().until);
+                let guarded = earlier.filter(|_| !options.is_unguarded).and_then(Loan::guarded_version);
                 let terms = Terms {
                     cluster,
                     picture,
                     body_hash,
                     owner: mirror.me(),
                     viewer,
-                    version: earlier.map_or(1, |loan| loan.terms().version.saturating_add(1)),
+                    version: guarded.unwrap_or(earlier.map_or(1, |loan| loan.terms().version.saturating_add(1))),
                     views,
                     until: options.valid_for.map_or(earlier_end, |time| time.map(end)),
                     may_save: options.may_save.unwrap_or(earlier.is_none_or(|loan| loan.terms().may_save)),

@@ -189,7 +189,7 @@ impl SharingPeer {
     }
 
     fn ask_for_changes(&mut self, wait: bool, cx: Cx<'_, '_>) {
-        let cursor = self.resources.mirror.next_cursor();
+        let cursor = if wait { self.resources.mirror.next_cursor() } else { self.resources.mirror.first_cursor() };
         self.resources.cluster.send(Topic::Changes, &PeerRequest::Changes { cursor, wait }, cx);
     }
 
