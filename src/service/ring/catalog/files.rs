@@ -235,6 +235,18 @@ impl Files {
         !has_older && self.get(name).is_none_or(|known| known.is_restored && known.version < version)
     }
 
+    /// Returns whether a content of a lost log is newer than all that is known of its name, as after a recovery from a
+    /// log that lacks its last entries. That log goes on above all lost versions, so later changes of clients stay.
+    /// The versions of a log that began empty mean nothing beside the lost ones, but its times do.
+    pub(super) fn was_lost(&self, name: &FileName, content: &Content, at: u64) -> bool {
+        let [deleted, replaced] = [Displaced::Deleted, Displaced::Replaced].map(|how| self.get_older(name, how));
+        let is_rejected: bool = deleted.as_ref().is_some_and(|it| it.is_restored);
+        let mut known = [self.get(name), deleted, replaced].into_iter().flatten();
+        !is_rejected
+            && content.version < at
+            && known.all(|it| it.version < content.version && it.mtime_ms <= content.mtime_ms)
+    }
+
     /// Keeps a content that is not current `until` that time, if there is one.
     pub(super) fn keep(
         &mut self,

@@ -48,6 +48,9 @@ const TRACE_MS: u64 = 600_000;
 /// A [`Command::Hold`] lasts so many milliseconds.
 const HOLD_MS: u64 = 300_000;
 
+/// For so many milliseconds, an undo gives the content that a rebuild has replaced.
+const REBUILD_UNDO_MS: u64 = 86_400_000;
+
 /// A node repeats a refused write within so many milliseconds. A file whose time is further ahead had a wrong clock.
 const REPETITION_MS: u64 = 5000;
 
@@ -407,14 +410,20 @@ impl Catalog {
         check(file.is_valid(), Refusal::Invalid)?;
         let File { content, extents } = file;
         let is_new = |push: &PushId| self.extents.may_restore(*push) || planted!(self.mutant, RestoresAgain);
-        check(self.files.may_restore(&name, content.version) && content.pushes.iter().all(is_new), Refusal::Known)?;
+        let is_unknown: bool = self.files.may_restore(&name, content.version);
+        let replaces: bool = !is_unknown && self.level >= UNDO_LEVEL && self.files.was_lost(&name, &content, at);
+        check((is_unknown || replaces) && content.pushes.iter().all(is_new), Refusal::Known)?;
         self.check_room()?;
         for extent in extents {
             self.extents.mark_restored(extent.push);
             self.put_extent(at, name.clone(), extent);
         }
         let version = content.version;
-        let gone = self.files.put(&name, &Content { is_restored: true, ..content }, None);
+        let content = Content { is_restored: true, ..content };
+        let gone = match replaces {
+            true => self.files.supersede(&name, &content, self.until(REBUILD_UNDO_MS)),
+            false => self.files.put(&name, &content, None),
+        };
         Ok(self.file_changed(at, name, version, gone))
     }
 

@@ -432,6 +432,28 @@ fn a_rebuild_takes_the_newest_content_and_changes_nothing_that_clients_did() {
 }
 
 #[test]
+fn a_rebuild_after_a_recovery_replaces_only_what_the_lost_entries_had_replaced() {
+    let mut lost = Ring::new();
+    let names = ["replaced", "deleted", "written again", "deleted later"];
+    names.iter().for_each(|name| _ = lost.store(name, 1));
+    lost.apply(delete("deleted")).unwrap();
+    let mut ring = Ring { catalog: lost.catalog.clone(), index: 1000, pushes: 50, ..Ring::new() };
+    let restores = names.map(|text| {
+        lost.store(text, 2);
+        Command::Restore { name: name(text), file: lost.file(text).unwrap() }
+    });
+    assert_eq!(ring.apply(restores[0].clone()), Err(Refusal::Known), "below level 3");
+    ring.catalog.set_level(3);
+    ring.store("written again", 3);
+    ring.apply(delete("deleted later")).unwrap();
+    assert_eq!(restores.map(|restore| ring.apply(restore).is_ok()), [true, true, false, false]);
+    let size = |ring: &Ring, name| ring.file(name).map(|file| file.content.size);
+    assert_eq!(names.map(|name| size(&ring, name)), [Some(2), Some(2), Some(3), None]);
+    ring.apply(undo("replaced")).unwrap();
+    assert_eq!(size(&ring, "replaced"), Some(1));
+}
+
+#[test]
 fn the_first_ring_keeps_its_files_versions_and_undo_times() {
     let older = |text, version| {
         let mut older = manifest(text, version, version, &[1, 2, 3]);

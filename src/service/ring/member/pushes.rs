@@ -242,6 +242,10 @@ impl Pushes {
                     let text = format!("the file does not fit on the disk of node {}: nothing was stored", port(env));
                     (error_with_code(ErrorCode::Full, &text), true)
                 }
+                Some(Err(refusal @ StoreError::Disk(_))) => {
+                    log::warn!(target: "nodewright::ring", "node {} cannot store a part: {refusal}", port(env));
+                    (unavailable(&format!("node {}: {refusal}: nothing was stored", port(env))), true)
+                }
                 Some(Err(refusal)) => {
                     let code = if refusal == StoreError::Busy { ErrorCode::Busy } else { ErrorCode::Unavailable };
                     (error_with_code(code, &format!("node {}: {refusal}: nothing was stored", port(env))), false)

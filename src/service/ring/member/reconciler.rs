@@ -407,8 +407,8 @@ impl Reconciler {
         let (topology, mut wanted) = (&env.it.topology, Vec::new());
         let copies = topology.present().count().min(extent.copies.into());
         for (part, chunk) in (1..).zip(&extent.chunks) {
-            self.has_seen_short_extent |=
-                chunk.holders.len() < copies || env.it.leads && env.is_crowded(&chunk.holders);
+            let holders: usize = chunk.holders.iter().filter(|node| topology.state(**node) != NodeState::Left).count();
+            self.has_seen_short_extent |= holders < copies || env.it.leads && env.is_crowded(&chunk.holders);
             let found = here.iter().find(|(held, _)| held.id == PartId { push, part } && held.is_whole);
             let is_holder = chunk.holders.contains(&env.me()) && topology.state(env.me()) != NodeState::Left;
             // A surplus file without a record may be the last copy. Only a verified chunk is served.
