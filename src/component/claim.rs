@@ -71,5 +71,13 @@ impl Event for ClusterMet {
     const NAME: &'static str = "cluster_met";
 }
 
+/// A peer keeps refusing this node, because another process runs with its id. The text is the refusal.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct RunsTwice(pub(crate) String);
+
+impl Event for RunsTwice {
+    const NAME: &'static str = "runs_twice";
+}
+
 #[cfg(test)]
 crate::codec::pinned::pinned!(cluster_claim: ClusterClaim);

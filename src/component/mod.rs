@@ -53,6 +53,7 @@ pub(crate) use call::CallResult;
 pub use call::{Answers, Call, Reply, SLACK};
 #[cfg(feature = "replicated_log")]
 pub(crate) use call::{AnyAnswer, AnyReply};
+pub(crate) use claim::RunsTwice;
 pub use context::Context;
 pub(crate) use context::SENT_BYTES_MAX;
 pub(crate) use crowd::{Crowd, SLOW_HEARTBEAT, SMALL_CLUSTER_MAX};

@@ -4,7 +4,7 @@ use super::active_incarnation::ActiveIncarnation;
 use super::counters::count;
 use super::node::SupervisorEvent;
 use super::streams::STREAM;
-use crate::component::{ClusterMet, ErasedInput, Lane, PeerChange, To};
+use crate::component::{ClusterMet, ErasedInput, Lane, PeerChange, RunsTwice, To};
 use crate::event::AnyEvent;
 use crate::id::{Incarnation, Kind};
 use crate::time::Time;
@@ -108,6 +108,12 @@ impl LinkEvents for LinkSink {
     fn met(&self, met: ClusterMet) {
         if let Some(live) = self.live.upgrade() {
             live.publish(AnyEvent::new(met));
+        }
+    }
+
+    fn runs_twice(&self, refusal: String) {
+        if let Some(live) = self.live.upgrade() {
+            live.publish(AnyEvent::new(RunsTwice(refusal)));
         }
     }
 

@@ -12,6 +12,7 @@ use super::hello::{
 use super::keys::PublicKey;
 use super::last_addresses::{LastAddresses, Sighting};
 use super::peer::{PeerIdentity, PeerLink};
+use super::refusals::HERE;
 use crate::component::{ClusterClaim, PeerRole, SLOW_HEARTBEAT, SMALL_CLUSTER_MAX};
 use crate::id::{Incarnation, IncarnationNumber, NodeId};
 use crate::time::Time;
@@ -303,7 +304,7 @@ impl PeerRegistry {
             return Err(if hello.boot == self.mine.boot {
                 HandshakeError::Myself
             } else {
-                self.clash(hello, "here".to_string(), remote)
+                self.clash(hello, HERE.to_string(), remote)
             });
         }
         if hello.block_bytes_max != self.mine.block_bytes_max {

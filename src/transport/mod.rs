@@ -84,6 +84,8 @@ pub trait LinkEvents: Send + Sync + 'static {
     fn superseded(&self, at_least: u64, why: String);
     /// A handshake has shown a node of another cluster, whether or not a link results.
     fn met(&self, _: ClusterMet) {}
+    /// A peer keeps refusing this node, because another process runs with its id.
+    fn runs_twice(&self, _refusal: String) {}
 }
 
 /// A block from a peer.

@@ -6,6 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+/// Stands for the address in a name clash with the refusing node itself.
+pub(super) const HERE: &str = "here";
+/// After a node has moved, its peers take the old process for running for at most 7 s.
+const CLASH_TIME: Duration = Duration::from_secs(12);
 const REPORTED_MAX: usize = 4;
 const TEXT_CHARS_MAX: usize = 400;
 
@@ -32,5 +36,30 @@ impl Refusals {
             .take(REPORTED_MAX)
             .map(|(_, text)| text.clone())
             .collect()
+    }
+}
+
+/// The first and the latest of the name clashes that this node has met in a row.
+#[derive(Debug, Default)]
+pub(super) struct Clashes(Option<(Instant, Instant)>);
+
+impl Clashes {
+    /// Notes a clash. Returns whether it has lasted so long that the other process really runs.
+    pub(super) fn lasts(&mut self, now: Instant) -> bool {
+        let first: Instant = self.0.filter(|(_, latest)| now - *latest < CLASH_TIME / 2).map_or(now, |it| it.0);
+        self.0 = Some((first, now));
+        now - first >= CLASH_TIME
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_clashes_without_a_pause_add_up() {
+        let (start, mut clashes) = (Instant::now(), Clashes::default());
+        let lasting = [0, 4, 8, 20, 24, 28, 32].map(|second| clashes.lasts(start + Duration::from_secs(second)));
+        assert_eq!(lasting, [false, false, false, false, false, false, true]);
     }
 }

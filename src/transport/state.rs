@@ -13,7 +13,7 @@ use super::member_addresses::MemberAddresses;
 use super::peer::{PeerIdentity, PeerLink, SecuredConnection, lock};
 use super::planted::PlantedMutant;
 use super::reader::SessionReader;
-use super::refusals::Refusals;
+use super::refusals::{Clashes, HERE, Refusals};
 use super::secrets::Secrets;
 use super::thread_group::ThreadGroup;
 use crate::component::{ClusterMet, EndReason, PeerChange};
@@ -34,6 +34,7 @@ pub(super) struct HandshakeCounts {
     /// The last refusal for too many peers, by either side.
     peer_limit: Mutex<Option<(Instant, String)>>,
     pub(super) refusals: Refusals,
+    clashes: Mutex<Clashes>,
     pub(super) malformed: AtomicU64,
     pub(super) sessions: AtomicU64,
 }
@@ -316,6 +317,13 @@ impl TransportState {
             && *at_least > self.mine.incarnation.number.0
         {
             self.superseded(*at_least, refusal, remote);
+        }
+        // If the other process itself refuses, nobody knows which of the two came first.
+        if let (false, HandshakeError::NameClash { here, .. }) = (by_us, refusal)
+            && here != HERE
+            && lock(&self.counters.clashes).lasts(Instant::now())
+        {
+            self.sink.runs_twice(refusal.to_string());
         }
         *refusal == HandshakeError::OtherDial
     }

@@ -202,6 +202,8 @@ fn a_sixth_member_is_well_without_a_vote() {
 #[test]
 fn a_backup_of_a_ring_becomes_a_new_ring_with_all_copies() {
     let (nodes, servers) = Nodes::ring(4);
+    // A budget below its use deletes nothing, so it must not keep the files from their restore.
+    nodes.expect(&format!("limits --set ring.catalog_bytes_max=100 {}", nodes.at(1)), 0, "");
     assert_eq!(nodes.json(&format!("cluster backup all.nwc {}", nodes.at(1)), 0)["files"], 4);
     nodes.expect(&format!("cluster backup all.nwc {}", nodes.at(1)), 2, "exists");
     nodes.expect("cluster backup live.nwc --dir n0", 1, "stop it first");
@@ -229,6 +231,9 @@ fn a_backup_of_a_ring_becomes_a_new_ring_with_all_copies() {
     }
     nodes.expect("cluster restore all.nwc --dir n0 --name n0", 0, "4 files");
     let mut servers: Vec<Server> = (0..3).map(|node| nodes.founder(node)).collect();
+    let limits = nodes.site.until_json(&format!("limits {}", nodes.at(0)), 0, "ring.catalog_bytes_max");
+    assert_eq!(limits["limits"]["ring.catalog_bytes_max"], 100);
+    nodes.site.until(&format!("limits --set ring.catalog_bytes_max=1000000 {}", nodes.at(0)), 0, "");
     nodes.site.until(&format!("ring status {}", nodes.at(0)), 0, "ring of 3");
     nodes.site.until(&format!("ring whatif {} {}", nodes.ports[0][0].address, nodes.at(1)), 0, "0 of 4 files");
     nodes.site.until(&format!("cluster add n1 {}", nodes.at(1)), 0, "with a vote");
@@ -260,11 +265,13 @@ fn no_node_is_recovered_while_the_others_have_a_majority() {
         nodes.expect(&format!("cluster recover --dir n0 {secret}"), 1, "still works");
         nodes.expect("cluster recover --dir n0 --dry-run", 0, "A recovery is refused now");
         nodes.expect("cluster recover --dir n0 --dry-run --force", 0, "Not asked whether they still run: n1 and n2");
-        // One running member is no majority, but only the member can say so: the folder may lack newer members.
+        // Only the member can say that it has no majority: the folder may lack newer members.
         others.pop();
         if !secret.is_empty() {
             nodes.expect("cluster recover --dir n0", 1, first_answer);
         }
+        nodes.expect(&format!("cluster recover --dir n0 {secret}"), 1, "this node and n1 would have a majority");
+        others.pop();
         let done = nodes.json(&format!("cluster recover --dir n0 {secret}"), 0);
         assert_eq!((&done["recovered"], &done["unasked_members"]), (&json!(true), &json!([])));
     }

@@ -168,6 +168,11 @@ fn build(
     })?;
     terminal.progress_done();
     let ring = Client::new([folder.address()]).timeout(TIMEOUT);
+    // A budget may have been lowered below its use, which deletes nothing.
+    let budget = folder.node().level_status().map_err(failed)?.limits.get(catalog::BYTES_MAX).copied();
+    let budget: Option<u64> = budget.filter(|_| backup.totals.files > 0);
+    let set_budget = |bytes: u64| folder.node().set_limit(catalog::BYTES_MAX, bytes, TIMEOUT).map(drop).map_err(failed);
+    budget.map_or(Ok(()), |_| set_budget(i64::MAX as u64))?;
     let bar = progress_bar("restoring files", backup.totals.file_bytes, json);
     while let Some((file, content)) = reader.next_file().map_err(unreadable)? {
         let options = PushOptions::default().size(file.size);
@@ -176,6 +181,7 @@ fn build(
             return Err(CliError::failed(format!("{:?} has another hash than in the backup", file.name)));
         }
     }
+    budget.map_or(Ok(()), set_budget)?;
     if backup.totals.files > 0 {
         // Otherwise these pushes would count as writes of clients, for which a trial is never fenced.
         let group = folder.into_successor(replaces).map_err(failed)?;

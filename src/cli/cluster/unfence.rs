@@ -14,6 +14,7 @@ use std::path::PathBuf;
 A node is fenced when another cluster serves in the place of its own: after a recovery or a restore, or after a start
 with an empty directory. First stop the other cluster for good, or both will take writes. Then run this command on each
 fenced node, and restart the node. That cluster never fences it again.
+A node is also fenced when another one runs with its id. Stop that one for good first. Never unfence a copy of a directory.
 
 Example:
   nodewright cluster unfence --dir data")]

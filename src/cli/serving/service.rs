@@ -36,6 +36,10 @@ impl Server {
         if !config.has("listen") && !config.has("port") {
             return Err(missing("listen", "the address for nodes and clients"));
         }
+        // A variable that a script has left unset looks like this. Scripts for the first node do it on purpose.
+        if let Some(key) = ["join", "has_peers"].into_iter().find(|key| config.has(key) && others.is_empty()) {
+            log::warn!("'{key}' is given but empty, so with a new directory this node founds a cluster of its own");
+        }
         let wildcard = listen.parse::<SocketAddr>().ok().filter(|it| it.ip().is_unspecified());
         if let Some(wildcard) = wildcard.filter(|_| !config.has("advertise") && !others.is_empty()) {
             let advice = "add --advertise HOST:PORT with the address at which the others reach this machine";

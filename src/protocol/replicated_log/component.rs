@@ -37,7 +37,8 @@ use super::visit::Visit;
 use super::{DISABLED, NAME, NEEDS_LEVEL, NO_MACHINE, REMOVED};
 use crate::component::{
     Answers, AnyCall, Call, ClusterClaim, ClusterMet, Context, Input, Inspection, Lane, Manifest, NetComponent,
-    PeerChange, Reply, RequestNumber, RequestState, RestartPolicy, RunMode, StreamInput, StreamOp, To, Token,
+    PeerChange, Reply, RequestNumber, RequestState, RestartPolicy, RunMode, RunsTwice, StreamInput, StreamOp, To,
+    Token,
 };
 use crate::error::{CallError, Fault};
 use crate::event::EventType;
@@ -116,6 +117,9 @@ impl ReplicatedLog {
         self.peers.lose_hellos(
             planted!(self.config.mutant, FirstHellosLost) && (self.config.tick * self.ticks as u32).as_secs() == 0,
         );
+        if let Input::Disk { token, .. } = &input {
+            self.rivals.disk_done(*token)?;
+        }
         match (input, &mut self.phase) {
             (Input::Started(start), _) => {
                 self.peers = Group::new(start, &self.config);
@@ -174,6 +178,7 @@ impl ReplicatedLog {
             (Input::Signal(Signal::Timer(Timer::Tick)), _) => self.tick(cx)?,
             (Input::Event(event), _) => {
                 event.get::<ClusterMet>().into_iter().for_each(|met| self.rivals.met(met.clone(), cx.now()));
+                event.get::<RunsTwice>().map_or(Ok(()), |RunsTwice(refusal)| self.rivals.runs_twice(refusal, cx))?;
                 self.has_evidence = true;
             }
             (Input::Signal(Signal::UpgradeStep(outcome)), _) => {
@@ -557,7 +562,7 @@ impl NetComponent for ReplicatedLog {
     fn manifest(&self) -> Manifest {
         Manifest {
             provides: vec!["replicated_log", "delivery.total"],
-            subscribes: vec![EventType::of::<ClusterMet>()],
+            subscribes: vec![EventType::of::<ClusterMet>(), EventType::of::<RunsTwice>()],
             run_mode: RunMode::Inline,
             restart_policy: RestartPolicy::RestartNode,
             guarantee: "acknowledged entries are synced on a majority, and all nodes deliver them in one order; never \

@@ -7,10 +7,14 @@
 //!
 //! So a fence never stops a cluster in which users store data. If both sides have such writes, both report it, and the
 //! operator chooses. A fenced replica serves nothing and keeps its data. The file `FENCE` makes that last over restarts.
+//!
+//! A copy of a member's directory is the rival of its own cluster. Its node stops, or it would get the member's vote at the
+//! member's next restart, without the entries that the member has stored since.
 
 use super::FENCED;
 use super::signal::{Halt, Host};
-use crate::component::{ClusterClaim, ClusterMet, Context, DiskOp};
+use crate::component::{ClusterClaim, ClusterMet, Context, DiskOp, Token};
+use crate::error::Fault;
 use crate::id::NodeId;
 use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,6 +92,15 @@ pub(super) struct Rivals {
     fence: Option<ClusterFence>,
     conflicts: Vec<String>,
     split: Option<String>,
+    /// The write of the fence for a copy, and its cause.
+    stopping: Option<(Token, String)>,
+}
+
+fn stop_as_copy(cause: &str) -> Halt {
+    Halt::Fault(Fault::Stop(format!(
+        "{cause}. Its directory may be a copy of that node's: move it aside, and start with --join and a name of its \
+         own. If this is the original, stop the other node for good, and see `nodewright cluster unfence --help`"
+    )))
 }
 
 impl Rivals {
@@ -98,10 +111,34 @@ impl Rivals {
     pub(super) fn load(&mut self, fence: Option<ClusterFence>, cluster: Option<u64>) -> Result<(), Halt> {
         self.fence = fence.filter(|fence| Some(fence.cluster) == cluster);
         let Some(cause) = self.fence.as_ref().and_then(|fence| fence.cause.as_ref()) else { return Ok(()) };
+        if self.fence.as_ref().is_some_and(|fence| fence.rival == fence.cluster) {
+            return Err(stop_as_copy(cause));
+        }
         Err(Halt::Disabled(format!(
             "{FENCED}, because {cause}. Its data is kept. To join the other cluster, stop the node, move its \
              directory aside, and start it with --join. To serve this data, see `nodewright cluster unfence --help`"
         )))
+    }
+
+    /// Fences the directory, because another process runs with this node's id.
+    ///
+    /// # Errors
+    /// The node stops at once, because its directory holds no member.
+    pub(super) fn runs_twice(&mut self, refusal: &str, cx: &mut Context<'_, impl Host>) -> Result<(), Halt> {
+        let Some(own) = self.own.as_ref().filter(|_| self.stopping.is_none()) else { return Ok(()) };
+        let cause = format!("another node has run with this node's id ({refusal})");
+        let Some(cluster) = own.cluster.filter(|_| own.members.contains(&cx.me().node)) else {
+            return Err(Halt::Fault(Fault::Stop(refusal.into())));
+        };
+        let bytes = ClusterFence { cluster, rival: cluster, cause: Some(cause.clone()) }.text().into();
+        self.stopping = Some((cx.disk(DiskOp::Replace { name: FENCE.into(), bytes }), cause));
+        Ok(())
+    }
+
+    /// # Errors
+    /// The operation was the write of [`Rivals::runs_twice`], and the node stops.
+    pub(super) fn disk_done(&self, token: Token) -> Result<(), Halt> {
+        self.stopping.as_ref().filter(|it| it.0 == token).map_or(Ok(()), |(_, cause)| Err(stop_as_copy(cause)))
     }
 
     pub(super) fn met(&mut self, ClusterMet { node, name, claim, was_dialled }: ClusterMet, at: Time) {

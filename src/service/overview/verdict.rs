@@ -154,8 +154,8 @@ impl Evidence<'_> {
         let holders = self.survey.names(&|node| files.missed.contains_key(&node.id));
         let (cause, action) = match holders.is_empty() {
             true => {
-                let removed =
-                    "If removed nodes had them, start these with their old directories until the files are back.";
+                let removed = "If removed nodes had them, start these with their old directories until the files are back. After a \
+                     recovery, first move each one's `replicated_log` aside, and start it with --join.";
                 (
                     "no member has an intact copy".into(),
                     format!("Find them with `nodewright status --copies`. {removed}"),

@@ -225,3 +225,22 @@ fn an_empty_node_that_has_named_no_cluster_waits_for_an_order_when_it_is_missed(
     let _repaired = start(2, &format!("{order} --join {}", nodes.ports[1][0].address));
     secured(&health, 0, "");
 }
+
+#[test]
+fn a_copy_of_a_running_member_stops_and_never_gets_its_vote() {
+    let nodes = Nodes::new("docs");
+    let [_first, _second, third] = [0, 1, 2].map(|node| nodes.founder(node));
+    (0..3).for_each(|node| nodes.create(node, &format!("c{node}")));
+    drop(third);
+    let copied = std::process::Command::new("cp").args(["-a", "n2", "n3"]).current_dir(nodes.site.0.path("")).status();
+    assert!(copied.expect("cp runs").success());
+    let third = nodes.founder(2);
+    nodes.create(2, "newer");
+    let [link, seed] = [3, 0].map(|node| nodes.ports[node][0].address);
+    let serve = format!("docs serve --name n3 --dir n3 --listen {link} --http 127.0.0.1:0 --join {seed}");
+    nodes.expect(&serve, 1, "may be a copy");
+    drop(third);
+    nodes.expect(&serve, 1, "may be a copy");
+    let _third = nodes.founder(2);
+    nodes.create(2, "newest");
+}
