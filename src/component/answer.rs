@@ -9,7 +9,7 @@ use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 #[derive(Default)]
 struct Slot {
@@ -100,11 +100,7 @@ impl AnswerReceiver {
         content.unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// Returns `None` if the call is still open at `end`.
-    pub(crate) fn wait_until(&self, end: Instant) -> Option<CallResult> {
-        self.wait_timeout(end.saturating_duration_since(Instant::now()))
-    }
-
+    /// Returns `None` if the call is still open after `timeout`.
     pub(crate) fn wait_timeout(&self, timeout: Duration) -> Option<CallResult> {
         let waited = self.0.ended.wait_timeout_while(self.0.content(), timeout, |content| self.must_sleep(content));
         let (mut content, _) = waited.unwrap_or_else(PoisonError::into_inner);
@@ -152,10 +148,10 @@ mod tests {
     fn one_of_the_waiting_threads_gets_the_answer_and_none_sleeps_on() {
         for round in 0..500 {
             let (sender, receiver) = answer_slot();
-            let far = Instant::now() + Duration::from_secs(600);
+            let long = Duration::from_secs(600);
             let results = std::thread::scope(|scope| {
                 let threads =
-                    [scope.spawn(|| receiver.wait()), scope.spawn(|| receiver.wait_until(far).expect("ended"))];
+                    [scope.spawn(|| receiver.wait()), scope.spawn(|| receiver.wait_timeout(long).expect("ended"))];
                 (0..round % 8).for_each(|_| std::thread::yield_now());
                 assert!(sender.send(Ok(Box::new(7u32))));
                 threads.map(|thread| number(thread.join().expect("no panic")))
@@ -174,7 +170,7 @@ mod tests {
             }
         }
         let ((sender, receiver), tasks) = (answer_slot(), [(); 2].map(|()| Arc::new(Woken::default())));
-        assert!(receiver.wait_until(Instant::now()).is_none() && receiver.try_take().is_none());
+        assert!(receiver.wait_timeout(Duration::ZERO).is_none() && receiver.try_take().is_none());
         let mut answer = pin!(receiver.answer());
         let mut poll = |task: &Arc<Woken>| answer.as_mut().poll(&mut Context::from_waker(&task.clone().into()));
         assert!(tasks.iter().all(|task| poll(task).is_pending()));

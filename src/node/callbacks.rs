@@ -111,9 +111,14 @@ impl Callbacks {
         envelope: Envelope,
         body: &[u8],
     ) -> CallbackOutcome {
-        let mut heard = None;
+        let (mut heard, mut via) = (None, batch.delivery);
+        // The sender of a private message does not choose between the two best-effort deliveries.
+        if batch.message_type == MessageType::PrivateMessage {
+            let has_callback = |via: &Delivery| self.typed.iter().any(|it| (it.0, it.1) == (*via, envelope));
+            via = via.into_iter().chain([Delivery::BestEffort, Delivery::BestEffortFifo]).find(has_callback).or(via);
+        }
         for (delivery, known, body_type, call) in &mut self.typed {
-            if batch.delivery == Some(*delivery) && *known == envelope {
+            if via == Some(*delivery) && *known == envelope {
                 match call(Message::of_batch(batch, index, body)) {
                     Ok(()) => heard = heard.or(Some(CallbackOutcome::Called)),
                     Err(why) => heard = Some(CallbackOutcome::Undecodable(*body_type, why)),

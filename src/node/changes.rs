@@ -6,6 +6,7 @@ use crate::runtime::Pending;
 use crate::service::documents::{
     DocumentChange, DocumentChanges, DocumentError, QueryAnswer, RunQuery, StoreError, StoreReadResult,
 };
+use crate::time::CENTURY;
 use futures_core::Stream;
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -75,7 +76,7 @@ impl Changes {
 
     /// Returns the next change, or `None` if there is none within `timeout` or the node has stopped. Blocks until then.
     pub fn next_timeout(&mut self, timeout: Duration) -> Option<Result<DocumentChange, DocumentError>> {
-        let end = Instant::now() + timeout;
+        let end = Instant::now() + timeout.min(CENTURY);
         loop {
             if let Poll::Ready(next) = self.next_received() {
                 return next;

@@ -7,6 +7,7 @@ use super::services::STATS;
 use crate::error::CallError;
 use crate::id::Kind;
 use crate::protocol::request::{Message, Params, ReplyStatus, service_name};
+use crate::time::CENTURY;
 use crate::transport::Security;
 use crate::transport::client::{ClientError, ClientLink};
 use bytes::Bytes;
@@ -129,7 +130,7 @@ impl NodeClient {
     }
 
     pub(super) fn ask(&mut self, name: &str, params: Params, body: &[u8]) -> Result<Bytes, CallError> {
-        self.over_all(Instant::now() + self.timeout, |client, deadline| {
+        self.over_all(Instant::now() + self.timeout.min(CENTURY), |client, deadline| {
             client.attempt(name, params.clone(), body, deadline)
         })
     }

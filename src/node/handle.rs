@@ -115,7 +115,17 @@ impl NodeHandle {
             Driver::Threads(caller) => caller.send_when_free(call, timeout).await,
             Driver::Simulated(port) => port.call(call, timeout),
         };
+        if answered.has_ended() {
+            self.share_thread().await;
+        }
         answered.answer().await
+    }
+
+    /// Lets other tasks run now and then. In the simulator each call waits anyway, and a seed must repeat its run.
+    pub(super) async fn share_thread(&self) {
+        if let Some(Driver::Threads(_)) = self.slot.driver.get() {
+            crate::runtime::share_thread().await;
+        }
     }
 
     /// Returns the time of the node's monotonic clock, which its components see too. Zero before the start.
@@ -141,7 +151,8 @@ impl NodeHandle {
     /// Runs a future on the node, until it ends or the node stops. A task that is spawned before the start begins
     /// with the start. Callbacks use tasks to wait for answers.
     ///
-    /// All tasks of a node share one thread, so they must not block; the node's blocking functions are refused there.
+    /// All tasks of a node share one thread, so they must not block. Blocking calls are refused there. A broadcast with
+    /// a full window, or the wait for a receipt, holds up all tasks: use their `try_` or `_async` twins.
     /// If the node was built or started inside a Tokio runtime, tasks can use its sockets and timers; that needs the
     /// feature `tokio`. A task that panics is logged and dropped.
     ///

@@ -257,7 +257,7 @@ impl MapHandle {
                     });
                     match first.await {
                         Some(ControlFlow::Break(value)) => return Ok(value),
-                        Some(ControlFlow::Continue(())) => {}
+                        Some(ControlFlow::Continue(())) => map.node.share_thread().await,
                         None => break,
                     }
                 }

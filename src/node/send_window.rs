@@ -13,6 +13,7 @@ use crate::component::{FailedRange, FailureReason, Progress, Target};
 use crate::error::CallError;
 use crate::id::{Incarnation, Kind};
 use crate::protocol::delivery::{Delivery, Guarantee};
+use crate::time::CENTURY;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -387,7 +388,7 @@ impl SendWindows {
         wanted: DeliveryStage,
         timeout: Duration,
     ) -> Result<DeliveryStage, CallError> {
-        let deadline = Instant::now() + timeout;
+        let deadline = Instant::now() + timeout.min(CENTURY);
         let mut state = self.state();
         loop {
             if let Some(result) = state.result(ticket, wanted) {

@@ -47,7 +47,7 @@ impl<Q: Call> Pending<Q> {
     /// Blocks the thread until the answer arrives, at the latest until `end`. Returns `None` if there is no
     /// answer yet. The answer is returned once.
     pub fn wait_until(&self, end: Instant) -> Option<Result<Q::Reply, Q::Error>> {
-        self.answered.wait_until(end).map(outcome)
+        self.answered.wait_timeout(end.saturating_duration_since(Instant::now())).map(outcome)
     }
 
     /// Returns the answer if it has arrived. The answer is returned once.

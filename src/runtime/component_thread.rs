@@ -36,7 +36,8 @@ pub(super) fn run(live: &ActiveIncarnation, me: usize) {
         let next = mailbox.own().turn(live, mailbox); // 2
         drop(running);
         match next {
-            NextAction::Sleep(_) if !mailbox.receiver.is_empty() => {}
+            // A callback that waits for a channel uses up the wake-ups of its thread, also that for the end.
+            NextAction::Sleep(_) if !mailbox.receiver.is_empty() || live.is_over() => {}
             NextAction::Sleep(until) => park(live, until), // 1
             NextAction::RestartComponent(fall) if restart_component(live, me, &fall, &mut budget) => {} // 3
             NextAction::RestartComponent(_) | NextAction::End => break,

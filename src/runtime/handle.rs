@@ -223,7 +223,9 @@ impl Handle {
         let until = Instant::now() + timeout;
         let names = self.node().stack.factories.iter().map(|factory| factory.manifest().name);
         let asked: Vec<_> = names.map(|name| (name, self.ask(Kind::of(name), timeout, &item))).collect();
-        let answers = asked.into_iter().map(|(name, answered)| (name, answered.wait_until(until).and_then(Result::ok)));
+        let left = || until.saturating_duration_since(Instant::now());
+        let answers =
+            asked.into_iter().map(|(name, answered)| (name, answered.wait_timeout(left()).and_then(Result::ok)));
         answers.collect()
     }
 
@@ -263,6 +265,11 @@ impl Handle {
     /// Returns the most recent inputs on which a component failed twice.
     pub fn dead_letters(&self) -> Vec<DeadLetter> {
         self.node().letters.list()
+    }
+
+    /// Returns whether an incarnation has ended, and the next one has not begun.
+    pub(crate) fn is_restarting(&self) -> bool {
+        matches!(self.node().now(), NodePhase::Between)
     }
 
     /// Returns whether the node has stopped or is stopping.
@@ -318,6 +325,10 @@ pub(super) fn place_by(
     times: Times,
     send: impl FnOnce(&ActiveIncarnation, usize, ReplyTo),
 ) -> AnswerReceiver {
+    // A restart waits for the threads of its components, so a callback that hangs can hold it up for ever.
+    if !node.await_restart(times.1) {
+        return AnswerReceiver::failed(CallError::NotReady);
+    }
     let (reply_to, answered) = open(node, times);
     let sent = node.current().map_err(|Stopped| CallError::Stopping).and_then(|live| {
         let to = live.index(to).ok_or_else(no_such_component)?;

@@ -86,6 +86,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use supervisor::Supervisor;
+pub(crate) use tasks::share_thread;
 
 /// Settings of a node that are independent of its components.
 #[derive(Clone, Debug)]

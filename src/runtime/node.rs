@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, PoisonError, RwLock};
+use std::time::Duration;
 
 /// A notification for the supervisor.
 pub(super) enum SupervisorEvent {
@@ -44,7 +45,7 @@ pub enum ExitReason {
         /// Number of restarts.
         incarnations: usize,
         /// Time span in which the restarts happened.
-        within: std::time::Duration,
+        within: Duration,
         /// The reason for the last failure.
         why: String,
     },
@@ -164,6 +165,17 @@ impl NodeShared {
                 NodePhase::Between => waiting = changed.wait(waiting).unwrap_or_else(PoisonError::into_inner),
             }
         }
+    }
+
+    /// Waits for the end of a restart, for at most `timeout`. Returns false if the restart goes on.
+    pub(super) fn await_restart(&self, timeout: Duration) -> bool {
+        let is_between = || matches!(self.now(), NodePhase::Between);
+        if !is_between() || ComponentGuard::here() {
+            return true;
+        }
+        let waiting = self.between.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let waited = self.between.1.wait_timeout_while(waiting, timeout, |()| is_between());
+        !waited.unwrap_or_else(PoisonError::into_inner).1.timed_out()
     }
 
     pub(super) fn set_now(&self, now: NodePhase) {

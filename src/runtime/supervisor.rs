@@ -216,10 +216,13 @@ impl Supervisor {
         let (old, live) = (begun.live.me, begun.live.clone());
         log::warn!(target: "nodewright::runtime", "{} ({old}) ended: {why}; restarting", self.node.options.name);
         self.node.set_now(NodePhase::Between);
+        // Also before the end of the threads, for which a hanging callback would keep the callers waiting.
+        let ended = CallError::PeerGone(format!("{old} ended: {why}"));
+        self.node.calls.end(&ended);
         end(begun, false);
         live.record(what);
         drop(live);
-        self.node.calls.end(&CallError::PeerGone(format!("{old} ended: {why}")));
+        self.node.calls.end(&ended);
         let Some(rest) = self.budget.take(self.node.clock.now()) else {
             return Err(ExitReason::FailedTooOften { incarnations: RESTARTS_MAX, within: RESTART_PERIOD, why });
         };

@@ -16,6 +16,7 @@ use std::thread::{Builder, JoinHandle};
 
 /// A call waits for at most so many polls of tasks.
 const GATHERED_POLLS_MAX: usize = 32;
+const STEPS_IN_A_ROW_MAX: u32 = 64;
 
 /// The address of an incarnation, and the index of one of its components.
 type Component = (usize, usize);
@@ -26,6 +27,22 @@ thread_local! {
     static GATHERING: Cell<Option<*const ()>> = const { Cell::new(None) };
     static GATHERED: RefCell<Vec<PlannedRun>> = const { RefCell::new(Vec::new()) };
     static RUNS_TASKS: Cell<bool> = const { Cell::new(false) };
+    static STEPS: Cell<u32> = const { Cell::new(0) };
+}
+
+/// Counts a step that has not had to wait, and lets the thread's other tasks run after some of them. Otherwise a loop of
+/// calls that are answered at once would keep the thread for ever.
+pub(crate) async fn share_thread() {
+    STEPS.set((STEPS.get() + 1) % STEPS_IN_A_ROW_MAX);
+    let mut must_yield: bool = STEPS.get() == 0;
+    std::future::poll_fn(|cx| {
+        if !std::mem::take(&mut must_yield) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 /// Returns whether the current thread runs the tasks of a node.

@@ -15,7 +15,7 @@ use nodewright::component::{
 };
 use nodewright::error::Fault;
 use nodewright::event::{Event, EventType};
-use nodewright::id::Incarnation;
+use nodewright::id::{Incarnation, NodeId};
 use nodewright::overview::Gauges;
 use nodewright::{Bytes, CallError, Suspicion};
 use serde::{Deserialize, Serialize};
@@ -78,8 +78,7 @@ pub(super) struct Subscribe(pub(super) String, pub(super) Writer);
 #[derive(Default)]
 struct Peer {
     has_greeted: bool,
-    /// The subscribers know that nothing more may come, or the peer has said goodbye.
-    is_written_off: bool,
+    has_said_goodbye: bool,
     wants: BTreeSet<String>,
     /// The topics of this node that the peer has not confirmed yet, each with the number of open requests.
     unconfirmed: BTreeMap<String, u32>,
@@ -90,6 +89,7 @@ struct Peer {
 pub(super) struct TopicHost {
     lasting: Arc<Lasting>,
     peers: BTreeMap<Incarnation, Peer>,
+    met_voters: BTreeSet<NodeId>,
     /// The number of greetings that end the wait after the start; `None` once it has ended.
     awaited: Option<usize>,
     started: Time,
@@ -128,6 +128,7 @@ impl TopicHost {
         TopicHost {
             lasting,
             peers,
+            met_voters: BTreeSet::new(),
             awaited: Some(1),
             started,
             subscribing,
@@ -142,10 +143,15 @@ impl TopicHost {
     fn receive(&mut self, from: Incarnation, message: Message, body: &Bytes, cx: Cx<'_, '_>) {
         let (Some(peer), now) = (self.peers.get_mut(&from), cx.now()) else { return };
         let mut subscribers = self.lasting.subscribers();
-        peer.is_written_off = matches!(message, Message::Goodbye);
+        peer.has_said_goodbye = matches!(message, Message::Goodbye);
         match message {
             Message::Subscribe(topics) => {
                 peer.has_greeted = true;
+                // An earlier incarnation of that voter may have published while the two nodes could not meet.
+                let is_voter = cx.members().current(from).is_some_and(|it| it.role == PeerRole::Voter);
+                if is_voter && self.met_voters.insert(from.node) && now.since(self.started) > GREETING_TIME {
+                    subscribers.miss_all(&MissedReason::Unknown);
+                }
                 peer.wants.extend(topics.iter().take(2 * TOPICS_MAX - peer.wants.len()).cloned());
                 let age = |topic: &String| self.published_at.get(topic).copied().or(self.forgotten_at);
                 let ages =
@@ -179,11 +185,8 @@ impl TopicHost {
 
     /// Tells all subscribers: a failed node may have published to any topic.
     fn write_off(&mut self, peer: Incarnation) {
-        if self
-            .peers
-            .get_mut(&peer)
-            .is_some_and(|it| it.has_greeted && !std::mem::replace(&mut it.is_written_off, true))
-        {
+        // Also after an earlier report: the peer may have published since, and there may be new subscribers.
+        if self.peers.get(&peer).is_some_and(|it| it.has_greeted && !it.has_said_goodbye) {
             self.lasting.subscribers().miss_all(&MissedReason::NodeFailed);
         }
     }

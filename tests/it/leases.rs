@@ -293,3 +293,28 @@ fn a_holder_that_is_stopped_for_longer_than_its_lease_writes_nothing_afterwards(
     assert!(!next.is_valid());
     std::fs::remove_dir_all(dir).expect("ours");
 }
+
+#[test]
+fn a_lock_that_nobody_holds_is_freed_long_before_its_time() {
+    for is_answer_lost in [true, false] {
+        let (mut world, maps) = cluster();
+        let leader = world.all().find(|node| world.inspect_row(*node, "replicated_log", "role").unwrap() == "leads");
+        let (leader, long) = (leader.expect("a leader"), 100 * TTL);
+        let caller = world.all().find(|node| *node != leader).expect("a follower");
+        if is_answer_lost {
+            world.block(leader, caller);
+            assert!(world.block_on(maps[caller.0].lock_async("lock", long, SECOND / 4)).is_err());
+        } else {
+            let lease = world.block_on(maps[caller.0].lock_async("lock", long, DEADLINE)).expect("free");
+            let others = Vec::from_iter(world.all().filter(|node| *node != caller));
+            others.iter().for_each(|node| world.crash(*node));
+            world.run_for(5 * SECOND);
+            drop(lease);
+            world.run_for(6 * TTL);
+            others.iter().for_each(|node| world.restart(*node, true));
+        }
+        world.heal();
+        world.run_for(2 * TTL);
+        assert!(world.block_on(maps[leader.0].lock_async("lock", TTL, TTL)).is_ok(), "{is_answer_lost}");
+    }
+}

@@ -90,3 +90,47 @@ fn a_node_without_an_election_has_no_leader() {
     let node = Mesh(vec![Node::new("alpha", 0, 1).start().expect("it starts")]);
     assert_eq!((node.0[0].leader(), node.0[0].is_leader()), (None, false));
 }
+
+#[test]
+fn a_node_whose_restart_waits_for_a_callback_does_not_lead_and_ends_its_calls() {
+    use nodewright::component::{Answers, Call, Context, Input, Manifest, NetComponent, Reply, RestartPolicy};
+    use nodewright::error::{CallError, Fault};
+    struct Fragile;
+    struct Break;
+    impl Call for Break {
+        type To = Fragile;
+        type Reply = ();
+        type Error = CallError;
+    }
+    impl Answers<Break> for Fragile {
+        fn answer(&mut self, _: Break, _: Reply<Break>, cx: &mut Context<'_, Self>) {
+            cx.set_timer((), std::time::Duration::ZERO);
+        }
+    }
+    impl NetComponent for Fragile {
+        const NAME: &'static str = "fragile";
+        type Message = ();
+        type Signal = ();
+        fn manifest(&self) -> Manifest {
+            Manifest { restart_policy: RestartPolicy::RestartNode, ..Manifest::new(Self::NAME) }
+        }
+        fn handle(&mut self, input: Input<'_, Self>, _: &mut Context<'_, Self>) -> Result<(), Fault> {
+            if matches!(input, Input::Signal(())) { Err(Fault::Broken("as planned".into())) } else { Ok(()) }
+        }
+    }
+    let ((entered, has_entered), (release, released)) = (flume::unbounded(), flume::bounded::<()>(0));
+    let hang = move |_: &nodewright::protocol::election::LeaderElected| _ = (entered.send(()), released.recv());
+    let node = Node::new("alone", 0, 0)
+        .has_election(RankBy::Id)
+        .has_component(|| Fragile)
+        .on_event(hang)
+        .start()
+        .expect("starts");
+    has_entered.recv_timeout(DEADLINE).expect("it is elected");
+    crate::wait::eventually("it leads", || node.is_leader());
+    assert!(matches!(node.call(Break, DEADLINE), Err(CallError::PeerGone(_))));
+    assert!(!node.is_leader());
+    assert_eq!(node.call(Break, std::time::Duration::from_millis(50)), Err(CallError::NotReady));
+    drop(release);
+    node.stop();
+}

@@ -117,3 +117,17 @@ fn one_event_lists_all_nodes_that_are_online() {
     let late = mesh.0[0].events::<Online>().next_timeout(DEADLINE).expect("the last list is retained");
     assert_eq!(late.names().collect::<Vec<_>>(), ["alpha", "beta"]);
 }
+
+#[test]
+fn a_typed_private_message_arrives_whichever_best_effort_delivery_carries_it() {
+    use crate::node_messages::{Body, Described};
+    let (heard, numbers) = channel();
+    let mesh = mesh(["alpha", "beta"], |node| {
+        let heard = heard.clone();
+        node.has_delivery(Delivery::BestEffortFifo)
+            .on::<Described<u64>>(Delivery::BestEffort, move |message| _ = heard.send(message.value.0))
+    });
+    eventually("they are connected", || mesh.0[0].peers().len() == 1);
+    mesh.0[0].send_typed::<Described<u64>>("beta", &Body(7)).expect("sent");
+    assert_eq!(numbers.recv_timeout(DEADLINE), Ok(7));
+}

@@ -197,3 +197,21 @@ fn a_request_waits_only_while_a_voter_is_missing() {
     assert_eq!(world.outcome(&right), Some(Ok(number(0))));
     assert!(refusal(world.outcome(&typo).expect("all voters are known")).contains("known nodes: beta"));
 }
+
+#[test]
+fn a_small_request_does_not_overtake_a_large_one_to_the_same_handler() {
+    let handled = Arc::new(AtomicUsize::new(0));
+    let mesh = mesh(["alpha", "beta"], |node| {
+        let handled = handled.clone();
+        node.on_request::<Described<Bytes>, Number>(move |_| Ok(number(handled.fetch_add(1, SeqCst) as u64)))
+    });
+    eventually("they are connected", || mesh.0[0].peers().len() == 1);
+    let send = |turn: usize| {
+        let body: Described<Bytes> = Body(Bytes::from(vec![0; [100_000, 1][turn % 2]]));
+        let mut request: RequestFuture<Number> = mesh.0[0].node_handle().request_async("beta", &body, DEADLINE);
+        let early = Pin::new(&mut request).poll(&mut Context::from_waker(Waker::noop()));
+        async move { if let std::task::Poll::Ready(answer) = early { answer } else { request.await } }
+    };
+    let answers = Vec::from_iter((0..200).map(send)).into_iter().map(|answer| block_on(answer).expect("answered").0);
+    assert_eq!(Vec::from_iter(answers), Vec::from_iter(0..200));
+}

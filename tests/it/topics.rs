@@ -172,3 +172,50 @@ fn callbacks_and_iterators_get_all_messages_from_the_start_on() {
     nodes.iter().rev().for_each(Running::stop);
     assert_eq!(subscription.next(), None);
 }
+
+/// Cuts alpha off, lets it publish, and restarts it. Returns whether the loss is announced.
+fn loss_is_announced(world: &mut World, subscription: &Subscription<u32>) -> bool {
+    publish(world, 0, "prices", 1u32);
+    world.crash(NODES[0]);
+    world.heal();
+    world.restart(NODES[0], true);
+    world.run_for(10 * SECOND);
+    matches!(waiting(subscription)[..], [Err(_)])
+}
+
+#[test]
+fn a_lost_message_is_announced_whatever_was_announced_or_missed_before() {
+    for seed in 0..5 {
+        let mut quiet = world(seed);
+        let early = subscribe::<u32>(&mut quiet, 1, "prices");
+        quiet.partition(&[NODES[0]]);
+        quiet.run_for(10 * SECOND);
+        assert!(matches!(waiting(&early)[..], [Err(_)]));
+        let late = subscribe::<u32>(&mut quiet, 1, "prices");
+        assert!(loss_is_announced(&mut quiet, &early) && matches!(waiting(&late)[..], [Err(_)]));
+
+        let mut apart = world(seed);
+        apart.partition(&[NODES[0]]);
+        let unknown = subscribe::<u32>(&mut apart, 1, "prices");
+        apart.run_for(5 * SECOND);
+        assert!(loss_is_announced(&mut apart, &unknown));
+    }
+}
+
+#[test]
+fn a_task_whose_calls_are_all_answered_at_once_lets_other_tasks_run() {
+    let node = Node::new("alone", 0, 0).has_topics(Topics::default()).start().expect("it starts");
+    let ((other, has_run), (done, is_done)) = (flume::bounded(1), flume::bounded(1));
+    let (handle, topic) = (node.node_handle(), node.node_handle().topic::<u32>("prices"));
+    let busy = async move {
+        topic.publish_async(&0).await.expect("ready");
+        handle.spawn(async move { _ = other.send(()) }).expect("it runs");
+        for _ in 0..1000 {
+            topic.publish_async(&1).await.expect("published");
+        }
+        _ = done.send(!has_run.is_empty());
+    };
+    node.node_handle().spawn(busy).expect("it runs");
+    assert_eq!(is_done.recv_timeout(T), Ok(true));
+    node.stop();
+}

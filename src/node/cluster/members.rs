@@ -8,6 +8,7 @@ use super::messages::LOCAL_TIMEOUT;
 use crate::error::CallError;
 use crate::id::NodeId;
 use crate::protocol::replicated_log::{DISABLED, REMOVED, ReadNames, ReadOutcome};
+use crate::time::CENTURY;
 use crate::words::list;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -141,7 +142,7 @@ impl Running {
         timeout: Duration,
         is_wanted: impl Fn() -> bool,
     ) -> Result<(), CallError> {
-        let until = Instant::now() + timeout;
+        let until = Instant::now() + timeout.min(CENTURY);
         let id = named(&self.latest_members(timeout)?, node).map_err(CallError::Refused)?.id;
         let mut has_begun = false;
         while is_wanted() {
@@ -177,7 +178,7 @@ impl Running {
     }
 
     fn hand_over_and_remove(&self, timeout: Duration) -> Result<(), CallError> {
-        let (me, until) = (self.incarnation().node, Instant::now() + timeout);
+        let (me, until) = (self.incarnation().node, Instant::now() + timeout.min(CENTURY));
         let left = || until.saturating_duration_since(Instant::now());
         let has_log = self.requires(crate::protocol::replicated_log::NAME).is_ok();
         let is_member = has_log && !self.is_removed();
@@ -244,7 +245,7 @@ impl Running {
         let members = self.members()?;
         let Some(member) = members.iter().find(|member| member.id == id) else { return Ok(Removal::Done) };
         check_majority(&members, member).map_err(CallError::Refused)?;
-        let until = Instant::now() + timeout;
+        let until = Instant::now() + timeout.min(CENTURY);
         let moved =
             if skips_files { files::mark(self, id, true).map(|()| None) } else { files::drain(self, id, timeout) };
         if let Some(why) = moved? {

@@ -24,7 +24,7 @@ impl Running {
     /// # }
     /// ```
     pub fn leader(&self) -> Option<LeaderElected> {
-        self.node.shared.leader.at(self.node.handle.now())
+        self.node.shared.leader.at(self.node.handle.now()).filter(|_| !self.node.handle.is_restarting())
     }
 
     /// Whether this node is the leader now. Does not block, and works in callbacks.

@@ -2,7 +2,7 @@
 
 use crate::service::stego::service::frame::{HEAD_BYTES, LIMIT_BYTES_MAX, head};
 use crate::service::stego::service::{RemoteClock, TaskRejection, TaskReply, TaskRequest, binary};
-use crate::time::Time;
+use crate::time::{CENTURY, Time};
 use crate::tls::{BlockingStream, Endpoint, LeftAddresses};
 use bytes::Bytes;
 use std::io::{self};
@@ -92,7 +92,7 @@ impl ServerConnection {
             }
             _ => timeout,
         };
-        let until = Instant::now() + timeout;
+        let until = Instant::now() + timeout.min(CENTURY);
         self.socket.set_write_timeout(Some(timeout))?;
         let (first, parts) = binary::encode(request, self.clock.deadline(self.now(), timeout));
         let length = first.len() + parts.iter().map(Bytes::len).sum::<usize>();

@@ -11,6 +11,7 @@ use super::lease_command::{GrantOutcome, LeaseCommand, LeaseList};
 use super::lease_relay::RelayClient;
 use super::lease_signal::{ATTEMPT_TIMEOUT, Host, LeaseSignal, Proposed, proposal, propose, renewed_ids};
 use super::lease_table::{LEASES_MAX, LEASES_MAX_AT_LEVEL_2};
+use super::stray_leases::{SWEEP_PERIOD, StrayLeases};
 use crate::component::{Context, Crowd, Reply};
 use crate::error::CallError;
 use crate::time::Time;
@@ -57,6 +58,7 @@ pub(super) struct LeaseKeeper {
     next_number: u64,
     is_renewing: bool,
     relay: RelayClient,
+    strays: StrayLeases,
     #[cfg(feature = "lab")]
     mutant: Option<super::Mutant>,
 }
@@ -133,7 +135,7 @@ impl LeaseKeeper {
                  level 2: release some"
             ))),
             Ok(Err(_)) => Err(CallError::Failed("cannot decode the log's answer to a lease".into())),
-            // If the grant has taken effect, nobody renews that lease, and it expires.
+            // If the grant has taken effect, that lease is a stray.
             Err(error) if is_transient(&error) && !claim.is_overdue(cx.now()) => {
                 claim.stage = Stage::Unasked;
                 return;
@@ -171,6 +173,7 @@ impl LeaseKeeper {
 
     /// Compares the claims with the leases that exist at the index `applied`.
     pub(super) fn observe(&mut self, list: &LeaseList, applied: u64, cx: &mut Context<'_, impl Host>) {
+        self.strays.observe(list.leases.iter().filter(|it| it.holder == cx.me()).map(|it| it.id));
         for claim in self.claims.values_mut() {
             let Stage::Granted { id, is_queued, .. } = &mut claim.stage else { continue };
             match list.get(*id) {
@@ -194,6 +197,7 @@ impl LeaseKeeper {
                 release_unasked(id, cx);
             }
         }
+        self.release_strays(cx);
         let (mut renewable, mut is_due, mut shortest_ttl) = (Vec::new(), false, Duration::MAX);
         for (number, claim) in &mut self.claims {
             claim.watchers.extract_if(.., |it| it.deadline() <= now).for_each(|watcher| watcher.send(Ok(false), cx));
@@ -213,6 +217,17 @@ impl LeaseKeeper {
             self.is_renewing = true;
             let renew = LeaseCommand::Renew(renewable);
             propose(&renew, now + ATTEMPT_TIMEOUT, move |it| LeaseSignal::Renewed(now, it), cx);
+        }
+    }
+
+    fn release_strays(&mut self, cx: &mut Context<'_, impl Host>) {
+        let granted = self.claims.values().filter_map(|claim| match claim.stage {
+            Stage::Granted { id, .. } => Some(id),
+            Stage::Unasked | Stage::Asked => None,
+        });
+        let mut asked = self.claims.iter().filter(|(_, claim)| matches!(claim.stage, Stage::Asked));
+        for id in self.strays.due(cx.now(), granted, |number| asked.any(|it| *it.0 <= number), self.next_number) {
+            cx.call_and_forget(proposal(&LeaseCommand::Release(id)), cx.now() + SWEEP_PERIOD);
         }
     }
 

@@ -33,6 +33,7 @@ mod lease_keeper;
 mod lease_relay;
 mod lease_signal;
 mod lease_table;
+mod stray_leases;
 mod table;
 
 use crate::id::Kind;

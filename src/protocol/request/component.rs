@@ -96,7 +96,8 @@ impl Requests {
         }
         let within_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         let head = Message::Request { id, kind, version, within_ms, params };
-        let bytes = cx.send_with(To::Incarnation(incarnation), lane_for(body.len()), &head, &body);
+        let lane = self.asked.lane(id, (incarnation, kind), lane_for(body.len()));
+        let bytes = cx.send_with(To::Incarnation(incarnation), lane, &head, &body);
         if let Some(linked) = self.linked(incarnation) {
             linked.asked += 1;
             linked.unacknowledged += bytes;

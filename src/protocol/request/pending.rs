@@ -1,8 +1,8 @@
 //! Requests that wait for an answer, in the order of their deadlines.
 
 use super::OutgoingRequest;
-use crate::component::Reply;
-use crate::id::Incarnation;
+use crate::component::{Lane, Reply};
+use crate::id::{Incarnation, Kind};
 use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,6 +22,8 @@ pub(super) struct PendingRequests {
     pending: BTreeMap<u64, PendingRequest>,
     deadlines: BTreeSet<(Time, u64)>,
     last_id: u64,
+    /// For each handler of a peer, the id of the newest request that took the bulk lane.
+    bulky: BTreeMap<(Incarnation, Kind), u64>,
 }
 
 impl PendingRequests {
@@ -35,6 +37,16 @@ impl PendingRequests {
         self.deadlines.insert((pending.reply.deadline(), self.last_id));
         self.pending.insert(self.last_id, pending);
         self.last_id
+    }
+
+    /// Returns the lane for the request `id`. It must not overtake an open request to the same handler.
+    pub(super) fn lane(&mut self, id: u64, handler: (Incarnation, Kind), wanted: Lane) -> Lane {
+        self.bulky.retain(|_, newest| self.pending.contains_key(newest));
+        if wanted == Lane::Bulk || self.bulky.contains_key(&handler) {
+            self.bulky.insert(handler, id);
+            return Lane::Bulk;
+        }
+        wanted
     }
 
     /// Removes the request `id` if it was sent to `from`.
