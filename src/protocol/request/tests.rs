@@ -364,7 +364,9 @@ fn large_bodies_keep_off_the_small_ones_lane() {
     let mut driven = linked(config());
     let large = OutgoingRequest { body: Bytes::from(vec![0; 64 * 1024]), ..ask("echo") };
     assert_eq!(driven.call(large, TIMEOUT).1.sent::<Message>()[0].1, Lane::Bulk);
-    assert_eq!(driven.call(ask("echo"), TIMEOUT).1.sent::<Message>()[0].1, Lane::Control);
+    assert_eq!(driven.call(ask("other"), TIMEOUT).1.sent::<Message>()[0].1, Lane::Control);
+    // The requests to one handler keep their order.
+    assert_eq!(driven.call(ask("echo"), TIMEOUT).1.sent::<Message>()[0].1, Lane::Bulk);
 }
 
 #[test]
