@@ -34,7 +34,8 @@ impl Peer {
         }
         let folder = ProfileFolder::lock(&options.profile)?;
         let (saved, has_joined) = (folder.read()?, folder.has_joined());
-        if saved.is_none() {
+        // The invitation of a further device brings the person's keys.
+        if saved.is_none() && !options.invitation.as_ref().is_some_and(|it| matches!(it.invited, Invited::Device(_))) {
             folder.prepare_new_person(options.invitation.is_some())?;
         }
         let has_own_cluster =

@@ -241,7 +241,7 @@ impl Peer {
         viewer: PersonId,
         options: impl Into<GrantOptions>,
     ) -> Result<(), SharingError> {
-        self.run_grant(|options| PeerOperation::Grant(picture, viewer, options), options.into())
+        self.run(PeerOperation::Grant(picture, viewer, options.into()))
     }
 
     /// Changes a grant. The number of views is the new total: after 2 used views, 1 leaves none and 4 leaves two.
@@ -251,7 +251,7 @@ impl Peer {
         viewer: PersonId,
         options: impl Into<GrantOptions>,
     ) -> Result<(), SharingError> {
-        self.run_grant(|options| PeerOperation::Change(picture, viewer, options), options.into())
+        self.run(PeerOperation::Change(picture, viewer, options.into()))
     }
 
     /// Ends a grant at once. The viewer's devices delete the sealed file when they next reach the cluster.
@@ -353,20 +353,6 @@ impl Peer {
 
     pub(super) fn run(&self, operation: PeerOperation) -> Result<(), SharingError> {
         self.with_fresh_catalog(|| self.nodes.node.call(operation, self.timeout))
-    }
-
-    fn run_grant(
-        &self,
-        operation: impl Fn(GrantOptions) -> PeerOperation,
-        options: GrantOptions,
-    ) -> Result<(), SharingError> {
-        match self.run(operation(options)) {
-            // A conflict even with a fresh catalog comes from a cluster below level 3.
-            Err(SharingError::Refused(Refusal::Conflict)) => {
-                self.refresh().and_then(|()| self.nodes.node.call(operation(options.unguarded()), self.timeout))
-            }
-            outcome => outcome,
-        }
     }
 
     pub(crate) fn open(&self, id: PictureId, mode: LookMode, handover: Handover) -> Result<OpenPicture, SharingError> {

@@ -141,7 +141,7 @@ pub struct Terms {
     pub body_hash: [u8; 32],
     pub owner: PersonId,
     pub viewer: PersonId,
-    /// Rises with each grant for this picture and this viewer: by 1, or to [`Loan::guarded_version`].
+    /// 1 for the first grant of this picture to this viewer. Then the next number, or [`Loan::guarded_version`].
     pub version: u32,
     /// Number of views, including the views that were used under earlier versions.
     pub views: u32,
@@ -243,10 +243,12 @@ impl Loan {
         self.devices.get(&device).map_or(has_file && self.devices.len() < DEVICES_MAX, |listed| *listed != has_file)
     }
 
-    /// Returns the version for a grant that must not be applied if this loan ends first. An end leaves the signed version
-    /// as it is, so the step says which state the owner has seen. Below cluster level 3, such a grant is a conflict.
-    pub fn guarded_version(&self) -> Option<u32> {
-        self.terms().version.checked_add(if self.allows_display() { 2 } else { 3 })
+    /// Returns the version for a grant that holds only if this loan is still as the owner has seen it. A revocation leaves
+    /// the signed version as it is, so the next number would not do. Below cluster level 3, such a grant is a conflict.
+    pub fn guarded_version(&self) -> u32 {
+        let hash = blake3::hash(&encode(&(self.terms().version, self.status, self.since)));
+        // Far from the versions of peers that count, and with room for them to go on.
+        u32::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at])) >> 1 | 1 << 20
     }
 
     /// Returns whether a counted view may stay on the screen.

@@ -42,7 +42,7 @@ fn a_guest_that_was_away_while_an_older_cluster_was_put_back_gets_its_lists() {
         owner.publish(picture.clone(), title).expect("published");
     }
     let guest = Peer::start(options(&scene, "guest")).expect("it starts");
-    assert_eq!(titles(&guest), ["a", "b", "c", "d"]);
+    crate::wait::eventually("the lists are those of the cluster", || titles(&guest) == ["a", "b", "c", "d"]);
     [guest, owner].iter().for_each(Peer::stop);
 }
 

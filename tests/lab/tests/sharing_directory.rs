@@ -167,14 +167,19 @@ fn used_views_never_fall_and_a_denial_blocks_no_grant() -> Result<(), Refusal> {
 #[test]
 fn a_grant_that_was_computed_before_a_revocation_is_a_conflict() -> Result<(), Refusal> {
     let mut circle = TestCircle::new();
-    let guarded = |circle: &TestCircle| loan(&circle.state, circle.runs[OWNER].0).and_then(|it| it.guarded_version());
+    let guarded = |circle: &TestCircle| loan(&circle.state, circle.runs[OWNER].0).map(|it| it.guarded_version());
     circle.give(1, 5)?;
     let outdated = guarded(&circle).expect("a loan");
     assert_eq!(circle.give(outdated, 6), Err(Refusal::Conflict), "older replicas would refuse it");
     circle.state.set_level(3);
     circle.act(OWNER, circle.revocation())?;
     assert_eq!([circle.give(outdated, 6).err(), circle.look().err()], [Refusal::Conflict, Refusal::Revoked].map(Some));
-    circle.give(guarded(&circle).expect("a loan"), 1)?;
+    let after_first = guarded(&circle).expect("a loan");
+    circle.now += 1;
+    circle.act(OWNER, circle.revocation())?;
+    assert_eq!(circle.give(after_first, 6), Err(Refusal::Conflict));
+    // A peer of an earlier version counts on.
+    circle.give(2, 1)?;
     assert_eq!(circle.give(outdated, 6), Err(Refusal::Conflict));
     circle.give(guarded(&circle).expect("a loan"), 2)?;
     assert_eq!([circle.look(), circle.look(), circle.look()], [Ok(1), Ok(2), Err(Refusal::UsedUp(2))]);

@@ -17,7 +17,8 @@ const RECORDS_MAX: usize = 250_000;
 const RECORDS_PER_PERSON_MAX: u64 = 50_000;
 /// Maximum number of remembered deletions.
 const DELETIONS_MAX: usize = 10_000;
-const PAGE_BYTES: usize = 256 << 10;
+/// A thin link must carry a page before the node takes the peer for silent.
+const PAGE_BYTES: usize = 64 << 10;
 
 /// A person, or with `None` the whole circle.
 type Reader = Option<PersonId>;

@@ -88,7 +88,6 @@ pub struct GrantOptions {
     views: Option<u32>,
     valid_for: Option<Option<Duration>>,
     may_save: Option<bool>,
-    is_unguarded: bool,
 }
 
 impl GrantOptions {
@@ -105,12 +104,6 @@ impl GrantOptions {
     /// Allows or forbids writing the picture to a file.
     pub fn may_save(self, may_save: bool) -> Self {
         GrantOptions { may_save: Some(may_save), ..self }
-    }
-
-    /// Gives the grant the version that clusters below level 3 demand. It then also applies after a revocation that this
-    /// peer has not seen.
-    pub(crate) fn unguarded(self) -> Self {
-        GrantOptions { is_unguarded: true, ..self }
     }
 }
 
@@ -138,10 +131,20 @@ impl fmt::Debug for OpenPicture {
 }
 
 impl PeerOperation {
-    /// Returns the action for the directory, or `None` for a refresh. `now` is the cluster's time.
+    /// Returns the version that a grant or a change of an existing loan gets.
+    pub(super) fn guard(self, mirror: &Mirror) -> Option<u32> {
+        let (PeerOperation::Grant(picture, viewer, _) | PeerOperation::Change(picture, viewer, _)) = self else {
+            return None;
+        };
+        mirror.records().loan(picture, viewer).ok().map(Loan::guarded_version)
+    }
+
+    /// Returns the action for the directory, or `None` for a refresh. `now` is the cluster's time. Without a `guard`, a
+    /// grant gets the next version.
     pub(super) fn action(
         self,
         mirror: &Mirror,
+        guard: Option<u32>,
         cluster: ExchangeKey,
         now: u64,
         entropy: &mut Entropy,
@@ -165,14 +168,13 @@ impl PeerOperation {
                 // `now` is rounded down. The additional second gives the viewer at least the whole time.
                 let end = |time: Duration| now.saturating_add(time.as_secs()).saturating_add(1);
                 let earlier_end = earlier.filter(|loan| loan.allows_display()).and_then(|loan| loan.terms().until);
-                let guarded = earlier.filter(|_| !options.is_unguarded).and_then(Loan::guarded_version);
                 let terms = Terms {
                     cluster,
                     picture,
                     body_hash,
                     owner: mirror.me(),
                     viewer,
-                    version: guarded.unwrap_or(earlier.map_or(1, |loan| loan.terms().version.saturating_add(1))),
+                    version: guard.unwrap_or(earlier.map_or(1, |loan| loan.terms().version.saturating_add(1))),
                     views,
                     until: options.valid_for.map_or(earlier_end, |time| time.map(end)),
                     may_save: options.may_save.unwrap_or(earlier.is_none_or(|loan| loan.terms().may_save)),

@@ -12,6 +12,7 @@ use super::mirror::Mirror;
 use super::outbox::{CommandEnd, CommandOutbox};
 use super::profile::Config;
 use super::publishing::Publications;
+use super::rereading::Rereading;
 use super::steps::{AfterCommand, AfterDisk, PeerComponent, PeerResources, Signal};
 use super::transfers::Transfers;
 use super::viewing::{ViewInput, Viewings};
@@ -37,6 +38,7 @@ const TICK: Duration = Duration::from_millis(200);
 const SAVE_PAUSE: Duration = Duration::from_secs(2);
 const CHANNELS_MAX: usize = 64;
 const WAITING_CALLS_MAX: usize = 1024;
+const CONFLICT: SharingError = SharingError::Refused(Refusal::Conflict);
 
 /// See [the module](super).
 pub struct SharingPeer {
@@ -45,6 +47,7 @@ pub struct SharingPeer {
     publications: Publications,
     transfers: Transfers,
     viewings: Viewings,
+    rereading: Rereading,
     awaited_transfers: Vec<(PictureId, Reply<AwaitTransfer>)>,
     awaited_changes: Vec<(u64, Reply<AwaitChange>)>,
     is_loaded: bool,
@@ -75,6 +78,7 @@ impl SharingPeer {
             publications: Publications::default(),
             transfers: Transfers::default(),
             viewings: Viewings::default(),
+            rereading: Rereading::default(),
             awaited_transfers: Vec::new(),
             awaited_changes: Vec::new(),
             is_loaded: false,
@@ -170,7 +174,10 @@ impl SharingPeer {
             match (topic, response) {
                 (Topic::Piece(id), response) => self.transfers.response(id, response, &mut self.resources, cx),
                 // The first page comes at once, even if it is empty: it confirms the mirror.
-                (Topic::Hello, PeerResponse::Welcome(_)) => self.ask_for_changes(false, cx),
+                (Topic::Hello, PeerResponse::Welcome(session)) => {
+                    self.rereading.connected(session, &mut self.resources.mirror);
+                    self.ask_for_changes(false, cx);
+                }
                 (Topic::Changes, PeerResponse::Changes(page, now)) => {
                     self.mirror_page(page, now);
                     self.ask_for_changes(true, cx);
@@ -189,7 +196,9 @@ impl SharingPeer {
     }
 
     fn ask_for_changes(&mut self, wait: bool, cx: Cx<'_, '_>) {
-        let cursor = if wait { self.resources.mirror.next_cursor() } else { self.resources.mirror.first_cursor() };
+        let mirror = &self.resources.mirror;
+        // The first page of a connection is the short way, because commands wait for it.
+        let cursor = wait.then(|| self.rereading.cursor(mirror, cx.now())).flatten().unwrap_or(mirror.next_cursor());
         self.resources.cluster.send(Topic::Changes, &PeerRequest::Changes { cursor, wait }, cx);
     }
 
@@ -206,7 +215,17 @@ impl SharingPeer {
 
     fn command_ended(&mut self, then: AfterCommand, outcome: CommandEnd, cx: Cx<'_, '_>) {
         match then {
-            AfterCommand::Answer(reply) => reply.send(outcome.map(drop), cx),
+            AfterCommand::Guarded(reply, operation, guard) if matches!(outcome, Err(CONFLICT)) => {
+                self.resources.outbox.push(None, reply.deadline(), AfterCommand::Conflicted(reply, operation, guard));
+            }
+            AfterCommand::Answer(reply) | AfterCommand::Guarded(reply, ..) => reply.send(outcome.map(drop), cx),
+            // The loan has not changed, which proves that this cluster is below level 3.
+            AfterCommand::Conflicted(reply, operation, guard)
+                if outcome.is_ok() && operation.guard(&self.resources.mirror) == Some(guard) =>
+            {
+                self.send_operation(operation, None, reply, cx);
+            }
+            AfterCommand::Conflicted(reply, ..) => reply.send(Err(CONFLICT), cx),
             AfterCommand::Invited(reply, draft) => {
                 let Invitation { servers, cluster, circle, .. } = self.resources.config.profile.invitation.clone();
                 reply.send(outcome.map(|_| draft.finish(servers, cluster, circle)), cx);
@@ -214,6 +233,22 @@ impl SharingPeer {
             AfterCommand::Publishing(id) => self.published(id, outcome.map(drop), cx),
             AfterCommand::Transfer(id) => self.transfers.end_task(id, outcome.is_ok(), cx.now()),
             AfterCommand::Viewing(id) => self.advance_view(id, ViewInput::Answered(outcome), cx),
+        }
+    }
+
+    fn send_operation(
+        &mut self,
+        operation: PeerOperation,
+        guard: Option<u32>,
+        reply: Reply<PeerOperation>,
+        cx: Cx<'_, '_>,
+    ) {
+        let PeerResources { mirror, cluster, config, outbox, .. } = &mut self.resources;
+        let (key, now, deadline) = (config.profile.invitation.cluster, cluster.time(cx.now()), reply.deadline());
+        match (operation.action(mirror, guard, key, now, &mut config.entropy), guard) {
+            (Ok(action), Some(guard)) => outbox.push(action, deadline, AfterCommand::Guarded(reply, operation, guard)),
+            (Ok(action), None) => outbox.push(action, deadline, AfterCommand::Answer(reply)),
+            (Err(refusal), _) => reply.send(Err(refusal.into()), cx),
         }
     }
 
@@ -358,11 +393,7 @@ calls! {
 
 impl Answers<PeerOperation> for SharingPeer {
     fn answer(&mut self, operation: PeerOperation, reply: Reply<PeerOperation>, cx: Cx<'_, '_>) {
-        let PeerResources { mirror, cluster, config, outbox, .. } = &mut self.resources;
-        match operation.action(mirror, config.profile.invitation.cluster, cluster.time(cx.now()), &mut config.entropy) {
-            Ok(action) => outbox.push(action, reply.deadline(), AfterCommand::Answer(reply)),
-            Err(refusal) => reply.send(Err(refusal.into()), cx),
-        }
+        self.send_operation(operation, operation.guard(&self.resources.mirror), reply, cx);
     }
 }
 

@@ -13,8 +13,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const UNREADABLE: &str = "(unreadable)";
-/// So many records have a few megabytes.
-const REREAD_RECORDS_MAX: usize = 10_000;
 
 pub(super) struct Mirror {
     pub(super) identity: Arc<Identity>,
@@ -77,13 +75,13 @@ impl Mirror {
         self.incoming.as_ref().map_or(self.cursor, |pages| pages.next)
     }
 
-    /// Returns the cursor for the first page of a connection. An older copy of the directory may have been put back
-    /// meanwhile, and have passed this position with other changes. So a small mirror asks for all records.
-    pub(super) fn first_cursor(&self) -> FeedCursor {
-        match self.incoming.is_none() && (1..=REREAD_RECORDS_MAX).contains(&self.records.0.len()) {
-            true => FeedCursor { position: u64::MAX, ..self.cursor },
-            false => self.next_cursor(),
-        }
+    /// Returns whether pages wait for their last one.
+    pub(super) fn is_reading(&self) -> bool {
+        self.incoming.is_some()
+    }
+
+    pub(super) fn drop_pages(&mut self) {
+        self.incoming = None;
     }
 
     pub(super) fn my_loan(&self, picture: PictureId) -> Result<&Loan, Refusal> {

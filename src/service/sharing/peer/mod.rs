@@ -27,6 +27,7 @@ mod outbox;
 mod pinned_keys;
 mod profile;
 mod publishing;
+mod rereading;
 mod steps;
 mod transfers;
 mod viewing;
