@@ -320,6 +320,26 @@ fn an_import_continues_in_the_middle_of_an_array_on_one_line() {
 }
 
 #[test]
+fn an_interrupted_restore_drops_no_collection_that_another_client_has_changed() {
+    let dir = Directory::new();
+    let (served, file) = (Served::start(&dir.path("store")), dir.path("all.backup"));
+    let mut lines = vec![value!({"backup": 2})];
+    lines.extend((0..50_000).map(|id| value!({"c": "people", "d": {"_id": id.to_string()}})));
+    lines.push(value!({"collection": {"name": "people", "options": {}, "indexes": [], "documents": 50_000}}));
+    std::fs::write(&file, backup_of(&lines)).expect("it is written");
+    let mut restore = std::process::Command::new(env!("CARGO_BIN_EXE_nodewright"));
+    let restore = restore.args(["docs", "restore", &file, "--at", &served.at]).stderr(std::process::Stdio::piped());
+    let (restore, mut client) = (restore.spawn().expect("it starts"), served.client());
+    crate::wait::eventually("the first batch", || client.get("people", "0").is_ok_and(|found| found.is_some()));
+    client.put("people", "0", &value!({"v": 1}), None).expect("it is put");
+    rustix::process::kill_process(rustix::process::Pid::from_child(&restore), rustix::process::Signal::INT)
+        .expect("it runs");
+    let output = restore.wait_with_output().expect("it ends");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("may have written to people"), "{output:?}");
+    assert_eq!(client.get("people", "0").expect("read").expect("kept").document["v"], 1);
+}
+
+#[test]
 fn a_restore_keeps_what_another_client_stores_meanwhile_and_says_so() {
     let dir = Directory::new();
     let (served, file) = (Served::start(&dir.path("store")), dir.path("all.backup"));
@@ -330,7 +350,9 @@ fn a_restore_keeps_what_another_client_stores_meanwhile_and_says_so() {
     std::fs::write(&file, backup_of(&lines)).expect("it is written");
     let mut client = served.client();
     std::thread::scope(|scope| {
-        scope.spawn(|| refused(&["restore", &file, "--at", &served.at], 1, "1 of the backup's ids"));
+        scope.spawn(|| refused(&["restore", &file, "--at", &served.at], 1, "2 of the backup's ids"));
+        // This id is the first of its batch.
+        crate::wait::eventually("the insert", || client.insert("people", &value!({"_id": "19502"})).is_ok());
         crate::wait::eventually("the insert", || client.insert("people", &value!({"_id": "19999", "v": 3})).is_ok());
     });
     let found =

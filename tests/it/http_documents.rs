@@ -277,3 +277,28 @@ fn a_watch_of_all_collections_gets_one_that_is_created_during_its_state() {
         writer.drop_collection(&name).expect("it is there");
     }
 }
+
+#[test]
+fn a_client_notices_that_its_idle_connection_was_closed() {
+    use std::io::{Read, Write};
+    let server = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let mut client = HttpClient::new([server.local_addr().expect("bound").to_string()]).timeout(DEADLINE);
+    let ((close, closing), (closed, is_closed)) = (flume::bounded::<()>(0), flume::bounded(0));
+    std::thread::spawn(move || {
+        let body = r#"{"code":"exists","message":"","state":"not_done","hint":"none"}"#;
+        for mut stream in server.incoming().flatten() {
+            _ = stream.read(&mut [0; 4096]);
+            _ = write!(stream, "HTTP/1.1 409 Conflict\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+            _ = closing.recv();
+            drop(stream);
+            _ = closed.send(());
+        }
+    });
+    refused(client.create_collection("a"), 409, "exists");
+    close.send(()).expect("it serves");
+    is_closed.recv().expect("it serves");
+    drop((close, is_closed));
+    // A client looks only after a pause.
+    std::thread::sleep(Duration::from_millis(600));
+    refused(client.create_collection("a"), 409, "exists");
+}

@@ -44,15 +44,15 @@ impl ImportBatch {
         self.bytes += WRITE_BYTES + value.len();
     }
 
-    /// Sends the writes and empties the batch. Returns the number of writes.
-    pub(super) fn send(&mut self, client: &mut HttpClient) -> Result<usize, Problem> {
+    /// Sends the writes and empties the batch. Returns their log index, if the answer has one.
+    pub(super) fn send(&mut self, client: &mut HttpClient) -> Result<Option<u64>, Problem> {
         if self.is_empty() {
-            return Ok(0);
+            return Ok(None);
         }
-        let ImportBatch { body, writes, .. } = std::mem::replace(self, ImportBatch::new(self.writes_max));
+        let ImportBatch { body, .. } = std::mem::replace(self, ImportBatch::new(self.writes_max));
         match client.call(HttpClientRequest::new("POST", "/v1/batch").body(body + "]}")) {
             Err(problem) if problem.state != Effect::Done => Err(problem),
-            _ => Ok(writes),
+            reply => Ok(reply.ok().and_then(|it| it.headers.get(crate::http::INDEX)?.to_str().ok()?.parse().ok())),
         }
     }
 }

@@ -6,7 +6,8 @@ use crate::cli::CliError;
 use crate::http::Problem;
 use crate::http::client::{HttpClient, HttpClientRequest};
 use crate::service::documents::Document;
-use std::collections::{BTreeMap, BTreeSet};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 /// Maximum number of writes per batch.
 const BATCH: usize = 500;
@@ -17,10 +18,10 @@ pub(super) struct Inserts<'a> {
     batch: ImportBatch,
     /// The collections and documents in `batch`.
     pending: Vec<(&'a str, String)>,
-    /// For each collection, the number of documents that may have been stored.
-    sent: BTreeMap<&'a str, u64>,
-    /// The documents whose ids another client has taken: their number, the first names, and their collections.
-    taken: (u64, Vec<String>, BTreeSet<&'a str>),
+    /// The log indexes of the stored batches, which are the revisions of their documents.
+    revisions: BTreeSet<u64>,
+    /// The number of documents whose ids another client has taken, and the first names.
+    taken: (u64, Vec<String>),
 }
 
 pub(super) fn id_of(document: &str) -> Option<String> {
@@ -32,7 +33,7 @@ impl<'a> Inserts<'a> {
         Inserts {
             batch: ImportBatch::new(BATCH),
             pending: Vec::new(),
-            sent: BTreeMap::new(),
+            revisions: BTreeSet::new(),
             taken: Default::default(),
         }
     }
@@ -49,25 +50,33 @@ impl<'a> Inserts<'a> {
 
     pub(super) fn send(&mut self, client: &mut HttpClient) -> Result<(), Problem> {
         let mut pending = std::mem::take(&mut self.pending);
-        pending.iter().for_each(|(collection, _)| *self.sent.entry(collection).or_default() += 1);
-        while let Err(problem) = self.batch.send(client) {
-            let at = problem.write.filter(|at| problem.code == "exists" && *at < pending.len());
-            let (collection, document) = pending.remove(at.ok_or(problem)?);
-            let (count, named, collections) = &mut self.taken;
+        loop {
+            let problem = match self.batch.send(client) {
+                Ok(index) => {
+                    self.revisions.extend(index);
+                    return Ok(());
+                }
+                Err(problem) => problem,
+            };
+            // A problem names no position for the first write.
+            let at: usize = problem.write.unwrap_or(0);
+            if problem.code != "exists" || at >= pending.len() {
+                return Err(problem);
+            }
+            let (collection, document) = pending.remove(at);
+            let (count, named) = &mut self.taken;
             *count += 1;
             named.extend(id_of(&document).filter(|_| named.len() < NAMED_MAX).map(|id| format!("{collection}/{id}")));
-            collections.insert(collection);
             pending
                 .iter()
                 .for_each(|(collection, document)| self.batch.add("insert", collection, "document", document));
         }
-        Ok(())
     }
 
     /// # Errors
     /// Documents of the backup were left out.
     pub(super) fn check_taken(&self) -> Result<(), CliError> {
-        let (count @ 1.., named, _) = &self.taken else { return Ok(()) };
+        let (count @ 1.., named) = &self.taken else { return Ok(()) };
         Err(CliError::failed(format!(
             "another client has stored {count} of the backup's ids during the restore, first {}: its documents stay, \
              and all others are restored. For the backup's versions, stop the writers and restore again",
@@ -75,10 +84,22 @@ impl<'a> Inserts<'a> {
         )))
     }
 
-    /// Returns whether a collection is seen to have documents that are not from the backup.
-    pub(super) fn has_other_writer(&self, collection: &str, client: &mut HttpClient) -> bool {
-        let stats = client.call(HttpClientRequest::new("GET", of(collection, ""))).and_then(|reply| reply.value());
-        let stored: u64 = stats.ok().and_then(|stats| stats["documents"].as_u64()).unwrap_or(0);
-        self.taken.2.contains(collection) || stored > self.sent.get(collection).copied().unwrap_or(0)
+    /// Returns whether each document of a collection is proven to be as this restore has stored it.
+    pub(super) fn owns(&self, collection: &str, client: &mut HttpClient) -> Result<bool, Problem> {
+        let changed = |client: &mut HttpClient| -> Result<Value, Problem> {
+            Ok(client.call(HttpClientRequest::new("GET", of(collection, "")))?.value()?["changed"].take())
+        };
+        let (before, mut query) = (changed(client)?, json!({ "limit": 1000, "projection": ["_id"] }));
+        loop {
+            let mut page: Value = client.find(collection, &query)?;
+            let is_own = |found: &Value| found["revision"].as_u64().is_some_and(|it| self.revisions.contains(&it));
+            if !page["documents"].as_array().is_some_and(|documents| documents.iter().all(is_own)) {
+                return Ok(false);
+            }
+            query["cursor"] = page["cursor"].take();
+            if query["cursor"].is_null() {
+                return Ok(changed(client)? == before);
+            }
+        }
     }
 }

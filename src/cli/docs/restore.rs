@@ -30,7 +30,8 @@ const INDEX_REFUSALS: [&str; 3] = ["duplicates", "index_refused", "query"];
 /// Restore a backup; its collections must not exist in the store yet
 #[derive(clap::Args)]
 #[command(after_help = "\
-The whole file is checked first. If the restore fails later, or at Ctrl-C, the collections that it created are dropped again.
+The whole file is checked first. If the restore fails later, or at Ctrl-C, the collections that it created are dropped again,
+unless another client may have written to them.
 After `kill -9` or a power failure, drop them yourself: they may be incomplete.
 Stop the programs that write to these collections. If one stores an id before the restore does, its document stays, and the
 exit status is 1. Revisions and the tokens of watches start anew, so let those programs forget theirs.
@@ -246,7 +247,11 @@ impl<'a> Restoring<'a, '_> {
                 self.refused_indexes.push(RefusedIndex { collection, index, why: problem.message });
                 Ok(())
             }
-            reply => self.target.well(reply).map(drop),
+            // The index of a large collection takes longer than one request.
+            Err(problem) if problem.message.contains("is still being built") => {
+                self.check_stop().and_then(|()| self.create_index(collection, spec))
+            }
+            reply => self.target.well(reply).and_then(|_| self.target.finish_indexes(collection)),
         }
     }
 
@@ -288,11 +293,14 @@ impl<'a> Restoring<'a, '_> {
     fn undo(&mut self, failure: CliError) -> CliError {
         let client = &mut self.target.client;
         let (shared, mut left): (Vec<&str>, Vec<&str>) =
-            std::mem::take(&mut self.created).into_iter().partition(|name| self.inserts.has_other_writer(name, client));
+            std::mem::take(&mut self.created).into_iter().partition(|name| match self.inserts.owns(name, client) {
+                Ok(owns) => !owns,
+                Err(problem) => problem.code != "no_collection",
+            });
         left.retain(|name| client.call(HttpClientRequest::new("DELETE", of(name, ""))).is_err());
         let outcome = if !shared.is_empty() {
             format!(
-                "the restore is not complete, and another client has written to {}: save what you need, remove {} by \
+                "the restore is not complete, and another client may have written to {}: save what you need, remove {} by \
                  `nodewright docs drop`, then try again",
                 shared.join(", "),
                 [shared.clone(), left].concat().join(", ")

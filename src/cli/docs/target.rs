@@ -265,6 +265,19 @@ impl StoreTarget<'_> {
         self.embedded.is_some()
     }
 
+    /// Waits for the indexes of a collection, if the store runs in this process and would stop before they are built.
+    pub(super) fn finish_indexes(&mut self, collection: &str) -> Result<(), CliError> {
+        let is_building = |index: &serde_json::Value| index["state"].get("Building").is_some();
+        while self.is_embedded()
+            && let Ok(reply) =
+                self.client.call(client::HttpClientRequest::new("GET", super::routes::of(collection, "")))
+            && self.well(reply.value())?["indexes"].as_array().is_some_and(|all| all.iter().any(is_building))
+        {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        Ok(())
+    }
+
     /// If the store was opened in this process, waits until its single node leads, and has applied its log. Loading
     /// does not count against `timeout`.
     fn led(&self, timeout: Duration) -> Result<(), CliError> {

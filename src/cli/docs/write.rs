@@ -166,6 +166,7 @@ pub(super) fn index(args: &IndexArgs, terminal: &Terminal) -> Result<(), CliErro
             .json(&json!({ "fields": joined(&args.fields), "unique": args.unique, "sparse": args.sparse }))
     };
     let reply = target.write(request, &args.once)?;
+    target.finish_indexes(&args.collection)?;
     target.show(&reply, |it| {
         let word = match (args.drop, it["changed"] == true) {
             (true, true) => "dropped",

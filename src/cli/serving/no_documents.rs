@@ -54,8 +54,12 @@ pub(in crate::cli) fn check_log(node: &Running, dir: &Path) -> Result<(), crate:
     use crate::id::Kind;
     use crate::protocol::replicated_log::{self, ReadChannels};
     use crate::protocol::{access_keys, own_machines};
+    /// Time limit for loading the log.
+    const LOADING: Duration = Duration::from_secs(60);
+    // A new leader may not have applied its last entries yet, and a read waits for them.
+    let read = node.call(ReadOutcome { key: 0 }, LOADING);
     // A log that does not answer takes no document either, and the write names the cause.
-    let channels: Vec<(Kind, bool)> = node.call(ReadChannels, RETRY).unwrap_or_default();
+    let channels: Vec<(Kind, bool)> = read.and_then(|_| node.call(ReadChannels, LOADING)).unwrap_or_default();
     // No server writes these two, so its mark may be a mistake.
     let is_of_program =
         |channel: Kind| -> bool { [own_machines::CHANNEL, Kind::of(replicated_log::NAME)].contains(&channel) };
@@ -78,8 +82,6 @@ pub(in crate::cli) fn check_log(node: &Running, dir: &Path) -> Result<(), crate:
 #[cfg(feature = "http")]
 pub(in crate::cli) fn check_stopped_log(dir: &Path) -> Result<(), crate::cli::CliError> {
     use crate::protocol::replicated_log::{GroupSource, NewGroup};
-    /// Time limit for loading the log.
-    const LOADING: Duration = Duration::from_secs(60);
     if dir.join(CONTRARY_MARK).exists() || !crate::node::has_group(dir) {
         return Ok(());
     }
@@ -87,7 +89,7 @@ pub(in crate::cli) fn check_stopped_log(dir: &Path) -> Result<(), crate::cli::Cl
     node.opens_any_log(dir).dir_unchanged().founds(NewGroup { index: None, source: GroupSource::Log, replaces: None });
     // The server's own start reports a folder that is locked, and repairs one that is damaged.
     let Ok(reader) = node.start() else { return Ok(()) };
-    let checked = reader.call(ReadOutcome { key: 0 }, LOADING).map_or(Ok(()), |_| check_log(&reader, dir));
+    let checked = check_log(&reader, dir);
     reader.stop();
     checked
 }

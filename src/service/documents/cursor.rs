@@ -117,8 +117,8 @@ impl PinnedStates {
     pub(super) fn pin(&mut self, state: &Arc<Collection>, at: u64, written: u64, limits: &StoreLimits) {
         let earlier = self.pins.iter().position(|pin| Arc::ptr_eq(&pin.state, state));
         let pin = match earlier.and_then(|place| self.pins.remove(place)) {
-            Some(pin) => PinnedState { through: pin.through.max(at), ..pin },
-            None => PinnedState { state: state.clone(), through: at, written },
+            Some(pin) if at <= pin.through => pin,
+            _ => PinnedState { state: state.clone(), through: at, written },
         };
         self.pins.push_back(pin);
         while self.pins.len() > limits.pins_max {
@@ -135,7 +135,8 @@ impl PinnedStates {
     /// Holds a state for the pages at index `at`. A first page begins a new hold, and a later page renews its hold.
     pub(super) fn hold(&mut self, state: &Arc<Collection>, at: u64, written: u64, is_first: bool) -> HoldEnd {
         self.holds.retain(|(_, end)| !end.is_reached());
-        let earlier = self.holds.iter().position(|(hold, _)| !is_first && hold.shows(&state.name, at));
+        let earlier =
+            self.holds.iter().position(|(hold, _)| !is_first && hold.through == at && hold.shows(&state.name, at));
         let new = || (PinnedState { state: state.clone(), through: at, written }, HoldEnd::default());
         let (hold, end) = earlier.and_then(|at| self.holds.remove(at)).unwrap_or_else(new);
         self.holds.push_back((hold, end.clone()));

@@ -27,8 +27,8 @@ use std::sync::Arc;
 
 /// Maximum number of documents per collection that expire with one log entry.
 const EXPIRED_MAX: usize = 1000;
-/// The result of one write without a document is shorter.
-const SHORT_REPLY_BYTES_MAX: usize = 512;
+/// The log has about so much room for each key.
+const SHORT_REPLY_BYTES_MAX: usize = 32;
 
 /// The replicated state machine of the document store.
 #[derive(Default)]
@@ -312,11 +312,11 @@ impl StateMachine for DocumentState {
         let Ok(CommandOutcome::Done(CommandResult::Written(written))) = postcard::from_bytes(reply) else {
             return reply.clone();
         };
-        let ids: Vec<String> = written.into_iter().filter_map(|it| it.document.and(it.id)).collect();
-        // The results of a few large batches would otherwise fill the room of all keys.
-        if self.is_strict && reply.len() > SHORT_REPLY_BYTES_MAX && ids.len() != 1 {
+        // The results of batches would otherwise fill the room of all keys.
+        if self.is_strict && written.len() > 1 && reply.len() > SHORT_REPLY_BYTES_MAX {
             return encoded(&CommandOutcome::DocumentsForgotten(Vec::new()));
         }
+        let ids: Vec<String> = written.into_iter().filter_map(|it| it.document.and(it.id)).collect();
         if ids.is_empty() { reply.clone() } else { encoded(&CommandOutcome::DocumentsForgotten(ids)) }
     }
 

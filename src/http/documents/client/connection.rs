@@ -51,6 +51,8 @@ const ELECTION_TIME: Duration = Duration::from_secs(2);
 pub(super) struct HttpConnection {
     sender: SendRequest<Body>,
     line: Line,
+    /// The start of the last request.
+    used: Instant,
 }
 
 /// Where a connection leads, and what has passed it.
@@ -128,10 +130,15 @@ impl HttpConnection {
                 log::debug!(target: "nodewright::http", "a connection broke: {error}");
             }
         });
-        Ok(HttpConnection { sender, line })
+        Ok(HttpConnection { sender, line, used: Instant::now() })
     }
 
-    pub(super) fn is_open(&self) -> bool {
+    pub(super) async fn is_open(&self) -> bool {
+        // Between two calls nobody drives the runtime, so a close by the server is still unread. A request on that
+        // connection would have an unknown outcome.
+        for _ in 0..if self.used.elapsed() > LOOK { 3 } else { 0 } {
+            tokio::task::yield_now().await;
+        }
         !self.sender.is_closed()
     }
 
@@ -144,6 +151,7 @@ impl HttpConnection {
         body: Bytes,
         patience: Patience<'_>,
     ) -> Result<hyper::Response<Incoming>, ConnectionError> {
+        self.used = Instant::now();
         let mut request = Request::new(Body::from(body));
         *request.method_mut() = method.parse().map_err(|_| not_sent(format!("{method} is not a method")))?;
         *request.uri_mut() = target.parse().map_err(|_| not_sent(format!("{target} is not a path")))?;

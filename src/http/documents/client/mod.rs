@@ -407,8 +407,12 @@ impl HttpClient {
             }
             put(header::HeaderName::from_static(name), value);
         }
-        let (kept, began) = (self.connection.take().filter(HttpConnection::is_open), Instant::now());
+        let (kept, began) = (self.connection.take(), Instant::now());
         let asked = self.runtime.block_on(async {
+            let kept = match kept {
+                Some(connection) if connection.is_open().await => Some(connection),
+                _ => None,
+            };
             let mut connection = match kept {
                 Some(connection) => connection,
                 None => HttpConnection::open(&mut self.dialler, &endpoint, left).await?,
