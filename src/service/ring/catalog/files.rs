@@ -12,6 +12,9 @@ use crate::service::ring::name::FileName;
 use crate::service::ring::text::ExpectedVersion;
 use serde::{Deserialize, Serialize};
 
+/// A recovery goes on at the microseconds since 1970. A log that began empty never has such an index.
+const RECOVERED_INDEX_MIN: u64 = 1 << 40;
+
 /// How a content has stopped being current.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Displaced {
@@ -235,16 +238,20 @@ impl Files {
         !has_older && self.get(name).is_none_or(|known| known.is_restored && known.version < version)
     }
 
-    /// Returns whether a content of a lost log is newer than all that is known of its name, as after a recovery from a
-    /// log that lacks its last entries. That log goes on above all lost versions, so later changes of clients stay.
-    /// The versions of a log that began empty mean nothing beside the lost ones, but its times do.
+    /// Returns whether a content of a lost log is newer than all that a recovered log knows of its name. That log goes on
+    /// above all lost versions, so later changes of clients stay. The times keep out the contents of a still earlier log.
     pub(super) fn was_lost(&self, name: &FileName, content: &Content, at: u64) -> bool {
         let [deleted, replaced] = [Displaced::Deleted, Displaced::Replaced].map(|how| self.get_older(name, how));
-        let is_rejected: bool = deleted.as_ref().is_some_and(|it| it.is_restored);
         let mut known = [self.get(name), deleted, replaced].into_iter().flatten();
-        !is_rejected
-            && content.version < at
+        at >= RECOVERED_INDEX_MIN
+            && (self.changed_at(&Target::File(name, None), at)..at).contains(&content.version)
             && known.all(|it| it.version < content.version && it.mtime_ms <= content.mtime_ms)
+    }
+
+    /// Like [`Files::may_restore`], for a name whose contents so far all come from a rebuild.
+    pub(super) fn may_restore_again(&self, name: &FileName, version: u64) -> bool {
+        self.get_older(name, Displaced::Replaced).is_some_and(|it| it.is_restored)
+            && self.get(name).is_some_and(|known| known.is_restored && known.version < version)
     }
 
     /// Keeps a content that is not current `until` that time, if there is one.

@@ -410,9 +410,10 @@ impl Catalog {
         check(file.is_valid(), Refusal::Invalid)?;
         let File { content, extents } = file;
         let is_new = |push: &PushId| self.extents.may_restore(*push) || planted!(self.mutant, RestoresAgain);
-        let is_unknown: bool = self.files.may_restore(&name, content.version);
-        let replaces: bool = !is_unknown && self.level >= UNDO_LEVEL && self.files.was_lost(&name, &content, at);
-        check((is_unknown || replaces) && content.pushes.iter().all(is_new), Refusal::Known)?;
+        let is_newer: bool = self.files.may_restore(&name, content.version)
+            || self.level >= UNDO_LEVEL
+                && (self.files.may_restore_again(&name, content.version) || self.files.was_lost(&name, &content, at));
+        check(is_newer && content.pushes.iter().all(is_new), Refusal::Known)?;
         self.check_room()?;
         for extent in extents {
             self.extents.mark_restored(extent.push);
@@ -420,7 +421,8 @@ impl Catalog {
         }
         let version = content.version;
         let content = Content { is_restored: true, ..content };
-        let gone = match replaces {
+        // The versions of two lost logs say nothing about each other, so the replaced content may be the right one.
+        let gone = match self.level >= UNDO_LEVEL {
             true => self.files.supersede(&name, &content, self.until(REBUILD_UNDO_MS)),
             false => self.files.put(&name, &content, None),
         };

@@ -437,12 +437,17 @@ fn a_rebuild_after_a_recovery_replaces_only_what_the_lost_entries_had_replaced()
     let names = ["replaced", "deleted", "written again", "deleted later"];
     names.iter().for_each(|name| _ = lost.store(name, 1));
     lost.apply(delete("deleted")).unwrap();
-    let mut ring = Ring { catalog: lost.catalog.clone(), index: 1000, pushes: 50, ..Ring::new() };
+    let mut ring = Ring { catalog: lost.catalog.clone(), index: 1 << 50, pushes: 50, ..Ring::new() };
     let restores = names.map(|text| {
         lost.store(text, 2);
         Command::Restore { name: name(text), file: lost.file(text).unwrap() }
     });
     assert_eq!(ring.apply(restores[0].clone()), Err(Refusal::Known), "below level 3");
+    let mut emptied = Ring { pushes: 50, ..Ring::new() };
+    emptied.catalog.set_level(3);
+    emptied.store("replaced", 3);
+    emptied.index = 1000;
+    assert_eq!(emptied.apply(restores[0].clone()), Err(Refusal::Known), "a client has written it since the loss");
     ring.catalog.set_level(3);
     ring.store("written again", 3);
     ring.apply(delete("deleted later")).unwrap();
