@@ -396,7 +396,8 @@ impl PeerRegistry {
         let is_crowd = self.known.values().filter(|it| it.may_vote).count() >= SMALL_CLUSTER_MAX;
         let timeout = RUNNING_TIMEOUT + if is_crowd { SLOW_HEARTBEAT } else { Duration::ZERO };
         let running = known.peer.linked() && known.peer.last_heard().is_some_and(|heard| now.since(heard) < timeout);
-        if running && known.listen != listen {
+        // A copy of a machine advertises the address of its original. After a true restart, the old link is closed or silent.
+        if running && (known.listen != listen || known.boot != hello.boot) {
             return Err(self.clash(hello, here(), remote));
         }
         Ok(())

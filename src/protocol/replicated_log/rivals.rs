@@ -98,8 +98,8 @@ pub(super) struct Rivals {
 
 fn stop_as_copy(cause: &str) -> Halt {
     Halt::Fault(Fault::Stop(format!(
-        "{cause}. Its directory may be a copy of that node's: move it aside, and start with --join and a name of its \
-         own. If this is the original, stop the other node for good, and see `nodewright cluster unfence --help`"
+        "{cause}. This directory may be a copy: find out which of the two is the member. Move the other directory \
+         aside, and give its node a name of its own. If this is the member, then see `nodewright cluster unfence --help`"
     )))
 }
 

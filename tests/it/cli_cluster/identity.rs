@@ -238,6 +238,7 @@ fn a_copy_of_a_running_member_stops_and_never_gets_its_vote() {
     nodes.create(2, "newer");
     let [link, seed] = [3, 0].map(|node| nodes.ports[node][0].address);
     let serve = format!("docs serve --name n3 --dir n3 --listen {link} --http 127.0.0.1:0 --join {seed}");
+    let serve = format!("{serve} --advertise {}", nodes.ports[2][0].address);
     nodes.expect(&serve, 1, "may be a copy");
     drop(third);
     nodes.expect(&serve, 1, "may be a copy");
