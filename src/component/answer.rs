@@ -14,7 +14,7 @@ use std::time::Duration;
 #[derive(Default)]
 struct Slot {
     content: Mutex<Content>,
-    /// The sender is gone, with or without an answer. Set while `content` is locked.
+    /// The answer has come, and may have been taken. Set while `content` is locked.
     has_ended: AtomicBool,
     ended: Condvar,
 }
@@ -31,10 +31,10 @@ impl Slot {
         self.content.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn end(&self, answer: Option<CallResult>) {
+    fn end(&self, answer: CallResult) {
         let (task, has_sleeper) = {
             let mut content = self.content();
-            content.answer = answer;
+            content.answer = Some(answer);
             self.has_ended.store(true, Ordering::Release);
             (content.task.take(), content.has_sleeper)
         };
@@ -47,14 +47,14 @@ impl Slot {
 
 impl Content {
     fn take(&mut self) -> CallResult {
-        self.answer.take().unwrap_or(Err(CallError::Stopping))
+        self.answer.take().unwrap_or_else(|| Err(CallError::Failed("the answer was taken before".into())))
     }
 }
 
 /// Ends one call. If it is dropped, the caller gets [`CallError::Stopping`].
 pub(crate) struct AnswerSender(Arc<Slot>);
 
-/// Gives the answer once, and [`CallError::Stopping`] to each later wait.
+/// Gives the answer once, and [`CallError::Failed`] to each later wait.
 pub(crate) struct AnswerReceiver(Arc<Slot>);
 
 pub(crate) fn answer_slot() -> (AnswerSender, AnswerReceiver) {
@@ -66,7 +66,7 @@ impl AnswerSender {
     /// Returns whether the caller still wanted the answer.
     pub(crate) fn send(self, answer: CallResult) -> bool {
         let is_wanted: bool = Arc::strong_count(&self.0) > 1;
-        self.0.end(Some(answer));
+        self.0.end(answer);
         is_wanted
     }
 }
@@ -74,7 +74,7 @@ impl AnswerSender {
 impl Drop for AnswerSender {
     fn drop(&mut self) {
         if !self.0.has_ended.load(Ordering::Acquire) {
-            self.0.end(None);
+            self.0.end(Err(CallError::Stopping));
         }
     }
 }
@@ -156,7 +156,10 @@ mod tests {
                 assert!(sender.send(Ok(Box::new(7u32))));
                 threads.map(|thread| number(thread.join().expect("no panic")))
             });
-            assert!(results.contains(&Ok(7)) && results.contains(&Err(CallError::Stopping)), "{results:?}");
+            assert!(
+                results.contains(&Ok(7)) && results.iter().any(|it| matches!(it, Err(CallError::Failed(_)))),
+                "{results:?}"
+            );
         }
     }
 

@@ -114,8 +114,10 @@ impl Callbacks {
         let (mut heard, mut via) = (None, batch.delivery);
         // The sender of a private message does not choose between the two best-effort deliveries.
         if batch.message_type == MessageType::PrivateMessage {
-            let has_callback = |via: &Delivery| self.typed.iter().any(|it| (it.0, it.1) == (*via, envelope));
-            via = via.into_iter().chain([Delivery::BestEffort, Delivery::BestEffortFifo]).find(has_callback).or(via);
+            let mut choices = via.into_iter().chain([Delivery::BestEffort, Delivery::BestEffortFifo]);
+            let of = |via: Delivery| self.typed.iter().filter(move |it| it.0 == via);
+            let exact = choices.clone().find(|via| of(*via).any(|it| it.1 == envelope));
+            via = exact.or_else(|| choices.find(|via| of(*via).any(|it| it.2.sibling(envelope).is_some()))).or(via);
         }
         for (delivery, known, body_type, call) in &mut self.typed {
             if via == Some(*delivery) && *known == envelope {
@@ -126,7 +128,7 @@ impl Callbacks {
             }
         }
         heard.unwrap_or_else(|| {
-            let mut of_delivery = self.typed.iter().filter(|(delivery, ..)| batch.delivery == Some(*delivery));
+            let mut of_delivery = self.typed.iter().filter(|(delivery, ..)| via == Some(*delivery));
             let sibling = of_delivery.find_map(|(_, _, body_type, _)| body_type.sibling(envelope));
             sibling.map_or(CallbackOutcome::Unknown, CallbackOutcome::OtherVersion)
         })

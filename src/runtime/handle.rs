@@ -5,6 +5,7 @@ use super::calls::Pending;
 use super::clock::NodeClock;
 use super::counters::NodeCounters;
 use super::dead_letters::DeadLetter;
+use super::lines::Lines;
 use super::mailbox::ComponentGuard;
 use super::node::{ExitReason, NodePhase, NodeShared, SupervisorEvent};
 use super::pool::on_worker;
@@ -367,6 +368,7 @@ fn no_such_component() -> CallError {
 /// Calls a node without keeping it alive, so that the node's own callbacks and tasks can hold it.
 pub(crate) struct Caller {
     node: Weak<NodeShared>,
+    lines: Arc<Lines>,
     name: Arc<str>,
     components: Vec<Kind>,
     clock: NodeClock,
@@ -377,6 +379,7 @@ impl Caller {
     pub(super) fn new(node: &Arc<NodeShared>) -> Self {
         Caller {
             node: Arc::downgrade(node),
+            lines: Arc::default(),
             name: node.options.name.clone(),
             components: node.stack.factories.iter().map(|factory| factory.manifest().kind()).collect(),
             clock: node.clock,
@@ -420,21 +423,33 @@ impl Caller {
         send_call(&node, call, timeout)
     }
 
-    /// Sends a call as soon as the node runs and the mailbox has room. Never blocks the thread.
+    /// Sends a call as soon as the node runs and the mailbox has room, after the calls that wait for that already. Never
+    /// blocks the thread.
     pub(crate) async fn send_when_free(&self, mut call: AnyCall, timeout: Duration) -> AnswerReceiver {
         let deadline = self.now() + timeout;
-        let (mut left, mut pause) = (timeout, RETRY_MIN);
-        loop {
+        if !self.lines.has_calls(call.to()) {
             let gathers: bool = std::future::poll_fn(|cx| Poll::Ready(tasks::gathers(cx.waker()))).await;
-            call = match self.try_send(call, left, deadline, gathers) {
+            call = match self.try_send(call, timeout, deadline, if gathers { gather } else { ActiveIncarnation::hand })
+            {
                 Ok(answered) => return answered,
                 Err(call) => call,
             };
-            Caller::sleep(pause.min(left)).await;
-            (left, pause) = (deadline.since(self.now()), (2 * pause).min(RETRY_MAX));
-            if left.is_zero() {
-                return AnswerReceiver::failed(CallError::NotReady);
+        }
+        let (place, mut pause) = (self.lines.enter(call, deadline), RETRY_MIN);
+        let send = |call: AnyCall, deadline: Time| match deadline.since(self.now()) {
+            Duration::ZERO => Ok(AnswerReceiver::failed(CallError::NotReady)),
+            left => self.try_send(call, left, deadline, |live, to, call| live.mailboxes[to].queue(call)),
+        };
+        loop {
+            if let Some(answered) = place.advance(send) {
+                return answered;
             }
+            let left: Duration = deadline.since(self.now());
+            if left.is_zero() {
+                return place.leave().unwrap_or_else(|| AnswerReceiver::failed(CallError::NotReady));
+            }
+            Caller::sleep(pause.min(left)).await;
+            pause = (2 * pause).min(RETRY_MAX);
         }
     }
 
@@ -444,7 +459,7 @@ impl Caller {
         call: AnyCall,
         timeout: Duration,
         deadline: Time,
-        gathers: bool,
+        pass: fn(&ActiveIncarnation, usize, ErasedInput),
     ) -> Result<AnswerReceiver, AnyCall> {
         let Some(node) = self.node.upgrade() else { return Ok(AnswerReceiver::failed(CallError::Stopping)) };
         // Opened before the phase is read: a node that stops later then finds the call, and ends it.
@@ -456,8 +471,7 @@ impl Caller {
                     refuse(CallError::NotReady);
                     return Err(call);
                 }
-                Some(to) if gathers => gather(&live, to, ErasedInput::Call { call, reply_to, deadline }),
-                Some(to) => live.hand(to, ErasedInput::Call { call, reply_to, deadline }),
+                Some(to) => pass(&live, to, ErasedInput::Call { call, reply_to, deadline }),
                 None => _ = refuse(no_such_component()),
             },
             NodePhase::Between => {

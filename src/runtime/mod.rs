@@ -34,6 +34,7 @@ mod events;
 mod gathered;
 mod handle;
 mod incarnation_number;
+mod lines;
 mod load;
 #[cfg(feature = "load")]
 mod load_limits;

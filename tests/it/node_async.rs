@@ -113,3 +113,37 @@ fn receipts_and_events_work_with_tokio() {
     let waited = runtime.block_on(async { tokio::time::timeout(Duration::from_millis(20), receipt).await });
     assert!(waited.is_err(), "a runtime's timeout ends the wait");
 }
+
+#[test]
+fn asynchronous_calls_keep_their_order_while_the_mailbox_is_full() {
+    use nodewright::component::{Answers, Call, Context, NetComponent, Reply};
+    /// Counts its calls, and waits in the first one.
+    struct Counter(usize, flume::Receiver<()>);
+    struct Count;
+    impl Call for Count {
+        type To = Counter;
+        type Reply = usize;
+        type Error = nodewright::CallError;
+    }
+    impl Answers<Count> for Counter {
+        fn answer(&mut self, _: Count, reply: Reply<Count>, cx: &mut Context<'_, Self>) {
+            _ = self.1.recv();
+            self.0 += 1;
+            reply.send(Ok(self.0), cx);
+        }
+    }
+    impl NetComponent for Counter {
+        const NAME: &'static str = "counter";
+        type Message = ();
+        type Signal = ();
+    }
+    let (gate, closed) = flume::bounded(0);
+    let node = Node::new("alone", 0, 0).has_component(move || Counter(0, closed.clone())).start().expect("it starts");
+    let mut calls = Vec::from_iter((0..3000).map(|_| Box::pin(node.node_handle().call_async(Count, DEADLINE))));
+    let mut context = std::task::Context::from_waker(Waker::noop());
+    assert!(calls.iter_mut().all(|call| call.as_mut().poll(&mut context).is_pending()));
+    drop(gate);
+    let counts = calls.into_iter().rev().map(|call| block_on(call).expect("answered"));
+    assert!(counts.eq((1..=3000).rev()));
+    node.stop();
+}

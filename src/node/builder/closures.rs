@@ -120,7 +120,7 @@ impl Node {
     /// nothing was done.
     ///
     /// Handlers run on a pool of threads ([`Node::service_threads`]). Requests of one caller
-    /// to one handler run in order. Requests of different callers run at the same time, so a
+    /// to one handler run in order, so a small one waits behind large ones. Requests of different callers run at the same time, so a
     /// handler keeps its state in an atomic or behind a lock. A handler that is slow delays
     /// its own callers only. A handler may wait: for a receipt, or for another node's answer.
     ///

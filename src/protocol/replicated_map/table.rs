@@ -137,7 +137,8 @@ impl MapState {
             Operation::Delete(_) => 0,
         });
         let grows: usize = grows.sum();
-        if grows > 0 && self.bytes + grows > self.bytes_max {
+        let is_free: bool = self.level >= FREE_CLAIM_LEVEL && is_claim(&transaction);
+        if grows > 0 && self.bytes + grows > self.bytes_max && !is_free {
             self.refused_for_room += 1;
             return TxnOutcome::Refused(TxnError::Full);
         }
@@ -331,6 +332,15 @@ impl MachineReader for MapState {
     }
 }
 
+/// From this level on, the claim of a leader needs no room in the budget.
+const FREE_CLAIM_LEVEL: u8 = 3;
+const CLAIM_BYTES_MAX: usize = 1024;
+
+/// Returns whether a transaction only names the elected leader. That leader may be the one who makes room.
+fn is_claim(transaction: &Transaction) -> bool {
+    matches!(&transaction.operations[..], [Operation::Put(key, value)] if key == super::LEADER_KEY && value.len() <= CLAIM_BYTES_MAX)
+}
+
 impl StateMachine for MapState {
     fn apply(&mut self, at: LogId, command: &[u8]) -> Bytes {
         if let Some(command) = LeaseCommand::decode(command) {
@@ -411,7 +421,9 @@ impl StateMachine for MapState {
             Some(_) => None,
             None => postcard::from_bytes(command).ok(),
         };
-        transaction.is_some_and(|it| it.operations.iter().any(|operation| matches!(operation, Operation::Put(..))))
+        transaction.is_some_and(|it| {
+            !is_claim(&it) && it.operations.iter().any(|operation| matches!(operation, Operation::Put(..)))
+        })
     }
 
     fn budget(&self) -> Option<(&'static str, u64, u64)> {

@@ -22,7 +22,8 @@ pub(super) struct PendingRequests {
     pending: BTreeMap<u64, PendingRequest>,
     deadlines: BTreeSet<(Time, u64)>,
     last_id: u64,
-    /// For each handler of a peer, the id of the newest request that took the bulk lane.
+    /// For each handler of a peer, the id of the newest request on the bulk lane, until its reply. A request that has timed
+    /// out may still be on the link.
     bulky: BTreeMap<(Incarnation, Kind), u64>,
 }
 
@@ -39,9 +40,8 @@ impl PendingRequests {
         self.last_id
     }
 
-    /// Returns the lane for the request `id`. It must not overtake an open request to the same handler.
+    /// Returns the lane for the request `id`. It must not overtake an earlier request to the same handler.
     pub(super) fn lane(&mut self, id: u64, handler: (Incarnation, Kind), wanted: Lane) -> Lane {
-        self.bulky.retain(|_, newest| self.pending.contains_key(newest));
         if wanted == Lane::Bulk || self.bulky.contains_key(&handler) {
             self.bulky.insert(handler, id);
             return Lane::Bulk;
@@ -51,6 +51,7 @@ impl PendingRequests {
 
     /// Removes the request `id` if it was sent to `from`.
     pub(super) fn take(&mut self, id: u64, from: Incarnation) -> Option<PendingRequest> {
+        self.bulky.retain(|(peer, _), newest| (*peer, *newest) != (from, id));
         self.pending.get(&id).filter(|pending| pending.to == from)?;
         let pending = self.pending.remove(&id)?;
         self.deadlines.remove(&(pending.reply.deadline(), id));
@@ -69,6 +70,7 @@ impl PendingRequests {
 
     /// Removes all requests to `incarnation` and returns them, oldest first.
     pub(super) fn take_all(&mut self, incarnation: Incarnation) -> Vec<PendingRequest> {
+        self.bulky.retain(|(peer, _), _| *peer != incarnation);
         let ids: Vec<u64> =
             self.pending.iter().filter(|(_, pending)| pending.to == incarnation).map(|(id, _)| *id).collect();
         ids.into_iter().filter_map(|id| self.take(id, incarnation)).collect()

@@ -229,3 +229,15 @@ fn leases_and_their_keys_are_limited() {
     table.set_level(3);
     assert_eq!((6000..20_000).filter(|index| grant(&mut table, *index) != GrantOutcome::Full).count(), 16_384 - 4096);
 }
+
+#[test]
+fn the_claim_of_a_leader_needs_no_room() {
+    let [claim, other] =
+        [crate::protocol::replicated_map::LEADER_KEY, "other"].map(|key| Transaction::default().put(key, "1"));
+    let mut map = MapState { bytes_max: 0, level: 2, ..MapState::default() };
+    assert_eq!(map.commit(1, claim.clone(), None), TxnOutcome::Refused(TxnError::Full));
+    map.set_level(3);
+    assert_eq!(map.commit(2, claim.clone(), None), TxnOutcome::Done { version: 2 });
+    assert_eq!(map.commit(3, other.clone(), None), TxnOutcome::Refused(TxnError::Full));
+    assert_eq!([claim, other].map(|it| map.needs_room(&postcard::to_stdvec(&it).expect("plain"))), [false, true]);
+}

@@ -1,0 +1,102 @@
+//! The asynchronous calls that wait for room in a mailbox, or for the end of a restart. They leave in their order.
+//!
+//! Each waiting future moves the whole line, so one that is not polled holds up nobody.
+//!
+//! **Bound.** Each entry belongs to a future, and goes with it.
+
+use crate::component::{AnswerReceiver, AnyCall};
+use crate::id::Kind;
+use crate::time::Time;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// A component, and the number of a call.
+type Ticket = (Kind, u64);
+
+/// One line for each component.
+#[derive(Default)]
+pub(super) struct Lines {
+    /// Spares most calls the lock.
+    has_calls: AtomicBool,
+    calls: Mutex<LinedCalls>,
+}
+
+#[derive(Default)]
+struct LinedCalls {
+    last_number: u64,
+    /// With their deadlines.
+    waiting: BTreeMap<Ticket, (AnyCall, Time)>,
+    sent: BTreeMap<Ticket, AnswerReceiver>,
+}
+
+/// A call in its line. If this is dropped, the call is not sent any more.
+pub(super) struct Place {
+    lines: Arc<Lines>,
+    ticket: Ticket,
+}
+
+impl Lines {
+    fn calls(&self) -> MutexGuard<'_, LinedCalls> {
+        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether a new call to `component` must get in line.
+    pub(super) fn has_calls(&self, component: Kind) -> bool {
+        self.has_calls.load(Ordering::SeqCst) && self.calls().first(component).is_some()
+    }
+
+    pub(super) fn enter(self: &Arc<Self>, call: AnyCall, deadline: Time) -> Place {
+        let mut calls = self.calls();
+        calls.last_number += 1;
+        let ticket: Ticket = (call.to(), calls.last_number);
+        calls.waiting.insert(ticket, (call, deadline));
+        self.has_calls.store(true, Ordering::SeqCst);
+        Place { lines: self.clone(), ticket }
+    }
+}
+
+impl LinedCalls {
+    fn first(&self, component: Kind) -> Option<Ticket> {
+        self.waiting.range((component, 0)..=(component, u64::MAX)).next().map(|(ticket, _)| *ticket)
+    }
+}
+
+impl Place {
+    /// Passes the calls of this line to `send`, until it returns one. `send` must run no component. Returns this call's
+    /// answer if the call has left.
+    pub(super) fn advance(
+        &self,
+        mut send: impl FnMut(AnyCall, Time) -> Result<AnswerReceiver, AnyCall>,
+    ) -> Option<AnswerReceiver> {
+        let mut calls = self.lines.calls();
+        while let Some((ticket, (call, deadline))) =
+            calls.first(self.ticket.0).and_then(|first| calls.waiting.remove_entry(&first))
+        {
+            match send(call, deadline) {
+                Ok(answered) => _ = calls.sent.insert(ticket, answered),
+                Err(call) => {
+                    calls.waiting.insert(ticket, (call, deadline));
+                    break;
+                }
+            }
+        }
+        calls.sent.remove(&self.ticket)
+    }
+
+    /// Leaves the line. Returns the call's answer if another future has just sent it.
+    pub(super) fn leave(&self) -> Option<AnswerReceiver> {
+        let mut calls = self.lines.calls();
+        let (_unsent, answered) = (calls.waiting.remove(&self.ticket), calls.sent.remove(&self.ticket));
+        self.lines.has_calls.store(!calls.waiting.is_empty(), Ordering::SeqCst);
+        // The call's destructor is the user's code.
+        drop(calls);
+        answered
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.leave();
+    }
+}
