@@ -117,7 +117,7 @@ impl<A: Actor> ActorHandle<A> {
         async move { decoded::<A>(answer.await?) }
     }
 
-    /// The future of [`ActorHandle::tell`].
+    /// The future of [`ActorHandle::tell`]. Beyond a full mailbox, 1,024 of them may wait for one key; more are refused.
     pub fn tell_async(
         &self,
         key: &str,

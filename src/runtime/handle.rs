@@ -5,8 +5,8 @@ use super::calls::Pending;
 use super::clock::NodeClock;
 use super::counters::NodeCounters;
 use super::dead_letters::DeadLetter;
-use super::lines::Lines;
-use super::mailbox::ComponentGuard;
+use super::lines::{Attempt, Lines};
+use super::mailbox::{ComponentGuard, Mailbox};
 use super::node::{ExitReason, NodePhase, NodeShared, SupervisorEvent};
 use super::pool::on_worker;
 use super::tasks;
@@ -420,28 +420,32 @@ impl Caller {
     /// As [`Handle::call_later`].
     pub(crate) fn send(&self, call: AnyCall, timeout: Duration) -> AnswerReceiver {
         let Some(node) = self.node.upgrade() else { return AnswerReceiver::failed(CallError::Stopping) };
+        // The calls in line were made first. They hold their memory already, so they may exceed the mailbox's limit.
+        if self.lines.has_calls(call.to()) {
+            if !node.await_restart(timeout) {
+                return AnswerReceiver::failed(CallError::NotReady);
+            }
+            self.advance_line(call.to(), |_| true);
+        }
         send_call(&node, call, timeout)
     }
 
     /// Sends a call as soon as the node runs and the mailbox has room, after the calls that wait for that already. Never
     /// blocks the thread.
     pub(crate) async fn send_when_free(&self, mut call: AnyCall, timeout: Duration) -> AnswerReceiver {
-        let deadline = self.now() + timeout;
-        if !self.lines.has_calls(call.to()) {
+        let (to, deadline): (Kind, Time) = (call.to(), self.now() + timeout);
+        if !self.lines.has_calls(to) {
             let gathers: bool = std::future::poll_fn(|cx| Poll::Ready(tasks::gathers(cx.waker()))).await;
-            call = match self.try_send(call, timeout, deadline, if gathers { gather } else { ActiveIncarnation::hand })
-            {
-                Ok(answered) => return answered,
-                Err(call) => call,
+            let pass = if gathers { gather } else { ActiveIncarnation::hand };
+            call = match self.try_send(call, timeout, deadline, has_room, pass) {
+                Attempt::Sent(answered) | Attempt::Refused(answered, _) => return answered,
+                Attempt::Later(call) => call,
             };
         }
         let (place, mut pause) = (self.lines.enter(call, deadline), RETRY_MIN);
-        let send = |call: AnyCall, deadline: Time| match deadline.since(self.now()) {
-            Duration::ZERO => Ok(AnswerReceiver::failed(CallError::NotReady)),
-            left => self.try_send(call, left, deadline, |live, to, call| live.mailboxes[to].queue(call)),
-        };
         loop {
-            if let Some(answered) = place.advance(send) {
+            self.advance_line(to, has_room);
+            if let Some(answered) = place.take_answer() {
                 return answered;
             }
             let left: Duration = deadline.since(self.now());
@@ -453,35 +457,48 @@ impl Caller {
         }
     }
 
-    /// Returns the call if sending it would block.
+    fn advance_line(&self, to: Kind, takes_call: fn(&Mailbox) -> bool) {
+        // Otherwise the node's last owner could be under the line's lock, and run the user's destructors there.
+        let _alive = self.node.upgrade().map(|node| (node.now(), node));
+        self.lines.advance(to, |call, deadline| match deadline.since(self.now()) {
+            Duration::ZERO => Attempt::Refused(AnswerReceiver::failed(CallError::NotReady), call),
+            left => self.try_send(call, left, deadline, takes_call, |live, to, call| live.mailboxes[to].queue(call)),
+        });
+    }
+
     fn try_send(
         &self,
         call: AnyCall,
         timeout: Duration,
         deadline: Time,
+        takes_call: fn(&Mailbox) -> bool,
         pass: fn(&ActiveIncarnation, usize, ErasedInput),
-    ) -> Result<AnswerReceiver, AnyCall> {
-        let Some(node) = self.node.upgrade() else { return Ok(AnswerReceiver::failed(CallError::Stopping)) };
+    ) -> Attempt {
+        let Some(node) = self.node.upgrade() else {
+            return Attempt::Refused(AnswerReceiver::failed(CallError::Stopping), call);
+        };
         // Opened before the phase is read: a node that stops later then finds the call, and ends it.
         let (reply_to, answered) = open(&node, (self.now(), timeout, SLACK));
-        let refuse = |why| node.calls.answer(reply_to.token, Err(why));
-        match node.now() {
+        let why: CallError = match node.now() {
             NodePhase::Running(live) => match live.index(call.to()) {
-                Some(to) if live.mailboxes[to].is_full() => {
-                    refuse(CallError::NotReady);
-                    return Err(call);
+                Some(to) if takes_call(&live.mailboxes[to]) => {
+                    pass(&live, to, ErasedInput::Call { call, reply_to, deadline });
+                    return Attempt::Sent(answered);
                 }
-                Some(to) => pass(&live, to, ErasedInput::Call { call, reply_to, deadline }),
-                None => _ = refuse(no_such_component()),
+                Some(_) => CallError::NotReady,
+                None => no_such_component(),
             },
-            NodePhase::Between => {
-                refuse(CallError::NotReady);
-                return Err(call);
-            }
-            NodePhase::Stopped => _ = refuse(CallError::Stopping),
-        }
-        Ok(answered)
+            NodePhase::Between => CallError::NotReady,
+            NodePhase::Stopped => CallError::Stopping,
+        };
+        let may_wait: bool = why == CallError::NotReady;
+        node.calls.answer(reply_to.token, Err(why));
+        if may_wait { Attempt::Later(call) } else { Attempt::Refused(answered, call) }
     }
+}
+
+fn has_room(mailbox: &Mailbox) -> bool {
+    !mailbox.is_full()
 }
 
 /// Refuses to wait on a thread that runs a component.

@@ -14,6 +14,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// A component, and the number of a call.
 type Ticket = (Kind, u64);
 
+/// The result of an attempt to send a call without blocking.
+pub(super) enum Attempt {
+    Sent(AnswerReceiver),
+    /// The answer is the reason.
+    Refused(AnswerReceiver, AnyCall),
+    Later(AnyCall),
+}
+
 /// One line for each component.
 #[derive(Default)]
 pub(super) struct Lines {
@@ -54,6 +62,29 @@ impl Lines {
         self.has_calls.store(true, Ordering::SeqCst);
         Place { lines: self.clone(), ticket }
     }
+
+    /// Passes the calls of a line to `send`, until one has to wait. `send` must run no component.
+    pub(super) fn advance(&self, component: Kind, mut send: impl FnMut(AnyCall, Time) -> Attempt) {
+        // Their destructors are the user's code, so they run after the lock is released.
+        let mut refused: Vec<AnyCall> = Vec::new();
+        let mut calls = self.calls();
+        while let Some((ticket, (call, deadline))) =
+            calls.first(component).and_then(|first| calls.waiting.remove_entry(&first))
+        {
+            match send(call, deadline) {
+                Attempt::Sent(answered) => _ = calls.sent.insert(ticket, answered),
+                Attempt::Refused(answered, call) => {
+                    calls.sent.insert(ticket, answered);
+                    refused.push(call);
+                }
+                Attempt::Later(call) => {
+                    calls.waiting.insert(ticket, (call, deadline));
+                    break;
+                }
+            }
+        }
+        drop(calls);
+    }
 }
 
 impl LinedCalls {
@@ -63,25 +94,9 @@ impl LinedCalls {
 }
 
 impl Place {
-    /// Passes the calls of this line to `send`, until it returns one. `send` must run no component. Returns this call's
-    /// answer if the call has left.
-    pub(super) fn advance(
-        &self,
-        mut send: impl FnMut(AnyCall, Time) -> Result<AnswerReceiver, AnyCall>,
-    ) -> Option<AnswerReceiver> {
-        let mut calls = self.lines.calls();
-        while let Some((ticket, (call, deadline))) =
-            calls.first(self.ticket.0).and_then(|first| calls.waiting.remove_entry(&first))
-        {
-            match send(call, deadline) {
-                Ok(answered) => _ = calls.sent.insert(ticket, answered),
-                Err(call) => {
-                    calls.waiting.insert(ticket, (call, deadline));
-                    break;
-                }
-            }
-        }
-        calls.sent.remove(&self.ticket)
+    /// Returns the call's answer if the call has left.
+    pub(super) fn take_answer(&self) -> Option<AnswerReceiver> {
+        self.lines.calls().sent.remove(&self.ticket)
     }
 
     /// Leaves the line. Returns the call's answer if another future has just sent it.

@@ -143,6 +143,7 @@ fn asynchronous_calls_keep_their_order_while_the_mailbox_is_full() {
     let mut context = std::task::Context::from_waker(Waker::noop());
     assert!(calls.iter_mut().all(|call| call.as_mut().poll(&mut context).is_pending()));
     drop(gate);
+    assert_eq!(node.node_handle().call(Count, DEADLINE), Ok(3001), "a blocking call comes after them");
     let counts = calls.into_iter().rev().map(|call| block_on(call).expect("answered"));
     assert!(counts.eq((1..=3000).rev()));
     node.stop();
