@@ -34,7 +34,15 @@ impl Pages {
         let Some(query) = &mut self.query else { return Ok(None) };
         let request = HttpClientRequest::new("POST", &self.path).json(query).idempotent();
         let request = if self.is_held { request.header(crate::http::HOLD, "yes") } else { request };
-        let mut page = client.call(request)?.page("documents")?;
+        let mut reply = client.call(request.clone());
+        // After a broken connection the client has moved on, but only the first node holds the state.
+        for _ in 1..client.round() {
+            if reply.as_ref().is_err_and(|problem| problem.code == "cursor_expired") {
+                client.leave_node();
+                reply = client.call(request.clone());
+            }
+        }
+        let mut page = reply?.page("documents")?;
         (query["cursor"], self.at) = (page["cursor"].clone(), page["at"].as_u64().unwrap_or(0));
         self.query.take_if(|query| query["cursor"].is_null());
         let text = |found: &mut Value, name| match found.get_mut(name) {

@@ -251,7 +251,16 @@ impl<'a> Restoring<'a, '_> {
             Err(problem) if problem.message.contains("is still being built") => {
                 self.check_stop().and_then(|()| self.create_index(collection, spec))
             }
-            reply => self.target.well(reply).and_then(|_| self.target.finish_indexes(collection)),
+            reply => {
+                self.target.well(reply)?;
+                loop {
+                    self.check_stop()?;
+                    if let Some(built) = self.target.built(collection, index)? {
+                        self.refused_indexes.extend(built.err().map(|why| RefusedIndex { collection, index, why }));
+                        return Ok(());
+                    }
+                }
+            }
         }
     }
 

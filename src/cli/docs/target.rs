@@ -265,17 +265,19 @@ impl StoreTarget<'_> {
         self.embedded.is_some()
     }
 
-    /// Waits for the indexes of a collection, if the store runs in this process and would stop before they are built.
-    pub(super) fn finish_indexes(&mut self, collection: &str) -> Result<(), CliError> {
-        let is_building = |index: &serde_json::Value| index["state"].get("Building").is_some();
-        while self.is_embedded()
-            && let Ok(reply) =
-                self.client.call(client::HttpClientRequest::new("GET", super::routes::of(collection, "")))
-            && self.well(reply.value())?["indexes"].as_array().is_some_and(|all| all.iter().any(is_building))
-        {
+    /// Returns `None` while an index is being built, after a short pause. Then returns why the build was refused, if it was.
+    pub(super) fn built(&mut self, collection: &str, name: &str) -> Result<Option<Result<(), String>>, CliError> {
+        let reply = self.client.call(client::HttpClientRequest::new("GET", super::routes::of(collection, "")));
+        let stats = self.well(reply.and_then(|reply| reply.value()))?;
+        let mut indexes = stats["indexes"].as_array().into_iter().flatten();
+        let Some(state) = indexes.find(|index| index["spec"]["name"] == name).map(|index| &index["state"]) else {
+            return Ok(Some(Err("it was dropped".into())));
+        };
+        if state.get("Building").is_some() {
             std::thread::sleep(Duration::from_millis(20));
+            return Ok(None);
         }
-        Ok(())
+        Ok(Some(state["Refused"].as_str().map_or(Ok(()), |why| Err(why.into()))))
     }
 
     /// If the store was opened in this process, waits until its single node leads, and has applied its log. Loading

@@ -166,11 +166,17 @@ pub(super) fn index(args: &IndexArgs, terminal: &Terminal) -> Result<(), CliErro
             .json(&json!({ "fields": joined(&args.fields), "unique": args.unique, "sparse": args.sparse }))
     };
     let reply = target.write(request, &args.once)?;
-    target.finish_indexes(&args.collection)?;
+    // A store in this process would stop before the index is built.
+    let waits: bool = target.is_embedded() && !args.drop;
+    let mut looks = std::iter::repeat_with(|| target.built(&args.collection, &args.index).transpose());
+    if let Some(Err(why)) = waits.then(|| looks.find_map(|look| look)).flatten().transpose()? {
+        return Err(CliError::failed(format!("the index '{}' was not created: {why}", args.index)));
+    }
     target.show(&reply, |it| {
         let word = match (args.drop, it["changed"] == true) {
             (true, true) => "dropped",
             (true, false) => "does not exist",
+            (false, true) if waits => "created",
             (false, true) => "created; it is built in the background",
             (false, false) => "already exists",
         };

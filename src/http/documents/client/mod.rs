@@ -344,11 +344,11 @@ impl HttpClient {
     }
 
     /// Returns the number of attempts that reach each node.
-    fn round(&self) -> usize {
+    pub(crate) fn round(&self) -> usize {
         self.dialler.round(self.addresses.len())
     }
 
-    fn leave_node(&mut self) {
+    pub(crate) fn leave_node(&mut self) {
         self.connection = None;
         self.dialler.leave();
         self.at = (self.at + 1) % self.addresses.len().max(1);
