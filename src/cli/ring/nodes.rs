@@ -211,8 +211,9 @@ pub(super) fn forget(args: &ForgetArgs, terminal: &Terminal) -> Result<(), CliEr
 Use this if the nodes have lost their logs but still have their parts. The ring must have a leader: if a minority
 still has its log, run `nodewright cluster recover` there first. Run this once for each node, and name the node
 itself, not a gateway. What clients have stored since the loss stays. If a recovery has left an older content, the
-newer one replaces it, and `ring undo` gives the older one for a day. A file that was deleted while this node was down,
-or before this rebuild, can return, so check the list afterwards. Nodes must have the names under which they stored their parts.
+newer one replaces it, also if `push -r` has found it equal since, and `ring undo` gives the older one for a day. A
+file that was deleted while this node was down, or before this rebuild, can return, so check the list afterwards.
+Nodes must have the names under which they stored their parts.
 
 Examples:
   nodewright ring rebuild --at 127.0.0.1:7000")]

@@ -244,7 +244,7 @@ impl Files {
         let [deleted, replaced] = [Displaced::Deleted, Displaced::Replaced].map(|how| self.get_older(name, how));
         let mut known = [self.get(name), deleted, replaced].into_iter().flatten();
         at >= RECOVERED_INDEX_MIN
-            && (self.changed_at(&Target::File(name, None), at)..at).contains(&content.version)
+            && content.version < at
             && known.all(|it| it.version < content.version && it.mtime_ms <= content.mtime_ms)
     }
 

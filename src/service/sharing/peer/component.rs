@@ -36,6 +36,8 @@ pub const NAME: &str = "sharing_peer";
 const TICK: Duration = Duration::from_millis(200);
 /// The shortest time between two saves of the mirror.
 const SAVE_PAUSE: Duration = Duration::from_secs(2);
+/// An outcome waits so much longer for the mirror while a page of a rereading may be on a thin link.
+const PAGE_TIME: Duration = Duration::from_secs(20);
 const CHANNELS_MAX: usize = 64;
 const WAITING_CALLS_MAX: usize = 1024;
 const CONFLICT: SharingError = SharingError::Refused(Refusal::Conflict);
@@ -183,7 +185,8 @@ impl SharingPeer {
                     self.ask_for_changes(true, cx);
                 }
                 (Topic::Command, PeerResponse::Outcome { outcome, position }) => {
-                    self.resources.outbox.answer(outcome, position, cx.now());
+                    let delay: Duration = if self.rereading.is_running() { PAGE_TIME } else { Duration::ZERO };
+                    self.resources.outbox.answer(outcome, position, cx.now() + delay);
                 }
                 // An empty mirror deletes all files.
                 (_, PeerResponse::Refused(Refusal::Removed)) => {
@@ -196,9 +199,10 @@ impl SharingPeer {
     }
 
     fn ask_for_changes(&mut self, wait: bool, cx: Cx<'_, '_>) {
-        let mirror = &self.resources.mirror;
+        let PeerResources { mirror, outbox, .. } = &mut self.resources;
+        let is_awaited: bool = outbox.awaits_position_after(mirror.position());
         // The first page of a connection is the short way, because commands wait for it.
-        let cursor = wait.then(|| self.rereading.cursor(mirror, cx.now())).flatten().unwrap_or(mirror.next_cursor());
+        let cursor = if wait { self.rereading.next_cursor(mirror, is_awaited, cx.now()) } else { mirror.next_cursor() };
         self.resources.cluster.send(Topic::Changes, &PeerRequest::Changes { cursor, wait }, cx);
     }
 

@@ -83,6 +83,11 @@ impl<T> CommandOutbox<T> {
         self.answered.push(AnsweredCommand { then, outcome, position, release_at, is_refresh: action.is_none() });
     }
 
+    /// Returns whether an outcome waits for a mirror that is at `mirrored`.
+    pub(super) fn awaits_position_after(&self, mirrored: u64) -> bool {
+        self.answered.iter().any(|answered| answered.position > mirrored)
+    }
+
     /// Ends all commands, because the cluster rejects this person.
     pub(super) fn reject(&mut self, refusal: Refusal) {
         if let Some((sent, _)) = self.sent.take() {

@@ -10,20 +10,26 @@ use std::time::Duration;
 
 /// So many records have a few megabytes. A larger mirror trusts its position.
 const RECORDS_MAX: usize = 10_000;
-/// The pause between two readings in one session, so that a link that often breaks carries other work too.
+/// The pause after a slow or broken reading in one session, so that a thin link carries other work too.
 const PAUSE: Duration = Duration::from_secs(600);
+const QUICK_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Rereading {
     session: Option<u64>,
     is_wanted: bool,
-    is_running: bool,
+    /// The start of the running reading.
+    begun: Option<Time>,
     not_before: Time,
 }
 
 impl Rereading {
+    pub(super) fn is_running(&self) -> bool {
+        self.begun.is_some()
+    }
+
     pub(super) fn connected(&mut self, session: u64, mirror: &mut Mirror) {
-        if std::mem::take(&mut self.is_running) {
+        if self.begun.take().is_some() {
             mirror.drop_pages();
         }
         if self.session.replace(session) != Some(session) {
@@ -32,16 +38,24 @@ impl Rereading {
         self.is_wanted = (1..=RECORDS_MAX).contains(&mirror.records().0.len());
     }
 
-    /// Returns the cursor for the next page, if a reading begins with it.
-    pub(super) fn cursor(&mut self, mirror: &Mirror, now: Time) -> Option<FeedCursor> {
-        if mirror.is_reading() {
-            return None;
+    /// Returns the cursor for the next page. A reading gives way if an outcome waits for the mirror.
+    pub(super) fn next_cursor(&mut self, mirror: &mut Mirror, is_awaited: bool, now: Time) -> FeedCursor {
+        match self.begun {
+            Some(begun) if !mirror.is_reading() => {
+                self.begun = None;
+                self.not_before = if now.since(begun) < QUICK_TIME { now } else { self.not_before };
+            }
+            Some(_) if is_awaited => {
+                (self.begun, self.is_wanted, self.not_before) = (None, true, now + QUICK_TIME);
+                mirror.drop_pages();
+            }
+            None if self.is_wanted && now >= self.not_before && !mirror.is_reading() && !is_awaited => {
+                (self.begun, self.is_wanted, self.not_before) = (Some(now), false, now + PAUSE);
+                // The directory starts again for a cursor that is ahead.
+                return FeedCursor { position: u64::MAX, ..mirror.next_cursor() };
+            }
+            _ => {}
         }
-        self.is_running = self.is_wanted && now >= self.not_before;
-        self.is_running.then(|| {
-            (self.is_wanted, self.not_before) = (false, now + PAUSE);
-            // The directory starts again for a cursor that is ahead.
-            FeedCursor { position: u64::MAX, ..mirror.next_cursor() }
-        })
+        mirror.next_cursor()
     }
 }
