@@ -17,8 +17,9 @@ const PARKED_MAX: usize = 4096;
 #[ignore = "needs 4,097 threads, more than some containers allow"]
 fn a_refresh_that_is_turned_away_uses_its_whole_timeout() {
     let (scene, timeout) = (Scene::new("refresh"), Duration::from_secs(1));
+    Peer::start(PeerOptions::from(scene.0.join("owner")).timeout(HANG)).expect("it starts").stop();
     // The peer cannot load its saved lists before this pipe has a writer.
-    scene.shell("mkdir -m 700 owner && mkfifo owner/directory.cache");
+    scene.shell("rm -f owner/directory.cache && mkfifo owner/directory.cache");
     let hasty = Peer::start(PeerOptions::from(scene.0.join("owner")).timeout(timeout)).expect("it starts");
     let patient = hasty.timeout(HANG);
     let call = |peer: Peer| std::thread::spawn(move || peer.catalog().map(drop));
