@@ -286,7 +286,7 @@ const SETUPS: &[(&str, &str, &str)] = &[
     ("documents", "one-replica-differs", "--nodes 3 --faults none --operations 60 --chaos 20"),
     ("documents", "snapshot-unsynced", "--nodes 3 --faults crash --operations 60 --chaos 50"),
     ("bank", "lease-read", "--nodes 3 --operations 80 --chaos 50"),
-    ("ring", "never-settles", "--nodes 3 --faults crash --operations 5"),
+    ("ring", "never-settles", "--nodes 3 --faults none --operations 8 --chaos 20"),
     ("stego", "no-fence", "--nodes 3 --faults partition,pause --operations 40"),
     ("sharing", "repetition-applied", "--nodes 3 --faults loss,cut,delay,pause"),
     ("sharing", "late-view-dropped", "--nodes 3 --faults loss,cut,delay,pause"),
