@@ -14,7 +14,7 @@ use std::time::Duration;
 #[derive(Default)]
 struct Slot {
     content: Mutex<Content>,
-    /// The answer has come, and may have been taken. Set while `content` is locked.
+    /// True from the arrival of the answer on, also after the caller has taken it. Set while `content` is locked.
     has_ended: AtomicBool,
     ended: Condvar,
 }

@@ -1,6 +1,6 @@
 //! The asynchronous calls that wait for room in a mailbox, or for the end of a restart. They leave in their order.
 //!
-//! Each waiting future moves the whole line, so one that is not polled holds up nobody.
+//! Each waiting future sends the calls of the whole line. So the line also moves past a future that is never polled again.
 //!
 //! **Bound.** Each entry belongs to a future, and goes with it.
 
