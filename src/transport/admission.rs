@@ -487,7 +487,9 @@ impl PeerRegistry {
             ConnectionOrigin::Accepted if slot.dialling && self.mine.incarnation.node > node => {
                 return Err(HandshakeError::OtherDial);
             }
-            ConnectionOrigin::Slot { sessions, .. } if slot.peer.linked() && slot.peer.sessions() != sessions => {
+            ConnectionOrigin::Slot { sessions, .. }
+                if slot.peer.accepted.any() || slot.peer.linked() && slot.peer.sessions() != sessions =>
+            {
                 return Err(HandshakeError::OtherDial);
             }
             _ => {}
@@ -594,6 +596,20 @@ mod tests {
             let judged = registry.authorize(&founder, None, ConnectionOrigin::SeedNode, founder.listen.unwrap());
             assert_eq!(judged.is_ok(), is_admitted);
         }
+    }
+
+    #[test]
+    fn a_dial_gives_way_to_an_open_handshake_that_the_peer_has_dialled() {
+        let [mine, theirs] = [2, 1].map(|node| hello(node, HelloRole::Voter));
+        let (address, dialled) = (theirs.listen.unwrap(), ConnectionOrigin::Slot { slot: 0, sessions: 0 });
+        let mut config = Config::new(mine.incarnation, &mine.name, mine.listen.unwrap());
+        config.peers = vec![address.into()];
+        let mut registry = PeerRegistry::new(&config, mine, config.clock);
+        let (peer, _) = registry.authorize(&theirs, None, dialled, address).unwrap();
+        let handshake = peer.accepted.open();
+        assert!(matches!(registry.authorize(&theirs, None, dialled, address), Err(HandshakeError::OtherDial)));
+        drop(handshake);
+        assert!(registry.authorize(&theirs, None, dialled, address).is_ok());
     }
 
     #[test]

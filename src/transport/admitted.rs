@@ -2,6 +2,9 @@
 //!
 //! The peer may already count such a connection as open. So a leaving node waits for these sessions, and says
 //! goodbye on them. Otherwise the peer would take the node for crashed.
+//!
+//! Two nodes may dial each other at once. If they started the two sessions in different orders, each would close the
+//! connection that the other keeps. So a dialling thread gives way to the open handshakes that the peer has dialled.
 
 use super::peer::{PeerIdentity, PeerLink, lock};
 use std::sync::{Arc, Condvar, Mutex};
@@ -11,7 +14,8 @@ use std::time::Instant;
 pub(super) struct Admitted {
     pub(super) peer: Arc<PeerLink>,
     pub(super) who: PeerIdentity,
-    pub(super) handshake: OpenHandshake,
+    /// The handshake in the node's count and, if the peer has dialled, in the peer's count.
+    pub(super) handshake: (OpenHandshake, Option<OpenHandshake>),
 }
 
 /// Counts the open handshakes.
@@ -28,6 +32,10 @@ impl OpenHandshakes {
     pub(super) fn open(self: &Arc<Self>) -> OpenHandshake {
         *lock(&self.count) += 1;
         OpenHandshake(self.clone())
+    }
+
+    pub(super) fn any(&self) -> bool {
+        *lock(&self.count) > 0
     }
 
     /// Waits until no handshake is open, or the deadline has passed.

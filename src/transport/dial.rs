@@ -208,6 +208,9 @@ fn attempt(
         if !is_foreign {
             member_addresses::told(shared, std::mem::take(&mut agreed.told));
         }
+        if let ConnectionOrigin::Slot { .. } = via {
+            agreed.judged.peer.accepted.wait_for_all(deadline);
+        }
         shared.attach(stream, agreed)
     });
     drop(dialling);

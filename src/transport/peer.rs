@@ -8,6 +8,7 @@
 //!    so the lock is held briefly. A channel would add the thread switch that the writer bypass avoids.
 
 use super::ReceivedBlock;
+use super::admitted::OpenHandshakes;
 use super::clock::TransportClock;
 use super::config::{FrameDirection, FrameObserver};
 use super::keys::ClusterSecret;
@@ -62,6 +63,8 @@ pub(super) struct PeerLink {
     pub(super) work: Condvar,
     /// Dialling and leaving threads wait here for the session to change.
     pub(super) change: Condvar,
+    /// The handshakes that the peer has dialled.
+    pub(super) accepted: Arc<OpenHandshakes>,
     pub(super) clock: TransportClock,
     pub(super) watch: Option<FrameObserver>,
     heard: AtomicU64,
@@ -113,6 +116,7 @@ impl PeerLink {
             }),
             work: Condvar::new(),
             change: Condvar::new(),
+            accepted: Arc::default(),
             clock,
             watch,
             heard: AtomicU64::new(0),

@@ -114,7 +114,11 @@ impl TransportState {
         use HandshakeError::{Ended, NotAPeer, OtherCluster, SlotTaken, Superseded};
         // A leaving node either finds this handshake open, or the registry refuses it.
         let handshake = self.handshakes.open();
-        let judged = lock(&self.registry).authorize(hello, key, via, remote);
+        let mut registry = lock(&self.registry);
+        let judged = registry.authorize(hello, key, via, remote);
+        let accepted =
+            judged.as_ref().ok().filter(|_| via == ConnectionOrigin::Accepted).map(|(peer, _)| peer.accepted.open());
+        drop(registry);
         // A claim can fence this node, so it counts only after the check of the key.
         if let Ok(_) | Err(OtherCluster | NotAPeer { .. } | SlotTaken { .. } | Ended { .. } | Superseded { .. }) =
             judged
@@ -126,7 +130,7 @@ impl TransportState {
             let (node, name) = (hello.incarnation.node, hello.name.clone());
             self.sink.met(ClusterMet { node, name, claim, was_dialled: via != ConnectionOrigin::Accepted });
         }
-        judged.map(|(peer, who)| Admitted { peer, who, handshake })
+        judged.map(|(peer, who)| Admitted { peer, who, handshake: (handshake, accepted) })
     }
 
     /// Returns whether the sender of `hello` is known to belong to another cluster.
