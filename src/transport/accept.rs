@@ -84,11 +84,11 @@ fn welcome(
             sniff(PlainBytes(&stream, session.as_deref()), deadline, &shared.dialects, &mut first)
         })
         .unwrap_or(ConnectionKind::Unknown);
-    let mut judged = None;
+    let (mut judged, mut is_foreign) = (None, false);
     let agreed = match sniffed {
         ConnectionKind::Link if session.is_none() => {
             let judge = |hello: HandshakeHello, key| {
-                judged = Some(hello.incarnation);
+                (judged, is_foreign) = (Some(hello.incarnation), shared.is_foreign(&hello));
                 shared.judge(&hello, key, ConnectionOrigin::Accepted, remote)
             };
             let members = || lock(&shared.registry).members(&shared.last_addresses);
@@ -120,7 +120,7 @@ fn welcome(
             if let HandshakeFailure::Io(_) = failure {
                 shared.counters.refused("broken-off handshake");
             }
-            shared.failed(&failure, &remote, false);
+            shared.failed(&failure.between(is_foreign), &remote, false);
             None
         }
     };

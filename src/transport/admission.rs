@@ -80,6 +80,8 @@ struct KnownPeer {
     may_vote: bool,
     /// The cluster that the peer named in its handshake, unless it is fenced.
     cluster: Option<u64>,
+    /// The same, also if it is fenced.
+    named_cluster: Option<u64>,
 }
 
 /// All peers known to this node.
@@ -98,6 +100,8 @@ pub(super) struct PeerRegistry {
     clock: TransportClock,
     /// Whether a voter has a new host name, or a new address without one, which the joining nodes do not know yet.
     has_news_for_joiners: bool,
+    /// Whether a member has dialled this empty node, and no handshake has named the other members since.
+    misses_addresses: bool,
     pub(super) stopping: bool,
 }
 
@@ -127,6 +131,7 @@ impl PeerRegistry {
             watch: config.watch.clone(),
             clock,
             has_news_for_joiners: false,
+            misses_addresses: false,
             stopping: false,
         }
     }
@@ -153,6 +158,18 @@ impl PeerRegistry {
 
     pub(super) fn is_other_cluster(&self, cluster: Option<u64>) -> bool {
         self.mine.claim.as_ref().is_some_and(|own| own.differs_from(&ClusterClaim { cluster, ..Default::default() }))
+    }
+
+    /// Returns whether this node has no cluster and the peer has one. It then dials the peer although both are linked.
+    pub(super) fn ask_for_members(&mut self, node: NodeId) -> bool {
+        let is_empty: bool = self.mine.claim.as_ref().is_some_and(|own| own.cluster.is_none());
+        let asks: bool = is_empty && self.known.get(&node).is_some_and(|known| known.cluster.is_some());
+        self.misses_addresses |= asks;
+        asks
+    }
+
+    pub(super) fn was_told_members(&mut self) {
+        self.misses_addresses = false;
     }
 
     pub(super) fn member_ids(&self) -> &[NodeId] {
@@ -318,14 +335,16 @@ impl PeerRegistry {
         if incarnation.number.0 > INCARNATION_MAX {
             return Err(HandshakeError::IncarnationAhead { incarnation_number: incarnation.number.0 });
         }
+        let named_cluster: Option<u64> = hello.claim.as_ref().and_then(|claim| claim.cluster);
+        let is_foreign: bool = self.is_other_cluster(named_cluster);
         if let Some(ended) = self.ended.get(&incarnation.node).filter(|ended| **ended >= incarnation.number) {
-            return Err(HandshakeError::Ended { at_least: ended.0.saturating_add(1) });
+            return Err(HandshakeError::Ended { at_least: ended.0.saturating_add(1) }.between(is_foreign));
         }
         let listen = hello.listen.map(|listen| effective(listen, remote.ip()));
-        self.same_node(hello, key, listen, remote)?;
+        self.same_node(hello, key, listen, remote).map_err(|refusal| refusal.between(is_foreign))?;
         // Only the side that dials is told of the members. A member may have dialled this empty node first.
-        let needs_members =
-            hello.role == HelloRole::Joiner && self.mine.claim.is_some() && self.member_ids().is_empty();
+        let is_empty: bool = self.mine.claim.is_some() && self.member_ids().is_empty();
+        let needs_members: bool = hello.role == HelloRole::Joiner && (is_empty || self.misses_addresses);
         let (peer, role) = match (hello.role, via) {
             (HelloRole::Client, ConnectionOrigin::Accepted) => (self.client()?, PeerRole::Client),
             (HelloRole::Client, _) => return Err(HandshakeError::Garbled),
@@ -356,7 +375,18 @@ impl PeerRegistry {
         self.has_news_for_joiners |= configured && self.known.get(&incarnation.node).is_some_and(has_moved);
         self.known.insert(
             incarnation.node,
-            KnownPeer { peer: peer.clone(), incarnation, boot, key, listen, host, client, may_vote, cluster },
+            KnownPeer {
+                peer: peer.clone(),
+                incarnation,
+                boot,
+                key,
+                listen,
+                host,
+                client,
+                may_vote,
+                cluster,
+                named_cluster,
+            },
         );
         let who = PeerIdentity {
             incarnation,
@@ -396,8 +426,11 @@ impl PeerRegistry {
         let is_crowd = self.known.values().filter(|it| it.may_vote).count() >= SMALL_CLUSTER_MAX;
         let timeout = RUNNING_TIMEOUT + if is_crowd { SLOW_HEARTBEAT } else { Duration::ZERO };
         let running = known.peer.linked() && known.peer.last_heard().is_some_and(|heard| now.since(heard) < timeout);
+        let theirs: Option<u64> = hello.claim.as_ref().and_then(|claim| claim.cluster);
+        let is_rightful: bool =
+            self.is_other_cluster(known.named_cluster) && theirs.is_some() && !self.is_other_cluster(theirs);
         // A copy of a machine advertises the address of its original. After a true restart, the old link is closed or silent.
-        if running && (known.listen != listen || known.boot != hello.boot) {
+        if running && !is_rightful && (known.listen != listen || known.boot != hello.boot) {
             return Err(self.clash(hello, here(), remote));
         }
         Ok(())
@@ -596,6 +629,30 @@ mod tests {
             let judged = registry.authorize(&founder, None, ConnectionOrigin::SeedNode, founder.listen.unwrap());
             assert_eq!(judged.is_ok(), is_admitted);
         }
+    }
+
+    fn member(id: u64, cluster: u64, number: u64) -> HandshakeHello {
+        let members = vec![NodeId(1), NodeId(2)];
+        let claim = Some(ClusterClaim { cluster: Some(cluster), members, ..ClusterClaim::default() });
+        let incarnation = Incarnation::new(NodeId(id), number);
+        HandshakeHello { claim, incarnation, boot: 100 * cluster + number, ..hello(id, HelloRole::Joiner) }
+    }
+
+    #[test]
+    fn a_node_of_another_cluster_is_not_told_that_it_has_ended() {
+        let (mine, known) = (member(1, 7, 1), member(2, 7, 5));
+        let config = Config::new(mine.incarnation, &mine.name, mine.listen.unwrap());
+        let mut registry = PeerRegistry::new(&config, mine, config.clock);
+        let judge = |registry: &mut PeerRegistry, hello: &HandshakeHello| {
+            registry.authorize(hello, None, ConnectionOrigin::Accepted, hello.listen.unwrap()).err()
+        };
+        assert_eq!(judge(&mut registry, &known), None);
+        assert_eq!(judge(&mut registry, &member(2, 7, 4)), Some(HandshakeError::Superseded { at_least: 6 }));
+        for number in [4, 5] {
+            assert_eq!(judge(&mut registry, &member(2, 8, number)), Some(HandshakeError::OtherCluster));
+        }
+        registry.end(known.incarnation);
+        assert_eq!(judge(&mut registry, &member(2, 8, 4)), Some(HandshakeError::OtherCluster));
     }
 
     #[test]

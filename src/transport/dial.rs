@@ -197,7 +197,8 @@ fn attempt(
             return Err(HandshakeError::OtherCluster);
         }
         shared.judge(&hello, key, via, address)
-    });
+    })
+    .map_err(|failure| failure.between(is_foreign));
     // A member may have started with the wrong directory, and return with the right one.
     let is_certain = if is_foreign { lock(&shared.registry).has_all_members() } else { agreed.is_ok() };
     if is_certain {

@@ -42,6 +42,16 @@ pub(super) enum HandshakeFailure {
     Refusing(HandshakeError),
 }
 
+impl HandshakeFailure {
+    /// See [`HandshakeError::between`]. A peer of an earlier version makes no such difference.
+    pub(super) fn between(self, is_foreign: bool) -> Self {
+        match self {
+            HandshakeFailure::Refused(refusal) => HandshakeFailure::Refused(refusal.between(is_foreign)),
+            failure => failure,
+        }
+    }
+}
+
 impl std::fmt::Display for HandshakeFailure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {

@@ -257,6 +257,16 @@ pub enum HandshakeError {
 }
 
 impl HandshakeError {
+    /// Returns the refusal for a peer that `is_foreign`. Two clusters may use the same names for their nodes, so what one
+    /// knows of a name must not restart or fence a node of the other.
+    pub(super) fn between(self, is_foreign: bool) -> Self {
+        use HandshakeError::{Ended, NameClash, OtherCluster, Superseded};
+        match self {
+            Ended { .. } | NameClash { .. } | Superseded { .. } if is_foreign => OtherCluster,
+            refusal => refusal,
+        }
+    }
+
     /// A short name, for counters.
     pub fn name(&self) -> &'static str {
         match self {

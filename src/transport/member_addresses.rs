@@ -116,7 +116,11 @@ pub(super) fn acquaint(shared: &Arc<TransportState>, address: PeerAddr, node: Op
 pub(super) fn accepted(shared: &Arc<TransportState>, node: NodeId) {
     let who = lock(&shared.registry).peer(node).and_then(|peer| peer.who());
     let are_joiners = shared.mine.role == HelloRole::Joiner && who.is_some_and(|who| who.role == PeerRole::Joiner);
-    if let Some(sighting) = shared.last_addresses.sighting(node).filter(|_| are_joiners && shared.has_cluster()) {
+    let Some(sighting) = shared.last_addresses.sighting(node).filter(|_| are_joiners) else { return };
+    // Only the side that dials is told of the members, and a founder without peers dials nobody.
+    if lock(&shared.registry).ask_for_members(node) {
+        acquaint(shared, sighting.advertised(), None);
+    } else if shared.has_cluster() {
         acquaint(shared, sighting.advertised(), Some(node));
     }
 }
@@ -130,6 +134,7 @@ fn spawn(shared: &Arc<TransportState>, work: impl FnOnce(&Arc<TransportState>) +
 
 /// Starts dialling the addresses received from a member.
 pub(super) fn told(shared: &Arc<TransportState>, told: Vec<MemberAddress>) {
+    lock(&shared.registry).was_told_members();
     let mut named = Vec::new();
     for MemberAddress { address, node, host } in told {
         match host.and_then(|host| format!("{host}:{}", address.port()).parse::<PeerAddr>().ok()) {
