@@ -2,6 +2,7 @@
 
 use super::steady_file::SteadyFile;
 use super::{CliError, scratch_file};
+use crate::runtime::stop_signals::has_arrived;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek};
@@ -128,7 +129,7 @@ impl InputFile {
             None => self.file.read(buffer)?,
         };
         if length == 0 && self.length.is_none() && self.stops.is_some() {
-            // Ctrl-C also ends the writer of a pipe. The handler needs a moment, and the end must not count as complete.
+            // Ctrl-C also ends the writer of a pipe, perhaps a moment earlier. That end must not count as complete.
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
         check(self.stops.as_ref()).map(|()| length)
@@ -137,7 +138,11 @@ impl InputFile {
 
 fn check(stops: Option<&flume::Receiver<()>>) -> io::Result<()> {
     // Not `ErrorKind::Interrupted`: readers would try again.
-    if stops.is_some_and(|stops| !stops.is_empty()) { Err(io::Error::other("interrupted")) } else { Ok(()) }
+    if stops.is_some_and(|stops| !stops.is_empty() || has_arrived()) {
+        Err(io::Error::other("interrupted"))
+    } else {
+        Ok(())
+    }
 }
 
 impl Read for InputFile {

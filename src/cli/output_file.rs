@@ -1,11 +1,11 @@
 //! The file into which a command writes its result.
 
 use super::{CliError, escape, scratch_file, terminal};
-use std::fs::{self, File, Metadata, OpenOptions};
+use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 /// The longest chain of symbolic links, as in Linux.
@@ -69,10 +69,14 @@ pub(super) fn folder_of(path: &Path) -> &Path {
 /// [`publish`], or a function like it that replaces nothing.
 pub(super) type Publish<T = ()> = fn(&File, &Path, &Path) -> io::Result<T>;
 
-/// Syncs `file`, which is open at `partial`, and moves it to `path`. It inherits the permissions of a file there.
+/// Syncs `file`, which is open at `partial`, and moves it to `path`. It inherits the permissions of a file there,
+/// and its owner if the user may give it away.
 pub(super) fn publish(file: &File, partial: &Path, path: &Path) -> io::Result<()> {
     if let Ok(replaced) = fs::metadata(path) {
-        let _ = file.set_permissions(replaced.permissions()); // some file systems have none
+        let _ = fchown(file, Some(replaced.uid()), Some(replaced.gid()))
+            .or_else(|_| fchown(file, None, Some(replaced.gid())));
+        // Other bytes must not run with the rights of the owner. Some file systems have no permissions.
+        let _ = file.set_permissions(Permissions::from_mode(replaced.mode() & 0o777));
     }
     file.sync_all()?;
     match fs::rename(partial, path) {
@@ -198,6 +202,15 @@ mod tests {
     use super::*;
     use std::os::fd::AsRawFd;
     use std::os::unix::fs::symlink;
+
+    #[test]
+    fn a_replaced_file_passes_on_its_permissions_but_no_right_to_run_as_its_owner() {
+        let path = std::env::temp_dir().join(format!("nodewright-replaced-{}", std::process::id()));
+        fs::write(&path, "old").and_then(|()| fs::set_permissions(&path, Permissions::from_mode(0o6750))).unwrap();
+        OutputFile::create(&path, |path| path.with_extension("part")).and_then(OutputFile::finish).unwrap();
+        assert_eq!(fs::metadata(&path).map(|about| (about.len(), about.mode() & 0o7777)).unwrap(), (0, 0o750));
+        fs::remove_file(path).unwrap();
+    }
 
     #[test]
     fn links_are_followed_to_free_names_but_not_through_descriptors() {

@@ -5,7 +5,7 @@ use crate::cli::CliError;
 use crate::cli::process::die_with_parent;
 use crate::cli::terminal::Terminal;
 use crate::node::{Config, Running};
-use crate::runtime::stop_signals::on_stop_signal;
+use crate::runtime::stop_signals::{note_arrivals, on_stop_signal};
 use crate::transport::PeerAddr;
 use serde_json::{Map, Value, json};
 use std::net::SocketAddr;
@@ -118,6 +118,7 @@ pub(in crate::cli) fn stop_requests(supervised: bool) -> Result<flume::Receiver<
         at_end_of_input(stop.clone());
     }
     on_stop_signal(stop).map_err(CliError::failed)?;
+    note_arrivals().map_err(CliError::failed)?;
     Ok(requests)
 }
 

@@ -139,8 +139,6 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     if pipes.filter(|path| files::is_pipe(path)).count() > 1 {
         return Err(CliError::usage("standard input can be read once: name a file for the others"));
     }
-    // A cover may become its own result: it looks the same afterwards.
-    files::check_apart(args.out.as_ref(), args.file.iter().chain(&args.password_file))?;
     let folder = match &args.out {
         Some(out) if files::is_folder(out) || covers.len() > 1 && !files::is_pipe(out) => Some(out),
         _ if covers.len() > 1 => return Err(CliError::usage("several covers need --out FOLDER")),
@@ -159,6 +157,8 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         }
         None => vec!["-".into()],
     };
+    // A cover may become its own result: it looks the same afterwards.
+    places.iter().try_for_each(|it| files::check_apart(Some(it), args.file.iter().chain(&args.password_file)))?;
     let mut session = session(args.password_file.as_ref())?;
     let (options, payload, mut random) = (args.options(output), args.payload()?, files::random()?);
     let check = |place: &Path, hidden: &StegoImage| match folder {

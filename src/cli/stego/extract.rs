@@ -125,7 +125,10 @@ fn finish(args: &Args, image: &Path, found: Extracted, place: Option<PathBuf>) -
             files::check_free(place, payload.bytes())?;
             files::write_new(place, payload.bytes())?;
         }
-        Some(place) => files::write(place, payload.bytes())?,
+        Some(place) => {
+            files::check_apart(Some(place), args.password_file.iter().chain(&args.images).chain([&image.into()]))?;
+            files::write(place, payload.bytes())?;
+        }
         None if args.json => {}
         None => {
             files::to_stdout(place.as_ref(), is_text)?;
