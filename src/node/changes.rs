@@ -152,7 +152,10 @@ impl Changes {
             Err(error) => error,
             Ok(StoreReadResult { value: QueryAnswer::Watched(DocumentChanges::Gone { .. }), .. }) => {
                 let through = self.through;
-                let why = format!("changes after index {through} are no longer stored: read the collection again");
+                let why = format!(
+                    "changes after index {through} are no longer stored, or the index is from another store: read the \
+                     collection again"
+                );
                 DocumentError::NotDone(why)
             }
             Ok(_) => StoreError::Unreadable.into(),

@@ -63,6 +63,21 @@ fn keys_last_while_their_node_lives_and_a_watch_sees_their_end() {
 }
 
 #[test]
+fn a_watch_tells_the_index_of_another_log_from_one_that_its_node_has_not_reached() {
+    let (mut world, maps) = cluster();
+    let foreign = world.block_on(maps[0].watch_async("", 1000, DEADLINE));
+    assert!(matches!(foreign, Ok(MapChanges::Gone { .. })), "{foreign:?}");
+
+    world.stop(NodeIndex(2));
+    let [first, _] = ["a", "b"].map(|key| world.block_on(maps[0].commit_async(put(key, "1"), DEADLINE)));
+    let Ok(TxnOutcome::Done { version }) = first else { panic!("{first:?}") };
+    world.restart(NodeIndex(2), true);
+    let lagging = world.handle(NodeIndex(2)).map();
+    let found = world.block_on(lagging.watch_async("", version, DEADLINE));
+    assert!(matches!(&found, Ok(MapChanges::Changes { changes, .. }) if changes[0].key == "b"), "{found:?}");
+}
+
+#[test]
 fn the_leases_of_a_node_share_their_renewals() {
     let (mut world, maps) = cluster();
     let take = |_| {

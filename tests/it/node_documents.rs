@@ -294,6 +294,8 @@ fn collections_of_the_builder_can_be_used_at_once_with_types_of_the_program() {
     nodes[0].documents().timeout(DEADLINE).delete("people", "p0", None).expect("done");
     let deleted = changes.next_timeout(DEADLINE).expect("in time").expect("no error");
     assert_eq!(deleted.what, ChangeKind::Deleted("p0".into()));
+    let foreign = documents.changes_after("people", deleted.index + 1000).next_timeout(DEADLINE);
+    assert!(matches!(&foreign, Some(Err(why)) if why.to_string().contains("another store")), "{foreign:?}");
     nodes.iter().for_each(Running::stop);
     assert_eq!(changes.next(), None, "the node has stopped");
 }

@@ -518,7 +518,7 @@ impl ModelState for Election {
 impl Election {
     /// A random delay, longer after elections that brought no leader.
     pub(super) fn delay(&self, cx: Cx<'_, '_>) -> Duration {
-        let longest = self.config.start_delay * (1 << self.failed.min(4));
+        let longest = self.config.start_delay.saturating_mul(1 << self.failed.min(4));
         match u64::try_from(longest.as_nanos()).unwrap_or(u64::MAX) {
             0 => Duration::ZERO,
             longest => Duration::from_nanos(cx.rng().u64(0..longest)),

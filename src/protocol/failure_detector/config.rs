@@ -113,7 +113,7 @@ impl Config {
     pub(super) fn estimator(&self) -> Box<dyn SilenceEstimator> {
         match self.algorithm {
             // One heartbeat may be late, so a single missing one proves nothing.
-            Algorithm::FixedTimeout { timeout } => Box::new(Fixed::new(timeout.max(2 * self.period))),
+            Algorithm::FixedTimeout { timeout } => Box::new(Fixed::new(timeout.max(self.period.saturating_mul(2)))),
             Algorithm::GrowingTimeout { initial, step } => Box::new(GrowingTimeout::new(initial, step)),
             Algorithm::PhiAccrual { threshold, window, deviation_min, acceptable_pause } => {
                 Box::new(Phi::new(threshold, window, deviation_min, acceptable_pause, self.period))

@@ -99,7 +99,7 @@ impl Detector {
         let Some(due) = self.due else { return };
         let now = cx.now();
         let late = now.since(due);
-        if late <= self.config.period * LATE_PERIODS {
+        if late <= self.config.period.saturating_mul(LATE_PERIODS) {
             return;
         }
         for watched in self.watched.values_mut() {
@@ -180,7 +180,7 @@ impl Detector {
         }
         let is_missed = |(peer, watched): &(&Incarnation, &MonitoredPeer)| {
             let heard = cx.last_heard(**peer).unwrap_or_default().max(watched.silent_since());
-            cx.now().since(heard) > self.config.period * MISSED_PERIODS
+            cx.now().since(heard) > self.config.period.saturating_mul(MISSED_PERIODS)
         };
         self.watched.iter().filter(is_missed).map(|(peer, _)| peer.node).collect()
     }

@@ -208,7 +208,7 @@ pub enum MapChanges {
         /// The list of changes is complete up to and including this index.
         through: u64,
     },
-    /// The changes after the requested index are no longer stored: list the keys again.
+    /// The changes after the requested index are no longer stored, or the log has never had that index: list the keys again.
     Gone {
         /// The oldest index from which a watch can continue.
         oldest: u64,

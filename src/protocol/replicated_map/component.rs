@@ -179,8 +179,8 @@ enum LogAnswer {
     Got(Reply<Get>, Result<QueryReply, CallError>),
     /// Answer to [`List`].
     Listed(Reply<List>, Result<QueryReply, CallError>),
-    /// Answer to [`Watch`].
-    Watched(Reply<Watch>, Result<QueryReply, CallError>),
+    /// Answer to [`Watch`]; with the call, unless a majority was asked.
+    Watched(Reply<Watch>, Option<Watch>, Result<QueryReply, CallError>),
 }
 
 /// The component that answers the calls of the map. The default follows leases from its own first lease on.
@@ -232,7 +232,12 @@ impl ReplicatedMap {
             }
             LogAnswer::Got(reply, answer) => reply.send(got(answer), cx),
             LogAnswer::Listed(reply, answer) => reply.send(got(answer), cx),
-            LogAnswer::Watched(reply, answer) => reply.send(got(answer), cx),
+            // Only a majority knows whether this replica lags, or the index comes from another log.
+            LogAnswer::Watched(reply, Some(Watch { prefix, after, limit }), Ok(own)) if own.applied < after => {
+                let watched = |reply, answer| LogAnswer::Watched(reply, None, answer);
+                self.query(&MapQuery::Watch { prefix, after, limit }, Consistency::Linearizable, reply, watched, cx);
+            }
+            LogAnswer::Watched(reply, _, answer) => reply.send(got(answer), cx),
         }
     }
 
@@ -287,7 +292,7 @@ impl ReplicatedMap {
         query: &MapQuery,
         level: Consistency,
         reply: Reply<Q>,
-        signal: fn(Reply<Q>, Result<QueryReply, CallError>) -> LogAnswer,
+        signal: impl FnOnce(Reply<Q>, Result<QueryReply, CallError>) -> LogAnswer + Clone + Send + 'static,
         cx: Cx<'_, '_>,
     ) {
         self.count();
@@ -367,13 +372,14 @@ impl Answers<List> for ReplicatedMap {
 }
 
 impl Answers<Watch> for ReplicatedMap {
-    fn answer(&mut self, Watch { prefix, after, limit }: Watch, reply: Reply<Watch>, cx: Cx<'_, '_>) {
+    fn answer(&mut self, watch: Watch, reply: Reply<Watch>, cx: Cx<'_, '_>) {
         // All replicas report the same changes, so a majority is not needed.
+        let query = MapQuery::Watch { prefix: watch.prefix.clone(), after: watch.after, limit: watch.limit };
         self.query(
-            &MapQuery::Watch { prefix, after, limit },
-            Consistency::AtLeast(after),
+            &query,
+            Consistency::Stale,
             reply,
-            LogAnswer::Watched,
+            |reply, answer| LogAnswer::Watched(reply, Some(watch), answer),
             cx,
         );
     }

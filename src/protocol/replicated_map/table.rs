@@ -243,7 +243,7 @@ impl MapState {
     }
 
     fn watch(&self, applied: u64, prefix: &Bytes, after: u64, limit: u32) -> Option<MapChanges> {
-        if after < self.told_from {
+        if after < self.told_from || after > applied {
             return Some(MapChanges::Gone { oldest: applied });
         }
         let limit = (limit as usize).clamp(1, ANSWER_MAX);

@@ -13,7 +13,7 @@ use super::named::{HeldCall, Named, NextStep};
 use super::replies::{
     StoreRead, StoreReadResult, WriteReceipt, answer, built, committed, indexed, not_proposed, remembered,
 };
-use super::store_query::{MaintenanceNeeded, QueryAnswer, StoreQuery};
+use super::store_query::{MaintenanceNeeded, QueryAnswer, StoreQuery, WatchQuery};
 use super::upload::UploadQueue;
 use crate::component::{
     Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Reply, RestartPolicy, RunMode,
@@ -88,6 +88,8 @@ pub enum LogAnswer {
     Outcome(Reply<ReadCommandOutcome>, StoreRead),
     /// The answer to a query, with the requested consistency.
     Read(Reply<RunQuery>, Consistency, StoreRead),
+    /// This replica's own answer to a watch.
+    Watched(Reply<RunQuery>, WatchQuery, Consistency, StoreRead),
     /// The collections of this replica; used to find configured collections that are missing.
     Existing(StoreRead),
     /// The outcome of creating a configured collection.
@@ -274,7 +276,12 @@ impl DocumentStore {
                 Err(error) => self.finish_upload(Err(not_proposed("a large write was not transferred", error)), cx),
             },
             LogAnswer::Assembled(done) => self.finish_upload(committed(done), cx),
-            LogAnswer::Read(reply, level, answer) => {
+            // Only a majority knows whether this replica lags, or the index comes from another store.
+            LogAnswer::Watched(reply, watch, level, Ok(own)) if own.applied < watch.after => {
+                let (deadline, read) = (reply.deadline(), move |answer| LogAnswer::Read(reply, level, answer));
+                self.query(&StoreQuery::Watch(watch), Consistency::Linearizable, deadline, read, cx);
+            }
+            LogAnswer::Read(reply, level, answer) | LogAnswer::Watched(reply, _, level, answer) => {
                 let answer = indexed(answer).map(|(applied, value)| StoreReadResult { applied, level, value });
                 reply.send(answer, cx);
             }
@@ -436,12 +443,13 @@ impl Answers<RunQuery> for DocumentStore {
         if let Err(why) = mistakes::check_query(&query) {
             return reply.send(Err(why.into()), cx);
         }
-        let of_log = match &query {
+        if let StoreQuery::Watch(watch) = &query {
             // All replicas report the same changes, so a majority is not needed.
-            StoreQuery::Watch(watch) => Consistency::AtLeast(watch.after),
-            _ if planted!(self.mutant, ReadStale) => Consistency::Stale,
-            _ => level,
-        };
+            let (deadline, watch) = (reply.deadline(), watch.clone());
+            let watched = move |answer| LogAnswer::Watched(reply, watch, level, answer);
+            return self.query(&query, Consistency::Stale, deadline, watched, cx);
+        }
+        let of_log: Consistency = if planted!(self.mutant, ReadStale) { Consistency::Stale } else { level };
         self.query(&query, of_log, reply.deadline(), move |answer| LogAnswer::Read(reply, level, answer), cx);
     }
 }

@@ -61,6 +61,9 @@ impl DocumentState {
                 return now(self.summarize(&collection, find, build));
             }
             StoreQuery::Collections => Ok(QueryAnswer::Collections(self.stats())),
+            StoreQuery::Watch(watch) if watch.after > applied => {
+                Ok(QueryAnswer::Watched(DocumentChanges::Gone { oldest: applied }))
+            }
             StoreQuery::Watch(watch) => {
                 return match self.history.watch(applied, &watch, planted!(self.limits.mutant, WatchLate)) {
                     Some(watched) => respond(QueryAnswer::Watched(watched)),

@@ -405,8 +405,8 @@ pub enum DocumentChanges {
         /// All changes up to and including this index have been reported.
         through: u64,
     },
-    /// The requested changes are no longer stored: read the state again, and
-    /// watch from its index.
+    /// The requested changes are no longer stored, or this store has never had the requested index: read the state
+    /// again, and watch from its index.
     Gone {
         /// An index from which a watch can resume: the replica's last applied index.
         oldest: u64,
