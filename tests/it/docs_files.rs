@@ -360,3 +360,13 @@ fn a_restore_keeps_what_another_client_stores_meanwhile_and_says_so() {
     assert_eq!(found, [None, Some(value!(2)), Some(value!(3))]);
     assert_eq!(json(&["count", "people", "--at", &served.at])[0]["count"], 19_999);
 }
+
+#[test]
+fn no_patch_stores_a_document_that_a_restore_would_refuse() {
+    let dir = Directory::new();
+    let served = Served::start(&dir.path("store"));
+    json(&["add", "c", r#"{"_id":"a"}"#, "--create", "--at", &served.at]);
+    let patch = r#"{"$set":{"\\$max":1}}"#;
+    refused(&["patch", "c", "a", patch, "--at", &served.at], 1, "is an operator");
+    json(&["patch", "c", "a", r#"{"$set":{"limits.\\$max":1}}"#, "--at", &served.at]);
+}

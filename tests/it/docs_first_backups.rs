@@ -54,3 +54,18 @@ fn values_that_are_equal_today_are_kept_and_reported() {
     assert_eq!(ids(&store, "c"), ["a", "b"]);
     crate::cli_docs::refused(&["add", "c", r#"{"n":2}"#, "--dir", &store], 1, "'n'");
 }
+
+#[test]
+fn an_index_of_a_nested_path_returns_beside_a_field_with_that_name() {
+    let index = |name: &str| json!({ "name": name, "fields": [format!("{name}.5")], "unique": true, "sparse": true });
+    let listed = json!([{ "name": "c", "options": {}, "indexes": [index("PM2"), index("twice")] }]);
+    let dir = Directory::new();
+    let (_, report, warnings) = restore(&dir, listed.clone(), &[json!({ "c": "c", "d": { "_id": "a", "PM2.5": 1 } })]);
+    assert_eq!(report["refused_indexes"], json!([]), "{warnings}");
+
+    let dir = Directory::new();
+    let equal = ["a", "b"].map(|id| json!({ "c": "c", "d": { "_id": id, "twice": { "5": 1 } } }));
+    let (store, report, _) = restore(&dir, listed, &equal);
+    assert_eq!(report["refused_indexes"][0]["index"], "twice");
+    assert_eq!(ids(&store, "c"), ["a", "b"]);
+}

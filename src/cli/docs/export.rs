@@ -119,9 +119,10 @@ fn read_all(
         let page = target.well(page.map_err(|problem| {
             match &*problem.code {
                 "cursor_expired" => Problem {
-                    message: "the node that held the state of this export has stopped, and the others have only newer \
-                          states; the export is not complete"
-                        .into(),
+                    message:
+                        "the state of this export is gone, because its node has stopped or holds too many others; \
+                          the export is not complete"
+                            .into(),
                     hint: "run it again".into(),
                     ..problem
                 },

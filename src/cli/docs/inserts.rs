@@ -22,6 +22,8 @@ pub(super) struct Inserts<'a> {
     revisions: BTreeSet<u64>,
     /// The number of documents whose ids another client has taken, and the first names.
     taken: (u64, Vec<String>),
+    /// The routes of the indexes that exist before their documents.
+    early_indexes: Vec<String>,
 }
 
 pub(super) fn id_of(document: &str) -> Option<String> {
@@ -35,7 +37,13 @@ impl<'a> Inserts<'a> {
             pending: Vec::new(),
             revisions: BTreeSet::new(),
             taken: Default::default(),
+            early_indexes: Vec::new(),
         }
+    }
+
+    /// Allows the index at `route` to be dropped if it keeps a document out.
+    pub(super) fn may_drop(&mut self, route: String) {
+        self.early_indexes.push(route);
     }
 
     /// Adds a document, and sends the earlier ones if their batch is full.
@@ -60,13 +68,21 @@ impl<'a> Inserts<'a> {
             };
             // A problem names no position for the first write.
             let at: usize = problem.write.unwrap_or(0);
-            if problem.code != "exists" || at >= pending.len() {
-                return Err(problem);
+            match problem.code.as_str() {
+                "exists" if at < pending.len() => {
+                    let (collection, document) = pending.remove(at);
+                    let (count, named) = &mut self.taken;
+                    *count += 1;
+                    let id: Option<String> = id_of(&document).filter(|_| named.len() < NAMED_MAX);
+                    named.extend(id.map(|id| format!("{collection}/{id}")));
+                }
+                "unique" | "index_entries" | "work" if !self.early_indexes.is_empty() => {
+                    for route in std::mem::take(&mut self.early_indexes) {
+                        client.call(HttpClientRequest::new("DELETE", route))?;
+                    }
+                }
+                _ => return Err(problem),
             }
-            let (collection, document) = pending.remove(at);
-            let (count, named) = &mut self.taken;
-            *count += 1;
-            named.extend(id_of(&document).filter(|_| named.len() < NAMED_MAX).map(|id| format!("{collection}/{id}")));
             pending
                 .iter()
                 .for_each(|(collection, document)| self.batch.add("insert", collection, "document", document));
@@ -84,12 +100,13 @@ impl<'a> Inserts<'a> {
         )))
     }
 
-    /// Returns whether each document of a collection is proven to be as this restore has stored it.
-    pub(super) fn owns(&self, collection: &str, client: &mut HttpClient) -> Result<bool, Problem> {
-        let changed = |client: &mut HttpClient| -> Result<Value, Problem> {
-            Ok(client.call(HttpClientRequest::new("GET", of(collection, "")))?.value()?["changed"].take())
+    /// Returns whether each document of a collection is proven to be as this restore has stored it, and each index is
+    /// among the backup's `indexes`.
+    pub(super) fn owns(&self, collection: &str, indexes: &Value, client: &mut HttpClient) -> Result<bool, Problem> {
+        let about = |client: &mut HttpClient| -> Result<Value, Problem> {
+            client.call(HttpClientRequest::new("GET", of(collection, "")))?.value()
         };
-        let (before, mut query) = (changed(client)?, json!({ "limit": 1000, "projection": ["_id"] }));
+        let (before, mut query) = (about(client)?, json!({ "limit": 1000, "projection": ["_id"] }));
         loop {
             let mut page: Value = client.find(collection, &query)?;
             let is_own = |found: &Value| found["revision"].as_u64().is_some_and(|it| self.revisions.contains(&it));
@@ -98,7 +115,11 @@ impl<'a> Inserts<'a> {
             }
             query["cursor"] = page["cursor"].take();
             if query["cursor"].is_null() {
-                return Ok(changed(client)? == before);
+                let after: Value = about(client)?;
+                let is_restored =
+                    |it: &Value| indexes.as_array().into_iter().flatten().any(|own| own["name"] == it["name"]);
+                let has_own_indexes: bool = after["indexes"].as_array().into_iter().flatten().all(is_restored);
+                return Ok(has_own_indexes && after["changed"] == before["changed"]);
             }
         }
     }

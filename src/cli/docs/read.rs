@@ -340,7 +340,10 @@ pub(super) fn watch(args: &WatchArgs, terminal: &Terminal) -> Result<(), CliErro
     let path = args.collection.as_ref().map_or("/v1/collections".into(), |name| of(name, ""));
     let now = match (target.client.call(HttpClientRequest::new("GET", path)), &args.collection) {
         // The collection may have been dropped since that index.
-        (Err(problem), _) if problem.code == "no_collection" && args.after.is_some() => None,
+        (Err(problem), Some(name)) if problem.code == "no_collection" && args.after.is_some() => {
+            terminal.note(&format!("there is no collection '{name}' now"));
+            None
+        }
         (Err(problem), Some(name)) if problem.code == "no_collection" => {
             return Err(CliError::failed(format!("there is no collection '{name}': `nodewright docs list` shows all")));
         }

@@ -31,7 +31,7 @@ const INDEX_REFUSALS: [&str; 3] = ["duplicates", "index_refused", "query"];
 #[derive(clap::Args)]
 #[command(after_help = "\
 The whole file is checked first. If the restore fails later, or at Ctrl-C, the collections that it created are dropped again,
-unless another client may have written to them.
+unless another client has changed a document or added an index there.
 After `kill -9` or a power failure, drop them yourself: they may be incomplete.
 Stop the programs that write to these collections. If one stores an id before the restore does, its document stays, and the
 exit status is 1. Revisions and the tokens of watches start anew, so let those programs forget theirs.
@@ -213,6 +213,15 @@ impl<'a> Restoring<'a, '_> {
         let plan = self.plan;
         for (name, collection) in &plan.collections {
             self.create(name, &collection.options)?;
+            // Over documents that have only a field such as `PM2.5`, the store refuses a new index of that path.
+            let indexes = collection.indexes.as_array().into_iter().flatten();
+            for index in indexes.filter(|index| index["fields"].to_string().contains('.')) {
+                let (route, request) = index_request(name, index);
+                // A refusal is reported after the documents, when all indexes are asked for.
+                if self.target.client.call(request).is_ok() {
+                    self.inserts.may_drop(route);
+                }
+            }
         }
         let (mut lines, mut number) = (Lines::new(BufReader::new(Decoder::new(file))), 0);
         while let Some(line) = lines.next().map_err(CliError::failed)? {
@@ -240,9 +249,7 @@ impl<'a> Restoring<'a, '_> {
 
     fn create_index(&mut self, collection: &'a str, spec: &'a Value) -> Result<(), CliError> {
         let index = spec["name"].as_str().unwrap_or_default();
-        let path = of(collection, &format!("/indexes/{}", segment(index)));
-        let body = json!({ "fields": spec["fields"], "unique": spec["unique"], "sparse": spec["sparse"] });
-        match self.target.client.call(HttpClientRequest::new("PUT", path).json(&body)) {
+        match self.target.client.call(index_request(collection, spec).1) {
             Err(problem) if INDEX_REFUSALS.contains(&problem.code.as_str()) => {
                 self.refused_indexes.push(RefusedIndex { collection, index, why: problem.message });
                 Ok(())
@@ -302,9 +309,11 @@ impl<'a> Restoring<'a, '_> {
     fn undo(&mut self, failure: CliError) -> CliError {
         let client = &mut self.target.client;
         let (shared, mut left): (Vec<&str>, Vec<&str>) =
-            std::mem::take(&mut self.created).into_iter().partition(|name| match self.inserts.owns(name, client) {
-                Ok(owns) => !owns,
-                Err(problem) => problem.code != "no_collection",
+            std::mem::take(&mut self.created).into_iter().partition(|name| {
+                match self.inserts.owns(name, &self.plan.collections[*name].indexes, client) {
+                    Ok(owns) => !owns,
+                    Err(problem) => problem.code != "no_collection",
+                }
             });
         left.retain(|name| client.call(HttpClientRequest::new("DELETE", of(name, ""))).is_err());
         let outcome = if !shared.is_empty() {
@@ -322,6 +331,13 @@ impl<'a> Restoring<'a, '_> {
         let message = if failure.message.is_empty() { outcome } else { format!("{}\n{outcome}", failure.message) };
         CliError { message, ..failure }
     }
+}
+
+/// Returns the route of an index, and the request that creates it.
+fn index_request(collection: &str, spec: &Value) -> (String, HttpClientRequest) {
+    let route: String = of(collection, &format!("/indexes/{}", segment(spec["name"].as_str().unwrap_or_default())));
+    let body: Value = json!({ "fields": spec["fields"], "unique": spec["unique"], "sparse": spec["sparse"] });
+    (route.clone(), HttpClientRequest::new("PUT", route).json(&body))
 }
 
 /// Parses a line. Its document stays JSON text, in a string.

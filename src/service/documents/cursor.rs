@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 const PREFIX: &str = "nwc2-";
 /// Maximum number of held states.
-const HOLDS_MAX: usize = 8;
+const HOLDS_MAX: usize = 64;
 
 /// The position at which a page ended.
 #[derive(Serialize, Deserialize, PartialEq, Debug)]

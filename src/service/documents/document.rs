@@ -63,6 +63,14 @@ impl Document {
         Document::from_text(text)
     }
 
+    /// Refuses the result of a patch if no client could store it again, so that each backup can be restored.
+    pub(super) fn check_storable(&self) -> Result<(), StoreError> {
+        let mut names = members(self.as_bytes()).map(|(name, _)| name).take_while(|name| **name < *ID);
+        names.find(|name| is_patch_operator(name)).map_or(Ok(()), |name| {
+            Err(StoreError::Document(format!("'{name}' is an operator, so only a nested field can have this name")))
+        })
+    }
+
     /// Checks only the length of compact text.
     pub(super) fn from_text(text: impl AsRef<[u8]>) -> Result<Self, StoreError> {
         let text = text.as_ref();

@@ -208,6 +208,9 @@ impl Transaction<'_> {
         let text =
             patch.new_document(filter, prepared.unix_ms).map_err(|error| StoreError::Document(error.to_string()))?;
         let document = Document::from_text(text)?.with_id(|| id)?;
+        if self.is_strict {
+            document.check_storable()?;
+        }
         self.work.add(document.len() as u64)?;
         self.insert(name, &document)
     }
@@ -257,6 +260,9 @@ impl Transaction<'_> {
         }
         let after = patch.apply_to_text(context, before.as_bytes()).map_err(|error| StoreError::patch(id, &error))?;
         let after = Document::from_text(after)?;
+        if self.is_strict && before.check_storable().is_ok() {
+            after.check_storable()?;
+        }
         self.work.add(after.len() as u64)?;
         Ok(after)
     }
