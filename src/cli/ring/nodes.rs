@@ -213,7 +213,8 @@ still has its log, run `nodewright cluster recover` there first. Run this once f
 itself, not a gateway. What clients have stored since the loss stays. If a recovery has left an older content, the
 newer one replaces it, also if `push -r` has found it equal since, and `ring undo` gives the older one for a day. A
 file that was deleted while this node was down, or before this rebuild, can return, so check the list afterwards.
-Nodes must have the names under which they stored their parts.
+Nodes must have the names under which they stored their parts. The exit status is 1 if it is unknown which of two
+contents is newer, as after two losses of all logs.
 
 Examples:
   nodewright ring rebuild --at 127.0.0.1:7000")]
@@ -233,5 +234,11 @@ pub(super) fn rebuild(args: &RebuildArgs, terminal: &Terminal) -> Result<(), Cli
     told(&target, &line);
     terminal
         .note("only one node's disk was read: repeat this for each other node, because a file may have no part here");
-    Ok(())
+    match numbers(&line).get("doubts") {
+        None => Ok(()),
+        Some(doubts) => Err(CliError::failed(format!(
+            "the disks have two contents in an unknown order for {doubts} of the files, which the node's log names. Check \
+             these files: for a day, `nodewright ring undo NAME` gives the other content"
+        ))),
+    }
 }

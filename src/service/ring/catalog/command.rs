@@ -45,6 +45,7 @@ pub enum Command {
         undo_ms: u64,
     },
     /// Adds a file of a lost log, at most once. A known name stays, unless its content was restored too, and is older.
+    /// The outcome is `Done` instead of a version if it is unknown which is older; an undo then gives the other one.
     Restore {
         name: FileName,
         file: File,

@@ -254,6 +254,18 @@ impl Files {
             && self.get(name).is_some_and(|known| known.is_restored && known.version < version)
     }
 
+    /// Returns whether a rebuild has restored other bytes under this name, and versions and times disagree about which
+    /// content is newer. They may come from two lost logs.
+    pub(super) fn is_order_unknown(&self, name: &FileName, content: &Content) -> bool {
+        self.get(name).is_some_and(|known| {
+            let by_time = known.mtime_ms.cmp(&content.mtime_ms);
+            known.is_restored
+                && known.root != content.root
+                && by_time.is_ne()
+                && by_time != known.version.cmp(&content.version)
+        })
+    }
+
     /// Keeps a content that is not current `until` that time, if there is one.
     pub(super) fn keep(
         &mut self,

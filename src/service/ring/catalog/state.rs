@@ -413,7 +413,8 @@ impl Catalog {
         let is_newer: bool = self.files.may_restore(&name, content.version)
             || self.level >= UNDO_LEVEL
                 && (self.files.may_restore_again(&name, content.version) || self.files.was_lost(&name, &content, at));
-        check(is_newer && content.pushes.iter().all(is_new), Refusal::Known)?;
+        let is_doubtful: bool = self.level >= UNDO_LEVEL && self.files.is_order_unknown(&name, &content);
+        check((is_newer || is_doubtful) && content.pushes.iter().all(is_new), Refusal::Known)?;
         self.check_room()?;
         for extent in extents {
             self.extents.mark_restored(extent.push);
@@ -422,11 +423,14 @@ impl Catalog {
         let version = content.version;
         let content = Content { is_restored: true, ..content };
         // The versions of two lost logs say nothing about each other, so the replaced content may be the right one.
+        let until: Option<u64> = self.until(REBUILD_UNDO_MS);
         let gone = match self.level >= UNDO_LEVEL {
-            true => self.files.supersede(&name, &content, self.until(REBUILD_UNDO_MS)),
+            true if is_newer => self.files.supersede(&name, &content, until),
+            true => self.files.keep(&name, Displaced::Replaced, content, until),
             false => self.files.put(&name, &content, None),
         };
-        Ok(self.file_changed(at, name, version, gone))
+        let outcome: Outcome = self.file_changed(at, name, version, gone);
+        Ok(if is_doubtful { Outcome::Done } else { outcome })
     }
 
     /// Returns the end of an undo time that begins now.
@@ -557,6 +561,11 @@ impl Catalog {
             };
             self.extents.finish_move(pending);
             self.changes.push(at, Change::Extent(part.push));
+            // The label on the disks names the holders of all extents.
+            let content = self.extents.get(part.push).and_then(|(name, _)| self.files.get(&name));
+            if let Some(first) = content.and_then(|it| it.pushes.first().copied()).filter(|it| *it != part.push) {
+                self.changes.push(at, Change::Extent(first));
+            }
             true
         });
         Ok(Outcome::Parts(parts))

@@ -432,6 +432,27 @@ fn a_rebuild_takes_the_newest_content_and_changes_nothing_that_clients_did() {
 }
 
 #[test]
+fn a_rebuild_reports_and_keeps_two_contents_whose_versions_and_times_disagree() {
+    let mut lost = Ring::new();
+    let contents = [(500, 1), (20, 2)].map(|(version, size)| {
+        lost.store("a", size);
+        let File { content, extents } = lost.file("a").unwrap();
+        File { content: Content { version, mtime_ms: size, root: [size as u8; 32], ..content }, extents }
+    });
+    for [first, second] in [[0, 1], [1, 0]] {
+        let mut ring = Ring { pushes: 50, ..Ring::new() };
+        ring.catalog.set_level(3);
+        let restore = |at: usize| Command::Restore { name: name("a"), file: contents[at].clone() };
+        assert!(matches!(ring.apply(restore(first)), Ok(Outcome::Version(_))));
+        assert_eq!(ring.apply(restore(second)), Ok(Outcome::Done));
+        assert_eq!(ring.apply(restore(second)), Err(Refusal::Known));
+        assert_eq!(ring.file("a").unwrap().content.size, 1);
+        ring.apply(Command::Undo { name: name("a"), undo_ms: 0 }).unwrap();
+        assert_eq!(ring.file("a").unwrap().content.size, 2);
+    }
+}
+
+#[test]
 fn a_rebuild_after_a_recovery_replaces_only_what_the_lost_entries_had_replaced() {
     let mut lost = Ring::new();
     let names = ["replaced", "deleted", "written again", "deleted later"];

@@ -7,7 +7,7 @@ use super::signal::{Asker, ClientId, Decided, Failure, Found, Heard, Host, Signa
 use super::sources::HAS_TIMEOUT;
 use crate::error::CallError;
 use crate::id::NodeId;
-use crate::service::ring::catalog::{Answer, Command, File, NodeState, Page, Query, Refusal};
+use crate::service::ring::catalog::{Answer, Command, File, NodeState, Outcome, Page, Query, Refusal};
 use crate::service::ring::chunk_store::{self, Label, ReadLabels};
 use crate::service::ring::manifest::PushId;
 use crate::service::ring::name::FileName;
@@ -22,7 +22,7 @@ const OPEN_BYTES_MAX: u64 = 64 << 20;
 
 enum Kind {
     Copies(CopyReport),
-    Rebuild { after: Option<PushId>, restored: u64, has_ended: bool },
+    Rebuild { after: Option<PushId>, restored: u64, doubts: u64, has_ended: bool },
 }
 
 struct Audit {
@@ -31,7 +31,7 @@ struct Audit {
     todo: VecDeque<(NodeId, PartId, NamedCopy, u64)>,
     /// The same by the numbers of the open requests, which count from 0.
     open: BTreeMap<usize, (NamedCopy, u64)>,
-    /// The only file to examine.
+    /// The only file to examine, or the file that a rebuild is restoring.
     name: Option<FileName>,
     asked: usize,
     /// The name after which the next page of files begins.
@@ -53,7 +53,7 @@ impl Audits {
                 let why = unavailable("this node's log is not ready: nothing was changed, try again");
                 return env.it.clients.answer(id, why);
             }
-            _ => (Kind::Rebuild { after: None, restored: 0, has_ended: false }, None),
+            _ => (Kind::Rebuild { after: None, restored: 0, doubts: 0, has_ended: false }, None),
         };
         let next_page = matches!((&kind, &name), (Kind::Copies(_), None)).then(Vec::new);
         let (todo, open, is_waiting) = (VecDeque::new(), BTreeMap::new(), name.is_some());
@@ -97,7 +97,8 @@ impl Audits {
             Kind::Rebuild { after, has_ended: false, .. } => {
                 return env.cx.call(ReadLabels(*after), env.cx.now() + TIMEOUT, move |label| Signal::Label(id, label));
             }
-            Kind::Rebuild { restored, .. } => format!("OK files={restored}\n"),
+            Kind::Rebuild { restored, doubts: 0, .. } => format!("OK files={restored}\n"),
+            Kind::Rebuild { restored, doubts, .. } => format!("OK files={restored} doubts={doubts}\n"),
             Kind::Copies(report) => report.text(),
         };
         self.end(id, text, env);
@@ -136,22 +137,35 @@ impl Audits {
         next: Result<Option<(PushId, Option<Label>)>, CallError>,
         env: &mut Env<'_, '_, impl Host>,
     ) {
-        let Some(Audit { kind: Kind::Rebuild { after, has_ended, .. }, is_waiting, .. }) = self.0.get_mut(&id) else {
+        let Some(Audit { kind: Kind::Rebuild { after, has_ended, .. }, is_waiting, name: restoring, .. }) =
+            self.0.get_mut(&id)
+        else {
             return;
         };
         let Ok(next) = next else { return self.end(id, unavailable("this node's disk does not answer"), env) };
         (*after, *has_ended) = (next.as_ref().map(|(push, _)| *push), next.is_none());
         // The present log knows its own files. If it lacks one, the file was deleted or replaced.
         match next.and_then(|(_, label)| label).filter(|label| label.log != env.it.log) {
-            Some(Label { name, file, .. }) => env.propose(&Command::Restore { name, file }, Asker::Audit(id, 0)),
+            Some(Label { name, file, .. }) => {
+                *restoring = Some(name.clone());
+                env.propose(&Command::Restore { name, file }, Asker::Audit(id, 0));
+            }
             None => *is_waiting = false,
         }
         self.advance(id, env);
     }
 
     pub(super) fn decided(&mut self, id: ClientId, decided: Decided, env: &mut Env<'_, '_, impl Host>) {
-        let Some(Audit { kind: Kind::Rebuild { restored, .. }, is_waiting, .. }) = self.0.get_mut(&id) else { return };
+        let Some(Audit { kind: Kind::Rebuild { restored, doubts, .. }, is_waiting, name, .. }) = self.0.get_mut(&id)
+        else {
+            return;
+        };
         match decided {
+            Ok((Outcome::Done, _)) => {
+                *doubts += 1;
+                let name: &str = name.as_ref().map_or("", FileName::as_str);
+                log::warn!(target: "nodewright::ring", "the rebuild has found two contents of {name:?} in an unknown order");
+            }
             Ok(_) => *restored += 1,
             Err(Failure::Refused(why @ Refusal::Full { .. })) => return self.end(id, refused(&why), env),
             Err(Failure::Refused(_)) => {}

@@ -26,6 +26,11 @@ fn candidates(avoided: &BTreeSet<NodeId>, env: &Env<'_, '_, impl Host>) -> Vec<N
     // A disk that was full a moment ago may have room now. It is tried before a file goes without a copy.
     let tries_full = ring.iter().filter(|node| env.takes(**node)).count() < env.wanted_copies().min(2);
     ring.retain(|node| env.takes(*node) || tries_full && env.status(*node) == NodeStatus::Full);
+    // A large push cannot begin anew when a sync fails at its end.
+    let is_sound = |node: &NodeId| !env.it.topology.is_failing(*node, env.now());
+    if ring.iter().filter(|node| is_sound(node)).count() >= env.wanted_copies().clamp(1, 2) {
+        ring.retain(is_sound);
+    }
     ring
 }
 

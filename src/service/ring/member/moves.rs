@@ -59,6 +59,8 @@ struct Pass {
     /// The number of extents that should have moved and have not.
     left: u64,
     has_moved: bool,
+    /// Shifts the choice of targets.
+    turn: u64,
 }
 
 struct Planned {
@@ -101,6 +103,8 @@ pub(super) struct Moves {
     unsaved: (u64, u64),
     /// The number of passes of this rebalance that have moved something.
     moving_passes: u8,
+    /// The number of passes that have left work. A target that has failed, for example for lack of room, may fail again.
+    setbacks: u64,
     moved: u64,
 }
 
@@ -146,7 +150,7 @@ impl Moves {
             return self.save(None, env);
         }
         if self.pass.is_none() {
-            self.pass = self.next_kind(env).map(|kind| Pass::new(kind, env));
+            self.pass = self.next_kind(env).map(|kind| Pass::new(kind, self.setbacks, env));
         }
         let Some(pass) = &mut self.pass else { return };
         let rate =
@@ -206,10 +210,11 @@ impl Moves {
         let Some(Pass { kind, left, has_moved, .. }) = self.pass.take() else { return };
         self.moving_passes = self.moving_passes.saturating_add((kind == Kind::Rebalance && has_moved).into());
         if left > 0 && kind != Kind::Urgent {
+            self.setbacks += 1;
             self.rest(env.now());
         }
         match kind {
-            Kind::Urgent => self.pass = Some(Pass::new(Kind::Repair, env)),
+            Kind::Urgent => self.pass = Some(Pass::new(Kind::Repair, self.setbacks, env)),
             // Only a pass without a move shows that the loads are even.
             Kind::Rebalance if left > 0 || !has_moved || self.moving_passes >= MOVING_PASSES_MAX => {
                 return self.save(Some(left), env);
@@ -284,12 +289,16 @@ impl Moves {
             let is_asked =
                 |node: &&NodeId| !from.contains(node) || confirms && env.it.topology.state(**node) == NodeState::Member;
             let bytes = extent.layout.bytes(part.part);
+            // After a rebuild, the catalog may name the holders from before a move.
+            let is_outdated: bool = !from.iter().any(|node| env.it.topology.state(*node) == NodeState::Member);
+            let others = env.it.topology.ring().into_iter().filter(|node| is_outdated && !from.contains(node));
+            let sources: Vec<NodeId> = from.iter().copied().chain(others).collect();
             for node in Vec::from_iter(to.iter().filter(is_asked).filter(|_| *has_begun).copied()) {
                 let fetch = Fetch {
                     extent: extent.clone(),
                     part: part.part,
                     since: index,
-                    sources: from.clone(),
+                    sources: sources.clone(),
                     rate: Some(rate),
                 };
                 let timeout = time_for(bytes) + Duration::from_secs(bytes / rate);
@@ -339,11 +348,11 @@ impl Moves {
 }
 
 impl Pass {
-    fn new(kind: Kind, env: &Env<'_, '_, impl Host>) -> Self {
+    fn new(kind: Kind, turn: u64, env: &Env<'_, '_, impl Host>) -> Self {
         let topology = &env.it.topology;
         let load = |node| (node, topology.overview().chunks.get(&node).map_or(0, |held| held.bytes));
         let loads = topology.ring().into_iter().map(load).collect();
-        Pass { kind, todo: VecDeque::new(), next_page: Some(None), loads, left: 0, has_moved: false }
+        Pass { kind, todo: VecDeque::new(), next_page: Some(None), loads, left: 0, has_moved: false, turn }
     }
 
     fn choose(&mut self, extent: &Extent, env: &Env<'_, '_, impl Host>) -> Vec<PartMove> {
@@ -351,7 +360,7 @@ impl Pass {
         for (part, chunk) in (1..).zip(&extent.chunks) {
             let to = match self.kind {
                 Kind::Rebalance => self.balanced(&chunk.holders, extent.layout.bytes(part), &env.it.zones),
-                kind => repaired(&chunk.holders, extent, kind == Kind::Urgent, env),
+                kind => repaired(&chunk.holders, extent, kind == Kind::Urgent, self.turn, env),
             };
             let change = |to| PartMove { part: PartId { push: extent.push, part }, from: chunk.holders.clone(), to };
             changes.extend(to.filter(|to| *to != chunk.holders).map(change));
@@ -383,6 +392,7 @@ fn repaired(
     holders: &[NodeId],
     extent: &Extent,
     only_urgent: bool,
+    turn: u64,
     env: &Env<'_, '_, impl Host>,
 ) -> Option<Vec<NodeId>> {
     let topology = &env.it.topology;
@@ -396,11 +406,12 @@ fn repaired(
     // Each push begins its search at another node, so that the chunks of one node spread over all others.
     let mut ring = Vec::from_iter(topology.present().filter(|it| it.state == NodeState::Member).map(|it| it.node));
     ring.retain(|node| !holders.contains(node) && env.takes(*node));
-    let first = (extent.push.number as usize).checked_rem(ring.len()).unwrap_or(0);
+    let turn: u64 = turn.wrapping_add(extent.push.number);
+    let first = (turn as usize).checked_rem(ring.len()).unwrap_or(0);
     ring.rotate_left(first);
     let missing = wanted.saturating_sub(to.len());
     to.extend(ring.iter().take(missing));
-    let mut to = spread(to, &ring, extent.push.number, &env.it.zones);
+    let mut to = spread(to, &ring, turn, &env.it.zones);
     // A copy that finds no new place stays where it is.
     let stays = holders.iter().filter(|node| matches!(topology.state(**node), NodeState::Away | NodeState::Draining));
     let missing = wanted.saturating_sub(to.len());

@@ -243,6 +243,7 @@ impl Pushes {
                     (error_with_code(ErrorCode::Full, &text), true)
                 }
                 Some(Err(refusal @ StoreError::Disk(_))) => {
+                    env.it.topology.has_failed(node, env.cx.now());
                     log::warn!(target: "nodewright::ring", "node {} cannot store a part: {refusal}", port(env));
                     (unavailable(&format!("node {}: {refusal}: nothing was stored", port(env))), true)
                 }
@@ -252,6 +253,9 @@ impl Pushes {
                 }
                 // A node that has only restarted is not left out, because that could cost the file a copy.
                 None => {
+                    if puts.has_waited(env.now()) {
+                        env.it.topology.has_failed(node, env.cx.now());
+                    }
                     let text =
                         format!("node {} has stopped or does not answer: nothing was stored, try again", port(env));
                     (unavailable(&text), !env.takes(node))

@@ -11,6 +11,7 @@ use crate::service::ring::manifest::PushId;
 use crate::service::ring::part_layout::PartLayout;
 use crate::service::ring::part_log::PartId;
 use crate::service::ring::placement::{choose_nodes, replica_nodes};
+use crate::time::Time;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,6 +42,8 @@ pub(super) struct Puts {
     open: BTreeMap<u64, usize>,
     /// All bytes before this offset are written on all holders.
     written: u64,
+    /// When the last put was sent.
+    asked: Time,
 }
 
 impl Puts {
@@ -77,7 +80,15 @@ impl Puts {
         };
         let (push, chunks) = (PushId { incarnation: env.cx.me(), number }, (1..=layout.parts()).map(chunk).collect());
         let extent = Extent { push, layout, chunks, copies: config.copies };
-        Puts { client, extent, since, sums: FileHasher::new(layout), open: BTreeMap::new(), written: 0 }
+        Puts {
+            client,
+            extent,
+            since,
+            sums: FileHasher::new(layout),
+            open: BTreeMap::new(),
+            written: 0,
+            asked: env.now(),
+        }
     }
 
     pub(super) fn extent(&self) -> &Extent {
@@ -86,6 +97,11 @@ impl Puts {
 
     pub(super) fn is_answered(&self) -> bool {
         self.open.is_empty()
+    }
+
+    /// Returns whether a put without an answer has waited long, unlike one whose holder has restarted.
+    pub(super) fn has_waited(&self, now: Time) -> bool {
+        now.since(self.asked) >= HOLDER_TIMEOUT / 2
     }
 
     /// Returns how many bytes are sent, but not written on all holders yet.
@@ -157,6 +173,7 @@ impl Puts {
         // The seal of a large chunk waits for the sync of all its bytes.
         let timeout = if seal.is_some() && offset > 0 { time_for(offset / 16) } else { HOLDER_TIMEOUT };
         let asker = Asker::Push(self.client, push.number, end);
+        self.asked = env.now();
         for node in self.extent.chunk(part).into_iter().flat_map(|chunk| &chunk.holders) {
             *self.open.entry(end).or_default() += 1;
             env.ask_store(*node, Request::Put { head, offset, seal }, bytes.clone(), asker, timeout);

@@ -17,6 +17,9 @@ const DOUBT_LASTS: Duration = Duration::from_secs(2);
 /// How long a node with a full disk is reported as `Full`.
 const FULL_LASTS: Duration = Duration::from_secs(30);
 
+/// How long pushes prefer other nodes to one whose disk has failed or hung.
+const FAILING_LASTS: Duration = Duration::from_secs(300);
+
 /// See the module.
 #[derive(Default)]
 pub(super) struct Topology {
@@ -26,6 +29,7 @@ pub(super) struct Topology {
     suspected: BTreeMap<NodeId, Time>,
     doubted: BTreeMap<NodeId, Time>,
     full: BTreeMap<NodeId, Time>,
+    failing: BTreeMap<NodeId, Time>,
 }
 
 impl Topology {
@@ -113,7 +117,8 @@ impl Topology {
     /// Records that the detector suspects the node since this time, or trusts it.
     pub(super) fn suspect(&mut self, node: NodeId, since: Option<Time>) {
         match since {
-            Some(now) => _ = self.suspected.entry(node).or_insert(now),
+            // Then the silence was not its disk's, or the node restarts.
+            Some(now) => _ = (self.suspected.entry(node).or_insert(now), self.failing.remove(&node)),
             None => _ = (self.suspected.remove(&node), self.doubted.remove(&node)),
         }
     }
@@ -129,6 +134,17 @@ impl Topology {
 
     pub(super) fn is_full(&mut self, node: NodeId, now: Time) {
         self.full.insert(node, now);
+    }
+
+    /// Records that `node` could not store a part, or was silent for a whole timeout although it runs.
+    pub(super) fn has_failed(&mut self, node: NodeId, now: Time) {
+        if !self.is_suspected(node) {
+            self.failing.insert(node, now);
+        }
+    }
+
+    pub(super) fn is_failing(&self, node: NodeId, now: Time) -> bool {
+        self.failing.get(&node).is_some_and(|at| now.since(*at) < FAILING_LASTS)
     }
 
     pub(super) fn status(&self, node: NodeId, me: NodeId, now: Time, members: &Members) -> NodeStatus {
