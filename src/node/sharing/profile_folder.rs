@@ -50,8 +50,8 @@ impl ProfileFolder {
 
     /// Checks that a folder without keys is new. A guest gets no cluster that a failed first start has left.
     pub(super) fn prepare_new_person(&self, is_guest: bool) -> Result<(), SharingError> {
-        if self.has_joined() {
-            let why = "the file is missing, although this profile was in use (nothing was changed): restore it from any \
+        if self.has_joined() || fs::read_dir(self.dir.join("own")).is_ok_and(|mut files| files.next().is_some()) {
+            let why = "the file is missing, although this profile was in use: restore it from any \
                        older copy, or use another --profile for a new person";
             return Err(problem(&self.dir.join(KEYS), why));
         }

@@ -30,6 +30,8 @@ const RECORD_BYTES_MAX: usize = 65_535 - TAG_BYTES;
 const STRANGER_BYTES_MAX: usize = 4 << 10;
 const MESSAGE_BYTES_MAX: usize = PIECE_BYTES as usize + STRANGER_BYTES_MAX;
 const READ_WINDOW_BYTES: u64 = 64 << 10;
+/// While a long message arrives, its sender gets an empty record after each such time.
+const RECEIPT_PAUSE: Duration = Duration::from_secs(2);
 
 /// The reason why a channel cannot be used any longer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -92,16 +94,18 @@ impl ChannelCodec {
 
     /// Encrypts a message into `outgoing`. Messages before the end of the handshake are dropped.
     pub fn send(&mut self, id: u64, value: &impl Serialize) {
-        let Some((transport, _)) = &mut self.transport else { return };
         let mut message = encode(&([0u8; 4], id, value));
         let length = message.len() as u32 - 4;
         message[..4].copy_from_slice(&length.to_le_bytes());
-        for plain in message.chunks(RECORD_BYTES_MAX) {
-            self.outgoing.extend_from_slice(&((plain.len() + TAG_BYTES) as u16).to_le_bytes());
-            let start = self.outgoing.len();
-            self.outgoing.resize(start + plain.len() + TAG_BYTES, 0);
-            transport.write_message(plain, &mut self.outgoing[start..]).expect("the record fits");
-        }
+        message.chunks(RECORD_BYTES_MAX).for_each(|plain| self.write_record(plain));
+    }
+
+    fn write_record(&mut self, plain: &[u8]) {
+        let Some((transport, _)) = &mut self.transport else { return };
+        self.outgoing.extend_from_slice(&((plain.len() + TAG_BYTES) as u16).to_le_bytes());
+        let start = self.outgoing.len();
+        self.outgoing.resize(start + plain.len() + TAG_BYTES, 0);
+        transport.write_message(plain, &mut self.outgoing[start..]).expect("the record fits");
     }
 
     /// Returns the messages that `bytes` complete.
@@ -162,11 +166,13 @@ pub(super) struct Channel {
     pub(super) codec: ChannelCodec,
     writable: u64,
     last_progress: Time,
+    /// When the last message was complete, or the last empty record was sent.
+    last_receipt: Time,
 }
 
 impl Channel {
     pub(super) fn new(stream: StreamId, codec: ChannelCodec, now: Time) -> Self {
-        Channel { stream, codec, writable: 0, last_progress: now }
+        Channel { stream, codec, writable: 0, last_progress: now, last_receipt: now }
     }
 
     /// Handles an input of the stream, and returns the received messages.
@@ -188,6 +194,16 @@ impl Channel {
             StreamInput::Chunk(bytes) => {
                 self.last_progress = cx.now();
                 messages = self.codec.receive(&bytes)?;
+                if !messages.is_empty() {
+                    self.last_receipt = cx.now();
+                } else if bytes.len() > 2 + TAG_BYTES
+                    && self.codec.outgoing.is_empty()
+                    && cx.now().since(self.last_receipt) >= RECEIPT_PAUSE
+                {
+                    // On a thin link, the sender's other requests wait behind this message, so it would hear nothing.
+                    self.last_receipt = cx.now();
+                    self.codec.write_record(&[]);
+                }
                 cx.stream(self.stream, StreamOp::Grant(bytes.len() as u64));
             }
             StreamInput::Finished | StreamInput::Reset(_) => return Err(ChannelEnd::Closed),

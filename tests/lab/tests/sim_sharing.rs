@@ -5,14 +5,16 @@ use nodewright::component::Call;
 use nodewright::id::Kind;
 use nodewright::service::ring::member::Talk;
 use nodewright::service::sharing::peer::{
-    self, AwaitTransfer, Handover, Look, LookMode, PeerOperation, Profile, ReadCatalog, ReadPeerStatus, StagedLook,
-    TakeView,
+    self, AwaitTransfer, Handover, Look, LookMode, PeerOperation, Profile, Publish, ReadCatalog, ReadPeerStatus,
+    StagedLook, TakeView,
 };
 use nodewright::sharing::{GrantOptions, PersonId, PictureId, Refusal, RequestStatus, SharingError};
 use nodewright::sim::{NodeIndex, Setup, World};
 use nodewright_lab::scenario::changes::Changes;
 use nodewright_lab::scenario::find;
-use nodewright_lab::scenario::sharing::stacks::{PIECE_BYTES, add_peer, entropy, publication, start_cluster};
+use nodewright_lab::scenario::sharing::stacks::{
+    PIECE_BYTES, add_peer_with_pieces, entropy, publication, start_cluster,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -28,12 +30,16 @@ struct SimulatedCircle {
 
 impl SimulatedCircle {
     fn new(people: usize) -> Self {
+        SimulatedCircle::with_pieces(people, PIECE_BYTES)
+    }
+
+    fn with_pieces(people: usize, piece_bytes: u32) -> Self {
         let mut world = World::new(7);
         let invitation =
             start_cluster(&mut world, &Changes::new(0), 3, |time| time.0 / 11_574, None).expect("no faults");
         let mut join = |name: String| {
             let profile = Profile::new(&name, invitation.clone(), &mut entropy(&mut world));
-            (add_peer(&mut world, &name, &profile, None), profile.identity().id())
+            (add_peer_with_pieces(&mut world, &name, &profile, None, piece_bytes), profile.identity().id())
         };
         let people = (0..people).map(|number| join(format!("p{number}"))).collect();
         world.run_for(3 * DAY);
@@ -82,6 +88,41 @@ fn a_download_from_the_owner_continues_from_the_cluster_after_a_restart() -> Res
     let rest = circle.call(VIEWER, ReadCatalog)?.pictures[0].size - 9 * u64::from(PIECE_BYTES);
     assert!((1..=rest).contains(&circle.call(VIEWER, ReadPeerStatus)?.bytes_from_cluster));
     Ok(())
+}
+
+#[test]
+fn an_upload_ends_on_a_link_on_which_a_piece_takes_longer_than_each_timeout() -> Result<(), SharingError> {
+    let mut circle = SimulatedCircle::with_pieces(2, 1 << 20);
+    let owner = circle.people[OWNER].0;
+    let picture = circle.call(OWNER, Publish { picture: vec![7; 1_200_000].into(), ..publication("thin", true) })?;
+    (0..3).for_each(|node| circle.world.set_bandwidth(owner, NodeIndex(node), 25_000));
+    circle.world.call(owner, AwaitTransfer(picture), Duration::from_secs(300))
+}
+
+#[test]
+fn a_damaged_file_does_not_become_the_copy_and_its_picture_is_not_granted() -> Result<(), SharingError> {
+    let mut circle = SimulatedCircle::new(2);
+    let picture = circle.call(OWNER, Publish { picture: vec![7; 20_000].into(), ..publication("rot", true) })?;
+    let file = format!("own/{picture}.body");
+    assert!(circle.world.flip_bit(circle.people[OWNER].0, Kind::of(peer::NAME), &file, 19_000));
+    let grant = PeerOperation::Grant(picture, circle.people[VIEWER].1, 2.into());
+    let awaited = circle.call(OWNER, AwaitTransfer(picture));
+    for outcome in [awaited, circle.call(OWNER, grant), circle.call(OWNER, Look(picture, LookMode::Display)).map(drop)]
+    {
+        assert!(matches!(&outcome, Err(SharingError::Local(why)) if why.contains("publish it again")), "{outcome:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_piece_from_the_only_source_may_take_minutes() -> Result<(), SharingError> {
+    let mut circle = SimulatedCircle::with_pieces(2, 1 << 20);
+    let [(owner, _), (viewer, person)] = [circle.people[OWNER], circle.people[VIEWER]];
+    let picture = circle.call(OWNER, Publish { picture: vec![7; 1_200_000].into(), ..publication("thin", false) })?;
+    circle.world.set_bandwidth(owner, viewer, 8_000);
+    circle.call(OWNER, PeerOperation::Grant(picture, person, 2.into()))?;
+    circle.world.run_for(DAY);
+    circle.world.call(viewer, AwaitTransfer(picture), Duration::from_secs(600))
 }
 
 #[test]

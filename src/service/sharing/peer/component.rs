@@ -247,6 +247,11 @@ impl SharingPeer {
         reply: Reply<PeerOperation>,
         cx: Cx<'_, '_>,
     ) {
+        if let PeerOperation::Grant(id, ..) = operation
+            && let Err(lost) = self.transfers.check_exists(id, &self.resources)
+        {
+            return reply.send(Err(lost), cx);
+        }
         let PeerResources { mirror, cluster, config, outbox, .. } = &mut self.resources;
         let (key, now, deadline) = (config.profile.invitation.cluster, cluster.time(cx.now()), reply.deadline());
         match (operation.action(mirror, guard, key, now, &mut config.entropy), guard) {
@@ -280,9 +285,11 @@ impl SharingPeer {
             reply.send(Ok(()), cx);
         }
         self.awaited_transfers.retain(|(id, reply)| {
+            let exists: Result<(), SharingError> = self.transfers.check_exists(*id, &self.resources);
             let outcome = match (mirror.records().picture_to_fetch(mirror.me(), *id), self.transfers.body(*id)) {
                 (Err(refusal), _) => Err(refusal.into()),
                 (Ok(picture), Some(kind)) if kind != FileKind::Own || picture.copy != CopyState::Uploading => Ok(()),
+                _ if exists.is_err() => exists,
                 _ if reply.deadline() > now => return true,
                 _ if self.resources.cluster.session.is_none() => Err(SharingError::Unreachable),
                 _ => Err(SharingError::NotArrived),

@@ -17,6 +17,8 @@ use std::time::Duration;
 
 /// Time limit for one piece from the owner. An owner who sends single bytes must not block other downloads.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same if the owner is the only source. A piece of 1 MiB then arrives at 10 kbit/s.
+const ONLY_SOURCE_TIMEOUT: Duration = Duration::from_secs(900);
 
 enum PieceSource {
     PartialFile,
@@ -74,7 +76,9 @@ impl Download {
         else {
             return false;
         };
-        owner.is_dead(now) || now.since(since) > PIECE_TIMEOUT
+        let timeout: Duration =
+            if self.picture.copy == CopyState::Stored { PIECE_TIMEOUT } else { ONLY_SOURCE_TIMEOUT };
+        owner.is_dead(now) || now.since(since) > timeout
     }
 
     /// Handles an input from the owner's connection, and returns the response in it.

@@ -14,8 +14,9 @@ use super::download::{Download, DownloadStep};
 use super::files::{self, DiskOutput, FileKind};
 use super::steps::{AfterCommand, AfterDisk, PeerComponent, PeerResources};
 use crate::component::{Context, DiskOp, StreamId, StreamInput};
+use crate::service::sharing::error::SharingError;
 use crate::service::sharing::identity::PictureId;
-use crate::service::sharing::records::{BodyInfo, CopyState};
+use crate::service::sharing::records::{BodyInfo, CopyState, Picture};
 use crate::service::sharing::sealed_file;
 use crate::service::sharing::wire::{Action, PeerRequest, PeerResponse};
 use crate::time::Time;
@@ -28,6 +29,8 @@ const TASKS_MAX: usize = 4;
 /// The pause after a failed task. The pause doubles with each failure, up to 32 seconds.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+const LOST: &str =
+    "the picture's sealed file is missing or damaged, and the cluster has no copy: withdraw it, and publish it again";
 
 #[derive(Clone, Copy)]
 struct StoredFile {
@@ -47,6 +50,15 @@ enum TransferTask {
 }
 
 #[derive(Default)]
+struct UploadProgress {
+    next_piece: u32,
+    /// The hash of the pieces before `next_piece`.
+    stored: blake3::Hasher,
+    /// The same with the piece that is under way.
+    sent: blake3::Hasher,
+}
+
+#[derive(Default)]
 pub(super) struct Transfers {
     files: BTreeMap<(PictureId, FileKind), StoredFile>,
     tasks: BTreeMap<PictureId, TransferTask>,
@@ -54,8 +66,8 @@ pub(super) struct Transfers {
     unchecked: BTreeSet<PictureId>,
     /// The number of failures in a row, and the time of the last failure.
     failed: BTreeMap<PictureId, (u32, Time)>,
-    /// The next piece of each upload. An upload continues there after a failure.
-    uploaded: BTreeMap<PictureId, u32>,
+    /// An upload continues there after a failure.
+    uploaded: BTreeMap<PictureId, UploadProgress>,
     /// Pictures for which a caller waits.
     wanted: BTreeSet<PictureId>,
     pub(super) bytes_from_owners: u64,
@@ -80,6 +92,17 @@ impl Transfers {
         self.files_of(id).find(|(kind, file)| *kind != FileKind::Partial && !file.is_obsolete).map(|(kind, _)| kind)
     }
 
+    /// Refuses an own picture whose only body was on this device, and is gone.
+    pub(super) fn check_exists(&self, id: PictureId, peer: &PeerResources) -> Result<(), SharingError> {
+        let is_only_here = |it: &&Picture| {
+            (it.owner, it.device) == (peer.mirror.me(), peer.config.profile.device) && it.copy != CopyState::Stored
+        };
+        let is_lost: bool = peer.mirror.is_confirmed
+            && self.body(id).is_none()
+            && peer.mirror.records().picture(id).ok().filter(is_only_here).is_some();
+        if is_lost { Err(SharingError::Local(LOST.into())) } else { Ok(()) }
+    }
+
     fn files_of(&self, id: PictureId) -> impl Iterator<Item = (FileKind, StoredFile)> {
         self.files.range((id, FileKind::Own)..=(id, FileKind::Partial)).map(|((_, kind), file)| (*kind, *file))
     }
@@ -93,7 +116,7 @@ impl Transfers {
         let progress = |(id, task): (&PictureId, &TransferTask)| match task {
             TransferTask::Download(download) => Some(download.progress()),
             TransferTask::Upload(body) => {
-                let done = body.piece(*self.uploaded.get(id)?).start;
+                let done = body.piece(self.uploaded.get(id)?.next_piece).start;
                 Some(Transfer { picture: *id, route: TransferRoute::ToCluster, done, size: body.size })
             }
             _ => None,
@@ -190,7 +213,7 @@ impl Transfers {
         if kind != FileKind::Own || picture.copy != CopyState::Uploading {
             return None;
         }
-        let piece = picture.body.piece(*self.uploaded.entry(id).or_default());
+        let piece = picture.body.piece(self.uploaded.entry(id).or_default().next_piece);
         if piece.is_empty() {
             return Some(report(id, Action::CopyStored(id), peer, cx.now()));
         }
@@ -210,8 +233,19 @@ impl Transfers {
                 let step = download.disk_done(result, peer, cx);
                 self.downloaded(id, step, cx);
             }
-            (Some(TransferTask::Upload(_)), Ok(read)) => {
-                let write = PeerRequest::WritePiece(id, self.uploaded[&id], read.bytes.into());
+            (Some(TransferTask::Upload(body)), Ok(read)) => {
+                let upload: &mut UploadProgress = self.uploaded.entry(id).or_default();
+                upload.sent.clone_from(&upload.stored);
+                upload.sent.update(&read.bytes);
+                let piece = body.piece(upload.next_piece);
+                let is_cut: bool = read.bytes.len() as u64 != piece.end - piece.start;
+                if is_cut || piece.end == body.size && upload.sent.finalize() != body.hash {
+                    log::error!(target: "nodewright::sharing", "{id}: {LOST}");
+                    self.uploaded.remove(&id);
+                    self.discard(id, FileKind::Own);
+                    return self.end_task(id, true, cx.now());
+                }
+                let write = PeerRequest::WritePiece(id, upload.next_piece, read.bytes.into());
                 if !peer.cluster.send(Topic::Piece(id), &write, cx) {
                     self.end_task(id, false, cx.now());
                 }
@@ -241,7 +275,10 @@ impl Transfers {
     ) {
         let Some(TransferTask::Download(download)) = self.tasks.get_mut(&id) else {
             let is_stored = matches!(response, PeerResponse::Stored);
-            self.uploaded.entry(id).and_modify(|next| *next += u32::from(is_stored));
+            if let Some(upload) = self.uploaded.get_mut(&id).filter(|_| is_stored) {
+                upload.next_piece += 1;
+                upload.stored.clone_from(&upload.sent);
+            }
             return self.end_task(id, is_stored, cx.now());
         };
         match (&response, download.progress().route) {

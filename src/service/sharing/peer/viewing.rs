@@ -167,6 +167,7 @@ impl Viewing {
             ViewStage::Fetching if self.caller.is_none() => return Err(SharingError::NotArrived),
             ViewStage::Fetching => {
                 check_look(&peer.mirror, id, self.mode)?;
+                files.check_exists(id, peer)?;
                 if let Some(kind) = files.body(id) {
                     peer.disk.start(files::read(&kind.path(id), 0..self.picture.body.size), AfterDisk::Viewing(id), cx);
                     self.stage = ViewStage::Verifying(kind);
