@@ -15,7 +15,6 @@
 
 mod accept;
 mod admission;
-mod admitted;
 mod bound;
 pub mod client;
 mod client_cipher;
@@ -32,6 +31,7 @@ pub mod keys;
 mod last_addresses;
 mod links;
 mod member_addresses;
+mod open_handshakes;
 mod peer;
 mod peer_list;
 mod planted;

@@ -8,10 +8,10 @@
 //!    so the lock is held briefly. A channel would add the thread switch that the writer bypass avoids.
 
 use super::ReceivedBlock;
-use super::admitted::OpenHandshakes;
 use super::clock::TransportClock;
 use super::config::{FrameDirection, FrameObserver};
 use super::keys::ClusterSecret;
+use super::open_handshakes::OpenHandshakes;
 use super::record_cipher::RecordCipher;
 use super::writer::{BYPASS_BYTES, SendState};
 use crate::component::{EndReason, Lane, PeerRole};

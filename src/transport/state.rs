@@ -2,7 +2,6 @@
 
 use super::LinkEvents;
 use super::admission::{ConnectionOrigin, INCARNATION_MAX, PeerRegistry};
-use super::admitted::{Admitted, OpenHandshakes};
 use super::client_cipher::ClientCipher;
 use super::config::{PeerAddr, TransportLimits};
 use super::handshake::{HandshakeFailure, HandshakeResult};
@@ -10,6 +9,7 @@ use super::hello::{HandshakeError, HandshakeHello};
 use super::keys::PublicKey;
 use super::last_addresses::LastAddresses;
 use super::member_addresses::MemberAddresses;
+use super::open_handshakes::{OpenHandshake, OpenHandshakes};
 use super::peer::{PeerIdentity, PeerLink, SecuredConnection, lock};
 use super::planted::PlantedMutant;
 use super::reader::SessionReader;
@@ -23,6 +23,14 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
+
+/// A peer that may start a session.
+pub(super) struct Admitted {
+    pub(super) peer: Arc<PeerLink>,
+    who: PeerIdentity,
+    /// The handshake in the node's count and, if the peer has dialled, in the peer's count.
+    handshake: (OpenHandshake, Option<OpenHandshake>),
+}
 
 /// Counters for monitoring.
 #[derive(Debug, Default)]
