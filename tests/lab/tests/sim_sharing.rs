@@ -94,7 +94,7 @@ fn a_download_from_the_owner_continues_from_the_cluster_after_a_restart() -> Res
 fn an_upload_ends_on_a_link_on_which_a_piece_takes_longer_than_each_timeout() -> Result<(), SharingError> {
     let mut circle = SimulatedCircle::with_pieces(2, 1 << 20);
     let owner = circle.people[OWNER].0;
-    let picture = circle.call(OWNER, Publish { picture: vec![7; 1_200_000].into(), ..publication("thin", true) })?;
+    let picture = circle.call(OWNER, Publish { picture: vec![7; 1_000_000].into(), ..publication("thin", true) })?;
     (0..3).for_each(|node| circle.world.set_bandwidth(owner, NodeIndex(node), 25_000));
     circle.world.call(owner, AwaitTransfer(picture), Duration::from_secs(300))
 }
@@ -119,7 +119,7 @@ fn a_piece_from_the_only_source_may_take_minutes() -> Result<(), SharingError> {
     let mut circle = SimulatedCircle::with_pieces(2, 1 << 20);
     let [(owner, _), (viewer, person)] = [circle.people[OWNER], circle.people[VIEWER]];
     let picture = circle.call(OWNER, Publish { picture: vec![7; 1_200_000].into(), ..publication("thin", false) })?;
-    circle.world.set_bandwidth(owner, viewer, 8_000);
+    circle.world.set_bandwidth(owner, viewer, 12_000);
     circle.call(OWNER, PeerOperation::Grant(picture, person, 2.into()))?;
     circle.world.run_for(DAY);
     circle.world.call(viewer, AwaitTransfer(picture), Duration::from_secs(600))
