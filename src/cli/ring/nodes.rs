@@ -237,8 +237,9 @@ pub(super) fn rebuild(args: &RebuildArgs, terminal: &Terminal) -> Result<(), Cli
     match numbers(&line).get("doubts") {
         None => Ok(()),
         Some(doubts) => Err(CliError::failed(format!(
-            "the disks have two contents in an unknown order for {doubts} of the files, which the node's log names. Check \
-             these files: for a day, `nodewright ring undo NAME` gives the other content"
+            "the right content of {doubts} of the files is not known; the node's log names them, and all their bytes are \
+             kept. Check each: `nodewright ring undo NAME` gives its other content. If neither is right, save both, \
+             delete the file or abort its upload, and rebuild again when its undo time is over"
         ))),
     }
 }

@@ -266,6 +266,12 @@ impl Files {
         })
     }
 
+    /// Returns whether the place for an undo has a restored content that is not proven to be older than `content`.
+    pub(super) fn would_drop_a_candidate(&self, name: &FileName, content: &Content) -> bool {
+        let is_older = |it: &Content| it.version < content.version && it.mtime_ms <= content.mtime_ms;
+        self.get_older(name, Displaced::Replaced).is_some_and(|it| it.is_restored && !is_older(&it))
+    }
+
     /// Keeps a content that is not current `until` that time, if there is one.
     pub(super) fn keep(
         &mut self,

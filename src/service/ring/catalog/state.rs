@@ -414,7 +414,17 @@ impl Catalog {
             || self.level >= UNDO_LEVEL
                 && (self.files.may_restore_again(&name, content.version) || self.files.was_lost(&name, &content, at));
         let is_doubtful: bool = self.level >= UNDO_LEVEL && self.files.is_order_unknown(&name, &content);
-        check((is_newer || is_doubtful) && content.pushes.iter().all(is_new), Refusal::Known)?;
+        check(is_newer || is_doubtful, Refusal::Known)?;
+        if !content.pushes.iter().all(is_new) {
+            // An open upload or a deleted content has these bytes, and the entry that made them the file is lost.
+            let is_in_use: bool = content.pushes.iter().any(|push| self.extents.contains(*push));
+            let is_lost: bool = self.level >= UNDO_LEVEL && self.files.was_lost(&name, &content, at);
+            return check(is_in_use && is_lost, Refusal::Known).map(|()| Outcome::Done);
+        }
+        // Unlisted parts stay on the disks, but those of a dropped content do not.
+        if self.level >= UNDO_LEVEL && self.files.would_drop_a_candidate(&name, &content) {
+            return Ok(Outcome::Done);
+        }
         self.check_room()?;
         for extent in extents {
             self.extents.mark_restored(extent.push);

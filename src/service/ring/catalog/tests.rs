@@ -432,6 +432,23 @@ fn a_rebuild_takes_the_newest_content_and_changes_nothing_that_clients_did() {
 }
 
 #[test]
+fn a_rebuild_drops_no_content_that_may_be_the_newest_for_a_third_one() {
+    let mut lost = Ring::new();
+    let contents = [(500, 1), (20, 2), (10, 3)].map(|(version, size)| {
+        lost.store("a", size);
+        let File { content, extents } = lost.file("a").unwrap();
+        File { content: Content { version, mtime_ms: size, root: [size as u8; 32], ..content }, extents }
+    });
+    let mut ring = Ring { pushes: 50, ..Ring::new() };
+    ring.catalog.set_level(3);
+    // The repetition shows that the third content can still be restored.
+    let outcomes = [0, 2, 1, 1].map(|at| ring.apply(Command::Restore { name: name("a"), file: contents[at].clone() }));
+    assert!(outcomes[1..].iter().all(|outcome| *outcome == Ok(Outcome::Done)), "{outcomes:?}");
+    ring.apply(Command::Undo { name: name("a"), undo_ms: 0 }).unwrap();
+    assert_eq!(ring.file("a").unwrap().content.size, 3);
+}
+
+#[test]
 fn a_rebuild_reports_and_keeps_two_contents_whose_versions_and_times_disagree() {
     let mut lost = Ring::new();
     let contents = [(500, 1), (20, 2)].map(|(version, size)| {

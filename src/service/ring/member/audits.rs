@@ -164,7 +164,7 @@ impl Audits {
             Ok((Outcome::Done, _)) => {
                 *doubts += 1;
                 let name: &str = name.as_ref().map_or("", FileName::as_str);
-                log::warn!(target: "nodewright::ring", "the rebuild has found two contents of {name:?} in an unknown order");
+                log::warn!(target: "nodewright::ring", "the rebuild cannot tell which content {name:?} should have");
             }
             Ok(_) => *restored += 1,
             Err(Failure::Refused(why @ Refusal::Full { .. })) => return self.end(id, refused(&why), env),

@@ -269,7 +269,7 @@ impl Moves {
                 self.fetch(&BTreeSet::from_iter(begun), index, env)
             }
             (_, Ok((Outcome::Parts(moved), _))) => {
-                self.count(&BTreeSet::from_iter(moved));
+                self.count(&BTreeSet::from_iter(moved), env);
                 self.step = Step::Idle;
             }
             _ => self.rest(env.now()),
@@ -289,8 +289,7 @@ impl Moves {
             let is_asked =
                 |node: &&NodeId| !from.contains(node) || confirms && env.it.topology.state(**node) == NodeState::Member;
             let bytes = extent.layout.bytes(part.part);
-            // After a rebuild, the catalog may name the holders from before a move.
-            let is_outdated: bool = !from.iter().any(|node| env.it.topology.state(*node) == NodeState::Member);
+            let is_outdated: bool = have_left(from, env);
             let others = env.it.topology.ring().into_iter().filter(|node| is_outdated && !from.contains(node));
             let sources: Vec<NodeId> = from.iter().copied().chain(others).collect();
             for node in Vec::from_iter(to.iter().filter(is_asked).filter(|_| *has_begun).copied()) {
@@ -328,7 +327,7 @@ impl Moves {
     }
 
     /// Ends a batch, of which these parts have `moved`.
-    fn count(&mut self, moved: &BTreeSet<PartId>) {
+    fn count(&mut self, moved: &BTreeSet<PartId>, env: &Env<'_, '_, impl Host>) {
         let batch = std::mem::take(&mut self.batch);
         let Some(pass) = &mut self.pass else { return };
         for parts in batch.chunk_by(|one, other| one.extent.push == other.extent.push) {
@@ -336,7 +335,8 @@ impl Moves {
             // The catalog drops the move of a file that was replaced meanwhile. That leaves no work for a rebalance.
             let is_left =
                 |it: &Planned| it.has_failed || pass.kind != Kind::Rebalance && !moved.contains(&it.change.part);
-            pass.left += u64::from(parts.iter().any(is_left));
+            // A part that nobody has must not hold up the other work.
+            pass.left += u64::from(parts.iter().any(|it| is_left(it) && !have_left(&it.change.from, env)));
             pass.has_moved |= !done.is_empty();
             self.moved += done.len() as u64;
             if pass.kind == Kind::Rebalance && !done.is_empty() {
@@ -387,6 +387,10 @@ impl Pass {
     }
 }
 
+fn have_left(holders: &[NodeId], env: &Env<'_, '_, impl Host>) -> bool {
+    holders.iter().all(|node| env.it.topology.state(*node) == NodeState::Left)
+}
+
 /// Returns the holders that a chunk should have in today's ring.
 fn repaired(
     holders: &[NodeId],
@@ -400,7 +404,9 @@ fn repaired(
     let mut to = Vec::from_iter(holders.iter().copied().filter(|node| topology.state(*node) == NodeState::Member));
     let reachable = holders.iter().filter(|node| env.status(**node) != NodeStatus::Dead).count();
     let is_whole = to.len() == holders.len() && to.len() >= wanted;
-    if is_whole && !env.is_crowded(holders) || reachable == 0 || only_urgent && reachable > 1 {
+    // After a rebuild, the catalog may name the holders from before a move. Then the other nodes are asked.
+    let has_no_source: bool = reachable == 0 && (only_urgent || !have_left(holders, env));
+    if is_whole && !env.is_crowded(holders) || has_no_source || only_urgent && reachable > 1 {
         return None;
     }
     // Each push begins its search at another node, so that the chunks of one node spread over all others.

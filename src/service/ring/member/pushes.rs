@@ -187,6 +187,8 @@ impl Pushes {
 
     fn end(&mut self, id: ClientId, reply: RingReply, is_settled: bool, env: &mut Env<'_, '_, impl Host>) {
         if let Some(Push { puts, stream, .. }) = self.all.remove(&id) {
+            // The client may have less patience than the puts.
+            puts.iter().for_each(|puts| note_stalling(puts, env));
             puts.into_iter().for_each(|puts| self.entry.end(puts.extent().push.number, is_settled));
             stream.and_then(|it| it.upload()).into_iter().for_each(|upload| self.entry.end(upload.number, false));
         }
@@ -224,7 +226,7 @@ impl Pushes {
             );
             let (why, is_left_out) = match heard {
                 Some(Ok(_)) => {
-                    puts.answered(end);
+                    puts.answered(node, end);
                     return Ok(());
                 }
                 // The rest of a stream may be much shorter than its limit.
@@ -253,9 +255,7 @@ impl Pushes {
                 }
                 // A node that has only restarted is not left out, because that could cost the file a copy.
                 None => {
-                    if puts.has_waited(env.now()) {
-                        env.it.topology.has_failed(node, env.cx.now());
-                    }
+                    note_stalling(puts, env);
                     let text =
                         format!("node {} has stopped or does not answer: nothing was stored, try again", port(env));
                     (unavailable(&text), !env.takes(node))
@@ -343,6 +343,13 @@ impl Pushes {
 /// Returns whether the ring is so new that this node knows no member yet, not even itself.
 fn awaits_first_node(env: &Env<'_, '_, impl Host>) -> bool {
     env.it.topology.overview().nodes.is_empty() && !planted!(env.it.config.mutant, PlacesAtOnce)
+}
+
+fn note_stalling(puts: &Puts, env: &mut Env<'_, '_, impl Host>) {
+    for node in puts.stalling(env.cx.now()) {
+        log::warn!(target: "nodewright::ring", "node {} is slow to store a part", env.it.topology.port(node));
+        env.it.topology.has_failed(node, env.cx.now());
+    }
 }
 
 fn aborted() -> RequestError {

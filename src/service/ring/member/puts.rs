@@ -42,6 +42,8 @@ pub(super) struct Puts {
     open: BTreeMap<u64, usize>,
     /// All bytes before this offset are written on all holders.
     written: u64,
+    /// The number of unanswered puts, by holder.
+    owed: BTreeMap<NodeId, usize>,
     /// When the last put was sent.
     asked: Time,
 }
@@ -87,6 +89,7 @@ impl Puts {
             sums: FileHasher::new(layout),
             open: BTreeMap::new(),
             written: 0,
+            owed: BTreeMap::new(),
             asked: env.now(),
         }
     }
@@ -99,9 +102,10 @@ impl Puts {
         self.open.is_empty()
     }
 
-    /// Returns whether a put without an answer has waited long, unlike one whose holder has restarted.
-    pub(super) fn has_waited(&self, now: Time) -> bool {
-        now.since(self.asked) >= HOLDER_TIMEOUT / 2
+    /// Returns the holders whose answers have been missing for long, unlike that of one that has restarted.
+    pub(super) fn stalling(&self, now: Time) -> impl Iterator<Item = NodeId> {
+        let has_waited: bool = now.since(self.asked) >= HOLDER_TIMEOUT / 2;
+        self.owed.iter().filter(move |(_, count)| has_waited && **count > 0).map(|(node, _)| *node)
     }
 
     /// Returns how many bytes are sent, but not written on all holders yet.
@@ -176,12 +180,14 @@ impl Puts {
         self.asked = env.now();
         for node in self.extent.chunk(part).into_iter().flat_map(|chunk| &chunk.holders) {
             *self.open.entry(end).or_default() += 1;
+            *self.owed.entry(*node).or_default() += 1;
             env.ask_store(*node, Request::Put { head, offset, seal }, bytes.clone(), asker, timeout);
         }
     }
 
     /// Takes a holder's answer to a put whose bytes end at `end`.
-    pub(super) fn answered(&mut self, end: u64) {
+    pub(super) fn answered(&mut self, node: NodeId, end: u64) {
+        self.owed.entry(node).and_modify(|count| *count -= 1);
         self.open.entry(end).and_modify(|count| *count -= 1);
         while let Some(first) = self.open.first_entry().filter(|first| *first.get() == 0) {
             self.written = self.written.max(first.remove_entry().0);
