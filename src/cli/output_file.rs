@@ -10,6 +10,9 @@ use std::path::{Path, PathBuf};
 
 /// The longest chain of symbolic links, as in Linux.
 const LINKS_MAX: usize = 40;
+/// The extended attribute with the rights of further users and groups, and its limit in Linux.
+const ACCESS_LIST: &str = "system.posix_acl_access";
+const ACCESS_LIST_BYTES_MAX: usize = 64 << 10;
 /// The exit status that a shell reports for a program whose pipe was closed.
 const CLOSED_PIPE: u8 = 141;
 
@@ -77,6 +80,11 @@ pub(super) fn publish(file: &File, partial: &Path, path: &Path) -> io::Result<()
             .or_else(|_| fchown(file, None, Some(replaced.gid())));
         // Other bytes must not run with the rights of the owner. Some file systems have no permissions.
         let _ = file.set_permissions(Permissions::from_mode(replaced.mode() & 0o777));
+        // With an access list, the group's bits are only its upper limit, and alone they would open the file.
+        let mut list: Vec<u8> = vec![0; ACCESS_LIST_BYTES_MAX];
+        if let Ok(length) = rustix::fs::getxattr(path, ACCESS_LIST, &mut list[..]) {
+            rustix::fs::fsetxattr(file, ACCESS_LIST, &list[..length], rustix::fs::XattrFlags::empty())?;
+        }
     }
     file.sync_all()?;
     match fs::rename(partial, path) {
