@@ -105,6 +105,12 @@ impl<'a, C: NetComponent> Context<'a, C> {
         self.out.announce(claim);
     }
 
+    /// See [`Outbox::note_claim`].
+    #[cfg(feature = "replicated_log")]
+    pub(crate) fn note_claim(&mut self, peer: Incarnation, claim: &super::ClusterClaim) {
+        self.out.note_claim(peer, claim);
+    }
+
     /// See [`Outbox::restart_above`].
     #[cfg(feature = "replicated_log")]
     pub(crate) fn restart_above(&mut self, earlier: Incarnation) {

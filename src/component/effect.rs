@@ -223,6 +223,9 @@ pub trait Outbox {
     /// Sets what this node's handshakes say about its cluster. Drivers without handshakes ignore it.
     #[cfg_attr(not(feature = "replicated_log"), allow(dead_code, reason = "only the log needs it"))]
     fn announce(&mut self, _: &super::ClusterClaim) {}
+    /// Passes on what a peer has said about its cluster after its handshake. Drivers without handshakes ignore it.
+    #[cfg_attr(not(feature = "replicated_log"), allow(dead_code, reason = "only the log needs it"))]
+    fn note_claim(&mut self, _peer: Incarnation, _: &super::ClusterClaim) {}
     /// Restarts the node with a higher number than that of `earlier`. Drivers that take no numbers from a clock ignore it.
     #[cfg_attr(not(feature = "replicated_log"), allow(dead_code, reason = "only the log needs it"))]
     fn restart_above(&mut self, _earlier: Incarnation) {}

@@ -348,6 +348,12 @@ impl Outbox for ComponentOutbox<'_> {
         }
     }
 
+    fn note_claim(&mut self, peer: Incarnation, claim: &ClusterClaim) {
+        if let Some(links) = self.live.network().links() {
+            links.note_claim(peer, claim);
+        }
+    }
+
     fn restart_above(&mut self, earlier: Incarnation) {
         let why = format!("the log knows its earlier run {earlier}, whose clock was ahead of today's");
         let (incarnation, at_least) = (self.live.me, earlier.number.0.saturating_add(1));

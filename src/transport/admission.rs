@@ -80,7 +80,7 @@ struct KnownPeer {
     may_vote: bool,
     /// The cluster that the peer named in its handshake, unless it is fenced.
     cluster: Option<u64>,
-    /// The same, also if it is fenced.
+    /// The cluster that the peer named last, also if it is fenced.
     named_cluster: Option<u64>,
 }
 
@@ -143,6 +143,12 @@ impl PeerRegistry {
 
     pub(super) fn announce(&mut self, claim: ClusterClaim) {
         (self.mine.claim, self.awaits_claim) = (Some(claim), false);
+    }
+
+    pub(super) fn note_claim(&mut self, peer: Incarnation, claim: &ClusterClaim) {
+        if let Some(known) = self.known.get_mut(&peer.node).filter(|known| known.incarnation == peer) {
+            known.named_cluster = claim.cluster;
+        }
     }
 
     /// Sets the host names that this joining node dials.

@@ -178,6 +178,11 @@ impl Links {
         lock(&self.shared.registry).announce(claim);
     }
 
+    /// Records the cluster of a peer that has connected before its log was loaded.
+    pub(crate) fn note_claim(&self, peer: Incarnation, claim: &ClusterClaim) {
+        lock(&self.shared.registry).note_claim(peer, claim);
+    }
+
     /// Returns the listen address.
     pub fn local_addr(&self) -> SocketAddr {
         self.local

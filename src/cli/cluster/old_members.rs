@@ -84,8 +84,8 @@ impl OldMembers {
         }
         if 2 * (waiting.len() + 1) > (self.0.len() + 1).min(VOTERS_MAX) && !waiting.is_empty() {
             return Some(format!(
-                "this node and {} would have a majority, and a recovery would drop their newer writes. Start this \
-                 node as before. If it cannot serve, stop the others, and recover from the most complete directory",
+                "this node and {} would have a majority, and a recovery would drop any newer writes of theirs. Start \
+                 this node as before. If it cannot serve, stop the others, and recover from the most complete directory",
                 list(&waiting, "and")
             ));
         }

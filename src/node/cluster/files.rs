@@ -61,8 +61,11 @@ pub(super) fn own_copies(node: &Running, age: Duration) -> Result<OwnCopies, Cal
 
 /// Moves the parts off a node. Returns what is left to do after `timeout`, or after the ring's first report.
 pub(super) fn drain(node: &Running, id: NodeId, timeout: Duration) -> Result<Option<String>, CallError> {
+    if !has_files(node) {
+        return check_no_parts(node, id, timeout);
+    }
     // Until the catalog is open, nobody knows which files the node has.
-    if has_files(node) && node.call(ReadMemberStatus, LOCAL_TIMEOUT)?.members.is_empty() {
+    if node.call(ReadMemberStatus, LOCAL_TIMEOUT)?.members.is_empty() {
         std::thread::sleep(PAUSE);
         return Ok(Some("its files cannot be copied until all nodes run this version".into()));
     }
@@ -81,6 +84,23 @@ pub(super) fn drain(node: &Running, id: NodeId, timeout: Duration) -> Result<Opt
             Ok(Some("its files are being copied".into()))
         }
         Err(error) => Err(failed(error)),
+    }
+}
+
+/// [`drain`] on a node without a ring, whose log may still have the catalog of one.
+fn check_no_parts(node: &Running, id: NodeId, timeout: Duration) -> Result<Option<String>, CallError> {
+    let question = catalog::question(&Query::Overview, Consistency::Linearizable);
+    match node.call(question, timeout.min(LOCAL_TIMEOUT)).map(|read| catalog::answer(&read.reply)) {
+        Ok(Answer::Overview(ring)) if ring.chunks.get(&id).is_some_and(|held| held.count > 0) => {
+            Err(CallError::Refused(
+                "the member has parts of files, and the asked node runs without the ring, so it cannot copy them: \
+             start the nodes with their ring, or ask one that has it"
+                    .into(),
+            ))
+        }
+        Ok(_) => Ok(None),
+        Err(CallError::TimedOut(_)) => Ok(Some("no majority has confirmed that it has no files".into())),
+        Err(error) => Err(error),
     }
 }
 

@@ -398,7 +398,10 @@ impl ReplicatedLog {
                 cx.send(To::Incarnation(from), Lane::Control, &Message(LogMessage::Date(reading)));
             }
             (LogMessage::Date(reading), _) => self.time.record(from.node, reading, cx.now()),
-            (LogMessage::Claim(claim), _) => self.rivals.heard(from.node, name(from.node, cx), claim, cx.now()),
+            (LogMessage::Claim(claim), _) => {
+                cx.note_claim(from, &claim);
+                self.rivals.heard(from.node, name(from.node, cx), claim, cx.now());
+            }
             (LogMessage::Hello(hello), phase) => {
                 let met = hello.replica;
                 let is_valid = self.peers.meet(from, hello, body);

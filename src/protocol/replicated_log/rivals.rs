@@ -86,6 +86,8 @@ fn yields(own: &ClusterClaim, other: &ClusterClaim, own_finds: bool, other_finds
 pub(super) struct Rivals {
     /// `None` until the directory is loaded.
     own: Option<ClusterClaim>,
+    /// The cluster of the directory. A peer can disable the replica before its first claim.
+    loaded: Option<u64>,
     /// The peers to which the present claim was sent.
     told: BTreeSet<NodeId>,
     meetings: BTreeMap<(NodeId, Contact), Meeting>,
@@ -109,6 +111,7 @@ impl Rivals {
     /// # Errors
     /// The replica is fenced.
     pub(super) fn load(&mut self, fence: Option<ClusterFence>, cluster: Option<u64>) -> Result<(), Halt> {
+        self.loaded = cluster;
         self.fence = fence.filter(|fence| Some(fence.cluster) == cluster);
         let Some(cause) = self.fence.as_ref().and_then(|fence| fence.cause.as_ref()) else { return Ok(()) };
         if self.fence.as_ref().is_some_and(|fence| fence.rival == fence.cluster) {
@@ -199,6 +202,9 @@ impl Rivals {
         {
             let finds = own.members.contains(node) && *contact != Contact::Accepted;
             let is_found = claim.members.contains(&me) && *contact != Contact::Dialled;
+            // The folder of a removed member can be recovered, too. Then neither side lists the other.
+            let is_heir: bool = claim.replaces == own.cluster || own.replaces == claim.cluster;
+            let are_rivals: bool = finds || is_found || is_heir && *contact == Contact::Linked;
             if yields(&own, claim, finds, is_found) {
                 fence = claim.cluster.zip(Some(match claim.replaces == own.cluster {
                     true => {
@@ -206,7 +212,7 @@ impl Rivals {
                     }
                     false => format!("{name} counts this node as a member of a running cluster with other data"),
                 }));
-            } else if (finds || is_found) && own.has_majority && claim.has_majority && !claim.is_trial_of(&own) {
+            } else if are_rivals && own.has_majority && claim.has_majority && !claim.is_trial_of(&own) {
                 self.split = self.split.take().or((!yields(claim, &own, is_found, finds)).then(|| both_serve(name)));
             } else if is_found && own.is_alone && own.predecessors.is_empty() {
                 self.split = Some(format!(
@@ -238,7 +244,7 @@ impl Rivals {
     /// Reduces the claim to that of a replica that serves nothing. `cluster` is its id, if it has not told one.
     pub(super) fn retire(&mut self, cluster: Option<u64>, cx: &mut Context<'_, impl Host>) {
         let fence = self.fence.as_ref().filter(|fence| fence.cause.is_some());
-        let cluster = self.own.as_ref().and_then(|own| own.cluster).or(fence.map(|fence| fence.cluster)).or(cluster);
+        let cluster = self.own.as_ref().and_then(|own| own.cluster).or(self.loaded).or(cluster);
         self.announce(ClusterClaim { cluster, fenced_by: fence.map(|it| it.rival), ..ClusterClaim::default() }, cx);
     }
 

@@ -245,3 +245,48 @@ fn a_copy_of_a_running_member_stops_and_never_gets_its_vote() {
     let _third = nodes.founder(2);
     nodes.create(2, "newest");
 }
+
+#[test]
+fn a_member_returns_although_a_node_of_another_cluster_has_come_with_its_name() {
+    let nodes = Nodes::new("docs");
+    let [_first, _second, third] = [0, 1, 2].map(|node| nodes.founder(node));
+    (0..3).for_each(|node| nodes.create(node, &format!("c{node}")));
+    let [link, http] = nodes.ports[3].each_ref().map(|port| port.address);
+    let serve = format!("docs serve --name n2 --dir other --listen {link} --http {http}");
+    let other = nodes.site.start(&serve);
+    nodes.create(3, "other");
+    drop((other, third));
+    let peers = [0, 1].map(|node| nodes.ports[node][0].address.to_string()).join(",");
+    let _other = nodes.site.start(&format!("{serve} --peers {peers}"));
+    nodes.site.until(&format!("status {}", nodes.at(3)), 1, "different logs");
+    let _third = nodes.founder(2);
+    nodes.create(2, "newer");
+}
+
+#[test]
+fn the_recovered_folder_of_a_removed_member_is_a_rival() {
+    let nodes = Nodes::new("docs");
+    let servers = [0, 1, 2].map(|node| nodes.founder(node));
+    (0..3).for_each(|node| nodes.create(node, &format!("c{node}")));
+    nodes.site.until(&format!("cluster remove n2 {}", nodes.at(0)), 0, "");
+    drop(servers);
+    nodes.expect("cluster recover --dir n2", 0, "");
+    let _recovered = nodes.founder(2);
+    nodes.create(2, "new");
+    let _old = [nodes.founder(0), nodes.founder(1)];
+    [0, 2].into_iter().for_each(|node| nodes.health(node, 1, "both clusters take writes"));
+}
+
+#[test]
+fn a_node_without_the_ring_removes_no_member_that_has_files() {
+    let mut nodes = Nodes::new("cloud");
+    let servers = [0, 1, 2].map(|node| nodes.founder(node));
+    let at = format!("--token-file token {}", nodes.at(0));
+    nodes.site.until(&format!("ring status {at}"), 0, "ring of 3");
+    std::fs::write(nodes.site.0.path("large"), vec![7; 3 << 20]).expect("written");
+    nodes.site.until(&format!("ring push large {at}"), 0, "");
+    drop(servers);
+    nodes.service = "docs";
+    let _servers = [0, 1, 2].map(|node| nodes.founder(node));
+    nodes.site.until(&format!("cluster remove n2 {}", nodes.at(0)), 1, "runs without the ring");
+}
