@@ -157,6 +157,8 @@ pub enum Mutant {
     TermForgotten,
     /// Every hello that a replica sends in its first second is lost.
     FirstHellosLost,
+    /// A leader removes a voter without asking whether the others still answer.
+    NoRollCall,
     /// A leader appends proposals after their deadline.
     DeadlineIgnored,
     /// The state machines use the configured limits instead of the recorded limits.

@@ -10,6 +10,7 @@ use super::flow;
 use super::level::put_mark;
 use super::members::ConfChange;
 use super::mix::mix;
+use super::roll_call::{RollCall, Round};
 use super::snapshot_meta::{GroupConfig, SnapshotMeta};
 use super::wire::{Fingerprint, LocalPosition, WireEntry, WireMessage};
 use crate::error::Fault;
@@ -71,6 +72,7 @@ pub(super) struct Engine {
     led_ticks: usize,
     /// The term and the index of this replica's last answer that has accepted entries.
     accepted: (u64, u64),
+    roll_call: RollCall,
 }
 
 impl Engine {
@@ -105,7 +107,7 @@ impl Engine {
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raw = RawNode::new(&config, store, &logger).map_err(broken)?;
-        let mut engine = Engine { raw, seed, led_ticks: 0, accepted: (0, 0) };
+        let mut engine = Engine { raw, seed, led_ticks: 0, accepted: (0, 0), roll_call: RollCall::default() };
         engine.settle();
         Ok(engine)
     }
@@ -120,6 +122,7 @@ impl Engine {
 
     pub(super) fn tick(&mut self) {
         self.led_ticks = if self.leads() { self.led_ticks.saturating_add(1) } else { 0 };
+        self.roll_call.retain(|id| self.raw.raft.prs().get(id).is_some());
         // The first quorum check would come before the first heartbeats have returned from far away.
         if (1..=ELECTION_TICKS.0).contains(&self.led_ticks) {
             self.raw.raft.election_elapsed = 0;
@@ -146,6 +149,9 @@ impl Engine {
         let Some(message) = message.to_raft(&here) else { return false };
         if message.get_msg_type() == MessageType::MsgTimeoutNow && self.is_installing() {
             return true; // the leader keeps its role after a while
+        }
+        if message.get_msg_type() == MessageType::MsgHeartbeatResponse && message.term == self.term() {
+            self.roll_call.note_answer(message.from);
         }
         let paused = flow::before_step(&mut self.raw.raft, &message);
         let (is_append, made) = (message.get_msg_type() == MessageType::MsgAppend, self.raw.raft.msgs.len());
@@ -377,6 +383,16 @@ impl Engine {
     /// Returns whether a replica has responded since the last quorum check.
     pub(super) fn is_active(&self, id: u64) -> bool {
         self.raw.raft.prs().get(id).is_some_and(|progress| progress.recent_active)
+    }
+
+    /// Lets a leader ask all replicas for an answer.
+    pub(super) fn call_roll(&mut self) -> Round {
+        self.raw.ping();
+        self.roll_call.begin()
+    }
+
+    pub(super) fn has_answered(&self, id: u64, since: Round) -> bool {
+        self.roll_call.has_answered(id, since)
     }
 }
 

@@ -50,7 +50,7 @@
 //! | `group` `members` | hellos; founding and joining |
 //! | `rivals` | two clusters in one place |
 //! | `cluster_time` `dates` | the date on which the voters agree, and the calls that need it |
-//! | `attendance` `member_events` `names` | silent members; events about the members; their names |
+//! | `attendance` `roll_call` `member_events` `names` | silent members; who answers now; events about the members; their names |
 //! | `new_group` `state_image` | recovery from one directory; backups |
 //! | `calls` `callers` `proposals` `broadcasts` `reads` `reconfiguration` | open requests of this node |
 //! | `replica` | connects the engine with the machines below |
@@ -129,6 +129,7 @@ mod recovery;
 mod repair;
 mod replica;
 mod rivals;
+mod roll_call;
 mod room;
 mod salvage;
 mod scrubber;

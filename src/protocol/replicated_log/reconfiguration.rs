@@ -7,6 +7,7 @@ use super::VOTERS_MAX;
 use super::calls::RemoveMember;
 use super::engine::Engine;
 use super::members::{ConfChange, GroupMember};
+use super::roll_call::Round;
 use super::state::ReplicatedState;
 use crate::component::{Reply, Zones};
 use crate::id::NodeId;
@@ -20,6 +21,8 @@ const BEHIND_MAX: u64 = 64;
 /// A leader that wants to leave first leads for so many ticks, in which the others repeat their requests twice.
 /// Otherwise voters that leave together would pass the leadership around, and nobody would be removed.
 const TENURE_TICKS_MIN: usize = 40;
+/// For so many ticks, the removal of a voter waits for the answers of the others. A repeated request asks them again.
+const ROLL_CALL_TICKS: usize = 40;
 
 /// A requested change of the group.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
@@ -76,20 +79,43 @@ impl Reconfigurations {
     }
 }
 
-/// The requests that have reached the leader during another change. Without them, nodes that start together would join
-/// at the pace of their repetitions.
+/// A request in the [`Backlog`].
+struct Waiting {
+    request: ReconfigRequest,
+    /// For the removal of a voter: the round that the others must answer, and the leader's tick at its beginning.
+    /// Otherwise a voter that has failed just before the request would count for the remaining majority.
+    roll_call: Option<(Round, usize)>,
+}
+
+impl Waiting {
+    fn is_ready(&self, me: u64, state: &ReplicatedState, engine: &Engine) -> bool {
+        let (ReconfigRequest::Remove(removed), Some((round, _))) = (self.request, self.roll_call) else { return true };
+        // `act` drops the request to remove the last voter.
+        state.conf.voters == [removed]
+            || is_majority_without(removed, state, |id| id == me || engine.has_answered(id, round))
+    }
+
+    fn is_recent(&self, engine: &Engine) -> bool {
+        self.roll_call.is_none_or(|(_, tick)| (tick..tick + ROLL_CALL_TICKS).contains(&engine.led_ticks()))
+    }
+}
+
+/// The requests that wait at the leader for the end of another change, or for answers. Without them, nodes that start
+/// together would join at the pace of their repetitions.
 #[derive(Default)]
-pub(super) struct Backlog(VecDeque<ReconfigRequest>);
+pub(super) struct Backlog(VecDeque<Waiting>);
 
 impl Backlog {
-    /// Performs a request, now or after the present change, if the replica `me` leads.
+    /// Performs a request, now or as soon as it is possible, if the replica `me` leads.
     pub(super) fn offer(&mut self, request: ReconfigRequest, me: u64, state: &ReplicatedState, engine: &mut Engine) {
+        let removes_voter: bool = matches!(request, ReconfigRequest::Remove(replica) if state.conf.votes(replica));
         // A transfer holds all writes, so a failed one must not be followed by the next at once.
-        let must_wait = engine.leads() && engine.is_changing() && !engine.is_transferring();
+        let must_wait = engine.leads() && (engine.is_changing() || removes_voter) && !engine.is_transferring();
         if !must_wait {
             perform(&request, me, state, engine);
-        } else if self.0.len() < super::MEMBERS_MAX && !self.0.contains(&request) {
-            self.0.push_back(request);
+        } else if self.0.len() < super::MEMBERS_MAX && self.0.iter().all(|waiting| waiting.request != request) {
+            let roll_call = removes_voter.then(|| (engine.call_roll(), engine.led_ticks()));
+            self.0.push_back(Waiting { request, roll_call });
         }
     }
 
@@ -101,12 +127,17 @@ impl Backlog {
         if self.0.is_empty() || engine.is_changing() {
             return false;
         }
+        self.0.retain(|waiting| waiting.is_recent(engine) || waiting.is_ready(me, state, engine));
+        if !self.0.iter().any(|waiting| waiting.is_ready(me, state, engine)) {
+            return false;
+        }
         // Otherwise a row of removals would leave the data on few voters, although learners are ready.
         promote(zones, state, engine);
         while !engine.is_changing()
-            && let Some(request) = self.0.pop_front()
+            && let Some(place) = self.0.iter().position(|waiting| waiting.is_ready(me, state, engine))
+            && let Some(waiting) = self.0.remove(place)
         {
-            perform(&request, me, state, engine);
+            perform(&waiting.request, me, state, engine);
         }
         true
     }
@@ -231,9 +262,12 @@ fn best_other(me: u64, state: &ReplicatedState, engine: &Engine) -> Option<u64> 
 
 /// Returns whether a majority of the remaining voters is active. Otherwise the removal would stop the group.
 fn has_majority_without(removed: u64, me: u64, state: &ReplicatedState, engine: &Engine) -> bool {
-    let left = || state.conf.voters.iter().filter(|id| **id != removed);
-    let answering = left().filter(|id| **id == me || engine.is_active(**id)).count();
-    2 * answering > left().count()
+    is_majority_without(removed, state, |id| id == me || engine.is_active(id))
+}
+
+fn is_majority_without(removed: u64, state: &ReplicatedState, counts: impl Fn(u64) -> bool) -> bool {
+    let left = || state.conf.voters.iter().copied().filter(|id| *id != removed);
+    2 * left().filter(|id| counts(*id)).count() > left().count()
 }
 
 /// Returns whether the replica is active and has nearly the whole log. This keeps a leadership

@@ -612,6 +612,9 @@ impl Replica {
 
     fn reconfigure(&mut self, request: &ReconfigRequest) {
         if let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) {
+            if planted!(self.config.mutant, NoRollCall) {
+                return reconfiguration::perform(request, self.id, state, engine);
+            }
             self.backlog.offer(*request, self.id, state, engine);
         }
     }

@@ -177,6 +177,28 @@ fn none_is_removed_that_the_majority_of_the_others_needs() {
 }
 
 #[test]
+fn a_voter_that_has_just_stalled_does_not_count_for_a_removal() {
+    let stops_writing = |seed: u64, config: fn() -> Config| {
+        let mut world = world(seed, config);
+        // The engine forgets at each quorum check who has answered, so the moment matters.
+        world.run_for(Duration::from_millis(100 * seed));
+        let leads = leader(&mut world);
+        let others: Vec<NodeIndex> = NODES.into_iter().filter(|node| *node != leads).collect();
+        world.pause(others[0]);
+        world.run_for(Duration::from_millis(50));
+        let node = world.incarnation(others[1]).node;
+        let _removal = world.call(leads, RemoveMember { node }, seconds(5));
+        world.broadcast(leads, log(), "written");
+        world.run_for(seconds(5));
+        delivered(&world, leads).is_empty()
+    };
+    assert_eq!((0..10).find(|seed| stops_writing(*seed, Config::default)), None);
+    assert!(
+        (0..10).any(|seed| stops_writing(seed, || Config { mutant: Some(Mutant::NoRollCall), ..Config::default() }))
+    );
+}
+
+#[test]
 fn leadership_moves_where_it_is_asked_to() {
     let mut world = world(7, Config::default);
     let to = NODES.into_iter().find(|node| *node != leader(&mut world)).expect("three");
