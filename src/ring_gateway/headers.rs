@@ -5,6 +5,7 @@ use crate::service::ring::catalog::{Description, Labels};
 use crate::service::ring::text::json::to_json;
 use hyper::header::{self, HeaderMap, HeaderValue, IntoHeaderName};
 use hyper::{Response, StatusCode};
+use std::cmp::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A write keeps these headers as attributes of the same name, and a read returns them.
@@ -54,10 +55,10 @@ pub(super) fn time_of(ms: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(ms.min(TIME_MS_MAX))
 }
 
-/// Returns whether the file is unchanged since the date in the header `name`, if there is a valid one.
-pub(super) fn is_unchanged_since(headers: &HeaderMap, name: &str, file: &Description) -> Option<bool> {
+/// Compares the file's time, in whole seconds, with the date in the header `name`, if there is a valid one.
+pub(super) fn compare_time(file: &Description, headers: &HeaderMap, name: &str) -> Option<Ordering> {
     let date = httpdate::parse_http_date(headers.get(name)?.to_str().ok()?).ok()?;
-    Some(time_of(file.mtime_ms / 1000 * 1000) <= date)
+    Some(time_of(file.mtime_ms / 1000 * 1000).cmp(&date))
 }
 
 /// Returns the response to a read, without the `ETag`. Without a `range`, the client's copy is current.

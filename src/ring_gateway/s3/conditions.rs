@@ -1,12 +1,13 @@
 //! The conditions of reads and writes (RFC 9110, section 13).
 
-use super::super::headers::{is_unchanged_since, names};
+use super::super::headers::{compare_time, names};
 use super::error::{CONFLICT, NO_KEY, S3Error, S3Result};
 use super::metadata::etag;
 use super::request::{Object, S3Request};
 use super::store::Store;
 use crate::service::ring::catalog::Description;
 use crate::service::ring::text::ExpectedVersion;
+use std::cmp::Ordering;
 
 /// Checks the conditions of a read, whose headers have this `prefix`. Returns whether the client's copy is current.
 pub(super) fn is_unmodified(request: &S3Request, prefix: &str, file: &Description) -> S3Result<bool> {
@@ -14,7 +15,11 @@ pub(super) fn is_unmodified(request: &S3Request, prefix: &str, file: &Descriptio
         let name = format!("{prefix}{name}");
         request.headers.contains_key(&name).then(|| names(&request.headers, &name, &etag(file)))
     };
-    let is_older = |name: &str| is_unchanged_since(&request.headers, &format!("{prefix}{name}"), file);
+    let is_older = |name: &str| {
+        let order: Ordering = compare_time(file, &request.headers, &format!("{prefix}{name}"))?;
+        // An undo puts back the old time of a file that S3 has not written. So a later date may be that of other bytes.
+        Some(order.is_eq() || order.is_lt() && file.labels.tag.is_some())
+    };
     // A date counts only where no ETag is given.
     if matches("if-match").or_else(|| is_older("if-unmodified-since")) == Some(false) {
         return Err(S3Error::failed_condition());

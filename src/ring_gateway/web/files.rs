@@ -2,7 +2,7 @@
 
 use super::super::bodies::{ResponseBody, json, streamed, whole};
 use super::super::failover_read::FailoverRead;
-use super::super::headers::{describe, is_unchanged_since, names, set};
+use super::super::headers::{compare_time, describe, names, set};
 use super::super::node_request::{ask, ask_line, send_last};
 use super::super::range::{ByteRange, wanted};
 use super::super::state::GatewayState;
@@ -85,7 +85,7 @@ pub(super) async fn get(shared: &Arc<GatewayState>, name: FileName, request: &Pa
         let tag = tag(&stat.root);
         check_match(headers, &tag)?;
         if !headers.contains_key(header::IF_MATCH)
-            && is_unchanged_since(headers, "if-unmodified-since", &stat) == Some(false)
+            && compare_time(&stat, headers, "if-unmodified-since").is_some_and(|order| order.is_gt())
         {
             return Err(conflict("the file has changed since that date"));
         }

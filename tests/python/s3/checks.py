@@ -15,6 +15,7 @@ import tempfile
 import threading
 import zlib
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -326,6 +327,23 @@ def check_the_gateway_keeps_content_headers(ring: Ring) -> None:
         head = ring.s3.head_object(Bucket="web", Key="a.css")
         assert head["ResponseMetadata"]["HTTPHeaders"]["last-modified"] == headers["Last-Modified"]
         assert head["ContentType"] == "text/css" and head["ETag"].endswith('-1"')
+
+
+def check_an_undone_push_counts_as_modified(ring: Ring) -> None:
+    place = {"Bucket": "undone", "Key": "k"}
+
+    def push(body: bytes) -> datetime:
+        (ring.folder / "pushed").write_bytes(body)
+        ring.ring("push", "pushed", "--name", "s3/undone/k")
+        return ring.s3.head_object(**place)["LastModified"]
+
+    first = push(b"first")
+    until("a later second", lambda: datetime.now(UTC) > first + timedelta(seconds=2))
+    second = push(b"second")
+    assert second > first and code(ring.s3.get_object, **place, IfModifiedSince=second) == "304"
+    ring.ring("undo", "s3/undone/k")
+    assert read(ring.s3, "undone", "k", IfModifiedSince=second) == b"first"
+    assert code(ring.s3.get_object, **place, IfUnmodifiedSince=second) == "PreconditionFailed"
 
 
 def check_up_prints_a_key_that_lasts_until_its_removal(ring: Ring) -> None:
