@@ -49,11 +49,15 @@ install -m 755 "target/static/$target/$profile/nodewright" "$BINARY"
 say "built $BINARY ($(du -h "$BINARY" | cut -f1))"
 
 if find_engine; then
-    context=$(mktemp -d)
-    trap 'rm -rf "$context"' EXIT
-    cp "$BINARY" docker/Dockerfile "$context/"
-    mkdir "$context/folders" && mkdir -m 1777 "$context/folders/data"
-    docker build --quiet --tag "$IMAGE" "$context" >/dev/null
+    # The image has the command and an empty folder. The secret is mounted when a container starts.
+    files=$(mktemp -d)
+    trap 'rm -rf "$files"' EXIT
+    install -m 755 "$BINARY" "$files/"
+    # A new volume takes the mode of its folder, so any user can write to /data.
+    mkdir -m 1777 "$files/data"
+    # `docker build` would start a container for each line of a Dockerfile, which takes seconds.
+    tar --create --file - --directory "$files" --owner 0 --group 0 nodewright data |
+        docker import --change 'ENTRYPOINT ["/nodewright"]' --change 'CMD ["--help"]' - "$IMAGE" >/dev/null
     touch "$STAMP"
     say "built the image $IMAGE"
 else

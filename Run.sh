@@ -103,7 +103,9 @@ down() {
 }
 trap down EXIT
 # Containers of a run that was killed would still have the names.
-compose down --timeout 1 >/dev/null 2>&1 || true
+if docker network inspect nodewright-mesh >/dev/null 2>&1 || [ -n "$(docker ps --all --quiet --filter name=nodewright-)" ]; then
+    compose down --timeout 1 >/dev/null 2>&1 || true
+fi
 if ! compose up --detach --no-build >&2 || ! nodes_answer; then
     down
     trap - INT TERM

@@ -34,7 +34,7 @@ use_small_if_quicker() { if stale "$BINARY"; then use_small; fi; }
 # Whether $1 is missing or older than its sources.
 stale() {
     [ -e "$1" ] || return 0
-    [ -n "$(find src docker/Dockerfile Cargo.toml Cargo.lock -type f ! -name '*.md' -newer "$1" -print -quit)" ]
+    [ -n "$(find src Build.sh Cargo.toml Cargo.lock -type f ! -name '*.md' -newer "$1" -print -quit)" ]
 }
 
 need_cargo() {
