@@ -77,7 +77,13 @@ check_lints() {
     # Only a build without the laboratory shows the code that nobody else uses.
     clippy --package nodewright --package nodewright-old-paths --package nodewright-outside \
         --features nodewright-old-paths/alone,nodewright-outside/alone
-    clippy --workspace "${PEERS[@]}"
+}
+
+check_peers() {
+    # Clippy links nothing, so this replaces the build script that compiles a large C library for hiqlite.
+    local library=target.$HOST.aws_lc_0_48_0
+    CARGO_TARGET_DIR=$TARGET/peers clippy --workspace "${PEERS[@]}" \
+        --config "$library.rustc-cfg=['universal','aws_lc_has_native_private_seed']" --config "$library.include=''"
 }
 
 check_slim() {
@@ -125,7 +131,8 @@ check_under_load() {
 
 # need_programs PROGRAM PACKAGE..: installs Debian's packages, unless the machine has them.
 need_programs() {
-    local apt=(env DEBIAN_FRONTEND=noninteractive timeout --foreground 600 apt-get -qq -o DPkg::Lock::Timeout=120 --yes)
+    # Steps run side by side, and apt waits for only one of its locks.
+    local apt=(flock /var/lib/apt env DEBIAN_FRONTEND=noninteractive timeout --foreground 600 apt-get -qq -o DPkg::Lock::Timeout=120 --yes)
     [ "$(id -u)" = 0 ] || apt=(sudo --non-interactive "${apt[@]}")
     if ! dpkg --status "${@:2}" >/dev/null 2>&1; then
         # One unreachable package source fails the update, but the other sources may have the programs.
@@ -286,10 +293,13 @@ check_releases() {
 
 # --- optimised builds ---
 
+# Without optimisation of the scenarios, the build is two minutes shorter, and a world takes a quarter longer.
+LAB_TESTS=(--test lab ${FEW_WORLDS:+--config profile.worlds.package.nodewright-lab.opt-level=0})
+
 # lab_cargo COMMAND PROFILE ARGUMENT..: the settings are those of ./Build.sh, so the crate is optimised only once.
 lab_cargo() {
     RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" CARGO_PROFILE_RELEASE_STRIP=symbols EXAMPLES_ARE_BUILT=yes \
-        cargo "$1" --profile "$2" --locked --target "$HOST" --target-dir target/static --test lab "${@:3}"
+        cargo "$1" --profile "$2" --locked --target "$HOST" --target-dir target/static "${LAB_TESTS[@]}" "${@:3}"
 }
 
 build_lab() { lab_cargo build "$1" --example nodewright-lab || exit; }
@@ -394,7 +404,7 @@ meshes() {
 }
 
 check_mesh() {
-    BUILD_PROFILE=worlds ./Build.sh -- --test lab || exit
+    BUILD_PROFILE=worlds ./Build.sh -- "${LAB_TESTS[@]}" || exit
     meshes
 }
 
