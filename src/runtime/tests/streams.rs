@@ -81,10 +81,14 @@ fn a_long_file_is_read_in_flat_memory() {
         .expect("starts");
     post(&handle, "reader", WINDOW);
     let mut most = 0;
-    until("the file's end", || {
-        most = most.max(resident_bytes());
-        look(&saw).finished
-    });
+    // A busy machine may need long for the whole file, so only a standstill fails.
+    while !look(&saw).finished {
+        let read = look(&saw).bytes;
+        until("more of the file", || {
+            most = most.max(resident_bytes());
+            look(&saw).bytes > read || look(&saw).finished
+        });
+    }
     assert_eq!(look(&saw).bytes, BYTES);
     assert!(most.saturating_sub(before) < BYTES / 4, "{} bytes grew to {most}", before);
     handle.stop();
