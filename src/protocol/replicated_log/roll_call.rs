@@ -1,7 +1,7 @@
 //! Which replicas have answered their leader since a certain moment.
 //!
-//! The engine takes a replica for active until the next quorum check but one. That is too long for a decision that
-//! cannot be taken back.
+//! The engine counts a silent replica as active until the next quorum check. The removal of a voter needs newer
+//! answers, because a group without a majority cannot undo the removal.
 
 use std::collections::BTreeMap;
 
