@@ -177,4 +177,6 @@ pub enum Mutant {
     RivalsIgnored,
     /// New data may take the last bytes of a disk.
     NoBallast,
+    /// The files that an interrupted compaction has left stay.
+    LeftoversKept,
 }

@@ -32,6 +32,8 @@ use std::io;
 pub const SNAPSHOTS: &str = "snapshot";
 /// A snapshot under construction.
 pub(super) const UNFINISHED: &str = "snapshot/unfinished";
+/// Ends the second name of a snapshot: see [`super::leftovers`].
+pub(super) const RENAMED: &str = ".renamed";
 
 /// Reading so many bytes takes long enough for a progress bar.
 const NOTICED_BYTES: u64 = 64 << 20;
@@ -89,6 +91,8 @@ enum LoadStep {
     ExtentSync,
     Logs,
     Snapshots,
+    /// A snapshot gets its first name back.
+    Renaming,
     File,
 }
 
@@ -199,7 +203,10 @@ impl DirectoryLoader {
             Reading::Again => return Ok(LoadAction::Ask(self.operation.clone())),
             // An empty list and empty limits are valid. The checks of all other files notice what is missing.
             Reading::Unreadable(error)
-                if matches!(self.asked, LoadStep::Limits | LoadStep::Fence | LoadStep::Logs | LoadStep::Snapshots) =>
+                if matches!(
+                    self.asked,
+                    LoadStep::Limits | LoadStep::Fence | LoadStep::Logs | LoadStep::Snapshots | LoadStep::Renaming
+                ) =>
             {
                 return Err(error);
             }
@@ -273,6 +280,10 @@ impl DirectoryLoader {
                 self.list(done, |name| wal::number(name).map(LogFile::Segment));
                 (LoadStep::Snapshots, DiskOp::List { name: SNAPSHOTS.into() })
             }
+            LoadStep::Snapshots if let Some(to) = renamed_snapshot(done.as_ref()) => {
+                (LoadStep::Renaming, DiskOp::Rename { from: format!("{to}{RENAMED}"), to })
+            }
+            LoadStep::Renaming => (LoadStep::Snapshots, DiskOp::List { name: SNAPSHOTS.into() }),
             LoadStep::Snapshots => {
                 self.list(done, |name| wal::number(name).map(LogFile::Snapshot));
                 self.asked = LoadStep::File;
@@ -510,6 +521,12 @@ impl DirectoryLoader {
         }
         Ok(())
     }
+}
+
+/// Returns the first name of a snapshot that is `listed` under its second one.
+fn renamed_snapshot(listed: Option<&DiskDone>) -> Option<String> {
+    let Some(DiskDone::List(files)) = listed else { return None };
+    files.iter().find_map(|(name, _)| wal::number(name.strip_suffix(RENAMED)?)).map(snapshot_name)
 }
 
 fn read(name: String, offset: u64) -> DiskOp {

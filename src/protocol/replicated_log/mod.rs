@@ -58,7 +58,7 @@
 //! | `flow` `catch_ups` | followers on slow links: their window; the entries behind their snapshot |
 //! | `leadership` `leader_clock` `proposal_batcher` `copies` | the way of a proposal into the engine |
 //! | `persist_queue` `wal` `record` `recovery` | the log on disk |
-//! | `ballast` `room` `full_disk` | full disks: the way out; refusing new data; writing again |
+//! | `ballast` `leftovers` `room` `full_disk` | full disks: the way out, also after a crash; refusing new data; writing again |
 //! | `compactions` | a compaction that an operator asks for |
 //! | `condition` | the proof for the overview |
 //! | `extent` `pulse` `scrubber` `read_errors` `repair` `salvage` | lost data: noticing it, and the ways out |
@@ -103,6 +103,7 @@ mod histories;
 mod identity;
 mod leader_clock;
 mod leadership;
+mod leftovers;
 mod level;
 mod level_status;
 mod load_directory;

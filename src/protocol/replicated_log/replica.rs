@@ -22,6 +22,7 @@ use super::histories::Histories;
 use super::identity::{IDENTITY, write_identity};
 use super::leader_clock::LeaderClock;
 use super::leadership::{Leadership, send_clock};
+use super::leftovers::Leftovers;
 use super::level::{RULES, Rules, difference};
 use super::level_status::LevelStatus;
 use super::load_directory::{LoadedDirectory, SNAPSHOTS, snapshot_name};
@@ -75,6 +76,7 @@ pub(super) struct Replica {
     applier: Applier,
     pressure: BackPressure,
     ballast: Ballast,
+    leftovers: Leftovers,
     rooms: Rooms,
     snapshots: Snapshots,
     compactions: Compactions,
@@ -183,6 +185,7 @@ impl Replica {
             applier,
             pressure: BackPressure::default(),
             ballast,
+            leftovers: Leftovers::default(),
             rooms: Rooms::default(),
             snapshots: Snapshots::new(config.clone(), newest, state_bytes, applied_bytes, files),
             marks,
@@ -434,10 +437,24 @@ impl Replica {
             return Ok(());
         }
         let kept = self.marks.replay_from();
+        if self.leftovers.awaits(token) {
+            if let Some(index) = self.leftovers.finished(token, result)? {
+                self.snapshots.make_room(index, kept, &self.transfers, cx);
+                self.log.truncate(kept.unwrap_or(index), cx);
+            }
+            return Ok(());
+        }
+        if self.snapshots.was_refused(token, &result, cx) {
+            // A damaged snapshot cannot take the place of the older files.
+            let is_stuck = self.ballast.room() != Room::Enough && !self.snapshots.is_repairing();
+            if is_stuck && !planted!(self.config.mutant, LeftoversKept) {
+                self.leftovers.renew(self.snapshots.newest(), cx);
+            }
+            return Ok(());
+        }
         if !self.marks.finished(token, &result)
             && !self.names.finished(token)
             && !self.ballast.finished(token, &result, &mut self.log, cx)
-            && !self.snapshots.was_refused(token, &result, cx)
             && let Some(token) = self.log.finished(token, result, cx)?
             && let Some(DurableSnapshot { meta, then, obsolete }) =
                 self.snapshots.performed(token, kept, &self.transfers, cx)

@@ -324,15 +324,36 @@ impl Snapshots {
         // Keep the previous snapshot and the log after it, in case the new snapshot gets damaged.
         let obsolete = if planted!(self.config.mutant, SnapshotUnsynced) { meta.index } else { self.newest };
         (self.newest, self.written) = (meta.index, self.written + 1);
-        let oldest = if then == AfterSnapshot::Compact { meta.index } else { obsolete };
+        match then {
+            AfterSnapshot::Compact => self.make_room(meta.index, kept, transfers, cx),
+            _ => self.remove_before(obsolete, kept, transfers, cx),
+        }
+        Some(DurableSnapshot { meta, then, obsolete })
+    }
+
+    /// Removes the snapshots before the durable one at `index`, with the exceptions of [`Self::performed`].
+    pub(super) fn make_room(
+        &mut self,
+        index: u64,
+        kept: Option<u64>,
+        transfers: &SnapshotTransfers,
+        cx: &mut Context<'_, impl Host>,
+    ) {
+        self.remove_before(index, kept, transfers, cx);
+        // The ballast takes the room of these files, so no crash may bring them back.
+        cx.disk(DiskOp::SyncDir { name: SNAPSHOTS.into() });
+    }
+
+    fn remove_before(
+        &mut self,
+        oldest: u64,
+        kept: Option<u64>,
+        transfers: &SnapshotTransfers,
+        cx: &mut Context<'_, impl Host>,
+    ) {
         let stays = |index: u64| Some(index) == kept || self.allows_ordinary && transfers.sends(index);
         for index in self.files.extract_if(.., |index| *index < oldest && !stays(*index)) {
             cx.disk(DiskOp::Remove { name: snapshot_name(index) });
         }
-        if then == AfterSnapshot::Compact {
-            // The ballast takes the room of these files, so no crash may bring them back.
-            cx.disk(DiskOp::SyncDir { name: SNAPSHOTS.into() });
-        }
-        Some(DurableSnapshot { meta, then, obsolete })
     }
 }

@@ -2,28 +2,36 @@
 
 use nodewright::component::{ComponentStack, DiskDone, DiskOp};
 use nodewright::id::Kind;
-use nodewright::protocol::replicated_log::{Config, NAME, Propose, ReplicatedLog};
-use nodewright::protocol::replicated_map::{CHANNEL, MapState, ReplicatedMap, Transaction};
-use nodewright::sim::{NodeIndex, World};
+use nodewright::protocol::replicated_log::{Config, Consistency, Mutant, NAME, Propose, ReplicatedLog};
+use nodewright::protocol::replicated_map::{CHANNEL, Get, MapState, ReplicatedMap, Transaction};
+use nodewright::sim::{DiskFault, NodeIndex, World};
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(15);
 const SEGMENT_BYTES: u64 = 128 << 10;
 
-fn put(world: &mut World, node: NodeIndex, key: u32) -> bool {
-    let put = Transaction::default().put(key.to_string(), vec![7; 4000]);
-    let command = postcard::to_stdvec(&put).expect("plain values").into();
-    world.call(node, Propose { channel: CHANNEL, command, key: None }, PATIENCE).is_ok()
+fn commit(world: &mut World, node: NodeIndex, transaction: Transaction, patience: Duration) -> bool {
+    let command = postcard::to_stdvec(&transaction).expect("plain values").into();
+    world.call(node, Propose { channel: CHANNEL, command, key: None }, patience).is_ok()
 }
 
-fn filled(seed: u64, space: u64) -> (World, NodeIndex) {
+fn put(world: &mut World, node: NodeIndex, key: u32) -> bool {
+    commit(world, node, Transaction::default().put(key.to_string(), vec![7; 4000]), PATIENCE)
+}
+
+fn started(seed: u64, space: u64, mutant: Option<Mutant>) -> (World, NodeIndex) {
     let mut world = World::new(seed);
-    let config = Config { segment_bytes: SEGMENT_BYTES, snapshot_bytes: 20_000, ..Config::default() }
+    let config = Config { segment_bytes: SEGMENT_BYTES, snapshot_bytes: 20_000, mutant, ..Config::default() }
         .machine(CHANNEL, || Box::new(MapState::default()));
     let log = move || ReplicatedLog::new(config.clone());
     let node = world.add_node("alpha", ComponentStack::default().with(log).with(ReplicatedMap::default));
     world.set_disk_space(node, Some(space));
     world.run_for(Duration::from_secs(3));
+    (world, node)
+}
+
+fn filled(seed: u64, space: u64) -> (World, NodeIndex) {
+    let (mut world, node) = started(seed, space, None);
     assert!((0..1000).any(|key| !put(&mut world, node, key)));
     world.run_for(PATIENCE);
     (world, node)
@@ -59,4 +67,92 @@ fn segments_stay_small_after_a_restart_on_a_full_disk() {
         let segments = files(&mut world, node, "log");
         assert!(segments.iter().all(|(_, bytes)| *bytes < SEGMENT_BYTES), "{space} bytes: {segments:?}");
     }
+}
+
+const KEYS: u32 = 30;
+
+/// Leaves a stopped node as a crash in a compaction does: the older files are there, and the ballast's room is used.
+fn interrupted(seed: u64, mutant: Option<Mutant>) -> (World, NodeIndex) {
+    let (mut world, node) = started(seed, 10 << 20, mutant);
+    // Overwriting makes the last two snapshots equally large.
+    assert!((0..3 * KEYS + seed as u32 % 10).all(|key| put(&mut world, node, key % KEYS)));
+    world.run_for(PATIENCE);
+    world.use_disk(node, Kind::of(NAME), DiskOp::SyncDir { name: "snapshot".into() }).unwrap();
+    world.crash(node);
+    assert_eq!(files(&mut world, node, "snapshot").len(), 2);
+    world.write_file(node, Kind::of(NAME), "ballast", vec![0; SEGMENT_BYTES as usize / 8]);
+    let used = ["", "log", "snapshot"].into_iter().flat_map(|folder| files(&mut world, node, folder)).map(|it| it.1);
+    let used: u64 = used.sum();
+    world.set_disk_space(node, Some(used + 1000));
+    (world, node)
+}
+
+fn has_all_keys(world: &mut World, node: NodeIndex) -> bool {
+    let keys = (0..KEYS).map(|key| key.to_string().into()).collect();
+    let found = world.call(node, Get { keys, level: Consistency::Linearizable }, PATIENCE);
+    found.is_ok_and(|found| found.value.iter().all(Option::is_some))
+}
+
+#[test]
+fn deleting_makes_room_after_a_crash_in_a_compaction() {
+    let takes_writes = |seed, mutant| {
+        let (mut world, node) = interrupted(seed, mutant);
+        world.restart(node, true);
+        world.run_for(PATIENCE);
+        let deletion = (0..KEYS / 2).fold(Transaction::default(), |all, key| all.delete(key.to_string()));
+        let is_deleted = commit(&mut world, node, deletion, PATIENCE);
+        world.run_for(PATIENCE);
+        is_deleted && put(&mut world, node, 0)
+    };
+    for seed in 0..10 {
+        assert_eq!([None, Some(Mutant::LeftoversKept)].map(|it| takes_writes(seed, it)), [true, false], "{seed}");
+    }
+}
+
+/// Renames the newest snapshot durably. Returns the operation that undoes this.
+fn rename_newest(world: &mut World, node: NodeIndex, ending: &str) -> DiskOp {
+    let name = format!("snapshot/{}", files(world, node, "snapshot")[1].0);
+    let other = format!("{name}{ending}");
+    for op in [DiskOp::Rename { from: name.clone(), to: other.clone() }, DiskOp::SyncDir { name: "snapshot".into() }] {
+        world.use_disk(node, Kind::of(NAME), op).unwrap();
+    }
+    DiskOp::Rename { from: other, to: name }
+}
+
+#[test]
+fn older_files_go_only_after_the_newest_snapshot_has_a_durable_name() {
+    let after_power_cut = |seed, mutant| {
+        let (mut world, node) = interrupted(seed, mutant);
+        let undo = rename_newest(&mut world, node, ".lost");
+        world.use_disk(node, Kind::of(NAME), undo).unwrap();
+        world.fail_next_disk(node, Kind::of(NAME), DiskFault::Sync);
+        assert!(world.use_disk(node, Kind::of(NAME), DiskOp::SyncDir { name: "snapshot".into() }).is_err());
+        let [older, newest] = files(&mut world, node, "snapshot").try_into().unwrap();
+        world.restart(node, true);
+        // No later snapshot may hide the loss.
+        for _ in 0..5000 {
+            if !files(&mut world, node, "snapshot").contains(&older) {
+                break;
+            }
+            world.run_for(Duration::from_millis(1));
+        }
+        world.crash(node);
+        let is_kept = files(&mut world, node, "snapshot").contains(&newest);
+        world.restart(node, true);
+        assert!(has_all_keys(&mut world, node), "{seed}");
+        is_kept
+    };
+    assert!((0..10).all(|seed| after_power_cut(seed, None)));
+    assert!(!(0..10).all(|seed| after_power_cut(seed, Some(Mutant::LeftoversKept))), "the name is never lost");
+}
+
+#[test]
+fn a_start_finds_the_only_snapshot_under_its_second_name() {
+    let (mut world, node) = interrupted(0, None);
+    let names = files(&mut world, node, "snapshot");
+    rename_newest(&mut world, node, ".renamed");
+    assert!(world.remove_file(node, Kind::of(NAME), &format!("snapshot/{}", names[0].0)));
+    world.restart(node, true);
+    assert!(has_all_keys(&mut world, node));
+    assert!(files(&mut world, node, "snapshot").iter().all(|(name, _)| !name.ends_with(".renamed")));
 }
