@@ -94,7 +94,8 @@ impl FullRun<'_> {
                 *self.counts.entry("disks filled from outside").or_default() += 1;
                 self.as_outsider(&DiskOp::Append { name: "file".into(), bytes: vec![1; 1 << 20].into() });
             }
-            match self.put() {
+            let node = self.any_node();
+            match self.put(node) {
                 Err(CallError::Refused(why)) if why == NO_ROOM => break,
                 Err(error) if failures == 30 => {
                     return Err(Violation::new(WAY_OUT, format!("no refusal, but: {error}")));
@@ -110,7 +111,7 @@ impl FullRun<'_> {
         let keys = Vec::from_iter(self.exists.iter().filter(|it| *it.1 != Some(false)).map(|it| it.0.clone()));
         for keys in keys.chunks(10) {
             let deletion = keys.iter().fold(Transaction::default(), |all, key| all.delete(key.clone()));
-            self.insist("a deletion", |run| run.commit(&deletion))?;
+            self.insist("a deletion", |run, node| run.commit(node, &deletion))?;
             self.exists.extend(keys.iter().map(|key| (key.clone(), Some(false))));
             self.may_crash(15);
         }
@@ -152,26 +153,31 @@ impl FullRun<'_> {
         self.world.restart(node, true);
     }
 
-    fn commit(&mut self, transaction: &Transaction) -> Result<(), CallError> {
-        let (node, command) = (self.any_node(), postcard::to_stdvec(transaction).expect("plain values").into());
+    fn commit(&mut self, node: NodeIndex, transaction: &Transaction) -> Result<(), CallError> {
+        let command = postcard::to_stdvec(transaction).expect("plain values").into();
         self.world.call(node, Propose { channel: CHANNEL, command, key: None }, TIMEOUT).map(drop)
     }
 
-    fn put(&mut self) -> Result<(), CallError> {
+    fn put(&mut self, node: NodeIndex) -> Result<(), CallError> {
         let (key, bytes) = (self.exists.len().to_string(), self.world.rng().usize(1..5000));
-        let done = self.commit(&Transaction::default().put(key.clone(), vec![7; bytes]));
+        let done = self.commit(node, &Transaction::default().put(key.clone(), vec![7; bytes]));
         let effect = done.as_ref().err().map_or(Effect::Done, CallError::effect);
         self.exists.insert(key, (effect != Effect::Unknown).then_some(effect == Effect::Done));
         done
     }
 
-    /// Tries several nodes, because a minority may have used up its ballast.
-    fn insist<T>(&mut self, what: &str, attempt: impl Fn(&mut Self) -> Result<T, CallError>) -> Result<T, Violation> {
-        let mut outcome = attempt(self);
-        for _ in 0..15 {
+    /// Tries the nodes in turn, because a minority may have used up its ballast. Chance could pick only that minority.
+    fn insist<T>(
+        &mut self,
+        what: &str,
+        attempt: impl Fn(&mut Self, NodeIndex) -> Result<T, CallError>,
+    ) -> Result<T, Violation> {
+        let first = self.any_node();
+        let mut outcome = attempt(self, first);
+        for turn in 1..=15 {
             outcome = outcome.or_else(|_| {
                 self.world.run_for(millis(1000));
-                attempt(self)
+                attempt(self, NodeIndex((first.0 + turn) % self.setup.nodes))
             });
         }
         outcome.map_err(|error| Violation::new(WAY_OUT, format!("{what} fails: {error}")))
@@ -179,8 +185,8 @@ impl FullRun<'_> {
 
     fn compare(&mut self) -> Result<(), Violation> {
         for keys in Vec::from_iter(self.exists.clone()).chunks(100) {
-            let found = self.insist("a read", |run| {
-                let (node, keys) = (run.any_node(), keys.iter().map(|(key, _)| key.clone().into()).collect());
+            let found = self.insist("a read", |run, node| {
+                let keys = keys.iter().map(|(key, _)| key.clone().into()).collect();
                 run.world.call(node, Get { keys, level: Consistency::Linearizable }, TIMEOUT)
             })?;
             if let Some((key, _)) = keys.iter().zip(found.value).find(|(key, found)| key.1 == Some(found.is_none())) {
