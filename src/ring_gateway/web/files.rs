@@ -22,6 +22,7 @@ use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Response, StatusCode};
 use serde_json::{Value, json};
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 /// Maximum number of attempts to read a file that is being overwritten.
@@ -84,8 +85,10 @@ pub(super) async fn get(shared: &Arc<GatewayState>, name: FileName, request: &Pa
         let stat = stat(shared, &name).await?;
         let tag = tag(&stat.root);
         check_match(headers, &tag)?;
+        // An undo puts the old time back. So a later date may be that of other bytes, which a range would continue.
+        let is_changed = |order: Ordering| order.is_gt() || order.is_lt() && headers.contains_key(header::RANGE);
         if !headers.contains_key(header::IF_MATCH)
-            && compare_time(&stat, headers, "if-unmodified-since").is_some_and(|order| order.is_gt())
+            && compare_time(&stat, headers, "if-unmodified-since").is_some_and(is_changed)
         {
             return Err(conflict("the file has changed since that date"));
         }

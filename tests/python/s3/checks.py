@@ -324,6 +324,8 @@ def check_the_gateway_keeps_content_headers(ring: Ring) -> None:
         headers = send("HEAD", url, b"", own).headers
         assert all(headers[name] == value for name, value in (kept | {"Content-Security-Policy": "sandbox"}).items())
         assert send("GET", url, b"", own | {"If-Unmodified-Since": "Fri, 24 May 2013 00:00:00 GMT"}).status == 412
+        later = own | {"If-Unmodified-Since": "Fri, 01 Jan 2100 00:00:00 GMT"}
+        assert [send("GET", url, b"", later | more).status for more in ({}, {"Range": "bytes=0-"})] == [200, 412]
         head = ring.s3.head_object(Bucket="web", Key="a.css")
         assert head["ResponseMetadata"]["HTTPHeaders"]["last-modified"] == headers["Last-Modified"]
         assert head["ContentType"] == "text/css" and head["ETag"].endswith('-1"')
