@@ -2,8 +2,10 @@
 
 use super::CliError;
 use super::output_file::{OutputFile, unwritten};
+use crate::id::Incarnation;
 use crate::text::Decoder;
-use crate::trace::{Trace, merge};
+use crate::trace::{TimeBase, Trace, TraceEvent, merge};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -26,7 +28,7 @@ pub fn replace(path: &Path, write: impl FnOnce(&mut dyn Write) -> std::io::Resul
 }
 
 /// Loads the traces at `paths` (a directory stands for all `*.trace` in it)
-/// and merges them.
+/// and merges them. Equal traces count once.
 pub fn load(paths: &[PathBuf]) -> Result<Trace, CliError> {
     let mut files = Vec::new();
     for path in paths {
@@ -47,8 +49,28 @@ pub fn load(paths: &[PathBuf]) -> Result<Trace, CliError> {
         }
         files[before..].sort();
     }
-    let traces: Result<Vec<_>, CliError> = files.iter().map(|file| read(file)).collect();
-    merge(traces?).map_err(CliError::usage)
+    let (mut traces, mut recorded) = (Vec::new(), BTreeMap::<Incarnation, &Path>::new());
+    for file in &files {
+        let trace: Trace = read(file)?;
+        if traces.contains(&trace) {
+            continue;
+        }
+        let is_live: bool = trace.header.clock == TimeBase::Wall;
+        // Two recordings of one incarnation would look like duplicated messages.
+        for start in trace.records.iter().filter(|record| is_live && matches!(record.what, TraceEvent::Started { .. }))
+        {
+            if let Some(other) = recorded.insert(start.incarnation, file).filter(|other| other != file) {
+                return Err(CliError::usage(format!(
+                    "{} and {} record the same node at the same time (nothing was done): name either a merged trace \
+                     or its parts",
+                    other.display(),
+                    file.display()
+                )));
+            }
+        }
+        traces.push(trace);
+    }
+    merge(traces).map_err(CliError::usage)
 }
 
 fn read(path: &Path) -> Result<Trace, CliError> {

@@ -133,6 +133,9 @@ fn a_directory_of_traces_is_one_run() {
     assert_eq!(nodewright(&["trace", &dir, "--merge", &whole]).status.code(), Some(0));
     let (_, _, again) = check(&whole);
     assert_eq!(again["records"], verdict["records"]);
+    assert_eq!(nodewright(&["check", &whole, &whole]).status.code(), Some(0));
+    let mixed = nodewright(&["check", &dir]);
+    assert!(mixed.status.code() == Some(2) && String::from_utf8_lossy(&mixed.stderr).contains("whole.trace"));
 
     // With the trace of only one node, messages from the other node are not checked.
     let names = std::fs::read_dir(&dir).expect("it is there").map(|entry| entry.expect("readable").path());

@@ -128,6 +128,15 @@ impl DeliveryHistory {
         history
     }
 
+    /// Takes incarnations that the trace lacks. Their successors count as late.
+    pub(crate) fn following(mut self, unrecorded: &BTreeSet<Incarnation>) -> Self {
+        let follows =
+            |later: &Incarnation| unrecorded.iter().any(|it| it.node == later.node && it.number < later.number);
+        self.first.retain(|incarnation| !follows(incarnation));
+        self.late.extend(self.correct.extract_if(.., follows));
+        self
+    }
+
     /// Allows late incarnations to skip the batches that they reported as missing.
     pub fn reporting(mut self, trace: &SimTrace, reported: Reported<'_>) -> Self {
         let published = trace.records().iter().filter_map(|record| match &record.what {

@@ -54,6 +54,10 @@ pub fn judge(kept: &Trace) -> Judgement {
     let replayed = replay(kept);
     let mut judgement = Judgement { records: kept.records.len(), ..Judgement::default() };
     judgement.partial = partial(&replayed);
+    if !replayed.trace.records().iter().any(|record| matches!(record.what, Seen::Started)) && replayed.dropped == 0 {
+        judgement.partial.push("the trace has no recording of a node: nothing is judged".into());
+        return judgement;
+    }
     let whole = replayed.dropped == 0 && !replayed.short;
     for rung in Delivery::ALL.into_iter().filter(|rung| used(&replayed.trace, *rung)) {
         ladder(rung, &replayed, whole, &mut judgement);
@@ -107,10 +111,13 @@ fn used(trace: &sim::SimTrace, rung: Delivery) -> bool {
 }
 
 fn ladder(rung: Delivery, replayed: &Replayed, whole: bool, judgement: &mut Judgement) {
-    let Replayed { trace, voters, .. } = replayed;
+    let Replayed { trace, voters, unrecorded, .. } = replayed;
     let told = rung.guarantee() != Guarantee::BestEffort;
     let observers = trace.observers().iter().copied();
-    let history = DeliveryHistory::of(trace, rung.kind()).reporting(trace, &missing).listening(observers, told);
+    let history = DeliveryHistory::of(trace, rung.kind())
+        .following(unrecorded)
+        .reporting(trace, &missing)
+        .listening(observers, told);
     judgement.broadcasts += history.broadcasts.len();
     judgement.deliveries += history.deliveries.len();
     let of = rung.name();
@@ -132,6 +139,11 @@ fn ladder(rung: Delivery, replayed: &Replayed, whole: bool, judgement: &mut Judg
             "{of}: {up} of {voters} voters are up at the end, no majority: agreement and validity are not judged"
         ));
         return;
+    }
+    if history.judged().next().is_none() {
+        return judgement
+            .partial
+            .push(format!("{of}: no node is up at the end: agreement and validity are not judged"));
     }
     match rung.guarantee() {
         Guarantee::BestEffort => {}

@@ -136,7 +136,12 @@ impl<'a> TraceReplay<'a> {
                 Some(body) => Seen::Delivered { id: *id, body },
                 None => return,
             },
-            TraceEvent::Joined { peer } => Seen::Joined(*peer),
+            TraceEvent::Joined { peer } => {
+                self.out
+                    .unrecorded
+                    .extend(Some(*peer).filter(|it| !it.node.is_client() && !self.recorded.contains(it)));
+                Seen::Joined(*peer)
+            }
             TraceEvent::Ended { peer, .. } if self.parting.contains(peer) => return,
             TraceEvent::Ended { peer, why } => Seen::Ended(*peer, ended_why(*why)),
             TraceEvent::Sent(frame) | TraceEvent::Arrived(frame) => {

@@ -126,3 +126,34 @@ fn a_trace_without_its_end_is_judged_in_part() {
     trace.tail = TraceEnd::Torn;
     assert!(judge(&trace).partial[0].contains("does not reach the end"));
 }
+
+#[test]
+fn a_node_whose_first_recording_is_missing_may_begin_late() {
+    let (scenario, mut restarts) = (scenario::find("reliable.fifo").unwrap(), 0);
+    for seed in 0..20 {
+        let mut trace = kept(&scenario.run(&setup(seed), None));
+        let crashed = trace.records.iter().filter(|record| record.what == TraceEvent::Crashed);
+        let was_met = |peer| trace.records.iter().any(|record| record.what == TraceEvent::Joined { peer });
+        let Some(lost) = crashed.map(|record| record.incarnation).find(|it| was_met(*it)) else { continue };
+        trace.records.retain(|record| record.incarnation != lost);
+        restarts += usize::from(trace.records.iter().any(|record| record.incarnation.node == lost.node));
+        assert_eq!(violated(&trace), [""; 0], "{seed}");
+        assert!(judge(&trace).partial.iter().any(|why| why.contains("no recording of")), "{seed}");
+    }
+    assert!(restarts >= 5, "{restarts}");
+}
+
+#[test]
+fn what_no_running_node_shows_is_not_said_to_hold() {
+    let (mut trace, _) = right("reliable");
+    let (end, starts) = (trace.records.last().unwrap().at, trace.records.clone());
+    let starts = starts.into_iter().filter(|record| matches!(record.what, TraceEvent::Started { .. }));
+    trace.records.extend(starts.map(|start| TraceRecord { at: end, what: TraceEvent::Crashed, ..start }));
+    let judgement = judge(&trace);
+    assert!(judgement.judged.iter().all(|it| !["agreement", "validity"].contains(&it.property)), "{judgement:?}");
+    assert!(judgement.partial[0].contains("no node is up"));
+
+    trace.records.clear();
+    let judgement = judge(&trace);
+    assert!(judgement.judged.is_empty() && judgement.partial[0].contains("nothing is judged"));
+}
