@@ -259,7 +259,8 @@ impl MeshRun<'_> {
         let down = |run: &Self| (0..run.plan.nodes).all(|number| !run.children.processes.is_running(number));
         self.listen_until(Instant::now() + STOP_TIMEOUT, down);
         for number in 0..self.plan.nodes {
-            if self.children.processes.is_running(number) {
+            // A node that is not quiet has its finding already, and still waits for its messages.
+            if self.children.processes.is_running(number) && self.nodes[number].quiet {
                 self.find("crashed", number, format!("it did not stop within {} s", STOP_TIMEOUT.as_secs()));
             }
         }
