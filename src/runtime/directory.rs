@@ -2,7 +2,7 @@
 
 use super::disk::{self, OpenFiles};
 use super::disk_reserve::Reserve;
-use crate::component::{DiskDone, DiskOp};
+use crate::component::{DiskDone, DiskOp, file_to_read};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -76,7 +76,9 @@ impl Overlay {
             }
             DiskOp::Remove { name } => drop(self.changed.insert(name, None)),
             DiskOp::Sync { .. } | DiskOp::SyncDir { .. } => {}
-            DiskOp::Read { name, offset, bytes } => return self.read(&name, offset, bytes).map(DiskDone::Read),
+            DiskOp::Read { name, offset, bytes } => {
+                return self.read(file_to_read(&name).0, offset, bytes).map(DiskDone::Read);
+            }
             DiskOp::List { name } => return self.list(&name).map(DiskDone::List),
         }
         Ok(DiskDone::Ok)

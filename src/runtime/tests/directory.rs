@@ -45,6 +45,7 @@ fn all_operations_see_their_changes_and_the_directory_stays_as_it_is() {
     };
     assert_eq!(list(""), [(name("moved"), 1), (name("old"), 12)]);
     assert_eq!(list("log"), [(name("new"), 4)]);
+    assert!(matches!(overlay.perform(DiskOp::read_uncached("moved", 0, 9)), Ok(DiskDone::Read(bytes)) if bytes == "x"));
     assert_eq!(files(&dir.path()), before);
     assert!(!dir.path().join("log").exists());
 }
