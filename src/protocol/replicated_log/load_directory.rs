@@ -280,9 +280,7 @@ impl DirectoryLoader {
                 self.list(done, |name| wal::number(name).map(LogFile::Segment));
                 (LoadStep::Snapshots, DiskOp::List { name: SNAPSHOTS.into() })
             }
-            LoadStep::Snapshots if let Some(to) = renamed_snapshot(done.as_ref()) => {
-                (LoadStep::Renaming, DiskOp::Rename { from: format!("{to}{RENAMED}"), to })
-            }
+            LoadStep::Snapshots if let Some(op) = undo_renaming(done.as_ref()) => (LoadStep::Renaming, op),
             LoadStep::Renaming => (LoadStep::Snapshots, DiskOp::List { name: SNAPSHOTS.into() }),
             LoadStep::Snapshots => {
                 self.list(done, |name| wal::number(name).map(LogFile::Snapshot));
@@ -396,7 +394,12 @@ impl DirectoryLoader {
                 }
                 if is_done {
                     self.snapshots.insert(0, index);
-                    self.whole.extend(std::mem::replace(&mut self.snapshot, Decoder::new(&self.config)).finish());
+                    let whole = std::mem::replace(&mut self.snapshot, Decoder::new(&self.config)).finish();
+                    if whole.is_none() && !has_newer {
+                        let name: String = snapshot_name(index);
+                        log::warn!(target: "nodewright::replicated_log", "{name} is damaged: check this disk");
+                    }
+                    self.whole.extend(whole);
                     self.whole.sort_by_key(|(meta, _)| Some(meta.index) != self.marks.replay_from());
                 }
             }
@@ -523,10 +526,14 @@ impl DirectoryLoader {
     }
 }
 
-/// Returns the first name of a snapshot that is `listed` under its second one.
-fn renamed_snapshot(listed: Option<&DiskDone>) -> Option<String> {
+/// Returns the operation that leaves a snapshot only its first name, if one is `listed` under its second.
+fn undo_renaming(listed: Option<&DiskDone>) -> Option<DiskOp> {
     let Some(DiskDone::List(files)) = listed else { return None };
-    files.iter().find_map(|(name, _)| wal::number(name.strip_suffix(RENAMED)?)).map(snapshot_name)
+    let index: u64 = files.iter().find_map(|(name, _)| wal::number(name.strip_suffix(RENAMED)?))?;
+    let (from, to) = (snapshot_name(index) + RENAMED, snapshot_name(index));
+    // A file with the first name was written later.
+    let is_replaced: bool = files.iter().any(|(name, _)| wal::number(name) == Some(index));
+    Some(if is_replaced { DiskOp::Remove { name: from } } else { DiskOp::Rename { from, to } })
 }
 
 fn read(name: String, offset: u64) -> DiskOp {

@@ -326,12 +326,12 @@ impl Snapshots {
         (self.newest, self.written) = (meta.index, self.written + 1);
         match then {
             AfterSnapshot::Compact => self.make_room(meta.index, kept, transfers, cx),
-            _ => self.remove_before(obsolete, kept, transfers, cx),
+            _ => self.remove(|index| index < obsolete, kept, transfers, cx),
         }
         Some(DurableSnapshot { meta, then, obsolete })
     }
 
-    /// Removes the snapshots before the durable one at `index`, with the exceptions of [`Self::performed`].
+    /// Removes all snapshots but the durable one at `index`, with the exceptions of [`Self::performed`].
     pub(super) fn make_room(
         &mut self,
         index: u64,
@@ -339,20 +339,21 @@ impl Snapshots {
         transfers: &SnapshotTransfers,
         cx: &mut Context<'_, impl Host>,
     ) {
-        self.remove_before(index, kept, transfers, cx);
+        // A later one was damaged at the start.
+        self.remove(|other| other != index, kept, transfers, cx);
         // The ballast takes the room of these files, so no crash may bring them back.
         cx.disk(DiskOp::SyncDir { name: SNAPSHOTS.into() });
     }
 
-    fn remove_before(
+    fn remove(
         &mut self,
-        oldest: u64,
+        is_unneeded: impl Fn(u64) -> bool,
         kept: Option<u64>,
         transfers: &SnapshotTransfers,
         cx: &mut Context<'_, impl Host>,
     ) {
         let stays = |index: u64| Some(index) == kept || self.allows_ordinary && transfers.sends(index);
-        for index in self.files.extract_if(.., |index| *index < oldest && !stays(*index)) {
+        for index in self.files.extract_if(.., |index| is_unneeded(*index) && !stays(*index)) {
             cx.disk(DiskOp::Remove { name: snapshot_name(index) });
         }
     }

@@ -97,6 +97,10 @@ fn has_all_keys(world: &mut World, node: NodeIndex) -> bool {
 fn deleting_makes_room_after_a_crash_in_a_compaction() {
     let takes_writes = |seed, mutant| {
         let (mut world, node) = interrupted(seed, mutant);
+        if seed % 2 == 1 {
+            let newest = format!("snapshot/{}", files(&mut world, node, "snapshot")[1].0);
+            assert!(world.flip_bit(node, Kind::of(NAME), &newest, 8000));
+        }
         world.restart(node, true);
         world.run_for(PATIENCE);
         let deletion = (0..KEYS / 2).fold(Transaction::default(), |all, key| all.delete(key.to_string()));
@@ -155,4 +159,15 @@ fn a_start_finds_the_only_snapshot_under_its_second_name() {
     world.restart(node, true);
     assert!(has_all_keys(&mut world, node));
     assert!(files(&mut world, node, "snapshot").iter().all(|(name, _)| !name.ends_with(".renamed")));
+}
+
+#[test]
+fn a_file_with_the_second_name_replaces_no_snapshot() {
+    let (mut world, node) = interrupted(0, None);
+    let [older, newest] = files(&mut world, node, "snapshot").try_into().unwrap();
+    assert!(world.remove_file(node, Kind::of(NAME), &format!("snapshot/{}", older.0)));
+    let second = DiskOp::Replace { name: format!("snapshot/{}.renamed", newest.0), bytes: "x".into() };
+    world.use_disk(node, Kind::of(NAME), second).unwrap();
+    world.restart(node, true);
+    assert!(has_all_keys(&mut world, node));
 }
