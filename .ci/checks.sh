@@ -439,5 +439,5 @@ check_first_mesh() {
     grep --max-count 1 'received message' "$CLONE/log" | sed 's/^/first message after /' >>"$SUMMARY"
 }
 
-"check_$1"
-exit "$failed"
+# After an error in an expansion, the shell drops the rest of the line, and does not run the trap.
+"check_$1"; exit "$failed"

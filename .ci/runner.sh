@@ -78,6 +78,8 @@ step() {
     tail --lines +1 --follow --sleep-interval 0.2 --pid "$check" "$SCRATCH/output.$name" &
     wait "$check" || status=$?
     wait $! || true
+    # `timeout` ends with its own child, and would leave others that ignore its signal.
+    [ "$status" != 124 ] || kill -KILL -- "-$check" 2>/dev/null || true
     case $status in
         0) result=ok ;;
         77) result="NOT RUN" ;;
