@@ -2,25 +2,24 @@
 # Builds the static command target/image/nodewright and, if a container engine
 # answers, the image `nodewright`.
 set -euo pipefail
+caller=$PWD
 cd "$(dirname "${BASH_SOURCE[0]}")"
 # shellcheck source=docker/engine.sh
 . docker/engine.sh
 
 usage() {
     cat <<'TEXT'
-usage: ./Build.sh [--small | -- CARGO_OPTIONS]
+usage: ./Build.sh [--small | --from FILE | -- CARGO_OPTIONS]
 
 Builds target/image/nodewright, and a container image if an engine answers.
 
   --small   only the commands that ./Run.sh needs, built in a third of the time
+  --from    takes a static command that is built already
   --        passes further options to `cargo build`
-
-BUILD_PROFILE names another profile of Cargo.toml than `release`.
 TEXT
 }
 
-profile=${BUILD_PROFILE:-release}
-options=(build --bin nodewright --profile "$profile") compiler=()
+options=(build --bin nodewright --release) compiler=() profile=release built=
 case "${1:-}" in
     "") ;;
     --small)
@@ -31,21 +30,28 @@ case "${1:-}" in
         # The vector code of this crate takes long to compile, and serves only handshakes.
         RUSTFLAGS="${RUSTFLAGS:-} --cfg curve25519_dalek_backend=\"serial\""
         ;;
+    --from)
+        built=$(cd "$caller" && realpath -e -- "${2:-}") || die "--from needs the file of a command; nothing was built" 2
+        ! ldd "$built" 2>/dev/null | grep -q '=>' || die "$built is not static, so no image could run it; nothing was built" 2
+        ;;
     --) options+=("${@:2}") ;;
     -h | --help) usage; exit 0 ;;
     *) die "unknown argument '$1' (see ./Build.sh --help)" 2 ;;
 esac
 
-need_cargo
-# The consensus engine's build stops at a PROTOC of another version, and has a protoc of its own.
-[[ "$("${PROTOC:-false}" --version 2>/dev/null)" == "libprotoc 3."* ]] || unset PROTOC
-target=$(host)
-# Without symbols: users run this binary, and nobody profiles it.
-RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" \
-CARGO_PROFILE_RELEASE_STRIP=symbols \
-    cargo "${options[@]}" --locked --target "$target" --target-dir target/static "${compiler[@]}" >&2
+if [ -z "$built" ]; then
+    need_cargo
+    # The consensus engine's build stops at a PROTOC of another version, and has a protoc of its own.
+    [[ "$("${PROTOC:-false}" --version 2>/dev/null)" == "libprotoc 3."* ]] || unset PROTOC
+    target=$(host)
+    # Without symbols: users run this binary, and nobody profiles it.
+    RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" \
+    CARGO_PROFILE_RELEASE_STRIP=symbols \
+        cargo "${options[@]}" --locked --target "$target" --target-dir target/static "${compiler[@]}" >&2
+    built=target/static/$target/$profile/nodewright
+fi
 mkdir -p "$(dirname "$BINARY")"
-install -m 755 "target/static/$target/$profile/nodewright" "$BINARY"
+install -m 755 "$built" "$BINARY"
 say "built $BINARY ($(du -h "$BINARY" | cut -f1))"
 
 if find_engine; then

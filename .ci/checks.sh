@@ -15,6 +15,7 @@ SERVICES=(overview documents ring stego sharing bank locks actors slow)
 HOST=$(rustc -vV | sed -n 's/^host: //p')
 TARGET=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 LAB=target/static/$HOST/worlds/examples/nodewright-lab
+[ -z "${ONE_BUILD:-}" ] || LAB=$TARGET/debug/examples/nodewright-lab
 PROMISES=tests/python/promises
 
 # Ends a check that this machine cannot run, or not completely.
@@ -61,6 +62,7 @@ clippy() { cargo clippy --locked "$@" -- --deny warnings; }
 use_target_of_lints() {
     TARGET=$TARGET/lints
     export CARGO_TARGET_DIR=$TARGET
+    unset CARGO_PROFILE_DEV_OPT_LEVEL CARGO_PROFILE_DEV_CODEGEN_UNITS RUSTC_WORKSPACE_WRAPPER
 }
 
 PEERS=(--manifest-path tests/peers/Cargo.toml)
@@ -82,6 +84,7 @@ check_lints() {
 check_peers() {
     # Clippy links nothing, so this replaces the build script that compiles a large C library for hiqlite.
     local library=target.$HOST.aws_lc_0_48_0
+    use_target_of_lints
     CARGO_TARGET_DIR=$TARGET/peers clippy --workspace "${PEERS[@]}" \
         --config "$library.rustc-cfg=['universal','aws_lc_has_native_private_seed']" --config "$library.include=''"
 }
@@ -114,7 +117,9 @@ check_quick_tests() {
     fi
 }
 
-# --- the debug build ---
+# --- the build of `cargo test` ---
+
+check_build() { cargo test --locked --no-run --lib --test it --test lab && cargo test --locked --no-run || exit; }
 
 check_tests() { cargo test --no-fail-fast; }
 
@@ -293,13 +298,14 @@ check_releases() {
 
 # --- optimised builds ---
 
-# Without optimisation of the scenarios, the build is two minutes shorter, and a world takes a quarter longer.
-LAB_TESTS=(--test lab ${FEW_WORLDS:+--config profile.worlds.package.nodewright-lab.opt-level=0})
-
-# lab_cargo COMMAND PROFILE ARGUMENT..: the settings are those of ./Build.sh, so the crate is optimised only once.
+# lab_cargo COMMAND PROFILE ARGUMENT..: takes the one build of `.ci/run`, or else the settings of ./Build.sh.
 lab_cargo() {
+    if [ -n "${ONE_BUILD:-}" ]; then
+        EXAMPLES_ARE_BUILT=yes cargo "$1" --locked --test lab "${@:3}"
+        return
+    fi
     RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" CARGO_PROFILE_RELEASE_STRIP=symbols EXAMPLES_ARE_BUILT=yes \
-        cargo "$1" --profile "$2" --locked --target "$HOST" --target-dir target/static "${LAB_TESTS[@]}" "${@:3}"
+        cargo "$1" --profile "$2" --locked --target "$HOST" --target-dir target/static --test lab "${@:3}"
 }
 
 build_lab() { lab_cargo build "$1" --example nodewright-lab || exit; }
@@ -308,8 +314,6 @@ lab_tests() {
     build_lab "$1"
     matching lab_cargo test "$1" -- "${@:2}"
 }
-
-check_optimised() { build_lab worlds; }
 
 check_lab() { lab_tests worlds --skip bench:: --skip soak:: --skip mutants::; }
 
@@ -404,7 +408,8 @@ meshes() {
 }
 
 check_mesh() {
-    BUILD_PROFILE=worlds ./Build.sh -- "${LAB_TESTS[@]}" || exit
+    need_debug_build
+    ./Build.sh --from "$TARGET/debug/nodewright" || exit
     meshes
 }
 
