@@ -32,11 +32,17 @@ fn many_tiny_objects_need_little_memory_and_long_lists_work() {
     assert!(peak.is_some_and(|kib| kib < 100 << 10), "{peak:?} KiB");
 }
 
-/// The reader of the pipe waits until more cursors were opened than a node keeps.
+/// The reader of the pipe waits until more cursors were opened than a node keeps. A process for each of them would
+/// take minutes on a busy machine.
 #[test]
 fn an_export_into_a_slow_pipe_ends_beside_other_cursors() {
     let script = r#"
         seq 2500 | awk '{ printf "{\"n\":%d,\"text\":\"%0100d\"}\n", $1, 0 }' | docs import many - --create
-        docs export many | { read -r first; for n in $(seq 70); do docs add many '{}'; docs find many --limit 1; done >/dev/null 2>&1; wc -l; }"#;
+        post() {
+            exec 3<>"/dev/tcp/${DOCS/://}"
+            printf 'POST /v1/collections/many/%s HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: %d\r\n\r\n%s' $1 ${#2} $2 >&3
+            read -rd '' reply <&3; [[ $reply == *$3* ]] || { echo "$reply"; exit 1; }
+        }
+        docs export many | { read -r first; for n in {1..70}; do post documents '{}' ' 201 '; post find '{"limit":1}' '"cursor":"'; done; wc -l; }"#;
     Desk::new().check(script, 0, "2499");
 }
