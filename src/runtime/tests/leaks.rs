@@ -4,7 +4,6 @@ use super::links::mesh_of;
 use super::*;
 use std::collections::BTreeMap;
 use std::fs;
-use std::process::Command;
 
 fn threads() -> BTreeMap<String, usize> {
     let mut names = BTreeMap::new();
@@ -56,11 +55,5 @@ fn alone() {
 
 #[test]
 fn a_stopped_node_leaves_no_thread_and_no_descriptor() {
-    let exe = std::env::current_exe().expect("this test");
-    let alone = Command::new(exe)
-        .args(["runtime::tests::leaks::alone", "--exact", "--ignored", "--test-threads=1", "--nocapture"])
-        .output()
-        .expect("a process");
-    assert!(alone.status.success(), "{}", String::from_utf8_lossy(&alone.stderr));
-    assert!(String::from_utf8_lossy(&alone.stdout).contains("1 passed"), "the inner test did not run");
+    super::run_alone("leaks::alone");
 }

@@ -20,6 +20,17 @@ use std::time::{Duration, Instant};
 /// Timeout for events that a test expects.
 pub(super) const DEADLINE: Duration = Duration::from_secs(30);
 
+/// Runs an ignored test of this module in a process of its own, where no other test changes what it measures.
+fn run_alone(test: &str) {
+    let name = format!("runtime::tests::{test}");
+    let alone = std::process::Command::new(std::env::current_exe().expect("this test"))
+        .args([&name, "--exact", "--ignored", "--test-threads=1", "--nocapture"])
+        .output()
+        .expect("a process");
+    assert!(alone.status.success(), "{}", String::from_utf8_lossy(&alone.stderr));
+    assert!(String::from_utf8_lossy(&alone.stdout).contains("1 passed"), "the inner test did not run");
+}
+
 type Step = Box<dyn FnMut(Input<'_, Little>, &mut Context<'_, Little>) -> Result<(), Fault> + Send>;
 
 /// A component made of one closure. The closure receives calls as [`Signal::Asked`].

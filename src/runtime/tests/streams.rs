@@ -72,6 +72,12 @@ fn resident_bytes() -> u64 {
 
 #[test]
 fn a_long_file_is_read_in_flat_memory() {
+    run_alone("streams::alone");
+}
+
+#[test]
+#[ignore = "run by the test above, in a process of its own"]
+fn alone() {
     const BYTES: u64 = 1 << 30;
     let (saw, dir) = (Shared::default(), Directory::new("long"));
     let file = dir.file("reader/big");
