@@ -77,7 +77,7 @@ fn interrupted(seed: u64, mutant: Option<Mutant>) -> (World, NodeIndex) {
     // Overwriting makes the last two snapshots equally large.
     assert!((0..3 * KEYS + seed as u32 % 10).all(|key| put(&mut world, node, key % KEYS)));
     world.run_for(PATIENCE);
-    world.use_disk(node, Kind::of(NAME), DiskOp::SyncDir { name: "snapshot".into() }).unwrap();
+    world.use_disk(node, Kind::of(NAME), DiskOp::SyncDir { name: "snapshot".into() }).expect("a sound disk");
     world.crash(node);
     assert_eq!(files(&mut world, node, "snapshot").len(), 2);
     world.write_file(node, Kind::of(NAME), "ballast", vec![0; SEGMENT_BYTES as usize / 8]);
@@ -118,7 +118,7 @@ fn rename_newest(world: &mut World, node: NodeIndex, ending: &str) -> DiskOp {
     let name = format!("snapshot/{}", files(world, node, "snapshot")[1].0);
     let other = format!("{name}{ending}");
     for op in [DiskOp::Rename { from: name.clone(), to: other.clone() }, DiskOp::SyncDir { name: "snapshot".into() }] {
-        world.use_disk(node, Kind::of(NAME), op).unwrap();
+        world.use_disk(node, Kind::of(NAME), op).expect("a sound disk");
     }
     DiskOp::Rename { from: other, to: name }
 }
