@@ -31,7 +31,8 @@ case "${1:-}" in
         RUSTFLAGS="${RUSTFLAGS:-} --cfg curve25519_dalek_backend=\"serial\""
         ;;
     --from)
-        built=$(cd "$caller" && realpath -e -- "${2:-}") || die "--from needs the file of a command; nothing was built" 2
+        built=$(cd "$caller" && realpath -qe -- "${2:-}") && [[ "$("$built" --version 2>/dev/null)" == "nodewright "* ]] ||
+            die "--from needs the file of a command nodewright that runs here; nothing was built" 2
         ! ldd "$built" 2>/dev/null | grep -q '=>' || die "$built is not static, so no image could run it; nothing was built" 2
         ;;
     --) options+=("${@:2}") ;;
