@@ -268,6 +268,20 @@ check_package() {
     python3 "$PROMISES/public_api.py" --tree "$PACKAGE"
 }
 
+# install_and_try SOURCE..: installs the command outside the checkout, and runs the README's blocks with it.
+install_and_try() {
+    local root
+    root=$(mktemp -d --tmpdir="$PACKAGE")
+    env --chdir "$root" cargo install --locked --root . --target-dir "$TARGET/installs" "$@" || exit
+    python3 tests/python/recipes/first_steps.py readme "$root/bin"
+}
+
+check_installs() {
+    unpack
+    install_and_try --path "$PACKAGE"
+    install_and_try --git "file://$PWD" --rev "$(git rev-parse HEAD)" nodewright
+}
+
 # Any dependency of a user's program can switch these features of serde_json on. In the checkout, they would also
 # compile the library a second time, and the laboratory.
 check_package_tests() {
