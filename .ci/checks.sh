@@ -111,7 +111,10 @@ check_quick_lints() {
 
 check_quick_tests() {
     cargo test --locked --no-fail-fast --lib --test it -- layers:: pinned released ${FILTER:+"$FILTER"} || exit
-    if ! has_tests cargo test --locked --lib --test it -- "$FILTER"; then
+    local slow=
+    [ -z "$FILTER" ] || slow=$(slow_tests "$FILTER") || exit
+    run_ignored "$slow"
+    if [ -z "$slow" ] && ! has_tests cargo test --locked --lib --test it -- "$FILTER"; then
         echo "no test matches '$FILTER', or all that do are ignored. For the laboratory's tests: cargo test --profile worlds --test lab -- $FILTER"
         failed=1
     fi
@@ -123,6 +126,22 @@ check_build() { cargo test --locked --no-run --lib --test it --test lab && cargo
 
 check_tests() { cargo test --no-fail-fast; }
 
+# slow_tests [FILTER]: prints the integration tests that `cargo test` leaves out as slow.
+slow_tests() {
+    # The harness tells why a test is ignored only in a run.
+    cargo test --locked --test it -- --list --ignored "$@" | sed -n 's/: test$//p' |
+        xargs --no-run-if-empty cargo test --locked --test it -- --exact | sed -n 's/^test \(.*\) \.\.\. ignored, slow$/\1/p'
+}
+
+run_ignored() { xargs --no-run-if-empty cargo test --locked --test it -- --ignored --exact <<<"$1"; }
+
+check_slow_tests() {
+    local names
+    names=$(slow_tests) || exit
+    [ -n "$names" ] || { echo "no slow test was found, so nothing was checked: correct \`slow_tests\` in $0" && exit 1; }
+    run_ignored "$names"
+}
+
 check_under_load() {
     cargo test --no-run || exit
     local busy=()
@@ -131,6 +150,7 @@ check_under_load() {
         busy+=($!)
     done
     for _ in 1 2 3; do check_tests; done
+    check_slow_tests
     kill "${busy[@]}"
 }
 

@@ -95,6 +95,7 @@ fn content(number: usize) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_ring_replaces_a_live_node_and_a_dead_one_at_the_same_address() {
     let (nodes, mut servers) = Nodes::ring(4);
     let at = nodes.at(1);
@@ -128,6 +129,7 @@ fn a_ring_replaces_a_live_node_and_a_dead_one_at_the_same_address() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn status_names_the_way_out_of_lost_disks_and_is_green_after_it() {
     let (nodes, servers) = Nodes::ring(2);
     drop(servers);
@@ -159,6 +161,7 @@ fn status_names_the_way_out_of_lost_disks_and_is_green_after_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn disks_that_are_replaced_after_each_add_lose_no_file() {
     let (nodes, mut servers) = Nodes::ring(12);
     for node in 0..3 {
@@ -187,6 +190,7 @@ fn an_address_that_a_dead_member_had_too_removes_nobody() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sixth_member_is_well_without_a_vote() {
     let nodes = Nodes::new("docs");
     let _servers: Vec<Server> =
@@ -200,6 +204,7 @@ fn a_sixth_member_is_well_without_a_vote() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_of_a_ring_becomes_a_new_ring_with_all_copies() {
     let (nodes, servers) = Nodes::ring(4);
     // A budget below its use deletes nothing, so it must not keep the files from their restore.
@@ -243,6 +248,7 @@ fn a_backup_of_a_ring_becomes_a_new_ring_with_all_copies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_node_is_recovered_while_the_others_have_a_majority() {
     for (secret, first_answer) in [("", "still works"), ("--secret-file secret", "may still work")] {
         let nodes = Nodes::new("docs");
@@ -329,6 +335,7 @@ fn a_joined_node_returns_without_its_list_of_members() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lone_survivor_gives_up_its_documents_and_fences_the_old_members() {
     let nodes = Nodes::new("docs");
     let servers: Vec<Server> = (0..3).map(|node| nodes.founder(node)).collect();

@@ -246,6 +246,7 @@ fn a_minority_refuses_and_says_what_is_known() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_directory_is_a_store_without_any_set_up() {
     let dir = Directory::new();
     let store = dir.path("store");
@@ -313,6 +314,7 @@ fn a_read_changes_no_file_of_a_store_and_a_store_does_not_grow_with_each_command
 }
 
 #[test]
+#[ignore = "slow"]
 fn documents_come_back_as_they_went_out() {
     let dir = Directory::new();
     let (one, two, three) = (dir.path("one"), dir.path("two"), dir.path("three"));
@@ -360,6 +362,7 @@ fn documents_come_back_as_they_went_out() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_write_by_filter_says_how_to_continue() {
     let dir = Directory::new();
     let (store, file) = (dir.path("store"), dir.path("people.json"));

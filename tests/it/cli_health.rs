@@ -161,6 +161,7 @@ impl SmallDisk {
 
 /// Without inodes, `status` once was green, the first deletion ended the node, and the node did not start again.
 #[test]
+#[ignore = "slow"]
 fn a_node_on_a_full_disk_says_so_starts_and_deletes() {
     let check = |inodes: bool| {
         let (site, ports) = (Site::new(), [Port::keep(), Port::keep()]);
@@ -203,6 +204,7 @@ fn a_node_on_a_full_disk_says_so_starts_and_deletes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_store_that_has_filled_its_disk_reads_and_makes_room() {
     let (site, ports) = (Site::new(), [Port::keep(), Port::keep()]);
     let Some(disk) = SmallDisk::mount(&site, "size=24m") else {

@@ -75,6 +75,7 @@ fn a_mesh_that_no_node_has_finished_is_not_ok() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_killed_node_comes_back_as_a_new_incarnation_and_nothing_is_lost() {
     let plan = ["--rate", "100", "--kill", "2@1s", "--restart", "2@5s"];
     let lines = mesh_until(&plan, "beta is back, after 500 broadcasts and 2000 deliveries", |printed| {
@@ -95,6 +96,7 @@ fn a_killed_node_comes_back_as_a_new_incarnation_and_nothing_is_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cut_links_lose_duplicate_and_reorder_nothing() {
     // In each round, each of the four nodes reports how many connections it has cut.
     let cut = |line: &Value| line["text"].as_str()?.strip_prefix("cut ")?.split(' ').next()?.parse::<u64>().ok();

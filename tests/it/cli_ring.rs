@@ -157,6 +157,7 @@ fn is_there(pid: u64) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_stored_outlives_killed_and_stopped_nodes_and_the_end_of_all() {
     let dir = Directory::new();
     let ring = dir.path("nodes");

@@ -86,6 +86,7 @@ fn for_all(member: &str, check: impl Fn(&str) + Sync) {
 
 /// A ring node once derived its id from its address, so a ring that moved to other addresses was disabled.
 #[test]
+#[ignore = "slow"]
 fn options_override_variables_override_the_file_and_the_folder_keeps_the_identity() {
     let (seed, member) = (Site::new(), Port::keep());
     let _member = seed.start(&format!("ring serve --dir data --secret-file secret --listen {}", member.address));

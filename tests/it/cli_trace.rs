@@ -54,6 +54,7 @@ fn places(trace: &Trace, of: impl Fn(&TraceRecord) -> bool) -> Vec<usize> {
 /// Records, checks and draws a mesh whose second node is killed and restarted.
 /// Then removes, duplicates and moves a delivery in the trace; the check must detect each change.
 #[test]
+#[ignore = "slow"]
 fn a_recorded_mesh_is_judged_and_a_doctored_one_is_caught() {
     let scratch = Scratch::new("traced-mesh");
     let path = scratch.path("run.trace");

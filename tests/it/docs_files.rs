@@ -111,6 +111,7 @@ fn assert_round_trips(documents: Vec<(Map<String, Value>, Size, bool)>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_longest_document_survives_between_small_ones() {
     let dir = Directory::new();
     let (one, two) = (Served::start(&dir.path("one")), Served::start(&dir.path("two")));
@@ -129,12 +130,14 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 6, max_shrink_iters: 20, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow"]
     fn every_accepted_document_survives_export_and_import_and_backup_and_restore(documents in vec(any_document(), 1..12)) {
         assert_round_trips(documents);
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_ends_under_load_and_shows_one_moment_also_of_new_and_dropped_collections() {
     let dir = Directory::new();
     let served = Served::start(&dir.path("store"));
@@ -340,6 +343,7 @@ fn an_interrupted_restore_drops_no_collection_that_another_client_has_changed() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_keeps_what_another_client_stores_meanwhile_and_says_so() {
     let dir = Directory::new();
     let (served, file) = (Served::start(&dir.path("store")), dir.path("all.backup"));

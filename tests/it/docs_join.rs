@@ -125,6 +125,7 @@ impl Load {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_join_under_load_vote_and_the_group_outlives_some_that_began_it() {
     let dir = Directory::new();
     let (cluster, secret) = (dir.path("cluster"), dir.path("cluster/cluster.secret"));

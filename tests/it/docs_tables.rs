@@ -41,6 +41,7 @@ impl Desk {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_table_comes_back_equal_or_a_note_names_exactly_the_columns_that_differ() {
     let families = value!([
         [

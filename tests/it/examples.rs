@@ -59,6 +59,7 @@ fn bank() {
 
 #[cfg(feature = "actors")]
 #[test]
+#[ignore = "slow"]
 fn carts() {
     check("carts", "delta sees 1 item in cart 7\nall carts have 200 items\ngamma hears: cart 7 bought {\"milk\": 1,");
 }
@@ -127,6 +128,7 @@ fn clocks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn test_your_component() {
     let out = run("test_your_component", &[]);
     for shows in ["2000 worlds", "every increment counts once is violated", "shrunk by"] {

@@ -92,6 +92,7 @@ fn pages_stay_in_their_state_until_the_node_lets_it_go_and_then_say_so() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_watch_behind_what_is_held_is_told_so_and_goes_on_from_the_state() {
     let served = Served::start();
     let mut client = served.client();
@@ -117,6 +118,7 @@ fn a_watch_behind_what_is_held_is_told_so_and_goes_on_from_the_state() {
 
 /// Scans run on the pool: writes are done meanwhile, and each scan shows one state.
 #[test]
+#[ignore = "slow"]
 fn many_long_queries_at_once_are_all_answered_and_hold_up_no_write() {
     let served = Served::start();
     let mut client = served.client();
@@ -259,6 +261,7 @@ fn a_cursor_outlives_those_that_nobody_uses_and_is_refused_by_a_store_that_is_be
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_watch_of_all_collections_gets_one_that_is_created_during_its_state() {
     let served = Served::start();
     let (mut reader, mut writer) = (served.client(), served.client());

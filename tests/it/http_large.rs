@@ -12,6 +12,7 @@ use std::time::Duration;
 const DEADLINE: Duration = Duration::from_secs(120);
 
 #[test]
+#[ignore = "slow"]
 fn the_largest_document_reaches_readers_and_watches_that_share_a_small_budget() {
     let served = Served::start();
     let options = HttpOptions {

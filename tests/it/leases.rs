@@ -204,6 +204,7 @@ fn a_job_runs_on_one_node_and_moves_when_that_node_is_cut_off() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn mistakes_and_limits_are_refused_with_their_remedy() {
     let (mut world, maps) = cluster();
     assert!(refusal(world.block_on(maps[0].lease_async(Duration::ZERO, DEADLINE))).contains("1 s to 24 h"));

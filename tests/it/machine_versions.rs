@@ -107,6 +107,7 @@ fn amount(world: &mut World, node: usize) -> Result<u64, CallError> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn old_and_new_programs_serve_together_and_the_migration_runs_once() {
     for seed in 0..3 {
         let mut world = cluster(seed, euros);

@@ -146,6 +146,7 @@ fn a_panic_stops_only_the_machine_and_a_corrected_program_loses_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replicas_that_differ_are_reported_and_a_corrected_program_continues() {
     for seed in 0..4 {
         let (mut world, nodes) = world(seed);
@@ -322,6 +323,7 @@ fn a_machine_is_added_node_by_node_and_gains_fields() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_retry_that_begins_in_time_does_not_outlast_its_key() {
     for (seed, begin, cut) in [(1, 540, 150), (2, 1, 1100)] {
         let (mut world, [first, _, second]) = world(seed);

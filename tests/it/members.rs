@@ -171,6 +171,7 @@ fn a_majority_ends_a_crashed_incarnation_and_its_node_comes_back_as_a_new_one() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_minority_ends_nobody_and_is_itself_ended() {
     let (mut world, nodes) = world(5, 5, failure_detector::Config::default());
     world.run_for(secs(5));
@@ -190,6 +191,7 @@ fn a_minority_ends_nobody_and_is_itself_ended() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_partition_into_halves_ends_nobody_for_ever() {
     let (mut world, nodes) = world(6, 4, failure_detector::Config::default());
     world.run_for(secs(5));
@@ -202,6 +204,7 @@ fn a_partition_into_halves_ends_nobody_for_ever() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_that_cannot_see_each_other_stay_both() {
     let (mut world, nodes) = world(7, 4, failure_detector::Config::default());
     world.run_for(secs(5));
@@ -341,6 +344,7 @@ fn check_decisions(world: &World, voters: usize, context: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_any_faults_the_crashed_are_suspected_and_the_living_are_not() {
     let mut totals: BTreeMap<&'static str, u64> = BTreeMap::new();
     for (at, detector) in detectors().into_iter().enumerate() {

@@ -31,6 +31,7 @@ fn the_highest_name_leads_and_not_the_highest_hash() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_nodes_without_a_link_do_not_replace_each_other_for_ever() {
     let elections = (0..8).map(|seed| {
         let mut world = World::new(seed);

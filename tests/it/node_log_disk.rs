@@ -197,6 +197,7 @@ impl Drop for Small {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_disk_stops_the_replica_and_what_it_acknowledged_is_there_when_there_is_room() {
     let dirs = Directories::new();
     let dir = dirs.path().join("alpha");

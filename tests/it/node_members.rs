@@ -66,6 +66,7 @@ fn roles(node: &Running) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_sixth_node_sends_and_receives_and_takes_the_vote_of_a_dead_voter() {
     let cluster = Cluster::of(6, |node| node.replace_after(Duration::from_secs(3)));
     cluster.reaches(5, &[0, 1, 2, 3, 4, 5]);

@@ -112,6 +112,7 @@ fn actors_above_their_budget_are_not_green() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn on_full_disks_machines_and_actors_read_and_delete() {
     for seed in 0..3 {
         let mut world = cluster(seed, 1 << 20);

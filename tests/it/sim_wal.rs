@@ -172,6 +172,7 @@ const GOALS: [&str; 9] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn an_honest_disk_loses_nothing_that_was_acknowledged() {
     let batch = seeds("sim_wal::an_honest_disk_loses_nothing_that_was_acknowledged", 0..300).must_happen(&GOALS);
     let counts = batch.run(|seed| {
@@ -186,6 +187,7 @@ fn an_honest_disk_loses_nothing_that_was_acknowledged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_a_lying_disk_loses_is_found_out() {
     let goals = ["acknowledged", "bits flipped", "disks older", "disks wiped", "doubtful"];
     let batch = seeds("sim_wal::what_a_lying_disk_loses_is_found_out", 0..200).must_happen(&goals);

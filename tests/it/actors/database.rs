@@ -31,6 +31,7 @@ fn assert_refused(result: Result<impl std::fmt::Debug, CallError>, cause: &str) 
 }
 
 #[test]
+#[ignore = "slow"]
 fn states_move_to_the_database_by_a_setting_and_back_by_an_order() {
     let (database, mut world) =
         (SimulatedDatabase::new(1), cluster(1, |_, node| _ = node.has_actors(lists().durable())));
@@ -70,6 +71,7 @@ fn states_move_to_the_database_by_a_setting_and_back_by_an_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn states_outgrow_the_budget_and_an_outage_refuses_only_what_needs_the_database() {
     let database = SimulatedDatabase::new(2);
     let mut world = cluster(2, |_, node| _ = node.has_actors(stored(&database).stored_bytes(256 << 10).rest_after(T)));
@@ -94,6 +96,7 @@ fn states_outgrow_the_budget_and_an_outage_refuses_only_what_needs_the_database(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_database_that_does_not_fit_the_log_is_never_taken_for_the_states() {
     let [database, older, newest] = [3, 4, 5].map(SimulatedDatabase::new);
     let mut world = cluster(3, |_, node| _ = node.has_actors(stored(&database)));
@@ -138,6 +141,7 @@ fn a_host_without_the_store_gets_no_shard_and_never_reads_an_empty_state() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_log_that_has_never_seen_the_database_serves_nothing_beside_its_states() {
     let database = SimulatedDatabase::new(8);
     push_all(&mut cluster(6, |_, node| _ = node.has_actors(stored(&database))), 0..2);
@@ -153,6 +157,7 @@ fn a_log_that_has_never_seen_the_database_serves_nothing_beside_its_states() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pause_waits_for_the_open_shipment_and_live_actors_follow_an_adopted_database() {
     let [database, older] = [9, 10].map(SimulatedDatabase::new);
     let mut world = cluster(8, |_, node| _ = node.has_actors(stored(&database).rest_after(10 * T)));
@@ -176,6 +181,7 @@ fn restart_all(world: &mut World) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_log_from_after_a_move_back_neither_serves_nor_deletes_beside_a_newer_database() {
     for seed in 20..24 {
         // Both clusters have the same history up to the move. Then only the second goes on.
@@ -216,6 +222,7 @@ fn a_log_from_after_a_move_back_neither_serves_nor_deletes_beside_a_newer_databa
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_older_log_does_not_serve_the_states_that_it_has_not_shipped() {
     let [database, newer] = [30; 2].map(SimulatedDatabase::new);
     let [mut world, mut later] = [&database, &newer].map(|database| {
@@ -257,6 +264,7 @@ impl Actor for Payer {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_outage_of_the_database_ends_no_key_of_a_call_that_is_repeated() {
     let (database, mut world, mut node) = (SimulatedDatabase::new(11), World::new(9), Node::new("alpha", 0, 1));
     let payers = Actors::new(|_| Payer).durable().shards(1).rest_after(SECOND).store(Store::simulated(&database));

@@ -282,6 +282,7 @@ fn a_missing_dependency_is_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_handler_is_dropped_at_its_deadline_and_its_timer_runs_again() {
     for seed in 0..3 {
         let begun = Begun::default();
@@ -309,6 +310,7 @@ fn a_handler_that_blocks_past_its_deadline_stores_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_verdict_names_a_handler_that_takes_longer_than_expected() {
     for deadline in [None, Some(T)] {
         let mut world = world(1, || deadline.into_iter().fold(lists(), Actors::deadline));
@@ -324,6 +326,7 @@ fn the_verdict_names_a_handler_that_takes_longer_than_expected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_verdict_names_the_handler_that_blocks_and_not_one_that_waits_behind_it() {
     let (dirs, tokio, begun) = (Directories::new(), Background::new(), Begun::default());
     let node = tokio.build(&dirs, workers(&begun)).has_overview().start().unwrap();
@@ -338,6 +341,7 @@ fn the_verdict_names_the_handler_that_blocks_and_not_one_that_waits_behind_it() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn timers_have_names_from_run_time_and_any_number_can_be_forgotten() {
     let begun = Begun::default();
     let mut world = world(1, || workers(&begun));
@@ -357,6 +361,7 @@ fn timers_have_names_from_run_time_and_any_number_can_be_forgotten() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idempotency_key_lives_as_long_as_its_setting_says() {
     for (minutes, runs) in [(10, 2), (40, 1)] {
         let mut world = world(1, || workers(&Begun::default()).key_life(minutes * T).lease(60 * T));

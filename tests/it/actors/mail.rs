@@ -82,6 +82,7 @@ fn pass(key: &str, step: Step) -> Step {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failing_message_holds_up_only_its_key_until_it_is_parked_and_keeps_its_effect_key() {
     let outside = Arc::new(Outside { is_broken: true.into(), ..Outside::default() });
     let mut world = cluster(1, |_, node| both(node, &outside));
@@ -186,6 +187,7 @@ fn a_message_that_cannot_be_stored_fails_its_sender_and_stores_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn messages_wait_for_receivers_without_a_host_within_the_budget_of_their_sender() {
     let outside = Arc::default();
     let mut world = cluster(2, |index, node| {

@@ -27,6 +27,7 @@ impl Actor for Link {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shards_move_quickly_while_handlers_ask_actors_that_also_get_direct_calls() {
     for seed in 20..23 {
         let mut world = cluster(seed, |_, node| _ = node.has_actors(Actors::new(|_| Link).shards(3)));

@@ -21,6 +21,7 @@ fn await_all_up(nodes: &[Running]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_call_fails_while_a_node_joins_and_leaves() {
     let (dirs, is_done) = (Directories::new(), AtomicBool::new(false));
     let nodes = start_together(NAMES.map(|name| node(name, &dirs, lists().durable()))).unwrap();

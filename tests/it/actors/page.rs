@@ -26,6 +26,7 @@ fn link(page: &str, text: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_page_shows_and_deletes_only_the_states_that_the_program_opens() {
     let (site, outside) = (Site::new(), Arc::<Outside>::default());
     let mut node = Node::new("alpha", 0, 1);

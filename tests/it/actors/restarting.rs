@@ -6,6 +6,7 @@ use nodewright::error::Effect;
 use nodewright::sim::World;
 
 #[test]
+#[ignore = "slow"]
 fn a_flush_reports_the_tells_that_an_exclusion_has_lost() {
     for (seed, timeout) in [(1, Some(T)), (2, Some(T / 60)), (3, None)] {
         let mut world = World::new(seed);

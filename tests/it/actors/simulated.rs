@@ -111,6 +111,7 @@ fn longest_call_in_a_move(seed: u64, slow_seconds: u64, other_seconds: u64) -> D
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_handler_does_not_hold_up_its_shard_in_a_move() {
     for (seed, (slow, other)) in (0..).zip([(3600, 0), (15, 0), (3600, 15), (15, 7)]) {
         let longest = longest_call_in_a_move(seed, slow, other);
@@ -119,6 +120,7 @@ fn a_slow_handler_does_not_hold_up_its_shard_in_a_move() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn handlers_that_ask_their_own_type_all_the_time_move_without_a_failed_call() {
     for (seed, (shards, is_durable, hangs)) in (0..).zip([(1, false, true), (1, true, false), (9, false, false)]) {
         let mut world = World::new(seed);

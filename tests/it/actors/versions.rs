@@ -75,6 +75,7 @@ fn filled() -> World {
 }
 
 #[test]
+#[ignore = "slow"]
 fn migrated_shards_avoid_old_hosts_and_all_states_can_be_rewritten() {
     let mut world = filled();
     deploy(&mut world, &[0], migrating);
@@ -98,6 +99,7 @@ fn migrated_shards_avoid_old_hosts_and_all_states_can_be_rewritten() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_migration_waits_for_the_shipments_that_make_room() {
     let store = Store::simulated(&SimulatedDatabase::new(1));
     let mut world = cluster(1, |_, node| _ = node.has_actors(old().store(store.clone())));
@@ -112,6 +114,7 @@ fn a_migration_waits_for_the_shipments_that_make_room() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_state_that_cannot_be_migrated_is_kept_and_can_be_deleted() {
     #[derive(Serialize, Deserialize)]
     struct Wrong {}

@@ -33,6 +33,7 @@ fn succeeds(backup: &mut Server) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_has_the_files_of_one_moment_and_outlives_its_node() {
     let nodes = Nodes::new("ring");
     let peers = Vec::from_iter(nodes.ports[..3].iter().map(|ports| ports[0].address.to_string())).join(",");
@@ -57,6 +58,7 @@ fn a_backup_has_the_files_of_one_moment_and_outlives_its_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_leaves_a_node_that_is_removed_meanwhile() {
     let (nodes, _servers) = Nodes::ring(0);
     let mut backup = suspended_backup(&nodes);
@@ -66,6 +68,7 @@ fn a_backup_leaves_a_node_that_is_removed_meanwhile() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_through_a_node_without_a_ring_names_the_files_that_it_lacks() {
     let (nodes, _servers) = Nodes::ring(2);
     let mut node = nodewright::Node::new("plain", 0, 8);

@@ -38,6 +38,7 @@ fn a_new_node_at_a_removed_member_s_address_is_not_drawn_into_the_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_with_the_same_node_names_reuses_a_removed_founder_s_address_in_peace() {
     let nodes = Nodes::new("docs");
     let [_first, second, third] = [0, 1, 2].map(|node| nodes.founder(node));
@@ -59,6 +60,7 @@ fn a_cluster_with_the_same_node_names_reuses_a_removed_founder_s_address_in_peac
 }
 
 #[test]
+#[ignore = "slow"]
 fn old_members_stop_for_their_successor_without_a_link_until_the_fence_is_lifted() {
     let nodes = Nodes::new("docs");
     let servers = [0, 1, 2].map(|node| nodes.founder(node));
@@ -152,6 +154,7 @@ fn a_member_keeps_the_address_of_a_first_node_that_has_started_without_its_disk(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_on_empty_disks_names_the_member_that_has_the_old_data() {
     let nodes = Nodes::new("docs");
     let servers = [nodes.start(0, ""), nodes.joiner(1, 0), nodes.joiner(2, 0)];
@@ -170,6 +173,7 @@ fn a_cluster_on_empty_disks_names_the_member_that_has_the_old_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cloud_s_first_node_without_its_disk_is_fenced_although_its_services_have_written() {
     let nodes = Nodes::new("cloud");
     let servers = [nodes.start(0, ""), nodes.joiner(1, 0), nodes.joiner(2, 0)];
@@ -193,6 +197,7 @@ fn a_cloud_s_first_node_without_its_disk_is_fenced_although_its_services_have_wr
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_empty_node_that_has_named_no_cluster_waits_for_an_order_when_it_is_missed() {
     let nodes = Nodes::new("docs");
     let start = |node: usize, more: &str| nodes.start(node, &format!("--secret-file secret {more}"));
@@ -227,6 +232,7 @@ fn an_empty_node_that_has_named_no_cluster_waits_for_an_order_when_it_is_missed(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_of_a_running_member_stops_and_never_gets_its_vote() {
     let nodes = Nodes::new("docs");
     let [_first, _second, third] = [0, 1, 2].map(|node| nodes.founder(node));

@@ -47,6 +47,7 @@ fn add_key(nodes: &Nodes, name: &str, options: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_key_opens_only_its_places_and_ends_with_its_removal() {
     let (nodes, _servers) = cloud();
     let (at, http, gateway) = (nodes.at(1), nodes.ports[1][1].address, Port::keep());
@@ -115,6 +116,7 @@ fn a_key_opens_only_its_places_and_ends_with_its_removal() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_was_paused_sends_a_removed_key_no_later_document() {
     let (nodes, servers) = cloud();
     let reader = add_key(&nodes, "reader", "--right read");
@@ -159,6 +161,7 @@ fn the_verdict_names_a_node_that_cannot_follow_the_file_of_its_secret() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_without_a_majority_is_alive_and_serves_metrics_but_no_key_for_data() {
     let (nodes, mut servers) = cloud();
     let (http, reader) = (nodes.ports[0][1].address, add_key(&nodes, "reader", "--right read"));
@@ -235,6 +238,7 @@ fn add_asks_the_member_itself() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn add_tells_lost_parts_from_parts_on_a_silent_node() {
     let (nodes, servers) = Nodes::ring(3);
     drop(servers);

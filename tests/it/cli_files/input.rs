@@ -4,6 +4,7 @@ use super::{Desk, check_http};
 use crate::process::Port;
 
 #[test]
+#[ignore = "slow"]
 fn text_from_windows_reads_as_clean_text() {
     let desk = Desk::new();
     desk.check("docs backup clean.backup", 0, "");
@@ -65,6 +66,7 @@ fn text_from_windows_reads_as_clean_text() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn input_is_obeyed_or_refused_with_its_cause() {
     let (desk, port) = (Desk::new(), Port::keep());
     let _gateway = desk.site.start(&format!("ring gateway --listen {} --nodes {}", port.address, desk.ring));

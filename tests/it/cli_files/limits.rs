@@ -5,6 +5,7 @@ use serde_json::json;
 
 /// As parsed values, each of these bodies once took ninety times its size.
 #[test]
+#[ignore = "slow"]
 fn many_tiny_objects_need_little_memory_and_long_lists_work() {
     let desk = Desk::new();
     let tiny = format!("[{}{{}}]", r#"{"a":1},"#.repeat(200_000));

@@ -94,6 +94,7 @@ fn a_write_with_another_meaning_is_refused_and_a_harmless_addition_is_not() {
 
 /// The gateway once checked `If-Match` itself, and then deleted whatever was there.
 #[test]
+#[ignore = "slow"]
 fn of_a_put_and_a_delete_with_one_condition_only_one_succeeds() {
     use std::io::{Read, Write};
     let (desk, port) = (Desk::new(), Port::keep());

@@ -4,6 +4,7 @@ use super::Desk;
 use nodewright::service::stego::{Cover, Output};
 
 #[test]
+#[ignore = "slow"]
 fn a_result_is_written_through_and_replaces_only_the_named_file() {
     let desk = Desk::new();
     let cover = Cover::rgb8(64, 64, vec![9; 64 * 64 * 3]).write(Output::Fast).expect("is written");

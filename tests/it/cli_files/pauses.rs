@@ -84,6 +84,7 @@ fn a_refused_retry_leaves_the_outcome_of_a_folder_push_unknown() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_late_attempt_of_a_folder_push_replaces_no_newer_file() {
     let desk = Desk::new();
     for (old, new) in [("first", "second"), ("third", "fourth")] {

@@ -43,6 +43,7 @@ fn a_receiver_that_crashes_leaves_the_outcome_unknown() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cut_session_leaves_no_sender_waiting() {
     for seed in 0..24 {
         let (mut world, nodes, pending) = shipping(seed);

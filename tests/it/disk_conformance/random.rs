@@ -56,6 +56,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 100, max_shrink_iters: 2000, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow"]
     fn both_disks_answer_the_same(steps in prop::collection::vec(step(), 1..30)) {
         let steps: Vec<Step> = steps.into_iter().chain(look()).collect();
         let answers = simulated(steps.clone()).into_iter().zip(real(steps.clone()));

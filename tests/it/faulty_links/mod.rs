@@ -25,6 +25,7 @@ const MORE: u64 = 200;
 const CHANGES: u64 = 60;
 
 #[test]
+#[ignore = "slow"]
 fn three_processes_over_faulty_links_lose_duplicate_and_reorder_nothing() {
     let mut mesh = Mesh::start("uniform.causal", SEED);
     slow_links(&mut mesh);
@@ -50,6 +51,7 @@ fn three_processes_over_faulty_links_lose_duplicate_and_reorder_nothing() {
 /// Best-effort delivery exposes any loss or reordering by the links. So this test finds links that fail to resend
 /// after a cut, or that accept early blocks. In the previous test, uniform delivery would repair such losses.
 #[test]
+#[ignore = "slow"]
 fn links_alone_lose_duplicate_and_reorder_nothing() {
     let mut mesh = Mesh::start("best_effort.fifo", SEED);
     cut_in_mid_frame(&mut mesh);

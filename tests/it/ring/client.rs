@@ -70,6 +70,7 @@ fn a_push_that_fails_says_so_and_changes_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_goes_on_at_another_node() {
     let mut ring = Cluster::start(3, &[]);
     let (client, large) = (client(&ring, 3), content(24 * MIB));

@@ -30,6 +30,7 @@ pub(super) fn read(ring: &Cluster, node: usize, name: &str) -> Option<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn kills_at_random_points_of_pushes_lose_nothing_that_was_acknowledged() {
     let kills: usize = std::env::var(KILLS).ok().and_then(|text| text.parse().ok()).unwrap_or(12);
     let mut ring = Cluster::start(5, &[]);
@@ -126,6 +127,7 @@ fn damage(path: &Path, how: Damage) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn whatever_is_damaged_right_bytes_are_read_and_all_copies_come_back() {
     let mut ring = Cluster::start(3, &[]);
     let bytes = content(4 * MIB + 5);
@@ -171,6 +173,7 @@ fn whatever_is_damaged_right_bytes_are_read_and_all_copies_come_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_newcomer_in_mid_ring_disturbs_no_reader_and_moves_no_byte() {
     let mut ring = Cluster::start(3, &[]);
     let bytes = content(5 * MIB + 1);

@@ -13,6 +13,7 @@ fn all_but(explained: &str, copies: usize, gone: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drained_node_hands_its_parts_over_and_is_not_missed() {
     let mut ring = Cluster::start(4, &[]);
     let bytes = content(5 * MIB + 1);
@@ -50,6 +51,7 @@ fn what_a_forgotten_node_held_is_made_anew() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_stays_dead_is_replaced_by_new_copies() {
     let mut ring = Cluster::start(5, &["--repair-after", "1s"]);
     let files = Vec::from_iter((0..40).map(|number| (format!("f{number}"), content(number * number * 997 + 1))));

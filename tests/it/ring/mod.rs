@@ -24,6 +24,7 @@ use std::time::Instant;
 const MIB: usize = 1 << 20;
 
 #[test]
+#[ignore = "slow"]
 fn what_was_acknowledged_survives_the_kill_of_all_nodes() {
     let mut ring = Cluster::start(3, &["--visible-parts"]);
     let (small, large) = (content(3), content(7 * MIB + 13));
@@ -65,6 +66,7 @@ fn what_was_acknowledged_survives_the_kill_of_all_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn less_durable_levels_are_named_and_outlive_processes_too() {
     for level in ["group", "none"] {
         let mut ring = Cluster::start(3, &["--durability", level]);
@@ -82,6 +84,7 @@ fn less_durable_levels_are_named_and_outlive_processes_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn names_and_sizes_are_kept_or_refused() {
     let ring = Cluster::start(3, &["--visible-parts"]);
     let kept = [
@@ -144,6 +147,7 @@ fn names_and_sizes_are_kept_or_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clients_that_do_not_behave_harm_nobody() {
     let ring = Cluster::start(3, &[]);
     ring.stores(0, "there", b"all the time");
@@ -208,6 +212,7 @@ fn clients_that_do_not_behave_harm_nobody() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damage_is_found_and_repaired_and_a_lost_disk_is_filled_again() {
     let mut ring = Cluster::start(3, &[]);
     let bytes = content(5 * MIB + 77);

@@ -11,6 +11,7 @@ use std::time::Duration;
 const SLOW: usize = 8;
 
 #[test]
+#[ignore = "slow"]
 fn slow_readers_keep_nobody_waiting_and_get_the_whole_file() {
     let ring = Cluster::start(3, &[]);
     let big = content(24 << 20); // more than the buffers of two sockets
@@ -32,6 +33,7 @@ fn slow_readers_keep_nobody_waiting_and_get_the_whole_file() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_pushes_keep_nobody_waiting_and_are_stored() {
     let ring = Cluster::start(3, &[]);
     ring.stores(0, "first", b"the ring is up");
@@ -54,6 +56,7 @@ fn slow_pushes_keep_nobody_waiting_and_are_stored() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_pushes_take_turns() {
     const MIB_MAX: u64 = 64;
     let ring = Cluster::start(3, &[]);

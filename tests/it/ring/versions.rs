@@ -8,6 +8,7 @@ use std::fs;
 
 /// The release 4a6ecef cannot read the manifests of later releases. It writes an empty `parts.log`, and leaves the files.
 #[test]
+#[ignore = "slow"]
 fn parts_whose_records_an_old_program_has_dropped_are_found_again() {
     let mut ring = Cluster::start(3, &["--visible-parts"]);
     let files = [("large", content((7 << 20) + 3)), ("tiny", content(3)), ("small", content(900))];

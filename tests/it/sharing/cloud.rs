@@ -6,6 +6,7 @@ use nodewright::transport::client::ClientLink;
 use nodewright::{CallError, ClusterSecret, NodeClient};
 
 #[test]
+#[ignore = "slow"]
 fn one_cluster_has_all_services() -> Result<(), Box<dyn std::error::Error>> {
     let scene = Scene::new("cloud");
     let (cloud, invitation, nodes) = scene.cloud(3);
@@ -51,6 +52,7 @@ fn one_cluster_has_all_services() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_commands_that_the_demo_prints_work() {
     let scene = Scene::new("demo");
     let demo = scene.start("demo sharing");
@@ -67,6 +69,7 @@ fn the_commands_that_the_demo_prints_work() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_a_restore_peers_keep_their_pictures_and_correct_their_lists() {
     let scene = Scene::new("restore");
     let (cloud, invitation, nodes) = scene.cloud(1);

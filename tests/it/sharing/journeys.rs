@@ -56,6 +56,7 @@ fn the_owner_and_the_viewer_are_never_online_together() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn kills_during_a_look_never_give_an_additional_view() {
     const VIEWS: usize = 20;
     let scene = Scene::new("kills");

@@ -166,6 +166,7 @@ fn tap(target: String, capture: &Capture) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_disk_and_no_connection_shows_a_pixel_a_title_or_a_name() {
     let (scene, capture) = (Scene::new("secrecy"), Capture::default());
     // The nodes have no secret, so the capture also shows what the nodes tell each other.

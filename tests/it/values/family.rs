@@ -159,6 +159,7 @@ impl Sample {
 }
 
 #[test]
+#[ignore = "slow"]
 fn exactly_the_values_that_would_change_are_refused_and_the_others_keep_their_bytes() {
     for sample in (0..300).flat_map(Sample::each) {
         for encoding in [Encoding::Compact, Encoding::SelfDescribing] {

@@ -233,6 +233,7 @@ fn fields_can_be_removed_from_records_that_begin_with_enums() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_state_can_lose_a_field_and_gain_others_at_once() {
     values! {
         enum Status { A, B, C, D, E, F, G, H, I }

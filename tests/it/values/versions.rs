@@ -172,6 +172,7 @@ fn a_fallback_in_place_of_a_stored_value_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_migration_that_reads_the_stored_value_passes() {
     fn lower<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
         String::deserialize(from).map(|text| text.to_lowercase())
@@ -270,6 +271,7 @@ fn an_older_replica_stops_exactly_at_a_filled_field() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn actors_move_to_an_older_program_and_back() {
     let (mut world, [new, old, caller]) = cluster(1, |number, node| match number {
         1 => node.has_actors(Actors::new(|_| Cards::<Old>::default()).durable().shards(2)),

@@ -168,6 +168,7 @@ fn commands_and_outputs_of_machines() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_machine_stops_before_a_snapshot_changes_its_state() {
     // Replicas could not compare a set that poses as a `Vec`.
     for (recipe, sample) in samples().filter(|(_, it)| !it.has(|it| matches!(it, Sample::Listed(_)))) {
@@ -209,6 +210,7 @@ fn actors<const D: bool>() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn messages_answers_timers_and_states_of_actors() {
     actors::<false>();
     actors::<true>();

@@ -15,6 +15,7 @@ fn power_cut(seed: u64, steps: Vec<Step>) -> (World, [NodeIndex; 3]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_timer_runs_first_despite_a_slow_clock() {
     for seed in SEEDS {
         let (mut world, nodes) = power_cut(seed, vec![Later(40, vec![ActOutside, Sleep(3), Add(100)])]);
@@ -23,6 +24,7 @@ fn an_interrupted_timer_runs_first_despite_a_slow_clock() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn timers_catch_up_when_a_slow_clock_is_outvoted() {
     for seed in SEEDS {
         let (mut world, nodes) = power_cut(seed, vec![Later(1800, vec![Add(100)])]);
@@ -33,6 +35,7 @@ fn timers_catch_up_when_a_slow_clock_is_outvoted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_timer_that_is_set_after_a_slow_clock_was_outvoted_is_not_early() {
     for seed in SEEDS {
         let (mut world, nodes) = power_cut(seed, vec![]);
@@ -45,6 +48,7 @@ fn a_timer_that_is_set_after_a_slow_clock_was_outvoted_is_not_early() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_timer_runs_before_a_waiting_call_although_the_time_has_stood_still() {
     for seed in [14, 18, 27, 35, 38] {
         let (mut world, nodes @ [slow, host, _]) =

@@ -17,6 +17,7 @@ fn market(seed: u64, mutant: Option<Mutant>) -> (World, [NodeIndex; 3]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_key_of_a_handler_outlasts_the_outage_of_its_host() {
     let ways = [
         (vec![Later(0, vec![Pay, Sleep(2)])], Some(Mutant::KeysNotHeld), 200),
@@ -57,6 +58,7 @@ fn a_longer_life_of_keys_covers_the_calls_of_a_handler_that_another_handler_asks
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_key_that_a_handler_passes_on_lives_as_long_as_one_from_outside_and_then_ends() {
     for (seed, (minutes, sum)) in SEEDS.into_iter().zip([(17, 100), (45, 200)]) {
         let (mut world, [host, _, caller]) = market(seed, None);
@@ -69,6 +71,7 @@ fn a_key_that_a_handler_passes_on_lives_as_long_as_one_from_outside_and_then_end
 }
 
 #[test]
+#[ignore = "slow"]
 fn outages_of_the_types_in_a_chain_do_not_count_against_a_key() {
     // The last case shows that the key ends at all in this world.
     let cases: [(&[usize], u32, u64); 5] =
@@ -96,6 +99,7 @@ fn outages_of_the_types_in_a_chain_do_not_count_against_a_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_id_in_the_message_of_a_plain_ask_keeps_its_life() {
     for (seed, (is_timer, is_durable)) in (1..).zip([(true, true), (true, false), (false, true), (false, false)]) {
         let (mut world, [host, other, _]) = cluster::<3>(seed, |at, node| {
@@ -124,6 +128,7 @@ fn an_id_in_the_message_of_a_plain_ask_keeps_its_life() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_key_of_a_timer_lives_while_the_timer_is_stored_and_then_ends() {
     let fails = vec![Pay, PanicIfBroken];
     for (seed, steps) in SEEDS.into_iter().zip([fails.clone(), vec![AskBroker(fails), PanicIfBroken]]) {
@@ -143,6 +148,7 @@ fn the_key_of_a_timer_lives_while_the_timer_is_stored_and_then_ends() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_handler_that_runs_again_too_slowly_gets_an_error() {
     for seed in SEEDS {
         let (mut world, [host, shop, caller]) = market(seed, None);
@@ -157,6 +163,7 @@ fn a_handler_that_runs_again_too_slowly_gets_an_error() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_request_that_has_waited_in_a_cut_link_has_no_second_effect() {
     for (seed, mutant, sum) in [(1, Some(Mutant::OldRequestsPass), 201), (1, None, 101), (2, None, 101)] {
         let (mut world, [host, _, cut]) =
@@ -204,6 +211,7 @@ fn the_crash_of_the_last_host_is_reported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_key_does_not_expire_while_it_waits_for_a_majority() {
     for seed in SEEDS {
         let (mut world, [host, _, _]) = cluster(seed, |at, node| {
@@ -222,6 +230,7 @@ fn a_key_does_not_expire_while_it_waits_for_a_majority() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_retry_with_the_key_of_the_caller_has_one_effect() {
     for (pause_minutes, work_seconds, errors) in [(8, 300, 0), (0, 900, 1)] {
         let (mut world, [host, shop, _]) = market(1, None);
@@ -241,6 +250,7 @@ fn a_slow_retry_with_the_key_of_the_caller_has_one_effect() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_task_of_a_handler_has_no_second_effect_after_a_long_pause() {
     for at in 0..2 {
         let (mut world, nodes @ [_, _, shop]) = cluster(1, |at, node| {
@@ -259,6 +269,7 @@ fn the_task_of_a_handler_has_no_second_effect_after_a_long_pause() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_handler_that_outlasts_the_timer_that_has_called_it_has_one_effect() {
     let (mut world, [host, shop, _]) = market(1, None);
     let steps = vec![SleepIfBroken(1080), AskBroker(vec![SleepIfBroken(450), Pay, Sleep(2)])];
@@ -272,6 +283,7 @@ fn a_handler_that_outlasts_the_timer_that_has_called_it_has_one_effect() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_slow_handlers_of_a_chain_share_one_time_limit() {
     for (seconds, errors) in [(200, 0), (480, 1)] {
         let (mut world, [host, shop, caller]) = market(1, None);
@@ -321,6 +333,7 @@ fn a_first_run_cannot_repeat_its_own_call_after_the_life_of_the_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fast_wall_clock_fires_no_timer_and_ends_no_key() {
     for seed in 0..3 {
         let (mut world, nodes) = cluster::<3>(seed, |_, node| node.has_actors::<Payer>(accounts().lease(2 * SECOND)));

@@ -106,6 +106,7 @@ fn by_default_a_timer_that_panics_is_reported_and_has_one_effect() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_message_replaces_a_timer_that_has_paid_before_a_crash() {
     let pay_soon = || vec![Later(0, vec![IfZero, Pay, Sleep(2), Add(100)])];
     for seed in 0..4 {
@@ -152,6 +153,7 @@ fn an_interrupted_timer_runs_again_before_an_earlier_one_that_has_failed() {
 
 /// The owner converts times by its last command. If other hosts have overtaken that one, it stores timers too late.
 #[test]
+#[ignore = "slow"]
 fn a_timer_that_was_set_after_a_short_cut_is_overdue_after_a_quick_restart() {
     let pay_soon = || vec![Later(0, vec![IfZero, Pay, Sleep(2), Add(100)])];
     for at in 0..2 {
@@ -179,6 +181,7 @@ fn a_timer_that_was_set_after_a_short_cut_is_overdue_after_a_quick_restart() {
 
 /// The cut delays a command of the host of "k1". That host gets "k0" when the other one restarts.
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_timer_is_overdue_for_an_owner_whose_last_command_was_slow() {
     let pay_soon = || vec![Later(0, vec![IfZero, Pay, Sleep(2), Add(100)])];
     for at in 0..2 {
@@ -204,6 +207,7 @@ fn an_interrupted_timer_is_overdue_for_an_owner_whose_last_command_was_slow() {
 
 /// The first pause delays a command of the next owner. After the second, it learns of its new shard from a snapshot.
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_timer_is_overdue_for_an_owner_that_has_loaded_a_snapshot() {
     let pay_soon = || vec![Later(0, vec![IfZero, Pay, Sleep(2), Add(100)])];
     for seed in [2, 4] {

@@ -170,6 +170,7 @@ impl Actor for Reminder {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_actor_without_fields_leaves_nothing_behind_its_timer() {
     let (mut world, [node]) =
         cluster(1, |_, node| node.has_actors(Actors::new(|_| Reminder).durable().stored_bytes(1 << 16)));
@@ -268,6 +269,7 @@ books!(OldBooks, Booking);
 books!(NewBooks, Reordered);
 
 #[test]
+#[ignore = "slow"]
 fn a_compact_timer_keeps_its_meaning_in_a_program_with_another_order_of_variants() {
     for seed in SEEDS {
         let (mut world, [old, new, _]) = cluster(seed, |at, node| match at {
