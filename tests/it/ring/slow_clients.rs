@@ -22,14 +22,25 @@ fn slow_readers_keep_nobody_waiting_and_get_the_whole_file() {
         reader.read_exact(&mut [0; 1]).expect("the first byte");
         reader
     };
-    let slow: Vec<TcpStream> = (0..SLOW).map(pull).collect();
-    assert!(ring.pull(0, "big") == big, "a fast reader");
-    ring.stores(0, "new", &big);
-    for mut reader in slow {
+    let (fast_ones_run, fast_ones_end) = flume::bounded::<()>(0);
+    let read_slowly = |mut reader: TcpStream| {
         let mut rest = Vec::new();
+        // A node disconnects a reader that takes nothing for 30 s, and a busy machine needs longer for the fast ones.
+        // The second half waits for their end, so they cannot succeed by waiting for this reader.
+        while fast_ones_end.recv_timeout(Duration::from_secs(10)) == Err(flume::RecvTimeoutError::Timeout) {
+            if rest.len() < big.len() / 2 {
+                (&mut reader).take(1 << 20).read_to_end(&mut rest).expect("not reset");
+            }
+        }
         reader.read_to_end(&mut rest).expect("not reset");
         assert!(rest == big[1..], "{} bytes", rest.len());
-    }
+    };
+    std::thread::scope(|scope| {
+        let _running = fast_ones_run;
+        (0..SLOW).map(pull).for_each(|reader| _ = scope.spawn(move || read_slowly(reader)));
+        assert!(ring.pull(0, "big") == big, "a fast reader");
+        ring.stores(0, "new", &big);
+    });
 }
 
 #[test]
