@@ -26,9 +26,9 @@ case "${1:-}" in
         use_small
         # As a program, the library compiles only what the command reaches: see `as_command` in src/lib.rs.
         options=(rustc --lib --crate-type bin --profile demo --no-default-features --features 'cli,pages')
-        compiler=(-- --cfg as_command --cap-lints allow) profile=demo
-        # The vector code of this crate takes long to compile, and serves only handshakes.
-        RUSTFLAGS="${RUSTFLAGS:-} --cfg curve25519_dalek_backend=\"serial\""
+        compiler=(-- --cap-lints allow) profile=demo
+        # Cargo.toml reads that flag, too. The vector code of the curve takes long to compile, and serves only handshakes.
+        RUSTFLAGS="${RUSTFLAGS:-} --cfg as_command --cfg curve25519_dalek_backend=\"serial\""
         ;;
     --from)
         built=$(cd "$caller" && realpath -qe -- "${2:-}") && [[ "$("$built" --version 2>/dev/null)" == "nodewright "* ]] ||

@@ -13,7 +13,7 @@
 use super::private;
 use crate::error::Effect;
 use snow::params::DHChoice;
-use snow::resolvers::{CryptoResolver, DefaultResolver, FallbackResolver, RingResolver};
+use snow::resolvers::{CryptoResolver, DefaultResolver};
 use std::fmt;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -210,8 +210,15 @@ impl fmt::Display for ClusterSecret {
 
 /// Uses the `ring` crate for ciphers and hashes, because it is several times faster on long records.
 /// Falls back to pure Rust for X25519, which `ring` does not offer in this form.
-pub(super) fn resolver() -> FallbackResolver {
-    FallbackResolver::new(Box::new(RingResolver), Box::new(DefaultResolver))
+#[cfg(not(as_command))]
+pub(super) fn resolver() -> impl CryptoResolver + Send {
+    snow::resolvers::FallbackResolver::new(Box::new(snow::resolvers::RingResolver), Box::new(DefaultResolver))
+}
+
+/// The small command of `./Run.sh` has the same ciphers without `ring`, which takes long to build.
+#[cfg(as_command)]
+pub(super) fn resolver() -> impl CryptoResolver + Send {
+    DefaultResolver
 }
 
 /// 32 bytes from the operating system.
