@@ -1,6 +1,8 @@
 //! The replicated log as a part of a node, with the map and the balancer of its leader.
 
 use super::builder::Node;
+#[cfg(feature = "replicated_log")]
+use super::log_place::log_place;
 use super::part::Part;
 #[cfg(feature = "replicated_log")]
 use super::part::{Assembly, Driver};
@@ -18,6 +20,8 @@ use crate::{
 #[cfg(feature = "replicated_log")]
 use std::path::Path;
 use std::path::PathBuf;
+#[cfg(feature = "replicated_log")]
+use std::sync::Arc;
 
 /// The log in a node under construction.
 #[derive(Default)]
@@ -257,7 +261,9 @@ impl Part for LogPart {
         // Only at a fixed port can a cluster look for a member. Without a secret, the node is a local experiment.
         let has_fixed_port = node.listen.as_ref().map_or(node.port != 0, |address| !address.ends_with(":0"));
         let may_be_missed = has_fixed_port && node.secret.is_some() && assembly.driver() == Driver::Threads;
+        let dir: Option<PathBuf> = node.dir.clone().filter(|_| assembly.driver() == Driver::Threads);
         let config = replicated_log::Config {
+            place: dir.map(|dir| Arc::new(move || log_place(&dir)) as replicated_log::PlaceFinder),
             cluster: self.cluster,
             zone: self.zone.clone().or_else(|| (assembly.driver() == Driver::Threads).then(|| node.host())),
             claim_wait: std::time::Duration::from_secs(if may_be_missed { 3 } else { 0 }),

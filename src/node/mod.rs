@@ -67,6 +67,8 @@ mod leases;
 mod levels;
 mod log_part;
 #[cfg(feature = "replicated_log")]
+mod log_place;
+#[cfg(feature = "replicated_log")]
 mod machine_check;
 #[cfg(feature = "replicated_log")]
 mod machines;
@@ -144,6 +146,8 @@ pub(crate) use identity::has_group;
 pub use join::{Join, NodeError};
 #[cfg(feature = "replicated_log")]
 pub use leases::Lease;
+#[cfg(all(feature = "cli", feature = "replicated_log"))]
+pub(crate) use log_place::log_place;
 #[cfg(feature = "replicated_log")]
 pub use machine_check::{MachineCheck, check as check_machine};
 #[cfg(feature = "replicated_log")]

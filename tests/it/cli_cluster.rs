@@ -1,6 +1,7 @@
 //! `nodewright cluster` on real processes: members, backups, restores and recoveries.
 
 mod busy_backup;
+mod copied_folders;
 mod identity;
 mod second_day;
 

@@ -1,20 +1,25 @@
-//! `nodewright cluster unfence`: lets a fenced node serve its data again.
+//! `nodewright cluster unfence`: lets a fenced node, or one whose directory has moved, serve its data again.
 
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
-use crate::protocol::replicated_log::{ClusterFence, FENCE, NAME};
+use crate::node::log_place;
+use crate::protocol::replicated_log::{ClusterFence, FENCE, NAME, PLACE, Place};
 use crate::transport::private;
 use serde_json::json;
 use std::io::{Error, ErrorKind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-/// Let a node serve again that has stopped for another cluster
+/// Let a node serve again that has stopped for another cluster, or as a copy
 #[derive(clap::Args)]
 #[command(after_help = "\
 A node is fenced when another cluster serves in the place of its own: after a recovery or a restore, or after a start
 with an empty directory. First stop the other cluster for good, or both will take writes. Then run this command on each
 fenced node, and restart the node. That cluster never fences it again.
-A node is also fenced when another one runs with its id. Stop that one for good first. Never unfence a copy of a directory.
+A node is also fenced when another one runs with its id. Stop that one for good first.
+
+A directory that was copied or has moved to another machine waits for all other voters. If one is lost for good, stop the
+node and run this command, but only if the original has not run since the copy was made, and never will again. Otherwise
+acknowledged writes can be lost: use `nodewright cluster recover` then.
 
 Example:
   nodewright cluster unfence --dir data")]
@@ -33,6 +38,12 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
             failed(Error::other("it is damaged: copy it from another node, or delete it to serve this data"))
         })?),
     };
+    // A copy that is also fenced keeps its doubt: the other voters may still settle it.
+    if fence.clone().and_then(|mut fence| fence.lift()).is_none() && accept_copy(&args.dir)? {
+        let text: &str = "This copy now counts as the member. Never start its original again. Restart the node.";
+        terminal.report(json, &json!({ "lifted": true, "cause": "the directory is a copy" }), text);
+        return Ok(());
+    }
     let Some(mut fence) = fence else {
         return Err(CliError::failed(format!(
             "{} has no fence (nothing was done): name the directory of a node that `nodewright health` calls fenced",
@@ -43,4 +54,20 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     private::replace(&file, fence.text().as_bytes()).map_err(failed)?;
     terminal.report(json, &json!({ "lifted": true, "cause": cause }), "The fence is lifted. Restart the node.");
     Ok(())
+}
+
+/// Lets the next start take `dir` for the original. Returns whether it was a copy.
+fn accept_copy(dir: &Path) -> Result<bool, CliError> {
+    let file: PathBuf = dir.join(NAME).join(PLACE);
+    let failed = |error: Error| CliError::failed(format!("{}: {error} (nothing was done)", file.display()));
+    let recorded: Place = match std::fs::read(&file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
+        read => Place::read(&read.map_err(failed)?),
+    };
+    let is_copy: bool = recorded.differs_from(log_place(dir));
+    // The node records its place itself. It may run in a container, and see another machine than this command.
+    if is_copy {
+        std::fs::remove_file(&file).map_err(failed)?;
+    }
+    Ok(is_copy)
 }

@@ -23,6 +23,8 @@ use super::level::RULES;
 use super::level_status::LevelStatus;
 use super::load_directory::{DirectoryLoader, LoadAction, LoadedDirectory};
 use super::message::{LogMessage, Message, ProposalReply, QueryReply, ReplicaStatus};
+use super::place::{Place, remove_place};
+use super::probation::Probation;
 use super::proposals::{Proposal, Proposer};
 use super::reads::ReadRequest;
 use super::reconfiguration::ReconfigRequest;
@@ -64,6 +66,8 @@ pub struct ReplicatedLog {
     upgrade: Option<Upgrade>,
     /// The way out for a replica that is disabled by damage.
     repair: Option<Repair>,
+    /// The write of the file `PLACE`.
+    placing: Option<Token>,
     /// An empty state machine for each channel. They check commands, also before the log is loaded.
     checkers: BTreeMap<Kind, Box<dyn StateMachine>>,
     /// The status whose conflicts and warnings were logged last.
@@ -78,6 +82,8 @@ enum Phase {
     Idle,
     /// Reading the directory.
     Loading(Box<DirectoryLoader>),
+    /// The directory is a copy, and waits for the other voters.
+    Proving(Box<Probation>),
     /// The small files that the directory lacks are on their way to the disk.
     Making(u64, Token, Box<LoadedDirectory>),
     /// A large snapshot is written before the replica starts.
@@ -105,6 +111,7 @@ impl ReplicatedLog {
             has_evidence: true,
             upgrade: None,
             repair: None,
+            placing: None,
             checkers,
             logged,
             ticks: 0,
@@ -129,6 +136,12 @@ impl ReplicatedLog {
                 self.phase = Phase::Loading(Box::new(loader));
                 cx.set_timer(Timer::Tick, self.config.tick);
             }
+            // A full disk must not prevent the start. The next start tries again.
+            (Input::Disk { token, result }, _) if self.placing == Some(token) => {
+                if let Err(error) = result {
+                    log::warn!(target: "nodewright::replicated_log", "a copy of this directory would go unnoticed: {error}");
+                }
+            }
             (Input::Disk { result, .. }, Phase::Loading(loader)) => match loader.done(result)? {
                 LoadAction::Ask(op) => {
                     cx.disk(op);
@@ -150,6 +163,7 @@ impl ReplicatedLog {
                     self.run(id, loaded, cx)?;
                 }
             }
+            (Input::Disk { result, .. }, Phase::Proving(probation)) => probation.disk_done(result, cx)?,
             (Input::Disk { result, .. }, Phase::Disabled(_)) => {
                 self.repair.as_mut().map_or(Ok(()), |repair| repair.disk_done(result, cx))?;
             }
@@ -206,6 +220,14 @@ impl ReplicatedLog {
                 replica.tick(self.ticks, &mut self.peers, &mut self.callers, cx)?;
             }
             Phase::Disabled(why) => self.callers.expire(false, Some(why), cx),
+            Phase::Proving(probation) => {
+                let cause: Option<String> = probation.cause();
+                self.callers.expire(cause.is_none(), cause.as_deref(), cx);
+                if self.ticks % TICKS_PER_ROUND == 1 {
+                    probation.count_round(self.ticks / TICKS_PER_ROUND, &self.peers, cx);
+                }
+                self.release_copy(cx)?;
+            }
             _ => self.callers.expire(true, None, cx),
         }
         self.advance_upgrade(cx);
@@ -329,10 +351,34 @@ impl ReplicatedLog {
         }
         // A fenced directory can still be read, backed up and recovered.
         self.rivals.load(loaded.fence.clone().filter(|_| self.config.new_group.is_none()), group)?;
+        let is_copy: bool = loaded.place.zip(self.place()).is_some_and(|(then, now)| then.differs_from(now));
+        if !is_copy || self.config.new_group.is_some() {
+            return self.make(loaded, cx);
+        }
+        self.rivals.hold_copy(cx);
+        self.phase = Phase::Proving(Box::new(Probation::new(loaded, self.config.claim_wait, cx)));
+        Ok(())
+    }
+
+    fn place(&self) -> Option<Place> {
+        self.config.place.as_ref().filter(|_| !self.config.only_reads()).map(|find| find())
+    }
+
+    /// Ends the wait of a copy, if its peers have told enough.
+    fn release_copy(&mut self, cx: Cx<'_, '_>) -> Result<(), Halt> {
+        let Phase::Proving(probation) = &mut self.phase else { return Ok(()) };
+        probation.release(&self.peers, cx).map_or(Ok(()), |loaded| self.make(loaded, cx))
+    }
+
+    /// Writes the small files that the directory lacks, and then runs its replica.
+    fn make(&mut self, mut loaded: Box<LoadedDirectory>, cx: Cx<'_, '_>) -> Result<(), Halt> {
         let id = loaded.replica.unwrap_or_else(|| cx.rng().u64(1..));
         let extent = loaded.extent.unwrap_or(Extent::new(id, None));
         if !extent.needs_creation() {
             return self.run(id, *loaded, cx);
+        }
+        if loaded.place.take().is_some() {
+            cx.disk(remove_place());
         }
         // Files that exist are written again, because their earlier sync may have failed. No data depends on them yet.
         if loaded.recovered.is_none() {
@@ -348,6 +394,7 @@ impl ReplicatedLog {
     }
 
     fn run(&mut self, id: u64, loaded: LoadedDirectory, cx: Cx<'_, '_>) -> Result<(), Halt> {
+        self.placing = self.place().filter(|now| loaded.place != Some(*now)).map(|now| cx.disk(now.write()));
         self.phase = Phase::Saving(Box::new(Replica::new(id, &self.config, loaded, &mut self.callers.reads, cx)?));
         self.start_if_saved(cx)
     }
@@ -382,6 +429,9 @@ impl ReplicatedLog {
 
     fn forget(&mut self, peer: Incarnation) {
         self.rivals.forget(peer.node);
+        if let Phase::Proving(probation) = &mut self.phase {
+            probation.forget(peer.node);
+        }
         if let (Some(id), Phase::Running(replica)) = (self.peers.forget(peer.node), &mut self.phase) {
             replica.forget(id);
         }
@@ -418,7 +468,16 @@ impl ReplicatedLog {
                     upgrade.answered(hello.replica, answer);
                 }
             }
+            (LogMessage::Standing(group, theirs), Phase::Running(replica)) => {
+                if let Some(own) = replica.standing(group).filter(|_| theirs.is_copy) {
+                    cx.send(To::Incarnation(from), Lane::Control, &Message(LogMessage::Standing(group, own)));
+                }
+            }
             (LogMessage::HelloRequest, _) => self.peers.greet(from, cx),
+            (message, Phase::Proving(probation)) => {
+                probation.receive(from.node, message, cx);
+                self.release_copy(cx)?;
+            }
             (message, Phase::Running(replica)) => {
                 self.junk += u64::from(!replica.receive(from, message, body, &self.peers, &self.callers.reads, cx));
             }
@@ -473,6 +532,7 @@ impl ReplicatedLog {
         match &self.phase {
             Phase::Running(replica) => replica.status(),
             Phase::Disabled(why) => ReplicaStatus { unusable: Some(why.clone()), ..ReplicaStatus::default() },
+            Phase::Proving(probation) => ReplicaStatus { unusable: probation.cause(), ..ReplicaStatus::default() },
             _ => ReplicaStatus::default(),
         }
     }
@@ -601,6 +661,7 @@ impl NetComponent for ReplicatedLog {
         match &self.phase {
             Phase::Running(replica) => replica.inspect(&self.callers.reads, into),
             Phase::Disabled(why) => into.row("disabled", why),
+            Phase::Proving(_) => into.row("role", "a copy: waits for the other voters"),
             _ => into.row("role", "reads its log"),
         }
         into.row("leader", status.leader.map_or("none".to_string(), |node| node.to_string()));

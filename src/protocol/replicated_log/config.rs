@@ -1,6 +1,7 @@
 //! Settings of a replica.
 
 use super::level::{LEVEL_MAX, Limits};
+use super::place::PlaceFinder;
 use super::state_machine::StateMachine;
 use crate::id::Kind;
 use std::collections::BTreeMap;
@@ -43,6 +44,8 @@ pub struct Config {
     /// How long a lone replica without a write waits at its start, so that a group that misses it can reach it. A replica
     /// also waits so long before it founds a group in several zones.
     pub claim_wait: Duration,
+    /// Tells a copy of the directory from the original. Without it, no copy is noticed.
+    pub place: Option<PlaceFinder>,
     /// Makes the replica the only member of a new group, with the data in its directory.
     pub new_group: Option<NewGroup>,
     /// Whether nobody has chosen the limits of the machines, so that they never replace the limits of an existing group.
@@ -97,6 +100,7 @@ impl Default for Config {
             zone: None,
             cluster: None,
             claim_wait: Duration::ZERO,
+            place: None,
             new_group: None,
             keeps_limits: false,
             level_max: LEVEL_MAX,

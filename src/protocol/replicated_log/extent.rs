@@ -11,7 +11,8 @@
 use super::record::WalPosition;
 use crate::component::DiskOp;
 
-pub(super) const EXTENT: &str = "EXTENT";
+/// The file in the log's directory that records the synced end of the log.
+pub const EXTENT: &str = "EXTENT";
 /// From this level on, each program writes the file. So its absence is damage.
 pub(super) const EXTENT_LEVEL: u8 = 3;
 const SLOT_BYTES: usize = 44;

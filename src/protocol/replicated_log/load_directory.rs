@@ -1,7 +1,8 @@
 //! Loads a replica from its data directory, one file at a time.
 //!
 //! ```text
-//!   FORMAT -> LIMITS -> NAMES -> FENCE -> IDENTITY -> EXTENT -> list log, snapshot -> snapshots -> headers -> segments
+//!   FORMAT -> LIMITS -> NAMES -> FENCE -> PLACE -> IDENTITY -> EXTENT
+//!     -> list log, snapshot -> snapshots -> headers -> segments
 //! ```
 //!
 //! `FORMAT` contains the version of the files as a line of text. Older versions are accepted, newer versions
@@ -14,6 +15,7 @@ use super::folder_marks::{FORMAT, FolderMarks, LIMITS, format_level};
 use super::identity::{IDENTITY, read_identity};
 use super::loaded_state::LoadedState;
 use super::names::{NAMES, Names};
+use super::place::{PLACE, Place};
 use super::read_errors::{ReadErrors, Reading};
 use super::recovery::{HEADER_BYTES, RecoveredLog, Recovery};
 use super::rivals::{ClusterFence, FENCE};
@@ -57,6 +59,7 @@ pub(super) struct DirectoryLoader {
     marks: FolderMarks,
     names: Names,
     fence: Option<ClusterFence>,
+    place: Option<Place>,
     replica: Option<u64>,
     /// The first bytes of each segment.
     starts: BTreeMap<u64, wal::SegmentBytes>,
@@ -86,6 +89,7 @@ enum LoadStep {
     Limits,
     Names,
     Fence,
+    Place,
     Identity,
     Extent,
     ExtentSync,
@@ -123,13 +127,15 @@ pub(super) enum LoadAction {
     Damaged(String, Damage),
 }
 
-/// What is known of a damaged directory.
+/// What is known of a directory whose replica must be replaced.
 pub(super) struct Damage {
     pub(super) replica: Option<u64>,
     /// `None` if the replica has never had a group.
     pub(super) group: Option<u64>,
-    /// Its segments and snapshots.
+    /// The files that belong to this replica only.
     pub(super) files: Vec<String>,
+    /// Whether its files are intact, but a copy.
+    pub(super) is_copy: bool,
 }
 
 impl Damage {
@@ -157,6 +163,19 @@ pub(super) struct LoadedDirectory {
     pub(super) marks: FolderMarks,
     pub(super) names: Names,
     pub(super) fence: Option<ClusterFence>,
+    /// Where it was at its last start.
+    pub(super) place: Option<Place>,
+    /// See [`Damage::files`].
+    files: Vec<String>,
+}
+
+impl LoadedDirectory {
+    /// Returns what the replacement of this copy needs.
+    pub(super) fn damage_of_copy(&self) -> Damage {
+        let group: Option<u64> =
+            self.state.as_ref().map(|it| it.state.founders.group()).or_else(|| self.extent?.group());
+        Damage { replica: self.replica, group, files: self.files.clone(), is_copy: true }
+    }
 }
 
 impl DirectoryLoader {
@@ -173,6 +192,7 @@ impl DirectoryLoader {
             marks: FolderMarks::default(),
             names: Names::default(),
             fence: None,
+            place: None,
             replica: None,
             starts: BTreeMap::new(),
             segments: Segments::Unread,
@@ -258,6 +278,13 @@ impl DirectoryLoader {
                          changed): copy that file from another node, or delete it to serve this data"
                     ));
                 }
+                match self.config.place {
+                    Some(_) => (LoadStep::Place, read(PLACE.into(), 0)),
+                    None => (LoadStep::Identity, read(IDENTITY.into(), 0)),
+                }
+            }
+            LoadStep::Place => {
+                self.place = bytes.as_deref().map(Place::read);
                 (LoadStep::Identity, read(IDENTITY.into(), 0))
             }
             LoadStep::Identity => {
@@ -464,6 +491,8 @@ impl DirectoryLoader {
         self.restore(recovered.as_ref().and_then(|log| log.snapshot.as_ref()))?;
         Ok(LoadAction::Loaded(Box::new(LoadedDirectory {
             replica: self.replica,
+            place: self.place,
+            files: self.own_files(),
             extent: self.own_extent(),
             damage: self.damage.take(),
             recovered,
@@ -508,9 +537,13 @@ impl DirectoryLoader {
             "the log is corrupt ({cause}). Keep this directory, and check its disk. The node repairs itself as soon as \
              a majority of the voters runs without it. If there are too few for that, {last_resort}"
         );
+        Ok(LoadAction::Damaged(why, Damage { replica: self.replica, group, files: self.own_files(), is_copy: false }))
+    }
+
+    fn own_files(&self) -> Vec<String> {
         let segments = self.starts.keys().copied().map(wal::name);
-        let files = segments.chain(self.snapshots.iter().copied().map(snapshot_name)).collect();
-        Ok(LoadAction::Damaged(why, Damage { replica: self.replica, group, files }))
+        let snapshots = self.snapshots.iter().copied().map(snapshot_name);
+        segments.chain(snapshots).chain(self.place.map(|_| PLACE.into())).collect()
     }
 
     /// Reads the file `IDENTITY`, or returns why this node cannot use the directory.

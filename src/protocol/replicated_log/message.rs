@@ -9,6 +9,7 @@ use crate::id::NodeId;
 use crate::time::Time;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// A message between two replicas.
 ///
@@ -27,6 +28,7 @@ use serde::{Deserialize, Serialize};
 ///   AskDate                ->  <-  Date       to each voter, every few seconds
 ///   Claim(..)              -><-               after each change, also between different groups
 ///   Room(..)               ->                 after each change, and while the disk lacks room
+///   Standing(..)           ->  <-  Standing   from a copy of a directory, until it is judged
 /// ```
 #[derive(Serialize, Deserialize)]
 pub struct Message(pub(super) LogMessage);
@@ -66,6 +68,22 @@ pub(super) enum LogMessage {
     Date(ClockReading),
     Claim(ClusterClaim),
     Room(u64, Room),
+    Standing(u64, Standing),
+}
+
+/// What a replica holds, for the judgement of a copy. See [`super::probation`].
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
+pub(super) struct Standing {
+    pub(super) replica: u64,
+    /// Whether the replica is a copy that waits for its own judgement.
+    pub(super) is_copy: bool,
+    /// The term and the index of its last entry.
+    pub(super) end: (u64, u64),
+    pub(super) commit: u64,
+    /// The voters at `commit`.
+    pub(super) voters: BTreeSet<u64>,
+    /// The replicas that its later entries remove.
+    pub(super) leaving: BTreeSet<u64>,
 }
 
 /// The end of a replica's history. See [`super::histories`].
@@ -106,6 +124,7 @@ impl LogMessage {
             | LogMessage::Prepare(group, _)
             | LogMessage::Behind(group, _)
             | LogMessage::Room(group, _)
+            | LogMessage::Standing(group, _)
             | LogMessage::Removed(group, _)
             | LogMessage::Prepared(group, _) => Some(*group),
         }

@@ -49,6 +49,7 @@
 //! | `load_directory` `identity` `loaded_state` `first_writes` | reading the directory at the start, and the first writes |
 //! | `group` `members` | hellos; founding and joining |
 //! | `rivals` | two clusters in one place |
+//! | `place` `probation` | copies of a directory: noticing one, and what becomes of it |
 //! | `cluster_time` `dates` | the date on which the voters agree, and the calls that need it |
 //! | `attendance` `roll_call` `member_events` `names` | silent members; who answers now; events about the members; their names |
 //! | `new_group` `state_image` | recovery from one directory; backups |
@@ -118,6 +119,8 @@ mod outcomes;
 mod pace;
 mod persist_queue;
 mod pieces;
+mod place;
+mod probation;
 mod proposal_batcher;
 mod proposals;
 mod pulse;
@@ -163,6 +166,7 @@ pub use event::{
     DisksFull, EntriesSkipped, FileDamaged, GroupFounded, LogApplied, LogLeader, LogLoading, LogMembers, LogVote,
     MembersOverdue, ReplicaDisabled, SnapshotInstalled, StateDiverged, TornTail,
 };
+pub use extent::EXTENT;
 pub use fence::FencingToken;
 pub use fields::{FieldPlace, Fields};
 pub use folder_marks::LIMITS;
@@ -175,6 +179,7 @@ pub use message::{Message, ProposalReply, QueryReply, ReplicaStatus};
 pub(crate) use outcomes::KEYED_TIMEOUT_MAX;
 pub use outcomes::{KEY_BYTES_MAX, KEYS_MAX, NumberedKeys};
 pub use pieces::Pieces;
+pub use place::{PLACE, Place, PlaceFinder};
 pub use rivals::{ClusterFence, FENCE};
 pub use signal::Timer;
 pub use state_image::{ImageHead, ImageReader, StateImage};

@@ -1,4 +1,5 @@
-//! Replaces a replica that has lost synced data. It has forgotten promises, so it must never vote again.
+//! Replaces a replica that has lost synced data, or that is a copy. It may have forgotten promises, so it must never
+//! vote again.
 //!
 //! ```text
 //!   ask the old group to add a new replica id -> its leader sends to that id -> move the files aside -> restart
@@ -44,6 +45,11 @@ impl Repair {
         self.damage.group
     }
 
+    /// Returns whether an operation is under way. Once files are being moved, that stays true.
+    pub(super) fn uses_disk(&self) -> bool {
+        self.is_syncing || self.steps.is_some()
+    }
+
     /// Repeats the request for the new replica.
     pub(super) fn ask(&mut self, round: u64, peers: &Group, cx: &mut Context<'_, impl Host>) {
         peers.request_hellos(round, cx);
@@ -67,7 +73,7 @@ impl Repair {
 
     /// Begins to prepare the directory for the new replica, as a member of `group`.
     fn move_aside(&mut self, group: Option<u64>, cx: &mut Context<'_, impl Host>) {
-        if self.is_syncing || self.steps.is_some() {
+        if self.uses_disk() {
             return;
         }
         // This comes first and the identity last. After a crash in between, their mismatch starts the repair again.
@@ -100,13 +106,19 @@ impl Repair {
             other => _ = other?,
         }
         let Some(step) = self.steps.as_mut().and_then(VecDeque::pop_front) else {
-            let effect = match self.damage.is_blank() {
-                true => "its replica was damaged before it held any data, and the node now starts a new one",
-                false => "they have replaced its damaged replica, and the node now copies their data",
+            let effect: &str = match (self.damage.is_copy, self.damage.is_blank()) {
+                (true, _) => "its directory was a copy, so the node starts a new replica with their data. The old",
+                (_, true) => {
+                    "its replica was damaged before it held any data, and the node now starts a new one. Check this \
+                     disk. The damaged"
+                }
+                (_, false) => {
+                    "they have replaced its damaged replica, and the node now copies their data. Check this disk. The \
+                     damaged"
+                }
             };
             return Err(Halt::Fault(Fault::Excluded(format!(
-                "{effect}. Check this disk. The damaged files are in {NAME}/{}, and may be deleted once the node is \
-                 healthy",
+                "{effect} files are in {NAME}/{}, and may be deleted once the node is healthy",
                 self.aside()
             ))));
         };

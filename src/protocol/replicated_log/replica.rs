@@ -28,12 +28,13 @@ use super::level_status::LevelStatus;
 use super::load_directory::{LoadedDirectory, SNAPSHOTS, snapshot_name};
 use super::loaded_state::LoadedState;
 use super::members::{GroupMember, InitialMembers};
-use super::message::{LogMessage, Message, ProposalReply, Readiness, ReplicaStatus, Room};
+use super::message::{LogMessage, Message, ProposalReply, Readiness, ReplicaStatus, Room, Standing};
 use super::names::Names;
 use super::new_group;
 use super::pace::Pace;
 use super::persist_queue::{PersistQueue, Round};
 use super::pieces::Pieces;
+use super::place::remove_place;
 use super::pulse::Pulse;
 use super::queries::Queries;
 use super::reads::Reads;
@@ -341,6 +342,7 @@ impl Replica {
             | LogMessage::Prepared(..)
             | LogMessage::AskDate(_)
             | LogMessage::Date(_)
+            | LogMessage::Standing(..)
             | LogMessage::Claim(_) => {}
         }
         true
@@ -489,6 +491,9 @@ impl Replica {
         let name = file.name();
         log::error!(target: "nodewright::replicated_log", "{name} is damaged, and is written anew: check this disk");
         cx.publish(FileDamaged { name });
+        if matches!(file, NeededFile::Extent) && self.config.place.is_some() {
+            cx.disk(remove_place());
+        }
         let level = self.marks.level().max(self.state().map_or(1, ReplicatedState::reader_level));
         self.snapshots.repair(match file {
             NeededFile::Format => Some(write_format(level)),
@@ -946,6 +951,16 @@ impl Replica {
         let is_unused = claim.is_unused
             && engine.store().after(state.applied).is_some_and(|rest| !rest.map(WireEntry::of).any(|it| is_write(&it)));
         Some(ClusterClaim { is_unused, has_written: self.writes.1, ..claim })
+    }
+
+    /// Returns what this replica tells a copy in `group`; `None` while it has committed entries to apply.
+    pub(super) fn standing(&self, group: u64) -> Option<Standing> {
+        let (engine, state) = self.engine.as_ref().zip(self.state())?;
+        let (end, commit) = ((engine.term_at(engine.last())?, engine.last()), engine.commit());
+        // A replay would make this answer costly, and the copy asks again.
+        let rest = engine.store().after(state.applied).filter(|_| state.applied >= commit)?;
+        let entries: Vec<WireEntry> = rest.map(WireEntry::of).collect();
+        (self.group() == Some(group)).then(|| Standing::new(self.id, state, &entries, end, commit))
     }
 
     pub(super) fn lacks_room(&self) -> bool {

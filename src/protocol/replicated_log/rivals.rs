@@ -88,6 +88,8 @@ pub(super) struct Rivals {
     own: Option<ClusterClaim>,
     /// The cluster of the directory. A peer can disable the replica before its first claim.
     loaded: Option<u64>,
+    /// Whether the directory is a copy, which claims no members.
+    is_copy: bool,
     /// The peers to which the present claim was sent.
     told: BTreeSet<NodeId>,
     meetings: BTreeMap<(NodeId, Contact), Meeting>,
@@ -130,7 +132,7 @@ impl Rivals {
     pub(super) fn runs_twice(&mut self, refusal: &str, cx: &mut Context<'_, impl Host>) -> Result<(), Halt> {
         let Some(own) = self.own.as_ref().filter(|_| self.stopping.is_none()) else { return Ok(()) };
         let cause = format!("another node has run with this node's id ({refusal})");
-        let Some(cluster) = own.cluster.filter(|_| own.members.contains(&cx.me().node)) else {
+        let Some(cluster) = own.cluster.filter(|_| self.is_copy || own.members.contains(&cx.me().node)) else {
             return Err(Halt::Fault(Fault::Stop(refusal.into())));
         };
         let bytes = ClusterFence { cluster, rival: cluster, cause: Some(cause.clone()) }.text().into();
@@ -246,6 +248,12 @@ impl Rivals {
         let fence = self.fence.as_ref().filter(|fence| fence.cause.is_some());
         let cluster = self.own.as_ref().and_then(|own| own.cluster).or(self.loaded).or(cluster);
         self.announce(ClusterClaim { cluster, fenced_by: fence.map(|it| it.rival), ..ClusterClaim::default() }, cx);
+    }
+
+    /// Makes the claim of a copy that waits for its judgement.
+    pub(super) fn hold_copy(&mut self, cx: &mut Context<'_, impl Host>) {
+        self.is_copy = true;
+        self.retire(None, cx);
     }
 
     fn announce(&mut self, own: ClusterClaim, cx: &mut Context<'_, impl Host>) {

@@ -683,12 +683,16 @@ crate::codec::pinned::pinned!(log_snapshot_head: SnapshotHead);
 
 /// Decodes a change of the members. The engine's own change, which leaves a joint configuration, is empty.
 pub(super) fn decode_change(entry: &WireEntry, state: &ReplicatedState) -> Result<Option<ConfChange>, String> {
-    let (level, mark) = take_mark(&entry.payload);
-    let change = postcard::from_bytes::<ConfChange>(&entry.payload[mark..]).ok();
+    let (change, (level, _)) = (read_change(entry), take_mark(&entry.payload));
     match change.is_none() && !entry.payload.is_empty() || level > state.rules().level {
         true => Err(undecodable(entry.index)),
         false => Ok(change),
     }
+}
+
+/// Returns the change of the members in an entry, whatever its level.
+pub(super) fn read_change(entry: &WireEntry) -> Option<ConfChange> {
+    postcard::from_bytes(&entry.payload[take_mark(&entry.payload).1..]).ok()
 }
 
 #[cfg(test)]

@@ -3,11 +3,11 @@
 use super::*;
 
 impl Nodes {
-    fn create(&self, node: usize, collection: &str) {
+    pub(super) fn create(&self, node: usize, collection: &str) {
         self.site.until(&format!("docs create {collection} {}", self.http(node)), 0, "");
     }
 
-    fn health(&self, node: usize, status: i32, text: &str) {
+    pub(super) fn health(&self, node: usize, status: i32, text: &str) {
         self.site.until(&format!("health --addr {}", self.ports[node][0].address), status, text);
     }
 

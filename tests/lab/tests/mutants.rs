@@ -172,6 +172,7 @@ const SIMULATED: &[(&str, &str, &str)] = &[
     ("log: terms only rise", "log", "sync-dropped"),
     ("log: durability", "log", "ack-before-majority"),
     ("log: durability", "log", "extent-ignored"),
+    ("log: durability", "log.copies", "copies-trusted"),
     ("log: one time", "log", "own-clock-trusted"),
     ("log: one cluster", "log.rivals", "rivals-ignored"),
     ("log: deleting makes room", "log.full", "no-ballast"),

@@ -13,7 +13,7 @@
 //! | `link` | perfect links between incarnations |
 //! | `log` | the replicated log on faulty disks |
 //! | `full_disks` | the way out of full disks |
-//! | `rivals` | a second cluster in a member's place |
+//! | `rivals` `copies` | a second cluster, or a copy of a folder, in a member's place |
 //! | `documents` | the document store on it: users, sessions, watches, pages |
 //! | `ring` | the ring's file store: pushes, reads, repair |
 //! | `bank` | a user's state machine, by `machine::check` |
@@ -39,6 +39,7 @@ mod bank;
 mod block_sender;
 pub mod changes;
 mod chaos;
+mod copies;
 mod core;
 mod delivery;
 mod detector;
@@ -161,6 +162,7 @@ pub fn scenarios() -> Vec<Box<dyn Scenario>> {
     all.extend(log::scenarios());
     all.extend(full_disks::scenarios());
     all.extend(rivals::scenarios());
+    all.extend(copies::scenarios());
     all.extend(documents::scenarios());
     all.extend(bank::scenarios());
     all.extend(map::scenarios());

@@ -1,0 +1,24 @@
+//! Asks the system where the directory of a log is, so that a copy of it can be told from the original.
+
+use crate::protocol::replicated_log::{EXTENT, NAME, Place};
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+const MACHINE_ID: &str = "/etc/machine-id";
+
+/// Returns the present place of the log in the node's directory `dir`.
+pub(crate) fn log_place(dir: &Path) -> Place {
+    // A move within one file system keeps this time. Linux lets no program set it.
+    let born = fs::metadata(dir.join(NAME).join(EXTENT)).and_then(|file| file.created()).ok();
+    Place::new(born.and_then(|time| u64::try_from(time.duration_since(UNIX_EPOCH).ok()?.as_nanos()).ok()), machine())
+}
+
+/// Returns a checksum of the machine's id, because the id itself is confidential.
+fn machine() -> Option<u64> {
+    let device = |path: &str| -> Option<u64> { Some(fs::metadata(path).ok()?.dev()) };
+    // An id that is mounted there lasts for one boot, or belongs to the host of a container.
+    let id: String = fs::read_to_string(MACHINE_ID).ok().filter(|_| device(MACHINE_ID) == device("/etc"))?;
+    (id.trim().len() == 32).then(|| crc32c::crc32c(id.trim().as_bytes()).into())
+}

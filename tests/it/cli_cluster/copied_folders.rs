@@ -1,0 +1,115 @@
+//! Copies of members' folders: older ones, moved ones, and originals that return.
+
+use super::*;
+
+impl Nodes {
+    fn shell(&self, line: &str) {
+        let status = std::process::Command::new("sh").args(["-c", line]).current_dir(self.site.0.path("")).status();
+        assert!(status.expect("sh runs").success(), "{line}");
+    }
+
+    /// Puts a copy in the place of each folder, and keeps the original as `old.NAME`.
+    fn move_folders(&self, names: &str) {
+        self.shell(&format!("for n in {names}; do mv $n old.$n && cp -a old.$n $n || exit 1; done"));
+    }
+
+    fn three() -> (Self, [Server; 3]) {
+        let nodes = Nodes::new("docs");
+        let servers = [0, 1, 2].map(|node| nodes.founder(node));
+        (0..3).for_each(|node| nodes.create(node, &format!("c{node}")));
+        (nodes, servers)
+    }
+
+    #[track_caller]
+    fn has_collection(&self, node: usize, name: &str) {
+        self.site.until(&format!("docs count {name} {}", self.http(node)), 0, "0");
+    }
+
+    fn was_replaced(&self, node: usize) -> bool {
+        std::fs::exists(self.site.0.path(&format!("n{node}/replicated_log/damaged"))).expect("a readable folder")
+    }
+}
+
+#[test]
+fn an_older_copy_and_a_voter_that_lags_erase_no_write() {
+    let (nodes, [first, second, third]) = Nodes::three();
+    drop(third);
+    nodes.shell("cp -a n2 older");
+    let third = nodes.founder(2);
+    nodes.create(2, "before");
+    drop(second);
+    nodes.create(2, "acknowledged");
+    drop((first, third));
+
+    nodes.shell("rm -r n2 && mv older n2");
+    let _servers = [nodes.founder(1), nodes.founder(2)];
+    nodes.health(2, 1, "may be a copy");
+    nodes.health(1, 1, "no majority");
+    let _first = nodes.founder(0);
+    (0..3).for_each(|node| nodes.has_collection(node, "acknowledged"));
+    assert!(nodes.was_replaced(2));
+}
+
+#[test]
+fn the_original_of_a_moved_folder_never_votes_again() {
+    let (nodes, [first, second, third]) = Nodes::three();
+    drop(third);
+    nodes.move_folders("n2");
+    let third = nodes.founder(2);
+    nodes.site.until(&format!("cluster add n2 {}", nodes.at(0)), 0, "with a vote");
+    nodes.create(2, "before");
+    nodes.site.until(&format!("status {}", nodes.at(1)), 0, "");
+    drop(second);
+    nodes.create(2, "acknowledged");
+    drop((first, third));
+
+    nodes.shell("mv n2 new.n2 && mv old.n2 n2");
+    let (_second, _third) = (nodes.founder(1), nodes.founder(2));
+    nodes.health(1, 1, "no majority");
+    let _first = nodes.founder(0);
+    nodes.health(2, 1, "removed from the group");
+    nodes.has_collection(1, "acknowledged");
+}
+
+#[test]
+fn a_cluster_whose_folders_have_all_moved_serves_by_itself() {
+    let (nodes, servers) = Nodes::three();
+    drop(servers);
+    nodes.move_folders("n0 n1 n2");
+    let _servers = [0, 1, 2].map(|node| nodes.founder(node));
+    (0..3).for_each(|node| nodes.has_collection(node, "c2"));
+    nodes.create(1, "later");
+}
+
+#[test]
+fn a_single_store_and_a_renamed_folder_start_as_before() {
+    let nodes = Nodes::new("docs");
+    let alone = nodes.start(3, "");
+    nodes.create(3, "kept");
+    drop(alone);
+    nodes.move_folders("n3");
+    let _alone = nodes.start(3, "");
+    nodes.has_collection(3, "kept");
+
+    let (nodes, servers) = Nodes::three();
+    drop(servers);
+    nodes.shell("mv n1 away && mv away n1");
+    nodes.expect("cluster unfence --dir n1", 1, "has no fence");
+    let _servers = [0, 1].map(|node| nodes.founder(node));
+    nodes.create(1, "later");
+    assert!(!nodes.was_replaced(1));
+}
+
+#[test]
+fn the_operator_can_vouch_for_a_moved_folder_when_a_voter_is_lost() {
+    let (nodes, servers) = Nodes::three();
+    drop(servers);
+    nodes.move_folders("n1");
+    let (_first, second) = (nodes.founder(0), nodes.founder(1));
+    nodes.health(1, 1, "cluster unfence");
+    drop(second);
+    nodes.expect("cluster unfence --dir n1", 0, "now counts as the member");
+    let _second = nodes.founder(1);
+    nodes.has_collection(1, "c2");
+    assert!(!nodes.was_replaced(1));
+}
