@@ -55,15 +55,26 @@ fn slow_pushes_keep_nobody_waiting_and_are_stored() {
         pusher.write_all(&big[..1000]).expect("taken");
         pusher
     };
-    let slow: Vec<TcpStream> = (0..SLOW).map(begin).collect();
-    ring.stores(0, "fast", &big);
-    for mut pusher in slow {
-        pusher.write_all(&big[1000..]).expect("taken");
+    let (fast_one_runs, fast_one_ends) = flume::bounded::<()>(0);
+    let push_slowly = |mut pusher: TcpStream| {
+        let mut sent = 1000;
+        // As for the readers: a silent client is disconnected, and the second half waits for the fast one.
+        while fast_one_ends.recv_timeout(Duration::from_secs(10)) == Err(flume::RecvTimeoutError::Timeout) {
+            let end = (sent + (128 << 10)).min(big.len() / 2);
+            pusher.write_all(&big[sent..end]).expect("taken");
+            sent = end;
+        }
+        pusher.write_all(&big[sent..]).expect("taken");
         pusher.shutdown(Shutdown::Write).expect("half closed");
         let mut answer = String::new();
         pusher.read_to_string(&mut answer).expect("an answer");
         assert!(answer.ends_with("\nOK\n"), "{answer}");
-    }
+    };
+    std::thread::scope(|scope| {
+        let _running = fast_one_runs;
+        (0..SLOW).map(begin).for_each(|pusher| _ = scope.spawn(move || push_slowly(pusher)));
+        ring.stores(0, "fast", &big);
+    });
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! Sent blocks arrive exactly once and in order, across connection cuts and restarts.
 
 use super::*;
+use crate::process::Port;
 use crate::proxy::{Faults, Proxy, Way};
 use nodewright::component::{EndReason, PeerRole};
 use nodewright::transport::Disconnect;
-use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 #[test]
@@ -94,9 +94,9 @@ fn cutting_every_connection_at_random_loses_repeats_and_reorders_nothing() {
 
 #[test]
 fn a_new_incarnation_takes_the_old_ones_place_and_the_old_one_is_told() {
-    let secret = secret();
+    let (secret, port) = (secret(), Port::keep());
     let security = secured(&secret);
-    let (mut a, a_incarnation) = bind(config("alpha", &security));
+    let (mut a, a_incarnation) = bind(Config { listen: port.address, ..config("alpha", &security) });
     let (mut b, b_incarnation) = bind(config("beta", &secured(&secret)));
     let (a_at, b_at) = (a.local_addr(), b.local_addr());
     a.set_peers(vec![a_at.into(), b_at.into()]).expect("two");
@@ -155,11 +155,11 @@ fn an_ended_incarnation_is_closed_refused_and_told() {
 
 #[test]
 fn an_incarnation_number_far_ahead_of_the_clock_is_refused_and_shuts_nobody_out() {
-    let secret = secret();
+    let (secret, port) = (secret(), Port::keep());
     let mut ahead = config("beta", &secured(&secret));
     ahead.me = incarnation("beta", u64::MAX);
     let (mut a, a_incarnation) = bind(config("alpha", &secured(&secret)));
-    let (mut b, b_incarnation) = bind(ahead);
+    let (mut b, b_incarnation) = bind(Config { listen: port.address, ..ahead });
     let (a_at, b_at) = (a.local_addr(), b.local_addr());
     a.set_peers(vec![a_at.into(), b_at.into()]).expect("two");
     b.set_peers(vec![a_at.into(), b_at.into()]).expect("two");
@@ -239,10 +239,10 @@ fn a_leaving_node_hands_over_what_is_queued_and_says_goodbye() {
 #[test]
 fn an_observer_joins_through_the_next_seed_node_when_one_is_gone() {
     let secret = secret();
-    let dead = TcpListener::bind("127.0.0.1:0").and_then(|gone| gone.local_addr()).expect("a port nobody listens on");
+    let dead = Port::keep();
     let (a, a_incarnation) = bind(config("alpha", &secured(&secret)));
     let mut listener = config("echo", &secured(&secret));
-    listener.join = vec![dead.into(), a.local_addr().into()];
+    listener.join = vec![dead.address.into(), a.local_addr().into()];
     let (listener, observer_incarnation) = bind(listener);
     assert!(!listener.voter);
     let (a, listener) = (start(a, a_incarnation), start(listener, observer_incarnation));

@@ -1,6 +1,7 @@
 //! Bad handshakes and bad peers are rejected with a specific reason, and do not delay valid peers.
 
 use super::*;
+use crate::process::Port;
 use nodewright::transport::client::{ClientError, ClientLink};
 use nodewright::transport::{LinkStartError, TransportLimits};
 use std::io::Write;
@@ -270,9 +271,9 @@ fn an_incarnation_that_runs_elsewhere_is_a_clash_not_a_successor() {
 
 #[test]
 fn a_voter_at_anothers_address_and_one_that_is_not_listed_are_refused() {
-    let secret = secret();
+    let (secret, port) = (secret(), Port::keep());
     let (mut a, a_incarnation) = bind(config("alpha", &secured(&secret)));
-    let (mut b, b_incarnation) = bind(config("beta", &secured(&secret)));
+    let (mut b, b_incarnation) = bind(Config { listen: port.address, ..config("beta", &secured(&secret)) });
     let (a_at, b_at) = (a.local_addr(), b.local_addr());
     a.set_peers(vec![b_at.into()]).expect("one");
     b.set_peers(vec![a_at.into()]).expect("one");
