@@ -59,7 +59,7 @@ follow() {
     while :; do
         docker logs --follow --since "$since" "$1" 2>&1
         since=$(date +%s)
-        docker events --since "$since" --filter "container=$1" --filter event=start --format started | head -n 1 >/dev/null
+        until [ "$(docker inspect --format '{{.State.Running}}' "$1" 2>/dev/null)" = true ]; do sleep 1; done
     done
 }
 
@@ -71,7 +71,8 @@ show_page() {
     for _ in {1..50}; do
         if url=$("${login[@]}" 2>/dev/null); then
             say "The page of the cluster: $url"
-            say "The address works once. For a new one: ${login[*]}"
+            # The engine chooses another port when the container starts again.
+            say "The address works once. For a new one: $BINARY login \"\$(docker port nodewright-alpha 8080/tcp)\" ${login[*]:3}"
             say ""
             return
         fi

@@ -110,7 +110,11 @@ check_quick_lints() {
 }
 
 check_quick_tests() {
-    cargo test --locked --no-fail-fast --lib --test it -- layers:: pinned released ${FILTER:+"$FILTER"} || exit
+    local always=(layers:: pinned released) name
+    cargo test --locked --no-fail-fast --lib --test it -- "${always[@]}" ${FILTER:+"$FILTER"} || exit
+    for name in "${always[@]}"; do
+        has_tests cargo test --locked --lib --test it -- "$name" || { echo "no test matches '$name': correct the name in $0" && failed=1; }
+    done
     local slow=
     [ -z "$FILTER" ] || slow=$(slow_tests "$FILTER") || exit
     run_ignored "$slow"
@@ -130,7 +134,7 @@ check_tests() { cargo test --no-fail-fast; }
 slow_tests() {
     # The harness tells why a test is ignored only in a run.
     cargo test --locked --test it -- --list --ignored "$@" | sed -n 's/: test$//p' |
-        xargs --no-run-if-empty cargo test --locked --test it -- --exact | sed -n 's/^test \(.*\) \.\.\. ignored, slow$/\1/p'
+        xargs --no-run-if-empty cargo test --locked --test it -- --exact | sed -n 's/^test \(.*\) \.\.\. ignored, slow.*/\1/p'
 }
 
 run_ignored() { xargs --no-run-if-empty cargo test --locked --test it -- --ignored --exact <<<"$1"; }
@@ -139,19 +143,23 @@ check_slow_tests() {
     local names
     names=$(slow_tests) || exit
     [ -n "$names" ] || { echo "no slow test was found, so nothing was checked: correct \`slow_tests\` in $0" && exit 1; }
+    if git grep --untracked --line-number 'ignore = "slow' -- '*.rs' ':!tests/it'; then
+        echo "no step runs these tests: only tests/it may call a test slow"
+        failed=1
+    fi
     run_ignored "$names"
 }
 
 check_under_load() {
     cargo test --no-run || exit
-    local busy=()
+    BUSY=()
+    trap 'kill "${BUSY[@]}"' EXIT
     for _ in 1 2; do
         while :; do :; done &
-        busy+=($!)
+        BUSY+=($!)
     done
     for _ in 1 2 3; do check_tests; done
     check_slow_tests
-    kill "${busy[@]}"
 }
 
 # need_programs PROGRAM PACKAGE..: installs Debian's packages, unless the machine has them.
@@ -265,7 +273,8 @@ unpack() {
     trap 'rm -rf "$PACKAGE"' EXIT
     local version
     version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
-    tar -xzf "$TARGET/package/nodewright-$version.crate" --strip-components=1 -C "$PACKAGE" || exit
+    # The package's files have one old date, so cargo would take a changed one for built.
+    tar -xmzf "$TARGET/package/nodewright-$version.crate" --strip-components=1 -C "$PACKAGE" || exit
 }
 
 need_python() { python3 -c 'import tomllib' || not_tested "the promises: they need Python 3.11"; }

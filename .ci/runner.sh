@@ -8,6 +8,8 @@ exec </dev/null
 export CARGO_TERM_COLOR=never PYTHONDONTWRITEBYTECODE=1
 # A variable that is left from a replay would make each simulated test run other worlds.
 unset NODEWRIGHT_SEED NODEWRIGHT_SEEDS NODEWRIGHT_SETUP
+# Checks read the names of tests from their output.
+export CARGO_TERM_QUIET=false
 
 if [[ "${1:-}" =~ ^(-h|--help)$ ]]; then
     sed -n '2,/^[^#]/s/^# \?//p' "$SCRIPT"

@@ -3,9 +3,19 @@
 //! `[node u64][incarnation_number u64][n u64][filling][crc32c u32]`, little endian.
 
 use crate::id::{Incarnation, NodeId};
+use crate::node::MESSAGE_BYTES_MAX;
 
 /// Bytes of the smallest payload.
 pub const BYTES_MIN: usize = 28;
+
+/// Returns why `--size` is not the size of a message.
+pub fn check_size(size: usize) -> Result<(), String> {
+    match size {
+        ..BYTES_MIN => Err(format!("--size {size}: a message needs at least {BYTES_MIN} bytes")),
+        BYTES_MIN..=MESSAGE_BYTES_MAX => Ok(()),
+        _ => Err(format!("--size {size}: a message has at most {MESSAGE_BYTES_MAX} bytes")),
+    }
+}
 
 /// The `n`th payload of `incarnation`, `size` bytes long (at least [`BYTES_MIN`]).
 pub fn write(incarnation: Incarnation, n: u64, size: usize) -> Vec<u8> {

@@ -40,8 +40,13 @@ pub fn load(paths: &[PathBuf]) -> Result<Trace, CliError> {
         let before = files.len();
         for entry in std::fs::read_dir(path).map_err(wrong)? {
             let file = entry.map_err(wrong)?.path();
-            if file.extension().is_some_and(|extension| extension == EXTENSION) {
-                files.push(file);
+            if file.extension().is_none_or(|extension| extension != EXTENSION) {
+                continue;
+            }
+            // A node that is killed at its start leaves such a file. The checks notice what its peers miss.
+            match file.metadata().is_ok_and(|it| it.len() == 0) {
+                true => log::warn!("{} is empty, and is left out", file.display()),
+                false => files.push(file),
             }
         }
         if files.len() == before {

@@ -42,7 +42,8 @@ pub fn tell(terminal: &Terminal, json: bool, verdict: &Verdict, totals: &[NodeTo
     for incarnation in totals {
         let standing = match (incarnation.up_throughout, incarnation.ended_well) {
             (true, _) => terminal.paint(Colour::Green, "ran from start to end"),
-            (false, true) => terminal.paint(Colour::Green, "ran at the end"),
+            (false, true) if incarnation.ran_at_the_end => terminal.paint(Colour::Green, "ran at the end"),
+            (false, true) => terminal.paint(Colour::Green, "was stopped before the end"),
             (false, false) => terminal.paint(Colour::Red, "crashed"),
         };
         terminal.line(&format!(

@@ -78,9 +78,7 @@ impl MeshPlan {
     /// Describes the first invalid setting or impossible step.
     pub fn checked(mut self) -> Result<Self, String> {
         self.script.sort_by_key(|(when, _)| *when);
-        if self.size < payload::BYTES_MIN {
-            return Err(format!("--size {}: a message needs at least {} bytes", self.size, payload::BYTES_MIN));
-        }
+        payload::check_size(self.size)?;
         if self.delivery == Delivery::UniformAllAck {
             return Err(
                 "--delivery uniform.all_ack assumes synchrony, which killed and paused processes break".to_string()

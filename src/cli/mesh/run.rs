@@ -93,8 +93,7 @@ pub fn run_plan(plan: &MeshPlan, terminal: &Terminal, json: bool) -> Result<Mesh
     }
     let histories = load(&dir).map_err(CliError::failed)?;
     let (mut verdict, totals, mut judged) = judge(&histories, Some(plan.nodes));
-    // If no node ran until the end, nothing shows a lost message.
-    if !findings.is_empty() || !totals.iter().any(|node| node.ended_well) {
+    if !findings.is_empty() {
         verdict.verdict = "failed";
         judged.splice(0..0, findings);
     }

@@ -97,10 +97,7 @@ pub(crate) fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
         process::die_with_parent().map_err(CliError::failed)?;
     }
     let demo = &args.demo;
-    if demo.size < payload::BYTES_MIN {
-        let least = payload::BYTES_MIN;
-        return Err(CliError::usage(format!("--size {}: a message needs at least {least} bytes", demo.size)));
-    }
+    payload::check_size(demo.size).map_err(CliError::usage)?;
     if let Some(dir) = &demo.record {
         std::fs::create_dir_all(dir)
             .map_err(|error| CliError::usage(format!("--record {}: {error}", dir.display())))?;

@@ -40,6 +40,8 @@ pub struct NodeHistory {
     pub events: Vec<HistoryEvent>,
     /// The peers that have connected, each with the number of events before that.
     pub met: BTreeMap<Incarnation, usize>,
+    /// The peers that have stopped on request, each with the number of events before that.
+    pub left: BTreeMap<Incarnation, usize>,
     /// Resource usage, sampled about once per second.
     pub samples: Vec<ProcessSample>,
     /// Number of times the incarnation suspected a peer.
@@ -129,6 +131,9 @@ impl Histories {
             HistoryRecord::Peer { incarnation, standing: PeerState::Joined } => {
                 history.met.entry(*incarnation).or_insert(history.events.len());
             }
+            HistoryRecord::Peer { incarnation, standing: PeerState::Left } => {
+                history.left.insert(*incarnation, history.events.len());
+            }
             HistoryRecord::Peer { standing: PeerState::Suspected, .. } => history.suspected += 1,
             HistoryRecord::Peer { standing: PeerState::Restored, .. } => history.restored += 1,
             _ => {}
@@ -175,6 +180,7 @@ impl Histories {
             ended_well: false,
             events: Vec::new(),
             met: BTreeMap::new(),
+            left: BTreeMap::new(),
             samples: Vec::new(),
             suspected: 0,
             restored: 0,

@@ -61,6 +61,9 @@ pub struct NodeTotals {
     pub up_throughout: bool,
     /// Whether the incarnation stopped on request.
     pub ended_well: bool,
+    /// Whether the others had ended their broadcasts by then.
+    #[serde(skip)]
+    pub ran_at_the_end: bool,
     /// Its broadcasts.
     pub broadcasts: u64,
     /// Its deliveries.
@@ -140,8 +143,10 @@ pub fn judge(histories: &Histories, expected: Option<usize>) -> (Verdict, Vec<No
     }
 
     failed |= created(incarnations, &sorted, &mut findings) | silent(histories, &sorted, &mut findings);
-    let totals: Vec<_> = declared().map(|history| totals(history, up_throughout(histories, history))).collect();
-    failed |= !lost.is_empty() || duplicated > 0 || late > 0 || totals.is_empty();
+    let totals: Vec<_> = declared().map(|history| totals(histories, history)).collect();
+    failed |= !lost.is_empty() || duplicated > 0 || late > 0;
+    // If no node ran until the end, nothing shows a lost message.
+    failed |= !totals.iter().any(|node| node.ended_well);
     let verdict = Verdict {
         verdict: if failed { "failed" } else { "ok" },
         nodes: nodes.len(),
@@ -159,14 +164,25 @@ pub fn judge(histories: &Histories, expected: Option<usize>) -> (Verdict, Vec<No
 
 /// Returns whether the node never restarted and ran until the end.
 fn up_throughout(histories: &Histories, history: &NodeHistory) -> bool {
-    history.ended_well && histories.incarnations_of(history.incarnation.node).count() == 1
+    ran_at_the_end(histories, history) && histories.incarnations_of(history.incarnation.node).count() == 1
+}
+
+/// Returns whether the incarnation stopped on request, and no peer broadcast after it knew that.
+fn ran_at_the_end(histories: &Histories, history: &NodeHistory) -> bool {
+    let goes_on = |other: &NodeHistory| -> bool {
+        let later = other.left.get(&history.incarnation).map_or(&[][..], |at| &other.events[*at..]);
+        later.iter().any(|event| matches!(event, HistoryEvent::Broadcast(_)))
+    };
+    history.ended_well && !histories.incarnations().iter().any(goes_on)
 }
 
 /// Returns whether this is the last incarnation of a node that has restarted, and ran until the end.
 fn has_returned(histories: &Histories, history: &NodeHistory) -> bool {
     let me = history.incarnation;
     let is_later = |other: &NodeHistory| other.incarnation.node == me.node && other.incarnation > me;
-    history.ended_well && !up_throughout(histories, history) && !histories.incarnations().iter().any(is_later)
+    ran_at_the_end(histories, history)
+        && !up_throughout(histories, history)
+        && !histories.incarnations().iter().any(is_later)
 }
 
 /// Returns the broadcasts of surviving senders that a restarted `receiver` owes. It may begin late. But it must hear each
@@ -296,12 +312,13 @@ fn silent(histories: &Histories, sorted: &[Vec<RecordedMessage>], findings: &mut
     any
 }
 
-fn totals(history: &NodeHistory, up_throughout: bool) -> NodeTotals {
+fn totals(histories: &Histories, history: &NodeHistory) -> NodeTotals {
     let last = history.samples.last().copied().unwrap_or_default();
     NodeTotals {
         node: history.name.clone(),
         incarnation_number: history.incarnation.number.0,
-        up_throughout,
+        up_throughout: up_throughout(histories, history),
+        ran_at_the_end: ran_at_the_end(histories, history),
         ended_well: history.ended_well,
         broadcasts: broadcasts(history).len() as u64,
         deliveries: deliveries(history).len() as u64,

@@ -5,7 +5,7 @@
 //!   machine 305419896
 //! ```
 //!
-//! Either line is missing if the system does not tell the value. Only a value that is known on both sides counts.
+//! Either line is missing if the system does not tell the value.
 
 use crate::component::DiskOp;
 use std::sync::Arc;
@@ -39,9 +39,10 @@ impl Place {
         Place { born: value("born "), machine: value("machine ") }
     }
 
-    /// Returns whether the two are known to be different places.
+    /// Returns whether the two are different places. A time that only one of them has means damage, or another file
+    /// system. But a container and its host share directories, and only the host may have an id.
     pub fn differs_from(self, other: Place) -> bool {
-        [self.born.zip(other.born), self.machine.zip(other.machine)].into_iter().flatten().any(|(one, two)| one != two)
+        self.born != other.born || self.machine.zip(other.machine).is_some_and(|(one, two)| one != two)
     }
 
     /// Returns the write of the file.
@@ -62,12 +63,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_is_pinned_and_only_known_values_differ() {
+    fn the_file_is_pinned_and_a_damaged_one_differs() {
         let (place, text) = (Place::new(Some(17), Some(4)), "born 17\nmachine 4\n");
         assert!(matches!(place.write(), DiskOp::Replace { bytes, .. } if bytes == text));
         assert_eq!(Place::read(text.as_bytes()), place);
         let others = ["born 18\nmachine 4\n", "born 17\nmachine 5\n", "born 17\n", "machine 4\r\n", "born x\n", ""];
         let differing = others.map(|text| place.differs_from(Place::read(text.as_bytes())));
-        assert_eq!(differing, [true, true, false, false, false, false]);
+        assert_eq!(differing, [true, true, false, true, true, true]);
     }
 }

@@ -18,6 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// For each origin, the number of its broadcasts in the causal past.
 type CausalPast = BTreeMap<Incarnation, u64>;
 
+/// The answers of [`DeliveryHistory::begins`] so far. Each needs a pass over all broadcasts.
+type Begins = BTreeMap<(Incarnation, Incarnation), Option<u64>>;
+
 /// Checks causal order.
 ///
 /// # Errors
@@ -27,6 +30,7 @@ pub fn causal_order(history: &DeliveryHistory) -> Result<(), Violation> {
     let mut past: Vec<CausalPast> = Vec::with_capacity(history.broadcasts.len());
     let mut seen: BTreeMap<Incarnation, BTreeSet<usize>> = BTreeMap::new();
     let held: BTreeSet<usize> = history.deliveries.iter().filter_map(|delivery| delivery.broadcast).collect();
+    let mut begins = Begins::new();
     for delivery in &history.deliveries {
         while let Some(broadcast) = history.broadcasts.get(past.len()).filter(|it| it.at < delivery.at) {
             let clock = now.entry(broadcast.origin).or_default();
@@ -44,7 +48,9 @@ pub fn causal_order(history: &DeliveryHistory) -> Result<(), Violation> {
                 if seen.contains(&cause) {
                     continue;
                 }
-                if history.delivered(delivery.incarnation, cause) || owed(history, delivery.incarnation, cause, &held) {
+                if history.delivered(delivery.incarnation, cause)
+                    || owed(history, delivery.incarnation, cause, &held, &mut begins)
+                {
                     return Err(violation(history, delivery.incarnation, m, cause));
                 }
             }
@@ -60,9 +66,20 @@ pub fn causal_order(history: &DeliveryHistory) -> Result<(), Violation> {
 }
 
 /// Returns whether `incarnation`, which never delivers `cause`, was required to deliver it.
-fn owed(history: &DeliveryHistory, incarnation: Incarnation, cause: usize, held: &BTreeSet<usize>) -> bool {
+fn owed(
+    history: &DeliveryHistory,
+    incarnation: Incarnation,
+    cause: usize,
+    held: &BTreeSet<usize>,
+    begins: &mut Begins,
+) -> bool {
     let cause_is = &history.broadcasts[cause];
-    let begun = || history.begins(incarnation, cause_is.origin).is_some_and(|first| first <= cause_is.number);
+    let mut begun = || {
+        let first = begins
+            .entry((incarnation, cause_is.origin))
+            .or_insert_with(|| history.begins(incarnation, cause_is.origin));
+        first.is_some_and(|first| first <= cause_is.number)
+    };
     held.contains(&cause) && (history.first.contains(&incarnation) || begun() && !history.excused(incarnation, cause))
 }
 

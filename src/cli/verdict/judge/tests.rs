@@ -59,6 +59,24 @@ fn a_good_run_is_ok_and_the_keys_stand_in_order() {
 }
 
 #[test]
+fn a_run_that_no_node_has_survived_is_not_ok() {
+    let mut run = good();
+    run.iter_mut().for_each(|(_, records)| _ = records.pop());
+    let (verdict, findings) = verdict(Delivery::Uniform, &run);
+    assert_eq!((verdict.verdict, findings), ("failed", vec!["unjudged"]));
+}
+
+#[test]
+fn a_node_that_was_stopped_owes_later_messages_only_if_nobody_has_seen_it_leave_before_them() {
+    for (left_at, lost) in [(3, 0), (4, 1)] {
+        let mut run = good();
+        run[2].1.remove(2);
+        run[0].1.insert(left_at, HistoryRecord::Peer { incarnation: GAMMA, standing: PeerState::Left });
+        assert_eq!(counts(Delivery::Uniform, &run).0, lost);
+    }
+}
+
+#[test]
 fn a_lost_message_is_caught() {
     let mut run = good();
     run[2].1.remove(1);
