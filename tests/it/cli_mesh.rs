@@ -139,6 +139,7 @@ fn what_cannot_be_done_is_refused_before_anything_starts() {
         &["--kill", "2@30s"],
         &["--delivery", "exactly_once"],
         &["--size", "5"],
+        &["--size", "17000000"],
         &["--nodes", "0"],
     ] {
         let output = nodewright(&["mesh"]).args(wrong).output().expect("the command starts");

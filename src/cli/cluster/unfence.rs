@@ -40,7 +40,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     };
     // A copy that is also fenced keeps its doubt: the other voters may still settle it.
     if fence.clone().and_then(|mut fence| fence.lift()).is_none() && accept_copy(&args.dir)? {
-        let text: &str = "This copy now counts as the member. Never start its original again. Restart the node.";
+        let text: &str = "This copy now counts as the member. Restart the node.";
         terminal.report(json, &json!({ "lifted": true, "cause": "the directory is a copy" }), text);
         return Ok(());
     }

@@ -23,7 +23,8 @@ use super::level::RULES;
 use super::level_status::LevelStatus;
 use super::load_directory::{DirectoryLoader, LoadAction, LoadedDirectory};
 use super::message::{LogMessage, Message, ProposalReply, QueryReply, ReplicaStatus};
-use super::place::{Place, remove_place};
+use super::place::remove_place;
+use super::place_keeper::PlaceKeeper;
 use super::probation::Probation;
 use super::proposals::{Proposal, Proposer};
 use super::reads::ReadRequest;
@@ -66,8 +67,7 @@ pub struct ReplicatedLog {
     upgrade: Option<Upgrade>,
     /// The way out for a replica that is disabled by damage.
     repair: Option<Repair>,
-    /// The write of the file `PLACE`.
-    placing: Option<Token>,
+    places: PlaceKeeper,
     /// An empty state machine for each channel. They check commands, also before the log is loaded.
     checkers: BTreeMap<Kind, Box<dyn StateMachine>>,
     /// The status whose conflicts and warnings were logged last.
@@ -102,6 +102,7 @@ impl ReplicatedLog {
         let checkers = config.machines.iter().map(|(channel, make)| (*channel, make())).collect();
         let logged = LevelStatus::default();
         ReplicatedLog {
+            places: PlaceKeeper::new(&config),
             config,
             phase: Phase::Idle,
             peers,
@@ -111,7 +112,6 @@ impl ReplicatedLog {
             has_evidence: true,
             upgrade: None,
             repair: None,
-            placing: None,
             checkers,
             logged,
             ticks: 0,
@@ -136,12 +136,7 @@ impl ReplicatedLog {
                 self.phase = Phase::Loading(Box::new(loader));
                 cx.set_timer(Timer::Tick, self.config.tick);
             }
-            // A full disk must not prevent the start. The next start tries again.
-            (Input::Disk { token, result }, _) if self.placing == Some(token) => {
-                if let Err(error) = result {
-                    log::warn!(target: "nodewright::replicated_log", "a copy of this directory would go unnoticed: {error}");
-                }
-            }
+            (Input::Disk { token, result }, _) if self.places.awaits(token) => self.places.finished(token, result),
             (Input::Disk { result, .. }, Phase::Loading(loader)) => match loader.done(result)? {
                 LoadAction::Ask(op) => {
                     cx.disk(op);
@@ -243,6 +238,10 @@ impl ReplicatedLog {
     /// Runs the replica until nothing moves, and then judges new evidence with its newest members.
     fn settle(&mut self, cx: Cx<'_, '_>) -> Result<(), Halt> {
         let Phase::Running(replica) = &mut self.phase else { return Ok(()) };
+        // This precedes the engine's round, so that an outdated original answers nothing.
+        if let Some(group) = replica.group().filter(|_| self.has_evidence) {
+            self.places.review(replica.id(), group, &mut self.peers, cx)?;
+        }
         replica.run_until_idle(&mut self.peers, &mut self.callers, cx)?;
         if !std::mem::take(&mut self.has_evidence) && self.callers.dated.is_empty() {
             return Ok(());
@@ -351,23 +350,19 @@ impl ReplicatedLog {
         }
         // A fenced directory can still be read, backed up and recovered.
         self.rivals.load(loaded.fence.clone().filter(|_| self.config.new_group.is_none()), group)?;
-        let is_copy: bool = loaded.place.zip(self.place()).is_some_and(|(then, now)| then.differs_from(now));
-        if !is_copy || self.config.new_group.is_some() {
+        if !self.places.load(loaded.place.as_ref(), group.is_some()) || self.config.new_group.is_some() {
             return self.make(loaded, cx);
         }
-        self.rivals.hold_copy(cx);
-        self.phase = Phase::Proving(Box::new(Probation::new(loaded, self.config.claim_wait, cx)));
+        let probation = Probation::new(loaded, self.config.lone_copy_wait, cx);
+        self.rivals.hold_copy(probation.members(), cx);
+        self.phase = Phase::Proving(Box::new(probation));
         Ok(())
-    }
-
-    fn place(&self) -> Option<Place> {
-        self.config.place.as_ref().filter(|_| !self.config.only_reads()).map(|find| find())
     }
 
     /// Ends the wait of a copy, if its peers have told enough.
     fn release_copy(&mut self, cx: Cx<'_, '_>) -> Result<(), Halt> {
         let Phase::Proving(probation) = &mut self.phase else { return Ok(()) };
-        probation.release(&self.peers, cx).map_or(Ok(()), |loaded| self.make(loaded, cx))
+        probation.release(&self.peers, cx)?.map_or(Ok(()), |loaded| self.make(loaded, cx))
     }
 
     /// Writes the small files that the directory lacks, and then runs its replica.
@@ -394,7 +389,7 @@ impl ReplicatedLog {
     }
 
     fn run(&mut self, id: u64, loaded: LoadedDirectory, cx: Cx<'_, '_>) -> Result<(), Halt> {
-        self.placing = self.place().filter(|now| loaded.place != Some(*now)).map(|now| cx.disk(now.write()));
+        self.places.start(id, loaded.place.as_ref(), &mut self.peers, cx);
         self.phase = Phase::Saving(Box::new(Replica::new(id, &self.config, loaded, &mut self.callers.reads, cx)?));
         self.start_if_saved(cx)
     }
@@ -442,6 +437,12 @@ impl ReplicatedLog {
             return Ok(());
         }
         self.has_evidence |= matches!(message, LogMessage::Hello(_) | LogMessage::Date(_) | LogMessage::Claim(_));
+        if let LogMessage::Standing(group, theirs) = &message
+            && theirs.is_copy
+            && theirs.members.values().any(|node| *node == cx.me().node)
+        {
+            self.peers.meet_copy(from.node, *group);
+        }
         match (message, &mut self.phase) {
             (LogMessage::AskDate(asked), _) => {
                 let reading = self.time.answer(asked, moment(cx));

@@ -8,6 +8,7 @@ use super::level_status::NodeVersion;
 use super::members::{GroupMember, HelloBody, InitialMembers, ReplicaHello};
 use super::message::{LogMessage, Message};
 use super::names::Names;
+use super::place::Moves;
 use super::reconfiguration::ReconfigRequest;
 use super::signal::Host;
 use super::state::ReplicatedState;
@@ -38,6 +39,7 @@ pub(super) struct Group {
     limit_names: Vec<String>,
     own_zone: Option<String>,
     zones: Zones,
+    moves: Moves,
     own: Option<(ReplicaHello, HelloBody)>,
     /// The hellos of the peers whose version fits.
     hellos: BTreeMap<NodeId, ReplicaHello>,
@@ -125,8 +127,28 @@ impl Group {
         let hello = ReplicaHello { version, replica, founders: state.map(|state| state.founders.clone()) };
         let first_rules = state.map(|state| state.first_rules().clone());
         let (level_max, settings, limit_names) = (self.level_max, self.settings.clone(), self.limit_names.clone());
-        let zone = self.own_zone.clone();
-        (hello, HelloBody { version: PROGRAM.into(), level_max, level, first_rules, settings, limit_names, zone })
+        let (zone, moves) = (self.own_zone.clone(), self.moves.clone());
+        (
+            hello,
+            HelloBody { version: PROGRAM.into(), level_max, level, first_rules, settings, limit_names, zone, moves },
+        )
+    }
+
+    /// Sets the moves that the next hellos tell.
+    pub(super) fn set_moves(&mut self, moves: Moves) {
+        self.own.iter_mut().for_each(|(_, body)| body.moves = moves.clone());
+        self.moves = moves;
+    }
+
+    /// Lists the moves that the members of `group` have told.
+    pub(super) fn moves(&self, group: u64) -> impl Iterator<Item = (u64, u64)> {
+        let members = self.hellos.iter().filter(move |(_, hello)| hello.group() == Some(group));
+        members.filter_map(|(node, _)| self.body(*node)).flat_map(|body| body.moves.clone())
+    }
+
+    /// Notes that a copy looks for this node in `group`. It sends no hello, but its group exists.
+    pub(super) fn meet_copy(&mut self, node: NodeId, group: u64) {
+        self.missed_by = Some((node, group));
     }
 
     /// Asks the members of the `wanted` group, or of any group, to add a replica that does not run yet. Peers without
@@ -175,8 +197,13 @@ impl Group {
             (1, _) => Program::FirstRelease,
             (VERSION, _) if body.is_empty() => Program::SecondRelease,
             (VERSION | VERSION_WITH_LEVELS, Ok((body, rest))) => {
-                let (limit_names, zone) = postcard::from_bytes(rest).unwrap_or_default();
-                Program::Later(HelloBody { limit_names, zone, ..body })
+                let ((limit_names, zone), rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+                Program::Later(HelloBody {
+                    limit_names,
+                    zone,
+                    moves: postcard::from_bytes(rest).unwrap_or_default(),
+                    ..body
+                })
             }
             _ => return false,
         };
@@ -498,8 +525,11 @@ impl Group {
 }
 
 fn send_hello((hello, body): &(ReplicaHello, HelloBody), peer: Incarnation, cx: &mut Context<'_, impl Host>) {
-    let body = postcard::to_stdvec(&(body, &body.limit_names, &body.zone)).unwrap_or_default();
-    cx.send_with(To::Incarnation(peer), Lane::Control, &Message(LogMessage::Hello(hello.clone())), &body);
+    let mut bytes: Vec<u8> = postcard::to_stdvec(&(body, &body.limit_names, &body.zone)).unwrap_or_default();
+    if !body.moves.is_empty() {
+        bytes.extend(postcard::to_stdvec(&body.moves).unwrap_or_default());
+    }
+    cx.send_with(To::Incarnation(peer), Lane::Control, &Message(LogMessage::Hello(hello.clone())), &bytes);
 }
 
 fn another_log(peer: &str, me: &str) -> String {

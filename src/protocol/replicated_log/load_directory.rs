@@ -15,7 +15,7 @@ use super::folder_marks::{FORMAT, FolderMarks, LIMITS, format_level};
 use super::identity::{IDENTITY, read_identity};
 use super::loaded_state::LoadedState;
 use super::names::{NAMES, Names};
-use super::place::{PLACE, Place};
+use super::place::{PLACE, PlaceFile};
 use super::read_errors::{ReadErrors, Reading};
 use super::recovery::{HEADER_BYTES, RecoveredLog, Recovery};
 use super::rivals::{ClusterFence, FENCE};
@@ -59,7 +59,7 @@ pub(super) struct DirectoryLoader {
     marks: FolderMarks,
     names: Names,
     fence: Option<ClusterFence>,
-    place: Option<Place>,
+    place: Option<PlaceFile>,
     replica: Option<u64>,
     /// The first bytes of each segment.
     starts: BTreeMap<u64, wal::SegmentBytes>,
@@ -164,7 +164,7 @@ pub(super) struct LoadedDirectory {
     pub(super) names: Names,
     pub(super) fence: Option<ClusterFence>,
     /// Where it was at its last start.
-    pub(super) place: Option<Place>,
+    pub(super) place: Option<PlaceFile>,
     /// See [`Damage::files`].
     files: Vec<String>,
 }
@@ -284,7 +284,7 @@ impl DirectoryLoader {
                 }
             }
             LoadStep::Place => {
-                self.place = bytes.as_deref().map(Place::read);
+                self.place = bytes.as_deref().map(PlaceFile::read);
                 (LoadStep::Identity, read(IDENTITY.into(), 0))
             }
             LoadStep::Identity => {
@@ -491,8 +491,8 @@ impl DirectoryLoader {
         self.restore(recovered.as_ref().and_then(|log| log.snapshot.as_ref()))?;
         Ok(LoadAction::Loaded(Box::new(LoadedDirectory {
             replica: self.replica,
-            place: self.place,
             files: self.own_files(),
+            place: self.place.take(),
             extent: self.own_extent(),
             damage: self.damage.take(),
             recovered,
@@ -543,7 +543,7 @@ impl DirectoryLoader {
     fn own_files(&self) -> Vec<String> {
         let segments = self.starts.keys().copied().map(wal::name);
         let snapshots = self.snapshots.iter().copied().map(snapshot_name);
-        segments.chain(snapshots).chain(self.place.map(|_| PLACE.into())).collect()
+        segments.chain(snapshots).chain(self.place.as_ref().map(|_| PLACE.into())).collect()
     }
 
     /// Reads the file `IDENTITY`, or returns why this node cannot use the directory.

@@ -9,7 +9,7 @@ use crate::id::NodeId;
 use crate::time::Time;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A message between two replicas.
 ///
@@ -71,8 +71,8 @@ pub(super) enum LogMessage {
     Standing(u64, Standing),
 }
 
-/// What a replica holds, for the judgement of a copy. See [`super::probation`].
-#[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
+/// What a replica holds, for the judgement of a copy. See [`super::copy_verdict`].
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default)]
 pub(super) struct Standing {
     pub(super) replica: u64,
     /// Whether the replica is a copy that waits for its own judgement.
@@ -80,9 +80,13 @@ pub(super) struct Standing {
     /// The term and the index of its last entry.
     pub(super) end: (u64, u64),
     pub(super) commit: u64,
-    /// The voters at `commit`.
+    /// The members at `commit`, each with its node, and those that vote.
+    pub(super) members: BTreeMap<u64, NodeId>,
     pub(super) voters: BTreeSet<u64>,
-    /// The replicas that its later entries remove.
+    /// The number of voters before a joint change that has not ended; otherwise zero.
+    pub(super) outgoing: usize,
+    /// The replicas that its later entries promote, and those that they remove.
+    pub(super) coming: BTreeSet<u64>,
     pub(super) leaving: BTreeSet<u64>,
 }
 

@@ -49,7 +49,7 @@
 //! | `load_directory` `identity` `loaded_state` `first_writes` | reading the directory at the start, and the first writes |
 //! | `group` `members` | hellos; founding and joining |
 //! | `rivals` | two clusters in one place |
-//! | `place` `probation` | copies of a directory: noticing one, and what becomes of it |
+//! | `place` `place_keeper` `probation` `copy_verdict` | copies of a directory: noticing one, and what becomes of it |
 //! | `cluster_time` `dates` | the date on which the voters agree, and the calls that need it |
 //! | `attendance` `roll_call` `member_events` `names` | silent members; who answers now; events about the members; their names |
 //! | `new_group` `state_image` | recovery from one directory; backups |
@@ -86,6 +86,7 @@ mod component;
 mod condition;
 mod config;
 mod copies;
+mod copy_verdict;
 mod dates;
 mod engine;
 mod entry;
@@ -120,6 +121,7 @@ mod pace;
 mod persist_queue;
 mod pieces;
 mod place;
+mod place_keeper;
 mod probation;
 mod proposal_batcher;
 mod proposals;

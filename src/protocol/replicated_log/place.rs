@@ -3,11 +3,13 @@
 //! ```text
 //!   born 1798761600123456789
 //!   machine 305419896
+//!   moved 00000000000004d2 1798761700000
 //! ```
 //!
-//! Either line is missing if the system does not tell the value.
+//! The first two lines are missing if the system does not tell the value. Further lines are the [`Moves`].
 
 use crate::component::DiskOp;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The file in the log's directory that records its [`Place`].
@@ -15,6 +17,9 @@ pub const PLACE: &str = "PLACE";
 
 /// Asks the system for the present place of the log's directory.
 pub type PlaceFinder = Arc<dyn Fn() -> Place + Send + Sync>;
+
+/// The newest move number of each replica that has one: see [`super::place_keeper`].
+pub(super) type Moves = BTreeMap<u64, u64>;
 
 /// The facts about a directory that a copy does not keep.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -44,12 +49,32 @@ impl Place {
     pub fn differs_from(self, other: Place) -> bool {
         self.born != other.born || self.machine.zip(other.machine).is_some_and(|(one, two)| one != two)
     }
+}
 
-    /// Returns the write of the file.
-    pub(super) fn write(self) -> DiskOp {
-        let lines = [("born", self.born), ("machine", self.machine)].into_iter();
-        let text: String = lines.filter_map(|(name, value)| Some(format!("{name} {}\n", value?))).collect();
-        DiskOp::Replace { name: PLACE.into(), bytes: text.into() }
+/// The content of the file.
+#[derive(PartialEq, Debug)]
+pub(super) struct PlaceFile {
+    pub(super) place: Place,
+    pub(super) moves: Moves,
+}
+
+impl PlaceFile {
+    pub(super) fn read(bytes: &[u8]) -> Self {
+        let read_move = |line: &str| -> Option<(u64, u64)> {
+            let (replica, number) = line.strip_prefix("moved ")?.split_once(' ')?;
+            u64::from_str_radix(replica, 16).ok().zip(number.parse().ok())
+        };
+        PlaceFile {
+            place: Place::read(bytes),
+            moves: String::from_utf8_lossy(bytes).lines().filter_map(read_move).collect(),
+        }
+    }
+
+    pub(super) fn write(&self) -> DiskOp {
+        let facts = [("born", self.place.born), ("machine", self.place.machine)].into_iter();
+        let facts = facts.filter_map(|(name, value)| Some(format!("{name} {}\n", value?)));
+        let moves = self.moves.iter().map(|(replica, number)| format!("moved {replica:016x} {number}\n"));
+        DiskOp::Replace { name: PLACE.into(), bytes: facts.chain(moves).collect::<String>().into() }
     }
 }
 
@@ -64,9 +89,10 @@ mod tests {
 
     #[test]
     fn the_file_is_pinned_and_a_damaged_one_differs() {
-        let (place, text) = (Place::new(Some(17), Some(4)), "born 17\nmachine 4\n");
-        assert!(matches!(place.write(), DiskOp::Replace { bytes, .. } if bytes == text));
-        assert_eq!(Place::read(text.as_bytes()), place);
+        let (place, text) = (Place::new(Some(17), Some(4)), "born 17\nmachine 4\nmoved 00000000000004d2 9\n");
+        let file = PlaceFile { place, moves: [(1234, 9)].into() };
+        assert!(matches!(file.write(), DiskOp::Replace { bytes, .. } if bytes == text));
+        assert_eq!(PlaceFile::read(text.as_bytes()), file);
         let others = ["born 18\nmachine 4\n", "born 17\nmachine 5\n", "born 17\n", "machine 4\r\n", "born x\n", ""];
         let differing = others.map(|text| place.differs_from(Place::read(text.as_bytes())));
         assert_eq!(differing, [true, true, false, true, true, true]);

@@ -971,7 +971,7 @@ impl Replica {
         self.engine.as_ref().is_some_and(|engine| engine.leader() != 0)
     }
 
-    fn group(&self) -> Option<u64> {
+    pub(super) fn group(&self) -> Option<u64> {
         self.state().map(|state| state.founders.group())
     }
 

@@ -88,7 +88,7 @@ pub(super) struct Rivals {
     own: Option<ClusterClaim>,
     /// The cluster of the directory. A peer can disable the replica before its first claim.
     loaded: Option<u64>,
-    /// Whether the directory is a copy, which claims no members.
+    /// Whether the directory is a copy, which does not claim to be a member.
     is_copy: bool,
     /// The peers to which the present claim was sent.
     told: BTreeSet<NodeId>,
@@ -250,10 +250,11 @@ impl Rivals {
         self.announce(ClusterClaim { cluster, fenced_by: fence.map(|it| it.rival), ..ClusterClaim::default() }, cx);
     }
 
-    /// Makes the claim of a copy that waits for its judgement.
-    pub(super) fn hold_copy(&mut self, cx: &mut Context<'_, impl Host>) {
+    /// Makes the claim of a copy that waits for its judgement. It misses the other `members`, but counts for no majority.
+    pub(super) fn hold_copy(&mut self, members: impl Iterator<Item = NodeId>, cx: &mut Context<'_, impl Host>) {
         self.is_copy = true;
-        self.retire(None, cx);
+        let members: Vec<NodeId> = members.filter(|node| *node != cx.me().node).collect();
+        self.announce(ClusterClaim { cluster: self.loaded, members, ..ClusterClaim::default() }, cx);
     }
 
     fn announce(&mut self, own: ClusterClaim, cx: &mut Context<'_, impl Host>) {

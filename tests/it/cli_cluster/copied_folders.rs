@@ -113,3 +113,51 @@ fn the_operator_can_vouch_for_a_moved_folder_when_a_voter_is_lost() {
     nodes.has_collection(1, "c2");
     assert!(!nodes.was_replaced(1));
 }
+
+#[test]
+fn an_original_stops_after_all_folders_have_moved() {
+    let (nodes, servers) = Nodes::three();
+    drop(servers);
+    nodes.move_folders("n0 n1 n2");
+    let [first, second, third] = [0, 1, 2].map(|node| nodes.founder(node));
+    (0..3).for_each(|node| nodes.create(node, &format!("before{node}")));
+    nodes.site.until(&format!("status {}", nodes.at(1)), 0, "");
+    // One of the copies may have lagged, and was replaced.
+    let kept = if nodes.was_replaced(2) { 0 } else { 2 };
+    drop(second);
+    nodes.create(2, "acknowledged");
+    drop((first, third));
+
+    nodes.shell(&format!("rm -r n{kept} && mv old.n{kept} n{kept}"));
+    let _servers = [nodes.founder(1), nodes.founder(kept)];
+    nodes.health(kept, 1, "has taken its place");
+    let _last = nodes.founder(2 - kept);
+    nodes.has_collection(1, "acknowledged");
+}
+
+#[test]
+fn the_moved_folder_of_a_removed_member_stays_outside() {
+    let (nodes, [_first, _second, third]) = Nodes::three();
+    drop(third);
+    nodes.site.until(&format!("cluster remove n2 {}", nodes.at(0)), 0, "");
+    nodes.move_folders("n2");
+    let _third = nodes.founder(2);
+    nodes.health(2, 1, "removed from the group");
+}
+
+#[test]
+fn waiting_copies_keep_a_first_node_without_its_disk_from_founding() {
+    let nodes = Nodes::new("docs");
+    let servers = [nodes.start(0, ""), nodes.joiner(1, 0), nodes.joiner(2, 0)];
+    for node in 1..3 {
+        nodes.site.until(&format!("cluster add n{node} {}", nodes.at(0)), 0, "with a vote");
+        nodes.create(node, &format!("c{node}"));
+    }
+    drop(servers);
+    nodes.move_folders("n1 n2");
+    nodes.remove("n0");
+    let _copies = [1, 2].map(|node| nodes.joiner(node, 0));
+    nodes.health(1, 1, "may be a copy");
+    let _first = nodes.start(0, "");
+    nodes.health(0, 1, "misses");
+}
