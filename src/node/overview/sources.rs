@@ -45,6 +45,7 @@ fn replica(deadline: Time, cx: Cx<'_, '_>) {
             applied: status.applied,
             voters: status.voters.iter().map(|voter| (voter.node, voter.replica)).collect(),
             disabled: status.unusable,
+            learners: status.learners.iter().map(|learner| learner.node).collect(),
         }))
     });
 }

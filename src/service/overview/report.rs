@@ -121,6 +121,9 @@ values! {
         /// The voters with their replicas. A node that has lost its disk has a new replica, without a vote.
         pub voters: Vec<(NodeId, u64)>,
         pub disabled: Option<String>,
+        /// The members without a vote. Not sent.
+        #[serde(skip)]
+        pub learners: Vec<NodeId>,
     }
 
     /// The state of a ring member.

@@ -168,8 +168,12 @@ impl<'a> Survey<'a> {
                 known.entry(NodeId::from_name(name)).or_insert((name.clone(), true, false));
             }
         }
-        for (id, _) in seats.unwrap_or_default() {
-            let name = round.reports.get(&self.me).and_then(|own| own.report.services.names.get(id));
+        let own = round.reports.get(&self.me).map(|own| &own.report.services);
+        // While a vote is free, a learner that is down is a missing voter, as after a replacement that has failed.
+        let learners = own.and_then(|own| own.log.as_ref()).filter(|_| self.voters < VOTERS_MAX);
+        let awaited: &[NodeId] = learners.map_or(&[], |log| &log.learners);
+        for id in seats.unwrap_or_default().iter().map(|(id, _)| id).chain(awaited) {
+            let name = own.and_then(|own| own.names.get(id));
             known.entry(*id).or_insert_with(|| (name.cloned().unwrap_or(id.to_string()), false, false));
         }
         for (id, (name, is_configured, runs)) in known {
@@ -180,7 +184,7 @@ impl<'a> Survey<'a> {
                 let replica = node.log().map(|log| log.replica).filter(|replica| *replica != 0);
                 node.votes = seats.iter().any(|seat| seat.0 == id && replica.is_none_or(|replica| replica == seat.1));
             }
-            if (node.votes || runs) && self.nodes.len() < NODES_MAX {
+            if (node.votes || runs || awaited.contains(&id)) && self.nodes.len() < NODES_MAX {
                 self.nodes.insert(id, node);
             }
         }

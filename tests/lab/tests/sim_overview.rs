@@ -2,6 +2,7 @@
 
 use nodewright::id::Kind;
 use nodewright::overview::{Health, Hearing, HistorySpan, MayStop, Overview, Situation};
+use nodewright::protocol::replicated_log::ReadStatus;
 use nodewright::service::overview::{ReadCopies, ReadHistory, ReadOverview};
 use nodewright::service::ring::chunk_store::Rot;
 use nodewright::service::ring::member::Talk;
@@ -59,6 +60,25 @@ fn an_unwatched_mesh_sends_nothing_and_still_knows_its_past() {
     assert_eq!(overview.verdict.headline, "All five nodes are up and hear one another.");
     assert!((3000..5100).contains(&overview.verdict.for_ms), "{:?}", overview.verdict);
     assert_eq!(overview.events[0].text, "delta is back");
+}
+
+#[test]
+fn a_member_that_crashes_before_it_gets_a_free_vote_is_missed() {
+    for seed in 0..4 {
+        let mut world = World::new(seed);
+        let stack = |name| nodewright::Node::new(name, 0, 5).has_replicated_log("data").has_overview().stack().unwrap();
+        NAMES[..2].iter().for_each(|name| _ = world.add_node(name, stack(*name)));
+        world.add_joiner(NAMES[2], stack(NAMES[2]));
+        let has_learner = (0..5000).any(|_| {
+            world.run_for(millis(2));
+            world.call(ALPHA, ReadStatus, millis(100)).is_ok_and(|status| !status.learners.is_empty())
+        });
+        assert!(has_learner, "seed {seed}");
+        world.crash(GAMMA);
+        let verdict = ask_after(&mut world, 30_000, ALPHA).verdict;
+        assert_eq!(world.call(ALPHA, ReadStatus, millis(100)).unwrap().learners.len(), 1, "seed {seed}");
+        assert_eq!((verdict.situation, &verdict.nodes[..]), (Situation::NodesDown, &["gamma".to_owned()][..]));
+    }
 }
 
 #[test]
