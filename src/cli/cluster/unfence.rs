@@ -3,7 +3,7 @@
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::node::log_place;
-use crate::protocol::replicated_log::{ClusterFence, FENCE, NAME, PLACE, Place};
+use crate::protocol::replicated_log::{ClusterFence, FENCE, NAME, PLACE, Place, VOUCHED_FOR};
 use crate::transport::private;
 use serde_json::json;
 use std::io::{Error, ErrorKind};
@@ -60,14 +60,14 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
 fn accept_copy(dir: &Path) -> Result<bool, CliError> {
     let file: PathBuf = dir.join(NAME).join(PLACE);
     let failed = |error: Error| CliError::failed(format!("{}: {error} (nothing was done)", file.display()));
-    let recorded: Place = match std::fs::read(&file) {
+    let recorded: Vec<u8> = match std::fs::read(&file) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
-        read => Place::read(&read.map_err(failed)?),
+        read => read.map_err(failed)?,
     };
-    let is_copy: bool = recorded.differs_from(log_place(dir));
+    let is_copy: bool = Place::read(&recorded).differs_from(log_place(dir));
     // The node records its place itself. It may run in a container, and see another machine than this command.
     if is_copy {
-        std::fs::remove_file(&file).map_err(failed)?;
+        private::replace(&file, &[&recorded, b"\n".as_slice(), VOUCHED_FOR.as_bytes()].concat()).map_err(failed)?;
     }
     Ok(is_copy)
 }

@@ -22,8 +22,8 @@ use super::identity::{IDENTITY, write_identity};
 use super::level::RULES;
 use super::level_status::LevelStatus;
 use super::load_directory::{DirectoryLoader, LoadAction, LoadedDirectory};
-use super::message::{LogMessage, Message, ProposalReply, QueryReply, ReplicaStatus};
-use super::place::remove_place;
+use super::message::{LogMessage, Message, ProposalReply, QueryReply, ReplicaStatus, Standing};
+use super::place::PLACE;
 use super::place_keeper::PlaceKeeper;
 use super::probation::Probation;
 use super::proposals::{Proposal, Proposer};
@@ -39,7 +39,7 @@ use super::upgrade::Upgrade;
 use super::visit::Visit;
 use super::{DISABLED, NAME, NEEDS_LEVEL, NO_MACHINE, REMOVED};
 use crate::component::{
-    Answers, AnyCall, Call, ClusterClaim, ClusterMet, Context, Input, Inspection, Lane, Manifest, NetComponent,
+    Answers, AnyCall, Call, ClusterClaim, ClusterMet, Context, DiskOp, Input, Inspection, Lane, Manifest, NetComponent,
     PeerChange, Reply, RequestNumber, RequestState, RestartPolicy, RunMode, RunsTwice, StreamInput, StreamOp, To,
     Token,
 };
@@ -238,9 +238,9 @@ impl ReplicatedLog {
     /// Runs the replica until nothing moves, and then judges new evidence with its newest members.
     fn settle(&mut self, cx: Cx<'_, '_>) -> Result<(), Halt> {
         let Phase::Running(replica) = &mut self.phase else { return Ok(()) };
-        // This precedes the engine's round, so that an outdated original answers nothing.
+        // This precedes the engine's round, so that an outdated original gets no answer.
         if let Some(group) = replica.group().filter(|_| self.has_evidence) {
-            self.places.review(replica.id(), group, &mut self.peers, cx)?;
+            self.places.review(group, &mut self.peers, cx);
         }
         replica.run_until_idle(&mut self.peers, &mut self.callers, cx)?;
         if !std::mem::take(&mut self.has_evidence) && self.callers.dated.is_empty() {
@@ -350,7 +350,7 @@ impl ReplicatedLog {
         }
         // A fenced directory can still be read, backed up and recovered.
         self.rivals.load(loaded.fence.clone().filter(|_| self.config.new_group.is_none()), group)?;
-        if !self.places.load(loaded.place.as_ref(), group.is_some()) || self.config.new_group.is_some() {
+        if !self.places.load(loaded.place.as_ref()) || self.config.new_group.is_some() {
             return self.make(loaded, cx);
         }
         let probation = Probation::new(loaded, self.config.lone_copy_wait, cx);
@@ -372,8 +372,9 @@ impl ReplicatedLog {
         if !extent.needs_creation() {
             return self.run(id, *loaded, cx);
         }
-        if loaded.place.take().is_some() {
-            cx.disk(remove_place());
+        // After a crash, the new extent would look like a copy. That is the lesser harm if moves would be forgotten.
+        if loaded.place.take_if(|file| file.moves.is_empty()).is_some() {
+            cx.disk(DiskOp::Remove { name: PLACE.into() });
         }
         // Files that exist are written again, because their earlier sync may have failed. No data depends on them yet.
         if loaded.recovered.is_none() {
@@ -471,6 +472,7 @@ impl ReplicatedLog {
             }
             (LogMessage::Standing(group, theirs), Phase::Running(replica)) => {
                 if let Some(own) = replica.standing(group).filter(|_| theirs.is_copy) {
+                    let own = Standing { moves: self.peers.own_moves().clone(), ..own };
                     cx.send(To::Incarnation(from), Lane::Control, &Message(LogMessage::Standing(group, own)));
                 }
             }

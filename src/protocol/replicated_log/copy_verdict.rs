@@ -10,6 +10,7 @@
 
 use super::members::ConfChange;
 use super::message::Standing;
+use super::place::is_outdated;
 use super::state::{ReplicatedState, read_change};
 use super::wire::{EntryKind, WireEntry};
 use crate::id::NodeId;
@@ -66,7 +67,11 @@ impl Standing {
 
 /// Judges the copy `own` on the node `me` by the standings of the replicas that are connected.
 pub(super) fn judge(me: NodeId, own: &Standing, others: &[&Standing]) -> Verdict {
-    let all = || others.iter().copied().chain([own]);
+    let told = || others.iter().copied().chain([own]);
+    // An original whose copy has gone on may lack as much as this copy, and does not know it.
+    let is_witness =
+        |it: &&Standing| -> bool { it.is_copy || !told().any(|by| is_outdated(it.replica, &it.moves, &by.moves)) };
+    let all = || told().filter(is_witness);
     let answer = |replica: &u64| -> Option<&Standing> { all().find(|it| it.replica == *replica) };
     // An older log may list too few voters.
     let newest: &Standing = all().max_by_key(|it| (it.end, it.commit)).unwrap_or(own);
@@ -126,6 +131,15 @@ mod tests {
         let oldest = voter(3, true, 4, 3);
         assert_eq!(verdict(&once_alone, &[&second, &oldest]), Verdict::Wait);
         assert_eq!(verdict(&oldest, &[&second, &once_alone]), Verdict::GoOn);
+    }
+
+    #[test]
+    fn an_original_whose_copy_has_gone_on_is_no_witness() {
+        let (own, mut second, mut third) = (voter(1, true, 9, 3), voter(2, false, 7, 3), voter(3, true, 9, 3));
+        third.moves.insert(2, 40);
+        assert_eq!(verdict(&own, &[&second, &third]), Verdict::Wait);
+        second.moves.insert(2, 40);
+        assert_eq!(verdict(&own, &[&second, &third]), Verdict::GoOn);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use super::level_status::NodeVersion;
 use super::members::{GroupMember, HelloBody, InitialMembers, ReplicaHello};
 use super::message::{LogMessage, Message};
 use super::names::Names;
-use super::place::Moves;
+use super::place::{Moves, is_outdated};
 use super::reconfiguration::ReconfigRequest;
 use super::signal::Host;
 use super::state::ReplicatedState;
@@ -45,6 +45,8 @@ pub(super) struct Group {
     hellos: BTreeMap<NodeId, ReplicaHello>,
     /// The programs of all peers that have sent a hello.
     programs: BTreeMap<NodeId, Program>,
+    /// The replica and the group of each peer that has named both.
+    claimed: BTreeMap<NodeId, (u64, u64)>,
     /// The incarnation that runs each replica, according to its hello.
     incarnations: BTreeMap<u64, Incarnation>,
     #[cfg(feature = "lab")]
@@ -134,14 +136,21 @@ impl Group {
         )
     }
 
-    /// Sets the moves that the next hellos tell.
+    pub(super) fn own_moves(&self) -> &Moves {
+        &self.moves
+    }
+
+    /// Sets the moves that the next hellos tell, and shuts out the peers that they show to be outdated.
     pub(super) fn set_moves(&mut self, moves: Moves) {
         self.own.iter_mut().for_each(|(_, body)| body.moves = moves.clone());
         self.moves = moves;
+        let outdated: Vec<NodeId> =
+            self.hellos.keys().copied().filter(|node| self.other_side(*node).is_some()).collect();
+        outdated.into_iter().for_each(|node| _ = self.shut_out(node));
     }
 
     /// Lists the moves that the members of `group` have told.
-    pub(super) fn moves(&self, group: u64) -> impl Iterator<Item = (u64, u64)> {
+    pub(super) fn told_moves(&self, group: u64) -> impl Iterator<Item = (u64, u64)> {
         let members = self.hellos.iter().filter(move |(_, hello)| hello.group() == Some(group));
         members.filter_map(|(node, _)| self.body(*node)).flat_map(|body| body.moves.clone())
     }
@@ -209,6 +218,8 @@ impl Group {
         };
         self.shut_out(from.node);
         self.programs.insert(from.node, program);
+        self.claimed.remove(&from.node);
+        self.claimed.extend(hello.group().map(|group| (from.node, (hello.replica, group))));
         let is_unwanted = self.wanted.zip(hello.group()).is_some_and(|(wanted, group)| wanted != group);
         if self.misfit(from.node).is_none() && !is_unwanted {
             let group = hello.group().filter(|_| self.has_named_no_group);
@@ -222,6 +233,7 @@ impl Group {
     /// Forgets a peer that has ended, and returns its replica.
     pub(super) fn forget(&mut self, node: NodeId) -> Option<u64> {
         self.programs.remove(&node);
+        self.claimed.remove(&node);
         self.shut_out(node)
     }
 
@@ -519,7 +531,28 @@ impl Group {
         } else if theirs > self.level_max {
             Some(format!("has level {theirs}: restart {} with version {version}", self.own_name))
         } else {
+            self.other_side(node)
+        }
+    }
+
+    /// Returns why a move separates a peer from this replica: see [`super::place_keeper`].
+    fn other_side(&self, node: NodeId) -> Option<String> {
+        let ((own, _), (replica, group), theirs) =
+            (self.own.as_ref()?, self.claimed.get(&node)?, &self.body(node)?.moves);
+        if own.group() != Some(*group) {
             None
+        } else if is_outdated(own.replica, &self.moves, theirs) {
+            Some(format!(
+                "has met a copy of the directory of {} that has taken its place, and is ignored: stop either the \
+                 copies or the originals, whichever lack the newest writes",
+                self.own_name
+            ))
+        } else {
+            is_outdated(*replica, theirs, &self.moves).then(|| {
+                "runs with a directory whose copy has taken its place, and is ignored: stop either the copies or the \
+                 originals, whichever lack the newest writes"
+                    .into()
+            })
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::cluster_time::ClockReading;
 use super::members::{GroupMember, ReplicaHello};
+use super::place::Moves;
 use super::reconfiguration::ReconfigRequest;
 use super::wire::{Fingerprint, WireMessage};
 use crate::component::ClusterClaim;
@@ -88,6 +89,7 @@ pub(super) struct Standing {
     /// The replicas that its later entries promote, and those that they remove.
     pub(super) coming: BTreeSet<u64>,
     pub(super) leaving: BTreeSet<u64>,
+    pub(super) moves: Moves,
 }
 
 /// The end of a replica's history. See [`super::histories`].

@@ -181,7 +181,7 @@ pub use message::{Message, ProposalReply, QueryReply, ReplicaStatus};
 pub(crate) use outcomes::KEYED_TIMEOUT_MAX;
 pub use outcomes::{KEY_BYTES_MAX, KEYS_MAX, NumberedKeys};
 pub use pieces::Pieces;
-pub use place::{PLACE, Place, PlaceFinder};
+pub use place::{PLACE, Place, PlaceFinder, VOUCHED_FOR};
 pub use rivals::{ClusterFence, FENCE};
 pub use signal::Timer;
 pub use state_image::{ImageHead, ImageReader, StateImage};

@@ -6,7 +6,8 @@
 //!   moved 00000000000004d2 1798761700000
 //! ```
 //!
-//! The first two lines are missing if the system does not tell the value. Further lines are the [`Moves`].
+//! The first two lines are missing if the system does not tell the value. Further lines are the [`Moves`], and
+//! perhaps the line `vouched for`.
 
 use crate::component::DiskOp;
 use std::collections::BTreeMap;
@@ -15,11 +16,19 @@ use std::sync::Arc;
 /// The file in the log's directory that records its [`Place`].
 pub const PLACE: &str = "PLACE";
 
+/// The line with which an operator says that a copy is the member.
+pub const VOUCHED_FOR: &str = "vouched for";
+
 /// Asks the system for the present place of the log's directory.
 pub type PlaceFinder = Arc<dyn Fn() -> Place + Send + Sync>;
 
 /// The newest move number of each replica that has one: see [`super::place_keeper`].
 pub(super) type Moves = BTreeMap<u64, u64>;
+
+/// Returns whether `known` has a later move of `replica` than that replica has in its `own` moves.
+pub(super) fn is_outdated(replica: u64, own: &Moves, known: &Moves) -> bool {
+    known.get(&replica) > own.get(&replica)
+}
 
 /// The facts about a directory that a copy does not keep.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -56,6 +65,8 @@ impl Place {
 pub(super) struct PlaceFile {
     pub(super) place: Place,
     pub(super) moves: Moves,
+    /// Never written, because it counts for one start.
+    pub(super) is_vouched_for: bool,
 }
 
 impl PlaceFile {
@@ -64,10 +75,9 @@ impl PlaceFile {
             let (replica, number) = line.strip_prefix("moved ")?.split_once(' ')?;
             u64::from_str_radix(replica, 16).ok().zip(number.parse().ok())
         };
-        PlaceFile {
-            place: Place::read(bytes),
-            moves: String::from_utf8_lossy(bytes).lines().filter_map(read_move).collect(),
-        }
+        let text = String::from_utf8_lossy(bytes);
+        let is_vouched_for: bool = text.lines().any(|line| line == VOUCHED_FOR);
+        PlaceFile { place: Place::read(bytes), moves: text.lines().filter_map(read_move).collect(), is_vouched_for }
     }
 
     pub(super) fn write(&self) -> DiskOp {
@@ -78,11 +88,6 @@ impl PlaceFile {
     }
 }
 
-/// Returns the operation that must precede a new file `EXTENT`, which would otherwise look like a copy.
-pub(super) fn remove_place() -> DiskOp {
-    DiskOp::Remove { name: PLACE.into() }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -90,7 +95,7 @@ mod tests {
     #[test]
     fn the_file_is_pinned_and_a_damaged_one_differs() {
         let (place, text) = (Place::new(Some(17), Some(4)), "born 17\nmachine 4\nmoved 00000000000004d2 9\n");
-        let file = PlaceFile { place, moves: [(1234, 9)].into() };
+        let file = PlaceFile { place, moves: [(1234, 9)].into(), is_vouched_for: false };
         assert!(matches!(file.write(), DiskOp::Replace { bytes, .. } if bytes == text));
         assert_eq!(PlaceFile::read(text.as_bytes()), file);
         let others = ["born 18\nmachine 4\n", "born 17\nmachine 5\n", "born 17\n", "machine 4\r\n", "born x\n", ""];

@@ -41,7 +41,8 @@ fn standing(loaded: &LoadedDirectory) -> Option<(u64, Standing)> {
     let meta = log.snapshot.as_ref()?;
     let end: (u64, u64) = log.entries.last().map_or((meta.term, meta.index), |entry| (entry.term, entry.index));
     let standing = Standing::new(loaded.replica?, state, &log.entries, end, log.hard.commit.max(meta.index));
-    Some((state.founders.group(), Standing { is_copy: true, ..standing }))
+    let moves = loaded.place.as_ref()?.moves.clone();
+    Some((state.founders.group(), Standing { is_copy: true, moves, ..standing }))
 }
 
 impl Probation {
@@ -123,6 +124,12 @@ impl Probation {
             Verdict::GoOn => {
                 // Otherwise the last copy of a moved cluster would meet a majority, and be replaced without need.
                 self.ask(peers, cx);
+                // Its new number must be above those of other copies of this directory.
+                if let Some((replica, file)) = self.loaded.replica.zip(self.loaded.place.as_mut()) {
+                    let told = self.answers.values().map(|answer| &answer.moves).chain([&file.moves]);
+                    let highest: u64 = told.filter_map(|moves| moves.get(&replica).copied()).max().unwrap_or(0);
+                    file.moves.insert(replica, highest);
+                }
                 Ok(Some(std::mem::take(&mut self.loaded)))
             }
         }

@@ -34,7 +34,6 @@ use super::new_group;
 use super::pace::Pace;
 use super::persist_queue::{PersistQueue, Round};
 use super::pieces::Pieces;
-use super::place::remove_place;
 use super::pulse::Pulse;
 use super::queries::Queries;
 use super::reads::Reads;
@@ -491,9 +490,6 @@ impl Replica {
         let name = file.name();
         log::error!(target: "nodewright::replicated_log", "{name} is damaged, and is written anew: check this disk");
         cx.publish(FileDamaged { name });
-        if matches!(file, NeededFile::Extent) && self.config.place.is_some() {
-            cx.disk(remove_place());
-        }
         let level = self.marks.level().max(self.state().map_or(1, ReplicatedState::reader_level));
         self.snapshots.repair(match file {
             NeededFile::Format => Some(write_format(level)),

@@ -109,13 +109,18 @@ fn the_operator_can_vouch_for_a_moved_folder_when_a_voter_is_lost() {
     nodes.health(1, 1, "cluster unfence");
     drop(second);
     nodes.expect("cluster unfence --dir n1", 0, "now counts as the member");
-    let _second = nodes.founder(1);
+    let second = nodes.founder(1);
     nodes.has_collection(1, "c2");
     assert!(!nodes.was_replaced(1));
+
+    drop(second);
+    nodes.shell("rm -r n1 && mv old.n1 n1");
+    let _original = nodes.founder(1);
+    nodes.health(1, 1, "has taken its place");
 }
 
 #[test]
-fn an_original_stops_after_all_folders_have_moved() {
+fn an_original_is_ignored_after_all_folders_have_moved() {
     let (nodes, servers) = Nodes::three();
     drop(servers);
     nodes.move_folders("n0 n1 n2");
@@ -130,7 +135,7 @@ fn an_original_stops_after_all_folders_have_moved() {
 
     nodes.shell(&format!("rm -r n{kept} && mv old.n{kept} n{kept}"));
     let _servers = [nodes.founder(1), nodes.founder(kept)];
-    nodes.health(kept, 1, "has taken its place");
+    [kept, 1].into_iter().for_each(|node| nodes.health(node, 1, "has taken its place"));
     let _last = nodes.founder(2 - kept);
     nodes.has_collection(1, "acknowledged");
 }
