@@ -12,7 +12,9 @@ use bytes::Bytes;
 use nodewright::component::{Lane, PeerChange, To};
 use nodewright::id::{Incarnation, Kind, NodeId};
 use nodewright::transport::keys::{ClusterSecret, KeyPair};
-use nodewright::transport::{BoundLinks, Config, Credentials, LinkEvents, Links, PeerAddr, ReceivedBlock, Security};
+use nodewright::transport::{
+    BoundLinks, Config, Credentials, LinkEvents, LinkStartError, Links, PeerAddr, ReceivedBlock, Security,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::net::TcpStream;
@@ -145,8 +147,16 @@ fn start(bound: BoundLinks, incarnation: Incarnation) -> Node {
 }
 
 fn bind(config: Config) -> (BoundLinks, Incarnation) {
-    let incarnation = config.me;
-    (Links::bind(config).expect("a free port"), incarnation)
+    // A process that another test is starting holds copies of all sockets for a moment, also of a closed listener.
+    let deadline = Instant::now() + crate::process::DEADLINE;
+    loop {
+        match Links::bind(config.clone()) {
+            Err(LinkStartError::Listen { .. }) if Instant::now() < deadline => {
+                std::thread::sleep(Duration::from_millis(20))
+            }
+            bound => return (bound.expect("a free port"), config.me),
+        }
+    }
 }
 
 /// Nodes that list one another.
