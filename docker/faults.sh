@@ -17,9 +17,9 @@ trap 'compose down --timeout 5 >/dev/null 2>&1 || true' EXIT
 compose down --timeout 1 >/dev/null 2>&1 || true
 compose up --detach --no-build >&2
 
-# A number of the verdict on what is on record so far.
+# A number of the verdict on what is on record so far. That verdict fails as long as no node has ended.
 count() {
-    "$BINARY" verdict "$RECORDS" --json 2>/dev/null | tail -n 1 | sed -n "s/.*\"$1\":\([0-9]*\).*/\1/p"
+    { "$BINARY" verdict "$RECORDS" --json 2>/dev/null || true; } | tail -n 1 | sed -n "s/.*\"$1\":\([0-9]*\).*/\1/p"
 }
 
 # Waits until the command given after what is waited for succeeds.
