@@ -1,4 +1,4 @@
-//! Asks the system where the directory of a log is, so that a copy of it can be told from the original.
+//! Reads the two signs that tell a log's directory from a copy: a file's creation time, and the machine's id.
 
 use crate::protocol::replicated_log::{EXTENT, NAME, Place};
 use std::fs;

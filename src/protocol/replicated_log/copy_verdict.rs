@@ -1,4 +1,4 @@
-//! What becomes of a copy of a member's directory, by the [`Standing`] of each replica that answers.
+//! Decides whether a copy of a member's directory goes on, from the [`Standing`] of each replica that answers.
 //!
 //! | the voters that are no copies | the copy |
 //! |---|---|

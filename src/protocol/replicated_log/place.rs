@@ -65,7 +65,7 @@ impl Place {
 pub(super) struct PlaceFile {
     pub(super) place: Place,
     pub(super) moves: Moves,
-    /// Never written, because it counts for one start.
+    /// Whether `cluster unfence` has accepted this copy. The next start removes that line.
     pub(super) is_vouched_for: bool,
 }
 

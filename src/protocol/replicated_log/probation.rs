@@ -25,7 +25,7 @@ const MAY_BE_A_COPY: &str =
 /// A copy that waits for its [`Verdict`].
 pub(super) struct Probation {
     loaded: Box<LoadedDirectory>,
-    /// Its group and its standing. A copy that has never held a state has nothing that a cluster could need.
+    /// Its group and its standing. `None` for an empty copy, which is always replaced.
     own: Option<(u64, Standing)>,
     answers: BTreeMap<NodeId, Standing>,
     repair: Repair,
@@ -63,7 +63,7 @@ impl Probation {
         }
     }
 
-    /// Tells all peers this copy's standing. Those that run answer with theirs.
+    /// Tells all peers this copy's standing. Each running replica answers with its own standing.
     fn ask(&self, peers: &Group, cx: &mut Context<'_, impl Host>) {
         let Some((group, own)) = &self.own else { return };
         // Copies send no hellos, so an unknown program must be asked, too.
