@@ -17,6 +17,10 @@ const VOTERS_MAX: usize = 0;
 #[cfg(not(feature = "replicated_log"))]
 const REMOVED: &str = "";
 
+fn has_free_vote(voters: usize) -> bool {
+    (0..VOTERS_MAX).contains(&voters)
+}
+
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(super) enum Standing {
     /// The node has answered. All nodes of this kind receive each other's messages.
@@ -170,7 +174,7 @@ impl<'a> Survey<'a> {
         }
         let own = round.reports.get(&self.me).map(|own| &own.report.services);
         // While a vote is free, a learner that is down is a missing voter, as after a replacement that has failed.
-        let learners = own.and_then(|own| own.log.as_ref()).filter(|_| self.voters < VOTERS_MAX);
+        let learners = own.and_then(|own| own.log.as_ref()).filter(|_| has_free_vote(self.voters));
         let awaited: &[NodeId] = learners.map_or(&[], |log| &log.learners);
         for id in seats.unwrap_or_default().iter().map(|(id, _)| id).chain(awaited) {
             let name = own.and_then(|own| own.names.get(id));
@@ -290,11 +294,11 @@ impl<'a> Survey<'a> {
 
     /// Returns whether the log is about to make this node a voter. The voters may be changing right now.
     pub fn awaits_seat(&self, node: &SurveyedNode<'a>) -> bool {
-        !node.votes && node.log().is_some() && !node.is_disabled() && (0..VOTERS_MAX).contains(&self.voters)
+        !node.votes && node.log().is_some() && !node.is_disabled() && has_free_vote(self.voters)
     }
 
     pub fn is_catching_up(&self, node: &SurveyedNode<'a>) -> bool {
-        let awaits_vote = |log: &LogFacts| !node.votes && (0..VOTERS_MAX).contains(&log.voters.len());
+        let awaits_vote = |log: &LogFacts| !node.votes && has_free_vote(log.voters.len());
         let is_behind = |log: &LogFacts| awaits_vote(log) || log.voters.is_empty() || log.applied < self.settled_index;
         node.repair().is_some() || node.log().is_some_and(is_behind)
     }
