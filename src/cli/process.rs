@@ -74,17 +74,14 @@ pub fn cut_connections(random: &mut fastrand::Rng) -> io::Result<usize> {
             continue;
         };
         let socket = match rustix::process::pidfd_getfd(&me, number, PidfdGetfdFlags::empty()) {
-            Ok(socket) => socket,
+            Ok(socket) => socket2::Socket::from(socket),
             // Closed since it was listed.
             Err(rustix::io::Errno::BADF) => continue,
             Err(error) => return Err(error.into()),
         };
         // Listeners and local sockets have no peer with an address.
-        let connected = rustix::net::getpeername(&socket)
-            .ok()
-            .and_then(|peer| std::net::SocketAddr::try_from(peer?).ok())
-            .is_some();
-        if connected && random.bool() && rustix::net::shutdown(&socket, rustix::net::Shutdown::Both).is_ok() {
+        let connected = socket.peer_addr().is_ok_and(|peer| peer.as_socket().is_some());
+        if connected && random.bool() && socket.shutdown(std::net::Shutdown::Both).is_ok() {
             cut += 1;
         }
     }

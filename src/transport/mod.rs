@@ -15,6 +15,7 @@
 
 mod accept;
 mod admission;
+mod at_once;
 mod bound;
 pub mod client;
 mod client_cipher;
@@ -45,6 +46,7 @@ mod thread_group;
 mod wire;
 mod writer;
 
+pub(crate) use at_once::send_at_once;
 pub use bound::BoundLinks;
 pub use client_cipher::{ClientCipher, ClientConnection, ClientSession, PlainBytes};
 pub use clock::TransportClock;

@@ -237,14 +237,9 @@ enum WriteMode {
 impl WriteMode {
     /// Returns the number of bytes written.
     fn write(self, mut socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
-        use rustix::net::{SendFlags, send};
         match self {
             WriteMode::AsLongAsItTakes => socket.write_all(bytes).map(|()| bytes.len()),
-            WriteMode::Never => match send(socket, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
-                Ok(written) => Ok(written),
-                Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => Ok(0),
-                Err(error) => Err(error.into()),
-            },
+            WriteMode::Never => super::send_at_once(socket, bytes),
         }
     }
 }

@@ -12,9 +12,8 @@ use super::{StreamEnd, StreamKey, StreamMap};
 use crate::component::{StreamInput, StreamOp};
 use crate::connection_limit::ConnectionId;
 use crate::id::Kind;
-use crate::transport::{ClientConnection, PlainBytes};
+use crate::transport::{ClientConnection, PlainBytes, send_at_once};
 use bytes::{Buf, Bytes};
-use rustix::net::SendFlags;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -59,7 +58,7 @@ impl ClientEnd {
         if bytes.len() >= SHORT_BYTES || self.writable < WRITABLE_BYTES || self.connection.session.is_some() {
             return 0;
         }
-        rustix::net::send(&self.connection.socket, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL).unwrap_or(0)
+        send_at_once(&self.connection.socket, bytes).unwrap_or(0)
     }
 
     /// Resets the connection: the client learns that the data is not complete. The reset is sent when both threads have
