@@ -31,8 +31,11 @@ pub(super) struct Args {
 
 /// Runs the subcommand.
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
-    let trace = traces::load(&args.traces)?;
-    let judgement = judge(&trace);
+    let (trace, empty) = traces::load(&args.traces)?;
+    let mut judgement: Judgement = judge(&trace);
+    judgement
+        .partial
+        .extend(empty.iter().map(|file| format!("{} is empty, so its node is not judged", file.display())));
     tell(&judgement, args.json, terminal);
     if judgement.ok() { Ok(()) } else { Err(CliError::told()) }
 }

@@ -38,7 +38,7 @@ pub(super) struct Args {
 
 /// Runs the subcommand.
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
-    let trace = traces::load(&args.traces)?;
+    let (trace, _) = traces::load(&args.traces)?;
     let records = trace.records.len();
     if let Some(path) = &args.merge {
         traces::save(&trace, path)?;

@@ -28,9 +28,9 @@ pub fn replace(path: &Path, write: impl FnOnce(&mut dyn Write) -> std::io::Resul
 }
 
 /// Loads the traces at `paths` (a directory stands for all `*.trace` in it)
-/// and merges them. Equal traces count once.
-pub fn load(paths: &[PathBuf]) -> Result<Trace, CliError> {
-    let mut files = Vec::new();
+/// and merges them. Equal traces count once. Also returns the empty files of the directories, which are left out.
+pub fn load(paths: &[PathBuf]) -> Result<(Trace, Vec<PathBuf>), CliError> {
+    let (mut files, mut empty): (Vec<PathBuf>, Vec<PathBuf>) = Default::default();
     for path in paths {
         if !path.is_dir() {
             files.push(path.clone());
@@ -43,9 +43,12 @@ pub fn load(paths: &[PathBuf]) -> Result<Trace, CliError> {
             if file.extension().is_none_or(|extension| extension != EXTENSION) {
                 continue;
             }
-            // A node that is killed at its start leaves such a file. The checks notice what its peers miss.
+            // A node that is killed at its start leaves such a file.
             match file.metadata().is_ok_and(|it| it.len() == 0) {
-                true => log::warn!("{} is empty, and is left out", file.display()),
+                true => {
+                    log::warn!("{} is empty, and is left out", file.display());
+                    empty.push(file);
+                }
                 false => files.push(file),
             }
         }
@@ -75,7 +78,7 @@ pub fn load(paths: &[PathBuf]) -> Result<Trace, CliError> {
         }
         traces.push(trace);
     }
-    merge(traces).map_err(CliError::usage)
+    Ok((merge(traces).map_err(CliError::usage)?, empty))
 }
 
 fn read(path: &Path) -> Result<Trace, CliError> {

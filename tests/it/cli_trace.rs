@@ -130,6 +130,12 @@ fn a_directory_of_traces_is_one_run() {
     let (status, violated, verdict) = check(&dir);
     assert_eq!((status, violated.as_slice(), &verdict["verdict"]), (Some(0), [].as_slice(), &Value::from("ok")));
 
+    let unseen = scratch.path("unseen.trace");
+    std::fs::write(&unseen, "").expect("written");
+    let (_, _, with_empty) = check(&dir);
+    assert!(with_empty["verdict"] == "partial" && with_empty["partial"].to_string().contains(&unseen), "{with_empty}");
+    std::fs::remove_file(&unseen).expect("removed");
+
     let whole = scratch.path("whole.trace");
     assert_eq!(nodewright(&["trace", &dir, "--merge", &whole]).status.code(), Some(0));
     let (_, _, again) = check(&whole);

@@ -52,7 +52,7 @@ impl Tracing {
         header.command = Some(command_line());
         let plan = Trace { header, records: self.marks, tail: TraceEnd::Finished };
         traces::save(&plan, &self.dir.join(PLAN))?;
-        let whole = traces::load(std::slice::from_ref(&self.dir))?;
+        let (whole, _) = traces::load(std::slice::from_ref(&self.dir))?;
         let records = whole.records.len();
         match self.file {
             Some(file) => traces::save(&whole, &file).map(|()| (file, records)),
