@@ -20,8 +20,6 @@ use crate::{
 #[cfg(feature = "replicated_log")]
 use std::path::Path;
 use std::path::PathBuf;
-#[cfg(feature = "replicated_log")]
-use std::sync::Arc;
 
 /// The log in a node under construction.
 #[derive(Default)]
@@ -263,7 +261,7 @@ impl Part for LogPart {
         let may_be_missed = has_fixed_port && node.secret.is_some() && assembly.driver() == Driver::Threads;
         let dir: Option<PathBuf> = node.dir.clone().filter(|_| assembly.driver() == Driver::Threads);
         let config = replicated_log::Config {
-            place: dir.map(|dir| Arc::new(move || log_place(&dir)) as replicated_log::PlaceFinder),
+            place: dir.as_deref().map(log_place),
             cluster: self.cluster,
             zone: self.zone.clone().or_else(|| (assembly.driver() == Driver::Threads).then(|| node.host())),
             claim_wait: std::time::Duration::from_secs(if may_be_missed { 3 } else { 0 }),

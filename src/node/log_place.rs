@@ -1,17 +1,23 @@
 //! Reads the two signs that tell a log's directory from a copy: a file's creation time, and the machine's id.
 
-use crate::protocol::replicated_log::{EXTENT, NAME, Place};
+use crate::protocol::replicated_log::{NAME, Place, PlaceFinder};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 const MACHINE_ID: &str = "/etc/machine-id";
 
-/// Returns the present place of the log in the node's directory `dir`.
-pub(crate) fn log_place(dir: &Path) -> Place {
+/// Returns the function that finds the files of the log in the node's directory `dir`.
+pub(crate) fn log_place(dir: &Path) -> PlaceFinder {
+    let log: PathBuf = dir.join(NAME);
+    Arc::new(move |name| place_of(&log.join(name)))
+}
+
+fn place_of(file: &Path) -> Place {
     // A move within one file system keeps this time. Linux lets no program set it.
-    let born = fs::metadata(dir.join(NAME).join(EXTENT)).and_then(|file| file.created()).ok();
+    let born = fs::metadata(file).and_then(|file| file.created()).ok();
     Place::new(born.and_then(|time| u64::try_from(time.duration_since(UNIX_EPOCH).ok()?.as_nanos()).ok()), machine())
 }
 

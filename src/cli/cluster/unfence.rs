@@ -3,7 +3,7 @@
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::node::log_place;
-use crate::protocol::replicated_log::{ClusterFence, FENCE, NAME, PLACE, Place, VOUCHED_FOR};
+use crate::protocol::replicated_log::{ClusterFence, FENCE, NAME, PLACE, vouch_for};
 use crate::transport::private;
 use serde_json::json;
 use std::io::{Error, ErrorKind};
@@ -64,10 +64,7 @@ fn accept_copy(dir: &Path) -> Result<bool, CliError> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
         read => read.map_err(failed)?,
     };
-    let is_copy: bool = Place::read(&recorded).differs_from(log_place(dir));
-    // The node records its place itself. It may run in a container, and see another machine than this command.
-    if is_copy {
-        private::replace(&file, &[&recorded, b"\n".as_slice(), VOUCHED_FOR.as_bytes()].concat()).map_err(failed)?;
-    }
-    Ok(is_copy)
+    let Some(text) = vouch_for(&recorded, &log_place(dir)) else { return Ok(false) };
+    private::replace(&file, text.as_bytes()).map_err(failed)?;
+    Ok(true)
 }

@@ -136,7 +136,9 @@ impl ReplicatedLog {
                 self.phase = Phase::Loading(Box::new(loader));
                 cx.set_timer(Timer::Tick, self.config.tick);
             }
-            (Input::Disk { token, result }, _) if self.places.awaits(token) => self.places.finished(token, result),
+            (Input::Disk { token, result }, _) if self.places.awaits(token) => {
+                self.places.finished(token, result, &self.peers, cx)
+            }
             (Input::Disk { result, .. }, Phase::Loading(loader)) => match loader.done(result)? {
                 LoadAction::Ask(op) => {
                     cx.disk(op);
@@ -213,6 +215,7 @@ impl ReplicatedLog {
             Phase::Running(replica) => {
                 self.callers.expire(false, self.logged.conflicts.first().map(String::as_str), cx);
                 replica.tick(self.ticks, &mut self.peers, &mut self.callers, cx)?;
+                self.places.tick(replica.state().map_or(0, |state| state.applied), &self.peers, cx);
             }
             Phase::Disabled(why) => self.callers.expire(false, Some(why), cx),
             Phase::Proving(probation) => {

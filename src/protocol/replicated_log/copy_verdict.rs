@@ -10,7 +10,7 @@
 
 use super::members::ConfChange;
 use super::message::Standing;
-use super::place::is_outdated;
+use super::moves::is_outdated;
 use super::state::{ReplicatedState, read_change};
 use super::wire::{EntryKind, WireEntry};
 use crate::id::NodeId;

@@ -6,7 +6,7 @@
 
 use super::level::{Limits, Rules};
 use super::mix::mix;
-use super::place::Moves;
+use super::moves::Moves;
 use super::snapshot_meta::{GroupConfig, SnapshotMeta};
 use crate::id::NodeId;
 use crate::protocol::membership::{MemberSet, VoterEntry, VoterSet};

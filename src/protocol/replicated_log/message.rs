@@ -2,7 +2,7 @@
 
 use super::cluster_time::ClockReading;
 use super::members::{GroupMember, ReplicaHello};
-use super::place::Moves;
+use super::moves::Moves;
 use super::reconfiguration::ReconfigRequest;
 use super::wire::{Fingerprint, WireMessage};
 use crate::component::ClusterClaim;

@@ -49,7 +49,7 @@
 //! | `load_directory` `identity` `loaded_state` `first_writes` | reading the directory at the start, and the first writes |
 //! | `group` `members` | hellos; founding and joining |
 //! | `rivals` | two clusters in one place |
-//! | `place` `place_keeper` `probation` `copy_verdict` | copies of a directory: noticing one, and what becomes of it |
+//! | `place` `place_keeper` `place_stamp` `moves` `probation` `copy_verdict` | copies of a directory: noticing one, and what becomes of it |
 //! | `cluster_time` `dates` | the date on which the voters agree, and the calls that need it |
 //! | `attendance` `roll_call` `member_events` `names` | silent members; who answers now; events about the members; their names |
 //! | `new_group` `state_image` | recovery from one directory; backups |
@@ -114,6 +114,7 @@ mod member_events;
 mod members;
 mod message;
 mod mix;
+mod moves;
 mod names;
 mod new_group;
 mod outcomes;
@@ -122,6 +123,7 @@ mod persist_queue;
 mod pieces;
 mod place;
 mod place_keeper;
+mod place_stamp;
 mod probation;
 mod proposal_batcher;
 mod proposals;
@@ -181,7 +183,7 @@ pub use message::{Message, ProposalReply, QueryReply, ReplicaStatus};
 pub(crate) use outcomes::KEYED_TIMEOUT_MAX;
 pub use outcomes::{KEY_BYTES_MAX, KEYS_MAX, NumberedKeys};
 pub use pieces::Pieces;
-pub use place::{PLACE, Place, PlaceFinder, VOUCHED_FOR};
+pub use place::{PLACE, Place, PlaceFinder, vouch_for};
 pub use rivals::{ClusterFence, FENCE};
 pub use signal::Timer;
 pub use state_image::{ImageHead, ImageReader, StateImage};

@@ -4,33 +4,28 @@
 //!   born 1798761600123456789
 //!   machine 305419896
 //!   moved 00000000000004d2 1798761700000
+//!   stamp 1798761800123456789
 //! ```
 //!
-//! The first two lines are missing if the system does not tell the value. Further lines are the [`Moves`], and
-//! perhaps the line `vouched for`.
+//! The first two lines are the [`Place`] of the file [`EXTENT`]. That file changes with each write, so a program that
+//! restores an older state must copy it, too. Further lines are the [`Moves`], and perhaps the line `vouched for`.
+//! The [stamp](super::place_stamp) is the creation time of this file itself. A value that the system does not tell is left out.
 
+use super::extent::EXTENT;
+use super::moves::Moves;
 use crate::component::DiskOp;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The file in the log's directory that records its [`Place`].
 pub const PLACE: &str = "PLACE";
 
 /// The line with which an operator says that a copy is the member.
-pub const VOUCHED_FOR: &str = "vouched for";
+const VOUCHED_FOR: &str = "vouched for";
 
-/// Asks the system for the present place of the log's directory.
-pub type PlaceFinder = Arc<dyn Fn() -> Place + Send + Sync>;
+/// Asks the system for the present place of a file in the log's directory.
+pub type PlaceFinder = Arc<dyn Fn(&str) -> Place + Send + Sync>;
 
-/// The newest move number of each replica that has one: see [`super::place_keeper`].
-pub(super) type Moves = BTreeMap<u64, u64>;
-
-/// Returns whether `known` has a later move of `replica` than that replica has in its `own` moves.
-pub(super) fn is_outdated(replica: u64, own: &Moves, known: &Moves) -> bool {
-    known.get(&replica) > own.get(&replica)
-}
-
-/// The facts about a directory that a copy does not keep.
+/// The facts about a file that a copy does not keep.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Place {
@@ -39,23 +34,18 @@ pub struct Place {
 }
 
 impl Place {
-    /// Returns the place of a directory whose file [`EXTENT`](super::EXTENT) was `born` at this time, on this `machine`.
-    ///
-    /// That file changes with each write, so a program that restores an older state must copy it, too.
+    /// Returns the place of a file that was `born` at this time, on this `machine`.
     pub fn new(born: Option<u64>, machine: Option<u64>) -> Self {
         Place { born, machine }
     }
 
-    /// Reads the file. A damaged line is unknown.
-    pub fn read(bytes: &[u8]) -> Self {
-        let text = String::from_utf8_lossy(bytes);
-        let value = |name: &str| -> Option<u64> { text.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()) };
-        Place { born: value("born "), machine: value("machine ") }
+    pub(super) fn born(self) -> Option<u64> {
+        self.born
     }
 
     /// Returns whether the two are different places. A time that only one of them has means damage, or another file
     /// system. But a container and its host share directories, and only the host may have an id.
-    pub fn differs_from(self, other: Place) -> bool {
+    fn differs_from(self, other: Place) -> bool {
         self.born != other.born || self.machine.zip(other.machine).is_some_and(|(one, two)| one != two)
     }
 }
@@ -65,41 +55,97 @@ impl Place {
 pub(super) struct PlaceFile {
     pub(super) place: Place,
     pub(super) moves: Moves,
-    /// Whether `cluster unfence` has accepted this copy. The next start removes that line.
+    /// Whether `cluster unfence` has accepted a copy at this place. The next start removes that line.
     pub(super) is_vouched_for: bool,
+    stamp: Option<u64>,
 }
 
 impl PlaceFile {
+    /// Returns the file for the present place of the directory, without a stamp.
+    pub(super) fn new(find: &PlaceFinder, moves: Moves) -> Self {
+        PlaceFile { place: find(EXTENT), moves, is_vouched_for: false, stamp: None }
+    }
+
+    /// Reads the file. A damaged line is unknown.
     pub(super) fn read(bytes: &[u8]) -> Self {
         let read_move = |line: &str| -> Option<(u64, u64)> {
             let (replica, number) = line.strip_prefix("moved ")?.split_once(' ')?;
             u64::from_str_radix(replica, 16).ok().zip(number.parse().ok())
         };
         let text = String::from_utf8_lossy(bytes);
-        let is_vouched_for: bool = text.lines().any(|line| line == VOUCHED_FOR);
-        PlaceFile { place: Place::read(bytes), moves: text.lines().filter_map(read_move).collect(), is_vouched_for }
+        let value = |name: &str| -> Option<u64> { text.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()) };
+        PlaceFile {
+            place: Place { born: value("born "), machine: value("machine ") },
+            moves: text.lines().filter_map(read_move).collect(),
+            is_vouched_for: text.lines().any(|line| line == VOUCHED_FOR),
+            // A crash can cut this line short, because nobody syncs it.
+            stamp: value("stamp ").filter(|_| text.ends_with('\n')),
+        }
     }
 
-    pub(super) fn write(&self) -> DiskOp {
+    /// Returns whether the directory, or this content of the file, is no longer where it was written.
+    pub(super) fn is_copy(&self, find: &PlaceFinder) -> bool {
+        self.place.differs_from(find(EXTENT)) || self.stamp.is_some_and(|stamp| Some(stamp) != find(PLACE).born)
+    }
+
+    fn text(&self) -> String {
         let facts = [("born", self.place.born), ("machine", self.place.machine)].into_iter();
         let facts = facts.filter_map(|(name, value)| Some(format!("{name} {}\n", value?)));
         let moves = self.moves.iter().map(|(replica, number)| format!("moved {replica:016x} {number}\n"));
-        DiskOp::Replace { name: PLACE.into(), bytes: facts.chain(moves).collect::<String>().into() }
+        facts.chain(moves).chain(self.is_vouched_for.then(|| format!("{VOUCHED_FOR}\n"))).collect()
     }
+
+    pub(super) fn write(&self, name: &str) -> DiskOp {
+        DiskOp::Replace { name: name.into(), bytes: self.text().into() }
+    }
+}
+
+/// Returns the last line of a file that was `born` at this time.
+pub(super) fn stamp_line(born: u64) -> String {
+    format!("stamp {born}\n")
+}
+
+/// Returns the content of the file [`PLACE`] with which a copy counts as the member, at its present place only.
+/// Returns `None` if the `recorded` content is that of the original.
+pub fn vouch_for(recorded: &[u8], find: &PlaceFinder) -> Option<String> {
+    let file: PlaceFile = Some(PlaceFile::read(recorded)).filter(|file| file.is_vouched_for || file.is_copy(find))?;
+    // The node may run in a container, and see another machine than the operator's command.
+    let place = Place { machine: None, ..find(EXTENT) };
+    Some(PlaceFile { place, is_vouched_for: true, stamp: None, ..file }.text())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn at(extent: u64) -> PlaceFinder {
+        Arc::new(move |name| Place::new(Some(if name == EXTENT { extent } else { 30 }), Some(4)))
+    }
+
     #[test]
     fn the_file_is_pinned_and_a_damaged_one_differs() {
-        let (place, text) = (Place::new(Some(17), Some(4)), "born 17\nmachine 4\nmoved 00000000000004d2 9\n");
-        let file = PlaceFile { place, moves: [(1234, 9)].into(), is_vouched_for: false };
-        assert!(matches!(file.write(), DiskOp::Replace { bytes, .. } if bytes == text));
+        let text = "born 17\nmachine 4\nmoved 00000000000004d2 9\n";
+        let file = PlaceFile::new(&at(17), [(1234, 9)].into());
+        assert!(matches!(file.write(PLACE), DiskOp::Replace { bytes, .. } if bytes == text));
         assert_eq!(PlaceFile::read(text.as_bytes()), file);
         let others = ["born 18\nmachine 4\n", "born 17\nmachine 5\n", "born 17\n", "machine 4\r\n", "born x\n", ""];
-        let differing = others.map(|text| place.differs_from(Place::read(text.as_bytes())));
+        let differing = others.map(|text| PlaceFile::read(text.as_bytes()).is_copy(&at(17)));
         assert_eq!(differing, [true, true, false, true, true, true]);
+    }
+
+    #[test]
+    fn a_stamp_must_be_that_of_its_file_unless_it_is_torn() {
+        let stamps = [&stamp_line(30), "stamp 29\n", "stamp 3", "stamp 3\0\0"];
+        let differing = stamps.map(|line| PlaceFile::read(format!("born 17\n{line}").as_bytes()).is_copy(&at(17)));
+        assert_eq!(differing, [false, true, false, false]);
+    }
+
+    #[test]
+    fn vouching_keeps_the_moves_and_holds_for_one_place() {
+        assert_eq!(vouch_for(b"born 17\n", &at(17)), None);
+        let text = vouch_for(b"born 17\nmachine 5\nmoved 0000000000000001 9\nstamp 2\n", &at(18)).expect("a copy");
+        assert_eq!(text, "born 18\nmoved 0000000000000001 9\nvouched for\n");
+        assert_eq!([18, 19].map(|born| PlaceFile::read(text.as_bytes()).is_copy(&at(born))), [false, true]);
+        assert_eq!(vouch_for(text.as_bytes(), &at(18)), Some(text));
     }
 }

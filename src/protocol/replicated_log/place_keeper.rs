@@ -1,12 +1,15 @@
-//! Keeps the file [`PLACE`](super::PLACE), with which replicas tell an original from the copy that has its id.
+//! Keeps the file [`PLACE`], with which replicas tell an original from the copy that has its id.
 //!
 //! A copy that goes on takes a higher *move number*. All voters are connected at that moment. Hellos spread the numbers,
 //! and each replica stores them. Two replicas exchange nothing if one knows a higher number of the other than that one
 //! has itself. So an original gets no vote beside the copies, and a majority of originals is not disturbed by them.
 
 use super::config::Config;
+use super::extent::EXTENT;
 use super::group::Group;
-use super::place::{Moves, PlaceFile, PlaceFinder};
+use super::moves::Moves;
+use super::place::{PLACE, PlaceFile, PlaceFinder};
+use super::place_stamp::Stamper;
 use super::signal::Host;
 use crate::component::{Context, DiskDone, Token};
 use std::io;
@@ -18,19 +21,21 @@ pub(super) struct PlaceKeeper {
     has_moved: bool,
     writes: Vec<Token>,
     has_failed: bool,
+    stamper: Stamper,
 }
 
 impl PlaceKeeper {
     pub(super) fn new(config: &Config) -> Self {
         let find: Option<PlaceFinder> = config.place.clone().filter(|_| !config.only_reads());
-        PlaceKeeper { find, has_moved: false, writes: Vec::new(), has_failed: false }
+        PlaceKeeper { find, has_moved: false, writes: Vec::new(), has_failed: false, stamper: Stamper::default() }
     }
 
     /// Takes the file of a directory, and returns whether that is a copy in doubt.
     pub(super) fn load(&mut self, file: Option<&PlaceFile>) -> bool {
         let Some((find, file)) = self.find.as_ref().zip(file) else { return false };
-        self.has_moved = file.is_vouched_for || file.place.differs_from(find());
-        self.has_moved && !file.is_vouched_for
+        let is_copy: bool = file.is_copy(find);
+        self.has_moved = is_copy || file.is_vouched_for;
+        is_copy
     }
 
     /// Records the present place of the directory, unless `file` has it.
@@ -48,7 +53,7 @@ impl PlaceKeeper {
             *own = own.saturating_add(1).max(cx.wall_ms());
         }
         peers.set_moves(moves);
-        if self.has_moved || self.find.as_ref().is_some_and(|find| file.is_none_or(|file| file.place != find())) {
+        if self.has_moved || self.find.as_ref().is_some_and(|find| file.is_none_or(|file| file.place != find(EXTENT))) {
             self.write(peers, cx);
         }
     }
@@ -69,8 +74,16 @@ impl PlaceKeeper {
 
     fn write(&mut self, peers: &Group, cx: &mut Context<'_, impl Host>) {
         let Some(find) = &self.find else { return };
-        let file = PlaceFile { place: find(), moves: peers.own_moves().clone(), is_vouched_for: false };
-        self.writes.push(cx.disk(file.write()));
+        self.stamper.outdate();
+        self.writes.push(cx.disk(PlaceFile::new(find, peers.own_moves().clone()).write(PLACE)));
+    }
+
+    /// Renews the stamp if that is due. The replica has `applied` the entries up to this index.
+    pub(super) fn tick(&mut self, applied: u64, peers: &Group, cx: &mut Context<'_, impl Host>) {
+        let is_due: bool = self.writes.is_empty() && !self.has_failed && self.stamper.is_due(applied, cx.now());
+        if let Some(find) = self.find.as_ref().filter(|_| is_due) {
+            self.writes.push(self.stamper.begin(&PlaceFile::new(find, peers.own_moves().clone()), applied, cx));
+        }
     }
 
     pub(super) fn awaits(&self, token: Token) -> bool {
@@ -78,11 +91,23 @@ impl PlaceKeeper {
     }
 
     /// Takes the result of a write. A full disk must not stop the replica.
-    pub(super) fn finished(&mut self, token: Token, result: io::Result<DiskDone>) {
+    pub(super) fn finished(
+        &mut self,
+        token: Token,
+        result: io::Result<DiskDone>,
+        peers: &Group,
+        cx: &mut Context<'_, impl Host>,
+    ) {
         self.writes.retain(|write| *write != token);
         if let (Err(error), false) = (&result, self.has_failed) {
             log::warn!(target: "nodewright::replicated_log", "a copy of a directory could go unnoticed: {error}");
         }
         self.has_failed = result.is_err();
+        let Some(find) = self.find.as_ref().filter(|_| !self.stamper.is_impossible()) else { return };
+        self.writes.extend(self.stamper.finished(token, result.is_ok(), find, cx));
+        // A wrong stamp would make the next start take the directory for a copy.
+        if self.stamper.is_impossible() {
+            self.write(peers, cx);
+        }
     }
 }

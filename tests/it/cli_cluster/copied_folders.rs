@@ -25,29 +25,61 @@ impl Nodes {
         self.site.until(&format!("docs count {name} {}", self.http(node)), 0, "0");
     }
 
+    /// Waits until the place of `folder` has another stamp than `old`, and returns the file.
+    fn await_stamp(&self, folder: &str, old: &str) -> String {
+        let file = self.site.0.path(&format!("{folder}/replicated_log/PLACE"));
+        let read = || std::fs::read_to_string(&file).unwrap_or_default();
+        crate::wait::state("a new stamp", read, |text| text.contains("stamp") && text != old)
+    }
+
     fn was_replaced(&self, node: usize) -> bool {
         std::fs::exists(self.site.0.path(&format!("n{node}/replicated_log/damaged"))).expect("a readable folder")
     }
 }
 
-#[test]
-fn an_older_copy_and_a_voter_that_lags_erase_no_write() {
+/// `restore` puts the folder `older` in the place of `n2`.
+fn restore_beside_a_voter_that_lags(restore: &str) {
     let (nodes, [first, second, third]) = Nodes::three();
+    nodes.await_stamp("n2", "");
     drop(third);
     nodes.shell("cp -a n2 older");
+    let older = std::fs::read_to_string(nodes.site.0.path("older/replicated_log/PLACE")).expect("a place");
     let third = nodes.founder(2);
+    nodes.await_stamp("n2", &older);
     nodes.create(2, "before");
     drop(second);
     nodes.create(2, "acknowledged");
     drop((first, third));
 
-    nodes.shell("rm -r n2 && mv older n2");
+    nodes.shell(restore);
     let _servers = [nodes.founder(1), nodes.founder(2)];
     nodes.health(2, 1, "may be a copy");
     nodes.health(1, 1, "no majority");
     let _first = nodes.founder(0);
     (0..3).for_each(|node| nodes.has_collection(node, "acknowledged"));
     assert!(nodes.was_replaced(2));
+}
+
+#[test]
+fn an_older_copy_and_a_voter_that_lags_erase_no_write() {
+    restore_beside_a_voter_that_lags("rm -r n2 && mv older n2");
+}
+
+#[test]
+fn an_older_copy_that_overwrites_the_files_erases_no_write() {
+    restore_beside_a_voter_that_lags("cp -a older/. n2");
+}
+
+#[test]
+fn a_copy_from_the_same_run_is_noticed_although_it_overwrites_the_files() {
+    let (nodes, [_first, _second, third]) = Nodes::three();
+    let older = nodes.await_stamp("n2", "");
+    nodes.create(2, "later");
+    nodes.await_stamp("n2", &older);
+    drop(third);
+    nodes.expect("cluster unfence --dir n2", 1, "has no fence");
+    std::fs::write(nodes.site.0.path("n2/replicated_log/PLACE"), older).expect("a writable file");
+    nodes.expect("cluster unfence --dir n2", 0, "now counts as the member");
 }
 
 #[test]

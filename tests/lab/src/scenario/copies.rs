@@ -53,7 +53,7 @@ impl Scenario for Copies {
         let births: Vec<Arc<AtomicU64>> = (0..setup.nodes).map(|_| Arc::default()).collect();
         let has_joiners: bool = world.rng().bool();
         for (at, (name, born)) in NAMES.iter().zip(births.iter().cloned()).enumerate() {
-            let find: PlaceFinder = Arc::new(move || Place::new(Some(born.load(Ordering::Relaxed)), None));
+            let find: PlaceFinder = Arc::new(move |_| Place::new(Some(born.load(Ordering::Relaxed)), None));
             let config = Config { place: planted.is_none().then_some(find), ..Config::default() }
                 .machine(CHANNEL, || Box::new(MapState::default()));
             let stack =
