@@ -8,7 +8,7 @@ x-environment: &environment
   # Broadcasts a second and node. Each received message is printed up to 1.
   NODEWRIGHT_RATE: "${NODEWRIGHT_RATE:-0.25}"
   NODEWRIGHT_LINGER: 3s
-  # One arena, large buffers from the system: see README, Limits.
+  # One arena, large buffers from the system: see src/guide/sizing.md.
   GLIBC_TUNABLES: glibc.malloc.arena_max=1:glibc.malloc.mmap_threshold=131072:glibc.malloc.trim_threshold=131072
 
 x-node: &node

@@ -10,7 +10,7 @@ x-node: &node
   stop_grace_period: 30s
   environment:
     RUST_LOG: info
-    # One arena, large buffers from the system: see README, Limits.
+    # One arena, large buffers from the system: see src/guide/sizing.md.
     GLIBC_TUNABLES: glibc.malloc.arena_max=1:glibc.malloc.mmap_threshold=131072:glibc.malloc.trim_threshold=131072
 
 services:
