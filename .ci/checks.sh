@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The checks of `quick`, `run` and `long`. `checks.sh NAME` runs the function `check_NAME`.
 #
-# A command that fails makes its check fail, but the next commands still run. `|| exit` marks those that the rest needs.
+# A command that fails makes its check fail, but the next commands still run. `|| exit 1` marks those that the rest needs.
 set -Euo pipefail
 failed=0
 trap 'failed=1; echo "FAILED: line $LINENO of $0" >&2' ERR
@@ -111,12 +111,12 @@ check_quick_lints() {
 
 check_quick_tests() {
     local always=(layers:: pinned released) name
-    cargo test --locked --no-fail-fast --lib --test it -- "${always[@]}" ${FILTER:+"$FILTER"} || exit
+    cargo test --locked --no-fail-fast --lib --test it -- "${always[@]}" ${FILTER:+"$FILTER"} || exit 1
     for name in "${always[@]}"; do
         has_tests cargo test --locked --lib --test it -- "$name" || { echo "no test matches '$name': correct the name in $0" && failed=1; }
     done
     local slow=
-    [ -z "$FILTER" ] || slow=$(slow_tests "$FILTER") || exit
+    [ -z "$FILTER" ] || slow=$(slow_tests "$FILTER") || exit 1
     run_ignored "$slow"
     if [ -z "$slow" ] && ! has_tests cargo test --locked --lib --test it -- "$FILTER"; then
         echo "no test matches '$FILTER', or all that do are ignored. For the laboratory's tests: cargo test --profile worlds --test lab -- $FILTER"
@@ -126,9 +126,12 @@ check_quick_tests() {
 
 # --- the build of `cargo test` ---
 
-check_build() { cargo test --locked --no-run --lib --test it --test lab && cargo test --locked --no-run || exit; }
+check_build() { cargo test --locked --no-run --lib --test it --test lab && cargo test --locked --no-run || exit 1; }
 
-check_tests() { cargo test --no-fail-fast; }
+check_tests() {
+    need_programs pngcheck pngcheck >/dev/null || true # its test says so in the summary if it is missing
+    cargo test --no-fail-fast
+}
 
 # slow_tests [FILTER]: prints the integration tests that `cargo test` leaves out as slow.
 slow_tests() {
@@ -141,7 +144,7 @@ run_ignored() { xargs --no-run-if-empty cargo test --locked --test it -- --ignor
 
 check_slow_tests() {
     local names
-    names=$(slow_tests) || exit
+    names=$(slow_tests) || exit 1
     [ -n "$names" ] || { echo "no slow test was found, so nothing was checked: correct \`slow_tests\` in $0" && exit 1; }
     if git grep --untracked --line-number 'ignore = "slow' -- '*.rs' ':!tests/it'; then
         echo "no step runs these tests: only tests/it may call a test slow"
@@ -151,7 +154,7 @@ check_slow_tests() {
 }
 
 check_under_load() {
-    cargo test --no-run || exit
+    cargo test --no-run || exit 1
     BUSY=()
     trap 'kill "${BUSY[@]}"' EXIT
     for _ in 1 2; do
@@ -198,8 +201,8 @@ check_postgres() {
 # s3_python PACKAGE..: installs these packages of requirements.txt, and sets S3_PYTHON.
 s3_python() {
     python3 -c 'import venv, ensurepip' || not_tested "S3: its clients need python3 with venv"
-    need_programs openssl openssl || exit
-    python3 -m venv target/s3 && target/s3/bin/pip install --quiet --constraint tests/python/s3/requirements.txt "$@" || exit
+    need_programs openssl openssl || exit 1
+    python3 -m venv target/s3 && target/s3/bin/pip install --quiet --constraint tests/python/s3/requirements.txt "$@" || exit 1
     S3_PYTHON=$PWD/target/s3/bin/python
 }
 
@@ -213,7 +216,7 @@ check_s3() {
 
 check_s3_clients() {
     command -v micromamba || not_tested "S3 with restic and MinIO: they need micromamba"
-    micromamba create --yes --quiet --prefix "$TARGET/s3-programs" --channel conda-forge rclone restic minio-server || exit
+    micromamba create --yes --quiet --prefix "$TARGET/s3-programs" --channel conda-forge rclone restic minio-server || exit 1
     PATH=$TARGET/s3-programs/bin:$PATH
     s3_python --requirement tests/python/s3/requirements.txt
     need_debug_build
@@ -228,7 +231,7 @@ check_python() {
     python3 -c 'import venv, ensurepip' || not_tested "ruff, mongomock and the generated client: they need python3 with venv"
     need_programs curl curl
     local folder ruff=$PWD/target/ruff/bin/ruff
-    python3 -m venv target/ruff && target/ruff/bin/pip install --quiet ruff==0.17.8 || exit
+    python3 -m venv target/ruff && target/ruff/bin/pip install --quiet ruff==0.17.8 || exit 1
     # Each folder is a program of its own, whose modules import each other.
     for folder in tests/python/*/; do
         env --chdir "$folder" "$ruff" check --no-cache
@@ -240,7 +243,7 @@ check_python() {
 check_queries() { matching cargo test --test it -- --ignored --nocapture python_mongodb; }
 
 # The command with the features of the tests, so that the library is not compiled once more.
-need_debug_build() { cargo build --locked --bins --examples || exit; }
+need_debug_build() { cargo build --locked --bins --examples || exit 1; }
 
 check_examples() {
     need_debug_build
@@ -268,13 +271,13 @@ check_tutorial() {
 
 # Unpacks the package into the folder PACKAGE, outside of the workspace.
 unpack() {
-    cargo package --locked --allow-dirty --no-verify || exit
+    cargo package --locked --allow-dirty --no-verify || exit 1
     PACKAGE=$(mktemp -d)
     trap 'rm -rf "$PACKAGE"' EXIT
     local version
     version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
     # The package's files have one old date, so cargo would take a changed one for built.
-    tar -xmzf "$TARGET/package/nodewright-$version.crate" --strip-components=1 -C "$PACKAGE" || exit
+    tar -xmzf "$TARGET/package/nodewright-$version.crate" --strip-components=1 -C "$PACKAGE" || exit 1
 }
 
 need_python() { python3 -c 'import tomllib' || not_tested "the promises: they need Python 3.11"; }
@@ -301,7 +304,7 @@ check_package() {
 install_and_try() {
     local root
     root=$(mktemp -d --tmpdir="$PACKAGE")
-    env --chdir "$root" cargo install --locked --root . --target-dir "$TARGET/installs" "$@" || exit
+    env --chdir "$root" cargo install --locked --root . --target-dir "$TARGET/installs" "$@" || exit 1
     python3 tests/python/recipes/first_steps.py readme "$root/bin"
 }
 
@@ -351,7 +354,7 @@ lab_cargo() {
         cargo "$1" --profile "$2" --locked --target "$HOST" --target-dir target/static --test lab "${@:3}"
 }
 
-build_lab() { lab_cargo build "$1" --example nodewright-lab || exit; }
+build_lab() { lab_cargo build "$1" --example nodewright-lab || exit 1; }
 
 lab_tests() {
     build_lab "$1"
@@ -424,7 +427,7 @@ check_benchmarks() {
 
 check_orders() {
     need_postgres
-    lab_cargo build worlds --example shop || exit
+    lab_cargo build worlds --example shop || exit 1
     python3 tests/python/actors/orders.py "${LAB%/examples/*}" log
     python3 tests/python/actors/orders.py "${LAB%/examples/*}" postgres
     build_lab worlds
@@ -452,12 +455,12 @@ meshes() {
 
 check_mesh() {
     need_debug_build
-    ./Build.sh --from "$TARGET/debug/nodewright" || exit
+    ./Build.sh --from "$TARGET/debug/nodewright" || exit 1
     meshes
 }
 
 check_full_build() {
-    ./Build.sh || exit
+    ./Build.sh || exit 1
     meshes
 }
 
@@ -466,14 +469,14 @@ check_containers() {
     need_programs promtool promtool || need_programs promtool prometheus || not_tested "the alert rules: promtool is missing"
     promtool check rules docker/alerts.yml
     (. docker/engine.sh && find_engine) || not_tested "the cloud in containers: no engine answers"
-    ./Build.sh || exit
+    ./Build.sh || exit 1
     python3 tests/python/recipes/containers.py
 }
 
 check_recipes() {
     unshare --net --mount true || not_tested "the operator's recipes: network namespaces need root"
     need_programs ip iproute2 curl openssl
-    ./Build.sh || exit
+    ./Build.sh || exit 1
     python3 tests/python/recipes/follow.py target/image/nodewright
     python3 tests/python/recipes/failover.py target/image/nodewright
 }
@@ -481,7 +484,7 @@ check_recipes() {
 check_first_mesh() {
     CLONE=$(mktemp -d)
     trap 'rm -rf "$CLONE"' EXIT
-    git clone --quiet . "$CLONE" && cargo fetch --locked || exit
+    git clone --quiet . "$CLONE" && cargo fetch --locked || exit 1
     local began=$SECONDS line
     "$CLONE/Run.sh" --for 20s 2>&1 | while read -r line; do echo "$((SECONDS - began)) s  $line"; done | tee "$CLONE/log"
     grep --max-count 1 'received message' "$CLONE/log" | sed 's/^/first message after /' >>"$SUMMARY"

@@ -166,7 +166,7 @@ fn a_node_on_a_full_disk_says_so_starts_and_deletes() {
     let check = |inodes: bool| {
         let (site, ports) = (Site::new(), [Port::keep(), Port::keep()]);
         let Some(disk) = SmallDisk::mount(&site, "size=96m,nr_inodes=100") else {
-            return println!("not tried: `unshare -Urm` cannot mount a file system here");
+            return crate::skipped::not_tested("`unshare -Urm` cannot mount a file system here");
         };
         let [at, other] = ports.each_ref().map(|port| port.address);
         let start = |at, dir: PathBuf| {
@@ -208,7 +208,7 @@ fn a_node_on_a_full_disk_says_so_starts_and_deletes() {
 fn a_store_that_has_filled_its_disk_reads_and_makes_room() {
     let (site, ports) = (Site::new(), [Port::keep(), Port::keep()]);
     let Some(disk) = SmallDisk::mount(&site, "size=24m") else {
-        return println!("not tried: `unshare -Urm` cannot mount a file system here");
+        return crate::skipped::not_tested("`unshare -Urm` cannot mount a file system here");
     };
     let ([at, http], dir) = (ports.each_ref().map(|port| port.address), disk.path("data"));
     let start =

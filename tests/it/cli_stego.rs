@@ -266,7 +266,7 @@ else:
 #[test]
 fn every_png_passes_pngcheck() {
     if Command::new("pngcheck").arg("-h").output().is_err() {
-        eprintln!("MISSING CAPABILITY: pngcheck; the PNGs written were NOT checked by it (apt-get install pngcheck)");
+        crate::skipped::not_tested("pngcheck is missing (apt-get install pngcheck)");
         return;
     }
     let folder = Folder::new("pngcheck");

@@ -123,6 +123,7 @@ mod sim_driver;
 mod sim_randomness;
 mod sim_scenarios;
 mod sim_wal;
+mod skipped;
 #[cfg(all(feature = "cli", feature = "stego_service"))]
 mod stego_service;
 #[cfg(all(feature = "cli", feature = "cloud", feature = "tls"))]

@@ -215,7 +215,7 @@ fn reads_continue_on_a_full_disk_and_writes_do_when_there_is_room() {
     let dirs = Directories::new();
     let dir = dirs.0.join("alpha");
     let Some(small) = Small::mount(&dir, "17m") else {
-        eprintln!("NOT CHECKED: a full disk needs the right to mount a small file system");
+        crate::skipped::not_tested("a full disk needs the right to mount a small file system");
         return;
     };
     let node = Node::new("alpha", 0, 5).has_documents(people(&dir)).start().expect("it starts");

@@ -202,7 +202,7 @@ fn a_full_disk_stops_the_replica_and_what_it_acknowledged_is_there_when_there_is
     let dirs = Directories::new();
     let dir = dirs.path().join("alpha");
     let Some(small) = Small::mount(&dir, "17m") else {
-        eprintln!("NOT CHECKED: a full disk needs the right to mount a small file system");
+        crate::skipped::not_tested("a full disk needs the right to mount a small file system");
         return;
     };
     // From level 3 on, a snapshot makes room for further broadcasts.

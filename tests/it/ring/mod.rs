@@ -248,7 +248,7 @@ fn damage_is_found_and_repaired_and_a_lost_disk_is_filled_again() {
     let mode = |mode| fs::set_permissions(&locked, std::os::unix::fs::PermissionsExt::from_mode(mode)).expect("set");
     mode(0o000);
     match fs::File::open(&locked) {
-        Ok(_) => println!("SKIPPED: this user reads what nobody may read (root), so a locked part is no trouble"),
+        Ok(_) => crate::skipped::not_tested("a part that nobody may read, because root reads it"),
         Err(_) => assert!(ring.pull(1, "precious") == bytes, "from the backup"),
     }
     mode(0o644);
