@@ -33,6 +33,12 @@ pub fn record(event: &AnyEvent) -> TraceEvent {
     TraceEvent::Published { event: event.event_type().name.into(), text }
 }
 
+/// Returns the number of voters that a recorded [`View`](super::membership::View) expects.
+pub fn expected_voters(what: &TraceEvent) -> Option<usize> {
+    let TraceEvent::Published { text, .. } = what else { return None };
+    text.strip_prefix("View { configured: ")?.split_once(',')?.0.parse().ok()
+}
+
 /// Converts a trace event back to a published event. Returns `None` for other records and for events stored as text.
 pub fn replay(what: &TraceEvent) -> Option<AnyEvent> {
     let suspicion = |incarnation, suspected| AnyEvent::new(Suspicion { incarnation, name: "".into(), suspected });

@@ -6,6 +6,7 @@
 
 use super::pairs::{match_arrivals, match_deliveries};
 use super::{TimeBase, Trace, TraceEnd, TraceEvent, TraceHeader, TraceRecord};
+use crate::id::{Incarnation, NodeId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
@@ -49,12 +50,12 @@ pub fn merge(traces: Vec<Trace>) -> Result<Trace, String> {
     Ok(Trace { header, records, tail })
 }
 
-/// The mark where the recording of a live trace breaks off.
-fn cut(trace: &Trace) -> Option<TraceRecord> {
-    let last = trace.records.last().filter(|_| trace.tail != TraceEnd::Finished)?;
-    let incarnation =
-        trace.records.iter().rev().find(|record| matches!(record.what, TraceEvent::Started { .. }))?.incarnation;
-    Some(TraceRecord { at: last.at, incarnation, what: TraceEvent::Cut })
+/// The marks where the recording of a live trace breaks off: one for each node, because the trace may be a merged one.
+fn cut(trace: &Trace) -> Vec<TraceRecord> {
+    let Some(last) = trace.records.last().filter(|_| trace.tail != TraceEnd::Finished) else { return Vec::new() };
+    let starts = trace.records.iter().filter(|record| matches!(record.what, TraceEvent::Started { .. }));
+    let newest: BTreeMap<NodeId, Incarnation> = starts.map(|it| (it.incarnation.node, it.incarnation)).collect();
+    newest.into_values().map(|incarnation| TraceRecord { at: last.at, incarnation, what: TraceEvent::Cut }).collect()
 }
 
 fn interleaved(streams: Vec<Vec<TraceRecord>>) -> Vec<TraceRecord> {
@@ -122,7 +123,7 @@ fn interleaved(streams: Vec<Vec<TraceRecord>>) -> Vec<TraceRecord> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{Incarnation, Kind, MessageId, NodeId};
+    use crate::id::{Kind, MessageId};
     use crate::trace::TraceTimestamps;
 
     fn incarnation(name: &str) -> Incarnation {
@@ -166,6 +167,10 @@ mod tests {
     fn where_a_recording_breaks_off_is_marked() {
         let merged = merge(vec![live("a", 1, TraceEnd::Torn, &[(5, broadcast())])]).unwrap();
         assert_eq!(merged.records.last().map(|it| (it.at, &it.what)), Some((5, &TraceEvent::Cut)));
+
+        let both = merge(["a", "b"].map(|name| live(name, 1, TraceEnd::Finished, &[])).into()).unwrap();
+        let shortened = merge(vec![Trace { tail: TraceEnd::Torn, ..both }]).unwrap();
+        assert_eq!(shortened.records.iter().filter(|it| it.what == TraceEvent::Cut).count(), 2);
     }
 
     #[test]

@@ -152,6 +152,14 @@ fn a_directory_of_traces_is_one_run() {
     let (status, _, verdict) = check(alone.to_str().expect("a plain name"));
     assert_eq!((status, &verdict["verdict"]), (Some(0), &Value::from("partial")), "{verdict}");
     assert!(verdict["partial"].to_string().contains("there is no recording of"), "{verdict}");
+    assert!(verdict["partial"].to_string().contains("has 1 of 2 voters"), "{verdict}");
+
+    // A second run in the folder says nothing about the end of the first one.
+    std::fs::remove_file(&whole).expect("removed");
+    let mesh = MeshRun::start(&["--json", "--nodes", "2", "--rate", "10", "--trace", &dir]);
+    mesh.until("alpha delivers a message of beta", |printed| printed.hears_others("alpha"));
+    let (_, _, verdict) = check(&dir);
+    assert!(verdict["partial"].to_string().contains("no voter is up from the start to the end"), "{verdict}");
 }
 
 #[test]

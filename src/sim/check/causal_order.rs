@@ -31,6 +31,8 @@ pub fn causal_order(history: &DeliveryHistory) -> Result<(), Violation> {
     let mut seen: BTreeMap<Incarnation, BTreeSet<usize>> = BTreeMap::new();
     let held: BTreeSet<usize> = history.deliveries.iter().filter_map(|delivery| delivery.broadcast).collect();
     let mut begins = Begins::new();
+    // For each receiver and origin. A cause that has passed once passes again, because `seen` only grows.
+    let mut passed: BTreeMap<(Incarnation, Incarnation), u64> = BTreeMap::new();
     for delivery in &history.deliveries {
         while let Some(broadcast) = history.broadcasts.get(past.len()).filter(|it| it.at < delivery.at) {
             let clock = now.entry(broadcast.origin).or_default();
@@ -40,7 +42,8 @@ pub fn causal_order(history: &DeliveryHistory) -> Result<(), Violation> {
         let Some(m) = delivery.broadcast else { continue };
         let seen = seen.entry(delivery.incarnation).or_default();
         for (&origin, &upto) in &past[m] {
-            for number in (1..=upto).rev() {
+            let passed: &mut u64 = passed.entry((delivery.incarnation, origin)).or_default();
+            for number in (std::mem::replace(passed, upto.max(*passed)) + 1..=upto).rev() {
                 let Some(cause) = history.numbered(origin, number) else { continue };
                 if cause == m {
                     continue;

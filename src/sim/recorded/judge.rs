@@ -4,6 +4,7 @@ use super::events::{against, missing, passed};
 use super::replay::{Replayed, replay};
 use crate::id::Incarnation;
 use crate::protocol::delivery::{Delivery, Guarantee, Order};
+use crate::protocol::traced_events::expected_voters;
 use crate::sim::check::{self, DeliveryHistory, Violation};
 use crate::sim::{self, SimTraceEvent as Seen};
 use crate::trace::Trace;
@@ -57,6 +58,12 @@ pub fn judge(kept: &Trace) -> Judgement {
     if !replayed.trace.records().iter().any(|record| matches!(record.what, Seen::Started)) && replayed.dropped == 0 {
         judgement.partial.push("the trace has no recording of a node: nothing is judged".into());
         return judgement;
+    }
+    let expected: usize = kept.records.iter().filter_map(|record| expected_voters(&record.what)).max().unwrap_or(0);
+    // A node that got a vote later was recorded without one.
+    let nodes: usize = BTreeSet::from_iter(kept.records.iter().map(|record| record.incarnation.node)).len();
+    if nodes < expected {
+        judgement.partial.push(format!("the trace has {nodes} of {expected} voters: the others are not judged"));
     }
     let whole = replayed.dropped == 0 && !replayed.short;
     for rung in Delivery::ALL.into_iter().filter(|rung| used(&replayed.trace, *rung)) {
@@ -144,6 +151,12 @@ fn ladder(rung: Delivery, replayed: &Replayed, whole: bool, judgement: &mut Judg
         return judgement
             .partial
             .push(format!("{of}: no node is up at the end: agreement and validity are not judged"));
+    }
+    // Several runs in one folder look like this, too.
+    if history.correct.is_empty() {
+        judgement.partial.push(format!(
+            "{of}: no voter is up from the start to the end: messages from before the last starts are not judged"
+        ));
     }
     match rung.guarantee() {
         Guarantee::BestEffort => {}
