@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
 
 /// Options for a file of this node. The mode applies when the file is created.
@@ -27,6 +27,8 @@ pub fn create_dir_all(dir: &Path) -> io::Result<()> {
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let new = path.with_added_extension("new");
     let mut file = file_options().create(true).write(true).truncate(true).open(&new)?;
+    // An operator may run a command as root, and the node must still read the file. Other users cannot give it away.
+    _ = fs::metadata(path).and_then(|old| fchown(&file, Some(old.uid()), Some(old.gid())));
     file.write_all(content)?;
     // Without this sync, a power failure could leave the new name with no content.
     file.sync_all()?;

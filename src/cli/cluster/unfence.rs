@@ -6,7 +6,9 @@ use crate::node::log_place;
 use crate::protocol::replicated_log::{ClusterFence, FENCE, NAME, PLACE, vouch_for};
 use crate::transport::private;
 use serde_json::json;
+use std::fs::File;
 use std::io::{Error, ErrorKind};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 /// Let a node serve again that has stopped for another cluster, or as a copy
@@ -65,6 +67,14 @@ fn accept_copy(dir: &Path) -> Result<bool, CliError> {
         read => read.map_err(failed)?,
     };
     let Some(text) = vouch_for(&recorded, &log_place(dir)) else { return Ok(false) };
-    private::replace(&file, text.as_bytes()).map_err(failed)?;
+    overwrite(&file, text.as_bytes()).map_err(failed)?;
     Ok(true)
+}
+
+/// Keeps the file, and so its creation time. The file is never empty in between.
+fn overwrite(path: &Path, content: &[u8]) -> std::io::Result<()> {
+    let file: File = File::options().write(true).open(path)?;
+    file.write_all_at(content, 0)?;
+    file.set_len(content.len() as u64)?;
+    file.sync_all()
 }

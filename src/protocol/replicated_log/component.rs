@@ -215,7 +215,10 @@ impl ReplicatedLog {
             Phase::Running(replica) => {
                 self.callers.expire(false, self.logged.conflicts.first().map(String::as_str), cx);
                 replica.tick(self.ticks, &mut self.peers, &mut self.callers, cx)?;
-                self.places.tick(replica.state().map_or(0, |state| state.applied), &self.peers, cx);
+                // A small write that succeeds would make the node report that its disk has room.
+                if !replica.lacks_room() {
+                    self.places.tick(cx);
+                }
             }
             Phase::Disabled(why) => self.callers.expire(false, Some(why), cx),
             Phase::Proving(probation) => {

@@ -3,13 +3,13 @@
 //! ```text
 //!   born 1798761600123456789
 //!   machine 305419896
-//!   moved 00000000000004d2 1798761700000
 //!   stamp 1798761800123456789
+//!   moved 00000000000004d2 1798761700000
 //! ```
 //!
 //! The first two lines are the [`Place`] of the file [`EXTENT`]. That file changes with each write, so a program that
-//! restores an older state must copy it, too. Further lines are the [`Moves`], and perhaps the line `vouched for`.
-//! The [stamp](super::place_stamp) is the creation time of this file itself. A value that the system does not tell is left out.
+//! restores an older state must copy it, too. The [stamp](super::place_stamp) is the creation time of this file itself.
+//! A value that the system does not tell is left out. Further lines are the [`Moves`], and perhaps the line `vouched for`.
 
 use super::extent::EXTENT;
 use super::moves::Moves;
@@ -61,9 +61,9 @@ pub(super) struct PlaceFile {
 }
 
 impl PlaceFile {
-    /// Returns the file for the present place of the directory, without a stamp.
-    pub(super) fn new(find: &PlaceFinder, moves: Moves) -> Self {
-        PlaceFile { place: find(EXTENT), moves, is_vouched_for: false, stamp: None }
+    /// Returns the file for the present place of the directory.
+    pub(super) fn new(find: &PlaceFinder, moves: Moves, stamp: Option<u64>) -> Self {
+        PlaceFile { place: find(EXTENT), moves, is_vouched_for: false, stamp }
     }
 
     /// Reads the file. A damaged line is unknown.
@@ -78,8 +78,7 @@ impl PlaceFile {
             place: Place { born: value("born "), machine: value("machine ") },
             moves: text.lines().filter_map(read_move).collect(),
             is_vouched_for: text.lines().any(|line| line == VOUCHED_FOR),
-            // A crash can cut this line short, because nobody syncs it.
-            stamp: value("stamp ").filter(|_| text.ends_with('\n')),
+            stamp: value("stamp "),
         }
     }
 
@@ -88,30 +87,25 @@ impl PlaceFile {
         self.place.differs_from(find(EXTENT)) || self.stamp.is_some_and(|stamp| Some(stamp) != find(PLACE).born)
     }
 
-    fn text(&self) -> String {
-        let facts = [("born", self.place.born), ("machine", self.place.machine)].into_iter();
+    pub(super) fn text(&self) -> String {
+        let facts = [("born", self.place.born), ("machine", self.place.machine), ("stamp", self.stamp)].into_iter();
         let facts = facts.filter_map(|(name, value)| Some(format!("{name} {}\n", value?)));
         let moves = self.moves.iter().map(|(replica, number)| format!("moved {replica:016x} {number}\n"));
         facts.chain(moves).chain(self.is_vouched_for.then(|| format!("{VOUCHED_FOR}\n"))).collect()
     }
 
-    pub(super) fn write(&self, name: &str) -> DiskOp {
-        DiskOp::Replace { name: name.into(), bytes: self.text().into() }
+    pub(super) fn write(&self) -> DiskOp {
+        DiskOp::Replace { name: PLACE.into(), bytes: self.text().into() }
     }
 }
 
-/// Returns the last line of a file that was `born` at this time.
-pub(super) fn stamp_line(born: u64) -> String {
-    format!("stamp {born}\n")
-}
-
 /// Returns the content of the file [`PLACE`] with which a copy counts as the member, at its present place only.
-/// Returns `None` if the `recorded` content is that of the original.
+/// Write it into the existing file, whose stamp it has. Returns `None` if the `recorded` content is that of the original.
 pub fn vouch_for(recorded: &[u8], find: &PlaceFinder) -> Option<String> {
     let file: PlaceFile = Some(PlaceFile::read(recorded)).filter(|file| file.is_vouched_for || file.is_copy(find))?;
     // The node may run in a container, and see another machine than the operator's command.
     let place = Place { machine: None, ..find(EXTENT) };
-    Some(PlaceFile { place, is_vouched_for: true, stamp: None, ..file }.text())
+    Some(PlaceFile { place, is_vouched_for: true, stamp: find(PLACE).born, ..file }.text())
 }
 
 #[cfg(test)]
@@ -124,9 +118,9 @@ mod tests {
 
     #[test]
     fn the_file_is_pinned_and_a_damaged_one_differs() {
-        let text = "born 17\nmachine 4\nmoved 00000000000004d2 9\n";
-        let file = PlaceFile::new(&at(17), [(1234, 9)].into());
-        assert!(matches!(file.write(PLACE), DiskOp::Replace { bytes, .. } if bytes == text));
+        let text = "born 17\nmachine 4\nstamp 30\nmoved 00000000000004d2 9\n";
+        let file = PlaceFile::new(&at(17), [(1234, 9)].into(), Some(30));
+        assert!(matches!(file.write(), DiskOp::Replace { bytes, .. } if bytes == text));
         assert_eq!(PlaceFile::read(text.as_bytes()), file);
         let others = ["born 18\nmachine 4\n", "born 17\nmachine 5\n", "born 17\n", "machine 4\r\n", "born x\n", ""];
         let differing = others.map(|text| PlaceFile::read(text.as_bytes()).is_copy(&at(17)));
@@ -134,17 +128,17 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_must_be_that_of_its_file_unless_it_is_torn() {
-        let stamps = [&stamp_line(30), "stamp 29\n", "stamp 3", "stamp 3\0\0"];
+    fn a_stamp_must_be_that_of_its_file() {
+        let stamps = ["stamp 30\n", "stamp 29\n", ""];
         let differing = stamps.map(|line| PlaceFile::read(format!("born 17\n{line}").as_bytes()).is_copy(&at(17)));
-        assert_eq!(differing, [false, true, false, false]);
+        assert_eq!(differing, [false, true, false]);
     }
 
     #[test]
     fn vouching_keeps_the_moves_and_holds_for_one_place() {
         assert_eq!(vouch_for(b"born 17\n", &at(17)), None);
         let text = vouch_for(b"born 17\nmachine 5\nmoved 0000000000000001 9\nstamp 2\n", &at(18)).expect("a copy");
-        assert_eq!(text, "born 18\nmoved 0000000000000001 9\nvouched for\n");
+        assert_eq!(text, "born 18\nstamp 30\nmoved 0000000000000001 9\nvouched for\n");
         assert_eq!([18, 19].map(|born| PlaceFile::read(text.as_bytes()).is_copy(&at(born))), [false, true]);
         assert_eq!(vouch_for(text.as_bytes(), &at(18)), Some(text));
     }

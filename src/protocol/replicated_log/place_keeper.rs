@@ -1,4 +1,4 @@
-//! Keeps the file [`PLACE`], with which replicas tell an original from the copy that has its id.
+//! Keeps the file [`PLACE`](super::PLACE), with which replicas tell an original from the copy that has its id.
 //!
 //! A copy that goes on takes a higher *move number*. All voters are connected at that moment. Hellos spread the numbers,
 //! and each replica stores them. Two replicas exchange nothing if one knows a higher number of the other than that one
@@ -8,7 +8,7 @@ use super::config::Config;
 use super::extent::EXTENT;
 use super::group::Group;
 use super::moves::Moves;
-use super::place::{PLACE, PlaceFile, PlaceFinder};
+use super::place::{PlaceFile, PlaceFinder};
 use super::place_stamp::Stamper;
 use super::signal::Host;
 use crate::component::{Context, DiskDone, Token};
@@ -74,20 +74,20 @@ impl PlaceKeeper {
 
     fn write(&mut self, peers: &Group, cx: &mut Context<'_, impl Host>) {
         let Some(find) = &self.find else { return };
+        // A stamp takes several steps, but a move must be stored before the replica's next write.
         self.stamper.outdate();
-        self.writes.push(cx.disk(PlaceFile::new(find, peers.own_moves().clone()).write(PLACE)));
+        self.writes.push(cx.disk(PlaceFile::new(find, peers.own_moves().clone(), None).write()));
     }
 
-    /// Renews the stamp if that is due. The replica has `applied` the entries up to this index.
-    pub(super) fn tick(&mut self, applied: u64, peers: &Group, cx: &mut Context<'_, impl Host>) {
-        let is_due: bool = self.writes.is_empty() && !self.has_failed && self.stamper.is_due(applied, cx.now());
-        if let Some(find) = self.find.as_ref().filter(|_| is_due) {
-            self.writes.push(self.stamper.begin(&PlaceFile::new(find, peers.own_moves().clone()), applied, cx));
+    /// Renews the stamp if that is due.
+    pub(super) fn tick(&mut self, cx: &mut Context<'_, impl Host>) {
+        if let Some(find) = self.find.as_ref().filter(|_| self.writes.is_empty() && !self.has_failed) {
+            self.stamper.tick(find, cx);
         }
     }
 
     pub(super) fn awaits(&self, token: Token) -> bool {
-        self.writes.contains(&token)
+        self.writes.contains(&token) || self.stamper.awaits(token)
     }
 
     /// Takes the result of a write. A full disk must not stop the replica.
@@ -98,16 +98,16 @@ impl PlaceKeeper {
         peers: &Group,
         cx: &mut Context<'_, impl Host>,
     ) {
+        if let Some(find) = self.find.as_ref().filter(|_| self.stamper.awaits(token)) {
+            if self.stamper.finished((token, result.is_ok()), find, peers.own_moves(), cx) {
+                self.write(peers, cx);
+            }
+            return;
+        }
         self.writes.retain(|write| *write != token);
         if let (Err(error), false) = (&result, self.has_failed) {
             log::warn!(target: "nodewright::replicated_log", "a copy of a directory could go unnoticed: {error}");
         }
         self.has_failed = result.is_err();
-        let Some(find) = self.find.as_ref().filter(|_| !self.stamper.is_impossible()) else { return };
-        self.writes.extend(self.stamper.finished(token, result.is_ok(), find, cx));
-        // A wrong stamp would make the next start take the directory for a copy.
-        if self.stamper.is_impossible() {
-            self.write(peers, cx);
-        }
     }
 }

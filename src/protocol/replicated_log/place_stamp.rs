@@ -1,33 +1,36 @@
 //! Notices an older state that was written over the existing files, as `cp` and `rsync --inplace` do.
 //!
 //! That keeps the creation time of each file. So a running replica creates the file [`PLACE`] anew, at its start and
-//! whenever its log has grown. The new file ends with a *stamp*, which is its own creation time. Older content then has the
-//! stamp of an older file.
+//! then every few seconds. The new file has a *stamp*, which is its own creation time. Older content then has the stamp
+//! of an older file. A quiet replica does so, too: otherwise its first write could be acknowledged under an old stamp.
 //!
 //! ```text
-//!   write a draft -> append its creation time, and rename it -> compare that time
+//!   create a draft -> write and sync it, with its creation time -> rename it -> compare that time
 //! ```
 //!
-//! A crash leaves the old file, or the new one with or without its stamp. None of them looks like a copy.
+//! A crash or a failure leaves the old file or the new one, each with its own stamp.
 
-use super::place::{PLACE, PlaceFile, PlaceFinder, stamp_line};
+use super::extent::EXTENT;
+use super::moves::Moves;
+use super::place::{PLACE, PlaceFile, PlaceFinder};
 use super::signal::Host;
 use crate::component::{Context, DiskOp, Token};
 use crate::time::Time;
 use std::time::Duration;
 
 const DRAFT: &str = "PLACE.draft";
-/// The least time between two stamps. Each costs two syncs, and a copy that is younger than this can go unnoticed.
+/// The time between two stamps. Each costs two syncs, and a copy that is younger than this can go unnoticed.
 const STAMP_PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum Step {
     #[default]
     Idle,
-    Drafting(Token),
-    /// With the creation time of the draft.
-    Renaming(Token, u64),
-    /// This file system keeps no creation times, or a rename changes them.
+    Creating,
+    /// With the stamp.
+    Writing(u64),
+    Renaming(u64),
+    /// A rename changes the creation time on this file system.
     Impossible,
 }
 
@@ -35,56 +38,72 @@ enum Step {
 #[derive(Default)]
 pub(super) struct Stamper {
     step: Step,
-    /// When the last draft was begun, and the applied index at that time.
-    last: Option<(Time, u64)>,
+    /// The operations of the step that have not ended.
+    pending: Vec<Token>,
+    /// Whether the draft must not be used.
+    is_spoilt: bool,
+    /// When the last draft was begun.
+    began: Option<Time>,
 }
 
 impl Stamper {
-    pub(super) fn is_due(&self, applied: u64, now: Time) -> bool {
-        self.step == Step::Idle && self.last.is_none_or(|(at, then)| applied != then && now.since(at) >= STAMP_PAUSE)
-    }
-
-    /// Begins a new file with this content.
-    pub(super) fn begin(&mut self, file: &PlaceFile, applied: u64, cx: &mut Context<'_, impl Host>) -> Token {
-        let token: Token = cx.disk(file.write(DRAFT));
-        (self.step, self.last) = (Step::Drafting(token), Some((cx.now(), applied)));
-        token
-    }
-
-    /// Drops a draft, because the file is written with newer content. That has no stamp yet.
-    pub(super) fn outdate(&mut self) {
-        if self.step != Step::Impossible {
-            *self = Stamper::default();
+    /// Begins a new file if that is due.
+    pub(super) fn tick(&mut self, find: &PlaceFinder, cx: &mut Context<'_, impl Host>) {
+        if self.step != Step::Idle || self.began.is_some_and(|began| cx.now().since(began) < STAMP_PAUSE) {
+            return;
+        }
+        (self.began, self.is_spoilt) = (Some(cx.now()), false);
+        if find(EXTENT).born().is_some() {
+            // Unlike a write, this operation leaves the reserve of a full disk alone.
+            self.ask(Step::Creating, [DiskOp::Allocate { name: DRAFT.into(), bytes: 1 }], cx);
         }
     }
 
-    /// Takes the end of a disk operation, and returns the tokens of the next ones.
-    pub(super) fn finished(
-        &mut self,
-        token: Token,
-        is_done: bool,
-        find: &PlaceFinder,
-        cx: &mut Context<'_, impl Host>,
-    ) -> Vec<Token> {
-        let mut next: Vec<Token> = Vec::new();
-        self.step = match self.step {
-            Step::Drafting(awaited) | Step::Renaming(awaited, _) if awaited != token => self.step,
-            Step::Drafting(_) if is_done => find(DRAFT).born().map_or(Step::Impossible, |born| {
-                let stamp: Token = cx.disk(DiskOp::Append { name: DRAFT.into(), bytes: stamp_line(born).into() });
-                let rename: Token = cx.disk(DiskOp::Rename { from: DRAFT.into(), to: PLACE.into() });
-                next.extend([stamp, rename]);
-                Step::Renaming(rename, born)
-            }),
-            // NTFS gives a renamed file the creation time of the one that it replaces.
-            Step::Renaming(_, born) if is_done && find(PLACE).born() != Some(born) => Step::Impossible,
-            Step::Drafting(_) | Step::Renaming(..) => Step::Idle,
-            Step::Idle | Step::Impossible => self.step,
-        };
-        next
+    /// Drops the draft, because the file is being written with newer content. That needs a stamp at once.
+    pub(super) fn outdate(&mut self) {
+        (self.began, self.is_spoilt) = (None, true);
     }
 
-    /// Returns whether this file system takes no stamps.
-    pub(super) fn is_impossible(&self) -> bool {
+    pub(super) fn awaits(&self, token: Token) -> bool {
+        self.pending.contains(&token)
+    }
+
+    /// Takes the end of an operation. Returns whether the file now has a wrong stamp, and must be written without one.
+    pub(super) fn finished(
+        &mut self,
+        (token, is_done): (Token, bool),
+        find: &PlaceFinder,
+        moves: &Moves,
+        cx: &mut Context<'_, impl Host>,
+    ) -> bool {
+        self.pending.retain(|pending| *pending != token);
+        self.is_spoilt |= !is_done;
+        if !self.pending.is_empty() {
+            return false;
+        }
+        match std::mem::take(&mut self.step) {
+            _ if self.is_spoilt => {}
+            Step::Creating => {
+                let Some(stamp) = find(DRAFT).born() else { return false };
+                let bytes = PlaceFile::new(find, moves.clone(), Some(stamp)).text().into();
+                let write = DiskOp::WriteAt { name: DRAFT.into(), offset: 0, bytes };
+                self.ask(Step::Writing(stamp), [write, DiskOp::Sync { name: DRAFT.into() }], cx);
+            }
+            Step::Writing(stamp) => {
+                let rename = DiskOp::Rename { from: DRAFT.into(), to: PLACE.into() };
+                self.ask(Step::Renaming(stamp), [rename, DiskOp::SyncDir { name: String::new() }], cx);
+            }
+            // NTFS can give a renamed file the creation time of the one that it replaces.
+            Step::Renaming(stamp) if find(PLACE).born().is_some_and(|born| born != stamp) => {
+                self.step = Step::Impossible
+            }
+            Step::Renaming(_) | Step::Idle | Step::Impossible => {}
+        }
         self.step == Step::Impossible
+    }
+
+    fn ask(&mut self, step: Step, ops: impl IntoIterator<Item = DiskOp>, cx: &mut Context<'_, impl Host>) {
+        self.step = step;
+        self.pending.extend(ops.into_iter().map(|op| cx.disk(op)));
     }
 }

@@ -71,15 +71,27 @@ fn an_older_copy_that_overwrites_the_files_erases_no_write() {
 }
 
 #[test]
-fn a_copy_from_the_same_run_is_noticed_although_it_overwrites_the_files() {
+fn a_copy_of_a_quiet_node_is_noticed_although_it_overwrites_the_files() {
     let (nodes, [_first, _second, third]) = Nodes::three();
     let older = nodes.await_stamp("n2", "");
-    nodes.create(2, "later");
+    let older = nodes.await_stamp("n2", &older);
     nodes.await_stamp("n2", &older);
     drop(third);
     nodes.expect("cluster unfence --dir n2", 1, "has no fence");
     std::fs::write(nodes.site.0.path("n2/replicated_log/PLACE"), older).expect("a writable file");
     nodes.expect("cluster unfence --dir n2", 0, "now counts as the member");
+
+    // The operator's word must not hold a second time.
+    let vouched = nodes.await_stamp("n2", "");
+    nodes.shell("cp -a n2 vouched");
+    let third = nodes.founder(2);
+    nodes.await_stamp("n2", &vouched);
+    nodes.has_collection(2, "c2");
+    drop(third);
+    assert!(!nodes.was_replaced(2));
+    nodes.shell("cp -a vouched/. n2");
+    let _third = nodes.founder(2);
+    crate::wait::eventually("the copy is replaced", || nodes.was_replaced(2));
 }
 
 #[test]
