@@ -13,7 +13,6 @@ done
 : "${DATABASE_URL:?must name an empty PostgreSQL database}"
 python3 -c 'import boto3'
 cargo build --release --locked --package nodewright-lab
-cargo build --release --locked
 
 failed=0
 measure() {
@@ -32,7 +31,7 @@ bench actors --for 3500ms
 bench actors-postgres --actors 100000 --rounds 3 --for 9s
 bench ring --rounds 5 --kills 5
 bench ring-peers --rounds 5 --for 15s
-measure python3 tests/python/s3/peers.py target/release/nodewright 5 3
+measure python3 tests/python/s3/peers.py target/release/nodewright-lab 5 3 # it has all commands of `nodewright`
 bench growth --rounds 3
 bench stego
 bench failover-stego --kills 10
