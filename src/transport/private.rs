@@ -26,7 +26,9 @@ pub fn create_dir_all(dir: &Path) -> io::Result<()> {
 /// The file then has its old or its new content.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let new = path.with_added_extension("new");
-    let mut file = file_options().create(true).write(true).truncate(true).open(&new)?;
+    // A leftover may be a link, whose target must get neither this content nor another owner.
+    _ = fs::remove_file(&new);
+    let mut file = file_options().create_new(true).write(true).open(&new)?;
     // An operator may run a command as root, and the node must still read the file. Other users cannot give it away.
     _ = fs::metadata(path).and_then(|old| fchown(&file, Some(old.uid()), Some(old.gid())));
     file.write_all(content)?;
@@ -34,4 +36,20 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(&new, path)?;
     File::open(path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new(".")))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_at_the_name_of_the_draft_is_not_followed() {
+        let dir = std::env::temp_dir().join(format!("nodewright-private-{}", std::process::id()));
+        create_dir_all(&dir).unwrap();
+        fs::write(dir.join("other"), "kept").unwrap();
+        std::os::unix::fs::symlink("other", dir.join("file.new")).unwrap();
+        replace(&dir.join("file"), b"new").unwrap();
+        assert_eq!(["other", "file"].map(|name| fs::read_to_string(dir.join(name)).unwrap()), ["kept", "new"]);
+        fs::remove_dir_all(dir).unwrap();
+    }
 }
