@@ -131,6 +131,7 @@ check_build() { cargo test --locked --no-run --lib --test it --test lab && cargo
 check_tests() {
     need_programs pngcheck pngcheck >/dev/null || true # its test says so in the summary if it is missing
     cargo test --no-fail-fast
+    has_tests cargo test --test it -- || { echo "cargo test has run no integration test, so it proves nothing" && failed=1; }
 }
 
 # slow_tests [FILTER]: prints the integration tests that `cargo test` leaves out as slow.
