@@ -265,7 +265,7 @@ impl Part for LogPart {
             cluster: self.cluster,
             zone: self.zone.clone().or_else(|| (assembly.driver() == Driver::Threads).then(|| node.host())),
             claim_wait: std::time::Duration::from_secs(if may_be_missed { 3 } else { 0 }),
-            lone_copy_wait: std::time::Duration::from_secs(if has_fixed_port { 3 } else { 0 }),
+            copy_wait: std::time::Duration::from_secs(if has_fixed_port { 3 } else { 0 }),
             keeps_limits: self.keeps_limits,
             #[cfg(feature = "lab")]
             level_max: self.highest_level.unwrap_or(replicated_log::LEVEL_MAX),

@@ -3,7 +3,7 @@
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::node::log_place;
-use crate::protocol::replicated_log::{ClusterFence, FENCE, NAME, PLACE, vouch_for};
+use crate::protocol::replicated_log::{ClusterFence, EXTENT, FENCE, NAME, PLACE, vouch_for};
 use crate::transport::private;
 use serde_json::json;
 use std::fs::File;
@@ -66,6 +66,10 @@ fn accept_copy(dir: &Path) -> Result<bool, CliError> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
         read => read.map_err(failed)?,
     };
+    // On an overlay, a file gets a new creation time when it is first opened for writing.
+    for name in [EXTENT, PLACE] {
+        _ = File::options().write(true).open(dir.join(NAME).join(name));
+    }
     let Some(text) = vouch_for(&recorded, &log_place(dir)) else { return Ok(false) };
     overwrite(&file, text.as_bytes()).map_err(failed)?;
     Ok(true)

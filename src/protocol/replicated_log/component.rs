@@ -137,7 +137,7 @@ impl ReplicatedLog {
                 cx.set_timer(Timer::Tick, self.config.tick);
             }
             (Input::Disk { token, result }, _) if self.places.awaits(token) => {
-                self.places.finished(token, result, &self.peers, cx)
+                self.places.finished(token, result, &self.peers, cx)?
             }
             (Input::Disk { result, .. }, Phase::Loading(loader)) => match loader.done(result)? {
                 LoadAction::Ask(op) => {
@@ -359,7 +359,7 @@ impl ReplicatedLog {
         if !self.places.load(loaded.place.as_ref()) || self.config.new_group.is_some() {
             return self.make(loaded, cx);
         }
-        let probation = Probation::new(loaded, self.config.lone_copy_wait, cx);
+        let probation = Probation::new(loaded, self.config.copy_wait, cx);
         self.rivals.hold_copy(probation.members(), cx);
         self.phase = Phase::Proving(Box::new(probation));
         Ok(())

@@ -46,8 +46,8 @@ pub struct Config {
     pub claim_wait: Duration,
     /// Tells a copy of the directory from the original. Without it, no copy is noticed.
     pub place: Option<PlaceFinder>,
-    /// How long the copy of a lone member waits for peers, because its original may have got some since.
-    pub lone_copy_wait: Duration,
+    /// How long copies wait for a peer that is no copy, because their originals may have got further peers since.
+    pub copy_wait: Duration,
     /// Makes the replica the only member of a new group, with the data in its directory.
     pub new_group: Option<NewGroup>,
     /// Whether nobody has chosen the limits of the machines, so that they never replace the limits of an existing group.
@@ -103,7 +103,7 @@ impl Default for Config {
             cluster: None,
             claim_wait: Duration::ZERO,
             place: None,
-            lone_copy_wait: Duration::ZERO,
+            copy_wait: Duration::ZERO,
             new_group: None,
             keeps_limits: false,
             level_max: LEVEL_MAX,

@@ -5,11 +5,12 @@
 //!   machine 305419896
 //!   stamp 1798761800123456789
 //!   moved 00000000000004d2 1798761700000
+//!   check 1a2b3c4d
 //! ```
 //!
 //! The first two lines are the [`Place`] of the file [`EXTENT`]. That file changes with each write, so a program that
-//! restores an older state must copy it, too. The [stamp](super::place_stamp) is the creation time of this file itself.
-//! A value that the system does not tell is left out. Further lines are the [`Moves`], and perhaps the line `vouched for`.
+//! restores an older state must copy it, too. The third line is the [`Birth`] of this file itself. A value that the system
+//! does not tell is left out. Then come the [`Moves`], perhaps the line `vouched for`, and the CRC-32C of all that.
 
 use super::extent::EXTENT;
 use super::moves::Moves;
@@ -50,53 +51,85 @@ impl Place {
     }
 }
 
+/// What the file says of its own creation time, in nanoseconds. Content that was copied into another file fails this.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(super) enum Birth {
+    /// The exact time: see [`super::place_stamp`].
+    Stamp(u64),
+    /// A limit, for content that cannot wait for a stamp.
+    Before(u64),
+}
+
 /// The content of the file.
-#[derive(PartialEq, Debug)]
+#[derive(PartialEq, Debug, Default)]
 pub(super) struct PlaceFile {
     pub(super) place: Place,
     pub(super) moves: Moves,
     /// Whether `cluster unfence` has accepted a copy at this place. The next start removes that line.
     pub(super) is_vouched_for: bool,
-    stamp: Option<u64>,
+    birth: Option<Birth>,
+    is_damaged: bool,
 }
 
 impl PlaceFile {
     /// Returns the file for the present place of the directory.
-    pub(super) fn new(find: &PlaceFinder, moves: Moves, stamp: Option<u64>) -> Self {
-        PlaceFile { place: find(EXTENT), moves, is_vouched_for: false, stamp }
+    pub(super) fn new(find: &PlaceFinder, moves: Moves, birth: Birth) -> Self {
+        PlaceFile { place: find(EXTENT), moves, birth: Some(birth), ..PlaceFile::default() }
     }
 
-    /// Reads the file. A damaged line is unknown.
+    /// Reads the file. Nothing of a damaged one counts, because a wrong move would shut out a sound replica.
     pub(super) fn read(bytes: &[u8]) -> Self {
         let read_move = |line: &str| -> Option<(u64, u64)> {
             let (replica, number) = line.strip_prefix("moved ")?.split_once(' ')?;
             u64::from_str_radix(replica, 16).ok().zip(number.parse().ok())
         };
-        let text = String::from_utf8_lossy(bytes);
+        let whole = String::from_utf8_lossy(bytes);
+        let Some((text, _)) = whole.rsplit_once("check ").filter(|(text, _)| with_checksum(text) == whole) else {
+            return PlaceFile { is_damaged: true, ..PlaceFile::default() };
+        };
         let value = |name: &str| -> Option<u64> { text.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()) };
         PlaceFile {
             place: Place { born: value("born "), machine: value("machine ") },
             moves: text.lines().filter_map(read_move).collect(),
             is_vouched_for: text.lines().any(|line| line == VOUCHED_FOR),
-            stamp: value("stamp "),
+            birth: value("stamp ").map(Birth::Stamp).or(value("before ").map(Birth::Before)),
+            is_damaged: false,
         }
     }
 
-    /// Returns whether the directory, or this content of the file, is no longer where it was written.
+    /// Returns whether the directory may no longer be where this content was written.
     pub(super) fn is_copy(&self, find: &PlaceFinder) -> bool {
-        self.place.differs_from(find(EXTENT)) || self.stamp.is_some_and(|stamp| Some(stamp) != find(PLACE).born)
+        self.is_damaged || self.place.differs_from(find(EXTENT)) || self.is_of_other_file(find)
+    }
+
+    /// Returns whether this content was written for another file than the present [`PLACE`].
+    pub(super) fn is_of_other_file(&self, find: &PlaceFinder) -> bool {
+        let born: Option<u64> = find(PLACE).born;
+        self.birth.is_some_and(|birth| match birth {
+            Birth::Stamp(stamp) => born != Some(stamp),
+            Birth::Before(limit) => born > Some(limit),
+        })
     }
 
     pub(super) fn text(&self) -> String {
-        let facts = [("born", self.place.born), ("machine", self.place.machine), ("stamp", self.stamp)].into_iter();
+        let birth = self.birth.map(|birth| match birth {
+            Birth::Stamp(stamp) => ("stamp", Some(stamp)),
+            Birth::Before(limit) => ("before", Some(limit)),
+        });
+        let facts = [("born", self.place.born), ("machine", self.place.machine)].into_iter().chain(birth);
         let facts = facts.filter_map(|(name, value)| Some(format!("{name} {}\n", value?)));
         let moves = self.moves.iter().map(|(replica, number)| format!("moved {replica:016x} {number}\n"));
-        facts.chain(moves).chain(self.is_vouched_for.then(|| format!("{VOUCHED_FOR}\n"))).collect()
+        let lines = facts.chain(moves).chain(self.is_vouched_for.then(|| format!("{VOUCHED_FOR}\n")));
+        with_checksum(&String::from_iter(lines))
     }
 
     pub(super) fn write(&self) -> DiskOp {
         DiskOp::Replace { name: PLACE.into(), bytes: self.text().into() }
     }
+}
+
+fn with_checksum(text: &str) -> String {
+    format!("{text}check {:08x}\n", crc32c::crc32c(text.as_bytes()))
 }
 
 /// Returns the content of the file [`PLACE`] with which a copy counts as the member, at its present place only.
@@ -105,7 +138,7 @@ pub fn vouch_for(recorded: &[u8], find: &PlaceFinder) -> Option<String> {
     let file: PlaceFile = Some(PlaceFile::read(recorded)).filter(|file| file.is_vouched_for || file.is_copy(find))?;
     // The node may run in a container, and see another machine than the operator's command.
     let place = Place { machine: None, ..find(EXTENT) };
-    Some(PlaceFile { place, is_vouched_for: true, stamp: find(PLACE).born, ..file }.text())
+    Some(PlaceFile { place, is_vouched_for: true, birth: find(PLACE).born.map(Birth::Stamp), ..file }.text())
 }
 
 #[cfg(test)]
@@ -116,29 +149,43 @@ mod tests {
         Arc::new(move |name| Place::new(Some(if name == EXTENT { extent } else { 30 }), Some(4)))
     }
 
-    #[test]
-    fn the_file_is_pinned_and_a_damaged_one_differs() {
-        let text = "born 17\nmachine 4\nstamp 30\nmoved 00000000000004d2 9\n";
-        let file = PlaceFile::new(&at(17), [(1234, 9)].into(), Some(30));
-        assert!(matches!(file.write(), DiskOp::Replace { bytes, .. } if bytes == text));
-        assert_eq!(PlaceFile::read(text.as_bytes()), file);
-        let others = ["born 18\nmachine 4\n", "born 17\nmachine 5\n", "born 17\n", "machine 4\r\n", "born x\n", ""];
-        let differing = others.map(|text| PlaceFile::read(text.as_bytes()).is_copy(&at(17)));
-        assert_eq!(differing, [true, true, false, true, true, true]);
+    fn is_copy(text: &str) -> bool {
+        PlaceFile::read(with_checksum(text).as_bytes()).is_copy(&at(17))
     }
 
     #[test]
-    fn a_stamp_must_be_that_of_its_file() {
-        let stamps = ["stamp 30\n", "stamp 29\n", ""];
-        let differing = stamps.map(|line| PlaceFile::read(format!("born 17\n{line}").as_bytes()).is_copy(&at(17)));
-        assert_eq!(differing, [false, true, false]);
+    fn the_file_is_pinned_and_a_damaged_one_is_a_copy_without_moves() {
+        let text = "born 17\nmachine 4\nstamp 30\nmoved 00000000000004d2 9\ncheck 1b9cf3d4\n";
+        let file = PlaceFile::new(&at(17), [(1234, 9)].into(), Birth::Stamp(30));
+        assert!(matches!(file.write(), DiskOp::Replace { bytes, .. } if bytes == text));
+        assert_eq!(PlaceFile::read(text.as_bytes()), file);
+        for position in 0..text.len() {
+            let mut changed = text.as_bytes().to_vec();
+            changed[position] ^= 1;
+            for damaged in [&changed[..], &changed[..position]].map(PlaceFile::read) {
+                assert!(damaged.is_copy(&at(17)) && damaged.moves.is_empty(), "{position}");
+            }
+        }
+    }
+
+    #[test]
+    fn another_creation_time_or_machine_is_another_place() {
+        let places = ["born 18\nmachine 4\n", "born 17\nmachine 5\n", "born 17\n", "machine 4\n", ""];
+        assert_eq!(places.map(is_copy), [true, true, false, true, true]);
+    }
+
+    #[test]
+    fn the_birth_must_be_that_of_its_file() {
+        let births = ["stamp 30", "stamp 29", "stamp 31", "before 31", "before 29"];
+        assert_eq!(births.map(|line| is_copy(&format!("born 17\n{line}\n"))), [false, true, true, false, true]);
     }
 
     #[test]
     fn vouching_keeps_the_moves_and_holds_for_one_place() {
-        assert_eq!(vouch_for(b"born 17\n", &at(17)), None);
-        let text = vouch_for(b"born 17\nmachine 5\nmoved 0000000000000001 9\nstamp 2\n", &at(18)).expect("a copy");
-        assert_eq!(text, "born 18\nstamp 30\nmoved 0000000000000001 9\nvouched for\n");
+        assert_eq!(vouch_for(with_checksum("born 17\n").as_bytes(), &at(17)), None);
+        let recorded = with_checksum("born 17\nmachine 5\nmoved 0000000000000001 9\nstamp 2\n");
+        let text = vouch_for(recorded.as_bytes(), &at(18)).expect("a copy");
+        assert_eq!(text, with_checksum("born 18\nstamp 30\nmoved 0000000000000001 9\nvouched for\n"));
         assert_eq!([18, 19].map(|born| PlaceFile::read(text.as_bytes()).is_copy(&at(born))), [false, true]);
         assert_eq!(vouch_for(text.as_bytes(), &at(18)), Some(text));
     }

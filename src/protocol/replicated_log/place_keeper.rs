@@ -9,8 +9,8 @@ use super::extent::EXTENT;
 use super::group::Group;
 use super::moves::Moves;
 use super::place::{PlaceFile, PlaceFinder};
-use super::place_stamp::Stamper;
-use super::signal::Host;
+use super::place_stamp::{Stamper, birth_without_stamp};
+use super::signal::{Halt, Host};
 use crate::component::{Context, DiskDone, Token};
 use std::io;
 
@@ -76,7 +76,8 @@ impl PlaceKeeper {
         let Some(find) = &self.find else { return };
         // A stamp takes several steps, but a move must be stored before the replica's next write.
         self.stamper.outdate();
-        self.writes.push(cx.disk(PlaceFile::new(find, peers.own_moves().clone(), None).write()));
+        let file = PlaceFile::new(find, peers.own_moves().clone(), birth_without_stamp(cx));
+        self.writes.push(cx.disk(file.write()));
     }
 
     /// Renews the stamp if that is due.
@@ -91,23 +92,27 @@ impl PlaceKeeper {
     }
 
     /// Takes the result of a write. A full disk must not stop the replica.
+    ///
+    /// # Errors
+    /// See [`Stamper::finished`].
     pub(super) fn finished(
         &mut self,
         token: Token,
         result: io::Result<DiskDone>,
         peers: &Group,
         cx: &mut Context<'_, impl Host>,
-    ) {
+    ) -> Result<(), Halt> {
         if let Some(find) = self.find.as_ref().filter(|_| self.stamper.awaits(token)) {
-            if self.stamper.finished((token, result.is_ok()), find, peers.own_moves(), cx) {
+            if self.stamper.finished((token, result.ok()), find, peers.own_moves(), cx)? {
                 self.write(peers, cx);
             }
-            return;
+            return Ok(());
         }
         self.writes.retain(|write| *write != token);
         if let (Err(error), false) = (&result, self.has_failed) {
             log::warn!(target: "nodewright::replicated_log", "a copy of a directory could go unnoticed: {error}");
         }
         self.has_failed = result.is_err();
+        Ok(())
     }
 }

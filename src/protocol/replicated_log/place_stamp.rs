@@ -5,22 +5,32 @@
 //! of an older file. A quiet replica does so, too: otherwise its first write could be acknowledged under an old stamp.
 //!
 //! ```text
-//!   create a draft -> write and sync it, with its creation time -> rename it -> compare that time
+//!   create a draft -> write and sync it, with its creation time -> check the old file -> rename -> compare that time
 //! ```
 //!
-//! A crash or a failure leaves the old file or the new one, each with its own stamp.
+//! A crash or a failure leaves the old file or the new one, each with its own stamp. The check notices a copy that was
+//! put back while the replica runs, which the new file would turn into an original.
 
 use super::extent::EXTENT;
 use super::moves::Moves;
-use super::place::{PLACE, PlaceFile, PlaceFinder};
-use super::signal::Host;
-use crate::component::{Context, DiskOp, Token};
+use super::place::{Birth, PLACE, PlaceFile, PlaceFinder};
+use super::signal::{Halt, Host};
+use crate::component::{Context, DiskDone, DiskOp, Token};
+use crate::error::Fault;
 use crate::time::Time;
 use std::time::Duration;
 
 const DRAFT: &str = "PLACE.draft";
 /// The time between two stamps. Each costs two syncs, and a copy that is younger than this can go unnoticed.
 const STAMP_PAUSE: Duration = Duration::from_secs(5);
+const REPLACED: &str = "the files of its log were replaced or overwritten while it ran, so it reads them again: \
+                        stop a node before you change its directory";
+
+/// Returns the birth of a file without a stamp that is written now. The disk may be busy for a while.
+pub(super) fn birth_without_stamp(cx: &Context<'_, impl Host>) -> Birth {
+    let limit: Duration = Duration::from_millis(cx.wall_ms()) + STAMP_PAUSE;
+    Birth::Before(u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX))
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum Step {
@@ -29,6 +39,7 @@ enum Step {
     Creating,
     /// With the stamp.
     Writing(u64),
+    Checking(u64),
     Renaming(u64),
     /// A rename changes the creation time on this file system.
     Impossible,
@@ -68,28 +79,40 @@ impl Stamper {
         self.pending.contains(&token)
     }
 
-    /// Takes the end of an operation. Returns whether the file now has a wrong stamp, and must be written without one.
+    /// Takes the result of an operation, unless that has failed. Returns whether the file now has a wrong stamp, and must
+    /// be written without one.
+    ///
+    /// # Errors
+    /// The directory is no longer the one that the replica has written.
     pub(super) fn finished(
         &mut self,
-        (token, is_done): (Token, bool),
+        (token, done): (Token, Option<DiskDone>),
         find: &PlaceFinder,
         moves: &Moves,
         cx: &mut Context<'_, impl Host>,
-    ) -> bool {
+    ) -> Result<bool, Halt> {
         self.pending.retain(|pending| *pending != token);
-        self.is_spoilt |= !is_done;
+        // An old file that is missing or unreadable needs the new one.
+        self.is_spoilt |= done.is_none() && !matches!(self.step, Step::Checking(_));
         if !self.pending.is_empty() {
-            return false;
+            return Ok(false);
         }
         match std::mem::take(&mut self.step) {
             _ if self.is_spoilt => {}
             Step::Creating => {
-                let Some(stamp) = find(DRAFT).born() else { return false };
-                let bytes = PlaceFile::new(find, moves.clone(), Some(stamp)).text().into();
+                let Some(stamp) = find(DRAFT).born() else { return Ok(false) };
+                let bytes = PlaceFile::new(find, moves.clone(), Birth::Stamp(stamp)).text().into();
                 let write = DiskOp::WriteAt { name: DRAFT.into(), offset: 0, bytes };
                 self.ask(Step::Writing(stamp), [write, DiskOp::Sync { name: DRAFT.into() }], cx);
             }
             Step::Writing(stamp) => {
+                let read = DiskOp::Read { name: PLACE.into(), offset: 0, bytes: DiskOp::READ_BYTES_MAX };
+                self.ask(Step::Checking(stamp), [read], cx);
+            }
+            Step::Checking(stamp) => {
+                if matches!(done, Some(DiskDone::Read(old)) if PlaceFile::read(&old).is_of_other_file(find)) {
+                    return Err(Fault::Broken(REPLACED.into()).into());
+                }
                 let rename = DiskOp::Rename { from: DRAFT.into(), to: PLACE.into() };
                 self.ask(Step::Renaming(stamp), [rename, DiskOp::SyncDir { name: String::new() }], cx);
             }
@@ -99,7 +122,7 @@ impl Stamper {
             }
             Step::Renaming(_) | Step::Idle | Step::Impossible => {}
         }
-        self.step == Step::Impossible
+        Ok(self.step == Step::Impossible)
     }
 
     fn ask(&mut self, step: Step, ops: impl IntoIterator<Item = DiskOp>, cx: &mut Context<'_, impl Host>) {

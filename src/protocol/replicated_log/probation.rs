@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-/// A cluster that has moved as a whole needs about a second, which is no news.
+/// A cluster that has moved as a whole needs a few seconds, which is no news.
 const QUIET_TIME: Duration = Duration::from_secs(5);
 /// The start of each text about a copy.
 const MAY_BE_A_COPY: &str =
@@ -30,8 +30,8 @@ pub(super) struct Probation {
     answers: BTreeMap<NodeId, Standing>,
     repair: Repair,
     began: Time,
-    /// See [`Config::lone_copy_wait`](super::Config::lone_copy_wait).
-    lone_wait: Duration,
+    /// See [`Config::copy_wait`](super::Config::copy_wait).
+    wait: Duration,
     is_reported: bool,
 }
 
@@ -46,9 +46,9 @@ fn standing(loaded: &LoadedDirectory) -> Option<(u64, Standing)> {
 }
 
 impl Probation {
-    pub(super) fn new(loaded: Box<LoadedDirectory>, lone_wait: Duration, cx: &mut Context<'_, impl Host>) -> Self {
+    pub(super) fn new(loaded: Box<LoadedDirectory>, wait: Duration, cx: &mut Context<'_, impl Host>) -> Self {
         let (own, repair) = (standing(&loaded), Repair::new(loaded.damage_of_copy(), cx));
-        Probation { loaded, own, answers: BTreeMap::new(), repair, began: cx.now(), lone_wait, is_reported: false }
+        Probation { loaded, own, answers: BTreeMap::new(), repair, began: cx.now(), wait, is_reported: false }
     }
 
     /// Repeats the question to the peers, and the request for a replacement while that is the verdict.
@@ -102,8 +102,10 @@ impl Probation {
         let Some((_, own)) = &self.own else { return Verdict::Replace };
         let is_connected = |node: NodeId| -> bool { cx.members().get(node).is_some_and(|peer| peer.connected) };
         let others: Vec<&Standing> = self.answers.iter().filter(|it| is_connected(*it.0)).map(|it| it.1).collect();
+        // Copies from before a growth agree with each other on too few voters, and do not dial the later ones.
+        let may_miss_voters: bool = others.iter().all(|it| it.is_copy) && cx.now().since(self.began) < self.wait;
         match judge(cx.me().node, own, &others) {
-            Verdict::GoOn if others.is_empty() && cx.now().since(self.began) < self.lone_wait => Verdict::Wait,
+            Verdict::GoOn if may_miss_voters => Verdict::Wait,
             verdict => verdict,
         }
     }

@@ -94,6 +94,31 @@ fn a_copy_of_a_quiet_node_is_noticed_although_it_overwrites_the_files() {
     crate::wait::eventually("the copy is replaced", || nodes.was_replaced(2));
 }
 
+/// `restore` puts the folder `older`, or a part of it, in the place of `n2`.
+fn restore_under_a_running_node(restore: &str) {
+    let (nodes, [_first, _second, third]) = Nodes::three();
+    nodes.await_stamp("n2", "");
+    drop(third);
+    nodes.shell("cp -a n2 older");
+    let older = nodes.await_stamp("older", "");
+    let _third = nodes.founder(2);
+    nodes.create(2, "acknowledged");
+    nodes.await_stamp("n2", &older);
+    nodes.shell(restore);
+    crate::wait::eventually("the copy is replaced", || nodes.was_replaced(2));
+    nodes.has_collection(2, "acknowledged");
+}
+
+#[test]
+fn a_copy_that_takes_the_place_of_a_running_folder_gets_no_stamp() {
+    restore_under_a_running_node("mv n2 away && mv older n2");
+}
+
+#[test]
+fn a_copy_that_overwrites_the_place_of_a_running_node_gets_no_stamp() {
+    restore_under_a_running_node("cp older/replicated_log/PLACE n2/replicated_log");
+}
+
 #[test]
 fn the_original_of_a_moved_folder_never_votes_again() {
     let (nodes, [first, second, third]) = Nodes::three();

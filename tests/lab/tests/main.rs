@@ -16,6 +16,7 @@ mod sharing_directory;
 mod sim_actors;
 mod sim_bank;
 mod sim_cluster_time;
+mod sim_copies;
 mod sim_crowd;
 mod sim_delivery;
 mod sim_detector;
