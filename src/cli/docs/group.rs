@@ -4,6 +4,8 @@ use super::key;
 use super::target::StoreArgs;
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
+use crate::error::Effect;
+use crate::http::Problem;
 use crate::http::client::{HttpClientRequest, segment};
 use crate::protocol::replicated_log::IdempotencyKey;
 use serde_json::Value;
@@ -70,7 +72,12 @@ pub(super) fn members(args: &MembersArgs, terminal: &Terminal) -> Result<(), Cli
     };
     if let Some(node) = &args.remove {
         let removed = target.client.call(HttpClientRequest::new("DELETE", format!("/v1/members/{}", segment(node))));
-        target.well(removed)?;
+        target.well(removed.map_err(|problem| match problem.state {
+            Effect::Unknown => {
+                Problem { hint: "`docs members` shows whether the node is still a member".into(), ..problem }
+            }
+            _ => problem,
+        }))?;
         if !args.at.json {
             terminal.line(&format!("{node} is removed"));
         }

@@ -8,6 +8,7 @@ use crate::cli::store_folder::{FolderClaim, Layout, await_cluster, check_address
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::ClientTlsArgs;
 use crate::cli::values::duration;
+use crate::error::Effect;
 use crate::http::{BearerToken, HttpClient, Problem, client};
 use crate::node::{Http, Node, Running};
 use crate::protocol::replicated_log::{GroupFounded, GroupSource, LogLeader, LogLoading, NewGroup, ReplicaStatus};
@@ -128,24 +129,6 @@ impl StoreArgs {
         self.find(terminal, false)
     }
 
-    /// Opens the store for writing into `collection`. With `create`, the store and the collection may be new.
-    pub(super) fn open_collection<'t>(
-        &self,
-        collection: &str,
-        create: bool,
-        terminal: &'t Terminal,
-    ) -> Result<StoreTarget<'t>, CliError> {
-        if !create {
-            return self.open(terminal);
-        }
-        let mut target = self.open_or_create(terminal)?;
-        match target.client.create_collection(collection) {
-            // It exists, with options.
-            Err(problem) if problem.code == "differs" => Ok(target),
-            created => target.well(created).map(|_| target),
-        }
-    }
-
     fn await_cluster(&self) {
         if let Some(dir) = &self.dir {
             await_cluster(dir, self.timeout);
@@ -228,8 +211,15 @@ impl StoreArgs {
         } else {
             no_documents::check(dir)?;
         }
-        let running =
-            node.has_http(Http::from("127.0.0.1:0").token(token.clone())).start().map_err(CliError::failed)?;
+        let running = node.has_http(Http::from("127.0.0.1:0").token(token.clone())).start().map_err(|error| {
+            match error.to_string().contains("is in use by another node") {
+                true => CliError::failed(format!(
+                    "{} is in use by another node (nothing was done): name a server with --at, or wait for the other command",
+                    dir.display()
+                )),
+                false => CliError::failed(error),
+            }
+        })?;
         let Some(address) = running.http_addr() else {
             return Err(CliError::failed("the store does not answer"));
         };
@@ -250,7 +240,26 @@ impl StoreArgs {
     }
 
     fn target<'t>(&self, client: HttpClient, embedded: Option<Running>, terminal: &'t Terminal) -> StoreTarget<'t> {
-        StoreTarget { client: client.timeout(self.timeout), timeout: self.timeout, embedded, json: self.json, terminal }
+        StoreTarget {
+            client: client.timeout(self.timeout).hiding_own_keys(),
+            timeout: self.timeout,
+            embedded,
+            json: self.json,
+            terminal,
+        }
+    }
+}
+
+/// Does the work of `--create`, which comes before the first document is sent.
+pub(super) fn ensure_collection(client: &mut HttpClient, collection: &str) -> Result<(), Problem> {
+    match client.create_collection(collection) {
+        // It exists, with options.
+        Err(problem) if problem.code == "differs" => Ok(()),
+        Err(problem) if problem.state == Effect::Unknown => Err(Problem {
+            hint: "this run has only tried to create the collection: repeat the command, and keep any --key".into(),
+            ..problem
+        }),
+        created => created.map(drop),
     }
 }
 

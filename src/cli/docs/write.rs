@@ -5,13 +5,14 @@ use super::import::Conversions;
 use super::lists::{List, joined};
 use super::routes::of;
 use super::spelling::check_paths;
-use super::target::{StoreArgs, StoreTarget};
+use super::target::{StoreArgs, StoreTarget, ensure_collection};
 use super::write_many::BatchArgs;
 use super::{compact_json, failed, read_argument, read_json};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::cli::values::duration;
-use crate::http::client::{HttpClientRequest, HttpResponse, segment};
+use crate::http::client::{HttpClientRequest, HttpResponse, new_key, segment};
+use crate::protocol::replicated_log::NumberedKeys;
 use crate::service::documents::query::{check_spelling, path::split_list};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -23,8 +24,9 @@ impl StoreTarget<'_> {
         once: &IdempotencyArgs,
     ) -> Result<HttpResponse, CliError> {
         let (key, until) = self.well(once.checked(self.timeout))?;
-        if let Some(key) = key {
-            self.client.idempotency_key(key);
+        match key {
+            Some(key) => self.client.idempotency_key(key),
+            None => self.client.unused_key(NumberedKeys::new(new_key() as u64).next_key().unwrap_or_else(new_key)),
         }
         let reply = self.client.call(request).map_err(|problem| with_key_until(problem, until));
         self.well(reply)
@@ -217,7 +219,11 @@ pub(super) fn add(args: &AddArgs, terminal: &Terminal) -> Result<(), CliError> {
     };
     let documents = args.documents.iter().map(&mut read).collect::<Result<Vec<_>, CliError>>()?;
     args.once.checked(args.at.timeout).map_err(|problem| failed(&problem, args.at.json, terminal))?;
-    let mut target = args.at.open_collection(&args.collection, args.create, terminal)?;
+    let mut target = if args.create { args.at.open_or_create(terminal)? } else { args.at.open(terminal)? };
+    if args.create {
+        let created = ensure_collection(&mut target.client, &args.collection);
+        target.well(created)?;
+    }
     let body = match <[Vec<u8>; 1]>::try_from(documents) {
         Ok([one]) => one,
         Err(several) => [b"[", &several.join(&b',')[..], b"]"].concat(),

@@ -55,6 +55,28 @@ fn no_command_takes_the_answer_of_another_server_for_a_success() {
 }
 
 #[test]
+fn a_message_names_only_the_key_that_the_command_takes() {
+    let (site, key) = (Site::new(), "0123456789abcdef0123456789abcdef");
+    site.write("rows.json", "{}\n{}");
+    let at = stranger("404 Not Found", "<html>");
+    let keys = |line: &str| {
+        let output = site.run(&format!("docs {line} --at {at}"));
+        assert_eq!(output.status.code(), Some(3), "{line}: {output:?}");
+        let text = said(&output);
+        Vec::from_iter(text.split(|c: char| !c.is_ascii_hexdigit()).filter(|word| word.len() == 32).map(String::from))
+    };
+    for json in ["", "--json"] {
+        // With the key of the creation, the user would add the documents a second time.
+        assert_eq!(keys(&format!("add c {{}} --create --key {key} {json}")), [""; 0]);
+        assert_eq!(keys(&format!("import c rows.json --create --from 2 --key {key} {json}")), [key]);
+        assert_eq!(keys(&format!("import c rows.json --create {json}")), [""; 0]);
+        assert_eq!(keys(&format!("members --remove n2 {json}")), [""; 0]);
+        assert_eq!(keys(&format!("add c {{}} --key {key} {json}")), [key]);
+        assert_eq!(keys(&format!("add c {{}} {json}")).len(), 1);
+    }
+}
+
+#[test]
 fn a_client_goes_on_to_a_real_node_and_needs_no_header() {
     let node = Served::start();
     let mut client =

@@ -18,7 +18,7 @@ use super::differences::shortened;
 use super::dry_run::{EXAMPLE_BYTES, EXAMPLES_MAX, UNCHECKED};
 use super::format::Format;
 use super::idempotency::KeyUntil;
-use super::target::{StoreArgs, StoreTarget};
+use super::target::{StoreArgs, StoreTarget, ensure_collection};
 use super::transfer::progress;
 use super::{key, status_of};
 use crate::cli::input_file::InputFile;
@@ -145,7 +145,7 @@ pub(super) fn import(args: &ImportArgs, terminal: &Terminal) -> Result<(), CliEr
 /// Opens the store. Returns `None` for a dry run that would create the collection.
 fn open<'t>(args: &ImportArgs, terminal: &'t Terminal) -> Result<Option<StoreTarget<'t>>, CliError> {
     if !args.dry_run {
-        return args.at.open_collection(&args.collection, args.create, terminal).map(Some);
+        return if args.create { args.at.open_or_create(terminal) } else { args.at.open(terminal) }.map(Some);
     }
     check_name(&args.collection).map_err(CliError::failed)?;
     if args.create && !args.at.has_store() {
@@ -279,6 +279,7 @@ struct Import<'a> {
 
 impl Import<'_> {
     fn run(mut self) -> Result<(), CliError> {
+        self.create_collection()?;
         self.compare_types()?;
         loop {
             match self.source.next() {
@@ -306,6 +307,16 @@ impl Import<'_> {
             }
         }
         Ok(())
+    }
+
+    fn create_collection(&mut self) -> Result<(), CliError> {
+        let ImportArgs { create, dry_run, collection, from, .. } = self.args;
+        let Some(client) = self.client.as_deref_mut().filter(|_| *create && !dry_run) else { return Ok(()) };
+        ensure_collection(client, collection).map_err(|problem| {
+            // Scripts read either `problem`, or the position and the key.
+            let status: u8 = status_of(&problem);
+            self.stopped_by(*from, &problem.to_string(), status, Some(&problem))
+        })
     }
 
     fn compare_types(&mut self) -> Result<(), CliError> {
@@ -453,6 +464,10 @@ impl Import<'_> {
 
     /// Builds the error for an import that stops `at` a document. The error reports the progress and how to continue.
     fn stopped(&self, at: Position, why: &str, status: u8) -> CliError {
+        self.stopped_by(at, why, status, None)
+    }
+
+    fn stopped_by(&self, at: Position, why: &str, status: u8, problem: Option<&Problem>) -> CliError {
         self.bar.finish_and_clear();
         let (done, next) = (self.done, self.pending.first().map_or(at, |it| it.read.start));
         let key = self.key.map(|key| format!("{key:032x}"));
@@ -462,6 +477,9 @@ impl Import<'_> {
             report["line"] = at.line.into();
             report["column"] = at.column.into();
             report["why"] = why.into();
+            if let Some(problem) = problem {
+                report["problem"] = json!(problem);
+            }
             (report["key"], report["key_until"]) = (key.clone().into(), until.clone().into());
             self.terminal.json(&report);
             // Otherwise, only the text can tell how to continue.

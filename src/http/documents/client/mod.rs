@@ -75,6 +75,8 @@ pub struct HttpClient {
     /// With `true`, an earlier call may have sent this key.
     key: Option<(IdempotencyKey, bool)>,
     numbered: NumberedKeys,
+    /// Whether a problem names a key that the client has chosen itself.
+    names_own_keys: bool,
     runtime: tokio::runtime::Runtime,
     connection: Option<HttpConnection>,
     dialler: Dialler,
@@ -209,6 +211,7 @@ impl HttpClient {
             timeout: TIMEOUT,
             key: None,
             numbered: NumberedKeys::new(new_key() as u64),
+            names_own_keys: true,
             runtime: runtime.expect("a process has a few descriptors left"),
             connection: None,
             dialler: Dialler::default(),
@@ -259,6 +262,14 @@ impl HttpClient {
         self.key = Some((key, false));
     }
 
+    /// Makes problems name only the keys that the caller has set. A command's user would pass any other key to `--key`,
+    /// where it replaces the key of a write that may be done.
+    #[cfg(feature = "cli")]
+    #[must_use]
+    pub(crate) fn hiding_own_keys(self) -> Self {
+        HttpClient { names_own_keys: false, ..self }
+    }
+
     /// The address in use, or to be tried next.
     pub fn address(&self) -> &str {
         self.addresses.get(self.at).map_or("", String::as_str)
@@ -276,6 +287,7 @@ impl HttpClient {
         if request.reads {
             return self.call_with_key(&request, 0, KeyLife::new(false));
         }
+        let names_key: bool = self.names_own_keys || self.key.is_some();
         let (key, may_be_used) =
             self.key.take().unwrap_or_else(|| (self.numbered.next_key().unwrap_or_else(new_key), false));
         let outcome = self.call_with_key(&request, key, KeyLife::new(may_be_used));
@@ -283,7 +295,10 @@ impl HttpClient {
         if outcome.as_ref().is_err_and(|problem| problem.state != Effect::NotDone) {
             self.numbered = NumberedKeys::new(new_key() as u64);
         }
-        outcome
+        outcome.map_err(|problem| match problem.state {
+            Effect::Unknown if !names_key => Problem { hint: String::new(), ..problem },
+            _ => problem,
+        })
     }
 
     fn call_with_key(
