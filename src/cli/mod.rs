@@ -164,6 +164,10 @@ impl CliCommand {
             CliCommand::Docs(args) => args.writes(),
             #[cfg(feature = "ring")]
             CliCommand::Ring(args) => args.writes(),
+            #[cfg(feature = "ring")]
+            CliCommand::Cluster(args) => args.writes(),
+            #[cfg(feature = "cloud")]
+            CliCommand::Cloud(args) => args.writes(),
             #[cfg(feature = "actors")]
             CliCommand::Actors(_) => true,
             #[cfg(feature = "cloud")]

@@ -250,6 +250,37 @@ fn a_backup_of_a_ring_becomes_a_new_ring_with_all_copies() {
 
 #[test]
 #[ignore = "slow"]
+fn a_dry_run_counts_the_copies_that_a_recovery_takes_back() {
+    let nodes = Nodes::new("ring");
+    let mut servers = vec![nodes.start(0, "")];
+    nodes.site.until(&format!("ring status {}", nodes.at(0)), 0, "ring of 1");
+    let names = ["a", "b", "c", "d", "e", "f"];
+    for name in names {
+        nodes.site.write(name, &name.repeat(5_000_000));
+        nodes.site.until(&format!("ring push {name} {}", nodes.at(0)), 0, "stored");
+    }
+    for node in 1..3 {
+        servers.push(nodes.joiner(node, 0));
+        nodes.site.until(&format!("cluster add n{node} {}", nodes.at(0)), 0, "with a vote");
+    }
+    // The first node keeps the copies that have moved away for a while. If they are gone, both sides of the test say so.
+    drop(servers);
+    let dry_run = nodes.json("cluster recover --dir n0 --dry-run", 0);
+    nodes.expect("cluster recover --dir n0", 0, "Recovered");
+    let _survivor = nodes.start(0, "");
+    nodes.site.until(&format!("cluster members {}", nodes.at(0)), 0, "leads");
+    (1..3).for_each(|node| _ = nodes.site.until(&format!("cluster remove n{node} --force {}", nodes.at(0)), 0, ""));
+    let is_partial = |name: &&str| dry_run["partial_files"].as_array().expect("names").contains(&json!(name));
+    let (partial, whole): (Vec<_>, Vec<_>) = names.into_iter().partition(is_partial);
+    let pull = |name| format!("ring pull {name} -o {name}.pulled {}", nodes.at(0));
+    whole.into_iter().for_each(|name| _ = nodes.site.until(&pull(name), 0, ""));
+    for name in partial {
+        assert!(!nodes.site.run(&pull(name)).status.success(), "{name} is readable: {dry_run}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn no_node_is_recovered_while_the_others_have_a_majority() {
     for (secret, first_answer) in [("", "still works"), ("--secret-file secret", "may still work")] {
         let nodes = Nodes::new("docs");

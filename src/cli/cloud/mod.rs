@@ -29,13 +29,21 @@ Examples:
   nodewright cloud call ReadCollection collection=notes
       Named services of that cluster
 
-Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 no node is reachable")]
+Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 no node is reachable,
+6 done but not reported")]
 pub(super) struct Args {
     #[command(subcommand)]
     command: CloudCommand,
     /// Print one JSON object per line
     #[arg(long, global = true)]
     json: bool,
+}
+
+impl Args {
+    /// Returns whether the command may change the data of a cluster.
+    pub(super) fn writes(&self) -> bool {
+        matches!(self.command, CloudCommand::Circle { .. } | CloudCommand::Call(_))
+    }
 }
 
 #[derive(clap::Subcommand)]

@@ -31,6 +31,12 @@ pub(super) struct Args {
     command: KeyCommand,
 }
 
+impl Args {
+    pub(super) fn writes(&self) -> bool {
+        !matches!(self.command, KeyCommand::List(_))
+    }
+}
+
 #[derive(clap::Subcommand)]
 enum KeyCommand {
     Add(AddArgs),

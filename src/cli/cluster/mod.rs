@@ -33,7 +33,8 @@ Examples:
   nodewright cluster backup monday.nwc --at 10.0.0.1:7400 --secret-file cluster.secret
   nodewright cluster recover --dir data --dry-run
 
-Exit status: 0 done, 1 refused or incomplete, 2 wrong usage, 3 begun and safe to repeat, 4 no node answers (not done)")]
+Exit status: 0 done, 1 refused or incomplete, 2 wrong usage, 3 begun and safe to repeat, 4 no node answers (not done),
+6 done but not reported")]
 pub(super) struct Args {
     #[command(subcommand)]
     command: ClusterCommand,
@@ -54,6 +55,20 @@ enum ClusterCommand {
     Restore(restore::Args),
     Recover(recover::Args),
     Unfence(unfence::Args),
+}
+
+impl Args {
+    /// Returns whether the command changes a cluster or a node's folder.
+    pub(super) fn writes(&self) -> bool {
+        use ClusterCommand::{Add, Backup, Compact, Keys, Lead, Members, Recover, Remove, Restore, Unfence};
+        match &self.command {
+            Add(_) | Remove(_) | Lead(_) | Compact(_) | Unfence(_) => true,
+            Keys(args) => args.writes(),
+            Restore(args) => !args.dry_run,
+            Recover(args) => !args.dry_run,
+            Members(_) | Backup(_) => false,
+        }
+    }
 }
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {

@@ -9,6 +9,7 @@ use crate::node::{MEMBERS, Running};
 use crate::protocol::replicated_log::{self as log, Consistency, GroupFounded, GroupSource};
 use crate::service::ring::catalog::{self, Answer, Query};
 use crate::service::ring::chunk_store::{self, Inventory};
+use crate::service::ring::part_log::PartId;
 use crate::transport::LAST_ADDRESSES;
 use crate::words::{ago, counted, list};
 use serde_json::json;
@@ -39,7 +40,7 @@ pub(super) struct Args {
     dir: PathBuf,
     /// Say what the new cluster would have and what may be missing, and change nothing
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     /// File with the cluster secret, for asking the other members
     #[arg(long, env = "NODEWRIGHT_SECRET_FILE", value_name = "FILE")]
     secret_file: Option<PathBuf>,
@@ -169,16 +170,16 @@ fn files(node: &Running) -> Result<(u64, Vec<String>), CallError> {
     if node.plan().component(chunk_store::NAME).is_none() {
         return Ok((whole, partial));
     }
-    let me = node.incarnation().node;
     // The store answers when a ring of an earlier release is converted, here only in memory.
     let chunks = node.call(Inventory { after: None, limit: usize::MAX }, TIMEOUT)?;
-    let (here, mut after) = (BTreeSet::from_iter(chunks.iter().map(|held| held.id)), Vec::new());
+    // A copy that has moved away counts, too: the ring takes it back when its holders are removed.
+    let here: BTreeSet<PartId> = chunks.iter().map(|held| held.id).collect();
+    let mut after: Vec<u8> = Vec::new();
     loop {
         let reply = node.call(catalog::question(&Query::Files(after), Consistency::Linearizable), TIMEOUT)?.reply;
         let Answer::Files(page) = catalog::answer(&reply) else { return Err(CallError::Failed("no list".into())) };
         for (name, file) in &page.rows {
-            // No download reads a copy that has moved away, although it stays on the disk for a while.
-            match file.parts().all(|part| here.contains(&part.id) && part.chunk.holders.contains(&me)) {
+            match file.parts().all(|part| here.contains(&part.id)) {
                 true => whole += 1,
                 false => partial.push(name.to_string()),
             }

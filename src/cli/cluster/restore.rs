@@ -52,7 +52,7 @@ pub(super) struct Args {
     above: Option<u64>,
     /// Check the backup, and write nothing
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
 }
 
 pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), CliError> {

@@ -57,6 +57,10 @@ fn a_result_is_written_through_and_replaces_only_the_named_file() {
         (r#"docs add jobs '{"task":"pay"}' --create > /dev/full"#, 6, "changes were made"),
         ("docs find-and-delete jobs {} > /dev/full", 6, r#""task":"pay""#),
         ("ring push note --name second > /dev/full", 6, "changes were made"),
+        ("nodewright cluster keys add shop --right read --at $RING > /dev/full", 6, "changes were made"),
+        ("nodewright cluster keys list --at $RING > /dev/full", 1, "No space"),
+        ("nodewright cluster keys remove shop --at $RING > /dev/full", 6, "changes were made"),
+        ("nodewright cluster compact --at $RING > /dev/full", 6, "changes were made"),
         ("! docs import notes <(echo '{}'; echo '{') --json > /dev/full", 0, "--from"),
         (
             "mkdir covers && for at in 1 2 3 4; do cp cover.png covers/$at.png; done

@@ -158,6 +158,9 @@ def disaster(operator: Operator) -> None:
     documents, host = operator.documents(), operator.nodes[name]
     assert said["collections"] == {"notes": len(documents)}, (said, len(documents))
     listed = {json.loads(line)["name"] for line in operator.client("ring list --json", 7400).stdout.splitlines()}
+    whole = listed - set(said["partial_files"])
+    # The ring takes back the copies that had moved away, a moment after their holders are removed.
+    until("the whole files", lambda: all(clients.has_file(host, file) for file in whole))
     readable = {file for file in listed if clients.has_file(host, file)}
     unexpected = (listed - readable) ^ set(said["partial_files"])
     assert not unexpected and len(readable) == said["whole_files"], (said, len(readable), unexpected)
