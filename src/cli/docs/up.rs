@@ -131,19 +131,32 @@ impl DocsCluster {
     }
 
     /// Waits until a leader is known to all nodes that run.
+    #[cfg(feature = "lab")]
     pub fn ready(&self) -> Result<(), CliError> {
+        self.ready_unless(|| false).map(drop)
+    }
+
+    /// Waits until a leader is known to all nodes that run. Returns false if the wait `is_stopped` first.
+    fn ready_unless(&self, is_stopped: impl Fn() -> bool) -> Result<bool, CliError> {
         let until = Instant::now() + START_TIMEOUT;
         for node in self.running() {
             let mut client = HttpClient::new([node.http.clone()]).timeout(Duration::from_secs(5));
             while client.status().ok().is_none_or(|status| status["log"]["leader"].is_null()) {
+                if is_stopped() {
+                    return Ok(false);
+                }
                 if Instant::now() > until {
-                    return Err(CliError::failed(format!("{} knows no leader within {START_TIMEOUT:?}", node.name)));
+                    let ClusterNode { name, listen, .. } = node;
+                    return Err(CliError::failed(format!(
+                        "{name} knows no leader within {START_TIMEOUT:?}, so the cluster is stopped. While it starts, \
+                         `nodewright status --at {listen} --secret-file DIR/cluster.secret` tells the cause"
+                    )));
                 }
                 std::thread::sleep(LOOK);
             }
         }
         self.claim.ready();
-        Ok(())
+        Ok(true)
     }
 
     /// Returns the index of the leader, as reported by a running node.
@@ -182,7 +195,10 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         let (node, pid) = (&cluster.nodes[number], cluster.processes.pid(number));
         say("up", node, json!({ "pid": pid }), format!("{} answers at http://{}", node.name, node.http));
     }
-    cluster.ready()?;
+    if !cluster.ready_unless(|| !interrupted.is_empty())? {
+        cluster.processes.stop();
+        return Ok(());
+    }
     let page = |node: &ClusterNode| ChildPage::new(&args.dir, node.name.clone(), node.http.clone());
     let pages = pages::announce(terminal, args.json, cluster.nodes.iter().map(page).collect());
     if args.json {

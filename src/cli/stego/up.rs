@@ -166,12 +166,21 @@ impl StegoCluster {
     }
 
     /// Waits until all running servers agree on a running leader, and returns its index.
+    #[cfg(feature = "lab")]
     pub fn ready(&self) -> Result<usize, CliError> {
+        self.ready_unless(|| false)?.ok_or_else(|| CliError::interrupted("interrupted"))
+    }
+
+    /// Waits until all running servers agree on a running leader. Returns its index, or `None` if the wait `is_stopped` first.
+    fn ready_unless(&self, is_stopped: impl Fn() -> bool) -> Result<Option<usize>, CliError> {
         let until = Instant::now() + START_TIMEOUT;
         loop {
             if let Some(leader) = self.leader() {
                 self.claim.ready();
-                return Ok(leader);
+                return Ok(Some(leader));
+            }
+            if is_stopped() {
+                return Ok(None);
             }
             if Instant::now() > until {
                 return Err(CliError::failed(format!("no leader is known to all within {START_TIMEOUT:?}")));
@@ -215,7 +224,10 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         cluster.start(number).map_err(CliError::failed)?;
         say("up", number, address, cluster.pid(number), &format!("answers at {address}"));
     }
-    let leader = cluster.ready()?;
+    let Some(leader) = cluster.ready_unless(|| !interrupted.is_empty())? else {
+        cluster.processes.stop();
+        return Ok(());
+    };
     let page = |(number, member): (u16, &StegoPorts)| {
         ChildPage::new(&args.dir, format!("server{number}"), member.page.1.to_string())
     };
