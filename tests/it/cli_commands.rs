@@ -107,6 +107,21 @@ fn a_plan_refuses_what_the_node_would_refuse_and_writes_nothing() {
 }
 
 #[test]
+fn each_help_has_an_example() {
+    let (mut open, mut seen) = (vec![Vec::<String>::new()], 0);
+    while let Some(path) = open.pop() {
+        let args = Vec::from_iter(path.iter().map(String::as_str).chain(["--help"]));
+        let help = said(&nodewright(Path::new("."), &args));
+        assert!(help.contains("Example"), "{path:?}: {help}");
+        let commands = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+        let names = commands.filter(|line| !line.starts_with("   ")).filter_map(|line| line.split_whitespace().next());
+        open.extend(names.filter(|name| *name != "help").map(|name| [path.clone(), vec![name.into()]].concat()));
+        seen += 1;
+    }
+    assert!(seen > 100, "only {seen} pages were found");
+}
+
+#[test]
 fn an_unknown_key_is_refused_by_name() {
     let dir = Dir::new("unknown-key");
     let file = dir.write("node.toml", "name = \"alpha\"\nlisten = \"127.0.0.1:0\"\ncolour = \"red\"\n");

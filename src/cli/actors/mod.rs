@@ -37,6 +37,7 @@ pub(super) struct Args {
 #[derive(clap::Subcommand)]
 enum ActorsCommand {
     /// List the keys that have a stored state
+    #[command(after_help = "Example:\n  nodewright actors list cart --prefix user/")]
     List {
         #[command(flatten)]
         target: Target,
@@ -45,16 +46,22 @@ enum ActorsCommand {
         prefix: String,
     },
     /// Print a stored state as JSON, without starting its actor
+    #[command(after_help = "Example:\n  nodewright actors show cart user/7")]
     Show(OneActor),
     /// Delete the state and the timers of an actor, after the messages in its mailbox
+    #[command(after_help = "Example:\n  nodewright actors delete cart user/7")]
     Delete(OneActor),
     /// List the stored messages that were parked after their failures
+    #[command(after_help = "Example:\n  nodewright actors parked order")]
     Parked(Target),
     /// Give a parked message to its actor again
+    #[command(after_help = "Example:\n  nodewright actors retry order 6e776e6f96efef839cafabf900000002")]
     Retry(OneMessage),
     /// Delete a parked message for good
+    #[command(after_help = "Example:\n  nodewright actors drop order 6e776e6f96efef839cafabf900000002")]
     Drop(OneMessage),
     /// Store each state in the version of the node's program
+    #[command(after_help = "Example:\n  nodewright actors migrate cart")]
     Migrate(Target),
     #[command(flatten)]
     Store(store::StoreCommand),

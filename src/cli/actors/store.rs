@@ -15,11 +15,15 @@ const PROBLEMS_MAX: u32 = 25;
 #[derive(clap::Subcommand)]
 pub(super) enum StoreCommand {
     /// Show where the states are, and whether the node can use their database
+    #[command(after_help = "Example:\n  nodewright actors store cart")]
     Store(Target),
     /// Move the states from the database into the log, or back
     #[command(after_help = "\
 Calls go on during a move, and the move goes on if this command ends. All hosts need `Actors::store` until the states are in
-the log; their rows in the database are then deleted. The first move to a database needs no command.")]
+the log; their rows in the database are then deleted. The first move to a database needs no command.
+
+Example:
+  nodewright actors move cart --to log")]
     Move {
         #[command(flatten)]
         target: Target,
@@ -45,7 +49,10 @@ Example:
     #[command(after_help = "\
 A restored or recovered cluster has a new id, and uses the database only after this command. The former cluster is refused
 from then on, so give a trial cluster a copy of the database. The command refuses a database that is older or newer than the log,
-and a restored table that has more or fewer states than its original.")]
+and a restored table that has more or fewer states than its original.
+
+Example:
+  nodewright actors adopt cart")]
     Adopt {
         #[command(flatten)]
         target: Target,

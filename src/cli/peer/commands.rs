@@ -32,8 +32,10 @@ pub(super) enum PeerCommand {
         keep_metadata: bool,
     },
     /// Withdraw own pictures; all their grants end
+    #[command(after_help = "Example:\n  nodewright peer withdraw harbour.jpg dunes.png")]
     Withdraw(Pictures),
     /// Show own pictures, borrowed pictures, and the other pictures of the circle
+    #[command(after_help = "Example:\n  nodewright peer list")]
     List,
     /// Ask for views; the request waits up to 30 days for the owner
     #[command(after_help = "Example:\n  nodewright peer request harbour.jpg dunes.png --views 3")]
@@ -45,8 +47,10 @@ pub(super) enum PeerCommand {
         views: u32,
     },
     /// Cancel your waiting requests
+    #[command(after_help = "Example:\n  nodewright peer take-back harbour.jpg")]
     TakeBack(Pictures),
     /// Show the requests that wait for your answer
+    #[command(after_help = "Example:\n  nodewright peer inbox")]
     Inbox,
     /// Give views to a person, in addition to the views that are left
     #[command(after_help = "\
@@ -64,6 +68,7 @@ Examples:
         limits: GrantArgs,
     },
     /// Deny a request, or all requests
+    #[command(after_help = "Example:\n  nodewright peer deny harbour.jpg beta")]
     Deny(OneOrAll),
     /// Change a grant
     #[command(
@@ -79,6 +84,7 @@ Examples:
         limits: GrantArgs,
     },
     /// End a grant; the person's devices delete the sealed file
+    #[command(after_help = "Example:\n  nodewright peer revoke harbour.jpg beta")]
     Revoke(PictureAndPerson),
     /// Use one view: show the picture in this terminal, or write it to a file
     #[command(
@@ -97,31 +103,40 @@ Examples:
         cover: bool,
     },
     /// Print a new address that logs one browser in to the page Pictures
+    #[command(after_help = "Example:\n  nodewright peer page")]
     Page,
     /// Show the people in the circle
+    #[command(after_help = "Example:\n  nodewright peer people")]
     People,
     /// Print an invitation for new people
+    #[command(after_help = "Example:\n  nodewright peer invite --people 3")]
     Invite(InvitationArgs),
     /// Remove a person from the circle, if you joined first or were handed that role; all open invitations end
+    #[command(after_help = "Example:\n  nodewright peer remove gamma")]
     Remove {
         /// Name or id
         person: String,
     },
     /// Give your right to remove people to another person
+    #[command(after_help = "Example:\n  nodewright peer hand-over beta")]
     HandOver {
         /// Name or id
         person: String,
     },
     /// Print an invitation for another device of yours
+    #[command(after_help = "Example:\n  nodewright peer add-device")]
     AddDevice,
     /// Show 40 digits to compare with a person before the first grant
+    #[command(after_help = "Example:\n  nodewright peer code beta")]
     Code {
         /// Name or id
         person: String,
     },
     /// Show the connection and the transfers; exit status 4 if the cluster does not answer
+    #[command(after_help = "Example:\n  nodewright peer status")]
     Status,
     /// Check a file of the folder `borrowed`, and show its grant; needs no running peer
+    #[command(after_help = "Example:\n  nodewright peer inspect FILE")]
     Inspect {
         /// A sealed file
         file: PathBuf,

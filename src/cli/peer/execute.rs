@@ -285,7 +285,11 @@ impl Execution {
     }
 
     fn describe_grant(&self, picture: PictureId, viewer: PersonId) -> Result<(Value, String), CliError> {
-        let _ = self.refresh_briefly(); // the change is done, even if the new numbers cannot be read
+        // The change is done. Its old numbers would make the user repeat it.
+        if self.refresh_briefly().is_err() {
+            let text: &str = "Done. The new numbers cannot be read now: `list` shows them when the cluster answers.";
+            return Ok((json!({ "picture": picture, "viewer": viewer }), text.into()));
+        }
         Ok(Lists(&*self.peer.catalog()?).grant(picture, viewer))
     }
 

@@ -84,7 +84,12 @@ impl RingArgs {
             Some(dir) => {
                 await_cluster(dir, self.timeout);
                 let found = RingFile::load(dir)?;
-                let none = || CliError::usage(format!("{} is not a ring directory: no {RING_FILE}", dir.display()));
+                let none = || {
+                    let why: String = format!("{} is not a ring directory: no {RING_FILE}", dir.display());
+                    CliError::usage(format!(
+                        "{why} (nothing was done): only `ring up` writes it; name other nodes with --at"
+                    ))
+                };
                 let RingFile { nodes, gateway } = found.ok_or_else(none)?;
                 let addresses = Vec::from_iter(gateway.into_iter().chain(nodes));
                 check_addresses(dir, &addresses)?;
