@@ -7,6 +7,31 @@
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
+use std::convert::Infallible;
+
+/// Why postcard cannot read a value from a slice. People get the text of [`why_undecodable`].
+pub type Undecodable = postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>;
+
+/// The bytes end inside the value.
+pub const ENDS_EARLY: Undecodable = Undecodable::Decode(postcard::DecodeError::Pop(postcard::UnexpectedEnd));
+
+/// Returns whether the type needs an encoding that describes itself.
+pub fn needs_descriptions(error: &Undecodable) -> bool {
+    use postcard::DeserializerError::{UnsupportedDeserAny, UnsupportedDeserIdent, UnsupportedDeserIgnoredAny};
+    matches!(error, UnsupportedDeserAny | UnsupportedDeserIdent | UnsupportedDeserIgnoredAny)
+}
+
+/// Explains an error in words. Its own text is only the name of a variant, such as `Pop`.
+pub fn why_undecodable(error: Undecodable) -> String {
+    match error {
+        ENDS_EARLY => "the bytes end before the last field".into(),
+        Undecodable::Custom(_) => "the type's `Deserialize` rejects the value".into(),
+        _ if needs_descriptions(&error) => {
+            "the compact encoding cannot carry `serde_json::Value`, or enums with `tag` or `untagged`".into()
+        }
+        _ => format!("the bytes do not match the fields ({error})"),
+    }
+}
 
 /// Appends `value` as a LEB128 varint.
 #[inline]
@@ -109,7 +134,7 @@ impl<'a> Iterator for Items<'a> {
 /// Returns how many bytes [`put_item`] appends for an item that consists of `head`, without encoding it.
 #[cfg(feature = "replicated_log")]
 pub fn item_length<T: Serialize + ?Sized>(head: &T) -> usize {
-    let length: usize = postcard::serialize_with_flavor(head, postcard::ser_flavors::Size::default()).unwrap_or(0);
+    let length: usize = postcard::serialized_size(head).unwrap_or(0);
     length + 1 + length.max(1).ilog2() as usize / 7
 }
 
@@ -118,32 +143,9 @@ pub fn put_head<T: Serialize + ?Sized>(out: &mut Vec<u8>, head: &T) {
     // Writing to a Vec fails only if the value cannot be serialized. The header is then sent empty, and every
     // receiver counts it as malformed.
     let at = out.len();
-    if postcard::serialize_with_flavor(head, Appending(out)).is_err() {
+    if postcard::serialize_with_flavor(head, &mut *out).is_err() {
         log::error!("cannot serialize a message header of type {}", std::any::type_name::<T>());
         out.truncate(at);
-    }
-}
-
-/// Appends to a vector. A hash arrives byte by byte, and `postcard::to_io` would copy a slice for each byte.
-struct Appending<'v>(&'v mut Vec<u8>);
-
-impl postcard::ser_flavors::Flavor for Appending<'_> {
-    type Output = ();
-
-    #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
-        self.0.push(byte);
-        Ok(())
-    }
-
-    #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        self.0.extend_from_slice(bytes);
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<()> {
-        Ok(())
     }
 }
 
@@ -266,6 +268,31 @@ impl BatchBuilder {
 pub mod fuzzing {
     use super::{put_head, take_head};
     use serde::{Serialize, de::DeserializeOwned};
+    use std::convert::Infallible;
+
+    /// Why postcard cannot read a value from a slice. People get the text of [`why_undecodable`].
+    pub type Undecodable = postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>;
+
+    /// The bytes end inside the value.
+    pub const ENDS_EARLY: Undecodable = Undecodable::Decode(postcard::DecodeError::Pop(postcard::UnexpectedEnd));
+
+    /// Returns whether the type needs an encoding that describes itself.
+    pub fn needs_descriptions(error: &Undecodable) -> bool {
+        use postcard::DeserializerError::{UnsupportedDeserAny, UnsupportedDeserIdent, UnsupportedDeserIgnoredAny};
+        matches!(error, UnsupportedDeserAny | UnsupportedDeserIdent | UnsupportedDeserIgnoredAny)
+    }
+
+    /// Explains an error in words. Its own text is only the name of a variant, such as `Pop`.
+    pub fn why_undecodable(error: Undecodable) -> String {
+        match error {
+            ENDS_EARLY => "the bytes end before the last field".into(),
+            Undecodable::Custom(_) => "the type's `Deserialize` rejects the value".into(),
+            _ if needs_descriptions(&error) => {
+                "the compact encoding cannot carry `serde_json::Value`, or enums with `tag` or `untagged`".into()
+            }
+            _ => format!("the bytes do not match the fields ({error})"),
+        }
+    }
 
     /// If `input` begins with a valid header, asserts that the header survives a round trip and does not grow.
     pub fn stays_itself<T: Serialize + DeserializeOwned + std::fmt::Debug>(input: &[u8]) {

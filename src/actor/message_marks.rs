@@ -36,7 +36,7 @@ pub(super) fn decode_exactly<A: Actor>(bytes: &[u8]) -> Result<A::Message, Encod
         // Appended fields that are none, false, zero or without elements are zeros.
         Ok((message, rest)) if rest.iter().all(|byte| *byte == 0) => Ok(message),
         // A type may write more than it reads, such as a computed sum.
-        Ok((message, _)) if postcard::to_stdvec(&message).is_ok_and(|again| again.len() == bytes.len()) => Ok(message),
+        Ok((message, _)) if postcard::to_vec(&message).is_ok_and(|again| again.len() == bytes.len()) => Ok(message),
         Ok(_) => Err(EncodingError::Decode("it has a filled field that this program does not know".into())),
         Err(_) => Encoding::Compact.from_bytes(bytes), // for the cause
     }

@@ -75,7 +75,10 @@ impl Origin {
     pub(super) fn handle(&self, node: &NodeHandle, message_id: u128, now: Time) -> NodeHandle {
         let until = self.safe_until.into_iter().fold(now + SURELY_HELD, Time::min);
         let tag = (&self.holds, (message_id >> 64) as u64, until.0);
-        node.tagged(HOLDS, postcard::to_extend(&tag, Vec::<u8>::with_capacity(64)).expect("plain values").into())
+        node.tagged(
+            HOLDS,
+            postcard::serialize_with_flavor(&tag, Vec::<u8>::with_capacity(64)).expect("plain values").into(),
+        )
     }
 
     pub(super) fn enter(self: &Arc<Self>, tenure: &Arc<Tenure>, now: Time) -> Entered {

@@ -8,6 +8,7 @@ use super::placement::{Ability, Host, HostId, Placement, shard_of};
 use super::shipping::ShippingStep;
 use super::versions;
 use super::wire::{hash, mix};
+use crate::codec::why_undecodable;
 use nodewright::Bytes;
 use nodewright::id::Incarnation;
 use nodewright::machine::{Applied, StateMachine};
@@ -56,11 +57,11 @@ impl Command {
     pub(super) fn storing(writes: Vec<WholeWrite>, level: u8) -> Self {
         const PLAIN: &str = "writes hold only plain values";
         if level >= HOLDS_LEVEL {
-            return Command::StoreWhole(postcard::to_stdvec(&writes).expect(PLAIN).into());
+            return Command::StoreWhole(postcard::to_vec(&writes).expect(PLAIN).into());
         }
         debug_assert!(writes.iter().all(|(_, more)| more.is_empty()), "a request or a handover proves the level");
         let writes: Vec<ShardWrite> = writes.into_iter().map(|(write, _)| write).collect();
-        Command::Store(postcard::to_stdvec(&writes).expect(PLAIN).into())
+        Command::Store(postcard::to_vec(&writes).expect(PLAIN).into())
     }
 }
 
@@ -141,19 +142,19 @@ impl Records {
     }
 
     fn store(&mut self, writes: &[u8], now_ms: u64) -> Result<Vec<u16>, String> {
-        let writes: Vec<ShardWrite> = postcard::from_bytes(writes).map_err(|error| error.to_string())?;
+        let writes: Vec<ShardWrite> = postcard::from_bytes(writes).map_err(why_undecodable)?;
         self.ledger.expire_by_date(now_ms);
         Ok(self.write(writes.into_iter().map(|write| (write, Supplement::default())), now_ms))
     }
 
     fn store_held(&mut self, writes: &[u8], now_ms: u64) -> Result<Vec<u16>, String> {
-        let writes: Vec<HeldWrite> = postcard::from_bytes(writes).map_err(|error| error.to_string())?;
+        let writes: Vec<HeldWrite> = postcard::from_bytes(writes).map_err(why_undecodable)?;
         self.ledger.expire(now_ms);
         Ok(self.write(writes.into_iter().map(widened), now_ms))
     }
 
     fn store_whole(&mut self, writes: &[u8], index: u64, now_ms: u64) -> Result<Vec<u16>, String> {
-        let writes: Vec<WholeWrite> = postcard::from_bytes(writes).map_err(|error| error.to_string())?;
+        let writes: Vec<WholeWrite> = postcard::from_bytes(writes).map_err(why_undecodable)?;
         self.ledger.expire(now_ms);
         for (write, _) in &writes {
             let version = write.states.values().flatten().map(|state| versions::split(state).0).max();
@@ -217,7 +218,7 @@ mod tests {
         let mut store = |epoch, number, state: &'static str| {
             let states = [("key".into(), Some(state.into()))].into();
             let writes = vec![ShardWrite { epoch, number, states, ..ShardWrite::default() }];
-            let fenced = registry.store(&postcard::to_stdvec(&writes).expect("plain values"), 0);
+            let fenced = registry.store(&postcard::to_vec(&writes).expect("plain values"), 0);
             (fenced, if let Found::InLog(state) = registry.find("key") { state } else { None })
         };
         assert_eq!(store(10, 1, "former owner"), (Ok(vec![0]), None));

@@ -42,7 +42,7 @@ pub(super) struct Envelope {
 impl Envelope {
     /// Creates a request for the owner of `key`.
     pub(super) fn errand(errand: Errand, key: &str, content: &impl Serialize, timeout: Duration) -> Self {
-        let message = postcard::to_stdvec(content).expect("errands hold only plain values");
+        let message = postcard::to_vec(content).expect("errands hold only plain values");
         let rider = Rider { errand, ..Rider::default() };
         Envelope {
             key: key.into(),

@@ -57,7 +57,7 @@ pub(super) fn serve<A: Actor>(actors: &ActorHandle<A>, request: &[u8]) -> Result
     let request = postcard::from_bytes(request).map_err(|_| "the request is unknown: use the node's version")?;
     let answer = answer(actors, request)
         .unwrap_or_else(|error| ServiceAnswer::Error(error.to_string(), error.effect() != Effect::NotDone));
-    postcard::to_stdvec(&answer).map_err(|error| error.to_string())
+    postcard::to_vec(&answer).map_err(|error| error.to_string())
 }
 
 fn answer<A: Actor>(actors: &ActorHandle<A>, request: ServiceRequest) -> Result<ServiceAnswer, CallError> {

@@ -148,7 +148,7 @@ struct Reading<T> {
 impl<T: Serialize + DeserializeOwned> Reading<T> {
     fn of(compact: &[u8]) -> Option<Self> {
         let (value, rest) = postcard::take_from_bytes(compact).ok()?;
-        let again = postcard::to_stdvec(&value).ok()?;
+        let again = postcard::to_vec(&value).ok()?;
         let loose = mix(mix(hash_positions(&value).ok()? ^ rest.len() as u64) ^ again.len() as u64);
         let content = hash_in_any_order(&again);
         Some(Reading { value, loose, exact: mix(loose ^ content), is_steady: content == hash_in_any_order(compact) })

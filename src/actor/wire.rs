@@ -171,33 +171,7 @@ impl Outbox {
             self.0.push((to, Vec::with_capacity(1000)));
             self.0.len() - 1
         });
-        postcard::serialize_with_flavor(record, Appending(&mut self.0[at].1)).expect("records hold only plain values");
-    }
-}
-
-/// Appends to a body. Most pieces are numbers of a few bytes, for which a call of `memcpy` is slow.
-struct Appending<'a>(&'a mut Vec<u8>);
-
-impl postcard::ser_flavors::Flavor for Appending<'_> {
-    type Output = ();
-
-    #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
-        self.0.push(byte);
-        Ok(())
-    }
-
-    #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        match bytes.len() {
-            ..=4 => bytes.iter().for_each(|byte| self.0.push(*byte)),
-            _ => self.0.extend_from_slice(bytes),
-        }
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<()> {
-        Ok(())
+        postcard::serialize_with_flavor(record, &mut self.0[at].1).expect("records hold only plain values");
     }
 }
 

@@ -83,7 +83,7 @@ pub(crate) fn examples<T: Serialize + DeserializeOwned>() -> BTreeMap<String, St
                 }
             }
         };
-        let bytes = postcard::to_stdvec(&value).expect("an example can be encoded");
+        let bytes = postcard::to_vec(&value).expect("an example can be encoded");
         assert!(postcard::from_bytes::<T>(&bytes).is_ok(), "{label} cannot be decoded again");
         examples.insert(label, bytes.iter().map(|byte| format!("{byte:02x}")).collect());
         for (path, names) in forks.into_iter().filter(|(path, _)| seen.insert(path.clone())) {

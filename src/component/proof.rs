@@ -96,8 +96,5 @@ impl Event for Proof {
 #[test]
 fn the_bytes_of_proofs_are_pinned() {
     let proofs = [Proof::works("a"), Proof::warns("a", "b", "c"), Proof::fails("a", "", ""), Proof::pending("a")];
-    assert_eq!(
-        postcard::to_stdvec(&proofs).unwrap(),
-        b"\x01a\0\0\0\0\x01a\x01\x01b\x01c\0\x01a\x02\0\0\0\x01a\x03\0\0\0"
-    );
+    assert_eq!(postcard::to_vec(&proofs).unwrap(), b"\x01a\0\0\0\0\x01a\x01\x01b\x01c\0\x01a\x02\0\0\0\x01a\x03\0\0\0");
 }

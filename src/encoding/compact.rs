@@ -1,7 +1,7 @@
 //! The compact encoding. The bytes are those of postcard, which would write a `Vec<u8>` byte by byte.
 
 use super::walk::{Group, Leaf, Name, Walker};
-use crate::codec::put_head;
+use crate::codec::{put_head, why_undecodable};
 use serde::de::DeserializeOwned;
 
 pub(super) struct CompactWriter {
@@ -67,16 +67,5 @@ impl Walker for CompactWriter {
 /// Decodes a value. More bytes may follow: they are the fields that a newer sender has appended.
 #[inline]
 pub(crate) fn from_compact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    postcard::from_bytes(bytes).map_err(|error| compact_error(&error))
-}
-
-fn compact_error(error: &postcard::Error) -> String {
-    match error {
-        postcard::Error::WontImplement => {
-            "the compact encoding cannot carry `serde_json::Value`, or enums with `tag` or `untagged`".into()
-        }
-        postcard::Error::DeserializeUnexpectedEnd => "the bytes end before the last field".into(),
-        postcard::Error::SerdeDeCustom => "the type's `Deserialize` rejects the value".into(),
-        other => format!("the bytes do not match the fields ({other})"),
-    }
+    postcard::from_bytes(bytes).map_err(why_undecodable)
 }

@@ -58,9 +58,7 @@ pub(crate) fn check_head<T: Serialize + DeserializeOwned>(head: &T) -> Result<()
         Some((copy, length)) if length == bytes.len() && is_equal(head, sent, &copy, &again) => Ok(()),
         _ if sent.skips_fields() => Err(format!("{SKIPS}; remove `skip_serializing_if`")),
         // Missing bytes would be taken from the body, or reported if there is none.
-        None if !matches!(postcard::take_from_bytes::<T>(&bytes), Err(postcard::Error::DeserializeUnexpectedEnd)) => {
-            Ok(())
-        }
+        None if !matches!(postcard::take_from_bytes::<T>(&bytes), Err(crate::codec::ENDS_EARLY)) => Ok(()),
         _ => Err("it would arrive as another value; remove serde attributes such as `skip` or `flatten`".into()),
     }
 }
@@ -131,7 +129,7 @@ fn is_twin_variant<T: DeserializeOwned>(value: &T, copy: &T) -> bool {
     // The variants of other enums may be two forms of one value. An untagged enum asks the decoder for "any" value.
     discriminant(value) != discriminant(copy)
         && !std::any::type_name::<T>().starts_with("alloc::borrow::Cow<")
-        && matches!(postcard::from_bytes::<T>(&[]), Err(postcard::Error::WontImplement))
+        && postcard::from_bytes::<T>(&[]).is_err_and(|error| crate::codec::needs_descriptions(&error))
 }
 
 /// Names a place where two items differ. The text has no values, because it may reach a log.

@@ -29,7 +29,7 @@ pub(super) fn has_unnamed_alpha(file: &[u8]) -> bool {
         let count: u64 = long(file, 18)? * u64::from((long(file, 22)? as i32).unsigned_abs());
         let pixels: &[u8] = file.get(long(file, 10)? as usize..).filter(|_| is_plain)?;
         let first: u8 = *pixels.get(3)?;
-        Some(pixels.chunks_exact(4).take(count as usize).any(|pixel| pixel[3] != first))
+        Some(pixels.as_chunks::<4>().0.iter().take(count as usize).any(|pixel| pixel[3] != first))
     };
     differs() == Some(true)
 }

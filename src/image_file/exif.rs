@@ -39,7 +39,7 @@ impl<'a> Directory<'a> {
     pub(super) fn value(self, tag: usize) -> Option<Value<'a>> {
         let (order, start) = (self.order, self.origin.checked_add(self.offset)?);
         let (count, entries) = self.block.get(start..)?.split_at_checked(2)?;
-        let mut entries = entries.chunks_exact(ENTRY_BYTES).take(order.read(count)).enumerate();
+        let mut entries = entries.as_chunks::<ENTRY_BYTES>().0.iter().take(order.read(count)).enumerate();
         let (index, entry) = entries.find(|(_, entry)| order.read(&entry[..2]) == tag)?;
         let bytes = &entry[8..];
         // Each size has an unsigned type and a signed one.

@@ -95,7 +95,7 @@ pub(crate) fn has_rare_order(file: &[u8]) -> bool {
         return false;
     };
     !matches!(first, 0x11 | 0x12 | 0x21 | 0x22)
-        || others.chunks_exact(3).any(|colour| colour[1] != 0x11)
+        || others.as_chunks::<3>().0.iter().any(|colour| colour[1] != 0x11)
         || body_of(START_OF_SCAN..=START_OF_SCAN).is_some_and(|scan| scan.first() != Some(count))
 }
 

@@ -76,8 +76,12 @@ impl Frame {
     pub(super) fn read(header: &[u8], is_progressive: bool) -> Result<Self, FileFault> {
         let (size, channels) = header.split_first_chunk::<6>().ok_or(FileFault::Malformed)?;
         let [height, width] = [1, 3].map(|at| usize::from(u16::from_be_bytes([size[at], size[at + 1]])));
-        let sampling: Vec<_> =
-            channels.chunks_exact(3).map(|it| (it[0], usize::from(it[1] >> 4), usize::from(it[1] & 15))).collect();
+        let sampling: Vec<_> = channels
+            .as_chunks::<3>()
+            .0
+            .iter()
+            .map(|it| (it[0], usize::from(it[1] >> 4), usize::from(it[1] & 15)))
+            .collect();
         let mut factors = sampling.iter().flat_map(|it| [it.1, it.2]).chain([sampling.len()]);
         if width == 0
             || height == 0
@@ -163,7 +167,7 @@ impl Frame {
             return None;
         }
         let mut codings: Vec<(usize, Coding<'a>)> = Vec::new();
-        for pair in selected.chunks_exact(2) {
+        for pair in selected.as_chunks::<2>().0 {
             // Some programs give all channels the same id.
             let is_meant = |at: &usize| self.channels[*at].id == pair[0] && codings.iter().all(|it| it.0 != *at);
             let at = (0..self.channels.len()).find(is_meant)?;
@@ -256,7 +260,7 @@ impl BlockReader<'_> {
                 (zeros, sign_bits @ ..=1) => {
                     // The run counts only the coefficients that are still zero.
                     let free = (0..zeros).fold(ahead & !*nonzero, |free, _| free & free.wrapping_sub(1));
-                    let (passed, reached) = (free ^ free.wrapping_sub(1), free & free.wrapping_neg());
+                    let (passed, reached) = (free ^ free.wrapping_sub(1), free.isolate_lowest_one());
                     self.codes.take(sign_bits)?;
                     self.corrections(*nonzero & ahead & passed)?;
                     if sign_bits == 1 {

@@ -1,6 +1,7 @@
 //! The [access keys](crate::access_key) as a state machine of the log.
 
 use crate::access_key::{AccessKey, KeyRing};
+use crate::codec::why_undecodable;
 use crate::id::Kind;
 use crate::protocol::replicated_log::{Consistency, FencingToken, LogId, Propose, Query, QueryOutcome, StateMachine};
 use bytes::Bytes;
@@ -39,7 +40,7 @@ pub fn question(level: Consistency) -> Query {
 }
 
 fn encoded(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("plain values can be encoded into memory")
+    postcard::to_vec(value).expect("plain values can be encoded into memory")
 }
 
 /// See the module.
@@ -111,7 +112,7 @@ impl StateMachine for KeyMachine {
     }
 
     fn restore(&mut self, _: u64, snapshot: &[u8]) -> Result<(), String> {
-        postcard::from_bytes(snapshot).map(|restored| *self = restored).map_err(|error| error.to_string())
+        postcard::from_bytes(snapshot).map(|restored| *self = restored).map_err(why_undecodable)
     }
 
     fn hash(&self) -> u64 {

@@ -278,7 +278,7 @@ fn preamble(last: u8) -> [u8; PREAMBLE] {
 
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     // Hellos and errors are plain data, so encoding cannot fail.
-    postcard::to_stdvec(value).unwrap_or_default()
+    postcard::to_vec(value).unwrap_or_default()
 }
 
 fn with_tail<T: Serialize>(message: &T, mine: &HandshakeHello) -> Vec<u8> {

@@ -9,7 +9,7 @@ use std::process::Command;
 #[ignore = "needs Python packages"]
 fn random_requests_have_the_results_of_mongomock_with_and_without_indexes() {
     let python = match std::env::var_os("NODEWRIGHT_MONGODB") {
-        Some(_) => crate::venv::python("mongodb", &["mongomock==4.3.0", "pymongo==4.20.3"]),
+        Some(_) => crate::venv::python("mongodb", &["mongomock==4.3.0", "pymongo==4.21.0"]),
         None => crate::venv::python("mongomock", &["mongomock==4.3.0"]),
     };
     let dir = Directory::new();

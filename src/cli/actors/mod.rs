@@ -126,7 +126,7 @@ impl<'a> Remote<'a> {
     }
 
     fn ask(&mut self, request: &ServiceRequest) -> Result<ServiceAnswer, CliError> {
-        let request = postcard::to_stdvec(request).map_err(CliError::failed)?;
+        let request = postcard::to_vec(request).map_err(CliError::failed)?;
         let answer = self.client.send_data(&request, &service_name(self.actor)).map_err(|error| self.failed(&error))?;
         match postcard::from_bytes(&answer).map_err(|_| unreadable())? {
             ServiceAnswer::Error(message, may_be_done) => {

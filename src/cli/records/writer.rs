@@ -96,7 +96,7 @@ impl WriterState {
 pub(super) fn frame(out: &mut Vec<u8>, record: &HistoryRecord) {
     let at = out.len();
     out.extend_from_slice(&[0; 8]);
-    if let Err(error) = postcard::to_io(record, &mut *out) {
+    if let Err(error) = postcard::serialize_with_flavor(record, &mut *out) {
         log::error!("cannot serialize a record: {error}");
         out.truncate(at);
         return;

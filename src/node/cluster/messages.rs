@@ -136,7 +136,7 @@ pub(super) struct RingNode {
 /// Encodes a request or an answer.
 pub fn encoded(value: &impl Serialize) -> Vec<u8> {
     // Encoding plain values into memory cannot fail.
-    postcard::to_stdvec(value).unwrap_or_default()
+    postcard::to_vec(value).unwrap_or_default()
 }
 
 #[cfg(test)]

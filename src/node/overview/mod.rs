@@ -6,6 +6,7 @@ pub mod sources;
 
 use super::part::{Assembly, Driver, Part};
 use super::{Node, NodeClient, Running};
+use crate::codec::Undecodable;
 use crate::component::{Factory, RequestedComponent};
 use crate::error::CallError;
 use crate::protocol::delivery::Guarantee;
@@ -148,6 +149,6 @@ impl NodeClient {
     }
 }
 
-fn undecodable(_: postcard::Error) -> CallError {
+fn undecodable(_: Undecodable) -> CallError {
     CallError::Failed("the answer cannot be decoded: use the same version as the node".into())
 }

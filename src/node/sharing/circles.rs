@@ -2,6 +2,7 @@
 
 use super::directory_part::{DirectoryPart, Sharing};
 use super::system_entropy;
+use crate::codec::why_undecodable;
 use crate::error::Effect;
 use crate::node::{Node, NodeClient, Running};
 use crate::service::sharing::directory::{CreateCircle, NAME};
@@ -40,7 +41,8 @@ impl Node {
         let node = self.later.clone();
         // A second call replaces the settings, and keeps the first handler.
         let _ = self.handlers.on_built_in_service(CREATE_CIRCLE, move |request| {
-            let terms = postcard::from_bytes(&request.body).map_err(|error| (Effect::NotDone, error.to_string()))?;
+            let terms =
+                postcard::from_bytes(&request.body).map_err(|error| (Effect::NotDone, why_undecodable(error)))?;
             let node = node.get().ok_or_else(|| (Effect::NotDone, "the node is starting".into()))?;
             let created = node.call(CreateCircle(terms), request.timeout);
             created.map(|created| encode(&created)).map_err(|error| (error.effect(), error.to_string()))

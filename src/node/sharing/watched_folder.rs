@@ -280,7 +280,7 @@ impl WatchedFolder {
         let earlier = self.published.get(&self.hash(name.as_encoded_bytes()));
         // The metadata of a JPEG file is often padded with zeros. A PNG file has checksums, which find a hole.
         let may_hide_hole = !bytes.starts_with(b"\xff\xd8") && !bytes.starts_with(b"\x89PNG");
-        let has_hole = may_hide_hole && bytes.chunks_exact(ZEROS.len()).any(|block| block == ZEROS);
+        let has_hole = may_hide_hole && bytes.as_chunks().0.contains(&ZEROS);
         (has_hole || bytes.ends_with(&ZEROS)) && earlier.is_some_and(|content| *content != self.hash(bytes))
     }
 

@@ -148,7 +148,7 @@ impl Election {
             Some(version) => Condition::Version(KEY.into(), version),
             None => Condition::Absent(KEY.into()),
         };
-        let value = postcard::to_stdvec(&self.me).unwrap_or_default(); // encoding two numbers cannot fail
+        let value = postcard::to_vec(&self.me).unwrap_or_default(); // encoding two numbers cannot fail
         let transaction = Transaction::default().when(condition).put(KEY, value);
         let (at, deadline) = (cx.now(), cx.now() + self.config.timeout);
         cx.call(map::Commit { transaction, key: None }, deadline, move |answer| {
@@ -212,7 +212,7 @@ impl Election {
     /// node that is no member must be long and no text, as the hash of a name or the time of a start makes it.
     fn claimant(&self, value: &[u8]) -> Option<Incarnation> {
         let incarnation: Incarnation = postcard::from_bytes(value).ok()?;
-        let is_exact = postcard::to_stdvec(&incarnation).is_ok_and(|again| again == value);
+        let is_exact = postcard::to_vec(&incarnation).is_ok_and(|again| again == value);
         // One in 32 random numbers of 64 bits would pass.
         let is_long =
             value.len() >= CLAIM_BYTES_MIN && value.len() != size_of::<u64>() && str::from_utf8(value).is_err();

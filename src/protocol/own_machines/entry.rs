@@ -53,7 +53,7 @@ pub(super) fn encoded(value: &impl Serialize) -> Bytes {
 /// Encodes an entry or a reply, and appends the [echo](super::echo) of a command or the layout of a report.
 pub(super) fn with_tail(value: &impl Serialize, tail: &[u8]) -> Bytes {
     // Encoding plain values into memory cannot fail.
-    let mut bytes = postcard::to_stdvec(value).unwrap_or_default();
+    let mut bytes = postcard::to_vec(value).unwrap_or_default();
     bytes.reserve_exact(tail.len());
     bytes.extend_from_slice(tail);
     bytes.into()

@@ -5,6 +5,7 @@ use super::digest::Digest;
 use super::entry::{FIRST_LEVEL, Outcome, encoded};
 use super::instance::{Encoded, Instance, MachineType};
 use super::machine::Applied;
+use crate::codec::Undecodable;
 use crate::codec::put_head;
 use crate::id::NodeId;
 use crate::protocol::replicated_log::{Fields, Pieces};
@@ -71,7 +72,7 @@ impl Stored {
         }
     }
 
-    pub(super) fn read(&mut self, fields: &mut Fields<'_, '_>) -> postcard::Result<()> {
+    pub(super) fn read(&mut self, fields: &mut Fields<'_, '_>) -> Result<(), Undecodable> {
         fields.value(&mut self.checks)?;
         fields.value(&mut self.base_index)?;
         fields.elements(|kept| self.journal.push(kept))?;
@@ -259,11 +260,10 @@ mod tests {
     fn a_journal_in_pieces_has_the_pinned_encoding() {
         let kept = |length: usize| Kept { index: 300, time_ms: 1 << 40, body: vec![7; length].into() };
         let stored = Stored { checks: Checks::default(), base_index: 200, journal: [0, 5, 4000].map(kept).into() };
-        let (bytes, mut pieces, mut read) =
-            (postcard::to_stdvec(&stored).unwrap(), Pieces::default(), Stored::default());
+        let (bytes, mut pieces, mut read) = (postcard::to_vec(&stored).unwrap(), Pieces::default(), Stored::default());
         stored.write(&mut pieces);
         assert_eq!(pieces.into_vec(), bytes);
         assert_eq!(FieldPlace::default().read(&mut &bytes[..], true, |fields| read.read(fields)), Ok(true));
-        assert_eq!(postcard::to_stdvec(&read).unwrap(), bytes);
+        assert_eq!(postcard::to_vec(&read).unwrap(), bytes);
     }
 }

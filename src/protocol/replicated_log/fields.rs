@@ -3,6 +3,7 @@
 //! Postcard writes the fields of a struct one after the other, and a list or a map as its length and its elements. So a
 //! function that names the fields in their order can run again for each part, and skip what it has read already.
 
+use crate::codec::{ENDS_EARLY, Undecodable, why_undecodable};
 use serde::de::DeserializeOwned;
 
 /// How far a value is read.
@@ -31,11 +32,11 @@ impl FieldPlace {
         &mut self,
         bytes: &mut &[u8],
         is_end: bool,
-        fields: impl FnOnce(&mut Fields<'_, '_>) -> postcard::Result<()>,
+        fields: impl FnOnce(&mut Fields<'_, '_>) -> Result<(), Undecodable>,
     ) -> Result<bool, String> {
         match fields(&mut Fields { bytes, place: self, named: 0 }) {
-            Err(postcard::Error::DeserializeUnexpectedEnd) if !is_end => return Ok(false),
-            outcome => outcome.map_err(|error| error.to_string())?,
+            Err(ENDS_EARLY) if !is_end => return Ok(false),
+            outcome => outcome.map_err(why_undecodable)?,
         }
         *self = FieldPlace::default();
         Ok(true)
@@ -44,25 +45,28 @@ impl FieldPlace {
 
 impl Fields<'_, '_> {
     /// Reads a short field.
-    pub fn value<T: DeserializeOwned>(&mut self, field: &mut T) -> postcard::Result<()> {
+    pub fn value<T: DeserializeOwned>(&mut self, field: &mut T) -> Result<(), Undecodable> {
         self.field(|it| it.take().map(|value| *field = value))
     }
 
     /// Reads a list, a set or a map, element by element.
-    pub fn elements<T: DeserializeOwned>(&mut self, mut add: impl FnMut(T)) -> postcard::Result<()> {
+    pub fn elements<T: DeserializeOwned>(&mut self, mut add: impl FnMut(T)) -> Result<(), Undecodable> {
         self.sequence(|it, _| it.take().map(&mut add).map(|()| 1))
     }
 
     /// Reads bytes behind their length, in parts.
-    pub fn bytes(&mut self, mut add: impl FnMut(&[u8])) -> postcard::Result<()> {
+    pub fn bytes(&mut self, mut add: impl FnMut(&[u8])) -> Result<(), Undecodable> {
         self.sequence(|it, left| {
             let part = it.bytes.split_off(..left.min(it.bytes.len())).filter(|part| !part.is_empty());
-            part.inspect(|part| add(part)).map(<[u8]>::len).ok_or(postcard::Error::DeserializeUnexpectedEnd)
+            part.inspect(|part| add(part)).map(<[u8]>::len).ok_or(ENDS_EARLY)
         })
     }
 
     /// Reads a length, and calls `read` with the number of missing elements until it has read all of them.
-    fn sequence(&mut self, mut read: impl FnMut(&mut Self, usize) -> postcard::Result<usize>) -> postcard::Result<()> {
+    fn sequence(
+        &mut self,
+        mut read: impl FnMut(&mut Self, usize) -> Result<usize, Undecodable>,
+    ) -> Result<(), Undecodable> {
         self.field(|it| {
             let mut left = it.place.left.map_or_else(|| it.take(), Ok)?;
             while left > 0 {
@@ -73,7 +77,7 @@ impl Fields<'_, '_> {
         })
     }
 
-    fn field(&mut self, read: impl FnOnce(&mut Self) -> postcard::Result<()>) -> postcard::Result<()> {
+    fn field(&mut self, read: impl FnOnce(&mut Self) -> Result<(), Undecodable>) -> Result<(), Undecodable> {
         self.named += 1;
         if self.named > self.place.done {
             read(self)?;
@@ -82,7 +86,7 @@ impl Fields<'_, '_> {
         Ok(())
     }
 
-    fn take<T: DeserializeOwned>(&mut self) -> postcard::Result<T> {
+    fn take<T: DeserializeOwned>(&mut self) -> Result<T, Undecodable> {
         let (value, rest) = postcard::take_from_bytes(self.bytes)?;
         *self.bytes = rest;
         Ok(value)
@@ -117,7 +121,7 @@ mod tests {
     fn a_value_is_the_same_in_parts_of_any_size_and_a_missing_end_is_an_error() {
         let map = (0..200).map(|key| (key << 20, "x".repeat(key as usize % 7))).collect();
         let value: Value = ("name".into(), map, (0..=255).collect(), Vec::new(), u64::MAX);
-        let bytes = postcard::to_stdvec(&value).unwrap();
+        let bytes = postcard::to_vec(&value).unwrap();
         [1, 2, 7, 300, bytes.len()].into_iter().for_each(|part| assert_eq!(read(&bytes, part), Ok(value.clone())));
         assert!((0..bytes.len()).all(|end| read(&bytes[..end], 50).is_err()));
     }

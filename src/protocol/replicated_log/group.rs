@@ -558,9 +558,9 @@ impl Group {
 }
 
 fn send_hello((hello, body): &(ReplicaHello, HelloBody), peer: Incarnation, cx: &mut Context<'_, impl Host>) {
-    let mut bytes: Vec<u8> = postcard::to_stdvec(&(body, &body.limit_names, &body.zone)).unwrap_or_default();
+    let mut bytes: Vec<u8> = postcard::to_vec(&(body, &body.limit_names, &body.zone)).unwrap_or_default();
     if !body.moves.is_empty() {
-        bytes.extend(postcard::to_stdvec(&body.moves).unwrap_or_default());
+        bytes.extend(postcard::to_vec(&body.moves).unwrap_or_default());
     }
     cx.send_with(To::Incarnation(peer), Lane::Control, &Message(LogMessage::Hello(hello.clone())), &bytes);
 }

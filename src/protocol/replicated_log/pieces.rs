@@ -217,7 +217,7 @@ mod tests {
             let map = Arc::new(BTreeMap::from_iter((0..entries).map(|key| (key, key.to_string()))));
             let mut pieces = Pieces::default();
             pieces.put_map(&map, |map| map);
-            assert_eq!(pieces.into_vec(), postcard::to_stdvec(&map).unwrap());
+            assert_eq!(pieces.into_vec(), postcard::to_vec(&map).unwrap());
         }
     }
 

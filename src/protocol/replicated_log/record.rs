@@ -58,7 +58,7 @@ const KIND_CHANGE: u8 = 5;
 /// Encodes a record for the given replica and segment, and appends it to `out`.
 pub(super) fn put(out: &mut Vec<u8>, replica: u64, segment: u64, record: &WalRecord) {
     let (kind, term, index, payload): (u8, u64, u64, Bytes) = match record {
-        WalRecord::Header(header) => (KIND_HEADER, 0, 0, postcard::to_stdvec(header).unwrap_or_default().into()),
+        WalRecord::Header(header) => (KIND_HEADER, 0, 0, postcard::to_vec(header).unwrap_or_default().into()),
         WalRecord::Mark(place) => (KIND_MARK, place.segment, place.offset, Bytes::from_static(MARK)),
         WalRecord::Hard(hard) => (KIND_HARD, hard.term, hard.commit, Bytes::copy_from_slice(&hard.vote.to_le_bytes())),
         WalRecord::Entry(entry) => {

@@ -397,7 +397,7 @@ fn got<T: DeserializeOwned>(answer: Result<QueryReply, CallError>) -> Result<Rea
 
 fn encoded<T: Serialize>(value: &T) -> Bytes {
     // Encoding plain values into memory cannot fail.
-    postcard::to_stdvec(value).unwrap_or_default().into()
+    postcard::to_vec(value).unwrap_or_default().into()
 }
 
 impl NetComponent for ReplicatedMap {

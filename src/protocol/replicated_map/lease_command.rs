@@ -28,7 +28,7 @@ pub(super) enum LeaseCommand {
 impl LeaseCommand {
     pub(super) fn encode(&self) -> Bytes {
         // Encoding plain values into memory cannot fail.
-        postcard::to_extend(self, MARKER.to_vec()).unwrap_or_default().into()
+        postcard::serialize_with_flavor(self, MARKER.to_vec()).unwrap_or_default().into()
     }
 
     pub(super) fn is_marked(command: &[u8]) -> bool {

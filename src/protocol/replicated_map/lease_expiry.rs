@@ -60,7 +60,7 @@ impl LeaseExpiry {
     pub(super) fn look<C: Host>(&mut self, cx: &mut Context<'_, C>) {
         if !std::mem::replace(&mut self.is_looking, true) {
             // Encoding plain values into memory cannot fail.
-            let query = postcard::to_stdvec(&MapQuery::Leases { known: self.known }).unwrap_or_default().into();
+            let query = postcard::to_vec(&MapQuery::Leases { known: self.known }).unwrap_or_default().into();
             let query = Query { channel: CHANNEL, query, level: Consistency::Stale };
             cx.call(query, cx.now() + LOOK_TIMEOUT, |answer| C::signal(LeaseSignal::Listed(answer)));
         }

@@ -138,7 +138,7 @@ impl LeaseTable {
     pub(super) fn encode(&self) -> Option<Vec<u8>> {
         let stored: StoredLeases = self.leases.iter().map(|(id, it)| (*id, it.clone(), self.keys_of(*id))).collect();
         // Encoding plain values into memory cannot fail.
-        (!stored.is_empty()).then(|| postcard::to_stdvec(&stored).unwrap_or_default())
+        (!stored.is_empty()).then(|| postcard::to_vec(&stored).unwrap_or_default())
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
@@ -181,7 +181,7 @@ impl LeaseTable {
 
 /// Hashes one row. The last steps are those of SplitMix64: without them, changes of two rows could cancel in the sum.
 fn hash(row: &impl Serialize) -> u64 {
-    let bytes = postcard::to_stdvec(row).unwrap_or_default();
+    let bytes = postcard::to_vec(row).unwrap_or_default();
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
     let hash = bytes.iter().fold(0xcbf2_9ce4_8422_2325, step);
     let hash = (hash ^ hash >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -284,7 +284,7 @@ fn hash(key: &[u8], held: &StoredValue) -> u64 {
 
 fn encoded<T: Serialize>(value: &T) -> Bytes {
     // Encoding plain values into memory cannot fail.
-    postcard::to_stdvec(value).unwrap_or_default().into()
+    postcard::to_vec(value).unwrap_or_default().into()
 }
 
 /// Appends the items of a snapshot. Long values are shared, not copied.

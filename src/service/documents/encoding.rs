@@ -10,10 +10,10 @@ pub(super) fn encoded<T: Serialize>(value: &T) -> Bytes {
 /// Like [`encoded`], but reserves `capacity` bytes first. Growing the buffer costs more than encoding a small value.
 pub(super) fn encoded_with_capacity<T: Serialize>(value: &T, capacity: usize) -> Bytes {
     // Serializing plain values into memory cannot fail.
-    postcard::to_io(value, Vec::with_capacity(capacity)).unwrap_or_default().into()
+    postcard::serialize_with_flavor(value, Vec::<u8>::with_capacity(capacity)).unwrap_or_default().into()
 }
 
 /// Returns the length of [`encoded`], without copying the value.
 pub(super) fn encoded_size<T: Serialize>(value: &T) -> usize {
-    postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).unwrap_or_default()
+    postcard::serialized_size(value).unwrap_or_default()
 }

@@ -127,8 +127,8 @@ impl Answers<ClientRequest> for ClusterMonitor {
         let after = request.param("copies_after").map(String::from);
         self.after_collection(reply, cx, move |monitor, overview, cx| {
             let encoded = match after {
-                Some(after) => postcard::to_stdvec(&monitor.copies(&after, usize::MAX, cx)?),
-                None => postcard::to_stdvec(&(overview, &monitor.gauges)),
+                Some(after) => postcard::to_vec(&monitor.copies(&after, usize::MAX, cx)?),
+                None => postcard::to_vec(&(overview, &monitor.gauges)),
             };
             encoded.map(|bytes| HandlerReply::Done(bytes.into())).map_err(|error| CallError::Failed(error.to_string()))
         });

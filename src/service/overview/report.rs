@@ -139,7 +139,7 @@ impl NodeReport {
         let ServiceFacts { wrong_clock, conflicts, doubt, .. } = &self.services;
         let of_level_2 = (self.shortage, &self.certificate_warning, &self.gauges, &self.peer_limit_warning);
         let of_level_3 = (wrong_clock, conflicts.first(), doubt, &self.proofs, &self.links, &self.zone);
-        postcard::to_stdvec(&(of_level_2, of_level_3)).unwrap_or_default()
+        postcard::to_vec(&(of_level_2, of_level_3)).unwrap_or_default()
     }
 
     pub(super) fn read_body(&mut self, mut rest: &[u8]) {

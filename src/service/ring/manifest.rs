@@ -225,7 +225,7 @@ impl Fields {
 #[cfg(feature = "lab")]
 fn encoded<T: Serialize>(value: &T) -> Vec<u8> {
     // Encoding plain values into memory cannot fail.
-    postcard::to_extend(value, vec![FORMAT]).unwrap_or_default()
+    postcard::serialize_with_flavor(value, vec![FORMAT]).unwrap_or_default()
 }
 
 /// Decodes a value without further bytes. A later format may append fields, which must not be dropped unseen.
@@ -340,7 +340,8 @@ pub(super) mod tests {
     #[test]
     fn a_manifest_of_an_older_program_is_read() {
         let one = manifest("a", 7, 10, &[1, 2, 3]);
-        let older = postcard::to_extend(&(Some(&one.name), Fields::of(&one)), vec![WITHOUT_ORIGIN]).expect("a value");
+        let older = postcard::serialize_with_flavor(&(Some(&one.name), Fields::of(&one)), vec![WITHOUT_ORIGIN])
+            .expect("a value");
         assert_eq!(FileManifest::decode_whole(&older), Ok(one));
     }
 

@@ -115,7 +115,7 @@ impl PartRecord {
         out.extend_from_slice(&MAGIC);
         out.extend_from_slice(&[0; HEAD_BYTES - MAGIC.len()]);
         // Encoding plain values into memory cannot fail.
-        *out = postcard::to_extend(self, std::mem::take(out)).unwrap_or_default();
+        *out = postcard::serialize_with_flavor(self, std::mem::take(out)).unwrap_or_default();
         let length = (out.len().saturating_sub(at + HEAD_BYTES) as u32).to_le_bytes();
         let Some(frame) = out.get_mut(at..) else { return };
         frame[4..8].copy_from_slice(&length);

@@ -74,7 +74,7 @@ impl ExchangeKey {
     /// Encrypts a secret for the holder of this key. Returns `None` if the key is not valid.
     pub fn seal(&self, secret: &Secret, context: &[u8], entropy: &mut Entropy) -> Option<Bytes> {
         let key = Deserializable::from_bytes(&self.0).ok()?;
-        let seal = hpke::single_shot_seal::<ChaCha20Poly1305, HkdfSha256, X25519HkdfSha256, _>;
+        let seal = hpke::single_shot_seal_with_rng::<ChaCha20Poly1305, HkdfSha256, X25519HkdfSha256>;
         let (encapsulated, encrypted) = seal(&OpModeS::Base, &key, context, &secret.0, &[], entropy).ok()?;
         Some([&encapsulated.to_bytes()[..], &encrypted].concat().into())
     }

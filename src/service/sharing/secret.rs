@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
+use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +11,7 @@ use zeroize::Zeroize;
 
 /// Encodes a value for the wire, for a signature or for a file.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("plain values can be encoded")
+    postcard::to_vec(value).expect("plain values can be encoded")
 }
 
 /// A key, or a share of a key. `Debug` hides the bytes, and `drop` wipes them.
@@ -95,21 +96,24 @@ impl Entropy {
     }
 }
 
-impl hpke::rand_core::RngCore for Entropy {
-    fn next_u32(&mut self) -> u32 {
-        u32::from_le_bytes(self.bytes())
+impl hpke::rand_core::TryRng for Entropy {
+    type Error = Infallible;
+
+    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+        Ok(u32::from_le_bytes(self.bytes()))
     }
 
-    fn next_u64(&mut self) -> u64 {
-        u64::from_le_bytes(self.bytes())
+    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+        Ok(u64::from_le_bytes(self.bytes()))
     }
 
-    fn fill_bytes(&mut self, out: &mut [u8]) {
+    fn try_fill_bytes(&mut self, out: &mut [u8]) -> Result<(), Infallible> {
         self.fill(out);
+        Ok(())
     }
 }
 
-impl hpke::rand_core::CryptoRng for Entropy {}
+impl hpke::rand_core::TryCryptoRng for Entropy {}
 
 #[cfg(test)]
 mod tests {

@@ -48,7 +48,7 @@ impl MemoryBudget {
             return Err(NoMemory::Ever(*limit));
         }
         let add = |reserved: u64| reserved.checked_add(bytes).filter(|sum| sum <= limit);
-        match reserved.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add) {
+        match reserved.try_update(Ordering::Relaxed, Ordering::Relaxed, add) {
             Ok(_) => Ok(Reservation { budget: self.clone(), bytes }),
             Err(_) => Err(NoMemory::Now),
         }

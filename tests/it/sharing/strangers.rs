@@ -205,7 +205,7 @@ fn no_disk_and_no_connection_shows_a_pixel_a_title_or_a_name() {
         secrets.extend(
             [picture, &pixels]
                 .into_iter()
-                .flat_map(|bytes| bytes.chunks_exact(20_000))
+                .flat_map(|bytes| bytes.as_chunks::<20_000>().0)
                 .map(|part| part[100..116].to_vec()),
         );
     }

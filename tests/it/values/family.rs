@@ -152,7 +152,7 @@ impl Sample {
     fn plain_bytes(&self, encoding: Encoding) -> Option<Vec<u8>> {
         let mut bytes = Vec::new();
         match encoding {
-            Encoding::Compact => postcard::to_stdvec(self).ok(),
+            Encoding::Compact => postcard::to_vec(self).ok(),
             _ => ciborium::into_writer(self, &mut bytes).ok().map(|()| bytes),
         }
     }

@@ -33,7 +33,7 @@ fn reads_of_copies(seed: u64, copy_wait: Duration) -> [Option<bool>; 2] {
     let later = ["gamma", "delta", "epsilon"].map(|name| world.add_joiner(name, stack(Arc::default(), copy_wait)));
     world.run_for(PATIENCE);
     assert_eq!(world.call(later[0], ReadStatus, PATIENCE).expect("a status").voters.len(), 5);
-    let command = postcard::to_stdvec(&Transaction::default().put("late", "value")).expect("plain values").into();
+    let command = postcard::to_vec(&Transaction::default().put("late", "value")).expect("plain values").into();
     world.call(later[0], Propose { channel: CHANNEL, command, key: None }, PATIENCE).expect("a majority");
 
     founders.iter().for_each(|node| world.crash(*node));

@@ -11,7 +11,7 @@ const PATIENCE: Duration = Duration::from_secs(15);
 const SEGMENT_BYTES: u64 = 128 << 10;
 
 fn commit(world: &mut World, node: NodeIndex, transaction: Transaction, patience: Duration) -> bool {
-    let command = postcard::to_stdvec(&transaction).expect("plain values").into();
+    let command = postcard::to_vec(&transaction).expect("plain values").into();
     world.call(node, Propose { channel: CHANNEL, command, key: None }, patience).is_ok()
 }
 

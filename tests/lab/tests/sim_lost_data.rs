@@ -65,8 +65,7 @@ impl Cluster {
     fn write(&mut self, count: u32) {
         for _ in 0..count {
             self.written += 1;
-            let command =
-                postcard::to_stdvec(&Transaction::default().put(self.written.to_string(), "x")).expect("bytes");
+            let command = postcard::to_vec(&Transaction::default().put(self.written.to_string(), "x")).expect("bytes");
             let propose = Propose { channel: map::CHANNEL, command: command.into(), key: None };
             self.world.call(A, propose, 10 * SECOND).expect("a majority");
         }
@@ -75,7 +74,7 @@ impl Cluster {
     /// Returns the number of keys that a linearizable read finds.
     fn keys(&mut self, node: NodeIndex) -> Result<u32, CallError> {
         let keys = Vec::from_iter((1..=self.written).map(|number| number.to_string().into()));
-        let query = postcard::to_stdvec(&MapQuery::Get(keys)).expect("bytes").into();
+        let query = postcard::to_vec(&MapQuery::Get(keys)).expect("bytes").into();
         let read = Query { channel: map::CHANNEL, query, level: Consistency::Linearizable };
         let found: Vec<Option<KeyValue>> =
             postcard::from_bytes(&self.world.call(node, read, 10 * SECOND)?.reply).expect("values");

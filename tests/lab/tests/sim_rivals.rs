@@ -47,7 +47,7 @@ impl Cluster {
     }
 
     fn puts(&mut self, node: NodeIndex, key: &'static str) -> bool {
-        let command = postcard::to_stdvec(&Transaction::default().put(key, "x")).expect("bytes").into();
+        let command = postcard::to_vec(&Transaction::default().put(key, "x")).expect("bytes").into();
         self.world.call(node, Propose { channel: map::CHANNEL, command, key: None }, 6 * SECOND).is_ok()
     }
 

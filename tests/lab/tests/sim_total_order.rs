@@ -38,7 +38,7 @@ fn status(world: &mut World, node: NodeIndex) -> ReplicaStatus {
 /// Writes to the map, and returns the entry's index.
 fn put(world: &mut World, node: NodeIndex, bytes: usize) -> u64 {
     let command =
-        postcard::to_stdvec(&Transaction::default().put("key", vec![0; bytes])).expect("the cluster works").into();
+        postcard::to_vec(&Transaction::default().put("key", vec![0; bytes])).expect("the cluster works").into();
     world.call(node, Propose { channel: CHANNEL, command, key: None }, SECOND).expect("the cluster works").index
 }
 

@@ -34,7 +34,7 @@ struct Fixed(Vec<AccessKey>);
 impl KeySource for Fixed {
     fn read_keys(&self, _: bool, _: Duration) -> KeysFuture {
         let by_name = BTreeMap::from_iter(self.0.iter().map(|key| (key.name(), key)));
-        Box::pin(std::future::ready(KeyRing::decode(&postcard::to_stdvec(&by_name).expect("plain values"))))
+        Box::pin(std::future::ready(KeyRing::decode(&postcard::to_vec(&by_name).expect("plain values"))))
     }
 }
 

@@ -82,7 +82,7 @@ fn level_2_keeps_its_entries_its_snapshot_and_its_hash() {
     let (mut state, ..) = released();
     let rules = Rules::new(2, [("documents.bytes_max".into(), 1 << 30)].into());
     let raise = RuleChange::RaiseLevel { rules, confirmed: state.members.keys().copied().collect() }.encode();
-    let put = postcard::to_stdvec(&Transaction::default().put("k", "v")).unwrap();
+    let put = postcard::to_vec(&Transaction::default().put("k", "v")).unwrap();
     let mut entry = Bytes::new();
     for (number, channel, body) in [(1, RULES, &raise[..]), (2, replicated_map::CHANNEL, &put)] {
         let (origin, key) = (Incarnation::new(NodeId(9), 1), Some(RequestKey::new(number.into(), body)).into());

@@ -239,5 +239,5 @@ fn the_claim_of_a_leader_needs_no_room() {
     map.set_level(3);
     assert_eq!(map.commit(2, claim.clone(), None), TxnOutcome::Done { version: 2 });
     assert_eq!(map.commit(3, other.clone(), None), TxnOutcome::Refused(TxnError::Full));
-    assert_eq!([claim, other].map(|it| map.needs_room(&postcard::to_stdvec(&it).expect("plain"))), [false, true]);
+    assert_eq!([claim, other].map(|it| map.needs_room(&postcard::to_vec(&it).expect("plain"))), [false, true]);
 }

@@ -148,7 +148,7 @@ proptest! {
 
     #[test]
     fn invalid_text_causes_no_panic(patch in r#"\{("\$(set|push|inc|each)":|"a"|[\[\]{}",:\\1é]){0,12}"#, text in r#"\{[\[\]{}",:\\a1é]{0,12}"#) {
-        if let Ok(patch) = postcard::from_bytes::<Patch>(&postcard::to_stdvec(&patch).expect("text")) {
+        if let Ok(patch) = postcard::from_bytes::<Patch>(&postcard::to_vec(&patch).expect("text")) {
             let _ = patch.apply_to_text(PatchContext::default(), text.as_bytes());
         }
     }
@@ -161,7 +161,7 @@ proptest! {
     #[test]
     fn the_ranges_of_a_filter_contain_its_documents(filter in filter(), a in document(), b in document()) {
         reference::judge(&filter, &a, &b);
-        let json = postcard::to_stdvec(&Filter::parse(&filter).expect("is one")).expect("memory takes it");
+        let json = postcard::to_vec(&Filter::parse(&filter).expect("is one")).expect("memory takes it");
         let back: Filter = postcard::from_bytes(&json).expect("was written so");
         prop_assert_eq!(back, Filter::parse(&filter).expect("is one"));
     }
@@ -321,7 +321,7 @@ fn a_conflict_is_found_between_positions_of_different_lengths() {
 
 /// Encodes and decodes a value, as if another node received it.
 fn sent<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> T {
-    postcard::from_bytes(&postcard::to_stdvec(value).expect("memory takes it")).expect("another node reads it")
+    postcard::from_bytes(&postcard::to_vec(value).expect("memory takes it")).expect("another node reads it")
 }
 
 #[test]

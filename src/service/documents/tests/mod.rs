@@ -88,7 +88,7 @@ impl Machinery {
     }
 
     pub(super) fn ask(&self, question: StoreQuery) -> Option<QueryAnswer> {
-        let bytes = postcard::to_stdvec(&question).expect("plain values");
+        let bytes = postcard::to_vec(&question).expect("plain values");
         let answer = match self.store.query(self.at, &bytes) {
             QueryOutcome::Now(answer) => answer,
             QueryOutcome::Later(work) => work(),

@@ -76,7 +76,7 @@ impl Ring {
     fn apply(&mut self, command: Command) -> Result<Outcome, Refusal> {
         self.index += 1;
         let at = LogId { index: self.index, term: 1 };
-        postcard::from_bytes(&self.catalog.apply(at, &postcard::to_stdvec(&command).unwrap())).unwrap()
+        postcard::from_bytes(&self.catalog.apply(at, &postcard::to_vec(&command).unwrap())).unwrap()
     }
 
     fn node(&mut self, node: u64, change: NodeChange) -> Result<Outcome, Refusal> {
@@ -505,7 +505,7 @@ fn the_first_ring_keeps_its_files_versions_and_undo_times() {
     };
     let entry =
         |prefix, it: FileManifest| KeyValue { key: it.key(prefix).into(), value: it.encode().into(), version: 1 };
-    let nodes_with_left = postcard::to_stdvec(&vec![(1u64, "a", false), (2, "b", true), (3, "c", false)]).unwrap();
+    let nodes_with_left = postcard::to_vec(&vec![(1u64, "a", false), (2, "b", true), (3, "c", false)]).unwrap();
     let mut entries = vec![KeyValue { key: TOPOLOGY.into(), value: nodes_with_left.into(), version: 1 }];
     let files = [manifest("a", 30, 30, &[1, 2, 3]), older("b", 31), manifest("c", 32, 32, &[1, 2, 3])];
     entries.extend(
@@ -636,7 +636,7 @@ fn damaged_commands_and_snapshots_cause_no_panic() {
     ring.catalog.snapshot(&mut snapshot);
     let mut undecodable = 0;
     for command in commands.iter().cycle().take(6000) {
-        let (mut catalog, bytes) = (ring.catalog.clone(), damaged(postcard::to_stdvec(command).unwrap()));
+        let (mut catalog, bytes) = (ring.catalog.clone(), damaged(postcard::to_vec(command).unwrap()));
         catalog.apply(LogId { index: 99, term: 1 }, &bytes);
         assert_eq!(catalog.undecodable() == 0, catalog.can_decode(&bytes));
         undecodable += catalog.undecodable();
@@ -710,7 +710,7 @@ fn a_folder_takes_files_only_while_it_exists_and_ends_only_when_it_is_empty() {
     ring.apply(delete_folder()).unwrap();
     assert_eq!(ring.apply(delete_folder()), Err(Refusal::NotFound));
     let complete = Command::CompleteIn { folder: name("b/"), completion };
-    assert!(complete.needs_level_3() && ring.catalog.level_of(&postcard::to_stdvec(&complete).unwrap()) == 3);
+    assert!(complete.needs_level_3() && ring.catalog.level_of(&postcard::to_vec(&complete).unwrap()) == 3);
     assert_eq!(ring.apply(complete.clone()), Err(Refusal::NoFolder));
     ring.store("b/", 0);
     assert_eq!(ring.apply(complete), Err(Refusal::NoUpload), "the upload has ended with its folder");

@@ -284,7 +284,7 @@ impl Machines {
                     // A scrub may remove the chunk. It also restores the visible name.
                     chunk_store::Request::Scrub { id, .. } => touched = Some(Touched::ByRepair(id.push)),
                     chunk_store::Request::Keep { head, .. } => {
-                        touched = Some(Touched::ByRepair(head.record.part.push)).filter(|_| source.0.is_some())
+                        touched = source.0.is_some().then_some(Touched::ByRepair(head.record.part.push))
                     }
                     _ => timeout = time_for(0),
                 }

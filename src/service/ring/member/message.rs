@@ -83,6 +83,6 @@ fn messages_of_the_first_ring_are_told_from_ours_and_refused_in_its_words() {
             (_, other) => panic!("{label} is read as {other:?}"),
         }
     }
-    let refusal = postcard::to_stdvec(&Message::FirstAnswer(232, FIRST_REFUSAL)).unwrap();
+    let refusal = postcard::to_vec(&Message::FirstAnswer(232, FIRST_REFUSAL)).unwrap();
     assert_eq!(refusal, examples["0/Answer.1/Done/Err"]);
 }

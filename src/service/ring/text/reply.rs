@@ -230,7 +230,7 @@ pub fn manifest(file: &File, port: impl Fn(NodeId) -> String) -> String {
 
 /// The answer to `NODE SIGNING-KEYS`.
 pub fn signing_keys(keys: &KeyRing) -> String {
-    let encoded = postcard::to_stdvec(keys).expect("plain values can be encoded into memory");
+    let encoded = postcard::to_vec(keys).expect("plain values can be encoded into memory");
     lines(encoded.chunks(2048).map(|line| data_encoding::HEXLOWER.encode(line)))
 }
 

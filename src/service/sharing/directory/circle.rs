@@ -4,6 +4,7 @@ use super::EntryContext;
 use super::feed::Feed;
 use super::loans::{ClusterShares, Loans};
 use super::sessions::PeerSessions;
+use crate::codec::Undecodable;
 use crate::codec::put_head;
 use crate::protocol::replicated_log::{Fields, Pieces};
 use crate::service::sharing::error::{Refusal, require};
@@ -70,7 +71,7 @@ impl Circle {
         out.put(|out| put_head(out, &self.first_person));
     }
 
-    pub(super) fn read(&mut self, fields: &mut Fields<'_, '_>) -> postcard::Result<()> {
+    pub(super) fn read(&mut self, fields: &mut Fields<'_, '_>) -> Result<(), Undecodable> {
         self.feed.read(fields)?;
         fields.elements(|(picture, copy)| _ = self.obsolete_copies.insert(picture, copy))?;
         self.shares.read(fields)?;

@@ -1,6 +1,7 @@
 //! The component that answers peers on a node's port.
 
 use super::state::{DirectoryChange, DirectoryEntry, DirectoryQuery, DueWork};
+use crate::codec::why_undecodable;
 use crate::component::{Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Reply};
 use crate::error::{CallError, Fault};
 use crate::event::EventType;
@@ -341,7 +342,7 @@ fn check_piece(from: Requester, picture: PictureId, index: u32, operation: CopyO
 }
 
 fn decode<T: DeserializeOwned>(answer: Result<Bytes, CallError>) -> Result<T, CallError> {
-    postcard::from_bytes(&answer?).map_err(|error| CallError::Failed(error.to_string()))
+    postcard::from_bytes(&answer?).map_err(|error| CallError::Failed(why_undecodable(error)))
 }
 
 /// Returns the response for a check that has not passed.

@@ -1,5 +1,6 @@
 //! The records of a circle, indexed by their last change and by their deadline.
 
+use crate::codec::Undecodable;
 use crate::codec::put_head;
 use crate::protocol::replicated_log::{Fields, Pieces};
 use crate::service::sharing::error::{Refusal, require};
@@ -57,7 +58,7 @@ impl Feed {
         out.put(|out| put_head(out, &(&feed(owner).usage, feed(owner).checksum)));
     }
 
-    pub(super) fn read(&mut self, fields: &mut Fields<'_, '_>) -> postcard::Result<()> {
+    pub(super) fn read(&mut self, fields: &mut Fields<'_, '_>) -> Result<(), Undecodable> {
         fields.elements(|(key, record)| _ = self.records.0.insert(key, record))?;
         fields.value(&mut self.newest)?;
         fields.elements(|(key, change)| _ = self.last_change.insert(key, change))?;

@@ -6,6 +6,7 @@
 
 use super::EntryContext;
 use super::feed::Feed;
+use crate::codec::Undecodable;
 use crate::protocol::replicated_log::{Fields, Pieces};
 use crate::service::sharing::error::{Refusal, require};
 use crate::service::sharing::identity::{PersonId, PictureId, SEALED_SECRET_BYTES, Signed};
@@ -36,7 +37,7 @@ impl ClusterShares {
         out.put_map(owner, move |it| &shares(it).0);
     }
 
-    pub(super) fn read(&mut self, fields: &mut Fields<'_, '_>) -> postcard::Result<()> {
+    pub(super) fn read(&mut self, fields: &mut Fields<'_, '_>) -> Result<(), Undecodable> {
         fields.elements(|(key, share)| _ = self.0.insert(key, share))
     }
 }

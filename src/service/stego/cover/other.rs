@@ -97,7 +97,7 @@ pub(super) fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Res
     // The TIFF decoder panics at a valid file that has its own tiles for each colour.
     let mut pixels: Vec<u8> = catch_unwind(AssertUnwindSafe(decode)).map_err(|_| undecodable())??;
     if layout.sample_bytes == 2 && cfg!(target_endian = "little") {
-        pixels.chunks_exact_mut(2).for_each(|sample| sample.swap(0, 1));
+        pixels.as_chunks_mut::<2>().0.iter_mut().for_each(|sample| sample.swap(0, 1));
     }
     if layout.alpha {
         tiff_samples::separate_alpha(bytes, &mut pixels, layout.pixel_bytes(), layout.sample_bytes);

@@ -102,7 +102,7 @@ impl Assignment {
     }
 
     pub(super) fn encoded(&self) -> Bytes {
-        postcard::to_stdvec(self).unwrap_or_default().into() // serializing plain values cannot fail
+        postcard::to_vec(self).unwrap_or_default().into() // serializing plain values cannot fail
     }
 
     /// Returns `None` for a value of a later format, also if that format only appends bytes.

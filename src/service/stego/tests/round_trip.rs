@@ -153,7 +153,7 @@ fn only_what_may_change_does() {
         let mut pair = Pair::new(EmbedOptions { format, bits, matching, ..EmbedOptions::default() });
         let hidden = pair.embed(&file, &Payload::Bytes(noise(5, 200))).expect("fits");
         let result = Cover::read(&hidden.image, &ImageLimits::default(), false).expect("an image");
-        let pixels = cover.pixels.chunks_exact(8).zip(result.pixels.chunks_exact(8));
+        let pixels = cover.pixels.as_chunks::<8>().0.iter().zip(result.pixels.as_chunks::<8>().0);
         for (before, after) in pixels {
             assert_eq!(before[6..], after[6..], "alpha stays");
             assert!(before[6..] == [0xff, 0xff] || before == after, "transparent pixels stay");

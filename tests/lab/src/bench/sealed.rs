@@ -72,7 +72,7 @@ impl Sender {
     /// Sends a header, followed by the body that it announces.
     pub(super) fn send(&mut self, head: &impl Serialize, body: &[u8]) -> io::Result<()> {
         self.out.clear();
-        self.seal(&postcard::to_stdvec(head).map_err(broken)?)?;
+        self.seal(&postcard::to_vec(head).map_err(broken)?)?;
         for piece in body.chunks(PLAIN_MAX) {
             self.seal(piece)?;
         }

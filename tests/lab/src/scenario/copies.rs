@@ -89,7 +89,7 @@ impl CopiesRun<'_> {
 
     fn write(&mut self, node: NodeIndex) -> bool {
         let put = Transaction::default().put(self.is_done.len().to_string(), "value");
-        let command = postcard::to_stdvec(&put).expect("plain values").into();
+        let command = postcard::to_vec(&put).expect("plain values").into();
         let is_done: bool = self.world.call(node, Propose { channel: CHANNEL, command, key: None }, TIMEOUT).is_ok();
         self.is_done.push(is_done);
         is_done

@@ -154,7 +154,7 @@ impl FullRun<'_> {
     }
 
     fn commit(&mut self, node: NodeIndex, transaction: &Transaction) -> Result<(), CallError> {
-        let command = postcard::to_stdvec(transaction).expect("plain values").into();
+        let command = postcard::to_vec(transaction).expect("plain values").into();
         self.world.call(node, Propose { channel: CHANNEL, command, key: None }, TIMEOUT).map(drop)
     }
 

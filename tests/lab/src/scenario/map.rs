@@ -105,7 +105,7 @@ struct UncheckedTable(MapState);
 impl StateMachine for UncheckedTable {
     fn apply(&mut self, at: LogId, command: &[u8]) -> Bytes {
         let asked = postcard::from_bytes::<Transaction>(command).unwrap_or_default();
-        let done = postcard::to_stdvec(&Transaction { conditions: Vec::new(), ..asked }).unwrap_or_default();
+        let done = postcard::to_vec(&Transaction { conditions: Vec::new(), ..asked }).unwrap_or_default();
         self.0.apply(at, &done)
     }
     fn query(&self, applied: u64, query: &[u8]) -> QueryOutcome {

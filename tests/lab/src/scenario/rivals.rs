@@ -101,7 +101,7 @@ impl RivalsRun<'_> {
 
     fn write(&mut self, node: NodeIndex) -> bool {
         let put = Transaction::default().put(self.writes.len().to_string(), "value");
-        let command = postcard::to_stdvec(&put).expect("plain values").into();
+        let command = postcard::to_vec(&put).expect("plain values").into();
         let done = self.world.call(node, Propose { channel: CHANNEL, command, key: None }, TIMEOUT);
         self.writes.push((node, done.as_ref().map_or_else(|error| error.effect(), |_| Effect::Done)));
         done.is_ok()

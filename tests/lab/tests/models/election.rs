@@ -521,7 +521,7 @@ mod map {
     }
 
     fn entry((incarnation, version): (Incarnation, u64)) -> KeyValue {
-        let value = postcard::to_stdvec(&incarnation).expect("two numbers").into();
+        let value = postcard::to_vec(&incarnation).expect("two numbers").into();
         KeyValue { key: KEY.into(), value, version }
     }
 

@@ -54,7 +54,7 @@ impl FirstRing {
         let (log, mut records) = (self.ring.log(0).group, [Vec::new(), Vec::new(), Vec::new()]);
         let placement = Vec::from_iter(NAMES[..3].iter().map(|name| NodeId::from_name(name)));
         let nodes = Vec::from_iter(placement.iter().zip(NAMES).map(|(node, name)| (node, name, false)));
-        self.put(TOPOLOGY.into(), postcard::to_stdvec(&nodes).expect("is encoded"));
+        self.put(TOPOLOGY.into(), postcard::to_vec(&nodes).expect("is encoded"));
         for (number, (name, content, folder)) in (1..).zip(CONTENTS) {
             let (cuts, push) = (
                 PartLayout::new(content.len() as u64, 3, true),
@@ -177,7 +177,7 @@ fn a_node_that_is_down_at_the_switch_converts_its_folder_after_its_return() {
 fn a_node_whose_drain_was_running_at_the_switch_keeps_its_parts_until_others_have_them() {
     let mut first = FirstRing::start();
     let nodes = [0, 1, 2].map(|node| (NodeId::from_name(NAMES[node]), NAMES[node], node == 2));
-    first.put(TOPOLOGY.into(), postcard::to_stdvec(&nodes[..]).expect("is encoded"));
+    first.put(TOPOLOGY.into(), postcard::to_vec(&nodes[..]).expect("is encoded"));
     first.upgrade(&[0, 1, 2]);
     first.ring.world.run_for(Duration::from_secs(120));
     assert_eq!((first.ring.chunks(), first.ring.parts(2)), (12, 0));

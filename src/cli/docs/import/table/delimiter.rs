@@ -6,7 +6,7 @@ use super::sample::{first_rows, fit, is_prose};
 use crate::service::documents::query::ID;
 use crate::words::list;
 
-const DELIMITERS: [u8; 4] = [b'|', b',', b';', b'\t'];
+const DELIMITERS: [u8; 4] = *b"|,;\t";
 
 /// How one delimiter splits the first rows.
 #[derive(Clone)]

@@ -81,7 +81,7 @@ pub(super) fn fill(running: &Running, count: u64, payload: &Bytes) -> Result<(),
     let carts = running.actors::<Cart>();
     let client = || {
         while let Ok(number) =
-            FILLED.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| (it < count).then_some(it + 1))
+            FILLED.try_update(Ordering::Relaxed, Ordering::Relaxed, |it| (it < count).then_some(it + 1))
         {
             let mut item = payload.to_vec();
             fastrand::Rng::with_seed(number).fill(&mut item);

@@ -9,7 +9,7 @@ pub(super) struct CommandRegister(Vec<u64>, u64);
 
 /// Decodes a query reply or a snapshot into command numbers.
 pub(super) fn numbers(bytes: &[u8]) -> Vec<u64> {
-    bytes.chunks_exact(8).filter_map(|it| it.try_into().ok()).map(u64::from_le_bytes).collect()
+    bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect()
 }
 
 impl CommandRegister {
