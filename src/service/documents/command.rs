@@ -3,6 +3,7 @@
 use super::document::{Document, id_fault};
 use super::error::StoreError;
 use super::filtered_write::{FindAndUpdate, WriteMany};
+use super::name_letters::is_letter_or_digit;
 use super::query::{Filter, PATTERNS_MAX, Patch, Path};
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize};
@@ -336,8 +337,8 @@ fn unsigned(field: &str) -> &str {
     field.strip_prefix(['-', '+']).unwrap_or(field)
 }
 
-/// Validates the name of a collection or an index. A name has at most [`NAME_BYTES_MAX`] bytes: letters, digits,
-/// and, after the first character, `_-.`.
+/// Validates the name of a collection or an index. A name has at most [`NAME_BYTES_MAX`] bytes: letters and digits
+/// of Unicode 17.0 and, after the first character, `_-.`.
 ///
 /// # Errors
 /// Returns [`StoreError::Name`] if the name is invalid.
@@ -348,7 +349,7 @@ pub fn check_name(name: &str) -> Result<(), StoreError> {
         "it is longer than 64 bytes"
     } else if name.starts_with(['-', '.', '_']) {
         "it begins with one of '_-.'"
-    } else if !name.chars().all(|c| c.is_alphanumeric() || "_-.".contains(c)) {
+    } else if !name.chars().all(|c| is_letter_or_digit(c) || "_-.".contains(c)) {
         "it has other characters than letters, digits and '_-.'"
     } else {
         return Ok(());

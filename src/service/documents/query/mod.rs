@@ -5,7 +5,7 @@
 //! | [`order`] | the total order over mixed types, and bytes in the same order |
 //! | [`path`] | where a field is: `address.city`, `tags.0` |
 //! | [`filter`] | which documents: `{"age": {"$gte": 18}, "$or": [..]}` |
-//! | `filter_parser` `condition` `pattern` | reads filters; evaluates them; regular expressions |
+//! | `filter_parser` `condition` `pattern` `pattern_tree` | reads filters; evaluates them; regular expressions |
 //! | [`ranges`] | the ranges of index keys that can match a filter |
 //! | [`sort`] | in which order: `["-age", "name"]`, the id last |
 //! | [`projection`] | which fields: `["name", "address.city"]` or `["-secret"]` |
@@ -40,6 +40,7 @@ pub mod order;
 pub mod patch;
 pub mod path;
 mod pattern;
+mod pattern_tree;
 pub mod projection;
 pub mod ranges;
 #[cfg(any(test, feature = "lab"))]

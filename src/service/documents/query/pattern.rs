@@ -1,7 +1,7 @@
 //! Regular expressions. Matching takes time in proportion to the text, so no pattern can block a node.
 
-use super::QueryError;
-use regex::{Regex, RegexBuilder};
+use super::{QueryError, pattern_tree};
+use regex_automata::meta::{BuildError, Regex};
 use regex_syntax::ast::{self, Ast, ClassSet, ClassSetItem, Flag};
 use regex_syntax::hir::{Hir, HirKind, Look};
 
@@ -49,24 +49,22 @@ impl Pattern {
             let why = "with the option 'i', each large class of characters counts as a pattern";
             return Err(QueryError::Pattern(format!("at most {PATTERNS_MAX} patterns are allowed; {why}")));
         }
-        let syntax = regex_syntax::parse(&source).map_err(|error| invalid(error.to_string()))?;
-        let build =
-            |bytes_max| RegexBuilder::new(&source).size_limit(bytes_max).dfa_size_limit(COMPILED_BYTES_MAX).build();
-        let mut regex = build(COMPILED_BYTES_MAX);
-        let is_large = matches!(regex, Err(regex::Error::CompiledTooBig(_)));
+        let syntax = pattern_tree::translate(&source, tree).map_err(|error| invalid(error.to_string()))?;
+        let mut regex = compile(&syntax, COMPILED_BYTES_MAX);
+        let is_large = regex.as_ref().is_err_and(|error| error.size_limit().is_some());
         if is_large {
             *count += LARGE_PATTERN_SHARES - 1;
             if *count > PATTERNS_MAX {
                 let why = format!("one with long repetitions of large classes counts as {LARGE_PATTERN_SHARES}");
                 return Err(QueryError::Pattern(format!("at most {PATTERNS_MAX} patterns are allowed; {why}")));
             }
-            regex = build(LARGE_PATTERN_SHARES as usize * COMPILED_BYTES_MAX);
+            regex = compile(&syntax, LARGE_PATTERN_SHARES as usize * COMPILED_BYTES_MAX);
         }
-        let regex = regex.map_err(|error| match error {
-            regex::Error::CompiledTooBig(max) => QueryError::Pattern(format!(
+        let regex = regex.map_err(|error| match error.size_limit() {
+            Some(max) => QueryError::Pattern(format!(
                 "compiled, it exceeds the size limit of {max} bytes: write + or * for long repetitions"
             )),
-            error => invalid(error.to_string()),
+            None => invalid(error.to_string()),
         })?;
         Ok(Pattern { regex, prefix: prefix(&syntax).unwrap_or_default(), states: states(&syntax), is_large })
     }
@@ -89,6 +87,11 @@ impl Pattern {
     pub(super) fn passes(&self) -> u64 {
         1 + self.states / 8
     }
+}
+
+fn compile(syntax: &Hir, bytes_max: usize) -> Result<Regex, Box<BuildError>> {
+    let limits = Regex::config().nfa_size_limit(Some(bytes_max)).hybrid_cache_capacity(COMPILED_BYTES_MAX);
+    Regex::builder().configure(limits).build_from_hir(syntax).map_err(Box::new)
 }
 
 /// Limits `\d`, `\s`, `\w` and `\b` to ASCII, as in MongoDB. A few Unicode classes would exceed the memory limit.
@@ -172,5 +175,41 @@ fn states(syntax: &Hir) -> u64 {
         HirKind::Literal(text) => text.0.len() as u64,
         HirKind::Repetition(part) => states(&part.sub).saturating_mul(part.max.unwrap_or(part.min).max(1).into()),
         kind => kind.subs().iter().map(states).fold(1, u64::saturating_add),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn compiled(pattern: &str) -> Pattern {
+        Pattern::new(pattern, "", &mut 0).expect("a valid pattern")
+    }
+
+    /// These results decide old log entries. If a library changes one, keep the result, not the library's rule.
+    #[test]
+    fn patterns_have_the_sizes_and_letters_of_the_released_versions() {
+        for (form, first_large) in [
+            (r"\p{L}{N}", 49),
+            (r"\p{L}{1,N}a|\p{L}{1,N}b", 49),
+            (r"(?:\p{L}{N}a|\p{L}{N}b)|c", 49),
+            (r"(?:.{100}){N}", 21),
+            (r"(?:(?:abc|abd|xy){100}){N}", 46),
+        ] {
+            let is_large = |times: u32| compiled(&form.replace('N', &times.to_string())).is_large();
+            assert_eq!((is_large(first_large - 1), is_large(first_large)), (false, true), "{form}");
+        }
+        assert_eq!(compiled("a{80}b|a{80}c").passes(), compiled("a{80}[bc]").passes());
+        // The first is a letter from Unicode 16.0 on, the second from 17.0 on.
+        assert_eq!(["\u{1c89}", "\u{88f}"].map(|text| compiled(r"\p{L}").matches(text)), [true, false]);
+    }
+
+    #[test]
+    fn a_flag_lasts_to_the_end_of_its_group() {
+        let pattern = compiled("^(?:a(?i)b|c)d$");
+        assert_eq!(
+            ["aBd", "Cd", "Abd", "cD", "d"].map(|text| pattern.matches(text)),
+            [true, true, false, false, false]
+        );
     }
 }
