@@ -3,7 +3,7 @@
 use crate::{bench, notes, sim, soak};
 use clap::{Parser, Subcommand};
 use nodewright::cli;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command as Process, ExitCode};
 use std::sync::OnceLock;
 
@@ -71,7 +71,9 @@ pub fn built() -> PathBuf {
 pub fn example(name: &str) -> PathBuf {
     static BUILT: OnceLock<()> = OnceLock::new();
     let test = std::env::current_exe().expect("the path of this test");
-    let folder = test.ancestors().nth(2).expect("a test is in target/PROFILE/deps");
+    // How deep a test lies in that folder is Cargo's own affair.
+    let is_profile = |folder: &&Path| ["build", "examples"].iter().all(|name| folder.join(name).is_dir());
+    let folder: &Path = test.ancestors().find(is_profile).expect("a test is below target/PROFILE");
     BUILT.get_or_init(|| {
         if std::env::var_os("EXAMPLES_ARE_BUILT").is_some() {
             return;

@@ -23,13 +23,16 @@ def libraries() -> list[str]:
     package = json.loads(subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=ROOT))
     names = {it["name"].replace("-", "_") for each in package["packages"] for it in each["dependencies"]}
     found = {}
+    folders: set[Path] = set()
     for line in releases.cargo(ROOT, "build", "--examples", "--message-format=json").splitlines():
         built = json.loads(line)
+        folders.update(Path(file).parent for file in built.get("filenames", []))
         files = [file for file in built.get("filenames", []) if file.endswith(".rlib")]
         # Build scripts have their own copies of some crates, and come first.
         if files and built["target"]["name"] in names:
             found[built["target"]["name"]] = files[0]
-    return [f"-Ldependency={releases.TARGET}/debug/deps", *(f"--extern={name}={file}" for name, file in found.items())]
+    paths = [f"-Ldependency={folder}" for folder in sorted(folders)]
+    return [*paths, *(f"--extern={name}={file}" for name, file in found.items())]
 
 
 def main() -> None:
