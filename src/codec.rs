@@ -7,10 +7,9 @@
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
-use std::convert::Infallible;
 
 /// Why postcard cannot read a value from a slice. People get the text of [`why_undecodable`].
-pub type Undecodable = postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>;
+pub type Undecodable = postcard::DeserializerError<postcard::UnexpectedEnd, !>;
 
 /// The bytes end inside the value.
 pub const ENDS_EARLY: Undecodable = Undecodable::Decode(postcard::DecodeError::Pop(postcard::UnexpectedEnd));
@@ -268,31 +267,6 @@ impl BatchBuilder {
 pub mod fuzzing {
     use super::{put_head, take_head};
     use serde::{Serialize, de::DeserializeOwned};
-    use std::convert::Infallible;
-
-    /// Why postcard cannot read a value from a slice. People get the text of [`why_undecodable`].
-    pub type Undecodable = postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>;
-
-    /// The bytes end inside the value.
-    pub const ENDS_EARLY: Undecodable = Undecodable::Decode(postcard::DecodeError::Pop(postcard::UnexpectedEnd));
-
-    /// Returns whether the type needs an encoding that describes itself.
-    pub fn needs_descriptions(error: &Undecodable) -> bool {
-        use postcard::DeserializerError::{UnsupportedDeserAny, UnsupportedDeserIdent, UnsupportedDeserIgnoredAny};
-        matches!(error, UnsupportedDeserAny | UnsupportedDeserIdent | UnsupportedDeserIgnoredAny)
-    }
-
-    /// Explains an error in words. Its own text is only the name of a variant, such as `Pop`.
-    pub fn why_undecodable(error: Undecodable) -> String {
-        match error {
-            ENDS_EARLY => "the bytes end before the last field".into(),
-            Undecodable::Custom(_) => "the type's `Deserialize` rejects the value".into(),
-            _ if needs_descriptions(&error) => {
-                "the compact encoding cannot carry `serde_json::Value`, or enums with `tag` or `untagged`".into()
-            }
-            _ => format!("the bytes do not match the fields ({error})"),
-        }
-    }
 
     /// If `input` begins with a valid header, asserts that the header survives a round trip and does not grow.
     pub fn stays_itself<T: Serialize + DeserializeOwned + std::fmt::Debug>(input: &[u8]) {

@@ -8,7 +8,6 @@ use super::placement::{Ability, Host, HostId, Placement, shard_of};
 use super::shipping::ShippingStep;
 use super::versions;
 use super::wire::{hash, mix};
-use crate::codec::why_undecodable;
 use nodewright::Bytes;
 use nodewright::id::Incarnation;
 use nodewright::machine::{Applied, StateMachine};
@@ -142,19 +141,19 @@ impl Records {
     }
 
     fn store(&mut self, writes: &[u8], now_ms: u64) -> Result<Vec<u16>, String> {
-        let writes: Vec<ShardWrite> = postcard::from_bytes(writes).map_err(why_undecodable)?;
+        let writes: Vec<ShardWrite> = postcard::from_bytes(writes).map_err(|_| "the writes do not decode")?;
         self.ledger.expire_by_date(now_ms);
         Ok(self.write(writes.into_iter().map(|write| (write, Supplement::default())), now_ms))
     }
 
     fn store_held(&mut self, writes: &[u8], now_ms: u64) -> Result<Vec<u16>, String> {
-        let writes: Vec<HeldWrite> = postcard::from_bytes(writes).map_err(why_undecodable)?;
+        let writes: Vec<HeldWrite> = postcard::from_bytes(writes).map_err(|_| "the writes do not decode")?;
         self.ledger.expire(now_ms);
         Ok(self.write(writes.into_iter().map(widened), now_ms))
     }
 
     fn store_whole(&mut self, writes: &[u8], index: u64, now_ms: u64) -> Result<Vec<u16>, String> {
-        let writes: Vec<WholeWrite> = postcard::from_bytes(writes).map_err(why_undecodable)?;
+        let writes: Vec<WholeWrite> = postcard::from_bytes(writes).map_err(|_| "the writes do not decode")?;
         self.ledger.expire(now_ms);
         for (write, _) in &writes {
             let version = write.states.values().flatten().map(|state| versions::split(state).0).max();

@@ -60,6 +60,9 @@ class Api:
         match variant(value):
             case "resolved_path", it:
                 return self.path(it)
+            case "primitive", "never":
+                # `Infallible` is an alias of `!`, and the lists of the releases use that name.
+                return "Infallible"
             case "generic" | "primitive" | "lifetime" | "outlives" | "param", it:
                 return it
             case "type" | "equality", it:

@@ -51,7 +51,6 @@
 mod best_effort;
 mod causal;
 mod change;
-#[expect(clippy::print_stdout, reason = "a check says what it looked at")]
 mod checked;
 mod election;
 mod fifo;
