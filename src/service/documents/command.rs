@@ -3,7 +3,7 @@
 use super::document::{Document, id_fault};
 use super::error::StoreError;
 use super::filtered_write::{FindAndUpdate, WriteMany};
-use super::name_letters::is_letter_or_digit;
+use super::name_letters::may_be_letter;
 use super::query::{Filter, PATTERNS_MAX, Patch, Path};
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize};
@@ -273,6 +273,15 @@ impl StoreCommand {
     /// # Errors
     /// Returns the position of the invalid write, and the reason.
     pub fn check(&self) -> Result<(), (usize, StoreError)> {
+        self.check_with(check_name)
+    }
+
+    /// As [`Self::check`], for a command from the log. The result is the same with each compiler.
+    pub(super) fn check_logged(&self) -> Result<(), (usize, StoreError)> {
+        self.check_with(check_logged_name)
+    }
+
+    fn check_with(&self, check_name: fn(&str) -> Result<(), StoreError>) -> Result<(), (usize, StoreError)> {
         let first = |result: Result<(), StoreError>| result.map_err(|why| (0, why));
         match self {
             StoreCommand::Write(steps) if steps.len() > STEPS_MAX => {
@@ -337,19 +346,28 @@ fn unsigned(field: &str) -> &str {
     field.strip_prefix(['-', '+']).unwrap_or(field)
 }
 
-/// Validates the name of a collection or an index. A name has at most [`NAME_BYTES_MAX`] bytes: letters and digits
-/// of Unicode 17.0 and, after the first character, `_-.`.
+/// Validates the name of a collection or an index. A name has at most [`NAME_BYTES_MAX`] bytes: letters, digits,
+/// and, after the first character, `_-.`.
 ///
 /// # Errors
 /// Returns [`StoreError::Name`] if the name is invalid.
 pub fn check_name(name: &str) -> Result<(), StoreError> {
+    check_name_with(name, char::is_alphanumeric)
+}
+
+/// As [`check_name`], for a name from the log.
+pub(super) fn check_logged_name(name: &str) -> Result<(), StoreError> {
+    check_name_with(name, may_be_letter)
+}
+
+fn check_name_with(name: &str, is_letter: fn(char) -> bool) -> Result<(), StoreError> {
     let why = if name.is_empty() {
         "it is empty"
     } else if name.len() > NAME_BYTES_MAX {
         "it is longer than 64 bytes"
     } else if name.starts_with(['-', '.', '_']) {
         "it begins with one of '_-.'"
-    } else if !name.chars().all(|c| is_letter_or_digit(c) || "_-.".contains(c)) {
+    } else if !name.chars().all(|c| is_letter(c) || "_-.".contains(c)) {
         "it has other characters than letters, digits and '_-.'"
     } else {
         return Ok(());

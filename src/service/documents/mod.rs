@@ -63,7 +63,7 @@
 //! | `first_release` `first_format` | entries of 4a6ecef: by its own rules; in a log that c7e58cf has continued |
 //! | `json` | reads JSON, independently of the features of `serde_json` |
 //! | `odd_names` `misread_paths` | names such as `PM2.5`; the refusal of paths that miss them |
-//! | `name_letters` | the letters that names of collections and indexes may have |
+//! | `name_letters` | the characters that a replica takes in a name |
 //! | `change_log` | the newest changes, for watches |
 //! | `transaction` `by_filter` | atomic writes; writes by filter |
 //! | `store` `snapshot` `limits` `work` | the state machine, its snapshots, its limits |

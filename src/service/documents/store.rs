@@ -147,7 +147,7 @@ impl DocumentState {
         let PreparedCommand { command, matched, new_ids, unix_ms } = prepared;
         let check_names =
             |()| if self.is_strict { misread_paths::check_command(&self.collections, &command) } else { Ok(()) };
-        if let Err((step, why)) = command.check().and_then(check_names) {
+        if let Err((step, why)) = command.check_logged().and_then(check_names) {
             return CommandOutcome::Refused { step, why };
         }
         let changed = |result: StoreResult<bool>| match result {

@@ -2,7 +2,7 @@
 
 use super::super::change_log::{ChangeLog, LoggedChange, LoggedChangeKind};
 use super::super::collection::{Collection, mix};
-use super::super::command::{CollectionOptions, check_name};
+use super::super::command::{CollectionOptions, check_logged_name};
 use super::super::document::Document;
 use super::super::encoding::encoded;
 use super::super::error::StoreError;
@@ -79,7 +79,7 @@ impl FirstStore {
 
     fn create_collection(&mut self, name: String, options: CollectionOptions) -> StoreResult<bool> {
         // The names from the builder were proposed without a check.
-        check_name(&name)?;
+        check_logged_name(&name)?;
         if let Some(found) = self.collections.get(&*name) {
             return if found.plain().options == options { Ok(false) } else { Err(StoreError::Differs(name)) };
         }

@@ -34,6 +34,23 @@ fn an_old_write_by_filter_changes_only_its_listed_documents() {
     assert!(it.store.failure().is_some(), "the filter would be evaluated again");
 }
 
+#[test]
+fn a_replica_takes_a_name_whose_letter_only_another_compiler_knows() {
+    let create = |name: &str| StoreCommand::CreateCollection(name.into(), CollectionOptions::default());
+    let (mut it, mut first) = (Machinery::with_people(), FirstRelease::new());
+    // Letters from Unicode 17.0 and 18.0, a code point without a meaning so far, and signs.
+    for (name, is_taken) in [("\u{88f}", true), ("x\u{a7dd}", true), ("\u{378}", true), ("a€", false), ("a/", false)]
+    {
+        let index =
+            StoreCommand::CreateIndex("people".into(), IndexSpec { name: name.into(), ..IndexSpec::over([name]) });
+        for command in [create(name), index] {
+            assert_eq!(matches!(it.apply(&command.into_entry()), CommandOutcome::Done(_)), is_taken, "{name:?}");
+        }
+        assert_eq!(first.apply(&create(name)), is_taken, "{name:?}");
+    }
+    assert!(create("\u{378}").check().is_err(), "a request needs real letters");
+}
+
 /// The machine of the first release, with the collection `people`.
 struct FirstRelease(Box<dyn StateMachine>, u64);
 
