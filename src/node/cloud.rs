@@ -165,5 +165,22 @@ fn refused(why: impl ToString) -> ServiceError {
 }
 
 fn failed(error: DocumentError) -> ServiceError {
-    (error.effect(), error.to_string())
+    // The error's own advice needs a key, and these services take none.
+    let advice: &str =
+        "read the collection before you repeat the call, because no key keeps it from taking effect twice";
+    let text: String = match &error {
+        DocumentError::Unknown(why) => format!("it is unknown whether it is done ({why}): {advice}"),
+        DocumentError::Done(why) => format!("done, but its answer is lost ({why}): do not repeat the call"),
+        _ => error.to_string(),
+    };
+    (error.effect(), text)
+}
+
+#[cfg(test)]
+#[test]
+fn a_named_service_advises_no_repetition_with_a_key() {
+    for error in [DocumentError::Unknown("late".into()), DocumentError::Done("late".into())] {
+        let (expected, (effect, text)) = (error.effect(), failed(error));
+        assert!(effect == expected && text.contains("(late)") && !text.contains("its key"), "{text}");
+    }
 }

@@ -145,7 +145,8 @@ impl LocalCloud {
         if self.file.has_circle {
             return Ok(None);
         }
-        let invitation = connect_in(&self.dir)?.timeout(START_TIMEOUT).create_circle(people, valid_for)?;
+        let invitation =
+            connect_in(&self.dir)?.timeout(START_TIMEOUT).create_circle(people, valid_for).map_err(super::no_circle)?;
         self.file.has_circle = true;
         self.file.save(&self.dir).map(|()| Some(invitation))
     }

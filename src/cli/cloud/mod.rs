@@ -12,6 +12,7 @@ use super::values::duration;
 use crate::error::{CallError, Effect};
 use crate::node::sharing::Sharing;
 use crate::node::{Cloud, Documents, NodeClient};
+use crate::service::sharing::error::SharingError;
 use crate::service::sharing::invitation::Invitation;
 use serde_json::json;
 use std::io::Read;
@@ -42,7 +43,10 @@ pub(super) struct Args {
 impl Args {
     /// Returns whether the command may change the data of a cluster.
     pub(super) fn writes(&self) -> bool {
-        matches!(self.command, CloudCommand::Circle { .. } | CloudCommand::Call(_))
+        match &self.command {
+            CloudCommand::Call(call) => !["Stats", "Encrypt", "ReadCollection"].contains(&call.service.as_str()),
+            command => matches!(command, CloudCommand::Circle { .. }),
+        }
     }
 }
 
@@ -170,7 +174,8 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         CloudCommand::Serve(serve_args) => serve_node(serve_args, args.json, terminal),
         CloudCommand::Call(call_args) => call(call_args, terminal),
         CloudCommand::Circle { target, invitation } => {
-            let created = target.connect()?.create_circle(invitation.people, invitation.valid_for)?;
+            let created =
+                target.connect()?.create_circle(invitation.people, invitation.valid_for).map_err(no_circle)?;
             terminal.report(
                 args.json,
                 &json!({ "invitation": created.to_string() }),
@@ -186,6 +191,17 @@ pub(super) fn how_to_join(invitation: &Invitation, people: u32) -> String {
     format!(
         "{who} can join with this command. Treat it like a password.\n\n  nodewright peer --profile NAME --invitation {invitation}\n"
     )
+}
+
+/// Nobody can join a circle without its invitation, so a second attempt does no harm.
+fn no_circle(error: SharingError) -> CliError {
+    match error {
+        SharingError::Unknown => CliError {
+            message: "the cluster has not answered in time, so there is no invitation: run the command again".into(),
+            ..error.into()
+        },
+        _ => error.into(),
+    }
 }
 
 fn up(args: &UpArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {

@@ -81,7 +81,13 @@ impl BatchArgs {
             target.terminal.progress_done();
             match result {
                 Ok(batch) => position.advance(batch),
-                Err(problem) if position.sum.is_null() => {
+                Err(mut problem) if position.sum.is_null() => {
+                    if problem.effect() == Effect::Unknown && body["batches"] == true {
+                        // The key's outcome would say "done" when only the first batch is.
+                        problem.hint = format!(
+                            "ask again with the idempotency key {key:032x}, which also writes any further batches"
+                        );
+                    }
                     return Err(failed(&with_key_until(problem, key_until), target.json, target.terminal));
                 }
                 Err(mut problem) => {

@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The advice after a command that has ended early.
-pub(super) const HOW_TO_CONTINUE: &str = "run the same command again to continue; nothing is done twice";
+pub(super) const HOW_TO_CONTINUE: &str =
+    "run the same command again to continue, but `request` only for the pictures that are not done";
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct ControlRequest {
