@@ -28,7 +28,7 @@ fn main() -> Result<()> {
     let [id, size, folder, ports @ ..] = &arguments[..] else {
         return Err("usage: hiqlite-peer NODE SIZE FOLDER PORT..".into());
     };
-    let nodes: Vec<Node> = Vec::from_iter((1..).zip(ports.chunks_exact(2)).map(|(id, ports)| Node {
+    let nodes: Vec<Node> = Vec::from_iter((1..).zip(ports.as_chunks::<2>().0).map(|(id, ports)| Node {
         id,
         addr_raft: format!("127.0.0.1:{}", ports[0]),
         addr_api: format!("127.0.0.1:{}", ports[1]),
