@@ -3,6 +3,7 @@
 mod serving;
 
 use super::awaited::{AwaitedPeers, Whereabouts};
+use super::client_stalls::ClientStalls;
 use super::pending::{PendingRequest, PendingRequests};
 use super::{
     Addressee, Config, Message, OutgoingRequest, PatientRequest, Register, ReplyStatus, Request, RequestTarget,
@@ -19,7 +20,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The component's only timer, set to the earliest deadline. The timer stays set when that request is answered.
+/// The component's only timer, set to the earliest deadline or look for stalls. It stays set when a request is answered.
 /// So consecutive requests set it once per timeout period instead of once per request.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub struct DeadlineTimer;
@@ -30,6 +31,7 @@ pub struct Requests {
     usage: BTreeMap<Incarnation, PeerUsage>,
     asked: PendingRequests,
     awaited: AwaitedPeers,
+    stalls: ClientStalls,
     /// Number of requests that local components are handling.
     serving: usize,
     armed: Option<Time>,
@@ -64,6 +66,7 @@ impl Requests {
             usage: BTreeMap::new(),
             asked: PendingRequests::default(),
             awaited: AwaitedPeers::default(),
+            stalls: ClientStalls::default(),
             serving: 0,
             armed: None,
             counts: RequestCounts::default(),
@@ -207,7 +210,15 @@ impl Requests {
         }
     }
 
+    fn look_for_stalls(&mut self, cx: &mut Context<'_, Self>) {
+        self.stalls.look(cx.now());
+        if let Some(next) = self.stalls.next_look() {
+            self.wake_by(next, cx);
+        }
+    }
+
     fn sweep(&mut self, cx: &mut Context<'_, Self>) {
+        self.look_for_stalls(cx);
         while let Some(pending) = self.asked.take_overdue(cx.now()) {
             self.counts.timed_out += 1;
             if let Some(linked) = self.linked(pending.to) {
@@ -227,12 +238,15 @@ impl Requests {
             Message::Request { id, kind, version, within_ms, params } => {
                 let max = self.config.unacknowledged_bytes_max;
                 let unacknowledged = self.linked(from).map_or(u64::MAX, |linked| linked.unacknowledged);
+                let timeout = Duration::from_millis(u64::from(within_ms));
+                let waited: Option<Duration> = self.stalls.waited(from, cx.now());
                 if unacknowledged > 2 * max {
                     self.counts.dropped += 1; // The peer keeps sending requests without reading the replies.
-                } else if unacknowledged > max {
+                } else if unacknowledged > max || waited.is_some_and(|waited| waited >= timeout) {
+                    // A client that still waits may try again, because nothing was done.
                     self.answer(from, id, ReplyStatus::Busy, &[], cx);
                 } else {
-                    let timeout = Duration::from_millis(u64::from(within_ms));
+                    let timeout = timeout - waited.unwrap_or_default();
                     self.serve(id, Request { from, kind, version, params, body, timeout }, cx);
                 }
             }
@@ -240,6 +254,7 @@ impl Requests {
     }
 
     fn ended(&mut self, incarnation: Incarnation, cx: &mut Context<'_, Self>) {
+        self.stalls.remove(incarnation);
         let Some(name) = cx.ended_peer().map(|peer| peer.name.clone()) else { return };
         self.usage.remove(&incarnation);
         for pending in self.asked.take_all(incarnation) {
@@ -327,6 +342,10 @@ impl NetComponent for Requests {
             Input::Started(start) => self.awaited.started(start),
             Input::Peer(PeerChange::Known { incarnation, name, role, .. }) => {
                 self.usage.insert(*incarnation, PeerUsage::default());
+                if *role == PeerRole::Client {
+                    self.stalls.add(*incarnation, cx.now());
+                    self.look_for_stalls(cx);
+                }
                 self.awaited.meet(incarnation.node, name, *role);
                 self.ask_awaited(cx);
             }

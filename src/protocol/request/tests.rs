@@ -55,10 +55,16 @@ fn route(component: &str) -> ComponentRoute {
     ComponentRoute { component: Kind::of(component), wrap: |request| AnyCall::new(Asked(request)) }
 }
 
-/// Node 1, connected to beta (2.1) and a client.
-fn linked(config: Config) -> TestDriver<Requests> {
+/// Node 1, connected to beta (2.1).
+fn without_client(config: Config) -> TestDriver<Requests> {
     let mut driven = TestDriver::start(Requests::new(config), incarnation(1, 1), 3, true);
     driven.joined(beta(), PeerRole::Voter, "beta");
+    driven
+}
+
+/// Node 1, connected to beta (2.1) and a client.
+fn linked(config: Config) -> TestDriver<Requests> {
+    let mut driven = without_client(config);
     driven.joined(client(), PeerRole::Client, "shell");
     driven
 }
@@ -121,7 +127,7 @@ fn one_small_frame_each_way() {
 
 #[test]
 fn requests_in_a_row_set_one_timer() {
-    let mut alpha = linked(config());
+    let mut alpha = without_client(config());
     let mut set = 0;
     for id in 1..=100 {
         let before = alpha.timer_changes();
@@ -138,7 +144,7 @@ fn requests_in_a_row_set_one_timer() {
 
 #[test]
 fn every_deadline_is_kept_to_the_instant() {
-    let mut driven = linked(config());
+    let mut driven = without_client(config());
     let asked: Vec<(ReplyTo, u64)> = [5u64, 2, 9, 2]
         .into_iter()
         .map(|seconds| (driven.call(ask("echo"), Duration::from_secs(seconds)).0, seconds))
@@ -260,6 +266,36 @@ fn what_is_short_is_answered_in_place() {
     assert_eq!(driven.row("panicked"), Some("1".to_owned()));
     let unlinked = request(&mut driven, incarnation(66, 1), 7, "echo");
     assert!(unlinked.0.is_empty());
+}
+
+#[test]
+fn a_request_that_has_waited_through_a_pause_does_not_start_after_its_timeout() {
+    let status = |driven: &mut TestDriver<Requests>, from| outcomes(&request(driven, from, 1, "echo"))[0].2.clone();
+    for (timer_is_first, pauses) in [(false, 1), (true, 1), (true, 2)] {
+        let mut driven = linked(config());
+        driven.run_for(TIMEOUT * 10);
+        assert_eq!(status(&mut driven, client()), ReplyStatus::Done, "an idle time is no pause");
+        for _ in 0..pauses {
+            driven.pause(TIMEOUT / pauses);
+            if timer_is_first {
+                driven.run_for(Duration::from_millis(100));
+            }
+        }
+        assert_eq!(status(&mut driven, client()), ReplyStatus::Busy);
+        let newcomer = Incarnation::new(NodeId::client(10), 1);
+        driven.joined(newcomer, PeerRole::Client, "shell");
+        assert_eq!(status(&mut driven, newcomer), ReplyStatus::Done);
+        driven.run_for(TIMEOUT);
+        assert_eq!(status(&mut driven, client()), ReplyStatus::Done);
+
+        driven.pause(Duration::from_secs(3));
+        assert_eq!(called(request(&mut driven, client(), 2, "slow")).1.timeout, Duration::from_secs(2));
+        for client in [client(), newcomer] {
+            driven.ended(client, EndReason::Left);
+        }
+        driven.run_for(TIMEOUT);
+        assert_eq!(driven.timers(), 0);
+    }
 }
 
 #[test]

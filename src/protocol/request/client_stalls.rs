@@ -1,0 +1,61 @@
+//! Notices that the node has stood still while a client was connected, as in a paused container.
+//!
+//! A request waits in its socket meanwhile. If its timeout began only when it is read, a write could run long after its
+//! client has given up, and undo what the client has done since.
+
+use crate::id::Incarnation;
+use crate::time::Time;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The longest time between two calls of [`ClientStalls::look`] while the node runs.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// A longer time between two calls is a stall.
+const STALL: Duration = Duration::from_millis(1500);
+/// For this time after a stall, the node may still be reading requests that have waited through it.
+const BACKLOG_TIME: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct ClientStalls {
+    /// The connected clients. Those that have seen a recent stall have the time at which it began.
+    clients: BTreeMap<Incarnation, Option<Time>>,
+    looked_at: Time,
+    backlog_until: Time,
+}
+
+impl ClientStalls {
+    /// Adds a client. Its handshake proves that it has sent no request before an earlier stall.
+    pub(super) fn add(&mut self, client: Incarnation, now: Time) {
+        self.look(now);
+        self.clients.insert(client, None);
+    }
+
+    pub(super) fn remove(&mut self, client: Incarnation) {
+        self.clients.remove(&client);
+    }
+
+    /// Notes that the node runs.
+    pub(super) fn look(&mut self, now: Time) {
+        let before: Time = std::mem::replace(&mut self.looked_at, now);
+        if now.since(before) > STALL {
+            // The node may not have read all requests between two stalls.
+            let has_backlog: bool = before < self.backlog_until;
+            for began in self.clients.values_mut() {
+                *began = Some(began.filter(|_| has_backlog).unwrap_or(before));
+            }
+            self.backlog_until = now + BACKLOG_TIME;
+        }
+    }
+
+    /// Returns when [`Self::look`] must be called again.
+    pub(super) fn next_look(&self) -> Option<Time> {
+        (!self.clients.is_empty()).then(|| self.looked_at + LOOK_EVERY)
+    }
+
+    /// Returns how long a request that arrives now may have waited for the node, if it is from a client and after a stall.
+    pub(super) fn waited(&mut self, from: Incarnation, now: Time) -> Option<Duration> {
+        self.look(now);
+        let began: Time = (*self.clients.get(&from)?)?;
+        (now < self.backlog_until).then(|| now.since(began))
+    }
+}
