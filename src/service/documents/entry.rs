@@ -1,9 +1,10 @@
 //! The store's entries in the replicated log.
 
-use super::command::{BatchWrite, StoreCommand, Write};
+use super::command::{BatchWrite, IndexSpec, StoreCommand, Write};
 use super::document::DOCUMENT_BYTES_MAX;
 use super::encoding::{encoded, encoded_size};
 use super::error::StoreError;
+use super::name_letters::has_new_letter;
 use super::store_query::Matched;
 use crate::id::NodeId;
 use bytes::Bytes;
@@ -89,6 +90,15 @@ impl StoreEntry {
         match bytes {
             [FORMAT, 4 | 5, ..] => 2,
             [FORMAT, 6..=8, ..] => 3,
+            // A `Command` that creates a collection or an index. No other command is decoded for this.
+            [FORMAT, 0, 1 | 3, ..] => {
+                match postcard::from_bytes(&bytes[2..]) {
+                    Ok(
+                        StoreCommand::CreateCollection(name, _) | StoreCommand::CreateIndex(_, IndexSpec { name, .. }),
+                    ) if has_new_letter(&name) => 3,
+                    _ => 1,
+                }
+            }
             _ => 1,
         }
     }
