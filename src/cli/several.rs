@@ -15,6 +15,7 @@ pub(super) struct Outcomes {
     total: usize,
     done: usize,
     failed: usize,
+    unknown: usize,
     /// The exit status so far: that of the first failure, unless an outcome is unknown.
     status: u8,
     is_hopeless: bool,
@@ -22,14 +23,14 @@ pub(super) struct Outcomes {
 
 impl Outcomes {
     pub(super) fn new(total: usize, noun: &'static str) -> Self {
-        Outcomes { noun, total, done: 0, failed: 0, status: 0, is_hopeless: false }
+        Outcomes { noun, total, done: 0, failed: 0, unknown: 0, status: 0, is_hopeless: false }
     }
 
     /// Counts the outcome for the item `name`. Returns the outcome, with an error that names the item.
     pub(super) fn add<T>(&mut self, name: &str, outcome: Result<T, CliError>) -> Result<T, CliError> {
         self.done += usize::from(outcome.is_ok());
         outcome.map_err(|CliError { status, message }| {
-            self.failed += 1;
+            *(if status == UNKNOWN { &mut self.unknown } else { &mut self.failed }) += 1;
             if self.status == 0 || status == UNKNOWN {
                 self.status = status;
             }
@@ -46,7 +47,11 @@ impl Outcomes {
 
     /// Returns a sentence such as "2 of 5 files stored, 1 failed, 2 not tried". `done` is its verb.
     pub(super) fn sum(&self, done: &str) -> String {
-        let rest = [(self.failed, "failed"), (self.total - self.done - self.failed, "not tried")];
+        let rest = [
+            (self.failed, "failed"),
+            (self.unknown, "with an unknown outcome"),
+            (self.total - self.done - self.failed - self.unknown, "not tried"),
+        ];
         let rest = rest.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!(", {count} {what}"));
         format!("{} of {} {done}{}", self.done, counted(self.total as u64, self.noun), String::from_iter(rest))
     }
@@ -80,7 +85,10 @@ mod tests {
         };
         assert_eq!((end(&[0, 0]), end(&[1]).as_deref()), (None, Some("1 ")));
         assert_eq!(end(&[2, 0, 1]).as_deref(), Some("2 1 of 3 files done, 2 failed: repeat"));
-        assert_eq!(end(&[1, 3, 0]).as_deref(), Some("3 1 of 3 files done, 2 failed: repeat"));
+        assert_eq!(
+            end(&[1, 3, 0]).as_deref(),
+            Some("3 1 of 3 files done, 1 failed, 1 with an unknown outcome: repeat")
+        );
         assert_eq!(end(&[0, 4, 0]).as_deref(), Some("4 1 of 3 files done, 1 failed, 1 not tried: repeat"));
     }
 }

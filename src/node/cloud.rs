@@ -166,8 +166,7 @@ fn refused(why: impl ToString) -> ServiceError {
 
 fn failed(error: DocumentError) -> ServiceError {
     // The error's own advice needs a key, and these services take none.
-    let advice: &str =
-        "read the collection before you repeat the call, because no key keeps it from taking effect twice";
+    let advice: &str = "it may still arrive, and no key keeps a repetition from taking effect twice";
     let text: String = match &error {
         DocumentError::Unknown(why) => format!("it is unknown whether it is done ({why}): {advice}"),
         DocumentError::Done(why) => format!("done, but its answer is lost ({why}): do not repeat the call"),

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// The advice after a command that has ended early.
 pub(super) const HOW_TO_CONTINUE: &str =
-    "run the same command again to continue, but `request` only for the pictures that are not done";
+    "run the same command again to continue, but `request` only for the pictures that have failed or were not tried";
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct ControlRequest {

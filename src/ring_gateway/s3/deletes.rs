@@ -102,7 +102,7 @@ pub(super) async fn many(store: &Store, bucket: &Bucket, incoming: Incoming<'_>)
     // Clients repeat a request that has failed, but many overlook the errors inside a success.
     if !may_go_on {
         let why = "the ring has failed, and only some objects may be deleted: repeat the request";
-        return Err(S3Error::new(StatusCode::INTERNAL_SERVER_ERROR, "InternalError", why));
+        return Err(S3Error { status: StatusCode::INTERNAL_SERVER_ERROR, code: "InternalError", message: why.into() });
     }
     let row = |((key, _), result): (&(String, _), S3Result<()>)| match result {
         Ok(()) => (!is_quiet).then(|| Xml::new("Deleted").with("Key", key)),
