@@ -71,7 +71,9 @@ pub fn records(input: &[u8]) {
             let _ = writing.shutdown(Shutdown::Both);
         });
         let (mut raw, mut frames, mut nonce) = (RecordBuffer::new(), FrameParser::default(), 0);
-        while raw.read(&reading).is_ok_and(|bytes| bytes > 0) {
+        // The fuzzer's own timer interrupts reads, which is no end of the input.
+        let is_interrupted = |error: std::io::Error| error.kind() == std::io::ErrorKind::Interrupted;
+        while raw.read(&reading).map_or_else(is_interrupted, |bytes| bytes > 0) {
             if !raw.open(&RecordCipher::Plain, &mut nonce, &mut frames.plain) || !frames.split() {
                 return (frames.whole, false);
             }
