@@ -1,7 +1,7 @@
 //! Notices that the node has stood still while a client was connected, as in a paused container.
 //!
-//! A request waits in its socket meanwhile. If its timeout began only when it is read, a write could run long after its
-//! client has given up, and undo what the client has done since.
+//! A request waits in its socket meanwhile, and the client may give up. A late write could then undo the client's newer
+//! writes. So the waiting time counts towards the request's timeout.
 
 use crate::id::Incarnation;
 use crate::time::Time;
@@ -17,7 +17,7 @@ const BACKLOG_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct ClientStalls {
-    /// The connected clients. Those that have seen a recent stall have the time at which it began.
+    /// For each connected client, the start of the last stall during its connection.
     clients: BTreeMap<Incarnation, Option<Time>>,
     looked_at: Time,
     backlog_until: Time,
@@ -52,7 +52,8 @@ impl ClientStalls {
         (!self.clients.is_empty()).then(|| self.looked_at + LOOK_EVERY)
     }
 
-    /// Returns how long a request that arrives now may have waited for the node, if it is from a client and after a stall.
+    /// Returns the longest possible waiting time of a client's request. Returns `None` for members, and without a recent
+    /// stall.
     pub(super) fn waited(&mut self, from: Incarnation, now: Time) -> Option<Duration> {
         self.look(now);
         let began: Time = (*self.clients.get(&from)?)?;

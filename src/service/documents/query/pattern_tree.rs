@@ -1,8 +1,8 @@
 //! The tree of a regular expression, in the form by which the log measures it.
 //!
 //! The size of this tree decides whether a log entry is valid, and how much work it counts as. So the form must never
-//! change: what all branches of an alternation begin with stands once, in front of them. The library moves only some
-//! kinds of beginnings, and has changed its rule before. So it is kept from simplifying any alternation.
+//! change. The common beginning of all branches moves in front of the alternation: `a*b|a*c` becomes `a*(?:b|c)`.
+//! The library's own rule differs between its versions, so this module simplifies each alternation itself.
 
 use regex_syntax::ast::{self, Ast};
 use regex_syntax::hir::translate::Translator;
