@@ -250,18 +250,23 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
 
 /// Spreads the files over all nodes of the ring. Returns how many have moved, and how many cannot be moved.
 fn spread(remote: &mut Remote, waiting: &Waiting<'_>) -> Result<(u64, u64), CliError> {
-    let (mut order, mut progress) = (Some(true), (0, Instant::now()));
+    let (mut order, mut progress) = (Some(true), ((0, false), Instant::now()));
     while let FileAnswer::Spreading { goes_on, moved, left } = remote.files(FileRequest::Spread(order.take()))? {
         if !goes_on {
             return Ok((moved, left));
         }
-        if moved != progress.0 || left == 0 {
-            progress = (moved, Instant::now());
+        if (moved, left > 0) != progress.0 {
+            progress = ((moved, left > 0), Instant::now());
         }
+        let is_stuck: bool = progress.1.elapsed() >= STUCK_AFTER;
         // The ring would try a file whose parts are lost again and again.
-        order = (progress.1.elapsed() >= STUCK_AFTER).then_some(false);
-        let failed = if left > 0 { format!("; trying {} again", counted(left, "file")) } else { String::new() };
-        waiting.pause(&format!("moving files, {moved} so far{failed}"))?;
+        order = (is_stuck && left > 0).then_some(false);
+        let why: String = match left {
+            0 if is_stuck => "; that waits for repairs, and for each node that is down or full".into(),
+            0 => String::new(),
+            _ => format!("; trying {} again", counted(left, "file")),
+        };
+        waiting.pause(&format!("moving files, {moved} so far{why}"))?;
     }
     Ok((0, 0))
 }

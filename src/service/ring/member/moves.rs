@@ -11,8 +11,10 @@
 //! | `NODE REBALANCE` | those whose holder has more bytes than another node, even after the move | the node with the fewest bytes |
 //!
 //! Without a source or a target, the holders stay. Nothing moves while half of the nodes are away, and a rebalance pauses
-//! while any member is down or full. Two leaders are harmless: the newer `Move` of a part outdates the older.
+//! while any member is down or full. [`Agenda`] chooses between a repair and a rebalance. Two leaders are harmless: the newer
+//! `Move` of a part outdates the older.
 
+use super::agenda::{Agenda, Work};
 use super::env::{Env, time_for};
 use super::message::{Fetch, Request};
 use super::signal::{Asker, Decided, Found, Host};
@@ -59,6 +61,9 @@ struct Pass {
     /// The number of extents that should have moved and have not.
     left: u64,
     has_moved: bool,
+    /// Whether the pass asks all nodes for the parts whose holders have left, and whether it has missed one of these.
+    searches: bool,
+    has_missed: bool,
     /// Shifts the choice of targets.
     turn: u64,
 }
@@ -94,8 +99,7 @@ pub(super) struct Moves {
     batch: Vec<Planned>,
     /// Numbers the steps, so that late answers to earlier steps are ignored.
     round: u64,
-    /// The nodes, their states and whether they take chunks, at the start of the last repair.
-    repaired_for: Vec<(NodeId, NodeState, bool)>,
+    agenda: Agenda,
     /// No pass begins before this time, and no batch before the next one.
     rests_until: Time,
     next_batch: Time,
@@ -120,7 +124,7 @@ impl Moves {
 
     /// Makes the next pass look at all extents, although no node has changed.
     pub(super) fn repair_again(&mut self) {
-        self.repaired_for.clear();
+        self.agenda.want_repair();
     }
 
     fn asker(&mut self, step: Step) -> Asker {
@@ -195,26 +199,38 @@ impl Moves {
         let is_ordered =
             overview.rebalance.state == RebalanceState::Running && topology.present().all(|it| env.takes(it.node));
         if overview.moves > 0 {
-            Some(Kind::Cancel)
-        } else if 2 * away >= topology.present().count() {
-            None
-        } else if nodes != self.repaired_for || is_draining {
-            self.repaired_for = nodes;
-            Some(Kind::Urgent)
-        } else {
-            is_ordered.then_some(Kind::Rebalance)
+            return Some(Kind::Cancel);
         }
+        if 2 * away >= topology.present().count() {
+            return None;
+        }
+        if is_draining {
+            self.agenda.want_repair();
+        }
+        self.agenda.next(nodes, is_ordered, env.now()).map(|work| match work {
+            Work::Repair => Kind::Urgent,
+            Work::Rebalance => Kind::Rebalance,
+        })
     }
 
     fn end_pass(&mut self, env: &mut Env<'_, '_, impl Host>) {
-        let Some(Pass { kind, left, has_moved, .. }) = self.pass.take() else { return };
+        let Some(Pass { kind, left, has_moved, searches, has_missed, .. }) = self.pass.take() else { return };
+        if kind == Kind::Repair {
+            self.agenda.repaired(has_moved);
+        }
+        if searches {
+            self.agenda.searched(has_missed, env.now());
+        }
         self.moving_passes = self.moving_passes.saturating_add((kind == Kind::Rebalance && has_moved).into());
         if left > 0 && kind != Kind::Urgent {
             self.setbacks += 1;
             self.rest(env.now());
         }
         match kind {
-            Kind::Urgent => self.pass = Some(Pass::new(Kind::Repair, self.setbacks, env)),
+            Kind::Urgent => {
+                let searches: bool = self.agenda.may_search(env.now());
+                self.pass = Some(Pass { has_moved, searches, ..Pass::new(Kind::Repair, self.setbacks, env) });
+            }
             // Only a pass without a move shows that the loads are even.
             Kind::Rebalance if left > 0 || !has_moved || self.moving_passes >= MOVING_PASSES_MAX => {
                 return self.save(Some(left), env);
@@ -337,6 +353,7 @@ impl Moves {
                 |it: &Planned| it.has_failed || pass.kind != Kind::Rebalance && !moved.contains(&it.change.part);
             // A part that nobody has must not hold up the other work.
             pass.left += u64::from(parts.iter().any(|it| is_left(it) && !have_left(&it.change.from, env)));
+            pass.has_missed |= parts.iter().any(|it| is_left(it) && have_left(&it.change.from, env));
             pass.has_moved |= !done.is_empty();
             self.moved += done.len() as u64;
             if pass.kind == Kind::Rebalance && !done.is_empty() {
@@ -352,7 +369,8 @@ impl Pass {
         let topology = &env.it.topology;
         let load = |node| (node, topology.overview().chunks.get(&node).map_or(0, |held| held.bytes));
         let loads = topology.ring().into_iter().map(load).collect();
-        Pass { kind, todo: VecDeque::new(), next_page: Some(None), loads, left: 0, has_moved: false, turn }
+        let (todo, next_page) = (VecDeque::new(), Some(None));
+        Pass { kind, todo, next_page, loads, left: 0, has_moved: false, searches: false, has_missed: false, turn }
     }
 
     fn choose(&mut self, extent: &Extent, env: &Env<'_, '_, impl Host>) -> Vec<PartMove> {
@@ -360,6 +378,8 @@ impl Pass {
         for (part, chunk) in (1..).zip(&extent.chunks) {
             let to = match self.kind {
                 Kind::Rebalance => self.balanced(&chunk.holders, extent.layout.bytes(part), &env.it.zones),
+                // After a rebuild, the catalog may name the holders from before a move. A search asks the other nodes.
+                _ if !self.searches && have_left(&chunk.holders, env) => None,
                 kind => repaired(&chunk.holders, extent, kind == Kind::Urgent, self.turn, env),
             };
             let change = |to| PartMove { part: PartId { push: extent.push, part }, from: chunk.holders.clone(), to };
@@ -404,8 +424,7 @@ fn repaired(
     let mut to = Vec::from_iter(holders.iter().copied().filter(|node| topology.state(*node) == NodeState::Member));
     let reachable = holders.iter().filter(|node| env.status(**node) != NodeStatus::Dead).count();
     let is_whole = to.len() == holders.len() && to.len() >= wanted;
-    // After a rebuild, the catalog may name the holders from before a move. Then the other nodes are asked.
-    let has_no_source: bool = reachable == 0 && (only_urgent || !have_left(holders, env));
+    let has_no_source: bool = reachable == 0 && !have_left(holders, env);
     if is_whole && !env.is_crowded(holders) || has_no_source || only_urgent && reachable > 1 {
         return None;
     }

@@ -11,6 +11,7 @@ mod drain;
 mod first_push;
 mod keys;
 mod late_writes;
+mod lost_parts;
 mod majority;
 mod overwritten;
 mod races;

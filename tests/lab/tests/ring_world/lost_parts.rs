@@ -1,0 +1,65 @@
+//! A part that nobody can repair must not hold up a rebalance, nor keep the log busy.
+
+use super::{DEADLINE, RingWorld};
+use nodewright::ring::Ring;
+use nodewright::service::ring::chunk_store::Rot;
+use nodewright::sim::NodeIndex;
+
+const FILES: usize = 8;
+
+/// Returns a ring of five nodes, in which a part of each file had both its holders among the last two, which are forgotten.
+fn ring_with_lost_parts(seed: u64) -> RingWorld {
+    let mut ring = RingWorld::built(seed, 5, &Ring::from("data"));
+    (0..FILES).for_each(|file| _ = ring.store(0, &format!("file{file}"), &[b'x'; 600]));
+    ring.crash(&[3, 4]);
+    for name in ["delta", "epsilon"] {
+        ring.until(0, &format!("NODE FORGET {name}\n"), |answer| answer == "OK\n");
+    }
+    ring.wait(30);
+    assert!(ring.text(0, "FILE PULL file0\n").starts_with("ERR UNAVAILABLE part"));
+    ring
+}
+
+fn rebalance(ring: &mut RingWorld) -> String {
+    ring.text(0, "NODE REBALANCE\n");
+    ring.until(0, "NODE REBALANCE status\n", |status| status.contains("state=done") || !status.contains(" left=0 "))
+}
+
+#[test]
+fn a_rebalance_ends_beside_parts_whose_holders_have_left() {
+    for seed in 0..3 {
+        let mut ring = ring_with_lost_parts(seed);
+        let stack = nodewright::Node::new("zeta", 0, 5).has_ring("data").has_overview().stack();
+        ring.world.add_joiner("zeta", stack.expect("a valid node"));
+        ring.until_alive(4);
+        assert!(rebalance(&mut ring).contains("state=done") && ring.parts(5) > 0);
+    }
+}
+
+#[test]
+fn the_search_for_lost_parts_slows_down() {
+    for seed in 0..3 {
+        let mut ring = ring_with_lost_parts(seed);
+        ring.wait(120);
+        let before = ring.log(0).commit;
+        ring.wait(120);
+        let entries = ring.log(0).commit - before;
+        assert!((1..20).contains(&entries), "{entries} entries");
+    }
+}
+
+#[test]
+fn a_rebalance_gets_its_turn_beside_a_repair_that_always_fails() {
+    for seed in 0..3 {
+        let mut ring = RingWorld::built(seed, 4, &Ring::from("data"));
+        ring.store(0, "file", &[b'x'; 600]);
+        ring.crash(&[3]);
+        for node in 0..3 {
+            (0..2).for_each(|nth| _ = ring.world.call(NodeIndex(node), Rot(nth), DEADLINE));
+        }
+        ring.until(0, "NODE FORGET delta\n", |answer| answer == "OK\n");
+        ring.wait(10);
+        assert!(ring.text(0, "FILE PULL file\n").starts_with("ERR UNAVAILABLE part"));
+        rebalance(&mut ring);
+    }
+}
