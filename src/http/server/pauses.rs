@@ -3,6 +3,7 @@
 //! Requests wait in the sockets meanwhile, and their timeouts begin only when they are read. A write that runs late could
 //! outlast its idempotency key, or replace newer data. So a pause ends all connections.
 
+use crate::stalls::Stalls;
 use crate::time::Time;
 use crate::transport::TransportClock;
 use std::future::poll_fn;
@@ -15,8 +16,6 @@ use std::time::Duration;
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// A longer time between two calls is a pause. The life of a key allows a minute for a request's way.
 const GAP_MAX: Duration = Duration::from_secs(30);
-/// A longer time between two calls is a stall: it ends no connection, but clients may have given up meanwhile.
-const STALL: Duration = Duration::from_millis(1500);
 /// For this time after a stall, the server may still be reading requests that have waited through it.
 const BACKLOG_TIME: Duration = Duration::from_secs(1);
 
@@ -25,30 +24,26 @@ pub(super) struct Pauses {
     seen: Mutex<Looks>,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct Looks {
-    last: Time,
+    /// A short stall ends no connection, but clients may have given up meanwhile.
+    stalls: Stalls,
     pauses: u64,
-    backlog_until: Time,
 }
 
 impl Looks {
-    fn add(&mut self, now: Time) {
-        let gap = now.since(std::mem::replace(&mut self.last, now));
-        self.pauses += u64::from(gap > GAP_MAX);
-        if gap > STALL {
-            self.backlog_until = now + BACKLOG_TIME;
-        }
+    fn new() -> Self {
+        Looks { stalls: Stalls::new(BACKLOG_TIME), pauses: 0 }
     }
 
-    fn has_backlog(self) -> bool {
-        self.last < self.backlog_until
+    fn add(&mut self, now: Time) {
+        self.pauses += u64::from(self.stalls.look(now).is_some_and(|began| now.since(began) > GAP_MAX));
     }
 }
 
 impl Pauses {
     pub(super) fn new() -> Self {
-        Pauses { clock: TransportClock::start(), seen: Mutex::default() }
+        Pauses { clock: TransportClock::start(), seen: Mutex::new(Looks::new()) }
     }
 
     fn look(&self) -> Looks {
@@ -64,7 +59,7 @@ impl Pauses {
 
     /// Returns whether the bytes that are read now may have waited through a stall.
     pub(super) fn has_backlog(&self) -> bool {
-        self.look().has_backlog()
+        self.look().stalls.has_backlog()
     }
 
     /// Runs `serve` while the number of pauses is `count`.
@@ -84,10 +79,10 @@ mod tests {
 
     #[test]
     fn a_stall_leaves_a_backlog_for_a_moment_and_only_a_long_one_is_a_pause() {
-        let mut looks = Looks::default();
+        let mut looks = Looks::new();
         let seen = [250, 1700, 3700, 4600, 4700, 40_000].map(|ms| {
             looks.add(Time::ZERO + Duration::from_millis(ms));
-            (looks.has_backlog(), looks.pauses)
+            (looks.stalls.has_backlog(), looks.pauses)
         });
         assert_eq!(seen, [(false, 0), (false, 0), (true, 0), (true, 0), (false, 0), (true, 1)]);
     }

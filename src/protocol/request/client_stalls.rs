@@ -4,26 +4,27 @@
 //! writes. So the waiting time counts towards the request's timeout.
 
 use crate::id::Incarnation;
+use crate::stalls::Stalls;
 use crate::time::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The longest time between two calls of [`ClientStalls::look`] while the node runs.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A longer time between two calls is a stall.
-const STALL: Duration = Duration::from_millis(1500);
 /// For this time after a stall, the node may still be reading requests that have waited through it.
 const BACKLOG_TIME: Duration = Duration::from_secs(2);
 
-#[derive(Default)]
 pub(super) struct ClientStalls {
     /// For each connected client, the start of the last stall during its connection.
     clients: BTreeMap<Incarnation, Option<Time>>,
-    looked_at: Time,
-    backlog_until: Time,
+    stalls: Stalls,
 }
 
 impl ClientStalls {
+    pub(super) fn new() -> Self {
+        ClientStalls { clients: BTreeMap::new(), stalls: Stalls::new(BACKLOG_TIME) }
+    }
+
     /// Adds a client. Its handshake proves that it has sent no request before an earlier stall.
     pub(super) fn add(&mut self, client: Incarnation, now: Time) {
         self.look(now);
@@ -36,20 +37,18 @@ impl ClientStalls {
 
     /// Notes that the node runs.
     pub(super) fn look(&mut self, now: Time) {
-        let before: Time = std::mem::replace(&mut self.looked_at, now);
-        if now.since(before) > STALL {
-            // The node may not have read all requests between two stalls.
-            let has_backlog: bool = before < self.backlog_until;
+        // The node may not have read all requests between two stalls.
+        let has_backlog: bool = self.stalls.has_backlog();
+        if let Some(before) = self.stalls.look(now) {
             for began in self.clients.values_mut() {
                 *began = Some(began.filter(|_| has_backlog).unwrap_or(before));
             }
-            self.backlog_until = now + BACKLOG_TIME;
         }
     }
 
     /// Returns when [`Self::look`] must be called again.
     pub(super) fn next_look(&self) -> Option<Time> {
-        (!self.clients.is_empty()).then(|| self.looked_at + LOOK_EVERY)
+        (!self.clients.is_empty()).then(|| self.stalls.looked_at() + LOOK_EVERY)
     }
 
     /// Returns the longest possible waiting time of a client's request. Returns `None` for members, and without a recent
@@ -57,6 +56,6 @@ impl ClientStalls {
     pub(super) fn waited(&mut self, from: Incarnation, now: Time) -> Option<Duration> {
         self.look(now);
         let began: Time = (*self.clients.get(&from)?)?;
-        (now < self.backlog_until).then(|| now.since(began))
+        self.stalls.has_backlog().then(|| now.since(began))
     }
 }

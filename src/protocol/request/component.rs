@@ -66,7 +66,7 @@ impl Requests {
             usage: BTreeMap::new(),
             asked: PendingRequests::default(),
             awaited: AwaitedPeers::default(),
-            stalls: ClientStalls::default(),
+            stalls: ClientStalls::new(),
             serving: 0,
             armed: None,
             counts: RequestCounts::default(),
