@@ -1,8 +1,8 @@
 //! Parses requests and enforces their limits.
 
-use super::IDEMPOTENCY_KEY;
 use super::problem::Problem;
 use super::rights::Caller;
+use crate::http::server::meaning::KEY_HEADERS;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
 use crate::service::documents::compact::{JsonFault, compact_request, outline};
 use crate::service::documents::query::text::{count_values, elements, is_object, members};
@@ -138,10 +138,14 @@ impl HttpRequest {
 
     /// The idempotency key. The IETF's draft of the header puts the key in quotes.
     pub(super) fn key(&self) -> Result<Option<IdempotencyKey>, Problem> {
-        self.headers
-            .get(IDEMPOTENCY_KEY)
-            .map(|value| read_key(value.to_str().unwrap_or_default().trim_matches('"')))
-            .transpose()
+        let values = KEY_HEADERS.into_iter().flat_map(|name| self.headers.get_all(name));
+        let mut keys = values.map(|value| read_key(value.to_str().unwrap_or_default().trim_matches('"')));
+        let first: Option<IdempotencyKey> = keys.next().transpose()?;
+        // A proxy may add a key of its own to each attempt, and nothing shows which one is the client's.
+        if keys.any(|other| other.ok() != first) {
+            return Err(Problem::bad("idempotency_key", "the request has several idempotency keys: send one"));
+        }
+        Ok(first)
     }
 
     /// The precondition of a write on one document: at least one, and several for a list in `If-Match`. The write

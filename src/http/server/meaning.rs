@@ -32,6 +32,10 @@ const HEADERS: [(&str, &str); 6] = [
     ),
 ];
 
+/// The names under which clients send an idempotency key. Each front must honour or refuse both.
+#[cfg(feature = "http")]
+pub(crate) const KEY_HEADERS: [&str; 2] = ["idempotency-key", "x-idempotency-key"];
+
 /// Exceptions from [`HEADERS`], which only sign or trace a request.
 const HARMLESS: &str = "x-amz-date x-amz-user-agent x-amz-security-token x-amz-algorithm x-amz-credential x-amz-expires \
     x-amz-signature x-amz-signedheaders x-amz-cf-* x-amz-sns-* x-goog-date x-goog-api-client x-goog-authenticated-user-* \

@@ -6,7 +6,6 @@ use super::super::state::GatewayState;
 use super::problem::{GatewayProblem, HttpResult};
 use super::waiting::WaitingClient;
 use super::{files, upload};
-use crate::http::IDEMPOTENCY_KEY;
 use crate::http::server::meaning::{self, OtherMeaning};
 use crate::http::server::probes::Probe;
 use crate::service::ring::name::{FileName, percent_decode};
@@ -82,12 +81,9 @@ fn check_meaning(request: &Request<Body>) -> Result<(), OtherMeaning> {
         let name = percent_decode(name.as_bytes()).unwrap_or_else(|| name.into());
         meaning::check_parameter(&String::from_utf8_lossy(&name), value)?;
     }
-    if request.headers().contains_key(IDEMPOTENCY_KEY) {
+    if let Some(name) = meaning::KEY_HEADERS.into_iter().find(|name| request.headers().contains_key(*name)) {
         let remedy = "send If-Match or If-None-Match instead";
-        return Err(OtherMeaning {
-            remedy,
-            ..OtherMeaning::of_header(IDEMPOTENCY_KEY, "a memory of earlier attempts")
-        });
+        return Err(OtherMeaning { remedy, ..OtherMeaning::of_header(name, "a memory of earlier attempts") });
     }
     meaning::check_headers(request.method(), request.headers())
 }

@@ -83,6 +83,7 @@ fn a_write_with_another_meaning_is_refused_and_a_harmless_addition_is_not() {
     check_http(desk.docs, "DELETE /v1/members/n9|if-match: \"1\"", "", 400, "one document");
     check_http(gateway, "PUT /files/note|content-encoding: identity\r\ncontent-encoding: gzip", "x", 415, "");
     check_http(gateway, "PUT /files/note|idempotency-key: 1", "x", 400, "If-Match");
+    check_http(gateway, "PUT /files/note|x-idempotency-key: 1", "x", 400, "If-Match");
     check_http(gateway, "PUT /files/folder/", "x", 400, "is a folder");
     check_http(gateway, "PUT /files/folder/", "", 201, "");
     check_http(gateway, "GET /files/note?acl", "", 200, "kept");
@@ -90,6 +91,20 @@ fn a_write_with_another_meaning_is_refused_and_a_harmless_addition_is_not() {
         "x-amzn-trace-id: 1\r\nx-amz-cf-id: 1\r\nx-ms-client-principal: a\r\nupload-complete: ?1\r\nx-own: 1";
     check_http(gateway, &format!("PUT /files/note?t=123&v=2&_=%|{harmless}"), "new", 200, "version");
     check_http(desk.docs, &format!("PUT /v1/collections/notes/documents/a|{harmless}"), "{}", 201, "receipt");
+}
+
+#[test]
+fn a_key_counts_under_both_of_its_names_and_two_keys_are_refused() {
+    let (desk, key, other) = (Desk::new(), "ab".repeat(16), "cd".repeat(16));
+    let add = |headers: String, status| {
+        check_http(desk.docs, &format!("POST /v1/collections/notes/documents|{headers}"), r#"{"n":1}"#, status, "");
+    };
+    add(format!("X-Idempotency-Key: {key}"), 201);
+    add(format!("X-Idempotency-Key: {key}"), 201);
+    add(format!("Idempotency-Key: {key}\r\nX-Idempotency-Key: {key}"), 201);
+    add(format!("Idempotency-Key: {other}\r\nX-Idempotency-Key: {key}"), 400);
+    add(format!("Idempotency-Key: {other}\r\nIdempotency-Key: {key}"), 400);
+    desk.check("docs count notes --json", 0, r#""count":2"#);
 }
 
 /// The gateway once checked `If-Match` itself, and then deleted whatever was there.
