@@ -72,7 +72,12 @@ impl Failure {
 
 impl From<CallError> for Failure {
     fn from(error: CallError) -> Self {
-        Failure::passing(error.to_string())
+        // A failure becomes a refusal, so its text must not name another effect.
+        Failure::passing(match error {
+            CallError::Refused(why) | CallError::Failed(why) | CallError::PeerGone(why) => why,
+            CallError::Stopping => "the node is stopping".into(),
+            _ => "the log has not answered in time: try again; it needs a majority of the voters".into(),
+        })
     }
 }
 
@@ -92,4 +97,16 @@ pub(super) trait Database: Send + Sync {
         query: Query,
         earliest: Option<Timeline>,
     ) -> Boxed<Result<Rows, Failure>>;
+}
+
+#[cfg(test)]
+#[test]
+fn the_refusal_for_a_failed_read_names_one_effect() {
+    let why = || String::from("why");
+    let late = CallError::TimedOut(std::time::Duration::from_secs(1));
+    for error in [late, CallError::NotReady, CallError::Stopping, CallError::Refused(why()), CallError::PeerGone(why())]
+    {
+        let text = CallError::from(Failure::from(error)).to_string();
+        assert!(text.matches("not done").count() == 1 && !text.contains("unknown"), "{text}");
+    }
 }

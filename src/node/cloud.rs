@@ -129,7 +129,7 @@ fn read_collection(node: &Running, request: &Request) -> Result<Vec<u8>, Service
     let documents = node.documents().timeout(request.timeout).iter::<Value>(named_collection(request)?, Find::all());
     let (mut list, bytes_max) = (b"[".to_vec(), request::Config::default().body_bytes_max);
     for (at, document) in documents.enumerate().take(skip.saturating_add(limit)) {
-        let document = document.map_err(refused)?;
+        let document = document.map_err(unread)?;
         if at >= skip {
             list.extend((at > skip).then_some(b','));
             list.extend(text(&document));
@@ -164,6 +164,14 @@ fn refused(why: impl ToString) -> ServiceError {
     (Effect::NotDone, why.to_string())
 }
 
+/// A read has no effect, whatever its error says.
+fn unread(error: DocumentError) -> ServiceError {
+    match error {
+        DocumentError::Unknown(why) | DocumentError::Done(why) => refused(format!("{why}: try again")),
+        other => refused(other),
+    }
+}
+
 fn failed(error: DocumentError) -> ServiceError {
     // The error's own advice needs a key, and these services take none.
     let advice: &str = "it may still arrive, and no key keeps a repetition from taking effect twice";
@@ -173,6 +181,12 @@ fn failed(error: DocumentError) -> ServiceError {
         _ => error.to_string(),
     };
     (error.effect(), text)
+}
+
+#[cfg(test)]
+#[test]
+fn a_read_without_an_answer_is_not_done() {
+    assert_eq!(unread(DocumentError::Unknown("late".into())), (Effect::NotDone, "late: try again".into()));
 }
 
 #[cfg(test)]
