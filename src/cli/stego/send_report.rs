@@ -34,6 +34,13 @@ impl SendReport {
             }
             Err(error) => {
                 self.failed += 1;
+                // The library's advice needs a request id, and each run of the command draws new ones.
+                let error: String = match error {
+                    TaskError::TimedOut(after) => {
+                        format!("no result within {after:.1?} (no file was written): send the image again")
+                    }
+                    other => other.to_string(),
+                };
                 log::warn!("request {number} for {}: {error}", out.display());
                 self.first_failure.get_or_insert_with(|| format!("request {number}: {error}"));
             }

@@ -1,7 +1,7 @@
 //! A client of the steganography service. The client is not a cluster member and runs one task at a time, so
 //! create one client for each thread.
 
-use super::connection::ServerConnection;
+use super::connection::{ServerConnection, Timeout};
 use crate::error::Effect;
 use crate::service::stego::service::task_client::RetryIntervals;
 use crate::service::stego::service::{
@@ -146,8 +146,9 @@ impl StegoClient {
     ///
     /// # Errors
     /// The server was unreachable, or the request timed out.
-    fn exchange(&mut self, server: &str, request: &TaskRequest) -> io::Result<TaskReply> {
-        let timeout = if matches!(request, TaskRequest::Submit { .. }) { self.task_timeout } else { ANSWER_TIMEOUT };
+    fn exchange(&mut self, server: &str, request: &TaskRequest, until: Option<Instant>) -> io::Result<TaskReply> {
+        let step = if matches!(request, TaskRequest::Submit { .. }) { self.task_timeout } else { ANSWER_TIMEOUT };
+        let (timeout, greeting) = (Timeout::new(step, until), Timeout::new(ANSWER_TIMEOUT, until));
         // A cached connection may have been closed in the meantime, so retry once on a new connection.
         if let Some(mut kept) = self.connections.remove(server)
             && let Ok(answer) = kept.exchange(request, timeout)
@@ -158,7 +159,7 @@ impl StegoClient {
         // Servers name each other without a scheme, and a client that was given `https://` must never send plain bytes.
         let is_tls = self.servers.iter().any(|server| Endpoint::new(server, None).is_tls());
         let endpoint = Endpoint::new(server, self.roots.as_ref()).requiring_tls(is_tls);
-        let mut new = match ServerConnection::open(&endpoint, &self.left, self.token.as_deref(), ANSWER_TIMEOUT)? {
+        let mut new = match ServerConnection::open(&endpoint, &self.left, self.token.as_deref(), greeting)? {
             Ok(new) => new,
             Err(why) => return Ok(TaskReply::Refused(why)),
         };
@@ -170,7 +171,7 @@ impl StegoClient {
     /// Sends any request to one server, for tests.
     #[cfg(feature = "lab")]
     pub fn ask(&mut self, server: &str, request: &TaskRequest) -> io::Result<TaskReply> {
-        self.exchange(server, request)
+        self.exchange(server, request, None)
     }
 
     /// Submits a task that embeds a payload, verifies the result by extraction, and acknowledges the result.
@@ -190,7 +191,7 @@ impl StegoClient {
                 return Err(TaskError::TimedOut(begun.elapsed()));
             }
             let told = match step {
-                ClientAction::Ask { server, request } => match self.exchange(&server, &request) {
+                ClientAction::Ask { server, request } => match self.exchange(&server, &request, until) {
                     Ok(answer) => ClientEvent::Answer(answer),
                     Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                         distrusted.insert(server.clone());
@@ -204,7 +205,8 @@ impl StegoClient {
                 ClientAction::Wait(time) => {
                     // A server that is cut off knows no leader, but another one behind its name may.
                     self.connections.retain(|_, connection| !connection.leave(&mut self.left));
-                    std::thread::sleep(time); // the client must poll: servers do not announce a new leader
+                    // The client must poll: servers do not announce a new leader.
+                    std::thread::sleep(Timeout::new(time, until).left(0).unwrap_or_default());
                     ClientEvent::Waited
                 }
                 ClientAction::Look(image) => {
@@ -241,7 +243,7 @@ impl StegoClient {
     pub fn stats(&mut self) -> Vec<(String, io::Result<StegoStats>)> {
         let servers = self.servers.clone();
         let ask = |server: String| {
-            let stats = match self.exchange(&server, &TaskRequest::Stats) {
+            let stats = match self.exchange(&server, &TaskRequest::Stats, None) {
                 Ok(TaskReply::Stats(stats)) => Ok(*stats),
                 Ok(TaskReply::Refused(why)) => Err(io::Error::other(why)),
                 Ok(other) => Err(io::Error::other(format!("unexpected answer: {other:?}"))),

@@ -15,6 +15,34 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Each so many bytes of a request or an answer add a second to the timeout: half the rate of the thinnest link.
 const BYTES_PER_SECOND: usize = 500_000;
 
+/// The time for one step, and the caller's deadline for all steps.
+#[derive(Clone, Copy)]
+pub(super) struct Timeout {
+    step: Duration,
+    until: Option<Instant>,
+}
+
+impl Timeout {
+    pub(super) fn new(step: Duration, until: Option<Instant>) -> Self {
+        Timeout { step: step.min(CENTURY), until }
+    }
+
+    fn at_most(self, step: Duration) -> Self {
+        Timeout { step: self.step.min(step), ..self }
+    }
+
+    fn cut(self, end: Instant) -> Instant {
+        self.until.map_or(end, |until| until.min(end))
+    }
+
+    /// Returns the time for a step that begins now, and sends so many bytes. Fails after the deadline.
+    pub(super) fn left(self, bytes: usize) -> io::Result<Duration> {
+        let now: Instant = Instant::now();
+        let left: Duration = self.cut(now + self.step + transfer_time(bytes)).saturating_duration_since(now);
+        if left.is_zero() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(left) }
+    }
+}
+
 /// An open connection, and the clock of its server.
 pub(super) struct ServerConnection {
     /// Only for its timeouts.
@@ -34,14 +62,15 @@ impl ServerConnection {
         server: &Endpoint,
         left: &LeftAddresses,
         token: Option<&str>,
-        timeout: Duration,
+        timeout: Timeout,
     ) -> io::Result<Result<ServerConnection, TaskRejection>> {
         let addresses = left.order(server.address().to_socket_addrs()?);
         let unknown = || io::Error::new(io::ErrorKind::NotFound, format!("cannot resolve {}", server.address()));
         let (last, others) = addresses.split_last().ok_or_else(unknown)?;
         // A paused server accepts connections, and must leave time for the other addresses of its name.
-        let opened =
-            others.iter().find_map(|address| Self::open_at(server, address, token, timeout.min(CONNECT_TIMEOUT)).ok());
+        let opened = others
+            .iter()
+            .find_map(|address| Self::open_at(server, address, token, timeout.at_most(CONNECT_TIMEOUT)).ok());
         let opened = opened.map_or_else(|| Self::open_at(server, last, token, timeout), Ok)?;
         Ok(opened.map(|it| ServerConnection { choice: it.choice.filter(|_| !others.is_empty()), ..it }))
     }
@@ -55,12 +84,12 @@ impl ServerConnection {
         server: &Endpoint,
         address: &SocketAddr,
         token: Option<&str>,
-        timeout: Duration,
+        timeout: Timeout,
     ) -> io::Result<Result<ServerConnection, TaskRejection>> {
-        let socket = TcpStream::connect_timeout(address, CONNECT_TIMEOUT)?;
+        let socket = TcpStream::connect_timeout(address, timeout.at_most(CONNECT_TIMEOUT).left(0)?)?;
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(timeout))?;
-        socket.set_write_timeout(Some(timeout))?;
+        socket.set_read_timeout(Some(timeout.left(0)?))?;
+        socket.set_write_timeout(Some(timeout.left(0)?))?;
         let stream = Mutex::new(server.prepare(socket.try_clone()?)?);
         let opened = Instant::now();
         let clock = RemoteClock::new(Time::ZERO, Time::ZERO); // not known yet, and not needed for the first request
@@ -85,14 +114,12 @@ impl ServerConnection {
     }
 
     /// Sends a request and waits for the answer. The server ignores a request that arrives after the timeout.
-    pub(super) fn exchange(&mut self, request: &TaskRequest, timeout: Duration) -> io::Result<TaskReply> {
-        let timeout = match request {
-            TaskRequest::Submit { work, .. } => {
-                timeout + transfer_time(work.payload.len() + work.cover.as_ref().map_or(0, Bytes::len))
-            }
-            _ => timeout,
-        };
-        let until = Instant::now() + timeout.min(CENTURY);
+    pub(super) fn exchange(&mut self, request: &TaskRequest, limit: Timeout) -> io::Result<TaskReply> {
+        let timeout: Duration = limit.left(match request {
+            TaskRequest::Submit { work, .. } => work.payload.len() + work.cover.as_ref().map_or(0, Bytes::len),
+            _ => 0,
+        })?;
+        let until = Instant::now() + timeout;
         self.socket.set_write_timeout(Some(timeout))?;
         let (first, parts) = binary::encode(request, self.clock.deadline(self.now(), timeout));
         let length = first.len() + parts.iter().map(Bytes::len).sum::<usize>();
@@ -106,7 +133,7 @@ impl ServerConnection {
         if length > LIMIT_BYTES_MAX {
             return Err(io::Error::other(format!("the answer is too large: {length} bytes")));
         }
-        let body = Bytes::from(self.read_until(until + transfer_time(length), length)?);
+        let body = Bytes::from(self.read_until(limit.cut(until + transfer_time(length)), length)?);
         binary::decode_answer(&body).ok_or_else(|| io::Error::other("cannot decode the answer"))
     }
 
@@ -133,4 +160,17 @@ impl ServerConnection {
 
 fn transfer_time(bytes: usize) -> Duration {
     Duration::from_secs((bytes / BYTES_PER_SECOND) as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neither_a_long_step_nor_a_large_transfer_outlasts_the_deadline() {
+        let (minute, now) = (Duration::from_secs(60), Instant::now());
+        assert_eq!(Timeout::new(minute, None).left(60 * BYTES_PER_SECOND).ok(), Some(2 * minute));
+        assert!(Timeout::new(60 * minute, Some(now + 10 * minute)).left(1 << 30).is_ok_and(|left| left <= 10 * minute));
+        assert!(Timeout::new(minute, Some(now)).left(0).is_err());
+    }
 }

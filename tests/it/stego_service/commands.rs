@@ -208,4 +208,5 @@ fn a_client_without_servers_gives_up_where_it_is_told_to() {
     ]);
     assert_eq!(sent.status.code(), Some(1), "{}", text(&sent.stdout));
     assert!(files(&out).is_empty(), "no half of a result");
+    assert!(text(&sent.stderr).contains("send the image again"), "{}", text(&sent.stderr));
 }
