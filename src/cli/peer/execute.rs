@@ -28,6 +28,9 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// A client may need this long for a slow disk, or to decode a picture.
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// The status of a request that has been made.
+const WAITING: &str = "waiting";
+
 pub(super) struct Execution {
     peer: Peer,
     timeout: Duration,
@@ -119,7 +122,7 @@ impl Execution {
             }
             PeerCommand::Request { pictures, views } => {
                 let text = format!("Asked for {} of", count(views as usize, "view"));
-                self.for_each(pictures, Candidates::OfOthers, "waiting", &text, &|id| peer.request(id, views))
+                self.for_each(pictures, Candidates::OfOthers, WAITING, &text, &|id| peer.request(id, views))
             }
             PeerCommand::TakeBack(pictures) => {
                 let (requested, text) = (Candidates::RequestedBy(peer.id()), "Took back the request for");
@@ -261,7 +264,14 @@ impl Execution {
             let id = found?;
             let title = Lists(&catalog).title(id);
             act(id)?;
-            Ok((json!({ "picture": id, "title": title, "status": status }), format!("{text} {title}.")))
+            let mut text: String = format!("{text} {title}.");
+            // A request that is repeated after an unknown outcome may have been granted meanwhile.
+            if status == WAITING
+                && let Some(left) = Lists(&*self.peer.catalog()?).views_left(id, catalog.me)
+            {
+                text += &format!(" You still have {left}: if you want no more, use `take-back`.");
+            }
+            Ok((json!({ "picture": id, "title": title, "status": status }), text))
         })
     }
 

@@ -65,6 +65,8 @@ impl<'a> Lists<'a> {
         for request @ &RequestInfo { picture, viewer, views, since, .. } in self.0.inbox() {
             let (name, title, views) = (self.name(viewer), self.title(picture), count(views as usize, "view"));
             text.push(format!("{name} asked {} for {views} of {title} ({picture:.8}).", relative(since)));
+            let left: Option<String> = self.views_left(picture, viewer);
+            text.extend(left.map(|left| format!("  {name} still has {left}, and a grant adds to that.")));
             let is_new = self.0.grants.iter().all(|grant| grant.viewer != viewer);
             text.extend(
                 is_new.then(|| format!("  New to you: compare the digits of `code {viewer:.12}` with {name}.")),
@@ -79,6 +81,12 @@ impl<'a> Lists<'a> {
             json!({ "requests": requests }),
             if text.is_empty() { "Nobody waits for you.".into() } else { text.join("\n") },
         )
+    }
+
+    /// Returns the views that `viewer` can still use, if there are any.
+    pub(super) fn views_left(&self, picture: PictureId, viewer: PersonId) -> Option<String> {
+        let left: u32 = self.0.grant(picture, viewer)?.left;
+        (left > 0).then(|| count(left as usize, "view"))
     }
 
     pub(super) fn people(&self) -> (Value, String) {

@@ -15,6 +15,10 @@ fn a_picture_from_the_folder_is_requested_granted_and_viewed_twice() {
     let codes = ["owner code viewer", "viewer code owner"].map(|command| scene.ok(command));
     assert!(["code", "safety_number"].iter().all(|key| text(&codes[0][key]) == text(&codes[1][key])));
     scene.ok("owner grant a.png viewer --views 2");
+    // After an unknown outcome, people repeat a request that may be granted already.
+    scene.expect("viewer request a.png --views 3", 0, "You still have 2 views");
+    scene.shows("owner inbox", "viewer still has 2 views");
+    scene.ok("viewer take-back a.png");
     for view in 1..=2 {
         scene.expect(&format!("viewer view a.png --out {view}.png"), 0, &format!("View {view} of 2"));
         assert!(scene.read(format!("{view}.png")) == picture);
