@@ -6,6 +6,7 @@ use crate::id::IncarnationNumber;
 use crate::transport::{FileLock, private};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -62,6 +63,7 @@ impl IncarnationCounter {
         disk::make_dir(dir).map_err(refused)?;
         let lock = private::file_options().write(true).create(true).truncate(false).open(dir.join("lock"));
         let lock = locked(lock.map_err(refused)?, dir)?;
+        warn_of_other_owner(dir);
         Ok(IncarnationCounter {
             file: Some(dir.join("incarnation")),
             last: last(dir)?,
@@ -103,6 +105,19 @@ fn locked(lock: File, dir: &Path) -> Result<FileLock, DirError> {
         Ok(lock) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(DirError::InUse(dir.to_owned())),
         Err(TryLockError::Error(error)) => Err(DirError::Io { dir: dir.to_owned(), error }),
+    }
+}
+
+/// Warns if root uses the directory of another user's node. Only root could read the new files.
+fn warn_of_other_owner(dir: &Path) {
+    // A mounted directory often belongs to the host's user, but the lock belongs to the user of the node.
+    let Ok(owner) = fs::metadata(dir.join("lock")).map(|lock| lock.uid()) else { return };
+    if owner != 0 && rustix::process::geteuid().is_root() {
+        log::warn!(
+            target: "nodewright::runtime",
+            "{} belongs to the user {owner}, who cannot read the files that root adds now: afterwards, run `chown -R {owner}` on it",
+            dir.display()
+        );
     }
 }
 

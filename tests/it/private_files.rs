@@ -41,6 +41,18 @@ fn other_users_cannot_read_the_data_of_a_node_in_a_program() {
 
 #[cfg(all(feature = "cli", feature = "http"))]
 #[test]
+fn root_is_told_that_the_owner_of_a_folder_cannot_read_its_new_files() {
+    let site = crate::cli_serving::Site::new();
+    let add = || site.until("docs add notes {} --create --dir store", 0, "added");
+    assert!(!add().contains("chown"));
+    if std::os::unix::fs::chown(site.0.path("store/lock"), Some(4321), None).is_err() {
+        return crate::skipped::not_tested("the folder of another user: that needs root");
+    }
+    assert!(add().contains("chown -R 4321"));
+}
+
+#[cfg(all(feature = "cli", feature = "http"))]
+#[test]
 fn other_users_cannot_read_the_data_of_a_command() {
     use crate::no_process_left::{children, start};
     let started = start("modes", &["docs", "up", "--nodes", "2"], true);
