@@ -62,6 +62,18 @@ use hash::{ContentHasher, Hasher};
 use serde::{Serialize, de::DeserializeOwned};
 
 /// How a value becomes bytes: see [`MessageBody::ENCODING`](crate::MessageBody::ENCODING).
+///
+/// The sender decodes each value once, and refuses it if the result differs. The comparison ignores the order in maps
+/// and sets, and takes NaN as equal to NaN. Both encodings refuse these values:
+///
+/// - `Ok(())`, a `u128`, an `IpAddr` or a `SocketAddr` inside `flatten` or `tag`, and a flattened unit variant;
+/// - an `untagged` variant that an earlier one would read;
+/// - a filled field with `skip_deserializing`.
+///
+/// The comparison sees only what `Serialize` shows. So it can confuse variants that look alike, unless their enum is
+/// the whole message.
+///
+/// Serde decodes a `Vec<u8>` byte by byte, so send large binary data as `Bytes`.
 #[derive(Copy, Clone, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum Encoding {
@@ -69,11 +81,16 @@ pub enum Encoding {
     ///
     /// Sender and receiver need the same fields. This encoding cannot carry `serde_json::Value`, or types with the
     /// serde attributes `skip_serializing_if`, `flatten`, `tag` or `untagged`.
+    ///
+    /// It also refuses a variant after one with `#[serde(skip)]`. After a type has gained a field, new nodes cannot
+    /// read old messages. Old nodes ignore the field at the very end of a message, and misread it elsewhere.
     Compact,
     /// The fields with their names ([CBOR](https://www.rfc-editor.org/rfc/rfc8949)). Serde's attributes work.
     ///
     /// A receiver ignores fields that it does not know, and fills in missing fields that have `#[serde(default)]`.
     /// So a type can gain fields while old and new programs run together.
+    ///
+    /// A `Vec<u8>` takes up to two bytes for each byte; in the compact encoding, it takes one.
     SelfDescribing,
 }
 
@@ -177,6 +194,13 @@ pub(crate) fn to_whole<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec
 /// is not its default. It is also an error if `T` puts a fallback in place of a value from [`encode_whole`], as with
 /// `skip_deserializing` or a lenient `deserialize_with`. Any other change by `T` counts as its migration. The log gets one
 /// warning for each type and field whose stored content does not come back.
+///
+/// Code that ignores what it cannot decode, such as unknown bit flags, is a fallback. Some migrations look like one, so
+/// an actor must do them in a handler: to reset a number, to limit it to less than 32, to keep the last elements of a
+/// list, or to drop elements that hold a `Value` or an enum with `other`.
+///
+/// A removed field also gets the warning that its content does not come back. The order in a list is not compared, nor
+/// is a part that is written differently each time, as with a fresh nonce.
 pub fn decode_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     from_whole(bytes).map_err(EncodingError::Decode)
 }

@@ -19,6 +19,14 @@ pub trait Actor: Sized + Send + 'static {
     /// Names the type in the cluster: 1 to 48 letters, digits, `_` or `-`. It must never change.
     const NAME: &'static str;
     /// The encoding of messages and answers. It must be equal on all nodes. States are always self-describing.
+    ///
+    /// With `Encoding::Compact`, stored timers and the answers that are kept for idempotency keys are still read by
+    /// name. So a renamed variant or field needs an `alias`.
+    ///
+    /// That does not work for a value without a self-describing form, or whose form is above 64 KiB, or above 256 bytes
+    /// for an answer. Such a value is refused after any change of the fields and variants that it uses, and also if
+    /// decoding later gives other content. That comparison ignores the order of its bytes. Of a value with a fresh
+    /// nonce, it sees only the variants and the length.
     const ENCODING: Encoding = Encoding::SelfDescribing;
     /// What callers send; at most 1 MiB when encoded.
     type Message: Serialize + DeserializeOwned + Send + 'static;
@@ -30,6 +38,9 @@ pub trait Actor: Sized + Send + 'static {
     /// Up to its first wait, the function runs on one of the [actors' threads](super::Actors::threads), and may block
     /// that thread. After a wait, it goes on in a [task of the node](NodeHandle::spawn), and must not block.
     /// In both places, it can use the [Tokio runtime](NodeHandle::tokio) in which its node was built.
+    ///
+    /// Each live actor can have one handler that waits. All such handlers of a type use one of the node's 65,536 tasks,
+    /// and wait until the node has room for that task.
     fn handle(
         &mut self,
         message: Self::Message,
@@ -102,6 +113,24 @@ impl<A: Actor> ActorContext<A> {
     ///
     /// A new call has a new id, also if it is the caller's second attempt. For an effect outside the cluster, see
     /// [`ActorContext::effect_key`].
+    ///
+    /// The idempotency key of a call lives for these times:
+    ///
+    /// - Each key lives at least for `key_life` and 12 minutes, so that a late retry may wait for its whole timeout.
+    /// - A key from the handler of a call, or from a task with its `cx.node()`, lives for that call's timeout and 10
+    ///   minutes. If that call has a key itself, it lives for `key_life` and 10 more minutes.
+    /// - A key from the handler of a timer or a stored message also lives as long as that is stored, and 20 minutes
+    ///   more.
+    ///
+    /// These rules hold along a chain of asks, with or without keys. If the called type or one of its callers lacks a
+    /// host or its database, at most three minutes of that outage count.
+    ///
+    /// Outside of timers, calls with keys fail once the key might have expired:
+    ///
+    /// - In the handler of a call, they fail 9 minutes after that call's timeout, if the handler runs again or repeats
+    ///   a call. Each call with a key counts as a second run, and the handlers of a chain share these 9 minutes.
+    /// - They fail in a handler that has blocked or was paused for 9 minutes, if its actor has moved.
+    /// - In a task, they fail 9 minutes after the start of its handler.
     pub fn message_id(&self) -> IdempotencyKey {
         message_id::<A>(&self.key, self.letter_id)
     }
@@ -111,6 +140,9 @@ impl<A: Actor> ActorContext<A> {
     ///
     /// A new call is a new message. So [send](ActorContext::send) yourself the whole request, and act in that handler:
     /// [the guide](nodewright::guide::stored_messages#effects-outside-the-cluster) has the recipe.
+    ///
+    /// After a restore, a timer or a stored message has the same key again, and so have the messages that it sends with
+    /// equal content. A field that is written differently each time, as with a fresh nonce, does not count as content.
     pub fn effect_key(&self, label: &str) -> String {
         let bits = wide_hash(&[&self.message_id().to_le_bytes(), label.as_bytes()]);
         // Version 8 and the usual variant, which providers check.
@@ -125,6 +157,18 @@ impl<A: Actor> ActorContext<A> {
     /// This handler fails as after a panic if the actors are not durable or lack
     /// [`Actors::sends_to`](super::Actors::sends_to), if the cluster is below level 3, or if the key or the message is
     /// beyond its limit.
+    ///
+    /// The message waits in the log while its receiver has no host. After 20 s, the verdict warns. While its handler
+    /// fails, only the later stored messages for that key wait, until they fill the room for waiting messages at their
+    /// host.
+    ///
+    /// Each message takes 192 bytes of `stored_bytes` beside its content and the two keys. One handler can store 900
+    /// KiB in all. These limits hold:
+    ///
+    /// - Above the sender's `stored_bytes`, calls fail if they send. Timers and stored messages may fill that budget
+    ///   twice, so that a circle drains; then they fail, too.
+    /// - The messages that wait at one host may take a quarter of `stored_bytes`, and the receiver may fill its budget
+    ///   three times. Further messages wait at their senders.
     pub fn send<B: Actor>(&mut self, key: &str, message: B::Message) {
         let body = timer_message::encode(B::ENCODING, STORED_MESSAGE, &message);
         // Equal messages can have different bytes: in a hash map, or with a fresh nonce.
@@ -140,6 +184,12 @@ impl<A: Actor> ActorContext<A> {
     /// Such a timer runs only on a stored state, and stays stored until the result of its handler is stored. If the
     /// handler fails, the node publishes [`TimerFailed`](super::TimerFailed). The timer is then used up, unless you
     /// have chosen [`Actors::retry_timers`](super::Actors::retry_timers).
+    ///
+    /// Overdue durable timers run before any message: an interrupted one first, then the earliest. A node handles at
+    /// most 32,768 timers of a type at once, and further ones wait.
+    ///
+    /// If a failed timer is tried again, the pause between its attempts doubles from a second to an hour. A move or a
+    /// restart ends the pause. `cancel_timer` and `forget` end the attempts.
     pub fn set_timer(&mut self, name: &'static str, after: Duration, message: A::Message) {
         self.set_named_timer(name, after, message);
     }

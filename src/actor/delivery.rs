@@ -26,6 +26,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 impl<A: Actor> Actors<A> {
     /// Lets these actors [send](super::ActorContext::send) stored messages to the actors `B`. Both types must be
     /// durable, and this node needs `B`, at least with `hosts(false)`. A type can always send to itself.
+    ///
+    /// For each pair of shards that has ever exchanged a message, the log keeps a number for good, outside
+    /// `stored_bytes`. Two types with 256 shards can have 65,536 pairs in each direction.
     pub fn sends_to<B: Actor>(mut self) -> Self {
         self.receivers.insert(B::NAME, Receiver { component: B::FULL_NAME, deliver: deliver::<B> });
         self

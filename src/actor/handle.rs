@@ -25,6 +25,12 @@ pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 ///
 /// Each blocking method has a twin that returns a future. Actors, callbacks, tasks and the simulator use those. A future
 /// sends its message when it is first polled.
+///
+/// Later messages go on after a failed one. A message, answer, timer or state that would be decoded as another value
+/// fails its call. In a new cluster, the first calls wait up to 3 s for missing voters.
+///
+/// A node can have 65,536 open calls to one type, or 64 MiB. Further calls are refused, and tells wait from half of
+/// that.
 #[non_exhaustive]
 pub struct ActorHandle<A> {
     node: NodeHandle,
@@ -46,6 +52,10 @@ impl<A: Actor> ActorHandle<A> {
     /// [10 minutes](super::Actors::key_life), from any node, the result is that answer. An actor that is not durable forgets them when it moves.
     ///
     /// From cluster level 3 on, a durable actor keeps the key of a handler's call while that handler can run again.
+    ///
+    /// Another message with a used key is refused, also if it only has a new field. The order in hash maps and sets
+    /// does not count. A message that is written differently each time, as with a fresh nonce, cannot be compared, so
+    /// its repetition fails with an unknown outcome.
     ///
     /// # Errors
     /// As [`ActorHandle::ask`]. `Refused` if the actor has got another message with this idempotency key.

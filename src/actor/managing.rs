@@ -104,6 +104,8 @@ impl<A: Actor> ActorHandle<A> {
     /// their number. No handler runs. Call it when all hosts run this program; afterwards, the migrations can go.
     /// `timeout` holds for each page of 1,000 keys.
     ///
+    /// With a database, the migration leaves half of `stored_bytes` to the calls.
+    ///
     /// # Errors
     /// A migration has failed, and its state is kept; the shipments are paused, or the states move to the log; or as
     /// [`ActorHandle::ask`]. The call is safe to repeat. Needs cluster level 3.

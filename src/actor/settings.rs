@@ -99,7 +99,8 @@ pub(super) struct Limits {
 
 impl<A: Actor> Actors<A> {
     /// `start` returns the first state for a key. It runs again for that key until a message has changed a durable
-    /// state or set a timer. So it should depend only on the key, unless you use [`Actors::store_first_state`].
+    /// state, set a timer or sent a stored message; until then, the actor takes no room in the log. So `start` should
+    /// depend only on the key, unless you use [`Actors::store_first_state`].
     pub fn new(start: impl Fn(&str) -> A + Send + Sync + 'static) -> Self {
         let limits = Limits {
             is_durable: false,
@@ -128,6 +129,8 @@ impl<A: Actor> Actors<A> {
 
     /// Stores each new state in the replicated log before the answer leaves. Without this, a state is lost when its
     /// actor rests, moves or panics. Once a cluster has stored the type, only durable nodes can host it.
+    ///
+    /// An answer without a change also waits for the log, which confirms the owner.
     pub fn durable(mut self) -> Self
     where
         A: Serialize + DeserializeOwned,
@@ -139,6 +142,16 @@ impl<A: Actor> Actors<A> {
 
     /// Lets the log pass the states of durable actors on to a [database](nodewright::guide::postgres), so that they need
     /// not fit into the memory. The states move by themselves once all hosts have this setting, at cluster level 3.
+    ///
+    /// A busy actor costs the database one write in each shipment. A busy host gathers the loads of resting actors for
+    /// about 20 ms. States of several hundred KiB can fill `stored_bytes` until they are shipped.
+    ///
+    /// A host that starts may have an older folder. So it loads no state, also none from the log, until it has seen
+    /// that the database names its cluster and fits the log. A host without this setting gets no shard while another
+    /// host has it, and otherwise refuses the calls.
+    ///
+    /// The refusal for a damaged row names its key. While handlers or calls with idempotency keys wait for that row, no
+    /// such key of the type ages.
     pub fn store(mut self, store: Store) -> Self {
         self.limits.live_bytes.get_or_insert(64 << 20);
         self.store = Some(store);
@@ -158,6 +171,8 @@ impl<A: Actor> Actors<A> {
     /// Turns a stored state of the version `from` into the present type. That happens when the actor gets a message, or
     /// by [`ActorHandle::migrate_all`](super::ActorHandle::migrate_all). If the state does not fit `Old` whole, or
     /// `migrate` panics, the message is refused and the state is kept. Messages are not migrated.
+    ///
+    /// The migrated state is stored, also if the message only reads.
     pub fn migrate<Old: Serialize + DeserializeOwned + 'static>(
         mut self,
         from: u16,
@@ -201,6 +216,8 @@ impl<A: Actor> Actors<A> {
     /// The longest time for one handler; above zero. A handler that still waits then is dropped, and one that returns later
     /// stores nothing. The call fails as after a panic; a durable timer runs again, from cluster level 3 on. Nothing can
     /// interrupt a handler that blocks its thread. Default: no limit, and the verdict warns after 30 s.
+    ///
+    /// `Running::stop` waits for a handler that blocks its thread. If it blocks for ever, kill the process.
     pub fn deadline(mut self, time: Duration) -> Self {
         self.limits.deadline = Some(time);
         self
@@ -229,6 +246,10 @@ impl<A: Actor> Actors<A> {
 
     /// The number of shards: 1 to 4,096. Choose about ten for each host that the cluster may ever have. The first host
     /// of a cluster fixes the number for good. Default: 256.
+    ///
+    /// Calls to a moving shard wait until its running handlers end. A handler that hangs holds up the others for half a
+    /// second, or for 3 s if handlers ask each other. While new handlers keep hanging, the wait is up to 16 s. If
+    /// handlers ask actors of their own type, the shard must first handle all messages before these asks.
     pub fn shards(mut self, shards: u16) -> Self {
         self.limits.shards = shards;
         self
@@ -245,6 +266,8 @@ impl<A: Actor> Actors<A> {
     ///
     /// With 0, a handler runs on the thread that brings its message, which saves a thread switch. Use that only for
     /// short handlers that never block: all other messages from that peer wait for the handler.
+    ///
+    /// An actor with many messages makes way for others after a millisecond.
     pub fn threads(mut self, threads: usize) -> Self {
         self.limits.threads = threads;
         self
@@ -252,6 +275,8 @@ impl<A: Actor> Actors<A> {
 
     /// The number of messages that may wait for one actor: 1 to 16,384. Further asks are refused, and further tells
     /// wait at their senders. Default: 1,024.
+    ///
+    /// All mailboxes of a type on one node hold at most 256 MiB.
     pub fn mailbox(mut self, messages: usize) -> Self {
         self.limits.mailbox = messages;
         self
@@ -266,6 +291,8 @@ impl<A: Actor> Actors<A> {
 
     /// The memory for the durable actors that this node keeps, counted as twice their stored size and 256 bytes each.
     /// Above it, idle actors rest early. Default: 64 MiB with a [store](Actors::store), and otherwise no limit.
+    ///
+    /// Without `use_one_arena`, the system's allocator keeps about a third more memory.
     pub fn live_bytes(mut self, bytes: usize) -> Self {
         self.limits.live_bytes = Some(bytes);
         self
@@ -280,6 +307,9 @@ impl<A: Actor> Actors<A> {
 
     /// The budget for the states, timers, stored messages, idempotency keys and answers of this type in the log. Above
     /// it, calls fail if they would store more, but timers still run. A burst within 100 ms can pass it. Default: 64 MiB.
+    ///
+    /// Keys and answers expire by themselves. `delete`, or `forget` in a plain `ask`, makes room. The calls of timers
+    /// with idempotency keys may fill the budget twice.
     pub fn stored_bytes(mut self, bytes: u64) -> Self {
         self.limits.stored_bytes = bytes;
         self

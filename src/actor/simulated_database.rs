@@ -19,6 +19,8 @@ const LATE_MAX: usize = 4;
 ///
 /// It lives outside the nodes, and its clones share their data. By its seed, it delays and aborts queries, loses
 /// answers, and commits writes long after their senders have given up.
+///
+/// A test gives it and PostgreSQL the same random queries, and compares the answers.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct SimulatedDatabase(Arc<Mutex<Server>>);

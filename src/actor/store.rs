@@ -16,6 +16,8 @@ const CHECKS_APART: Duration = Duration::from_secs(10);
 /// A database for the states of durable actors: see [`Actors::store`](super::Actors::store).
 ///
 /// Let all types share one value. They then share its connections, and what it knows of a failover.
+///
+/// A type with a value of its own learns of a promotion only after 5 s, if it is idle.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Store {
@@ -31,6 +33,26 @@ impl Store {
     /// Outside loopback, the connection needs TLS and a certificate that the machine trusts. `?sslrootcert=FILE` names
     /// other authorities, and `?sslmode=disable` switches TLS off. The first use creates a table in the first schema
     /// of the search path. A node refuses to start if the address cannot be read. The password is never printed.
+    ///
+    /// Each cluster needs a database or a schema of its own: `?options=-csearch_path%3DSCHEMA`. A store has at most six
+    /// connections, which its clones share. Each query is one statement without a prepared name. A `lock_timeout` of 0
+    /// becomes 5 s for the session.
+    ///
+    /// Shipments use `synchronous_commit = on`, whatever the server's default is. A shipment that ends with a warning,
+    /// as after a cancelled wait for the standby, is repeated.
+    ///
+    /// The log remembers the server's timeline, and so refuses a former primary. Two servers that take writes are both
+    /// refused if neither was promoted from the other. These checks call `pg_control_system`, `pg_walfile_name` and
+    /// `pg_current_wal_lsn`, which each user may do by default.
+    ///
+    /// The table is `nodewright_states`:
+    ///
+    /// - A row has the type's name, the key as `bytea`, and the state in CBOR. A state with a version above 0 begins
+    ///   with `0xFF` and that version in two bytes.
+    /// - The row with the empty key names the cluster and the last shipment. Its `total` is the number of states.
+    /// - Each row names its `writer`, a transaction that tells a restored row from the original.
+    /// - Each state has a `mark` from its key and its shipment. The row with the empty key has their sum, which reveals
+    ///   a mix of two dumps.
     #[cfg(feature = "postgres")]
     pub fn postgres(url: &str) -> Self {
         Store { database: super::postgres::Postgres::new(url).map(|it| Arc::new(it) as _), timeline: Arc::default() }
@@ -78,8 +100,11 @@ impl fmt::Debug for Store {
 pub enum StoreOrder {
     /// Changes nothing.
     Look,
-    /// Begins to move all states into the log. They must fit [`Actors::stored_bytes`](super::Actors::stored_bytes).
-    /// In the end, their rows in the database are deleted.
+    /// Begins to move all states into the log. They must fit three quarters of
+    /// [`Actors::stored_bytes`](super::Actors::stored_bytes). In the end, their rows in the database are deleted.
+    ///
+    /// A host that keeps its store still asks the database at its start. If that database is new and empty, the host
+    /// refuses calls until the order `AdoptAnyway`.
     MoveToLog,
     /// Ends or undoes a move to the log.
     MoveToDatabase,
@@ -88,9 +113,14 @@ pub enum StoreOrder {
     Pause(Duration),
     /// Binds the database to this cluster, after a restore or a recovery. Its former cluster is refused from then on.
     /// The database must fit the log.
+    ///
+    /// A restored table is used only after a count of its states. A standby needs no count.
     Adopt,
     /// The same although the database does not fit. Its states may be older or newer than the timers, the stored
     /// messages and the other states.
+    ///
+    /// The order keeps all rows from another program that their actors have not replaced, and restarts the actors. It
+    /// takes no rows once the states are back in the log.
     AdoptAnyway,
 }
 

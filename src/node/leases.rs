@@ -25,7 +25,14 @@ const PAUSE: Duration = Duration::from_millis(100);
 ///
 /// [`MapHandle::lease`] and [`MapHandle::lock`] return it. [The guide](crate::guide::map) states the guarantees.
 ///
-/// Clones are the same lease. When the last clone is dropped, the node releases the lease within 50 ms.
+/// Clones are the same lease. When the last clone is dropped, the node releases the lease within 50 ms and one write.
+///
+/// The node renews the lease after each quarter of its time to live. `Running::stop` ends it at once if a connected
+/// majority remains. Otherwise, as after a crash, it ends when another node has seen no renewal for its time to live.
+/// Its keys are deleted in one entry of the log.
+///
+/// Renewals fail while the log has no leader. An election begins after 0.5 to 1.5 s of silence, and may need several
+/// rounds.
 #[derive(Clone)]
 #[must_use = "dropping a lease releases it"]
 pub struct Lease {
@@ -44,6 +51,9 @@ impl Drop for Guard {
 
 impl Lease {
     /// Returns the token for fenced writes, such as those of [`MapHandle::fenced`].
+    ///
+    /// The log checks the token at the index of the write. A token can be sent to other nodes. A repeated write with an
+    /// idempotency key returns its first outcome, also after the lease has ended.
     pub fn token(&self) -> FencingToken {
         self.guard.0.token()
     }
@@ -51,6 +61,10 @@ impl Lease {
     /// Returns whether the lease is surely held at this moment. `false` is final.
     ///
     /// The process can be paused right after the answer. Only a write with [`Lease::token`] is safe against that.
+    ///
+    /// The answer turns `false` before the lease expires for others: the holder counts from before it sent its renewal,
+    /// and other nodes count from after they applied it. The clock also counts the time in suspend. If a virtual
+    /// machine's clock stands still during a pause, the answer can be wrong until the node hears from the log again.
     pub fn is_valid(&self) -> bool {
         self.guard.0.is_valid(self.node.now())
     }
@@ -147,6 +161,8 @@ impl MapHandle {
 
     /// Waits for the lock `name`, which has 1 to 512 bytes and is no key of the map. Waiters are served in the order
     /// of their arrival in the log. The lock is not reentrant: a second call of the holder waits too.
+    ///
+    /// A waiter whose node is cut off for `ttl` loses its place, and queues again.
     ///
     /// # Errors
     /// `Refused` if the lock did not become free within `timeout`. Otherwise as [`MapHandle::lease`].

@@ -74,6 +74,16 @@ impl Node {
     /// The log also determines the voter set of the node's other deliveries, which wait until that set is known.
     /// At the first start, they wait until all configured voters have connected.
     ///
+    /// The node writes a snapshot in pieces of 4 MiB, between new entries. Its memory holds no snapshot, and at most 64
+    /// MiB of applied entries. A node that lacks older entries gets a snapshot, and the leader keeps more entries until
+    /// that node has caught up. Besides the state, snapshots need this memory:
+    ///
+    /// - Writing needs a few pieces, and the old versions of the documents, keys and circles that change meanwhile.
+    /// - Sending needs 2 MiB for each receiver.
+    /// - Receiving needs a few pieces. The old state stays until the new state is built.
+    /// - A start or a recovery needs a few pieces and the newest entries. On a full disk, it also needs one encoded
+    ///   copy.
+    ///
     /// ```
     /// use nodewright::Node;
     ///

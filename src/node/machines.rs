@@ -43,6 +43,8 @@ impl Node {
     ///
     /// The node needs [`Node::has_replicated_log`], at cluster level 2. A node can have several machines, and a running
     /// cluster can get a new one node by node. [`Running::machine`] returns the machine's handle.
+    ///
+    /// Nodes that lack the machine store its commands for later.
     pub fn has_state_machine<M: StateMachine>(&mut self, initial: impl Fn() -> M + Send + Sync + 'static) -> &mut Self {
         self.has_versioned_machine(initial, Versions::new(0))
     }
@@ -152,6 +154,8 @@ impl<M: StateMachine> MachineHandle<M> {
     /// first output. The key is valid for at least 10 minutes; another command with the same key is refused.
     /// `timeout` is cut to 5 minutes, so that the key outlasts the call.
     ///
+    /// A repeated call returns no output above 1 MiB.
+    ///
     /// # Errors
     /// As [`MachineHandle::propose`].
     pub fn propose_with_key(
@@ -177,8 +181,8 @@ impl<M: StateMachine> MachineHandle<M> {
         self.node.call(self.proposal(key, &command), timeout)
     }
 
-    /// Passes the state to `read`, and returns the result. `read` runs on the thread of the log, so it must be short
-    /// and must not wait.
+    /// Passes the state to `read`, and returns the result. `read` runs inside the log, on any thread that calls it, so
+    /// it must be short, use little stack, and not wait.
     ///
     /// # Errors
     /// Nothing was read: the state was not recent enough in time, the machine has stopped, or `read` has panicked.

@@ -140,7 +140,7 @@ impl MapHandle {
     }
 
     /// Returns a page of the keys that begin with `prefix`, starting after the key `after`. A page has at most
-    /// 1000 keys.
+    /// 1000 keys, and about 1 MiB.
     ///
     /// # Errors
     /// Nothing was read.
@@ -157,6 +157,8 @@ impl MapHandle {
 
     /// Waits for changes after the index `after` to keys that begin with `prefix`. The answer contains the index from
     /// which the next call can resume.
+    ///
+    /// An answer has at most 1,000 changes, and about 1 MiB.
     ///
     /// # Errors
     /// `TimedOut`: no change arrived before the timeout.

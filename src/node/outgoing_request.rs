@@ -93,6 +93,9 @@ impl<R> fmt::Debug for RequestFuture<R> {
 impl NodeHandle {
     /// Sends a typed request and blocks until the answer arrives, as [`Running::request`](crate::Running::request).
     ///
+    /// A blocked caller whose answers usually come within 0.2 ms stays awake for them. That saves the time to wake its
+    /// thread, and costs processor time.
+    ///
     /// # Errors
     /// As [`Running::request`](crate::Running::request) and [`NodeHandle::call`].
     pub fn request<'w, Q: MessageBody, R: MessageBody>(

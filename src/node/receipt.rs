@@ -46,6 +46,9 @@ impl Receipt {
     /// Blocks until the delivery's guarantee is met, at most for `timeout`. In a callback the call does not block: it
     /// returns `Waiting`, because the callback would wait for itself.
     ///
+    /// A receipt ends with `PeerGone` if this node has restarted or was removed, or if the receiver of a private
+    /// message has ended. The message may have arrived.
+    ///
     /// # Errors
     /// - `Refused`: the message was not sent.
     /// - `PeerGone`: the outcome is unknown.

@@ -58,6 +58,8 @@ impl World {
     /// Starts a task outside of all nodes, like a client on a machine that never fails. The task progresses whenever
     /// the world runs, and its panic fails the run. [`NodeHandle::spawn`](crate::NodeHandle::spawn) starts a task
     /// that pauses and crashes with a node.
+    ///
+    /// The seed decides the order of all tasks.
     pub fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.orders().push(Order::Spawn { node: None, task: Box::pin(task) });
     }

@@ -30,6 +30,8 @@ pub struct Topics {
 impl Topics {
     /// Calls `call` with each message of the topic `name`, from the node's start on, and with [`Missed`] for each gap.
     /// It runs like the node's [other callbacks](Node::on_receive_message).
+    ///
+    /// A callback that panics has got its message, and gets the next one.
     pub fn on<T: DeserializeOwned>(
         mut self,
         name: &str,
@@ -81,6 +83,9 @@ pub struct Topic<T> {
 
 impl<T: Serialize + DeserializeOwned + 'static> Topic<T> {
     /// Sends a message to the present subscribers, also to those on this node. It never waits for a subscriber.
+    ///
+    /// After its start, a node waits up to 2 s for the subscriptions of the others before it publishes. A node that
+    /// joins waits the whole time. A message that would arrive as another value is refused.
     ///
     /// # Errors
     /// The name or the message is beyond its limit, the message cannot be encoded, or the node has no topics.

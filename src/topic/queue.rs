@@ -22,6 +22,8 @@ pub struct Missed {
 }
 
 /// Why a subscriber has missed messages.
+///
+/// The count is exact for `SlowSubscriber` and `SlowLink`, and 1 for `Undecodable`. The other reasons have no count.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum MissedReason {
@@ -36,6 +38,8 @@ pub enum MissedReason {
     /// This node has restarted.
     Restarted,
     /// The message is not of the subscriber's type. The text is the cause.
+    ///
+    /// Only fields and variants count, not the name of a type. So use an enum for several kinds of messages.
     Undecodable(String),
 }
 

@@ -45,6 +45,10 @@ const UNDECIDED: &str = "its replicas have different states, and their types see
 ///
 /// No command is lost: a corrected program continues where the machine has stopped. The log and its other services
 /// go on.
+///
+/// Proposals are refused on all nodes when 64 MiB of commands, plus twice the state, wait for a majority that runs the
+/// machine. A node on which the machine has stopped keeps twice that amount, and then disables its replica until it
+/// gets the right program.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct MachineStopped {

@@ -12,13 +12,16 @@ use std::time::Duration;
 /// Add it with [`Node::has_state_machine`](crate::Node::has_state_machine). [The tutorial](crate::guide::tutorial)
 /// has a complete program, and [the guide](crate::guide::changing_types) the rules for changing a machine.
 ///
-/// All methods run on the thread of the log, so they must be short and must not wait.
+/// All methods run inside the log, on any thread that calls it, also in an `_async` call. So they must be short, use
+/// little stack, and neither wait nor take a lock that a caller may hold.
 pub trait StateMachine: Serialize + DeserializeOwned + Send + 'static {
     /// Names the machine in the log: 1 to 64 bytes. It must never change.
     const NAME: &'static str;
     /// A request to change the state; at most 1 MiB when encoded.
     type Command: Serialize + DeserializeOwned + Send + 'static;
     /// The answer to a command. Use a `Result` for commands that the machine rejects.
+    ///
+    /// If an output would not arrive unchanged, the call fails, and says that the command was applied.
     type Output: Serialize + DeserializeOwned + Send + 'static;
 
     /// Applies a command. It runs on each replica, and may run again after a restart.
@@ -34,6 +37,10 @@ pub trait StateMachine: Serialize + DeserializeOwned + Send + 'static {
     }
 
     /// Writes the state. The default uses serde. Replace it together with [`StateMachine::restore`].
+    ///
+    /// After commands, the replicas also encode their states inside the log to compare them: about once a second, and
+    /// less often for large states. Each snapshot up to 64 MiB is read back and compared. A larger one is read back
+    /// only if the state holds `Some(None)` or `Some(())`.
     ///
     /// # Errors
     /// An error stops the machine on this node.
@@ -60,6 +67,9 @@ pub struct Applied {
     pub index: u64,
     /// The cluster's time since 1970 at the proposal, in whole milliseconds. If the machine's previous command has a
     /// later time, it is that time. From level 3 on, no minority of the voters' wall clocks can move it.
+    ///
+    /// It is the time on which a majority of the voters' clocks agrees. It never goes back, so a majority that is far
+    /// ahead moves the machine's time for good.
     pub time: Duration,
     /// The [cluster level](crate::guide::upgrading) at this index: 2 or more. It never falls.
     pub level: u8,

@@ -19,6 +19,10 @@ type Migration<M> = Box<dyn Fn(&mut dyn Read) -> io::Result<M> + Send + Sync>;
 /// command must have the same effect before and after the migration**.
 /// [`MachineCheck::migrated_from`](crate::machine::MachineCheck::migrated_from) tests that.
 ///
+/// A version is also needed if a field gets another type, such as `Option`, if a list becomes a set, or if a struct
+/// with `flatten` gets a new or renamed field. Without one, the machine stops until all nodes have the new program. An
+/// old program that meets a migrated snapshot stops the machine, and keeps its state.
+///
 /// ```
 /// use nodewright::Node;
 /// use nodewright::machine::{Applied, StateMachine, Versions};

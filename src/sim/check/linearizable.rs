@@ -45,6 +45,9 @@ pub struct TimedCall<C> {
 
 /// Checks linearizability, visiting at most `states_max` states.
 ///
+/// At that limit the world is undecided, and the test does not pass. Implement `Object::is_read` to keep the search
+/// short.
+///
 /// # Errors
 /// No valid order exists, or the search reached `states_max`. [`Violation::is_undecided`] tells the two apart.
 pub fn linearizable<O: Object>(calls: &[TimedCall<O::Call>], states_max: usize) -> Result<(), Violation> {
