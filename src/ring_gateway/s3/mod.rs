@@ -21,6 +21,25 @@
 //!
 //! **Buckets** are folders: a bucket exists while the name of any file begins with `s3/<bucket>/`. An empty file with that
 //! very name keeps an empty bucket. So backups, restores and rebuilds need not know about buckets.
+//!
+//! **Differences from MinIO.** `tests/python/s3/compare.py` sends seeded random requests to MinIO 2025-01-20 and to the
+//! ring, and compares the answers. It leaves out these cases:
+//!
+//! | case | MinIO | the ring |
+//! |---|---|---|
+//! | `If-Match` on a put of a missing object | stores it | 404 |
+//! | `If-Match` on a delete; a condition on the target of a copy | ignores it | honours it |
+//! | the keys `a` and `a/b` | lists only `a` | lists both |
+//! | a key with `//`, or with 300 bytes between slashes | 400 | stores it |
+//! | a key with a control character | stores it | 400 |
+//! | a key with `.` between slashes | 400, with a code of its own | 400 |
+//! | a marker outside the prefix | 501 | lists from the marker on |
+//! | uploads by prefix | takes the prefix for a whole key | lists all that begin with it |
+//! | a list with `metadata=true` | shows the metadata | ignores the parameter |
+//! | a second abort of an upload | 204 | 404 |
+//! | uploads of a deleted bucket | stay | end |
+//! | `Range: bytes=-4` of an empty object | 206 | 416 |
+//! | `Range: bytes=3-1` | 416 | the whole object, as HTTP allows |
 
 mod front;
 
