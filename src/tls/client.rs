@@ -13,7 +13,8 @@ use std::{fmt, io};
 /// The certificate authorities that a client trusts, in place of the system's. Needs the feature `tls`.
 ///
 /// The client accepts a server only if one of these authorities has signed the server's certificate, the certificate
-/// is valid now, and it names the host of the address. Clones share their data.
+/// is valid now, and it names the host of the address. Otherwise it names the cause, and tries the next node.
+/// Clones share their data.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct TrustedRoots(Arc<ClientConfig>);

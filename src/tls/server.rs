@@ -2,6 +2,23 @@
 //!
 //! **Guarantee.** New connections get a new certificate about a second after both files have changed. Open connections
 //! stay. Files that cannot be used never replace a certificate in use; they cause one warning.
+//!
+//! | the files | at the start | as a renewal |
+//! |---|---|---|
+//! | are damaged, or do not fit each other | the server does not start | unusable |
+//! | are refused by all clients | the node serves its cluster, but `health` fails | unusable |
+//! | are worse than the previous ones | are used | unusable while the previous certificate is valid |
+//!
+//! All clients refuse a certificate or an intermediate that is out of date or lacks the usage `serverAuth`, and an
+//! intermediate that has not signed the certificate.
+//!
+//! Files are worse if they lack the certificate's own intermediate, or all previous names except those of loopback, or
+//! have a new fault, such as SHA-1, `CA:TRUE` or their own signature. They are also worse if they fail the whole check
+//! of a client with this machine's authorities, which the previous files pass. Only that check finds the faults of
+//! higher links, and the authorities are read only once.
+//!
+//! A certificate without a `subjectAltName` causes a warning. So does the last tenth of the life of a certificate or an
+//! intermediate, for at most 14 days. A certificate that lacks the node's own address only causes a line in the log.
 
 use super::error::TlsError;
 use super::key_pair::KeyPair;

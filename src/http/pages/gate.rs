@@ -3,6 +3,10 @@
 //! Programs send the token. A browser trades a one-time code for a cookie, so the token is never part of an address.
 //! The cookie is signed with the token, and therefore stays valid when the server restarts.
 //! An access key works as the token does. It signs its own cookies, so they end with the key.
+//!
+//! The cookie is `HttpOnly` and `SameSite=Strict`, and `Secure` after a login with `https://`. The headers `Origin` and
+//! `Sec-Fetch-Site` show that another site has caused a request. The host name is checked only for a request that has
+//! neither TLS nor the token, and an IP address always passes.
 
 use super::token::random_text;
 use crate::access_key::AccessKey;

@@ -2,6 +2,9 @@
 //!
 //! One task renders the page while at least one stream is open. All streams share the newest event. A slow stream skips
 //! events, so no stream has a queue.
+//!
+//! A browser opens at most six connections to a server. So a hidden tab closes its stream, and visible tabs share one.
+//! Browsers allow that sharing only on loopback and with TLS.
 
 use super::frame::{self, Scripts};
 use super::page::Page;

@@ -1,4 +1,4 @@
-//! Answers the requests for one page.
+//! Answers the requests for one page. Each response has `default-src 'self'` and `Cache-Control: no-store`.
 
 use super::cluster::states;
 use super::form::Fields;

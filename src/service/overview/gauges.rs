@@ -12,6 +12,8 @@ const WARNING_CHARS_MAX: usize = 240;
 
 /// An event with the present numbers of a service on one node. `status`, the page and `/metrics` show the last one.
 ///
+/// `status --json` has them in `gauges`. Actors and topics show their numbers in this way.
+///
 /// A node shows up to 64 of them, each with up to 16 values. All names are cut to 48 characters. In `kind` and in the
 /// names of values, other characters than `a` to `z` and digits become `_`.
 ///

@@ -6,6 +6,8 @@
 //! | files, shared pictures | that majority, a copy of each part on a linked node, and two nodes with room |
 //! | each service with proofs | a proof from each other node, and a node on which it works |
 //! | image tasks | that majority, and no node with broken links; the clients submit interrupted tasks again |
+//!
+//! The simulator's scenarios `overview` and `overview.services` take an answer, stop the node, and try all services.
 
 use super::census::FileTally;
 use super::report::Shortage;

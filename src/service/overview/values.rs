@@ -38,30 +38,41 @@ impl Health {
     }
 }
 
-/// The rule that gave a [`ClusterVerdict`]. The first rule that applies wins.
+/// The rule that gave a [`ClusterVerdict`]. JSON has the name in snake case, such as `majority_lost`.
+///
+/// The first rule that applies wins, mostly in the order of this list. But a full disk, a failing service and a budget
+/// in doubt come before `NobodyLeads`, the pause of files comes after `OneWay`, and a conflict between replicas
+/// comes first.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Situation {
-    /// Half of the voters or more are out of reach.
+    /// Half of the voters or more are out of reach. Applies only with a log or a uniform broadcast.
     MajorityLost,
     /// A part of a file has no copy on a node that answers, or files pause during an upgrade.
     FilesOutOfReach,
-    /// Several nodes fell silent together, as they do when the network is cut.
+    /// Several nodes fell silent within 2 s on open connections, as they do when the network is cut.
     TwoParts,
-    /// A node is running, but its messages reach only some nodes.
+    /// A node is running, but its messages reach only some nodes. Its answer comes through another node.
     OneWay,
-    /// Nodes are down, paused or cut off.
+    /// Nodes are *down* (the connection has ended) or *silent* (paused, without power, or cut off). The verdict names
+    /// recent refusals, as for a wrong secret.
     NodesDown,
-    /// The replica of a node is disabled.
+    /// The replica of a node is disabled, for example because it is damaged or was removed.
     LogDisabled,
     /// The log has no leader.
     NobodyLeads,
-    /// Something runs out: a disk, inodes, file descriptors, peers, the budget of the documents, or a certificate.
-    /// Or a service warns or fails.
+    /// Something runs short, or another warning applies:
+    ///
+    /// - A disk refuses writes. Or it has less than 5 % and less than 1 GiB free, or less than `disk_warning_bytes`,
+    ///   which `NODEWRIGHT_DISK_WARNING_BYTES` sets for the commands.
+    /// - A disk has less than 5 % and fewer than 50,000 inodes free.
+    /// - A node uses 90 % of its file descriptors, or a store uses 95 % of its budget, or that budget is in doubt.
+    /// - A service warns or fails, a voter has a new address, or `most_peers` keeps two nodes apart.
+    /// - A certificate, a clock or the rotation of the secret needs a look.
     NearlyFull,
-    /// A node is copying file parts or log entries.
+    /// A node is copying file parts, or its log is more than a second behind.
     CatchingUp,
-    /// Answers are missing, although no node is suspected.
+    /// Answers are missing after 500 ms, although no node is suspected. Or a service has given no proof for 5 s.
     #[default]
     Unanswered,
     /// Files have too few copies, and no repair is running. Or all copies are in one of several zones.
@@ -73,14 +84,18 @@ pub enum Situation {
 }
 
 /// The short answer to "May I stop this node?".
+///
+/// It holds for one node, and for the moment of the question. With broken links, a `No` may be too careful.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MayStop {
     /// Everything that works now keeps working.
     Yes,
     /// Files would be unreadable, but a running repair will change that. Or a joining node must get its vote first.
+    /// Or the node has left the ring, and files are unreadable.
     NotYet,
-    /// Writes would stop, or files would be unreadable.
+    /// Writes, image tasks and views of shared pictures would stop, or files would be unreadable. Or a state machine,
+    /// actors or another service need the node.
     No,
     /// Answers are missing, or broken links make the effect uncertain.
     #[default]
@@ -272,6 +287,9 @@ values! {
     }
 
     /// Numbers over all files. A copy counts only if its node answers and lists the copy.
+    ///
+    /// While somebody watches, the count is repeated after 1 s for each 4,000 parts: at least 0.5 s, and at most 30 s.
+    /// It needs memory for each part on the node that is asked.
     pub struct FileCounts {
         /// Age of the count.
         pub age_ms: u64,
@@ -338,6 +356,9 @@ values! {
     }
 
     /// The past, as one node has observed it.
+    ///
+    /// The node samples its own view once a second. It keeps 15 minutes by seconds, 24 hours by minutes, and 50 events,
+    /// in less than 2 MiB. A restart clears the history.
     pub struct ClusterHistory {
         /// Time between two points.
         pub step_ms: u64,
