@@ -250,7 +250,10 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
 
 /// Spreads the files over all nodes of the ring. Returns how many have moved, and how many cannot be moved.
 fn spread(remote: &mut Remote, waiting: &Waiting<'_>) -> Result<(u64, u64), CliError> {
-    let (mut order, mut progress) = (Some(true), ((0, false), Instant::now()));
+    // A new order would replace the rate of a running rebalance.
+    let is_running: bool =
+        matches!(remote.files(FileRequest::Spread(None))?, FileAnswer::Spreading { goes_on: true, .. });
+    let (mut order, mut progress) = ((!is_running).then_some(true), ((0, false), Instant::now()));
     while let FileAnswer::Spreading { goes_on, moved, left } = remote.files(FileRequest::Spread(order.take()))? {
         if !goes_on {
             return Ok((moved, left));
@@ -259,10 +262,10 @@ fn spread(remote: &mut Remote, waiting: &Waiting<'_>) -> Result<(u64, u64), CliE
             progress = ((moved, left > 0), Instant::now());
         }
         let is_stuck: bool = progress.1.elapsed() >= STUCK_AFTER;
-        // The ring would try a file whose parts are lost again and again.
+        // A leader of an earlier version would try a file whose parts are lost again and again.
         order = (is_stuck && left > 0).then_some(false);
         let why: String = match left {
-            0 if is_stuck => "; that waits for repairs, and for each node that is down or full".into(),
+            0 if is_stuck => "; repairs go first, and no node may be down or full".into(),
             0 => String::new(),
             _ => format!("; trying {} again", counted(left, "file")),
         };

@@ -4,6 +4,7 @@ use super::target::{RingArgs, RingTarget};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::service::ring::text::{RebalanceRate, RingRequest};
+use crate::words::counted;
 use indicatif::{ProgressBar, ProgressDrawTarget};
 use serde_json::json;
 use std::time::Duration;
@@ -15,6 +16,7 @@ const LOOK: Duration = Duration::from_millis(500);
 #[derive(clap::Args)]
 #[command(after_help = "\
 The rebalance continues even if this command or the node that moves the files stops. Files stay readable all the time.
+It waits for repairs, and while a node is down or full. The exit status is 1 if some files cannot be moved.
 A moved file keeps its version.
 
 Examples:
@@ -72,7 +74,7 @@ impl RebalanceLine {
             return target.terminal.json(&told);
         }
         let state = if state == "none" { "never started" } else { state };
-        let later = if *left > 0 { format!(", {left} files are left for later") } else { String::new() };
+        let later = if *left > 0 { format!(", {left} files are left") } else { String::new() };
         target.terminal.line(&format!("{state}: {moved} files moved, {bytes} bytes{later}"));
     }
 }
@@ -99,6 +101,10 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     }
     bar.finish_and_clear();
     told.show(&target);
+    if told.state == "done" && told.left > 0 && !(args.status || args.background || args.stop) {
+        let advice: &str = "their parts are damaged, or a node lacks room. See `ring scrub` and `nodewright status`";
+        return Err(CliError::failed(format!("{} could not be moved: {advice}", counted(told.left, "file"))));
+    }
     Ok(())
 }
 

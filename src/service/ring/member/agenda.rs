@@ -1,19 +1,19 @@
 //! Decides what the leader's next pass over all extents is for.
 //!
 //! Repairs come before a rebalance. But some chunks cannot be repaired, and each attempt changes the catalog, which asks for
-//! the next attempt. So a rebalance gets its turn between repairs, and the search for lost parts slows down.
+//! the next attempt. So repairs that keep failing slow down, and a rebalance gets its turn between them.
 
 use crate::id::NodeId;
 use crate::service::ring::catalog::NodeState;
 use crate::time::Time;
 use std::time::Duration;
 
-/// After so many repairs in a row that have moved nothing, a rebalance may go first.
-const STUCK_REPAIRS_MAX: u8 = 3;
+/// After so many repairs in a row that have moved nothing, a rebalance may go on.
+const STUCK_REPAIRS_MAX: u32 = 3;
 
-/// The first and the longest pause between two searches for the parts whose holders have left.
-const SEARCH_PAUSE: Duration = Duration::from_secs(2);
-const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The first and the longest pause after a repair that has failed.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 
 /// Each node with its state, and whether it takes chunks.
 pub(super) type Nodes = Vec<(NodeId, NodeState, bool)>;
@@ -30,9 +30,10 @@ pub(super) struct Agenda {
     /// The nodes at the start of the last repair.
     repaired_for: Nodes,
     wants_repair: bool,
-    stuck_repairs: u8,
-    /// The time of the next search and the pause before it, while a part is missed.
-    search: Option<(Time, Duration)>,
+    stuck_repairs: u32,
+    /// No repair begins before this time, unless a node changes.
+    retry_at: Time,
+    last: Option<Work>,
 }
 
 impl Agenda {
@@ -41,31 +42,38 @@ impl Agenda {
         self.wants_repair = true;
     }
 
+    /// Returns whether the nodes have changed since the last repair began.
+    pub(super) fn is_outdated(&self, nodes: &Nodes) -> bool {
+        *nodes != self.repaired_for
+    }
+
     /// Returns the work that begins now.
     pub(super) fn next(&mut self, nodes: Nodes, may_rebalance: bool, now: Time) -> Option<Work> {
         // A node that has changed may have a lost part, or room for a copy.
-        if nodes != self.repaired_for {
+        if self.is_outdated(&nodes) {
             *self = Agenda { repaired_for: nodes, wants_repair: true, ..Agenda::default() };
         }
-        let is_due: bool = self.wants_repair || self.search.is_some_and(|(at, _)| at <= now);
-        if !is_due || may_rebalance && self.stuck_repairs >= STUCK_REPAIRS_MAX {
+        if !self.wants_repair {
             self.stuck_repairs = 0;
-            return may_rebalance.then_some(Work::Rebalance);
         }
-        self.wants_repair = false;
-        Some(Work::Repair)
+        let can_rebalance: bool = may_rebalance && (!self.wants_repair || self.stuck_repairs >= STUCK_REPAIRS_MAX);
+        let can_repair: bool = self.wants_repair && self.retry_at <= now;
+        let work: Work = match (can_repair, can_rebalance) {
+            (false, false) => return None,
+            (true, true) if self.last == Some(Work::Repair) => Work::Rebalance,
+            (true, _) => Work::Repair,
+            (false, true) => Work::Rebalance,
+        };
+        self.wants_repair &= work != Work::Repair;
+        Some(*self.last.insert(work))
     }
 
-    pub(super) fn may_search(&self, now: Time) -> bool {
-        self.search.is_none_or(|(at, _)| at <= now)
-    }
-
-    pub(super) fn repaired(&mut self, has_moved: bool) {
+    /// Takes the result of a whole repair: whether it has moved a part, and whether a move has failed.
+    pub(super) fn repaired(&mut self, has_moved: bool, has_failed: bool, now: Time) {
+        if has_failed {
+            let doublings: u32 = if has_moved { 0 } else { self.stuck_repairs.min(8) };
+            (self.wants_repair, self.retry_at) = (true, now + (RETRY_AFTER * (1 << doublings)).min(RETRY_AFTER_MAX));
+        }
         self.stuck_repairs = if has_moved { 0 } else { self.stuck_repairs.saturating_add(1) };
-    }
-
-    pub(super) fn searched(&mut self, has_missed: bool, now: Time) {
-        let pause: Duration = self.search.map_or(SEARCH_PAUSE, |(_, pause)| (2 * pause).min(SEARCH_PAUSE_MAX));
-        self.search = has_missed.then_some((now + pause, pause));
     }
 }

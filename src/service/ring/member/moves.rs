@@ -14,7 +14,7 @@
 //! while any member is down or full. [`Agenda`] chooses between a repair and a rebalance. Two leaders are harmless: the newer
 //! `Move` of a part outdates the older.
 
-use super::agenda::{Agenda, Work};
+use super::agenda::{Agenda, Nodes, Work};
 use super::env::{Env, time_for};
 use super::message::{Fetch, Request};
 use super::signal::{Asker, Decided, Found, Host};
@@ -40,6 +40,9 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// A rebalance ends after so many passes that move something. Each write of a client makes the loads uneven again.
 const MOVING_PASSES_MAX: u8 = 5;
 
+/// A rebalance ends after so many passes in a row in which all moves have failed.
+const FAILED_PASSES_MAX: u8 = 10;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     /// Ends the moves of earlier leaders, which keep their targets from collecting and from leaving.
@@ -61,9 +64,6 @@ struct Pass {
     /// The number of extents that should have moved and have not.
     left: u64,
     has_moved: bool,
-    /// Whether the pass asks all nodes for the parts whose holders have left, and whether it has missed one of these.
-    searches: bool,
-    has_missed: bool,
     /// Shifts the choice of targets.
     turn: u64,
 }
@@ -107,6 +107,8 @@ pub(super) struct Moves {
     unsaved: (u64, u64),
     /// The number of passes of this rebalance that have moved something.
     moving_passes: u8,
+    /// The number of its last passes in which all moves have failed.
+    failed_passes: u8,
     /// The number of passes that have left work. A target that has failed, for example for lack of room, may fail again.
     setbacks: u64,
     moved: u64,
@@ -141,11 +143,17 @@ impl Moves {
     pub(super) fn advance(&mut self, env: &mut Env<'_, '_, impl Host>) {
         let is_ordered = env.it.topology.overview().rebalance.state == RebalanceState::Running;
         if !is_ordered {
-            self.moving_passes = 0;
+            (self.moving_passes, self.failed_passes) = (0, 0);
         }
         let is_stopped = !is_ordered && self.pass.as_ref().is_some_and(|pass| pass.kind == Kind::Rebalance);
         if !env.it.leads || is_stopped {
             *self = Moves { round: self.round + 1, moved: self.moved, ..Moves::default() };
+        }
+        // A rebalance can take hours. A node that fails or drains meanwhile must neither wait for it, nor get more chunks.
+        if self.step == Step::Idle
+            && self.pass.take_if(|pass| pass.kind == Kind::Rebalance && self.agenda.is_outdated(&nodes(env))).is_some()
+        {
+            self.next_batch = env.now();
         }
         if !env.it.leads || self.step != Step::Idle || env.now() < self.rests_until.max(self.next_batch) {
             return;
@@ -191,7 +199,7 @@ impl Moves {
 
     fn next_kind(&mut self, env: &Env<'_, '_, impl Host>) -> Option<Kind> {
         let (topology, overview) = (&env.it.topology, env.it.topology.overview());
-        let nodes = Vec::from_iter(overview.nodes.iter().map(|it| (it.node, it.state, env.takes(it.node))));
+        let nodes: Nodes = nodes(env);
         let away = topology.present().filter(|it| it.state == NodeState::Away).count();
         // A push that had begun before a drain can give the node new chunks.
         let is_draining =
@@ -214,23 +222,19 @@ impl Moves {
     }
 
     fn end_pass(&mut self, env: &mut Env<'_, '_, impl Host>) {
-        let Some(Pass { kind, left, has_moved, searches, has_missed, .. }) = self.pass.take() else { return };
+        let Some(Pass { kind, left, has_moved, .. }) = self.pass.take() else { return };
         if kind == Kind::Repair {
-            self.agenda.repaired(has_moved);
+            self.agenda.repaired(has_moved, left > 0, env.now());
+        } else if kind == Kind::Rebalance {
+            self.moving_passes = self.moving_passes.saturating_add(has_moved.into());
+            self.failed_passes = if has_moved { 0 } else { self.failed_passes.saturating_add((left > 0).into()) };
         }
-        if searches {
-            self.agenda.searched(has_missed, env.now());
-        }
-        self.moving_passes = self.moving_passes.saturating_add((kind == Kind::Rebalance && has_moved).into());
         if left > 0 && kind != Kind::Urgent {
             self.setbacks += 1;
             self.rest(env.now());
         }
         match kind {
-            Kind::Urgent => {
-                let searches: bool = self.agenda.may_search(env.now());
-                self.pass = Some(Pass { has_moved, searches, ..Pass::new(Kind::Repair, self.setbacks, env) });
-            }
+            Kind::Urgent => self.pass = Some(Pass { has_moved, ..Pass::new(Kind::Repair, self.setbacks, env) }),
             // Only a pass without a move shows that the loads are even.
             Kind::Rebalance if left > 0 || !has_moved || self.moving_passes >= MOVING_PASSES_MAX => {
                 return self.save(Some(left), env);
@@ -248,7 +252,8 @@ impl Moves {
         if from.state != RebalanceState::Running {
             return self.unsaved = (0, 0);
         }
-        let state = if left == Some(0) { RebalanceState::Done } else { from.state };
+        let is_done: bool = left.is_some_and(|left| left == 0 || self.failed_passes >= FAILED_PASSES_MAX);
+        let state = if is_done { RebalanceState::Done } else { from.state };
         let (moved, bytes) = (from.moved + self.unsaved.0, from.bytes + self.unsaved.1);
         let to = RebalanceStatus { state, moved, bytes, left: left.unwrap_or(from.left), rate: from.rate };
         env.propose(&Command::SetRebalance { from, to }, self.asker(Step::Saving));
@@ -285,7 +290,7 @@ impl Moves {
                 self.fetch(&BTreeSet::from_iter(begun), index, env)
             }
             (_, Ok((Outcome::Parts(moved), _))) => {
-                self.count(&BTreeSet::from_iter(moved), env);
+                self.count(&BTreeSet::from_iter(moved));
                 self.step = Step::Idle;
             }
             _ => self.rest(env.now()),
@@ -343,7 +348,7 @@ impl Moves {
     }
 
     /// Ends a batch, of which these parts have `moved`.
-    fn count(&mut self, moved: &BTreeSet<PartId>, env: &Env<'_, '_, impl Host>) {
+    fn count(&mut self, moved: &BTreeSet<PartId>) {
         let batch = std::mem::take(&mut self.batch);
         let Some(pass) = &mut self.pass else { return };
         for parts in batch.chunk_by(|one, other| one.extent.push == other.extent.push) {
@@ -351,9 +356,7 @@ impl Moves {
             // The catalog drops the move of a file that was replaced meanwhile. That leaves no work for a rebalance.
             let is_left =
                 |it: &Planned| it.has_failed || pass.kind != Kind::Rebalance && !moved.contains(&it.change.part);
-            // A part that nobody has must not hold up the other work.
-            pass.left += u64::from(parts.iter().any(|it| is_left(it) && !have_left(&it.change.from, env)));
-            pass.has_missed |= parts.iter().any(|it| is_left(it) && have_left(&it.change.from, env));
+            pass.left += u64::from(parts.iter().any(is_left));
             pass.has_moved |= !done.is_empty();
             self.moved += done.len() as u64;
             if pass.kind == Kind::Rebalance && !done.is_empty() {
@@ -369,8 +372,7 @@ impl Pass {
         let topology = &env.it.topology;
         let load = |node| (node, topology.overview().chunks.get(&node).map_or(0, |held| held.bytes));
         let loads = topology.ring().into_iter().map(load).collect();
-        let (todo, next_page) = (VecDeque::new(), Some(None));
-        Pass { kind, todo, next_page, loads, left: 0, has_moved: false, searches: false, has_missed: false, turn }
+        Pass { kind, todo: VecDeque::new(), next_page: Some(None), loads, left: 0, has_moved: false, turn }
     }
 
     fn choose(&mut self, extent: &Extent, env: &Env<'_, '_, impl Host>) -> Vec<PartMove> {
@@ -378,8 +380,6 @@ impl Pass {
         for (part, chunk) in (1..).zip(&extent.chunks) {
             let to = match self.kind {
                 Kind::Rebalance => self.balanced(&chunk.holders, extent.layout.bytes(part), &env.it.zones),
-                // After a rebuild, the catalog may name the holders from before a move. A search asks the other nodes.
-                _ if !self.searches && have_left(&chunk.holders, env) => None,
                 kind => repaired(&chunk.holders, extent, kind == Kind::Urgent, self.turn, env),
             };
             let change = |to| PartMove { part: PartId { push: extent.push, part }, from: chunk.holders.clone(), to };
@@ -407,6 +407,10 @@ impl Pass {
     }
 }
 
+fn nodes(env: &Env<'_, '_, impl Host>) -> Nodes {
+    env.it.topology.overview().nodes.iter().map(|it| (it.node, it.state, env.takes(it.node))).collect()
+}
+
 fn have_left(holders: &[NodeId], env: &Env<'_, '_, impl Host>) -> bool {
     holders.iter().all(|node| env.it.topology.state(*node) == NodeState::Left)
 }
@@ -424,7 +428,8 @@ fn repaired(
     let mut to = Vec::from_iter(holders.iter().copied().filter(|node| topology.state(*node) == NodeState::Member));
     let reachable = holders.iter().filter(|node| env.status(**node) != NodeStatus::Dead).count();
     let is_whole = to.len() == holders.len() && to.len() >= wanted;
-    let has_no_source: bool = reachable == 0 && !have_left(holders, env);
+    // After a rebuild, the catalog may name the holders from before a move. Then the other nodes are asked.
+    let has_no_source: bool = reachable == 0 && (only_urgent || !have_left(holders, env));
     if is_whole && !env.is_crowded(holders) || has_no_source || only_urgent && reachable > 1 {
         return None;
     }

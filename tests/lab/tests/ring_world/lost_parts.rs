@@ -1,4 +1,4 @@
-//! A part that nobody can repair must not hold up a rebalance, nor keep the log busy.
+//! A part that nobody can repair must not hold up a rebalance, nor keep the log busy. A rebalance must not hold up a repair.
 
 use super::{DEADLINE, RingWorld};
 use nodewright::ring::Ring;
@@ -22,29 +22,30 @@ fn ring_with_lost_parts(seed: u64) -> RingWorld {
 
 fn rebalance(ring: &mut RingWorld) -> String {
     ring.text(0, "NODE REBALANCE\n");
-    ring.until(0, "NODE REBALANCE status\n", |status| status.contains("state=done") || !status.contains(" left=0 "))
+    ring.until(0, "NODE REBALANCE status\n", |status| status.contains("state=done"))
+}
+
+fn assert_retries_slowly(ring: &mut RingWorld) {
+    ring.wait(30);
+    let before = ring.log(0).commit;
+    ring.wait(60);
+    let entries = ring.log(0).commit - before;
+    assert!((1..=18).contains(&entries), "{entries} entries");
 }
 
 #[test]
 fn a_rebalance_ends_beside_parts_whose_holders_have_left() {
     for seed in 0..3 {
         let mut ring = ring_with_lost_parts(seed);
-        let stack = nodewright::Node::new("zeta", 0, 5).has_ring("data").has_overview().stack();
-        ring.world.add_joiner("zeta", stack.expect("a valid node"));
-        ring.until_alive(4);
-        assert!(rebalance(&mut ring).contains("state=done") && ring.parts(5) > 0);
+        add_node(&mut ring, "zeta");
+        assert!(rebalance(&mut ring).contains(" left=0 ") && ring.parts(5) > 0);
     }
 }
 
 #[test]
 fn the_search_for_lost_parts_slows_down() {
     for seed in 0..3 {
-        let mut ring = ring_with_lost_parts(seed);
-        ring.wait(120);
-        let before = ring.log(0).commit;
-        ring.wait(120);
-        let entries = ring.log(0).commit - before;
-        assert!((1..20).contains(&entries), "{entries} entries");
+        assert_retries_slowly(&mut ring_with_lost_parts(seed));
     }
 }
 
@@ -60,6 +61,40 @@ fn a_rebalance_gets_its_turn_beside_a_repair_that_always_fails() {
         ring.until(0, "NODE FORGET delta\n", |answer| answer == "OK\n");
         ring.wait(10);
         assert!(ring.text(0, "FILE PULL file\n").starts_with("ERR UNAVAILABLE part"));
+        assert_retries_slowly(&mut ring);
         rebalance(&mut ring);
+    }
+}
+
+fn add_node(ring: &mut RingWorld, name: &str) {
+    let stack = nodewright::Node::new(name, 0, 5).has_ring("data").has_overview().stack();
+    ring.world.add_joiner(name, stack.expect("a valid node"));
+    ring.until_alive(4);
+}
+
+#[test]
+fn a_rebalance_that_meets_a_damaged_file_ends_and_counts_it() {
+    for seed in 0..3 {
+        let mut ring = RingWorld::built(seed, 3, &Ring::from("data"));
+        (0..2).for_each(|file| _ = ring.store(0, &format!("file{file}"), &[b'x'; 600]));
+        for node in 0..3 {
+            (0..4).for_each(|nth| _ = ring.world.call(NodeIndex(node), Rot(nth), DEADLINE));
+        }
+        add_node(&mut ring, "delta");
+        assert!(!rebalance(&mut ring).contains(" left=0 "));
+    }
+}
+
+#[test]
+fn a_slow_rebalance_holds_up_no_drain() {
+    for seed in 0..3 {
+        let mut ring = RingWorld::built(seed, 3, &Ring::from("data"));
+        (0..30).for_each(|file| _ = ring.store(0, &format!("file{file}"), &[b'x'; 600]));
+        add_node(&mut ring, "delta");
+        ring.text(0, "NODE REBALANCE 10\n");
+        ring.wait(5);
+        let began = ring.world.now();
+        ring.until(0, "NODE DRAIN gamma\n", |answer| answer.starts_with("OK"));
+        assert!(ring.world.now().since(began).as_secs() < 90);
     }
 }
