@@ -5,6 +5,7 @@ use super::request::PathParams;
 use super::rights::Caller;
 use super::routes::{self, HttpRoute, ROUTES};
 use super::state::AppState;
+use crate::http::server::pauses::StallMeter;
 use crate::words::percent_decoded;
 use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
@@ -14,11 +15,11 @@ use std::sync::Arc;
 const HINT: &str = "GET /v1/openapi.json describes all routes";
 
 /// Answers a request of a client that is admitted.
-pub(super) async fn answer(front: &Arc<AppState>, caller: Caller, request: Request) -> Response {
+pub(super) async fn answer(front: &Arc<AppState>, caller: Caller, stalls: StallMeter, request: Request) -> Response {
     let (method, path) = (request.method(), request.uri().path());
     let Some(route) = route(method, path) else { return refusal(method, path) };
     match params(route, path) {
-        Ok(params) => routes::answered(front, route, params, caller, request).await.into_response(),
+        Ok(params) => routes::answered(front, route, params, caller, stalls, request).await.into_response(),
         Err(problem) => problem.into_response(),
     }
 }

@@ -14,6 +14,7 @@ use crate::http::server::limits::HttpLimits;
 use crate::http::server::listener::{self, Client, Front, PortRules};
 use crate::http::server::meaning::{self, OtherMeaning};
 use crate::http::server::origins::WebOrigin;
+use crate::http::server::pauses::StallMeter;
 use crate::http::server::probes::{Probe, Probes};
 use crate::http::server::socket::Socket;
 use crate::http::server::thread::ServerThread;
@@ -37,6 +38,8 @@ const WORKERS_MAX: usize = 16;
 const UPLOADS_MAX: usize = 2;
 const METRICS: &str = "/metrics";
 const BODY_TIMEOUT: Duration = Duration::from_secs(120);
+/// After a longer stall, the person may have given up a form, and may have done something else on another device.
+const FORM_STALL_MAX: Duration = Duration::from_secs(5);
 
 /// Headers of every response.
 const HEADERS: [(&str, &str); 5] = [
@@ -116,7 +119,7 @@ impl Site {
     }
 
     async fn route(&self, client: &Client, request: Request) -> Response {
-        let (head, body) = request.into_parts();
+        let ((head, body), stalls) = (request.into_parts(), client.stall_meter());
         let (headers, path, is_post) = (head.headers, head.uri.path(), head.method == Method::POST);
         if let Err(reason) = self.gate.check_source(&headers, is_post, client.is_tls) {
             return self.text(403, reason);
@@ -159,7 +162,7 @@ impl Site {
                     return self.text(status.as_u16(), &format!("Nothing was done, because {cause}: {remedy}."));
                 }
                 let request = PageRequest { is_post, path: path.into(), query, headers, body: Bytes::new() };
-                self.response(self.ask_page(request, body).await)
+                self.response(self.ask_page(request, body, &stalls).await)
             }
         }
     }
@@ -223,7 +226,7 @@ impl Site {
     }
 
     /// Reads the body, and calls the page on a worker thread.
-    async fn ask_page(&self, mut request: PageRequest, body: Body) -> PageReply {
+    async fn ask_page(&self, mut request: PageRequest, body: Body, stalls: &StallMeter) -> PageReply {
         let (bytes_max, upload) = match self.page.upload_bytes_max(&request.path).filter(|_| request.is_post) {
             Some(bytes_max) => (bytes_max, self.uploads.clone().acquire_owned().await.ok()),
             None => (FORM_BYTES_MAX, None),
@@ -236,6 +239,9 @@ impl Site {
             _ => return PageReply::text(400, "The request is incomplete or too large. Nothing was done."),
         }
         let (page, worker) = (self.page.clone(), self.workers.clone().acquire_owned().await);
+        if request.is_post && stalls.waited() > FORM_STALL_MAX {
+            return PageReply::text(503, "This server has stood still. Nothing was done. Try again.");
+        }
         let work = tokio::task::spawn_blocking(move || {
             // The thread keeps the permits, because the work goes on if the client disconnects.
             let _permits = (worker, upload);

@@ -9,6 +9,7 @@ use super::write_timeout::WriteTimeout;
 use axum_core::extract::Request;
 use axum_core::response::Response;
 use hyper::body::Incoming;
+use hyper::http::{HeaderValue, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use socket2::SockRef;
 use std::convert::Infallible;
@@ -91,9 +92,13 @@ async fn serve_stream<F: Future<Output = Response> + Send>(
 ) -> io::Result<()> {
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let (request, unread) = UnreadBody::track(request);
-        let response = answer(request);
+        let (stalls, response) = (client.stall_meter(), answer(request));
         async move {
             let mut response = response.await;
+            // Further requests may have waited behind this one, and would be read too late to be recognised.
+            if !stalls.waited().is_zero() {
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
             unread.settle(&mut response).await;
             Ok::<_, Infallible>(response)
         }

@@ -3,7 +3,7 @@
 use super::connections::{AcceptedConnection, Connections};
 use super::handshake;
 use super::limits::HttpLimits;
-use super::pauses::{LOOK_EVERY, Pauses};
+use super::pauses::{LOOK_EVERY, Pauses, StallMeter};
 use super::socket::Socket;
 use super::spread::Spread;
 use crate::tls::{Acceptor, ServerCertificate};
@@ -76,6 +76,11 @@ impl Client {
     #[cfg_attr(not(all(feature = "ring", feature = "http")), expect(dead_code, reason = "only the gateway asks"))]
     pub(crate) fn may_have_waited(&self) -> bool {
         self.pauses.has_backlog()
+    }
+
+    /// Starts to measure the stalls of a request whose head was read just now.
+    pub(crate) fn stall_meter(&self) -> StallMeter {
+        StallMeter::start(&self.pauses)
     }
 }
 

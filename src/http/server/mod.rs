@@ -28,7 +28,7 @@ pub(crate) mod limits;
 pub(crate) mod listener;
 pub(crate) mod meaning;
 pub(crate) mod origins;
-mod pauses;
+pub(crate) mod pauses;
 pub(crate) mod probes;
 #[cfg(feature = "http")]
 pub(crate) mod rate;

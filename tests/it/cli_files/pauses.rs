@@ -51,6 +51,26 @@ fn a_store_drops_the_requests_that_have_waited_through_a_pause() {
     desk.check("docs export notes -", 0, "kept");
 }
 
+#[test]
+fn a_short_stall_counts_towards_the_timeout_of_a_write() {
+    let desk = Desk::new();
+    let put = |id: &str, within: &str, bytes: usize| {
+        let body = format!(r#"{{"late":"{}"}}"#, "x".repeat(bytes));
+        let head = format!("host: localhost\r\ncontent-length: {}", body.len());
+        format!("PUT /v1/collections/notes/documents/{id}?within={within} HTTP/1.1\r\n{head}\r\n\r\n{body}")
+    };
+    let mut streams = [(); 3].map(|()| TcpStream::connect(desk.docs).expect("it listens"));
+    while_paused(&desk.servers[1], || {
+        // These clients stay connected, as behind a proxy.
+        let requests = [put("a", "1s", 1) + &put("b", "5m", 1), put("c", "1s", 20_000), put("patient", "5m", 1)];
+        streams.iter_mut().zip(requests).for_each(|(to, text)| to.write_all(text.as_bytes()).expect("is sent"));
+        sleep(3 * SECOND);
+    });
+    let statuses = streams.map(|stream| std::io::read_to_string(stream.take(12)).expect("a response"));
+    assert_eq!(statuses, ["HTTP/1.1 503", "HTTP/1.1 503", "HTTP/1.1 201"]);
+    desk.check("docs count notes --json", 0, r#""count":2"#);
+}
+
 /// Starts a proxy that keeps the first push for itself, and cuts that connection. It answers later pushes with
 /// `refusal`, if that is given.
 fn keeping_a_push(ring: SocketAddr, kept: Arc<OnceLock<Vec<u8>>>, refusal: Option<&'static str>) -> SocketAddr {
