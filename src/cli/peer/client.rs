@@ -46,10 +46,17 @@ pub(super) fn run(
         );
         CliError { status: 4, message }
     })?;
-    if command.is_batch() {
-        // The peer ends the present item, and then notices that this process is gone.
-        let interrupted = || {
-            Terminal::new().complain(&format!("interrupted: {HOW_TO_CONTINUE}"));
+    let advice: Option<&str> = match command {
+        _ if command.is_batch() => Some(HOW_TO_CONTINUE),
+        PeerCommand::Grant { .. } => {
+            Some("the outcome is unknown, and a second grant adds views: look at `list` first")
+        }
+        _ => None,
+    };
+    if let Some(advice) = advice {
+        // The peer ends an item that it has begun, and then notices that this process is gone.
+        let interrupted = move || {
+            Terminal::new().complain(&format!("interrupted: {advice}"));
             std::process::exit(INTERRUPTED.into());
         };
         on_stop_signal(interrupted).map_err(CliError::failed)?;

@@ -9,7 +9,7 @@ use crate::cli::CliError;
 use crate::cli::cloud::how_to_join;
 use crate::cli::several::Outcomes;
 use crate::image_file::note_on_file;
-use crate::node::sharing::{Peer, PublishOptions, read_picture_file};
+use crate::node::sharing::{Peer, PublishOptions, RemoteCaller, read_picture_file};
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::{PersonId, PictureId};
 use crate::service::sharing::peer::{Catalog, Handover, LookMode};
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Lists wait this long for the cluster. Then they show the last known state.
@@ -31,25 +31,36 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 /// The status of a request that has been made.
 const WAITING: &str = "waiting";
 
+/// The socket of a command's client. The command's thread and the thread for progress both write.
+#[derive(Debug)]
+struct ControlClient(Mutex<UnixStream>);
+
+impl ControlClient {
+    fn socket(&self) -> MutexGuard<'_, UnixStream> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl RemoteCaller for ControlClient {
+    fn is_waiting(&self) -> bool {
+        socket::send(&self.socket(), &ControlMessage::Progress(None)).is_ok()
+    }
+}
+
 pub(super) struct Execution {
     peer: Peer,
     timeout: Duration,
     dir: PathBuf,
-    /// The command's thread and the thread for progress both write.
-    client: Mutex<UnixStream>,
+    client: Arc<ControlClient>,
     /// The picture whose transfer the client sees.
     transferred: Mutex<Option<PictureId>>,
 }
 
 impl Execution {
     pub(super) fn new(peer: &Peer, timeout: Duration, dir: PathBuf, client: UnixStream) -> Self {
-        Execution {
-            peer: peer.timeout(timeout),
-            timeout,
-            dir,
-            client: Mutex::new(client),
-            transferred: Mutex::default(),
-        }
+        let client: Arc<ControlClient> = Arc::new(ControlClient(Mutex::new(client)));
+        let peer: Peer = peer.timeout(timeout).for_caller(client.clone());
+        Execution { peer, timeout, dir, client, transferred: Mutex::default() }
     }
 
     pub(super) fn run(&self, command: PeerCommand) {
@@ -67,15 +78,14 @@ impl Execution {
     }
 
     fn send(&self, message: &ControlMessage, bytes: &[u8]) -> Result<(), CliError> {
-        let mut client = self.client.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut client = self.client.socket();
         socket::send(&client, message).and_then(|()| client.write_all(bytes)).map_err(CliError::failed)
     }
 
     /// Sends a step of a look, and waits until the client is ready for the next step.
     fn send_step(&self, message: &ControlMessage, bytes: &[u8]) -> Result<(), CliError> {
         self.send(message, bytes)?;
-        let client =
-            self.client.lock().unwrap_or_else(PoisonError::into_inner).try_clone().map_err(CliError::failed)?;
+        let client = self.client.socket().try_clone().map_err(CliError::failed)?;
         client.set_read_timeout(Some(STEP_TIMEOUT)).map_err(CliError::failed)?;
         let mut line = String::new();
         BufReader::new(client.take(64)).read_line(&mut line).map_err(CliError::failed)?;

@@ -33,6 +33,8 @@ pub use images::draw_landscape;
 pub use images::read_picture_file;
 pub use options::{PeerOptions, PublishOptions};
 pub use peer::Peer;
+#[cfg(all(feature = "cli", feature = "cloud"))]
+pub(crate) use peer::RemoteCaller;
 
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::secret::Entropy;

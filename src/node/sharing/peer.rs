@@ -69,6 +69,13 @@ pub struct Peer {
     page: Arc<std::sync::Mutex<Option<PageServer>>>,
     id: PersonId,
     timeout: Duration,
+    caller: Option<Arc<dyn RemoteCaller>>,
+}
+
+/// Somebody in another process for whom a handle works.
+pub(crate) trait RemoteCaller: std::fmt::Debug + Send + Sync {
+    /// Returns `false` if the caller has given up.
+    fn is_waiting(&self) -> bool;
 }
 
 impl Peer {
@@ -79,6 +86,7 @@ impl Peer {
             #[cfg(feature = "pages")]
             page: Arc::default(),
             timeout,
+            caller: None,
         }
     }
 
@@ -91,6 +99,12 @@ impl Peer {
     #[must_use]
     pub fn timeout(&self, timeout: Duration) -> Self {
         Peer { timeout, ..self.clone() }
+    }
+
+    /// Returns a handle that begins no operation after `caller` has given up.
+    #[cfg(all(feature = "cli", feature = "cloud"))]
+    pub(crate) fn for_caller(self, caller: Arc<dyn RemoteCaller>) -> Self {
+        Peer { caller: Some(caller), ..self }
     }
 
     /// Returns the id of the peer's person.
@@ -368,6 +382,11 @@ impl Peer {
 
     /// Repeats a refused operation after a refresh, because an old catalog may have caused the refusal.
     fn with_fresh_catalog<T>(&self, operation: impl Fn() -> Result<T, SharingError>) -> Result<T, SharingError> {
+        // A refresh can hang. A caller that has given up meanwhile may have revoked, or repeated its grant.
+        let operation = || match &self.caller {
+            Some(caller) if !caller.is_waiting() => Err(SharingError::Unreachable),
+            _ => operation(),
+        };
         match operation() {
             // A second click on a picture that is being opened must not use a second view.
             Err(SharingError::Refused(refusal)) if refusal != Refusal::Busy => {

@@ -98,6 +98,23 @@ fn a_peer_drops_a_command_that_was_given_up_during_its_pause() {
 }
 
 #[test]
+fn a_peer_drops_a_grant_that_was_given_up_while_the_cluster_hung() {
+    let scene = Scene::new("hung-grant");
+    let (_cloud, invitation, nodes) = scene.cloud(1);
+    let _peers = ["owner", "viewer"].map(|name| scene.peer(name, &invitation));
+    scene.share("--views 1");
+    signal(&nodes[0], Signal::STOP);
+    let given_up = scene.start("peer --profile owner grant a.png viewer --views 50");
+    // Nothing shows that the peer has begun. If it has not, the test passes without proving much.
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    drop(given_up);
+    signal(&nodes[0], Signal::CONT);
+    eventually("the cluster answers", || scene.run("peer --profile owner status").0 == 0);
+    scene.expect("owner grant a.png viewer --views 1", 0, "0 of 2 used");
+    scene.expect("viewer view a.png --out b.png", 0, "View 1 of 2");
+}
+
+#[test]
 fn without_a_majority_lists_are_old_and_nothing_is_counted_or_deleted() {
     let scene = Scene::new("minority");
     let (_cloud, invitation, nodes) = scene.cloud(3);
