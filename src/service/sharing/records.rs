@@ -245,10 +245,13 @@ impl Loan {
 
     /// Returns the version for a grant that holds only if this loan is still as the owner has seen it. A revocation leaves
     /// the signed version as it is, so the next number would not do. Below cluster level 3, such a grant is a conflict.
-    pub fn guarded_version(&self) -> u32 {
-        let hash = blake3::hash(&encode(&(self.terms().version, self.status, self.since)));
-        // Far from the versions of peers that count, and with room for them to go on.
-        u32::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at])) >> 1 | 1 << 20
+    ///
+    /// Versions must rise, and leave room for peers that count on. So there is none after 32,768 or more guarded grants.
+    pub fn guarded_version(&self) -> Option<u32> {
+        const STEP_MIN: u32 = 1 << 15;
+        let seen: u32 = (self.since % 2048) as u32 * 8 + self.status as u32;
+        // Two guards of one version differ by an even number below `STEP_MIN`. So neither can follow the other.
+        self.terms().version.checked_add(STEP_MIN + 2 * seen).filter(|version| *version < 1 << 31)
     }
 
     /// Returns whether a counted view may stay on the screen.

@@ -167,7 +167,7 @@ fn used_views_never_fall_and_a_denial_blocks_no_grant() -> Result<(), Refusal> {
 #[test]
 fn a_grant_that_was_computed_before_a_revocation_is_a_conflict() -> Result<(), Refusal> {
     let mut circle = TestCircle::new();
-    let guarded = |circle: &TestCircle| loan(&circle.state, circle.runs[OWNER].0).map(|it| it.guarded_version());
+    let guarded = |circle: &TestCircle| loan(&circle.state, circle.runs[OWNER].0).and_then(|it| it.guarded_version());
     circle.give(1, 5)?;
     let outdated = guarded(&circle).expect("a loan");
     assert_eq!(circle.give(outdated, 6), Err(Refusal::Conflict), "older replicas would refuse it");
@@ -183,6 +183,13 @@ fn a_grant_that_was_computed_before_a_revocation_is_a_conflict() -> Result<(), R
     assert_eq!(circle.give(outdated, 6), Err(Refusal::Conflict));
     circle.give(guarded(&circle).expect("a loan"), 2)?;
     assert_eq!([circle.look(), circle.look(), circle.look()], [Ok(1), Ok(2), Err(Refusal::UsedUp(2))]);
+    // Programs rely on versions that rise.
+    let mut last = 2;
+    for _ in 0..20 {
+        let next = guarded(&circle).expect("a loan");
+        assert!(next > std::mem::replace(&mut last, next));
+        circle.give(next, 9)?;
+    }
     Ok(())
 }
 

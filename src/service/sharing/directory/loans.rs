@@ -54,7 +54,7 @@ impl Loans<'_> {
         let earlier = records.loan(terms.picture, terms.viewer).ok();
         // The version makes an old grant worthless, also after a revocation.
         let earlier_version = earlier.map_or(0, |loan| loan.terms().version);
-        let guarded = earlier.filter(|_| self.entry.level >= GUARD_LEVEL).map(Loan::guarded_version);
+        let guarded = earlier.filter(|_| self.entry.level >= GUARD_LEVEL).and_then(Loan::guarded_version);
         require([earlier_version.checked_add(1), guarded].contains(&Some(terms.version)), Refusal::Conflict)?;
         self.feed.has_room(owner, RecordKey::Loan(terms.picture, terms.viewer))?;
 

@@ -136,7 +136,7 @@ impl PeerOperation {
         let (PeerOperation::Grant(picture, viewer, _) | PeerOperation::Change(picture, viewer, _)) = self else {
             return None;
         };
-        mirror.records().loan(picture, viewer).ok().map(Loan::guarded_version)
+        mirror.records().loan(picture, viewer).ok().and_then(Loan::guarded_version)
     }
 
     /// Returns the action for the directory, or `None` for a refresh. `now` is the cluster's time. Without a `guard`, a
