@@ -245,22 +245,28 @@ impl Setting for u64 {
     }
 }
 
+/// Reads `500ms`, `20s`, `1.5s`, `10m`, `2h` or `7d`, for files, variables and options alike.
+pub(crate) fn duration(text: &str) -> Option<Duration> {
+    let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic())?);
+    let seconds: f64 = match unit {
+        "us" => 1e-6,
+        "ms" => 1e-3,
+        "s" => 1.0,
+        "m" | "min" => 60.0,
+        "h" => 3600.0,
+        "d" => 86_400.0,
+        _ => return None,
+    };
+    Duration::try_from_secs_f64(number.trim().parse::<f64>().ok()? * seconds).ok()
+}
+
 impl Setting for Duration {
     fn accepts() -> String {
         "a duration as \"500ms\", \"5s\", \"2m\" or \"1h\"".into()
     }
 
     fn read(value: &Value) -> Option<Self> {
-        let text = value.as_str()?;
-        let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic())?);
-        let seconds = match unit {
-            "ms" => 0.001,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3600.0,
-            _ => return None,
-        };
-        Duration::try_from_secs_f64(number.trim().parse::<f64>().ok()? * seconds).ok()
+        duration(value.as_str()?)
     }
 
     fn write(&self) -> Option<String> {

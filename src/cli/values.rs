@@ -5,20 +5,8 @@ use std::time::Duration;
 
 /// Reads `500ms`, `20s`, `1.5s`, `10m`, `2h`, `7d`.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("'{text}' is not a duration: write 500ms, 20s, 1.5s, 10m or 2h");
-    let unit_at = text.find(|c: char| c.is_ascii_alphabetic()).ok_or_else(wrong)?;
-    let (number, unit) = text.split_at(unit_at);
-    let factor = match unit {
-        "us" => 1e-6,
-        "ms" => 1e-3,
-        "s" => 1.0,
-        "m" | "min" => 60.0,
-        "h" => 3600.0,
-        "d" => 86_400.0,
-        _ => return Err(wrong()),
-    };
-    let number: f64 = number.parse().map_err(|_| wrong())?;
-    Duration::try_from_secs_f64(number * factor).map_err(|_| wrong())
+    crate::settings::duration(text)
+        .ok_or_else(|| format!("'{text}' is not a duration: write 500ms, 20s, 1.5s, 10m or 2h"))
 }
 
 /// Reads a size in bytes: `4096`, `64KiB`, `1.5GiB`, `2GB`.
@@ -103,6 +91,7 @@ mod tests {
 
     #[test]
     fn durations_read_as_written() {
+        assert_eq!(<Duration as crate::settings::Setting>::read(&"1d".into()), duration("24h").ok(), "also in a file");
         assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(duration("1.5s"), Ok(Duration::from_millis(1500)));
         assert_eq!(duration("10m"), Ok(Duration::from_secs(600)));
