@@ -12,7 +12,7 @@ use crate::image_file::note_on_file;
 use crate::node::sharing::{Peer, PublishOptions, RemoteCaller, read_picture_file};
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::{PersonId, PictureId};
-use crate::service::sharing::peer::{Catalog, Handover, LookMode};
+use crate::service::sharing::peer::{Catalog, GrantCondition, Handover, LookMode};
 use crate::service::sharing::titles::{name_order, printable};
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -141,8 +141,11 @@ impl Execution {
             PeerCommand::Grant { to, views, limits } => {
                 let candidates =
                     |viewer| if views.is_some() { Candidates::Own } else { Candidates::RequestedBy(viewer) };
+                // Another command or device may answer a request after this one has listed it.
+                let options = limits.options(views);
+                let options = if to.one().is_none() { GrantCondition::RequestWaits.attach(options) } else { options };
                 self.answer_requests(&to, candidates, |(picture, viewer)| {
-                    peer.grant(picture, viewer, limits.options(views)).map_err(|error| match error {
+                    peer.grant(picture, viewer, options).map_err(|error| match error {
                         SharingError::Refused(Refusal::NoSuchRequest) => {
                             SharingError::Invalid("this person has not asked: say how many views with --views".into())
                         }

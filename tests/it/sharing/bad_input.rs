@@ -115,6 +115,23 @@ fn a_peer_drops_a_grant_that_was_given_up_while_the_cluster_hung() {
 }
 
 #[test]
+fn two_commands_that_grant_all_requests_grant_each_once() {
+    let scene = Scene::new("twice-all");
+    let (_cloud, invitation, nodes) = scene.cloud(1);
+    let _peers = ["owner", "viewer"].map(|name| scene.peer(name, &invitation));
+    scene.share("--views 1");
+    scene.ok("viewer request a.png");
+    signal(&nodes[0], Signal::STOP);
+    std::thread::scope(|scope| {
+        (0..2).for_each(|_| _ = scope.spawn(|| scene.run("peer --profile owner grant --all --views 4")));
+        // Both should list the request before either grants it.
+        std::thread::sleep(std::time::Duration::from_secs(2));
+        signal(&nodes[0], Signal::CONT);
+    });
+    scene.expect("viewer view a.png --out b.png", 0, "View 1 of 5");
+}
+
+#[test]
 fn without_a_majority_lists_are_old_and_nothing_is_counted_or_deleted() {
     let scene = Scene::new("minority");
     let (_cloud, invitation, nodes) = scene.cloud(3);

@@ -5,8 +5,8 @@ use nodewright::component::Call;
 use nodewright::id::Kind;
 use nodewright::service::ring::member::Talk;
 use nodewright::service::sharing::peer::{
-    self, AwaitTransfer, Handover, Look, LookMode, PeerOperation, Profile, Publish, ReadCatalog, ReadPeerStatus,
-    StagedLook, TakeView,
+    self, AwaitTransfer, GrantCondition, Handover, Look, LookMode, OwnerDecisions, PeerOperation, Profile, Publish,
+    ReadCatalog, ReadPeerStatus, StagedLook, TakeView,
 };
 use nodewright::sharing::{GrantOptions, PersonId, PictureId, Refusal, RequestStatus, SharingError};
 use nodewright::sim::{NodeIndex, Setup, World};
@@ -163,6 +163,26 @@ fn undelivered_views_are_kept_block_nothing_and_are_taken_once() -> Result<(), S
     assert_eq!(circle.call(VIEWER, TakeView(pictures[2], 1)), Err(Refusal::Revoked.into()));
     assert_eq!(circle.call(VIEWER, ReadPeerStatus)?.kept_views.len(), 15);
     Ok(())
+}
+
+#[test]
+fn a_grant_that_has_waited_undoes_no_revocation_and_no_denial() -> Result<(), SharingError> {
+    let mut circle = SimulatedCircle::new(2);
+    let (picture, viewer) = (circle.share("harbour", true)?, circle.people[VIEWER].1);
+    circle.start(VIEWER)?;
+    circle.call(VIEWER, PeerOperation::Request(picture, 1))?;
+    let prepare = |circle: &mut SimulatedCircle| {
+        circle.call(OWNER, PeerOperation::Refresh)?;
+        let seen = OwnerDecisions::of(&*circle.call(OWNER, ReadCatalog)?, picture, viewer);
+        Ok::<_, SharingError>(PeerOperation::Grant(picture, viewer, GrantCondition::Unchanged(seen).attach(50.into())))
+    };
+    for decision in [PeerOperation::Revoke(picture, viewer), PeerOperation::Deny(picture, viewer)] {
+        let waiting = prepare(&mut circle)?;
+        circle.call(OWNER, decision)?;
+        assert!(matches!(circle.call(OWNER, waiting), Err(SharingError::Invalid(_))), "{decision:?}");
+    }
+    let fresh = prepare(&mut circle)?;
+    circle.call(OWNER, fresh)
 }
 
 #[test]

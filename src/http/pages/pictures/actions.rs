@@ -6,7 +6,7 @@ use super::terms::ChosenTerms;
 use crate::http::pages::Fields;
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::identity::{PersonId, PictureId};
-use crate::service::sharing::peer::{Catalog, PeerOperation};
+use crate::service::sharing::peer::{Catalog, GrantCondition, OwnerDecisions, PeerOperation};
 use std::time::{Duration, Instant};
 
 /// An action that has waited this long fails at once without a cluster. Otherwise the timeouts of a queue would add up.
@@ -77,23 +77,27 @@ impl FormAction {
         Some(actions)
     }
 
+    /// Lets a grant or a change hold only while the owner decides nothing else. It may wait long in the queue.
+    pub(super) fn guard(&mut self, catalog: &Catalog) {
+        if let PeerOperation::Grant(picture, viewer, options) | PeerOperation::Change(picture, viewer, options) =
+            &mut self.operation
+        {
+            let seen: OwnerDecisions = OwnerDecisions::of(catalog, *picture, *viewer).at_version(self.version);
+            *options = GrantCondition::Unchanged(seen).attach(*options);
+        }
+    }
+
     /// Blocks until the outcome is known, or until the peer's timeout.
     pub(super) fn run(&self, peer: &dyn PeerBackend, queued_at: Instant) -> Result<(), SharingError> {
         if queued_at.elapsed() > WAIT_FOR_CLUSTER && peer.status()?.connected_to.is_none() {
             return Err(SharingError::Unreachable);
         }
         let mut operation = self.operation;
-        if let PeerOperation::Grant(picture, viewer, ref mut options)
-        | PeerOperation::Change(picture, viewer, ref mut options) = operation
-        {
+        if let PeerOperation::Grant(.., options) | PeerOperation::Change(.., options) = &mut operation {
             let is_over = || SharingError::Invalid("the last day is over: choose a later day".into());
             *options = self.terms.apply(*options, now()).ok_or_else(is_over)?;
             // An earlier attempt with an unknown outcome may be missing in the catalog.
             peer.run(PeerOperation::Refresh)?;
-            if peer.catalog()?.grant(picture, viewer).map_or(0, |grant| grant.version) != self.version {
-                let problem = "these views were already given or changed: look at the new numbers first";
-                return Err(SharingError::Invalid(problem.into()));
-            }
         }
         peer.run(operation)
     }

@@ -138,7 +138,11 @@ impl PicturesPage {
         Some(PageReply::SeeOther("/".into()))
     }
 
-    fn queue_actions(&self, actions: Vec<FormAction>) -> PageReply {
+    fn queue_actions(&self, mut actions: Vec<FormAction>) -> PageReply {
+        let Ok(seen) = self.peer.catalog() else {
+            return PageReply::text(503, "The peer does not answer. Nothing was done. Try again.");
+        };
+        actions.iter_mut().for_each(|action| action.guard(&seen));
         let (peer, notices, queued_at) = (self.peer.clone(), self.notices.clone(), Instant::now());
         queued(self.changes.push(Box::new(move || {
             let catalog = peer.catalog();

@@ -1,9 +1,10 @@
 //! The operations of a peer. `component` declares the type of each answer.
 
+use super::catalog::Catalog;
 use super::mirror::Mirror;
-use crate::service::sharing::error::{Refusal, require};
+use crate::service::sharing::error::{Refusal, SharingError, require};
 use crate::service::sharing::identity::{ExchangeKey, PersonId, PictureId};
-use crate::service::sharing::records::{Grant, Label, Loan, Terms};
+use crate::service::sharing::records::{Grant, GrantStatus, Label, Loan, RequestStatus, Terms};
 use crate::service::sharing::secret::Entropy;
 use crate::service::sharing::wire::Action;
 use bytes::Bytes;
@@ -88,6 +89,49 @@ pub struct GrantOptions {
     views: Option<u32>,
     valid_for: Option<Option<Duration>>,
     may_save: Option<bool>,
+    condition: Option<GrantCondition>,
+}
+
+/// What must hold when a grant is computed. Its guard then protects it on the way to the log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum GrantCondition {
+    RequestWaits,
+    Unchanged(OwnerDecisions),
+}
+
+impl GrantCondition {
+    /// Returns options that hold only under this condition.
+    pub fn attach(self, options: GrantOptions) -> GrantOptions {
+        GrantOptions { condition: Some(self), ..options }
+    }
+}
+
+/// The owner's last decisions about one viewer and one picture.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct OwnerDecisions {
+    version: u32,
+    revoked_at: Option<u64>,
+    denied_at: Option<u64>,
+}
+
+impl OwnerDecisions {
+    /// Returns the decisions in `catalog`.
+    pub fn of(catalog: &Catalog, picture: PictureId, viewer: PersonId) -> Self {
+        let grant = catalog.grant(picture, viewer);
+        let at = catalog.requests.binary_search_by_key(&(picture, viewer), |it| (it.picture, it.viewer));
+        let request = at.ok().map(|at| &catalog.requests[at]);
+        OwnerDecisions {
+            version: grant.map_or(0, |grant| grant.version),
+            revoked_at: grant.filter(|it| it.status == GrantStatus::Revoked).map(|it| it.since),
+            denied_at: request.filter(|it| it.status == RequestStatus::Denied).map(|it| it.since),
+        }
+    }
+
+    /// Returns the decisions for a grant of which the owner has seen this version, or 0 for none.
+    #[must_use]
+    pub fn at_version(self, version: u32) -> Self {
+        OwnerDecisions { version, ..self }
+    }
 }
 
 impl GrantOptions {
@@ -131,6 +175,24 @@ impl fmt::Debug for OpenPicture {
 }
 
 impl PeerOperation {
+    /// Refuses a grant or a change whose condition does not hold.
+    pub(super) fn check_condition(self, mirror: &mut Mirror) -> Result<(), SharingError> {
+        let (PeerOperation::Grant(picture, viewer, options) | PeerOperation::Change(picture, viewer, options)) = self
+        else {
+            return Ok(());
+        };
+        let problem: &str = match options.condition {
+            Some(GrantCondition::RequestWaits) if mirror.records().waiting_request(picture, viewer).is_err() => {
+                "this request has been answered or taken back meanwhile"
+            }
+            Some(GrantCondition::Unchanged(seen)) if seen != OwnerDecisions::of(&mirror.catalog(), picture, viewer) => {
+                "these views were already given or changed: look at the new numbers first"
+            }
+            _ => return Ok(()),
+        };
+        Err(SharingError::Invalid(problem.into()))
+    }
+
     /// Returns the version that a grant or a change of an existing loan gets.
     pub(super) fn guard(self, mirror: &Mirror) -> Option<u32> {
         let (PeerOperation::Grant(picture, viewer, _) | PeerOperation::Change(picture, viewer, _)) = self else {

@@ -253,6 +253,9 @@ impl SharingPeer {
             return reply.send(Err(lost), cx);
         }
         let PeerResources { mirror, cluster, config, outbox, .. } = &mut self.resources;
+        if let Err(changed) = operation.check_condition(mirror) {
+            return reply.send(Err(changed), cx);
+        }
         let (key, now, deadline) = (config.profile.invitation.cluster, cluster.time(cx.now()), reply.deadline());
         match (operation.action(mirror, guard, key, now, &mut config.entropy), guard) {
             (Ok(action), Some(guard)) => outbox.push(action, deadline, AfterCommand::Guarded(reply, operation, guard)),

@@ -33,8 +33,8 @@ mod transfers;
 mod viewing;
 
 pub use calls::{
-    AwaitChange, AwaitTransfer, GrantOptions, Handover, Invite, Look, LookMode, OpenPicture, PeerOperation, Publish,
-    ReadCatalog, ReadPeerStatus, StagedLook, TakeView,
+    AwaitChange, AwaitTransfer, GrantCondition, GrantOptions, Handover, Invite, Look, LookMode, OpenPicture,
+    OwnerDecisions, PeerOperation, Publish, ReadCatalog, ReadPeerStatus, StagedLook, TakeView,
 };
 pub use catalog::{
     Catalog, FolderStatus, GrantInfo, KeyTrust, PeerStatus, PersonInfo, PictureInfo, RequestInfo, SkippedFile,
