@@ -31,8 +31,8 @@ pub(super) struct Agenda {
     repaired_for: Nodes,
     wants_repair: bool,
     stuck_repairs: u32,
-    /// No repair begins before this time, unless a node changes.
-    retry_at: Time,
+    /// The earliest time for the next repair, if the last one has failed.
+    retry_at: Option<Time>,
     last: Option<Work>,
 }
 
@@ -47,6 +47,16 @@ impl Agenda {
         *nodes != self.repaired_for
     }
 
+    /// The same, but a node that is only full or silent is no change.
+    pub(super) fn has_outdated_states(&self, nodes: &Nodes) -> bool {
+        nodes.iter().map(|it| (it.0, it.1)).ne(self.repaired_for.iter().map(|it| (it.0, it.1)))
+    }
+
+    /// Returns whether a repair that has failed should be tried again.
+    pub(super) fn is_retry_due(&self, now: Time) -> bool {
+        self.retry_at.is_some_and(|at| at <= now)
+    }
+
     /// Returns the work that begins now.
     pub(super) fn next(&mut self, nodes: Nodes, may_rebalance: bool, now: Time) -> Option<Work> {
         // A node that has changed may have a lost part, or room for a copy.
@@ -57,23 +67,24 @@ impl Agenda {
             self.stuck_repairs = 0;
         }
         let can_rebalance: bool = may_rebalance && (!self.wants_repair || self.stuck_repairs >= STUCK_REPAIRS_MAX);
-        let can_repair: bool = self.wants_repair && self.retry_at <= now;
+        let can_repair: bool = self.wants_repair && self.retry_at.is_none_or(|at| at <= now);
         let work: Work = match (can_repair, can_rebalance) {
             (false, false) => return None,
-            (true, true) if self.last == Some(Work::Repair) => Work::Rebalance,
+            (true, true) if self.last == Some(Work::Repair) && self.retry_at.is_none() => Work::Rebalance,
             (true, _) => Work::Repair,
             (false, true) => Work::Rebalance,
         };
-        self.wants_repair &= work != Work::Repair;
+        if work == Work::Repair {
+            (self.wants_repair, self.retry_at) = (false, None);
+        }
         Some(*self.last.insert(work))
     }
 
     /// Takes the result of a whole repair: whether it has moved a part, and whether a move has failed.
     pub(super) fn repaired(&mut self, has_moved: bool, has_failed: bool, now: Time) {
-        if has_failed {
-            let doublings: u32 = if has_moved { 0 } else { self.stuck_repairs.min(8) };
-            (self.wants_repair, self.retry_at) = (true, now + (RETRY_AFTER * (1 << doublings)).min(RETRY_AFTER_MAX));
-        }
+        let doublings: u32 = if has_moved { 0 } else { self.stuck_repairs.min(8) };
+        self.retry_at = has_failed.then_some(now + (RETRY_AFTER * (1 << doublings)).min(RETRY_AFTER_MAX));
+        self.wants_repair |= has_failed;
         self.stuck_repairs = if has_moved { 0 } else { self.stuck_repairs.saturating_add(1) };
     }
 }

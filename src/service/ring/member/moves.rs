@@ -43,6 +43,9 @@ const MOVING_PASSES_MAX: u8 = 5;
 /// A rebalance ends after so many passes in a row in which all moves have failed.
 const FAILED_PASSES_MAX: u8 = 10;
 
+/// The most extents whose failure a rebalance remembers.
+const UNMOVABLE_MAX: usize = 10_000;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     /// Ends the moves of earlier leaders, which keep their targets from collecting and from leaving.
@@ -95,6 +98,10 @@ enum Step {
 #[derive(Default)]
 pub(super) struct Moves {
     pass: Option<Pass>,
+    /// The pass of a rebalance that has made way for a repair.
+    interrupted: Option<Pass>,
+    /// Extents whose move has failed in this rebalance. They are tried again, but must not take a node's share.
+    unmovable: BTreeSet<PushId>,
     step: Step,
     batch: Vec<Planned>,
     /// Numbers the steps, so that late answers to earlier steps are ignored.
@@ -143,17 +150,24 @@ impl Moves {
     pub(super) fn advance(&mut self, env: &mut Env<'_, '_, impl Host>) {
         let is_ordered = env.it.topology.overview().rebalance.state == RebalanceState::Running;
         if !is_ordered {
-            (self.moving_passes, self.failed_passes) = (0, 0);
+            (self.moving_passes, self.failed_passes, self.interrupted) = (0, 0, None);
+            self.unmovable.clear();
         }
         let is_stopped = !is_ordered && self.pass.as_ref().is_some_and(|pass| pass.kind == Kind::Rebalance);
         if !env.it.leads || is_stopped {
             *self = Moves { round: self.round + 1, moved: self.moved, ..Moves::default() };
         }
         // A rebalance can take hours. A node that fails or drains meanwhile must neither wait for it, nor get more chunks.
-        if self.step == Step::Idle
-            && self.pass.take_if(|pass| pass.kind == Kind::Rebalance && self.agenda.is_outdated(&nodes(env))).is_some()
-        {
-            self.next_batch = env.now();
+        let gives_way = || match self.step {
+            Step::Idle => self.agenda.is_outdated(&nodes(env)),
+            // A target that turns out to be full must not cost the batch its finished copies.
+            Step::Fetching(_) => self.agenda.has_outdated_states(&nodes(env)),
+            _ => false,
+        };
+        if self.pass.take_if(|pass| pass.kind == Kind::Rebalance && gives_way()).is_some() {
+            // The next pass cancels the moves that have begun.
+            (self.step, self.round, self.next_batch) = (Step::Idle, self.round + 1, env.now());
+            self.batch.clear();
         }
         if !env.it.leads || self.step != Step::Idle || env.now() < self.rests_until.max(self.next_batch) {
             return;
@@ -161,8 +175,15 @@ impl Moves {
         if self.unsaved != (0, 0) {
             return self.save(None, env);
         }
+        if self.agenda.is_retry_due(env.now()) && self.pass.as_ref().is_some_and(|pass| pass.kind == Kind::Rebalance) {
+            self.interrupted = self.pass.take();
+        }
         if self.pass.is_none() {
-            self.pass = self.next_kind(env).map(|kind| Pass::new(kind, self.setbacks, env));
+            self.pass = self.next_kind(env).map(|kind| {
+                self.interrupted
+                    .take_if(|pass| pass.kind == kind)
+                    .unwrap_or_else(|| Pass::new(kind, self.setbacks, env))
+            });
         }
         let Some(pass) = &mut self.pass else { return };
         let rate =
@@ -172,7 +193,13 @@ impl Moves {
             && bytes <= rate / 4
             && let Some(extent) = pass.todo.pop_front()
         {
-            for change in pass.choose(&extent, env) {
+            let loads: Option<BTreeMap<NodeId, u64>> =
+                self.unmovable.contains(&extent.push).then(|| pass.loads.clone());
+            let changes: Vec<PartMove> = pass.choose(&extent, env);
+            if let Some(loads) = loads {
+                pass.loads = loads;
+            }
+            for change in changes {
                 bytes += extent.layout.bytes(change.part.part)
                     * change.to.iter().filter(|it| !change.from.contains(it)).count() as u64;
                 self.batch.push(Planned {
@@ -211,6 +238,9 @@ impl Moves {
         }
         if 2 * away >= topology.present().count() {
             return None;
+        }
+        if self.agenda.is_outdated(&nodes) {
+            self.interrupted = None;
         }
         if is_draining {
             self.agenda.want_repair();
@@ -252,7 +282,9 @@ impl Moves {
         if from.state != RebalanceState::Running {
             return self.unsaved = (0, 0);
         }
-        let is_done: bool = left.is_some_and(|left| left == 0 || self.failed_passes >= FAILED_PASSES_MAX);
+        // Writes of clients keep the passes moving, and a move that has failed deserves more attempts than they do.
+        let gives_up: bool = self.failed_passes >= FAILED_PASSES_MAX || self.moving_passes >= 2 * MOVING_PASSES_MAX;
+        let is_done: bool = left.is_some_and(|left| left == 0 || gives_up);
         let state = if is_done { RebalanceState::Done } else { from.state };
         let (moved, bytes) = (from.moved + self.unsaved.0, from.bytes + self.unsaved.1);
         let to = RebalanceStatus { state, moved, bytes, left: left.unwrap_or(from.left), rate: from.rate };
@@ -357,6 +389,9 @@ impl Moves {
             let is_left =
                 |it: &Planned| it.has_failed || pass.kind != Kind::Rebalance && !moved.contains(&it.change.part);
             pass.left += u64::from(parts.iter().any(is_left));
+            if pass.kind == Kind::Rebalance && parts.iter().any(is_left) && self.unmovable.len() < UNMOVABLE_MAX {
+                self.unmovable.insert(parts[0].extent.push);
+            }
             pass.has_moved |= !done.is_empty();
             self.moved += done.len() as u64;
             if pass.kind == Kind::Rebalance && !done.is_empty() {

@@ -73,15 +73,17 @@ fn add_node(ring: &mut RingWorld, name: &str) {
 }
 
 #[test]
-fn a_rebalance_that_meets_a_damaged_file_ends_and_counts_it() {
+fn a_rebalance_that_meets_damaged_files_counts_them_and_moves_the_others() {
     for seed in 0..3 {
         let mut ring = RingWorld::built(seed, 3, &Ring::from("data"));
         (0..2).for_each(|file| _ = ring.store(0, &format!("file{file}"), &[b'x'; 600]));
         for node in 0..3 {
             (0..4).for_each(|nth| _ = ring.world.call(NodeIndex(node), Rot(nth), DEADLINE));
         }
+        (0..6).for_each(|file| _ = ring.store(0, &format!("sound{file}"), &[b'x'; 60]));
         add_node(&mut ring, "delta");
-        assert!(!rebalance(&mut ring).contains(" left=0 "));
+        let status = rebalance(&mut ring);
+        assert!(!status.contains(" left=0 ") && !status.contains(" moved=0 "), "{status}");
     }
 }
 
