@@ -114,7 +114,7 @@ impl RestFront {
     }
 
     async fn answer(&self, client: &Client, request: Request) -> Response {
-        let (from, stalls) = (client.address, client.stall_meter());
+        let from = client.address;
         if !self.rates.allows(from.ip()) {
             let most = self.state.options.limits.requests_per_second;
             let why = format!("more than {most} requests a second come from {}", from.ip());
@@ -126,7 +126,7 @@ impl RestFront {
             Ok(_) if is_preflight => origins::preflight(request.headers()),
             Ok(caller) => {
                 let key = caller.key().cloned().zip(self.state.options.keys.clone());
-                let response = lookup::answer(&self.state, caller, stalls, request).await;
+                let response = lookup::answer(&self.state, caller, &client.stalls, request).await;
                 let Some((key, checker)) = key else { return response };
                 let key_ends = move || {
                     let (key, checker) = (key.clone(), checker.clone());

@@ -15,7 +15,7 @@ use std::sync::Arc;
 const HINT: &str = "GET /v1/openapi.json describes all routes";
 
 /// Answers a request of a client that is admitted.
-pub(super) async fn answer(front: &Arc<AppState>, caller: Caller, stalls: StallMeter, request: Request) -> Response {
+pub(super) async fn answer(front: &Arc<AppState>, caller: Caller, stalls: &StallMeter, request: Request) -> Response {
     let (method, path) = (request.method(), request.uri().path());
     let Some(route) = route(method, path) else { return refusal(method, path) };
     match params(route, path) {

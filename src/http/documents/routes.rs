@@ -155,7 +155,7 @@ pub(super) async fn answered(
     route: &'static HttpRoute,
     params: PathParams,
     caller: Caller,
-    stalls: StallMeter,
+    stalls: &StallMeter,
     request: Request,
 ) -> Result<Response, Problem> {
     let pairs = Query::<Vec<(String, String)>>::try_from_uri(request.uri());
@@ -179,7 +179,7 @@ pub(super) async fn answered(
     if route.changes() {
         meaning::check_headers(&parts.method, &asked.headers)?;
         // A late read does no harm.
-        asked.stalls = Some(stalls);
+        asked.stalls = Some(stalls.clone());
     }
     let key = asked.caller.key().cloned().zip(front.options.keys.as_ref());
     let work = worker::run(handle(front.clone(), route, asked));

@@ -119,7 +119,7 @@ impl Site {
     }
 
     async fn route(&self, client: &Client, request: Request) -> Response {
-        let ((head, body), stalls) = (request.into_parts(), client.stall_meter());
+        let (head, body) = request.into_parts();
         let (headers, path, is_post) = (head.headers, head.uri.path(), head.method == Method::POST);
         if let Err(reason) = self.gate.check_source(&headers, is_post, client.is_tls) {
             return self.text(403, reason);
@@ -162,7 +162,7 @@ impl Site {
                     return self.text(status.as_u16(), &format!("Nothing was done, because {cause}: {remedy}."));
                 }
                 let request = PageRequest { is_post, path: path.into(), query, headers, body: Bytes::new() };
-                self.response(self.ask_page(request, body, &stalls).await)
+                self.response(self.ask_page(request, body, &client.stalls).await)
             }
         }
     }

@@ -92,11 +92,11 @@ async fn serve_stream<F: Future<Output = Response> + Send>(
 ) -> io::Result<()> {
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let (request, unread) = UnreadBody::track(request);
-        let (stalls, response) = (client.stall_meter(), answer(request));
+        let response = answer(request);
         async move {
             let mut response = response.await;
-            // Further requests may have waited behind this one, and would be read too late to be recognised.
-            if !stalls.waited().is_zero() {
+            // Nothing tells later requests from those that have waited behind this one.
+            if client.may_have_waited() {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             unread.settle(&mut response).await;

@@ -7,6 +7,7 @@ use super::pauses::{LOOK_EVERY, Pauses, StallMeter};
 use super::socket::Socket;
 use super::spread::Spread;
 use crate::tls::{Acceptor, ServerCertificate};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -68,19 +69,13 @@ pub(crate) struct Client {
     pub(crate) connection: AcceptedConnection,
     /// Changes when the server stops.
     pub(crate) stopping: watch::Receiver<bool>,
-    pauses: Arc<Pauses>,
+    pub(crate) stalls: StallMeter,
 }
 
 impl Client {
     /// Returns whether the bytes that are read now may have waited in the socket while the server stood still.
-    #[cfg_attr(not(all(feature = "ring", feature = "http")), expect(dead_code, reason = "only the gateway asks"))]
     pub(crate) fn may_have_waited(&self) -> bool {
-        self.pauses.has_backlog()
-    }
-
-    /// Starts to measure the stalls of a request whose head was read just now.
-    pub(crate) fn stall_meter(&self) -> StallMeter {
-        StallMeter::start(&self.pauses)
+        !self.stalls.waited().is_zero()
     }
 }
 
@@ -95,7 +90,15 @@ pub(crate) async fn serve(
     let (connections, mut tasks) = (Connections::new(rules.connections_max), JoinSet::new());
     let acceptor = rules.certificate.map(Acceptor::start);
     let (pauses, mut pause_count) = (Arc::new(Pauses::new()), 0);
-    while let Some(accepted) = tokio::time::timeout(LOOK_EVERY, accept(&listener, &mut stopping)).await.transpose() {
+    let mut stalls: StallMeter = StallMeter::start(&pauses);
+    loop {
+        if !stalls.waited().is_zero() {
+            // The system accepts connections during a stall. A queue that is empty after it proves that the next are new.
+            let anew: StallMeter = StallMeter::start(&pauses);
+            stalls = if has_no_queue(&listener) { anew } else { stalls };
+        }
+        let accepting = tokio::time::timeout(LOOK_EVERY, accept(&listener, &mut stopping));
+        let Some(accepted) = accepting.await.transpose() else { break };
         if pauses.count() != pause_count {
             pause_count = pauses.count();
             tasks.abort_all();
@@ -117,7 +120,7 @@ pub(crate) async fn serve(
             is_tls: acceptor.is_some(),
             connection: connection.clone(),
             stopping: stopping.clone(),
-            pauses: pauses.clone(),
+            stalls: stalls.clone(),
         };
         // The socket must leave this thread's runtime before it can enter another.
         let serve = open(stream.into_std(), client, acceptor.clone(), rules.handshake_timeout, front.clone());
@@ -134,6 +137,11 @@ pub(crate) async fn serve(
     }
     drop(listener);
     drain(tasks).await;
+}
+
+/// Asks the system, because the runtime may not have learnt of a connection yet.
+fn has_no_queue(listener: &TcpListener) -> bool {
+    poll(&mut [PollFd::new(listener, PollFlags::IN)], Some(&Timespec::default())) == Ok(0)
 }
 
 /// Hands a connection to the front, after the handshake if the port has TLS. Until its first request the connection

@@ -14,17 +14,16 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// For this time after a stall, the node may still be reading requests that have waited through it.
 const BACKLOG_TIME: Duration = Duration::from_secs(2);
 
+#[derive(Default)]
 pub(super) struct ClientStalls {
     /// For each connected client, the start of the last stall during its connection.
     clients: BTreeMap<Incarnation, Option<Time>>,
     stalls: Stalls,
+    /// The running time for which the node may still be reading requests that have waited through a stall.
+    backlog_left: Duration,
 }
 
 impl ClientStalls {
-    pub(super) fn new() -> Self {
-        ClientStalls { clients: BTreeMap::new(), stalls: Stalls::new(BACKLOG_TIME) }
-    }
-
     /// Adds a client. Its handshake proves that it has sent no request before an earlier stall.
     pub(super) fn add(&mut self, client: Incarnation, now: Time) {
         self.look(now);
@@ -38,11 +37,15 @@ impl ClientStalls {
     /// Notes that the node runs.
     pub(super) fn look(&mut self, now: Time) {
         // The node may not have read all requests between two stalls.
-        let has_backlog: bool = self.stalls.has_backlog();
+        let has_backlog: bool = !self.backlog_left.is_zero();
+        // A node that wakes slowly has not run in the time by which a look is late.
+        let running_time: Duration = now.since(self.stalls.looked_at()).min(LOOK_EVERY);
+        self.backlog_left = self.backlog_left.saturating_sub(running_time);
         if let Some(before) = self.stalls.look(now) {
             for began in self.clients.values_mut() {
                 *began = Some(began.filter(|_| has_backlog).unwrap_or(before));
             }
+            self.backlog_left = BACKLOG_TIME;
         }
     }
 
@@ -56,6 +59,6 @@ impl ClientStalls {
     pub(super) fn waited(&mut self, from: Incarnation, now: Time) -> Option<Duration> {
         self.look(now);
         let began: Time = (*self.clients.get(&from)?)?;
-        self.stalls.has_backlog().then(|| now.since(began))
+        (!self.backlog_left.is_zero()).then(|| now.since(began))
     }
 }

@@ -66,7 +66,7 @@ impl Requests {
             usage: BTreeMap::new(),
             asked: PendingRequests::default(),
             awaited: AwaitedPeers::default(),
-            stalls: ClientStalls::new(),
+            stalls: ClientStalls::default(),
             serving: 0,
             armed: None,
             counts: RequestCounts::default(),

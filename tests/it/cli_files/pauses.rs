@@ -71,6 +71,17 @@ fn a_short_stall_counts_towards_the_timeout_of_a_write() {
     desk.check("docs count notes --json", 0, r#""count":2"#);
 }
 
+/// A server that wakes slowly reads its backlog long after the stall.
+#[test]
+fn a_connection_from_before_a_stall_stays_in_doubt_and_a_new_one_is_not() {
+    let desk = Desk::new();
+    let mut old = TcpStream::connect(desk.docs).expect("it listens");
+    while_paused(&desk.servers[1], || sleep(3 * SECOND));
+    old.write_all(b"DELETE /v1/collections/notes?within=1s HTTP/1.1\r\nhost: localhost\r\n\r\n").expect("is sent");
+    assert_eq!(std::io::read_to_string(old.take(12)).expect("a response"), "HTTP/1.1 503");
+    desk.check("docs add notes '{}' && docs count notes --json", 0, r#""count":2"#);
+}
+
 /// Starts a proxy that keeps the first push for itself, and cuts that connection. It answers later pushes with
 /// `refusal`, if that is given.
 fn keeping_a_push(ring: SocketAddr, kept: Arc<OnceLock<Vec<u8>>>, refusal: Option<&'static str>) -> SocketAddr {
