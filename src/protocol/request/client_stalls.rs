@@ -11,16 +11,33 @@ use std::time::Duration;
 
 /// The longest time between two calls of [`ClientStalls::look`] while the node runs.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// For this time after a stall, the node may still be reading requests that have waited through it.
+/// The running time in which the node reads what has waited in one socket, once it has begun with that.
 const BACKLOG_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct ClientStalls {
-    /// For each connected client, the start of the last stall during its connection.
-    clients: BTreeMap<Incarnation, Option<Time>>,
+    /// For each connected client, the last stall during its connection.
+    clients: BTreeMap<Incarnation, Option<Stall>>,
     stalls: Stalls,
-    /// The running time for which the node may still be reading requests that have waited through a stall.
-    backlog_left: Duration,
+    /// The time for which the node has run, without the time by which its looks were late.
+    running_time: Duration,
+    /// Until this running time, the node counts as waking. A further stall then continues the last one.
+    wakes_until: Duration,
+}
+
+#[derive(Clone, Copy)]
+struct Stall {
+    began: Time,
+    /// Of the longest stall whose requests may be unread.
+    length: Duration,
+    /// The running time at which these are read. A node that wakes slowly can read the first one at any time.
+    is_read_at: Option<Duration>,
+}
+
+impl Stall {
+    fn may_have_requests(&self, running_time: Duration) -> bool {
+        self.is_read_at.is_none_or(|at| running_time < at)
+    }
 }
 
 impl ClientStalls {
@@ -36,17 +53,16 @@ impl ClientStalls {
 
     /// Notes that the node runs.
     pub(super) fn look(&mut self, now: Time) {
-        // The node may not have read all requests between two stalls.
-        let has_backlog: bool = !self.backlog_left.is_zero();
-        // A node that wakes slowly has not run in the time by which a look is late.
-        let running_time: Duration = now.since(self.stalls.looked_at()).min(LOOK_EVERY);
-        self.backlog_left = self.backlog_left.saturating_sub(running_time);
-        if let Some(before) = self.stalls.look(now) {
-            for began in self.clients.values_mut() {
-                *began = Some(began.filter(|_| has_backlog).unwrap_or(before));
-            }
-            self.backlog_left = BACKLOG_TIME;
+        let is_waking: bool = self.running_time < self.wakes_until;
+        self.running_time += now.since(self.stalls.looked_at()).min(LOOK_EVERY);
+        let Some(before) = self.stalls.look(now) else { return };
+        for stall in self.clients.values_mut() {
+            let began: Time = stall.filter(|_| is_waking).map_or(before, |earlier| earlier.began);
+            let unread: Option<Stall> = stall.filter(|earlier| earlier.may_have_requests(self.running_time));
+            let length: Duration = now.since(began).max(unread.map_or(Duration::ZERO, |earlier| earlier.length));
+            *stall = Some(Stall { began, length, is_read_at: None });
         }
+        self.wakes_until = self.running_time + BACKLOG_TIME;
     }
 
     /// Returns when [`Self::look`] must be called again.
@@ -54,11 +70,15 @@ impl ClientStalls {
         (!self.clients.is_empty()).then(|| self.stalls.looked_at() + LOOK_EVERY)
     }
 
-    /// Returns the longest possible waiting time of a client's request. Returns `None` for members, and without a recent
+    /// Returns the time for which a client's request may have waited. Returns `None` for members, and if it cannot have met a
     /// stall.
     pub(super) fn waited(&mut self, from: Incarnation, now: Time) -> Option<Duration> {
         self.look(now);
-        let began: Time = (*self.clients.get(&from)?)?;
-        (!self.backlog_left.is_zero()).then(|| now.since(began))
+        let stall: &mut Stall = self.clients.get_mut(&from)?.as_mut()?;
+        stall.is_read_at.get_or_insert(self.running_time + BACKLOG_TIME);
+        // Later, the request is probably new. Then the time since the stall would refuse an idle client for no reason.
+        let waking: Duration =
+            if self.running_time < self.wakes_until { now.since(stall.began) } else { Duration::ZERO };
+        stall.may_have_requests(self.running_time).then_some(stall.length.max(waking))
     }
 }

@@ -299,6 +299,17 @@ fn a_request_that_has_waited_through_a_pause_does_not_start_after_its_timeout() 
 }
 
 #[test]
+fn a_node_that_wakes_slowly_still_refuses_what_has_waited() {
+    let status = |driven: &mut TestDriver<Requests>| outcomes(&request(driven, client(), 1, "echo"))[0].2.clone();
+    let mut driven = linked(config());
+    driven.pause(TIMEOUT);
+    driven.run_for(TIMEOUT * 10);
+    assert_eq!([status(&mut driven), status(&mut driven)], [ReplyStatus::Busy, ReplyStatus::Busy]);
+    driven.run_for(Duration::from_secs(3));
+    assert_eq!(status(&mut driven), ReplyStatus::Done);
+}
+
+#[test]
 fn what_is_long_is_answered_by_a_component() {
     let mut driven = linked(config());
     let (to, asked, token) = called(request(&mut driven, beta(), 7, "slow"));
