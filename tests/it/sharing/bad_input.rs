@@ -132,6 +132,30 @@ fn two_commands_that_grant_all_requests_grant_each_once() {
 }
 
 #[test]
+fn a_form_may_grant_behind_a_form_that_revokes() {
+    use std::io::Write;
+    let (scene, port) = (Scene::new("revoke-grant"), crate::process::Port::keep());
+    let (_cloud, invitation, nodes) = scene.cloud(1);
+    let _peers =
+        [scene.peer("owner", &format!("{invitation} --http {}", port.address)), scene.peer("viewer", &invitation)];
+    scene.share("--views 1");
+    let (grant, token) = (scene.ok("owner list")["grants"][0].clone(), scene.read("owner/pages.token"));
+    let (picture, viewer, token) = (text(&grant["picture"]), text(&grant["viewer"]), String::from_utf8(token).unwrap());
+    let body = format!("picture={picture}&person={viewer}&version={}&views=5", grant["version"]);
+    signal(&nodes[0], Signal::STOP);
+    for verb in ["revoke", "grant"] {
+        let mut page = std::net::TcpStream::connect(port.address).unwrap();
+        let head = format!("host: localhost\r\nauthorization: Bearer {}\r\nconnection: close", token.trim());
+        write!(page, "POST /pictures/{verb} HTTP/1.1\r\n{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+            .unwrap();
+        let response = std::io::read_to_string(page).unwrap();
+        assert!(response.starts_with("HTTP/1.1 303"), "{response}");
+    }
+    signal(&nodes[0], Signal::CONT);
+    scene.shows("viewer list", "0 of 5 used");
+}
+
+#[test]
 fn without_a_majority_lists_are_old_and_nothing_is_counted_or_deleted() {
     let scene = Scene::new("minority");
     let (_cloud, invitation, nodes) = scene.cloud(3);

@@ -77,7 +77,25 @@ impl FormAction {
         Some(actions)
     }
 
-    /// Lets a grant or a change hold only while the owner decides nothing else. It may wait long in the queue.
+    /// Returns the picture and the viewer of a revocation or a denial.
+    pub(super) fn refused(&self) -> Option<(PictureId, PersonId)> {
+        match self.operation {
+            PeerOperation::Revoke(picture, viewer) | PeerOperation::Deny(picture, viewer) => Some((picture, viewer)),
+            _ => None,
+        }
+    }
+
+    /// Returns the picture and the viewer of a grant or a change.
+    pub(super) fn granted(&self) -> Option<(PictureId, PersonId)> {
+        match self.operation {
+            PeerOperation::Grant(picture, viewer, _) | PeerOperation::Change(picture, viewer, _) => {
+                Some((picture, viewer))
+            }
+            _ => None,
+        }
+    }
+
+    /// Lets a grant or a change hold only while the owner decides nothing beyond `catalog`.
     pub(super) fn guard(&mut self, catalog: &Catalog) {
         if let PeerOperation::Grant(picture, viewer, options) | PeerOperation::Change(picture, viewer, options) =
             &mut self.operation

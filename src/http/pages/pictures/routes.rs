@@ -5,6 +5,7 @@ use super::backend::PeerBackend;
 use super::dialogs::{self, LookDialog};
 use super::looks::{Confirmation, LookStage, Looks};
 use super::notices::Notices;
+use super::open_refusals::{FormTicket, OpenRefusals};
 use super::paging::Paging;
 use super::parts::{name, now, sentence};
 use super::previews::Previews;
@@ -49,6 +50,7 @@ pub(crate) struct PicturesPage {
     previews: Previews,
     paging: Mutex<Paging>,
     notices: Arc<Mutex<Notices>>,
+    refusals: Mutex<OpenRefusals>,
     /// One thread, so that changes keep the order of the clicks.
     changes: TaskQueue,
     /// A second queue, so that a revocation overtakes large files.
@@ -64,6 +66,7 @@ impl PicturesPage {
             previews: Previews::start(peer.clone())?,
             paging: Mutex::default(),
             notices: Arc::default(),
+            refusals: Mutex::default(),
             changes: TaskQueue::start("nw-changes", 1, QUEUED_FORMS_MAX)?,
             uploads: TaskQueue::start("nw-uploads", 1, QUEUED_UPLOADS_MAX)?,
             rendered: Mutex::default(),
@@ -138,15 +141,26 @@ impl PicturesPage {
         Some(PageReply::SeeOther("/".into()))
     }
 
-    fn queue_actions(&self, mut actions: Vec<FormAction>) -> PageReply {
+    fn queue_actions(&self, actions: Vec<FormAction>) -> PageReply {
+        let mut refusals = lock(&self.refusals);
+        let ticket: FormTicket = refusals.add(actions.iter().filter_map(FormAction::refused));
+        let follows_refusal: Vec<bool> =
+            actions.iter().map(|it| it.granted().is_some_and(|loan| refusals.had(loan))).collect();
+        drop(refusals);
+        // Only now, so that the catalog has each refusal that is no longer open.
         let Ok(seen) = self.peer.catalog() else {
             return PageReply::text(503, "The peer does not answer. Nothing was done. Try again.");
         };
-        actions.iter_mut().for_each(|action| action.guard(&seen));
+        let mut actions: Vec<(FormAction, bool)> = actions.into_iter().zip(follows_refusal).collect();
+        // The form may wait long, and the owner may revoke on another device meanwhile.
+        actions.iter_mut().for_each(|(action, _)| action.guard(&seen));
         let (peer, notices, queued_at) = (self.peer.clone(), self.notices.clone(), Instant::now());
         queued(self.changes.push(Box::new(move || {
-            let catalog = peer.catalog();
-            for action in actions {
+            let (_ticket, catalog) = (ticket, peer.catalog());
+            for (mut action, follows_refusal) in actions {
+                if follows_refusal && let Ok(catalog) = &catalog {
+                    action.guard(catalog);
+                }
                 let (attempt, done) = catalog.as_ref().map(|catalog| action.describe(catalog)).unwrap_or_default();
                 let outcome = action.run(&*peer, queued_at);
                 lock(&notices).add(&attempt, outcome.map(|()| done));
