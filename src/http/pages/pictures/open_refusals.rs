@@ -1,6 +1,6 @@
 //! Knows the revocations and denials that wait in the page's queue.
 //!
-//! A grant that the owner sends behind one of them is meant to follow it. So that decision must not count as a change.
+//! The owner may send a grant behind such a refusal. The grant's guard must not take that refusal for a change on another device.
 
 use crate::service::sharing::identity::{PersonId, PictureId};
 use std::collections::BTreeMap;
