@@ -56,6 +56,8 @@ struct Running {
     offset: u64,
     /// A request to the local store is open.
     is_writing: bool,
+    /// Nobody waits for this move any more.
+    is_outdated: bool,
     /// The sources that have not denied having the chunk.
     possible: BTreeSet<NodeId>,
     began: Time,
@@ -107,7 +109,22 @@ impl Fetches {
                 env.it.nodes.answer(source, Some(Err(StoreError::Busy)), env.cx);
             }
             Reason::Repair(_) if !self.repairs.insert(id_of(&fetch)) => {}
-            reason => self.waiting.push_back((fetch, reason)),
+            reason => {
+                self.make_way(&fetch, &reason);
+                self.waiting.push_back((fetch, reason));
+            }
+        }
+    }
+
+    /// Keeps a new fetch from waiting behind the slow move of a rebalance, which can take hours.
+    fn make_way(&mut self, fetch: &Fetch, reason: &Reason) {
+        for running in self.running.values_mut().filter(|it| matches!(it.reason, Reason::Move(_))) {
+            match reason {
+                // The leader begins a batch only when it has ended the last one, or has given it up.
+                Reason::Move(_) => running.is_outdated |= running.fetch.since < fetch.since,
+                Reason::Repair(_) if running.head.record.part == id_of(fetch) => running.fetch.rate = None,
+                Reason::Repair(_) => {}
+            }
         }
     }
 
@@ -132,8 +149,21 @@ impl Fetches {
             possible.extend(
                 fetch.sources.iter().filter(|it| **it != env.me() && env.it.topology.state(**it) != NodeState::Left),
             );
-            let running =
-                Running { fetch, reason, head, digest, pull: None, offset: 0, is_writing: true, possible, began };
+            let is_newer_move =
+                |(other, why): &(Fetch, Reason)| matches!(why, Reason::Move(_)) && other.since > fetch.since;
+            let is_outdated: bool = matches!(reason, Reason::Move(_)) && self.waiting.iter().any(is_newer_move);
+            let running = Running {
+                fetch,
+                reason,
+                head,
+                digest,
+                pull: None,
+                offset: 0,
+                is_writing: true,
+                is_outdated,
+                possible,
+                began,
+            };
             self.running.insert(self.numbered, running);
         }
     }
@@ -211,9 +241,12 @@ impl Running {
         self.is_writing = false;
     }
 
-    /// Reads ahead, and puts the next block. Returns false if no source is left.
+    /// Reads ahead, and puts the next block. Returns false if no source is left, or if the move is outdated.
     fn advance(&mut self, number: u64, env: &mut Env<'_, '_, impl Host>) -> bool {
         let Some(pull) = &mut self.pull else { return true };
+        if self.is_outdated {
+            return self.is_writing;
+        }
         sources::read_ahead((pull, self.fetch.extent.push), AHEAD_MAX, |asked| Asker::Fetch(number, Some(asked)), env);
         let allowed = self.fetch.rate.map(|rate| (rate as f64 * env.now().since(self.began).as_secs_f64()) as u64);
         let bytes = match pull.plan() {

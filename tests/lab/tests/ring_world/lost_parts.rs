@@ -100,3 +100,17 @@ fn a_slow_rebalance_holds_up_no_drain() {
         assert!(ring.world.now().since(began).as_secs() < 90);
     }
 }
+
+#[test]
+fn the_slow_move_of_a_large_part_holds_up_no_drain() {
+    for (seed, name) in (0..).zip(["alpha", "beta", "gamma"]) {
+        let mut ring = RingWorld::built(seed, 3, &Ring::from("data"));
+        ring.store(0, "large", &vec![b'x'; 4 << 20]);
+        add_node(&mut ring, "delta");
+        ring.text(0, "NODE REBALANCE 100\n");
+        ring.wait(5);
+        let began = ring.world.now();
+        ring.until(3, &format!("NODE DRAIN {name}\n"), |answer| answer.starts_with("OK"));
+        assert!(ring.world.now().since(began).as_secs() < 90);
+    }
+}
