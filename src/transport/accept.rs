@@ -6,6 +6,7 @@
 //! handshakes of nodes, also if those are far away.
 
 use super::admission::ConnectionOrigin;
+use super::arrivals::Arrivals;
 use super::client_cipher::{ClientConnection, ClientSession, PlainBytes};
 use super::clock::TransportClock;
 use super::dial::{configure, configure_link};
@@ -33,14 +34,16 @@ const FOREVER: Duration = Duration::from_secs(3600);
 pub(super) fn accept_loop(shared: &Arc<TransportState>, listener: &TcpListener) {
     let unbounded = shared.planted.is(Mutant::HalfOpenUnbounded);
     let half_open = Arc::new(HalfOpen::new(if unbounded { usize::MAX } else { shared.limits.half_open_max }));
+    let mut arrivals: Arrivals = Arrivals::new(shared.clock);
     loop {
-        let accepted = listener.accept();
+        let accepted = arrivals.wait(listener).then(|| listener.accept());
         if shared.thread_group.stopped() {
             return half_open.close();
         }
         let (stream, remote) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
+            None => continue,
+            Some(Ok(accepted)) => accepted,
+            Some(Err(error)) => {
                 log::warn!(target: "nodewright::link", "cannot accept: {error}");
                 shared.thread_group.pause(EXHAUSTED_PAUSE);
                 continue;
@@ -52,7 +55,7 @@ pub(super) fn accept_loop(shared: &Arc<TransportState>, listener: &TcpListener) 
             shared.counters.refused("pushed out half-open");
         }
         let others = half_open.clone();
-        let welcome = move |shared: &Arc<TransportState>| welcome(shared, stream, remote, &others, id);
+        let welcome = move |shared: &Arc<TransportState>| welcome(shared, stream, remote, arrivals, &others, id);
         if let Err(error) = shared.thread_group.spawn(shared, "nw-accept", welcome) {
             half_open.leave(id);
             log::warn!(target: "nodewright::link", "{remote} not served: {error}");
@@ -72,6 +75,7 @@ fn welcome(
     shared: &Arc<TransportState>,
     stream: Arc<TcpStream>,
     remote: SocketAddr,
+    mut arrivals: Arrivals,
     half_open: &HalfOpen,
     id: ConnectionId,
 ) {
@@ -80,8 +84,9 @@ fn welcome(
     let (mut first, mut session) = (Vec::new(), None);
     let sniffed = configure(&stream, shared)
         .and_then(|()| {
+            await_bytes(&stream, &mut arrivals, deadline)?;
             session = encrypt(shared, &stream, deadline)?;
-            sniff(PlainBytes(&stream, session.as_deref()), deadline, &shared.dialects, &mut first)
+            sniff(PlainBytes(&stream, session.as_deref()), &mut arrivals, deadline, &shared.dialects, &mut first)
         })
         .unwrap_or(ConnectionKind::Unknown);
     let (mut judged, mut is_foreign) = (None, false);
@@ -103,7 +108,8 @@ fn welcome(
             if let Some(stream) = Arc::into_inner(stream)
                 && stream.set_read_timeout(None).is_ok()
             {
-                shared.sink.dialect(component, ClientConnection { socket: stream, session }, first);
+                let connection = ClientConnection { socket: stream, session, arrivals: Some(arrivals) };
+                shared.sink.dialect(component, connection, first);
             }
             return;
         }
@@ -135,6 +141,16 @@ fn welcome(
     }
 }
 
+/// Waits until the socket is ready. A client that is silent at first must not look like one whose bytes have waited.
+fn await_bytes(stream: &TcpStream, arrivals: &mut Arrivals, deadline: Instant) -> io::Result<()> {
+    while !arrivals.wait(stream) {
+        if Instant::now() >= deadline {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+    }
+    Ok(())
+}
+
 /// Begins an encrypted session, if the node offers one and the first byte asks for it.
 fn encrypt(
     shared: &TransportState,
@@ -151,6 +167,7 @@ fn encrypt(
 /// Reads byte by byte until the protocol is known. The remaining bytes stay in the socket for the protocol's handler.
 fn sniff(
     mut stream: PlainBytes<'_>,
+    arrivals: &mut Arrivals,
     deadline: Instant,
     dialects: &[(&'static [u8], Kind)],
     first: &mut Vec<u8>,
@@ -166,6 +183,9 @@ fn sniff(
         if !MAGIC.starts_with(first) && !said.clone().any(|(prefix, _)| prefix.starts_with(first)) {
             let other = dialects.iter().find(|(prefix, _)| prefix.is_empty());
             return Ok(other.map_or(ConnectionKind::Unknown, |(_, component)| ConnectionKind::Dialect(*component)));
+        }
+        if stream.is_empty() {
+            await_bytes(stream.0, arrivals, deadline)?;
         }
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {

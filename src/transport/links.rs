@@ -156,6 +156,7 @@ impl Links {
             mine,
             secrets: Secrets::new(config.security, config.secret_file),
             limits: config.limits,
+            clock: config.clock,
             planted,
             dialects: config.dialects,
             client_cipher: config.client_cipher,

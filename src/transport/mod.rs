@@ -15,6 +15,7 @@
 
 mod accept;
 mod admission;
+pub(crate) mod arrivals;
 mod at_once;
 mod bound;
 pub mod client;

@@ -3,6 +3,7 @@
 use super::LinkEvents;
 use super::admission::{ConnectionOrigin, INCARNATION_MAX, PeerRegistry};
 use super::client_cipher::ClientCipher;
+use super::clock::TransportClock;
 use super::config::{PeerAddr, TransportLimits};
 use super::handshake::{HandshakeFailure, HandshakeResult};
 use super::hello::{HandshakeError, HandshakeHello};
@@ -90,6 +91,8 @@ pub(super) struct TransportState {
     pub(super) mine: HandshakeHello,
     pub(super) secrets: Secrets,
     pub(super) limits: TransportLimits,
+    /// The node's clock.
+    pub(super) clock: TransportClock,
     pub(super) planted: PlantedMutant,
     pub(super) dialects: Vec<(&'static [u8], Kind)>,
     pub(super) client_cipher: Option<Arc<dyn ClientCipher>>,

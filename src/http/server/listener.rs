@@ -7,7 +7,7 @@ use super::pauses::{LOOK_EVERY, Pauses, StallMeter};
 use super::socket::Socket;
 use super::spread::Spread;
 use crate::tls::{Acceptor, ServerCertificate};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use crate::transport::arrivals;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -94,8 +94,9 @@ pub(crate) async fn serve(
     loop {
         if !stalls.waited().is_zero() {
             // The system accepts connections during a stall. A queue that is empty after it proves that the next are new.
+            // The runtime may not have learnt of a connection yet, so only the system can tell.
             let anew: StallMeter = StallMeter::start(&pauses);
-            stalls = if has_no_queue(&listener) { anew } else { stalls };
+            stalls = if arrivals::is_empty(&listener) { anew } else { stalls };
         }
         let accepting = tokio::time::timeout(LOOK_EVERY, accept(&listener, &mut stopping));
         let Some(accepted) = accepting.await.transpose() else { break };
@@ -137,11 +138,6 @@ pub(crate) async fn serve(
     }
     drop(listener);
     drain(tasks).await;
-}
-
-/// Asks the system, because the runtime may not have learnt of a connection yet.
-fn has_no_queue(listener: &TcpListener) -> bool {
-    poll(&mut [PollFd::new(listener, PollFlags::IN)], Some(&Timespec::default())) == Ok(0)
 }
 
 /// Hands a connection to the front, after the handshake if the port has TLS. Until its first request the connection

@@ -1,7 +1,8 @@
 //! Requests that wait in the sockets of a paused server.
 
 use super::Desk;
-use crate::cli_serving::Server;
+use crate::cli_serving::{Server, Site};
+use crate::process::Port;
 use nodewright::ring::Client;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use std::io::{Read, Write};
@@ -32,6 +33,52 @@ fn a_ring_drops_the_requests_that_were_given_up() {
         desk.check("echo late > late; ring push late --name note --timeout 1s", 3, "not known");
     });
     desk.check("ring pull note --output -", 0, "kept");
+}
+
+/// The node gets a moment of processor time now and then, as on a machine that swaps, so it reads its backlog late.
+#[test]
+fn a_ring_node_that_wakes_slowly_undoes_no_newer_write() {
+    let (site, ports) = (Site::new(), [(); 3].map(|()| Port::keep()));
+    let nodes = ports.each_ref().map(|port| port.address.to_string());
+    let serve = |n: usize| format!("ring serve --dir n{n} --listen {} --peers {}", nodes[n], nodes.join(","));
+    let servers = [0, 1, 2].map(|n| site.start(&serve(n)));
+    let ask = |request: String| {
+        let mut stream = TcpStream::connect(&nodes[0]).expect("it listens");
+        stream.write_all(request.as_bytes()).and_then(|()| stream.shutdown(Shutdown::Write)).expect("is sent");
+        stream
+    };
+    let names = Vec::from_iter((0..60).map(|n| format!("f{n}")));
+    let others = Client::new(nodes[1..].to_vec());
+    let push_all = |text: &str| {
+        for name in &names {
+            crate::wait::eventually("the push succeeds", || others.push(name, text).is_ok());
+        }
+    };
+    push_all("old");
+    site.until(&format!("ring pull f0 --output - --at {}", nodes[0]), 0, "old");
+
+    let pid = Pid::from_child(&servers[0].0);
+    kill_process(pid, Signal::STOP).expect("it runs");
+    waitpid(Some(pid), WaitOptions::UNTRACED).expect("it stops");
+    let given_up = Vec::from_iter(names.iter().map(|name| ask(format!("FILE DELETE {name}\n"))));
+    sleep(3 * SECOND);
+    push_all("new");
+    for _ in 0..8 {
+        kill_process(pid, Signal::CONT).expect("it runs");
+        sleep(Duration::from_micros(300));
+        kill_process(pid, Signal::STOP).expect("it runs");
+        sleep(SECOND * 7 / 10);
+    }
+    kill_process(pid, Signal::CONT).expect("it runs");
+
+    let answers = given_up.into_iter().map(|stream| std::io::read_to_string(stream).unwrap_or_default());
+    assert_eq!(answers.filter(|answer| answer.contains("OK")).count(), 0, "deletions were done");
+    for name in &names {
+        crate::wait::eventually("the new file is there", || others.stat(name).is_ok());
+    }
+    crate::wait::eventually("a new request is done", || {
+        std::io::read_to_string(ask("FILE DELETE f0\n".into())).is_ok_and(|answer| answer.contains("OK"))
+    });
 }
 
 #[test]

@@ -27,7 +27,7 @@ use super::signal::{Asker, ClientId, Decided, Delivery, Failure, Found, Host, Si
 use super::steward::Steward;
 use super::view::RingView;
 use crate::component::{
-    Answers, Call, Context, Input, Inspection, Lane, Manifest, NetComponent, PeerChange, PeerRole, Reply,
+    Answers, Call, ChunksArrive, Context, Input, Inspection, Lane, Manifest, NetComponent, PeerChange, PeerRole, Reply,
     RestartPolicy, To, Zones,
 };
 use crate::error::{CallError, Fault};
@@ -440,7 +440,9 @@ impl Machines {
     }
 
     fn event(&mut self, event: &AnyEvent, env: Own<'_, '_, '_>) {
-        if let Some(Suspicion { incarnation, suspected, .. }) = event.get() {
+        if let Some(ChunksArrive { stream, earliest }) = event.get() {
+            env.it.clients.chunks_arrive(*stream, *earliest);
+        } else if let Some(Suspicion { incarnation, suspected, .. }) = event.get() {
             env.it.topology.suspect(incarnation.node, suspected.then_some(env.cx.now()));
         } else if let Some(leader) = event.get::<LogLeader>() {
             self.deputy.follow(leader.node, env.now());
@@ -574,6 +576,7 @@ impl NetComponent for RingMember {
                 EventType::of::<Zones>(),
                 EventType::of::<MembersOverdue>(),
                 EventType::of::<ReplicaDisabled>(),
+                EventType::of::<ChunksArrive>(),
             ],
             restart_policy: RestartPolicy::RestartNode,
             client_protocols: vec![b""],

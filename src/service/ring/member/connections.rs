@@ -44,8 +44,10 @@ const STALLED_AFTER: Duration = Duration::from_secs(30);
 const IDLE_AFTER: Duration = Duration::from_secs(600);
 /// A longer time without any input, not even a tick, means that this node was paused.
 const GAP_MAX: Duration = Duration::from_secs(10);
-/// Time after a pause in which new connections may be old ones: the system has accepted them meanwhile.
+/// Time after a pause in which new connections may be old ones: a port forwarder has accepted them meanwhile.
 const BACKLOG_TIME: Duration = Duration::from_secs(3);
+/// The most writes that a connection remembers as its own.
+const OWN_WRITES_MAX: usize = 4096;
 
 /// Where the replies to a client go.
 enum Wire {
@@ -83,9 +85,13 @@ pub(super) enum Output {
 struct Connection {
     wire: Wire,
     parser: RequestParser,
-    /// Received bytes that are not parsed yet.
-    pending: VecDeque<Bytes>,
+    /// Received bytes that are not parsed yet, with their earliest arrival.
+    pending: VecDeque<(Bytes, Time)>,
     pending_bytes: u64,
+    /// The earliest arrival of the next bytes, if the runtime has told it.
+    next_arrival: Option<Time>,
+    /// The earliest arrival of the bytes that were parsed last.
+    parsed_arrival: Time,
     /// Remaining credit: the number of bytes that the client may still send.
     granted: u64,
     out: VecDeque<Bytes>,
@@ -102,8 +108,8 @@ struct Connection {
     is_write: bool,
     /// For a write, and for the requests that have arrived behind the current one.
     evidence: Option<Evidence>,
-    /// The indexes of this client's writes since its late close. Only the requests in its buffer can add any.
-    own_writes: Vec<u64>,
+    /// The indexes of this client's last writes.
+    own_writes: VecDeque<u64>,
     answered_at: Time,
 }
 
@@ -158,11 +164,12 @@ impl Connection {
     }
 
     fn parse(&mut self) -> Option<ParsedInput> {
-        while let Some(first) = self.pending.front_mut() {
+        while let Some((first, arrival)) = self.pending.front_mut() {
+            self.parsed_arrival = *arrival;
             let before = first.len();
             let parsed = self.parser.read(first);
             self.pending_bytes -= (before - first.len()) as u64;
-            self.pending.pop_front_if(|first| first.is_empty());
+            self.pending.pop_front_if(|(first, _)| first.is_empty());
             if parsed.is_some() {
                 return parsed;
             }
@@ -242,7 +249,9 @@ impl Connections {
             parser,
             pending_bytes: input.as_ref().map_or(0, |bytes| bytes.len() as u64),
             has_ended: input.is_some(),
-            pending: input.into_iter().collect(),
+            pending: input.into_iter().map(|bytes| (bytes, self.now)).collect(),
+            next_arrival: None,
+            parsed_arrival: self.now,
             granted: 0,
             out: VecDeque::new(),
             state: State::Line,
@@ -253,7 +262,7 @@ impl Connections {
             level: Consistency::Linearizable,
             is_write: false,
             evidence: None,
-            own_writes: Vec::new(),
+            own_writes: VecDeque::new(),
             answered_at: Time::ZERO,
         };
         self.all.insert(self.numbered, connection);
@@ -264,6 +273,13 @@ impl Connections {
     pub(super) fn called(&mut self, caller: Caller, parser: RequestParser, bytes: Bytes) {
         self.numbered += 1;
         self.add(Wire::Caller(caller), parser, true, Some(bytes));
+    }
+
+    /// See [`ChunksArrive`](crate::component::ChunksArrive).
+    pub(super) fn chunks_arrive(&mut self, stream: StreamId, earliest: Time) {
+        if let Some(client) = self.streams.get(&stream).and_then(|number| self.all.get_mut(number)) {
+            client.next_arrival = Some(earliest);
+        }
     }
 
     pub(super) fn stream(&mut self, stream: StreamId, input: StreamInput, access: &ClientAccess) {
@@ -288,7 +304,7 @@ impl Connections {
             StreamInput::Chunk(bytes) => {
                 client.granted = client.granted.saturating_sub(bytes.len() as u64);
                 client.pending_bytes += bytes.len() as u64;
-                client.pending.push_back(bytes);
+                client.pending.push_back((bytes, client.next_arrival.unwrap_or(self.now)));
                 client.evidence.iter_mut().for_each(|it| self.witness.hear(it, self.now));
             }
             StreamInput::Writable(bytes) => {
@@ -396,8 +412,10 @@ impl Connections {
         (client.state, client.level, client.request) = (State::Busy, level, client.request + 1);
         client.is_write = !request.is_repeatable();
         client.evidence.iter_mut().for_each(|it| self.witness.go_on(it, self.now));
+        // Only a socket can hold a request back unseen. A call has a deadline instead.
+        let arrival: Time = if client.next_arrival.is_some() { client.parsed_arrival } else { self.now };
         if client.is_write || client.pending_bytes > 0 {
-            client.evidence.get_or_insert_with(|| self.witness.begin(client.answered_at, self.now));
+            client.evidence.get_or_insert_with(|| self.witness.begin(arrival, client.answered_at, self.now));
         }
         let id = ClientId { connection, request: client.request };
         if let Wire::Stream(_, counted) = client.wire {
@@ -411,7 +429,7 @@ impl Connections {
                 }
             }
             // A port forwarder turns the reset of a client that has given up into an ordinary close.
-            if self.now < self.backlog_until && !request.is_repeatable() {
+            if self.now.min(arrival + BACKLOG_TIME) < self.backlog_until && !request.is_repeatable() {
                 self.answer(id, error_with_code(ErrorCode::Busy, "this node was paused: nothing was done, try again"));
                 return None;
             }
@@ -469,9 +487,11 @@ impl Connections {
 
     /// Records that a command of this request has got this index.
     pub(super) fn wrote(&mut self, id: ClientId, index: u64) {
-        if let Some((client, _)) = self.get_mut(id).filter(|(it, _)| it.evidence.is_some_and(Evidence::has_closed_late))
-        {
-            client.own_writes.push(index);
+        if let Some((client, _)) = self.get_mut(id) {
+            if client.own_writes.len() == OWN_WRITES_MAX {
+                client.own_writes.pop_front();
+            }
+            client.own_writes.push_back(index);
         }
     }
 
@@ -682,5 +702,53 @@ mod tests {
         assert!(!runs(2, awake, push));
         assert!(runs(3, awake, "FILE STAT a\n"));
         assert!(runs(4, awake + BACKLOG_TIME, push));
+    }
+
+    /// Lets a node run without a pause until `now`. The log's index is the time in seconds.
+    fn run_until(clients: &mut Connections, now: Time) {
+        while clients.now < now {
+            clients.set_time(clients.now + Duration::from_millis(500));
+            clients.majority_answered(clients.now, clients.now.since(Time::ZERO).as_secs());
+        }
+    }
+
+    /// Sends a deletion on the stream. Returns its guard, and the verdict if a change at the index 99 refuses it.
+    fn delete(clients: &mut Connections, stream: u64, earliest: Time) -> Option<(u64, Verdict)> {
+        use crate::service::ring::catalog::Command;
+        let (stream, access) = (StreamId(stream), ClientAccess::default());
+        if !clients.streams.contains_key(&stream) {
+            clients.stream(stream, StreamInput::Opened { peer: None, name: "127.0.0.1:9".into() }, &access);
+            clients.stream(stream, StreamInput::Writable(1 << 20), &access);
+        }
+        clients.chunks_arrive(stream, earliest);
+        clients.stream(stream, StreamInput::Chunk(Bytes::from_static(b"FILE DELETE a\n")), &access);
+        let (id, request) = clients.next_request(&access)?;
+        let undo = Command::Undo { name: request.name().expect("a name").clone(), undo_ms: 0 };
+        let attempt = Attempt::first(&undo, clients.evidence(id).expect("a write"));
+        let Command::Guarded { seen, .. } = attempt.command() else { unreachable!() };
+        let verdict = clients.judge(id, &attempt, 99);
+        clients.answer(id, "OK\n");
+        Some((seen, verdict))
+    }
+
+    #[test]
+    fn a_request_that_is_read_late_is_dated_by_its_arrival() {
+        let (mut clients, at) = (Connections::default(), |seconds| Time::ZERO + Duration::from_secs(seconds));
+        run_until(&mut clients, at(20));
+        assert_eq!(delete(&mut clients, 1, at(5)), Some((5, Verdict::GiveUp)));
+        assert_eq!(delete(&mut clients, 1, at(5)), Some((5, Verdict::GiveUp)), "an answer makes no later byte new");
+        assert_eq!(delete(&mut clients, 1, at(20)), Some((20, Verdict::Repeat)));
+        run_until(&mut clients, at(1000));
+        assert_eq!(delete(&mut clients, 2, at(5)), Some((0, Verdict::GiveUp)), "that index is forgotten");
+    }
+
+    #[test]
+    fn a_request_from_a_long_pause_changes_nothing_however_late_it_is_read() {
+        let (mut clients, at) = (Connections::default(), |seconds| Time::ZERO + Duration::from_secs(seconds));
+        run_until(&mut clients, at(5));
+        clients.set_time(at(30));
+        run_until(&mut clients, at(40));
+        assert_eq!(delete(&mut clients, 1, at(5)), None);
+        assert_eq!(delete(&mut clients, 2, at(40)), Some((40, Verdict::Repeat)));
     }
 }

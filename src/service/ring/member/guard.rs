@@ -11,6 +11,7 @@
 //! |---|---|
 //! | the node is cut off | for good, when no majority has answered for [`CONTACT_LASTS`]. Later bytes may be from the socket's buffer |
 //! | the node is paused | the same, also for the requests that it finds on waking |
+//! | the node reads a request late | at once, if it may have arrived more than [`UNREAD_MAX`] ago. It names the index of that time |
 //! | the client's machine dies | [`SILENCE_MAX`] after the client's last bytes |
 //! | the client only closes | with a close after the first moment. netcat still waits then, but curl has given up |
 //! | the close is behind buffered bytes | not at once: the repetition waits [`CLOSE_FOLLOWS`] for the close |
@@ -19,12 +20,18 @@ use crate::service::ring::catalog::{self, Command};
 use crate::service::ring::client::{CLOSE_FOLLOWS, FIRST_MOMENT};
 use crate::time::Time;
 use bytes::Bytes;
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// See the module.
 const CONTACT_LASTS: Duration = Duration::from_secs(1);
 /// See the module.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// See the module. The bound of an arrival is up to 350 ms too early.
+const UNREAD_MAX: Duration = Duration::from_millis(1350);
+/// The shortest time between two indexes that are remembered, and their number.
+const REMEMBER_EVERY: Duration = Duration::from_millis(250);
+const REMEMBERED_MAX: usize = 1024;
 /// The pause between two questions to a majority.
 const QUESTION_PAUSE: Duration = Duration::from_millis(200);
 /// The first refusal may only show that this replica lags. The second shows other clients that write the file at the same
@@ -62,10 +69,6 @@ impl Evidence {
         self.has_closed_late = !self.is_first_moment(now);
     }
 
-    pub(super) fn has_closed_late(self) -> bool {
-        self.has_closed_late
-    }
-
     fn is_first_moment(self, time: Time) -> bool {
         time.since(self.began_at) <= FIRST_MOMENT
     }
@@ -88,6 +91,8 @@ pub(super) struct Witness {
     next_question: Time,
     /// The index before the last pause, and until when a new request may have waited through that pause.
     before_pause: (u64, Time),
+    /// Earlier values of `seen`, the oldest first.
+    history: VecDeque<(Time, u64)>,
 }
 
 impl Witness {
@@ -99,13 +104,26 @@ impl Witness {
     /// Records a gap between two inputs. A long gap is a pause of the node.
     pub(super) fn slept(&mut self, from: Time, now: Time) {
         if now.since(from) > CONTACT_LASTS && self.has_met_majority {
-            self.before_pause = (self.begin(Time::ZERO, from).seen, now + CONTACT_LASTS);
+            self.before_pause = (self.begin(from, Time::ZERO, from).seen, now + CONTACT_LASTS);
+        }
+        if self.history.back().is_none_or(|(at, _)| from.since(*at) >= REMEMBER_EVERY) {
+            if self.history.len() == REMEMBERED_MAX {
+                self.history.pop_front();
+            }
+            self.history.push_back((from, self.seen));
         }
     }
 
-    /// Returns the evidence of a new request, which the client has sent after an answer of the time `answered_at`.
-    pub(super) fn begin(&self, answered_at: Time, now: Time) -> Evidence {
+    /// Returns an index that the log had reached at `time`.
+    fn seen_at(&self, time: Time) -> u64 {
+        self.history.iter().rfind(|(at, _)| *at <= time).map_or(0, |(_, seen)| *seen)
+    }
+
+    /// Returns the evidence of a new request. It has reached this machine at `arrival` or later, and is read after an answer
+    /// of the time `answered_at`.
+    pub(super) fn begin(&self, arrival: Time, answered_at: Time, now: Time) -> Evidence {
         match self.before_pause {
+            _ if now.since(arrival) > UNREAD_MAX => Evidence::new(self.seen_at(arrival), None, now),
             (seen, until) if now < until && answered_at + CONTACT_LASTS < until => Evidence::new(seen, None, now),
             _ => Evidence::new(self.seen, Some(now), now),
         }
@@ -139,7 +157,7 @@ impl Witness {
         let is_first = !std::mem::replace(&mut self.has_met_majority, true);
         for evidence in open {
             if is_first && !evidence.has_closed_late {
-                *evidence = self.begin(now, now);
+                *evidence = self.begin(now, now, now);
             } else if evidence.has_contact(now) {
                 // The replica may have lagged when the request began. The first answer shows how far.
                 if evidence.contact_at == Some(evidence.began_at) && asked > evidence.began_at {
@@ -220,7 +238,7 @@ mod tests {
     #[test]
     fn bytes_and_answers_after_a_cut_prove_nothing() {
         let mut witness = witness();
-        let mut evidence = witness.begin(Time::ZERO, at(100));
+        let mut evidence = witness.begin(at(100), Time::ZERO, at(100));
         witness.saw(9);
         witness.answered(at(3000), [&mut evidence].into_iter(), at(3001));
         witness.hear(&mut evidence, at(3002));
@@ -230,7 +248,7 @@ mod tests {
     #[test]
     fn answers_of_a_majority_do_not_speak_for_a_silent_client_for_ever() {
         let mut witness = witness();
-        let mut evidence = witness.begin(Time::ZERO, at(0));
+        let mut evidence = witness.begin(at(0), Time::ZERO, at(0));
         for ms in (200..8000).step_by(200) {
             assert!(witness.asks([evidence].into_iter(), at(ms)));
             witness.answered(at(ms), [&mut evidence].into_iter(), at(ms));
@@ -245,7 +263,7 @@ mod tests {
         // The index rises by one with each answer. Returns the index of the request, and the verdict at its `end`.
         let run = |last_bytes: u64, close: Option<u64>, end: u64| {
             let mut witness = witness();
-            let mut evidence = witness.begin(Time::ZERO, at(0));
+            let mut evidence = witness.begin(at(0), Time::ZERO, at(0));
             for ms in (200..=end).step_by(200) {
                 witness.saw(5 + ms / 200);
                 witness.answered(at(ms), [&mut evidence].into_iter(), at(ms));
@@ -269,16 +287,16 @@ mod tests {
         let mut witness = witness();
         witness.slept(at(100), at(3000));
         witness.saw(9);
-        let (waiting, new) = (witness.begin(Time::ZERO, at(3010)), witness.begin(Time::ZERO, at(4000)));
+        let (waiting, new) = [3010, 4000].map(|ms| witness.begin(at(ms), Time::ZERO, at(ms))).into();
         assert!(waiting.seen == 5 && !allows(&witness, waiting, 3020));
         assert!(new.seen == 9 && allows(&witness, new, 4010));
-        assert_eq!(witness.begin(at(3005), at(3010)).seen, 9, "the client has got an answer since");
+        assert_eq!(witness.begin(at(3010), at(3005), at(3010)).seen, 9, "the client has got an answer since");
     }
 
     #[test]
     fn a_request_at_a_starting_node_is_dated_when_the_node_has_caught_up() {
         let mut witness = Witness::default();
-        let mut evidence = witness.begin(Time::ZERO, at(0));
+        let mut evidence = witness.begin(at(0), Time::ZERO, at(0));
         assert!(allows(&witness, evidence, 4000));
         witness.saw(9);
         witness.answered(at(5000), [&mut evidence].into_iter(), at(5001));
