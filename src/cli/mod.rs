@@ -191,6 +191,9 @@ pub fn main() -> ExitCode {
         }
         let command = arguments::parse::<Cli>()?.command;
         let promises_effect = command.promises_effect();
+        if promises_effect && let Err(error) = crate::runtime::stop_signals::before_death(warn_of_sent_change) {
+            log::debug!("Ctrl-C will end the command without a message: {error}");
+        }
         match command {
             CliCommand::Mesh(args) => mesh::run(args, terminal),
             CliCommand::Node(args) => node::run(args, terminal),
@@ -256,6 +259,11 @@ pub fn run(command: impl FnOnce(&Terminal) -> Result<(), CliError>) -> ExitCode 
             ExitCode::from(failure.status)
         }
     }
+}
+
+fn warn_of_sent_change() {
+    Terminal::new()
+        .complain("interrupted: a change that was already sent may still be done. Look before you repeat it");
 }
 
 fn unwritten(error: &std::io::Error) -> CliError {

@@ -99,6 +99,29 @@ fn a_store_drops_the_requests_that_have_waited_through_a_pause() {
 }
 
 #[test]
+fn a_write_that_is_interrupted_says_that_it_may_be_done_and_dies_of_the_signal() {
+    use std::os::unix::process::ExitStatusExt;
+    for line in ["docs drop notes", "ring rm note", "cloud call DeleteCollection --data notes"] {
+        for signal in [Signal::INT, Signal::TERM] {
+            let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+            // Tests that run in the background would pass on an ignored Ctrl-C.
+            let command = std::process::Command::new("env")
+                .args(["--default-signal", env!("CARGO_BIN_EXE_nodewright")])
+                .args(format!("{line} --at {}", silent.local_addr().unwrap()).split(' '))
+                .stderr(std::process::Stdio::piped())
+                .spawn()
+                .unwrap();
+            silent.set_nonblocking(true).unwrap();
+            let _connection = crate::wait::state("the command connects", || silent.accept(), Result::is_ok);
+            kill_process(Pid::from_child(&command), signal).unwrap();
+            let output = command.wait_with_output().unwrap();
+            assert!(String::from_utf8_lossy(&output.stderr).contains("may still be done"), "{line}: {output:?}");
+            assert_eq!(output.status.signal(), Some(signal.as_raw()), "{line}");
+        }
+    }
+}
+
+#[test]
 fn a_short_stall_counts_towards_the_timeout_of_a_write() {
     let desk = Desk::new();
     let put = |id: &str, within: &str, bytes: usize| {
