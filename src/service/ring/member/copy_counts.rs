@@ -55,7 +55,10 @@ pub(super) struct CopyCounts(BTreeMap<ClientId, Count>);
 
 impl CopyCounts {
     pub(super) fn what_if(&mut self, id: ClientId, ports: &[String], env: &mut Env<'_, '_, impl Host>) {
-        let named = |port: &String| env.it.topology.named(port).ok_or_else(|| env.it.topology.unnamed(port));
+        let topology = &env.it.topology;
+        // A node that drains still holds copies.
+        let named =
+            |port: &String| topology.named(port).or_else(|| topology.left(port)).ok_or_else(|| topology.unnamed(port));
         match ports.iter().map(named).collect::<Result<Vec<_>, _>>() {
             Ok(down) => _ = self.0.insert(id, Count::without(&down, env)),
             Err(why) => env.it.clients.answer(id, error(&why)),

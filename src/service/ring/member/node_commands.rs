@@ -27,6 +27,9 @@ use std::time::Duration;
 /// After this time, the client of a drain learns how many parts are left.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// A drain answers so long before its caller's deadline. A query that the deadline cuts short would look like a lost majority.
+const LAST_LOOK: Duration = Duration::from_secs(1);
+
 /// Time in which an invited node has to become a member.
 const JOINED_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -122,7 +125,10 @@ impl NodeCommands {
         };
         match goal {
             Ok(goal) => {
-                let until = env.now() + if let Goal::Next(_) = goal { JOINED_TIMEOUT } else { DRAIN_TIMEOUT };
+                let mut until = env.now() + if let Goal::Next(_) = goal { JOINED_TIMEOUT } else { DRAIN_TIMEOUT };
+                if let (Goal::Drain(_), Some(deadline)) = (&goal, env.it.clients.deadline(id)) {
+                    until = until.min(deadline - LAST_LOOK);
+                }
                 self.0.insert(id, Running { goal, until, rests: false });
                 look(id, env);
             }

@@ -3,7 +3,9 @@
 use super::{DEADLINE, RingWorld};
 use nodewright::ring::Ring;
 use nodewright::service::ring::chunk_store::Rot;
+use nodewright::service::ring::member::Talk;
 use nodewright::sim::NodeIndex;
+use std::time::Duration;
 
 const FILES: usize = 8;
 
@@ -103,14 +105,32 @@ fn a_slow_rebalance_holds_up_no_drain() {
 
 #[test]
 fn the_slow_move_of_a_large_part_holds_up_no_drain() {
-    for (seed, name) in (0..).zip(["alpha", "beta", "gamma"]) {
+    for seed in 0..3 {
         let mut ring = RingWorld::built(seed, 3, &Ring::from("data"));
         ring.store(0, "large", &vec![b'x'; 4 << 20]);
         add_node(&mut ring, "delta");
         ring.text(0, "NODE REBALANCE 100\n");
         ring.wait(5);
         let began = ring.world.now();
-        ring.until(3, &format!("NODE DRAIN {name}\n"), |answer| answer.starts_with("OK"));
+        // Two nodes stay, so the new one needs each part.
+        for name in ["beta", "gamma"] {
+            ring.until(0, &format!("NODE DRAIN {name}\n"), |answer| answer.starts_with("OK"));
+        }
         assert!(ring.world.now().since(began).as_secs() < 90);
+    }
+}
+
+#[test]
+fn a_drain_that_cannot_end_counts_its_parts_in_time_and_its_node_is_still_known() {
+    for seed in 0..3 {
+        let mut ring = RingWorld::built(seed, 3, &Ring::from("data"));
+        ring.store(0, "file", &[b'x'; 600]);
+        for node in 0..3 {
+            (0..2).for_each(|nth| _ = ring.world.call(NodeIndex(node), Rot(nth), DEADLINE));
+        }
+        let answer = ring.world.call(NodeIndex(0), Talk("NODE DRAIN gamma\n".into()), Duration::from_secs(5));
+        assert!(String::from_utf8_lossy(&answer.unwrap()).contains("parts are left"));
+        let answer = ring.text(0, "NODE WHATIF gamma\n");
+        assert!(answer.ends_with("OK\n"), "{answer}");
     }
 }
