@@ -14,7 +14,7 @@
 //! earlier: [`ConnectionLimit`] decides which.
 
 use super::caller::{Caller, Ending, Form};
-use super::guard::{Attempt, Evidence, Verdict, Witness};
+use super::guard::{Attempt, Evidence, Verdict, Witness, is_read_late};
 use super::signal::ClientId;
 use crate::access_key::{AccessKey, name_in};
 use crate::component::{StreamId, StreamInput, StreamOp};
@@ -111,6 +111,8 @@ struct Connection {
     /// The indexes of this client's last writes.
     own_writes: VecDeque<u64>,
     answered_at: Time,
+    /// The end of the last request whose evidence has held. Until then, the next request has only waited for its turn.
+    served_at: Time,
 }
 
 /// All client connections of this node.
@@ -264,6 +266,7 @@ impl Connections {
             evidence: None,
             own_writes: VecDeque::new(),
             answered_at: Time::ZERO,
+            served_at: Time::ZERO,
         };
         self.all.insert(self.numbered, connection);
         self.ready.push_back(self.numbered);
@@ -414,7 +417,10 @@ impl Connections {
         client.evidence.iter_mut().for_each(|it| self.witness.go_on(it, self.now));
         // Only a socket can hold a request back unseen. A call has a deadline instead.
         let arrival: Time = if client.next_arrival.is_some() { client.parsed_arrival } else { self.now };
-        if client.is_write || client.pending_bytes > 0 {
+        // The socket of a long pipeline is never empty, so even a read must pass the evidence on.
+        let is_backlog: bool = client.pending_bytes > 0 || is_read_late(arrival, self.now);
+        let arrival: Time = arrival.max(client.served_at);
+        if client.is_write || is_backlog {
             client.evidence.get_or_insert_with(|| self.witness.begin(arrival, client.answered_at, self.now));
         }
         let id = ClientId { connection, request: client.request };
@@ -585,6 +591,9 @@ impl Connections {
         let Some((client, _)) = self.get_mut(id) else { return };
         client.parser.skip_body();
         client.answered_at = now;
+        if client.evidence.is_some_and(|it| it.holds(now)) {
+            client.served_at = now;
+        }
         client.evidence.take_if(|_| client.pending_bytes == 0);
         let closes = closes || client.parser.is_closed();
         client.state = if closes { State::Closing } else { State::Line };
@@ -739,7 +748,16 @@ mod tests {
         assert_eq!(delete(&mut clients, 1, at(5)), Some((5, Verdict::GiveUp)), "an answer makes no later byte new");
         assert_eq!(delete(&mut clients, 1, at(20)), Some((20, Verdict::Repeat)));
         run_until(&mut clients, at(1000));
-        assert_eq!(delete(&mut clients, 2, at(5)), Some((0, Verdict::GiveUp)), "that index is forgotten");
+        assert!(matches!(delete(&mut clients, 2, at(30)), Some((25..=30, Verdict::GiveUp))));
+    }
+
+    #[test]
+    fn a_pipeline_that_is_served_without_a_gap_never_gets_old() {
+        let (mut clients, at) = (Connections::default(), |seconds| Time::ZERO + Duration::from_secs(seconds));
+        for now in 5..50 {
+            run_until(&mut clients, at(now));
+            assert_eq!(delete(&mut clients, 1, at(5)), Some((now, Verdict::Repeat)));
+        }
     }
 
     #[test]

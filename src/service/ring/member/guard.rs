@@ -38,6 +38,11 @@ const QUESTION_PAUSE: Duration = Duration::from_millis(200);
 /// moment. A further guard would let a writer starve, and these clients overwrite each other anyway.
 const GUARDED_TRIES: u8 = 2;
 
+/// Returns whether a request that has arrived at `arrival` or later may have been given up meanwhile.
+pub(super) fn is_read_late(arrival: Time, now: Time) -> bool {
+    now.since(arrival) > UNREAD_MAX
+}
+
 /// Shows that the client of a request still waits.
 #[derive(Clone, Copy)]
 pub(super) struct Evidence {
@@ -77,6 +82,11 @@ impl Evidence {
         self.contact_at.is_some_and(|at| now.since(at) <= CONTACT_LASTS)
     }
 
+    /// Returns whether the evidence also speaks for the next request of the client.
+    pub(super) fn holds(self, now: Time) -> bool {
+        self.has_contact(now) && !self.has_closed_late
+    }
+
     fn needs_question(self, now: Time) -> bool {
         self.has_contact(now) && self.contact_at.is_some_and(|at| now.since(at) >= QUESTION_PAUSE)
     }
@@ -108,7 +118,8 @@ impl Witness {
         }
         if self.history.back().is_none_or(|(at, _)| from.since(*at) >= REMEMBER_EVERY) {
             if self.history.len() == REMEMBERED_MAX {
-                self.history.pop_front();
+                // Old times get coarser, but keep an index.
+                self.history = self.history.iter().step_by(2).copied().collect();
             }
             self.history.push_back((from, self.seen));
         }
@@ -123,7 +134,7 @@ impl Witness {
     /// of the time `answered_at`.
     pub(super) fn begin(&self, arrival: Time, answered_at: Time, now: Time) -> Evidence {
         match self.before_pause {
-            _ if now.since(arrival) > UNREAD_MAX => Evidence::new(self.seen_at(arrival), None, now),
+            _ if is_read_late(arrival, now) => Evidence::new(self.seen_at(arrival), None, now),
             (seen, until) if now < until && answered_at + CONTACT_LASTS < until => Evidence::new(seen, None, now),
             _ => Evidence::new(self.seen, Some(now), now),
         }
@@ -138,7 +149,7 @@ impl Witness {
 
     /// A request begins that has waited behind another one. It may be older than a cut, or than a late close.
     pub(super) fn go_on(&self, evidence: &mut Evidence, now: Time) {
-        if evidence.has_contact(now) && !evidence.has_closed_late {
+        if evidence.holds(now) {
             *evidence = Evidence::new(self.seen, evidence.contact_at, now);
         }
     }
