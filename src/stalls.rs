@@ -1,26 +1,14 @@
-//! Notices that this process has stood still, as in a paused container or a suspended machine.
+//! When a delay in this process counts as a stall, as in a paused container or on a machine that swaps.
 //!
 //! Requests wait in the sockets meanwhile, and their clients may give up.
 
 use crate::time::Time;
 use std::time::Duration;
 
-/// A longer time between two looks is a stall. The owner must look much more often while it runs.
+/// A longer delay is a stall.
 const STALL: Duration = Duration::from_millis(1500);
 
-/// See the module.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Stalls {
-    looked_at: Time,
-}
-
-impl Stalls {
-    /// Notes that the process runs. Returns the start of the stall that has just ended, if there was one.
-    pub(crate) fn look(&mut self, now: Time) -> Option<Time> {
-        Some(std::mem::replace(&mut self.looked_at, now)).filter(|before| now.since(*before) > STALL)
-    }
-
-    pub(crate) fn looked_at(self) -> Time {
-        self.looked_at
-    }
+/// Returns the time from `began` to `now`, if that is a stall; otherwise zero.
+pub(crate) fn stall_between(began: Time, now: Time) -> Duration {
+    Some(now.since(began)).filter(|delay| *delay > STALL).unwrap_or_default()
 }

@@ -249,6 +249,17 @@ impl Event for ChunksArrive {
     const NAME: &'static str = "chunks_arrive";
 }
 
+/// The following messages of a linked client have reached this machine at `earliest` or later. See [`ChunksArrive`].
+#[derive(Debug)]
+pub(crate) struct MessagesArrive {
+    pub(crate) from: Incarnation,
+    pub(crate) earliest: Time,
+}
+
+impl Event for MessagesArrive {
+    const NAME: &'static str = "messages_arrive";
+}
+
 /// One input, typed for the component `C`.
 #[non_exhaustive]
 pub enum Input<'a, C: NetComponent> {

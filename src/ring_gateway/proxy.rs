@@ -171,13 +171,16 @@ async fn pipe(
     // Only the first line was checked. Any further byte may belong to a push or a deletion.
     let whole = request.as_ref().is_none_or(RingRequest::is_repeatable) && split_line(&said).1.is_empty();
     let mut replay = RequestReplay { said: BytesMut::from(&said[..]), ended: false, whole };
+    let age = from.stalls.take_age();
     loop {
-        let link = match nodes.open(&mut order).await {
+        let (link, is_held_up) =
+            super::web::run_step(nodes.open(&mut order), age, &SharedSocket::new(&mut *client)).await;
+        let link = match link {
             Ok(link) => link,
             Err(nobody) => return refuse(client, unavailable(&nobody)).await,
         };
         let node = link.node.clone();
-        match converse(&mut client, link, &mut replay, from, &shared.limits).await {
+        match converse(&mut client, link, &mut replay, (from, is_held_up), &shared.limits).await {
             ProxyEnd::Done => {
                 linger(&mut client).await;
                 return Ok(());
@@ -195,8 +198,7 @@ async fn pipe(
             }
             ProxyEnd::ClientGone => return Ok(()),
             ProxyEnd::HeldUp => {
-                let why =
-                    "the gateway stood still, so a late write is not passed on: it is not known whether it was done";
+                let why = "the gateway was slow, so a late write is not passed on: it is not known whether it was done";
                 return refuse(client, unavailable(&why)).await;
             }
         }
@@ -207,7 +209,7 @@ async fn converse(
     client: &mut Socket,
     link: NodeConnection,
     replay: &mut RequestReplay,
-    from: &Client,
+    (from, mut is_held_up): (&Client, bool),
     limits: &GatewayLimits,
 ) -> ProxyEnd {
     let (early, mut node) = link.into_parts();
@@ -231,7 +233,7 @@ async fn converse(
             if !replay.whole && !block.is_empty() {
                 if from_client.was_reset() {
                     return ProxyEnd::ClientGone;
-                } else if from.may_have_waited() && from_client.has_closed() {
+                } else if (std::mem::take(&mut is_held_up) || from.may_have_waited()) && from_client.has_closed() {
                     return ProxyEnd::HeldUp;
                 }
             }

@@ -167,11 +167,14 @@ impl ActiveIncarnation {
         if let Some(recorder) = &self.node.recorder {
             recorder.published(self.now(), self.me, &event);
         }
-        self.node.event_bus.publish(self.me, event, self.counts(), |event| {
-            for (_, hearer) in self.subscribers.iter().filter(|(wanted, _)| *wanted == event.event_type()) {
-                self.mailboxes[*hearer].queue(ErasedInput::Event(event.clone()));
-            }
-        });
+        self.node.event_bus.publish(self.me, event, self.counts(), |event| self.tell_components(&event));
+    }
+
+    /// Passes an event to the components that subscribe to it, but not to the user or the trace.
+    pub(super) fn tell_components(&self, event: &AnyEvent) {
+        for (_, hearer) in self.subscribers.iter().filter(|(wanted, _)| *wanted == event.event_type()) {
+            self.mailboxes[*hearer].queue(ErasedInput::Event(event.clone()));
+        }
     }
 
     pub(super) fn peer(&self, change: PeerChange) {

@@ -36,7 +36,7 @@ impl Acceptor {
         match certificate {}
     }
 
-    pub(crate) async fn accept(&self, _stream: tokio::net::TcpStream) -> std::io::Result<tokio::net::TcpStream> {
+    pub(crate) async fn accept<S>(&self, _stream: S) -> std::io::Result<S> {
         match *self {}
     }
 }

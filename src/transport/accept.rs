@@ -101,6 +101,8 @@ fn welcome(
                 .map_err(HandshakeFailure::Io)
                 .and_then(|()| handshake::accept(&stream, &first, &shared.secrets.valid(), deadline))
                 .and_then(|dialler| half_open.proven(id).map(|()| dialler))
+                // A client sends no request before it has the answer.
+                .inspect(|_| arrivals.restart())
                 .and_then(|dialler| dialler.answer(&shared.hello(), judge, members))
         }
         ConnectionKind::Dialect(component) => {
@@ -131,8 +133,9 @@ fn welcome(
         }
     };
     match attached {
-        Some((peer, reading)) => {
+        Some((peer, mut reading)) => {
             let incarnation = reading.incarnation;
+            reading.arrivals = incarnation.node.is_client().then_some(arrivals);
             member_addresses::accepted(shared, incarnation.node);
             reading.run(shared, &peer);
             shared.ended_reading(incarnation);

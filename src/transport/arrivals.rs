@@ -41,6 +41,11 @@ impl Arrivals {
         }
     }
 
+    /// Moves the bound to the present, for a caller that has another proof.
+    pub(crate) fn restart(&mut self) {
+        self.earliest = self.clock.now();
+    }
+
     /// Waits up to [`LOOK_EVERY`] for bytes or for a connection. Returns whether the socket is ready.
     pub(crate) fn wait(&mut self, socket: impl AsFd) -> bool {
         self.look(|| is_empty(&socket));

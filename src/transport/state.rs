@@ -217,6 +217,7 @@ impl TransportState {
             self.last_addresses.met(who.incarnation.node, sighting, listed_as.as_ref());
         }
         let reading = SessionReader {
+            arrivals: None,
             socket,
             seal,
             nonce: agreed.receive_nonce,

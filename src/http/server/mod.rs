@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `thread` `spread` | the thread of one port; further threads for many connections |
 //! | `listener` | the connection loop, which hands each connection to a [`Front`](listener::Front) |
-//! | `pauses` | ends all connections after the process has stood still |
+//! | `pauses` `dated_socket` | notice late requests; end all connections after a long pause |
 //! | `handshake` | TLS on a new connection; the reply to a client without TLS |
 //! | `exchange` `unread` | HTTP/1.1 on one connection; keeps the connection usable after a refused request |
 //! | `socket` `write_timeout` | a client's connection; closes it if the client stops reading |
@@ -21,6 +21,7 @@ pub(crate) mod budget;
 pub(crate) mod connections;
 #[cfg(feature = "http")]
 pub(crate) mod cutoff;
+mod dated_socket;
 pub(crate) mod exchange;
 pub(crate) mod handshake;
 pub(crate) mod keys;

@@ -4,18 +4,18 @@
 //! outlast its idempotency key, or replace newer data. So a pause ends all connections, and a shorter stall counts towards
 //! the timeouts of the requests that may have waited through it.
 
-use crate::stalls::Stalls;
+use crate::stalls::stall_between;
 use crate::time::Time;
 use crate::transport::TransportClock;
 use std::future::poll_fn;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
-/// The longest time between two calls of [`Pauses::count`] while the server runs.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// A longer time between two calls is a pause. The life of a key allows a minute for a request's way.
+/// A client that has waited for longer may have given up.
+const PATIENCE_MIN: Duration = Duration::from_secs(2);
+/// A longer time between two calls of [`Pauses::count`] is a pause. The life of a key allows a minute for a request's way.
 const GAP_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Pauses {
@@ -25,7 +25,7 @@ pub(super) struct Pauses {
 
 #[derive(Clone, Copy, Default)]
 struct Looks {
-    stalls: Stalls,
+    looked_at: Time,
     pauses: u64,
     /// The sum of all stalls, also of those that are too short to end the connections.
     stalled: Duration,
@@ -33,7 +33,7 @@ struct Looks {
 
 impl Looks {
     fn add(&mut self, now: Time) {
-        let stall: Duration = self.stalls.look(now).map_or(Duration::ZERO, |began| now.since(began));
+        let stall: Duration = stall_between(std::mem::replace(&mut self.looked_at, now), now);
         self.pauses += u64::from(stall > GAP_MAX);
         self.stalled += stall;
     }
@@ -47,22 +47,69 @@ impl Looks {
 pub(crate) struct StallMeter {
     pauses: Arc<Pauses>,
     stalled_before: Duration,
+    reads: Arc<Mutex<Reads>>,
+}
+
+#[derive(Default)]
+struct Reads {
+    /// The longest stall between the arrival of bytes and their read.
+    longest_wait: Duration,
+    /// The earliest arrival of the bytes of the last read.
+    last_arrival: Option<Time>,
+}
+
+/// The time since a request has reached this machine.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestAge {
+    clock: TransportClock,
+    arrival: Time,
+}
+
+#[cfg_attr(not(all(feature = "ring", feature = "http")), allow(dead_code, reason = "only the gateway asks"))]
+impl RequestAge {
+    /// Returns whether the client may have given up by now.
+    pub(crate) fn is_late(self) -> bool {
+        self.clock.now().since(self.arrival) > PATIENCE_MIN
+    }
 }
 
 impl StallMeter {
-    /// Returns a meter for the connections that clients open from now on.
+    /// Returns a meter for a new connection.
     pub(super) fn start(pauses: &Arc<Pauses>) -> Self {
-        StallMeter { pauses: pauses.clone(), stalled_before: pauses.look().stalled }
+        StallMeter { pauses: pauses.clone(), stalled_before: pauses.look().stalled, reads: Arc::default() }
     }
 
     pub(crate) fn waited(&self) -> Duration {
-        self.pauses.look().stalled - self.stalled_before
+        let longest_wait: Duration = self.reads().longest_wait;
+        longest_wait.max(self.pauses.look().stalled - self.stalled_before)
+    }
+
+    /// Records a read of bytes that have arrived at `earliest` or later.
+    pub(super) fn has_read(&self, earliest: Time) {
+        let mut reads = self.reads();
+        reads.longest_wait = reads.longest_wait.max(stall_between(earliest, self.pauses.clock.now()));
+        reads.last_arrival = Some(earliest);
+    }
+
+    /// Returns the age of the request that was just read. One that has waited behind another request begins now.
+    #[cfg_attr(not(all(feature = "ring", feature = "http")), allow(dead_code, reason = "only the gateway asks"))]
+    pub(crate) fn take_age(&self) -> RequestAge {
+        let clock: TransportClock = self.pauses.clock;
+        RequestAge { clock, arrival: self.reads().last_arrival.take().unwrap_or_else(|| clock.now()) }
+    }
+
+    fn reads(&self) -> MutexGuard<'_, Reads> {
+        self.reads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Pauses {
     pub(super) fn new() -> Self {
         Pauses { clock: TransportClock::start(), seen: Mutex::default() }
+    }
+
+    pub(super) fn clock(&self) -> TransportClock {
+        self.clock
     }
 
     fn look(&self) -> Looks {

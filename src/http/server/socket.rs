@@ -1,5 +1,6 @@
 //! A client's connection, as the fronts see it.
 
+use super::dated_socket::DatedSocket;
 use socket2::SockRef;
 use std::io;
 use std::time::Duration;
@@ -17,16 +18,16 @@ pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {
     fn tcp(&self) -> &TcpStream;
 }
 
-impl ByteStream for TcpStream {
+impl ByteStream for DatedSocket {
     fn tcp(&self) -> &TcpStream {
-        self
+        DatedSocket::tcp(self)
     }
 }
 
 #[cfg(feature = "tls")]
-impl ByteStream for tokio_rustls::server::TlsStream<TcpStream> {
+impl ByteStream for tokio_rustls::server::TlsStream<DatedSocket> {
     fn tcp(&self) -> &TcpStream {
-        self.get_ref().0
+        self.get_ref().0.tcp()
     }
 }
 

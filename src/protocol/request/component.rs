@@ -3,24 +3,25 @@
 mod serving;
 
 use super::awaited::{AwaitedPeers, Whereabouts};
-use super::client_stalls::ClientStalls;
 use super::pending::{PendingRequest, PendingRequests};
 use super::{
     Addressee, Config, Message, OutgoingRequest, PatientRequest, Register, ReplyStatus, Request, RequestTarget,
     lane_for,
 };
 use crate::component::{
-    Answers, Context, Input, Inspection, Manifest, Members, NetComponent, PeerChange, PeerRole, Reply, RestartPolicy,
-    RunMode, To,
+    Answers, Context, Input, Inspection, Manifest, Members, MessagesArrive, NetComponent, PeerChange, PeerRole, Reply,
+    RestartPolicy, RunMode, To,
 };
 use crate::error::{CallError, Fault};
+use crate::event::EventType;
 use crate::id::{Incarnation, Kind};
+use crate::stalls::stall_between;
 use crate::time::Time;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The component's only timer, set to the earliest deadline or look for stalls. It stays set when a request is answered.
+/// The component's only timer, set to the earliest deadline. It stays set when a request is answered.
 /// So consecutive requests set it once per timeout period instead of once per request.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub struct DeadlineTimer;
@@ -31,7 +32,6 @@ pub struct Requests {
     usage: BTreeMap<Incarnation, PeerUsage>,
     asked: PendingRequests,
     awaited: AwaitedPeers,
-    stalls: ClientStalls,
     /// Number of requests that local components are handling.
     serving: usize,
     armed: Option<Time>,
@@ -41,6 +41,8 @@ pub struct Requests {
 /// A peer's share of the limits.
 #[derive(Default)]
 struct PeerUsage {
+    /// Of a client: the earliest time at which its next request has reached this machine.
+    arrival: Option<Time>,
     asked: usize,
     serving: usize,
     unacknowledged: u64,
@@ -66,7 +68,6 @@ impl Requests {
             usage: BTreeMap::new(),
             asked: PendingRequests::default(),
             awaited: AwaitedPeers::default(),
-            stalls: ClientStalls::default(),
             serving: 0,
             armed: None,
             counts: RequestCounts::default(),
@@ -210,15 +211,7 @@ impl Requests {
         }
     }
 
-    fn look_for_stalls(&mut self, cx: &mut Context<'_, Self>) {
-        self.stalls.look(cx.now());
-        if let Some(next) = self.stalls.next_look() {
-            self.wake_by(next, cx);
-        }
-    }
-
     fn sweep(&mut self, cx: &mut Context<'_, Self>) {
-        self.look_for_stalls(cx);
         while let Some(pending) = self.asked.take_overdue(cx.now()) {
             self.counts.timed_out += 1;
             if let Some(linked) = self.linked(pending.to) {
@@ -239,14 +232,16 @@ impl Requests {
                 let max = self.config.unacknowledged_bytes_max;
                 let unacknowledged = self.linked(from).map_or(u64::MAX, |linked| linked.unacknowledged);
                 let timeout = Duration::from_millis(u64::from(within_ms));
-                let waited: Option<Duration> = self.stalls.waited(from, cx.now());
+                // The client may have given up while its request waited, and a late write could undo its newer ones.
+                let arrival: Option<Time> = self.linked(from).and_then(|linked| linked.arrival);
+                let waited: Duration = arrival.map_or(Duration::ZERO, |arrival| stall_between(arrival, cx.now()));
                 if unacknowledged > 2 * max {
                     self.counts.dropped += 1; // The peer keeps sending requests without reading the replies.
-                } else if unacknowledged > max || waited.is_some_and(|waited| waited >= timeout) {
+                } else if unacknowledged > max || !waited.is_zero() && waited >= timeout {
                     // A client that still waits may try again, because nothing was done.
                     self.answer(from, id, ReplyStatus::Busy, &[], cx);
                 } else {
-                    let timeout = timeout - waited.unwrap_or_default();
+                    let timeout = timeout - waited;
                     self.serve(id, Request { from, kind, version, params, body, timeout }, cx);
                 }
             }
@@ -254,7 +249,6 @@ impl Requests {
     }
 
     fn ended(&mut self, incarnation: Incarnation, cx: &mut Context<'_, Self>) {
-        self.stalls.remove(incarnation);
         let Some(name) = cx.ended_peer().map(|peer| peer.name.clone()) else { return };
         self.usage.remove(&incarnation);
         for pending in self.asked.take_all(incarnation) {
@@ -316,6 +310,7 @@ impl NetComponent for Requests {
             run_mode: RunMode::Inline,
             restart_policy: RestartPolicy::RestartNode,
             wants_credit: true,
+            subscribes: vec![EventType::of::<MessagesArrive>()],
             guarantee: "a request is done at most once and its answer says whether it was: done, refused (not done), \
                         or unknown (timed out, failed, the peer ended); no detector and no majority needed",
             memory_ceiling: Some(|peers| {
@@ -339,13 +334,16 @@ impl NetComponent for Requests {
                     linked.unacknowledged = linked.unacknowledged.saturating_sub(bytes);
                 }
             }
+            Input::Event(event) => {
+                if let Some(MessagesArrive { from, earliest }) = event.get()
+                    && let Some(linked) = self.linked(*from)
+                {
+                    linked.arrival = Some(*earliest);
+                }
+            }
             Input::Started(start) => self.awaited.started(start),
             Input::Peer(PeerChange::Known { incarnation, name, role, .. }) => {
                 self.usage.insert(*incarnation, PeerUsage::default());
-                if *role == PeerRole::Client {
-                    self.stalls.add(*incarnation, cx.now());
-                    self.look_for_stalls(cx);
-                }
                 self.awaited.meet(incarnation.node, name, *role);
                 self.ask_awaited(cx);
             }

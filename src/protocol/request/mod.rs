@@ -17,7 +17,6 @@
 //! 2(1), 1984, without its retries.
 
 mod awaited;
-mod client_stalls;
 mod component;
 mod config;
 mod message;

@@ -269,44 +269,19 @@ fn what_is_short_is_answered_in_place() {
 }
 
 #[test]
-fn a_request_that_has_waited_through_a_pause_does_not_start_after_its_timeout() {
-    let status = |driven: &mut TestDriver<Requests>, from| outcomes(&request(driven, from, 1, "echo"))[0].2.clone();
-    for (timer_is_first, pauses) in [(false, 1), (true, 1), (true, 2)] {
-        let mut driven = linked(config());
-        driven.run_for(TIMEOUT * 10);
-        assert_eq!(status(&mut driven, client()), ReplyStatus::Done, "an idle time is no pause");
-        for _ in 0..pauses {
-            driven.pause(TIMEOUT / pauses);
-            if timer_is_first {
-                driven.run_for(Duration::from_millis(100));
-            }
-        }
-        assert_eq!(status(&mut driven, client()), ReplyStatus::Busy);
-        let newcomer = Incarnation::new(NodeId::client(10), 1);
-        driven.joined(newcomer, PeerRole::Client, "shell");
-        assert_eq!(status(&mut driven, newcomer), ReplyStatus::Done);
-        driven.run_for(TIMEOUT);
-        assert_eq!(status(&mut driven, client()), ReplyStatus::Done);
-
-        driven.pause(Duration::from_secs(3));
-        assert_eq!(called(request(&mut driven, client(), 2, "slow")).1.timeout, Duration::from_secs(2));
-        for client in [client(), newcomer] {
-            driven.ended(client, EndReason::Left);
-        }
-        driven.run_for(TIMEOUT);
-        assert_eq!(driven.timers(), 0);
-    }
-}
-
-#[test]
-fn a_node_that_wakes_slowly_still_refuses_what_has_waited() {
+fn the_time_for_which_a_request_has_waited_counts_towards_its_timeout() {
     let status = |driven: &mut TestDriver<Requests>| outcomes(&request(driven, client(), 1, "echo"))[0].2.clone();
+    let arrive =
+        |earliest: Duration| component::MessagesArrive { from: client(), earliest: crate::time::Time::ZERO + earliest };
     let mut driven = linked(config());
-    driven.pause(TIMEOUT);
+    driven.event(arrive(Duration::ZERO));
     driven.run_for(TIMEOUT * 10);
     assert_eq!([status(&mut driven), status(&mut driven)], [ReplyStatus::Busy, ReplyStatus::Busy]);
-    driven.run_for(Duration::from_secs(3));
+
+    driven.event(arrive(TIMEOUT * 10));
     assert_eq!(status(&mut driven), ReplyStatus::Done);
+    driven.pause(Duration::from_secs(3));
+    assert_eq!(called(request(&mut driven, client(), 2, "slow")).1.timeout, Duration::from_secs(2));
 }
 
 #[test]

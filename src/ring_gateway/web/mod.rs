@@ -43,6 +43,7 @@ use problem::{GatewayProblem, HttpResult};
 use std::io;
 use std::sync::Arc;
 use waiting::WaitingClient;
+pub(super) use waiting::run_step;
 
 /// Returns whether the first line is an HTTP request line, which ends in ` HTTP/1.` and a digit. The method does not
 /// matter, because a web page can choose any method for its own host name.

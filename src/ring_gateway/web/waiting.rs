@@ -5,43 +5,58 @@
 //! the request began. A node cannot see delays inside the gateway, so the gateway refuses a delayed write of a closed client.
 
 use crate::http::server::listener::Client;
+use crate::http::server::pauses::RequestAge;
 use crate::http::server::shared_socket::SharedSocket;
+use crate::http::server::socket::ByteStream;
 use crate::service::ring::client::{CLOSE_FOLLOWS, FIRST_MOMENT};
 use crate::service::ring::text::ClientError;
+use std::ops::DerefMut;
 use tokio::time::timeout;
 
 /// The client of one write.
 pub(super) struct WaitingClient<'a> {
     client: &'a Client,
     socket: &'a SharedSocket,
+    age: RequestAge,
     is_held_up: bool,
+}
+
+/// Runs a step that comes before a node has the request. Also returns whether the step has held the request up, so that a
+/// later close may come from a client that has given up.
+pub(in crate::ring_gateway) async fn run_step<T, S: DerefMut<Target = dyn ByteStream>>(
+    step: impl Future<Output = T>,
+    age: RequestAge,
+    socket: &SharedSocket<S>,
+) -> (T, bool) {
+    let mut step = std::pin::pin!(step);
+    match timeout(FIRST_MOMENT, &mut step).await {
+        Ok(done) => (done, age.is_late()),
+        Err(_) => {
+            // On a slow machine, this look can come long after its time.
+            let is_held_up: bool = !socket.has_closed() || age.is_late();
+            (step.await, is_held_up)
+        }
+    }
 }
 
 impl<'a> WaitingClient<'a> {
     pub(super) fn new(client: &'a Client, socket: &'a SharedSocket) -> Self {
-        WaitingClient { client, socket, is_held_up: client.may_have_waited() }
+        WaitingClient { client, socket, age: client.stalls.take_age(), is_held_up: client.may_have_waited() }
     }
 
-    /// Runs a step that comes before a node has the request.
+    /// See [`run_step`].
     pub(super) async fn prepare<T>(&mut self, step: impl Future<Output = T>) -> T {
-        let mut step = std::pin::pin!(step);
-        let done = match timeout(FIRST_MOMENT, &mut step).await {
-            Ok(done) => done,
-            Err(_) => {
-                self.is_held_up |= !self.socket.has_closed() || self.client.may_have_waited();
-                step.await
-            }
-        };
-        self.is_held_up |= self.client.may_have_waited();
+        let (done, is_held_up): (T, bool) = run_step(step, self.age, self.socket).await;
+        self.is_held_up |= is_held_up || self.client.may_have_waited();
         done
     }
 
     /// Comes before the last bytes of the write. Returns the socket whose close the node must learn of.
     ///
     /// # Errors
-    /// The gateway has delayed the request, and the client has closed its side.
+    /// The gateway has delayed the request, and the client has closed its side. Or the client has reset the connection.
     pub(super) async fn confirm(&self) -> Result<&SharedSocket, ClientError> {
-        if self.is_held_up && timeout(CLOSE_FOLLOWS, self.socket.closes()).await.is_ok() {
+        if self.socket.was_reset() || self.is_held_up && timeout(CLOSE_FOLLOWS, self.socket.closes()).await.is_ok() {
             let why = "the request was held up, and its client has closed, so it could undo a later write: try again";
             return Err(ClientError::Unreachable(why.into()));
         }

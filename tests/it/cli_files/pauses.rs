@@ -13,13 +13,17 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Runs `act` while the server is paused, and then gives the server time for its waiting requests.
-fn while_paused(server: &Server, act: impl FnOnce()) {
+fn stop(server: &Server) {
     let pid = Pid::from_child(&server.0);
     kill_process(pid, Signal::STOP).expect("it runs");
     waitpid(Some(pid), WaitOptions::UNTRACED).expect("it stops");
+}
+
+/// Runs `act` while the server is paused, and then gives the server time for its waiting requests.
+fn while_paused(server: &Server, act: impl FnOnce()) {
+    stop(server);
     act();
-    kill_process(pid, Signal::CONT).expect("it runs");
+    kill_process(Pid::from_child(&server.0), Signal::CONT).expect("it runs");
     sleep(2 * SECOND);
 }
 
@@ -35,7 +39,41 @@ fn a_ring_drops_the_requests_that_were_given_up() {
     desk.check("ring pull note --output -", 0, "kept");
 }
 
-/// The node gets a moment of processor time now and then, as on a machine that swaps, so it reads its backlog late.
+/// Gives a stopped server a moment of processor time now and then, as on a machine that swaps. No gap is a pause.
+fn starve(server: &Server, rounds: usize) {
+    for _ in 0..rounds {
+        kill_process(Pid::from_child(&server.0), Signal::CONT).expect("it runs");
+        sleep(Duration::from_micros(50));
+        stop(server);
+        sleep(SECOND * 7 / 10);
+    }
+}
+
+#[test]
+fn a_node_that_wakes_slowly_starts_no_call_after_its_timeout() {
+    use nodewright::{NodeClient, Security};
+    let (site, port) = (Site::new(), Port::keep());
+    let server = site.start(&format!("cloud serve --dir n --listen {}", port.address));
+    site.until(&format!("cloud call CreateCollection --data notes --at {}", port.address), 0, "");
+    let connect = || NodeClient::connect([port.address.to_string()], Security::LoopbackOnly).unwrap();
+    let add = |client: &mut NodeClient| client.send_data_with_params(b"{}", "AddDocument", &[("collection", "notes")]);
+    let count = || {
+        let all = connect().send_data(b"notes", "ReadCollection").unwrap();
+        serde_json::from_slice::<Vec<serde_json::Value>>(&all).unwrap().len()
+    };
+    let (mut idle, late) = (connect().timeout(2 * SECOND), [(); 40].map(|()| connect().timeout(2 * SECOND)));
+    stop(&server);
+    std::thread::scope(|scope| {
+        late.into_iter().for_each(|mut client| _ = scope.spawn(move || add(&mut client)));
+    });
+    sleep(SECOND);
+    starve(&server, 4);
+    kill_process(Pid::from_child(&server.0), Signal::CONT).unwrap();
+    sleep(3 * SECOND);
+    assert!(count() == 0, "calls were begun after their timeout");
+    crate::wait::eventually("the idle client is served", || add(&mut idle).is_ok());
+}
+
 #[test]
 fn a_ring_node_that_wakes_slowly_undoes_no_newer_write() {
     let (site, ports) = (Site::new(), [(); 3].map(|()| Port::keep()));
@@ -57,19 +95,12 @@ fn a_ring_node_that_wakes_slowly_undoes_no_newer_write() {
     push_all("old");
     site.until(&format!("ring pull f0 --output - --at {}", nodes[0]), 0, "old");
 
-    let pid = Pid::from_child(&servers[0].0);
-    kill_process(pid, Signal::STOP).expect("it runs");
-    waitpid(Some(pid), WaitOptions::UNTRACED).expect("it stops");
+    stop(&servers[0]);
     let given_up = Vec::from_iter(names.iter().map(|name| ask(format!("FILE DELETE {name}\n"))));
     sleep(3 * SECOND);
     push_all("new");
-    for _ in 0..8 {
-        kill_process(pid, Signal::CONT).expect("it runs");
-        sleep(Duration::from_micros(300));
-        kill_process(pid, Signal::STOP).expect("it runs");
-        sleep(SECOND * 7 / 10);
-    }
-    kill_process(pid, Signal::CONT).expect("it runs");
+    starve(&servers[0], 4);
+    kill_process(Pid::from_child(&servers[0].0), Signal::CONT).expect("it runs");
 
     let answers = given_up.into_iter().map(|stream| std::io::read_to_string(stream).unwrap_or_default());
     assert_eq!(answers.filter(|answer| answer.contains("OK")).count(), 0, "deletions were done");
