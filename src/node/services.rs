@@ -29,8 +29,9 @@ use crate::component::{
 use crate::error::{CallError, Fault};
 use crate::id::Kind;
 use crate::protocol::request::{self, ComponentRoute, HandlerReply, Request};
+use crate::runtime::Handle;
 use handlers::Handler;
-use queue::{Place, Queue};
+use queue::{Place, Queue, started_at};
 use responder::Respond;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -139,7 +140,13 @@ impl Services {
             let (place, request, caller) = (next.place, next.request, next.caller);
             match self.handlers.find(&request) {
                 Ok(Handler::Returning(_, handle)) => {
-                    let token = cx.job(move || handle(&request), ServicesSignal::ended);
+                    // On a slow machine, the thread starts much later. A simulated node has no runtime.
+                    let (runtime, now, deadline) = (self.stats.runtime(), cx.now(), next.deadline);
+                    let run = move || match started_at(request, deadline, runtime.get().map_or(now, Handle::now)) {
+                        Some(request) => handle(&request),
+                        None => HandlerReply::Refused("its timeout has passed before it could start".into()),
+                    };
+                    let token = cx.job(run, ServicesSignal::ended);
                     self.running.insert(token, RunningHandler::Handler(place, caller));
                 }
                 Ok(Handler::Deferred { node, start, .. }) => {

@@ -3,6 +3,7 @@
 use super::ServiceCaller;
 use crate::id::{Incarnation, Kind};
 use crate::protocol::request::Request;
+use crate::stalls::stall_between;
 use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -28,7 +29,15 @@ pub(super) struct QueuedRequest {
     pub(super) request: Request,
     pub(super) caller: ServiceCaller,
     /// The caller gives up at this time.
-    deadline: Time,
+    pub(super) deadline: Time,
+}
+
+/// Returns a request that starts `now`, whose timeout is shorter by any long wait. Returns `None` after its `deadline`.
+///
+/// A handler passes the timeout on to its own calls, which must not outlast the caller either.
+pub(super) fn started_at(mut request: Request, deadline: Time, now: Time) -> Option<Request> {
+    request.timeout = request.timeout.saturating_sub(stall_between(deadline - request.timeout, now));
+    (now < deadline).then_some(request)
 }
 
 /// The requests of a handler that has a limit of its own.
@@ -66,7 +75,8 @@ impl Queue {
             }
         };
         waiting.retain(|waiting| waiting.deadline > now);
-        let deadline = now + request.timeout;
+        // The request has already waited in the mailbox.
+        let deadline: Time = caller.deadline().min(now + request.timeout);
         waiting.push_back(QueuedRequest { place, request, caller, deadline });
     }
 
@@ -154,6 +164,18 @@ mod tests {
         queue.ended(first[0].1);
         assert_eq!(started(&mut queue, now + SECOND)[0].0, 4, "the caller of 2 has given up");
         assert_eq!((queue.running(), queue.waiting()), (3, 0));
+    }
+
+    #[test]
+    fn the_waits_before_the_queue_and_behind_it_count() {
+        let (from, kind, timeout) = (Incarnation::new(NodeId(1), 1), Kind::of("a"), 10 * SECOND);
+        let request = Request { from, kind, version: 1, params: Vec::new(), body: Bytes::new(), timeout };
+        let (mut queue, at) = (Queue::new(1), |seconds: u32| Time::ZERO + seconds * SECOND);
+        let caller = Reply::new(ReplyTo { component: ReplyTo::USER, token: Token(0) }, at(10));
+        queue.push(request, None, caller, at(4));
+        let next = queue.next(at(4)).unwrap();
+        let left = [1, 7, 10].map(|now| started_at(next.request.clone(), next.deadline, at(now)).map(|it| it.timeout));
+        assert_eq!(left, [Some(timeout), Some(3 * SECOND), None]);
     }
 
     #[test]

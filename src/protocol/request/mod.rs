@@ -141,7 +141,8 @@ pub struct Request {
     pub params: Params,
     /// The body.
     pub body: Bytes,
-    /// How long the requester waits, measured from when it sent the request.
+    /// How long the requester waits, measured from when it sent the request. A wait of more than 1.5 s at this node may be
+    /// subtracted.
     pub timeout: Duration,
 }
 
