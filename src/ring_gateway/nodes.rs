@@ -5,6 +5,7 @@ use super::names::Names;
 use super::node_connection::{NodeConnection, OpenError};
 use super::options::GatewayLimits;
 use crate::http::BearerToken;
+use crate::http::server::pauses::StallMeter;
 use crate::service::ring::name::FileName;
 use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::service::ring::rendezvous::ranked;
@@ -27,6 +28,8 @@ pub(super) struct Nodes {
     token: Option<BearerToken>,
     /// The access key of a client, which takes the place of `token`.
     key: Option<BearerToken>,
+    /// The client whose close cancels its request.
+    client: Option<StallMeter>,
     pub(super) limits: GatewayLimits,
     poll: Duration,
     /// Node states by address. The lock is held only for a single read or update.
@@ -70,6 +73,7 @@ impl Nodes {
             names: Names::default(),
             token,
             key: None,
+            client: None,
             limits,
             poll,
             seen,
@@ -109,6 +113,17 @@ impl Nodes {
     /// Returns the nodes as a client with this access key reaches them. The nodes check the key and its rights.
     pub(super) fn with_key(&self, key: BearerToken) -> Self {
         Nodes { key: Some(key), ..self.clone() }
+    }
+
+    /// Returns the nodes for the current request of a client that gives up by a close.
+    #[cfg(feature = "s3")]
+    pub(super) fn for_client(self, client: StallMeter) -> Self {
+        Nodes { client: Some(client), ..self }
+    }
+
+    /// See [`StallMeter::is_given_up`].
+    pub(super) fn is_given_up(&self) -> bool {
+        self.client.as_ref().is_some_and(StallMeter::is_given_up)
     }
 
     /// Asks a node whether the client's key is valid. A wrong key gives [`ClientError::Denied`].

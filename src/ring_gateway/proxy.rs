@@ -171,7 +171,8 @@ async fn pipe(
     // Only the first line was checked. Any further byte may belong to a push or a deletion.
     let whole = request.as_ref().is_none_or(RingRequest::is_repeatable) && split_line(&said).1.is_empty();
     let mut replay = RequestReplay { said: BytesMut::from(&said[..]), ended: false, whole };
-    let age = from.stalls.take_age();
+    from.stalls.request_begins();
+    let age = from.stalls.age();
     loop {
         let (link, is_held_up) =
             super::web::run_step(nodes.open(&mut order), age, &SharedSocket::new(&mut *client)).await;

@@ -124,6 +124,9 @@ impl HttpRequest {
 
     /// Returns the time that is left for the request. Call it before any effect, because its error says "not done".
     pub(super) fn timeout(&self) -> Result<Duration, Problem> {
+        if self.stalls.as_ref().is_some_and(StallMeter::is_given_up) {
+            return Err(DocumentError::NotDone("the client has closed its connection".into()).into());
+        }
         let waited: Duration = self.stalls.as_ref().map_or(Duration::ZERO, StallMeter::waited);
         let left: Option<Duration> = self.within()?.checked_sub(waited).filter(|left| !left.is_zero());
         // Its client may have given up, and may have written newer data at another node.

@@ -239,7 +239,7 @@ impl Site {
             _ => return PageReply::text(400, "The request is incomplete or too large. Nothing was done."),
         }
         let (page, worker) = (self.page.clone(), self.workers.clone().acquire_owned().await);
-        if request.is_post && stalls.waited() > FORM_STALL_MAX {
+        if request.is_post && (stalls.waited() > FORM_STALL_MAX || stalls.is_given_up()) {
             return PageReply::text(503, "This server has stood still. Nothing was done. Try again.");
         }
         let work = tokio::task::spawn_blocking(move || {

@@ -109,6 +109,7 @@ mod tests {
         tcp.set_nonblocking(true).unwrap();
         DatedSocket::new(TcpStream::from_std(tcp).unwrap(), arrivals, meter.clone()).read_u8().await.unwrap();
         assert!(meter.waited() >= Duration::from_millis(2200));
-        assert!(meter.take_age().is_late());
+        meter.request_begins();
+        assert!(meter.age().is_late());
     }
 }

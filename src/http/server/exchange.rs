@@ -3,6 +3,7 @@
 use super::connections::AcceptedConnection;
 use super::limits::HttpLimits;
 use super::listener::Client;
+use super::shared_socket::{CloseWatch, SharedSocket};
 use super::socket::Socket;
 use super::unread::UnreadBody;
 use super::write_timeout::WriteTimeout;
@@ -40,22 +41,18 @@ impl From<&HttpLimits> for ExchangeRules {
 }
 
 /// A socket that discards its unsent bytes if its connection is cut. The system would still deliver them.
-struct ResetIfCut<'a, S> {
-    socket: S,
+struct ResetIfCut<'a> {
+    socket: SharedSocket,
     connection: &'a AcceptedConnection,
-    reset: fn(&S),
 }
 
-impl<S> Drop for ResetIfCut<'_, S> {
+impl Drop for ResetIfCut<'_> {
     fn drop(&mut self) {
         if self.connection.is_cut() {
-            (self.reset)(&self.socket);
+            // The socket closes in any case.
+            let _ = SockRef::from(self.socket.lock().tcp()).set_linger(Some(Duration::ZERO));
         }
     }
-}
-
-fn reset(socket: &Socket) {
-    let _ = SockRef::from(socket.tcp()).set_linger(Some(Duration::ZERO)); // the socket closes in any case
 }
 
 /// Calls `answer` for each request. When the server stops, the request in progress is the last one.
@@ -65,32 +62,35 @@ pub(crate) async fn serve<F: Future<Output = Response> + Send>(
     rules: ExchangeRules,
     answer: impl Fn(Request) -> F + Send,
 ) -> io::Result<()> {
-    let mut guarded = ResetIfCut { socket, connection: &client.connection, reset };
-    serve_stream(&mut guarded.socket, client, rules, answer).await
+    let guarded = ResetIfCut { socket: SharedSocket::new(socket), connection: &client.connection };
+    serve_stream(guarded.socket.clone(), &guarded.socket, client, rules, answer).await
 }
 
 /// Like [`serve`], for a socket from which the bytes `said` were read already.
 #[cfg(all(feature = "ring", feature = "http"))]
 pub(crate) async fn serve_after<F: Future<Output = Response> + Send>(
-    socket: super::shared_socket::SharedSocket,
+    socket: SharedSocket,
     said: bytes::Bytes,
     client: &Client,
     rules: ExchangeRules,
     answer: impl Fn(Request) -> F + Send,
 ) -> io::Result<()> {
     let (read, write) = (socket.clone(), socket.clone());
-    let _guarded = ResetIfCut { socket, connection: &client.connection, reset: |socket| reset(&socket.lock()) };
+    let guarded = ResetIfCut { socket, connection: &client.connection };
     let rewound = tokio::io::join(tokio::io::AsyncReadExt::chain(io::Cursor::new(said), read), write);
-    serve_stream(rewound, client, rules, answer).await
+    serve_stream(rewound, &guarded.socket, client, rules, answer).await
 }
 
 async fn serve_stream<F: Future<Output = Response> + Send>(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send,
+    socket: &SharedSocket,
     client: &Client,
     rules: ExchangeRules,
     answer: impl Fn(Request) -> F + Send,
 ) -> io::Result<()> {
+    client.stalls.watch(CloseWatch::of(socket));
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+        client.stalls.request_begins();
         let (request, unread) = UnreadBody::track(request);
         let response = answer(request);
         async move {

@@ -33,7 +33,6 @@ pub(crate) mod pauses;
 pub(crate) mod probes;
 #[cfg(feature = "http")]
 pub(crate) mod rate;
-#[cfg(all(feature = "ring", feature = "http"))]
 pub(crate) mod shared_socket;
 pub(crate) mod socket;
 mod spread;

@@ -4,6 +4,7 @@
 //! outlast its idempotency key, or replace newer data. So a pause ends all connections, and a shorter stall counts towards
 //! the timeouts of the requests that may have waited through it.
 
+use super::shared_socket::CloseWatch;
 use crate::stalls::stall_between;
 use crate::time::Time;
 use crate::transport::TransportClock;
@@ -56,6 +57,9 @@ struct Reads {
     longest_wait: Duration,
     /// The earliest arrival of the bytes of the last read.
     last_arrival: Option<Time>,
+    /// The earliest arrival of the current request's head.
+    request_arrival: Time,
+    close: Option<CloseWatch>,
 }
 
 /// The time since a request has reached this machine.
@@ -65,7 +69,6 @@ pub(crate) struct RequestAge {
     arrival: Time,
 }
 
-#[cfg_attr(not(all(feature = "ring", feature = "http")), allow(dead_code, reason = "only the gateway asks"))]
 impl RequestAge {
     /// Returns whether the client may have given up by now.
     pub(crate) fn is_late(self) -> bool {
@@ -91,11 +94,27 @@ impl StallMeter {
         reads.last_arrival = Some(earliest);
     }
 
-    /// Returns the age of the request that was just read. One that has waited behind another request begins now.
-    #[cfg_attr(not(all(feature = "ring", feature = "http")), allow(dead_code, reason = "only the gateway asks"))]
-    pub(crate) fn take_age(&self) -> RequestAge {
-        let clock: TransportClock = self.pauses.clock;
-        RequestAge { clock, arrival: self.reads().last_arrival.take().unwrap_or_else(|| clock.now()) }
+    /// Notes that the head of a request was just read. One that has waited behind another request begins now.
+    pub(crate) fn request_begins(&self) {
+        let mut reads = self.reads();
+        reads.request_arrival = reads.last_arrival.take().unwrap_or_else(|| self.pauses.clock.now());
+    }
+
+    /// Returns the age of the current request.
+    pub(crate) fn age(&self) -> RequestAge {
+        RequestAge { clock: self.pauses.clock, arrival: self.reads().request_arrival }
+    }
+
+    pub(super) fn watch(&self, close: CloseWatch) {
+        self.reads().close = Some(close);
+    }
+
+    /// Returns whether the current request is late, and its client has closed. Ask right before a write's first effect: a
+    /// close also cancels the request, but on a slow machine much later.
+    pub(crate) fn is_given_up(&self) -> bool {
+        // A reader takes the socket's lock first, and this one second.
+        let close: Option<CloseWatch> = self.age().is_late().then(|| self.reads().close.clone()).flatten();
+        close.is_some_and(|close| close.has_closed())
     }
 
     fn reads(&self) -> MutexGuard<'_, Reads> {

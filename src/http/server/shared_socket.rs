@@ -5,13 +5,13 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::io;
 use std::ops::DerefMut;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll};
-use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Time between two looks at the socket. Only its reader can wait for an event.
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
+#[cfg(all(feature = "ring", feature = "http"))]
+const LOOK_PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
 /// Shows the end of the input, also behind unread bytes.
 #[cfg(target_os = "linux")]
 const INPUT_ENDS: PollFlags = PollFlags::RDHUP;
@@ -42,6 +42,7 @@ impl<S: DerefMut<Target = dyn ByteStream>> SharedSocket<S> {
     }
 
     /// The system still delivers the bytes from before a reset.
+    #[cfg(all(feature = "ring", feature = "http"))]
     pub(crate) fn was_reset(&self) -> bool {
         self.shows(PollFlags::ERR)
     }
@@ -52,10 +53,25 @@ impl<S: DerefMut<Target = dyn ByteStream>> SharedSocket<S> {
     }
 
     /// Waits until [`SharedSocket::has_closed`].
+    #[cfg(all(feature = "ring", feature = "http"))]
     pub(crate) async fn closes(&self) {
         while !self.has_closed() {
             tokio::time::sleep(LOOK_PAUSE).await;
         }
+    }
+}
+
+/// Sees the close of a client, but does not keep its connection open.
+#[derive(Clone)]
+pub(super) struct CloseWatch(Weak<Mutex<Socket>>);
+
+impl CloseWatch {
+    pub(super) fn of(socket: &SharedSocket) -> Self {
+        CloseWatch(Arc::downgrade(&socket.0))
+    }
+
+    pub(super) fn has_closed(&self) -> bool {
+        self.0.upgrade().is_none_or(|socket| SharedSocket(socket).has_closed())
     }
 }
 

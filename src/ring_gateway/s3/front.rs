@@ -119,7 +119,8 @@ impl FrontState {
             S3Error::new(StatusCode::SERVICE_UNAVAILABLE, "SlowDown", "too many other requests are being answered")
         })?;
         let source = Source::Client(body, self.limits.stall_timeout);
-        let mut response = perform(Store::new(key.clone(), &self.nodes), request, (&claim, &key), source).await?;
+        let store = Store::new(key.clone(), &self.nodes, client.stalls.clone());
+        let mut response = perform(store, request, (&claim, &key), source).await?;
         if response.body().size_hint().exact().is_none() {
             // A node cannot cut the megabytes that are on their way to a slow client.
             let keys = self.keys.checker(&claim).clone();

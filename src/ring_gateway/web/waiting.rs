@@ -41,7 +41,7 @@ pub(in crate::ring_gateway) async fn run_step<T, S: DerefMut<Target = dyn ByteSt
 
 impl<'a> WaitingClient<'a> {
     pub(super) fn new(client: &'a Client, socket: &'a SharedSocket) -> Self {
-        WaitingClient { client, socket, age: client.stalls.take_age(), is_held_up: client.may_have_waited() }
+        WaitingClient { client, socket, age: client.stalls.age(), is_held_up: client.may_have_waited() }
     }
 
     /// See [`run_step`].

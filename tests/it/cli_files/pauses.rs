@@ -177,10 +177,30 @@ fn a_short_stall_counts_towards_the_timeout_of_a_write() {
 fn a_connection_from_before_a_stall_stays_in_doubt_and_a_new_one_is_not() {
     let desk = Desk::new();
     let mut old = TcpStream::connect(desk.docs).expect("it listens");
+    // The server accepts in order, so it has this connection afterwards.
+    desk.check("docs export notes -", 0, "kept");
     while_paused(&desk.servers[1], || sleep(3 * SECOND));
     old.write_all(b"DELETE /v1/collections/notes?within=1s HTTP/1.1\r\nhost: localhost\r\n\r\n").expect("is sent");
     assert_eq!(std::io::read_to_string(old.take(12)).expect("a response"), "HTTP/1.1 503");
     desk.check("docs add notes '{}' && docs count notes --json", 0, r#""count":2"#);
+}
+
+/// The close is already there when the node has read the body, as at a node that is slow itself.
+#[test]
+fn a_late_write_does_not_begin_if_its_client_has_closed() {
+    let desk = Desk::new();
+    let mut streams = Vec::from_iter((0..10).map(|_| TcpStream::connect(desk.docs).unwrap()));
+    for (id, stream) in streams.iter_mut().enumerate() {
+        let head = "HTTP/1.1\r\nhost: localhost\r\nexpect: 100-continue\r\ncontent-length: 2\r\n\r\n";
+        stream.write_all(format!("PUT /v1/collections/notes/documents/d{id}?within=5m {head}").as_bytes()).unwrap();
+        stream.read_exact(&mut [0; b"HTTP/1.1 100 Continue\r\n\r\n".len()]).unwrap();
+    }
+    sleep(3 * SECOND);
+    let mut waiting = streams.pop().unwrap();
+    while_paused(&desk.servers[1], || streams.into_iter().for_each(|mut stream| stream.write_all(b"{}").unwrap()));
+    waiting.write_all(b"{}").unwrap();
+    assert_eq!(std::io::read_to_string(waiting.take(12)).unwrap(), "HTTP/1.1 201");
+    desk.check("docs count notes --json", 0, r#""count":2"#);
 }
 
 /// Starts a proxy that keeps the first push for itself, and cuts that connection. It answers later pushes with
