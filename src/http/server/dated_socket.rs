@@ -89,6 +89,8 @@ impl AsyncWrite for DatedSocket {
 #[cfg(test)]
 mod tests {
     use super::super::pauses::Pauses;
+    use super::super::shared_socket::{CloseWatch, SharedSocket};
+    use super::super::socket::Socket;
     use super::*;
     use std::io::Write;
     use std::sync::Arc;
@@ -100,16 +102,26 @@ mod tests {
         let (listener, pauses) = (std::net::TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(Pauses::new()));
         let (arrivals, meter) = (Arrivals::new(pauses.clock()), StallMeter::start(&pauses));
         let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        client.write_all(b"x").unwrap();
+        client.write_all(b"xy").unwrap();
         for _ in 0..10 {
             sleep(Duration::from_millis(220)).await;
             pauses.count();
         }
         let tcp = listener.accept().unwrap().0;
         tcp.set_nonblocking(true).unwrap();
-        DatedSocket::new(TcpStream::from_std(tcp).unwrap(), arrivals, meter.clone()).read_u8().await.unwrap();
+        let socket: Socket = Box::new(DatedSocket::new(TcpStream::from_std(tcp).unwrap(), arrivals, meter.clone()));
+        let mut socket = SharedSocket::new(socket);
+        meter.watch(CloseWatch::of(&socket));
+        socket.read_u8().await.unwrap();
         assert!(meter.waited() >= Duration::from_millis(2200));
         meter.request_begins();
         assert!(meter.age().is_late());
+
+        // A head can take a second read, which is not late itself.
+        socket.read_u8().await.unwrap();
+        meter.request_begins();
+        assert!(!meter.is_given_up());
+        drop(client);
+        assert!(socket.read_u8().await.is_err() && meter.is_given_up());
     }
 }

@@ -112,8 +112,10 @@ impl StallMeter {
     /// Returns whether the current request is late, and its client has closed. Ask right before a write's first effect: a
     /// close also cancels the request, but on a slow machine much later.
     pub(crate) fn is_given_up(&self) -> bool {
+        // The age begins with the last read of the head. An earlier one may have waited, as for a long record of TLS.
+        let is_late: bool = self.age().is_late() || !self.waited().is_zero();
         // A reader takes the socket's lock first, and this one second.
-        let close: Option<CloseWatch> = self.age().is_late().then(|| self.reads().close.clone()).flatten();
+        let close: Option<CloseWatch> = is_late.then(|| self.reads().close.clone()).flatten();
         close.is_some_and(|close| close.has_closed())
     }
 
