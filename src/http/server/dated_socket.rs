@@ -89,8 +89,6 @@ impl AsyncWrite for DatedSocket {
 #[cfg(test)]
 mod tests {
     use super::super::pauses::Pauses;
-    use super::super::shared_socket::{CloseWatch, SharedSocket};
-    use super::super::socket::Socket;
     use super::*;
     use std::io::Write;
     use std::sync::Arc;
@@ -109,9 +107,7 @@ mod tests {
         }
         let tcp = listener.accept().unwrap().0;
         tcp.set_nonblocking(true).unwrap();
-        let socket: Socket = Box::new(DatedSocket::new(TcpStream::from_std(tcp).unwrap(), arrivals, meter.clone()));
-        let mut socket = SharedSocket::new(socket);
-        meter.watch(CloseWatch::of(&socket));
+        let mut socket = DatedSocket::new(TcpStream::from_std(tcp).unwrap(), arrivals, meter.clone());
         socket.read_u8().await.unwrap();
         assert!(meter.waited() >= Duration::from_millis(2200));
         meter.request_begins();
@@ -120,8 +116,9 @@ mod tests {
         // A head can take a second read, which is not late itself.
         socket.read_u8().await.unwrap();
         meter.request_begins();
-        assert!(!meter.is_given_up());
-        drop(client);
-        assert!(socket.read_u8().await.is_err() && meter.is_given_up());
+        for has_closed in [false, true] {
+            meter.watch(Arc::new(move || has_closed));
+            assert_eq!(meter.is_given_up(), has_closed);
+        }
     }
 }

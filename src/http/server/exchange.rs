@@ -3,7 +3,7 @@
 use super::connections::AcceptedConnection;
 use super::limits::HttpLimits;
 use super::listener::Client;
-use super::shared_socket::{CloseWatch, SharedSocket};
+use super::shared_socket::SharedSocket;
 use super::socket::Socket;
 use super::unread::UnreadBody;
 use super::write_timeout::WriteTimeout;
@@ -88,7 +88,7 @@ async fn serve_stream<F: Future<Output = Response> + Send>(
     rules: ExchangeRules,
     answer: impl Fn(Request) -> F + Send,
 ) -> io::Result<()> {
-    client.stalls.watch(CloseWatch::of(socket));
+    client.stalls.watch(socket.close_watch());
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         client.stalls.request_begins();
         let (request, unread) = UnreadBody::track(request);

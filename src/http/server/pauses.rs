@@ -4,7 +4,6 @@
 //! outlast its idempotency key, or replace newer data. So a pause ends all connections, and a shorter stall counts towards
 //! the timeouts of the requests that may have waited through it.
 
-use super::shared_socket::CloseWatch;
 use crate::stalls::stall_between;
 use crate::time::Time;
 use crate::transport::TransportClock;
@@ -18,6 +17,9 @@ use std::time::Duration;
 const PATIENCE_MIN: Duration = Duration::from_secs(2);
 /// A longer time between two calls of [`Pauses::count`] is a pause. The life of a key allows a minute for a request's way.
 const GAP_MAX: Duration = Duration::from_secs(30);
+
+/// Returns whether a client has closed its connection.
+pub(super) type CloseWatch = Arc<dyn Fn() -> bool + Send + Sync>;
 
 pub(super) struct Pauses {
     clock: TransportClock,
@@ -116,7 +118,7 @@ impl StallMeter {
         let is_late: bool = self.age().is_late() || !self.waited().is_zero();
         // A reader takes the socket's lock first, and this one second.
         let close: Option<CloseWatch> = is_late.then(|| self.reads().close.clone()).flatten();
-        close.is_some_and(|close| close.has_closed())
+        close.is_some_and(|has_closed| has_closed())
     }
 
     fn reads(&self) -> MutexGuard<'_, Reads> {

@@ -1,5 +1,6 @@
 //! A socket that carries requests, while their handlers can see whether the client has closed its side.
 
+use super::pauses::CloseWatch;
 use super::socket::{ByteStream, Socket};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::io;
@@ -61,17 +62,11 @@ impl<S: DerefMut<Target = dyn ByteStream>> SharedSocket<S> {
     }
 }
 
-/// Sees the close of a client, but does not keep its connection open.
-#[derive(Clone)]
-pub(super) struct CloseWatch(Weak<Mutex<Socket>>);
-
-impl CloseWatch {
-    pub(super) fn of(socket: &SharedSocket) -> Self {
-        CloseWatch(Arc::downgrade(&socket.0))
-    }
-
-    pub(super) fn has_closed(&self) -> bool {
-        self.0.upgrade().is_none_or(|socket| SharedSocket(socket).has_closed())
+impl SharedSocket {
+    /// Returns a watch that does not keep the connection open.
+    pub(super) fn close_watch(&self) -> CloseWatch {
+        let socket: Weak<Mutex<Socket>> = Arc::downgrade(&self.0);
+        Arc::new(move || socket.upgrade().is_none_or(|socket| SharedSocket(socket).has_closed()))
     }
 }
 

@@ -197,7 +197,12 @@ fn a_late_write_does_not_begin_if_its_client_has_closed() {
     }
     sleep(3 * SECOND);
     let mut waiting = streams.pop().unwrap();
-    while_paused(&desk.servers[1], || streams.into_iter().for_each(|mut stream| stream.write_all(b"{}").unwrap()));
+    while_paused(&desk.servers[1], || {
+        for mut stream in streams {
+            // A drop would not close while another test's new process holds a copy of the descriptor.
+            stream.write_all(b"{}").and_then(|()| stream.shutdown(Shutdown::Write)).unwrap();
+        }
+    });
     waiting.write_all(b"{}").unwrap();
     assert_eq!(std::io::read_to_string(waiting.take(12)).unwrap(), "HTTP/1.1 201");
     desk.check("docs count notes --json", 0, r#""count":2"#);
