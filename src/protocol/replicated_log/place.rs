@@ -97,6 +97,10 @@ impl PlaceFile {
         }
     }
 
+    pub(super) fn birth(&self) -> Option<Birth> {
+        self.birth
+    }
+
     /// Returns whether the directory may no longer be where this content was written.
     pub(super) fn is_copy(&self, find: &PlaceFinder) -> bool {
         self.is_damaged || self.place.differs_from(find(EXTENT)) || self.is_of_other_file(find)

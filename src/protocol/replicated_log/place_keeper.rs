@@ -9,7 +9,7 @@ use super::extent::EXTENT;
 use super::group::Group;
 use super::moves::Moves;
 use super::place::{PlaceFile, PlaceFinder};
-use super::place_stamp::{Stamper, birth_without_stamp};
+use super::place_stamp::Stamper;
 use super::signal::{Halt, Host};
 use crate::component::{Context, DiskDone, Token};
 use std::io;
@@ -75,8 +75,7 @@ impl PlaceKeeper {
     fn write(&mut self, peers: &Group, cx: &mut Context<'_, impl Host>) {
         let Some(find) = &self.find else { return };
         // A stamp takes several steps, but a move must be stored before the replica's next write.
-        self.stamper.outdate();
-        let file = PlaceFile::new(find, peers.own_moves().clone(), birth_without_stamp(cx));
+        let file: PlaceFile = PlaceFile::new(find, peers.own_moves().clone(), self.stamper.outdate(cx));
         self.writes.push(cx.disk(file.write()));
     }
 
@@ -113,6 +112,9 @@ impl PlaceKeeper {
             log::warn!(target: "nodewright::replicated_log", "a copy of a directory could go unnoticed: {error}");
         }
         self.has_failed = result.is_err();
+        if let Some(find) = self.find.as_ref().filter(|_| self.writes.is_empty() && !self.has_failed) {
+            self.stamper.written(find);
+        }
         Ok(())
     }
 }

@@ -26,12 +26,6 @@ const STAMP_PAUSE: Duration = Duration::from_secs(5);
 const REPLACED: &str = "the files of its log were replaced or overwritten while it ran, so it reads them again: \
                         stop a node before you change its directory";
 
-/// Returns the birth of a file without a stamp that is written now. The disk may be busy for a while.
-pub(super) fn birth_without_stamp(cx: &Context<'_, impl Host>) -> Birth {
-    let limit: Duration = Duration::from_millis(cx.wall_ms()) + STAMP_PAUSE;
-    Birth::Before(u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX))
-}
-
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum Step {
     #[default]
@@ -55,6 +49,8 @@ pub(super) struct Stamper {
     is_spoilt: bool,
     /// When the last draft was begun.
     began: Option<Time>,
+    /// The birth in the last content without a stamp, and the creation time that its file has really got.
+    unstamped: Option<(Birth, Option<u64>)>,
 }
 
 impl Stamper {
@@ -71,8 +67,24 @@ impl Stamper {
     }
 
     /// Drops the draft, because the file is being written with newer content. That needs a stamp at once.
-    pub(super) fn outdate(&mut self) {
-        (self.began, self.is_spoilt) = (None, true);
+    /// Returns the birth for that content, with which a start after a crash accepts the file if it was created in time.
+    pub(super) fn outdate(&mut self, cx: &Context<'_, impl Host>) -> Birth {
+        let limit: Duration = Duration::from_millis(cx.wall_ms()) + STAMP_PAUSE;
+        let birth: Birth = Birth::Before(u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX));
+        (self.began, self.is_spoilt, self.unstamped) = (None, true, Some((birth, None)));
+        birth
+    }
+
+    /// Records which file has that content, once it is written.
+    pub(super) fn written(&mut self, find: &PlaceFinder) {
+        self.unstamped = self.unstamped.map(|(birth, _)| (birth, find(PLACE).born()));
+    }
+
+    /// Returns whether the present file, with this `content`, is not the one that the replica has written.
+    fn is_replaced(&self, content: &PlaceFile, find: &PlaceFinder) -> bool {
+        // A long replay, a slow disk or the clock of a file server can put the replica's own file behind its limit.
+        let is_own: bool = self.unstamped == content.birth().map(|birth| (birth, find(PLACE).born()));
+        !is_own && content.is_of_other_file(find)
     }
 
     pub(super) fn awaits(&self, token: Token) -> bool {
@@ -110,7 +122,7 @@ impl Stamper {
                 self.ask(Step::Checking(stamp), [read], cx);
             }
             Step::Checking(stamp) => {
-                if matches!(done, Some(DiskDone::Read(old)) if PlaceFile::read(&old).is_of_other_file(find)) {
+                if matches!(done, Some(DiskDone::Read(old)) if self.is_replaced(&PlaceFile::read(&old), find)) {
                     return Err(Fault::Broken(REPLACED.into()).into());
                 }
                 let rename = DiskOp::Rename { from: DRAFT.into(), to: PLACE.into() };

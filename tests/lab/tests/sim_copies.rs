@@ -53,3 +53,14 @@ fn copies_that_meet_only_each_other_wait_for_later_members() {
         assert_eq!(reads_of_copies(seed, Duration::ZERO)[0], Some(false), "{seed}: without the wait");
     }
 }
+
+/// A long replay or a slow disk creates a file long after the replica has read its clock.
+#[test]
+fn a_replica_does_not_take_its_own_late_file_for_a_copy() {
+    for seed in 0..5 {
+        let mut world = World::new(seed);
+        let node = world.add_node("alpha", stack(Arc::new(AtomicU64::new(u64::MAX)), Duration::ZERO));
+        world.run_for(PATIENCE);
+        assert_eq!(reads(&mut world, node, PATIENCE), Some(false), "{seed}");
+    }
+}
