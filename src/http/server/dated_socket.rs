@@ -35,6 +35,11 @@ impl DatedSocket {
     pub(super) fn restart(&mut self) {
         self.arrivals.restart();
     }
+
+    /// Notes that the server has got its bytes. TLS reads ahead until the socket is empty, although nobody waits for more.
+    pub(super) fn stop_awaiting(&mut self) {
+        self.is_awaited = false;
+    }
 }
 
 impl AsyncRead for DatedSocket {

@@ -7,7 +7,7 @@ use std::io;
 use std::ops::DerefMut;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Time between two looks at the socket. Only its reader can wait for an event.
@@ -72,7 +72,10 @@ impl SharedSocket {
 
 impl<S: DerefMut<Target = dyn ByteStream>> AsyncRead for SharedSocket<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut **self.lock()).poll_read(cx, buffer)
+        let mut socket: MutexGuard<'_, S> = self.lock();
+        let read: io::Result<()> = ready!(Pin::new(&mut **socket).poll_read(cx, buffer));
+        socket.stop_awaiting();
+        Poll::Ready(read)
     }
 }
 

@@ -16,11 +16,18 @@ pub(crate) type Socket = Box<dyn ByteStream>;
 pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {
     /// Returns the TCP connection, for socket options.
     fn tcp(&self) -> &TcpStream;
+
+    /// See [`DatedSocket::stop_awaiting`].
+    fn stop_awaiting(&mut self);
 }
 
 impl ByteStream for DatedSocket {
     fn tcp(&self) -> &TcpStream {
         DatedSocket::tcp(self)
+    }
+
+    fn stop_awaiting(&mut self) {
+        DatedSocket::stop_awaiting(self);
     }
 }
 
@@ -28,6 +35,10 @@ impl ByteStream for DatedSocket {
 impl ByteStream for tokio_rustls::server::TlsStream<DatedSocket> {
     fn tcp(&self) -> &TcpStream {
         self.get_ref().0.tcp()
+    }
+
+    fn stop_awaiting(&mut self) {
+        self.get_mut().0.stop_awaiting();
     }
 }
 

@@ -62,3 +62,45 @@ fn handshakes_count_as_connections_and_make_room_for_a_client() {
     scene.client(&[server.local_addr().to_string()]).status().expect("it gets a place");
     assert!(streams[..8].iter().all(is_closed));
 }
+
+/// Sends a write of 600 kB that stops halfway for `pause`, and returns the head of its answer.
+fn upload(scene: &Scene, to: SocketAddr, pause: Duration) -> String {
+    use rustls::pki_types::{CertificateDer, pem::PemObject};
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(scene.ca()).expect("a certificate")).expect("an authority");
+    #[expect(deprecated, reason = "the server has the same provider")]
+    let builder = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let config = builder
+        .with_safe_default_protocol_versions()
+        .expect("versions")
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let client = rustls::ClientConnection::new(config.into(), to.ip().into()).expect("a client");
+    let mut stream = rustls::StreamOwned::new(client, TcpStream::connect(to).expect("it listens"));
+    let head = "PUT /v1/collections/c/documents/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 600002\r\n\r\n{}";
+    stream.write_all(head.as_bytes()).expect("is sent");
+    for piece in 0..60 {
+        // The server finds the socket empty after each piece.
+        std::thread::sleep(if piece == 30 { pause } else { Duration::from_millis(10) });
+        stream.write_all(&[b' '; 10_000]).expect("is sent");
+    }
+    let lines = std::io::BufRead::lines(std::io::BufReader::new(stream)).map_while(Result::ok);
+    lines.take_while(|line| !line.is_empty()).collect()
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_wait_for_room_is_no_stall_of_the_server() {
+    let mut scene = Scene::new();
+    let (server, _) = stalled(&mut scene, HttpLimits { transit_bytes: 1 << 20, ..HttpLimits::default() }, 0);
+    scene.nodes[0].documents().timeout(DEADLINE).create_collection("c").expect("is created");
+    // A busy machine has real stalls, which close the connection, too.
+    let attempt = || {
+        std::thread::scope(|scope| {
+            scope.spawn(|| upload(&scene, server.local_addr(), Duration::from_secs(4)));
+            std::thread::sleep(Duration::from_secs(1));
+            upload(&scene, server.local_addr(), Duration::ZERO)
+        })
+    };
+    crate::wait::state("an open connection", attempt, |head| head.contains(" 20") && !head.contains("close"));
+}
