@@ -236,7 +236,11 @@ impl Site {
         }
         match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
             Ok(Ok(body)) => request.body = body.to_bytes(),
-            _ => return PageReply::text(400, "The request is incomplete or too large. Nothing was done."),
+            Ok(Err(_)) => return PageReply::text(400, "The request is incomplete or too large. Nothing was done."),
+            Err(_) => {
+                let why: String = format!("The request did not arrive within {BODY_TIMEOUT:?}. Nothing was done.");
+                return PageReply::text(400, &format!("{why} Send fewer files at once."));
+            }
         }
         let (page, worker) = (self.page.clone(), self.workers.clone().acquire_owned().await);
         if request.is_post && (stalls.waited() > FORM_STALL_MAX || stalls.is_given_up()) {
