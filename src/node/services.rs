@@ -31,7 +31,7 @@ use crate::id::Kind;
 use crate::protocol::request::{self, ComponentRoute, HandlerReply, Request};
 use crate::runtime::Handle;
 use handlers::Handler;
-use queue::{Place, Queue, started_at};
+use queue::{Place, Queue, shortened, started_at};
 use responder::Respond;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -152,6 +152,7 @@ impl Services {
                 Ok(Handler::Deferred { node, start, .. }) => {
                     let ticket = TICKETS.fetch_add(1, Ordering::Relaxed);
                     self.deferred.insert(ticket, (place, caller));
+                    let request: Request = shortened(request, next.deadline, cx.now());
                     let start = AssertUnwindSafe(|| start(&request, respond_to(ticket, node)));
                     if as_callback(|| catch_unwind(start)).is_err() {
                         // The responder answers when it is dropped, and the handler may have passed it on.

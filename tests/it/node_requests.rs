@@ -181,6 +181,24 @@ fn futures_calls_and_deferred_answers_work_in_the_simulator() {
 }
 
 #[test]
+fn a_deferred_request_that_has_waited_for_its_place_has_less_time() {
+    for seed in 0..5 {
+        let (mut world, mut node, (pass, passed)) = (World::new(seed), Node::new("alpha", 0, 1), channel());
+        node.on_deferred_request::<Number, Number>(1, move |asked, responder| {
+            drop(pass.send((asked.timeout, responder)));
+        });
+        let alpha = world.add_node("alpha", node.stack().expect("composes"));
+        let _asked = [1, 2].map(|n| world.call_later(alpha, Ask::<Number>::new("alpha", &number(n)), 30 * SECOND));
+        world.run_for(20 * SECOND);
+        let (first, responder) = passed.try_recv().expect("the first request has started");
+        responder.send(Ok(number(1)));
+        world.run_for(SECOND);
+        let (second, _) = passed.try_recv().expect("the second request has started");
+        assert!(first > 28 * SECOND && second < 12 * SECOND, "seed {seed}: {first:?}, {second:?}");
+    }
+}
+
+#[test]
 fn a_request_waits_only_while_a_voter_is_missing() {
     let (mut world, [alpha, beta]) = sleepers(1);
     world.run_for(Duration::ZERO);

@@ -20,7 +20,7 @@ pub struct TypedRequest<T> {
     pub value: T,
     /// The incarnation that sent the request: a member, a client, or this node.
     pub from: Incarnation,
-    /// The caller's timeout, counted from when the request was sent.
+    /// The caller's timeout, counted from when the request was sent. A wait of more than 1.5 s at this node is subtracted.
     pub timeout: Duration,
 }
 

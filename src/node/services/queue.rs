@@ -32,12 +32,17 @@ pub(super) struct QueuedRequest {
     pub(super) deadline: Time,
 }
 
-/// Returns a request that starts `now`, whose timeout is shorter by any long wait. Returns `None` after its `deadline`.
+/// Returns a request that starts `now`, whose timeout is shorter by any long wait.
 ///
 /// A handler passes the timeout on to its own calls, which must not outlast the caller either.
-pub(super) fn started_at(mut request: Request, deadline: Time, now: Time) -> Option<Request> {
+pub(super) fn shortened(mut request: Request, deadline: Time, now: Time) -> Request {
     request.timeout = request.timeout.saturating_sub(stall_between(deadline - request.timeout, now));
-    (now < deadline).then_some(request)
+    request
+}
+
+/// Returns the [`shortened`] request, or `None` after its `deadline`.
+pub(super) fn started_at(request: Request, deadline: Time, now: Time) -> Option<Request> {
+    (now < deadline).then(|| shortened(request, deadline, now))
 }
 
 /// The requests of a handler that has a limit of its own.
