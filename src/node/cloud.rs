@@ -1,5 +1,6 @@
 //! A node with all services, and with named services for clients that send plain bytes.
 
+use super::config::distance;
 use super::sharing::{draw_landscape, system_entropy};
 use super::{Node, Ring, Running, Steganography};
 use crate::error::Effect;
@@ -101,7 +102,7 @@ fn encrypt(_: &Running, request: &Request) -> Result<Vec<u8>, ServiceError> {
     if request.body.len() > HIDDEN_BYTES_MAX {
         return Err(refused("the data has more than 2 MiB: send larger files as image tasks, with a StegoClient"));
     }
-    let mut session = request.param("password").map(PasswordSession::new).transpose().map_err(refused)?;
+    let mut session = optional(request, "password")?.map(PasswordSession::new).transpose().map_err(refused)?;
     let format = if session.is_some() { Format::Sealed } else { Format::Boxed };
     let options = EmbedOptions { format, bits: crate::lsb::Bits::MAX, ..EmbedOptions::default() };
     // A pixel has room for 1.5 bytes. The additional rows and columns hold the header.
@@ -123,7 +124,8 @@ fn delete_documents(node: &Running, request: &Request) -> Result<Vec<u8>, Servic
 
 fn read_collection(node: &Running, request: &Request) -> Result<Vec<u8>, ServiceError> {
     let number = |name, default| {
-        request.param(name).map_or(Ok(default), str::parse).map_err(|_| refused(format!("'{name}' must be a number")))
+        let text: Option<&str> = optional(request, name)?;
+        text.map_or(Ok(default), str::parse).map_err(|_| refused(format!("'{name}' must be a number")))
     };
     let (skip, limit) = (number("skip", 0)?, number("limit", usize::MAX)?);
     let documents = node.documents().timeout(request.timeout).iter::<Value>(named_collection(request)?, Find::all());
@@ -140,6 +142,23 @@ fn read_collection(node: &Running, request: &Request) -> Result<Vec<u8>, Service
     }
     list.push(b']');
     Ok(list)
+}
+
+/// Returns a parameter that may be missing, but not misspelled. Unrelated parameters pass, because clients may send them.
+fn optional<'r>(request: &'r Request, name: &str) -> Result<Option<&'r str>, ServiceError> {
+    match (request.param(name), request.params.iter().find(|(given, _)| may_mean(given, name))) {
+        (None, Some((given, _))) => Err(refused(format!("unknown parameter '{given}'; did you mean '{name}'?"))),
+        (value, _) => Ok(value),
+    }
+}
+
+/// Returns whether a client that has sent the parameter `given` probably means the one with this `name`.
+fn may_mean(given: &str, name: &str) -> bool {
+    // Comparing takes time for each letter.
+    let given: String = given.chars().take(64).flat_map(char::to_lowercase).collect();
+    let has_swapped_letters: bool = given.len() == name.len() && name.chars().all(|letter| given.contains(letter));
+    let is_secret: bool = name == "password" && ["pass", "pw", "key", "secret"].iter().any(|part| given.contains(part));
+    has_swapped_letters || is_secret || distance(&given, name) <= name.len() / 4
 }
 
 fn collection(request: &Request) -> Result<&str, ServiceError> {

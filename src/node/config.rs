@@ -484,7 +484,7 @@ fn describe<S>(text: &mut String, key: &Key<S>, section: &S, comment: &str) {
 }
 
 /// Returns the Levenshtein distance between two names.
-fn distance(a: &str, b: &str) -> usize {
+pub(super) fn distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, from) in a.chars().enumerate() {

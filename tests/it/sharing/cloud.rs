@@ -31,6 +31,12 @@ fn one_cluster_has_all_services() -> Result<(), Box<dyn std::error::Error>> {
     assert!(
         extract(&sealed, &Default::default(), Some(&mut PasswordSession::new("word")?))?.payload.bytes() == picture
     );
+    let secrets = ["pasword", "PASSWORD", "password-file", "pwd", "key"].map(|name| ("Encrypt", name));
+    for (service, name) in secrets.into_iter().chain(["limt", "limti", "sikp"].map(|it| ("ReadCollection", it))) {
+        let outcome = client.send_data_with_params(b"notes", service, &[(name, "1")]);
+        assert!(matches!(&outcome, Err(CallError::Refused(why)) if why.contains("did you mean")), "{outcome:?}");
+    }
+    client.send_data_with_params(b"notes", "ReadCollection", &[("trace", "1"), ("site", "2")])?;
     let task = TaskInput { cover: Some(picture.into()), payload: "text".into(), is_text: true, format: Format::Boxed };
     let token = String::from_utf8(scene.read("cloud/client.token"))?;
     StegoClient::new("client", addresses()).token(token.trim()).embed(1, task, Some(Instant::now() + DEADLINE))?;
