@@ -57,7 +57,8 @@ impl IncarnationCounter {
     pub(super) fn open(dir: &Path) -> Result<Self, DirError> {
         let refused = |error| DirError::Io { dir: dir.to_owned(), error };
         if dir.join(UNFINISHED_RESTORE).exists() {
-            let why = "a restore into it has not finished: wait for `nodewright cluster restore`, or repeat it";
+            let why = "a restore into it has not finished: wait for `nodewright cluster restore`, or move this \
+                       directory aside and repeat it";
             return Err(refused(io::Error::other(why)));
         }
         disk::make_dir(dir).map_err(refused)?;

@@ -183,7 +183,11 @@ impl StegoCluster {
                 return Ok(None);
             }
             if Instant::now() > until {
-                return Err(CliError::failed(format!("no leader is known to all within {START_TIMEOUT:?}")));
+                return Err(CliError::failed(format!(
+                    "no leader is known to all within {START_TIMEOUT:?}, so the cluster is stopped: use the --servers of \
+                     its first start, and read the logs in {}",
+                    self.dir.display()
+                )));
             }
             std::thread::sleep(LOOK);
         }
