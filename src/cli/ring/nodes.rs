@@ -124,7 +124,8 @@ pub(super) fn scrub(args: &ScrubArgs, terminal: &Terminal) -> Result<(), CliErro
 #[derive(clap::Args)]
 #[command(after_help = "\
 Nodes that are down already, and copies that are known to be bad, do not count.
-The exit status is 1 if any file would be unreadable.
+The exit status is 1 if any file would be unreadable. Reads also need a majority of the voters, which this command does
+not check: before you stop a node, ask `nodewright status`.
 
 Examples:
   nodewright ring whatif 7001,7002")]
