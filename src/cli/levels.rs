@@ -51,7 +51,7 @@ pub(crate) struct LimitsArgs {
     target: Target,
     /// The limit to change; the value is a whole number, or a size such as 512MiB or 4GiB
     #[arg(long, value_name = "NAME=VALUE", value_parser = assignment)]
-    set: Option<(String, u64)>,
+    pub(super) set: Option<(String, u64)>,
 }
 
 #[derive(clap::Args)]

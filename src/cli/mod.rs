@@ -169,11 +169,13 @@ impl CliCommand {
             #[cfg(feature = "cloud")]
             CliCommand::Cloud(args) => args.writes(),
             #[cfg(feature = "actors")]
-            CliCommand::Actors(_) => true,
+            CliCommand::Actors(args) => args.writes(),
             #[cfg(feature = "cloud")]
-            CliCommand::Peer(_) => true,
+            CliCommand::Peer(args) => args.writes(),
             #[cfg(feature = "replicated_log")]
-            CliCommand::Upgrade(_) | CliCommand::Limits(_) => true,
+            CliCommand::Upgrade(_) => true,
+            #[cfg(feature = "replicated_log")]
+            CliCommand::Limits(args) => args.set.is_some(),
             _ => false,
         }
     }
@@ -235,7 +237,7 @@ pub fn main() -> ExitCode {
             CliCommand::Run(args) => ring::ouroboros_compat::run(&args, terminal),
         }?;
         match terminal.error().filter(|_| promises_effect) {
-            Some(error) => Err(CliError { status: UNREPORTED, ..unwritten(error) }),
+            Some(error) => Err(CliError { status: UNREPORTED, ..unwritten(error, "changes were made as usual") }),
             None => Ok(()),
         }
     })
@@ -252,7 +254,9 @@ pub fn run(command: impl FnOnce(&Terminal) -> Result<(), CliError>) -> ExitCode 
     let _ = log::set_boxed_logger(Box::new(escape::EscapedLog(logger))); // a caller's own logger stays
     process::raise_file_limit();
     let terminal = Terminal::new();
-    match command(&terminal).and_then(|()| terminal.error().map(unwritten).map_or(Ok(()), Err)) {
+    // Some commands write local files, although they change no data of a cluster.
+    let failed = |error: &std::io::Error| unwritten(error, "the command has run as usual");
+    match command(&terminal).and_then(|()| terminal.error().map(failed).map_or(Ok(()), Err)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             terminal.complain(&failure.message);
@@ -266,10 +270,8 @@ fn warn_of_sent_change() {
         .complain("interrupted: a change that was already sent may still be done. Look before you repeat it");
 }
 
-fn unwritten(error: &std::io::Error) -> CliError {
-    CliError::failed(format!(
-        "cannot write standard output: {error}. The output is incomplete; changes were made as usual"
-    ))
+fn unwritten(error: &std::io::Error, effect: &str) -> CliError {
+    CliError::failed(format!("cannot write standard output: {error}. The output is incomplete; {effect}"))
 }
 
 /// Writes `[time level target] message`. Further lines of the message are indented.

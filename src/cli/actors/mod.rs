@@ -34,6 +34,13 @@ pub(super) struct Args {
     json: bool,
 }
 
+impl Args {
+    pub(super) fn writes(&self) -> bool {
+        use ActorsCommand::{List, Parked, Show, Store};
+        !matches!(self.command, List { .. } | Show(_) | Parked(_) | Store(store::StoreCommand::Store(_)))
+    }
+}
+
 #[derive(clap::Subcommand)]
 enum ActorsCommand {
     /// List the keys that have a stored state

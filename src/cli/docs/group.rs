@@ -60,7 +60,7 @@ pub(super) fn status(args: &StatusArgs, terminal: &Terminal) -> Result<(), CliEr
 pub(super) struct MembersArgs {
     /// Remove this node (name or id) from the group
     #[arg(long, value_name = "NODE")]
-    remove: Option<String>,
+    pub(super) remove: Option<String>,
     #[command(flatten)]
     at: StoreArgs,
 }

@@ -112,20 +112,14 @@ enum DocsCommand {
 impl Args {
     pub(super) fn writes(&self) -> bool {
         use DocsCommand::*;
-        matches!(
-            self.what,
-            Create(_)
-                | Drop(_)
-                | Index(_)
-                | Add(_)
-                | Patch(_)
-                | Delete(_)
-                | FindAndUpdate(_)
-                | FindAndDelete(_)
-                | Import(_)
-                | Restore(_)
-                | Members(_)
-        )
+        match &self.what {
+            Create(_) | Drop(_) | Index(_) | Add(_) | FindAndUpdate(_) | FindAndDelete(_) | Restore(_) => true,
+            Patch(args) => !args.batches.dry_run,
+            Delete(args) => !args.batches.dry_run,
+            Import(args) => !args.dry_run,
+            Members(args) => args.remove.is_some(),
+            _ => false,
+        }
     }
 }
 

@@ -269,7 +269,7 @@ pub(super) struct PatchArgs {
     #[arg(long, conflicts_with_all = ["revision", "limit", "after"])]
     upsert: bool,
     #[command(flatten)]
-    batches: BatchArgs,
+    pub(super) batches: BatchArgs,
     #[command(flatten)]
     once: IdempotencyArgs,
     #[command(flatten)]
@@ -333,7 +333,7 @@ pub(super) struct DeleteArgs {
     #[arg(long, conflicts_with_all = ["filter", "exact"])]
     revision: Option<u64>,
     #[command(flatten)]
-    batches: BatchArgs,
+    pub(super) batches: BatchArgs,
     #[command(flatten)]
     once: IdempotencyArgs,
     #[command(flatten)]

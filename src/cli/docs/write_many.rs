@@ -31,7 +31,7 @@ pub(super) struct BatchArgs {
     atomic: bool,
     /// Change nothing: count the documents that the filter would write, and show the first
     #[arg(long, conflicts_with = "key")]
-    dry_run: bool,
+    pub(super) dry_run: bool,
 }
 
 /// The state of a write between two batches.

@@ -106,6 +106,11 @@ pub(super) struct Args {
 }
 
 impl Args {
+    pub(super) fn writes(&self) -> bool {
+        use PeerCommand::{Code, Inbox, Inspect, List, People, Status};
+        !matches!(self.command, Some(List | Inbox | People | Code { .. } | Status | Inspect { .. }))
+    }
+
     /// Combines the arguments with the configuration file.
     fn options(&self) -> Result<PeerOptions, CliError> {
         let file = self.config.as_deref().map(PeerOptions::read).transpose()?.unwrap_or_default();

@@ -89,7 +89,10 @@ enum RingCommand {
 impl Args {
     pub(super) fn writes(&self) -> bool {
         use RingCommand::*;
-        matches!(self.what, Push(_) | Rm(_) | Undo(_) | Drain(_) | Forget(_) | Rebuild(_) | Rebalance(_))
+        match &self.what {
+            Rebalance(args) => !args.status,
+            other => matches!(other, Push(_) | Rm(_) | Undo(_) | Drain(_) | Forget(_) | Rebuild(_)),
+        }
     }
 }
 

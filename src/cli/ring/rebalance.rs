@@ -33,7 +33,7 @@ pub(super) struct Args {
     stop: bool,
     /// Only show the progress
     #[arg(long, conflicts_with_all = ["rate", "background"])]
-    status: bool,
+    pub(super) status: bool,
     /// Start the rebalance and return without waiting
     #[arg(long)]
     background: bool,

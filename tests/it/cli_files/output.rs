@@ -53,6 +53,11 @@ fn a_result_is_written_through_and_replaces_only_the_named_file() {
         ("docs export notes into", 2, "names a folder"),
         ("docs find notes --all > /dev/full", 1, "No space"),
         ("ring list > /dev/full", 1, "No space"),
+        ("ring rebalance --status > /dev/full", 1, "No space"),
+        ("docs members > /dev/full", 1, "No space"),
+        ("docs delete notes --where {} --dry-run > /dev/full", 1, "No space"),
+        ("docs import notes <(echo {}) --dry-run > /dev/full", 1, "has run as usual"),
+        ("nodewright limits --at $RING > /dev/full", 1, "No space"),
         // The status 1 would say that nothing was changed.
         (r#"docs add jobs '{"task":"pay"}' --create > /dev/full"#, 6, "changes were made"),
         ("docs find-and-delete jobs {} > /dev/full", 6, r#""task":"pay""#),

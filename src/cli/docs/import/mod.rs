@@ -75,7 +75,7 @@ pub(super) struct ImportArgs {
     upsert: bool,
     /// Change nothing: check the whole input, and show the report and the first documents
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     /// Idempotency key, as the message after an unknown outcome names it; the keys of later batches follow from it
     #[arg(long, value_name = "KEY", value_parser = key, conflicts_with = "dry_run")]
     key: Option<IdempotencyKey>,
