@@ -11,6 +11,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     let nodes = ["alpha", "beta", "gamma"].map(|name| Node::new(name, 0, 2).has_ring(dir.join(name)).take());
     let nodes = start_together(nodes)?;
     let [alpha, beta, gamma] = [0, 1, 2].map(|n| nodes[n].ring());
+    // Without a leader, a ring refuses a request after some seconds. On a busy machine, its start can take longer.
+    for ring in [&alpha, &beta, &gamma] {
+        (0..15).find_map(|_| ring.list("").ok()).ok_or("the ring has found no leader")?;
+    }
 
     let stored = alpha.push("notes/today.txt", "buy bread")?;
     println!("version {} of {} bytes is stored in {} copies", stored.version, stored.size, stored.copies);

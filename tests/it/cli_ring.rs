@@ -299,29 +299,35 @@ fn fifty_writers_on_one_name_leave_one_of_them() {
     std::thread::scope(|scope| {
         for content in &contents {
             let well = &well;
+            // On a busy machine, all first attempts can fail.
             scope.spawn(move || {
-                let answer = push(gateway, "one", content);
-                well.fetch_add(u64::from(answer.ends_with("\nOK\n")), Ordering::Relaxed);
-                assert!(answer.ends_with("\nOK\n") || answer.starts_with("ERR "), "{answer}");
+                crate::wait::eventually("somebody wins", || {
+                    let answer = push(gateway, "one", content);
+                    well.fetch_add(u64::from(answer.ends_with("\nOK\n")), Ordering::Relaxed);
+                    assert!(answer.ends_with("\nOK\n") || answer.starts_with("ERR "), "{answer}");
+                    well.load(Ordering::Relaxed) > 0
+                });
             });
         }
         for _ in 0..4 {
             scope.spawn(|| {
-                for _ in 0..10 {
+                let mut attempts = 0;
+                crate::wait::eventually("somebody reads", || {
+                    attempts += 1;
                     // A read fails if its file is overwritten twice meanwhile. The connection is then reset,
                     // so that clients cannot mistake partial data for the whole file.
                     let read = match heard(gateway, b"FILE PULL one\n") {
-                        Err(error) if error.kind() == io::ErrorKind::ConnectionReset => continue,
+                        Err(error) if error.kind() == io::ErrorKind::ConnectionReset => return false,
                         read => read.expect("ends well"),
                     };
                     reads.fetch_add(u64::from(contents.contains(&read)), Ordering::Relaxed);
                     let text = || String::from_utf8_lossy(&read[..read.len().min(200)]).into_owned();
                     assert!(contents.contains(&read) || read.starts_with(b"ERR "), "no mixture: {}", text());
-                }
+                    attempts >= 10 && reads.load(Ordering::Relaxed) > 0
+                });
             });
         }
     });
-    assert!(well.into_inner() > 0 && reads.into_inner() > 0, "somebody wins, somebody reads");
     assert!(contents.contains(&netcat(gateway, b"FILE PULL one\n")));
 }
 

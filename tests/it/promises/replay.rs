@@ -15,7 +15,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 pub(super) const ARCHIVES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/folders");
-const DEADLINE: Duration = Duration::from_secs(120);
+/// An unoptimised node on a busy machine needs minutes to replay the longest logs.
+const DEADLINE: Duration = Duration::from_secs(480);
 const TOKEN: &str = "0123456789abcdef";
 const ADVICE: &str = "Users have folders like this one. Change the program, never the archive or its answers. Old log \
     entries must keep their results and their hash: a new result or a new state machine needs a new cluster level.";
