@@ -179,7 +179,17 @@ need_programs() {
     command -v "$1"
 }
 
-need_chromium() { need_programs chromium chromium fonts-dejavu-core || not_tested "pages: Chromium cannot be installed"; }
+CHROMIUM=(chromium fonts-dejavu-core)
+NGINX=(nginx curl openssl)
+POSTGRES=(postgresql openssl procps)
+
+# An installation writes much, so it should not run beside nodes. A step that lacks its program tries again, and reports that.
+check_programs() {
+    need_programs chromium "${CHROMIUM[@]}" "${NGINX[@]}" "${POSTGRES[@]}" rclone pngcheck ||
+        not_tested "programs: some cannot be installed"
+}
+
+need_chromium() { need_programs chromium "${CHROMIUM[@]}" || not_tested "pages: Chromium cannot be installed"; }
 
 check_pages() {
     need_chromium
@@ -187,11 +197,11 @@ check_pages() {
 }
 
 check_nginx() {
-    need_programs nginx nginx curl openssl || true
+    need_programs nginx "${NGINX[@]}" || true
     matching cargo test --test it -- --ignored nginx_
 }
 
-need_postgres() { need_programs pgbench postgresql openssl procps || not_tested "actors on PostgreSQL: it cannot be installed"; }
+need_postgres() { need_programs pgbench "${POSTGRES[@]}" || not_tested "actors on PostgreSQL: it cannot be installed"; }
 
 check_postgres() {
     need_postgres

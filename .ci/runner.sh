@@ -32,6 +32,8 @@ summary_line() { printf '%-14s %5d s  %s\n' "$1" $((SECONDS - $2)) "$3"; }
 excerpt() {
     printf '\n=== end of the step %s ===\n' "$1"
     tail -n 25 "$SCRATCH/output.$1" | cut -c -200
+    # A check goes on after a command has failed, so its last lines may show only successes.
+    grep --text --max-count 3 --before-context 6 '^FAILED: line ' "$SCRATCH/output.$1" | cut -c -300 || true
     grep --text --max-count 5 --after-context 3 ' panicked at ' "$SCRATCH/output.$1" | cut -c -300 || true
     awk '/^test .* has been running for over/ { open[$2] }
          /^test .* \.\.\. / { delete open[$2] }
@@ -106,12 +108,18 @@ beside() {
 # yield_processor NICENESS: in a function of `beside`, the next steps get the processor time that the others leave.
 yield_processor() { renice -n "$1" -p "$BASHPID" >/dev/null; }
 
-# Waits for the steps of `beside`, and fails if any step has failed, or if one that was asked for by name has not run.
-finish() {
+# Waits for the steps of `beside`, so that the next steps run alone.
+gather() {
     local job
     for job in "${background[@]}"; do
         wait "$job" || echo "the steps in the background have FAILED" >>"$SUMMARY"
     done
+    background=()
+}
+
+# Ends the run. Fails if any step has failed, or if one that was asked for by name has not run.
+finish() {
+    gather
     ! grep -q FAILED "$SUMMARY" || exit 1
     [ ${#selected[@]} -eq 0 ] || ! grep -q 'NOT RUN' "$SUMMARY" || exit 3
 }

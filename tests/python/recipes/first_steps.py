@@ -46,6 +46,10 @@ def paste(steps: list[tuple[str, str]], folder: Path, varying: str) -> None:
     finally:
         with suppress(ProcessLookupError):
             os.killpg(shell.pid, signal.SIGKILL)
+    if status != 0:
+        # The folder is deleted afterwards.
+        for log in sorted(folder.glob("nodes/*.log")):
+            print(f"--- {log.name}\n{log.read_text()[-2000:]}", file=sys.stderr)
     outputs = [(step, path) for number, step in enumerate(steps) if (path := folder / f"{number}.out").exists()]
     for (command, printed), path in outputs:
         # The shell adds its trace, and its notices of killed jobs.
