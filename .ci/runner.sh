@@ -20,7 +20,7 @@ fi
 SCRATCH=$(mktemp -d)
 export SUMMARY=$SCRATCH/summary
 : >"$SUMMARY"
-selected=() background=()
+selected=() background=() yielded_minutes=0
 # shellcheck disable=SC2046
 stop_jobs() { kill $(jobs -p) 2>/dev/null || true; }
 trap 'stop_jobs; report || true; rm -rf "$SCRATCH"' EXIT
@@ -66,7 +66,7 @@ select_steps() {
 
 # step NAME MINUTES: runs the function `check_NAME`.
 step() {
-    local name=$1 minutes=$2 began=$SECONDS status=0 result check user system
+    local name=$1 minutes=$(($2 + yielded_minutes)) began=$SECONDS status=0 result check user system
     [[ ${#selected[@]} -eq 0 || " ${selected[*]} " == *" $name "* ]] || return 0
     printf '\n=== %s ===\n' "$name"
     echo "$began" >"$SCRATCH/running.$name"
@@ -106,7 +106,11 @@ beside() {
 }
 
 # yield_processor NICENESS: in a function of `beside`, the next steps get the processor time that the others leave.
-yield_processor() { renice -n "$1" -p "$BASHPID" >/dev/null; }
+yield_processor() {
+    renice -n "$1" -p "$BASHPID" >/dev/null
+    # Such a step may stand still for as long as all others take, which says nothing about the step.
+    yielded_minutes=90
+}
 
 # Waits for the steps of `beside`, so that the next steps run alone.
 gather() {
