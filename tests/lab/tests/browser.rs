@@ -64,3 +64,13 @@ fn a_click_follows_a_control_that_moves() {
         }
     }
 }
+
+#[test]
+#[ignore = "needs Chromium"]
+fn a_script_may_leave_its_page_before_it_answers() {
+    let browser = Browser::start();
+    let tab = browser.open("data:text/html,first");
+    tab.goto("data:text/html,second");
+    tab.leave_by("history.back(), new Promise(() => {})");
+    tab.wait_for_text("body", "first");
+}

@@ -76,6 +76,6 @@ fn post(tab: &Tab, verb: &str, fields: &str) {
 /// Presses the browser's back button, and waits for the earlier page.
 fn go_back(tab: &Tab) {
     let here = tab.eval("performance.timeOrigin");
-    tab.eval("history.back()");
+    tab.leave_by("history.back()");
     tab.wait_for(&format!("performance.timeOrigin !== {here} && document.readyState === 'complete'"));
 }

@@ -69,6 +69,15 @@ impl Tab {
         self.wait_for_new_document();
     }
 
+    /// Runs a script that starts a navigation. Wait for the new page afterwards: only that proves that the script has run.
+    #[track_caller]
+    pub fn leave_by(&self, script: &str) {
+        // The new page can overtake the script's answer, which Chromium then replaces by an error.
+        if let Err(why) = self.try_eval(script) {
+            assert!(why.starts_with("Runtime.evaluate failed"), "`{script}` failed: {why}");
+        }
+    }
+
     #[track_caller]
     fn wait_for_new_document(&self) {
         self.wait_for("!window.replacedSoon && document.readyState === 'complete'");

@@ -77,7 +77,7 @@ fn slowest_load(tabs: &[Tab], url: &str) -> f64 {
     // Commands run one after another, so the tabs agree on a time.
     let start = unix_micros() / 1000 + 300;
     for tab in tabs {
-        tab.eval(&format!("window.leaving = setTimeout(() => location.replace('{url}'), {start} - Date.now())"));
+        tab.leave_by(&format!("window.leaving = setTimeout(() => location.replace('{url}'), {start} - Date.now())"));
     }
     let loaded = "!window.leaving && document.querySelector('#main h1') && performance.getEntriesByType('navigation')[0].duration";
     tabs.iter().filter_map(|tab| tab.wait_for(loaded).as_f64()).fold(f64::NAN, f64::max)
