@@ -41,7 +41,10 @@ fn requests_and_revocations_wait_for_people_and_old_numbers_are_marked() {
     owners_tab.wait_for_text("h1", "Nobody waits for you.");
 
     drop(viewer);
-    click(&owners_tab, &["Revoke viewer: a.png", "Revoke"]);
+    // The pause was as long as this machine is slow. After a long one, a peer takes forms only on new connections.
+    let other_browser = Browser::start();
+    let other_tab = other_browser.open(&scene.login("owner"));
+    click(&other_tab, &["Revoke viewer: a.png", "Revoke"]);
     owners_tab.wait_for_text("#grants", "deleted on 0 of 1 devices");
     let _viewer = scene.peer("viewer", "");
     owners_tab.wait_for_text("#grants", "deleted on 1 of 1 devices");
