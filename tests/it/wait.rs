@@ -45,6 +45,17 @@ pub(crate) fn eventually(what: &str, holds: impl FnMut() -> bool) {
     state(what, holds, |holds| *holds);
 }
 
+/// Repeats `start` while its port is in use, for a listener that this process has just closed.
+///
+/// A process that another test is starting holds copies of all sockets for a moment, also of a closed listener.
+#[track_caller]
+pub(crate) fn for_port<T, E: std::fmt::Display>(mut start: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    until("a free port", || match start() {
+        Err(error) if error.to_string().contains("already in use") => Err(error.to_string()),
+        result => Ok(result),
+    })
+}
+
 /// Waits for the end of a process, and returns what it has written to its pipes.
 ///
 /// # Panics

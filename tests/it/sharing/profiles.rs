@@ -21,8 +21,8 @@ fn titles(peer: &Peer) -> Vec<String> {
 fn a_guest_that_was_away_while_an_older_cluster_was_put_back_gets_its_lists() {
     let (scene, port) = (Scene::new("put-back"), crate::process::Port::keep());
     let picture = scene.picture("a.png", 8);
-    let start_owner =
-        || Peer::start(options(&scene, "owner").cluster_listen(port.address.to_string())).expect("starts");
+    let owners_options = || options(&scene, "owner").cluster_listen(port.address.to_string());
+    let start_owner = || crate::wait::for_port(|| Peer::start(owners_options())).expect("starts");
     let owner = start_owner();
     let invitation = owner.invite(1, TIMEOUT).expect("invited");
     let guest = Peer::start(options(&scene, "guest").invitation(invitation)).expect("it joins");

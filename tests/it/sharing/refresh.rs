@@ -20,7 +20,8 @@ fn a_refresh_that_is_turned_away_uses_its_whole_timeout() {
     Peer::start(PeerOptions::from(scene.0.join("owner")).timeout(HANG)).expect("it starts").stop();
     // The peer cannot load its saved lists before this pipe has a writer.
     scene.shell("rm -f owner/directory.cache && mkfifo owner/directory.cache");
-    let hasty = Peer::start(PeerOptions::from(scene.0.join("owner")).timeout(timeout)).expect("it starts");
+    let hasty = crate::wait::for_port(|| Peer::start(PeerOptions::from(scene.0.join("owner")).timeout(timeout)))
+        .expect("it starts");
     let patient = hasty.timeout(HANG);
     let call = |peer: Peer| std::thread::spawn(move || peer.catalog().map(drop));
     let mut calls: Vec<_> = (0..=PARKED_MAX).map(|_| call(patient.clone())).collect();

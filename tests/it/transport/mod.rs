@@ -147,16 +147,7 @@ fn start(bound: BoundLinks, incarnation: Incarnation) -> Node {
 }
 
 fn bind(config: Config) -> (BoundLinks, Incarnation) {
-    // A process that another test is starting holds copies of all sockets for a moment, also of a closed listener.
-    let deadline = Instant::now() + crate::process::DEADLINE;
-    loop {
-        match Links::bind(config.clone()) {
-            Err(LinkStartError::Listen { .. }) if Instant::now() < deadline => {
-                std::thread::sleep(Duration::from_millis(20))
-            }
-            bound => return (bound.expect("a free port"), config.me),
-        }
-    }
+    (wait::for_port(|| Links::bind(config.clone())).expect("a free port"), config.me)
 }
 
 /// Nodes that list one another.

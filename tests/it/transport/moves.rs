@@ -167,7 +167,7 @@ fn a_node_that_has_refused_the_link_does_not_keep_the_slot_of_its_address() {
 fn a_founder_takes_no_other_name_than_its_own_for_itself() {
     let port = Port::keep();
     let bind_with = |host: &str, is_founded: bool| {
-        nodewright::transport::Links::bind(Config {
+        let own = Config {
             listen: port.address,
             advertised_host: Some("127.0.1".into()),
             advertise: Some(port.address),
@@ -175,9 +175,9 @@ fn a_founder_takes_no_other_name_than_its_own_for_itself() {
             has_cluster: true,
             is_founded,
             ..config("alpha", &secured(&secret()))
-        })
-        .map(|bound| bound.voters)
-        .map_err(|error| error.to_string())
+        };
+        let bound = wait::for_port(|| nodewright::transport::Links::bind(own.clone()));
+        bound.map(|bound| bound.voters).map_err(|error| error.to_string())
     };
     assert!(bind_with("127.1", false).unwrap_err().contains("list this node as 127.0.1:"));
     assert_eq!(
