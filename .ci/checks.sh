@@ -207,6 +207,7 @@ check_postgres() {
     need_postgres
     need_debug_build
     python3 tests/python/actors/checks.py "$TARGET/debug"
+    python3 tests/python/actors/stored_table.py "$TARGET/debug"
 }
 
 # s3_python PACKAGE..: installs these packages of requirements.txt, and sets S3_PYTHON.
@@ -340,17 +341,9 @@ check_promises() {
     need_python
     need_debug_build
     python3 "$PROMISES/surface.py"
-    need_release ec0bfb9
+    need_release 44fe79b2
     python3 "$PROMISES/released_examples.py"
     python3 "$PROMISES/rolling_upgrade.py"
-}
-
-check_releases() {
-    need_python
-    need_release c7e58cf
-    need_debug_build
-    python3 "$PROMISES/released_examples.py" --all
-    python3 "$PROMISES/rolling_upgrade.py" c7e58cf
 }
 
 # --- optimised builds ---

@@ -4,6 +4,7 @@
 //! release answered when it opened them again. `tests/python/promises/make_folders.py` has made the archives.
 
 mod machine_user;
+mod mail_user;
 mod map_user;
 mod replay;
 
@@ -75,6 +76,27 @@ archives! {
         profiles_1_killed "profiles-1-killed",
         ring_3_killed "ring-3-killed",
         ring_packs_1_stopped "ring_packs-1-stopped",
+    ;
+    of_44fe79b2 "44fe79b2":
+        actor_keys_1_killed_snapshot "actor_keys-1-killed-snapshot",
+        actor_keys_1_stopped "actor_keys-1-stopped",
+        backup_1_stopped "backup-1-stopped",
+        cloud_3_killed_snapshot "cloud-3-killed-snapshot",
+        cloud_backup_1_stopped "cloud_backup-1-stopped",
+        docs_1_stopped_snapshot "docs-1-stopped-snapshot",
+        docs_3_killed "docs-3-killed",
+        image_tasks_1_stopped "image_tasks-1-stopped",
+        keys_and_objects_1_stopped_snapshot "keys_and_objects-1-stopped-snapshot",
+        keys_and_objects_3_killed "keys_and_objects-3-killed",
+        keys_and_objects_backup_1_stopped "keys_and_objects_backup-1-stopped",
+        machines_1_killed_snapshot "machines-1-killed-snapshot",
+        machines_3_killed "machines-3-killed",
+        map_3_killed "map-3-killed",
+        profiles_1_killed "profiles-1-killed",
+        records_and_trace_3_stopped "records_and_trace-3-stopped",
+        ring_3_killed "ring-3-killed",
+        stored_messages_1_killed_snapshot "stored_messages-1-killed-snapshot",
+        stored_messages_3_killed "stored_messages-3-killed",
     ;
 }
 

@@ -1,6 +1,7 @@
 //! Unpacks an archive, and repeats its recorded steps with today's program.
 
 use super::machine_user::MachineUser;
+use super::mail_user::MailUser;
 use super::map_user::MapUser;
 use nodewright::Running;
 use serde::Deserialize;
@@ -48,6 +49,8 @@ enum Question {
     Map(usize, Vec<String>),
     /// The number of nodes of a [`MachineUser`], and its orders.
     Machine(usize, Vec<String>),
+    /// The number of nodes of a [`MailUser`], and its orders.
+    Mail(usize, Vec<String>),
 }
 
 pub(super) fn check(name: &str) {
@@ -103,7 +106,10 @@ impl Folder {
                     Some(fault) => (format!("{fault}\nin {}", shortened(&answer)), step["eventually"] == true),
                     None => return Ok(()),
                 },
-                Err(error) => (error.to_string(), !matches!(question, Question::Map(..) | Question::Machine(..))),
+                Err(error) => (
+                    error.to_string(),
+                    !matches!(question, Question::Map(..) | Question::Machine(..) | Question::Mail(..)),
+                ),
             };
             for (name, process) in &mut self.processes {
                 if let Some(status) = process.try_wait()? {
@@ -126,6 +132,10 @@ impl Folder {
             Question::Same(one, other) => Ok(json!(fs::read(self.path.join(one))? == fs::read(self.path.join(other))?)),
             Question::Map(nodes, orders) => {
                 let user = MapUser::start(&self.path, *nodes)?;
+                obey_all(orders, &user.nodes[0], |order| user.obey(order))
+            }
+            Question::Mail(nodes, orders) => {
+                let user = MailUser::start(&self.path, *nodes)?;
                 obey_all(orders, &user.nodes[0], |order| user.obey(order))
             }
             Question::Machine(nodes, orders) => {
@@ -220,7 +230,8 @@ fn text(address: &str, request: &str) -> Attempt {
         return Err(format!("the reply is {reply:?}").into());
     }
     let receipt = reply.find("STORED ").filter(|_| reply.ends_with("\nOK\n"));
-    Ok(json!({ "text": reply, "begins": receipt.map(|at| &reply[..at]) }))
+    let json = reply.split_once("OK ").map(|(_, rest)| parsed(rest));
+    Ok(json!({ "text": reply, "begins": receipt.map(|at| &reply[..at]), "json": json }))
 }
 
 fn task(address: &str, message: &Value) -> Attempt {

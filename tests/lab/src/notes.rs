@@ -22,6 +22,9 @@ pub(crate) struct Args {
     database: Option<String>,
     #[arg(long)]
     to_log: bool,
+    /// First binds the database to this cluster, as an operator does after a restore.
+    #[arg(long)]
+    adopt: bool,
 }
 
 /// The type of `tests/it/promises/machine_user.rs`, which wrote the archive.
@@ -70,6 +73,9 @@ fn patiently<T>(call: impl Fn() -> Result<T, CallError>) -> Result<T, CallError>
 /// Prints all states, gives the order, and then prints each added word with the status of the store.
 fn work<const IS_COMPACT: bool>(node: &Running, args: &Args) -> Result<(), CallError> {
     let (actors, name) = (node.actors::<Notes<IS_COMPACT>>(), Notes::<IS_COMPACT>::NAME);
+    if args.adopt {
+        patiently(|| actors.manage_store(StoreOrder::Adopt, TIMEOUT))?;
+    }
     let mut states = serde_json::Map::new();
     for key in patiently(|| actors.list("", None, 1000, TIMEOUT))? {
         states.insert(key.clone(), json!(patiently(|| actors.state(&key, TIMEOUT))?.map(|it| it.words)));

@@ -36,8 +36,8 @@ def own_host() -> str:
     return "127.{}.{}.{}".format(*(os.getpid() | 1 << 23).to_bytes(3))
 
 
-def found_cloud(folder: Folder, nodes: Addresses) -> None:
-    """Starts a new cloud, and the peers of both people."""
+def found_cloud(folder: Folder, nodes: Addresses, people: bool = True) -> None:
+    """Starts a new cloud, and the peers of both people unless `people` is false."""
     folder.do("keygen", "--secret", "cluster.secret")
     (folder.path / "client.token").write_text(TOKEN)
     (folder.path / "client.token").chmod(0o600)
@@ -45,7 +45,7 @@ def found_cloud(folder: Folder, nodes: Addresses) -> None:
         folder.start(name, arguments)
     circle = ["cloud", "circle", "--json", "--at", ",".join(nodes.links), *SECRET]
     invitation = until("a circle", lambda: (it := folder.run(*circle))["status"] == 0 and it)["lines"][0]["invitation"]
-    for name in PEOPLE:
+    for name in PEOPLE if people else ():
         join(folder, name, invitation)
 
 

@@ -16,6 +16,7 @@ from typing import Any
 import cloud
 import documents
 import level_2
+import level_3
 import machines
 import releases
 from cloud import PEOPLE, SECRET, Addresses
@@ -442,6 +443,27 @@ CASES = {
         "actor_keys-1-killed-snapshot": machines.actor_keys,
         "faults-3-killed": level_2_faults,
         "machine_faults-3-killed": machines.level_2_faults,
+    },
+    "44fe79b2": {
+        "docs-3-killed": docs_at_level_2,
+        "docs-1-stopped-snapshot": docs_at_level_2,
+        "backup-1-stopped": backup,
+        "cloud-3-killed-snapshot": whole_cloud,
+        "cloud_backup-1-stopped": lambda case: whole_cloud(case, from_backup=True),
+        "profiles-1-killed": profiles,
+        "ring-3-killed": ring,
+        "map-3-killed": log_and_map,
+        "image_tasks-1-stopped": image_tasks,
+        "records_and_trace-3-stopped": records_and_trace,
+        "machines-3-killed": machines.machines,
+        "machines-1-killed-snapshot": machines.machines,
+        "actor_keys-1-stopped": machines.actor_keys,
+        "actor_keys-1-killed-snapshot": machines.actor_keys,
+        "stored_messages-3-killed": level_3.stored_messages,
+        "stored_messages-1-killed-snapshot": level_3.stored_messages,
+        "keys_and_objects-3-killed": level_3.keys_and_objects,
+        "keys_and_objects-1-stopped-snapshot": level_3.keys_and_objects,
+        "keys_and_objects_backup-1-stopped": lambda case: level_3.keys_and_objects(case, from_backup=True),
     },
 }
 

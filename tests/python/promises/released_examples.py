@@ -1,21 +1,19 @@
-"""Checks that the unchanged examples of releases compile and run with today's library.
+"""Checks that the examples of the previous release compile and run with today's library.
 
-Usage: released_examples.py          the examples of the previous release
-       released_examples.py --all    each distinct example from c7e58cf on
-
-CI runs each example that is still the same, so this script takes only the others.
+An example is changed only by the upgrade steps in `breaks.toml`. CI runs each example that is still the same, so this
+script takes only the others.
 """
 
-import argparse
 import json
 import subprocess
 import tempfile
 from pathlib import Path
 
+import breaks
 import releases
-from releases import PREVIOUS, RELEASES, ROOT
+from releases import PREVIOUS, ROOT
 
-ADVICE = "Users have copied these examples. Change the library until they work again."
+ADVICE = f"Users have copied these examples. Change the library until they work again. {breaks.ADVICE}"
 
 
 def libraries() -> list[str]:
@@ -36,26 +34,22 @@ def libraries() -> list[str]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--all", action="store_true", help=f"take all releases from {RELEASES[1]} on")
-    commits = RELEASES[1:] if parser.parse_args().all else [PREVIOUS]
-    released = {
-        file.read_bytes(): (file.name, commit)
-        for commit in commits
-        for file in sorted(releases.sources(commit).glob("examples/*.rs"))
-    }
-    today = {file.read_bytes() for file in ROOT.glob("examples/*.rs")}
-    changed = {text: origin for text, origin in released.items() if text not in today}
+    released = {file.name: file.read_text() for file in sorted(releases.sources(PREVIOUS).glob("examples/*.rs"))}
+    for name, old, new in breaks.of("examples"):
+        assert old in released[name], f"breaks.toml: {name} of {PREVIOUS} has no '{old}'"
+        released[name] = released[name].replace(old, new)
+    today = {file.read_text() for file in ROOT.glob("examples/*.rs")}
+    changed = {name: text for name, text in released.items() if text not in today}
     options = libraries() if changed else []
-    for text, (name, commit) in changed.items():
-        print(f"--- {name} of {commit}", flush=True)
+    for name, text in changed.items():
+        print(f"--- {name} of {PREVIOUS}", flush=True)
         with tempfile.TemporaryDirectory() as folder:
             source = Path(folder, name)
-            source.write_bytes(text)
+            source.write_text(text)
             rustc = ["rustc", "--edition=2024", "--cap-lints=allow", "--out-dir", folder, *options, source]
             for command in [rustc, ["timeout", "120", source.with_suffix("")]]:
                 assert subprocess.run(command, cwd=ROOT, check=False).returncode == 0, f"{name} fails. {ADVICE}"
-    print(f"{len(released)} examples of {', '.join(commits)}: {len(changed)} were run here, the rest is in examples/")
+    print(f"{len(released)} examples of {PREVIOUS}: {len(changed)} were run here, the rest is in examples/")
 
 
 if __name__ == "__main__":

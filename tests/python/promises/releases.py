@@ -9,7 +9,7 @@ ROOT = Path(__file__).resolve().parents[3]
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 GOLDEN = ROOT / "tests/golden"
 TODAY = TARGET / "debug/nodewright"
-RELEASES = ["4a6ecef", "c7e58cf", "ec0bfb9"]
+RELEASES = ["4a6ecef", "c7e58cf", "ec0bfb9", "44fe79b2"]
 FIRST, SECOND, PREVIOUS = RELEASES[0], RELEASES[1], RELEASES[-1]
 
 USER_MAIN = """
@@ -58,7 +58,7 @@ def user_source(commit: str, name: str) -> str:
 
 
 def program(commit: str, name: str = "nodewright") -> Path:
-    """Returns the command of a release, or the program `map` or `machine`, which uses the release as a library."""
+    """Returns the command of a release, or a program such as `map`, which uses the release as a library."""
     file = TARGET / "releases" / commit / name
     if not file.exists():
         # Under its own name, the command would replace today's command in the target folder.

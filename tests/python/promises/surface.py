@@ -18,7 +18,7 @@ import releases
 from cloud import PEOPLE, SECRET, Addresses, own_host
 from programs import TOKEN, Folder, exchange, picture, request, until
 
-ADVICE = "Scripts of users depend on these names. Keep the old name beside the new one, for example as a visible alias."
+ADVICE = "Scripts of users depend on these names."
 # `--json` is added to each command. In the forms of PICTURES, @ stands for a picture and # for a person.
 DOCS = """create c; index c n --fields n; add c {"_id":"a","n":1} {"_id":"b"} --key 0123456789abcdef0123456789abcdef;
     outcome 0123456789abcdef0123456789abcdef; get c a; find c; count c; distinct c n; group c --by n; explain c {"n":1};
@@ -51,9 +51,8 @@ GATEWAY = """PUT /files/a; POST /files/a; GET /files/a; HEAD /files/a; GET /file
 PEER_SETTINGS = """profile name invitation folder copy http listen advertise servers prefetch timeout keep_metadata
     tls_cert tls_key public_url cluster_listen cluster_advertise"""
 # The help does not show these flags.
-HIDDEN = """health --within; ring list --within; docs list --within; docs find --demand-index; docs find --examined-max;
-    node --supervised; peer --supervised; docs serve --supervised; ring serve --supervised; ring serve --may-join;
-    ring gateway --supervised; stego serve --supervised; cloud serve --supervised"""
+HIDDEN = """node --supervised; peer --supervised; docs serve --supervised; ring serve --supervised;
+    ring serve --may-join; ring gateway --supervised; stego serve --supervised; cloud serve --supervised"""
 VERBS = {
     "NODE": "PING STATUS HEAL REBUILD NEXT DRAIN FORGET WHATIF REBALANCE",
     "NETMAP": "GET GET-ALL DISCOVER",
