@@ -26,7 +26,7 @@ const TOUR: [(&str, &str, &str); 7] = [
     ("beta", "list", "beta sees the titles, but no picture"),
     ("beta", "request dunes.png --views 3", "beta asks for three views"),
     ("alpha", "inbox", "alpha sees the request"),
-    ("alpha", "grant dunes.png beta --views 2", "alpha gives two views"),
+    ("alpha", "grant dunes.png beta --views 2 --save", "alpha gives two views, and allows a copy"),
     ("beta", "view dunes.png", "beta looks, in the terminal"),
     ("beta", "view dunes.png --out dunes.png", "beta saves the picture; a third look is refused"),
     ("alpha", "list", "alpha sees how many views are used"),

@@ -46,17 +46,10 @@ pub(super) fn run(
         );
         CliError { status: 4, message }
     })?;
-    let advice: Option<&str> = match command {
-        _ if command.is_batch() => Some(HOW_TO_CONTINUE),
-        PeerCommand::Grant { .. } => {
-            Some("the outcome is unknown, and a second grant adds views: look at `list` first")
-        }
-        _ => None,
-    };
-    if let Some(advice) = advice {
+    if command.can_continue() {
         // The peer ends an item that it has begun, and then notices that this process is gone.
         let interrupted = move || {
-            Terminal::new().complain(&format!("interrupted: {advice}"));
+            Terminal::new().complain(&format!("interrupted: {HOW_TO_CONTINUE}"));
             std::process::exit(INTERRUPTED.into());
         };
         on_stop_signal(interrupted).map_err(CliError::failed)?;

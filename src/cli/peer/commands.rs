@@ -42,7 +42,7 @@ pub(super) enum PeerCommand {
     Request {
         #[command(flatten)]
         pictures: Pictures,
-        /// Number of views of each picture
+        /// Number of views that you want to have of each picture
         #[arg(long, default_value_t = 1)]
         views: u32,
     },
@@ -52,16 +52,20 @@ pub(super) enum PeerCommand {
     /// Show the requests that wait for your answer
     #[command(after_help = "Example:\n  nodewright peer inbox")]
     Inbox,
-    /// Give views to a person, in addition to the views that are left
+    /// Give views to a person; they replace the views that are left
     #[command(after_help = "\
 Examples:
-  nodewright peer grant harbour.jpg beta --views 2 --valid-for 7d --no-save
-  nodewright peer grant --all --from beta --no-save
+  nodewright peer grant harbour.jpg beta --views 2 --valid-for 7d
+  nodewright peer grant harbour.jpg beta --views 1 --save
+      Lets beta keep a copy
+  nodewright peer grant --all --from beta
       Grants all waiting requests of beta")]
+    // A peer may still run the previous version, which would add the views and allow saving. It refuses this name.
+    #[serde(rename = "GrantViewsLeft")]
     Grant {
         #[command(flatten)]
         to: OneOrAll,
-        /// Number of views; default: the requested number
+        /// Number of views that the person has left afterwards; default: the requested number
         #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
         views: Option<u32>,
         #[command(flatten)]
@@ -144,12 +148,12 @@ Examples:
 }
 
 impl PeerCommand {
-    /// Returns whether the command can work on several items.
-    pub(super) fn is_batch(&self) -> bool {
+    /// Returns whether the command can be run again to finish its work after an interruption.
+    pub(super) fn can_continue(&self) -> bool {
         use PeerCommand::{Deny, Grant, Publish, Request, TakeBack, Withdraw};
         match self {
-            Grant { to, .. } | Deny(to) => to.all,
-            other => matches!(other, Publish { .. } | Withdraw(_) | Request { .. } | TakeBack(_)),
+            Deny(to) => to.all,
+            other => matches!(other, Publish { .. } | Withdraw(_) | Request { .. } | TakeBack(_) | Grant { .. }),
         }
     }
 }
@@ -201,12 +205,12 @@ pub(super) struct GrantArgs {
     /// Remove the end of the grant
     #[arg(long, conflicts_with = "valid_for")]
     no_end: bool,
-    /// Forbid `view --out`
+    /// Let the person keep a copy, with `view --out`
     #[arg(long)]
-    no_save: bool,
-    /// Allow `view --out` again
-    #[arg(long, conflicts_with = "no_save")]
     save: bool,
+    /// Forbid saving; this is the default of `grant`, while `change` keeps the present rule
+    #[arg(long, conflicts_with = "save")]
+    no_save: bool,
 }
 
 impl GrantArgs {

@@ -282,7 +282,7 @@ impl Execution {
             if status == WAITING
                 && let Some(left) = Lists(&*self.peer.catalog()?).views_left(id, catalog.me)
             {
-                text += &format!(" You still have {left}: if you want no more, use `take-back`.");
+                text += &format!(" You still have {left}, which a grant replaces: to keep them, use `take-back`.");
             }
             Ok((json!({ "picture": id, "title": title, "status": status }), text))
         })

@@ -66,7 +66,7 @@ impl<'a> Lists<'a> {
             let (name, title, views) = (self.name(viewer), self.title(picture), count(views as usize, "view"));
             text.push(format!("{name} asked {} for {views} of {title} ({picture:.8}).", relative(since)));
             let left: Option<String> = self.views_left(picture, viewer);
-            text.extend(left.map(|left| format!("  {name} still has {left}, and a grant adds to that.")));
+            text.extend(left.map(|left| format!("  {name} still has {left}, which a grant replaces.")));
             let is_new = self.0.grants.iter().all(|grant| grant.viewer != viewer);
             text.extend(
                 is_new.then(|| format!("  New to you: compare the digits of `code {viewer:.12}` with {name}.")),

@@ -12,8 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The advice after a command that has ended early.
-pub(super) const HOW_TO_CONTINUE: &str =
-    "run the same command again to continue, but `request` only for the pictures that have failed or were not tried";
+pub(super) const HOW_TO_CONTINUE: &str = "run the same command again to continue";
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct ControlRequest {

@@ -247,14 +247,19 @@ impl Peer {
         self.run(PeerOperation::Deny(picture, viewer))
     }
 
-    /// Gives views of an own picture, in addition to the views that the viewer has left. Answers the viewer's request, if
-    /// there is one.
+    /// Gives views of an own picture, and answers the viewer's request if there is one. The viewer may save the picture
+    /// only with [`GrantOptions::may_save`].
+    ///
+    /// Afterwards the viewer has this number of views left, however many there were before. So a grant that is repeated
+    /// after an unknown outcome does not double the views.
     pub fn grant(
         &self,
         picture: PictureId,
         viewer: PersonId,
         options: impl Into<GrantOptions>,
     ) -> Result<(), SharingError> {
+        // The new total includes the used views, and the catalog may not have the viewer's newest looks yet.
+        self.refresh()?;
         self.run(PeerOperation::Grant(picture, viewer, options.into()))
     }
 

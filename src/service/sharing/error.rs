@@ -44,7 +44,7 @@ pub enum Refusal {
     Revoked,
     #[error("the time for the views of this picture is over: ask the owner again")]
     Expired,
-    #[error("the owner does not allow saving this picture")]
+    #[error("the owner does not allow saving this picture: look at it without saving, or ask the owner to allow it")]
     SavingForbidden,
     #[error("this picture is not hidden in a cover")]
     NoCover,

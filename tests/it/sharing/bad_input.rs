@@ -110,8 +110,9 @@ fn a_peer_drops_a_grant_that_was_given_up_while_the_cluster_hung() {
     drop(given_up);
     signal(&nodes[0], Signal::CONT);
     eventually("the cluster answers", || scene.run("peer --profile owner status").0 == 0);
-    scene.expect("owner grant a.png viewer --views 1", 0, "0 of 2 used");
-    scene.expect("viewer view a.png --out b.png", 0, "View 1 of 2");
+    // A change keeps the number of views, and reaches the cluster after each earlier command of the peer.
+    scene.expect("owner change a.png viewer --save", 0, "0 of 1 used");
+    scene.expect("viewer view a.png --out b.png", 0, "View 1 of 1");
 }
 
 #[test]
@@ -122,13 +123,17 @@ fn two_commands_that_grant_all_requests_grant_each_once() {
     scene.share("--views 1");
     scene.ok("viewer request a.png");
     signal(&nodes[0], Signal::STOP);
-    std::thread::scope(|scope| {
-        (0..2).for_each(|_| _ = scope.spawn(|| scene.run("peer --profile owner grant --all --views 4")));
+    let outcomes = std::thread::scope(|scope| {
+        let grant = || scene.run("peer --profile owner grant --all --views 4 --save --json");
+        let commands = [scope.spawn(grant), scope.spawn(grant)];
         // Both should list the request before either grants it.
         std::thread::sleep(std::time::Duration::from_secs(2));
         signal(&nodes[0], Signal::CONT);
+        commands.map(|command| command.join().expect("no panic"))
     });
-    scene.expect("viewer view a.png --out b.png", 0, "View 1 of 5");
+    let grants = outcomes.iter().filter(|(status, said)| *status == 0 && said.contains("\"picture\""));
+    assert_eq!(grants.count(), 1, "{outcomes:?}");
+    scene.expect("viewer view a.png --out b.png", 0, "View 1 of 4");
 }
 
 #[test]
@@ -152,7 +157,8 @@ fn a_form_may_grant_behind_a_form_that_revokes() {
         assert!(response.starts_with("HTTP/1.1 303"), "{response}");
     }
     signal(&nodes[0], Signal::CONT);
-    scene.shows("viewer list", "0 of 5 used");
+    // The earlier grant has allowed saving, but this form has no field `save`.
+    scene.shows("viewer list", "0 of 5 used, no saving");
 }
 
 #[test]

@@ -14,7 +14,7 @@ fn a_picture_from_the_folder_is_requested_granted_and_viewed_twice() {
     scene.shows("owner inbox", "for 3 views of a.png");
     let codes = ["owner code viewer", "viewer code owner"].map(|command| scene.ok(command));
     assert!(["code", "safety_number"].iter().all(|key| text(&codes[0][key]) == text(&codes[1][key])));
-    scene.ok("owner grant a.png viewer --views 2");
+    scene.ok("owner grant a.png viewer --views 2 --save");
     // After an unknown outcome, people repeat a request that may be granted already.
     scene.expect("viewer request a.png --views 3", 0, "You still have 2 views");
     scene.shows("owner inbox", "viewer still has 2 views");
@@ -49,7 +49,7 @@ fn the_owner_and_the_viewer_are_never_online_together() {
 
     let owner = scene.peer("owner", "");
     eventually("three requests", || scene.ok("owner inbox")["requests"].as_array().map(Vec::len) == Some(3));
-    scene.ok("owner grant a.png viewer");
+    scene.ok("owner grant a.png viewer --save");
     scene.ok("owner deny b.png viewer");
     drop(owner);
     let _viewer = scene.peer("viewer", "");
@@ -102,7 +102,8 @@ fn only_a_display_costs_a_view() {
     let scene = Scene::new("free");
     let (_cloud, invitation, nodes) = scene.cloud(1);
     let _peers = ["owner", "viewer"].map(|name| scene.peer(name, &invitation));
-    scene.share("--views 1 --no-save");
+    scene.share("--views 1");
+    scene.ok("owner change a.png viewer --no-save");
     scene.borrowed_file();
     for command in ["viewer list", "viewer inbox", "viewer people", "owner view a.png --out own.png"] {
         scene.ok(command);
@@ -168,7 +169,7 @@ fn a_revocation_closes_the_picture_and_reaches_a_viewer_who_was_away() {
     scene.shows("owner list", "revoked, deleted on 1 of 1 devices");
     assert!(scene.files("viewer/borrowed").is_empty());
 
-    scene.ok("owner grant a.png viewer --views 1 --no-save");
+    scene.ok("owner grant a.png viewer --views 1");
     // `script` gives the command a terminal.
     let view = format!("'{PROGRAM}' peer --profile viewer view a.png --timeout 60s");
     let mut terminal = Command::new("script");
@@ -206,7 +207,7 @@ fn without_a_grant_only_the_cover_is_visible() {
     scene.ok("owner publish a.png --cover cover.png --no-copy");
     scene.expect("viewer view a.png --out b.png", 1, "`view --cover` shows the cover");
     scene.ok("viewer view a.png --cover --out shown.png");
-    scene.ok("owner grant a.png viewer --views 1");
+    scene.ok("owner grant a.png viewer --views 1 --save");
     let pixels = |png: &[u8]| Cover::read(png, &Default::default(), false).expect("an ordinary picture").pixels;
     for file in [scene.read("shown.png"), scene.read(scene.borrowed_file())] {
         assert!(pixels(&file).iter().map(|value| value >> 1).eq(pixels(&cover).iter().map(|value| value >> 1)));

@@ -4,6 +4,7 @@ mod bad_input;
 mod browser;
 mod cloud;
 mod exact_pictures;
+mod grants;
 mod journeys;
 mod ordinary_use;
 mod profiles;
@@ -140,11 +141,12 @@ impl Scene {
         png
     }
 
-    /// Publishes `a.png` in the profile `owner`, and grants it to `viewer`.
+    /// Publishes `a.png` in the profile `owner`, and grants it to `viewer`. The viewer may save it, because tests have no
+    /// terminal.
     fn share(&self, grant: &str) -> Vec<u8> {
         let picture = self.picture("a.png", 220);
         self.ok("owner publish a.png");
-        self.ok(&format!("owner grant a.png viewer {grant}"));
+        self.ok(&format!("owner grant a.png viewer --save {grant}"));
         picture
     }
 

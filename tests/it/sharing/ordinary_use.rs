@@ -48,14 +48,14 @@ fn photos_lose_their_metadata_batches_go_on_and_titles_find_their_picture() {
     assert_eq!(scene.titles(), ["Caf\u{e9}.png", "IMG_1.JPG", "IMG_1.JPG", "whole"]);
 
     scene.expect("viewer request IMG_1.JPG typo Caf\u{e9}.png whole", 1, "3 of 4 pictures done, 1 failed");
-    scene.expect("owner grant IMG_1.JPG viewer", 0, "viewer may save the picture");
+    scene.expect("owner grant IMG_1.JPG viewer --save", 0, "viewer may save the picture");
     let said = scene.expect("viewer view IMG_1.JPG --out seen.jpg", 2, "ambiguous");
     assert!(said.contains("(from owner)") && said.contains("(from viewer)"), "{said}");
     scene.ok("viewer withdraw IMG_1.JPG");
     scene.ok("viewer view IMG_1.JPG --out seen.jpg");
     assert!(scene.read("seen.jpg") == bare);
 
-    scene.expect("owner grant --all --from viewer", 0, "2 of 2 requests done.");
+    scene.expect("owner grant --all --from viewer --save", 0, "2 of 2 requests done.");
     scene.ok("viewer view whole --out whole.jpg");
     assert!(scene.read("whole.jpg") == with_position);
     scene.ok("viewer request whole Cafe\u{301}.png");
@@ -77,7 +77,7 @@ fn grants_survive_an_unmounted_disk_and_a_moved_folder() {
     scene.shows("owner status", "half.jpg is not published: the file ends before its picture does");
     scene.shows("owner status", "c.jpg.crdownload is not published: the ending of the name");
     assert_eq!(scene.titles(), ["a.png", "b.png"]);
-    scene.ok("owner grant a.png viewer --views 5");
+    scene.ok("owner grant a.png viewer --views 5 --save");
 
     scene.shell("mv pictures away && mkdir pictures");
     scene.shows("owner status", "lacks the files of 2 pictures");

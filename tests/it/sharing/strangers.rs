@@ -189,10 +189,10 @@ fn no_disk_and_no_connection_shows_a_pixel_a_title_or_a_name() {
     scene.ok("owner publish SecretTitle1 --no-copy");
     scene.ok("owner publish SecretTitle2");
     scene.ok("viewer request SecretTitle1 SecretTitle2 --views 2");
-    scene.ok("owner grant SecretTitle1 viewer");
+    scene.ok("owner grant SecretTitle1 viewer --save");
     scene.ok("viewer view SecretTitle1 --out pictures/direct");
     viewer.stop();
-    scene.ok("owner grant SecretTitle2 viewer");
+    scene.ok("owner grant SecretTitle2 viewer --save");
     owner.stop();
     let viewer = scene.peer("viewer", "");
     scene.ok("viewer view SecretTitle2 --out pictures/copy");

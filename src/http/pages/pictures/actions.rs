@@ -15,7 +15,7 @@ const WAIT_FOR_CLUSTER: Duration = Duration::from_secs(10);
 /// One change of the directory.
 pub(super) struct FormAction {
     operation: PeerOperation,
-    /// The version of the grant that the form showed; 0 if there was no grant. So a repeated POST adds no views.
+    /// The version of the grant that the form showed; 0 if there was no grant. So a repeated POST changes nothing.
     version: u32,
     terms: ChosenTerms,
 }

@@ -151,7 +151,7 @@ fn viewers(catalog: &Catalog, picture: PictureId) -> Html {
             viewer_fields(catalog, picture, id),
             name,
             views_input(&format!("Views for {name}"), 0, 0),
-            when(left > 0, html!(", besides {} left", left)),
+            when(left > 0, html!(", in place of the {} left", left)),
             node_warning(catalog, id)
         )
     };

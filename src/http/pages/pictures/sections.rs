@@ -97,6 +97,9 @@ impl Sections<'_> {
     fn request(&self, &RequestInfo { picture, viewer, views: asked, since, .. }: &RequestInfo) -> Html {
         let (name, title) = (name(self.catalog, viewer), title(self.catalog, picture));
         let mut note = html!("asked {} for {}", ago(self.now, since), views(asked));
+        if let Some(grant) = self.catalog.grant(picture, viewer).filter(|grant| grant.left > 0) {
+            note += html!(", in place of the {} left", grant.left);
+        }
         if self.catalog.grants.iter().all(|grant| grant.viewer != viewer)
             && let Some(code) = self.previews.code(self.catalog, viewer)
         {

@@ -71,7 +71,7 @@ pub enum PeerOperation {
     Request(PictureId, u32),
     TakeBack(PictureId),
     Deny(PictureId, PersonId),
-    /// Adds views.
+    /// Sets the number of views that are left.
     Grant(PictureId, PersonId, GrantOptions),
     /// Sets the total number of views.
     Change(PictureId, PersonId, GrantOptions),
@@ -82,7 +82,8 @@ pub enum PeerOperation {
 
 /// The permissions in a grant. A number converts into options with this number of views.
 ///
-/// An option that is not set keeps its value from the viewer's last grant. A first grant has no end, and allows saving.
+/// A grant allows saving only with [`GrantOptions::may_save`], also if an earlier grant has allowed it. It keeps the end
+/// of an earlier grant that is still valid, and otherwise has no end. A change keeps each option that is not set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[must_use]
 pub struct GrantOptions {
@@ -135,7 +136,8 @@ impl OwnerDecisions {
 }
 
 impl GrantOptions {
-    /// Sets the number of views. Without this call, a grant has as many views as the viewer has asked for.
+    /// Sets the number of views: for a grant those that are left afterwards, and for a change the total. Without this
+    /// call, a grant leaves as many views as the viewer has asked for.
     pub fn views(self, views: u32) -> Self {
         GrantOptions { views: Some(views), ..self }
     }
@@ -222,11 +224,14 @@ impl PeerOperation {
             PeerOperation::Grant(picture, viewer, options) | PeerOperation::Change(picture, viewer, options) => {
                 let body_hash = records.picture_of(mirror.me(), picture)?.body.hash;
                 require(viewer != mirror.me(), Refusal::OwnPicture)?;
-                let views = match self {
-                    PeerOperation::Grant(..) => views_after_grant(mirror, picture, viewer, options)?,
-                    _ => views_after_change(mirror, picture, viewer, options)?,
-                };
                 let earlier = records.loan(picture, viewer).ok();
+                let (views, may_save_by_default) = match self {
+                    PeerOperation::Grant(..) => (views_after_grant(mirror, picture, viewer, options)?, false),
+                    _ => (
+                        views_after_change(mirror, picture, viewer, options)?,
+                        earlier.is_some_and(|loan| loan.terms().may_save),
+                    ),
+                };
                 // `now` is rounded down. The additional second gives the viewer at least the whole time.
                 let end = |time: Duration| now.saturating_add(time.as_secs()).saturating_add(1);
                 let earlier_end = earlier.filter(|loan| loan.allows_display()).and_then(|loan| loan.terms().until);
@@ -239,7 +244,7 @@ impl PeerOperation {
                     version: guard.unwrap_or(earlier.map_or(1, |loan| loan.terms().version.saturating_add(1))),
                     views,
                     until: options.valid_for.map_or(earlier_end, |time| time.map(end)),
-                    may_save: options.may_save.unwrap_or(earlier.is_none_or(|loan| loan.terms().may_save)),
+                    may_save: options.may_save.unwrap_or(may_save_by_default),
                 };
                 let issued = Grant::issue(terms, &mirror.identity, mirror.genuine_keys(viewer)?.sealing, entropy);
                 let (grant, cluster_share) = issued.ok_or(Refusal::NoSuchPerson)?;
@@ -256,13 +261,12 @@ impl PeerOperation {
     }
 }
 
+/// Returns the new total. The granted views replace those that were left, so that a repeated grant adds nothing.
 fn views_after_grant(mirror: &Mirror, id: PictureId, viewer: PersonId, options: GrantOptions) -> Result<u32, Refusal> {
-    let more =
+    let left =
         options.views.map_or_else(|| mirror.records().waiting_request(id, viewer).map(|asked| asked.views), Ok)?;
-    // Views that were revoked or have expired do not come back.
-    let earlier = mirror.records().loan(id, viewer);
-    let before = earlier.map_or(0, |loan| if loan.allows_view().is_ok() { loan.terms().views } else { loan.used });
-    Ok(before.saturating_add(more))
+    let used = mirror.records().loan(id, viewer).map_or(0, |loan| loan.used);
+    Ok(used.saturating_add(left))
 }
 
 fn views_after_change(mirror: &Mirror, id: PictureId, viewer: PersonId, options: GrantOptions) -> Result<u32, Refusal> {
