@@ -1,5 +1,6 @@
 //! Image files for picture sharing, with the decoders and the limits of the steganography library.
 
+use super::erased;
 use crate::image_file::{self, FileFault};
 use crate::lsb::Bits;
 use crate::node::converters::{Converters, ForeignFormat};
@@ -67,7 +68,8 @@ fn explain(error: stego::Error) -> String {
     }
 }
 
-/// Returns the file that the viewers get: complete, in a format that each peer reads, and perhaps without metadata.
+/// Returns the file that the viewers get: complete, in a format that each peer reads, without erased parts, and perhaps
+/// without metadata.
 pub(super) fn for_viewers(file: Bytes, keeps_metadata: bool, converters: &Converters) -> Result<Bytes, SharingError> {
     let unusable = |fault: FileFault| SharingError::BadPicture(fault.to_string());
     image_file::tiff::check_first_image(&file).map_err(unusable)?;
@@ -87,12 +89,14 @@ pub(super) fn for_viewers(file: Bytes, keeps_metadata: bool, converters: &Conver
     if let Err(error @ stego::Error::TooManyPixels { .. }) = Cover::decoded_bytes(&file, &ImageLimits::PHOTOS) {
         return Err(SharingError::BadPicture(explain(error)));
     }
-    match metadata::remove(&file) {
+    let file: Bytes = match metadata::remove(&file) {
         // Some decoders need the end mark.
-        Ok(_) if keeps_metadata => Ok(image_file::with_end_mark(&file).map_err(unusable)?.into_owned().into()),
-        Err(FileFault::Malformed) if keeps_metadata => Ok(file),
-        bare => Ok(bare.map_err(unusable)?.bytes.into()),
-    }
+        Ok(_) if keeps_metadata => image_file::with_end_mark(&file).map_err(unusable)?.into_owned().into(),
+        Err(FileFault::Malformed) if keeps_metadata => file,
+        bare => bare.map_err(unusable)?.bytes.into(),
+    };
+    let cleared = erased::clear(&file).map_err(|error| SharingError::BadPicture(explain(error)))?;
+    Ok(cleared.map_or(file, Bytes::from))
 }
 
 /// Returns a cover in a format that needs no converter.

@@ -8,11 +8,12 @@
 //! | `peer` `page` | the peer's handle; its web page |
 //! | `watched_folder` `seen_files` `folder_plan` | scans a folder; tells which files were deleted; decides what to publish and withdraw |
 //! | `folder_memory` `folder_report` | what the watcher remembers; what it tells the user |
-//! | `images` | checks and prepares pictures, and hides them in covers |
+//! | `images` `erased` | checks and prepares pictures, and hides them in covers; removes the colours of erased pixels |
 
 mod addresses;
 mod circles;
 mod directory_part;
+mod erased;
 mod folder_memory;
 mod folder_plan;
 mod folder_report;

@@ -120,7 +120,7 @@ impl PublishOptions {
         PublishOptions { copy: Some(copy), ..self }
     }
 
-    /// Selects whether viewers get the file as it is, with its position, camera data and embedded previews. Default:
+    /// Selects whether viewers get the metadata of the file: its position, camera data and embedded previews. Default:
     /// [`PeerOptions::keep_metadata`].
     pub fn keep_metadata(self, keep: bool) -> Self {
         PublishOptions { keep_metadata: Some(keep), ..self }

@@ -154,7 +154,8 @@ impl Peer {
     /// primary image or the first page. A file that lacks pixels is refused.
     ///
     /// Viewers get the pixels, the orientation and the colour profile, but no other metadata; see
-    /// [`PublishOptions::keep_metadata`]. The peer uploads the cluster's copy in the background; see
+    /// [`PublishOptions::keep_metadata`]. They never get the colours below fully transparent pixels, which would show
+    /// what was erased. The peer uploads the cluster's copy in the background; see
     /// [`Peer::wait_for_transfer`].
     pub fn publish(
         &self,

@@ -83,7 +83,11 @@ fn prepare(bytes: &[u8], options: &EmbedOptions) -> Result<PreparedCover, Error>
     if cover.layout.colours == 3 && cover.layout.sample_bytes == 1 {
         cover = PreparedCover::new(cover, CarrierView::Raw).wiped().cover;
     }
-    let native = PreparedCover::new(cover, CarrierView::Native).wiped();
+    let mut native = PreparedCover::new(cover, CarrierView::Native).wiped();
+    // Only now, because an earlier raw payload also lies in transparent pixels, and is recognised only as a whole.
+    if native.cover.clear_transparent_pixels() {
+        native.cover.notes.push("the colours below its transparent pixels were removed");
+    }
     if view == CarrierView::Native && options.output != Output::Webp {
         return Ok(native);
     }

@@ -16,6 +16,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `cover/` | image decoding within limits, and encoding |
+//! | `transparency` | removes the colours of erased pixels |
 //! | `memory` | one memory budget for all pictures that a server processes |
 //! | `source` | the carriers of an image, decoded row by row on demand |
 //! | `payload` | payloads, their compression, their parts over several covers |
@@ -58,6 +59,7 @@ mod session;
 mod source;
 #[cfg(test)]
 mod tests;
+mod transparency;
 
 #[cfg(feature = "cli")]
 pub(crate) use cover::is_lossy;

@@ -3,6 +3,7 @@
 mod bad_input;
 mod browser;
 mod cloud;
+mod erased;
 mod exact_pictures;
 mod grants;
 mod journeys;

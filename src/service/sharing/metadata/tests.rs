@@ -1,7 +1,7 @@
 use super::fuzzing::metadata;
 use super::*;
 use crate::image_file::jpeg::{EXIF_MARK, Segment, write_profile};
-use crate::image_file::png::chunk;
+use crate::image_file::{png::chunk, webp};
 use crate::service::stego::{Cover, ImageLimits, Output};
 use image::metadata::Orientation;
 use image::{DynamicImage, ImageDecoder, ImageReader};

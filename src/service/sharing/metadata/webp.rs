@@ -1,13 +1,11 @@
 //! The chunks of a WebP file that stay.
 
 use super::{Exif, FileFault, Reader};
-use crate::image_file::webp::next_chunk;
+use crate::image_file::webp::{FRAME_HEADER_BYTES, chunk, next_chunk};
 
 /// Flags in the first byte of the chunk `VP8X`.
 const HAS_EXIF: u8 = 0x08;
 const HAS_XMP: u8 = 0x04;
-/// The position, the size and the duration of a frame. The frame's own chunks follow.
-const FRAME_HEADER_BYTES: usize = 16;
 
 pub(super) fn copy(mut file: Reader<'_>, exif: &mut Exif) -> Result<Vec<u8>, FileFault> {
     let mut chunks = Reader(next_chunk(&mut file)?.1);
@@ -54,8 +52,4 @@ fn copy_frame(mut frame: Reader<'_>) -> Result<Vec<u8>, FileFault> {
         }
     }
     Ok(out)
-}
-
-pub(super) fn chunk(name: &[u8; 4], body: &[u8]) -> Vec<u8> {
-    [name, &(body.len() as u32).to_le_bytes(), body, &[0][..body.len() % 2]].concat()
 }

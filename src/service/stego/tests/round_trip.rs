@@ -156,7 +156,10 @@ fn only_what_may_change_does() {
         let pixels = cover.pixels.as_chunks::<8>().0.iter().zip(result.pixels.as_chunks::<8>().0);
         for (before, after) in pixels {
             assert_eq!(before[6..], after[6..], "alpha stays");
-            assert!(before[6..] == [0xff, 0xff] || before == after, "transparent pixels stay");
+            if before[6..] == [0, 0] {
+                assert_eq!(after, &[0; 8], "transparent pixels carry nothing, and lose their colours");
+                continue;
+            }
             assert!((0..3).all(|at| before[2 * at] == after[2 * at]), "the greater bytes stay");
             let far = if matching { bits.mask() / 2 + 1 } else { bits.mask() };
             let near = |at: usize| {
