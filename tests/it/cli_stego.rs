@@ -173,7 +173,7 @@ fn a_file_whose_name_was_not_typed_is_replaced_only_by_force() {
 }
 
 #[test]
-fn a_result_is_what_its_name_says_and_a_guess_is_named() {
+fn a_result_is_what_its_name_says_and_no_format_is_guessed() {
     use nodewright::service::stego::{Cover, Output};
     let folder = Folder::new("names");
     let (cover, [jpg, webp, png]) =
@@ -184,13 +184,14 @@ fn a_result_is_what_its_name_says_and_a_guess_is_named() {
     assert!(std::fs::read(&webp).unwrap().starts_with(b"RIFF"));
 
     check(&["embed", &cover, "--text", "hi", "--format", "raw", "--out", &png], 0, "");
-    check(&["extract", &png], 0, "guessed as raw");
+    check(&["extract", &png], 3, "--format raw");
+    check(&["extract", &png, "--format", "raw"], 0, "hi");
     check(&["extract", &png, "--out", &png], 2, "would replace the input");
     check(&["embed", &cover, "--file", &png, "--out", &png], 2, "would replace the input");
     // Black, but for one sample: the first 32 bits are the length 2.
     let pixels = (0..40 * 40 * 3).map(|at| u8::from(at == 30)).collect();
     std::fs::write(&png, Cover::rgb8(40, 40, pixels).write(Output::Fast).unwrap()).unwrap();
-    check(&["extract", &png], 3, "only a pattern");
+    check(&["extract", &png], 3, "no message found");
     assert_eq!(stego(&["extract", &png, "--format", "raw"], b"").stdout, [0, 0]);
 
     let mut veiled = Cover::rgb8(40, 40, vec![254; 40 * 40 * 3]);

@@ -28,7 +28,7 @@ pub(super) struct Args {
     /// Fail unless the payload is UTF-8 text
     #[arg(long)]
     text: bool,
-    /// Payload format; default: sealed with a password, otherwise try boxed, then raw
+    /// Payload format; default: sealed with a password, otherwise boxed
     #[arg(long)]
     format: Option<FormatArg>,
     /// File with the password; one trailing line break is ignored
@@ -86,10 +86,6 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             }
             _ => explained(&error, &file),
         })?;
-        if found.format == Format::Raw && args.format.is_none() && !args.json {
-            let (name, why) = (files::shown(image), "it has no check, so an untouched image can give bytes, too");
-            terminal.note(&format!("{name}: the format was guessed as raw: {why}"));
-        }
         finish(args, image, found, place)
     })
 }
@@ -139,7 +135,7 @@ fn finish(args: &Args, image: &Path, found: Extracted, place: Option<PathBuf>) -
     if args.json {
         let mut object = json!({
             "image": files::shown(image), "status": "done", "format": format, "bytes": bytes,
-            "rows_read": rows_read, "name": name, "out": out, "guessed": format == Format::Raw && args.format.is_none(),
+            "rows_read": rows_read, "name": name, "out": out,
         });
         if out.is_none() {
             match std::str::from_utf8(payload.bytes()) {

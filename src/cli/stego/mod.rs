@@ -166,7 +166,8 @@ fn refused(error: &Error) -> CliError {
 fn not_found(error: &Error, image: &[u8]) -> CliError {
     let mut failure = refused(error);
     if error.kind() == ErrorKind::NothingFound && !is_lossy(image) {
-        failure.message += ". If the image was sealed with a password, use `extract --password-file FILE`";
+        failure.message += ". If the image was sealed with a password, use `extract --password-file FILE`; \
+                            for the raw format, use `extract --format raw`";
     }
     failure
 }

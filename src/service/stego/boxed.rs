@@ -105,7 +105,8 @@ pub(super) struct BoxHeader {
 
 /// Reads only the header; the bytes of the returned part are empty.
 pub(super) fn open(source: &mut Source<'_>) -> Result<BoxHeader, Error> {
-    const NONE: Error = Error::NothingFound("the image has no boxed header");
+    const NONE: Error =
+        Error::NothingFound("the image has no boxed header, and the raw format is read only if it is named");
     let colours = source.colours;
     let most = source.most;
     let carriers = source.first(HEADER)?;

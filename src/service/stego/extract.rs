@@ -1,6 +1,6 @@
 //! Extracts payloads, and probes images without extracting.
 
-use super::cover::{CoverFormat, for_decoder};
+use super::cover::for_decoder;
 use super::payload::{EncodedPayload, PayloadPart, join};
 use super::source::{CarrierView, Source};
 use super::{Error, Format, ImageLimits, PasswordSession, Payload, boxed, raw, sealed};
@@ -9,8 +9,8 @@ use serde::Serialize;
 /// Options for extraction.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
 pub struct ExtractOptions {
-    /// The expected format. `None` means sealed if there is a password. Otherwise boxed is tried first, then raw
-    /// if its length fits and the bytes are text, or more than a pattern of two values.
+    /// The expected format. `None` means sealed if there is a password, and otherwise boxed. The raw format must be
+    /// named: it has no check, so an untouched image can give bytes, too.
     pub format: Option<Format>,
     /// Size limits for the image and the payload.
     pub limits: ImageLimits,
@@ -72,10 +72,7 @@ pub fn extract_over(
         (Some(Format::Sealed), false) => return Err(Error::Options("the sealed format needs a password")),
         (Some(_), true) => return Err(Error::Options("a password opens the sealed format only")),
         (Some(format), false) => format,
-        (None, false) => match images {
-            [image] => return either(image, reading),
-            _ => Format::Boxed,
-        },
+        (None, false) => Format::Boxed,
     };
     let mut rows_read = 0;
     if format == Format::Raw {
@@ -98,36 +95,6 @@ pub fn extract_over(
     let parts = images.iter().map(&mut part).collect::<Result<Vec<PayloadPart>, Error>>()?;
     let stored: EncodedPayload = join(parts)?;
     Ok(Extracted { payload: stored.open(reading.limits.payload_bytes_max)?, format, rows_read })
-}
-
-/// Tries the boxed format, then the raw format if its length is plausible.
-fn either(image: &[u8], reading: &ExtractOptions) -> Result<Extracted, Error> {
-    let as_format = |format| extract(image, &ExtractOptions { format: Some(format), ..*reading }, None);
-    match as_format(Format::Boxed) {
-        Err(Error::NothingFound(_)) => match as_format(Format::Raw) {
-            Ok(found) if is_plausible(found.payload.bytes()) => Ok(found),
-            Ok(found) if !found.payload.bytes().is_empty() => Err(Error::NothingFound(
-                "the image has no boxed header, and its low bits are only a pattern: name the raw format to read them",
-            )),
-            Err(error @ Error::NothingFound(_)) if matches!(CoverFormat::of(image), Ok(CoverFormat::Lossy(_))) => {
-                Err(error)
-            }
-            Ok(_) | Err(Error::NothingFound(_)) => Err(Error::NothingFound(
-                "the image has no boxed header, and its first 32 bits are not a length that fits",
-            )),
-            Err(other) => Err(other),
-        },
-        other => other,
-    }
-}
-
-/// Flat areas of an untouched image often begin with a length that fits, followed by a pattern.
-fn is_plausible(raw: &[u8]) -> bool {
-    let Some(first) = raw.first() else { return false };
-    let second = raw.iter().find(|byte| *byte != first).unwrap_or(first);
-    let is_text =
-        || std::str::from_utf8(raw).is_ok_and(|text| text.chars().all(|it| !it.is_control() || it.is_whitespace()));
-    raw.iter().any(|byte| byte != first && byte != second) || is_text()
 }
 
 /// Describes the payload of an image from its first rows.

@@ -50,6 +50,15 @@ fn a_clean_image_has_nothing() {
 }
 
 #[test]
+fn an_untouched_gradient_gives_bytes_only_if_the_raw_format_is_named() {
+    let sky = (0..150_u8).flat_map(|y| (0..200_u8).flat_map(move |x| [x / 8, y / 4, 200]));
+    let sky = Cover::rgb8(200, 150, sky.collect()).write(Output::Fast).expect("is written");
+    let read = |format| extract(&sky, &ExtractOptions { format, ..ExtractOptions::default() }, None);
+    assert!(matches!(read(None), Err(Error::NothingFound(why)) if why.contains("raw")));
+    assert_eq!(read(Some(Format::Raw)).expect("a length that fits").payload.bytes().len(), 146);
+}
+
+#[test]
 fn a_jpeg_cannot_hold_one_and_says_why() {
     let mut jpeg = Vec::new();
     let mut encoder = image::codecs::jpeg::JpegEncoder::new(&mut jpeg);
