@@ -2,7 +2,7 @@
 
 use super::CliError;
 use super::escape;
-use super::output_file::unwritten;
+use super::output_file::{check_output, protect_input, unwritten};
 use crate::node::with_home;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Arg, ArgMatches, Command, Parser};
@@ -13,10 +13,13 @@ use std::path::{Path, PathBuf};
 /// Returns the arguments. Help, the version and a mistake come back as an error with the right exit status.
 pub(super) fn parse<T: Parser>() -> Result<T, CliError> {
     let mut command = with_home_in_paths(T::command());
+    let mut outputs = Vec::new();
     let parsed = command.try_get_matches_from_mut(std::env::args_os()).and_then(|mut matches| {
         check_values(&mut command, &matches)?;
+        sort_paths("", &matches, &mut outputs);
         T::from_arg_matches_mut(&mut matches)
     });
+    outputs.iter().try_for_each(|output| check_output(output))?;
     parsed.map_err(|error| {
         let steers = |text: &str| escape::for_terminal(text) != text;
         // The message quotes the wrong argument as it is.
@@ -28,6 +31,30 @@ pub(super) fn parse<T: Parser>() -> Result<T, CliError> {
             _ => CliError { status: error.exit_code() as u8, message: String::new() },
         }
     })
+}
+
+/// Protects each path that names an input of `command`, and appends the others to `outputs`.
+fn sort_paths(command: &str, matches: &ArgMatches, outputs: &mut Vec<PathBuf>) {
+    for id in matches.ids().map(clap::Id::as_str) {
+        // Arguments of other types give an error.
+        for path in matches.try_get_many::<PathBuf>(id).ok().flatten().into_iter().flatten() {
+            if is_output(command, id) { outputs.push(path.clone()) } else { protect_input(path) }
+        }
+    }
+    if let Some((name, matches)) = matches.subcommand() {
+        sort_paths(name, matches, outputs);
+    }
+}
+
+/// Returns whether the argument `id` names a file that `command` writes. All other paths count as inputs, so an output
+/// that is missing here can create a file, but cannot replace one.
+fn is_output(command: &str, id: &str) -> bool {
+    matches!(
+        (command, id),
+        (_, "out" | "output" | "html" | "merge" | "trace" | "metrics_output")
+            | ("backup" | "export", "file")
+            | ("keygen", "secret" | "key")
+    )
 }
 
 /// Refuses an option that has become the value of another. Some values may start with `-`, so an empty variable in

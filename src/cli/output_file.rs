@@ -1,12 +1,17 @@
 //! The file into which a command writes its result.
+//!
+//! No result may replace a file that its command reads. The parser of the arguments reports the paths that the user has
+//! typed, and a command that finds further inputs in a folder reports those with [`protect_input`].
 
 use super::{CliError, escape, scratch_file, terminal};
+use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 /// The longest chain of symbolic links, as in Linux.
 const LINKS_MAX: usize = 40;
@@ -15,6 +20,42 @@ const ACCESS_LIST: &str = "system.posix_acl_access";
 const ACCESS_LIST_BYTES_MAX: usize = 64 << 10;
 /// The exit status that a shell reports for a program whose pipe was closed.
 const CLOSED_PIPE: u8 = 141;
+
+/// The regular files that this process reads, by device and inode. So a link or another spelling is the same file.
+static INPUTS: Mutex<BTreeMap<(u64, u64), PathBuf>> = Mutex::new(BTreeMap::new());
+
+#[derive(Debug, thiserror::Error)]
+#[error("the output would replace the input {} (it was not changed): name another file", .0.display())]
+struct ReplacesInput(PathBuf);
+
+/// Keeps all outputs of this process from replacing the file at `path`. `-` is standard input.
+pub(super) fn protect_input(path: &Path) {
+    if let Some(file) = regular_file(path, io::stdin()) {
+        INPUTS.lock().unwrap_or_else(PoisonError::into_inner).insert(file, path.into());
+    }
+}
+
+/// Refuses an output that is an input, for a caller that wants to know before it begins its work. [`publish`] refuses
+/// it in any case. `-` is standard output.
+pub(super) fn check_output(path: &Path) -> Result<(), CliError> {
+    refuse_input(path).map_err(CliError::usage)
+}
+
+fn refuse_input(output: &Path) -> Result<(), ReplacesInput> {
+    let inputs = INPUTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let input = regular_file(output, io::stdout()).and_then(|file| inputs.get(&file));
+    input.map_or(Ok(()), |input| Err(ReplacesInput(input.clone())))
+}
+
+/// Returns the device and the inode of a regular file. The path `-` stands for the stream `standard`.
+fn regular_file(path: &Path, standard: impl AsFd) -> Option<(u64, u64)> {
+    let about = if path.as_os_str() == "-" { metadata_of(standard) } else { fs::metadata(path) };
+    about.ok().filter(Metadata::is_file).map(|about| (about.dev(), about.ino()))
+}
+
+fn metadata_of(stream: impl AsFd) -> io::Result<Metadata> {
+    File::from(stream.as_fd().try_clone_to_owned()?).metadata()
+}
 
 /// What stands behind the path that the user has named.
 pub(super) enum Destination {
@@ -44,7 +85,7 @@ impl Destination {
 
 /// A device does not count: with a result and a report in the null device, nobody wants the report elsewhere.
 fn is_stdout(target: &Metadata) -> bool {
-    let out = io::stdout().as_fd().try_clone_to_owned().and_then(|out| File::from(out).metadata());
+    let out = metadata_of(io::stdout());
     !target.file_type().is_char_device() && out.is_ok_and(|out| (out.dev(), out.ino()) == (target.dev(), target.ino()))
 }
 
@@ -73,8 +114,9 @@ pub(super) fn folder_of(path: &Path) -> &Path {
 pub(super) type Publish<T = ()> = fn(&File, &Path, &Path) -> io::Result<T>;
 
 /// Syncs `file`, which is open at `partial`, and moves it to `path`. It inherits the permissions of a file there,
-/// and its owner if the user may give it away.
+/// and its owner if the user may give it away. An input of the command is never replaced.
 pub(super) fn publish(file: &File, partial: &Path, path: &Path) -> io::Result<()> {
+    refuse_input(path).map_err(io::Error::other)?;
     if let Ok(replaced) = fs::metadata(path) {
         let _ = fchown(file, Some(replaced.uid()), Some(replaced.gid()))
             .or_else(|_| fchown(file, None, Some(replaced.gid())));
@@ -104,6 +146,7 @@ pub(super) fn unwritten(path: &Path, error: &io::Error) -> CliError {
     let name = if path.as_os_str() == "-" { "standard output".into() } else { path.to_string_lossy() };
     match error.kind() {
         ErrorKind::BrokenPipe => CliError { status: CLOSED_PIPE, message: String::new() },
+        _ if error.get_ref().is_some_and(|cause| cause.is::<ReplacesInput>()) => CliError::usage(error),
         _ => CliError::failed(format!("cannot write {name}: {error}")),
     }
 }

@@ -1,7 +1,7 @@
 //! Saves, finds and merges trace files.
 
 use super::CliError;
-use super::output_file::{OutputFile, unwritten};
+use super::output_file::{OutputFile, protect_input, unwritten};
 use crate::id::Incarnation;
 use crate::text::Decoder;
 use crate::trace::{TimeBase, Trace, TraceEvent, merge};
@@ -82,6 +82,7 @@ pub fn load(paths: &[PathBuf]) -> Result<(Trace, Vec<PathBuf>), CliError> {
 }
 
 fn read(path: &Path) -> Result<Trace, CliError> {
+    protect_input(path);
     let file = File::open(path).map_err(|error| CliError::usage(format!("{}: {error}", path.display())))?;
     Trace::load(BufReader::new(Decoder::new(file)))
         .map_err(|error| CliError::usage(format!("{}, {error}", path.display())))

@@ -201,6 +201,44 @@ fn a_result_is_what_its_name_says_and_no_format_is_guessed() {
 }
 
 #[test]
+fn no_output_of_any_command_replaces_one_of_its_inputs() {
+    let folder = Folder::new("inputs");
+    folder.cover("cover.png", 40, 40);
+    let run = |script: &str| {
+        let script = format!("nodewright() {{ '{}' \"$@\"; }}; {script}", env!("CARGO_BIN_EXE_nodewright"));
+        let output = Command::new("sh").current_dir(&folder.0).args(["-c", &script]).output().expect("a shell");
+        (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    let trace = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/history/a-trace");
+    let prepared = run(&format!(
+        "mkdir runs && cp '{trace}' runs/run.trace && ln -s cover.png link.png && echo word > token && \
+         nodewright stego embed cover.png --file token --out hidden.png"
+    ));
+    assert_eq!(prepared.0, Some(0), "{prepared:?}");
+    for (command, input) in [
+        ("trace runs/run.trace --html runs/run.trace", "runs/run.trace"),
+        ("trace runs --merge runs/run.trace", "runs/run.trace"),
+        ("trace runs/run.trace --html - >> runs/run.trace", "runs/run.trace"),
+        ("stego embed cover.png --text one --out cover.png", "cover.png"),
+        ("stego embed cover.png --text one --out link.png", "cover.png"),
+        ("stego embed - --text one --out cover.png < cover.png", "cover.png"),
+        ("stego embed 'cov*.png' --text one --out . --force", "cover.png"),
+        ("stego report hidden.png --cover cover.png --html cover.png", "cover.png"),
+        ("stego send --config token --metrics-output token", "token"),
+        ("docs export notes token --dir missing --token-file token", "token"),
+        ("docs backup token --dir missing --token-file token", "token"),
+        ("ring pull note --output token --dir missing --token-file token", "token"),
+    ] {
+        let before = std::fs::read(folder.path(input)).expect("is there");
+        let (status, said) = run(&format!("nodewright {command}"));
+        assert!(status == Some(2) && said.contains("would replace the input"), "{command}: {status:?} {said}");
+        assert!(std::fs::read(folder.path(input)).expect("is there") == before, "{command}");
+    }
+    // A file that the command does not read is replaced as usual.
+    assert_eq!(run("nodewright trace runs --html token").0, Some(0));
+}
+
+#[test]
 fn a_password_file_may_come_from_any_editor() {
     use nodewright::service::stego::{Cost, EmbedOptions, Format, PasswordSession, Payload, embed};
     let folder = Folder::new("forms");

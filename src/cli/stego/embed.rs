@@ -2,6 +2,7 @@
 
 use super::{EachImage, FormatArg, LimitArgs, covers, earlier_results, files, for_each, refused, session};
 use crate::cli::CliError;
+use crate::cli::output_file::check_output;
 use crate::cli::terminal::Terminal;
 use crate::lsb::{Bits, Channels};
 use crate::service::stego::{
@@ -157,8 +158,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         }
         None => vec!["-".into()],
     };
-    // A cover may become its own result: it looks the same afterwards.
-    places.iter().try_for_each(|it| files::check_apart(Some(it), args.file.iter().chain(&args.password_file)))?;
+    places.iter().try_for_each(|place| check_output(place))?;
     let mut session = session(args.password_file.as_ref())?;
     let (options, payload, mut random) = (args.options(output), args.payload()?, files::random()?);
     let check = |place: &Path, hidden: &StegoImage| match folder {

@@ -50,7 +50,6 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     if args.password_file.iter().chain(&images).filter(|path| files::is_pipe(path)).count() > 1 {
         return Err(CliError::usage("standard input can be read once: name a file for the others"));
     }
-    files::check_apart(args.out.as_ref(), args.password_file.iter().chain(&images))?;
     let mut session = session(args.password_file.as_ref())?;
     let explained = |error: &Error, image: &[u8]| {
         if args.password_file.is_some() { refused(error) } else { not_found(error, image) }
@@ -121,10 +120,7 @@ fn finish(args: &Args, image: &Path, found: Extracted, place: Option<PathBuf>) -
             files::check_free(place, payload.bytes())?;
             files::write_new(place, payload.bytes())?;
         }
-        Some(place) => {
-            files::check_apart(Some(place), args.password_file.iter().chain(&args.images).chain([&image.into()]))?;
-            files::write(place, payload.bytes())?;
-        }
+        Some(place) => files::write(place, payload.bytes())?,
         None if args.json => {}
         None => {
             files::to_stdout(place.as_ref(), is_text)?;

@@ -2,7 +2,7 @@
 
 use crate::cli::CliError;
 use crate::cli::free_name;
-use crate::cli::output_file::{OutputFile, Publish, publish, unwritten};
+use crate::cli::output_file::{OutputFile, Publish, protect_input, publish, unwritten};
 use crate::cli::terminal::Terminal;
 use crate::node::converters::ForeignFormat;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,6 +63,7 @@ pub(super) fn expand(arguments: &[PathBuf], wanted: Wanted, terminal: &Terminal)
     if found.iter().filter(|path| is_pipe(path)).count() > 1 {
         return Err(CliError::usage("standard input can be read once"));
     }
+    found.iter().for_each(|path| protect_input(path));
     Ok(found)
 }
 
@@ -184,20 +185,6 @@ pub(super) fn free_name(path: &Path) -> PathBuf {
     let ending = path.extension().unwrap_or_default();
     let others = (2_u64..).map(|number| path.with_extension(number.to_string()).with_added_extension(ending));
     [path.into()].into_iter().chain(others).find(|it: &PathBuf| fs::symlink_metadata(it).is_err()).unwrap_or_default()
-}
-
-/// Refuses an output that is one of the inputs.
-pub(super) fn check_apart<'a>(
-    out: Option<&PathBuf>,
-    inputs: impl IntoIterator<Item = &'a PathBuf>,
-) -> Result<(), CliError> {
-    let Some(out) = out.and_then(|out| fs::canonicalize(out).ok()).filter(|out| out.is_file()) else { return Ok(()) };
-    match inputs.into_iter().find(|input| fs::canonicalize(input).is_ok_and(|input| input == out)) {
-        Some(input) => {
-            Err(CliError::usage(format!("the output would replace the input {}: name another file", input.display())))
-        }
-        None => Ok(()),
-    }
 }
 
 /// Returns whether `path` is a folder, or is written like one.

@@ -135,7 +135,6 @@ pub(super) fn probe(args: &ProbeArgs, terminal: &Terminal) -> Result<(), CliErro
 }
 
 pub(super) fn report(args: &ReportArgs, terminal: &Terminal) -> Result<(), CliError> {
-    files::check_apart(args.html.as_ref(), args.cover.iter().chain([&args.image]))?;
     let limits = args.limits.limits();
     let image = files::read(&args.image)?;
     let cover = args.cover.as_ref().map(|cover| covers::read_named(cover, true).map(|file| file.bytes)).transpose()?;
