@@ -189,12 +189,10 @@ impl Execution {
             PeerCommand::Code { person } => {
                 let _ = self.refresh_briefly(); // keys never change, so an old catalog is good enough
                 let id = peer.catalog()?.find_person(&person)?;
-                let (number, code) = (peer.safety_number(id)?, peer.code(id)?);
-                let text = format!(
-                    "{number}\nAsk {person} for these 40 digits. If they differ, do not grant anything.\n\
-                     An older program shows only {code}, which is easier to forge."
-                );
-                self.output((json!({ "person": id, "safety_number": number, "code": code }), text))
+                let number = peer.safety_number(id)?;
+                let text =
+                    format!("{number}\nAsk {person} for these 40 digits. If they differ, do not grant anything.");
+                self.output((json!({ "person": id, "safety_number": number }), text))
             }
             PeerCommand::HandOver { person } => {
                 let id = self.fresh_catalog()?.find_person(&person)?;

@@ -9,7 +9,7 @@ use crate::http::pages::PageServer;
 use crate::node::Running;
 use crate::node::converters::Converters;
 use crate::service::sharing::error::{Refusal, SharingError};
-use crate::service::sharing::identity::{PersonId, PersonKeys, PictureId};
+use crate::service::sharing::identity::{PersonId, PictureId};
 use crate::service::sharing::invitation::Invitation;
 use crate::service::sharing::metadata::{are_alike, is_bare};
 use crate::service::sharing::peer::{
@@ -339,22 +339,13 @@ impl Peer {
     /// Returns 40 digits to compare with the other person, for example by telephone. Equal digits show that both people
     /// have the true keys of each other.
     pub fn safety_number(&self, person: PersonId) -> Result<String, SharingError> {
-        self.digits(person, PersonKeys::safety_number)
-    }
-
-    /// Returns the 12 digits that older programs show. They notice a mistake, but a member who computes for a day can
-    /// forge them. Prefer [`Peer::safety_number`].
-    pub fn code(&self, person: PersonId) -> Result<String, SharingError> {
-        self.digits(person, PersonKeys::safety_code)
-    }
-
-    fn digits(&self, id: PersonId, of: fn(&PersonKeys, &PersonKeys, &[u8]) -> String) -> Result<String, SharingError> {
-        let other = self.with_fresh_catalog(|| match self.catalog()?.person(id).ok_or(Refusal::NoSuchPerson)? {
-            person if person.key_trust == KeyTrust::Unconfirmed => Err(Refusal::UnconfirmedKeys.into()),
-            person => Ok(person.keys),
-        })?;
+        let other =
+            self.with_fresh_catalog(|| match self.catalog()?.person(person).ok_or(Refusal::NoSuchPerson)? {
+                person if person.key_trust == KeyTrust::Unconfirmed => Err(Refusal::UnconfirmedKeys.into()),
+                person => Ok(person.keys),
+            })?;
         let Invitation { cluster, circle, .. } = self.nodes.profile.invitation;
-        Ok(of(&self.nodes.profile.identity().public_keys(), &other, &encode(&(cluster, circle))))
+        Ok(self.nodes.profile.identity().public_keys().safety_number(&other, &encode(&(cluster, circle))))
     }
 
     /// Stops the peer, and blocks until it has stopped.

@@ -116,18 +116,10 @@ impl PersonKeys {
         let number = u128::from_le_bytes(slow_hash(self, circle));
         [3, 2, 1, 0].map(|group| format!("{:05}", number / 100_000u128.pow(group) % 100_000)).join(" ")
     }
-
-    /// Returns the 12 digits that older programs show. One hash covers both people, so a birthday search finds two false
-    /// identities with equal digits in about a million attempts for each.
-    pub fn safety_code(&self, other: &PersonKeys, circle: &[u8]) -> String {
-        let pair = if self.id < other.id { [self, other] } else { [other, self] };
-        let number = u64::from_le_bytes(slow_hash(&pair, circle));
-        [3, 2, 1, 0].map(|group| format!("{:03}", number / 1000u64.pow(group) % 1000)).join(" ")
-    }
 }
 
-fn slow_hash<const BYTES: usize>(keys: &impl Serialize, circle: &[u8]) -> [u8; BYTES] {
-    let mut hash = [0; BYTES];
+fn slow_hash(keys: &PersonKeys, circle: &[u8]) -> [u8; 16] {
+    let mut hash = [0; 16];
     argon2::Argon2::default()
         .hash_password_into(&encode(keys), blake3::hash(circle).as_bytes(), &mut hash)
         .expect("the salt and the hash have valid lengths");
@@ -242,13 +234,5 @@ mod tests {
         assert_eq!(number.chars().filter(char::is_ascii_digit).count(), 40);
         let forged = PersonKeys { sealing: first.sealing, ..second }.safety_number(&first, b"circle");
         assert!(forged[..23] == number[..23] && forged[24..] != number[24..], "{number} and {forged}");
-    }
-
-    #[test]
-    fn two_people_see_the_same_code_and_an_impostor_changes_it() {
-        let [owner, viewer, impostor] = [1, 2, 3].map(|seed| Identity::new(Secret([seed; 32])).public_keys());
-        let code = owner.safety_code(&viewer, b"circle");
-        assert_eq!((code.len(), &code), (15, &viewer.safety_code(&owner, b"circle")));
-        assert_ne!(code, owner.safety_code(&PersonKeys { sealing: impostor.sealing, ..viewer }, b"circle"));
     }
 }

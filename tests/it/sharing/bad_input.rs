@@ -81,7 +81,7 @@ fn a_typing_error_and_a_stolen_name_are_noticed() {
     let _impostor = scene.peer("impostor", &format!("{invitation} --name viewer"));
     scene.expect("impostor view a.png --out b.png", 1, "no views of this picture were granted");
     scene.expect("owner grant a.png viewer --views 1", 2, "ambiguous");
-    assert_ne!(scene.ok("impostor code owner")["code"], scene.ok("viewer code owner")["code"]);
+    assert_ne!(scene.ok("impostor code owner")["safety_number"], scene.ok("viewer code owner")["safety_number"]);
 }
 
 #[test]

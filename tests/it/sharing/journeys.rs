@@ -13,7 +13,7 @@ fn a_picture_from_the_folder_is_requested_granted_and_viewed_twice() {
     scene.ok("viewer request a.png --views 3");
     scene.shows("owner inbox", "for 3 views of a.png");
     let codes = ["owner code viewer", "viewer code owner"].map(|command| scene.ok(command));
-    assert!(["code", "safety_number"].iter().all(|key| text(&codes[0][key]) == text(&codes[1][key])));
+    assert_eq!(text(&codes[0]["safety_number"]), text(&codes[1]["safety_number"]));
     scene.ok("owner grant a.png viewer --views 2 --save");
     // After an unknown outcome, people repeat a request that may be granted already.
     scene.expect("viewer request a.png --views 3", 0, "You still have 2 views");

@@ -215,15 +215,6 @@ fn keys_that_are_not_known_are_named() {
 }
 
 #[test]
-fn a_client_of_the_first_release_is_refused_in_its_own_protocol() {
-    let server = Server::start("first-release", Steganography::default());
-    let mut connection = connect(&server);
-    connection.write_all(&[&head(2)[..], b"\x01\x00"].concat()).expect("is written");
-    let said = rest(connection);
-    assert!(said[4..].starts_with("\x01\x07\x05") && said.contains("older than the server"), "{said:?}");
-}
-
-#[test]
 fn a_task_of_a_newer_version_is_refused_and_kept() {
     let server = Server::start("newer-task", Steganography::default());
     assert!(matches!(assign(&server, 1, None), TaskReply::Assigned(_)));

@@ -12,10 +12,6 @@ use serde::{Deserialize, Serialize};
 
 /// The first byte of a body: the protocol version.
 pub const VERSION: u8 = 0x02;
-/// The protocol of the release 4a6ecef. Its tasks have no owners, so it is refused.
-const FIRST_VERSION: u8 = 0x01;
-/// The start of a refusal in that protocol: the version, `Refused` and `Bad`. A text follows.
-const FIRST_REFUSAL: [u8; 3] = [FIRST_VERSION, 7, 5];
 
 #[derive(Serialize, Deserialize)]
 enum BinaryRequest {
@@ -146,22 +142,8 @@ pub fn encode_answer(answer: TaskReply) -> (Vec<u8>, Option<Bytes>) {
     (with_head(&head), file)
 }
 
-/// If a client of the release 4a6ecef has sent `request`, returns a refusal in its protocol. Such a client takes any
-/// other answer for a broken connection, and tries for ever.
-pub(super) fn first_release_refusal(request: &[u8]) -> Option<Vec<u8>> {
-    (request.first() == Some(&FIRST_VERSION)).then(|| {
-        let mut out = FIRST_REFUSAL.to_vec();
-        put_head(&mut out, "this client is older than the server (nothing was done): use the server's version");
-        out
-    })
-}
-
 /// Decodes the body of a reply, for clients.
 pub fn decode_answer(body: &Bytes) -> Option<TaskReply> {
-    if body.starts_with(&FIRST_REFUSAL) {
-        let why = "the server runs the release 4a6ecef (nothing was done): upgrade the servers";
-        return Some(TaskReply::Refused(TaskRejection::Bad(why.into())));
-    }
     let (head, at) = take_head::<BinaryReply>(body.strip_prefix(&[VERSION])?)?;
     let rest = body.slice(1 + at..);
     Some(match head {
@@ -234,12 +216,6 @@ mod tests {
         assert_eq!(decode(&longer), Err(TaskRejection::Bad("unexpected bytes after the request".into())));
         assert!(matches!(decode(&Bytes::from_static(b"\x01")), Err(TaskRejection::Bad(why)) if why.contains("0x01")));
         assert!(decode(&Bytes::from_static(b"\x02\x00\xff\xff\xff\xff")).is_err(), "an unknown verb");
-    }
-
-    #[test]
-    fn the_refusal_of_a_server_of_the_first_release_is_final() {
-        let answer = decode_answer(&Bytes::from_static(b"\x01\x07\x05\x02no"));
-        assert!(matches!(answer, Some(TaskReply::Refused(TaskRejection::Bad(why))) if why.contains("upgrade")));
     }
 
     #[test]

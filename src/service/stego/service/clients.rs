@@ -274,9 +274,6 @@ impl StegoService {
         let Some(client) = self.clients.open.get_mut(&id) else { return };
         client.timed = ConnectionTimer::No;
         cx.cancel_timer(&Timer::Client(id));
-        if let Some(refusal) = binary::first_release_refusal(&body) {
-            return self.cut_after(id, refusal.into(), cx);
-        }
         if !json::is_json(&body) {
             client.busy = Some(Dialect::Binary);
             return match binary::decode(&body) {

@@ -21,13 +21,7 @@ impl StegoService {
             Some(Dialect::Json(_)) => serde_json::json!({ "Error": { "message": why.to_string() } }).to_string().into(),
             _ => Bytes::from(binary::encode_answer(TaskReply::Refused(why)).0),
         };
-        self.cut_after(id, text, cx);
-    }
-
-    /// Sends a last frame to a client, and closes the connection.
-    pub(super) fn cut_after(&mut self, id: StreamId, text: Bytes, cx: Cx<'_, '_>) {
         self.stats.cut += 1;
-        let Some(client) = self.clients.open.get_mut(&id) else { return };
         client.busy = None;
         client.closing = true;
         client.out.extend([Bytes::copy_from_slice(&head(text.len())), text]);
