@@ -31,6 +31,12 @@ impl Fields {
         self.has_replacements
     }
 
+    /// Returns the names of all fields.
+    #[cfg(feature = "sharing")]
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.fields.iter().map(|(name, _)| name.as_str()).filter(|name| !name.is_empty())
+    }
+
     /// Returns the first value with this name.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.all(name).first().copied()

@@ -12,6 +12,11 @@ use std::time::{Duration, Instant};
 /// An action that has waited this long fails at once without a cluster. Otherwise the timeouts of a queue would add up.
 const WAIT_FOR_CLUSTER: Duration = Duration::from_secs(10);
 
+/// The fields of all forms. Any other field refuses the form: if a misspelled `last_day` were ignored, the grant would
+/// allow more than its owner wants.
+const FIELDS: [&str; 9] =
+    ["picture", "person", "request", "views", "version", "save", "last_day", "no_end", "minutes_behind_utc"];
+
 /// One change of the directory.
 pub(super) struct FormAction {
     operation: PeerOperation,
@@ -21,16 +26,13 @@ pub(super) struct FormAction {
 }
 
 impl FormAction {
-    /// Reads the actions of a form. Returns `None` if the verb is unknown, or if a field is missing or malformed.
+    /// Reads the actions of a form. Returns `None` for an unknown verb, and for an unknown, missing or malformed field.
     pub(super) fn parse(verb: &str, form: &Fields) -> Option<Vec<Self>> {
         let picture = || PictureId::parse(form.get("picture")?);
         let person = || PersonId::parse(form.get("person")?);
         let number = |field| form.get(field)?.parse::<u32>().ok();
         let views = || number("views").filter(|views| *views > 0);
-        // These are the words of the command. Ignoring them would allow more than the owner wants.
-        let is_misspelled =
-            ["no_save", "no-save", "valid_for", "valid-for"].iter().any(|name| form.get(name).is_some());
-        let terms = ChosenTerms::parse(form).filter(|_| !is_misspelled)?;
+        let terms = ChosenTerms::parse(form).filter(|_| form.names().all(|name| FIELDS.contains(&name)))?;
         let (operation, version) = match verb {
             "ask" => {
                 let request = |id| Some(PeerOperation::Request(PictureId::parse(id)?, views()?));

@@ -210,6 +210,16 @@ fn posts_are_answered_while_the_peer_hangs_and_their_queue_is_bounded() {
 }
 
 #[test]
+fn a_form_with_an_unknown_field_is_refused() {
+    let page = SteppedPage::new(1);
+    for field in ["valid_for=7d", "lastday=2031-12-31", "dry_run=true"] {
+        let reply = page.send(true, "withdraw", &format!("picture={BORROWED}&{field}"));
+        assert!(matches!(reply, Some(PageReply::Content(400, ..))), "{field}");
+    }
+    page.expect_no_further_step();
+}
+
+#[test]
 fn ten_thousand_pictures_give_a_small_page_on_which_each_picture_can_be_found() {
     let page = SteppedPage::new(10_000);
     for (form, range, row) in [
