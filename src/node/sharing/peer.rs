@@ -324,16 +324,8 @@ impl Peer {
     }
 
     /// Gives the right to remove people to another member. This person loses the right, and can then be removed.
-    ///
-    /// Needs cluster level 2. A peer that runs its own cluster raises the level; older programs then refuse that profile.
     pub fn hand_over(&self, person: PersonId) -> Result<(), SharingError> {
-        match (self.run(PeerOperation::HandOver(person)), &self.nodes.cluster) {
-            (Err(SharingError::Refused(Refusal::NeedsUpgrade)), Some(cluster)) => {
-                cluster.upgrade(self.timeout)?;
-                self.run(PeerOperation::HandOver(person))
-            }
-            (outcome, _) => outcome,
-        }
+        self.run(PeerOperation::HandOver(person))
     }
 
     /// Returns 40 digits to compare with the other person, for example by telephone. Equal digits show that both people

@@ -60,6 +60,7 @@ pub enum Refusal {
     KeptViews,
     #[error("the cluster names keys for this person that nothing confirms, so a node may lie: tell its operator")]
     UnconfirmedKeys,
+    /// Only nodes of version 0.3 send this refusal.
     #[error("this needs cluster level 2: ask the cluster's operator to run `nodewright upgrade`")]
     NeedsUpgrade,
 }

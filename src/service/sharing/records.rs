@@ -244,7 +244,7 @@ impl Loan {
     }
 
     /// Returns the version for a grant that holds only if this loan is still as the owner has seen it. A revocation leaves
-    /// the signed version as it is, so the next number would not do. Below cluster level 3, such a grant is a conflict.
+    /// the signed version as it is, so the next number would not do.
     ///
     /// Versions must rise, and leave room for peers that count on. So there is none after 32,768 or more guarded grants.
     pub fn guarded_version(&self) -> Option<u32> {

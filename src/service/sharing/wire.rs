@@ -162,7 +162,7 @@ pub enum Action {
         renewal: KeyRenewal,
         people: u32,
     },
-    /// Gives the right to remove people to another member. Needs cluster level 2.
+    /// Gives the right to remove people to another member.
     HandOver(PersonId),
 }
 

@@ -6,7 +6,7 @@ use crate::component::{Answers, Call, Context, Input, Inspection, Manifest, NetC
 use crate::error::{CallError, Fault};
 use crate::event::EventType;
 use crate::id::Kind;
-use crate::protocol::replicated_log::{Consistency, LogLeader, NEEDS_LEVEL, Propose, Query, ReadDate};
+use crate::protocol::replicated_log::{Consistency, LogLeader, Propose, Query, ReadDate};
 use crate::service::sharing::channel::PROTOCOL;
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::{ExchangeKey, PersonId, PictureId, Signed};
@@ -231,10 +231,6 @@ impl Directory {
                 // Nothing has changed, or this node is cut off. Only a majority can tell the difference.
                 let changes = DirectoryQuery::Changes { circle: to.circle, person: to.person, cursor, wait: false };
                 query(&changes, Consistency::Linearizable, AfterLog::Respond(to), cx);
-            }
-            // The peer would repeat the command forever after `Unavailable`.
-            AfterLog::Respond(to) if matches!(&answer, Err(CallError::Refused(why)) if why.starts_with(NEEDS_LEVEL)) => {
-                self.respond(to, PeerResponse::Outcome { outcome: Err(Refusal::NeedsUpgrade), position: 0 }, cx);
             }
             AfterLog::Respond(to) | AfterLog::SendChanges(to, _) => {
                 self.respond(to, decode(answer).unwrap_or(PeerResponse::Unavailable), cx);

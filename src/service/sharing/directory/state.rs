@@ -8,14 +8,12 @@ use crate::service::sharing::error::{Refusal, require};
 use crate::service::sharing::identity::{ExchangeKey, PersonId, PictureId};
 use crate::service::sharing::records::{CircleId, CopyState, Record, RequestStatus};
 use crate::service::sharing::secret::{Secret, encode};
-use crate::service::sharing::wire::{Action, Command, FeedCursor, Introduction, InvitationTerms, PeerResponse};
+use crate::service::sharing::wire::{Command, FeedCursor, Introduction, InvitationTerms, PeerResponse};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 const CIRCLES_MAX: usize = 64;
-/// The cluster level that [`Action::HandOver`] needs.
-const HAND_OVER_LEVEL: u8 = 2;
 
 /// A log entry. The proposer adds its time and its settings, so that all replicas decide alike.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -294,13 +292,6 @@ impl StateMachine for DirectoryState {
     /// A peer sends its commands in order, so a refused one would hold up a revocation. The ring refuses the pictures.
     fn needs_room(&self, _: &[u8]) -> bool {
         false
-    }
-
-    fn level_of(&self, command: &[u8]) -> u8 {
-        match postcard::from_bytes(command).map(|entry: DirectoryEntry| entry.change) {
-            Ok(DirectoryChange::Command(.., Command { action: Action::HandOver(_), .. })) => HAND_OVER_LEVEL,
-            _ => 1,
-        }
     }
 
     fn set_level(&mut self, level: u8) {

@@ -93,7 +93,7 @@ pub struct GrantOptions {
     condition: Option<GrantCondition>,
 }
 
-/// What must hold when a grant is computed. Its guard then protects it on the way to the log.
+/// What must hold when a grant is computed. Its version then protects it on the way to the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GrantCondition {
     RequestWaits,
@@ -195,20 +195,10 @@ impl PeerOperation {
         Err(SharingError::Invalid(problem.into()))
     }
 
-    /// Returns the version that a grant or a change of an existing loan gets.
-    pub(super) fn guard(self, mirror: &Mirror) -> Option<u32> {
-        let (PeerOperation::Grant(picture, viewer, _) | PeerOperation::Change(picture, viewer, _)) = self else {
-            return None;
-        };
-        mirror.records().loan(picture, viewer).ok().and_then(Loan::guarded_version)
-    }
-
-    /// Returns the action for the directory, or `None` for a refresh. `now` is the cluster's time. Without a `guard`, a
-    /// grant gets the next version.
+    /// Returns the action for the directory, or `None` for a refresh. `now` is the cluster's time.
     pub(super) fn action(
         self,
         mirror: &Mirror,
-        guard: Option<u32>,
         cluster: ExchangeKey,
         now: u64,
         entropy: &mut Entropy,
@@ -241,7 +231,7 @@ impl PeerOperation {
                     body_hash,
                     owner: mirror.me(),
                     viewer,
-                    version: guard.unwrap_or(earlier.map_or(1, |loan| loan.terms().version.saturating_add(1))),
+                    version: earlier.map_or(1, next_version),
                     views,
                     until: options.valid_for.map_or(earlier_end, |time| time.map(end)),
                     may_save: options.may_save.unwrap_or(may_save_by_default),
@@ -259,6 +249,11 @@ impl PeerOperation {
             }
         }))
     }
+}
+
+/// Returns the version that replaces `loan`. If possible, the directory accepts it only while the loan is unchanged.
+fn next_version(loan: &Loan) -> u32 {
+    loan.guarded_version().unwrap_or(loan.terms().version.saturating_add(1))
 }
 
 /// Returns the new total. The granted views replace those that were left, so that a repeated grant adds nothing.

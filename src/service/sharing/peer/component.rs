@@ -40,7 +40,6 @@ const SAVE_PAUSE: Duration = Duration::from_secs(2);
 const PAGE_TIME: Duration = Duration::from_secs(20);
 const CHANNELS_MAX: usize = 64;
 const WAITING_CALLS_MAX: usize = 1024;
-const CONFLICT: SharingError = SharingError::Refused(Refusal::Conflict);
 
 /// See [the module](super).
 pub struct SharingPeer {
@@ -219,17 +218,7 @@ impl SharingPeer {
 
     fn command_ended(&mut self, then: AfterCommand, outcome: CommandEnd, cx: Cx<'_, '_>) {
         match then {
-            AfterCommand::Guarded(reply, operation, guard) if matches!(outcome, Err(CONFLICT)) => {
-                self.resources.outbox.push(None, reply.deadline(), AfterCommand::Conflicted(reply, operation, guard));
-            }
-            AfterCommand::Answer(reply) | AfterCommand::Guarded(reply, ..) => reply.send(outcome.map(drop), cx),
-            // The loan has not changed, which proves that this cluster is below level 3.
-            AfterCommand::Conflicted(reply, operation, guard)
-                if outcome.is_ok() && operation.guard(&self.resources.mirror) == Some(guard) =>
-            {
-                self.send_operation(operation, None, reply, cx);
-            }
-            AfterCommand::Conflicted(reply, ..) => reply.send(Err(CONFLICT), cx),
+            AfterCommand::Answer(reply) => reply.send(outcome.map(drop), cx),
             AfterCommand::Invited(reply, draft) => {
                 let Invitation { servers, cluster, circle, .. } = self.resources.config.profile.invitation.clone();
                 reply.send(outcome.map(|_| draft.finish(servers, cluster, circle)), cx);
@@ -237,30 +226,6 @@ impl SharingPeer {
             AfterCommand::Publishing(id) => self.published(id, outcome.map(drop), cx),
             AfterCommand::Transfer(id) => self.transfers.end_task(id, outcome.is_ok(), cx.now()),
             AfterCommand::Viewing(id) => self.advance_view(id, ViewInput::Answered(outcome), cx),
-        }
-    }
-
-    fn send_operation(
-        &mut self,
-        operation: PeerOperation,
-        guard: Option<u32>,
-        reply: Reply<PeerOperation>,
-        cx: Cx<'_, '_>,
-    ) {
-        if let PeerOperation::Grant(id, ..) = operation
-            && let Err(lost) = self.transfers.check_exists(id, &self.resources)
-        {
-            return reply.send(Err(lost), cx);
-        }
-        let PeerResources { mirror, cluster, config, outbox, .. } = &mut self.resources;
-        if let Err(changed) = operation.check_condition(mirror) {
-            return reply.send(Err(changed), cx);
-        }
-        let (key, now, deadline) = (config.profile.invitation.cluster, cluster.time(cx.now()), reply.deadline());
-        match (operation.action(mirror, guard, key, now, &mut config.entropy), guard) {
-            (Ok(action), Some(guard)) => outbox.push(action, deadline, AfterCommand::Guarded(reply, operation, guard)),
-            (Ok(action), None) => outbox.push(action, deadline, AfterCommand::Answer(reply)),
-            (Err(refusal), _) => reply.send(Err(refusal.into()), cx),
         }
     }
 
@@ -407,7 +372,20 @@ calls! {
 
 impl Answers<PeerOperation> for SharingPeer {
     fn answer(&mut self, operation: PeerOperation, reply: Reply<PeerOperation>, cx: Cx<'_, '_>) {
-        self.send_operation(operation, operation.guard(&self.resources.mirror), reply, cx);
+        if let PeerOperation::Grant(id, ..) = operation
+            && let Err(lost) = self.transfers.check_exists(id, &self.resources)
+        {
+            return reply.send(Err(lost), cx);
+        }
+        let PeerResources { mirror, cluster, config, outbox, .. } = &mut self.resources;
+        if let Err(changed) = operation.check_condition(mirror) {
+            return reply.send(Err(changed), cx);
+        }
+        let (key, now, deadline) = (config.profile.invitation.cluster, cluster.time(cx.now()), reply.deadline());
+        match operation.action(mirror, key, now, &mut config.entropy) {
+            Ok(action) => outbox.push(action, deadline, AfterCommand::Answer(reply)),
+            Err(refusal) => reply.send(Err(refusal.into()), cx),
+        }
     }
 }
 

@@ -103,12 +103,6 @@ impl<T> CommandOutbox<T> {
         if let Some(at) = self.queued.iter().position(|queued| queued.deadline <= now) {
             return Some((self.queued.remove(at)?.then, Err(SharingError::Unreachable)));
         }
-        // A node of an older version closes the connection at this command, which would then block all others.
-        let is_stuck =
-            |sent: &QueuedCommand<T>| matches!(sent.action, Some(Action::HandOver(_))) && sent.deadline <= now;
-        if let Some((sent, _)) = self.sent.take_if(|(sent, _)| is_stuck(sent)) {
-            return Some((sent.then, Err(SharingError::Unknown)));
-        }
         let at =
             self.answered.iter().position(|answered| answered.position <= mirrored || answered.release_at <= now)?;
         let AnsweredCommand { then, outcome, position, is_refresh, .. } = self.answered.remove(at);
@@ -150,16 +144,6 @@ mod tests {
         [7, 8].into_iter().for_each(|session| _ = send(&mut outbox, session));
         outbox.answer(Ok(None), 5, Time(1));
         assert_eq!(outbox.next_ended(5, Time(2)), Some(("refresh", Ok(None))));
-    }
-
-    #[test]
-    fn a_hand_over_that_no_node_answers_blocks_no_later_command() {
-        let mut outbox = CommandOutbox::new();
-        outbox.push(Some(Action::HandOver(Identity::new(Secret([2; 32])).id())), Time(10), "hand-over");
-        outbox.push(Some(Action::Withdraw(PictureId([0; 16]))), Time(20), "later");
-        assert_eq!(send(&mut outbox, 7), Some(1));
-        assert_eq!(outbox.next_ended(0, Time(11)), Some(("hand-over", Err(SharingError::Unknown))));
-        assert_eq!(send(&mut outbox, 7), Some(2));
     }
 
     #[test]

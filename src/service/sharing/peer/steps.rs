@@ -37,10 +37,6 @@ pub(super) enum AfterDisk {
 
 pub(super) enum AfterCommand {
     Answer(Reply<PeerOperation>),
-    /// A grant with this guarded version.
-    Guarded(Reply<PeerOperation>, PeerOperation, u32),
-    /// The refresh after the conflict of such a grant.
-    Conflicted(Reply<PeerOperation>, PeerOperation, u32),
     Invited(Reply<Invite>, InvitationDraft),
     Publishing(PictureId),
     Transfer(PictureId),
