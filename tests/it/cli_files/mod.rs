@@ -1,5 +1,6 @@
 //! Ordinary files and ordinary mistakes, as tables over all commands and routes.
 
+mod imports;
 mod input;
 mod limits;
 mod meanings;

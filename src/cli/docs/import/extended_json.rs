@@ -55,6 +55,8 @@ pub(in crate::cli::docs) struct Conversions {
     /// Number of numbers that lose digits, and the first of them.
     rounded: u64,
     first_rounded: Option<String>,
+    /// The first converted date, as it is stored.
+    first_date: Option<Value>,
 }
 
 impl Conversions {
@@ -139,6 +141,9 @@ impl Conversions {
             // A conversion would lose the further fields.
             _ => None,
         };
+        if name == "$date" && self.first_date.is_none() {
+            self.first_date.clone_from(&plain);
+        }
         let counts = if plain.is_some() { &mut self.converted } else { &mut self.kept };
         *counts.entry(name).or_default() += 1;
         out.extend_from_slice(plain.map(|plain| plain.to_string()).as_ref().map_or(text, String::as_bytes));
@@ -148,6 +153,7 @@ impl Conversions {
         self.null_ids += other.null_ids;
         self.rounded += other.rounded;
         self.first_rounded = self.first_rounded.take().or(other.first_rounded);
+        self.first_date = self.first_date.take().or(other.first_date);
         for (totals, counts) in [(&mut self.converted, other.converted), (&mut self.kept, other.kept)] {
             for (name, count) in counts {
                 *totals.entry(name).or_default() += count;
@@ -168,14 +174,15 @@ impl Conversions {
         counts.chain(self.notes())
     }
 
-    /// Returns the changes besides those of types.
+    /// Returns what the counts do not tell: the spelling of dates, new ids, and lost digits.
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
         let ids = (self.null_ids > 0)
             .then(|| format!("new ids for {} whose {ID} is null", counted(self.null_ids, "document")));
         let rounded = |first| {
             format!("rounded to a double: {}, first {first}; quotes keep all digits", counted(self.rounded, "number"))
         };
-        ids.into_iter().chain(self.first_rounded.as_ref().map(rounded))
+        let date = self.first_date.as_ref().map(|date| format!("the first $date is stored as {date}"));
+        date.into_iter().chain(ids).chain(self.first_rounded.as_ref().map(rounded))
     }
 }
 

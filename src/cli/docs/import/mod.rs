@@ -43,18 +43,22 @@ use table::{Table, TableArgs, TableReader};
 /// Number of bytes at the start of a file that may decide its format.
 const HEAD_BYTES: usize = 4096;
 
+/// The exit status of an import that fails after it has stored a batch. The statuses 1 and 4 promise that nothing was done.
+const PARTLY_DONE: u8 = 3;
+
 /// Import documents from NDJSON, a JSON array, a file of mongoexport, CSV or TSV
 #[derive(clap::Args)]
 #[command(after_help = "\
-Documents are sent in batches; each batch takes effect as a whole or not at all. If a document is refused, the batches
-before it are imported. The message says how to continue (--from).
+The whole input is checked first; only JSON from a pipe is imported as it arrives. Documents are sent in batches, and each
+batch takes effect as a whole or not at all. If a batch fails after earlier ones, the exit status is 3, and the message
+says how to continue (--from).
 
 MongoDB's types, such as {\"$oid\":..} and {\"$date\":..}, become strings and numbers. Every _id becomes a string.
 A value without an exact form in JSON stays an object. The command reports both cases.
 
-A table is checked as a whole first. The command finds the delimiter, the header and the type of each column, and reports
-them. A column stays text if a value would lose digits, as 01234 would, or is ambiguous, as 1.234 or 01/02/2024 are.
-The report shows each doubtful guess; --dry-run prints it and changes nothing. In lists, \\, is a comma inside a value.
+In a table, the command finds the delimiter, the header and the type of each column, and reports them. A column stays text
+if a value would lose digits, as 01234 would, or is ambiguous, as 1.234 or 01/02/2024 are; --types converts it.
+--dry-run prints the report and changes nothing. In lists, \\, is a comma inside a value.
 
 Examples:
   nodewright docs import people people.ndjson --create --dir store
@@ -73,6 +77,9 @@ pub(super) struct ImportArgs {
     /// Replace existing documents instead of failing; the report names the fields that they lose
     #[arg(long)]
     upsert: bool,
+    /// Field or column whose value also becomes the _id; default: _id, else new ids
+    #[arg(long, value_name = "FIELD")]
+    id: Option<String>,
     /// Change nothing: check the whole input, and show the report and the first documents
     #[arg(long)]
     pub(super) dry_run: bool,
@@ -109,14 +116,20 @@ pub(super) fn import(args: &ImportArgs, terminal: &Terminal) -> Result<(), CliEr
     let stops = stop_requests(false)?;
     let bar = progress(input.length(), "import", args.at.json);
     let decoding = Decoding::new(args.encoding);
-    let source = Source::open(input.until(&stops), args, &decoding, &bar).map_err(|why| match stops.is_empty() {
-        true => CliError::failed(format!("{}: {why} (nothing was done)", args.file.display())),
-        false => CliError::interrupted("interrupted (nothing was done)"),
-    });
-    let source = source.inspect_err(|error| {
+    let source = Source::open(input.until(&stops), args, &decoding, &bar).map_err(|BadInput { why, at }| {
+        let line = at.map(|at| format!("line {at}: ")).unwrap_or_default();
+        let error = match stops.is_empty() {
+            true => CliError::failed(format!("{}: {line}{why} (nothing was done)", args.file.display())),
+            false => CliError::interrupted("interrupted (nothing was done)"),
+        };
         if args.at.json {
-            terminal.json(&json!({ "imported": 0, "from": args.from.to_json(), "why": error.message }));
+            let mut report = json!({ "imported": 0, "from": args.from.to_json(), "why": error.message });
+            if let Some(at) = at {
+                (report["line"], report["column"]) = (at.line.into(), at.column.into());
+            }
+            terminal.json(&report);
         }
+        error
     })?;
     let mut target = open(args, terminal)?;
     let import = Import {
@@ -158,6 +171,19 @@ fn open<'t>(args: &ImportArgs, terminal: &'t Terminal) -> Result<Option<StoreTar
     }
 }
 
+/// Why the input is refused before the first batch.
+struct BadInput {
+    why: String,
+    /// The start of the faulty document in JSON. The messages about tables name their lines themselves.
+    at: Option<Position>,
+}
+
+impl From<String> for BadInput {
+    fn from(why: String) -> Self {
+        BadInput { why, at: None }
+    }
+}
+
 /// The input, in its format.
 enum Source {
     Json(DocumentReader<Box<dyn Read>>),
@@ -165,14 +191,14 @@ enum Source {
 }
 
 impl Source {
-    fn open(mut input: InputFile, args: &ImportArgs, decoding: &Decoding, bar: &ProgressBar) -> Result<Self, String> {
+    /// Finds the format, and checks the whole input unless it is a stream of JSON.
+    fn open(mut input: InputFile, args: &ImportArgs, decoding: &Decoding, bar: &ProgressBar) -> Result<Self, BadInput> {
         let unreadable = |error: io::Error| error.to_string();
         let head = input.peek(HEAD_BYTES, |head| first_character(head).is_some()).map_err(unreadable)?;
-        code_page::check_is_text(head)?;
-        let named = Format::of_ending(&args.file);
-        let is_json = match (args.format, first_character(head)) {
+        code_page::check_is_text(head).map_err(String::from)?;
+        let (named, first) = (Format::of_ending(&args.file), first_character(head));
+        let is_json = match (args.format, first) {
             (Some(format), _) => format == Format::Json,
-            _ if args.table.is_used() => false,
             // Earlier releases wrote and read JSON under any name.
             (None, None | Some(b'{')) => true,
             (None, Some(first)) => named.map_or(first == b'[', |format| format == Format::Json),
@@ -181,18 +207,25 @@ impl Source {
         let counted = |input: Box<dyn Read>| -> Box<dyn Read> {
             if bar.length().is_some() { decoding.of(bar.wrap_read(input)) } else { decoding.of(input) }
         };
-        if is_json && args.table.is_used() {
-            return Err("the options for tables have no effect on JSON: leave them out".into());
+        // An empty input has no documents in any format.
+        if is_json && first.is_some() && args.table.is_used() {
+            let advice = "leave them out, or add --format csv if the input is a table";
+            return Err(format!("the options for tables have no effect on JSON: {advice}").into());
         } else if is_json {
-            return Ok(Source::Json(DocumentReader::new(counted(Box::new(input)), args.from, !args.no_convert)));
+            if input.length().is_some() {
+                check_json(json_reader(decoding.of(&mut input), args), args.upsert)?;
+                input.rewind().map_err(unreadable)?;
+            }
+            return Ok(Source::Json(json_reader(counted(Box::new(input)), args)));
         }
         let mut input = input.with_length().map_err(unreadable)?;
-        let options = args.table.options(args.format, named, args.no_convert);
+        let options = args.table.options(args.format, named, args.no_convert, args.id.clone());
         let start = table::sample(decoding.of(&mut input)).map_err(unreadable)?;
         let layout = table::Layout::find(&start, &options)?;
         // Any text is a table of one column, also an error message that has come through a pipe.
-        if layout.width() == 1 && args.format.or(named).is_none() && !args.table.is_used() {
-            return Err("the file must be JSON or a table; for a table with one column, add --format csv".into());
+        if layout.width() == 1 && args.format.or(named).is_none() && !args.table.is_used() && args.id.is_none() {
+            let why = "the file must be JSON or a table; for a table with one column, add --format csv";
+            return Err(String::from(why).into());
         }
         input.rewind().map_err(unreadable)?;
         let mut first_pass = (&mut input).take(u64::MAX);
@@ -225,6 +258,24 @@ impl Source {
     fn table(&self) -> Option<&Table> {
         if let Source::Table(reader) = self { Some(reader.table()) } else { None }
     }
+}
+
+fn json_reader<R: Read>(input: R, args: &ImportArgs) -> DocumentReader<R> {
+    DocumentReader::new(input, args.from, !args.no_convert, args.id.clone())
+}
+
+/// Reads all documents once, so that a mistake in the file is found before any document is stored.
+fn check_json(mut reader: DocumentReader<impl Read>, may_repeat_ids: bool) -> Result<(), BadInput> {
+    let mut ids = SeenIds::default();
+    while let Some(read) = reader.next().map_err(|why| BadInput { why, at: Some(reader.position()) })? {
+        let refused = |why| BadInput { why, at: Some(read.start) };
+        if ids.add(&read).map_err(refused)? && !may_repeat_ids {
+            let id = read.document.id().unwrap_or_default();
+            let advice = "change one of them, or add --upsert to keep the last";
+            return Err(refused(format!("an earlier document has the id '{id}', too: {advice}")));
+        }
+    }
+    Ok(())
 }
 
 /// The second pass over a table. It fails at bytes that the first pass has not checked.
@@ -470,6 +521,7 @@ impl Import<'_> {
     fn stopped_by(&self, at: Position, why: &str, status: u8, problem: Option<&Problem>) -> CliError {
         self.bar.finish_and_clear();
         let (done, next) = (self.done, self.pending.first().map_or(at, |it| it.read.start));
+        let status = if done == 0 || self.args.dry_run || status == INTERRUPTED { status } else { PARTLY_DONE };
         let key = self.key.map(|key| format!("{key:032x}"));
         let until = self.key.and(self.key_until).map(|until| until.to_string());
         if self.args.at.json {

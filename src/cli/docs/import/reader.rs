@@ -1,7 +1,10 @@
 //! Reads the documents of a JSON file, one at a time.
 
 use super::extended_json::Conversions;
+use super::table::steps;
 use crate::service::documents::compact::{JsonFault, advice, compact_request};
+use crate::service::documents::query::ID;
+use crate::service::documents::query::text::members;
 use crate::service::documents::{DOCUMENT_BYTES_MAX, Document};
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -83,10 +86,12 @@ pub(super) struct DocumentReader<R> {
     in_array: bool,
     /// Whether MongoDB's types, ids and long integers are converted.
     converts: bool,
+    /// The field of `--id`.
+    id_field: Option<String>,
 }
 
 impl<R: Read> DocumentReader<R> {
-    pub(super) fn new(input: R, from: Position, converts: bool) -> Self {
+    pub(super) fn new(input: R, from: Position, converts: bool, id_field: Option<String>) -> Self {
         DocumentReader {
             input,
             buffer: Vec::new(),
@@ -96,6 +101,7 @@ impl<R: Read> DocumentReader<R> {
             has_met_from: from == Position::START,
             in_array: false,
             converts,
+            id_field,
         }
     }
 
@@ -168,8 +174,13 @@ impl<R: Read> DocumentReader<R> {
             }
             fault => format!("the document {fault}"),
         })?;
+        if let Some(field) = &self.id_field {
+            text = with_id_from(field, text)?;
+        }
         if self.converts {
             text = conversions.convert(&text);
+        }
+        if self.converts || self.id_field.is_some() {
             text = conversions.quote_id(text);
         }
         // The server refuses an oversized request as a whole, and cannot name the document.
@@ -250,12 +261,31 @@ impl<R: Read> DocumentReader<R> {
     }
 }
 
+/// Copies the value of `field` into the id of a document, which is compact text.
+fn with_id_from(field: &str, document: Vec<u8>) -> Result<Vec<u8>, String> {
+    fn member<'t>(object: &'t [u8], name: &str) -> Option<&'t [u8]> {
+        members(object).find(|(found, _)| found == name).map(|(_, value)| value)
+    }
+    let value = steps(field).iter().try_fold(&document[..], |object, name| member(object, name));
+    let Some(value) = value.filter(|value| *value != b"null") else {
+        return Err(format!("the document has no value in '{field}', the field of --id"));
+    };
+    if field == ID {
+        return Ok(document);
+    } else if member(&document, ID).is_some() {
+        return Err(format!("the document has a field '{ID}': leave out --id, or rename that field"));
+    }
+    // Compacting moves the id to its place among the sorted fields.
+    let text = [format!("{{\"{ID}\":").as_bytes(), value, b",", &document[1..]].concat();
+    compact_request(&text, TEXT_BYTES_MAX).map_err(|fault| format!("the document {fault}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn all(input: impl Read, from: Position) -> Result<Vec<(Position, Document)>, String> {
-        let mut reader = DocumentReader::new(input, from, true);
+        let mut reader = DocumentReader::new(input, from, true, None);
         std::iter::from_fn(|| reader.next().transpose()).map(|read| read.map(|it| (it.start, it.document))).collect()
     }
 
@@ -298,7 +328,7 @@ mod tests {
         let endless = b"{\"a\":\"".chain(std::io::repeat(b'x'));
         assert!(all(endless, Position::START).expect_err("too long").contains("longer than"));
         let array = format!("[{}{{}}]", "{\"name\":\"Ada Lovelace\"},".repeat(20_000));
-        let mut reader = DocumentReader::new(array.as_bytes(), Position::START, true);
+        let mut reader = DocumentReader::new(array.as_bytes(), Position::START, true, None);
         while reader.next().expect("valid").is_some() {
             assert!(reader.buffer.len() < 2 * CHUNK_BYTES);
         }

@@ -2,7 +2,9 @@
 
 use crate::cli::docs::import::digits::{is_rounded, significant};
 use jiff::civil::{Date, Time};
+use jiff::{SignedDuration, Timestamp};
 use serde_json::Number;
+use std::borrow::Cow;
 
 /// The most digits of an integer that spreadsheets and JavaScript keep. A longer one is usually an identifier.
 const DIGITS_MAX: usize = 15;
@@ -50,6 +52,45 @@ pub(super) struct Numeral<'c> {
     pub(super) doubt: Option<&'static str>,
 }
 
+/// A cell that is a date, perhaps with a time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Moment {
+    day: Date,
+    time: Option<Time>,
+    /// Number of digits that the cell has after the second.
+    written_digits: usize,
+    /// Whether the cell has an offset. If so, `day` and `time` are in UTC.
+    has_offset: bool,
+}
+
+impl Moment {
+    pub(super) fn day(self) -> Date {
+        self.day
+    }
+
+    pub(super) fn has_offset(self) -> bool {
+        self.has_offset
+    }
+
+    /// Returns whether the cell has neither a fraction of a second nor an offset. Only such cells are dates without a
+    /// given type.
+    pub(super) fn is_plain(self) -> bool {
+        self.written_digits == 0 && !self.has_offset
+    }
+
+    /// Returns how many digits after the second the store needs: 0, 3, 6 or 9. A time in UTC has milliseconds at least, so
+    /// that it is spelled like a `$date` from JSON.
+    pub(super) fn fraction_digits(self) -> usize {
+        self.written_digits.max(usize::from(self.has_offset)).next_multiple_of(3)
+    }
+
+    /// Returns `2024-02-29`, `2024-02-29T13:45:00` or `2024-02-29T13:45:00.000Z`. Strings of one form sort by time.
+    pub(super) fn spelling(self, fraction_digits: usize) -> String {
+        let Some(time) = self.time else { return self.day.to_string() };
+        format!("{:.fraction_digits$}{}", self.day.to_datetime(time), if self.has_offset { "Z" } else { "" })
+    }
+}
+
 /// What a cell could be, without a look at its column.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum CellKind {
@@ -90,9 +131,12 @@ pub(super) fn start(cell: &str) -> &str {
 }
 
 pub(super) fn kind(cell: &str) -> CellKind {
-    if [Decimal::Point, Decimal::Comma].iter().any(|decimal| number(cell, *decimal).is_some()) {
+    if is_number(cell) {
         CellKind::Number
-    } else if [DateOrder::DayFirst, DateOrder::MonthFirst].iter().any(|order| date(cell, *order).is_some()) {
+    } else if [DateOrder::DayFirst, DateOrder::MonthFirst]
+        .iter()
+        .any(|order| date(cell, *order).is_some_and(Moment::is_plain))
+    {
         CellKind::Date
     } else if boolean(cell).is_some() {
         CellKind::Boolean
@@ -107,6 +151,37 @@ pub(super) fn is_value(cell: &str) -> bool {
 
 pub(super) fn boolean(cell: &str) -> Option<bool> {
     [("true", true), ("false", false)].into_iter().find(|(word, _)| cell.eq_ignore_ascii_case(word)).map(|it| it.1)
+}
+
+/// Reads a cell of a column that the user calls boolean. Without that word, `1` is a number, and `no` may be Norway.
+pub(super) fn given_boolean(cell: &str) -> Option<bool> {
+    let is_among = |words: [&str; 6]| words.iter().any(|word| cell.eq_ignore_ascii_case(word));
+    let is_true = is_among(["true", "t", "yes", "y", "on", "1"]);
+    (is_true || is_among(["false", "f", "no", "n", "off", "0"])).then_some(is_true)
+}
+
+fn is_number(cell: &str) -> bool {
+    [Decimal::Point, Decimal::Comma].iter().any(|decimal| number(cell, *decimal).is_some())
+}
+
+/// Splits `5,00 €`, `12%`, `-$5.00` or `CHF 5` into the number and its unit. Any other cell comes back whole, with an empty
+/// unit. Signs that change the value, as in `(5.00)`, `5-` and `<5`, are no units.
+pub(super) fn without_unit(cell: &str) -> (Cow<'_, str>, &str) {
+    let is_currency = |sign: char| matches!(sign, '$' | '¢'..='¥' | '฿' | '\u{20a0}'..='\u{20cf}');
+    let is_of_unit = |sign: char| sign.is_alphabetic() || is_currency(sign) || "%‰°/²³".contains(sign);
+    let unsigned = cell.strip_prefix(['-', '−']).unwrap_or(cell);
+    let (before_suffix, after_prefix) = (cell.trim_end_matches(is_of_unit), unsigned.trim_start_matches(is_of_unit));
+    let (suffix, prefix) = (&cell[before_suffix.len()..], &unsigned[..unsigned.len() - after_prefix.len()]);
+    // Only a currency stands before its number. `A1` and `Room 1` are names.
+    let is_code = prefix.len() == 3 && prefix.bytes().all(|byte| byte.is_ascii_uppercase());
+    let (bare, unit) = if !suffix.is_empty() {
+        (Cow::from(before_suffix.trim_end()), suffix)
+    } else if prefix.ends_with(is_currency) || is_code && after_prefix.starts_with(char::is_whitespace) {
+        (Cow::from([&cell[..cell.len() - unsigned.len()], after_prefix.trim_start()].concat()), prefix)
+    } else {
+        return (cell.into(), "");
+    };
+    if is_number(&bare) { (bare, unit) } else { (cell.into(), "") }
 }
 
 fn is_digits(text: &str) -> bool {
@@ -174,10 +249,10 @@ fn ungrouped(text: &str, mark: char) -> Option<String> {
     is_grouped.then(|| text.replace(separator, ""))
 }
 
-/// Returns a date as `2024-02-29`, and one with a time as `2024-02-29T13:45:00`. These sort by time.
+/// Reads a date, with or without a time.
 ///
 /// `order` matters only if the year is last, and the month is a number.
-pub(super) fn date(cell: &str, order: DateOrder) -> Option<String> {
+pub(super) fn date(cell: &str, order: DateOrder) -> Option<Moment> {
     let (day, time) = match cell.find(':') {
         Some(colon) => cell[..colon]
             .rfind([' ', 'T'])
@@ -199,11 +274,26 @@ pub(super) fn date(cell: &str, order: DateOrder) -> Option<String> {
         DateOrder::MonthFirst => (third, first, second),
     };
     let year = year.parse().ok().filter(|_| year.len() == 4 && is_digits(year))?;
-    let date = Date::new(year, month_number(month).or_else(|| small(month))?, small(day)?).ok()?;
-    Some(match time {
-        Some(time) => date.to_datetime(time_of_day(time)?).to_string(),
-        None => date.to_string(),
-    })
+    let day = Date::new(year, month_number(month).or_else(|| small(month))?, small(day)?).ok()?;
+    let Some(time) = time else { return Some(Moment { day, time: None, written_digits: 0, has_offset: false }) };
+    let (clock, offset) = split_offset(time)?;
+    let (time, written_digits) = time_of_day(clock)?;
+    // Strings with negative years would sort in the wrong order.
+    let utc = day.to_datetime(time).checked_sub(offset.unwrap_or_default()).ok().filter(|it| it.year() >= 0)?;
+    Some(Moment { day: utc.date(), time: Some(utc.time()), written_digits, has_offset: offset.is_some() })
+}
+
+/// Splits `Z`, `UTC`, `+02`, `+0200` or `+02:00` off the end of a time. Returns `None` for an invalid offset.
+fn split_offset(time: &str) -> Option<(&str, Option<SignedDuration>)> {
+    if let Some(clock) = time.strip_suffix('Z').or(time.strip_suffix("UTC")) {
+        return Some((clock.trim_end(), Some(SignedDuration::ZERO)));
+    }
+    let Some(at) = time.find(['+', '-']) else { return Some((time, None)) };
+    // The cell's own day may lie outside the range of `Timestamp`, as 9999-12-31 does.
+    let midnight: Timestamp = format!("1970-01-01T00:00{}", &time[at..]).parse().ok()?;
+    // No zone is further from UTC. `09:00-17:00` is a span of time.
+    let offset = Some(-midnight.as_second()).filter(|seconds| (-12 * 3600..=14 * 3600).contains(seconds))?;
+    Some((time[..at].trim_end(), Some(SignedDuration::from_secs(offset))))
 }
 
 /// Returns whether a cell looks like a date whose year has two digits.
@@ -232,10 +322,14 @@ fn small(text: &str) -> Option<i8> {
     text.parse().ok().filter(|_| text.len() <= 2 && is_digits(text))
 }
 
-/// Reads `13:45`, `13:45:10` or `1:45 PM`.
-fn time_of_day(text: &str) -> Option<Time> {
+/// Reads `13:45`, `13:45:10`, `13:45:10.123` or `1:45 PM`. Returns the time, and the number of digits after its second.
+fn time_of_day(text: &str) -> Option<(Time, usize)> {
     let clock = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let parts = clock.trim_end().split(':').map(small).collect::<Option<Vec<i8>>>()?;
+    let (whole, fraction) = clock.trim_end().split_once(['.', ',']).unwrap_or((clock.trim_end(), ""));
+    let parts = whole.split(':').map(small).collect::<Option<Vec<i8>>>()?;
+    if parts.len() > 3 || !fraction.is_empty() && parts.len() < 3 || fraction.len() > 9 || !is_digits(fraction) {
+        return None;
+    }
     let (&[hour, minute], second) = (parts.first_chunk::<2>()?, parts.get(2).copied().unwrap_or(0));
     let hour = match text[clock.len()..].to_ascii_lowercase().as_str() {
         "" => hour,
@@ -243,5 +337,6 @@ fn time_of_day(text: &str) -> Option<Time> {
         "pm" if (1..=12).contains(&hour) => hour % 12 + 12,
         _ => return None,
     };
-    Time::new(hour, minute, second, 0).ok().filter(|_| parts.len() <= 3)
+    let nanosecond = fraction.bytes().chain([b'0'; 9]).take(9).fold(0, |sum, digit| 10 * sum + i32::from(digit - b'0'));
+    Some((Time::new(hour, minute, second, nanosecond).ok()?, fraction.len()))
 }

@@ -1,8 +1,8 @@
 //! Decides the type of a column from all its cells. One cell never has another type than its neighbours.
 
-use super::cell::{DateOrder, Decimal, Example, boolean, date, has_short_year, number, start};
-use super::dates::DateSurvey;
-use super::numbers::{MarkHints, Notation, NumberSurvey};
+use super::cell::{DateOrder, Decimal, Example, boolean, given_boolean, number, start, without_unit};
+use super::dates::{DateForm, DateSurvey};
+use super::numbers::{MarkHints, NumberSurvey};
 use crate::cli::docs::import::digits::rounded_numbers;
 use crate::cli::escape::from_spreadsheet;
 use crate::service::documents::compact::compact_request;
@@ -33,7 +33,7 @@ pub(super) enum ColumnType {
     Verbatim,
     Number(Decimal),
     Boolean,
-    Date(DateOrder),
+    Date(DateForm),
     Json,
 }
 
@@ -62,9 +62,9 @@ impl ColumnType {
         match self {
             ColumnType::Text => Some(marked_text(cell).unwrap_or(cell).into()),
             ColumnType::Verbatim => Some(cell.into()),
-            ColumnType::Number(decimal) => number(cell.trim(), decimal)?.value.map(Value::Number),
-            ColumnType::Boolean => boolean(cell.trim()).map(Value::Bool),
-            ColumnType::Date(order) => date(cell.trim(), order).map(Value::String),
+            ColumnType::Number(decimal) => number(&without_unit(cell.trim()).0, decimal)?.value.map(Value::Number),
+            ColumnType::Boolean => given_boolean(cell.trim()).map(Value::Bool),
+            ColumnType::Date(form) => form.read(cell.trim()).map(Value::String),
             ColumnType::Json => json::parse(&compact_request(cell.as_bytes(), DOCUMENT_BYTES_MAX).ok()?).ok(),
         }
     }
@@ -90,7 +90,9 @@ pub(super) struct ColumnSurvey {
     no_boolean: Example,
     no_json: Example,
     rounded_json: Example,
-    short_year: Example,
+    /// The first cell that is no number, date or boolean, and whether another such cell differs from it.
+    word: Option<String>,
+    has_several_words: bool,
     marked_text: Example,
 }
 
@@ -98,13 +100,8 @@ pub(super) struct ColumnSurvey {
 type Decision = Result<(ColumnType, Option<String>), String>;
 
 impl ColumnSurvey {
-    /// Starts the survey of one of `columns` columns.
-    pub(super) fn new(given: Option<GivenType>, is_verbatim: bool, columns: usize) -> Self {
-        /// The most values of a table whose spelling is remembered.
-        const SPELLINGS_MAX: usize = 1 << 16;
-        let (given, numbers) =
-            (given.or(is_verbatim.then_some(GivenType::Text)), NumberSurvey::new(SPELLINGS_MAX / columns));
-        ColumnSurvey { given, is_verbatim, numbers, ..ColumnSurvey::default() }
+    pub(super) fn new(given: Option<GivenType>, is_verbatim: bool) -> Self {
+        ColumnSurvey { given: given.or(is_verbatim.then_some(GivenType::Text)), is_verbatim, ..ColumnSurvey::default() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -134,23 +131,22 @@ impl ColumnSurvey {
                     self.rounded_json.note(true, number, line, "is rounded; the type text keeps its digits");
                 }
             }
+            Some(GivenType::Boolean) => {
+                let remark =
+                    "is no boolean: these are true and false, t and f, yes and no, y and n, on and off, 1 and 0";
+                self.no_boolean.note(given_boolean(cell.trim()).is_none(), cell, line, remark);
+            }
             _ => {
                 let cell = cell.trim();
-                self.dates.add(cell, line, self.numbers.add(cell, line));
-                self.short_year.note(
-                    self.filled == 1 && has_short_year(cell),
-                    cell,
-                    line,
-                    "is ambiguous; a date needs a year of four digits",
-                );
-                self.booleans += u64::from(boolean(cell).is_some());
-                self.no_boolean.note(self.booleans < self.filled, cell, line, "is neither true nor false");
+                let (is_number, is_boolean) = (self.numbers.add(cell, line), boolean(cell).is_some());
+                let is_date = self.dates.add(cell, line, is_number);
+                self.booleans += u64::from(is_boolean);
+                self.no_boolean.note(!is_boolean, cell, line, "is neither true nor false");
+                if !is_number && !is_date && !is_boolean {
+                    self.has_several_words |= self.word.get_or_insert_with(|| cell.into()) != cell;
+                }
             }
         }
-    }
-
-    pub(super) fn notation(&self) -> Option<Notation> {
-        self.numbers.notation()
     }
 
     pub(super) fn has_points(&self) -> bool {
@@ -174,13 +170,13 @@ impl ColumnSurvey {
     }
 
     fn confirm(&self, given: GivenType, hints: MarkHints) -> Decision {
-        let dates = |order| self.dates.confirm(order).map(|(order, note)| (ColumnType::Date(order), note));
+        let dates = |order| self.dates.confirm(order).map(|(form, note)| (ColumnType::Date(form), note));
         match given {
             GivenType::Text if self.is_verbatim => Ok((ColumnType::Verbatim, None)),
             GivenType::Text => Ok((ColumnType::Text, self.marked_text.get())),
             GivenType::Number | GivenType::Rounded => self
                 .numbers
-                .confirm(hints, given == GivenType::Rounded)
+                .confirm(hints.given, given == GivenType::Rounded)
                 .map(|(mark, note)| (ColumnType::Number(mark), note)),
             GivenType::Boolean => self.no_boolean.forbid().map(|()| (ColumnType::Boolean, None)),
             GivenType::Json => self.no_json.forbid().map(|()| (ColumnType::Json, self.rounded_json.get())),
@@ -192,15 +188,17 @@ impl ColumnSurvey {
 
     /// The error says why cells that look like values stay text.
     fn guess(&self, hints: MarkHints) -> Decision {
-        let is_most = |fitting: u64| fitting > 0 && 2 * fitting >= self.filled;
-        if is_most(self.numbers.fitting()) {
-            self.numbers.guess(hints).map(|(mark, note)| (ColumnType::Number(mark), note))
-        } else if is_most(self.dates.fitting()) {
-            self.dates.guess().map(|(order, note)| (ColumnType::Date(order), note))
-        } else if is_most(self.booleans) {
-            self.confirm(GivenType::Boolean, hints)
+        let (numbers, dates) = (self.numbers.fitting(), self.dates.date_like());
+        let values = numbers.max(dates).max(self.booleans);
+        // A few numbers among names are no surprise. One repeated word, such as `NULL`, may fill any part of a column.
+        if values == 0 || self.has_several_words && 2 * values < self.filled {
+            self.confirm(GivenType::Text, hints)
+        } else if values == numbers {
+            self.numbers.guess(hints).map(|mark| (ColumnType::Number(mark), None))
+        } else if values == dates {
+            self.dates.guess().map(|(form, note)| (ColumnType::Date(form), note))
         } else {
-            self.short_year.forbid().and_then(|()| self.confirm(GivenType::Text, hints))
+            self.confirm(GivenType::Boolean, hints)
         }
     }
 }

@@ -87,11 +87,7 @@ impl Table {
         let mut surveys: Vec<_> = names
             .iter()
             .map(|name| {
-                ColumnSurvey::new(
-                    if name == ID { Some(GivenType::Text) } else { given(name) },
-                    options.is_verbatim,
-                    names.len(),
-                )
+                ColumnSurvey::new(if name == ID { Some(GivenType::Text) } else { given(name) }, options.is_verbatim)
             })
             .collect();
 
@@ -202,14 +198,11 @@ impl Table {
     }
 
     fn add_columns(&mut self, names: Vec<String>, surveys: &[ColumnSurvey]) -> Result<(), String> {
-        let proven = || surveys.iter().filter_map(ColumnSurvey::notation);
-        let usual =
-            proven().max_by_key(|it| it.has_groups).filter(|usual| proven().all(|it| it.decimal == usual.decimal));
         let filled = names.iter().zip(surveys).filter(|(_, survey)| !survey.is_empty());
         let all: BTreeSet<Vec<String>> = filled.map(|(name, _)| steps(name)).collect();
         let has_points: bool = surveys.iter().any(ColumnSurvey::has_points);
-        let hints =
-            MarkHints { given: self.options.decimal, usual, delimiter: self.layout.dialect.delimiter, has_points };
+        let is_comma_usual = self.layout.dialect.delimiter == b';' && !has_points;
+        let hints = MarkHints { given: self.options.decimal, is_comma_usual };
         let (mut fields, mut odd_names) = (BTreeSet::new(), Vec::new());
         for ((name, survey), written) in names.into_iter().zip(surveys).zip(&self.layout.names) {
             let (is_empty, is_shown) = (survey.is_empty(), !written.is_empty() || !survey.is_empty());
@@ -393,7 +386,7 @@ pub(in crate::cli::docs) fn read_plainly<R: Read>(
     mut open: impl FnMut() -> Result<R, String>,
     format: Format,
 ) -> Result<impl Iterator<Item = Result<Document, String>>, String> {
-    let options = TableArgs::default().options(None, Some(format), false);
+    let options = TableArgs::default().options(None, Some(format), false, None);
     let layout = Layout::find(&sample(open()?).map_err(|error| error.to_string())?, &options)?;
     let table = Table::survey(open()?, layout, options)?;
     let mut reader = TableReader::new(open()?, table, 1);
@@ -418,14 +411,14 @@ fn read_all(bytes: &[u8], options: Options) -> Result<(Vec<(u64, Document)>, Str
 pub fn read_for_fuzzing(bytes: &[u8]) {
     use super::reader::{DocumentReader, Position};
     use crate::service::documents::{compact::compact, json};
-    match read_all(bytes, TableArgs::default().options(None, None, false)) {
+    match read_all(bytes, TableArgs::default().options(None, None, false, None)) {
         Ok((documents, _)) => assert!(documents.is_sorted_by(|a, b| a.0 < b.0), "lines rise"),
         Err(why) => assert!(!why.contains("has changed during"), "the survey accepts only cells that can be read"),
     }
     if let Ok(text) = compact(bytes, usize::MAX) {
         assert_eq!(json::parse(bytes).ok().map(|value| value.to_string().into_bytes()), Some(text));
     }
-    let mut reader = DocumentReader::new(crate::text::Decoder::new(bytes), Position { line: 1, column: 1 }, true);
+    let mut reader = DocumentReader::new(crate::text::Decoder::new(bytes), Position { line: 1, column: 1 }, true, None);
     while let Ok(Some(read)) = reader.next() {
         assert_eq!(read.document.value().to_string(), read.document.to_string(), "conversions keep the text compact");
     }

@@ -14,9 +14,6 @@ pub(in crate::cli::docs::import) struct TableArgs {
     /// Types of columns: text, number, rounded, boolean, date, date-dmy, date-mdy or json
     #[arg(long, value_name = "COLUMN=TYPE", allow_hyphen_values = true, value_parser = typed)]
     types: Vec<List<(String, GivenType)>>,
-    /// Column whose text also becomes the _id; default: the column _id, else new ids
-    #[arg(long, value_name = "COLUMN")]
-    id: Option<String>,
     /// Texts that stand for no value, such as NA,-999; an empty cell always does
     #[arg(long, value_name = "TEXTS", allow_hyphen_values = true, value_parser = lists::texts)]
     missing: Vec<List>,
@@ -72,18 +69,19 @@ impl TableArgs {
         *self != TableArgs::default()
     }
 
-    /// `given` is the format of `--format`, and `named` that of the file's ending.
+    /// `given` is the format of `--format`, `named` that of the file's ending, and `id` the column of `--id`.
     pub(in crate::cli::docs::import) fn options(
         &self,
         given: Option<Format>,
         named: Option<Format>,
         is_verbatim: bool,
+        id: Option<String>,
     ) -> Options {
         let quote = (!self.no_quotes).then_some(self.quote.unwrap_or(b'"'));
         Options {
             types: lists::joined(&self.types),
             is_verbatim,
-            id: self.id.clone(),
+            id,
             missing: lists::joined(&self.missing).iter().map(|text| text.trim().into()).collect(),
             decimal: self.decimal,
             delimiter: self.delimiter.or((given == Some(Format::Tsv)).then_some(b'\t')),

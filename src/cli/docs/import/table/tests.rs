@@ -8,6 +8,8 @@ struct Command {
     table: TableArgs,
     #[arg(long)]
     no_convert: bool,
+    #[arg(long)]
+    id: Option<String>,
     /// The format of the file's ending.
     #[arg(long)]
     named: Option<Format>,
@@ -15,7 +17,7 @@ struct Command {
 
 fn read(bytes: impl AsRef<[u8]>, flags: &str) -> Result<(Vec<Value>, String), String> {
     let args = Command::parse_from(["import"].into_iter().chain(flags.split_whitespace()));
-    let (documents, report) = read_all(bytes.as_ref(), args.table.options(None, args.named, args.no_convert))?;
+    let (documents, report) = read_all(bytes.as_ref(), args.table.options(None, args.named, args.no_convert, args.id))?;
     Ok((documents.iter().map(|(_, document)| document.value()).collect(), report))
 }
 
@@ -96,7 +98,7 @@ fn damaged_input_breaks_no_property() {
 #[test]
 fn a_column_gets_one_type_and_stays_text_in_doubt() {
     for (cells, flags, values) in [
-        (&["12", "-0", "1.50", ".5", "1.5E+3", "−2"][..], "", json!([12, 0, 1.5, 0.5, 1500, -2])),
+        (&["12", "-0", "1.5", ".5", "1.5E+3", "−2"][..], "", json!([12, 0, 1.5, 0.5, 1500, -2])),
         (&["1.234", "2,5", "1\u{a0}000"], "", json!([1234, 2.5, 1000])),
         (&["0.30000000000000004", "1e-7", ""], "", json!([0.30000000000000004, 1e-7, null])),
         (&["1.234"], "--decimal comma", json!([1234])),
@@ -124,8 +126,8 @@ fn a_column_gets_one_type_and_stays_text_in_doubt() {
         (&["12E3"], "may be a code"),
         (&["12E-3"], "may be a code"),
         (&["6.1.7601"], "may be a code"),
-        (&["03.14.2024"], "date-mdy"),
-        (&["1.1", "1.10", "2.0"], "another version"),
+        (&["03.14.2024"], "the month first"),
+        (&["1.1", "1.10", "2.0"], "'1.10' in line 3 would become 1.1"),
         (&["555 123 456"], "may be a code"),
         (&["1.234", "12"], "--decimal"),
         (&["192.168.100.200"], "--decimal"),
@@ -154,9 +156,10 @@ fn headers_and_short_rows_are_understood() {
         ),
         ("land, 2020 , \"No.\"\nAT, 1, \"a, b\"", "", json!({"land": "AT", "2020": 1, "No.": "a, b"}), "2020 (number)"),
         ("a,a.b,c\\.d\n1,2,3", "", json!({"a": 1, "a.b": 2, "c.d": 3}), "a.b"),
-        ("a;b\n1,234;2,5", "", json!({"a": 1.234, "b": 2.5}), "a (number)"),
+        ("a;b\n1,234;2,5", "", json!({"a": "1,234", "b": 2.5}), "ambiguous"),
         ("a;b\n1.234;2,5", "", json!({"a": "1.234", "b": 2.5}), "ambiguous"),
-        ("a;b\n1.234;1.002,5", "", json!({"a": 1234, "b": 1002.5}), "a (number)"),
+        ("a;b\n1.234;1.002,5", "", json!({"a": "1.234", "b": 1002.5}), "ambiguous"),
+        ("a;b\n1.234;1,234", "--decimal comma", json!({"a": 1234, "b": 1.234}), "a (number)"),
         ("a;b\nx;2\nSumme;2", "", json!({"a": "x", "b": 2}), "line 3 looks like a sum"),
         ("a;b\nx;2\nTotal;2", "", json!({"a": "x", "b": 2}), "line 3 looks like a sum"),
         ("a;b\nx;2\nTotal;2\nAs of May;", "", json!({"a": "x", "b": 2}), "line 3 looks like a sum"),
@@ -227,9 +230,9 @@ fn a_rounded_number_in_json_is_shown() {
 
 #[test]
 fn dates_of_one_form_do_not_prove_the_order_of_other_dates() {
-    check("a\n03-04-2024\n04/13/2024", "", 2, json!({"a": "2024-03-04"}), "'03-04-2024' in line 2 is ambiguous");
-    check("a\n03/04/2024\n13.04.2024", "", 2, json!({"a": "2024-04-03"}), "'03/04/2024' in line 2 is ambiguous");
-    check("a\n03/04/2024\n13/04/2024", "", 2, json!({"a": "2024-04-03"}), "");
+    check("a\n03-04-2024\n04/13/2024", "", 2, json!({"a": "03-04-2024"}), "'03-04-2024' in line 2 is ambiguous");
+    check("a\n03/04/2024\n13.04.2024", "", 2, json!({"a": "03/04/2024"}), "'03/04/2024' in line 2 is ambiguous");
+    check("a\n03/04/2024\n13/04/2024", "", 2, json!({"a": "2024-04-03"}), "a (date)");
 }
 
 #[test]
@@ -240,30 +243,139 @@ fn a_row_that_may_be_lost_to_the_header_is_shown() {
 }
 
 #[test]
-fn a_cell_with_two_meanings_stays_text_or_is_shown_before_and_after() {
-    check("v;n\n2.5;1.200\n3.1;950", "", 2, json!({"v": 2.5, "n": "1.200"}), "'n' stays text");
-    check("v,n\n2.5,1.234", "", 1, json!({"v": 2.5, "n": 1.234}), "'n': '1.234' in line 2 becomes 1.234");
-    for table in ["s\tp\n1,2\t2.5", "s|p\n1,2|2.5", "s;p\n1,2;2.5"] {
-        check(table, "", 1, json!({"s": 1.2, "p": 2.5}), "'1,2' in line 2 becomes 1.2");
+fn a_doubtful_column_stays_text_until_the_user_converts_it() {
+    for (cells, why, flags, converted) in [
+        (&["1.10", "2.3"][..], "'1.10' in line 2 would become 1.1", "--types a=number", json!([1.1, 2.3])),
+        (&["1", "1.0"], "'1.0' in line 3 would become 1", "--types a=number", json!([1, 1])),
+        (&["10.2020", "11.2020"], "would become 10.202", "--types a=number", json!([10.202, 11.202])),
+        (&["2023.09", "2023.10"], "would become 2023.1", "--types a=number", json!([2023.09, 2023.1])),
+        (&["1,2", "3,4"], "'1,2' in line 2 may be a list", "--types a=number", json!([1.2, 3.4])),
+        (&["1,2", "3,4"], "--decimal comma", "--decimal comma", json!([1.2, 3.4])),
+        (&["4.00638E+12", "7"], "long code", "--types a=number", json!([4_006_380_000_000_u64, 7])),
+        (&["2E-3"], "may be a code", "--types a=number", json!([0.002])),
+        (&["03.04.2024"], "is ambiguous", "--types a=date-dmy", json!(["2024-04-03"])),
+        (&["03.04.2024", "03.14.2024"], "month first", "--types a=date", json!(["2024-03-04", "2024-03-14"])),
+        (&["2024.1.2"], "may be a code", "--types a=date", json!(["2024-01-02"])),
+        (&["16.1.1200"], "may be a code", "--types a=date", json!(["1200-01-16"])),
+    ] {
+        let (found, report) = column(cells, "").expect("a table");
+        assert!(found == json!(cells) && report.contains("a (text)") && report.contains(why), "{found}: {report}");
+        assert_eq!(column(cells, flags).expect("a table").0, converted);
     }
-    check("s;p\n1,2;NA\n3;2.5", "", 2, json!({"s": 1.2, "p": "NA"}), "'1,2' in line 2 becomes 1.2");
-    check("s,p\n\"1,2\",\"1,250\"", "", 1, json!({"s": 1.2, "p": "1,250"}), "'1,2' in line 2 becomes 1.2");
-    check("ip;n\n192.168.100.200;1.234,50", "", 1, json!({"ip": "192.168.100.200", "n": 1234.5}), "IP address");
-    check("v\n1.9\n1.10", "", 2, json!({"v": 1.9}), "'1.10' in line 3 becomes 1.1");
-    check("m;n\n10.2020;1\n11.2020;2", "", 2, json!({"m": 10.202, "n": 1}), "'10.2020' in line 2 becomes 10.202");
-    check("m\n2023.09\n2023.10", "", 2, json!({"m": 2023.09}), "'2023.10' in line 3 becomes 2023.1");
+}
+
+#[test]
+fn other_columns_do_not_prove_a_decimal_mark() {
+    check("v;n\n2.5;1.200\n3.1;950", "", 2, json!({"v": 2.5, "n": "1.200"}), "'n' stays text");
+    check("v,n\n2.5,1.234", "", 1, json!({"v": 2.5, "n": "1.234"}), "'1.234' in line 2 is ambiguous");
+    for table in ["s\tp\n1,2\t2.5", "s|p\n1,2|2.5", "s;p\n1,2;2.5"] {
+        check(table, "", 1, json!({"s": "1,2", "p": 2.5}), "'1,2' in line 2 may be a list");
+    }
+    check("s;p\n1,2;NA\n3;2.5", "", 2, json!({"s": "1,2", "p": "NA"}), "'1,2' in line 2 may be a list");
+    check("s;p\n1,2;x", "", 1, json!({"s": 1.2, "p": "x"}), "");
+    let first = json!({"ip": "192.168.100.200", "n": 1234.5});
+    check("ip;n\n192.168.100.200;1.234,50", "--decimal comma", 1, first, "IP address");
+}
+
+#[test]
+fn the_report_shows_a_converted_date_as_it_is_stored() {
+    check(
+        "d\n2024-01-01\n15.03.2024",
+        "",
+        2,
+        json!({"d": "2024-01-01"}),
+        r#"'15.03.2024' in line 3 is stored as "2024-03-15""#,
+    );
+    check("d\n2024-03-01 08:00", "", 1, json!({"d": "2024-03-01T08:00:00"}), r#"is stored as "2024-03-01T08:00:00""#);
+    check("d\n2024-03-01\n2024-03-02T08:00:00", "", 2, json!({"d": "2024-03-01"}), "");
+}
+
+#[test]
+fn values_among_one_word_or_with_a_unit_stay_text_with_a_note() {
+    for (cells, why) in [
+        (&["NULL", "120", "9", "NULL", "NULL"][..], "'NULL' in line 2 is no number; --missing"),
+        (&["-", "-", "15.03.2024"], "'-' in line 2 is no date; --missing"),
+        (&["NA", "NA", "true"], "'NA' in line 2 is neither true nor false"),
+        (&["NULL", "1/2/24", "NULL"], "stays text"),
+        (&["12,50 €", "7,00 €"], "'12,50 €' in line 2 has the unit '€'"),
+        (&["$5.00", "-$7.50"], "has the unit '$'"),
+        (&["12%", "7%"], "has the unit '%'"),
+        (&["NULL", "NULL", "12%"], "'NULL' in line 2 is no number"),
+    ] {
+        let (found, report) = column(cells, "").expect("a table");
+        assert!(found == json!(cells) && report.contains(why), "{found}: {report}");
+    }
+    for cells in [&["Dune", "Emma", "1984"][..], &["A1", "A2"], &["Room 1", "Room 2"], &["yes", "no"]] {
+        let (found, report) = column(cells, "").expect("a table");
+        assert!(found == json!(cells) && !report.contains("stays text"), "{found}: {report}");
+    }
+}
+
+#[test]
+fn a_given_type_reads_the_forms_that_a_guess_leaves_alone() {
+    for (cells, kind, values) in [
+        (
+            &["2024-03-01 08:00:00.12", "2024-03-01 09:00"][..],
+            "date",
+            json!(["2024-03-01T08:00:00.120", "2024-03-01T09:00:00.000"]),
+        ),
+        (
+            &["2024-03-01T01:00:00+02:00", "2024-03-01T07:00:00Z", "2024-03-01 07:00 -0130", "9999-12-31 23:59:59+00"],
+            "date",
+            json!([
+                "2024-02-29T23:00:00.000Z",
+                "2024-03-01T07:00:00.000Z",
+                "2024-03-01T08:30:00.000Z",
+                "9999-12-31T23:59:59.000Z"
+            ]),
+        ),
+        (&["2024-03-01 08:00:00.1234 UTC"], "date", json!(["2024-03-01T08:00:00.123400Z"])),
+        (&["1/2/2024 1:05:07.5 PM"], "date-mdy", json!(["2024-01-02T13:05:07.500"])),
+        (&["5,00 €", "-1.234,50€"], "number", json!([5, -1234.5])),
+        (&["$5.00", "-$7.50", "$-1"], "number", json!([5, -7.5, -1])),
+        (&["CHF 5"], "number", json!([5])),
+        (&["12%", "0.5 %"], "number", json!([12, 0.5])),
+        (&["yes", "No", "t", "F", "1", "0"], "boolean", json!([true, false, true, false, true, false])),
+        (&["true", "true", "1"], "boolean", json!([true, true, true])),
+    ] {
+        assert_eq!(column(cells, &format!("--types a={kind}")).expect(cells[0]).0, values);
+        assert_eq!(column(cells, "").expect("a table").0, json!(cells));
+    }
+    check("a\n12%", "--types a=number", 1, json!({"a": 12}), "has the unit '%', which is not stored");
+}
+
+#[test]
+fn a_cell_that_a_given_type_cannot_read_is_refused_with_its_cause() {
+    for (cells, kind, why) in [
+        (&["1/2/24", "3/4/24"][..], "date-mdy", "'1/2/24' in line 2 has a year of two digits"),
+        (&["13/2/2024"], "date-mdy", "is no date with the month first"),
+        (&["03-04-2024", "04/13/2024"], "date", "is ambiguous"),
+        (&["2024-03-01 08:00Z", "2024-03-01 09:00"], "date", "must all have an offset"),
+        (&["2024-03-01 09:00-17:00"], "date", "is no date"),
+        (&["5 €", "5 $"], "number", "'5 $' in line 3 differs in its unit"),
+        (&["300", "5k"], "number", "differs in its unit"),
+        (&["(5.00)"], "number", "is no number"),
+        (&["5-"], "number", "is no number"),
+        (&["<5"], "number", "is no number"),
+        (&["yes", "maybe"], "boolean", "'maybe' in line 3 is no boolean"),
+    ] {
+        let found = column(cells, &format!("--types a={kind}")).expect_err(why);
+        assert!(found.contains(why), "{found}");
+    }
+}
+
+#[test]
+fn cells_without_doubt_are_converted() {
     check("price\n2023.10\n2023.90", "", 2, json!({"price": 2023.1}), "");
-    check("ean\n4.00638E+12", "", 1, json!({"ean": 4_006_380_000_000_u64}), "cut the digits of a long code");
-    check("n\n.5\n0.5", "", 2, json!({"n": 0.5}), "as a different cell in line 2");
-    check("n\n007\n7", "--types n=number", 2, json!({"n": 7}), "as a different cell in line 2");
-    check("room\n2E-3", "", 1, json!({"room": 0.002}), "becomes 0.002");
     check("price\n19.90\n5.00\n19.90", "", 3, json!({"price": 19.9}), "");
+    check("n\n.5\n0.5", "", 2, json!({"n": 0.5}), "");
     check("n\n0.10000000000000001", "--types n=number", 1, json!({"n": 0.1}), "");
     check("n\n0.5000000000000000001", "--types n=rounded", 1, json!({"n": 0.5}), "becomes 0.5");
-    check("d\n03.04.2024\n03.14.2024", "--types d=date-mdy", 2, json!({"d": "2024-03-04"}), "");
-    check("d\n03.04.2024", "", 1, json!({"d": "2024-04-03"}), "with the day first");
-    check("d\n03.04.2024\n31.12.9999", "", 2, json!({"d": "2024-04-03"}), "");
-    check("v\n2024.1.2", "", 1, json!({"v": "2024-01-02"}), "becomes 2024-01-02");
+    check("d\n03.04.2024\n31.12.9999", "", 2, json!({"d": "2024-04-03"}), "d (date)");
+}
+
+#[test]
+fn the_marks_of_spreadsheets_are_removed_and_shown() {
     check("a,b\n'@home','=1", "", 1, json!({"a": "'@home'", "b": "=1"}), "becomes '=1'");
     check("a,b,c\r\n'=1, x ,\"y\r\nz\"", "--no-convert", 1, json!({"a": "'=1", "b": " x ", "c": "y\r\nz"}), "");
 }
@@ -313,10 +425,10 @@ fn a_header_that_counts_up_is_not_taken_for_data() {
 #[test]
 fn the_values_of_instruments_and_databases_keep_their_types() {
     check("n\n470E-6\n4.7E-6", "", 2, json!({"n": 0.00047}), "");
-    check("d\n31.12.4712\n01.01.3000", "", 2, json!({"d": "4712-12-31"}), "");
+    check("d\n31.12.4712\n01.01.3000", "", 2, json!({"d": "4712-12-31"}), "d (date)");
     check("v\n1.1.4322", "", 1, json!({"v": "1.1.4322"}), "may be a code");
     let rows: String = (0..10).map(|digit| format!("\n2.5;47.07{digit}")).collect();
-    check(&format!("t;n{rows}"), "", 10, json!({"t": 2.5, "n": 47.07}), "becomes 47.07");
+    check(&format!("t;n{rows}"), "--decimal point", 10, json!({"t": 2.5, "n": 47.07}), "");
 }
 
 #[test]
@@ -378,10 +490,8 @@ fn a_first_row_with_the_codes_of_the_next_rows_gets_a_note() {
 
 #[test]
 fn one_note_on_numbers_hides_no_other() {
-    let (_, report) = column(&["1.10", "1.1", "4.00638E+12"], "").expect("a table");
-    assert!(report.contains("'1.1'") && report.contains("'4.00638E+12'"), "{report}");
-    let (_, report) = column(&["1.10", "1.1", "0.12345678901234567890123"], "--types a=rounded").expect("a table");
-    assert!(report.contains("'1.1'") && report.contains("'0.1234"), "{report}");
+    let (_, report) = column(&["1.5 kg", "0.12345678901234567890123 kg"], "--types a=rounded").expect("a table");
+    assert!(report.contains("the unit 'kg'") && report.contains("'0.1234"), "{report}");
 }
 
 #[test]
