@@ -1,7 +1,7 @@
 //! The user's callbacks. They survive restarts of the node: the `app` component of each incarnation borrows them.
 
 use super::message::{Message, MessageBatch, MessageType, TypedMessage};
-use super::message_body::{BodyType, MessageBody};
+use super::message_body::{BodyType, MessageBody, decode};
 use super::online::Online;
 use super::send_path::NAME;
 use crate::component::{Manifest, RestartPolicy, RunMode};
@@ -47,7 +47,7 @@ impl Callbacks {
         mut call: impl FnMut(TypedMessage<T>) + Send + 'static,
     ) {
         let decode_and_call = move |message: Message| {
-            let value = T::ENCODING.decode::<T>(message.body())?;
+            let value = decode::<T>(message.body())?;
             call(TypedMessage { value, message });
             Ok(())
         };

@@ -1,7 +1,9 @@
 //! Types whose values can be sent, and their form on the wire.
 
+mod layout_check;
+
 use super::error::SendError;
-use crate::encoding::{Encoding, Refusal};
+use crate::encoding::{Encoding, Refusal, from_compact};
 use crate::envelope::Envelope;
 use crate::id::Kind;
 use serde::{Serialize, de::DeserializeOwned};
@@ -31,8 +33,11 @@ pub trait MessageBody: Serialize + DeserializeOwned {
     /// Raise the version when old receivers can no longer read the type. A node can have callbacks and handlers
     /// for several versions. It reports a message of any other version as [`Undecodable`](crate::Undecodable).
     const VERSION: u16 = 1;
-    /// How values become bytes. Choose [`Encoding::SelfDescribing`] unless you need the last bit of speed.
-    /// Another encoding counts as another version.
+    /// How values become bytes. Another encoding counts as another version.
+    ///
+    /// With the default, [`Encoding::Compact`], sender and receiver need the same fields and variants: a receiver reports
+    /// any other message as [`Undecodable`](crate::Undecodable). Choose [`Encoding::SelfDescribing`] for a type that
+    /// should gain fields while old and new programs run together.
     const ENCODING: Encoding = Encoding::Compact;
 }
 
@@ -90,7 +95,7 @@ impl BodyType {
     }
 }
 
-/// The parameter in which a caller names the type of the answer. Nodes of the first release ignore it.
+/// The parameter in which a caller names the type of the answer.
 pub(super) const EXPECTED_ANSWER: &str = "answer";
 
 /// Returns the envelope and the encoded value.
@@ -100,5 +105,17 @@ pub(super) fn encode<T: MessageBody>(value: &T) -> Result<(Envelope, Vec<u8>), S
         Refusal::Unencodable(_) => SendError::Unencodable(type_name),
         Refusal::WouldNotArrive(why) => SendError::WouldNotArrive { type_name, encoding: T::ENCODING, why },
     })?;
+    let body = match T::ENCODING {
+        Encoding::Compact => layout_check::append(value, body).ok_or(SendError::Unencodable(type_name))?,
+        Encoding::SelfDescribing => body,
+    };
     Ok((const { BodyType::of::<T>().envelope() }, body))
+}
+
+/// Decodes a body from [`encode`]. The error is the cause.
+pub(super) fn decode<T: MessageBody>(body: &[u8]) -> Result<T, String> {
+    match T::ENCODING {
+        Encoding::Compact => layout_check::decode(body, from_compact),
+        Encoding::SelfDescribing => T::ENCODING.decode(body),
+    }
 }

@@ -1,7 +1,7 @@
 //! The calling side of typed requests: their receiver, their form on the wire, and their answer.
 
 use super::handle::NodeHandle;
-use super::message_body::{BodyType, EXPECTED_ANSWER, MessageBody, encode};
+use super::message_body::{BodyType, EXPECTED_ANSWER, MessageBody, decode, encode};
 use crate::error::CallError;
 use crate::id::{Incarnation, NodeId};
 use crate::protocol::request::{Addressee, PatientRequest};
@@ -66,7 +66,7 @@ pub(super) fn typed_request<Q: MessageBody, R: MessageBody>(
 /// Decodes the answer to a [`typed_request`].
 pub(super) fn typed_answer<R: MessageBody>(answer: Result<Bytes, CallError>) -> Result<R, CallError> {
     let undecodable = |why| CallError::Failed(format!("done, but cannot decode '{}': {why}", R::KIND));
-    R::ENCODING.decode(&answer?).map_err(undecodable)
+    decode(&answer?).map_err(undecodable)
 }
 
 /// The future of [`NodeHandle::request_async`]. It works on any executor.

@@ -102,8 +102,43 @@ fn compact_values_that_arrive_keep_arriving_with_their_bytes() {
     let payment = Payment { debit: Some(1), credit: None, fee: 2, accounts: vec![3] };
     let sent: Compact<(Payment, Option<Value>)> = Body((payment, None));
     assert_eq!(transfer(&sent), Ok(Ok(sent.clone())));
-    assert_eq!(transfer(&sent), Ok(Ok(Body::<[u8; 7], false>([1, 1, 0, 2, 1, 3, 0]))));
-    assert_eq!(transfer(&Body::<_, false>(New { a: 1, b: Some(2) })), Ok(Ok(Body::<_, false>(Old { a: 1 }))));
+    assert_eq!(Encoding::Compact.to_bytes(&sent), Ok(vec![1, 1, 0, 2, 1, 3, 0]));
+}
+
+/// Each of these messages decodes without an error, but as another value.
+#[test]
+fn a_changed_compact_type_is_reported_and_never_misread() {
+    #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
+    struct Transfer {
+        from: u32,
+        to: u32,
+    }
+    #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
+    struct Reordered {
+        to: u32,
+        from: u32,
+    }
+    #[track_caller]
+    fn is_reported<A: MessageBody, B: MessageBody + Debug + Send + 'static>(sent: A) {
+        let lost = transfer::<A, B>(&sent).expect("sent").expect_err("another type");
+        assert!(lost.why.contains("raise `VERSION`"), "{}", lost.why);
+    }
+    let new = New { a: 1, b: Some(2) };
+    is_reported::<Compact<_>, Compact<Reordered>>(Body(Transfer { from: 1, to: 2 }));
+    is_reported::<Compact<_>, Compact<(Old, u32)>>(Body((new.clone(), 500_u32)));
+    is_reported::<Compact<_>, Compact<Old>>(Body(new));
+    is_reported::<Compact<_>, Compact<i64>>(Body(500_u64));
+
+    let node = lone(
+        Node::new("alpha", 0, 1).on_request::<Compact<Transfer>, Compact<Transfer>>(|asked| Ok(asked.value.clone())),
+    );
+    let (right, wrong): (Compact<_>, Compact<_>) =
+        (Body(Transfer { from: 1, to: 2 }), Body(Reordered { from: 1, to: 2 }));
+    assert_eq!(node.0[0].request("alpha", &right, DEADLINE), Ok(right.clone()));
+    let request = node.0[0].request::<_, Compact<Transfer>>("alpha", &wrong, DEADLINE);
+    assert!(matches!(request, Err(CallError::Refused(_))), "{request:?}");
+    let answer = node.0[0].request::<_, Compact<Reordered>>("alpha", &right, DEADLINE);
+    assert!(matches!(answer, Err(CallError::Failed(_))), "{answer:?}");
 }
 
 #[test]

@@ -1,9 +1,8 @@
 //! The user's request handlers, by name and version. Decodes their requests and encodes their answers.
 
 use super::super::handle::NodeHandle;
-use super::super::message_body::{BodyType, EXPECTED_ANSWER, MessageBody, encode};
+use super::super::message_body::{BodyType, EXPECTED_ANSWER, MessageBody, decode, encode};
 use super::responder::{Respond, Responder};
-use crate::encoding::Encoding;
 use crate::error::Effect;
 use crate::id::{Incarnation, Kind};
 use crate::protocol::request::{self, ComponentRoute, HandlerReply, InlineHandler, Params, Request, service_name};
@@ -85,13 +84,11 @@ pub(in crate::node) struct Handlers {
 fn decoder<Q: MessageBody, R: MessageBody>() -> impl Fn(&Request) -> Result<TypedRequest<Q>, HandlerReply> + use<Q, R> {
     let answer = BodyType::of::<R>().label();
     move |request| {
-        // Callers of the first release name no answer, and know the compact encoding only.
-        let expected = request.param(EXPECTED_ANSWER);
-        if expected.map_or(R::ENCODING != Encoding::Compact, |expected| expected != answer) {
-            let expected = expected.unwrap_or("the compact encoding");
+        let expected = request.param(EXPECTED_ANSWER).unwrap_or("no type");
+        if expected != answer {
             return Err(HandlerReply::Refused(format!("its answer is {answer}, but the caller expects {expected}")));
         }
-        match Q::ENCODING.decode::<Q>(&request.body) {
+        match decode::<Q>(&request.body) {
             Ok(value) => Ok(TypedRequest { value, from: request.from, timeout: request.timeout }),
             Err(why) => Err(HandlerReply::Refused(format!("the body is not a valid '{}': {why}", Q::KIND))),
         }
