@@ -26,8 +26,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let nodes = ["alpha", "beta", "gamma"].map(|name| {
         Node::new(name, 0, 2)
             .has_failure_detector(Duration::from_millis(1000), Duration::from_millis(100))
-            // The node with the highest name wins.
-            .has_election(LeaderElection::from(RankBy::Id).timeout(Duration::from_millis(400)))
+            // The node with the highest name wins. Without a replicated log, a partition can give two leaders.
+            .has_election(LeaderElection::from(RankBy::Id).elect_in_minority(true).timeout(Duration::from_millis(400)))
             .take()
     });
     let mesh = start_together(nodes)?;

@@ -61,7 +61,7 @@ fn killed(variables: impl Fn(&str) -> Vec<(&'static str, String)>) {
 
 #[test]
 fn the_leader_is_killed_and_another_leads_in_textbook_mode() {
-    killed(|_| vec![("NODEWRIGHT_HAS_ELECTION", "id".to_string())]);
+    killed(|_| vec![("NODEWRIGHT_ELECTION_BY", "id".into()), ("NODEWRIGHT_ELECTION_ELECT_IN_MINORITY", "true".into())]);
 }
 
 #[cfg(feature = "replicated_log")]
@@ -71,7 +71,7 @@ fn the_leader_is_killed_and_another_leads_in_safe_mode() {
     let by = if cfg!(feature = "load") { "load" } else { "id" };
     killed(|name| {
         let dir = dir.join(name).display().to_string();
-        vec![("NODEWRIGHT_HAS_ELECTION", by.to_string()), ("NODEWRIGHT_HAS_REPLICATED_LOG", dir)]
+        vec![("NODEWRIGHT_ELECTION_BY", by.to_string()), ("NODEWRIGHT_HAS_REPLICATED_LOG", dir)]
     });
     let _ = std::fs::remove_dir_all(&dir);
 }

@@ -9,6 +9,10 @@ use nodewright::sim::World;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
+fn textbook() -> LeaderElection {
+    LeaderElection::from(RankBy::Id).elect_in_minority(true)
+}
+
 /// The leader that all nodes of a calm simulated cluster agree on.
 fn elected_in_calm(names: &[&str], node: impl Fn(&str) -> Node) -> String {
     let mut world = World::new(17);
@@ -22,8 +26,16 @@ fn elected_in_calm(names: &[&str], node: impl Fn(&str) -> Node) -> String {
 }
 
 #[test]
+fn an_election_without_a_log_starts_only_if_two_leaders_are_accepted() {
+    let refusal = Node::new("alpha", 0, 5).has_election(RankBy::Id).plan().expect_err("unsafe").to_string();
+    assert!(refusal.contains("has_replicated_log") && refusal.contains("elect_in_minority(true)"), "{refusal}");
+    assert!(Node::new("alpha", 0, 5).has_election(textbook()).plan().is_ok());
+    assert!(Node::new("alpha", 0, 5).has_election(RankBy::Id).has_replicated_log("data").plan().is_ok());
+}
+
+#[test]
 fn the_highest_name_leads_and_not_the_highest_hash() {
-    let by_id = |name: &str| Node::new(name, 0, 5).has_election(RankBy::Id).take();
+    let by_id = |name: &str| Node::new(name, 0, 5).has_election(textbook()).take();
     let hash = |name| NodeId::from_name(name);
     assert!(hash("beta") > hash("gamma"), "otherwise this test shows nothing");
     assert_eq!(elected_in_calm(&["alpha", "beta", "gamma"], by_id), "gamma");
@@ -63,7 +75,7 @@ fn a_program_asks_who_leads_also_in_a_callback() {
         let sender = sender.clone();
         Node::new(name, 0, 3)
             .has_failure_detector(wait::SILENCE, Duration::from_millis(100))
-            .has_election(LeaderElection::from(RankBy::Id).timeout(timeout))
+            .has_election(textbook().timeout(timeout))
             .on_event(move |elected: &LeaderElected| drop(sender.send((name, elected.name.to_string()))))
             .take()
     });
@@ -122,7 +134,7 @@ fn a_node_whose_restart_waits_for_a_callback_does_not_lead_and_ends_its_calls() 
     let ((entered, has_entered), (release, released)) = (flume::unbounded(), flume::bounded::<()>(0));
     let hang = move |_: &nodewright::protocol::election::LeaderElected| _ = (entered.send(()), released.recv());
     let node = Node::new("alone", 0, 0)
-        .has_election(RankBy::Id)
+        .has_election(textbook())
         .has_component(|| Fragile)
         .on_event(hang)
         .start()

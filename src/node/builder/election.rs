@@ -19,8 +19,8 @@ settings! {
         timeout: Duration = Duration::from_secs(2);
         /// A much better node may replace a leader that works, at the earliest after 60 seconds.
         pre_emption: bool = false;
-        /// Nodes elect a leader without a majority, although there is a replicated log. In a partition, each side can
-        /// have a leader then.
+        /// Nodes elect a leader without a majority, so each side of a partition can have a leader. A node without a
+        /// replicated log starts only with this setting.
         elect_in_minority: bool = false;
     }
 }
@@ -60,7 +60,8 @@ impl Node {
     ///
     /// With a replicated log (*safe mode*), a leader needs a majority, and an
     /// [`Epoch`](crate::protocol::election::Epoch) has at most one leader, also during partitions.
-    /// Without a log (*textbook mode*), each side of a partition elects a leader. The event
+    /// Without a log (*textbook mode*), each side of a partition elects a leader, so the node starts only if you accept
+    /// that with [`LeaderElection::elect_in_minority`]. The event
     /// [`LeaderElected`](crate::protocol::election::LeaderElected) reports every change. Receivers of a
     /// leader's commands reject earlier epochs with a [`Fence`](crate::protocol::election::Fence).
     ///
@@ -73,10 +74,10 @@ impl Node {
     /// let mut node = Node::new("alpha", 0, 5);
     /// node.has_election(RankBy::Id)
     ///     .on_event::<LeaderElected>(|it| println!("{} leads in epoch {}", it.name, it.epoch.number));
-    /// let plan = node.plan().expect("all required components have defaults").to_string();
-    /// assert!(plan.contains("textbook mode"), "there is no log: {plan}");
+    /// assert!(node.plan().is_err(), "a partition would give two leaders");
     ///
-    /// node.has_election(LeaderElection::from(RankBy::Id).timeout(Duration::from_secs(1)));
+    /// node.has_election(LeaderElection::from(RankBy::Id).elect_in_minority(true).timeout(Duration::from_secs(1)));
+    /// assert!(node.plan().expect("that is accepted").to_string().contains("textbook mode"));
     /// ```
     pub fn has_election(&mut self, election: impl Into<LeaderElection>) -> &mut Self {
         let election = election.into();
@@ -127,6 +128,17 @@ impl Part for ElectionPart {
         if let Some(problem) = config.fault() {
             let call = format!("LeaderElection::timeout({:?})", config.timeout);
             wrong.push(Wrong::new(call, problem, "timeout(Duration::from_secs(2))"));
+        }
+        if let Some((settings, call)) = &node.election
+            && !node.has_log()
+            && !settings.elect_in_minority
+        {
+            wrong.push(Wrong::new(
+                call,
+                "without a replicated log, each side of a partition elects its own leader",
+                "add .has_replicated_log(\"data\"), or accept two leaders with LeaderElection::elect_in_minority(true); \
+                 in a file, set election.elect_in_minority",
+            ));
         }
         if let (Some((_, call)), true) = (&node.election, node.is_joiner() && config.mode != ElectionMode::Safe) {
             let problem = "this node joins a replicated log, but only configured voters take part in textbook mode";

@@ -14,7 +14,7 @@ impl Running {
     /// use nodewright::RankBy;
     ///
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let running = Node::new("alpha", 0, 5).has_election(RankBy::Id).start()?;
+    /// let running = Node::new("alpha", 0, 5).has_replicated_log("data").has_election(RankBy::Id).start()?;
     /// match running.leader() {
     ///     Some(leader) => println!("{} leads in epoch {}", leader.name, leader.epoch.number),
     ///     None => println!("no leader yet"),

@@ -87,11 +87,15 @@ fn a_running_election_replaces_no_value_of_a_program() {
     }
 }
 
+fn textbook() -> nodewright::LeaderElection {
+    nodewright::LeaderElection::from(RankBy::Id).elect_in_minority(true)
+}
+
 #[test]
 fn a_leader_that_has_lost_its_directory_repeats_no_epoch() {
     for seed in 0..4 {
         let mut world = World::new(seed);
-        let node = world.add_node("a", stack(Node::new("a", 0, 8).has_election(RankBy::Id)));
+        let node = world.add_node("a", stack(Node::new("a", 0, 8).has_election(textbook())));
         let epochs = [true, true, true, false, true, false].map(|keeps_disk| {
             world.run_for(PATIENCE);
             let leader = world.call(node, ReadElectionStatus, PATIENCE).expect("an election").leader;
@@ -108,7 +112,7 @@ fn a_leader_that_has_lost_its_directory_repeats_no_epoch() {
 fn a_node_that_has_followed_an_outdated_leader_repeats_no_epoch() {
     for seed in 0..4 {
         let mut world = World::new(seed);
-        let [peer, node] = ["a", "b"].map(|it| world.add_node(it, stack(Node::new(it, 0, 8).has_election(RankBy::Id))));
+        let [peer, node] = ["a", "b"].map(|it| world.add_node(it, stack(Node::new(it, 0, 8).has_election(textbook()))));
         let epoch = |world: &mut World| {
             world.run_for(PATIENCE);
             world.call(node, ReadElectionStatus, PATIENCE).expect("an election").leader.expect("it is calm").epoch
