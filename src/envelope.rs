@@ -9,7 +9,7 @@
 
 use crate::id::Kind;
 
-/// Nodes announce this name in the handshake if they support private messages.
+/// Each node announces this name in the handshake. Version 0.3.0 marks a message as private only for a peer that does.
 pub const PRIVATE_MESSAGES: &str = "private_messages";
 /// The bit of the first byte that marks a message to one node.
 const PRIVATE: u8 = 2;

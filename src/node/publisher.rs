@@ -35,7 +35,7 @@ impl Publisher {
     /// This message, and the batch that it would have filled, were not sent.
     #[inline]
     pub fn push(&mut self, body: &[u8]) -> Result<(), SendError> {
-        append(&mut self.builder, Content::Bytes(body), self.route.private)?;
+        append(&mut self.builder, Content::Bytes(body), self.route.is_private())?;
         if self.builder.bytes() >= BATCH_BYTES {
             self.flush()?;
         }
@@ -56,7 +56,7 @@ impl Publisher {
     /// As [`Publisher::push`].
     pub fn push_typed<T: MessageBody>(&mut self, value: &T) -> Result<(), SendError> {
         let (envelope, body) = encode(value)?;
-        append(&mut self.builder, Content::Typed(envelope, &body), self.route.private)?;
+        append(&mut self.builder, Content::Typed(envelope, &body), self.route.is_private())?;
         if self.builder.bytes() >= BATCH_BYTES {
             self.flush()?;
         }

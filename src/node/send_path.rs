@@ -7,7 +7,6 @@ use super::send_route::SendRoute;
 use super::send_window::{SendWindows, WaitPolicy, WindowTicket};
 use crate::codec::Batch;
 use crate::component::{Peer, PeerRole, Plan, RequestNumber, RequestState, Target};
-use crate::envelope::PRIVATE_MESSAGES;
 use crate::id::{Kind, NodeId};
 use crate::protocol::delivery::Delivery;
 use crate::runtime::Handle;
@@ -63,15 +62,13 @@ impl SendPath {
         let fifo = self.deliveries.contains(&Delivery::BestEffortFifo);
         let via = if fifo { Delivery::BestEffortFifo } else { Delivery::BestEffort };
         let node = self.node_id(to)?;
-        let mut private = true;
         let peer = self.peers.list().into_iter().find(|peer| peer.incarnation.node == node);
-        if let (Some(peer), Some(links)) = (peer, self.handle.links()) {
-            if links.provides(peer.incarnation, via.kind()) == Some(false) {
-                return Err(SendError::NotProvided { node: peer.name.to_string(), via });
-            }
-            private = links.provides(peer.incarnation, Kind::of(PRIVATE_MESSAGES)) != Some(false);
+        if let (Some(peer), Some(links)) = (peer, self.handle.links())
+            && links.provides(peer.incarnation, via.kind()) == Some(false)
+        {
+            return Err(SendError::NotProvided { node: peer.name.to_string(), via });
         }
-        Ok(SendRoute { via, target: Target::Node(node), private })
+        Ok(SendRoute { via, target: Target::Node(node) })
     }
 
     fn node_id(&self, whom: NodeRef<'_>) -> Result<NodeId, SendError> {

@@ -18,14 +18,18 @@ const _: () = assert!(SENT_BYTES_MAX == BLOCK_BYTES_MAX as u64);
 pub(super) struct SendRoute {
     pub(super) via: Delivery,
     pub(super) target: Target,
-    /// Whether the message is marked as private. False for nodes of earlier versions, which drop marked messages.
-    pub(super) private: bool,
 }
 
 impl SendRoute {
     /// Returns the route to all members.
     pub(super) fn to_all(via: Delivery) -> Self {
-        SendRoute { via, target: Target::All, private: false }
+        SendRoute { via, target: Target::All }
+    }
+
+    /// Whether the message is for one node only.
+    #[inline]
+    pub(super) fn is_private(self) -> bool {
+        matches!(self.target, Target::Node(_))
     }
 }
 

@@ -33,12 +33,13 @@ const WAITING_MAX: usize = 1024;
 /// ```no_run
 /// use nodewright::Node;
 /// use nodewright::Delivery;
-/// use nodewright::{LeaderElected, RankBy};
+/// use nodewright::{LeaderElected, LeaderElection, RankBy};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let mut node = Node::new("alpha", 0, 5);
 /// let sender = node.sender();
-/// node.has_uniform_reliable_delivery().has_election(RankBy::Id).on_event(move |elected: &LeaderElected| {
+/// node.has_election(LeaderElection::from(RankBy::Id).elect_in_minority(true));
+/// node.has_uniform_reliable_delivery().on_event(move |elected: &LeaderElected| {
 ///     if let Err(error) = sender.broadcast(Delivery::Uniform, format!("I follow {}", elected.name)) {
 ///         eprintln!("{error}");
 ///     }
@@ -90,7 +91,7 @@ impl Recipient {
             Recipient::Id(node) => path.route_to((*node).into())?,
             Recipient::Name(name) => path.route_to(name.as_str().into())?,
         };
-        path.submit(route, alone(content, route.private)?, WaitPolicy::Forever).map(drop)
+        path.submit(route, alone(content, route.is_private())?, WaitPolicy::Forever).map(drop)
     }
 }
 

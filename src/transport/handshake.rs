@@ -43,7 +43,7 @@ pub(super) enum HandshakeFailure {
 }
 
 impl HandshakeFailure {
-    /// See [`HandshakeError::between`]. A peer of an earlier version makes no such difference.
+    /// See [`HandshakeError::between`].
     pub(super) fn between(self, is_foreign: bool) -> Self {
         match self {
             HandshakeFailure::Refused(refusal) => HandshakeFailure::Refused(refusal.between(is_foreign)),
@@ -289,10 +289,12 @@ fn secret_of(security: &Security) -> Option<ClusterSecret> {
     if let Security::Secured(credentials) = security { Some(credentials.secret.clone()) } else { None }
 }
 
-/// Decodes a message and what follows it. Earlier versions send only the message.
-fn decode<T: DeserializeOwned, Tail: DeserializeOwned + Default>(bytes: &[u8]) -> Result<(T, Tail), DecryptError> {
-    let (message, rest) = postcard::take_from_bytes(bytes).map_err(|_| DecryptError)?;
-    Ok((message, postcard::from_bytes(rest).unwrap_or_default()))
+/// Decodes a message and the fields that follow it. Versions before 0.3.0 send only the message, and are refused.
+fn decode<T: DeserializeOwned, Tail: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Tail), HandshakeFailure> {
+    match postcard::take_from_bytes(bytes).map_err(|_| DecryptError)? {
+        (_, []) => Err(HandshakeFailure::Refusing(HandshakeError::Outdated)),
+        (message, tail) => Ok((message, postcard::from_bytes(tail).map_err(|_| DecryptError)?)),
+    }
 }
 
 fn next_message(wire: &mut DeadlineSocket<'_>, bytes_max: usize) -> Result<Vec<u8>, HandshakeFailure> {
@@ -310,7 +312,7 @@ fn open_answer(
     seal: &RecordCipher,
     nonce: &mut u64,
     sealed: &[u8],
-) -> Result<(HandshakeAnswer, Vec<Option<String>>), DecryptError> {
+) -> Result<(HandshakeAnswer, Vec<Option<String>>), HandshakeFailure> {
     let mut plain = vec![0; sealed.len()];
     let length = seal.open(nonce, sealed, &mut plain)?;
     decode(&plain[..length])
@@ -356,7 +358,7 @@ impl HandshakeCipher {
         Ok(payload)
     }
 
-    fn read<T: DeserializeOwned>(&mut self, message: &[u8]) -> Result<(T, HelloTail), DecryptError> {
+    fn read<T: DeserializeOwned>(&mut self, message: &[u8]) -> Result<(T, HelloTail), HandshakeFailure> {
         decode(&self.read_bytes(message)?)
     }
 
@@ -370,5 +372,18 @@ impl HandshakeCipher {
             HandshakeCipher::Noise(state) => RecordCipher::noise(*state),
             HandshakeCipher::Plain => Ok(RecordCipher::Plain),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_without_its_tail_comes_from_an_outdated_program() {
+        let tail: HelloTail = Default::default();
+        assert!(decode::<_, HelloTail>(&encode(&(7_u8, &tail))).is_ok_and(|it| it == (7_u8, tail)));
+        let refusal = decode::<u8, HelloTail>(&encode(&7_u8));
+        assert!(matches!(refusal, Err(HandshakeFailure::Refusing(HandshakeError::Outdated))));
     }
 }

@@ -38,8 +38,7 @@ pub(super) struct MemberAddress {
     pub(super) address: SocketAddr,
     /// The member's node id, if known.
     pub(super) node: Option<NodeId>,
-    /// The host name that leads to the member also after a move. It follows the list, where versions before 0.3.0
-    /// ignore it.
+    /// The host name that leads to the member also after a move. On the wire, it follows the list.
     #[serde(skip)]
     pub(super) host: Option<String>,
 }
@@ -58,7 +57,7 @@ pub(super) struct HandshakeHello {
     /// Number of voters in the sender's configuration.
     pub(super) voters: u32,
     pub(super) provides: Vec<(Kind, String)>,
-    /// `None` for a node without a log, and before version 0.3.0. It follows the message, where those versions ignore it.
+    /// `None` for a node without a log. On the wire, it follows the message.
     #[serde(skip)]
     pub(super) claim: Option<ClusterClaim>,
     /// The host of the sender's advertised address, if that is a name. It follows the claim.
@@ -254,6 +253,12 @@ pub enum HandshakeError {
         "the two nodes are not in one cluster: an address may have a new owner, or their lists of peers share no name"
     )]
     OtherCluster,
+    /// The peer's program is too old to work with this one. The peer could not decode this answer, so it is never sent.
+    #[error(
+        "the other side runs a version before 0.3.0: stop all nodes and clients, and start them with this version; \
+         to avoid the pause, upgrade to 0.3.0 first"
+    )]
+    Outdated,
 }
 
 impl HandshakeError {
@@ -289,6 +294,7 @@ impl HandshakeError {
             HandshakeError::Stopping => "stopping",
             HandshakeError::IncarnationAhead { .. } => "incarnation ahead of the clock",
             HandshakeError::OtherCluster => "other cluster",
+            HandshakeError::Outdated => "version before 0.3.0",
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::protocol::delivery::Delivery;
 
 impl Running {
     fn submit(&self, to: SendRoute, content: Content<'_>, patience: WaitPolicy) -> Result<Receipt, SendError> {
-        let ticket = self.node.path.submit(to, alone(content, to.private)?, patience)?;
+        let ticket = self.node.path.submit(to, alone(content, to.is_private())?, patience)?;
         Ok(Receipt::new(self.node.path.clone(), ticket))
     }
 

@@ -120,16 +120,6 @@ impl Election {
         if self.config.by == RankBy::Load {
             return mine.is_less_loaded(theirs);
         }
-        if Candidate::of(peer).compares_hashes(theirs) {
-            // Both nodes have to use the same rule: otherwise each of them sees itself as the winner.
-            log::warn!(
-                target: "nodewright::election",
-                "{} runs an earlier version, which elects by a hash of the name: update all nodes, until then an \
-                 election can take long",
-                peer.name
-            );
-            return self.me.node > from.node;
-        }
         self.candidate().is_better(&Candidate::of(peer))
     }
 

@@ -5,8 +5,7 @@ use crate::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 
-/// [`Rank::bucket`] in an election by id, from nodes that compare names. Earlier versions sent no
-/// bucket and compared ids, which are hashes of the names.
+/// [`Rank::bucket`] in an election by id. Without it, version 0.3.0 would compare the hashes of the names.
 const BY_NAME: u8 = 1;
 
 /// A node's place in one election.
@@ -50,11 +49,6 @@ impl<'a> Candidate<'a> {
             false => compare_names(self.name, other.name),
         });
         order == Ordering::Greater
-    }
-
-    /// Whether the other node, which sent `rank`, compares hashes of names.
-    pub(super) fn compares_hashes(&self, rank: &Rank) -> bool {
-        rank.bucket.is_none() && !self.has_chosen_id()
     }
 }
 
@@ -154,15 +148,6 @@ mod tests {
         let chosen = |id| Candidate { id: NodeId(id), name: "alpha" };
         assert!(chosen(1).is_better(&named("zeta")) && !named("zeta").is_better(&chosen(1)));
         assert!(chosen(2).is_better(&chosen(1)) && !chosen(1).is_better(&chosen(1)));
-    }
-
-    #[test]
-    fn the_rank_tells_whether_a_node_compares_names_or_hashes() {
-        let (alpha, beta) = (named("alpha"), named("beta"));
-        assert!(!alpha.compares_hashes(&alpha.rank()));
-        assert!(alpha.compares_hashes(&Rank { bucket: None, id: alpha.id }), "an earlier version");
-        let chosen = Candidate { id: NodeId(7), ..beta };
-        assert!(!chosen.compares_hashes(&chosen.rank()), "both versions compare chosen ids");
     }
 
     #[test]
