@@ -36,11 +36,17 @@ def own_host() -> str:
     return "127.{}.{}.{}".format(*(os.getpid() | 1 << 23).to_bytes(3))
 
 
-def found_cloud(folder: Folder, nodes: Addresses, people: bool = True) -> None:
-    """Starts a new cloud, and the peers of both people unless `people` is false."""
-    folder.do("keygen", "--secret", "cluster.secret")
+def write_credentials(folder: Folder) -> None:
+    """An unpacked archive may have its secret already."""
+    if not (folder.path / "cluster.secret").exists():
+        folder.do("keygen", "--secret", "cluster.secret")
     (folder.path / "client.token").write_text(TOKEN)
     (folder.path / "client.token").chmod(0o600)
+
+
+def found_cloud(folder: Folder, nodes: Addresses, people: bool = True) -> None:
+    """Starts a new cloud, and the peers of both people unless `people` is false."""
+    write_credentials(folder)
     for name, arguments in nodes.cloud().items():
         folder.start(name, arguments)
     circle = ["cloud", "circle", "--json", "--at", ",".join(nodes.links), *SECRET]

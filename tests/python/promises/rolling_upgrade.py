@@ -1,22 +1,25 @@
-"""Upgrades a cloud of a release node by node, under load. Needs today's debug build.
+"""Upgrades a cloud of the previous release node by node, under load. Needs today's debug build.
 
-Usage: rolling_upgrade.py           from the previous release
-       rolling_upgrade.py COMMIT    from an older one
+Usage: rolling_upgrade.py [LEVEL...]    the cluster levels at which the release begins; by default 3, 2 and 1
 
-The ring of c7e58cf is converted, so its files may pause while the nodes run different programs. Nothing else may.
-If today's program knows a higher cluster level, the release must refuse a folder once that level is raised.
-Otherwise, the way back stays open.
+At level 3, the release founds a new cloud. At the levels 2 and 1, it continues the stored folders of an older release.
+Today's program must raise these to level 3 by itself, but only when all members are up and no budget is in doubt.
+No write may be lost, and a node can go back until the level is higher than the release knows.
 """
 
-import argparse
 import contextlib
+import fcntl
 import functools
 import itertools
+import json
 import re
+import shutil
+import subprocess
+import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -24,11 +27,41 @@ from typing import Any
 import cloud
 import releases
 from cloud import SECRET, Addresses, own_host
-from programs import TOKEN, UNANSWERED, Folder, NotYet, exchange, request, until
-from releases import TODAY
+from programs import TOKEN, UNANSWERED, Folder, exchange, request, until
+from releases import GOLDEN, PREVIOUS, TODAY
 
 PICTURE, VIEWS = "counted.png", 20
 LOGIN = f"AUTH {TOKEN}\n"
+ARCHIVES = {2: "ec0bfb9-cloud-3-killed-snapshot", 1: "c7e58cf-docs-3-killed-snapshot"}
+
+
+def level_at(folder: Folder, link: str) -> int:
+    limits = ["limits", "--json", "--at", link, *SECRET]
+    return until("the level", lambda: (it := folder.run(*limits))["status"] == 0 and it["lines"][0]["level"])
+
+
+def documents_at(address: str, collection: str) -> dict[str, Any]:
+    found, query = {}, {"limit": 1000}
+    while True:
+        page = until("a page", lambda: request(address, "POST", f"/v1/collections/{collection}/find", query))
+        found |= {it["id"]: it["document"] for it in page["body"]["documents"]}
+        if not page["body"]["cursor"]:
+            return found
+        query["cursor"] = page["body"]["cursor"]
+
+
+@contextlib.contextmanager
+def release_on(archive: str | None, count: int = 3) -> Iterator[tuple[Folder, Addresses]]:
+    """Yields a folder for the previous release: an empty one, or one with the content of an archive."""
+    with tempfile.TemporaryDirectory() as path, Folder(Path(path), releases.program(PREVIOUS)) as folder:
+        host = own_host()
+        if archive:
+            subprocess.run(["tar", "-xJf", GOLDEN / f"folders/{archive}.tar.xz"], cwd=path, check=True)
+            host = json.loads(Path(path, "steps.json").read_text())["host"]
+        # Stored folders remember their addresses, and `tests/it/promises` may use the same archive just now.
+        with open(Path(tempfile.gettempdir(), f"nodewright-{host}.lock"), "w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            yield folder, Addresses(host, count)
 
 
 class Load:
@@ -58,9 +91,9 @@ class Load:
         reply = exchange(self.nodes.links[node], f"{LOGIN}FILE PUSH {len(name) * 100} {name}\n{name * 100}")
         return "\nSTORED " in reply
 
-    def wait_for_each_node(self, files_pause: bool) -> None:
+    def wait_for_each_node(self) -> None:
         """Waits for new acknowledged writes of both kinds through each node."""
-        for what, lists in ({"documents": self.documents} | ({} if files_pause else {"files": self.files})).items():
+        for what, lists in {"documents": self.documents, "files": self.files}.items():
             for name, done in zip(self.nodes.names, lists, strict=True):
                 wanted = len(done) + 2
                 until(f"{name} takes {what}", lambda done=done, wanted=wanted: len(done) >= wanted)
@@ -70,34 +103,30 @@ class Load:
         for writer in self.writers:
             writer.result()
 
-    def check(self, all_files: bool = False, files_pause: bool = False) -> tuple[int, int]:
+    def check(self, all_files: bool = False) -> tuple[int, int]:
         """Each node must have all acknowledged documents, and serve the first and the newest files."""
         documents, files = {*itertools.chain(*self.documents)}, [*itertools.chain(*self.files)]
-        some_files = [name for done in self.files for name in (done[0], done[-1]) if not files_pause]
+        some_files = [name for done in self.files for name in (done[0], done[-1])]
         for node, (name, link) in enumerate(zip(self.nodes.names, self.nodes.links, strict=True)):
-            lost = documents - self.stored_documents(node)
+            lost = documents - documents_at(self.nodes.https[node], "load").keys()
             assert not lost, f"{name} has lost acknowledged documents: {sorted(lost)}"
             for file in some_files + (files[node :: len(self.files)] if all_files else []):
                 reply = until(file, functools.partial(exchange, link, f"{LOGIN}FILE PULL {file}\n"))
                 assert reply == f"OK\n{file * 100}", f"{name} has lost the acknowledged file {file}: {reply[:200]}"
         return len(documents), len(files)
 
-    def stored_documents(self, node: int) -> set[str]:
-        found, query = set(), {"limit": 1000}
-        while True:
-            page = until("a page", lambda: request(self.nodes.https[node], "POST", "/v1/collections/load/find", query))
-            found |= {it["id"] for it in page["body"]["documents"]}
-            if not page["body"]["cursor"]:
-                return found
-            query["cursor"] = page["body"]["cursor"]
-
 
 class Upgrade:
-    def __init__(self, folder: Folder, nodes: Addresses, converts_ring: bool) -> None:
-        self.folder, self.nodes, self.began = folder, nodes, time.monotonic()
-        self.converts_ring = converts_ring
+    def __init__(self, folder: Folder, nodes: Addresses, first_level: int) -> None:
+        self.folder, self.nodes, self.first_level, self.began = folder, nodes, first_level, time.monotonic()
         self.old_level, self.new_level = self.level_max(folder.program), self.level_max(TODAY)
+        # The people of an archive are in another circle.
+        for name in cloud.PEOPLE:
+            shutil.rmtree(folder.path / name, ignore_errors=True)
         cloud.found_cloud(folder, nodes)
+        stored = until("a list", lambda: request(nodes.https[0], "GET", "/v1/collections"))["body"]["collections"]
+        self.stored = {it["name"]: documents_at(nodes.https[0], it["name"]) for it in stored}
+        assert any(self.stored.values()) == (first_level in ARCHIVES), "only an archive has documents"
         cloud.share(folder, "kept.png", 4, 2)
         cloud.share(folder, PICTURE, VIEWS, 0)
         self.used = 0
@@ -106,17 +135,14 @@ class Upgrade:
 
     def level_max(self, program: Path) -> int:
         version = self.folder.do("--version", program=program)
-        if version == "nodewright 0.1.0":
-            return 1
         levels = re.search(r"cluster levels \d+ to (\d+)", version)
         assert levels, f"'{version}' names no cluster levels"
         return int(levels[1])
 
-    def serves(self, step: str, is_mixed: bool = False) -> None:
+    def serves(self, step: str) -> None:
         """Each node takes writes and has all earlier ones, and the cloud counts a look once."""
-        files_pause = is_mixed and self.converts_ring
-        self.load.wait_for_each_node(files_pause)
-        documents, files = self.load.check(files_pause=files_pause)
+        self.load.wait_for_each_node()
+        documents, files = self.load.check()
         self.used += 1
         assert cloud.look(self.folder, PICTURE)["view"] == self.used, "a look was lost, or counted twice"
         print(f"{time.monotonic() - self.began:4.0f} s  {step}: {documents} documents, {files} files", flush=True)
@@ -140,21 +166,16 @@ class Upgrade:
         raised = until("the upgrade", lambda: (it := self.raise_level())["status"] == 0 and it)
         assert raised["lines"][0]["level"] == wanted, raised
 
-    def check_pause(self) -> None:
-        """A client and `status` learn why files pause, and which node is left."""
-        link = self.nodes.links[0]
-
-        def stat() -> str:
-            try:
-                return exchange(link, f"{LOGIN}FILE STAT a\n")
-            except NotYet as refusal:
-                return str(refusal)
-
-        until("the pause is explained", lambda: "start n3 with this version" in stat())
-        until(
-            "the status tells the pause",
-            lambda: "Files pause" in str(self.folder.run("status", "--json", "--at", link, *SECRET, program=TODAY)),
-        )
+    def upgrade_beside_a_stopped_member(self) -> None:
+        """The first new node names the member that keeps the level down, and raises it when that member is back."""
+        self.folder.end("n3", kill=False)
+        self.restart("n1", TODAY)
+        status = ["status", "--at", self.nodes.links[0], *SECRET]
+        until("n3 is named", lambda: "but n3 does not answer" in str(self.folder.run(*status, program=TODAY)))
+        assert level_at(self.folder, self.nodes.links[1]) == self.first_level, "the level has risen without n3"
+        self.load.check()
+        self.folder.start("n3", self.nodes.cloud()["n3"])
+        until("the level rises by itself", lambda: level_at(self.folder, self.nodes.links[2]) == self.old_level)
 
     def check_refusal(self, name: str) -> None:
         """The release must refuse the folder, and leave its log alone."""
@@ -176,13 +197,15 @@ class Upgrade:
         self.folder.start(name, self.nodes.cloud()[name], TODAY)
 
     def run(self) -> None:
-        self.serves("all nodes run the release")
-        self.restart("n1", TODAY)
-        self.serves("n1 is upgraded", is_mixed=True)
+        self.serves(f"all nodes run the release at level {self.first_level}")
+        assert level_at(self.folder, self.nodes.links[0]) == self.first_level
+        if self.first_level < self.old_level:
+            self.upgrade_beside_a_stopped_member()
+        else:
+            self.restart("n1", TODAY)
+        self.serves("n1 is upgraded")
         self.restart("n2", TODAY, kill=True)
-        self.serves("n2 is killed and upgraded", is_mixed=True)
-        if self.converts_ring:
-            self.check_pause()
+        self.serves("n2 is killed and upgraded")
         if self.new_level > self.old_level:
             refused = self.raise_level()
             assert refused["status"] == 1 and "n3" in refused["errors"], f"n3 must keep the level down: {refused}"
@@ -194,7 +217,7 @@ class Upgrade:
         self.serves("both have gone back, n2 with a snapshot of today's program")
         for name in ["n3", "n1", "n2"]:
             self.restart(name, TODAY)
-            self.serves(f"{name} is upgraded", is_mixed=name != "n2")
+            self.serves(f"{name} is upgraded")
         self.check_level(self.new_level)
         self.serves(f"the level is {self.new_level}, and the peers still run the release")
         if self.new_level > self.old_level:
@@ -210,6 +233,8 @@ class Upgrade:
         for name, arguments in (self.nodes.cloud() | cloud.PEOPLE).items():
             self.folder.start(name, arguments)
         documents, files = self.load.check(all_files=True)
+        for name, stored in self.stored.items():
+            assert documents_at(self.nodes.https[2], name) == stored, f"the archive's collection {name} has changed"
         for name in cloud.PEOPLE:
             listed = until(
                 "a list", lambda name=name: (it := cloud.peer(self.folder, name, "list"))["connected"] and it
@@ -220,18 +245,45 @@ class Upgrade:
         print(f"after a crash of all: {documents} documents, {files} files and the half-used grant are there")
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("commit", nargs="?", choices=releases.RELEASES[1:], default=releases.PREVIOUS)
-    commit = parser.parse_args().commit
-    release, nodes = releases.program(commit), Addresses(own_host(), 3)
-    with tempfile.TemporaryDirectory() as path, Folder(Path(path), release) as folder:
-        upgrade = Upgrade(folder, nodes, converts_ring=commit == releases.SECOND)
-        try:
-            upgrade.run()
-        finally:
-            upgrade.load.stop.set()
+def budget_in_doubt() -> None:
+    """The release has replayed a log of level 1 with too small a budget. A raise would make the loss final."""
+    with release_on("c7e58cf-docs-1-killed", count=1) as (folder, nodes):
+        cloud.write_credentials(folder)
+        arguments, address = nodes.serve("docs", *SECRET, "--token-file", "client.token")["n1"], nodes.https[0]
+        (folder.path / "small.toml").write_text("[documents]\nbytes_max = 500\n")
+        folder.start("n1", [*arguments, "--config", "small.toml"])
+        assert level_at(folder, nodes.links[0]) == 1
+        folder.end(kill=False)
+        folder.start("n1", arguments, TODAY)
+        add = [
+            "docs",
+            "add",
+            "new",
+            "{}",
+            "--create",
+            "--timeout",
+            "2s",
+            "--at",
+            address,
+            "--token-file",
+            "client.token",
+        ]
+        until("a write names the remedy", lambda: "--accept-limits" in folder.run(*add, program=TODAY)["errors"])
+        assert level_at(folder, nodes.links[0]) == 1, "the level has risen although the budget is in doubt"
+        print("a budget in doubt is named, and keeps level 1")
+
+
+def main(levels: list[int]) -> None:
+    for level in levels:
+        with release_on(ARCHIVES.get(level)) as (folder, nodes):
+            upgrade = Upgrade(folder, nodes, level)
+            try:
+                upgrade.run()
+            finally:
+                upgrade.load.stop.set()
+    if 1 in levels:
+        budget_in_doubt()
 
 
 if __name__ == "__main__":
-    main()
+    main([int(it) for it in sys.argv[1:]] or [3, 2, 1])
