@@ -7,6 +7,8 @@ use std::cell::RefCell;
 
 /// The log sends no vote and no acknowledgement before its sync.
 pub const PROMISES_ARE_DURABLE: &str = "promises are durable";
+/// A leader of the log sends nothing before its term is synced, so it never leads one term twice.
+pub const LEADER_TERM_IS_DURABLE: &str = "a leader's term is durable";
 /// The log applies each entry right after the one before.
 pub const NO_GAP: &str = "entries apply without a gap";
 /// The delivered prefix of an origin only grows, and lies between the released and the stored prefix.

@@ -174,6 +174,8 @@ pub enum Mutant {
     SegmentTorn,
     /// Only votes are sent before their sync.
     VotesEarly,
+    /// A leader sends entries before its term is synced.
+    LeadsEarly,
     /// The empty entry of a new leader is not applied.
     EmptyEntriesDropped,
     /// A log that ends before its synced end counts as torn.

@@ -192,6 +192,13 @@ impl PersistQueue {
         self.backed.iter().all(|(wanted, promise)| *wanted <= self.wal.durable() || !message.makes(*promise))
     }
 
+    /// Returns whether the disk has this replica's vote in `term`, if there is one.
+    #[cfg(feature = "lab")]
+    pub(super) fn has_synced_vote(&self, term: u64) -> bool {
+        let mut unsynced = self.backed.iter().filter(|(wanted, _)| *wanted > self.wal.durable());
+        !unsynced.any(|(_, promise)| matches!(promise, super::wire::Promise::Vote { term: of, .. } if *of == term))
+    }
+
     /// Begins the next write, if none is under way.
     pub(super) fn write(&mut self, cx: &mut Context<'_, impl Host>) {
         self.perform(cx, Wal::write);

@@ -642,7 +642,7 @@ impl Replica {
     /// Runs the engine in rounds, until nothing moves.
     ///
     /// 1. Proposals and reads go to the leader.
-    /// 2. A leader's messages are sent immediately, in parallel with its sync.
+    /// 2. A leader's messages are sent immediately, in parallel with its sync, once its term is durable.
     ///    Other messages that depend on a write wait for that write.
     /// 3. Durable writes release their waiting messages.
     /// 4. Committed entries are applied, delivered and answered.
@@ -749,7 +749,13 @@ impl Replica {
             self.changing_round = ready.number;
         }
         // A voter stops when it learns of its removal. If a crash made this replica forget it, no majority would be left.
-        match self.changing_round > self.log.durable_round() {
+        let may_forget_change = self.changing_round > self.log.durable_round();
+        // The engine lets a leader send before its sync, because an election has made its term durable. But a lone voter
+        // wins without asking anybody. If a crash made it forget the term, it would lead that term again with other
+        // entries, and its learners would keep the first ones.
+        let may_forget_term = self.engine.as_ref().is_some_and(|it| it.leads() && it.term() > self.log.durable_term())
+            && !planted!(self.config.mutant, LeadsEarly);
+        match may_forget_change || may_forget_term {
             true => ready.messages_after_sync.extend(ready.messages),
             false => self.outgoing.extend(ready.messages),
         }
@@ -871,6 +877,12 @@ impl Replica {
         let mut messages = std::mem::take(&mut self.outgoing).into_iter();
         while let Some(message) = messages.next() {
             invariant!(PROMISES_ARE_DURABLE, self.log.backs(&message), "{} sends {message:?} before its sync", cx.me());
+            invariant!(
+                LEADER_TERM_IS_DURABLE,
+                message.leader_term().is_none_or(|term| self.log.has_synced_vote(term)),
+                "{} sends {message:?} before its term is synced",
+                cx.me()
+            );
             if messages.as_slice().iter().any(|later| message.is_covered_by(later)) {
                 continue;
             }

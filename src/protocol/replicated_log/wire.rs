@@ -181,6 +181,14 @@ impl WireMessage {
         }
     }
 
+    /// Returns the term of a message that only a leader sends.
+    #[cfg(feature = "lab")]
+    pub(super) fn leader_term(&self) -> Option<u64> {
+        use MessageType::{MsgAppend, MsgHeartbeat, MsgReadIndexResp, MsgSnapshot, MsgTimeoutNow};
+        matches!(self.kind()?, MsgAppend | MsgHeartbeat | MsgReadIndexResp | MsgSnapshot | MsgTimeoutNow)
+            .then_some(self.term)
+    }
+
     /// Returns the metadata of the announced snapshot.
     pub(super) fn snapshot(&self) -> Option<&SnapshotMeta> {
         self.snapshot.as_ref()

@@ -24,6 +24,7 @@ mod sim_documents;
 mod sim_election;
 mod sim_exclusions;
 mod sim_full_disks;
+mod sim_growth;
 mod sim_large_state;
 mod sim_levels;
 mod sim_listed_delivery;

@@ -7,6 +7,7 @@
 //! The state machine is a *register* that appends each command to a list.
 //! A read therefore returns all applied commands in their order.
 
+mod growth;
 pub(super) mod judge;
 mod register;
 
@@ -32,9 +33,8 @@ use register::CommandRegister;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// The one scenario.
 pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
-    vec![Box::new(LogScenario)]
+    vec![Box::new(LogScenario), Box::new(growth::Growth)]
 }
 
 struct LogScenario;

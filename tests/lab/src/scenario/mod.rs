@@ -11,7 +11,7 @@
 //! | `detector` | detectors and membership |
 //! | `election` | one leader, in textbook and in safe mode |
 //! | `link` | perfect links between incarnations |
-//! | `log` | the replicated log on faulty disks |
+//! | `log` | the replicated log on faulty disks; a cluster that grows from one voter |
 //! | `full_disks` | the way out of full disks |
 //! | `rivals` `copies` | a second cluster, or a copy of a folder, in a member's place |
 //! | `documents` | the document store on it: users, sessions, watches, pages |
