@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 impl Node {
     /// Adds one type of [actors](crate::guide::actors). [`Running::actors`] returns their handle.
     ///
-    /// The node needs [`Node::has_replicated_log`], at cluster level 2. A node can have several types, and a running
+    /// The node needs [`Node::has_replicated_log`]. A node can have several types, and a running
     /// cluster can get a new one node by node. A majority of the voters must have the type.
     #[cfg(feature = "actors")]
     pub fn has_actors<A: Actor>(&mut self, actors: Actors<A>) -> &mut Self {

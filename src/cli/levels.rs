@@ -16,9 +16,10 @@ use std::time::Duration;
 /// Raise the cluster level, after all nodes have been restarted with this version
 #[derive(clap::Args)]
 #[command(after_help = "\
-Until this command, a node can go back to the previous version. Afterwards, that version refuses the directories.
-All nodes must be up. Reads and writes go on, and the command is safe to repeat. Use the port on which the nodes
-reach each other, not an HTTP port. --dir also takes the directory of a single node that is not running.
+A cluster below level 3 rises to level 3 by itself. It needs this command only if its memory budget is in doubt.
+A higher level always needs this command, because versions that do not know that level then refuse the directories.
+All nodes must be up, and the command is safe to repeat. Use the port on which the nodes reach each other, not an
+HTTP port. --dir also takes the directory of a single node that is not running.
 
 Examples:
   nodewright upgrade --dir cluster
@@ -95,10 +96,12 @@ pub(super) fn describe(status: &LevelStatus) -> String {
     }
     let mut text = format!("Cluster level {level}.");
     text.extend(versions.iter().map(|(version, names)| format!(" Version {version}: {}.", list(names, "and"))));
-    if level < LEVEL_MAX && status.nodes.iter().all(|node| node.level_max >= Some(LEVEL_MAX)) {
+    let all_know_more = level < LEVEL_MAX && status.nodes.iter().all(|node| node.level_max >= Some(LEVEL_MAX));
+    if all_know_more && status.writes_wait.is_none() {
         text += &format!(" All nodes know level {LEVEL_MAX}: `nodewright upgrade` raises it.");
     }
-    text.extend(status.doubt.iter().chain(&status.warnings).map(|warning| format!("\nWarning: {warning}.")));
+    let warnings = status.writes_wait.iter().chain(&status.doubt).chain(&status.warnings);
+    text.extend(warnings.map(|warning| format!("\nWarning: {warning}.")));
     text
 }
 
@@ -147,8 +150,7 @@ impl Target {
         node.stop();
         let status = status.map_err(|why| use_at(format!("{} cannot be opened alone: {why}", dir.display())))?;
         // The default budget would decide the old entries for good, and its results may be new ones.
-        let is_recorded = status.level > Some(1) || dir.join(log::NAME).join(log::LIMITS).exists();
-        if !is_recorded && !matches!(request, LevelRequest::Raise { accept_limits: true }) {
+        if !records_limits(&dir.join(log::NAME)) && !matches!(request, LevelRequest::Raise { accept_limits: true }) {
             return Err(CliError::failed(format!(
                 "version 0.1.0 has not recorded the memory budget of {} (nothing was done): first start the node once \
                  with this version and its usual options. If you never set a budget, run `nodewright upgrade \
@@ -166,9 +168,15 @@ impl Target {
     }
 }
 
+/// Returns whether the directory of a log names its limits. Above level 1, they are part of the log itself.
+fn records_limits(log_dir: &Path) -> bool {
+    let level = std::fs::read(log_dir.join(log::FORMAT)).ok().and_then(|bytes| log::format_level(&bytes));
+    level > Some(1) || log_dir.join(log::LIMITS).exists()
+}
+
 fn failed(error: CallError) -> CliError {
     // The name of the request means nothing to an operator.
-    let lacks = "runs version 0.1, or has no replicated log: restart all nodes with this version first";
+    let lacks = "has no replicated log";
     let text = error.to_string().replace(&format!("has no {}", log::REQUEST), lacks);
     let message = text.replace(&format!("refused {}", log::REQUEST), "says");
     match error.effect() {

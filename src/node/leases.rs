@@ -141,7 +141,7 @@ impl MapHandle {
     /// Takes a lease. Keys that [`Lease::commit`] writes end with it.
     ///
     /// # Errors
-    /// The caller has no lease. `Refused` names the cause: a wrong `ttl`, too many leases, or a cluster below level 2.
+    /// The caller has no lease. `Refused` names the cause: a wrong `ttl`, or too many leases.
     pub fn lease(&self, ttl: Duration, timeout: Duration) -> Result<Lease, CallError> {
         self.acquire(AcquireLease::new(ttl), timeout)?.ok_or(CallError::NotReady)
     }

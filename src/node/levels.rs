@@ -19,7 +19,9 @@ impl Running {
     }
 
     /// Raises the cluster to [`LEVEL_MAX`](crate::map::LEVEL_MAX). All members must be up and run this version.
-    /// Older versions refuse the directories afterwards. Reads and writes go on, and the call is safe to repeat.
+    /// Versions that do not know that level refuse the directories afterwards. The call is safe to repeat.
+    ///
+    /// A cluster below level 3 rises to level 3 without this call.
     ///
     /// # Errors
     /// `Refused`: the level is unchanged, and the text names the node in the way. After any other error, the outcome
@@ -38,7 +40,7 @@ impl Running {
     /// ```
     ///
     /// # Errors
-    /// `Refused`: there is no such limit, the value is 0, or the cluster needs [`Running::upgrade`] first. After any
+    /// `Refused`: there is no such limit, the value is 0, or [writes wait](LevelStatus::writes_wait). After any
     /// other error, the outcome is unknown, and the call is safe to repeat.
     pub fn set_limit(&self, name: &str, value: u64, timeout: Duration) -> Result<LevelStatus, CallError> {
         self.call(LevelRequest::SetLimit(name.into(), value), timeout)
@@ -49,7 +51,7 @@ impl NodeClient {
     /// Returns [`Running::level_status`] of the connected node.
     ///
     /// # Errors
-    /// As [`NodeClient::send_data`]. Nodes of version 0.1 refuse the request.
+    /// As [`NodeClient::send_data`].
     pub fn level_status(&mut self) -> Result<LevelStatus, CallError> {
         self.request_level(&LevelRequest::Read)
     }

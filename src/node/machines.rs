@@ -41,7 +41,7 @@ impl Node {
     /// Adds your own replicated [`StateMachine`]. `initial` returns its first state. The log stores that state
     /// with the first command, if it has at most 64 KiB. A larger one must be equal on all nodes, and never change.
     ///
-    /// The node needs [`Node::has_replicated_log`], at cluster level 2. A node can have several machines, and a running
+    /// The node needs [`Node::has_replicated_log`]. A node can have several machines, and a running
     /// cluster can get a new one node by node. [`Running::machine`] returns the machine's handle.
     ///
     /// Nodes that lack the machine store its commands for later.

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 
 /// The channel of the commands.
 pub const CHANNEL: Kind = Kind::of("access_keys");
-const LEVEL: u8 = 3;
 const KEYS_MAX: usize = 500;
 
 /// Returns the fence with which the log refuses a write once this key is removed.
@@ -84,10 +83,6 @@ impl StateMachine for KeyMachine {
 
     fn holds(&self, token: &FencingToken) -> bool {
         str::from_utf8(token.key()).ok().and_then(|name| self.keys.get(name)).is_some_and(|key| fence_of(key) == *token)
-    }
-
-    fn level_of(&self, _: &[u8]) -> u8 {
-        LEVEL
     }
 
     /// A full disk must not keep a stolen key valid.

@@ -8,7 +8,7 @@ use nodewright::documents::{Documents, Filter};
 use nodewright::map::Transaction;
 use nodewright::{Node, Running};
 use serde_json::{Value, json};
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 
 const BUDGET: &str = "documents.bytes_max";
 
@@ -23,6 +23,12 @@ fn levels(args: &[&str]) -> Value {
     let (status, text) = run(&[args, &["--json", "--timeout", "90s"]].concat());
     assert_eq!(status, Some(0), "{text}");
     serde_json::from_str(&text).unwrap_or_else(|_| panic!("only JSON: {text}"))
+}
+
+/// Unpacks the folders that a release has written.
+fn unpack(name: &str, dir: &Directory) {
+    let archive = format!("{}/tests/golden/folders/{name}.tar.xz", env!("CARGO_MANIFEST_DIR"));
+    assert!(Command::new("tar").args(["-xJf", &archive, "-C", &dir.path("")]).status().expect("tar").success());
 }
 
 fn store(dir: &str, bytes_max: u64) -> Running {
@@ -119,8 +125,7 @@ fn nodes_that_began_alone_refuse_to_serve_together_and_keep_their_data() {
 #[test]
 fn a_budget_that_the_release_did_not_record_is_not_guessed_and_can_be_corrected() {
     let dir = Directory::new();
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/folders/c7e58cf-docs-1-killed.tar.xz");
-    assert!(Command::new("tar").args(["-xJf", archive, "-C", &dir.path("")]).status().expect("tar").success());
+    unpack("c7e58cf-docs-1-killed", &dir);
     let (path, limits) = (dir.path("n1"), dir.path("n1/replicated_log/LIMITS"));
     let documents = |place: &str, at: &str| -> u64 {
         let listed = json(&["list", "--timeout", "90s", place, at]).remove(0);
@@ -138,10 +143,67 @@ fn a_budget_that_the_release_did_not_record_is_not_guessed_and_can_be_corrected(
     assert!(status == Some(1) && text.contains("may lack old writes"), "{text}");
     let (status, text) = run(&["upgrade", "--at", &node.listen]);
     assert!(status == Some(1) && text.contains("--accept-limits"), "{text}");
+    let add = || run(&["docs", "add", "new", "{}", "--create", "--timeout", "2s", "--at", &node.http]).1;
+    wait::state("a write names the remedy", add, |text| text.contains("--accept-limits"));
     drop(node);
 
     let recorded = std::fs::read_to_string(&limits).expect("read");
     std::fs::write(&limits, recorded.replace("= 500\n", "= 1073741824\n")).expect("written");
     assert_eq!(levels(&["upgrade", "--dir", &path])["level"], 3);
     assert_eq!(documents("--dir", &path), all);
+}
+
+#[test]
+fn a_folder_of_an_old_release_does_not_keep_its_wrong_results() {
+    let dir = Directory::new();
+    unpack("ec0bfb9-docs-1-stopped-snapshot", &dir);
+    let path = dir.path("n1");
+    json(&["add", "big", r#"{"_id":"a","n":9007199254740993}"#, "--create", "--timeout", "90s", "--dir", &path]);
+    // Level 2 has stored this sum as 9007199254740992.0.
+    let (status, text) =
+        run(&["docs", "patch", "big", "a", r#"{"$inc":{"n":1.0}}"#, "--timeout", "90s", "--dir", &path]);
+    assert_eq!(status, Some(1), "{text}");
+    assert_eq!(
+        json(&["get", "big", "a", "--timeout", "90s", "--dir", &path])[0]["document"]["n"],
+        9007199254740993_u64
+    );
+}
+
+/// A node of an unpacked archive, which is killed when it is dropped.
+struct OldNode(Child);
+
+impl Drop for OldNode {
+    fn drop(&mut self) {
+        let _ = self.0.kill(); // it may be gone already
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_old_ring_names_a_dead_member_and_rises_after_its_removal() {
+    // The folders remember these addresses, and the replay of the same archive takes the same lock.
+    const HOST: &str = "127.77.80.121";
+    let lock = std::fs::File::create(std::env::temp_dir().join(format!("nodewright-{HOST}.lock"))).expect("a file");
+    lock.lock().expect("a file can be locked");
+    let dir = Directory::new();
+    unpack("ec0bfb9-ring-3-killed", &dir);
+    let addresses = [1, 2, 3].map(|node| format!("{HOST}:2700{node}"));
+    let _nodes = [("n1", &addresses[0]), ("n2", &addresses[1])].map(|(name, address)| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_nodewright"));
+        command.args(["ring", "serve", "--name", name, "--dir", &dir.path(name), "--listen", address]);
+        command.args(["--peers", &addresses.join(",")]).stdout(Stdio::null()).stderr(Stdio::null());
+        OldNode(command.spawn().expect("the command starts"))
+    });
+    let at = addresses[0].as_str();
+    let status = || run(&["status", "--at", at]).1;
+    wait::state("the cause", status, |text| text.contains("from level 2 to level 3, but n3 does not answer"));
+
+    let (code, text) = run(&["cluster", "remove", "n3", "--at", at]);
+    assert!(code == Some(1) && text.contains("--force"), "{text}");
+    let (code, text) = run(&["cluster", "remove", "n3", "--force", "--at", at]);
+    assert_eq!(code, Some(0), "{text}");
+    wait::state("level 3", status, |text| text.contains("Cluster level 3."));
+    let members = || run(&["cluster", "members", "--at", at]).1;
+    wait::state("the ring has forgotten the node", members, |text| text.contains("n2") && !text.contains("n3"));
 }

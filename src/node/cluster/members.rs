@@ -246,8 +246,20 @@ impl Running {
         let Some(member) = members.iter().find(|member| member.id == id) else { return Ok(Removal::Done) };
         check_majority(&members, member).map_err(CallError::Refused)?;
         let until = Instant::now() + timeout.min(CENTURY);
-        let moved =
-            if skips_files { files::mark(self, id, true).map(|()| None) } else { files::drain(self, id, timeout) };
+        // An old cluster takes no writes until its dead members are removed, so the ring cannot take its step first.
+        // The ring then forgets the node by itself, as it does each node that has left the log.
+        let ring_must_wait = member.has_log && self.level_status()?.writes_wait.is_some();
+        let moved = match (skips_files, ring_must_wait) {
+            (true, true) => Ok(None),
+            (true, false) => files::mark(self, id, true).map(|()| None),
+            (false, true) if member.stores_files => Err(CallError::Refused(format!(
+                "the files of {} cannot be copied until the cluster has risen to level 3, which needs all members \
+                 (nothing was changed): start them, or remove those that are lost with `nodewright cluster remove \
+                 --force`",
+                member.name
+            ))),
+            (false, _) => files::drain(self, id, timeout),
+        };
         if let Some(why) = moved? {
             return Ok(Removal::Waiting(why));
         }

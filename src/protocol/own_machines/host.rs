@@ -214,10 +214,6 @@ impl log::StateMachine for MachineHost {
         self.types.get(name).is_none_or(|kind| kind.needs_room(body))
     }
 
-    fn level_of(&self, _: &[u8]) -> u8 {
-        2
-    }
-
     fn set_level(&mut self, level: u8) {
         self.level = level;
     }

@@ -66,7 +66,7 @@ pub struct Applied {
     /// The log index. It rises with each command, but has gaps.
     pub index: u64,
     /// The cluster's time since 1970 at the proposal, in whole milliseconds. If the machine's previous command has a
-    /// later time, it is that time. From level 3 on, no minority of the voters' wall clocks can move it.
+    /// later time, it is that time. No minority of the voters' wall clocks can move it.
     ///
     /// It is the time on which a majority of the voters' clocks agrees. It never goes back, so a majority that is far
     /// ahead moves the machine's time for good.

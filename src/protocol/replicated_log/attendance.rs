@@ -37,9 +37,7 @@ impl Attendance {
         let since = |id: u64| (id, self.silent_since.get(&id).copied().unwrap_or(cx.now()));
         self.silent_since = state.members.keys().copied().filter(is_silent).map(since).collect();
 
-        // At level 1, a node without a vote could no longer broadcast when it returns.
-        if state.rules().level > 1
-            && state.conf.voters.len() == VOTERS_MAX
+        if state.conf.voters.len() == VOTERS_MAX
             && let Some(voter) = self.silent_for(config.replace_after, cx.now()).find(|id| state.conf.votes(*id))
         {
             reconfiguration::make_room(voter, me, state, engine);

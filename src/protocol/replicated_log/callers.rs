@@ -68,6 +68,13 @@ impl Callers {
         }
     }
 
+    /// Answers the proposals whose deadline has passed while they waited for a higher level, because of `why`.
+    pub(super) fn expire_held_writes(&mut self, why: &str, cx: &mut Context<'_, impl Host>) {
+        for (reply, timeout, not_done) in self.proposals.overdue(cx.now()) {
+            reply.send(Err(if not_done { CallError::Refused(why.into()) } else { CallError::TimedOut(timeout) }), cx);
+        }
+    }
+
     /// Answers the calls whose deadline has passed. `conflict` is a known reason for which there may be no leader.
     pub(super) fn expire(&mut self, is_loading: bool, conflict: Option<&str>, cx: &mut Context<'_, impl Host>) {
         for (reply, timeout) in self.reads.overdue(cx.now()) {

@@ -160,7 +160,7 @@ impl ClusterTime {
     }
 
     /// Returns whether the voters have had their time to answer.
-    pub(super) fn has_waited(&self) -> bool {
+    fn has_waited(&self) -> bool {
         self.undecided_since.is_some_and(|since| self.seen.0.since(since) >= PATIENCE)
     }
 

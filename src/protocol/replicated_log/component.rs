@@ -2,6 +2,7 @@
 //!
 //! Proposals and reads that arrive before the log is loaded wait for it. [`ReadStatus`] is always answered at once.
 
+use super::automatic_raise::{AutomaticRaise, TICKS_PER_STEP};
 use super::ballast::remove_ballast;
 use super::callers::Callers;
 use super::calls::{
@@ -20,6 +21,7 @@ use super::folder_marks::write_format;
 use super::group::{Group, name};
 use super::identity::{IDENTITY, write_identity};
 use super::level::RULES;
+use super::level_raise::LevelRaise;
 use super::level_status::LevelStatus;
 use super::load_directory::{DirectoryLoader, LoadAction, LoadedDirectory};
 use super::message::{LogMessage, Message, ProposalReply, QueryReply, ReplicaStatus, Standing};
@@ -64,6 +66,7 @@ pub struct ReplicatedLog {
     time: ClusterTime,
     /// Whether the next flush must judge the rivals and the clocks again.
     has_evidence: bool,
+    automatic_raise: AutomaticRaise,
     upgrade: Option<Upgrade>,
     /// The way out for a replica that is disabled by damage.
     repair: Option<Repair>,
@@ -103,6 +106,7 @@ impl ReplicatedLog {
         let logged = LevelStatus::default();
         ReplicatedLog {
             places: PlaceKeeper::new(&config),
+            automatic_raise: AutomaticRaise::new(config.level_min()),
             config,
             phase: Phase::Idle,
             peers,
@@ -213,8 +217,14 @@ impl ReplicatedLog {
         self.has_evidence |= self.time.date(moment(cx)).is_none() || self.ticks.is_multiple_of(TICKS_PER_ROUND);
         match &mut self.phase {
             Phase::Running(replica) => {
+                if let Some(why) = self.automatic_raise.why_writes_wait(replica).filter(|_| replica.has_leader()) {
+                    self.callers.expire_held_writes(&why, cx);
+                }
                 self.callers.expire(false, self.logged.conflicts.first().map(String::as_str), cx);
                 replica.tick(self.ticks, &mut self.peers, &mut self.callers, cx)?;
+                if self.ticks.is_multiple_of(TICKS_PER_STEP) {
+                    self.automatic_raise.advance(replica, &mut self.callers.proposals, &self.peers, cx);
+                }
                 // A small write that succeeds would make the node report that its disk has room.
                 if !replica.lacks_room() {
                     self.places.tick(cx);
@@ -274,7 +284,7 @@ impl ReplicatedLog {
     }
 
     fn exchange_evidence(&mut self, voters: &[NodeId], cx: Cx<'_, '_>) {
-        for peer in self.peers.of_level_3(cx) {
+        for peer in self.peers.introduced(cx) {
             let asks = voters.contains(&peer.node) && self.time.asks(peer.node, cx.now());
             let claim = self.rivals.news_for(peer.node).map(LogMessage::Claim);
             for message in claim.into_iter().chain(asks.then_some(LogMessage::AskDate(cx.now()))) {
@@ -285,15 +295,13 @@ impl ReplicatedLog {
 
     /// Serves the calls that wait for the cluster's time, if it is known. Returns whether there were any.
     fn serve_dated(&mut self, cx: Cx<'_, '_>) -> bool {
-        let (false, Phase::Running(replica)) = (self.callers.dated.is_empty(), &self.phase) else { return false };
+        if self.callers.dated.is_empty() || !matches!(self.phase, Phase::Running(_)) {
+            return false;
+        }
         let moment = moment(cx);
-        // Older programs do not tell their clocks.
-        let lacks_witnesses = replica.state().is_some_and(|state| state.rules().level < 3)
-            && (self.peers.has_older_program() || self.time.has_waited());
         let date = match self.time.date(moment) {
             _ if planted!(self.config.mutant, OwnClockTrusted) => moment.wall_ms,
             Some(date) => date,
-            None if lacks_witnesses => moment.wall_ms,
             None => return false,
         };
         while let Some(call) = self.callers.dated.take() {
@@ -315,15 +323,22 @@ impl ReplicatedLog {
 
     fn advance_upgrade(&mut self, cx: Cx<'_, '_>) {
         let Some(mut upgrade) = self.upgrade.take() else { return };
-        let mut state = None;
-        if let Phase::Running(replica) = &mut self.phase {
-            upgrade.answered(replica.id(), replica.prepare(upgrade.mark(), cx));
-            state = replica.state();
-        }
-        match upgrade.advance(state, &self.peers, cx) {
+        let writes_wait = self.why_writes_wait();
+        let replica = if let Phase::Running(replica) = &mut self.phase { Some(&mut **replica) } else { None };
+        match upgrade.advance(replica, writes_wait, &self.peers, cx) {
             Ok(false) => self.upgrade = Some(upgrade),
             outcome => upgrade.into_caller().send(outcome.map(|_| self.level_status(cx)), cx),
         }
+    }
+
+    /// Lists the raises of the level for which this node collects the answers of the members.
+    fn raises(&mut self) -> impl Iterator<Item = &mut LevelRaise> {
+        self.upgrade.iter_mut().map(Upgrade::raise).chain([self.automatic_raise.raise()])
+    }
+
+    fn why_writes_wait(&self) -> Option<String> {
+        let Phase::Running(replica) = &self.phase else { return None };
+        self.automatic_raise.why_writes_wait(replica)
     }
 
     /// Logs each conflict and each warning once.
@@ -342,6 +357,7 @@ impl ReplicatedLog {
         let Phase::Running(replica) = &self.phase else { return LevelStatus::default() };
         let mut status = replica.level_status(&self.peers, cx);
         status.conflicts = self.rivals.conflicts().chain(status.conflicts).collect();
+        status.writes_wait = self.why_writes_wait();
         LevelStatus { wrong_clock: self.time.warning(self.peers.own_name()), rival: self.rivals.split(), ..status }
     }
 
@@ -368,7 +384,7 @@ impl ReplicatedLog {
     /// Ends the wait of a copy, if its peers have told enough.
     fn release_copy(&mut self, cx: Cx<'_, '_>) -> Result<(), Halt> {
         let Phase::Proving(probation) = &mut self.phase else { return Ok(()) };
-        probation.release(&self.peers, cx)?.map_or(Ok(()), |loaded| self.make(loaded, cx))
+        probation.release(cx)?.map_or(Ok(()), |loaded| self.make(loaded, cx))
     }
 
     /// Writes the small files that the directory lacks, and then runs its replica.
@@ -434,7 +450,9 @@ impl ReplicatedLog {
         if let Phase::Proving(probation) = &mut self.phase {
             probation.forget(peer.node);
         }
-        if let (Some(id), Phase::Running(replica)) = (self.peers.forget(peer.node), &mut self.phase) {
+        let Some(id) = self.peers.forget(peer.node) else { return };
+        self.raises().for_each(|raise| raise.forget(id));
+        if let Phase::Running(replica) = &mut self.phase {
             replica.forget(id);
         }
     }
@@ -472,8 +490,8 @@ impl ReplicatedLog {
                 }
             }
             (LogMessage::Prepared(_, answer), _) => {
-                if let (Some(upgrade), Some(hello)) = (&mut self.upgrade, self.peers.hello(from.node)) {
-                    upgrade.answered(hello.replica, answer);
+                if let Some(replica) = self.peers.hello(from.node).map(|hello| hello.replica) {
+                    self.raises().for_each(|raise| raise.answered(replica, answer));
                 }
             }
             (LogMessage::Standing(group, theirs), Phase::Running(replica)) => {
@@ -555,7 +573,8 @@ impl ReplicatedLog {
         };
         let refused = match self.check(&propose) {
             Err(why) => why,
-            Ok(needed) if needed <= level => {
+            // Below the lowest level, the proposal waits in the queue.
+            Ok(needed) if needed <= level.max(self.config.level_min()) => {
                 let Propose { channel, command, key } = propose;
                 let asker = Proposer::Call(reply.clone(), reply.deadline().since(cx.now()));
                 let proposal = Proposal { asker, key, channel, messages: 0, body: command };
@@ -579,7 +598,7 @@ impl ReplicatedLog {
     fn check(&self, Propose { channel, command, .. }: &Propose) -> Result<u8, String> {
         // Once it is committed, such a command would stop every replica.
         const UNDECODABLE: &str = "the state machine cannot decode the command";
-        let (token, channel, body) = fence::unwrap(*channel, command).ok_or(UNDECODABLE)?;
+        let (_, channel, body) = fence::unwrap(*channel, command).ok_or(UNDECODABLE)?;
         let level = match self.checkers.get(&channel) {
             None if channel == RULES => 1,
             None => return Err(NO_MACHINE.into()),
@@ -589,7 +608,7 @@ impl ReplicatedLog {
         if command.len() > COMMAND_BYTES_MAX {
             return Err(format!("the command has {} bytes, the limit is {COMMAND_BYTES_MAX}", command.len()));
         }
-        Ok(if token.is_some() { level.max(2) } else { level })
+        Ok(level)
     }
 
     /// Answers when the replica has applied the entries that `level` asks for.
@@ -695,6 +714,7 @@ impl NetComponent for ReplicatedLog {
         let waits_for = match (status.unusable, status.leader) {
             (Some(why), _) => format!("{DISABLED}: {why}"),
             (None, None) => "the replicated log has no leader: a majority of its voters must be connected".into(),
+            _ if let Some(why) = self.why_writes_wait() => why,
             _ if matches!(&self.phase, Phase::Running(replica) if replica.lacks_room()) => super::NO_ROOM.into(),
             (None, Some(_)) if self.callers.proposals.held() > 0 => {
                 "a node is slow to handle the messages in total order: new messages wait until it has caught up".into()

@@ -1,6 +1,6 @@
 //! Settings of a replica.
 
-use super::level::{LEVEL_MAX, Limits};
+use super::level::{LEVEL_MAX, LEVEL_MIN, Limits};
 use super::place::PlaceFinder;
 use super::state_machine::StateMachine;
 use crate::id::Kind;
@@ -52,7 +52,8 @@ pub struct Config {
     pub new_group: Option<NewGroup>,
     /// Whether nobody has chosen the limits of the machines, so that they never replace the limits of an existing group.
     pub keeps_limits: bool,
-    /// The highest cluster level that the replica knows. The simulator lowers it to play an older program.
+    /// The highest cluster level that the replica knows. Tests lower it to write the directories of old releases, and raise
+    /// it to play the next release.
     pub level_max: u8,
     /// Publishes [`LogApplied`](super::LogApplied) for every entry, for checkers.
     #[doc(hidden)]
@@ -125,6 +126,11 @@ impl Config {
     /// Returns whether the replica only serves to read its directory. Its writes stay in memory, so it takes no snapshots.
     pub(super) fn only_reads(&self) -> bool {
         self.new_group.is_some_and(|group| group.index.is_none())
+    }
+
+    /// Returns the lowest level at which the replica writes.
+    pub(super) fn level_min(&self) -> u8 {
+        LEVEL_MIN.min(self.level_max)
     }
 
     pub(super) fn starts_from(&self, source: GroupSource) -> bool {

@@ -18,7 +18,8 @@ use super::state::ReplicatedState;
 use crate::component::{Context, DiskDone, DiskOp, Token};
 use std::io;
 
-pub(super) const FORMAT: &str = "FORMAT";
+/// The file in the log's directory that names the lowest level that a program must know.
+pub const FORMAT: &str = "FORMAT";
 /// The file in the log's directory that records the limits of level 1.
 pub const LIMITS: &str = "LIMITS";
 const REPLAY_FROM: &str = "replay_from";
@@ -45,7 +46,7 @@ pub(super) fn write_format(level: u8) -> DiskOp {
 }
 
 /// Returns the level in the content of the file `FORMAT`; `None` if it is damaged.
-pub(super) fn format_level(bytes: &[u8]) -> Option<u32> {
+pub fn format_level(bytes: &[u8]) -> Option<u32> {
     std::str::from_utf8(bytes).ok()?.trim().rsplit(' ').next()?.parse().ok()
 }
 
@@ -122,12 +123,18 @@ impl FolderMarks {
         })
     }
 
-    /// Judges the replay once it has ended.
-    pub(super) fn settle(&mut self, state: &ReplicatedState, cx: &mut Context<'_, impl Host>) {
+    /// Returns whether it is still unknown if the recorded limits are in doubt.
+    pub(super) fn awaits_replay(&self) -> bool {
+        self.replay_from.is_some() && self.replay_to.is_some()
+    }
+
+    /// Judges the replay once it has ended. `log_end` is the last index of the log now, because a leader may have
+    /// replaced the last entries of the start with fewer ones.
+    pub(super) fn settle(&mut self, state: &ReplicatedState, log_end: u64, cx: &mut Context<'_, impl Host>) {
         if self.replay_from.is_none() || state.is_undecided() {
             return;
         }
-        let has_ended = self.replay_to.take_if(|last| state.applied >= *last).is_some();
+        let has_ended = self.replay_to.take_if(|last| state.applied >= log_end.min(*last)).is_some();
         if state.rules().level > 1 || has_ended && state.refused_for_room() == 0 {
             (self.replay_from, self.doubt) = (None, None);
             self.settling = Some(cx.disk(self.write_limits()));
@@ -135,9 +142,8 @@ impl FolderMarks {
             let doubt = format!(
                 "replaying the log refused {} for lack of room, and the version that wrote the log did not record its \
                  limits. If they were higher, data is missing now, but not lost: stop all nodes, write the earlier \
-                 value into replicated_log/{LIMITS} of each, and start them. Do that before you write again, \
-                 because later writes are then decided anew. If that file is right, run `nodewright upgrade \
-                 --accept-limits`. Until then, the whole log is kept",
+                 value into replicated_log/{LIMITS} of each, and start them. If that file is right, run `nodewright \
+                 upgrade --accept-limits`. Until then, writes wait, and the whole log is kept",
                 crate::words::counted(state.refused_for_room(), "write")
             );
             self.doubt = Some(doubt);

@@ -17,9 +17,9 @@ use crate::id::{Incarnation, NodeId};
 use std::collections::BTreeMap;
 
 /// Version of the messages.
-const VERSION: u8 = 2;
-/// The version in hellos above level 1. The messages are the same, but the releases of level 1 ignore such a peer.
-const VERSION_WITH_LEVELS: u8 = 3;
+const VERSION: u8 = 3;
+/// The version that release 0.3.0 names until it has a group above level 1. The messages are the same.
+const VERSION_AT_LEVEL_1: u8 = 2;
 const PROGRAM: &str = env!("CARGO_PKG_VERSION");
 
 /// See the module.
@@ -34,6 +34,7 @@ pub(super) struct Group {
     /// A peer that has looked for this node, and its group. That stays true when the peer stops.
     missed_by: Option<(NodeId, u64)>,
     own_name: String,
+    level_min: u8,
     level_max: u8,
     settings: Limits,
     limit_names: Vec<String>,
@@ -43,22 +44,14 @@ pub(super) struct Group {
     own: Option<(ReplicaHello, HelloBody)>,
     /// The hellos of the peers whose version fits.
     hellos: BTreeMap<NodeId, ReplicaHello>,
-    /// The programs of all peers that have sent a hello.
-    programs: BTreeMap<NodeId, Program>,
+    /// What all peers that have sent a hello tell about their programs.
+    programs: BTreeMap<NodeId, HelloBody>,
     /// The replica and the group of each peer that has named both.
     claimed: BTreeMap<NodeId, (u64, u64)>,
     /// The incarnation that runs each replica, according to its hello.
     incarnations: BTreeMap<u64, Incarnation>,
     #[cfg(feature = "lab")]
     loses_hellos: bool,
-}
-
-enum Program {
-    /// The release 4a6ecef, whose messages differ.
-    FirstRelease,
-    /// The release c7e58cf.
-    SecondRelease,
-    Later(HelloBody),
 }
 
 /// Returns the name of a node, for people.
@@ -70,7 +63,7 @@ pub(super) fn name(node: NodeId, cx: &Context<'_, impl Host>) -> String {
     }
 }
 
-fn is_connected(node: NodeId, cx: &Context<'_, impl Host>) -> bool {
+pub(super) fn is_connected(node: NodeId, cx: &Context<'_, impl Host>) -> bool {
     cx.members().get(node).is_some_and(|peer| peer.connected)
 }
 
@@ -97,6 +90,7 @@ impl Group {
                 && config.cluster.is_none()
                 && !config.claim_wait.is_zero(),
             own_name: start.name.to_string(),
+            level_min: config.level_min(),
             level_max: config.level_max,
             settings: config.settings(),
             limit_names: config.limits().into_keys().collect(),
@@ -125,8 +119,7 @@ impl Group {
 
     fn describe(&self, replica: u64, state: Option<&ReplicatedState>) -> (ReplicaHello, HelloBody) {
         let level = state.map_or(1, |state| state.rules().level);
-        let version = if level > 1 { VERSION_WITH_LEVELS } else { VERSION };
-        let hello = ReplicaHello { version, replica, founders: state.map(|state| state.founders.clone()) };
+        let hello = ReplicaHello { version: VERSION, replica, founders: state.map(|state| state.founders.clone()) };
         let first_rules = state.map(|state| state.first_rules().clone());
         let (level_max, settings, limit_names) = (self.level_max, self.settings.clone(), self.limit_names.clone());
         let (zone, moves) = (self.own_zone.clone(), self.moves.clone());
@@ -203,16 +196,13 @@ impl Group {
             return false;
         }
         let program = match (hello.version, postcard::take_from_bytes(body)) {
-            (1, _) => Program::FirstRelease,
-            (VERSION, _) if body.is_empty() => Program::SecondRelease,
-            (VERSION | VERSION_WITH_LEVELS, Ok((body, rest))) => {
+            // The releases 0.1.0 send no body. Their hello only serves to name them in the refusal.
+            (..VERSION, _) if body.is_empty() => {
+                HelloBody { version: "0.1.0".into(), level_max: 1, level: 1, ..HelloBody::default() }
+            }
+            (VERSION | VERSION_AT_LEVEL_1, Ok((body, rest))) => {
                 let ((limit_names, zone), rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-                Program::Later(HelloBody {
-                    limit_names,
-                    zone,
-                    moves: postcard::from_bytes(rest).unwrap_or_default(),
-                    ..body
-                })
+                HelloBody { limit_names, zone, moves: postcard::from_bytes(rest).unwrap_or_default(), ..body }
             }
             _ => return false,
         };
@@ -245,16 +235,12 @@ impl Group {
     }
 
     fn body(&self, node: NodeId) -> Option<&HelloBody> {
-        if let Program::Later(body) = self.programs.get(&node)? { Some(body) } else { None }
+        self.programs.get(&node)
     }
 
     /// Returns the version of a peer's program, and the highest level that it knows.
-    pub(super) fn program(&self, node: NodeId) -> Option<(&str, u8)> {
-        Some(match self.programs.get(&node)? {
-            Program::FirstRelease => ("0.1.0 (4a6ecef)", 0),
-            Program::SecondRelease => ("0.1.0 (c7e58cf)", 1),
-            Program::Later(body) => (&body.version, body.level_max),
-        })
+    fn program(&self, node: NodeId) -> Option<(&str, u8)> {
+        self.body(node).map(|body| (body.version.as_str(), body.level_max))
     }
 
     pub(super) fn version_of(&self, node: NodeId, names: &Names, cx: &Context<'_, impl Host>) -> NodeVersion {
@@ -266,13 +252,9 @@ impl Group {
         NodeVersion { name, version: program.map(|it| it.0.into()), level_max: program.map(|it| it.1) }
     }
 
-    pub(super) fn has_second_release(&self) -> bool {
-        self.programs.values().any(|program| matches!(program, Program::SecondRelease))
-    }
-
-    /// Sends a message that the releases of level 1 do not know, unless the replica runs one of them.
+    /// Sends a message to a replica, if its hello is known.
     pub(super) fn tell(&self, replica: u64, message: LogMessage, cx: &mut Context<'_, impl Host>) {
-        if let Some(peer) = self.incarnation(replica).filter(|peer| self.body(peer.node).is_some()) {
+        if let Some(peer) = self.incarnation(replica) {
             cx.send(To::Incarnation(peer), Lane::Control, &Message(message));
         }
     }
@@ -285,15 +267,10 @@ impl Group {
         }
     }
 
-    /// Lists the connected peers whose programs know the messages of level 3.
-    pub(super) fn of_level_3(&self, cx: &Context<'_, impl Host>) -> Vec<Incarnation> {
-        let knows = |node: NodeId| self.program(node).is_some_and(|(_, level_max)| level_max >= 3);
-        cx.members().possible_voters().filter(|peer| knows(peer.node) && is_connected(peer.node, cx)).collect()
-    }
-
-    /// Returns whether this program or that of a peer is older than level 3.
-    pub(super) fn has_older_program(&self) -> bool {
-        self.level_max < 3 || self.programs.keys().filter_map(|node| self.program(*node)).any(|it| it.1 < 3)
+    /// Lists the connected peers that have sent a hello, also those of other groups.
+    pub(super) fn introduced(&self, cx: &Context<'_, impl Host>) -> Vec<Incarnation> {
+        let is_introduced = |node: NodeId| self.programs.contains_key(&node) && is_connected(node, cx);
+        cx.members().possible_voters().filter(|peer| is_introduced(peer.node)).collect()
     }
 
     /// Returns the group that a replica without one is entering.
@@ -520,9 +497,11 @@ impl Group {
         let (version, level_max) = self.program(node)?;
         let (level, theirs) =
             (self.own.as_ref().map_or(1, |own| own.1.level), self.body(node).map_or(1, |it| it.level));
-        if level_max == 0 {
+        if level_max < self.level_min {
             Some(format!(
-                "runs version {version}, which works with no other version: restart it with version {PROGRAM}"
+                "runs version {version}, which is too old to work with version {PROGRAM}, and is ignored: stop all \
+                 nodes, copy their directories, and start all with version {PROGRAM}. To avoid that pause, upgrade all \
+                 nodes to version 0.3.0 first"
             ))
         } else if level_max < level {
             Some(format!(

@@ -1,7 +1,7 @@
 //! The way of a proposal to the leader's engine, and the duties that only a leader has.
 
 use super::engine::Engine;
-use super::entry::{EntryHeader, NO_EFFECT};
+use super::entry::EntryHeader;
 use super::event::LogLeader;
 use super::group::Group;
 use super::leader_clock::LeaderClock;
@@ -15,7 +15,6 @@ use super::state::ReplicatedState;
 use crate::component::{Context, Lane, To};
 use crate::id::{Incarnation, NodeId};
 use crate::time::Time;
-use bytes::Bytes;
 
 /// See the module.
 #[derive(Default)]
@@ -48,6 +47,7 @@ impl Leadership {
         cx: &mut Context<'_, impl Host>,
     ) {
         self.propose_rules(proposals, state, peers, cx.me().node);
+        proposals.hold_writes(!state.takes_writes());
         if proposals.is_empty() {
             self.is_on_data_lane = false;
             return;
@@ -74,14 +74,9 @@ impl Leadership {
     /// The proposals of a node keep their order. So these entries precede every command that depends on them.
     fn propose_rules(&mut self, proposals: &mut Proposals, state: &ReplicatedState, peers: &Group, me: NodeId) {
         if state.is_undecided() && !std::mem::replace(&mut self.has_ended_first_release, true) {
-            match peers.has_second_release() {
-                // That peer has decided the old entries by its own rules, and may have answered from the result.
-                true => proposals.add_first(NO_EFFECT, Bytes::new()),
-                false => proposals.add_first(RULES, RuleChange::EndFirstRelease.encode()),
-            }
+            proposals.add_first(RULES, RuleChange::EndFirstRelease.encode());
         }
-        // A replica of the release c7e58cf must never meet the following entries.
-        if state.rules().level == 1 {
+        if !state.takes_writes() {
             return;
         }
         if !state.unagreed_limits().is_empty() && !std::mem::replace(&mut self.has_added_limits, true) {
@@ -118,7 +113,7 @@ impl Leadership {
     /// Appends an entry for each period in which this replica led, while there are keys to be forgotten.
     pub(super) fn count_period(&mut self, engine: &Engine, state: &ReplicatedState, me: Incarnation, now: Time) {
         let has_ended = engine.leads() && self.periods.has_ended(engine.term(), state.rules().level, now);
-        if has_ended && state.has_outcomes() && !state.is_undecided() {
+        if has_ended && state.has_outcomes() && state.takes_writes() && !state.is_undecided() {
             self.batcher.add(EntryHeader::period(me).encode(state.rules().level, &[]), engine, state);
         }
     }

@@ -5,7 +5,9 @@
 //! | 1 | those of the release c7e58cf | recorded in each directory | is reported, and has no effect |
 //! | 2, 3 | name their level | replicated | disables the replica |
 //!
-//! A new command, another result of a command, or another state machine needs a new level.
+//! A new command, another result of a command, or another state machine needs a new level. A replica applies the entries
+//! of all levels, but writes only from [`LEVEL_MIN`] on. So no code outside `apply` and the loading of a directory needs to
+//! know the lower levels.
 
 use super::mix::mix;
 use crate::id::Kind;
@@ -14,6 +16,9 @@ use std::collections::BTreeMap;
 
 /// The highest cluster level that this program knows.
 pub const LEVEL_MAX: u8 = 3;
+/// The lowest cluster level at which this program writes, and the lowest that its peers must know. A cluster below it
+/// rises by itself: see [`super::automatic_raise`].
+pub(super) const LEVEL_MIN: u8 = 3;
 /// The channel of [`RuleChange`], and the tag of the snapshot section with the [`Rules`].
 pub(super) const RULES: Kind = Kind::of("replicated_log.rules");
 /// Precedes the level of an entry. Entries of level 1 begin with a number, and postcard never pads a number like this.

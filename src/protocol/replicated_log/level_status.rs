@@ -18,6 +18,9 @@ pub struct LevelStatus {
     /// Set while the recorded limits may be lower than those of the version that wrote the log. Data may then be
     /// missing. The text names the remedy.
     pub doubt: Option<String>,
+    /// Set while the cluster is below level 3, as an old release has left it. The level rises by itself, and writes wait
+    /// until then. The text names what stands in the way, such as a member that is down, and the remedy.
+    pub writes_wait: Option<String>,
     /// Other things that an operator should read.
     pub warnings: Vec<String>,
     /// Set while this node's wall clock differs from the cluster's time by 5 s or more.
@@ -40,6 +43,6 @@ pub struct NodeVersion {
     pub name: String,
     /// The version of Nodewright. `None` if the node is not connected.
     pub version: Option<String>,
-    /// The highest cluster level that the program knows; 0 for the first release. `None` as for `version`.
+    /// The highest cluster level that the program knows. `None` as for `version`.
     pub level_max: Option<u8>,
 }

@@ -151,8 +151,8 @@ pub(super) struct ReplicaHello {
     pub(super) founders: Option<InitialMembers>,
 }
 
-/// The body behind a [`ReplicaHello`]. The releases of level 1 send none, and ignore it. New fields go behind it.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+/// The body behind a [`ReplicaHello`]. New fields go behind it.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct HelloBody {
     /// The version of the sender's program, and the highest level that it knows.
     pub(super) version: String,

@@ -52,7 +52,6 @@ pub(super) enum LogMessage {
     HelloRequest,
     /// The time of the group's leader: see [`super::leader_clock`].
     Clock(u64, Time),
-    // The releases of level 1 do not know the following messages.
     Position(u64, Position),
     /// The histories of the sender and the receiver differ at this index.
     Differs(u64, u64),
@@ -63,7 +62,6 @@ pub(super) enum LogMessage {
     Behind(u64, bool),
     /// The receiver is no member of the group at this index.
     Removed(u64, u64),
-    // The releases of level 2 do not know the following messages.
     /// Asks for the wall clock, at this time of the sender.
     AskDate(Time),
     Date(ClockReading),
@@ -104,7 +102,7 @@ pub(super) struct Position {
     pub(super) state: Option<(u64, u64)>,
 }
 
-/// How far a replica is prepared for a higher level. See [`super::upgrade`].
+/// How far a replica is prepared for a higher level. See [`super::level_raise`].
 #[derive(Serialize, Deserialize, Clone, Copy)]
 pub(super) struct Readiness {
     pub(super) folder_level: u8,

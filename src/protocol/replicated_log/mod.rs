@@ -67,13 +67,15 @@
 //! | `snapshots` `snapshot` `snapshot_file` `snapshot_meta` `pieces` `fields` `state_reader` `snapshot_transfer` | snapshots: files, format and streams |
 //! | `applier` `queries` `state` `state_machine` `outcomes` `fence` `visit` | the replicated state |
 //! | `histories` `state_hashes` | comparison of the replicas |
-//! | `level` `level_status` `upgrade` `folder_marks` `first_release` | versions, the cluster level, and limits |
+//! | `level` `level_status` `folder_marks` `first_release` | versions, the cluster level, and limits |
+//! | `level_raise` `automatic_raise` `upgrade` | raising the level: the steps; for an old cluster; on request |
 //! | `message` `wire` `entry` | wire formats |
 //!
 //! Tests named `trap_N` cover known pitfalls of the consensus engine.
 
 mod applier;
 mod attendance;
+mod automatic_raise;
 mod back_pressure;
 mod ballast;
 mod broadcasts;
@@ -107,6 +109,7 @@ mod leader_clock;
 mod leadership;
 mod leftovers;
 mod level;
+mod level_raise;
 mod level_status;
 mod load_directory;
 mod loaded_state;
@@ -173,7 +176,7 @@ pub use event::{
 pub use extent::EXTENT;
 pub use fence::FencingToken;
 pub use fields::{FieldPlace, Fields};
-pub use folder_marks::LIMITS;
+pub use folder_marks::{FORMAT, LIMITS, format_level};
 pub use identity::{IDENTITY, read_identity};
 pub use level::LEVEL_MAX;
 pub use level_status::{LevelStatus, NodeVersion};
@@ -224,8 +227,6 @@ pub const KEY_SUPERSEDED: &str = "a later write of this client has replaced the 
 pub const LOCK_LOST: &str = "the lock of this fencing token has ended (nothing was changed): take the lock again";
 /// Maximum number of replicas in a group.
 const MEMBERS_MAX: usize = 256;
-/// The same at level 1, whose programs reject a snapshot with more.
-const FIRST_MEMBERS_MAX: usize = 64;
 /// Maximum number of voters in a group. Further replicas are learners.
 pub const VOTERS_MAX: usize = 5;
 /// Indexes and terms at or above this limit are invalid.

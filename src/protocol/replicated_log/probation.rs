@@ -10,7 +10,7 @@ use super::message::{LogMessage, Message, Standing};
 use super::repair::Repair;
 use super::signal::{Halt, Host};
 use crate::component::{Context, DiskDone, Lane, To};
-use crate::id::{Incarnation, NodeId};
+use crate::id::NodeId;
 use crate::time::Time;
 use std::collections::BTreeMap;
 use std::io;
@@ -56,7 +56,7 @@ impl Probation {
         if self.verdict(cx) == Verdict::Replace {
             self.repair.ask(round, peers, cx);
         }
-        self.ask(peers, cx);
+        self.ask(cx);
         if !self.is_reported && cx.now().since(self.began) >= QUIET_TIME {
             self.is_reported = true;
             log::warn!(target: "nodewright::replicated_log", "{}: {}", cx.me(), self.cause().unwrap_or_default());
@@ -64,11 +64,9 @@ impl Probation {
     }
 
     /// Tells all peers this copy's standing. Each running replica answers with its own standing.
-    fn ask(&self, peers: &Group, cx: &mut Context<'_, impl Host>) {
+    fn ask(&self, cx: &mut Context<'_, impl Host>) {
         let Some((group, own)) = &self.own else { return };
-        // Copies send no hellos, so an unknown program must be asked, too.
-        let may_know = |peer: &Incarnation| -> bool { peers.program(peer.node).is_none_or(|(_, level)| level >= 3) };
-        for peer in cx.members().possible_voters().filter(may_know) {
+        for peer in cx.members().possible_voters() {
             cx.send(To::Incarnation(peer), Lane::Control, &Message(LogMessage::Standing(*group, own.clone())));
         }
     }
@@ -114,18 +112,14 @@ impl Probation {
     ///
     /// # Errors
     /// Its node was removed from the group.
-    pub(super) fn release(
-        &mut self,
-        peers: &Group,
-        cx: &mut Context<'_, impl Host>,
-    ) -> Result<Option<Box<LoadedDirectory>>, Halt> {
+    pub(super) fn release(&mut self, cx: &mut Context<'_, impl Host>) -> Result<Option<Box<LoadedDirectory>>, Halt> {
         match self.verdict(cx) {
             _ if self.repair.uses_disk() => Ok(None),
             Verdict::Wait | Verdict::Replace => Ok(None),
             Verdict::Removed => Err(Halt::removed()),
             Verdict::GoOn => {
                 // Otherwise the last copy of a moved cluster would meet a majority, and be replaced without need.
-                self.ask(peers, cx);
+                self.ask(cx);
                 // Its new number must be above those of other copies of this directory.
                 if let Some((replica, file)) = self.loaded.replica.zip(self.loaded.place.as_mut()) {
                     let told = self.answers.values().map(|answer| &answer.moves).chain([&file.moves]);
@@ -148,7 +142,7 @@ impl Probation {
             None => format!("{MAY_BE_A_COPY}. It holds no data: start the other voters, or move it aside"),
             Some(_) => format!(
                 "{MAY_BE_A_COPY}. It may lack acknowledged writes, so it neither votes nor serves (nothing was \
-                 changed): start all other voters, with version 0.3.0 or later. If one is lost for good, see \
+                 changed): start all other voters. If one is lost for good, see \
                  `nodewright cluster unfence --help`"
             ),
         })

@@ -10,6 +10,7 @@
 
 use super::calls::Propose;
 use super::entry::{EntryHeader, NO_EFFECT, RequestKey};
+use super::level::RULES;
 use super::message::Room;
 use crate::component::Reply;
 use crate::id::{Incarnation, Kind};
@@ -67,6 +68,8 @@ pub(super) struct Proposals {
     held: Option<VecDeque<Proposal>>,
     /// Commands that wait for room on the disks, and the later ones of their channels.
     roomless: VecDeque<Proposal>,
+    /// Whether only the commands of the log itself get a number: see [`super::automatic_raise`].
+    holds_writes: bool,
     /// The first has the number `first`.
     open: VecDeque<Proposal>,
     first: u64,
@@ -114,6 +117,16 @@ impl Proposals {
             let (held, commands) = self.waiting.drain(..).partition(|it| matches!(it.asker, Proposer::Broadcast));
             (self.held, self.waiting) = (Some(held), commands);
         }
+    }
+
+    /// Holds all proposals without a number, except the commands of the log itself, or lets them go on.
+    pub(super) fn hold_writes(&mut self, holds: bool) {
+        self.holds_writes = holds;
+    }
+
+    /// Returns whether a command of the log itself has no outcome yet.
+    pub(super) fn has_rule_change(&self) -> bool {
+        self.open.iter().chain(&self.waiting).any(|proposal| proposal.channel == RULES)
     }
 
     /// Holds or removes the calls without a number that need more `room` than there is. Returns the removed ones.
@@ -198,7 +211,8 @@ impl Proposals {
                 if self.open_bytes > SENT_BYTES_MAX {
                     return;
                 }
-                let Some(next) = self.waiting.pop_front() else { return };
+                let place = self.waiting.iter().position(|next| !self.holds_writes || next.channel == RULES);
+                let Some(next) = place.and_then(|place| self.waiting.remove(place)) else { return };
                 if self.open.is_empty() {
                     self.moved_at = now;
                 }

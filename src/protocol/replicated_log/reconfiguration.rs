@@ -182,8 +182,7 @@ pub(super) fn make_room(replica: u64, me: u64, state: &ReplicatedState, engine: 
 /// Takes a vote from a zone that has two more than the zone of a learner, if the replica `me` leads and all voters answer.
 pub(super) fn spread_votes(me: u64, zones: &Zones, state: &ReplicatedState, engine: &mut Engine) {
     let others = || state.conf.voters.iter().copied().filter(|id| *id != me);
-    // Older programs name no zone.
-    let is_calm = engine.leads() && state.rules().level >= 3 && others().all(|id| has_caught_up(id, engine));
+    let is_calm = engine.leads() && others().all(|id| has_caught_up(id, engine));
     if is_calm
         && state.conf.voters.len() == VOTERS_MAX
         && let Some((fewest, _)) = best_learner(zones, state, engine)
@@ -226,8 +225,7 @@ fn act(wish: &ReconfigRequest, me: u64, state: &ReplicatedState, engine: &Engine
             if 2 * others <= state.conf.voters.len() {
                 return ReconfigAction::Nothing;
             }
-            let members_max = if state.rules().level == 1 { super::FIRST_MEMBERS_MAX } else { super::MEMBERS_MAX };
-            if state.members.len() >= members_max {
+            if state.members.len() >= super::MEMBERS_MAX {
                 return ReconfigAction::Nothing;
             }
             ReconfigAction::Change(ConfChange { learners: vec![*member], removed, ..ConfChange::default() })

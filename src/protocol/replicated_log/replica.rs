@@ -23,7 +23,7 @@ use super::identity::{IDENTITY, write_identity};
 use super::leader_clock::LeaderClock;
 use super::leadership::{Leadership, send_clock};
 use super::leftovers::Leftovers;
-use super::level::{RULES, Rules, difference};
+use super::level::{LEVEL_MIN, RULES, Rules, difference};
 use super::level_status::LevelStatus;
 use super::load_directory::{LoadedDirectory, SNAPSHOTS, snapshot_name};
 use super::loaded_state::LoadedState;
@@ -39,7 +39,7 @@ use super::queries::Queries;
 use super::reads::Reads;
 use super::reconfiguration::{self, Backlog, ReconfigRequest, Reconfigurations};
 use super::recovery::RecoveredLog;
-use super::room::{ROOM_LEVEL, Rooms};
+use super::room::Rooms;
 use super::scrubber::{NeededFile, Scrubber};
 use super::signal::{Halt, Host, Timer};
 use super::snapshot_meta::SnapshotMeta;
@@ -306,8 +306,9 @@ impl Replica {
             LogMessage::Differs(_, index) => self.histories.told(sender.replica, index),
             _ if self.histories.differs(sender.replica) => {}
             LogMessage::Prepare(_, level) => {
-                let answer = self.prepare(level, cx);
-                peers.tell(sender.replica, LogMessage::Prepared(group, answer), cx);
+                if let Some(answer) = self.prepare(level, cx) {
+                    peers.tell(sender.replica, LogMessage::Prepared(group, answer), cx);
+                }
             }
             LogMessage::Engine(_, message) => {
                 let is_expired = message.answers_read().is_some_and(|context| !reads.expects(context));
@@ -347,10 +348,14 @@ impl Replica {
         true
     }
 
-    /// Marks the directory with `level`, if one is given. Returns how far this replica is prepared.
-    pub(super) fn prepare(&mut self, level: Option<u8>, cx: &mut Context<'_, impl Host>) -> Readiness {
+    /// Marks the directory with `level`, if one is given. Returns how far this replica is prepared, or `None` while it
+    /// cannot tell yet whether its limits are in doubt.
+    pub(super) fn prepare(&mut self, level: Option<u8>, cx: &mut Context<'_, impl Host>) -> Option<Readiness> {
+        if self.marks.awaits_replay() {
+            return None;
+        }
         let folder_level = self.marks.mark(level.filter(|level| *level <= self.config.level_max), cx);
-        Readiness { folder_level, doubts_limits: self.marks.doubt().is_some() }
+        Some(Readiness { folder_level, doubts_limits: self.marks.doubt().is_some() })
     }
 
     fn step(&mut self, message: &WireMessage) -> bool {
@@ -692,7 +697,8 @@ impl Replica {
 
     fn keep_room(&mut self, cx: &mut Context<'_, impl Host>) {
         let is_kept = self.config.new_group.is_none() && !planted!(self.config.mutant, NoBallast);
-        let state = self.state().filter(|state| is_kept && state.rules().level >= ROOM_LEVEL);
+        // A ballast makes room by compacting the log, and an old log may have to stay whole: see `FolderMarks`.
+        let state = self.state().filter(|state| is_kept && state.rules().level >= LEVEL_MIN);
         let indexes =
             state.zip(self.engine.as_ref()).map(|(it, engine)| Indexes { last: engine.last(), applied: it.applied });
         self.ballast.advance(indexes, &mut self.log, &mut self.snapshots, cx);
@@ -862,7 +868,7 @@ impl Replica {
                 self.snapshots.request();
                 peers.introduce(self.id, Some(state), cx);
             }
-            self.marks.settle(state, cx);
+            self.marks.settle(state, engine.last(), cx);
             self.snapshots.take_if_due(state, engine, &self.marks, cx);
         }
         Ok(moved)
@@ -979,6 +985,13 @@ impl Replica {
         self.engine.as_ref().is_some_and(|engine| engine.leader() != 0)
     }
 
+    /// Returns whether this replica has a leader, and knows the results of all entries before that leader's term.
+    pub(super) fn is_current(&self) -> bool {
+        self.engine.as_ref().zip(self.state()).is_some_and(|(engine, state)| {
+            engine.leader() != 0 && engine.term_at(state.applied) == Some(engine.term()) && !state.is_undecided()
+        })
+    }
+
     pub(super) fn group(&self) -> Option<u64> {
         self.state().map(|state| state.founders.group())
     }
@@ -1018,9 +1031,7 @@ impl Replica {
 
     pub(super) fn level_status(&self, peers: &Group, cx: &Context<'_, impl Host>) -> LevelStatus {
         let mut conflicts = peers.conflicts(self.state(), cx);
-        let (Some(engine), Some(state)) = (&self.engine, self.state()) else {
-            return LevelStatus { conflicts, ..LevelStatus::default() };
-        };
+        let Some(state) = self.state() else { return LevelStatus { conflicts, ..LevelStatus::default() } };
         conflicts.extend(self.histories.differing().filter_map(|(replica, index)| {
             let peer = name(peers.incarnation(replica)?.node, cx);
             Some(format!(
@@ -1031,15 +1042,13 @@ impl Replica {
         let Rules { level, limits, .. } = state.rules().clone();
         let (doubt, mut warnings) = (self.marks.doubt().cloned(), Vec::new());
         // A replica that catches up may lack the newest limits. Common settings are about to take effect.
-        if engine.leader() != 0
-            && engine.term_at(state.applied) == Some(engine.term())
-            && (level == 1 || peers.common_changes(state, cx.me().node).is_empty())
+        if self.is_current()
+            && peers.common_changes(state, cx.me().node).is_empty()
             && let Some((limit, value, configured)) = difference(&limits, state.changed_settings())
         {
-            let upgrade = if level == 1 { ", and `nodewright upgrade` has run" } else { "" };
             warnings.push(format!(
                 "{limit} is {value} in this cluster. This node's own setting, {configured}, has no effect until all \
-                 voters have it{upgrade}"
+                 voters have it"
             ));
         }
         warnings.extend(self.catch_ups.looping().filter_map(|replica| {

@@ -8,9 +8,6 @@ use super::state::ReplicatedState;
 use crate::component::Context;
 use std::collections::BTreeMap;
 
-/// From this level on, all programs keep a ballast, and tell their room.
-pub(super) const ROOM_LEVEL: u8 = 3;
-
 /// See the module.
 #[derive(Default)]
 pub(super) struct Rooms {

@@ -211,6 +211,11 @@ impl ReplicatedState {
         &self.rules
     }
 
+    /// Returns whether the level is high enough for new writes. See [`super::automatic_raise`].
+    pub(super) fn takes_writes(&self) -> bool {
+        self.rules.level >= self.config.level_min()
+    }
+
     pub(super) fn first_rules(&self) -> &Rules {
         &self.first_rules
     }

@@ -1,4 +1,4 @@
-//! Compares the hashes of the replicas' states at fixed indexes. The releases of level 1 take part in this, too.
+//! Compares the hashes of the replicas' states at fixed indexes.
 
 use super::group::Group;
 use super::message::{LogMessage, Message};

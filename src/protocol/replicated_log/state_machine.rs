@@ -84,6 +84,7 @@ pub trait StateMachine: Typed + Send {
     }
 
     /// Returns the cluster level that `command` needs. Below that level, the log refuses to propose it.
+    /// Only levels above 3 matter, because the log writes at no lower level.
     fn level_of(&self, _command: &[u8]) -> u8 {
         1
     }

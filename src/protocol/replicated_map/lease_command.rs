@@ -1,4 +1,4 @@
-//! The commands for leases and their replies, as they are encoded for the log. They need cluster level 2.
+//! The commands for leases and their replies, as they are encoded for the log.
 
 use super::command::Transaction;
 use crate::id::Incarnation;
@@ -29,10 +29,6 @@ impl LeaseCommand {
     pub(super) fn encode(&self) -> Bytes {
         // Encoding plain values into memory cannot fail.
         postcard::serialize_with_flavor(self, MARKER.to_vec()).unwrap_or_default().into()
-    }
-
-    pub(super) fn is_marked(command: &[u8]) -> bool {
-        command.starts_with(MARKER)
     }
 
     pub(super) fn decode(command: &[u8]) -> Option<Self> {

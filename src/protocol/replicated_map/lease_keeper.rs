@@ -10,7 +10,7 @@ use super::lease_calls::{AcquireLease, AwaitLeaseEnd, HeldLease, ReleaseLease};
 use super::lease_command::{GrantOutcome, LeaseCommand, LeaseList};
 use super::lease_relay::RelayClient;
 use super::lease_signal::{ATTEMPT_TIMEOUT, Host, LeaseSignal, Proposed, proposal, propose, renewed_ids};
-use super::lease_table::{LEASES_MAX, LEASES_MAX_AT_LEVEL_2};
+use super::lease_table::LEASES_MAX;
 use super::stray_leases::{SWEEP_PERIOD, StrayLeases};
 use crate::component::{Context, Crowd, Reply};
 use crate::error::CallError;
@@ -131,8 +131,7 @@ impl LeaseKeeper {
             }
             Ok(Ok(GrantOutcome::Taken)) => Ok(None),
             Ok(Ok(GrantOutcome::Full)) => Err(CallError::Refused(format!(
-                "the map has reached its limit of leases and locks, {LEASES_MAX}, or {LEASES_MAX_AT_LEVEL_2} at cluster \
-                 level 2: release some"
+                "the map has reached its limit of leases and locks, {LEASES_MAX}: release some"
             ))),
             Ok(Err(_)) => Err(CallError::Failed("cannot decode the log's answer to a lease".into())),
             // If the grant has taken effect, that lease is a stray.

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum number of leases in a map, including those that wait for a lock. That is room for 256 hosts with 32 types
 /// of actors, each of which takes two.
 pub(super) const LEASES_MAX: usize = 16_384;
-pub(super) const LEASES_MAX_AT_LEVEL_2: usize = 4096;
+const LEASES_MAX_AT_LEVEL_2: usize = 4096;
 /// Maximum number of keys that belong to leases.
 const LEASED_KEYS_MAX: usize = 65_536;
 

@@ -3,7 +3,7 @@
 use super::command::{
     Condition, KeyChange, KeyPage, KeyValue, MapChanges, MapQuery, Operation, Transaction, TxnError, TxnOutcome,
 };
-use super::lease_command::{LEASE_LEVEL, LeaseCommand};
+use super::lease_command::LeaseCommand;
 use super::lease_table::LeaseTable;
 use crate::codec::{item_length, put_head, put_item};
 use crate::protocol::replicated_log::{
@@ -428,10 +428,6 @@ impl StateMachine for MapState {
 
     fn budget(&self) -> Option<(&'static str, u64, u64)> {
         Some((BYTES_MAX_NAME, self.bytes as u64, self.bytes_max as u64))
-    }
-
-    fn level_of(&self, command: &[u8]) -> u8 {
-        if LeaseCommand::is_marked(command) { LEASE_LEVEL } else { 1 }
     }
 
     fn set_level(&mut self, level: u8) {

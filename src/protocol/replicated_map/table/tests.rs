@@ -207,11 +207,10 @@ fn leases_survive_a_snapshot_and_leave_no_trace_in_it() {
 }
 
 #[test]
-fn a_lease_command_is_no_transaction_and_needs_level_2() {
+fn a_lease_command_is_no_transaction() {
     let (table, command) = (MapState::default(), LeaseCommand::Release(1).encode());
     assert!(postcard::from_bytes::<Transaction>(&command).is_err());
     assert!(table.can_decode(&command) && !table.can_decode(&command[..command.len() - 1]));
-    assert_eq!((table.level_of(&command), table.level_of(&encoded(&put("a", "1")))), (2, 1));
 }
 
 #[test]

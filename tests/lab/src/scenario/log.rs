@@ -20,8 +20,8 @@ use nodewright::error::CallError;
 use nodewright::id::{Kind, NodeId};
 use nodewright::invariants;
 use nodewright::protocol::replicated_log::{
-    Config, Consistency, LevelRequest, LogVote, Mutant, NAME, Propose, Query, ReadDate, ReadStatus, RemoveMember,
-    ReplicaStatus, SnapshotInstalled, VOTERS_MAX,
+    Config, Consistency, LogVote, Mutant, NAME, Propose, Query, ReadDate, ReadStatus, RemoveMember, ReplicaStatus,
+    SnapshotInstalled, VOTERS_MAX,
 };
 use nodewright::sim::check::Violation;
 use nodewright::sim::{
@@ -43,7 +43,7 @@ const ONE_TIME: &str = "one time";
 
 const CRASHING: &[FaultClass] = &[FaultClass::Crash];
 
-const GOALS: [Goal; 29] = [
+const GOALS: [Goal; 28] = [
     Goal { what: "wall clocks set", by: CRASHING },
     Goal { what: "dates read", by: CRASHING },
     Goal { what: "files rotten", by: CRASHING },
@@ -54,7 +54,6 @@ const GOALS: [Goal; 29] = [
     Goal { what: "log_file_damaged", by: CRASHING },
     Goal { what: "needed copies damaged", by: CRASHING },
     Goal { what: "levels raised", by: CRASHING },
-    Goal { what: "levels mixed", by: &[] },
     Goal { what: "disks older", by: CRASHING },
     Goal { what: "log_leader", by: &[] },
     Goal { what: "acknowledged", by: &[] },
@@ -259,7 +258,7 @@ struct LogRun<'a> {
 impl<'a> LogRun<'a> {
     fn new(setup: &'a Setup, mutant: Option<Mutant>) -> Self {
         let mut world = World::with_separate_randomness(setup.seed);
-        let changes = Changes::new(setup.seed);
+        let changes = Changes::new(setup.seed).sometimes_old(setup);
         let mut drawn = world.rng().fork();
         for name in &NAMES[..setup.nodes] {
             world.add_node(name, stack(mutant, &changes));
@@ -285,7 +284,7 @@ impl<'a> LogRun<'a> {
         }
         for call in 0..self.setup.calls {
             self.join(call);
-            self.changes.strike(&mut self.world, self.setup);
+            self.changes.strike(&mut self.world);
             for _ in 0..self.world.rng().usize(1..=6) {
                 let there = self.world.all().count();
                 let at = NodeIndex(self.world.rng().usize(0..there));
@@ -307,7 +306,7 @@ impl<'a> LogRun<'a> {
             self.check_date()?;
         }
         self.join(self.setup.calls);
-        self.changes.finish_upgrade(&mut self.world, self.setup);
+        self.changes.replace_old_program(&mut self.world);
         chaos::end(&mut self.world);
         Ok(())
     }
@@ -318,9 +317,8 @@ impl<'a> LogRun<'a> {
             return Ok(());
         };
         let incarnation = self.world.incarnation(node);
-        let level = self.world.call(node, LevelRequest::Read, millis(100)).ok().and_then(|status| status.level);
         let date = self.world.call(node, ReadDate, millis(100)).ok();
-        let Some(date_ms) = date.filter(|_| level >= Some(3) && self.world.incarnation(node) == incarnation) else {
+        let Some(date_ms) = date.filter(|_| self.world.incarnation(node) == incarnation) else {
             return Ok(());
         };
         *self.counts.entry("dates read").or_insert(0) += 1;

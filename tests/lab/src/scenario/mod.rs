@@ -27,7 +27,7 @@
 //! | `voters` | members come and go as entries of the log, with and without a vote |
 //! | `slow` | progress on slow networks and disks |
 //! | `thin` | each protocol sends its data once, on links of 1 to 8 MB/s |
-//! | `changes` | other settings, mixed levels and older copies, for the scenarios with a log |
+//! | `changes` | other settings, old levels and older copies, for the scenarios with a log |
 //! | `exclusions` | excluded voters count as failed, and must stay a minority |
 //! | `chaos` `stacks` | shared helpers: fault injection, and the components of simulated nodes |
 //!

@@ -1,7 +1,7 @@
 //! Change as a fault, for every scenario with a replicated log.
 //!
-//! Each start of a replica draws other settings. In half of the worlds, it also draws the level that its program
-//! knows, until an operator upgrades the nodes and raises the level. The operator also changes limits.
+//! Each start of a replica draws other settings, and an operator changes limits. A world can also begin at an old cluster
+//! level. The operator then restarts all nodes with today's program, and the level must rise by itself.
 
 mod ledger;
 pub mod older_copies;
@@ -24,13 +24,11 @@ pub struct Changes {
 
 struct Operator {
     rng: fastrand::Rng,
-    /// Whether a start may use the older program.
-    mixes_levels: bool,
-    began_mixed: bool,
-    /// The highest level that the older program knows.
-    old_level: u8,
-    /// The highest level of the program that each replica runs.
-    levels: Vec<u8>,
+    /// The highest level of the program with which nodes start.
+    level_max: u8,
+    began_old: bool,
+    /// The number of nodes with a log.
+    nodes: usize,
     counts: EventCounts,
 }
 
@@ -41,27 +39,34 @@ fn locked<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Changes {
     /// Draws the changes of the world with this seed.
     pub fn new(seed: u64) -> Self {
-        let mut rng = fastrand::Rng::with_seed(!seed);
-        let began_mixed = rng.bool();
-        let (old_level, counts) = (rng.clone().u8(1..LEVEL_MAX), EventCounts::new());
-        let operator = Operator { mixes_levels: began_mixed, began_mixed, old_level, rng, levels: Vec::new(), counts };
+        let (rng, counts) = (fastrand::Rng::with_seed(!seed), EventCounts::new());
+        let operator = Operator { rng, level_max: LEVEL_MAX, began_old: false, nodes: 0, counts };
         Changes { operator: Arc::new(Mutex::new(operator)), ledger: Ledger::default() }
+    }
+
+    /// Lets a third of the worlds with crashes begin at level 1 or 2.
+    #[must_use]
+    pub fn sometimes_old(self, setup: &Setup) -> Self {
+        let mut operator = locked(&self.operator);
+        if setup.faults.has(FaultClass::Crash) && operator.rng.u32(..3) == 0 {
+            (operator.level_max, operator.began_old) = (operator.rng.u8(1..=2), true);
+        }
+        drop(operator);
+        self
     }
 
     /// Returns the log of the next node. The nodes with a log must be the first nodes of the world.
     pub fn log(&self, config: Config) -> Factory {
-        let (changes, node) = (self.clone(), locked(&self.operator).levels.len());
-        locked(&self.operator).levels.push(1);
-        Factory::new(move || ReplicatedLog::new(changes.draw(node, config.clone())))
+        let changes = self.clone();
+        locked(&self.operator).nodes += 1;
+        Factory::new(move || ReplicatedLog::new(changes.draw(config.clone())))
     }
 
-    fn draw(&self, node: usize, mut config: Config) -> Config {
+    fn draw(&self, mut config: Config) -> Config {
         let operator = &mut *locked(&self.operator);
-        // The founders' limits become those of the group, and one older founder keeps its level down.
+        // The founders' limits become those of the group.
         let is_founded = !self.ledger.is_empty();
-        let is_old = operator.mixes_levels && (node == 0 && !is_founded || operator.rng.bool());
-        config.level_max = if is_old { operator.old_level } else { LEVEL_MAX };
-        operator.levels[node] = config.level_max;
+        config.level_max = operator.level_max;
         config.snapshot_bytes = config.snapshot_bytes * operator.rng.u64(2..=6) / 4;
         config.segment_bytes = config.segment_bytes * operator.rng.u64(2..=6) / 4;
         config.scrub_every = millis(3000);
@@ -79,65 +84,43 @@ impl Changes {
         config
     }
 
-    /// Sometimes lets the operator act: restart a node with the new program, raise the level, or change a limit.
-    pub fn strike(&self, world: &mut World, setup: &Setup) {
-        let mut operator = locked(&self.operator);
-        operator.mixes_levels &= operator.rng.u32(..6) > 0 || self.ledger.is_empty();
-        if operator.mixes_levels || operator.rng.bool() {
-            return;
+    /// Sometimes lets the operator act: replace the old program, ask for the highest level, or change a limit.
+    pub fn strike(&self, world: &mut World) {
+        let (mut rng, nodes) = {
+            let mut operator = locked(&self.operator);
+            (operator.rng.fork(), operator.nodes)
+        };
+        if rng.u32(..6) == 0 && !self.ledger.is_empty() {
+            self.replace_old_program(world);
         }
-        let (mut rng, levels) = (operator.rng.fork(), operator.levels.clone());
-        // A restart draws its settings, and needs the lock.
-        drop(operator);
-        if let Some(old) = levels.iter().position(|level| *level < LEVEL_MAX) {
-            restart(NodeIndex(old), world, setup);
+        if rng.bool() {
+            return;
         }
         let request = match rng.choice(self.ledger.limits()).filter(|_| rng.u32(..3) == 0) {
             Some((name, value)) => LevelRequest::SetLimit(name.into(), value + rng.u64(..=value)),
             None => LevelRequest::Raise { accept_limits: false },
         };
-        world.call_later(NodeIndex(rng.usize(..levels.len())), request, millis(3000));
+        world.call_later(NodeIndex(rng.usize(..nodes)), request, millis(3000));
     }
 
-    /// Restarts the nodes that an upgrade has left behind. The level can rise while a node waits to join with the older
-    /// program, and that node rightly stays outside until its restart.
-    pub fn finish_upgrade(&self, world: &mut World, setup: &Setup) {
-        let operator = locked(&self.operator);
-        let levels = if operator.mixes_levels { Vec::new() } else { operator.levels.clone() };
-        drop(operator);
-        for (node, _) in levels.into_iter().enumerate().filter(|(_, level)| *level < LEVEL_MAX) {
-            restart(NodeIndex(node), world, setup);
+    /// Stops all nodes and starts them with today's program, if they still run the old one.
+    pub fn replace_old_program(&self, world: &mut World) {
+        // A restart draws its settings, so the lock must be free by then.
+        let level_max = std::mem::replace(&mut locked(&self.operator).level_max, LEVEL_MAX);
+        if level_max < LEVEL_MAX {
+            let running: Vec<NodeIndex> = world.all().filter(|node| world.is_up(*node)).collect();
+            running.iter().for_each(|node| world.crash(*node));
+            running.iter().for_each(|node| world.restart(*node, true));
         }
-    }
-
-    /// Gives all nodes the new program at once. Files pause while any node runs the older one.
-    pub fn upgrade_all(&self, world: &mut World) {
-        locked(&self.operator).mixes_levels = false;
-        let levels = locked(&self.operator).levels.clone();
-        for node in (0..levels.len()).filter(|node| levels[*node] < LEVEL_MAX).map(NodeIndex) {
-            if world.is_up(node) {
-                world.crash(node);
-                world.restart(node, true);
-            }
-        }
-        world.run_for(millis(4000));
     }
 
     /// Checks the property "equal replays" for each state machine, and counts the changes that have happened.
     pub fn judge(&self, world: &mut World, counts: &mut EventCounts) -> Result<(), Violation> {
         counts.extend(locked(&self.operator).counts.clone());
         let level = world.call(NodeIndex(0), LevelRequest::Read, millis(100)).ok().and_then(|status| status.level);
-        if locked(&self.operator).began_mixed {
-            counts.insert(if level == Some(LEVEL_MAX) { "levels raised" } else { "levels mixed" }, 1);
+        if locked(&self.operator).began_old && level == Some(LEVEL_MAX) {
+            counts.insert("levels raised", 1);
         }
         self.ledger.judge()
-    }
-}
-
-/// Restarts a running node, if the world may have crashes.
-fn restart(node: NodeIndex, world: &mut World, setup: &Setup) {
-    if world.is_up(node) && setup.faults.has(FaultClass::Crash) {
-        world.crash(node);
-        world.restart(node, true);
     }
 }

@@ -262,7 +262,7 @@ impl<'a> DocumentsRun<'a> {
                 self.users.create_index(&mut self.world, "docs", IndexSpec::over(["tag"]));
             }
             let pause = Duration::from_nanos(self.world.rng().u64(0..=longest));
-            self.changes.strike(&mut self.world, self.setup);
+            self.changes.strike(&mut self.world);
             self.run_for(pause);
             match self.world.rng().u32(0..30) {
                 0 if crashes => chaos::crash_all(&mut self.world, &mut self.counts),

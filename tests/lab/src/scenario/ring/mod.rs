@@ -219,8 +219,7 @@ impl<'a> RingRun<'a> {
         if let Some(late) = late {
             world.crash(late);
         }
-        world.run_for(millis(2000));
-        changes.upgrade_all(&mut world);
+        world.run_for(millis(6000));
         let mut users = RingUsers::new(setup.nodes);
         users.first(&mut world, late);
         let faulty = chaos::faulty_machine(&mut world, setup, setup.nodes);
@@ -251,7 +250,7 @@ impl<'a> RingRun<'a> {
                 self.users.ask_something(&mut self.world);
             }
             let pause = Duration::from_nanos(self.world.rng().u64(0..=longest));
-            self.changes.strike(&mut self.world, self.setup);
+            self.changes.strike(&mut self.world);
             self.run_for(pause);
             match self.world.rng().u32(0..30) {
                 0 if crashes => chaos::crash_all(&mut self.world, &mut self.counts),

@@ -112,7 +112,7 @@ fn run(world: &mut World, setup: &Setup, mutants: Mutants, counts: &mut EventCou
     for _ in 0..setup.calls {
         users.change_something(world);
         users.look(world);
-        changes.strike(world, setup);
+        changes.strike(world);
         strike(world, setup, &users, counts);
     }
     chaos::end(world);

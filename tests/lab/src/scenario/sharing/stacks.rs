@@ -86,7 +86,7 @@ pub fn start_cluster(
     }
     let draft = InvitationDraft::for_new_circle(1000, Duration::MAX, &mut entropy(world));
     let (cluster, circle) = world.call(NodeIndex(0), CreateCircle(draft.terms), millis(30_000))?;
-    changes.upgrade_all(world);
+    world.run_for(millis(4000));
     Ok(draft.finish(NAMES[..nodes].iter().map(ToString::to_string).collect(), cluster, circle))
 }
 
