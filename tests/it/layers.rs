@@ -440,6 +440,24 @@ fn values_of_unknown_type_stay_in_component() {
     assert!(old.is_empty(), "well done: remove these files from UNTYPED in this test: {old:#?}");
 }
 
+/// The only modules that may import a module `old_data`, which opens the data of old releases. Each entry ties living code
+/// to an old format, so keep this list short.
+const READS_OLD_DATA: &[&str] = &["protocol::replicated_log::state"];
+
+#[test]
+fn few_modules_know_the_data_of_old_releases() {
+    let is_old = |module: &[String]| module.iter().any(|name| name == "old_data");
+    let imports = &*IMPORTS;
+    let reads_old_data =
+        |paths: &[Vec<String>]| paths.iter().filter_map(|path| imports.defines(path, 0)).any(|module| is_old(module));
+    let readers = imports.named.iter().filter(|(module, paths)| !is_old(module) && reads_old_data(paths));
+    let found: BTreeSet<String> = readers.map(|(module, _)| module.join("::")).collect();
+    let listed: BTreeSet<String> = READS_OLD_DATA.iter().map(ToString::to_string).collect();
+    let (new, old) = (&found - &listed, &listed - &found);
+    assert!(new.is_empty(), "these modules must not import `old_data`: {new:#?}");
+    assert!(old.is_empty(), "well done: remove these modules from READS_OLD_DATA in this test: {old:#?}");
+}
+
 /// Remaining import cycles, each as a folder and its mutually dependent modules.
 /// Remove an entry when its cycle is fixed. Do not add entries.
 const CIRCLES: &[(&str, &[&str])] = &[

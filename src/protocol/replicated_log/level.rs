@@ -39,7 +39,7 @@ pub(super) struct Rules {
 /// A command of the log itself.
 #[derive(Serialize, Deserialize, Debug)]
 pub(super) enum RuleChange {
-    /// Ends the entries of the release 4a6ecef. See [`super::first_release`].
+    /// Ends the entries of the release 4a6ecef. See [`super::old_data::first_release`].
     EndFirstRelease,
     /// Raises the level, if all members are among the replicas that have marked their directories.
     RaiseLevel {

@@ -67,7 +67,8 @@
 //! | `snapshots` `snapshot` `snapshot_file` `snapshot_meta` `pieces` `fields` `state_reader` `snapshot_transfer` | snapshots: files, format and streams |
 //! | `applier` `queries` `state` `state_machine` `outcomes` `fence` `visit` | the replicated state |
 //! | `histories` `state_hashes` | comparison of the replicas |
-//! | `level` `level_status` `folder_marks` `first_release` | versions, the cluster level, and limits |
+//! | `level` `level_status` `folder_marks` | versions, the cluster level, and limits |
+//! | `old_data` | replaying a log of the first release |
 //! | `level_raise` `automatic_raise` `upgrade` | raising the level: the steps; for an old cluster; on request |
 //! | `message` `wire` `entry` | wire formats |
 //!
@@ -97,7 +98,6 @@ mod event;
 mod extent;
 mod fence;
 mod fields;
-mod first_release;
 mod first_writes;
 mod flow;
 mod folder_marks;
@@ -120,6 +120,7 @@ mod mix;
 mod moves;
 mod names;
 mod new_group;
+mod old_data;
 mod outcomes;
 mod pace;
 mod persist_queue;

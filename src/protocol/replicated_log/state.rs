@@ -14,10 +14,10 @@ use super::MEMBERS_MAX;
 use super::config::Config;
 use super::entry::{EntryHeader, IdempotencyKey, NO_EFFECT, RequestKey, StoredKey};
 use super::fence;
-use super::first_release::FirstRelease;
 use super::level::{Limits, RULES, RuleChange, Rules, take_mark};
 use super::members::{ConfChange, GroupMember, InitialMembers, VoterEntries};
 use super::mix::mix;
+use super::old_data::first_release::FirstRelease;
 use super::outcomes::{KeyRefusal, NumberedKeys, Outcomes};
 use super::pieces::Pieces;
 use super::snapshot_meta::{GroupConfig, SnapshotMeta};
@@ -90,7 +90,7 @@ pub(super) struct ReplicatedState {
     lineage: Lineage,
 }
 
-/// Whose results the entries of the first release have. See [`super::first_release`].
+/// Whose results the entries of the first release have. See [`super::old_data::first_release`].
 enum Lineage {
     /// The machines have the right state.
     Current,
@@ -228,7 +228,7 @@ impl ReplicatedState {
         &self.changed_settings
     }
 
-    /// Returns whether the entries so far have two possible results. See [`super::first_release`].
+    /// Returns whether the entries so far have two possible results. See [`super::old_data::first_release`].
     pub(super) fn is_undecided(&self) -> bool {
         matches!(self.lineage, Lineage::Undecided { .. })
     }

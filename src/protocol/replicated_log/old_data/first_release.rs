@@ -6,15 +6,15 @@
 //!
 //! | first newer entry | result |
 //! |---|---|
-//! | [`RuleChange::EndFirstRelease`](super::level::RuleChange), which this program proposes first | of 4a6ecef |
+//! | [`RuleChange::EndFirstRelease`](super::super::level::RuleChange), which this program proposes first | of 4a6ecef |
 //! | any other entry | of c7e58cf, unless that release could not open the log |
 //!
 //! The choice stands in the log, so all replicas make the same choice, also after a crash. Until then, a replica
 //! answers no query and takes no snapshot. It takes a snapshot directly afterwards.
 
-use super::entry::{EntryHeader, IdempotencyKey, RequestKey, StoredKey};
-use super::outcomes::Outcomes;
-use super::state_machine::{LogId, StateMachine};
+use super::super::entry::{EntryHeader, IdempotencyKey, RequestKey, StoredKey};
+use super::super::outcomes::Outcomes;
+use super::super::state_machine::{LogId, StateMachine};
 use crate::id::Kind;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -26,7 +26,7 @@ const KEY_BYTES_MAX: usize = 4 << 20;
 type MachineStates = BTreeMap<Kind, Box<dyn StateMachine>>;
 
 /// The state as the first release has computed it.
-pub(super) struct FirstRelease {
+pub(in super::super) struct FirstRelease {
     machines: MachineStates,
     /// The remembered outcomes, the oldest first. A snapshot does not name the channel of an outcome.
     outcomes: VecDeque<(IdempotencyKey, Option<Kind>, LogId, Bytes)>,
@@ -36,16 +36,16 @@ pub(super) struct FirstRelease {
 
 impl FirstRelease {
     /// `empty` are today's machines, with their limits.
-    pub(super) fn new(empty: MachineStates) -> Self {
+    pub(in super::super) fn new(empty: MachineStates) -> Self {
         let machines = empty.into_iter().map(|(kind, it)| (kind, it.first_release().unwrap_or(it))).collect();
         FirstRelease { machines, outcomes: VecDeque::new(), keys: BTreeSet::new(), reply_bytes: 0 }
     }
 
-    pub(super) fn restore(&mut self, channel: Kind, index: u64, section: &[u8]) -> Result<(), String> {
+    pub(in super::super) fn restore(&mut self, channel: Kind, index: u64, section: &[u8]) -> Result<(), String> {
         self.machines.get_mut(&channel).map_or(Ok(()), |machine| machine.restore(index, section))
     }
 
-    pub(super) fn remember(&mut self, key: IdempotencyKey, channel: Option<Kind>, at: LogId, reply: Bytes) {
+    pub(in super::super) fn remember(&mut self, key: IdempotencyKey, channel: Option<Kind>, at: LogId, reply: Bytes) {
         self.reply_bytes += reply.len();
         self.keys.insert(key);
         self.outcomes.push_back((key, channel, at, reply));
@@ -58,7 +58,7 @@ impl FirstRelease {
     }
 
     /// Applies a command whose turn has come.
-    pub(super) fn apply(&mut self, at: LogId, head: &EntryHeader, command: &[u8]) {
+    pub(in super::super) fn apply(&mut self, at: LogId, head: &EntryHeader, command: &[u8]) {
         let Some(machine) = self.machines.get_mut(&head.channel) else { return };
         match head.key {
             StoredKey::Key(key) if self.keys.contains(&key) => {}
@@ -70,12 +70,16 @@ impl FirstRelease {
         }
     }
 
-    pub(super) fn refused_for_room(&self) -> u64 {
+    pub(in super::super) fn refused_for_room(&self) -> u64 {
         self.machines.values().map(|machine| machine.refused_for_room()).sum()
     }
 
     /// Moves the state at `index` into today's `empty` machines. Returns them with the remembered outcomes.
-    pub(super) fn convert(self, index: u64, mut empty: MachineStates) -> Result<(MachineStates, Outcomes), String> {
+    pub(in super::super) fn convert(
+        self,
+        index: u64,
+        mut empty: MachineStates,
+    ) -> Result<(MachineStates, Outcomes), String> {
         let mut outcomes = Outcomes::default();
         for (key, channel, at, reply) in self.outcomes {
             let authors = self.machines.iter().filter(|(kind, _)| channel.is_none_or(|channel| channel == **kind));
