@@ -221,7 +221,7 @@ pub mod documents {
         Direction, Filter, Grouping, Patch, PatchError, Path, Projection, QueryError, Sort,
     };
     pub use crate::inside::service::documents::{
-        Access, ChangeKind, CollectionOptions, CollectionStats, CommandResult, Document, DocumentChange,
+        Access, AsDocument, ChangeKind, CollectionOptions, CollectionStats, CommandResult, Document, DocumentChange,
         DocumentChanges, DocumentError, DocumentPage, Find, FindAndUpdate, FoundDocument, IndexSpec, IndexState,
         IndexStats, QueryPlan, Returned, StoreError, StoreReadResult, StoreStats, Write, WriteMany, WriteReceipt,
         Written,

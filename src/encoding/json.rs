@@ -1,4 +1,4 @@
-//! Finds what JSON would change silently. A typed document need not have `Deserialize`, so it can have no trial.
+//! Names the part of a value that JSON cannot hold, after a typed document has failed its trial.
 
 use super::hash::{ContentHasher, Sum};
 use super::walk::{Group, Leaf, Name, Part, Walker, walk};
@@ -41,8 +41,8 @@ impl Walker for JsonCheck {
 
     fn leaf(&mut self, leaf: Leaf<'_>) {
         const NOT_FINITE: &str = "is infinite or NaN, which JSON lacks: store a text or `None` instead";
-        const NULL: &str = "is `Some(None)`, `Some(())` or `Some(Value::Null)`, and would be read as `None`: use an enum, or \
-             `Document::from_typed` if your `Deserialize` tells them apart";
+        const NULL: &str =
+            "is `Some(None)`, `Some(())` or `Some(Value::Null)`, and would be read as `None`: use an enum";
         let is_in_some = std::mem::take(&mut self.is_in_some);
         self.hasher.leaf(leaf);
         match leaf {

@@ -42,9 +42,12 @@ where
     compare(value, sent, &|| from_described(bytes))
 }
 
-/// Checks that `json` is read as `value`.
-pub(crate) fn try_json<T: Serialize + DeserializeOwned>(value: &T, json: &[u8]) -> Result<(), String> {
-    compare(value, ValueHash::of(value)?, &|| serde_json::from_slice(json).map_err(|error| error.to_string()))
+/// Checks that `read`, which parses the JSON of `value`, gives `value` again.
+pub(crate) fn try_json<T>(value: &T, read: &dyn Fn() -> serde_json::Result<T>) -> Result<(), String>
+where
+    T: Serialize + DeserializeOwned,
+{
+    compare(value, ValueHash::of(value)?, &|| read().map_err(|error| error.to_string()))
 }
 
 /// Checks the head of a component's message for the faults that its receiver would not report.

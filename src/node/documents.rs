@@ -1,6 +1,7 @@
 //! The document store, for the user's threads.
 
 mod futures;
+mod replacing;
 
 use super::handle::NodeHandle;
 use super::running::Running;
@@ -8,8 +9,8 @@ use crate::protocol::replicated_log::{Consistency, FencingToken, IdempotencyKey}
 use crate::service::documents::json;
 use crate::service::documents::query::{Filter, Grouping, Patch, Projection};
 use crate::service::documents::{
-    BatchWrite, CollectionOptions, CommandResult, Document, DocumentChanges, DocumentError, DocumentPage, Find,
-    FindAndUpdate, FoundDocument, IndexSpec, QueryAnswer, QueryPlan, ReadCommandOutcome, RunCommand, RunQuery,
+    AsDocument, BatchWrite, CollectionOptions, CommandResult, Document, DocumentChanges, DocumentError, DocumentPage,
+    Find, FindAndUpdate, FoundDocument, IndexSpec, QueryAnswer, QueryPlan, ReadCommandOutcome, RunCommand, RunQuery,
     StoreCommand, StoreError, StoreQuery, StoreReadResult, StoreStats, WatchQuery, Write, WriteReceipt, Written,
 };
 use serde::Serialize;
@@ -379,38 +380,48 @@ impl DocumentsHandle {
     /// field `_id` gets an id.
     ///
     /// # Errors
-    /// The value has no fields, the id exists, or a unique index has these values: nothing was stored.
-    pub fn insert(
+    /// The value fails [`Document::from_typed`], the id exists, or a unique index has these values: nothing was stored.
+    pub fn insert<T: Serialize + DeserializeOwned>(
         &self,
         collection: impl Into<String>,
-        document: impl Serialize,
+        document: impl AsDocument<T>,
     ) -> Result<WriteReceipt<Written>, DocumentError> {
-        self.write(collection, Write::Insert(Document::from_fields(&document)?))
+        self.write(collection, Write::Insert(Document::from_typed::<T>(document.borrow())?))
     }
 
     /// Replaces the document with the same `_id`. If `revision` is given, the document must have that revision.
     ///
-    /// # Errors
-    /// The document does not exist, or has another revision: nothing was changed.
-    pub fn replace(
-        &self,
-        collection: impl Into<String>,
-        document: impl Serialize,
-        revision: Option<u64>,
-    ) -> Result<WriteReceipt<Written>, DocumentError> {
-        self.write(collection, Write::Replace(Document::from_fields(&document)?, revision))
-    }
-
-    /// Replaces the document with the same `_id`, or stores a new one.
+    /// A typed read ignores the fields that `T` lacks, and the replacement would delete them. So this function first reads
+    /// the stored document, and refuses if it has such a field. The timeout applies to that read and to the write. A
+    /// [`Document`] or a `serde_json::Value` replaces the stored document without this check.
     ///
     /// # Errors
-    /// The value has no fields, or a unique index has these values: nothing was changed.
-    pub fn upsert(
+    /// The value fails [`Document::from_typed`], or the document is missing, has another revision, or has a field that `T`
+    /// lacks: nothing was changed.
+    pub fn replace<T: Serialize + DeserializeOwned + 'static>(
         &self,
         collection: impl Into<String>,
-        document: impl Serialize,
+        document: impl AsDocument<T>,
+        revision: Option<u64>,
     ) -> Result<WriteReceipt<Written>, DocumentError> {
-        self.write(collection, Write::Upsert(Document::from_fields(&document)?))
+        let (collection, document) = (collection.into(), Document::from_typed::<T>(document.borrow())?);
+        self.check_replacement::<T>(&collection, &document)?;
+        self.write(collection, Write::Replace(document, revision))
+    }
+
+    /// Replaces the document with the same `_id`, or stores a new one. It has the checks of [`DocumentsHandle::replace`].
+    ///
+    /// # Errors
+    /// The value fails [`Document::from_typed`], the stored document has a field that `T` lacks, or a unique index has
+    /// these values: nothing was changed.
+    pub fn upsert<T: Serialize + DeserializeOwned + 'static>(
+        &self,
+        collection: impl Into<String>,
+        document: impl AsDocument<T>,
+    ) -> Result<WriteReceipt<Written>, DocumentError> {
+        let (collection, document) = (collection.into(), Document::from_typed::<T>(document.borrow())?);
+        self.check_replacement::<T>(&collection, &document)?;
+        self.write(collection, Write::Upsert(document))
     }
 
     /// Applies a patch to a document. If `revision` is given, the document must have that revision.

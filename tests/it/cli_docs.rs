@@ -370,9 +370,26 @@ fn a_write_by_filter_says_how_to_continue() {
     std::fs::write(&file, people.to_string()).expect("a file");
     json(&["import", "people", &file, "--create", "--timeout", "90s", "--dir", &store]);
     let count = ["patch", "people", "--where", "{}", r#"{"$inc":{"n":1}}"#, "--timeout", "90s", "--dir", &store];
-    refused(&[&count[..], &["--atomic"]].concat(), 1, "not done");
-    refused(&count, 1, "earlier batches have written 1 document; continue with --after 'a'");
+    refused(&count, 1, "not done");
+    refused(
+        &[&count[..], &["--batches"]].concat(),
+        3,
+        "earlier batches have written 1 document; continue with --after 'a'",
+    );
     json(&["patch", "people", "b", r#"{"n":5}"#, "--dir", &store]);
     assert_eq!(json(&[&count[..], &["--after", "a"]].concat())[0]["changed"], 1);
     assert_eq!(json(&["distinct", "people", "n", "--dir", &store])[0]["values"], json!([1, 6]));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_write_by_filter_is_atomic_unless_it_asks_for_batches() {
+    let dir = Directory::new();
+    let (store, file) = (dir.path("store"), dir.path("people.json"));
+    std::fs::write(&file, "{}\n".repeat(10_001)).expect("a file");
+    json(&["import", "people", &file, "--create", "--timeout", "90s", "--dir", &store]);
+    let delete = ["delete", "people", "--where", "{}", "--timeout", "90s", "--dir", &store];
+    refused(&delete, 1, "add --batches");
+    let lines = json(&[&delete[..], &["--batches"]].concat());
+    assert_eq!(lines.last().expect("a result")["deleted"], 10_001);
 }

@@ -354,7 +354,7 @@ fn a_restore_keeps_what_another_client_stores_meanwhile_and_says_so() {
     std::fs::write(&file, backup_of(&lines)).expect("it is written");
     let mut client = served.client();
     std::thread::scope(|scope| {
-        scope.spawn(|| refused(&["restore", &file, "--at", &served.at], 1, "2 of the backup's ids"));
+        scope.spawn(|| refused(&["restore", &file, "--at", &served.at], 3, "2 of the backup's ids"));
         // This id is the first of its batch.
         crate::wait::eventually("the insert", || client.insert("people", &value!({"_id": "19502"})).is_ok());
         crate::wait::eventually("the insert", || client.insert("people", &value!({"_id": "19999", "v": 3})).is_ok());

@@ -1,8 +1,9 @@
 //! An import, an export and a dry run tell what they change.
 
-use crate::cli_docs::{Directory, command, json, refused};
+use crate::cli_docs::{DEADLINE, Directory, command, json, refused};
 use crate::docs_files::Served;
 use fastrand::Rng;
+use nodewright::documents::{HttpClient, HttpClientRequest};
 use serde_json::{Value, json as value};
 use std::collections::BTreeMap;
 
@@ -151,7 +152,11 @@ fn a_needless_backslash_deletes_no_document() {
     for (filter, spelling) in
         [(r#"{"price\\.net":{"$ne":1}}"#, r#""price.net""#), (r#"{"air\\.PM2\\.5":{"$ne":1}}"#, r#""air.PM2\\.5""#)]
     {
-        desk.says(&["delete", "t", "--where", filter], 1, &format!("write that field as {spelling}"));
+        desk.says(
+            &["delete", "t", "--where", filter, "--no-field-check"],
+            1,
+            &format!("write that field as {spelling}"),
+        );
     }
     // A clean-up can be repeated.
     for _ in 0..2 {
@@ -241,4 +246,99 @@ fn the_name_of_a_column_works_or_the_answer_has_its_spelling() {
     ] {
         desk.says(args, status, told);
     }
+}
+
+#[test]
+fn an_empty_example_deletes_nothing() {
+    let desk = Desk::new();
+    desk.import("t", "{} {}", &[]);
+    desk.says(&["delete", "t", "--exact", "{}"], 1, "matches all documents");
+    desk.says(&["delete", "t", "--exact", "{}", "--dry-run"], 1, "matches all documents");
+    desk.says(&["delete", "t", "--where", "{}"], 0, "2 deleted");
+}
+
+#[test]
+fn a_date_in_the_spelling_of_the_imported_file_selects_nothing() {
+    let desk = Desk::new();
+    desk.import("t", "_id,paid,at\na,15.03.2024,2024-03-01 08:00:00\nb,20.06.2031,2024-03-01 20:00:00\n", &[]);
+    let (paid, at) = (r#"{"paid":{"$lt":"31.12.2020"}}"#, r#"{"at":{"$gt":"2024-03-01 12:00:00"}}"#);
+    let (stored, respelled) = (r#"such as "2024-03-15""#, r#"write "2024-03-01T12:00:00""#);
+    for (args, status, told) in [
+        (&["delete", "t", "--where", paid][..], 1, stored),
+        (&["delete", "t", "--where", at, "--batches"], 1, respelled),
+        (&["find-and-delete", "t", at], 1, respelled),
+        (&["count", "t", r#"{"paid":"15.03.2024"}"#], 1, stored),
+        (&["watch", "t", "--where", at, "--for", "60s"], 1, respelled),
+        (&["patch", "t", "a", r#"{"paid":"16.03.2024"}"#], 1, stored),
+        (&["find-and-update", "t", "{}", r#"{"$max":{"at":"2024-03-01 12:00:00"}}"#], 1, respelled),
+        (&["delete", "t", "--where", r#"{"at":{"$gt":"2024-03-01T12:00:00"}}"#], 0, "1 deleted"),
+        (&["patch", "t", "a", r#"{"paid":"2024-03-16"}"#], 0, "a is at revision"),
+        (&["patch", "t", "a", r#"{"paid":"16.03.2024"}"#, "--no-field-check"], 0, "a is at revision"),
+    ] {
+        desk.says(args, status, told);
+    }
+}
+
+#[test]
+fn filters_and_patches_take_the_types_of_mongodb() {
+    let desk = Desk::new();
+    let document = |id: &str, day: &str| value!({"_id": {"$oid": id}, "at": {"$date": format!("{day}T00:00:00Z")}});
+    desk.import("t", &value!([document("a1", "2024-03-01"), document("b2", "2024-02-29")]).to_string(), &[]);
+    let patch = r#"{"$set":{"seen":{"$date":0}}}"#;
+    for (args, status, told) in [
+        (&["delete", "t", "--where", r#"{"at":{"$lt":"2024-03-01T00:00:00Z"}}"#][..], 1, "T00:00:00.000Z\""),
+        (&["delete", "t", "--where", r#"{"at":{"$lt":{"$date":"2024-03-01T00:00:00Z"}}}"#], 0, "1 deleted"),
+        (&["patch", "t", "--where", r#"{"_id":{"$in":[{"$oid":"a1"}]}}"#, patch], 0, "1 changed"),
+        (&["find", "t"], 0, r#""seen":"1970-01-01T00:00:00.000Z""#),
+    ] {
+        desk.says(args, status, told);
+    }
+}
+
+#[test]
+fn a_filter_that_can_exclude_nothing_writes_nothing() {
+    let desk = Desk::new();
+    desk.import("t", r#"{"zip":10115,"Status":"keep","pets":[{"kind":"cat"}]} {"zip":80331,"Status":"old"}"#, &[]);
+    for (filter, field) in [
+        (r#"{"zip":{"$ne":"10115"}}"#, "'zip' of the type string"),
+        (r#"{"status":{"$nin":["keep"]}}"#, "'status' of the type string"),
+        (r#"{"$nor":[{"zip":{"$regex":"^1"}}]}"#, "'zip' of the type string"),
+        (r#"{"status":null}"#, "'status',"),
+        (r#"{"status":{"$exists":false}}"#, "'status',"),
+        (r#"{"pets":{"$elemMatch":{"Kind":{"$ne":"cat"}}}}"#, "'pets.Kind'"),
+    ] {
+        desk.says(&["delete", "t", "--where", filter], 1, field);
+    }
+    desk.says(&["patch", "t", "--where", r#"{"zip":{"$ne":"1"}}"#, r#"{"n":1}"#], 1, "--no-field-check");
+    // The first attempt removes the field, and the repetition still gets its result.
+    let (others, key) = (r#"{"Status":{"$ne":"x"}}"#, "ab".repeat(16));
+    for _ in 0..2 {
+        desk.says(&["patch", "t", "--where", others, r#"{"Status":null}"#, "--key", &key], 0, "2 changed");
+    }
+    desk.says(&["delete", "t", "--where", r#"{"zip":{"$ne":10115}}"#], 0, "1 deleted");
+    desk.says(&["delete", "t", "--where", others, "--no-field-check"], 0, "1 deleted");
+    desk.says(&["delete", "t", "--where", others], 0, "0 deleted");
+}
+
+#[test]
+fn a_refused_document_creates_no_collection() {
+    let desk = Desk::new();
+    desk.says(&["add", "new", "{}", r#"{"_id":1}"#, "--create"], 1, "is not a string");
+    desk.says(&["count", "new"], 1, "no collection");
+}
+
+#[test]
+fn a_request_that_other_systems_read_differently_is_refused() {
+    let desk = Desk::new();
+    desk.import("t", r#"{"_id":"u","role":"guest"}"#, &[]);
+    let mut client = HttpClient::new([&desk.served.at]).timeout(DEADLINE);
+    let mut merge = |patch: Value| {
+        let request = HttpClientRequest::new("PATCH", "/v1/collections/t/documents/u").json(&patch);
+        client.call(request.header("content-type", "Application/Merge-Patch+JSON; charset=utf-8")).map(drop)
+    };
+    assert_eq!(merge(value!({"$set": {"role": "admin"}})).map_err(|problem| problem.status), Err(400));
+    assert_eq!(merge(value!({"name": "Ada"})), Ok(()));
+    assert_eq!(desk.json(&["export", "t"]), [value!({"_id": "u", "name": "Ada", "role": "guest"})]);
+    assert!(client.find("t", &value!({"limit": 0})).is_err_and(|problem| problem.message.contains("at least 1")));
+    desk.says(&["delete", "t", "--where", r#"{"role":{"$regex":"^g++uest"}}"#], 1, "possessive");
 }

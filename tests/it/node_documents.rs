@@ -347,3 +347,21 @@ fn a_long_write_continues_after_a_rejected_batch() -> Result<(), Box<dyn std::er
     node.stop();
     Ok(())
 }
+
+#[test]
+fn a_typed_replacement_keeps_the_fields_of_a_newer_program() -> Result<(), Box<dyn std::error::Error>> {
+    let dirs = Directories::new();
+    let node = Node::new("alpha", 0, 1).has_documents(Documents::from(&dirs.0).collections(["people"])).start()?;
+    let store = node.documents().timeout(DEADLINE);
+    let first = store.key(7).upsert("people", person(1))?;
+    let revision = store.patch("people", "p1", r#"{"mail": "a@b"}"#.parse()?, None)?.value.revision;
+
+    for refused in [store.replace("people", person(1), Some(revision)), store.key(8).upsert("people", person(1))] {
+        assert!(refused.is_err_and(|why| why.effect() == Effect::NotDone && why.to_string().contains("field 'mail'")));
+    }
+    assert_eq!(store.key(7).upsert("people", person(1))?.index, first.index, "a repetition gets the first outcome");
+    assert_eq!(store.replace("people", Document::from_typed(&person(1))?, Some(revision))?.value.changed, 1);
+    assert_eq!(store.replace("people", Person { born: 2000, ..person(1) }, None)?.value.changed, 1);
+    node.stop();
+    Ok(())
+}

@@ -4,6 +4,7 @@ use super::differences::shortened;
 use super::pages::Pages;
 use super::spelling::check_paths;
 use super::target::StoreTarget;
+use super::write_many::with_batches_hint;
 use crate::cli::CliError;
 use crate::http::Problem;
 use crate::http::client::HttpClient;
@@ -91,7 +92,7 @@ impl DryRun<'_> {
         let patch = self.body.get("patch").map(Patch::parse).transpose()?;
         if let Some(patch) = &patch {
             patch.check_meaning()?;
-            check_paths(client, self.collection, self.body)?;
+            check_paths(client, self.collection, &filter, patch)?;
         }
         let wanted =
             self.after.map_or(filter.to_json(), |id| json!({ "$and": [filter.to_json(), { ID: { "$gt": id } }] }));
@@ -108,7 +109,7 @@ impl DryRun<'_> {
                 forecast.add(Some(before.as_bytes()), after.as_ref().map(Document::as_bytes));
             }
             if self.is_atomic && forecast.matched > WRITTEN_MAX {
-                return Err(StoreError::TooManyMatches { max: WRITTEN_MAX }.into());
+                return Err(with_batches_hint(StoreError::TooManyMatches { max: WRITTEN_MAX }.into(), self.body));
             }
         }
         if let Some(patch) = patch.filter(|_| forecast.matched == 0 && self.body["upsert"] == true) {

@@ -19,8 +19,8 @@ pub(super) struct IdempotencyArgs {
 }
 
 impl IdempotencyArgs {
-    pub(super) fn has_key(&self) -> bool {
-        self.key.is_some()
+    pub(super) fn key(&self) -> Option<IdempotencyKey> {
+        self.key
     }
 
     /// Returns the user's key, and the end of the key that the write will have.

@@ -1,6 +1,7 @@
 //! The writes of a restore. The store runs meanwhile, so they never replace a document that another client has stored.
 
 use super::batch::ImportBatch;
+use super::failed_after_part;
 use super::routes::of;
 use crate::cli::CliError;
 use crate::http::Problem;
@@ -93,11 +94,12 @@ impl<'a> Inserts<'a> {
     /// Documents of the backup were left out.
     pub(super) fn check_taken(&self) -> Result<(), CliError> {
         let (count @ 1.., named) = &self.taken else { return Ok(()) };
-        Err(CliError::failed(format!(
-            "another client has stored {count} of the backup's ids during the restore, first {}: its documents stay, \
-             and all others are restored. For the backup's versions, stop the writers and restore again",
+        let why = format!(
+            "another client has stored {count} of the backup's ids during the restore, first {}",
             named.join(", ")
-        )))
+        );
+        let part = "its documents stay, and all others are restored. For the backup's versions, stop the writers and restore again";
+        Err(failed_after_part(CliError::failed(why), part))
     }
 
     /// Returns whether each document of a collection is proven to be as this restore has stored it, and each index is

@@ -7,12 +7,13 @@
 //! | `import` `export` | read and write files of JSON or CSV |
 //! | `format` `export_table` | the formats of files; writes CSV, and reads it back to name what differs |
 //! | `differences` | compares two versions of a document |
-//! | `spelling` | asks the store whether a path misses a field such as `PM2.5` |
+//! | `spelling` | asks the store whether a path misses a field such as `PM2.5`, or a date has another form |
+//! | `field_check` | compares a write with the stored fields before it is sent |
 //! | `dry_run` | shows what a write by filter would do |
 //! | `pages` `lists` | reads all pages of a query; options with several values |
 //! | `transfer` | what the commands for whole files share |
 //! | `backup` `restore` | copies a whole store to a file and back |
-//! | `write_first` `write_many` | writes by filter: the first document; many documents in batches |
+//! | `write_first` `write_many` | writes by filter: the first document; all documents, atomically or in batches |
 //! | `idempotency` | the options that repeat a write |
 //! | `aggregate` | distinct values and groups of documents |
 //! | `batch` | writes that take effect together |
@@ -28,6 +29,7 @@ mod differences;
 mod dry_run;
 mod export;
 mod export_table;
+mod field_check;
 mod format;
 mod group;
 mod idempotency;
@@ -50,8 +52,8 @@ mod write;
 mod write_first;
 mod write_many;
 
-use super::CliError;
 use super::terminal::Terminal;
+use super::{CliError, INTERRUPTED};
 use crate::error::Effect;
 use crate::http::Problem;
 use crate::protocol::replicated_log::IdempotencyKey;
@@ -73,8 +75,8 @@ Examples:
   nodewright docs find people '{\"born\":{\"$lt\":1900}}' --sort=-born --dir cluster
   nodewright docs watch people --at 127.0.0.1:8080
 
-Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 no node was available
-(not done), 5 there is no such document, 6 done but not reported. After earlier batches, it describes the last batch")]
+Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, or only a part is done,
+4 no node was available (not done), 5 there is no such document, 6 done but not reported")]
 pub struct Args {
     #[command(subcommand)]
     what: DocsCommand,
@@ -165,6 +167,18 @@ fn status_of(problem: &Problem) -> u8 {
     }
 }
 
+/// Returns the exit status of a command that fails with `status` after it has changed the store. The statuses 1, 4 and 5
+/// promise that nothing was changed, so a script could repeat the whole command.
+fn status_after_part(status: u8) -> u8 {
+    if status == INTERRUPTED { status } else { 3 }
+}
+
+/// As [`status_after_part`], for an error. `part` tells what is done.
+fn failed_after_part(error: CliError, part: &str) -> CliError {
+    let message = if error.message.is_empty() { part.into() } else { format!("{}\n{part}", error.message) };
+    CliError { status: status_after_part(error.status), message }
+}
+
 /// Returns whether the store has judged the write itself, so that the same key would get the same refusal.
 fn is_of_store(problem: &Problem) -> bool {
     matches!(problem.status, 400 | 404 | 409 | 412 | 413 | 422) || problem.code == "full"
@@ -192,13 +206,20 @@ fn key(text: &str) -> Result<IdempotencyKey, String> {
 /// Maximum bytes of JSON from standard input: the limit of a request.
 const INPUT_BYTES_MAX: usize = 64 << 20;
 
-/// Parses JSON from an argument, or from standard input if the argument is `-`.
+/// Parses a filter or a patch from an argument, or from standard input if the argument is `-`. MongoDB's types, such as
+/// `{"$date": ..}`, become the values that `docs add` and `docs import` store for them.
 fn read_json(what: &str, argument: &str, terminal: &Terminal) -> Result<Value, CliError> {
     let (written, mut conversions) = (read_argument(argument)?, import::Conversions::default());
     let text = compact_json(what, &written)?;
     conversions.count_rounded(&written);
     conversions.lines().for_each(|line| terminal.note(&format!("in {what}: {line}")));
-    json::parse(&text).map_err(|error| CliError::usage(format!("{what} is not valid JSON: {error} (nothing was done)")))
+    // The report of this conversion would count the operator `$regex` as a type that was kept.
+    let plain = import::Conversions::default().convert(&text);
+    if plain != text {
+        terminal.note(&format!("{what} is read as {}", differences::shortened(&plain, dry_run::EXAMPLE_BYTES)));
+    }
+    json::parse(&plain)
+        .map_err(|error| CliError::usage(format!("{what} is not valid JSON: {error} (nothing was done)")))
 }
 
 /// Returns the text of an argument, or of standard input if the argument is `-`.

@@ -2,7 +2,7 @@
 
 use super::read_json;
 use super::routes::of;
-use super::spelling::check_paths;
+use super::spelling::check_filter;
 use super::target::StoreArgs;
 use super::transfer::document_text;
 use crate::cli::CliError;
@@ -142,10 +142,10 @@ pub(super) struct QueryArgs {
     #[arg(default_value = "{}")]
     filter: String,
     /// Reject the query if it needs a full scan instead of an index
-    #[arg(long, alias = "demand-index")]
+    #[arg(long)]
     require_index: bool,
     /// Maximum number of documents that the query may examine
-    #[arg(long, alias = "examined-max", value_name = "N")]
+    #[arg(long, value_name = "N")]
     max_examined: Option<u64>,
     #[command(flatten)]
     level: ConsistencyArgs,
@@ -251,9 +251,6 @@ pub(super) struct CountArgs {
     collection: String,
     #[command(flatten)]
     query: QueryArgs,
-    /// Accepted for scripts of the first release; an order does not change a count
-    #[arg(long = "sort", value_name = "PATHS", allow_hyphen_values = true, hide = true)]
-    _sort: Option<String>,
     #[command(flatten)]
     at: StoreArgs,
 }
@@ -350,8 +347,9 @@ pub(super) fn watch(args: &WatchArgs, terminal: &Terminal) -> Result<(), CliErro
         (reply, _) => Some(target.well(reply)?),
     };
     let index = now.and_then(|now| now.headers.get(crate::http::INDEX)?.to_str().ok()?.parse().ok());
-    if let Some(name) = args.collection.as_ref().filter(|_| args.after.is_none()) {
-        let checked = check_paths(&mut target.client, name, &json!({ "filter": filter }));
+    // The watch below names an index, so the node takes it for a reconnection, and does not check its spelling.
+    if let (Some(name), Some(filter), None) = (&args.collection, &filter, args.after) {
+        let checked = check_filter(&mut target.client, name, filter);
         target.well(checked)?;
     }
     let filter = filter.map(|it| it.to_string());

@@ -3,6 +3,7 @@
 //! Version 1 of the format lists the collections in its first line, as they were when the backup began.
 
 use super::backup::{VERSION, documents};
+use super::failed_after_part;
 use super::inserts::{Inserts, id_of};
 use super::routes::of;
 use super::target::{StoreArgs, StoreTarget};
@@ -34,7 +35,7 @@ The whole file is checked first. If the restore fails later, or at Ctrl-C, the c
 unless another client has changed a document or added an index there.
 After `kill -9` or a power failure, drop them yourself: they may be incomplete.
 Stop the programs that write to these collections. If one stores an id before the restore does, its document stays, and the
-exit status is 1. Revisions and the tokens of watches start anew, so let those programs forget theirs.
+exit status is 3. Revisions and the tokens of watches start anew, so let those programs forget theirs.
 Backups of all earlier versions can be restored. If their documents break today's rules for an index, all documents are
 restored, and a warning names the index that was not created.
 
@@ -324,12 +325,14 @@ impl<'a> Restoring<'a, '_> {
                 [shared.clone(), left].concat().join(", ")
             )
         } else if left.is_empty() {
-            "the restore is undone: the store is as before".to_string()
+            let undone = "the restore is undone: the store is as before";
+            let message =
+                if failure.message.is_empty() { undone.into() } else { format!("{}\n{undone}", failure.message) };
+            return CliError { message, ..failure };
         } else {
             format!("the restore is not complete: remove {} by `nodewright docs drop`, then try again", left.join(", "))
         };
-        let message = if failure.message.is_empty() { outcome } else { format!("{}\n{outcome}", failure.message) };
-        CliError { message, ..failure }
+        failed_after_part(failure, &outcome)
     }
 }
 

@@ -1,19 +1,22 @@
 //! Commands that modify the store.
 
+use super::field_check::FieldCheckArgs;
 use super::idempotency::{IdempotencyArgs, with_key_until};
 use super::import::Conversions;
 use super::lists::{List, joined};
 use super::routes::of;
-use super::spelling::check_paths;
 use super::target::{StoreArgs, StoreTarget, ensure_collection};
 use super::write_many::BatchArgs;
-use super::{compact_json, failed, read_argument, read_json};
+use super::{compact_json, failed, failed_after_part, read_argument, read_json};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::cli::values::duration;
+use crate::http::Problem;
 use crate::http::client::{HttpClientRequest, HttpResponse, new_key, segment};
 use crate::protocol::replicated_log::NumberedKeys;
+use crate::service::documents::query::text::elements;
 use crate::service::documents::query::{check_spelling, path::split_list};
+use crate::service::documents::{Document, DocumentError};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -23,25 +26,22 @@ impl StoreTarget<'_> {
         request: HttpClientRequest,
         once: &IdempotencyArgs,
     ) -> Result<HttpResponse, CliError> {
-        let (key, until) = self.well(once.checked(self.timeout))?;
+        let reply = self.send_write(request, once);
+        self.well(reply)
+    }
+
+    /// As [`StoreTarget::write`], for a caller that adds its own advice to a problem.
+    pub(super) fn send_write(
+        &mut self,
+        request: HttpClientRequest,
+        once: &IdempotencyArgs,
+    ) -> Result<HttpResponse, Problem> {
+        let (key, until) = once.checked(self.timeout)?;
         match key {
             Some(key) => self.client.idempotency_key(key),
             None => self.client.unused_key(NumberedKeys::new(new_key() as u64).next_key().unwrap_or_else(new_key)),
         }
-        let reply = self.client.call(request).map_err(|problem| with_key_until(problem, until));
-        self.well(reply)
-    }
-
-    /// Checks the paths of a new patch. One with a key may be done already, so only the log can refuse it.
-    pub(super) fn check_patch(
-        &mut self,
-        collection: &str,
-        body: &Value,
-        once: &IdempotencyArgs,
-    ) -> Result<(), CliError> {
-        let is_new_patch = !once.has_key() && body.get("patch").is_some();
-        let checked = if is_new_patch { check_paths(&mut self.client, collection, body) } else { Ok(()) };
-        self.well(checked)
+        self.client.call(request).map_err(|problem| with_key_until(problem, until))
     }
 
     /// Prints the result of a write. `words` builds the human-readable text.
@@ -171,7 +171,8 @@ pub(super) fn index(args: &IndexArgs, terminal: &Terminal) -> Result<(), CliErro
     // A store in this process would stop before the index is built.
     let waits: bool = target.is_embedded() && !args.drop;
     let mut looks = std::iter::repeat_with(|| target.built(&args.collection, &args.index).transpose());
-    if let Some(Err(why)) = waits.then(|| looks.find_map(|look| look)).flatten().transpose()? {
+    let built = waits.then(|| looks.find_map(|look| look)).flatten().transpose();
+    if let Some(Err(why)) = built.map_err(|error| failed_after_part(error, "the index exists, but may not be built"))? {
         return Err(CliError::failed(format!("the index '{}' was not created: {why}", args.index)));
     }
     target.show(&reply, |it| {
@@ -218,16 +219,19 @@ pub(super) fn add(args: &AddArgs, terminal: &Terminal) -> Result<(), CliError> {
         Ok(if args.no_convert { text } else { conversions.convert(&text) })
     };
     let documents = args.documents.iter().map(&mut read).collect::<Result<Vec<_>, CliError>>()?;
-    args.once.checked(args.at.timeout).map_err(|problem| failed(&problem, args.at.json, terminal))?;
+    let body = match <[Vec<u8>; 1]>::try_from(documents) {
+        Ok([one]) => one,
+        Err(several) => [b"[", &several.join(&b',')[..], b"]"].concat(),
+    };
+    // A write that is certain to be refused must not create its collection.
+    let checked =
+        args.once.checked(args.at.timeout).and_then(|_| if args.create { check_documents(&body) } else { Ok(()) });
+    checked.map_err(|problem| failed(&problem, args.at.json, terminal))?;
     let mut target = if args.create { args.at.open_or_create(terminal)? } else { args.at.open(terminal)? };
     if args.create {
         let created = ensure_collection(&mut target.client, &args.collection);
         target.well(created)?;
     }
-    let body = match <[Vec<u8>; 1]>::try_from(documents) {
-        Ok([one]) => one,
-        Err(several) => [b"[", &several.join(&b',')[..], b"]"].concat(),
-    };
     let reply =
         target.write(HttpClientRequest::new("POST", of(&args.collection, "/documents")).body(body), &args.once)?;
     conversions.lines().for_each(|line| terminal.note(&line));
@@ -240,14 +244,21 @@ pub(super) fn add(args: &AddArgs, terminal: &Terminal) -> Result<(), CliError> {
     })
 }
 
+/// Checks the compact text of a document, or of a list of documents.
+fn check_documents(text: &[u8]) -> Result<(), Problem> {
+    let documents = if text.starts_with(b"[") { elements(text).collect() } else { vec![text] };
+    documents.into_iter().enumerate().try_for_each(|(step, document)| {
+        Document::from_compact(document).map(|_| ()).map_err(|why| DocumentError::Refused { at: 0, step, why }.into())
+    })
+}
+
 /// Change one document, or all documents that match a filter
 #[derive(clap::Args)]
 #[command(after_help = "\
 Operators: $set $setOnInsert $unset $rename $inc $mul $min $max $currentDate $push $addToSet $pop $pull $pullAll.
 A patch without '$' is an RFC 7396 merge patch.
 
---where writes in atomic batches of at most 10,000 documents or 4 MiB. After an error or Ctrl-C, the command says how
-to continue.
+--where changes all matching documents or none, and takes at most 10,000. For more, add --batches.
 
 Examples:
   nodewright docs patch people ada '{\"$inc\":{\"age\":1},\"$push\":{\"tags\":\"x\"}}' --dir store
@@ -266,10 +277,12 @@ pub(super) struct PatchArgs {
     #[arg(long, conflicts_with = "filter")]
     revision: Option<u64>,
     /// Create the document if it does not exist, or if no document matches
-    #[arg(long, conflicts_with_all = ["revision", "limit", "after"])]
+    #[arg(long, conflicts_with_all = ["revision", "batches", "limit", "after"])]
     upsert: bool,
     #[command(flatten)]
     pub(super) batches: BatchArgs,
+    #[command(flatten)]
+    field_check: FieldCheckArgs,
     #[command(flatten)]
     once: IdempotencyArgs,
     #[command(flatten)]
@@ -287,11 +300,11 @@ pub(super) fn patch(args: &PatchArgs, terminal: &Terminal) -> Result<(), CliErro
             let (filter, patch) =
                 (read_json("the filter", filter, terminal)?, read_json("the patch", patch, terminal)?);
             let body = json!({ "filter": filter, "patch": patch, "upsert": args.upsert });
+            let mut target = args.batches.open(&args.at, terminal)?;
+            args.field_check.check(&mut target, &args.collection, Some(&filter), Some(&patch), &args.once)?;
             if let Some(run) = args.batches.dry_run(&args.collection, &body) {
-                return run.show(&mut args.at.open_to_read(terminal)?);
+                return run.show(&mut target);
             }
-            let mut target = args.at.open(terminal)?;
-            target.check_patch(&args.collection, &body, &args.once)?;
             let sum = args.batches.write(&mut target, &of(&args.collection, "/patch"), body, &args.once)?;
             target.show_result(&sum, describe);
             return Ok(());
@@ -307,7 +320,7 @@ pub(super) fn patch(args: &PatchArgs, terminal: &Terminal) -> Result<(), CliErro
         _ => return Err(CliError::usage("give either an id and a patch, or --where FILTER and a patch")),
     };
     let mut target = args.at.open(terminal)?;
-    target.check_patch(&args.collection, &Value::from_iter([("patch", patch)]), &args.once)?;
+    args.field_check.check(&mut target, &args.collection, None, Some(&patch), &args.once)?;
     let reply = target.write(request, &args.once)?;
     target.show(&reply, describe)
 }
@@ -323,10 +336,10 @@ pub(super) struct DeleteArgs {
     /// Ids of the documents
     #[arg(required_unless_present_any = ["filter", "exact"], conflicts_with_all = ["filter", "exact"])]
     ids: Vec<String>,
-    /// Delete all documents that match this filter, in atomic batches of at most 10,000 documents
+    /// Delete all documents that match this filter, or none; more than 10,000 need --batches
     #[arg(long = "where", value_name = "FILTER", conflicts_with = "exact")]
     filter: Option<String>,
-    /// Delete all documents whose fields equal the fields of this JSON object
+    /// Delete all documents whose fields equal the fields of this JSON object, which must not be empty
     #[arg(long, value_name = "JSON")]
     exact: Option<String>,
     /// Delete the document only if it has this revision; needs a single id
@@ -334,6 +347,8 @@ pub(super) struct DeleteArgs {
     revision: Option<u64>,
     #[command(flatten)]
     pub(super) batches: BatchArgs,
+    #[command(flatten)]
+    field_check: FieldCheckArgs,
     #[command(flatten)]
     once: IdempotencyArgs,
     #[command(flatten)]
@@ -344,10 +359,11 @@ pub(super) fn delete(args: &DeleteArgs, terminal: &Terminal) -> Result<(), CliEr
     let filter = args.filter.as_ref().map(|text| ("filter", text));
     if let Some((name, text)) = filter.or(args.exact.as_ref().map(|text| ("exact", text))) {
         let body = json!({ name: read_json("the filter", text, terminal)? });
+        let mut target = args.batches.open(&args.at, terminal)?;
+        args.field_check.check(&mut target, &args.collection, body.get("filter"), None, &args.once)?;
         if let Some(run) = args.batches.dry_run(&args.collection, &body) {
-            return run.show(&mut args.at.open_to_read(terminal)?);
+            return run.show(&mut target);
         }
-        let mut target = args.at.open(terminal)?;
         let sum = args.batches.write(&mut target, &of(&args.collection, "/delete"), body, &args.once)?;
         target.show_result(&sum, |it| format!("{} deleted", it["deleted"]));
         return Ok(());

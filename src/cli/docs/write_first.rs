@@ -1,5 +1,6 @@
 //! Commands that change the first matching document and show it.
 
+use super::field_check::FieldCheckArgs;
 use super::idempotency::IdempotencyArgs;
 use super::read::paths;
 use super::read_json;
@@ -54,23 +55,34 @@ pub(super) struct UpdateFirstArgs {
     /// Show the document as it was before the change
     #[arg(long)]
     before: bool,
+    #[command(flatten)]
+    field_check: FieldCheckArgs,
 }
 
 pub(super) fn update(args: &UpdateFirstArgs, terminal: &Terminal) -> Result<(), CliError> {
     let (patch, returns) =
         (read_json("the patch", &args.patch, terminal)?, if args.before { "before" } else { "after" });
-    send(&args.first, "/find_and_update", json!({ "patch": patch, "upsert": args.upsert, "return": returns }), terminal)
+    let body = json!({ "patch": patch, "upsert": args.upsert, "return": returns });
+    send(&args.first, "/find_and_update", body, Some(&args.field_check), terminal)
 }
 
 pub(super) fn delete(args: &FirstArgs, terminal: &Terminal) -> Result<(), CliError> {
-    send(args, "/find_and_delete", json!({}), terminal)
+    send(args, "/find_and_delete", json!({}), None, terminal)
 }
 
-fn send(args: &FirstArgs, route: &str, mut body: Value, terminal: &Terminal) -> Result<(), CliError> {
+fn send(
+    args: &FirstArgs,
+    route: &str,
+    mut body: Value,
+    field_check: Option<&FieldCheckArgs>,
+    terminal: &Terminal,
+) -> Result<(), CliError> {
     body["filter"] = read_json("the filter", &args.filter, terminal)?;
     (body["sort"], body["projection"]) = (json!(args.sort), json!(args.fields));
     let mut target = args.at.open(terminal)?;
-    target.check_patch(&args.collection, &body, &args.once)?;
+    if let Some(field_check) = field_check {
+        field_check.check(&mut target, &args.collection, None, body.get("patch"), &args.once)?;
+    }
     let reply = target.write(HttpClientRequest::new("POST", of(&args.collection, route)).json(&body), &args.once)?;
     let text = target.well(reply.compact())?;
     let parsed = LeanValue::parse(&text);

@@ -1,10 +1,11 @@
-//! Writes by filter in batches, with a progress report and a way to continue.
+//! Writes by filter: atomically, or in batches with a progress report and a way to continue.
 
 use super::dry_run::DryRun;
 use super::idempotency::{IdempotencyArgs, KeyUntil, with_key_until};
-use super::target::StoreTarget;
-use super::{failed, status_of};
+use super::target::{StoreArgs, StoreTarget};
+use super::{failed, status_after_part, status_of};
 use crate::cli::serving::stop_requests;
+use crate::cli::terminal::Terminal;
 use crate::cli::{CliError, INTERRUPTED};
 use crate::error::Effect;
 use crate::http::Problem;
@@ -20,15 +21,16 @@ const REJECTED: u8 = 1;
 /// Options of a write by filter
 #[derive(clap::Args)]
 pub(super) struct BatchArgs {
-    /// Stop after this number of matching documents, in the order of their ids
+    /// Write any number of documents, in atomic batches of at most 10,000 documents or 4 MiB. After an error or Ctrl-C,
+    /// earlier batches stay written, and the command says how to continue
+    #[arg(long)]
+    batches: bool,
+    /// Stop after this number of matching documents, in the order of their ids; implies --batches
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
-    /// Continue an earlier write after this id
+    /// Continue an earlier write after this id; implies --batches
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     after: Option<String>,
-    /// Write all matching documents or none; at most 10,000 documents
-    #[arg(long, conflicts_with_all = ["limit", "after"])]
-    atomic: bool,
     /// Change nothing: count the documents that the filter would write, and show the first
     #[arg(long, conflicts_with = "key")]
     pub(super) dry_run: bool,
@@ -46,21 +48,30 @@ struct Position {
 }
 
 impl BatchArgs {
+    fn is_batched(&self) -> bool {
+        self.batches || self.limit.is_some() || self.after.is_some()
+    }
+
+    /// Opens the store. A dry run changes none of its files.
+    pub(super) fn open<'t>(&self, at: &StoreArgs, terminal: &'t Terminal) -> Result<StoreTarget<'t>, CliError> {
+        if self.dry_run { at.open_to_read(terminal) } else { at.open(terminal) }
+    }
+
     pub(super) fn refuse_without_filter(&self) -> Result<(), CliError> {
-        match self.limit.is_some() || self.after.is_some() {
+        match self.is_batched() {
             _ if self.dry_run => Err(CliError::usage("--dry-run belongs to --where (nothing was done)")),
-            true => Err(CliError::usage("--limit and --after belong to --where (nothing was done)")),
+            true => Err(CliError::usage("--batches, --limit and --after belong to --where (nothing was done)")),
             false => Ok(()),
         }
     }
 
     /// Returns what `--dry-run` does instead of the request with `body`.
     pub(super) fn dry_run<'a>(&'a self, collection: &'a str, body: &'a Value) -> Option<DryRun<'a>> {
-        let is_atomic = self.atomic || body["upsert"] == true;
+        let is_atomic = !self.is_batched();
         self.dry_run.then_some(DryRun { collection, body, after: self.after.as_deref(), limit: self.limit, is_atomic })
     }
 
-    /// Sends `body` to the route `path` until all batches are done, and returns the sums.
+    /// Sends `body` to the route `path` once, or until all batches are done, and returns the sums.
     pub(super) fn write(
         &self,
         target: &mut StoreTarget<'_>,
@@ -68,12 +79,17 @@ impl BatchArgs {
         mut body: Value,
         once: &IdempotencyArgs,
     ) -> Result<Value, CliError> {
+        if !self.is_batched() {
+            let reply = target.send_write(HttpClientRequest::new("POST", path).json(&body), once);
+            return target
+                .well(reply.and_then(|reply| reply.value()).map_err(|problem| with_batches_hint(problem, &body)));
+        }
         let (key, key_until) = target.well(once.checked(target.timeout))?;
         let key = key.unwrap_or_else(new_key);
         let mut position = Position { after: self.after.clone(), limit: self.limit, key, key_until, sum: Value::Null };
         // Ctrl-C waits for the running batch. Otherwise, nobody would know where to continue.
         let interrupts = stop_requests(false)?;
-        body["batches"] = json!(!self.atomic && body["upsert"] != true);
+        body["batches"] = json!(true);
         loop {
             (body["after"], body["limit"]) = (json!(position.after), json!(position.limit));
             target.client.idempotency_key(position.key);
@@ -82,13 +98,16 @@ impl BatchArgs {
             match result {
                 Ok(batch) => position.advance(batch),
                 Err(mut problem) if position.sum.is_null() => {
-                    if problem.effect() == Effect::Unknown && body["batches"] == true {
+                    if problem.effect() == Effect::Unknown {
                         // The key's outcome would say "done" when only the first batch is.
                         problem.hint = format!(
                             "ask again with the idempotency key {key:032x}, which also writes any further batches"
                         );
                     }
-                    return Err(failed(&with_key_until(problem, key_until), target.json, target.terminal));
+                    let effect = problem.effect();
+                    let error = failed(&with_key_until(problem, key_until), target.json, target.terminal);
+                    let status = if effect == Effect::NotDone { error.status } else { status_after_part(error.status) };
+                    return Err(CliError { status, ..error });
                 }
                 Err(mut problem) => {
                     if problem.effect() == Effect::Unknown {
@@ -155,6 +174,8 @@ impl Position {
         let effect = problem.map_or(Effect::NotDone, Problem::effect);
         let with_key = status != REJECTED || effect != Effect::NotDone || !problem.is_some_and(super::is_of_store);
         let options = self.options(with_key, effect != Effect::NotDone);
+        let is_unchanged = effect == Effect::NotDone && self.sum["changed"] == 0 && self.sum["deleted"] == 0;
+        let status = if is_unchanged { status } else { status_after_part(status) };
         if target.json {
             target.terminal.json(&json!({ "problem": problem, "progress": self.sum, "continue": options }));
             return CliError { status, message: String::new() };
@@ -164,6 +185,16 @@ impl Position {
         let message =
             format!("{why}\nearlier batches have written {}; continue{when} with {options}", self.documents());
         CliError { status, message }
+    }
+}
+
+/// Names `--batches` if an atomic write has exceeded a limit. An upsert has no batches.
+pub(super) fn with_batches_hint(problem: Problem, body: &Value) -> Problem {
+    match problem.code.as_str() {
+        "too_many" | "scan" | "work" if body["upsert"] != true => {
+            Problem { hint: "add --batches, which writes the documents in several atomic steps".into(), ..problem }
+        }
+        _ => problem,
     }
 }
 

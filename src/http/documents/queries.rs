@@ -23,9 +23,7 @@ struct FindBody {
     limit: Option<u32>,
     skip: Option<u32>,
     cursor: Option<String>,
-    #[serde(alias = "demand_index")]
     require_index: bool,
-    #[serde(alias = "examined_max")]
     max_examined: Option<u64>,
 }
 
@@ -77,9 +75,7 @@ pub(super) async fn count(front: Arc<AppState>, asked: HttpRequest) -> Result<Re
     #[serde(deny_unknown_fields, default)]
     struct Body {
         filter: Option<Plain>,
-        #[serde(alias = "demand_index")]
         require_index: bool,
-        #[serde(alias = "examined_max")]
         max_examined: Option<u64>,
     }
     let Body { filter: wanted, require_index, max_examined } = asked.json_or_default()?;

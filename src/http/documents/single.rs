@@ -15,6 +15,9 @@ use axum::response::Response;
 use serde_json::Value;
 use std::sync::Arc;
 
+/// The media type of RFC 7396.
+const MERGE_PATCH: &str = "application/merge-patch+json";
+
 pub(super) async fn add(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     let collection = asked.param("collection");
     let text = asked.text()?;
@@ -94,7 +97,20 @@ async fn put_if(
 
 pub(super) async fn patch(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     let patch = asked.patch(&asked.param("id"))?;
+    // A backend may forward its users' merge patches after it has checked their names. `$set` would evade that check.
+    if patch.has_operators() && declares_merge_patch(&asked) {
+        let why =
+            format!("a body of the type {MERGE_PATCH} has no operators such as '$set': send it as application/json");
+        return Err(Problem::bad("query", why));
+    }
     conditionally(&front, &asked, |condition| patch_if(&front, &asked, patch.clone(), condition)).await
+}
+
+fn declares_merge_patch(asked: &HttpRequest) -> bool {
+    asked.headers.get_all(header::CONTENT_TYPE).iter().any(|value| {
+        let mut parts = value.as_bytes().split(|byte| b";,".contains(byte));
+        parts.any(|part| part.trim_ascii().eq_ignore_ascii_case(MERGE_PATCH.as_bytes()))
+    })
 }
 
 async fn patch_if(

@@ -7,9 +7,9 @@ use super::{
 use crate::protocol::replicated_log::IdempotencyKey;
 use crate::service::documents::query::{Filter, Grouping, Patch, Projection};
 use crate::service::documents::{
-    CollectionOptions, CommandResult, Document, DocumentChanges, DocumentError, DocumentPage, Find, FindAndUpdate,
-    FoundDocument, IndexSpec, QueryAnswer, QueryPlan, ReadCommandOutcome, RunQuery, StoreCommand, StoreQuery,
-    StoreReadResult, StoreStats, WatchQuery, Write, WriteReceipt, Written,
+    AsDocument, CollectionOptions, CommandResult, Document, DocumentChanges, DocumentError, DocumentPage, Find,
+    FindAndUpdate, FoundDocument, IndexSpec, QueryAnswer, QueryPlan, ReadCommandOutcome, RunQuery, StoreCommand,
+    StoreQuery, StoreReadResult, StoreStats, WatchQuery, Write, WriteReceipt, Written,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -93,31 +93,35 @@ impl DocumentsHandle {
     }
 
     /// As [`DocumentsHandle::insert`], without blocking.
-    pub async fn insert_async(
+    pub async fn insert_async<T: Serialize + DeserializeOwned>(
         &self,
         collection: impl Into<String>,
-        document: impl Serialize,
+        document: impl AsDocument<T>,
     ) -> Result<WriteReceipt<Written>, DocumentError> {
-        self.write_async(collection, Write::Insert(Document::from_fields(&document)?)).await
+        self.write_async(collection, Write::Insert(Document::from_typed::<T>(document.borrow())?)).await
     }
 
     /// As [`DocumentsHandle::replace`], without blocking.
-    pub async fn replace_async(
+    pub async fn replace_async<T: Serialize + DeserializeOwned + 'static>(
         &self,
         collection: impl Into<String>,
-        document: impl Serialize,
+        document: impl AsDocument<T>,
         revision: Option<u64>,
     ) -> Result<WriteReceipt<Written>, DocumentError> {
-        self.write_async(collection, Write::Replace(Document::from_fields(&document)?, revision)).await
+        let (collection, document) = (collection.into(), Document::from_typed::<T>(document.borrow())?);
+        self.check_replacement_async::<T>(&collection, &document).await?;
+        self.write_async(collection, Write::Replace(document, revision)).await
     }
 
     /// As [`DocumentsHandle::upsert`], without blocking.
-    pub async fn upsert_async(
+    pub async fn upsert_async<T: Serialize + DeserializeOwned + 'static>(
         &self,
         collection: impl Into<String>,
-        document: impl Serialize,
+        document: impl AsDocument<T>,
     ) -> Result<WriteReceipt<Written>, DocumentError> {
-        self.write_async(collection, Write::Upsert(Document::from_fields(&document)?)).await
+        let (collection, document) = (collection.into(), Document::from_typed::<T>(document.borrow())?);
+        self.check_replacement_async::<T>(&collection, &document).await?;
+        self.write_async(collection, Write::Upsert(document)).await
     }
 
     /// As [`DocumentsHandle::patch`], without blocking.

@@ -19,6 +19,7 @@
 use super::change_log::{ChangeLog, LoggedChange};
 use super::collection::{Collection, Collections};
 use super::command::{StoreCommand, Write};
+use super::date_checks;
 use super::encoding::encoded;
 use super::error::StoreError;
 use super::misread_paths::Doubts;
@@ -74,6 +75,7 @@ pub(super) fn select(
     };
     if let [(Some(collection), selector @ Selector::First(filter, sort))] = &selectors[..]
         && Doubts::of_selector(collection, selector).is_empty()
+        && date_checks::check_filter(collection, filter, &[]).is_ok()
         && is_short(collection, filter, sort)
     {
         return QueryOutcome::Now(encoded(&QueryAnswer::Matched(vec![matched(at, not_searched())])));
@@ -96,6 +98,8 @@ pub(super) fn select(
                     select_batch(state, filter, after, *limit, &mut work)?
                 }
             };
+            let (Selector::All(filter) | Selector::First(filter, _) | Selector::Batch(filter, ..)) = selector;
+            collection.map_or(Ok(()), |state| date_checks::check_filter(state, filter, &ids))?;
             if let Some(state) = collection.filter(|_| !doubts.is_empty()) {
                 let written = ids.iter().take(if matches!(selector, Selector::First(..)) { 1 } else { usize::MAX });
                 written.filter_map(|id| state.get(id)).try_for_each(|held| doubts.check_one(&held.document))?;

@@ -8,8 +8,7 @@ use super::query::lean::LeanValue;
 use super::query::patch::is_patch_operator;
 use super::query::text::{WantedFields, depth, is_object, members, plain_end};
 use super::query::{DEPTH_MAX, ID, Projection, too_deep};
-use crate::encoding::{check_json, try_json};
-use serde::de::{DeserializeOwned, Error as _, Visitor};
+use serde::de::{Error as _, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 use std::borrow::Cow;
@@ -79,48 +78,6 @@ impl Document {
             return Err(StoreError::Document(format!("it has {length} bytes, the limit is {DOCUMENT_BYTES_MAX}")));
         }
         Ok(Document(text.into()))
-    }
-
-    /// Creates a document from any value with fields, for example a struct. The field `_id` is the id.
-    ///
-    /// ```
-    /// use nodewright::documents::Document;
-    ///
-    /// #[derive(serde::Serialize)]
-    /// struct Person {
-    ///     #[serde(rename = "_id")]
-    ///     id: String,
-    ///     born: u32,
-    /// }
-    ///
-    /// let ada = Document::from_fields(&Person { id: "ada".into(), born: 1815 })?;
-    /// assert_eq!((ada.id().as_deref(), ada.to_string().as_str()), (Some("ada"), r#"{"_id":"ada","born":1815}"#));
-    /// # Ok::<(), nodewright::documents::StoreError>(())
-    /// ```
-    ///
-    /// # Errors
-    /// As [`Document::new`], and if JSON cannot hold the value: an infinite number, NaN, `Some(None)`, `Some(())`, or
-    /// two different values under one name.
-    pub fn from_fields<T: Serialize + ?Sized>(value: &T) -> Result<Self, StoreError> {
-        let document = Document::serialized(value)?;
-        check_json(value).map_err(StoreError::Document)?;
-        Ok(document)
-    }
-
-    /// As [`Document::from_fields`], but reads the document back as a `T`, and compares the result with `value`.
-    ///
-    /// # Errors
-    /// As [`Document::new`], and if a typed read would fail or give another value.
-    pub fn from_typed<T: Serialize + DeserializeOwned>(value: &T) -> Result<Self, StoreError> {
-        let document = Document::serialized(value)?;
-        let changed = |why| StoreError::Document(format!("it cannot be read back as it is ({why}): correct its type"));
-        try_json(value, &document.0).map_err(changed)?;
-        Ok(document)
-    }
-
-    fn serialized<T: Serialize + ?Sized>(value: &T) -> Result<Self, StoreError> {
-        let unwritable = |error| StoreError::Document(format!("it cannot be written as JSON: {error}"));
-        Document::new(&serde_json::to_value(value).map_err(unwritable)?)
     }
 
     /// Parses a document from JSON text.

@@ -16,6 +16,10 @@ pub(super) fn check_command(command: &StoreCommand) -> Result<(), (usize, StoreE
 
 pub(super) fn check_query(query: &StoreQuery) -> Result<(), StoreError> {
     match query {
+        // MongoDB reads this as "no limit", and SQL as "no documents".
+        StoreQuery::Find(_, find) | StoreQuery::FindHeld(_, find) | StoreQuery::Explain(_, find) if find.limit == 0 => {
+            Err(StoreError::Query("a page's limit must be at least 1: follow the cursor to read all documents".into()))
+        }
         StoreQuery::Find(_, find)
         | StoreQuery::FindHeld(_, find)
         | StoreQuery::Count(_, find)

@@ -63,6 +63,8 @@
 //! | `first_release` `first_format` | entries of 4a6ecef: by its own rules; in a log that c7e58cf has continued |
 //! | `json` | reads JSON, independently of the features of `serde_json` |
 //! | `odd_names` `misread_paths` | names such as `PM2.5`; the refusal of paths that miss them |
+//! | `mistakes` `date_checks` | the refusal of new requests that are valid, but would give a wrong result |
+//! | `typed` | documents from the types of a program |
 //! | `name_letters` | the characters that a replica takes in a name |
 //! | `change_log` | the newest changes, for watches |
 //! | `transaction` `by_filter` | atomic writes; writes by filter |
@@ -77,6 +79,7 @@ mod command;
 pub(crate) mod compact;
 mod component;
 mod cursor;
+mod date_checks;
 mod document;
 mod document_key;
 mod encoding;
@@ -104,6 +107,7 @@ mod snapshot;
 mod store;
 mod store_query;
 mod transaction;
+mod typed;
 mod upload;
 mod work;
 
@@ -131,6 +135,7 @@ pub use store_query::{
     Find, FoundDocument, IndexState, IndexStats, LIMIT_DEFAULT, MaintenanceNeeded, Matched, QueryAnswer, QueryPlan,
     SKIP_MAX, Selector, StoreQuery, StoreStats, WatchQuery,
 };
+pub use typed::AsDocument;
 pub use work::QUERY_BYTES_MAX;
 
 #[cfg(test)]

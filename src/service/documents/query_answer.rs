@@ -3,6 +3,7 @@
 use super::by_filter;
 use super::collection::{Collection, StoredDocument};
 use super::cursor::{Cursor, HoldEnd};
+use super::date_checks;
 use super::document::DOCUMENT_BYTES_MAX;
 use super::encoding::{encoded, encoded_size, encoded_with_capacity};
 use super::error::StoreError;
@@ -28,6 +29,9 @@ type AnswerBuilder = Box<dyn Fn(Search<'_>, &Find, &mut Work) -> Result<QueryAns
 impl DocumentState {
     /// Returns the answer, a job that computes the answer, or `NotYet` if the query has to wait.
     pub(super) fn answer(&self, applied: u64, question: StoreQuery) -> QueryOutcome {
+        if let Err(why) = date_checks::check_query(&self.collections, &question) {
+            return now(Err(why));
+        }
         let Some((name, doubts)) = Doubts::of_query(&self.collections, &question) else {
             return self.answer_as_written(applied, question);
         };

@@ -58,7 +58,8 @@ pub enum StoreQuery {
     FindHeld(String, Find),
     /// Frees the states that [`StoreQuery::FindHeld`] keeps.
     ReleaseHeld,
-    /// Is refused if a path of the filter misses a field such as `PM2.5`. Answers with the count 0.
+    /// Is refused if a path of the filter misses a field such as `PM2.5`, or if a date has another form than the
+    /// stored ones. Answers with the count 0.
     CheckNames(String, Filter),
 }
 
@@ -94,7 +95,7 @@ pub struct Find {
     pub sort: Sort,
     /// The fields to return.
     pub projection: Projection,
-    /// Maximum number of documents per page, capped at 1,000.
+    /// Maximum number of documents per page, capped at 1,000. The store refuses 0.
     pub limit: u32,
     /// Number of documents to leave out before the first page; at most 10,000.
     pub skip: u32,

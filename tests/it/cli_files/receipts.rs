@@ -76,7 +76,7 @@ fn a_message_names_only_the_key_that_the_command_takes() {
         assert_eq!(keys(&format!(r#"delete c --where {{"a":1}} --key {key} {json}"#)), [key]);
     }
     // The outcome of that key is "done" after the first of many batches.
-    let output = site.run(&format!(r#"docs delete c --where {{"a":1}} --at {at}"#));
+    let output = site.run(&format!(r#"docs delete c --where {{"a":1}} --batches --at {at}"#));
     assert!(said(&output).contains("further batches") && !said(&output).contains("for its outcome"), "{output:?}");
 }
 

@@ -209,7 +209,7 @@ fn send(address: &str, bytes: &[u8]) -> std::io::Result<TcpStream> {
 }
 
 fn http(address: &str, method: &str, path: &str, body: &Value, key: Option<&str>) -> Attempt {
-    let body = if body.is_null() { String::new() } else { body.to_string() };
+    let body = if body.is_null() { String::new() } else { with_current_keys(body.clone()).to_string() };
     let key = key.map(|key| format!("idempotency-key: {key}\r\n")).unwrap_or_default();
     let headers = format!("host: {address}\r\nauthorization: Bearer {TOKEN}\r\n{key}content-length: {}", body.len());
     let request = format!("{method} {path} HTTP/1.0\r\n{headers}\r\n\r\n{body}");
@@ -219,6 +219,14 @@ fn http(address: &str, method: &str, path: &str, body: &Value, key: Option<&str>
         503 | 504 => Err(body.into()),
         status => Ok(json!({ "status": status, "body": parsed(body) })),
     }
+}
+
+/// Follows the upgrade step for scripts: the oldest archives have a key that was renamed since.
+fn with_current_keys(mut body: Value) -> Value {
+    if let Some(value) = body.as_object_mut().and_then(|fields| fields.remove("demand_index")) {
+        body["require_index"] = value;
+    }
+    body
 }
 
 fn text(address: &str, request: &str) -> Attempt {

@@ -88,11 +88,11 @@ fn a_set_whose_elements_are_converted_has_one_fingerprint() {
 }
 
 #[test]
-fn a_document_may_repeat_a_field_with_its_value() {
+fn a_document_cannot_repeat_a_field_because_only_one_is_read_back() {
     values! { struct Order { items: Value, #[serde(flatten)] more: Value } }
-    let fits = |items| Document::from_fields(&Order { items, more: json!({"items": [1, {"a": 2}]}) }).is_ok();
-    assert!(fits(json!([1, {"a": 2}])));
-    assert!(!fits(json!([1, {"a": 3}])) && !fits(json!([{"a": 2}, 1])));
+    let fits = |items, more| Document::from_typed(&Order { items, more }).is_ok();
+    assert!(fits(json!([1]), json!({"other": [1]})));
+    assert!(!fits(json!([1]), json!({"items": [1]})) && !fits(json!([1]), json!({"items": [2]})));
 }
 
 #[test]
@@ -153,5 +153,5 @@ fn a_typed_document_is_refused_exactly_if_a_read_would_change_it() {
     assert!(Document::from_typed(&Refund::Part { order: 1, cents: 5 }).is_err());
     assert!(Document::from_typed(&Plain { limit: Some(None) }).is_err());
     let edit = Document::from_typed(&Edit { limit: Some(None) }).unwrap();
-    assert_eq!(Document::from_fields(&edit).unwrap().to_string(), r#"{"limit":null}"#);
+    assert_eq!(Document::from_typed(&edit).unwrap().to_string(), r#"{"limit":null}"#);
 }

@@ -224,15 +224,6 @@ fn typed_documents() {
     for (recipe, sample) in samples() {
         let row = Row { _id: format!("{recipe:?}"), sample: sample.clone() };
         let (json, written) = (serde_json::to_value(&row).ok(), world.block_on(documents.insert_async("rows", &row)));
-        // Only the `Deserialize` of these types changes them, and a write does not know it.
-        if sample.has(|it| {
-            matches!(it, Sample::Refund(_) | Sample::Sparse { .. } | Sample::Unread { .. } | Sample::Sorted(_))
-                || matches!(it, Sample::Flat(flat) if flat.more.get("id") == Some(&flat.id))
-        }) {
-            let stored = world.block_on(documents.get_async::<serde_json::Value>("rows", &row._id)).unwrap();
-            assert_eq!(stored, written.ok().and(json));
-            continue;
-        }
         let fits = json.and_then(|json| serde_json::from_value::<Row>(json).ok()).as_ref() == Some(&row);
         let read = written.map(|_| world.block_on(documents.get_async::<Row>("rows", &row._id)).unwrap());
         judge(&sample, fits, read.map(|read| read == Some(row)));

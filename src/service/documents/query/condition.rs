@@ -84,6 +84,29 @@ impl Condition {
         }
     }
 
+    /// Calls `visit` with each test, the whole path of its field, and whether the test is negated. `outer` is the path of
+    /// the value that this condition tests. The tests of a `$size` concern no field, and are left out.
+    pub(super) fn for_each_test(
+        &self,
+        outer: Option<&Path>,
+        is_negated: bool,
+        visit: &mut dyn FnMut(&Path, &Test, bool),
+    ) {
+        let (path, test) = match (self, outer) {
+            (Self::And(all) | Self::Or(all), _) => {
+                return all.iter().for_each(|condition| condition.for_each_test(outer, is_negated, visit));
+            }
+            (Self::Not(inner), _) => return inner.for_each_test(outer, !is_negated, visit),
+            (Self::Field(path, test), None) | (Self::Itself(test), Some(path)) => (path, test),
+            (Self::Field(path, test), Some(outer)) => (&Path::of_names(outer.names().chain(path.names())), test),
+            (Self::Itself(_), None) => return,
+        };
+        visit(path, test, is_negated);
+        if let Test::Element(inner) = test {
+            inner.for_each_test(Some(path), is_negated, visit);
+        }
+    }
+
     /// Returns bytes that the compact text of each matching value contains.
     pub(super) fn needle(&self) -> Option<String> {
         let texts = self.required().into_iter().filter_map(|(_, test)| match test {
@@ -118,13 +141,26 @@ pub(super) fn needle(values: &[LeanValue]) -> Option<String> {
 }
 
 impl Test {
+    /// Returns the values with which the test compares a whole field or element.
+    pub(super) fn compared_values(&self) -> &[LeanValue] {
+        match self {
+            Self::In(values) => values,
+            Self::Compare { operand, .. } | Self::Exact(operand) => std::slice::from_ref(operand),
+            _ => &[],
+        }
+    }
+
+    pub(super) fn accepts_missing_field(&self) -> bool {
+        matches!(self, Self::In(_) | Self::Compare { .. }) && self.accepts(Lean::Null)
+    }
+
     fn holds(&self, end: Reached<'_>) -> bool {
         match end {
             Reached::Field(array @ Lean::Array(items)) if self.applies_to_elements() => {
                 self.accepts(array) || items.iter().any(|item| self.accepts(item))
             }
             Reached::Field(value) | Reached::Element(value) => self.accepts(value),
-            Reached::Missing => matches!(self, Self::In(_) | Self::Compare { .. }) && self.accepts(Lean::Null),
+            Reached::Missing => self.accepts_missing_field(),
             Reached::DeadEnd => false,
         }
     }

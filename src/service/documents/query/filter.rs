@@ -35,6 +35,8 @@ use std::sync::Arc;
 ///
 /// `$and`, `$or` and `$nor` combine lists of filters, and `$not` negates a filter. `items.sku` tests each object in the
 /// array `items`. Without `$elemMatch`, different elements may pass different tests.
+///
+/// Dates are strings. The store refuses a date in another form than the stored ones, because it would compare wrongly.
 #[derive(Clone)]
 pub struct Filter(Arc<ParsedFilter>);
 
@@ -68,8 +70,12 @@ impl Filter {
     /// `example` are paths. An array does not match by one of its elements, and a missing field does not match null.
     ///
     /// # Errors
-    /// Fails if a key is not a valid path.
+    /// Fails if a key is not a valid path, or if `example` is empty: it would match all documents.
     pub fn exact(example: &Map<String, Value>) -> Result<Self, QueryError> {
+        if example.is_empty() {
+            let why = "an empty example matches all documents: name a field, or use the filter {} if you mean all";
+            return Err(QueryError::Mistake(why.into()));
+        }
         let literal = |(name, value): (&String, &Value)| (name.clone(), json!({ "$exact": value }));
         if let Some(name) = example.keys().find(|name| name.starts_with('$')) {
             return Err(QueryError::Path { path: name.clone(), why: DOLLAR_NAME });

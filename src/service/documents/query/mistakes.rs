@@ -13,10 +13,22 @@ const EATEN: &str = "has a field with an empty name, so a shell has probably rem
                      put the JSON in single quotes";
 
 impl Filter {
-    /// Refuses a test that compares the id with something that no id can be, and an operator that a shell has removed.
+    /// Refuses a test that compares the id with something that no id can be, an operator that a shell has removed, and a
+    /// pattern that means something else in PCRE.
     pub(crate) fn check_meaning(&self) -> Result<(), QueryError> {
-        check(self.condition())
+        check(self.condition())?;
+        check_patterns(self.condition(), None)
     }
+}
+
+fn check_patterns(condition: &Condition, outer: Option<&Path>) -> Result<(), QueryError> {
+    let mut checked = Ok(());
+    condition.for_each_test(outer, false, &mut |_, test, _| {
+        if let (Test::Regex(pattern), Ok(())) = (test, &checked) {
+            checked = pattern.check_meaning();
+        }
+    });
+    checked
 }
 
 fn check(condition: &Condition) -> Result<(), QueryError> {
@@ -51,12 +63,12 @@ fn check(condition: &Condition) -> Result<(), QueryError> {
 }
 
 impl Patch {
-    /// Refuses an operator that a shell has removed.
+    /// Refuses an operator that a shell has removed, and a pattern that means something else in PCRE.
     pub(crate) fn check_meaning(&self) -> Result<(), QueryError> {
         let first = members(self.compact().as_bytes()).next();
         match first.is_some_and(|(name, value)| name.is_empty() && matches!(value, [b'{' | b'[', ..])) {
             true => Err(QueryError::Mistake(format!("the patch {EATEN}"))),
-            false => Ok(()),
+            false => self.pulls().try_for_each(|(path, condition)| check_patterns(condition, Some(path))),
         }
     }
 }

@@ -14,6 +14,7 @@
 //! | `text` `draft` | read and change JSON text without parsing all of it |
 //! | `lean` | the parsed parts of a document, in little memory |
 //! | `mistakes` | valid filters, patches and paths that nobody means |
+//! | `date_forms` `pattern_dialect` `exclusions` | further mistakes: dates in another form; patterns that differ from PCRE; tests that exclude nothing |
 //! | [`grouping`] `number` | counts, sums and averages of groups of documents |
 //!
 //! A document is an object that holds its id as the string field [`ID`], so that
@@ -28,7 +29,10 @@
 
 mod array_text;
 mod condition;
+pub(crate) mod date_forms;
 pub(super) mod draft;
+#[cfg(all(feature = "cli", feature = "http"))]
+pub(crate) mod exclusions;
 mod field_update;
 pub mod filter;
 mod filter_parser;
@@ -40,6 +44,7 @@ pub mod order;
 pub mod patch;
 pub mod path;
 mod pattern;
+mod pattern_dialect;
 mod pattern_tree;
 pub mod projection;
 pub mod ranges;
@@ -170,7 +175,8 @@ pub enum QueryError {
     /// An operator stands inside a plain value.
     #[error(
         "'{operator}' has no meaning inside a value: filters have the form {{\"a.b\": {{\"$gt\": 1}}}}, patches \
-         have the form {{\"$inc\": {{\"a.b\": 1}}}}, and ids and dates are plain strings"
+         have the form {{\"$inc\": {{\"a.b\": 1}}}}, and ids and dates are plain strings, such as \
+         \"2024-02-29T12:00:00.000Z\""
     )]
     Misplaced {
         /// The operator as written.

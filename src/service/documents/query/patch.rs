@@ -2,6 +2,7 @@
 
 pub use super::field_update::{PatchContext, PatchError};
 
+use super::condition::Condition;
 use super::draft::Draft;
 use super::field_update::{FieldUpdate, set};
 use super::filter::Filter;
@@ -146,11 +147,22 @@ impl Patch {
     /// Returns the paths that the operators change or test.
     pub(crate) fn full_paths(&self) -> Vec<Path> {
         let updates = self.0.updates.as_deref().unwrap_or_default();
-        let tested = updates.iter().flat_map(|(path, update)| match update {
-            FieldUpdate::Pull(condition) => condition.paths_below(Some(path)),
-            _ => Vec::new(),
-        });
+        let tested = self.pulls().flat_map(|(path, condition)| condition.paths_below(Some(path)));
         changed_paths(updates).cloned().chain(tested).collect()
+    }
+
+    /// Returns the conditions of `$pull`, each with the path of its array.
+    pub(super) fn pulls(&self) -> impl Iterator<Item = (&Path, &Condition)> {
+        self.0.updates.iter().flatten().filter_map(|(path, update)| match update {
+            FieldUpdate::Pull(condition) => Some((path, condition)),
+            _ => None,
+        })
+    }
+
+    /// Returns whether the patch has operators. Otherwise, it is a merge patch.
+    #[cfg(feature = "http")]
+    pub(crate) fn has_operators(&self) -> bool {
+        self.0.updates.is_some()
     }
 
     /// Refuses to add a float to an integer that floats cannot count on from. Replicas run this check from cluster level 3

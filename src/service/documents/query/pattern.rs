@@ -1,6 +1,6 @@
 //! Regular expressions. Matching takes time in proportion to the text, so no pattern can block a node.
 
-use super::{QueryError, pattern_tree};
+use super::{QueryError, pattern_dialect, pattern_tree};
 use regex_automata::meta::{BuildError, Regex};
 use regex_syntax::ast::{self, Ast, ClassSet, ClassSetItem, Flag};
 use regex_syntax::hir::{Hir, HirKind, Look};
@@ -18,6 +18,8 @@ const LARGE_PATTERN_SHARES: u64 = 8;
 /// A compiled operand of `$regex`.
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
+    /// The operands of `$regex` and `$options`.
+    written: (String, String),
     regex: Regex,
     prefix: String,
     states: u64,
@@ -66,7 +68,13 @@ impl Pattern {
             )),
             None => invalid(error.to_string()),
         })?;
-        Ok(Pattern { regex, prefix: prefix(&syntax).unwrap_or_default(), states: states(&syntax), is_large })
+        let (written, prefix) = ((pattern.into(), options.into()), prefix(&syntax).unwrap_or_default());
+        Ok(Pattern { written, regex, prefix, states: states(&syntax), is_large })
+    }
+
+    /// Refuses a pattern that matches other texts here than in PCRE.
+    pub(super) fn check_meaning(&self) -> Result<(), QueryError> {
+        pattern_dialect::check(&self.written.0, &self.written.1).map_err(|why| QueryError::Pattern(format!("it {why}")))
     }
 
     /// Returns whether the pattern exceeds the memory limit of cluster level 1.
