@@ -77,6 +77,7 @@ impl Actor for Order {
                         self.status = Status::Declined;
                         cx.send::<Stock>(&item, StockStep::Release(count));
                     }
+                    // The message runs again after a pause, for up to a day.
                     Err(error) => cx.fail(error),
                 }
             }
@@ -155,7 +156,7 @@ fn shop(name: &str, dir: &std::path::Path, provider: &Provider) -> Node {
     Node::new(name, 0, 8)
         .has_replicated_log(dir.join(name))
         .has_overview()
-        .has_actors(durable(orders.with(provider.clone()).deadline(TIMEOUT).park_after(100)))
+        .has_actors(durable(orders.with(provider.clone()).deadline(TIMEOUT)))
         .has_actors(durable(Actors::new(|_| Stock(FIRST_STOCK)).sends_to::<Order>()))
         .has_actors(durable(Actors::new(|_| Account(0))))
         .take()

@@ -13,6 +13,7 @@
 //! | `ignored` | for the reader: the values that its decoder skips |
 //! | `changes` `doubts` | for the reader: each change that has passed; its warning |
 //! | `positions` | stored compact values: the names of their positions |
+//! | `earlier` | the fingerprints of a request before its type gained fields |
 //! | `json` `shown` | typed documents; stored values for people |
 
 mod any_value;
@@ -23,6 +24,8 @@ mod compact;
 mod defaults;
 mod described;
 mod doubts;
+#[cfg(feature = "replicated_log")]
+mod earlier;
 mod edits;
 mod fallback;
 mod hash;
@@ -44,6 +47,8 @@ mod whole;
 
 pub(crate) use compact::from_compact;
 pub(crate) use described::{from_described, to_described};
+#[cfg(feature = "replicated_log")]
+pub use earlier::earlier_fingerprints;
 pub(crate) use hash::{ValueHash, join};
 pub(crate) use json::check_json;
 pub(crate) use layout::Layout;

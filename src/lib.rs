@@ -114,7 +114,9 @@ pub mod overview {
 /// [`check`](machine::check) tests a machine under random faults. Needs the feature `replicated_log`.
 #[cfg(feature = "replicated_log")]
 pub mod machine {
-    pub use crate::encoding::{decode_whole, encode_whole, fingerprint, hash_positions, steady_fingerprint};
+    pub use crate::encoding::{
+        decode_whole, earlier_fingerprints, encode_whole, fingerprint, hash_positions, steady_fingerprint,
+    };
     pub use crate::inside::node::{MachineCheck, MachineHandle, check_machine as check};
     pub use crate::inside::protocol::own_machines::{
         Applied, Committed, MachineStopped, OwnMachines, Propose, Read, ReadCluster, ReadTime, StateMachine, Versions,

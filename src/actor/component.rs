@@ -86,6 +86,7 @@ call! { #[doc = "Asks or tells. The reply is the encoded answer."] Submit(Envelo
 call! { #[doc = "Waits for the tells so far."] Flush() -> Report }
 call! { #[doc = "Ends this node's time as a host; with `true`, also for the other types."] HandOver(bool) -> () }
 call! { #[doc = "Returns the settings of this node."] Settings() -> Arc<Actors<A>> }
+call! { #[doc = "Returns access to the stored states, until this time."] OpenStates(Time) -> States }
 call! { #[doc = "Does nothing but cause a flush, which collects the finished turns."] Wake() -> () }
 
 /// All types hand their shards over at once, so that their waits for slow handlers do not add up.
@@ -291,7 +292,8 @@ impl<A: Actor> ActorHost<A> {
         let uses_database = matches!(usage.phase, Phase::Database | Phase::Returning(_));
         self.owner.tidy(usage.bytes + sender_bytes, uses_database, usage.states > 0, now);
         if has_holds {
-            let ability = Ability { version: self.settings.limits.version, has_store: self.settings.store.is_some() };
+            let ability =
+                Ability { version: self.settings.limits.readable_version(), has_store: self.settings.store.is_some() };
             self.seat.declare(ability, self.depot.is_cut_off(now));
         }
         let is_urgent = usage.bytes + 4 * sender_bytes > self.settings.limits.stored_bytes;
@@ -622,7 +624,7 @@ impl<A: Actor> ActorHost<A> {
     fn report_failures(&mut self, cx: Cx<'_, '_, A>) {
         for failure in self.owner.take_failed_timers() {
             let TimerFailed { actor, key, name, why, retry_after } = &failure;
-            let then = retry_after.map_or("is used up".into(), |pause| format!("runs again in {pause:?}"));
+            let then = retry_after.map_or("does not run again".into(), |pause| format!("runs again in {pause:?}"));
             log::warn!(target: LOG, "the timer '{name}' of the actor {actor} {key:?} has failed, and {then}: {why}");
             cx.publish(failure);
         }
@@ -786,6 +788,12 @@ impl<A: Actor> Answers<HandOver<A>> for ActorHost<A> {
 impl<A: Actor> Answers<Settings<A>> for ActorHost<A> {
     fn answer(&mut self, _: Settings<A>, reply: Reply<Settings<A>>, cx: Cx<'_, '_, A>) {
         reply.send(Ok(self.settings.clone()), cx);
+    }
+}
+
+impl<A: Actor> Answers<OpenStates<A>> for ActorHost<A> {
+    fn answer(&mut self, OpenStates(until, _): OpenStates<A>, reply: Reply<OpenStates<A>>, cx: Cx<'_, '_, A>) {
+        reply.send(Ok(self.depot.states(until)), cx);
     }
 }
 

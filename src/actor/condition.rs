@@ -20,7 +20,7 @@ const RETURN_TIME: Duration = Duration::from_millis(100);
 const TIMERS_FAIL: &str = "timers fail, and are kept: the log of this node names their actors and the cause";
 const MESSAGES_FAIL: &str =
     "stored messages fail, and run again: the log of this node names their actors and the cause";
-const PARKED: &str = "stored messages are parked: see `nodewright actors parked`";
+const PARKED: &str = "timers or stored messages are parked: see `nodewright actors parked`";
 
 /// A cause, and the next step.
 type Problem = (String, &'static str);

@@ -107,9 +107,9 @@ impl<A: Actor> ActorContext<A> {
     /// Identifies the message among those of all actors. If a failure makes a handler run again for one message, it gets the same id.
     ///
     /// Pass it to [`ask_with_key`](super::ActorHandle::ask_with_key), so that a call to another actor has one effect.
-    /// For several calls to one key, use `id ^ 1`, `id ^ 2` and so on. From cluster level 3 on, a durable actor keeps
-    /// such a key through an outage of any length of its own type or a calling one. A caller that is no actor must
-    /// still repeat a failed call within the life of its key.
+    /// For several calls to one key, use `id ^ 1`, `id ^ 2` and so on. A durable actor keeps such a key through an
+    /// outage of any length of its own type or a calling one. A caller that is no actor must still repeat a failed call
+    /// within the life of its key.
     ///
     /// A new call has a new id, also if it is the caller's second attempt. For an effect outside the cluster, see
     /// [`ActorContext::effect_key`].
@@ -182,14 +182,17 @@ impl<A: Actor> ActorContext<A> {
     /// move, the time is as right as the nodes' wall clocks agree.
     ///
     /// Such a timer runs only on a stored state, and stays stored until the result of its handler is stored. If the
-    /// handler fails, the node publishes [`TimerFailed`](super::TimerFailed). The timer is then used up, unless you
-    /// have chosen [`Actors::retry_timers`](super::Actors::retry_timers).
+    /// handler fails, the node publishes [`TimerFailed`](super::TimerFailed), and the timer runs again. So its handler
+    /// must be safe to repeat, as it must be for a crash.
     ///
     /// Overdue durable timers run before any message: an interrupted one first, then the earliest. A node handles at
     /// most 32,768 timers of a type at once, and further ones wait.
     ///
-    /// If a failed timer is tried again, the pause between its attempts doubles from a second to an hour. A move or a
-    /// restart ends the pause. `cancel_timer` and `forget` end the attempts.
+    /// The pause between the attempts doubles from a second to a minute. A move or a restart ends the pause, and
+    /// `cancel_timer` and `forget` end the attempts. A timer that keeps failing is [parked](super::Actors::park_after).
+    /// From then on it is a stored message from its actor to itself, which only an operator can retry or drop.
+    ///
+    /// If the actor is not durable, a timer whose handler fails is lost together with the state.
     pub fn set_timer(&mut self, name: &'static str, after: Duration, message: A::Message) {
         self.set_named_timer(name, after, message);
     }
@@ -221,9 +224,11 @@ impl<A: Actor> ActorContext<A> {
         self.wishes.timers.clear();
     }
 
-    /// Lets this message fail when its handler returns, as a panic would: nothing is stored, and the actor restarts. A
-    /// stored message then runs again after a pause, and so does a timer with
-    /// [`Actors::retry_timers`](super::Actors::retry_timers). A caller gets [`CallError::Failed`](nodewright::CallError::Failed).
+    /// Lets this message fail when its handler returns: nothing is stored, and the actor restarts. A caller gets
+    /// [`CallError::Failed`](nodewright::CallError::Failed).
+    ///
+    /// Use this for a failure that will pass, such as a provider that is down. A stored message or a durable timer then
+    /// runs again after a pause, by default for a day: see [`Actors::park_after`](super::Actors::park_after).
     pub fn fail(&mut self, why: impl fmt::Display) {
         self.wishes.failure = Some(why.to_string());
     }

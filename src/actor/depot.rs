@@ -72,28 +72,13 @@ pub(super) struct Depot {
     stepped: Option<(Time, bool)>,
     load_trouble: Trouble,
     step_trouble: Trouble,
-    /// A host may have started with an older folder. Only the database can reveal that the states in its log are outdated.
-    trusts_log: bool,
 }
 
 impl Depot {
     pub(super) fn new(states: States, notify: fn(&NodeHandle)) -> Self {
         let (tasks, stepped) = (Background::new(states.node.clone(), notify), Some((Time::ZERO, true)));
         let (wanted, halves, unreadable, loads, loaded_at, load_trouble, step_trouble) = Default::default();
-        let trusts_log: bool = states.store.is_none();
-        Depot {
-            states,
-            tasks,
-            wanted,
-            halves,
-            unreadable,
-            loads,
-            loaded_at,
-            stepped,
-            load_trouble,
-            step_trouble,
-            trusts_log,
-        }
+        Depot { states, tasks, wanted, halves, unreadable, loads, loaded_at, stepped, load_trouble, step_trouble }
     }
 
     /// Describes a failure that needs an operator, or has lasted.
@@ -104,7 +89,7 @@ impl Depot {
 
     /// Returns whether the states in the log may be loaded without [`Depot::want`].
     pub(super) fn trusts_log(&self) -> bool {
-        self.trusts_log
+        self.states.trusts_log()
     }
 
     /// Returns whether the database keeps this host from running calls that may be repeated.
@@ -138,16 +123,10 @@ impl Depot {
             && let Some(actors) = self.halves.pop().or_else(|| self.next_keys(is_storing, now))
         {
             let keys = Vec::from_iter(actors.iter().map(|(.., key)| key.to_string()));
-            let (states, trusts_log): (States, bool) = (self.states(now + LOAD_TIMEOUT), self.trusts_log);
+            let states = self.states(now + LOAD_TIMEOUT);
             (self.loads, self.loaded_at) = (self.loads + 1, now);
             // This replica has applied the start of the epoch, and all that this node has stored since.
-            let load = async move {
-                // A host without a store gets here only while the states need one.
-                if !trusts_log || states.store.is_none() {
-                    shipper::check(&states).await?;
-                }
-                states.load(keys, Consistency::Stale).await
-            };
+            let load = async move { states.load(keys, Consistency::Stale).await };
             self.tasks.start(load, |it| Done::Load(actors, it));
         }
     }
@@ -172,7 +151,7 @@ impl Depot {
             _ if usage.paused_until_ms > 0 => Some(SHIP_EVERY),
             Phase::Unused | Phase::Database | Phase::Returning(_) => Some(Duration::ZERO),
         };
-        if work_after.is_none() && usage.phase == Phase::Returned && self.trusts_log {
+        if work_after.is_none() && usage.phase == Phase::Returned && self.trusts_log() {
             (self.step_trouble, self.load_trouble, self.unreadable) = (None, None, None);
             return;
         }
@@ -187,11 +166,7 @@ impl Depot {
         self.stepped = None;
         let step = async move {
             // A step that finds nothing to do has not seen the database.
-            if works && shipper::advance(&states).await? {
-                Ok(true)
-            } else {
-                shipper::check(&states).await.map(|()| false)
-            }
+            if works && shipper::advance(&states).await? { Ok(true) } else { states.check().await.map(|()| false) }
         };
         self.tasks.start(step, Done::Step);
     }
@@ -212,13 +187,15 @@ impl Depot {
             match done {
                 Done::Step(outcome) => {
                     (self.stepped, has_stepped) = (Some((now, matches!(outcome, Ok(true)))), true);
-                    self.trusts_log |= outcome.is_ok();
+                    if outcome.is_ok() {
+                        self.states.trust_log();
+                    }
                     self.load_trouble.take_if(|_| outcome.is_ok() && self.loads == 0 && self.step_trouble.is_none());
                     note(self.states.name, &mut self.step_trouble, outcome.err(), now);
                 }
                 Done::Probe(key, is_whole) => _ = self.unreadable.take_if(|it| is_whole && it.key == key),
                 Done::Load(mut actors, Ok(states)) => {
-                    (self.loads, self.load_trouble, self.trusts_log) = (self.loads - 1, None, true);
+                    (self.loads, self.load_trouble) = (self.loads - 1, None);
                     actors.drain(states.len()..).rev().for_each(|actor| self.wanted.push_front(actor));
                     self.unreadable.take_if(|it| actors.iter().any(|(.., key)| *key == it.key));
                     loaded.push(Loaded::States(actors, states));
@@ -256,7 +233,7 @@ impl Depot {
         Some(Loaded::Failed(actors, Some(why)))
     }
 
-    fn states(&self, until: Time) -> States {
+    pub(super) fn states(&self, until: Time) -> States {
         let mut states = self.states.clone();
         states.until = until;
         states

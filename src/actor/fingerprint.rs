@@ -3,10 +3,12 @@
 use super::definition::Actor;
 use super::message_marks::{decode_exactly, without_marks};
 use super::wire::{hash, mix};
-use nodewright::machine::encode_whole;
+use nodewright::machine::{earlier_fingerprints, encode_whole};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 const VALUE_BITS: u64 = u32::MAX as u64;
+/// The search for the fingerprint of an earlier type passes over a message many times. It ends after so many bytes.
+const SEARCH_BYTES: usize = 16 << 20;
 
 /// One half stands for the value, because equal hash maps have different bytes. The other half stands for the bytes,
 /// because a later program may decode them to a value with more fields.
@@ -25,7 +27,11 @@ pub(super) fn of_level_2(bytes: &[u8]) -> u64 {
 pub(super) fn fits<A: Actor>(fingerprint: u64, bytes: &[u8]) -> bool {
     let has_equal_value = || {
         // A field that this program does not know may be the very difference.
-        decode_exactly::<A>(bytes).is_ok_and(|value| (fingerprint ^ of(bytes, &value)) & VALUE_BITS == 0)
+        let Ok(value) = decode_exactly::<A>(bytes) else { return false };
+        let has_value = |other: u64| (fingerprint ^ other) & VALUE_BITS == 0;
+        // The first attempt may have come before a deployment that has added fields to the message.
+        has_value(of(bytes, &value))
+            || earlier_fingerprints(&value).take(SEARCH_BYTES / bytes.len().max(1)).map(mix).any(has_value)
     };
     (fingerprint ^ hash(bytes)) & !VALUE_BITS == 0
         || fingerprint == of_level_2(bytes)

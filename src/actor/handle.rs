@@ -51,14 +51,15 @@ impl<A: Actor> ActorHandle<A> {
     /// Asks as [`ActorHandle::ask`] does. If the actor has answered a call with this `idempotency_key` in the last
     /// [10 minutes](super::Actors::key_life), from any node, the result is that answer. An actor that is not durable forgets them when it moves.
     ///
-    /// From cluster level 3 on, a durable actor keeps the key of a handler's call while that handler can run again.
+    /// A durable actor keeps the key of a handler's call while that handler can run again.
     ///
-    /// Another message with a used key is refused, also if it only has a new field. The order in hash maps and sets
-    /// does not count. A message that is written differently each time, as with a fresh nonce, cannot be compared, so
-    /// its repetition fails with an unknown outcome.
+    /// Another message with a used key is not handled. The order in hash maps and sets does not count as a difference.
+    /// Nor does a field that the type has gained since the first attempt, if it has its default and that is `None`,
+    /// false, zero or empty. A message that is written differently each time, as with a fresh nonce, cannot be compared.
     ///
     /// # Errors
-    /// As [`ActorHandle::ask`]. `Refused` if the actor has got another message with this idempotency key.
+    /// As [`ActorHandle::ask`]. `Failed` if the actor has got another message with this idempotency key, or cannot
+    /// compare the two. The outcome is then unknown, because both messages may stand for one request.
     pub fn ask_with_key(
         &self,
         key: &str,

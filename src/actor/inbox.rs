@@ -3,17 +3,14 @@
 //! An actor's mailbox gets one at a time. So a message that fails holds up only the later ones for its own key.
 
 use super::mail::{MailChange, Number, Received, StoredMessage, Stream};
+use super::retries::{Cause, Retries};
 use super::settings::Limits;
 use super::wire::hash;
 use nodewright::component::Time;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
-/// The pause after a failure doubles from the first to the longest.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The cause of a parked message is cut to this length.
 const WHY_BYTES_MAX: usize = 1 << 10;
 /// Further messages wait for these. So their handlers leave room among the open calls of the node.
@@ -30,9 +27,7 @@ pub struct Parcel {
 /// How the handler of a stored message has ended.
 pub(super) enum Attempt {
     Done,
-    Failed(String),
-    /// The failure is the node's, and does not count.
-    Excused,
+    Failed(String, Cause),
 }
 
 /// A shard, and the key of an actor.
@@ -41,8 +36,8 @@ type Name = (u16, Arc<str>);
 #[derive(Default)]
 struct Queue {
     messages: VecDeque<(Number, Received)>,
-    /// The number of failures of the first message.
-    failures: u32,
+    /// The failures of the first message.
+    retries: Retries,
 }
 
 pub(super) struct Inbox {
@@ -75,7 +70,7 @@ impl Inbox {
 
     /// Returns the number of actors whose first message has failed, and runs again.
     pub(super) fn failing(&self) -> usize {
-        self.queues.values().filter(|queue| queue.failures > 0).count()
+        self.queues.values().filter(|queue| queue.retries.has_failed()).count()
     }
 
     pub(super) fn mark(&mut self, shard: u16, stream: Stream, number: Number) {
@@ -85,7 +80,7 @@ impl Inbox {
     /// Adds a message that is stored.
     pub(super) fn add(&mut self, shard: u16, number: Number, received: Received, now: Time) {
         if received.parked.is_some() {
-            self.parked.insert((shard, received.message.id, number), received);
+            self.parked.insert((shard, received.message.parked_id(), number), received);
             return;
         }
         let name: Name = (shard, received.message.to.as_str().into());
@@ -131,8 +126,19 @@ impl Inbox {
     }
 
     fn keep(&mut self, epoch: u64, received: Received) -> MailChange {
+        MailChange::Keep(self.next_number(epoch), received)
+    }
+
+    pub(super) fn next_number(&mut self, epoch: u64) -> Number {
         self.numbered += 1;
-        MailChange::Keep((epoch, self.numbered), received)
+        (epoch, self.numbered)
+    }
+
+    /// Keeps a message aside, and returns it as it must be stored.
+    pub(super) fn park(&mut self, shard: u16, number: Number, received: Received, why: &str) -> Received {
+        let parked = Received { parked: Some(why[..why.floor_char_boundary(WHY_BYTES_MAX)].to_owned()), ..received };
+        self.parked.insert((shard, parked.message.parked_id(), number), parked.clone());
+        parked
     }
 
     /// Returns the next message for a mailbox, with its time and its shard.
@@ -157,30 +163,23 @@ impl Inbox {
     /// Lets the next message of an actor follow, or the same one again. Returns a message that is parked now.
     pub(super) fn ended(&mut self, name: Name, attempt: Attempt, now: Time) -> Option<(Number, Received)> {
         let queue = self.queues.get_mut(&name)?;
-        queue.failures += u32::from(matches!(attempt, Attempt::Failed(_)));
-        let why = match attempt {
-            Attempt::Done => None,
-            Attempt::Failed(why) if queue.failures >= self.limits.park_after => {
-                Some(why[..why.floor_char_boundary(WHY_BYTES_MAX)].to_owned())
-            }
-            Attempt::Failed(_) | Attempt::Excused => {
-                let pause = FIRST_PAUSE.saturating_mul(1 << (queue.failures.clamp(1, 16) - 1)).min(PAUSE_MAX);
-                queue.messages.rotate_left(usize::from(planted!(self.limits.mutant, FailuresOvertaken)));
-                self.due.insert((now + pause, name));
-                return None;
-            }
-        };
+        if let Attempt::Failed(_, cause) = attempt
+            && let Some(pause) = queue.retries.fail(cause, self.limits.park_after, now)
+        {
+            queue.messages.rotate_left(usize::from(planted!(self.limits.mutant, FailuresOvertaken)));
+            self.due.insert((now + pause, name));
+            return None;
+        }
         let (number, received) = queue.messages.pop_front()?;
         self.bytes -= received.bytes();
-        queue.failures = 0;
+        queue.retries = Retries::default();
         if queue.messages.is_empty() {
             self.queues.remove(&name);
         } else {
             self.due.insert((now, name.clone()));
         }
-        let parked = Received { parked: Some(why?), ..received };
-        self.add(name.0, number, parked.clone(), now);
-        Some((number, parked))
+        let Attempt::Failed(why, _) = attempt else { return None };
+        Some((number, self.park(name.0, number, received, &why)))
     }
 }
 

@@ -240,8 +240,9 @@ impl Ledger {
 
     /// Returns the first parked messages whose ids follow `after`.
     pub(super) fn parked(&self, after: Option<u128>, limit: usize) -> Vec<Received> {
-        let mut all = Vec::from_iter(self.received().filter(|it| it.parked.is_some() && Some(it.message.id) > after));
-        all.sort_unstable_by_key(|it| it.message.id);
+        let mut all =
+            Vec::from_iter(self.received().filter(|it| it.parked.is_some() && Some(it.message.parked_id()) > after));
+        all.sort_by_cached_key(|it| it.message.parked_id());
         let mut bytes = 0;
         let fits = |it: &&Received| {
             bytes += it.bytes();

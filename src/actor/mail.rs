@@ -8,6 +8,7 @@
 //! The messages of one shard to one type form a *stream*, in the order of their numbers. A delivery always begins at
 //! the first message that is not confirmed. So a receiver has all messages up to its *mark*, which never expires.
 
+use super::wire::wide_hash;
 use nodewright::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -23,13 +24,21 @@ pub type Stream = (u64, u16);
 #[derive(Serialize, Deserialize, Clone)]
 pub struct StoredMessage {
     pub id: u128,
-    /// The keys of the two actors.
+    /// The keys of the two actors. `from` is empty in a timer that was parked.
     pub from: String,
     pub to: String,
     pub body: Bytes,
 }
 
 impl StoredMessage {
+    /// Returns the id by which an operator names this message while it is parked.
+    ///
+    /// A parked timer keeps its own id, so that its handler gets the same `message_id` after a retry. But the timers of
+    /// several actors have one id if a caller has used one idempotency key for all of them.
+    pub(super) fn parked_id(&self) -> u128 {
+        if self.from.is_empty() { wide_hash(&[&self.id.to_le_bytes(), self.to.as_bytes()]) } else { self.id }
+    }
+
     pub(super) fn bytes(&self) -> usize {
         MESSAGE_BYTES + self.from.len() + self.to.len() + self.body.len()
     }

@@ -1,6 +1,6 @@
 //! The calls of a handle that look at the actors, or manage them, instead of sending a message.
 
-use super::component::{Settings, Submit};
+use super::component::{OpenStates, Settings, Submit};
 use super::definition::{Actor, check_key};
 use super::handle::{ActorHandle, TIMEOUT_MAX, explained};
 use super::parked::ParkedMessage;
@@ -64,12 +64,12 @@ impl<A: Actor> ActorHandle<A> {
     /// is not decoded. Stored messages stay: the next one starts a new actor. Returns whether there was a state.
     ///
     /// # Errors
-    /// As [`ActorHandle::ask`]. Needs cluster level 3.
+    /// As [`ActorHandle::ask`].
     pub fn delete(&self, key: &str, timeout: Duration) -> Result<bool, CallError> {
         block_on(errand::<A>(&self.states(timeout)?, Errand::Delete, key, 0))
     }
 
-    /// Lists the parked messages of these receivers, ordered by their ids. A page has up to `limit` messages, 1 to
+    /// Lists the parked messages and timers of this type, ordered by their ids. A page has up to `limit` messages, 1 to
     /// 1,000, and about 512 KiB; only the last page is empty. For the next page, pass its last id as `after`.
     ///
     /// # Errors
@@ -100,7 +100,7 @@ impl<A: Actor> ActorHandle<A> {
         block_on(errand::<A>(&self.states(timeout)?, Errand::Drop, key, id))
     }
 
-    /// [Migrates](super::Actors::migrate) and stores each state of an earlier version than this program's, and returns
+    /// [Migrates](super::Actors::migrate) and stores each state of another version than this program's, and returns
     /// their number. No handler runs. Call it when all hosts run this program; afterwards, the migrations can go.
     /// `timeout` holds for each page of 1,000 keys.
     ///
@@ -108,7 +108,7 @@ impl<A: Actor> ActorHandle<A> {
     ///
     /// # Errors
     /// A migration has failed, and its state is kept; the shipments are paused, or the states move to the log; or as
-    /// [`ActorHandle::ask`]. The call is safe to repeat. Needs cluster level 3.
+    /// [`ActorHandle::ask`]. The call is safe to repeat.
     pub fn migrate_all(&self, timeout: Duration) -> Result<u64, CallError> {
         block_on(migrate_all::<A>(self.states(timeout)?, timeout))
     }
@@ -216,18 +216,14 @@ impl<A: Actor> ActorHandle<A> {
 
     /// Blocks, so the node refuses this call on a thread that must not.
     pub(super) fn states(&self, timeout: Duration) -> Result<States, CallError> {
-        let (node, timeout) = (self.node().clone(), timeout.min(TIMEOUT_MAX));
-        let until = node.now() + timeout;
-        let settings = node.call(Settings::<A>(PhantomData), timeout).map_err(explained::<A>)?;
-        Ok(States::new(node, &settings, until))
+        let (node, timeout) = (self.node(), timeout.min(TIMEOUT_MAX));
+        node.call(OpenStates::<A>(node.now() + timeout, PhantomData), timeout).map_err(explained::<A>)
     }
 
     fn states_async(&self, timeout: Duration) -> impl Future<Output = Result<States, CallError>> + Send + use<A> {
         let (node, timeout) = (self.node().clone(), timeout.min(TIMEOUT_MAX));
         async move {
-            let until = node.now() + timeout;
-            let settings = node.call_async(Settings::<A>(PhantomData), timeout).await.map_err(explained::<A>)?;
-            Ok(States::new(node, &settings, until))
+            node.call_async(OpenStates::<A>(node.now() + timeout, PhantomData), timeout).await.map_err(explained::<A>)
         }
     }
 }
@@ -324,13 +320,13 @@ pub(super) async fn migrate_page<A: Actor>(states: &States, after: &str) -> Resu
     let (page, present) = (states.keys("", after, PAGE_MAX).await?, states.limits.version);
     let highest = |it: &Records| it.placement().hosts().keys().map(|host| it.placement().ability(*host).version).max();
     let highest = states.read(Consistency::Stale, highest).await?.into_iter().chain(page.iter().map(|it| it.1)).max();
-    if let Some(highest) = highest.filter(|highest| *highest > present) {
+    if let Some(highest) = highest.filter(|highest| *highest > states.limits.readable_version()) {
         let why = format!(
             "a host or a state has version {highest}, and this node {present}: ask a node with the new program"
         );
         return Err(CallError::Refused(why));
     }
-    let old = Vec::from_iter(page.iter().filter(|(_, version)| *version < present).map(|(key, _)| key.clone()));
+    let old = Vec::from_iter(page.iter().filter(|(_, version)| *version != present).map(|(key, _)| key.clone()));
     let mut migrated = 0;
     for keys in old.chunks(MIGRATING_MAX) {
         leave_room(states)

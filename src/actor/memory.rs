@@ -14,8 +14,9 @@ use std::collections::BTreeMap;
 use std::panic::catch_unwind;
 use std::time::Duration;
 
-const OTHER_MESSAGE: &str = "this idempotency key was used for another message: a new request needs a new key. If this \
-    only repeats a request, and the message's type has changed since, the request is done";
+/// A repetition whose type has changed looks like another message. So this must never be reported as "not done".
+const OTHER_MESSAGE: &str = "a request with this idempotency key is done, but it had another message. If this is a new \
+    request, it is not handled, and needs a new key. If it repeats that request with a changed type, do not send it again";
 
 const UNCOMPARABLE: &str = "a request with this idempotency key is done, but it cannot be compared with this one, because \
     the message is written differently each time, as with a fresh nonce: ask the actor for its state, and encrypt such a \
@@ -53,7 +54,7 @@ impl Memory {
             return Some(match fingerprint::fits::<A>(receipt.about, message) {
                 true => recalled::<A>(receipt, message),
                 false if fingerprint::is_unsteady::<A>(message) => Outcome::Failed(UNCOMPARABLE.into()),
-                false => Outcome::Refused(OTHER_MESSAGE.into()),
+                false => Outcome::Failed(OTHER_MESSAGE.into()),
             });
         }
         let (_, receipts) = self.senders.get(&sender).filter(|_| head.is_repeat)?;

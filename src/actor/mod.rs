@@ -18,7 +18,9 @@
 // `origin` names that handler, `holds` keeps their idempotency keys, and `upkeep` lets them go.
 //
 // Stored messages are part of the ledger (`mail`). The owner's `post` sends them on (`courier`, `delivery`), and gives
-// them to handlers (`inbox`). With a database, the ledger passes states on (`shipping`, `shipper`), and `states` finds them.
+// them to handlers (`inbox`). `retries` decides what follows the failure of a stored message or a timer.
+//
+// With a database, the ledger passes states on (`shipping`, `shipper`), and `states` finds them.
 
 mod arrivals;
 mod clock;
@@ -42,6 +44,7 @@ mod managing;
 mod memory;
 mod message_marks;
 mod origin;
+mod overwrites;
 mod owner;
 mod parked;
 mod placement;
@@ -50,6 +53,7 @@ mod post;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod registry;
+mod retries;
 mod runtime_end;
 mod seat;
 mod sender;

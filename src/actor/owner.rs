@@ -435,15 +435,21 @@ impl<A: Actor> Owner<A> {
         // After its tenure, a turn may have dropped a running handler. Its letters stay taken until the shard closes.
         let epoch = self.shard(shard).filter(|it| it.owns(&turn) && turn.place().2.is_valid(now))?.epoch();
         let ended = self.with(shard, |it, changes| it.record(&key, turn.take_handled(), clock, level, now, changes));
-        self.pass_changes(now);
         match ended.flatten() {
-            Some(Uncalled::TimerFailed(failure)) => self.failed_timers.push(failure),
+            Some(Uncalled::TimerFailed(failure, to_park)) => {
+                if let Some((timer, change)) = to_park.zip(self.changes.first_mut()) {
+                    let why = format!("the timer '{}' has failed: {}", failure.name, failure.why);
+                    change.mail.push(self.post.park_timer((shard, epoch), *timer, &why));
+                }
+                self.failed_timers.push(failure);
+            }
             Some(Uncalled::Stored(attempt)) => {
                 let parks = self.post.ended((shard, epoch), key.clone(), attempt, now);
                 parks.into_iter().for_each(|change| self.storage.stage(change, now));
             }
             None => {}
         }
+        self.pass_changes(now);
         if turn.is_suspended() {
             return Some(turn);
         }
@@ -587,9 +593,9 @@ impl<A: Actor> Owner<A> {
         (self.uses_database, self.has_states) = (uses_database, has_states);
         let keyed_bytes = || self.shards.iter().flatten().map(|shard| shard.memory().keyed_bytes()).sum();
         self.stored_bytes = if self.limits.is_durable { ledger_bytes } else { keyed_bytes() };
-        if now.since(self.rested_at) >= (self.limits.rest_after / 4).min(Duration::from_secs(30)) {
+        if now.since(self.rested_at) >= (self.limits.rest_after() / 4).min(Duration::from_secs(30)) {
             self.rested_at = now;
-            let before = (now - self.limits.rest_after).min(self.storage.stored_until());
+            let before = (now - self.limits.rest_after()).min(self.storage.stored_until());
             (0..self.shards.len() as u16).for_each(|shard| _ = self.with(shard, |it, _| it.rest(before)));
         }
     }

@@ -1,4 +1,4 @@
-//! Stored messages that have failed too often, as users see them.
+//! Stored messages and timers that have failed too often, as users see them.
 
 use super::definition::Actor;
 use super::mail::Received;
@@ -8,6 +8,8 @@ use nodewright::{Bytes, EncodingError};
 use serde::{Deserialize, Serialize};
 
 /// A [stored message](super::ActorContext::send) that is kept aside after its failures, until you retry or drop it.
+///
+/// A parked [timer](super::ActorContext::set_timer) appears as a message from its actor to itself. `why` has its name.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct ParkedMessage {
@@ -36,17 +38,17 @@ impl ParkedMessage {
 
     pub(super) fn of(Received { from_type, message, parked }: &Received) -> Self {
         ParkedMessage {
-            id: message.id,
+            id: message.parked_id(),
             key: message.to.clone(),
             sender_type: from_type.clone(),
-            sender_key: message.from.clone(),
+            sender_key: if message.from.is_empty() { &message.to } else { &message.from }.clone(),
             why: parked.clone().unwrap_or_default(),
             body: message.body.clone(),
         }
     }
 }
 
-/// An event: this node has parked a stored message. [`ActorHandle::parked`](super::ActorHandle::parked) lists it.
+/// An event: this node has parked a stored message or a timer. [`ActorHandle::parked`](super::ActorHandle::parked) lists it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct MessageParked {

@@ -4,7 +4,7 @@
 
 use super::courier::{Courier, Run, Waybill};
 use super::inbox::{Attempt, Inbox};
-use super::mail::{Mail, MailChange, Number, StoredMessage};
+use super::mail::{Mail, MailChange, Number, Received, StoredMessage};
 use super::parked::ParkedMessage;
 use super::settings::Limits;
 use super::storage::{Caller, Change};
@@ -166,6 +166,14 @@ impl Post {
         self.newly_parked.push(ParkedMessage::of(&parked));
         let mail = vec![MailChange::Keep(number, parked)];
         Some(Change { mail, ..Change::new(place, key, None, Outcome::Done(Bytes::new())) })
+    }
+
+    /// Parks the message of a timer. The result must be stored in the change that removes the timer.
+    pub(super) fn park_timer(&mut self, (shard, epoch): (u16, u64), timer: Received, why: &str) -> MailChange {
+        let number = self.inbox.next_number(epoch);
+        let parked = self.inbox.park(shard, number, timer, why);
+        self.newly_parked.push(ParkedMessage::of(&parked));
+        MailChange::Keep(number, parked)
     }
 
     /// See [`Courier::depart`].

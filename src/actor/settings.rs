@@ -19,6 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
+/// The default of [`Actors::rest_after`] for durable actors.
+const REST_AFTER: Duration = Duration::from_secs(120);
 /// The default and the limit of [`Actors::key_life`].
 pub(super) const KEY_MINUTES: u32 = 10;
 const KEY_MINUTES_MAX: u32 = 30 * 24 * 60;
@@ -77,7 +79,6 @@ impl<A> StateCodec<A> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     pub(super) is_durable: bool,
-    pub(super) retries_timers: bool,
     pub(super) stores_first_state: bool,
     pub(super) hosts: bool,
     pub(super) shards: u16,
@@ -86,25 +87,40 @@ pub(super) struct Limits {
     pub(super) threads: usize,
     pub(super) mailbox: usize,
     pub(super) live: usize,
-    pub(super) rest_after: Duration,
+    rest_after: Option<Duration>,
     pub(super) stored_bytes: u64,
     pub(super) live_bytes: Option<usize>,
     pub(super) version: u16,
-    pub(super) park_after: u32,
+    /// The highest version that has a migration.
+    newest_migration: Option<u16>,
+    pub(super) park_after: Option<u32>,
     pub(super) key_minutes: u32,
     pub(super) page: Option<PageAccess>,
     #[cfg(feature = "lab")]
     pub(super) mutant: Option<super::Mutant>,
 }
 
+impl Limits {
+    pub(super) fn rest_after(&self) -> Duration {
+        self.rest_after.unwrap_or(REST_AFTER)
+    }
+
+    /// Returns the highest version of states that this program can read.
+    pub(super) fn readable_version(&self) -> u16 {
+        self.version.max(self.newest_migration.unwrap_or(0))
+    }
+}
+
 impl<A: Actor> Actors<A> {
     /// `start` returns the first state for a key. It runs again for that key until a message has changed a durable
     /// state, set a timer or sent a stored message; until then, the actor takes no room in the log. So `start` should
     /// depend only on the key, unless you use [`Actors::store_first_state`].
+    ///
+    /// A host must also choose what happens to the state of an idle actor: [`Actors::durable`] keeps it, and
+    /// [`Actors::rest_after`] alone drops it. Without either, the node refuses to start.
     pub fn new(start: impl Fn(&str) -> A + Send + Sync + 'static) -> Self {
         let limits = Limits {
             is_durable: false,
-            retries_timers: false,
             stores_first_state: false,
             hosts: true,
             shards: 256,
@@ -113,11 +129,12 @@ impl<A: Actor> Actors<A> {
             threads: 4,
             mailbox: 1024,
             live: 1_000_000,
-            rest_after: Duration::from_secs(120),
+            rest_after: None,
             stored_bytes: 64 << 20,
             live_bytes: None,
             version: 0,
-            park_after: 5,
+            newest_migration: None,
+            park_after: None,
             key_minutes: KEY_MINUTES,
             page: None,
             #[cfg(feature = "lab")]
@@ -141,14 +158,14 @@ impl<A: Actor> Actors<A> {
     }
 
     /// Lets the log pass the states of durable actors on to a [database](nodewright::guide::postgres), so that they need
-    /// not fit into the memory. The states move by themselves once all hosts have this setting, at cluster level 3.
+    /// not fit into the memory. The states move by themselves once all hosts have this setting.
     ///
     /// A busy actor costs the database one write in each shipment. A busy host gathers the loads of resting actors for
     /// about 20 ms. States of several hundred KiB can fill `stored_bytes` until they are shipped.
     ///
     /// A host that starts may have an older folder. So it loads no state, also none from the log, until it has seen
-    /// that the database names its cluster and fits the log. A host without this setting gets no shard while another
-    /// host has it, and otherwise refuses the calls.
+    /// that the database names its cluster and fits the log. The same holds for `list` and `state` on any node.
+    /// A host without this setting gets no shard while another host has it, and otherwise refuses the calls.
     ///
     /// The refusal for a damaged row names its key. While handlers or calls with idempotency keys wait for that row, no
     /// such key of the type ages.
@@ -161,8 +178,8 @@ impl<A: Actor> Actors<A> {
     /// The version of a durable state's type. Raise it when `#[serde(default)]` and `alias` cannot describe a change, and
     /// add [`Actors::migrate`] for each earlier version that may still be stored. Default: 0.
     ///
-    /// A program with a lower version refuses such states, and keeps them. From cluster level 3 on, a shard that has
-    /// stored one moves only to hosts that know its version, while there is any.
+    /// A program that cannot read this version refuses calls to such actors, and keeps their states, timers and stored
+    /// messages. A shard that has stored such a state moves only to hosts that can read it, while there is any.
     pub fn version(mut self, version: u16) -> Self {
         self.limits.version = version;
         self
@@ -173,19 +190,33 @@ impl<A: Actor> Actors<A> {
     /// `migrate` panics, the message is refused and the state is kept. Messages are not migrated.
     ///
     /// The migrated state is stored, also if the message only reads.
+    ///
+    /// `from` may also be a later version than this program's. So a new version can be deployed in two steps: first a
+    /// program that reads it, and then one that writes it. Both can serve all actors side by side, and you can go back
+    /// to the first. That program stores what it has read in its own version, so its migration should lose nothing.
     pub fn migrate<Old: Serialize + DeserializeOwned + 'static>(
         mut self,
         from: u16,
         migrate: impl Fn(Old) -> A + Send + Sync + 'static,
     ) -> Self {
         self.migrations.add(from, migrate);
+        self.limits.newest_migration = self.limits.newest_migration.max(Some(from));
         self
     }
 
-    /// After so many failures of its handler, a stored message is parked; at least 1. The pause after a failure doubles
-    /// from a second to a minute. A move or a restart begins the count anew. Default: 5.
+    /// Parks a stored message or a durable timer when its handler has failed so many times, for whatever reason; at
+    /// least 1. The pause after a failure doubles from a second to a minute, so 60 failures take about an hour. A move
+    /// or a restart begins the count anew. `u32::MAX` means never.
+    ///
+    /// By default, the reason decides. A handler that panics, or whose result can never be stored, is parked after
+    /// five runs. One that calls [`fail`](super::ActorContext::fail), passes its deadline or finds the budget used up
+    /// is tried again for a day.
+    ///
+    /// An attempt in which no handler runs does not count, because a later program may succeed. While the actor's
+    /// state or a timer's message cannot be read, nothing is parked. A stored message that cannot be decoded waits for
+    /// at least a day.
     pub fn park_after(mut self, failures: u32) -> Self {
-        self.limits.park_after = failures;
+        self.limits.park_after = Some(failures);
         self
     }
 
@@ -197,8 +228,7 @@ impl<A: Actor> Actors<A> {
     }
 
     /// How long a caller can repeat [`ask_with_key`](super::ActorHandle::ask_with_key): 10 minutes to 30 days, rounded up
-    /// to minutes. The keys and their answers count for [`Actors::stored_bytes`]. For durable actors, this takes effect
-    /// from cluster level 3 on. Default: 10 minutes.
+    /// to minutes. The keys and their answers count for [`Actors::stored_bytes`]. Default: 10 minutes.
     pub fn key_life(mut self, life: Duration) -> Self {
         self.limits.key_minutes = u32::try_from(life.as_millis().div_ceil(MINUTE.as_millis())).unwrap_or(u32::MAX);
         self
@@ -214,19 +244,12 @@ impl<A: Actor> Actors<A> {
     }
 
     /// The longest time for one handler; above zero. A handler that still waits then is dropped, and one that returns later
-    /// stores nothing. The call fails as after a panic; a durable timer runs again, from cluster level 3 on. Nothing can
+    /// stores nothing. The call fails as after a panic; a durable timer or a stored message runs again. Nothing can
     /// interrupt a handler that blocks its thread. Default: no limit, and the verdict warns after 30 s.
     ///
     /// `Running::stop` waits for a handler that blocks its thread. If it blocks for ever, kill the process.
     pub fn deadline(mut self, time: Duration) -> Self {
         self.limits.deadline = Some(time);
-        self
-    }
-
-    /// Whether a durable timer runs again if its handler has begun and fails, as by a panic. Each attempt repeats the
-    /// handler's effects, so they must be safe to repeat. Takes effect from cluster level 3 on. Default: `false`.
-    pub fn retry_timers(mut self, retry: bool) -> Self {
-        self.limits.retries_timers = retry;
         self
     }
 
@@ -299,9 +322,11 @@ impl<A: Actor> Actors<A> {
     }
 
     /// The time without a message after which an actor leaves the memory. An actor that is not durable loses its state
-    /// then, so it stays while it has a timer. `Duration::MAX` means never. Default: 2 minutes.
+    /// then, so it stays while it has a timer. `Duration::MAX` means never.
+    ///
+    /// Default: 2 minutes for durable actors. Other actors have no default, so their hosts must call this.
     pub fn rest_after(mut self, idle: Duration) -> Self {
-        self.limits.rest_after = idle;
+        self.limits.rest_after = Some(idle);
         self
     }
 
@@ -325,8 +350,10 @@ impl<A: Actor> Actors<A> {
     /// Returns each wrong setting as its call, its problem and a right call.
     pub(super) fn mistakes(&self) -> impl Iterator<Item = (String, &'static str, &'static str)> + use<A> {
         let Limits { shards, lease, deadline, threads, mailbox, live, version, key_minutes, .. } = self.limits;
-        let needs_durable =
-            version > 0 || self.store.is_some() || self.limits.page.is_some() || !self.receivers.is_empty();
+        let needs_durable = self.limits.readable_version() > 0
+            || self.store.is_some()
+            || self.limits.page.is_some()
+            || !self.receivers.is_empty();
         let address = self.store.as_ref().and_then(|store| store.database().err());
         let is_plain = A::NAME.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
         let checks = [
@@ -360,16 +387,22 @@ impl<A: Actor> Actors<A> {
             (
                 self.limits.is_durable || !needs_durable,
                 "Actors::new(..)".into(),
-                "`store`, `version`, `page` and `sends_to` are for durable actors",
+                "`store`, `version`, `migrate`, `page` and `sends_to` are for durable actors",
                 ".durable()",
             ),
             (
-                self.migrations.newest().is_none_or(|newest| newest < version),
+                self.limits.is_durable || needs_durable || self.limits.rest_after.is_some() || !self.limits.hosts,
+                format!("Actors::new(..) for {:?}", A::NAME),
+                "an idle actor would lose its state: store it, or choose with `rest_after` when it may be dropped",
+                ".durable(), or .rest_after(Duration::from_secs(120))",
+            ),
+            (
+                !self.migrations.has(version),
                 format!("Actors::version({version})"),
-                "must be above the version of each migration",
+                "must differ from the version of each migration",
                 ".version(1).migrate(0, ..)",
             ),
-            (self.limits.park_after > 0, "Actors::park_after(0)".into(), "must be at least 1", ".park_after(5)"),
+            (self.limits.park_after != Some(0), "Actors::park_after(0)".into(), "must be at least 1", ".park_after(5)"),
             (
                 (KEY_MINUTES..=KEY_MINUTES_MAX).contains(&key_minutes),
                 format!("Actors::key_life({key_minutes} minutes)"),

@@ -6,12 +6,13 @@ use super::holds::{Hold, ScopedKey};
 use super::inbox::Attempt;
 use super::ledger::{Handover, StoredTimer};
 use super::letter::{Letter, Source};
-use super::mail::{MESSAGE_BYTES, MailChange, StoredMessage};
+use super::mail::{MESSAGE_BYTES, MailChange, Received, StoredMessage};
 use super::memory::Memory;
 use super::settings::{KEY_MINUTES, Limits};
 use super::storage::{Caller, Change};
 use super::tenure::Tenure;
-use super::timers::{PAUSE_MAX, Timer, TimerFailed, Timers};
+use super::timer_message;
+use super::timers::{Timer, TimerFailed, Timers};
 use super::turn::{BUDGET_USED, Handled, Input, InputKind, OverBudget, State, Turn};
 use super::wire::{Outcome, hash, wide_hash};
 use super::{HOLDS_LEVEL, LOG};
@@ -25,6 +26,8 @@ use std::time::Duration;
 const TURN_MESSAGES_MAX: usize = 256;
 /// A retry that begins in time may wait for its whole timeout before its key is looked up. One minute is for its way.
 const WAITING_MINUTES: u32 = 11;
+/// The longest pause between two attempts of a timer, on the nodes of any release.
+const TIMER_PAUSE_MAX: Duration = Duration::from_secs(3600);
 const NOT_RENEWED: &str = "Repeat it only within `key_life` of its first attempt";
 const NEEDS_LEVEL: &str = "stored messages need cluster level 3: see `nodewright upgrade`";
 
@@ -45,7 +48,8 @@ pub(super) struct Conditions {
 
 /// The end of a message that has no caller.
 pub(super) enum Uncalled {
-    TimerFailed(TimerFailed),
+    /// With the message to park, if the timer has failed too often. The first change removes the timer.
+    TimerFailed(TimerFailed, Option<Box<Received>>),
     Stored(Attempt),
 }
 
@@ -354,7 +358,7 @@ impl<A: Actor> Shard<A> {
             {
                 // No ledger holds the keys of an actor that is not durable, so they must outlast a failing timer's pause.
                 let must_last = !self.limits.is_durable && letter.has_key_of_timer();
-                let from = if must_last { now + PAUSE_MAX } else { now };
+                let from = if must_last { now + TIMER_PAUSE_MAX } else { now };
                 change.keyed = self.memory.renew(scoped, from).map(|receipt| letter.used_key(scoped, receipt, 0));
             }
             changes.push(change);
@@ -377,7 +381,7 @@ impl<A: Actor> Shard<A> {
     ) -> Option<Uncalled> {
         let mut mailbox = self.actors.get_mut(key)?.mailbox.take()?;
         let mut ended = None;
-        for Handled { outcome, state, forgets, timers, sent, receipt, is_interrupted, is_excused } in results {
+        for Handled { outcome, state, forgets, timers, sent, receipt, cause } in results {
             let Some(letter) = mailbox.letters.pop_front() else { break };
             mailbox.taken -= 1;
             self.mail_bytes -= letter.bytes();
@@ -386,19 +390,21 @@ impl<A: Actor> Shard<A> {
             match (&letter.source, &change.outcome) {
                 (Source::Timer { name, .. }, outcome @ (Outcome::Refused(why) | Outcome::Failed(why))) => {
                     // An actor that is not durable has lost the state for which the timer was meant.
-                    // Without holds, later attempts would outlive their keys, and repeat the handler's calls for ever.
-                    let is_wanted = self.limits.retries_timers || is_interrupted || is_excused;
-                    let may_repeat = is_wanted && self.limits.is_durable && level >= HOLDS_LEVEL;
-                    let is_lost = !may_repeat && matches!(outcome, Outcome::Failed(_));
-                    let retry_after = if is_lost || planted!(self.limits.mutant, FailedTimersDropped) {
-                        change.timers.push((name.clone(), None));
-                        None
-                    } else {
-                        self.timers.retry((key.clone(), name.clone()), now)
+                    let may_repeat = self.limits.is_durable && level >= HOLDS_LEVEL;
+                    let is_lost = !may_repeat && matches!(outcome, Outcome::Failed(_))
+                        || planted!(self.limits.mutant, FailedTimersDropped);
+                    let retry_after = match is_lost {
+                        true => None,
+                        false => self.timers.retry((key.clone(), name.clone()), cause, self.limits.park_after, now),
                     };
+                    let mut to_park = None;
+                    if retry_after.is_none() {
+                        change.timers.push((name.clone(), None));
+                        to_park = self.timers.get(key, name).filter(|_| !is_lost).map(|it| as_received::<A>(key, it));
+                    }
                     let (key, name) = (key.to_string(), name.to_string());
                     let failure = TimerFailed { actor: A::NAME, key, name, why: why.clone(), retry_after };
-                    ended = Some(Uncalled::TimerFailed(failure));
+                    ended = Some(Uncalled::TimerFailed(failure, to_park.map(Box::new)));
                 }
                 (Source::Timer { name, .. }, _) => change.timers.push((name.clone(), None)),
                 (Source::Stored { .. }, outcome @ (Outcome::Refused(why) | Outcome::Failed(why))) => {
@@ -406,11 +412,7 @@ impl<A: Actor> Shard<A> {
                     if matches!(outcome, Outcome::Refused(_)) {
                         log::warn!(target: LOG, "a stored message for the actor {} {key:?} has failed: {why}", A::NAME);
                     }
-                    ended = Some(Uncalled::Stored(if is_excused {
-                        Attempt::Excused
-                    } else {
-                        Attempt::Failed(why.clone())
-                    }));
+                    ended = Some(Uncalled::Stored(Attempt::Failed(why.clone(), cause)));
                 }
                 (Source::Stored { number, .. }, _) => {
                     change.mail.push(MailChange::Remove(*number));
@@ -527,6 +529,13 @@ impl<A: Actor> Drop for Shard<A> {
     fn drop(&mut self) {
         self.tenure.iter().for_each(|tenure| tenure.end());
     }
+}
+
+/// Turns a timer of the actor `key` into a stored message for that actor, with the same id.
+fn as_received<A: Actor>(key: &str, timer: &Timer) -> Received {
+    let body = timer_message::as_stored_message(timer.id, &timer.message).into();
+    let message = StoredMessage { id: timer.id, from: String::new(), to: key.into(), body };
+    Received { from_type: A::NAME.into(), message, parked: None }
 }
 
 // A sort inside of `Shard` would be compiled again for each type of actor.

@@ -1,9 +1,10 @@
 //! Moves states between the log and the database, one step at a time. Any node may take a step, also a late one.
 
 use super::database::{Binding, Failure, Query, Rows};
+use super::overwrites::Overwrites;
 use super::registry::Records;
-use super::shipping::{Head, Heads, Phase, ShippingStep};
-use super::states::{NEWER, OLDER, States};
+use super::shipping::{Head, Phase, ShippingStep};
+use super::states::{HAS_LEFT, NEWER, OLDER, States};
 use super::store::{StatesHome, StoreOrder, StoreStatus};
 use super::wire::mix;
 use nodewright::CallError;
@@ -20,29 +21,9 @@ const POLL: Duration = Duration::from_millis(50);
 const STUCK: &str = "a shipment has not reached the database for 10 s: `nodewright status` names the cause";
 pub(super) const NO_ROOM: &str =
     "the states do not fit the log: raise `Actors::stored_bytes`, or move them back to the database";
-/// Numbers cannot tell which side is older, because an adoption may lower them.
-const HAS_LEFT: &str = "the states are back in the log, but the database has another history of these actors. If it is \
-    outdated, remove `Actors::store`, or give these actors an empty one and adopt that. If the nodes have older disks, use \
-    the newest ones, or keep only the database's states with `nodewright actors adopt --anyway` on new folders";
 const STILL_PROMOTED: &str = "this is a former primary, and the nodes have just met the promoted server: stop that \
     one, and repeat this after 40 s";
-const NOT_NEEDED: &str = "The states are back in the log: if the nodes have the newest disks, remove \
-    `Actors::store`, or take a new, empty database with `nodewright actors adopt --anyway`";
-const NOT_ATTACHED: &str = "these actors have no database yet: give all hosts `Actors::store`, at cluster level 3";
-
-/// Proves that this node can use the database, and changes no state.
-pub(super) async fn check(states: &States) -> Result<(), Failure> {
-    let look = |it: &Records| (it.ledger().shipping().phase().clone(), it.ledger().shipping().heads());
-    let (phase, seen): (Phase, Heads) = states.read(Consistency::Stale, look).await?;
-    if phase == Phase::Unused {
-        return states.check_unused().await;
-    }
-    states.proven(Query::Load(Vec::new()), seen).await.map(drop).map_err(|failure| match failure.why.as_str() {
-        _ if phase != Phase::Returned || seen.open.is_some() => failure,
-        OLDER | NEWER => Failure::lasting(HAS_LEFT),
-        why => Failure { why: format!("{why}. {NOT_NEEDED}"), ..failure },
-    })
-}
+const NOT_ATTACHED: &str = "these actors have no database yet: give all hosts `Actors::store`";
 
 /// Takes the next step. Returns whether there was one.
 pub(super) async fn advance(states: &States) -> Result<bool, Failure> {
@@ -123,7 +104,7 @@ pub(super) async fn manage(states: States, order: StoreOrder) -> Result<StoreSta
         StoreOrder::MoveToLog => states.propose(ShippingStep::Return).await?,
         _ => {
             // Without this proof, the log would wait for a database that nobody has.
-            check(&states).await?;
+            states.check().await?;
             states.propose(ShippingStep::Resume).await?;
         }
     }
@@ -161,10 +142,16 @@ async fn adopt(states: &States, anyway: bool) -> Result<(), CallError> {
     if states.read(Consistency::Linearizable, has_left).await? && !found.rows.is_empty() {
         return bind(states, Misfit::HasLeft).await;
     }
+    // A refusal should come before any change. But a damaged copy shows its rows only after it has been accepted.
+    let overwrites = match Overwrites::find(states).await {
+        Err(failure) if failure.is_lasting => None,
+        found => found?,
+    };
+    let is_compared = overwrites.map(Overwrites::refuse).transpose()?.is_some();
     // The new stamp fits the log only after `Adopt`, which restarts all actors. Its statement may go on after a failure.
     let accepted = async {
         states.query(Query::AcceptCopy).await?;
-        bind(states, Misfit::Take).await
+        bind(states, Misfit::Take { is_compared }).await
     };
     accepted.await.map_err(|error: CallError| match error {
         CallError::Refused(why) | CallError::Failed(why) => CallError::Failed(format!("{why}. Repeat this afterwards")),
@@ -176,7 +163,10 @@ async fn adopt(states: &States, anyway: bool) -> Result<(), CallError> {
 enum Misfit {
     Refuse,
     HasLeft,
-    Take,
+    /// Takes it, unless the log would [overwrite newer rows](Overwrites). The caller may have ruled that out already.
+    Take {
+        is_compared: bool,
+    },
 }
 
 /// Gives the database to this cluster.
@@ -189,14 +179,14 @@ async fn bind(states: &States, misfit: Misfit) -> Result<(), CallError> {
     let head = found.map_or(Head { stamp: mix(seen.confirmed.stamp ^ cluster) | 1, ..Head::default() }, |it| it.head);
     if found.is_none() || !seen.has(head) {
         // A cluster that works may have moved on since the first look.
-        if !is_unused && check(states).await.is_ok() {
+        if !is_unused && states.check().await.is_ok() {
             return Ok(());
         }
         let is_older: bool = found.is_none() || head.number < seen.confirmed.number;
         match misfit {
             Misfit::Refuse => return Err(CallError::Refused(if is_older { OLDER } else { NEWER }.into())),
             Misfit::HasLeft => return Err(CallError::Refused(HAS_LEFT.into())),
-            Misfit::Take => {}
+            Misfit::Take { .. } => {}
         }
     }
     let wanted = Binding { cluster, head };
@@ -207,6 +197,9 @@ async fn bind(states: &States, misfit: Misfit) -> Result<(), CallError> {
         }
         states.query(Query::Rebind(found, wanted)).await?;
         if is_unused || !seen.has(head) {
+            if matches!(misfit, Misfit::Take { is_compared: false }) {
+                Overwrites::find(states).await?.map(Overwrites::refuse).transpose()?;
+            }
             states.propose(ShippingStep::Adopt(seen.confirmed, head)).await?;
         }
         if let Some((timeline, store)) = timeline.zip(states.store.as_ref()) {
@@ -217,7 +210,7 @@ async fn bind(states: &States, misfit: Misfit) -> Result<(), CallError> {
         if found != Some(wanted) {
             states.propose(ShippingStep::Pause(Duration::ZERO)).await?;
         }
-        check(states).await
+        states.check().await
     };
     rebind.await.map_err(|failure| CallError::Failed(failure.why))
 }
@@ -232,7 +225,7 @@ async fn status(states: &States) -> Result<StoreStatus, CallError> {
         Phase::Unused | Phase::Returned => StatesHome::Log,
     };
     let is_needed = home != StatesHome::Log || states.store.is_some();
-    let mut problem = if is_needed { check(states).await.err().map(|failure| failure.why) } else { None };
+    let mut problem = if is_needed { states.check().await.err().map(|failure| failure.why) } else { None };
     if problem.is_none() && matches!(usage.phase, Phase::Returning(_)) {
         problem = match has_room(states, usage.bytes) {
             true => check_return(states).await.err().map(|failure| failure.why),

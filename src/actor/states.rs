@@ -5,7 +5,7 @@ use super::definition::Actor;
 use super::ledger::Found;
 use super::registry::{Command, Records, Registry};
 use super::settings::{Actors, Limits};
-use super::shipping::{Head, Heads, ShippingStep, Timeline};
+use super::shipping::{Head, Heads, Phase, ShippingStep, Timeline};
 use super::store::Store;
 use super::tasks::{Boxed, before};
 use super::versions;
@@ -13,6 +13,7 @@ use nodewright::component::Time;
 use nodewright::machine::{Committed, Consistency, Propose, Read, ReadCluster};
 use nodewright::{Bytes, CallError, NodeHandle};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -30,6 +31,12 @@ pub(super) const OLDER: &str = "the database lacks states that it has confirmed:
     commits in a failover. Use the newest copy, or see `nodewright actors adopt --help`";
 pub(super) const NEWER: &str = "the database has states that this cluster's log does not know: the nodes have older \
     disks, or this is another database. Use the newest disks, or see `nodewright actors adopt --help`";
+/// Numbers cannot tell which side is older, because an adoption may lower them.
+pub(super) const HAS_LEFT: &str = "the states are back in the log, but the database has another history of these actors. If it is \
+    outdated, remove `Actors::store`, or give these actors an empty one and adopt that. If the nodes have older disks, use \
+    the newest ones, or keep only the database's states with `nodewright actors adopt --anyway` on new folders";
+const NOT_NEEDED: &str = "The states are back in the log: if the nodes have the newest disks, remove \
+    `Actors::store`, or take a new, empty database with `nodewright actors adopt --anyway`";
 
 type Look = Box<dyn FnOnce(&Records, u8) + Send>;
 type Proposed = Result<Committed<Result<Vec<u16>, String>>, CallError>;
@@ -44,6 +51,8 @@ pub(super) struct States {
     pub(super) limits: Limits,
     pub(super) store: Option<Store>,
     pub(super) until: Time,
+    /// See [`States::trusts_log`]. The clones share it, and a node that starts gets a new one.
+    trusts_log: Arc<AtomicBool>,
     read: fn(&States, Consistency, Look) -> Boxed<Result<(), CallError>>,
     propose: fn(&States, &Command) -> Boxed<Proposed>,
 }
@@ -56,6 +65,7 @@ impl States {
             limits: settings.limits,
             store: settings.store.clone(),
             until,
+            trusts_log: Arc::new(AtomicBool::new(settings.store.is_none())),
             read: |states, consistency, look| {
                 let read = Read::with_level(consistency, |it: &Registry<A>, level| look(it, level));
                 Box::pin(states.node.call_async(read, states.left()))
@@ -68,6 +78,19 @@ impl States {
 
     pub(super) fn left(&self) -> Duration {
         self.until.since(self.node.now())
+    }
+
+    /// Returns whether this node may serve the states in its log.
+    ///
+    /// The nodes may have started with older folders, and only the database can reveal that. So a node with a store
+    /// trusts its log once it has seen that the database fits.
+    pub(super) fn trusts_log(&self) -> bool {
+        self.trusts_log.load(Ordering::Relaxed)
+    }
+
+    /// Notes that the database has proven to fit the log.
+    pub(super) fn trust_log(&self) {
+        self.trusts_log.store(true, Ordering::Relaxed);
     }
 
     pub(super) async fn read<T: Send + 'static>(
@@ -111,6 +134,37 @@ impl States {
             self.check_unused().await?;
         }
         Ok(found)
+    }
+
+    /// As [`States::read_durable`], but refuses while the database may have newer states than the log.
+    async fn read_states<T: Send + 'static>(
+        &self,
+        consistency: Consistency,
+        read: impl FnOnce(&Records) -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        if !self.trusts_log() {
+            self.check().await?;
+            self.trust_log();
+        }
+        let look = move |it: &Records| (it.ledger().shipping().needs_store(), read(it));
+        match self.read_durable(consistency, look).await? {
+            (true, _) if self.store.is_none() => Err(Failure::lasting(NO_STORE)),
+            (_, found) => Ok(found),
+        }
+    }
+
+    /// Proves that this node can use the database, and changes no state.
+    pub(super) async fn check(&self) -> Result<(), Failure> {
+        let look = |it: &Records| (it.ledger().shipping().phase().clone(), it.ledger().shipping().heads());
+        let (phase, seen): (Phase, Heads) = self.read(Consistency::Stale, look).await?;
+        if phase == Phase::Unused {
+            return self.check_unused().await;
+        }
+        self.proven(Query::Load(Vec::new()), seen).await.map(drop).map_err(|failure| match failure.why.as_str() {
+            _ if phase != Phase::Returned || seen.open.is_some() => failure,
+            OLDER | NEWER => Failure::lasting(HAS_LEFT),
+            why => Failure { why: format!("{why}. {NOT_NEEDED}"), ..failure },
+        })
     }
 
     /// Proves that a log which has never used the database is not outdated by it. The nodes may have new or older folders.
@@ -217,7 +271,7 @@ impl States {
             let look = move |it: &Records| {
                 (Vec::from_iter(wanted.iter().map(|key| it.find(key))), it.ledger().shipping().heads())
             };
-            let (found, seen) = self.read_durable(consistency, look).await?;
+            let (found, seen) = self.read_states(consistency, look).await?;
             let remote = keys.iter().zip(&found).filter(|(_, found)| matches!(found, Found::InDatabase));
             let remote = Vec::from_iter(remote.map(|(key, _)| key.clone()));
             let answer =
@@ -241,7 +295,7 @@ impl States {
                 let shipping = it.ledger().shipping();
                 (it.ledger().keys(&prefix, &from, limit), shipping.uses_database().then(|| shipping.heads()))
             };
-            let (near, seen) = self.read_durable(Consistency::Linearizable, look).await?;
+            let (near, seen) = self.read_states(Consistency::Linearizable, look).await?;
             let far = match seen {
                 Some(seen) => self.proven(query, seen).await?,
                 None => Some(Rows::default()),

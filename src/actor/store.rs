@@ -119,6 +119,10 @@ pub enum StoreOrder {
     /// The same although the database does not fit. Its states may be older or newer than the timers, the stored
     /// messages and the other states.
     ///
+    /// If the database is ahead of the log, the order is refused while the log has another state, or a deletion, for any
+    /// row. The error names these rows. Start the nodes with their newest disks or with new folders to keep the rows,
+    /// or delete the rows in SQL to keep the states of the log.
+    ///
     /// The order keeps all rows from another program that their actors have not replaced, and restarts the actors. It
     /// takes no rows once the states are back in the log.
     AdoptAnyway,

@@ -45,6 +45,14 @@ pub(super) fn encode<M: Serialize + DeserializeOwned + 'static>(
     Ok(with_names(encoding.to_bytes(message)?, id, message, COPY_BYTES_MAX))
 }
 
+/// Turns the message of the timer `id` into the body of a stored message. Only the hash in a compact tail differs.
+pub(super) fn as_stored_message(id: u128, bytes: &[u8]) -> Vec<u8> {
+    match bytes.split_last_chunk() {
+        Some((checked, hash)) if *hash == check(id, checked) => [checked, &check(STORED_MESSAGE, checked)].concat(),
+        _ => bytes.into(),
+    }
+}
+
 /// Gives a small number a second byte. A lone byte would also be a whole compact value, and mostly another one.
 fn widened(described: Vec<u8>) -> Vec<u8> {
     match described[..] {

@@ -1,6 +1,7 @@
 //! The timers of the actors in one shard.
 
 use super::clock::Clock;
+use super::retries::{Cause, Retries};
 use nodewright::Bytes;
 use nodewright::component::Time;
 use nodewright::event::Event;
@@ -8,9 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause after a failure doubles from the first to the longest.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-pub(super) const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// How far the stored time of a running timer may lie ahead. The next owner waits for such timers.
 pub(super) const DELAY_MAX_MS: u64 = 100;
 /// A new timer is stored behind so many of its actor's timers. The earlier ones are stored before these already.
@@ -28,8 +26,8 @@ pub struct TimerFailed {
     pub name: String,
     /// The cause, such as a panic, or a state that cannot be loaded or stored.
     pub why: String,
-    /// The pause before the next attempt. `None` if the timer is used up: see
-    /// [`Actors::retry_timers`](super::Actors::retry_timers).
+    /// The pause before the next attempt. `None` if there is none: the timer of a durable actor is then
+    /// [parked](super::Actors::park_after), and any other timer is lost with the state of its actor.
     pub retry_after: Option<Duration>,
 }
 
@@ -84,14 +82,14 @@ pub(super) struct Timers {
     unfired: BTreeSet<(Time, Name)>,
     by_due: Order,
     by_stored_time: Order,
-    /// The last pause of each timer that has failed.
-    pauses: BTreeMap<Name, Duration>,
+    /// For each timer whose last attempt has failed.
+    retries: BTreeMap<Name, Retries>,
 }
 
 impl Timers {
     /// Sets a timer, or removes it.
     pub(super) fn set(&mut self, name: Name, timer: Option<Timer>) {
-        self.pauses.remove(&name);
+        self.retries.remove(&name);
         if let Some(old) = self.table.remove(&name) {
             self.unfired.remove(&(old.due, name.clone()));
             self.by_due.remove(&name, old.due.0);
@@ -139,12 +137,14 @@ impl Timers {
         }
     }
 
-    /// Lets a fired timer fire again, with the same id. Returns the pause until then.
-    pub(super) fn retry(&mut self, name: Name, now: Time) -> Option<Duration> {
-        let pause = self.pauses.get(&name).map_or(FIRST_PAUSE, |last| (2 * *last).min(PAUSE_MAX));
+    /// Lets a timer that has failed fire again, with the same id. Returns the pause until then, or `None` if the caller
+    /// must park the timer.
+    pub(super) fn retry(&mut self, name: Name, cause: Cause, park_after: Option<u32>, now: Time) -> Option<Duration> {
+        let mut retries = self.retries.remove(&name).unwrap_or_default();
+        let pause = retries.fail(cause, park_after, now)?;
         let timer = Timer { due: now + pause, is_inherited: false, ..self.table.get(&name)?.clone() };
         self.set(name.clone(), Some(timer));
-        self.pauses.insert(name, pause);
+        self.retries.insert(name, retries);
         Some(pause)
     }
 
@@ -155,7 +155,7 @@ impl Timers {
 
     /// Returns the number of timers whose last attempt has failed.
     pub(super) fn failing(&self) -> usize {
-        self.pauses.len()
+        self.retries.len()
     }
 
     pub(super) fn get(&self, key: &Arc<str>, name: &Arc<str>) -> Option<&Timer> {

@@ -9,6 +9,7 @@ use super::ledger::{RECORD_BYTES, Receipt};
 use super::mail::StoredMessage;
 use super::message_marks::decode_exactly;
 use super::origin::Origin;
+use super::retries::Cause;
 use super::settings::Actors;
 use super::tenure::Tenure;
 use super::timer_message::{self, STORED_MESSAGE};
@@ -124,16 +125,32 @@ pub(super) struct Handled {
     pub(super) sent: Vec<(&'static str, StoredMessage)>,
     /// That of a handled message with an idempotency key.
     pub(super) receipt: Option<Box<Receipt>>,
-    /// The handler has failed at its deadline, or could not send. As after a crash, a timer runs again.
-    pub(super) is_interrupted: bool,
-    /// The same after the end of its runtime, or for a full log that waits for its database. That failure does not count for a stored message either.
-    pub(super) is_excused: bool,
+    /// Why the message has failed or was refused. It has no meaning after a success.
+    pub(super) cause: Cause,
 }
 
 impl From<Outcome> for Handled {
     fn from(outcome: Outcome) -> Self {
-        let (state, forgets, timers, sent, receipt, is_interrupted, is_excused) = Default::default();
-        Handled { outcome, state, forgets, timers, sent, receipt, is_interrupted, is_excused }
+        let (state, forgets, timers, sent, receipt) = Default::default();
+        Handled { outcome, state, forgets, timers, sent, receipt, cause: Cause::Blocked }
+    }
+}
+
+/// Why a handler that has begun has no result.
+struct Failure {
+    why: String,
+    cause: Cause,
+}
+
+impl From<String> for Failure {
+    fn from(why: String) -> Self {
+        Failure { why, cause: Cause::Bug }
+    }
+}
+
+impl Failure {
+    fn temporary(why: impl Into<String>) -> Self {
+        Failure { why: why.into(), cause: Cause::Temporary }
     }
 }
 
@@ -157,15 +174,13 @@ struct Running<A: Actor> {
 }
 
 impl<A: Actor> Running<A> {
-    fn is_late(&self, node: &NodeHandle) -> bool {
-        self.deadline.is_some_and(|deadline| deadline <= node.now())
-    }
-
-    fn check_deadline(&self, node: &NodeHandle) -> Result<(), String> {
-        match self.is_late(node) {
-            true => Err("it has passed its deadline: let it wait less, or raise `Actors::deadline`".into()),
-            false => Ok(()),
+    fn check_deadline(&self, node: &NodeHandle) -> Result<(), Failure> {
+        if self.deadline.is_some_and(|deadline| deadline <= node.now()) {
+            return Err(Failure::temporary(
+                "it has passed its deadline: let it wait less, or raise `Actors::deadline`",
+            ));
         }
+        Ok(())
     }
 
     fn wake_at_deadline(&mut self, node: &NodeHandle, cx: &mut Context<'_>) {
@@ -237,13 +252,13 @@ impl<A: Actor> Turn<A> {
         self.handled.iter().any(|it| matches!(it.outcome, Outcome::Failed(_)))
     }
 
-    /// Marks the failure of a timer or a stored message as [excused](Handled::is_excused) if the runtime `has_ended`.
+    /// Marks the failure of a timer or a stored message as [`Cause::Blocked`] if the runtime `has_ended`.
     /// Returns whether it has done so.
     pub(super) fn excuse_failure(&mut self, has_ended: impl FnOnce() -> bool) -> bool {
         // The failure of a start function is a refusal.
         let is_failure = |it: &&mut Handled| -> bool { matches!(it.outcome, Outcome::Failed(_) | Outcome::Refused(_)) };
         let failure = self.handled.first_mut().filter(is_failure).filter(|_| self.begins_uncalled && has_ended());
-        failure.map(|it| it.is_excused = true).is_some()
+        failure.map(|it| it.cause = Cause::Blocked).is_some()
     }
 
     /// Returns the results so far, in the order of the inputs.
@@ -265,11 +280,20 @@ impl<A: Actor> Turn<A> {
             && let Some(input) = self.inputs.pop_front()
         {
             self.depth = input.depth;
-            let begun = guarded(|| match input.kind {
+            let begun: Result<Option<Handled>, String> = guarded(|| match input.kind {
                 _ if input.deadline <= now => Err("the actor was busy until the timeout: try again later".into()),
                 InputKind::Delete => Ok(Some(self.delete(settings))),
                 InputKind::Migrate => self.migrate(settings, &input).map(Some),
-                _ => self.begin(settings, node, input, now).map(|running| self.running = Some(running)).map(|()| None),
+                kind => match guarded(|| decode_message(settings, &input)) {
+                    Ok(message) => {
+                        self.running = Some(self.begin(settings, node, input, message, now)?);
+                        Ok(None)
+                    }
+                    Err(why) if kind == InputKind::Stored => {
+                        Ok(Some(Handled { cause: Cause::UnknownMessage, ..Outcome::Refused(why).into() }))
+                    }
+                    Err(why) => Err(why),
+                },
             });
             self.handled.extend(begun.unwrap_or_else(|why| Some(Outcome::Refused(why).into())));
             let is_pending = self.resume(settings, node, now, &mut Context::from_waker(Waker::noop())).is_pending();
@@ -311,7 +335,7 @@ impl<A: Actor> Turn<A> {
             return Err(format!("its host has version {version}: run this program on all hosts first"));
         }
         match (&mut self.state, &settings.codec) {
-            (State::Stored(bytes), Some(codec)) if versions::split(bytes).0 < version => {
+            (State::Stored(bytes), Some(codec)) if versions::split(bytes).0 != version => {
                 let state = codec.encode(&codec.decode(bytes, settings)?, settings)?;
                 if state.len() > CHANGE_BYTES_MAX {
                     return Err(format!(
@@ -334,22 +358,9 @@ impl<A: Actor> Turn<A> {
         settings: &Actors<A>,
         node: &NodeHandle,
         input: Input,
+        message: A::Message,
         now: Time,
     ) -> Result<Running<A>, String> {
-        let message: Result<A::Message, _> = match A::ENCODING {
-            encoding if input.kind == InputKind::Timer && settings.limits.is_durable => {
-                timer_message::decode(encoding, input.id, &input.message)
-            }
-            encoding if input.kind == InputKind::Stored => {
-                timer_message::decode(encoding, STORED_MESSAGE, &input.message)
-            }
-            // A field that this program does not know may change what the message means.
-            _ if settings.limits.is_durable => decode_exactly::<A>(&input.message),
-            encoding => encoding.from_bytes(&input.message),
-        };
-        let message = message.map_err(|why| {
-            format!("on the actor's node, the message {why}: compare `Message` and `ENCODING` in both programs")
-        })?;
         let fingerprint = input.has_idempotency_key.then(|| fingerprint::of(&input.message, &message));
         // If one of the next steps fails, the state stays as it is.
         match (&self.state, &settings.codec) {
@@ -362,8 +373,9 @@ impl<A: Actor> Turn<A> {
                 self.state = State::Live { actor, is_stored: true };
             }
             _ => {
-                let actor = guarded(|| Ok((settings.start)(&self.key)))
-                    .map_err(|why| format!("the start function has failed for {} {:?}: {why}", A::NAME, self.key))?;
+                let actor = guarded(|| Ok((settings.start)(&self.key))).map_err(|why: String| {
+                    format!("the start function has failed for {} {:?}: {why}", A::NAME, self.key)
+                })?;
                 self.state = State::Live { actor: Contained::new(actor), is_stored: false };
             }
         }
@@ -399,7 +411,7 @@ impl<A: Actor> Turn<A> {
         let Some(mut running) = self.running.take() else { return Poll::Ready(()) };
         let _entered = running.origin.as_ref().map(|origin| origin.enter(&self.tenure, now));
         let outer_depth: u8 = ASK_DEPTH.replace(self.depth.saturating_add(1));
-        let polled = guarded(|| {
+        let polled: Result<Option<Handled>, Failure> = guarded(|| {
             running.deadline.take_if(|_| planted!(settings.limits.mutant, LateHandlersStore));
             running.check_deadline(node)?;
             let polled = running.future.as_mut().poll(cx);
@@ -417,12 +429,8 @@ impl<A: Actor> Turn<A> {
                 running.wake_at_deadline(node, cx);
                 self.running = Some(running);
             }
-            Err(why) => {
-                self.fail(&why, running.is_stored, running.is_late(node) || running.send_refusal == Some(&why));
-                // The room returns with the database.
-                let awaits_database =
-                    why == BUDGET_USED && running.over_budget.as_ref().is_some_and(|it| it.frees_no_state);
-                self.handled.last_mut().into_iter().for_each(|it| it.is_excused = awaits_database);
+            Err(failure) => {
+                self.fail(failure, running.is_stored);
                 drop_handler(running);
             }
         }
@@ -435,12 +443,12 @@ impl<A: Actor> Turn<A> {
         node: &NodeHandle,
         returned: Returned<A>,
         running: &Running<A>,
-    ) -> Result<Handled, String> {
+    ) -> Result<Handled, Failure> {
         let (actor, cx, value) = returned;
         let (letter_id, Wishes { failure, forgets, timers: wished, sent }) = cx.into_wishes();
-        failure.map_or(Ok(()), Err)?;
+        failure.map_or(Ok(()), |why| Err(Failure::temporary(why)))?;
         let address = |wish| self.address(settings, running, letter_id, wish);
-        let sent: Vec<(&str, StoredMessage)> = sent.into_iter().map(address).collect::<Result<_, String>>()?;
+        let sent: Vec<(&str, StoredMessage)> = sent.into_iter().map(address).collect::<Result<_, Failure>>()?;
         let sent_bytes: usize = sent.iter().map(|(_, message)| message.bytes()).sum();
         let answer = match running.wants_answer {
             true => limited("the answer", A::ENCODING.to_bytes(&value))?.into(),
@@ -454,7 +462,8 @@ impl<A: Actor> Turn<A> {
                 return Err(format!(
                     "a timer's name has {} bytes, and the limit is {TIMER_NAME_BYTES_MAX}",
                     name.len()
-                ));
+                )
+                .into());
             }
             let timer = wish.map(|(after, message)| {
                 // A handler that runs again for one message gives its timers the same ids.
@@ -490,7 +499,7 @@ impl<A: Actor> Turn<A> {
                 return Err(format!(
                     "state, answer, timers and stored messages have {bytes} bytes, and the limit is {CHANGE_BYTES_MAX}: \
                      use more keys"
-                ));
+                ).into());
             }
             let (old_bytes, new_bytes) = match &running.over_budget {
                 _ if !running.is_stored && has_changed => (0, RECORD_BYTES as usize + self.key.len() + after.len()),
@@ -498,10 +507,13 @@ impl<A: Actor> Turn<A> {
                 _ if running.is_stored => (before.len(), after.len()),
                 _ => (0, 0),
             };
-            if let Some((added, freed)) = running.over_budget.as_ref().map(|it| it.balance(&timers, forgets))
+            if let Some(budget) = &running.over_budget
+                && let (added, freed) = budget.balance(&timers, forgets)
                 && added + sent_bytes + new_bytes > freed + old_bytes
             {
-                return Err(BUDGET_USED.into());
+                // With a database, the next shipment makes room.
+                let cause = if budget.frees_no_state { Cause::Blocked } else { Cause::Temporary };
+                return Err(Failure { why: BUDGET_USED.into(), cause });
             }
             state = has_changed.then(|| Bytes::from(after));
         }
@@ -522,14 +534,16 @@ impl<A: Actor> Turn<A> {
         running: &Running<A>,
         id: u128,
         (to_type, to, body): SendWish,
-    ) -> Result<(&'static str, StoredMessage), String> {
+    ) -> Result<(&'static str, StoredMessage), Failure> {
         if !settings.limits.is_durable {
-            return Err("only durable actors can send stored messages: add `.durable()`, or use `tell_async`".into());
+            let why = "only durable actors can send stored messages: add `.durable()`, or use `tell_async`";
+            return Err(why.to_owned().into());
         }
         if !settings.receivers.contains_key(to_type) {
-            return Err(format!("it has sent a stored message to '{to_type}': add `Actors::sends_to` for that type"));
+            let why = format!("it has sent a stored message to '{to_type}': add `Actors::sends_to` for that type");
+            return Err(why.into());
         }
-        running.send_refusal.map_or(Ok(()), Err)?;
+        running.send_refusal.map_or(Ok(()), |why| Err(Failure::temporary(why)))?;
         check_key(&to).map_err(|why| format!("for a stored message, {why}"))?;
         let content = body.as_ref().map_or(0, |(_, content)| *content).to_le_bytes();
         let body = limited("a stored message", body.map(|(bytes, _)| bytes))?.into();
@@ -539,13 +553,28 @@ impl<A: Actor> Turn<A> {
     }
 
     /// Returns to the state before the message, as far as it is stored.
-    fn fail(&mut self, why: &str, is_stored: bool, is_interrupted: bool) {
+    fn fail(&mut self, Failure { why, cause }: Failure, is_stored: bool) {
         self.state = self.saved.take().filter(|_| is_stored).map_or(State::New, |it| State::Stored(Box::new(it)));
         let then = if is_stored { "its stored state" } else { "its first state" };
         let why = format!("the actor {} {:?} restarts from {then}: {why}", A::NAME, self.key);
         log::warn!(target: LOG, "{why}");
-        self.handled.push(Handled { is_interrupted, ..Outcome::Failed(why).into() });
+        self.handled.push(Handled { cause, ..Outcome::Failed(why).into() });
     }
+}
+
+fn decode_message<A: Actor>(settings: &Actors<A>, input: &Input) -> Result<A::Message, String> {
+    let message = match A::ENCODING {
+        encoding if input.kind == InputKind::Timer && settings.limits.is_durable => {
+            timer_message::decode(encoding, input.id, &input.message)
+        }
+        encoding if input.kind == InputKind::Stored => timer_message::decode(encoding, STORED_MESSAGE, &input.message),
+        // A field that this program does not know may change what the message means.
+        _ if settings.limits.is_durable => decode_exactly::<A>(&input.message),
+        encoding => encoding.from_bytes(&input.message),
+    };
+    message.map_err(|why| {
+        format!("on the actor's node, the message {why}: compare `Message` and `ENCODING` in both programs")
+    })
 }
 
 /// A panic in a destructor would end the task that all waiting handlers share.
@@ -567,6 +596,7 @@ pub(super) fn limited(what: &str, encoded: Result<Vec<u8>, EncodingError>) -> Re
     }
 }
 
-fn guarded<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| Err(format!("it panicked: {}", panic_text(&*panic))))
+fn guarded<T, E: From<String>>(run: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+    catch_unwind(AssertUnwindSafe(run))
+        .unwrap_or_else(|panic| Err(format!("it panicked: {}", panic_text(&*panic)).into()))
 }

@@ -1,4 +1,4 @@
-//! The version in front of a stored state, and the migrations from earlier ones.
+//! The version in front of a stored state, and the migrations from other ones.
 //!
 //! Version 0 is plain CBOR. Others begin with `0xFF` and two bytes. No CBOR value begins with that byte, so a program
 //! without versions refuses such a state; it would skip a tag.
@@ -45,8 +45,8 @@ impl<A> Migrations<A> {
         self.0.push((from, Box::new(move |cbor| decode_whole(cbor).map(&migrate))));
     }
 
-    pub(super) fn newest(&self) -> Option<u16> {
-        self.0.iter().map(|(from, _)| *from).max()
+    pub(super) fn has(&self, version: u16) -> bool {
+        self.0.iter().any(|(from, _)| *from == version)
     }
 
     /// Turns a state of another version than `present` into the present type. The error follows "the stored state".
@@ -56,9 +56,10 @@ impl<A> Migrations<A> {
             Some((_, migrate)) => migrate(cbor).map_err(|why| {
                 format!("of version {version} {why}: correct the type in `Actors::migrate({version}, ..)`")
             }),
-            None if version > present => {
-                Err(format!("has version {version}, and this program only {present}: run the later program"))
-            }
+            None if version > present => Err(format!(
+                "has version {version}, and this program only {present}: run the later program, or add \
+                     `Actors::migrate({version}, ..)`"
+            )),
             None => Err(format!("has version {version}: add `Actors::migrate({version}, ..)`")),
         }
     }

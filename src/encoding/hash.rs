@@ -79,6 +79,12 @@ impl<const IS_STORED: bool> HashWalker<IS_STORED> {
         self.0.hash
     }
 
+    /// Leaves the present entry of a map or a struct out of the hash. Call this in place of [`Walker::after`].
+    #[cfg(feature = "replicated_log")]
+    pub(super) fn drop_entry(&mut self) {
+        self.0.hash = 0;
+    }
+
     pub(super) fn finish(self) -> ValueHash {
         self.0
     }

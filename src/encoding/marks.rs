@@ -143,7 +143,7 @@ enum Goal<'o> {
     Without(&'o [u64]),
 }
 
-struct Marker<'o> {
+pub(super) struct Marker<'o> {
     writer: DescribedWriter,
     goal: Goal<'o>,
     cases: Cases,
@@ -155,12 +155,14 @@ struct Marker<'o> {
     label: Option<u64>,
     /// Whether the part that has just ended is a `Some`.
     is_some: bool,
+    /// The case of the last field that has had its default.
+    default: Option<u64>,
     flushed: usize,
     error: Option<io::Error>,
 }
 
 /// An open group, and its present entry.
-struct Place {
+pub(super) struct Place {
     group: Group,
     owner: Name,
     needs_end: bool,
@@ -189,6 +191,7 @@ impl<'o> Marker<'o> {
             met: BTreeSet::new(),
             label: None,
             is_some: false,
+            default: None,
             flushed: 0,
             error: None,
         }
@@ -251,6 +254,7 @@ impl<'o> Marker<'o> {
             place.cases = join(place.cases, case);
             is_default == Some(true)
         });
+        self.default = case.filter(|_| is_default);
         if !is_default && !matches!(self.goal, Goal::Sample { .. }) {
             mark(out, entry_start);
         }
@@ -269,6 +273,24 @@ impl<'o> Marker<'o> {
     fn thins(&self, group: Group) -> bool {
         matches!(self.goal, Goal::Sample { is_thin: true })
             && matches!(group, Group::List(Some(2..), _) | Group::Map(Some(2..)))
+    }
+}
+
+/// Lets another walker ask which fields of a value have their default.
+#[cfg(feature = "replicated_log")]
+impl Marker<'static> {
+    pub(super) fn knowing_defaults<T: Serialize + DeserializeOwned>(value: &T) -> Result<Self, String> {
+        Ok(Marker::new(cases_of_snapshot(value)?, Goal::Bytes))
+    }
+
+    /// Returns a marker for another walk through the same value.
+    pub(super) fn restarted(&self) -> Self {
+        Marker::new(self.cases.clone(), Goal::Bytes)
+    }
+
+    /// Returns the case of the part that has just ended, if it is a field with its default. Call it after each part.
+    pub(super) fn take_default(&mut self) -> Option<u64> {
+        self.default.take()
     }
 }
 

@@ -58,7 +58,7 @@ enum ActorsCommand {
     /// Delete the state and the timers of an actor, after the messages in its mailbox
     #[command(after_help = "Example:\n  nodewright actors delete cart user/7")]
     Delete(OneActor),
-    /// List the stored messages that were parked after their failures
+    /// List the stored messages and timers that were parked after their failures
     #[command(after_help = "Example:\n  nodewright actors parked order")]
     Parked(Target),
     /// Give a parked message to its actor again

@@ -51,6 +51,8 @@ A restored or recovered cluster has a new id, and uses the database only after t
 from then on, so give a trial cluster a copy of the database. The command refuses a database that is older or newer than the log,
 and a restored table that has more or fewer states than its original.
 
+Even with --anyway, an older log never overwrites the rows of a newer database. The command then names these rows.
+
 Example:
   nodewright actors adopt cart")]
     Adopt {

@@ -30,6 +30,15 @@ fn assert_refused(result: Result<impl std::fmt::Debug, CallError>, cause: &str) 
     assert!(error.to_string().contains(cause) && error.effect() == Effect::NotDone, "{error}");
 }
 
+/// A call, `state` and `list` all name the cause.
+#[track_caller]
+fn assert_nothing_is_served(world: &mut World, cause: &str) {
+    let lists = world.handle(NodeIndex(0)).actors::<List>();
+    assert_refused(ask(world, 0, Order::Read), cause);
+    assert_refused(world.block_on(lists.state_async("000", T)).map(|state| state.is_some()), cause);
+    assert_refused(world.block_on(lists.list_async("", None, 9, T)), cause);
+}
+
 #[test]
 #[ignore = "slow"]
 fn states_move_to_the_database_by_a_setting_and_back_by_an_order() {
@@ -202,7 +211,7 @@ fn a_log_from_after_a_move_back_neither_serves_nor_deletes_beside_a_newer_databa
         push_all(&mut later, 0..6);
         database.set_down(true);
         restart_all(&mut world);
-        assert_refused(ask(&mut world, 0, Order::Read), "remove `Actors::store`");
+        assert_nothing_is_served(&mut world, "remove `Actors::store`");
         database.set_down(false);
         world.run_for(2 * SECOND);
         assert_eq!(ask(&mut world, 0, Order::Read).unwrap(), [0]);
@@ -215,6 +224,7 @@ fn a_log_from_after_a_move_back_neither_serves_nor_deletes_beside_a_newer_databa
         database.copy_from(&newer);
         world.run_for(2 * SECOND);
         assert_refused(ask(&mut world, 5, Order::Push(1)), "another history");
+        assert_nothing_is_served(&mut world, "another history");
         assert_refused(order(&mut world, StoreOrder::AdoptAnyway), "another history");
         assert!(order(&mut world, StoreOrder::Look).unwrap().problem.is_some());
         assert!(reasons(&mut world).contains("another history") && database.states() == 6);
@@ -236,16 +246,45 @@ fn an_older_log_does_not_serve_the_states_that_it_has_not_shipped() {
     database.copy_from(&newer);
     database.set_down(true);
     restart_all(&mut world);
-    assert_refused(ask(&mut world, 0, Order::Read), "is down");
+    assert_nothing_is_served(&mut world, "is down");
     database.set_down(false);
-    assert_refused(ask(&mut world, 0, Order::Read), "older disks");
+    assert_nothing_is_served(&mut world, "older disks");
     for node in world.all() {
         world.stop(node);
         world.replace_stack(node, composed(node.0, |it| _ = it.has_actors(lists().durable())));
     }
     world.all().for_each(|node| world.restart(node, true));
     world.run_for(10 * SECOND);
-    assert_refused(ask(&mut world, 0, Order::Read), "add `Actors::store`");
+    assert_nothing_is_served(&mut world, "add `Actors::store`");
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_older_log_adopts_no_database_whose_rows_it_would_overwrite() {
+    let [database, newer] = [31; 2].map(SimulatedDatabase::new);
+    let [mut world, mut later] = [&database, &newer].map(|database| {
+        let mut world = cluster(31, |_, node| _ = node.has_actors(stored(database)));
+        push_all(&mut world, 2..3);
+        order(&mut world, StoreOrder::Pause(10 * T)).unwrap();
+        ask(&mut world, 2, Order::Forget).unwrap();
+        push_all(&mut world, 0..2);
+        world
+    });
+    // The row of 0 gets a newer state, that of 1 equals the older log, and 2 is deleted only there.
+    [0, 2].into_iter().for_each(|key| _ = ask(&mut later, key, Order::Push(9)).unwrap());
+    order(&mut later, StoreOrder::Pause(std::time::Duration::ZERO)).unwrap();
+    later.run_for(5 * SECOND);
+    database.copy_from(&newer);
+    restart_all(&mut world);
+    assert_refused(order(&mut world, StoreOrder::AdoptAnyway), r#"overwrite 2 of its rows: ["000", "002"]"#);
+    assert_refused(ask(&mut world, 0, Order::Read), "older disks");
+
+    // The operator gives up these rows.
+    [0, 2].into_iter().for_each(|key| _ = ask(&mut later, key, Order::Forget).unwrap());
+    push_all(&mut later, 3..4);
+    database.copy_from(&newer);
+    order(&mut world, StoreOrder::AdoptAnyway).unwrap();
+    assert_eq!([0, 1, 2, 3].map(|key| ask(&mut world, key, Order::Read).unwrap()), [vec![0], vec![1], vec![], vec![3]]);
 }
 
 /// Adds to a list with the id of its own message as the key, and then fails.

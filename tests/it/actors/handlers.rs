@@ -168,7 +168,8 @@ fn an_actor_is_dropped_in_the_runtime_when_it_rests_and_when_its_node_stops() {
     for (threads, rests) in [(0, true), (4, true), (0, false), (4, false)] {
         let (dirs, tokio, (ended, ends)) = (Directories::new(), Background::new(), std::sync::mpsc::channel());
         let actors = Actors::new(move |_| Pooled(ended.clone())).shards(1).threads(threads);
-        let node = tokio.build(&dirs, if rests { actors.rest_after(SECOND / 10) } else { actors }).start().unwrap();
+        let node =
+            tokio.build(&dirs, actors.rest_after(if rests { SECOND / 10 } else { Duration::MAX })).start().unwrap();
         node.actors::<Pooled>().ask("key", (), T).unwrap();
         if !rests {
             node.stop();
@@ -179,9 +180,9 @@ fn an_actor_is_dropped_in_the_runtime_when_it_rests_and_when_its_node_stops() {
 }
 
 #[test]
-fn the_end_of_the_runtime_uses_up_no_timer() {
+fn the_end_of_the_runtime_parks_no_timer() {
     let (dirs, tokio, begun) = (Directories::new(), Background::new(), Begun::default());
-    let node = tokio.build(&dirs, workers(&begun)).start().unwrap();
+    let node = tokio.build(&dirs, workers(&begun).park_after(1)).start().unwrap();
     let failures = node.events::<TimerFailed>();
     node.actors::<Worker>().ask("key", Job::Later(Job::HangInTokio(1).into()), T).unwrap();
     wait::eventually("the timer runs", || begun.load(SeqCst) == 1);
@@ -221,7 +222,7 @@ impl Actor for Cancelled {
 }
 
 #[test]
-fn a_timer_that_fails_while_the_runtime_shuts_down_is_not_used_up() {
+fn a_timer_that_fails_while_the_runtime_shuts_down_is_not_parked() {
     let (dirs, tokio) = (Directories::new(), Background::new());
     let ((begins, begun), (_release, released)) = (flume::unbounded(), flume::unbounded());
     // The runtime cancels the oldest task of each of its lists first.
@@ -231,7 +232,8 @@ fn a_timer_that_fails_while_the_runtime_shuts_down_is_not_used_up() {
             std::future::pending::<()>().await;
         });
     }
-    let node = tokio.build(&dirs, Actors::new(|_| Cancelled).durable().shards(1).with(begun)).start().unwrap();
+    let node =
+        tokio.build(&dirs, Actors::new(|_| Cancelled).durable().park_after(1).shards(1).with(begun)).start().unwrap();
     let failures = node.events::<TimerFailed>();
     node.actors::<Cancelled>().ask("key", false, T).unwrap();
     drop(tokio);
@@ -240,14 +242,15 @@ fn a_timer_that_fails_while_the_runtime_shuts_down_is_not_used_up() {
 }
 
 #[test]
-fn a_timer_that_fails_after_the_blocking_pool_has_closed_is_not_used_up() {
+fn a_timer_that_fails_after_the_blocking_pool_has_closed_is_not_parked() {
     // A runtime with several threads closes its pool first, too.
     let (dirs, tokio) = (Directories::new(), Background::ending_with(|runtime| runtime.shutdown_timeout(10 * T)));
     let ((begins, begun), (_release, released)) = (flume::unbounded(), flume::unbounded());
     let (end, handle) = (SlowEnd(begins.clone(), released), tokio.handle.clone());
     handle.spawn_blocking(move || drop(end));
     begun.recv().unwrap();
-    let node = tokio.build(&dirs, Actors::new(|_| Cancelled).durable().shards(1).with(begun)).start().unwrap();
+    let node =
+        tokio.build(&dirs, Actors::new(|_| Cancelled).durable().park_after(1).shards(1).with(begun)).start().unwrap();
     let failures = node.events::<TimerFailed>();
     node.actors::<Cancelled>().ask("key", false, T).unwrap();
     drop(tokio);
@@ -258,9 +261,9 @@ fn a_timer_that_fails_after_the_blocking_pool_has_closed_is_not_used_up() {
 }
 
 #[test]
-fn a_timer_is_not_used_up_if_the_runtime_ends_before_its_node_is_a_host() {
+fn a_timer_is_not_parked_if_the_runtime_ends_before_its_node_is_a_host() {
     let (dirs, runtime) = (Directories::new(), tokio::runtime::Builder::new_current_thread().build().unwrap());
-    let actors = Actors::new(|_| Cancelled).durable().shards(1).with(flume::unbounded::<()>().1);
+    let actors = Actors::new(|_| Cancelled).durable().park_after(1).shards(1).with(flume::unbounded::<()>().1);
     let node = runtime.block_on(async {
         let mut node = Node::new("alpha", 0, 8);
         node.has_replicated_log(dirs.path().join("alpha")).has_overview().has_actors(actors).start().unwrap()
@@ -276,7 +279,7 @@ fn a_timer_is_not_used_up_if_the_runtime_ends_before_its_node_is_a_host() {
 
 #[test]
 fn a_missing_dependency_is_named() {
-    let mut world = world(1, || Actors::new(|_| Worker::default()).shards(4).with("text"));
+    let mut world = world(1, || Actors::new(|_| Worker::default()).durable().shards(4).with("text"));
     let error = ask(&mut world, Job::Hang(0)).unwrap_err().to_string();
     assert!(["Atomic", "&str", "Actors::with"].iter().all(|part| error.contains(part)), "{error}");
 }

@@ -1,6 +1,6 @@
 //! Stored messages, as their users meet them. The scenario `actors.mail` has the random faults.
 
-use super::{SECOND, T, cluster, reasons};
+use super::{SECOND, T, cluster, composed, reasons};
 use nodewright::actor::{Actor, ActorContext, Actors, SimulatedDatabase, Store};
 use nodewright::error::Effect;
 use nodewright::service::overview::ReadGauges;
@@ -85,7 +85,9 @@ fn pass(key: &str, step: Step) -> Step {
 #[ignore = "slow"]
 fn a_failing_message_holds_up_only_its_key_until_it_is_parked_and_keeps_its_effect_key() {
     let outside = Arc::new(Outside { is_broken: true.into(), ..Outside::default() });
-    let mut world = cluster(1, |_, node| both(node, &outside));
+    let mut world = cluster(1, |_, node| {
+        node.has_actors(trays::<0>(&outside).sends_to::<Tray<1>>()).has_actors(trays::<1>(&outside).park_after(5));
+    });
     let receivers = world.handle(NodeIndex(1)).actors::<Tray<1>>();
     let steps = [pass("b", Step::KeepUnlessBroken(1)), pass("b", Step::Keep(2)), pass("c", Step::Keep(3))];
     ask(&mut world, [&steps[..], &[pass("d", Step::KeepUnlessBroken(4)), Step::Forget]].concat()).unwrap();
@@ -123,6 +125,18 @@ fn a_failing_message_holds_up_only_its_key_until_it_is_parked_and_keeps_its_effe
     keys.dedup();
     let is_uuid = |key: &String| key.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && &key[14..15] == "8";
     assert!(keys.len() == 2 && keys.iter().all(is_uuid), "{keys:?}");
+}
+
+#[test]
+fn by_default_a_message_outlasts_an_outage_of_its_provider_and_keeps_its_place() {
+    let outside = Arc::new(Outside { is_broken: true.into(), ..Outside::default() });
+    let mut world = World::new(1);
+    world.add_node("alpha", composed(0, |node| both(node, &outside)));
+    ask(&mut world, vec![pass("b", Step::KeepUnlessBroken(1)), pass("b", Step::Keep(2))]).unwrap();
+    world.run_for(40 * SECOND);
+    outside.is_broken.store(false, SeqCst);
+    world.run_for(30 * SECOND);
+    assert_eq!(kept::<1>(&mut world, "b"), [1, 2]);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod command;
 mod database;
+mod deployments;
 mod handlers;
 mod mail;
 mod moves;
@@ -104,7 +105,7 @@ impl Actor for List {
 }
 
 fn lists() -> Actors<List> {
-    Actors::new(|_| List::default()).shards(24)
+    Actors::new(|_| List::default()).shards(24).rest_after(2 * T)
 }
 
 fn composed(index: usize, add: impl FnOnce(&mut Node)) -> ComponentStack {

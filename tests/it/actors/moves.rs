@@ -30,7 +30,7 @@ impl Actor for Link {
 #[ignore = "slow"]
 fn shards_move_quickly_while_handlers_ask_actors_that_also_get_direct_calls() {
     for seed in 20..23 {
-        let mut world = cluster(seed, |_, node| _ = node.has_actors(Actors::new(|_| Link).shards(3)));
+        let mut world = cluster(seed, |_, node| _ = node.has_actors(Actors::new(|_| Link).shards(3).rest_after(2 * T)));
         let (report, failures) = flume::unbounded();
         for client in 0..60 {
             let (node, report) = (world.handle(NodeIndex(client % NAMES.len())), report.clone());
@@ -71,7 +71,8 @@ impl Actor for Sleeper {
 #[test]
 fn a_waiting_handler_is_dropped_when_its_shard_has_left() {
     let guards = [(); 3].map(Arc::new);
-    let mut world = cluster(1, |at, node| _ = node.has_actors(Actors::new(|_| Sleeper).with(guards[at].clone())));
+    let mut world =
+        cluster(1, |at, node| _ = node.has_actors(Actors::new(|_| Sleeper).rest_after(2 * T).with(guards[at].clone())));
     let (sleepers, idle) = (world.handle(NodeIndex(0)).actors::<Sleeper>(), Arc::strong_count(&guards[0]));
     (0..20).for_each(|key| world.block_on(sleepers.tell_async(&key.to_string(), (), T)).unwrap());
     world.run_for(SECOND);

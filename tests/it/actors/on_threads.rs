@@ -168,7 +168,8 @@ impl Actor for Gate {
 #[test]
 fn handlers_that_block_leave_the_last_thread_to_the_others() {
     let (dirs, (open, opened)) = (Directories::new(), flume::unbounded());
-    let node = node("alpha", &dirs, Actors::new(move |_| Gate(opened.clone())).threads(3)).start().unwrap();
+    let node =
+        node("alpha", &dirs, Actors::new(move |_| Gate(opened.clone())).rest_after(T).threads(3)).start().unwrap();
     let gates = node.actors::<Gate>();
     ["a", "b", "a", "b"].iter().for_each(|key| gates.tell(key, true, 2 * T).unwrap());
     (0..50).for_each(|key| gates.ask(&format!("key {key}"), false, T).unwrap());
@@ -328,7 +329,8 @@ fn a_call_that_the_end_of_the_lease_interrupts_is_not_sent_again_as_new() {
     }
 
     let dirs = Directories::new();
-    let workers = |hosts| Actors::new(|_| Worker).shards(1).threads(0).lease(Duration::from_secs(2)).hosts(hosts);
+    let workers =
+        |hosts| Actors::new(|_| Worker).rest_after(T).shards(1).threads(0).lease(Duration::from_secs(2)).hosts(hosts);
     let start = |name| node(name, &dirs, workers(name == "alpha"));
     let nodes = start_together(NAMES.map(start)).unwrap();
     let (near, far) = (nodes[0].actors::<Worker>(), nodes[1].actors::<Worker>());

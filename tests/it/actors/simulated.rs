@@ -213,7 +213,7 @@ fn states_timers_and_idempotency_keys_survive_a_rest_and_a_restart_of_all() {
     world.all().for_each(|node| world.crash(node));
     world.all().for_each(|node| world.restart(node, true));
     assert_eq!(push_once(&mut world, 1, 1), Ok(vec![1]));
-    fails(push_once(&mut world, 2, 5), Effect::NotDone, "another message");
+    fails(push_once(&mut world, 2, 5), Effect::Unknown, "another message");
     world.run_for(29 * SECOND - world.now().since(set_at));
     assert_eq!(ask(&mut world, "a", Order::Read), Ok(vec![1]));
     world.run_for(3 * SECOND);
@@ -325,4 +325,15 @@ fn a_removed_node_refuses_calls_and_says_why_also_after_a_restart() {
         world.crash(NodeIndex(2));
         world.restart(NodeIndex(2), true);
     }
+}
+
+#[test]
+fn a_host_must_say_what_happens_to_the_state_of_an_idle_actor() {
+    let plan = |choose: fn(Actors<List>) -> Actors<List>| {
+        let actors = choose(Actors::new(|_| List::default()));
+        Node::new("alpha", 0, 2).has_replicated_log("data").has_actors(actors).plan().map(drop)
+    };
+    let report = plan(|actors| actors).unwrap_err().to_string();
+    assert!(["\"list\"", ".durable()", ".rest_after("].iter().all(|part| report.contains(part)), "{report}");
+    assert!(plan(Actors::durable).is_ok() && plan(|it| it.rest_after(T)).is_ok() && plan(|it| it.hosts(false)).is_ok());
 }

@@ -147,5 +147,5 @@ fn a_state_that_cannot_be_migrated_is_kept_and_can_be_deleted() {
     assert!(add::<Old>(&mut world, 0, 30, 1).unwrap_err().to_string().contains("has version 1"));
     let report =
         Node::new("alpha", 0, 1).has_replicated_log("data").has_actors(migrating().version(0)).plan().unwrap_err();
-    assert!(report.to_string().contains("above the version of each migration"), "{report}");
+    assert!(report.to_string().contains("differ from the version of each migration"), "{report}");
 }

@@ -301,6 +301,9 @@ def backup_and_restore(shop: Shop, server: Server) -> None:
     shop.start(0, url(server))
     refuses(shop, "for another cluster")
     shop.await_command(1, "does not know", "actors", "adopt", "order")
+    # The restored log still holds the stock after the second order, while the database has that after the third.
+    assert shop.request(0, "GET", "/stock/tea")[0] == 503
+    shop.await_command(1, 'overwrite 1 of its rows: ["tea"]', "actors", "adopt", "stock", "--anyway")
     server.sql("CREATE DATABASE restored OWNER shop")
     shop.start(0, url(server, database="restored"))
     # Each statement of a dump is a transaction. The last one with rows is still missing here.

@@ -3,14 +3,13 @@ use super::*;
 
 #[test]
 fn a_budget_full_of_keys_recovers_without_a_successful_call() {
-    for (seed, level) in SEEDS.into_iter().zip([2, 3]) {
-        let (mut world, [node]) =
-            cluster(seed, |_, node| node.highest_level(level).has_actors::<Payer>(accounts().stored_bytes(1000)));
+    for seed in SEEDS {
+        let (mut world, [node]) = cluster(seed, |_, node| node.has_actors::<Payer>(accounts().stored_bytes(1000)));
         (0..20).for_each(|key| begin(&mut world, node, Some(key), vec![]));
         world.run_for(SECOND);
         pass_minutes(&mut world, 9);
         assert!(ask_once::<Payer>(&mut world, node, 99, vec![]).unwrap_err().to_string().contains("budget"));
-        pass_minutes(&mut world, if level == 2 { 2 } else { 17 });
+        pass_minutes(&mut world, 17);
         assert_eq!(ask_once::<Payer>(&mut world, node, 99, vec![]), Ok(0));
     }
 }

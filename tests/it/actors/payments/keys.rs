@@ -103,7 +103,11 @@ fn outages_of_the_types_in_a_chain_do_not_count_against_a_key() {
 fn an_id_in_the_message_of_a_plain_ask_keeps_its_life() {
     for (seed, (is_timer, is_durable)) in (1..).zip([(true, true), (true, false), (false, true), (false, false)]) {
         let (mut world, [host, other, _]) = cluster::<3>(seed, |at, node| {
-            let brokers = if is_durable { accounts() } else { Actors::new(|_| Broker::default()).lease(3600 * SECOND) };
+            let brokers = if is_durable {
+                accounts()
+            } else {
+                Actors::new(|_| Broker::default()).rest_after(2 * T).lease(3600 * SECOND)
+            };
             node.has_actors::<Payer>(accounts().hosts(at == 0)).has_actors(brokers.hosts(at == 1));
             node.has_actors::<Shop>(accounts().hosts(at == 1))
         });
@@ -135,7 +139,6 @@ fn the_key_of_a_timer_lives_while_the_timer_is_stored_and_then_ends() {
         let (mut world, [host, shop, _]) = market(seed, None);
         IS_BROKEN.set(true);
         ask::<Payer>(&mut world, host, vec![Later(0, steps)]).unwrap();
-        // The last pause between two attempts is longer than the life of a key.
         pass_minutes(&mut world, 45);
         IS_BROKEN.set(false);
         [host, shop].into_iter().for_each(|node| restart(&mut world, node));
@@ -181,15 +184,14 @@ fn a_request_that_has_waited_in_a_cut_link_has_no_second_effect() {
 #[test]
 fn a_used_key_answers_only_an_equal_message() {
     let set = || vec![AddAll((0..40).collect())];
-    for (seed, level) in SEEDS.into_iter().zip([2, 3]) {
-        let (mut world, [node]) = cluster(seed, |_, node| node.highest_level(level).has_actors::<Payer>(accounts()));
-        for has_restarted in [false, true] {
+    for seed in SEEDS {
+        let (mut world, [node]) = cluster(seed, |_, node| node.has_actors::<Payer>(accounts()));
+        for _ in 0..2 {
             assert_eq!(ask_once::<Payer>(&mut world, node, 1, vec![Add(0x0102), Add(3)]), Ok(261));
             (0..2).for_each(|_| assert_eq!(ask_once::<Payer>(&mut world, node, 2, set()), Ok(1041)));
             for swapped in [vec![Add(0x0201), Add(3)], vec![Add(3), Add(0x0102)]] {
                 let answer = ask_once::<Payer>(&mut world, node, 1, swapped).map_err(|error| error.effect());
-                // At level 2, the log has the fingerprint that older programs know.
-                assert_eq!(answer, if has_restarted && level == 2 { Ok(261) } else { Err(Effect::NotDone) });
+                assert_eq!(answer, Err(Effect::Unknown));
             }
             restart(&mut world, node);
         }
@@ -302,7 +304,7 @@ fn the_slow_handlers_of_a_chain_share_one_time_limit() {
 #[test]
 fn a_retry_that_begins_in_time_may_wait_behind_a_long_handler() {
     for (seed, is_durable) in (0..).zip([true, false].repeat(2)) {
-        let in_memory = || Actors::new(|_| Account::default()).lease(3600 * SECOND);
+        let in_memory = || Actors::new(|_| Account::default()).rest_after(2 * T).lease(3600 * SECOND);
         let (mut world, [node]) =
             cluster(seed, |_, node| node.has_actors::<Payer>(if is_durable { accounts() } else { in_memory() }));
         let steps = vec![Add(100), Later(1, vec![Sleep(14 * 64)])];

@@ -58,6 +58,7 @@ enum Step {
     PayThroughBroker,
     PayWith(u128),
     PanicIfBroken,
+    FailIfBroken,
     OverflowIfBroken,
     SleepIfBroken(u64),
 }
@@ -78,7 +79,8 @@ impl<const TYPE: usize> Actor for Account<TYPE> {
                 Step::Also(seconds, steps) => cx.set_timer("also", Duration::new(seconds, 1000), steps),
                 Step::IfZero if self.balance > 0 => break,
                 Step::IfZero => {}
-                Step::PanicIfBroken | Step::OverflowIfBroken | Step::SleepIfBroken(_) if !IS_BROKEN.get() => {}
+                Step::PanicIfBroken | Step::FailIfBroken | Step::OverflowIfBroken | Step::SleepIfBroken(_)
+                    if !IS_BROKEN.get() => {}
                 Step::Sleep(seconds) | Step::SleepIfBroken(seconds) => {
                     cx.node().sleep(Duration::from_secs(seconds)).await
                 }
@@ -100,6 +102,7 @@ impl<const TYPE: usize> Actor for Account<TYPE> {
                 Step::PayThroughBroker => {
                     _ = cx.node().actors::<Broker>().ask_async("a", vec![Step::PayWith(id)], T).await
                 }
+                Step::FailIfBroken => cx.fail("the provider is down"),
                 Step::PanicIfBroken => panic!("my bug"),
                 Step::OverflowIfBroken => self.note = "x".repeat(1 << 20),
             }
@@ -108,9 +111,9 @@ impl<const TYPE: usize> Actor for Account<TYPE> {
     }
 }
 
-/// The lease outlasts the jumps of [`pass_minutes`].
+/// The lease outlasts the jumps of [`pass_minutes`]. A timer that fails runs again until the test lets it succeed.
 fn accounts<const TYPE: usize>() -> Actors<Account<TYPE>> {
-    Actors::new(|_| Account::default()).durable().retry_timers(true).shards(2).lease(3600 * SECOND)
+    Actors::new(|_| Account::default()).durable().park_after(u32::MAX).shards(2).lease(3600 * SECOND)
 }
 
 fn cluster<const N: usize>(seed: u64, compose: impl Fn(usize, &mut Node) -> &mut Node) -> (World, [NodeIndex; N]) {

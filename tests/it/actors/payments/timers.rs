@@ -1,6 +1,6 @@
 use super::Step::*;
 use super::*;
-use nodewright::actor::{Mutant, TimerFailed};
+use nodewright::actor::{MessageParked, Mutant, TimerFailed};
 
 #[test]
 fn a_timer_runs_only_when_it_and_the_state_before_it_are_stored() {
@@ -78,31 +78,62 @@ fn a_timer_that_fails_is_kept_reported_and_repeated_with_its_id() {
 
 #[test]
 fn a_timer_that_pays_and_panics_pays_once_where_no_ledger_holds_its_key() {
-    let volatile = Actors::new(|_| Shop::default()).shards(2).lease(3600 * SECOND).rest_after(7200 * SECOND);
-    for (seed, (level, shops)) in SEEDS.into_iter().zip([(2, accounts()), (3, volatile)]) {
-        let shops = Cell::new(Some(shops));
-        let (mut world, [node]) = cluster(seed, |_, node| {
-            node.highest_level(level).has_actors::<Payer>(accounts()).has_actors(shops.take().expect("one node"))
-        });
-        IS_BROKEN.set(true);
-        ask::<Payer>(&mut world, node, vec![Later(0, vec![Pay, PanicIfBroken])]).unwrap();
-        world.run_for(SECOND);
-        let is_kept = world.events::<TimerFailed>(node).next().expect("a failure").2.retry_after.is_some();
-        pass_minutes(&mut world, 50);
-        assert_eq!((ask::<Shop>(&mut world, node, vec![]), is_kept), (Ok(100), level == 3));
-    }
+    let shops = || Actors::new(|_| Shop::default()).shards(2).lease(3600 * SECOND).rest_after(7200 * SECOND);
+    let (mut world, [node]) = cluster(2, |_, node| node.has_actors::<Payer>(accounts()).has_actors(shops()));
+    IS_BROKEN.set(true);
+    ask::<Payer>(&mut world, node, vec![Later(0, vec![Pay, PanicIfBroken])]).unwrap();
+    world.run_for(SECOND);
+    assert!(world.events::<TimerFailed>(node).next().expect("a failure").2.retry_after.is_some());
+    pass_minutes(&mut world, 50);
+    assert_eq!(ask::<Shop>(&mut world, node, vec![]), Ok(100));
+}
+
+/// Payers with the default handling of failures.
+fn plain_payers() -> Actors<Payer> {
+    Actors::new(|_| Payer::default()).durable().shards(1).lease(3600 * SECOND)
 }
 
 #[test]
-fn by_default_a_timer_that_panics_is_reported_and_has_one_effect() {
-    for seed in SEEDS {
-        let payers = || Actors::new(|_| Payer::default()).durable().shards(2);
-        let (mut world, [node]) = cluster(seed, |_, node| node.has_actors(payers()));
-        IS_BROKEN.set(true);
-        ask::<Payer>(&mut world, node, vec![Later(0, vec![ActOutside, PanicIfBroken])]).unwrap();
-        world.run_for(10 * SECOND);
-        assert_eq!((OUTSIDE.take().len(), world.events::<TimerFailed>(node).count()), (1, 1));
+fn a_timer_that_keeps_panicking_is_parked_and_has_one_effect_after_a_late_retry() {
+    let (mut world, [node]) = cluster(1, |_, node| node.has_actors(plain_payers()).has_actors::<Shop>(accounts()));
+    let payers = world.handle(node).actors::<Payer>();
+    IS_BROKEN.set(true);
+    // With one idempotency key, both timers get the same id.
+    for key in ["a", "b"] {
+        let steps = vec![Later(0, vec![ActOutside, Pay, Add(5), PanicIfBroken])];
+        world.block_on(payers.ask_with_key_async(key, 7, steps, T)).unwrap();
     }
+    world.run_for(20 * SECOND);
+    let pauses = world.events::<TimerFailed>(node).filter(|it| it.2.key == "a").map(|it| it.2.retry_after);
+    assert!(pauses.eq([Some(1), Some(2), Some(4), Some(8), None].map(|it| it.map(Duration::from_secs))));
+    assert_eq!(world.events::<MessageParked>(node).count(), 2);
+
+    IS_BROKEN.set(false);
+    restart(&mut world, node);
+    world.run_for(5 * SECOND);
+    pass_minutes(&mut world, 45);
+    assert_eq!(OUTSIDE.with_borrow(Vec::len), 10, "a parked timer does not run by itself");
+    let mut after = None;
+    for _ in 0..2 {
+        let parked = world.block_on(payers.parked_async(after, 1, T)).unwrap().remove(0);
+        assert!(parked.sender_key == parked.key && parked.why.contains("'later'") && parked.why.contains("my bug"));
+        assert_eq!(world.block_on(payers.retry_parked_async(&parked.key, parked.id, T)), Ok(true));
+        world.run_for(SECOND);
+        assert_eq!(world.block_on(payers.ask_async(&parked.key, vec![], T)), Ok(5));
+        after = Some(parked.id);
+    }
+    assert_eq!((HashSet::<_>::from_iter(OUTSIDE.take()).len(), ask::<Shop>(&mut world, node, vec![])), (2, Ok(200)));
+}
+
+#[test]
+fn by_default_a_timer_outlasts_an_hour_without_its_provider() {
+    let (mut world, [node]) = cluster(1, |_, node| node.has_actors(plain_payers()));
+    IS_BROKEN.set(true);
+    ask::<Payer>(&mut world, node, vec![Later(0, vec![Add(5), FailIfBroken])]).unwrap();
+    pass_minutes(&mut world, 60);
+    IS_BROKEN.set(false);
+    pass_minutes(&mut world, 1);
+    assert_eq!(ask::<Payer>(&mut world, node, vec![]), Ok(5));
 }
 
 #[test]

@@ -125,21 +125,6 @@ fn a_durable_actor_refuses_a_message_whose_new_field_is_filled() {
 }
 
 #[test]
-fn a_key_of_level_2_knows_its_message_at_level_3() {
-    let dirs = Directories::new();
-    for level in [2, 3, 3] {
-        let (cards, dir) = (Actors::new(|_| Card(Limited::default())).durable(), dirs.path().join("alpha"));
-        let node =
-            Node::new("alpha", 0, 1).has_replicated_log(dir).highest_level(level).has_actors(cards).start().unwrap();
-        let cards = node.actors::<Card<Limited>>();
-        cards.ask("b", Limited::default(), T).unwrap();
-        assert_eq!(cards.ask_with_key("a", 7, Limited { spent: 1, limit: Some(0) }, T), Ok(Limited::default()));
-        assert_eq!(node.upgrade(T).unwrap().level, Some(level));
-        node.stop();
-    }
-}
-
-#[test]
 fn a_drawn_first_state_stays_after_a_timer_is_set_or_with_the_setting() {
     let timer = vec![Step::Later(3000, Vec::new())];
     for (seed, (steps, setting, stays)) in
@@ -223,6 +208,34 @@ fn with_the_setting_a_read_stores_the_drawn_default_of_a_new_field() {
     let [unstored, stored, again] =
         [false, true, false].map(|it| ask_anew(&dirs, Actors::new(|_| Drawn::default()).store_first_state(it), ()));
     assert!(unstored != stored && stored == again);
+}
+
+/// Its timer panics while the handlers are broken.
+#[derive(Serialize, Deserialize, Default)]
+struct CompactAlarm(Vec<u64>);
+
+impl Actor for CompactAlarm {
+    const NAME: &str = "alarm";
+    const ENCODING: nodewright::Encoding = nodewright::Encoding::Compact;
+    type Message = Booking;
+    type Answer = ();
+
+    async fn handle(&mut self, message: Booking, cx: &mut ActorContext<Self>) {
+        let Booking::Charge(cents) = message else { return cx.set_timer("charge", SECOND, Booking::Charge(100)) };
+        assert!(!IS_BROKEN.get(), "my bug");
+        self.0.push(cents);
+    }
+}
+
+#[test]
+fn a_parked_compact_timer_is_still_read_by_its_names() {
+    let alarms = || Actors::new(|_| CompactAlarm::default()).durable().shards(1).park_after(1);
+    let (mut world, [node]) = cluster(1, |_, node| node.has_actors(alarms()));
+    IS_BROKEN.set(true);
+    ask::<CompactAlarm>(&mut world, node, Booking::Begin).unwrap();
+    world.run_for(3 * SECOND);
+    let parked = world.block_on(world.handle(node).actors::<CompactAlarm>().parked_async(None, 9, T)).unwrap();
+    assert!(matches!(parked[0].message::<NewBooks>(), Ok(Reordered::Charge(100))));
 }
 
 #[derive(Serialize, Deserialize, Debug)]

@@ -167,7 +167,7 @@ fn compose(args: &Args, counter: &Arc<ReceiveCounter>) -> io::Result<Node> {
     let (told, sent, hosts) = (counter.clone(), counter.clone(), args.index == 0);
     let echoes = Actors::new(move |key| Echo::<false>(key.starts_with("told").then(|| told.clone())));
     node.has_actors(echoes.hosts(hosts).live(usize::MAX).rest_after(Duration::MAX))
-        .has_actors(Actors::new(|_| Echo::<true>(None)).hosts(hosts).threads(0))
+        .has_actors(Actors::new(|_| Echo::<true>(None)).hosts(hosts).rest_after(Duration::MAX).threads(0))
         .on_request(|request: TypedRequest<Plain<0>>| Ok(request.value))
         .on_short_request(|request: TypedRequest<Plain<1>>| Ok(request.value))
         .on(Delivery::BestEffort, move |message: TypedMessage<Plain<2>>| sent.add_shared(sequence(&message.value.0)));

@@ -24,14 +24,10 @@ fn pay(bill: u32, key: u128) -> Result<(), ()> {
     REQUESTS.with_borrow_mut(|requests| requests.push((bill, key)));
     match bill % 3 {
         1 if is_first => Err(()),
-        2 if is_first => fail(),
+        // Unlike `panic!`, this prints nothing.
+        2 if is_first => std::panic::resume_unwind(Box::new("the timer must run again")),
         _ => Ok(()),
     }
-}
-
-/// Unlike `panic!`, this prints nothing.
-fn fail() -> ! {
-    std::panic::resume_unwind(Box::new("the timer must run again"))
 }
 
 #[derive(Serialize, Deserialize, Default, Clone, Copy, Debug)]
@@ -67,7 +63,8 @@ impl Actor for Bill {
             Step::Book => {
                 let tabs = cx.node().actors::<Tab>();
                 if tabs.ask_with_key_async(TILL, cx.message_id(), Order::Append(number), millis(2000)).await.is_err() {
-                    fail();
+                    cx.fail("the till has not answered");
+                    return *self;
                 }
                 // The time in which a fault makes this handler run again.
                 cx.node().sleep(millis(300)).await;

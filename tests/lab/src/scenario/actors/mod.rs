@@ -165,18 +165,13 @@ impl<'a> ActorsRun<'a> {
     /// The nodes of one world differ in their settings.
     fn stack(&mut self, name: &str) -> ComponentStack {
         let rng = self.world.rng();
-        let actors = Actors::new(|_| Tab::default()).durable().retry_timers(true).shards(6).planted(self.mutant);
+        let actors = Actors::new(|_| Tab::default()).durable().shards(6).planted(self.mutant);
         let actors = actors.lease(millis(rng.u64(1000..LEASE_MAX_MS))).threads(rng.usize(0..3));
         let actors = actors.rest_after(millis([100, 60_000][rng.usize(0..2)])).live([2, 1000, 1000][rng.usize(0..3)]);
         let mut node = Node::new(name, 0, NAMES.len());
         node.has_replicated_log("data").small_snapshots().has_actors(actors.mailbox([3, 1024][rng.usize(0..2)]));
         let hosts_bills = name == NAMES[payments::HOST.0] || (name == NAMES[1] && rng.bool());
-        let bills = Actors::new(|_| Bill::default())
-            .durable()
-            .retry_timers(true)
-            .shards(2)
-            .lease(millis(2000))
-            .planted(self.mutant);
+        let bills = Actors::new(|_| Bill::default()).durable().shards(2).lease(millis(2000)).planted(self.mutant);
         node.has_actors(bills.hosts(hosts_bills)).stack().expect("the settings are right")
     }
 
