@@ -352,13 +352,15 @@ fn documents_come_back_as_they_went_out() {
     refused(&["restore", &backup, "--dir", &three], 2, "this program reads up to 2");
 
     // A failed import reports its position and can resume from there.
-    std::fs::write(&lines, "{\"_id\":\"a\"}\n{\"_id\":\"b\"}\n{\"_id\":\"a\"}\n{\"_id\":\"c\"}\n").expect("is written");
-    refused(&["import", "few", &lines, "--create", "--batch", "2", "--dir", &three], 1, "line 3: ");
+    std::fs::write(&lines, "{\"_id\":\"a\"}\n{\"_id\":\"b\"}\n{\"_id\":\"d\"}\n{\"_id\":\"c\"}\n").expect("is written");
+    json(&["add", "few", r#"{"_id":"d"}"#, "--create", "--dir", &three]);
+    refused(&["import", "few", &lines, "--batch", "2", "--dir", &three], 3, "line 3: ");
     refused(&["import", "few", &lines, "--batch", "2", "--from", "3", "--dir", &three], 1, "continue with --from 3");
     assert_eq!(json(&["import", "few", &lines, "--upsert", "--dir", &three])[0]["imported"], 4);
-    assert_eq!(json(&["count", "few", "--dir", &three])[0]["count"], 3);
+    assert_eq!(json(&["count", "few", "--dir", &three])[0]["count"], 4);
     std::fs::write(&lines, "{\"_id\":\"x\"}\nnonsense\n").expect("is written");
-    refused(&["import", "few", &lines, "--batch", "1", "--dir", &three], 1, "1 documents before line 2 are imported");
+    refused(&["import", "few", &lines, "--batch", "1", "--dir", &three], 1, "line 2: a document starts with");
+    assert_eq!(json(&["count", "few", "--dir", &three])[0]["count"], 4);
 }
 
 #[test]

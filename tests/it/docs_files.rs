@@ -266,8 +266,9 @@ fn a_backup_can_be_restored_although_a_unique_index_has_failed() {
 fn an_import_names_the_line_that_is_refused_also_behind_blank_lines() {
     let dir = Directory::new();
     let (store, file) = (dir.path("store"), dir.path("people.ndjson"));
-    std::fs::write(&file, "{\"_id\":\"a\"}\n\n\n{\"_id\":\"b\"}\n\n{\"_id\":\"a\"}\n").expect("it is written");
-    refused(&["import", "people", &file, "--create", "--dir", &store], 1, "line 6: ");
+    std::fs::write(&file, "{\"_id\":\"a\"}\n\n\n{\"_id\":\"b\"}\n\n{\"_id\":\"c\"}\n").expect("it is written");
+    json(&["add", "people", r#"{"_id":"c"}"#, "--create", "--dir", &store]);
+    refused(&["import", "people", &file, "--dir", &store], 1, "line 6: ");
     let output = command(&["import", "people", &file, "--batch", "1", "--dir", &store]).output().expect("it starts");
     let why = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(why.contains("line 6: ") && why.contains("--from 6"), "{why}");
@@ -315,11 +316,12 @@ fn an_import_continues_in_the_middle_of_an_array_on_one_line() {
     let dir = Directory::new();
     let (served, file) = (Served::start(&dir.path("store")), dir.path("people.json"));
     let import = ["import", "people", &file, "--create", "--batch", "2", "--at", &served.at];
-    std::fs::write(&file, r#"[{"_id":1},{"_id":2},{"_id":3},{"_id":1.0}]"#).expect("it is written");
-    refused(&import, 1, "2 documents before line 1:22 are imported; continue with --from 1:22");
+    std::fs::write(&file, r#"[{"_id":1},{"_id":2},{"_id":3},{"_id":9.0}]"#).expect("it is written");
+    json(&["add", "people", r#"{"_id":"9"}"#, "--create", "--at", &served.at]);
+    refused(&import, 3, "2 documents before line 1:22 are imported; continue with --from 1:22");
     std::fs::write(&file, r#"[{"_id":1},{"_id":2},{"_id":3},{"_id":4}]"#).expect("it is written");
     assert_eq!(json(&[&import[..], &["--from", "1:22"]].concat())[0]["imported"], 2);
-    assert_eq!(json(&["count", "people", "--at", &served.at])[0]["count"], 4);
+    assert_eq!(json(&["count", "people", "--at", &served.at])[0]["count"], 5);
 }
 
 #[test]

@@ -20,7 +20,7 @@ use super::format::Format;
 use super::idempotency::KeyUntil;
 use super::target::{StoreArgs, StoreTarget, ensure_collection};
 use super::transfer::progress;
-use super::{key, status_of};
+use super::{key, status_after_part, status_of};
 use crate::cli::input_file::InputFile;
 use crate::cli::serving::stop_requests;
 use crate::cli::terminal::Terminal;
@@ -42,9 +42,6 @@ use table::{Table, TableArgs, TableReader};
 
 /// Number of bytes at the start of a file that may decide its format.
 const HEAD_BYTES: usize = 4096;
-
-/// The exit status of an import that fails after it has stored a batch. The statuses 1 and 4 promise that nothing was done.
-const PARTLY_DONE: u8 = 3;
 
 /// Import documents from NDJSON, a JSON array, a file of mongoexport, CSV or TSV
 #[derive(clap::Args)]
@@ -521,7 +518,7 @@ impl Import<'_> {
     fn stopped_by(&self, at: Position, why: &str, status: u8, problem: Option<&Problem>) -> CliError {
         self.bar.finish_and_clear();
         let (done, next) = (self.done, self.pending.first().map_or(at, |it| it.read.start));
-        let status = if done == 0 || self.args.dry_run || status == INTERRUPTED { status } else { PARTLY_DONE };
+        let status = if done == 0 || self.args.dry_run { status } else { status_after_part(status) };
         let key = self.key.map(|key| format!("{key:032x}"));
         let until = self.key.and(self.key_until).map(|until| until.to_string());
         if self.args.at.json {
