@@ -60,7 +60,7 @@
 //! | `query_plan` `index_scan` `search` | access paths; reading an index in any direction; matching and sorting |
 //! | `query_answer` `results` `cursor` | queries; pages, groups and distinct values; pagination |
 //! | `entry` `encoding` `upload` | log entries; large entries in parts |
-//! | `first_release` `first_format` | entries of 4a6ecef: by its own rules; in a log that c7e58cf has continued |
+//! | `old_data` | entries of 4a6ecef: by its own rules; in a log that c7e58cf has continued |
 //! | `json` | reads JSON, independently of the features of `serde_json` |
 //! | `odd_names` `misread_paths` | names such as `PM2.5`; the refusal of paths that miss them |
 //! | `mistakes` `date_checks` | the refusal of new requests that are valid, but would give a wrong result |
@@ -86,8 +86,6 @@ mod encoding;
 mod entry;
 mod error;
 mod filtered_write;
-mod first_format;
-mod first_release;
 mod index;
 mod index_scan;
 pub(crate) mod json;
@@ -97,6 +95,7 @@ mod mistakes;
 mod name_letters;
 mod named;
 mod odd_names;
+mod old_data;
 pub mod query;
 mod query_answer;
 mod query_plan;

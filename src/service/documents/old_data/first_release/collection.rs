@@ -1,14 +1,14 @@
 //! A collection with the indexes of the first release: a document has one key in an index, also for an array.
 
-use super::super::collection::{Collection, mix};
-use super::super::command::IndexSpec;
-use super::super::document::Document;
-use super::super::error::StoreError;
-use super::super::index::{BuildProgress, Index, shown_values};
-use super::super::query_plan::id_key;
 use super::filter::{Filter, Range};
 use super::value::{Path, field_key, fields};
+use crate::service::documents::collection::{Collection, mix};
+use crate::service::documents::command::IndexSpec;
+use crate::service::documents::document::Document;
+use crate::service::documents::error::StoreError;
+use crate::service::documents::index::{BuildProgress, Index, shown_values};
 use crate::service::documents::query::ID;
+use crate::service::documents::query_plan::id_key;
 use crate::shared_tree::SharedTree;
 use serde_json::Value;
 use std::collections::BTreeMap;

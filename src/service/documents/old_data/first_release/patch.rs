@@ -1,9 +1,9 @@
 //! The patches of the first release. `$unset` closes the gap in an array, and `$set` never extends an array.
 
-use super::super::document::Document;
-use super::super::error::StoreError;
-use super::super::query::number::sum;
 use super::value::{Path, key, parse, position};
+use crate::service::documents::document::Document;
+use crate::service::documents::error::StoreError;
+use crate::service::documents::query::number::sum;
 use crate::service::documents::query::too_deep;
 use serde::Deserialize;
 use serde_json::{Map, Number, Value, json};

@@ -5,27 +5,27 @@
 //! to remove an array element, and null differed from a missing field. No result exists for such an entry, so these
 //! checks still stop the replica there.
 
-use super::change_log::ChangeLog;
-use super::collection::{Collection, Collections};
-use super::command::{BatchWrite, CommandOutcome, StoreCommand};
-use super::entry::PreparedCommand;
-use super::error::StoreError;
-use super::index::{BuildProgress, Index};
-use super::query::Patch;
-use super::store_query::Matched;
+use crate::service::documents::change_log::ChangeLog;
+use crate::service::documents::collection::{Collection, Collections};
+use crate::service::documents::command::{BatchWrite, CommandOutcome, StoreCommand};
+use crate::service::documents::entry::PreparedCommand;
+use crate::service::documents::error::StoreError;
+use crate::service::documents::index::{BuildProgress, Index};
+use crate::service::documents::query::Patch;
+use crate::service::documents::store_query::Matched;
 use serde_json::Value;
 
 /// The reason for which the replica stops.
-pub(super) const INCOMPATIBLE: &str = "the release 4a6ecef and a later release have both written to this log, and \
+pub(in crate::service::documents) const INCOMPATIBLE: &str = "the release 4a6ecef and a later release have both written to this log, and \
     they disagree about the effect of a write; no document was changed: keep this directory, run `docs backup` on a \
     copy of it with the release that served it last, then `docs restore` with this version into a new directory";
 /// The first byte of a batch with filters.
 const WRITE_MATCHED: u8 = 6;
 /// An entry with more work may have exceeded the earlier limit, which counted the work differently.
-pub(super) const WORK_MAX: u64 = 16 << 20;
+pub(in crate::service::documents) const WORK_MAX: u64 = 16 << 20;
 
 /// Returns the command of an old entry; `None` if the command may have another meaning now.
-pub(super) fn read(entry: &[u8], history: &ChangeLog) -> Option<PreparedCommand> {
+pub(in crate::service::documents) fn read(entry: &[u8], history: &ChangeLog) -> Option<PreparedCommand> {
     type OldMatched = (u64, Result<Vec<String>, StoreError>);
     let (steps, matched): (Vec<BatchWrite>, Vec<OldMatched>) = match entry {
         [WRITE_MATCHED, rest @ ..] => postcard::from_bytes(rest).ok()?,
@@ -59,7 +59,12 @@ fn has_same_meaning(patch: &Patch) -> bool {
 }
 
 /// Returns whether the outcome of the old entry at index `at` may come from the new rules for indexes and sizes.
-pub(super) fn is_doubtful(outcome: &CommandOutcome, at: u64, collections: &Collections, history: &ChangeLog) -> bool {
+pub(in crate::service::documents) fn is_doubtful(
+    outcome: &CommandOutcome,
+    at: u64,
+    collections: &Collections,
+    history: &ChangeLog,
+) -> bool {
     let refusal = if let CommandOutcome::Refused { why, .. } = outcome { Some(why) } else { None };
     let mut indexes = collections.values().flat_map(|state| state.indexes.iter().map(move |index| (state, index)));
     let by_index = indexes.any(|(state, index)| match (&index.progress, refusal) {

@@ -22,5 +22,5 @@ mod patch;
 mod store;
 mod value;
 
-pub(super) use entry::is_first_release;
-pub(super) use store::FirstStore;
+pub(in crate::service::documents) use entry::is_first_release;
+pub(in crate::service::documents) use store::FirstStore;

@@ -1,11 +1,11 @@
 //! The commands and replies of the first release.
 
-use super::super::command::{self, CollectionOptions, CommandOutcome, CommandResult, IndexSpec};
-use super::super::document::Document;
-use super::super::entry::FORMAT;
-use super::super::error::StoreError;
 use super::filter::Filter;
 use super::patch::Patch;
+use crate::service::documents::command::{self, CollectionOptions, CommandOutcome, CommandResult, IndexSpec};
+use crate::service::documents::document::Document;
+use crate::service::documents::entry::FORMAT;
+use crate::service::documents::error::StoreError;
 use serde::{Deserialize, Serialize};
 
 #[derive(Deserialize)]

@@ -4,7 +4,7 @@
 //!   missing < null < false < true < numbers < strings < arrays < objects
 //! ```
 
-use super::super::document::Document;
+use crate::service::documents::document::Document;
 use crate::service::documents::json::{self, RAW_KEY};
 use crate::service::documents::query::order::{self, encode_text};
 use serde_json::{Map, Value};

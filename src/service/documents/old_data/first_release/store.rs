@@ -1,13 +1,5 @@
 //! The state machine of the first release.
 
-use super::super::change_log::{ChangeLog, LoggedChange, LoggedChangeKind};
-use super::super::collection::{Collection, mix};
-use super::super::command::{CollectionOptions, check_logged_name};
-use super::super::document::Document;
-use super::super::encoding::encoded;
-use super::super::error::StoreError;
-use super::super::limits::StoreLimits;
-use super::super::snapshot::SnapshotContent;
 use super::collection::{FirstCollection, check_count};
 use super::entry::{Command, Done, Reply, Write, Written, current};
 use super::filter::Filter;
@@ -15,7 +7,15 @@ use super::patch::Patch;
 use super::value::fields;
 use crate::lifetime::MARGIN;
 use crate::protocol::replicated_log::{LogId, QueryOutcome, StateMachine};
+use crate::service::documents::change_log::{ChangeLog, LoggedChange, LoggedChangeKind};
+use crate::service::documents::collection::{Collection, mix};
+use crate::service::documents::command::{CollectionOptions, check_logged_name};
+use crate::service::documents::document::Document;
+use crate::service::documents::encoding::encoded;
+use crate::service::documents::error::StoreError;
+use crate::service::documents::limits::StoreLimits;
 use crate::service::documents::query::ID;
+use crate::service::documents::snapshot::SnapshotContent;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

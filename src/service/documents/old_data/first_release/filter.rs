@@ -1,7 +1,7 @@
 //! The filters of the first release. An array is compared as a whole, and null differs from a missing field.
 
-use super::super::error::StoreError;
 use super::value::{BEYOND, MISSING, Path, field_key, key, parse, type_bytes};
+use crate::service::documents::error::StoreError;
 use crate::service::documents::query::order::after;
 use crate::service::documents::query::too_deep;
 use serde::Deserialize;
