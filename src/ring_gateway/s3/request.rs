@@ -132,7 +132,8 @@ impl S3Request {
         if source.contains("?versionId=") {
             return Err(S3Error::unsupported("versions"));
         }
-        let source = decoded(source)?;
+        // AWS decodes this header like a form, and clients such as s5cmd rely on that: `+` is a space, and `%2B` a plus.
+        let source = decoded(&source.replace('+', " "))?;
         let (bucket, key) = split(&source);
         Bucket::new(bucket)?.object(key)
     }
@@ -231,6 +232,14 @@ pub(super) mod tests {
         }
         let object = request("GET /a.b-c//x+y%20z", &[]).unwrap().object().unwrap();
         assert_eq!((object.bucket.name(), object.key(), object.name.as_str()), ("a.b-c", "/x+y z", "s3/a.b-c//x+y z"));
+    }
+
+    #[test]
+    fn a_plus_in_the_source_of_a_copy_is_a_space() {
+        for (source, key) in [("abc/my+file", "my file"), ("/abc/my%20file", "my file"), ("abc/my%2Bfile", "my+file")] {
+            let request = request("PUT /abc/target", &[("x-amz-copy-source", source)]).unwrap();
+            assert_eq!(request.copy_source().unwrap().key(), key);
+        }
     }
 
     #[test]
