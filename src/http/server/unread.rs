@@ -31,22 +31,30 @@ pub(super) struct UnreadBody {
 impl UnreadBody {
     /// Returns the request for a front, and the receiver of its rest.
     pub(super) fn track(request: Request<Incoming>) -> (Request, Self) {
+        let expects_continue = request.headers().contains_key(header::EXPECT);
         if request.body().is_end_stream() {
-            return (request.map(Body::new), UnreadBody { rest: None, expects_continue: false });
+            return (request.map(Body::new), UnreadBody { rest: None, expects_continue });
         }
         let (owner, rest) = oneshot::channel();
-        let unread = UnreadBody { rest: Some(rest), expects_continue: request.headers().contains_key(header::EXPECT) };
+        let unread = UnreadBody { rest: Some(rest), expects_continue };
         (request.map(|body| Body::new(LentBody(Some((body, owner))))), unread)
     }
 
     /// Reads the rest, or marks `response` as the last one of its connection.
     pub(super) async fn settle(self, response: &mut Response) {
-        let Some(Ok(rest)) = self.rest.map(|mut rest| rest.try_recv()) else { return };
-        let is_worth_reading = !self.expects_continue && rest.size_hint().lower() <= REST_BYTES_MAX as u64;
-        let read = tokio::time::timeout(REST_TIMEOUT, Limited::new(rest, REST_BYTES_MAX).collect());
-        if !(is_worth_reading && matches!(read.await, Ok(Ok(_)))) {
+        if !self.keeps_connection().await {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
+    }
+
+    async fn keeps_connection(self) -> bool {
+        // hyper sends no `100 Continue` for an empty body. HTTP allows that, but botocore 1.40 then misreads the next
+        // response on the same connection, waits for its timeout, and sends that request again.
+        let Some(mut rest) = self.rest else { return !self.expects_continue };
+        let Ok(rest) = rest.try_recv() else { return true };
+        let is_worth_reading = !self.expects_continue && rest.size_hint().lower() <= REST_BYTES_MAX as u64;
+        let read = tokio::time::timeout(REST_TIMEOUT, Limited::new(rest, REST_BYTES_MAX).collect());
+        is_worth_reading && matches!(read.await, Ok(Ok(_)))
     }
 }
 
