@@ -19,6 +19,7 @@ use std::time::Duration;
 #[command(after_help = "\
 A node is unhealthy if it reaches no majority of the voters or none of its peers, if its replica is disabled or behind,
 if its disk is full, or if one of its threads hangs. A restart cures only the last case: use --alive to decide on restarts.
+A node with a new disk is healthy only when it has its vote and its copies of the ring's files again.
 Address and secret may also come from the environment (NODEWRIGHT_LISTEN, NODEWRIGHT_SECRET_FILE), as they do in
 a container.
 

@@ -229,3 +229,44 @@ fn a_store_that_has_filled_its_disk_reads_and_makes_room() {
     site.until(&import.replace(" c ", " brief "), 1, "disks of the cluster are full");
     site.until(&import, 0, "");
 }
+
+/// A rolling update stops the next node as soon as one is ready, which once lost files and the majority.
+#[test]
+#[ignore = "slow"]
+fn a_node_with_a_new_disk_is_ready_only_with_its_vote_and_its_copies() {
+    let (site, ports, pages) = (Site::new(), [(); 3].map(|()| Port::keep()), [(); 3].map(|()| Port::keep()));
+    let nodes = ports.each_ref().map(|port| port.address.to_string());
+    let start = |n: usize| {
+        let own = format!("--name n{n} --dir n{n} --listen {} --http {}", nodes[n], pages[n].address);
+        site.start(&format!("ring serve {own} --peers {} --secret-file secret --token-file token", nodes.join(",")))
+    };
+    let health = |n: usize| format!("health --addr {} --secret-file secret", nodes[n]);
+    let ring = |line: &str| format!("ring {line} --at {} --token-file token", nodes[0]);
+    let is_ready = || {
+        let mut stream = TcpStream::connect(pages[0].address).unwrap();
+        stream.write_all(b"GET /readyz HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").unwrap();
+        std::io::read_to_string(stream).unwrap().starts_with("HTTP/1.1 200")
+    };
+    let [n0, n1, n2] = [0, 1, 2].map(start);
+    (0..3).for_each(|n| _ = site.until(&health(n), 0, ""));
+    site.until(&ring("status"), 0, "ring of 3, 3 alive");
+    std::fs::create_dir(site.0.path("files")).unwrap();
+    (0..50).for_each(|n| site.write(&format!("files/{n}"), &format!("the content of file {n}")));
+    site.until(&ring("push -r files"), 0, "");
+
+    // With its log, n0 has a vote and a majority. But only n2 can give it some of its copies.
+    drop((n0, n2));
+    std::fs::remove_dir_all(site.0.path("n0/ring")).unwrap();
+    let n0 = start(0);
+    site.until(&health(0), 1, "still has to fetch");
+    assert!(!is_ready());
+    let _n2 = start(2);
+    crate::wait::eventually("n0 is ready", is_ready);
+
+    drop(n0);
+    std::fs::remove_dir_all(site.0.path("n0")).unwrap();
+    let _n0 = start(0);
+    site.until(&health(0), 0, "is healthy");
+    drop(n1);
+    site.until(&ring("pull -r files --output back"), 0, "");
+}

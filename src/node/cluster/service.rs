@@ -9,8 +9,9 @@ use super::messages::{ClusterRequest, LOCAL_TIMEOUT, OwnCopies, SERVICE, UNKNOWN
 use crate::access_key::{AccessKey, KeyRing};
 use crate::error::{CallError, Effect};
 use crate::id::NodeId;
+use crate::node::overview::health::has_seat;
 use crate::protocol::access_keys::{KeyChange, question};
-use crate::protocol::replicated_log::{CompactLog, Consistency, ReadStatus, TransferLeadership, VOTERS_MAX};
+use crate::protocol::replicated_log::{CompactLog, Consistency, ReadStatus, TransferLeadership};
 use crate::protocol::request::Request;
 use serde::Serialize;
 use std::time::Duration;
@@ -83,10 +84,7 @@ fn is_seated(node: &Running, timeout: Duration) -> Result<bool, CallError> {
     if node.latest_members(timeout).is_err() {
         return Ok(false);
     }
-    let (log, me) = (node.call(ReadStatus, LOCAL_TIMEOUT)?, node.incarnation().node);
-    let learners = log.learners.iter().filter(|_| log.voters.len() >= VOTERS_MAX);
-    // Voters come first, so a new replica that learns beside its old one is not seated yet.
-    Ok(log.voters.iter().chain(learners).find(|it| it.node == me).is_some_and(|it| it.replica == log.replica))
+    Ok(has_seat(&node.call(ReadStatus, LOCAL_TIMEOUT)?, node.incarnation().node))
 }
 
 /// Snapshots hold the history of changes, so a deleted document takes room until its copies there are gone.

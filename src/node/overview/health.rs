@@ -1,4 +1,7 @@
 //! Decides whether this node can serve its clients now.
+//!
+//! A rolling update stops the next node as soon as this one is ready. So a node that has returned with an empty disk is
+//! ready only when it counts again: when it has its vote, and its copies of the ring's files.
 
 use super::host::disk_shortage;
 use crate::runtime::Handle;
@@ -61,7 +64,7 @@ fn of_log(node: &Handle, timeout: Duration) -> Option<String> {
     let read = node.call(Get { keys: Vec::new(), level: Consistency::Linearizable }, timeout);
     let mut peers = node.call(LevelRequest::Read, timeout / 4).unwrap_or_default();
     if read.is_ok() {
-        return peers.rival;
+        return peers.rival.or_else(|| missing_seat(node, timeout / 4)).or_else(|| missing_copies(node, timeout / 4));
     }
     Some(match node.call(ReadStatus, timeout / 4) {
         Ok(status) => match (status.unusable, status.leader) {
@@ -76,4 +79,40 @@ fn of_log(node: &Handle, timeout: Duration) -> Option<String> {
         },
         Err(_) => "it is still reading its log: wait".into(),
     })
+}
+
+/// Returns why the replica does not count as a member yet.
+#[cfg(feature = "replicated_log")]
+fn missing_seat(node: &Handle, timeout: Duration) -> Option<String> {
+    let status = node.call(crate::protocol::replicated_log::ReadStatus, timeout);
+    let why = "it has no vote yet, because it is new or has a new disk: wait, and stop no other node";
+    (!status.is_ok_and(|log| has_seat(&log, node.incarnation().node))).then(|| why.into())
+}
+
+/// Returns whether the replica of the node `me` is a voter, or a learner of a log that has no room for further voters.
+#[cfg(feature = "replicated_log")]
+pub(in crate::node) fn has_seat(log: &crate::protocol::replicated_log::ReplicaStatus, me: crate::id::NodeId) -> bool {
+    let learners = log.learners.iter().filter(|_| log.voters.len() >= crate::protocol::replicated_log::VOTERS_MAX);
+    // Voters come first, so a new replica that learns beside its old one is not seated yet.
+    log.voters.iter().chain(learners).find(|it| it.node == me).is_some_and(|it| it.replica == log.replica)
+}
+
+/// Returns why the ring cannot rely on this node's disk yet.
+#[cfg(feature = "ring")]
+fn missing_copies(node: &Handle, timeout: Duration) -> Option<String> {
+    use crate::service::ring::member::{NAME, ReadMemberStatus};
+    node.mailboxes().iter().find(|(name, ..)| *name == NAME)?;
+    match node.call(ReadMemberStatus, timeout) {
+        Ok(status) if status.has_caught_up => None,
+        Ok(status) if status.missing > 0 => Some(format!(
+            "it still has to fetch {} from other nodes: wait, and stop no other node. If one is down, start or remove it",
+            crate::words::counted(status.missing, "file part")
+        )),
+        _ => Some("it is still checking its copies of the ring's files: wait, and stop no other node".into()),
+    }
+}
+
+#[cfg(all(feature = "replicated_log", not(feature = "ring")))]
+fn missing_copies(_: &Handle, _: Duration) -> Option<String> {
+    None
 }

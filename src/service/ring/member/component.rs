@@ -107,6 +107,8 @@ struct Machines {
     is_fenced: bool,
     /// The last time without missing copies, and the number of repaired and moved copies then.
     last_whole: (Time, u64),
+    /// See [`MemberStatus::has_caught_up`].
+    has_caught_up: bool,
 }
 
 type Cx<'a, 'b> = &'a mut Context<'b, RingMember>;
@@ -118,6 +120,11 @@ impl RingMember {
     /// Creates a member with these settings.
     pub fn new(config: Config) -> Self {
         RingMember { shared: Shared { config, ..Shared::default() }, machines: Machines::default() }
+    }
+
+    /// Returns whether files pause for an upgrade. They are not in the catalog yet, so the ring has given this node none.
+    fn is_unconverted(&self) -> bool {
+        !self.shared.topology.overview().is_open && self.machines.conversion.obstacle().is_some()
     }
 }
 
@@ -547,6 +554,7 @@ impl Machines {
                 break;
             }
         }
+        self.has_caught_up = self.has_caught_up || self.reconciler.lacks_only_lost_chunks(&self.fetches);
         env.it.nodes.send(env.cx);
         for output in env.it.clients.take_outputs() {
             match output {
@@ -678,6 +686,9 @@ pub struct MemberStatus {
     pub repaired: u64,
     /// Duration of the running repair.
     pub repairing_for: Duration,
+    /// Whether this node has had all of its copies that any node can give it, at some moment since its start. Later
+    /// damage does not reset this, so that a routine repair does not take the node away from its clients.
+    pub has_caught_up: bool,
     /// Why files pause.
     pub pause: Option<String>,
     /// The faults of this node's disk.
@@ -701,6 +712,7 @@ impl Answers<ReadMemberStatus> for RingMember {
             missing: machines.missing(&self.shared),
             repaired: machines.repaired() - machines.last_whole.1,
             repairing_for: cx.now().since(machines.last_whole.0),
+            has_caught_up: machines.has_caught_up || self.is_unconverted(),
             pause: machines.conversion.obstacle().map(String::from),
             damage: machines.disk_watch.damage().clone(),
         };
@@ -720,11 +732,10 @@ impl Call for CheckOwnCopies {
 
 impl Answers<CheckOwnCopies> for RingMember {
     fn answer(&mut self, CheckOwnCopies(age): CheckOwnCopies, reply: Reply<CheckOwnCopies>, cx: Cx<'_, '_>) {
-        let Machines { reconciler, fetches, disk_watch, conversion, .. } = &mut self.machines;
+        let is_unconverted = self.is_unconverted();
+        let Machines { reconciler, fetches, disk_watch, .. } = &mut self.machines;
         let since = Time::ZERO + cx.now().since(Time::ZERO).saturating_sub(age);
         let has_all = reconciler.has_all_it_can_get(since, fetches, cx.now()) && disk_watch.is_sound();
-        // Files that pause for an upgrade are not in the catalog yet, so the ring has given this node none.
-        let is_unconverted = !self.shared.topology.overview().is_open && conversion.obstacle().is_some();
         reply.send(Ok((has_all || is_unconverted, fetches.bytes())), cx);
     }
 }

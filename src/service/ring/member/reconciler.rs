@@ -124,7 +124,8 @@ impl Reconciler {
         self.doubted_at = None;
     }
 
-    fn lacks_only_lost_chunks(&self, fetches: &Fetches) -> bool {
+    /// Returns whether the whole disk was compared with the catalog, and only chunks are missing that all nodes have denied.
+    pub(super) fn lacks_only_lost_chunks(&self, fetches: &Fetches) -> bool {
         let has_scanned = self.is_current() && self.scan.is_none() && self.next_scan.is_none();
         has_scanned
             && self.doubtful.len() < BATCH
