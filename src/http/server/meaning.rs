@@ -1,7 +1,7 @@
-//! Finds the headers and query parameters that give a write another meaning, in HTTP or in a common storage protocol.
+//! Finds the headers that give a write another meaning, in HTTP or in a common storage protocol.
 //!
 //! A front that ignored them would report success for something else than the client has asked: S3 copies a file by a
-//! `PUT` without a body, which would empty the target. Unknown names pass, because proxies and clients add harmless ones.
+//! `PUT` without a body, which would empty the target. Unknown headers pass, because proxies and clients add harmless ones.
 //!
 //! The lists are in lower case. A `*` stands for any end.
 
@@ -40,31 +40,6 @@ pub(crate) const KEY_HEADERS: [&str; 2] = ["idempotency-key", "x-idempotency-key
 const HARMLESS: &str = "x-amz-date x-amz-user-agent x-amz-security-token x-amz-algorithm x-amz-credential x-amz-expires \
     x-amz-signature x-amz-signedheaders x-amz-cf-* x-amz-sns-* x-goog-date x-goog-api-client x-goog-authenticated-user-* \
     x-goog-iap-* upload-draft-interop-version";
-
-/// Query parameters of other protocols.
-#[cfg(all(feature = "http", feature = "ring"))]
-const PARAMETERS: [&str; 6] = [
-    // S3 and its relatives.
-    "acl tagging uploads uploadid partnumber versionid versions versioning retention legal-hold object-lock restore \
-     select select-type torrent attributes renameobject delete policy cors lifecycle encryption website logging \
-     notification replication accelerate analytics inventory metrics intelligent-tiering ownershipcontrols \
-     publicaccessblock requestpayment append position symlink objectmeta",
-    // Azure.
-    "comp restype blockid snapshot deletetype resource action",
-    // Google Cloud Storage.
-    "uploadtype upload_id generation ifgeneration* ifmetageneration* predefinedacl contentencoding kmskeyname compose",
-    // Swift, WebHDFS, and the uploaders of web pages.
-    "multipart-manifest extract-archive bulk-delete version-id op offset chunk chunks chunkindex chunknumber \
-     resumablechunk* flowchunk* dzchunk* qqpart* part",
-    // SeaweedFS, Artifactory, OBS, Consul, etcd and OneDrive.
-    "mv.from cp.from properties metadata version_id cas prevexist previndex prevvalue @microsoft.graph.*",
-    // Conditions, trial runs and other methods.
-    "if-* if_* ifmatch ifnonematch version revision rev dryrun dry-run dry_run recursive ttl checksum md5 sha256 _method",
-];
-
-/// The values of the parameter `mode` that keep an existing file.
-#[cfg(all(feature = "http", feature = "ring"))]
-const MODES: &str = "append add";
 
 /// Why a write is refused.
 #[derive(Debug)]
@@ -169,19 +144,4 @@ fn whole_range(headers: &HeaderMap) -> Option<String> {
 pub(crate) fn check_unconditional(headers: &HeaderMap) -> Result<(), OtherMeaning> {
     let condition = ["if-match", "if-none-match"].into_iter().find(|name| headers.contains_key(*name));
     condition.map_or(Ok(()), |name| Err(OtherMeaning::of_header(name, "a condition")))
-}
-
-/// Checks a decoded query parameter of a write, for a route that takes none.
-#[cfg(all(feature = "http", feature = "ring"))]
-pub(crate) fn check_parameter(name: &str, value: &str) -> Result<(), OtherMeaning> {
-    let lower = name.to_ascii_lowercase();
-    // A signed address carries its headers in the query.
-    let is_header = asked_by(&lower, value.as_bytes()).is_some();
-    let is_mode = lower == "mode" && is_in(MODES, &value.to_ascii_lowercase());
-    if !is_header && !is_mode && !PARAMETERS.iter().any(|names| is_in(names, &lower)) {
-        return Ok(());
-    }
-    let cause = format!("the parameter '{name}' asks for a feature of another storage protocol, such as S3");
-    let remedy = "leave it out to replace or delete the whole file";
-    Err(OtherMeaning { status: StatusCode::BAD_REQUEST, code: "query", cause, remedy })
 }

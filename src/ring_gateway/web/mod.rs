@@ -12,8 +12,8 @@
 //! | `GET /api/nodes`, `/netmap/get`; `GET /api/files`, `/file/list`; `POST /api/upload`, `/file/push` with `X-Filename`; `GET /file/pull/<name>`; `POST /network/heal` | as the original's gateway has them |
 //!
 //! Names are percent-encoded in paths. Nothing is spooled. If a body breaks off, or differs from the length in
-//! `Content-Length` or `X-File-Size`, nothing is stored. A write is refused if a header or a query parameter asks for
-//! something else than the table shows, such as a copy, a part or a checksum.
+//! `Content-Length` or `X-File-Size`, nothing is stored. A write is refused if it has a query parameter, or if a
+//! header asks for something else than the table shows, such as a copy, a part or a checksum.
 //!
 //! Requests of web pages are refused, except from the origins in
 //! [`GatewayOptions::origins`](super::GatewayOptions::origins) (CORS, with preflight requests).

@@ -76,10 +76,11 @@ pub(super) async fn answer(
 
 /// Refuses a write that asks for more than to replace or delete a whole file.
 fn check_meaning(request: &Request<Body>) -> Result<(), OtherMeaning> {
-    for pair in request.uri().query().unwrap_or_default().split(['&', ';']) {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let name = percent_decode(name.as_bytes()).unwrap_or_else(|| name.into());
-        meaning::check_parameter(&String::from_utf8_lossy(&name), value)?;
+    if let Some(pair) = request.uri().query().unwrap_or_default().split('&').find(|pair| !pair.is_empty()) {
+        let name = pair.split_once('=').map_or(pair, |(name, _)| name);
+        let cause = format!("the parameter '{name:.64}' is unknown, because a write takes none");
+        let remedy = "leave it out. For a condition, send If-Match or If-None-Match";
+        return Err(OtherMeaning { status: StatusCode::BAD_REQUEST, code: "query", cause, remedy });
     }
     if let Some(name) = meaning::KEY_HEADERS.into_iter().find(|name| request.headers().contains_key(*name)) {
         let remedy = "send If-Match or If-None-Match instead";

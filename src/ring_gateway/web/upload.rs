@@ -44,24 +44,19 @@ async fn store(
     mut client: WaitingClient<'_>,
 ) -> HttpResult {
     check_plain(headers)?;
-    let Prepared { expected, size, early, is_new, mut link } =
+    let labels = kept_headers(headers)?;
+    let Prepared { expected, size, early, is_new, may_be_empty, mut link } =
         client.prepare(prepare(shared, &name, headers, body)).await?;
-    // The versions that do not tell their cluster have no labels either.
-    let labels = if link.cluster.is_some() { kept_headers(headers) } else { Labels::default() };
     let (line, end) = match labels == Labels::default() {
         true => (Line::push(name.clone(), size, expected), String::new()),
         false => (Line::PushLabelled(LabelledPush::of_file(name.clone(), size, expected)), labels_line(&labels)),
     };
-    let pushed = push(&mut link, (&line, &end), (early, body, &client), &shared.limits).await?;
+    let pushed = push(&mut link, (&line, &end), (early, body, &client), may_be_empty, &shared.limits).await?;
     let PushReceipt { size, root, version, copies, durability, .. } = pushed;
-    let mut told = json!({
+    let told = json!({
         "name": name.as_str(), "size": size, "root": root, "version": version, "copies": copies,
         "durability": durability.name(),
     });
-    let lost = Vec::from_iter(content_headers(headers).filter(|name| !labels.attributes.contains_key(*name)));
-    if !lost.is_empty() {
-        told["headers_not_kept"] = json!(lost);
-    }
     let mut response = json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &told);
     if let Ok(tag) = tag(&root).parse() {
         response.headers_mut().insert(header::ETAG, tag);
@@ -76,6 +71,8 @@ struct Prepared {
     /// The bytes of the body that were read already.
     early: Bytes,
     is_new: bool,
+    /// False if the body has no declared length, and would replace content. See [`empty_stream`].
+    may_be_empty: bool,
     link: NodeConnection,
 }
 
@@ -86,7 +83,8 @@ async fn prepare(
     body: &mut Body,
 ) -> Result<Prepared, GatewayProblem> {
     let expected = expected(shared, name, headers).await?;
-    let (size, early) = match declared(headers, body)? {
+    let declared = declared(headers, body)?;
+    let (size, early) = match declared {
         Some(size) => (Some(size), Bytes::new()),
         None => hold(body, &shared.limits).await?,
     };
@@ -96,32 +94,38 @@ async fn prepare(
         return Err(GatewayProblem::new(StatusCode::BAD_REQUEST, "name", why));
     }
     // A client that creates a file gets 201. Versions do not tell this: they are positions in the log.
-    let is_new = match &expected {
-        Some(expected) => *expected == ExpectedVersion::Nothing,
-        None => stat(shared, name).await.is_err_and(|trouble| trouble.code() == Some(ErrorCode::NotFound)),
+    let (is_new, has_content) = match &expected {
+        Some(ExpectedVersion::Nothing) => (true, false),
+        Some(_) if size.is_some_and(|size| size > 0) => (false, true),
+        _ => match stat(shared, name).await {
+            Err(trouble) if trouble.code() == Some(ErrorCode::NotFound) => (true, false),
+            found => (false, found.ok().is_none_or(|file| file.size > 0)),
+        },
     };
+    let may_be_empty = declared.is_some() || !has_content;
+    if size == Some(0) && !may_be_empty {
+        return Err(empty_stream().into());
+    }
     let link = shared.nodes.open(&mut shared.nodes.order(Some(name))).await?;
-    Ok(Prepared { expected, size, early, is_new, link })
+    Ok(Prepared { expected, size, early, is_new, may_be_empty, link })
 }
 
-/// Lists the headers with which the user describes the file.
-fn content_headers(headers: &HeaderMap) -> impl Iterator<Item = &'static str> {
+/// Returns the refusal of an empty body without a declared length. `curl -T -` sends such a body if the program that
+/// writes its input fails at once, and that must not empty a stored file.
+fn empty_stream() -> ClientError {
+    let why = "the chunked body is empty, so it does not replace the stored file";
+    ClientError::Local(format!("{why}: to empty the file, send Content-Length: 0 or X-File-Size: 0"))
+}
+
+/// Returns the headers that a download will get again. Refuses the upload if one of them cannot be kept exactly.
+fn kept_headers(headers: &HeaderMap) -> Result<Labels, GatewayProblem> {
     // curl and other clients send this type for any body, if the user has named none.
     let is_given = |value: &HeaderValue| value != "application/x-www-form-urlencoded";
     // Only encodings that change nothing come this far.
-    let kept = CONTENT_HEADERS.into_iter().filter(|name| *name != "content-encoding");
-    kept.filter(move |name| headers.contains_key(*name) && headers.get_all(*name).iter().all(is_given))
-}
-
-/// Returns the headers that a download will get again. Programs have always been free to send any value, so a value that
-/// cannot be kept does not fail the upload, and does not take the others with it.
-fn kept_headers(headers: &HeaderMap) -> Labels {
-    let mut labels = Labels::default();
-    for next in content_headers(headers) {
-        let with_next = labels_of(headers, |name| name == next || labels.attributes.contains_key(name));
-        labels = with_next.unwrap_or(labels);
-    }
-    labels
+    let is_kept = |name: &str| {
+        CONTENT_HEADERS.contains(&name) && name != "content-encoding" && headers.get_all(name).iter().all(is_given)
+    };
+    labels_of(headers, is_kept).map_err(|why| GatewayProblem::new(StatusCode::BAD_REQUEST, "header", why))
 }
 
 /// Refuses a type of body that wraps the file's content, or a part of it.
@@ -188,6 +192,7 @@ async fn push(
     link: &mut NodeConnection,
     (line, end): (&Line, &str),
     (mut held, body, client): (Bytes, &mut Body, &WaitingClient<'_>),
+    may_be_empty: bool,
     limits: &GatewayLimits,
 ) -> Result<PushReceipt, ClientError> {
     let (node, is_stream, mut got) = (link.node.clone(), line.has_frames(), held.len() as u64);
@@ -226,6 +231,9 @@ async fn push(
         if !is_stream && got > size {
             return Err(ClientError::Local(format!("the body is longer than {size} bytes")));
         }
+    }
+    if got == 0 && !may_be_empty {
+        return Err(empty_stream());
     }
     if got < size {
         return Err(ClientError::Local(format!("the body is shorter than it should be: {got} of {size} bytes")));

@@ -53,7 +53,8 @@ fn a_write_with_another_meaning_is_refused_and_a_harmless_addition_is_not() {
         );
     }
     for query in
-        "acl tagging uploads t=1&partNumber=2 versionId=1 %61cl comp=block op=APPEND X-Amz-Copy-Source=a".split(' ')
+        "noclobber=1 &t acl tagging uploads t=1&partNumber=2 versionId=1 %61cl comp=block op=APPEND X-Amz-Copy-Source=a"
+            .split(' ')
     {
         for method in ["PUT", "POST", "DELETE"] {
             check_http(gateway, &format!("{method} /files/note?{query}"), "", 400, "the parameter");
@@ -84,12 +85,14 @@ fn a_write_with_another_meaning_is_refused_and_a_harmless_addition_is_not() {
     check_http(gateway, "PUT /files/note|content-encoding: identity\r\ncontent-encoding: gzip", "x", 415, "");
     check_http(gateway, "PUT /files/note|idempotency-key: 1", "x", 400, "If-Match");
     check_http(gateway, "PUT /files/note|x-idempotency-key: 1", "x", 400, "If-Match");
+    let long = format!("PUT /files/note|content-disposition: attachment; filename={}", "a".repeat(5100));
+    check_http(gateway, &long, "x", 400, "at most 5000");
     check_http(gateway, "PUT /files/folder/", "x", 400, "is a folder");
     check_http(gateway, "PUT /files/folder/", "", 201, "");
     check_http(gateway, "GET /files/note?acl", "", 200, "kept");
     let harmless =
         "x-amzn-trace-id: 1\r\nx-amz-cf-id: 1\r\nx-ms-client-principal: a\r\nupload-complete: ?1\r\nx-own: 1";
-    check_http(gateway, &format!("PUT /files/note?t=123&v=2&_=%|{harmless}"), "new", 200, "version");
+    check_http(gateway, &format!("PUT /files/note?|{harmless}"), "new", 200, "version");
     check_http(desk.docs, &format!("PUT /v1/collections/notes/documents/a|{harmless}"), "{}", 201, "receipt");
 }
 
@@ -151,5 +154,4 @@ fn doubtful_rows_positions_and_numbers_are_shown_or_refused() {
     desk.check(&import.replacen("{}", r#"{"n":1}"#, 1), 1, "which may be imported");
     desk.check("docs count brief --json", 0, r#""count":3"#);
     desk.check(r#"docs delete brief --where '{"n":9007199254740993.0}'"#, 0, "in the filter");
-    desk.check("ring pull note", 0, "is replaced");
 }

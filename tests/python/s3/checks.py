@@ -319,8 +319,9 @@ def check_the_gateway_keeps_content_headers(ring: Ring) -> None:
     url, token = f"http://{ring.gateway}/files/s3/web/a.css", (ring.folder / "ring.token").read_text()
     own, kept = {"Authorization": f"Bearer {token}"}, {"Content-Type": "text/css", "Cache-Control": "max-age=60"}
     for body in (b"", b"a{}", iter([bytes(MIB), b"a stream"])):
-        stored = send("PUT", url, body, own | kept | {"Content-Disposition": "Latin-1: \xe4", "Expires": "x" * 5000})
-        assert json.load(stored)["headers_not_kept"] == ["content-disposition", "expires"]
+        for unfit in ({"Content-Disposition": "Latin-1: \xe4"}, {"Expires": "x" * 5000}):
+            assert send("PUT", url, b"refused", own | kept | unfit).status == 400
+        assert send("PUT", url, body, own | kept).status in (200, 201)
         headers = send("HEAD", url, b"", own).headers
         assert all(headers[name] == value for name, value in (kept | {"Content-Security-Policy": "sandbox"}).items())
         assert send("GET", url, b"", own | {"If-Unmodified-Since": "Fri, 24 May 2013 00:00:00 GMT"}).status == 412
