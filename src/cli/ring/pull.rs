@@ -4,7 +4,7 @@ use super::file_labels;
 use super::parallel::FolderArgs;
 use super::pull_folder::{self, TargetFolder};
 use super::target::{RingArgs, RingTarget, folder_prefix, name};
-use super::transfer::{download, fetched_json, progress};
+use super::transfer::{download, fetched_json, is_fetched, progress};
 use crate::cli::CliError;
 use crate::cli::output_file::{Destination, OutputFile, unwritten};
 use crate::cli::terminal::Terminal;
@@ -21,6 +21,8 @@ use std::path::{Path, PathBuf};
 The file gets its final name when it is complete and its BLAKE3 hash matches. Until then it is named
 NAME.<root>.partial. Repeat the command to resume an interrupted download.
 
+A local file with other content is replaced only if --output names that file, or with --overwrite.
+
 Examples:
   nodewright ring pull photo.jpg
   nodewright ring pull photos/2026/cat.jpg --output cat.jpg
@@ -35,8 +37,8 @@ pub(super) struct Args {
     output: Option<PathBuf>,
     #[command(flatten)]
     folder: FolderArgs,
-    /// With -r: replace local files that have other content
-    #[arg(long, requires = "recursive")]
+    /// Replace local files that have other content
+    #[arg(long)]
     overwrite: bool,
     /// Give each file the time and the permissions that `push -r` or rclone has stored with it
     #[arg(long)]
@@ -54,38 +56,46 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     }
     let name = name(&args.name)?;
     let own = || PathBuf::from(args.name.rsplit('/').find(|part| !part.is_empty()).unwrap_or("file"));
-    let output = match &args.output {
-        Some(folder) if folder.is_dir() && folder.as_os_str() != "-" => in_folder(folder, &own())?,
-        Some(path) => path.clone(),
+    let (output, is_named) = match &args.output {
+        Some(folder) if folder.is_dir() && folder.as_os_str() != "-" => (folder.join(own()), false),
+        Some(path) => (path.clone(), true),
         // A file in the ring may have the name `-`.
-        None if own().as_os_str() == "-" => "./-".into(),
-        None => own(),
+        None if own().as_os_str() == "-" => ("./-".into(), false),
+        None => (own(), false),
     };
-    let (target, replaces) = (find(args, terminal)?, args.output.is_none() && output.is_file());
+    let target = find(args, terminal)?;
     let unusable = |error| CliError::failed(format!("{}: {error} (nothing was done)", output.display()));
-    let stat = match Destination::open(&output).map_err(unusable)? {
+    // The ring's name must not lead into a link, a pipe or a device. Only the user may choose such a destination.
+    let destination =
+        if is_named { Destination::open(&output).map_err(unusable)? } else { Destination::File(output.clone()) };
+    let (stat, is_skipped) = match destination {
         Destination::Stream(_) if args.preserve => {
             return Err(CliError::usage("a pipe has no time and no mode (nothing was done): leave out --preserve"));
         }
-        Destination::Stream(stream) => fill_stream(&target, &name, OutputFile::stream(stream), &output)?,
+        Destination::Stream(stream) => (fill_stream(&target, &name, OutputFile::stream(stream), &output)?, false),
         Destination::File(path) => target.well(unchanged(|| {
             let stat = target.client.stat(name.as_str())?;
-            let bar = progress(Some(stat.size), &name, target.json);
-            let to = (&*path, replaces || args.output.as_ref() == Some(&output));
-            download(&target.client, (&name, &stat), to, |_| false, |bytes| bar.set_position(bytes))?;
+            let is_skipped = !is_named && is_fetched(&path, &stat, args.overwrite)?;
+            if !is_skipped {
+                let bar = progress(Some(stat.size), &name, target.json);
+                let to = (&*path, is_named || args.overwrite);
+                download(&target.client, (&name, &stat), to, |_| false, |bytes| bar.set_position(bytes))?;
+            }
             if args.preserve {
                 file_labels::restore(&target.client, &name, &stat, &path)?;
             }
-            Ok(stat)
+            Ok((stat, is_skipped))
         }))?,
     };
-    if replaces {
-        terminal.note(&format!("the earlier {} is replaced; with `--output .`, no file is", output.display()));
-    }
     if output.as_os_str() != "-" {
         let FileStat { size, root, version, .. } = &stat;
-        let text = format!("{} fetched: {size} bytes, version {version}, {root}", output.display());
-        terminal.report(target.json, &fetched_json(&name, &output, &stat), &text);
+        let (mut told, verb) =
+            (fetched_json(&name, &output, &stat), if is_skipped { "is up to date" } else { "fetched" });
+        if is_skipped {
+            told["skipped"] = true.into();
+        }
+        let text = format!("{} {verb}: {size} bytes, version {version}, {root}", output.display());
+        terminal.report(target.json, &told, &text);
     }
     Ok(())
 }
@@ -107,21 +117,6 @@ fn run_folder(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         preserves: args.preserve,
     };
     pull_folder::run(&find(args, terminal)?, &folder, &args.folder)
-}
-
-/// Returns the path for a download into `folder`. The user has not named a file there, so none is replaced.
-fn in_folder(folder: &Path, name: &Path) -> Result<PathBuf, CliError> {
-    let path = folder.join(name);
-    match path.symlink_metadata() {
-        Ok(about) if about.is_dir() => Err(CliError::failed(format!(
-            "{} is a folder (nothing was done): name a file with --output",
-            path.display()
-        ))),
-        Ok(_) => {
-            Err(CliError::failed(format!("{0} exists (nothing was done): --output {0} replaces it", path.display())))
-        }
-        Err(_) => Ok(path),
-    }
 }
 
 fn fill_stream(

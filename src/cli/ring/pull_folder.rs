@@ -6,13 +6,13 @@
 use super::file_labels;
 use super::parallel::{self, Done, FolderArgs, Listed, Share};
 use super::target::RingTarget;
-use super::transfer::{download, fetched_json, has_root, local};
+use super::transfer::{download, fetched_json, is_fetched, local};
 use crate::cli::CliError;
 use crate::ring_client::{Client, unchanged};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::ClientError;
 use crate::service::ring::text::client_replies::FileStat;
-use std::fs::{self, File};
+use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -63,45 +63,27 @@ impl TargetFolder<'_> {
         let name = FileName::from_bytes(file.name.as_bytes())?;
         let path = self.prepare(&name)?;
         let told = |stat: &FileStat| fetched_json(&name, &path, stat);
-        let here = |error| local(&path, error);
         let preserve = |stat: &FileStat| match self.preserves && !file.name.ends_with('/') {
             true => file_labels::restore(client, &name, stat, &path),
             false => Ok(()),
         };
-        let is_equal = match path.symlink_metadata() {
-            Err(error) if error.kind() == ErrorKind::NotFound => None,
-            Err(error) => return Err(here(error)),
-            // Some programs mark a folder by an empty file with its name.
-            Ok(_) if file.name.ends_with('/') && file.stat.size == 0 => Some(true),
-            Ok(about) if !about.is_file() => {
-                return Err(local(&path, "this is a folder or a link, and stays as it is"));
-            }
-            Ok(about) if about.len() != file.stat.size => Some(false),
-            Ok(_) => Some(File::open(&path).and_then(|it| has_root(it, &file.stat.root)).map_err(here)?),
-        };
-        match is_equal {
-            Some(true) => {
-                preserve(&file.stat)?;
-                let mut told = told(&file.stat);
-                told["skipped"] = true.into();
-                Ok(Done::Equal(told))
-            }
-            Some(false) if !self.overwrites => {
-                Err(local(&path, "it has other content, and stays: --overwrite replaces it"))
-            }
-            _ => {
-                let folder = file.name.rfind('/').map_or("", |end| &file.name[..=end]);
-                let is_wanted = |scratch: &Path| {
-                    has_prefix(&format!("{folder}{}", scratch.file_name().unwrap_or_default().display()), all)
-                };
-                let mut listed = Some(file.stat.clone());
-                unchanged(|| {
-                    let stat = listed.take().map_or_else(|| client.stat(name.as_str()), Ok)?;
-                    download(client, (&name, &stat), (&path, self.overwrites), is_wanted, |bytes| share.reach(bytes))?;
-                    preserve(&stat).map(|()| Done::Changed(told(&stat)))
-                })
-            }
+        // Some programs mark a folder by an empty file with its name.
+        let is_folder = file.name.ends_with('/') && file.stat.size == 0;
+        if is_folder || is_fetched(&path, &file.stat, self.overwrites)? {
+            preserve(&file.stat)?;
+            let mut told = told(&file.stat);
+            told["skipped"] = true.into();
+            return Ok(Done::Equal(told));
         }
+        let folder = file.name.rfind('/').map_or("", |end| &file.name[..=end]);
+        let is_wanted =
+            |scratch: &Path| has_prefix(&format!("{folder}{}", scratch.file_name().unwrap_or_default().display()), all);
+        let mut listed = Some(file.stat.clone());
+        unchanged(|| {
+            let stat = listed.take().map_or_else(|| client.stat(name.as_str()), Ok)?;
+            download(client, (&name, &stat), (&path, self.overwrites), is_wanted, |bytes| share.reach(bytes))?;
+            preserve(&stat).map(|()| Done::Changed(told(&stat)))
+        })
     }
 
     /// Returns the path of a file, and makes the folders above it.

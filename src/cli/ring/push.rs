@@ -16,6 +16,7 @@ use crate::service::ring::catalog::Barrier;
 use crate::service::ring::client::AGAIN_AFTER;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::{FileStat, PushReceipt};
+use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, RingRequest};
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -60,7 +61,8 @@ pub(super) struct Args {
     /// Leave out files that the ring already has under this name, with the same content
     #[arg(long, conflicts_with = "size")]
     skip_stored: bool,
-    /// Exact size of the input from a pipe; an input that differs is not stored
+    /// Exact size of the input from a pipe; an input that differs is not stored. An empty pipe replaces a file's
+    /// content only with --size 0
     #[arg(long, conflicts_with = "recursive", value_name = "BYTES", value_parser = size::<u64>)]
     size: Option<u64>,
     /// Replace the file only if it has this version; 'none': only if the file does not exist
@@ -102,7 +104,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let (target, stops) = (args.at.find(terminal)?, stop_requests(false)?);
     let (mut outcomes, mut copies) = (Outcomes::new(names.len(), "file"), CopyCounts::default());
     for (path, name) in args.files.iter().zip(names) {
-        let stored = name.and_then(|name| store(&target, open(path)?.until(&stops), &name, args, &stops));
+        let stored = name.and_then(|name| store(&target, path, &name, args, &stops));
         let stored = stored.map(|real| copies.add(real));
         // After Ctrl-C, a file fails at its next block, and the ring discards it.
         if !stops.is_empty() && stored.as_ref().is_err_and(|error| error.status <= 2) {
@@ -141,18 +143,19 @@ fn open(path: &Path) -> Result<InputFile, CliError> {
 /// Stores one input, and prints the result. Returns the number of copies.
 fn store(
     target: &RingTarget<'_>,
-    mut input: InputFile,
+    path: &Path,
     name: &FileName,
     args: &Args,
     stops: &flume::Receiver<()>,
 ) -> Result<u64, CliError> {
+    let mut input = open(path)?.until(stops);
     let unreadable = |error| target.failed(&not_read(name, &error), None);
     if args.size.is_some() && input.length().is_some() && args.files.iter().any(|path| path.as_os_str() != "-") {
         return Err(CliError::usage("--size is for standard input; a file has its own size (nothing was done)"));
     }
     // A pipe can be sent only once, and a ring that is starting cannot tell what it has. So both wait for the ring first.
     if args.skip_stored || input.length().is_none() {
-        let asked = repeat(args.at.timeout, stops, || target.client.ask_once(&RingRequest::Stat(name.clone())));
+        let asked = repeat(args.at.timeout, stops, || stat_once(target, name));
         if let Some(error) = asked.err().filter(ClientError::is_temporary) {
             return Err(target.failed(&error, None));
         }
@@ -168,19 +171,25 @@ fn store(
         }
     }
     let options = args.if_version.unwrap_or_default();
+    // A writer that fails at once leaves an empty pipe, which must not pass for new content.
+    let may_be_empty = args.size.is_some() || path.as_os_str() != "-" && path.is_file();
+    let attempt = |input: &mut InputFile, options| send(target, input, name, (args.size, options), may_be_empty);
     let pushed = match input.length() {
         Some(_) => repeat(args.at.timeout, stops, || {
             input.rewind().map_err(|error| not_read(name, &error))?;
-            let sent = input.read_one_version(|input| send(target, input, name, (args.size, options.once())));
+            let sent = input.read_one_version(|input| attempt(input, options.once()));
             sent.map_err(|error| not_read(name, &error))?
         }),
-        None => send(target, &mut input, name, (args.size, options)),
+        None => attempt(&mut input, options),
     };
-    let receipt = target.well(pushed)?;
+    let (receipt, earlier) = target.well(pushed)?;
     let PushReceipt { size, root, version, copies, durability, .. } = &receipt;
     let copies = copies_text(*copies);
     let text = format!("{name} stored: {size} bytes, version {version}, {copies}, {durability}, {root}");
     target.terminal.report(target.json, &stored_json(name, &receipt), &text);
+    if earlier.is_some_and(|earlier| earlier.root != receipt.root) {
+        target.terminal.note(&format!("the earlier {name} is replaced: `nodewright ring undo` brings it back"));
+    }
     Ok(receipt.copies)
 }
 
@@ -188,21 +197,41 @@ fn not_read(name: &FileName, error: &io::Error) -> ClientError {
     ClientError::Local(format!("{name}: {error} (nothing was done)"))
 }
 
-/// Pushes the input. `stated` is the value of `--size`.
+/// Pushes the input, and also returns the file that had its name before, if that is known. `stated` is the value of `--size`.
 fn send(
     target: &RingTarget<'_>,
     input: &mut InputFile,
     name: &FileName,
     (stated, options): (Option<u64>, PushOptions),
-) -> Result<PushReceipt, ClientError> {
+    may_be_empty: bool,
+) -> Result<(PushReceipt, Option<FileStat>), ClientError> {
     // A pipe is a stream even with `--size`, because only a stream may be silent for long.
-    let (length, size) = (input.length().filter(|_| stated.is_none()), stated.or(input.length()));
+    let (mut length, size) = (input.length().filter(|_| stated.is_none()), stated.or(input.length()));
+    let mut first_byte = Vec::new();
+    if !may_be_empty && length.is_none() {
+        input.by_ref().take(1).read_to_end(&mut first_byte).map_err(|error| not_read(name, &error))?;
+        length = first_byte.is_empty().then_some(0);
+    }
+    let earlier = match stat_once(target, name) {
+        Err(error) if error.code() == Some(ErrorCode::NotFound) => Ok(None),
+        stat => stat.map(Some),
+    };
+    if !may_be_empty && length == Some(0) && earlier.clone()?.is_some_and(|earlier| earlier.size > 0) {
+        let why = format!("{name}: the pipe is empty, so it does not replace the stored file (nothing was done)");
+        return Err(ClientError::Local(format!("{why}: check its writer, or add --size 0 to empty the file")));
+    }
     let input: Box<dyn Read + '_> = match stated {
         Some(size) => Box::new(Exactly::new(input, size).map_err(|error| not_read(name, &error))?),
-        None => Box::new(input),
+        None => Box::new(first_byte.as_slice().chain(input)),
     };
     let options = length.into_iter().fold(options, PushOptions::size);
-    target.client.push_from(name.as_str(), progress(size, name, target.json).wrap_read(input), options)
+    let receipt =
+        target.client.push_from(name.as_str(), progress(size, name, target.json).wrap_read(input), options)?;
+    Ok((receipt, earlier.ok().flatten()))
+}
+
+fn stat_once(target: &RingTarget<'_>, name: &FileName) -> Result<FileStat, ClientError> {
+    FileStat::read(&target.client.ask_once(&RingRequest::Stat(name.clone()))?.concat())
 }
 
 /// Repeats `attempt` after temporary errors without an effect. Unlike the client's own repetitions, these end at Ctrl-C.
@@ -225,8 +254,7 @@ fn repeat<T>(
 
 /// Returns the ring's file `name` if it has the content of `input`. If the ring cannot tell, the push reports why.
 fn stored_alike(target: &RingTarget<'_>, input: &mut InputFile, name: &FileName) -> io::Result<Option<FileStat>> {
-    let stat =
-        target.client.ask_once(&RingRequest::Stat(name.clone())).and_then(|lines| FileStat::read(&lines.concat()));
+    let stat = stat_once(target, name);
     let Some(stat) = stat.ok().filter(|stat| Some(stat.size) == input.length()) else { return Ok(None) };
     let is_alike = has_root(&mut *input, &stat.root)? && is_readable(&target.client, name, &stat) == Ok(true);
     input.rewind().map(|()| is_alike.then_some(stat))

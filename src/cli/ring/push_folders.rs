@@ -19,6 +19,7 @@ use crate::service::ring::name::FileName;
 use crate::service::ring::text::ClientError;
 use crate::service::ring::text::client_replies::FileStat;
 use crate::service::ring::text::reply::ErrorCode;
+use crate::words::counted;
 use serde_json::json;
 use std::borrow::Cow;
 use std::fs::{self, Metadata};
@@ -26,6 +27,7 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// A node drops its requests after a pause of 10 s. It then needs at most 8 s to place a file, and 8 s for the log.
@@ -93,16 +95,23 @@ pub(super) fn run(
     target.terminal.progress_done();
     let stops = stop_requests(false)?;
     let (late, repeated) = flume::bounded(files.len());
-    let unlabelled = OnceLock::new();
+    let (unlabelled, replaced) = (OnceLock::new(), AtomicU64::new(0));
     let work = |file: &Found, share: &Share<'_>| {
         let mut unanswered = Unanswered::default();
         let done = store(&target.client, file, (&stops, timeout), share, (&mut unanswered, &unlabelled));
         if let (Some(at), Ok(_)) = (unanswered.for_new_name, &done) {
             let _ = late.send((at, file.name().into_owned())); // each file has a place
         }
+        if file.version.is_some() && matches!(done, Ok(Done::Changed(_))) {
+            replaced.fetch_add(1, Ordering::Relaxed);
+        }
         done.map_err(|last| unanswered.error.unwrap_or(last))
     };
     let outcome = parallel::run((target, args), (&files, "stored"), || !stops.is_empty(), work);
+    if let replaced @ 1.. = replaced.into_inner() {
+        let advice = "`nodewright ring undo NAME` brings an earlier content back";
+        target.terminal.note(&format!("{} replaced: {advice}", counted(replaced, "file")));
+    }
     if let Some(why) = unlabelled.get() {
         target.terminal.note(&format!("the ring has not taken the time and the mode of each file: {why}"));
     }

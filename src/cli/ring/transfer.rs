@@ -57,6 +57,27 @@ pub(super) fn has_root(input: impl Read, root: &str) -> io::Result<bool> {
     Ok(blake3::Hasher::new().update_reader(input)?.finalize().to_hex().as_str() == root)
 }
 
+/// Returns whether `path` already has the content of `stat`, for a path that the user has not named.
+///
+/// # Errors
+/// The path is taken: by something that is no regular file, or by other content unless the user `overwrites` that.
+pub(super) fn is_fetched(path: &Path, stat: &FileStat, overwrites: bool) -> Result<bool, ClientError> {
+    let here = |error| local(path, error);
+    let about = match path.symlink_metadata() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        about => about.map_err(here)?,
+    };
+    if !about.is_file() {
+        return Err(local(path, "this is a folder or a link, and stays as it is"));
+    }
+    let is_equal =
+        about.len() == stat.size && fs::File::open(path).and_then(|it| has_root(it, &stat.root)).map_err(here)?;
+    if !is_equal && !overwrites {
+        return Err(local(path, "it has other content, and stays: --overwrite replaces it"));
+    }
+    Ok(is_equal)
+}
+
 /// Downloads one version of a file, and gives it the name `output` when its hash is right. Continues an earlier download.
 /// `arrived` gets the number of bytes that are on the disk. `is_wanted` says whether the path of another download
 /// begins with its argument.
