@@ -86,9 +86,7 @@ fn obstacle(stats: &Value, alive_is_enough: bool) -> Option<String> {
     match stats.get("obstacle") {
         _ if alive_is_enough => None,
         Some(obstacle) => obstacle.as_str().map(String::from),
-        // A node of version 0.1 does not judge itself.
-        None => (stats["components"]["replicated_log"]["leader"] == "none")
-            .then(|| "its log has no leader: see `nodewright status`".into()),
+        None => Some("its reply does not say whether it can serve: use the same version as the node".into()),
     }
 }
 
@@ -117,11 +115,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hanging_thread_and_an_old_node_without_a_leader_are_unhealthy() {
+    fn a_hanging_thread_and_a_node_without_a_verdict_are_unhealthy() {
         let hangs = json!({ "components": { "app": { "state": "does not answer" } }, "obstacle": null });
         assert!(obstacle(&hangs, true).is_some_and(|why| why.contains("app")));
-        let old = |leader| json!({ "components": { "replicated_log": { "leader": leader } } });
-        let verdicts = [(old("none"), false), (old("none"), true), (old("n1"), false)];
+        let verdicts = [(json!({}), false), (json!({}), true), (json!({ "obstacle": null }), false)];
         assert_eq!(verdicts.map(|(stats, alive)| obstacle(&stats, alive).is_some()), [true, false, false]);
     }
 }

@@ -269,15 +269,13 @@ impl Client {
             Err(error) if error.is_temporary() && error.effect() == Effect::Unknown => {
                 Err(ClientError::Unreachable("no majority of the nodes answers".into()))
             }
-            // The ring is too old to guard its writes, or this client may not write there.
-            Err(error) if error.lacks_labels() || error.lacks_level() || error.code() == Some(ErrorCode::Auth) => {
-                Ok(())
-            }
+            // This client may not write there.
+            Err(error) if error.lacks_level() || error.code() == Some(ErrorCode::Auth) => Ok(()),
             answer => answer.map(drop),
         })
     }
 
-    /// Returns how many copies a new file should get, if a node says so at once. Version 0.2.0 does not.
+    /// Returns how many copies a new file should get, if a node says so at once.
     #[cfg(feature = "cli")]
     pub(crate) fn wanted_copies(&self) -> Option<u64> {
         self.ask_once(&RingRequest::Copies).ok()?.concat().strip_prefix("OK wanted=")?.parse().ok()

@@ -93,7 +93,6 @@ pub(super) fn push(
     while size.is_none() && start.len() <= BLOCK_BYTES {
         size = (source.read(&mut start, BLOCK_BYTES / 4)? == 0).then_some(start.len() as u64);
     }
-    // Earlier releases know only the push without labels.
     let (request, end) = match *labels == Labels::default() {
         true => (RingRequest::push(name.clone(), size, options.expected), String::new()),
         false => (
@@ -110,10 +109,6 @@ pub(super) fn push(
     match tried.flatten() {
         Ok(receipt) if receipt.root != own.as_str() => {
             Err(ClientError::Unexpected(format!("{name}: the ring has {}, and {own} was sent", receipt.root)))
-        }
-        Err(ClientError::Refused(mut why)) if size.is_none() && why.text.starts_with("invalid size") => {
-            why.text = "this ring is too old for a file of unknown length: upgrade it, or push a regular file".into();
-            Err(why.into())
         }
         receipt => receipt,
     }

@@ -132,8 +132,8 @@ impl<'a> FileCopier<'a> {
         let name = &wanted.name;
         let by_name = |offset: u64| Some(FileRequest::Read { name: name.clone(), offset });
         let head = match self.source.ask(FileRequest::Describe { name: name.clone() })? {
-            Some(FileAnswer::File { root, .. }) if root == wanted.root => return self.write(wanted, by_name),
-            Some(FileAnswer::File { size, root, copies }) => {
+            FileAnswer::File { root, .. } if root == wanted.root => return self.write(wanted, by_name),
+            FileAnswer::File { size, root, copies } => {
                 FileHead { name: name.clone(), size, root, copies, labels: Labels::default() }
             }
             other => return Ok(Err(unread(other))),
@@ -155,7 +155,7 @@ impl<'a> FileCopier<'a> {
         let (position, mut hash, mut problem) = (self.writer.file(head)?, blake3::Hasher::new(), Unread::Gone);
         while let Some(request) = request(hash.count()).filter(|_| hash.count() < head.size) {
             match self.source.ask(request)? {
-                Some(FileAnswer::Range(bytes)) if !bytes.is_empty() => {
+                FileAnswer::Range(bytes) if !bytes.is_empty() => {
                     hash.update(&bytes);
                     self.writer.data(&bytes)?;
                     self.bar.inc(bytes.len() as u64);
@@ -177,10 +177,10 @@ impl<'a> FileCopier<'a> {
     }
 }
 
-fn unread(answer: Option<FileAnswer>) -> Unread {
+fn unread(answer: FileAnswer) -> Unread {
     match answer {
-        Some(FileAnswer::Unreadable(why)) => Unread::Failed(why),
-        Some(FileAnswer::NoRing) => Unread::Failed(NO_RING.into()),
+        FileAnswer::Unreadable(why) => Unread::Failed(why),
+        FileAnswer::NoRing => Unread::Failed(NO_RING.into()),
         _ => Unread::Gone,
     }
 }

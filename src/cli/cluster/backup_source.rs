@@ -18,8 +18,6 @@ pub(super) struct Source {
     remote: Remote,
     nodes: (Vec<String>, Security),
     hold: Option<Hold>,
-    /// False if the present node has version 0.2.
-    knows_extents: bool,
 }
 
 /// Keeps the nodes from deleting the contents up to a version.
@@ -35,7 +33,7 @@ impl Source {
         // Two backups with one number would only end each other's hold early, and then report what they lack.
         let backup = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64 ^ u64::from(std::process::id()) << 40;
         let hold = is_live.then_some(Hold { backup, through: u64::MAX, renewed_at: None });
-        Source { remote, nodes, hold, knows_extents: true }
+        Source { remote, nodes, hold }
     }
 
     /// Copies the state of this moment in the node. From before that moment on, no content is deleted.
@@ -66,31 +64,25 @@ impl Source {
     fn renew(&mut self) {
         if let Some(hold) = self.hold.as_mut().filter(|it| it.renewed_at.is_none_or(|at| at.elapsed() >= RENEW_AFTER)) {
             hold.renewed_at = Some(Instant::now());
-            let request = ClusterRequest::Files(FileRequest::Hold { backup: hold.backup, through: Some(hold.through) });
-            let _ = self.remote.ask_if_known::<FileAnswer>(&request);
+            let _ = self.remote.files(FileRequest::Hold { backup: hold.backup, through: Some(hold.through) });
         }
     }
 
-    /// Asks about a file, at another node if this one fails. Returns `None` if the node does not know the request.
-    pub(super) fn ask(&mut self, request: FileRequest) -> Result<Option<FileAnswer>, CliError> {
-        let needs_extents = matches!(request, FileRequest::ReadExtent { .. });
+    /// Asks about a file, at another node if this one fails.
+    pub(super) fn ask(&mut self, request: FileRequest) -> Result<FileAnswer, CliError> {
         let (request, mut until) = (ClusterRequest::Files(request), None);
-        while self.knows_extents || !needs_extents {
+        loop {
             self.renew();
-            let answer = match self.remote.ask_if_known(&request) {
+            let answer = match self.remote.ask(&request) {
                 // A node that was removed or cut off says this of each file.
-                Ok(Some(answer @ FileAnswer::Unreadable(_))) => self.remote.confirmed_members().map(|_| Some(answer)),
+                Ok(answer @ FileAnswer::Unreadable(_)) => self.remote.confirmed_members().map(|_| answer),
                 answer => answer,
             };
-            match answer {
-                Ok(None) if needs_extents => self.knows_extents = false,
-                Err(_) if Instant::now() < *until.get_or_insert_with(|| Instant::now() + SEARCH_MAX) => {
-                    self.reconnect()
-                }
-                answer => return answer,
+            if answer.is_ok() || Instant::now() >= *until.get_or_insert_with(|| Instant::now() + SEARCH_MAX) {
+                return answer;
             }
+            self.reconnect();
         }
-        Ok(None)
     }
 
     fn reconnect(&mut self) {
@@ -98,7 +90,7 @@ impl Source {
         // A node can list the members although its ring fails, so another one comes first.
         self.nodes.0.rotate_left(1);
         if let Ok((remote, _)) = Remote::connect(&self.nodes, true) {
-            (self.remote, self.knows_extents) = (remote, true);
+            self.remote = remote;
             self.hold.iter_mut().for_each(|hold| hold.renewed_at = None);
         }
     }

@@ -101,7 +101,6 @@ pub(super) fn list(args: &ListArgs, json: bool, terminal: &Terminal) -> Result<(
         first = others.find(has_leader).unwrap_or(first);
     }
     let (mut remote, members) = first;
-    // Earlier versions refuse the request.
     let id = remote.ask::<u64>(&ClusterRequest::Id).ok().filter(|id| *id != 0).map(|id| format!("{id:016x}"));
     let address = |it: &ClusterMember| it.address.clone().unwrap_or("-".into());
     let names = members.iter().map(|it| it.name.chars().count()).fold(4, usize::max);
@@ -163,7 +162,7 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
     let mut nodes = args.cluster.locate()?;
     let (mut remote, mut members) = Remote::connect_within(&nodes, true, args.timeout)?;
     let mut has_ring = false;
-    let (member, mut is_confirmed) = loop {
+    let member = loop {
         // A node with a new disk does not know the ring at first.
         has_ring |= members.iter().any(|it| it.stores_files);
         let voters = members.iter().filter(|it| it.votes).count();
@@ -179,19 +178,15 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
             Err(_) => "has not joined yet",
             Ok(it) if !it.is_up => "is down",
             Ok(it) if !it.votes && voters < VOTERS_MAX => "is copying the log",
-            Ok(it) => match remote.ask_if_known(&ClusterRequest::IsSeated(it.id))? {
-                Some(false) => "does not have the whole log yet",
-                _ if has_ring && !it.stores_files => {
-                    remote.ask::<()>(&ClusterRequest::Admit(it.id))?;
-                    "is entering the ring"
-                }
-                _ if !has_ring
-                    && own_copies(&mut remote, it, waiting.since.elapsed())?.is_some_and(|own| !own.has_all) =>
-                {
-                    "is reading the ring"
-                }
-                is_seated => break (it.clone(), is_seated.is_some()),
-            },
+            Ok(it) if !remote.ask::<bool>(&ClusterRequest::IsSeated(it.id))? => "does not have the whole log yet",
+            Ok(it) if has_ring && !it.stores_files => {
+                remote.ask::<()>(&ClusterRequest::Admit(it.id))?;
+                "is entering the ring"
+            }
+            Ok(it) if !has_ring && !own_copies(&mut remote, it, waiting.since.elapsed())?.has_all => {
+                "is reading the ring"
+            }
+            Ok(it) => break it.clone(),
         };
         waiting.pause(&format!("{} {lacks}", args.node))?;
         members = match remote.confirmed_members() {
@@ -213,10 +208,9 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
     let mut text = format!("{} is a member, {} a vote.", member.name, if member.votes { "with" } else { "without" });
     let (mut moved, mut stuck) = (0, 0);
     if has_ring {
-        let copies = await_copies(&mut remote, &member, |why| waiting.pause(why))?;
-        is_confirmed &= copies.is_confirmed;
-        if copies.short_parts > 0 {
-            let short = counted(copies.short_parts, "file part");
+        let short_parts = await_copies(&mut remote, &member, |why| waiting.pause(why))?;
+        if short_parts > 0 {
+            let short = counted(short_parts, "file part");
             text += &format!(" Copies of {short} are missing: see `nodewright status`.");
         }
         let members: Vec<ClusterMember> = remote.ask(&ClusterRequest::Members(false))?;
@@ -235,15 +229,8 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
         }
     }
     terminal.progress_done();
-    if !is_confirmed {
-        terminal.note(&format!(
-            "a node runs an earlier version, so it is unknown whether {} has all its data. If its disk is new, stop no \
-             other node until `nodewright status` allows it",
-            member.name
-        ));
-    }
     let added = to_json(&member);
-    let result = json!({ "added": added, "files_moved": moved, "files_stuck": stuck, "confirmed": is_confirmed });
+    let result = json!({ "added": added, "files_moved": moved, "files_stuck": stuck, "confirmed": true });
     terminal.report(json, &result, &text);
     Ok(())
 }
@@ -262,7 +249,7 @@ fn spread(remote: &mut Remote, waiting: &Waiting<'_>) -> Result<(u64, u64), CliE
             progress = ((moved, left > 0), Instant::now());
         }
         let is_stuck: bool = progress.1.elapsed() >= STUCK_AFTER;
-        // A leader of an earlier version would try a file whose parts are lost again and again.
+        // The command does not wait for further attempts at files that cannot be moved.
         order = (is_stuck && left > 0).then_some(false);
         let why: String = match left {
             0 if is_stuck => "; repairs go first, and no node may be down or full".into(),

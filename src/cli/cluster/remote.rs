@@ -3,10 +3,10 @@
 use crate::cli::CliError;
 use crate::cli::cluster_args::{each_node, unanswered};
 use crate::error::{CallError, Effect};
-use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, SERVICE, UNKNOWN_REQUEST, encoded};
+use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, SERVICE, encoded};
 use crate::node::{ClusterMember, NodeClient};
 use crate::protocol::request::service_name;
-use crate::service::overview::{CopiesPage, Overview};
+use crate::service::overview::Overview;
 use crate::transport::Security;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
@@ -82,27 +82,12 @@ impl Remote {
         postcard::from_bytes(&answer).map_err(unreadable)
     }
 
-    /// Returns `None` if the node's version does not know the request.
-    pub(super) fn ask_if_known<T: DeserializeOwned>(
-        &mut self,
-        request: &ClusterRequest,
-    ) -> Result<Option<T>, CliError> {
-        match self.ask(request) {
-            Err(error) if error.message.contains(UNKNOWN_REQUEST) => Ok(None),
-            answer => answer.map(Some),
-        }
-    }
-
     /// Returns `None` if the node has no overview.
     pub(super) fn overview(&mut self) -> Result<Option<Overview>, CliError> {
         match self.0.overview() {
             Err(CallError::Refused(why)) if why.contains(" has no ") => Ok(None),
             overview => overview.map(Some).map_err(failed),
         }
-    }
-
-    pub(super) fn copies(&mut self, after: &str) -> Result<CopiesPage, CliError> {
-        self.0.copies(after).map_err(failed)
     }
 
     /// Returns the node's types of actors that keep their states in a database, each with the rest of its pause.
@@ -136,7 +121,7 @@ impl Remote {
 
 fn failed(error: CallError) -> CliError {
     // The name of the service means nothing to an operator.
-    let (service, lacks) = (service_name(SERVICE), "has no replicated log, or runs version 0.1");
+    let (service, lacks) = (service_name(SERVICE), "has no replicated log");
     let text = error.to_string().replace(&format!("has no {service}"), lacks);
     let message = text.replace(&format!("refused {service}"), "says").replace(&format!("{service} at "), "");
     CliError { status: if error.effect() == Effect::NotDone { 1 } else { 3 }, message }

@@ -73,10 +73,7 @@ pub(super) fn update(client: &Client, name: &FileName, stat: &FileStat, own: &La
 
 /// Gives a fetched file its time and its mode. A file that was stored without a time gets the time of its push.
 pub(super) fn restore(client: &Client, name: &FileName, stat: &FileStat, path: &Path) -> Result<(), ClientError> {
-    let labels = match describe(client, name, stat) {
-        Err(error) if error.lacks_labels() => Labels::default(),
-        found => found?.labels,
-    };
+    let labels = describe(client, name, stat)?.labels;
     let time = time_in(&labels).unwrap_or(UNIX_EPOCH + Duration::from_millis(stat.mtime_ms));
     let set = || -> io::Result<()> {
         let file = File::options().read(true).custom_flags(rustix::fs::OFlags::NOFOLLOW.bits() as i32).open(path)?;

@@ -3,7 +3,7 @@
 use super::target::{RingArgs, RingTarget, name};
 use crate::cli::CliError;
 use crate::cli::terminal::{Colour, Terminal};
-use crate::service::ring::text::{ClientError, RingRequest};
+use crate::service::ring::text::RingRequest;
 use serde_json::{Map, Value, json};
 
 /// Show the order of the nodes in the ring
@@ -96,11 +96,7 @@ pub(super) struct ScrubArgs {
 pub(super) fn scrub(args: &ScrubArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
     let file = args.name.as_deref().map(name).transpose()?;
-    let mut lines = match target.client.ask(&RingRequest::ScrubList(file.clone())) {
-        // Version 0.2.0 only counts.
-        Err(ClientError::Refused(why)) if why.code.is_none() => target.ask(&RingRequest::Scrub(file))?,
-        lines => target.well(lines)?,
-    };
+    let mut lines = target.ask(&RingRequest::ScrubList(file))?;
     let sum = lines.pop().unwrap_or_default();
     let faults = lines.iter().filter_map(|line| <[&str; 4]>::try_from(Vec::from_iter(line.splitn(4, ' '))).ok());
     if args.at.json {

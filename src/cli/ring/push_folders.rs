@@ -202,7 +202,7 @@ fn store(
         Ok(stat.size >= file.bytes && has_root(open()?.take(stat.size), &stat.root).is_ok_and(|it| it))
     };
     // The time is read before the bytes, so a file that changes meanwhile never gets a time that is too new.
-    let mut labels = file_labels::labels_of(&fs::metadata(&file.path).map_err(|error| local(&file.path, error))?);
+    let labels = file_labels::labels_of(&fs::metadata(&file.path).map_err(|error| local(&file.path, error))?);
     let skip = |stat: &FileStat, labels: &Labels| {
         match file_labels::update(client, name, stat, labels) {
             Err(error) if error.is_temporary() => return Err(error),
@@ -227,11 +227,6 @@ fn store(
         });
         let error = match sent.map_err(|error| local(&file.path, error))? {
             Ok(receipt) => return Ok(Done::Changed(stored_json(name, &receipt))),
-            Err(error) if error.lacks_labels() && labels != Labels::default() => {
-                unlabelled.get_or_init(|| "a node is too old for them: upgrade it, and repeat the command".into());
-                labels = Labels::default();
-                continue;
-            }
             Err(error) => error,
         };
         if error.effect() == Effect::Unknown {

@@ -62,21 +62,18 @@ fn answer(node: &Running, images: &Images, request: &Request) -> Result<Vec<u8>,
         ClusterRequest::OpenImage => encoded(&images.open(node, timeout)?),
         ClusterRequest::ReadImage(number) => encoded(&images.read(number, timeout)?),
         ClusterRequest::Id => encoded(&node.call(ReadStatus, timeout)?.group),
-        ClusterRequest::IsSeated(id) if id != me => pass_on(node, id, request, &false)?,
+        ClusterRequest::IsSeated(id) if id != me => pass_on(node, id, request, &false),
         ClusterRequest::IsSeated(_) => encoded(&is_seated(node, timeout.min(MEMBER_TIMEOUT / 2))?),
-        ClusterRequest::HasCopies(id, _) if id != me => pass_on(node, id, request, &OwnCopies::default())?,
+        ClusterRequest::HasCopies(id, _) if id != me => pass_on(node, id, request, &OwnCopies::default()),
         ClusterRequest::HasCopies(_, age) => encoded(&files::own_copies(node, age)?),
         ClusterRequest::Files(request) => files::answer(node, request, timeout)?,
     })
 }
 
 /// Lets a member answer for itself. `silence` is the answer for one that cannot.
-fn pass_on(node: &Running, to: NodeId, request: &Request, silence: &impl Serialize) -> Result<Vec<u8>, CallError> {
-    match node.call_service(to, SERVICE, Vec::new(), &request.body, MEMBER_TIMEOUT.min(request.timeout / 2)) {
-        Ok(answer) => Ok(answer.into()),
-        Err(error) if error.to_string().contains(UNKNOWN_REQUEST) => Err(error),
-        Err(_) => Ok(encoded(silence)),
-    }
+fn pass_on(node: &Running, to: NodeId, request: &Request, silence: &impl Serialize) -> Vec<u8> {
+    let answer = node.call_service(to, SERVICE, Vec::new(), &request.body, MEMBER_TIMEOUT.min(request.timeout / 2));
+    answer.map_or_else(|_| encoded(silence), Into::into)
 }
 
 fn is_seated(node: &Running, timeout: Duration) -> Result<bool, CallError> {

@@ -3,15 +3,15 @@
 use super::super::bodies::{ResponseBody, json, streamed, whole};
 use super::super::failover_read::FailoverRead;
 use super::super::headers::{compare_time, describe, names, set};
-use super::super::node_request::{ask, ask_line, send_last};
+use super::super::node_request::{ask, send_last};
 use super::super::range::{ByteRange, wanted};
 use super::super::state::GatewayState;
 use super::problem::{GatewayProblem, HttpResult};
 use super::waiting::WaitingClient;
-use crate::service::ring::catalog::{Description, Labels};
+use crate::service::ring::catalog::Description;
 use crate::service::ring::client::{FolderEntry, ListPage, ReadPosition};
 use crate::service::ring::name::{FileName, percent_decode};
-use crate::service::ring::text::client_replies::{FileRow, FileStat, version};
+use crate::service::ring::text::client_replies::{FileRow, version};
 use crate::service::ring::text::json::{JsonRequest, description_in};
 use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, ExpectedVersion, ListRequest, RingRequest as Line};
@@ -32,14 +32,7 @@ const PAGE_MAX: u32 = 1000;
 
 /// Returns the metadata of a file.
 pub(super) async fn stat(shared: &GatewayState, name: &FileName) -> Result<Description, ClientError> {
-    match ask(&shared.nodes, &Line::Json(JsonRequest::Describe(name.clone()))).await {
-        Err(error) if error.lacks_labels() => {
-            let FileStat { version, size, root, mtime_ms, .. } =
-                FileStat::read(&ask_line(&shared.nodes, &Line::Stat(name.clone())).await?)?;
-            Ok(Description { version, size, root, mtime_ms, upload: None, labels: Labels::default() })
-        }
-        reply => description_in(&reply?.0),
-    }
+    description_in(&ask(&shared.nodes, &Line::Json(JsonRequest::Describe(name.clone()))).await?.0)
 }
 
 /// Returns the `ETag` for a root hash.
@@ -146,13 +139,7 @@ pub(super) async fn delete(
         }
     };
     link.close_with(client.confirm().await?);
-    let line = match send_last(&shared.nodes, &mut link, &request, format!("{request}\n").as_bytes()).await {
-        Err(ClientError::Refused(why)) if why.text.starts_with("unknown FILE command") => {
-            let why = "a node is too old to delete under a condition: upgrade all nodes";
-            return Err(GatewayProblem::new(StatusCode::NOT_IMPLEMENTED, "refused", why));
-        }
-        lines => lines?.concat(),
-    };
+    let line = send_last(&shared.nodes, &mut link, &request, format!("{request}\n").as_bytes()).await?.concat();
     Ok(json(StatusCode::OK, &json!({ "version": version(&line)? })))
 }
 

@@ -42,7 +42,7 @@ values! {
         /// Follows in the body.
         #[serde(skip)]
         pub peer_limit_warning: Option<String>,
-        /// Follow in the body. `None` before version 0.3.0.
+        /// Follow in the body. `None` if the body cannot be decoded.
         #[serde(skip)]
         pub proofs: Option<Vec<Proof>>,
         #[serde(skip)]

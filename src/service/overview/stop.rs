@@ -93,8 +93,7 @@ pub(super) fn unproven(node: &SurveyedNode<'_>) -> Option<String> {
 /// Returns whether the service of this proof works now, and may not without `node`.
 fn ends_with(node: &SurveyedNode<'_>, proof: &Proof, survey: &Survey<'_>) -> bool {
     let others = || survey.all().filter(|other| other.id != node.id && other.standing == Standing::Linked);
-    // Without trust in older versions, no upgrade could go on.
-    let serving = others().filter(|other| other.serves(&proof.service) || other.is_older()).count();
+    let serving = others().filter(|other| other.serves(&proof.service)).count();
     let failing = others().filter(|other| other.finding(&proof.service) == Some(Finding::Fails)).count();
     // The votes decide about the log. Another service may need a majority of its own, as a state machine does.
     proof.serves() && proof.service != Proof::LOG && (proof.needs_node || serving <= failing + failing.min(1))

@@ -95,11 +95,6 @@ impl<'a> SurveyedNode<'a> {
         self.proofs().any(|proof| proof.service == service && proof.serves())
     }
 
-    /// Returns whether the node runs a version that gives no proofs.
-    pub fn is_older(&self) -> bool {
-        self.report().is_some_and(|report| report.proofs.is_none())
-    }
-
     pub fn is_disabled(&self) -> bool {
         self.log().is_some_and(|log| log.disabled.is_some())
     }

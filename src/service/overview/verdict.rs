@@ -475,12 +475,8 @@ impl Evidence<'_> {
             [] => "Any one node may stop without a loss.".into(),
             needed => format!("{} to keep running.", subject(needed, "has", "have")),
         };
-        let reason = match &self.survey.names(&|node| node.is_older())[..] {
-            [] => String::new(),
-            older => format!("{} an older version, whose services give no proofs.", subject(older, "runs", "run")),
-        };
         let consequence = sentences(&[open, &spare, &self.needed_zone().unwrap_or_default()]);
-        stated(Situation::Well, &[], [&headline, &reason, &consequence, ""])
+        stated(Situation::Well, &[], [&headline, "", &consequence, ""])
     }
 
     fn lacks_leader(&self) -> bool {

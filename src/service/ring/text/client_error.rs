@@ -70,13 +70,6 @@ impl ClientError {
             || matches!(self.code(), Some(ErrorCode::Unavailable | ErrorCode::Busy))
     }
 
-    /// Returns whether a node or a gateway has refused the request because its version has no labels.
-    #[cfg(any(feature = "cli", feature = "http"))]
-    pub(crate) fn lacks_labels(&self) -> bool {
-        let texts = ["unknown FILE command", "invalid size for FILE PUSH"];
-        matches!(self, ClientError::Refused(why) if texts.contains(&why.text.as_str()))
-    }
-
     /// Returns whether the request needs a higher cluster level.
     #[cfg(any(feature = "cli", feature = "s3"))]
     pub(crate) fn lacks_level(&self) -> bool {
