@@ -9,7 +9,7 @@ use crate::node::{MEMBERS, Running};
 use crate::protocol::replicated_log::{self as log, Consistency, GroupFounded, GroupSource};
 use crate::service::ring::catalog::{self, Answer, Query};
 use crate::service::ring::chunk_store::{self, Inventory};
-use crate::service::ring::part_log::PartId;
+use crate::service::ring::ids::PartId;
 use crate::transport::LAST_ADDRESSES;
 use crate::words::{ago, counted, list};
 use serde_json::json;

@@ -7,7 +7,7 @@ use crate::error::CallError;
 use crate::id::NodeId;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::ring::catalog::{self, Answer, Command, Query};
-use crate::service::ring::manifest::PushId;
+use crate::service::ring::ids::PushId;
 use crate::service::ring::member::{self, CheckOwnCopies, MarkNode, MemberStatus, ReadMemberStatus};
 use crate::service::ring::text::json::JsonRequest;
 use crate::service::ring::text::reply::{ErrorCode, RequestError, RingReply};

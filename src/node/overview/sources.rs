@@ -103,7 +103,7 @@ mod ring {
     };
     use crate::service::ring::catalog::{self, Answer, File, Query};
     use crate::service::ring::chunk_store::{Damage, Held, Inventory};
-    use crate::service::ring::manifest::PushId;
+    use crate::service::ring::ids::PushId;
     use crate::service::ring::member::{MemberStatus, ReadMemberStatus};
     use crate::service::ring::name::FileName;
     use crate::time::Time;

@@ -18,7 +18,7 @@ use crate::access_key::Right;
 use crate::http::server::auth::since_1970;
 use crate::id::{Incarnation, NodeId};
 use crate::service::ring::catalog::{Labels, UploadPart, UploadRow};
-use crate::service::ring::manifest::PushId;
+use crate::service::ring::ids::PushId;
 use crate::service::ring::text::json::{JsonRequest, LabelledPush, PushTarget, end_of, rows_of, to_json};
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;

@@ -1,7 +1,8 @@
 //! Reads what the first ring, of the releases 4a6ecef and c7e58cf, has stored in the replicated map.
 
 use super::catalog::{Chunk, Command, Content, Extent, File, FirstFile, Labels, NodeState, Place, RingNode};
-use super::manifest::{FILES, FileManifest, ManifestError, ManifestState, OLD, PUSHES, whole};
+use super::decode::whole;
+use super::manifest::{FILES, FileManifest, ManifestError, ManifestState, OLD, PUSHES};
 use super::rebalance::RebalanceStatus;
 use crate::id::NodeId;
 use crate::protocol::replicated_map::KeyValue;
@@ -55,8 +56,8 @@ impl Imported {
             if key == TOPOLOGY {
                 let state = |left| if left { NodeState::Left } else { NodeState::Member };
                 let node = |FirstNode { node, address, left }| RingNode { node, address, state: state(left) };
-                self.nodes =
-                    whole::<RingMembership>(value).map_err(unreadable)?.members.into_iter().map(node).collect();
+                let membership: RingMembership = whole(value).ok_or_else(|| unreadable(ManifestError::Damaged))?;
+                self.nodes = membership.members.into_iter().map(node).collect();
             } else if key == REBALANCE {
                 self.rebalance = whole(value).unwrap_or_default();
             } else if let Some(prefix) = [FILES, OLD].into_iter().find(|prefix| key.starts_with(prefix)) {

@@ -121,8 +121,9 @@ pub mod planted {
 
 #[cfg(test)]
 mod tests {
+    use super::super::ids::PartId;
     use super::super::manifest::tests::manifest;
-    use super::super::part_log::{PartId, PartRecord};
+    use super::super::part_log::PartRecord;
 
     /// Writes the binary inputs of the corpus; run by hand when a format changes.
     #[test]

@@ -13,14 +13,15 @@
 //! **Bounds.** An encoded manifest has at most [`MANIFEST_BYTES_MAX`] bytes, plus the file name if the name is too
 //! long for the map key.
 
+use super::decode::whole;
 use super::hashing::Hash;
+use super::ids::PushId;
 use super::name::FileName;
 use super::part_layout::PartLayout;
 use super::placement::{SLOTS_MAX, replica_nodes};
-use crate::id::{Incarnation, NodeId};
+use crate::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::fmt;
 
 /// Maximum length of an encoded manifest without the name, in bytes.
 #[cfg(feature = "lab")]
@@ -35,15 +36,6 @@ pub const PUSHES: &[u8] = b"ring/t/";
 const FORMAT: u8 = 2;
 /// The format number of encodings without [`Origin`].
 const WITHOUT_ORIGIN: u8 = 1;
-
-/// The unique id of a push: the entry node's incarnation and a counter.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct PushId {
-    /// The incarnation of the entry node, which received the push from the client.
-    pub incarnation: Incarnation,
-    /// Counts the pushes of this incarnation, from 1.
-    pub number: u64,
-}
 
 /// Whether a content is live or deleted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
@@ -228,49 +220,16 @@ fn encoded<T: Serialize>(value: &T) -> Vec<u8> {
     postcard::serialize_with_flavor(value, vec![FORMAT]).unwrap_or_default()
 }
 
-/// Decodes a value without further bytes. A later format may append fields, which must not be dropped unseen.
-pub(super) fn whole<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, ManifestError> {
-    match postcard::take_from_bytes(bytes) {
-        Ok((value, [])) => Ok(value),
-        _ => Err(ManifestError::Damaged),
-    }
-}
-
 fn decoded(bytes: &[u8]) -> Result<Decoded, ManifestError> {
-    match bytes.split_first() {
+    let decoded = match bytes.split_first() {
         Some((&FORMAT, rest)) => whole(rest).map(|(name, fields, origin)| Decoded { name, fields, origin }),
         Some((&WITHOUT_ORIGIN, rest)) => {
             whole(rest).map(|(name, fields)| Decoded { name, fields, origin: Origin::default() })
         }
-        Some((&newer, _)) if newer > FORMAT => Err(ManifestError::Newer(newer)),
-        _ => Err(ManifestError::Damaged),
-    }
-}
-
-/// Formats the id as a valid directory name: `n<hex>.<incarnation_number>.<number>`.
-impl fmt::Display for PushId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.incarnation, self.number)
-    }
-}
-
-impl fmt::Debug for PushId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
-/// Parses the output of `Display`.
-impl std::str::FromStr for PushId {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let parts = text
-            .rsplit_once('.')
-            .and_then(|(incarnation, number)| Some((incarnation.parse().ok()?, number.parse().ok()?)));
-        let id = parts.map(|(incarnation, number)| PushId { incarnation, number }).filter(|id| id.to_string() == text);
-        id.ok_or_else(|| format!("'{text}' is not a push id (n<hex>.<incarnation>.<number>)"))
-    }
+        Some((&newer, _)) if newer > FORMAT => return Err(ManifestError::Newer(newer)),
+        _ => None,
+    };
+    decoded.ok_or(ManifestError::Damaged)
 }
 
 #[cfg(test)]
@@ -279,6 +238,7 @@ crate::codec::pinned::pinned!(ring_manifest: Fields, Origin);
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use crate::id::Incarnation;
     use proptest::prelude::*;
 
     pub(crate) fn manifest(name: &str, version: u64, size: u64, slots: &[u64]) -> FileManifest {
@@ -350,16 +310,6 @@ pub(super) mod tests {
         let one = manifest("a", 1, 10, &[1, 2, 3]);
         let all = [1, 2, 3, 9].map(NodeId).into();
         assert_eq!(one.replica_nodes(1, &all), [NodeId(1), NodeId(3)]);
-    }
-
-    #[test]
-    fn a_push_reads_what_it_writes() {
-        let push = PushId { incarnation: Incarnation::new(NodeId(0xAB), 12), number: 3 };
-        assert_eq!(push.to_string(), "nab.12.3");
-        assert_eq!("nab.12.3".parse(), Ok(push));
-        for none in ["", "nab.12", "nab.12.", "nab.12.+3", "nab.12.03", "NAB.12.3", "nab.12.3/.."] {
-            assert!(none.parse::<PushId>().is_err(), "{none}");
-        }
     }
 
     proptest! {

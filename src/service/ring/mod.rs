@@ -54,6 +54,7 @@
 //! | topic | module |
 //! |---|---|
 //! | valid file names, and their keys on disk and in the map | [`name`] |
+//! | the ids of pushes and parts | [`ids`] |
 //! | where a file is split | [`part_layout`] |
 //! | hashes of blocks, parts and files | [`hashing`] |
 //! | when a push is acknowledged | [`durability`] |
@@ -73,11 +74,13 @@
 pub mod catalog;
 pub mod chunk_store;
 pub mod client;
+mod decode;
 pub mod durability;
 pub mod first_ring;
 #[cfg(feature = "lab")]
 pub mod fuzzing;
 pub mod hashing;
+pub mod ids;
 pub mod manifest;
 pub mod member;
 pub mod name;

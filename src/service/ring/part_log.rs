@@ -17,8 +17,10 @@
 //! **Bounds.** A scanner buffers one record, at most [`FRAME_BYTES_MAX`] bytes.
 //! The scanner never allocates memory based on a length field.
 
+use super::decode::whole;
 use super::hashing::Hash;
-use super::manifest::{FileManifest, PushId, whole};
+use super::ids::PartId;
+use super::manifest::FileManifest;
 use super::name::FileName;
 use serde::{Deserialize, Serialize};
 
@@ -44,15 +46,6 @@ pub enum PartLocation {
     Old,
     /// `quarantine/`: the part is corrupt and is never served.
     Quarantine,
-}
-
-/// Identifies one part of one content.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
-pub struct PartId {
-    /// The push that stored the content.
-    pub push: PushId,
-    /// The part number, from 1.
-    pub part: u16,
 }
 
 /// A record of one change in a part store.
@@ -246,7 +239,7 @@ fn frame(bytes: &[u8]) -> ParsedFrame {
     };
     // The checksum does not cover the magic.
     match (word(0) ^ u32::from_le_bytes(MAGIC)).count_ones() {
-        0 => ParsedFrame::Whole(whole(record).ok().filter(is_known), HEAD_BYTES + length),
+        0 => ParsedFrame::Whole(whole(record).filter(is_known), HEAD_BYTES + length),
         1 => ParsedFrame::Bad,
         _ => ParsedFrame::Whole(None, HEAD_BYTES + length),
     }

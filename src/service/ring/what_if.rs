@@ -1,7 +1,7 @@
 //! Counts the files that would be unreadable if some nodes were down.
 
 use super::catalog::{File, FilePart};
-use super::part_log::PartId;
+use super::ids::PartId;
 use crate::id::NodeId;
 
 /// Availability counts over many files.

@@ -11,9 +11,8 @@ use nodewright::service::ring::chunk_store::{
 };
 use nodewright::service::ring::durability::{Durability, GROUP_TIMEOUT};
 use nodewright::service::ring::hashing::{Hash, PartHasher, part_digest};
-use nodewright::service::ring::manifest::PushId;
+use nodewright::service::ring::ids::{PartId, PushId};
 use nodewright::service::ring::part_layout::PartLayout;
-use nodewright::service::ring::part_log::PartId;
 use nodewright::sim::check::Violation;
 use nodewright::sim::{DiskFault, DiskFaults, EventCounts, FaultPlan, NodeIndex, RecurringFault, World};
 use std::time::Duration;

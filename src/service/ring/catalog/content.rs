@@ -2,9 +2,8 @@
 
 use crate::id::NodeId;
 use crate::service::ring::hashing::Hash;
-use crate::service::ring::manifest::PushId;
+use crate::service::ring::ids::{PartId, PushId};
 use crate::service::ring::part_layout::PartLayout;
-use crate::service::ring::part_log::PartId;
 use crate::service::ring::placement::SLOTS_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -5,9 +5,8 @@ use super::content::Extent;
 use super::query::{PendingMove, Totals};
 use super::table::{Rows, Table, numbered_key, push_key};
 use crate::id::NodeId;
-use crate::service::ring::manifest::PushId;
+use crate::service::ring::ids::{PartId, PushId};
 use crate::service::ring::name::FileName;
-use crate::service::ring::part_log::PartId;
 use std::collections::BTreeMap;
 
 /// Maximum number of parts that are being moved.

@@ -7,7 +7,7 @@ use super::command::{Refusal, Target};
 use super::content::{Content, Labels};
 use super::query::{ListEntry, ListQuery, Totals};
 use super::table::{Rows, Table, numbered_key, push_key};
-use crate::service::ring::manifest::PushId;
+use crate::service::ring::ids::PushId;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::ExpectedVersion;
 use serde::{Deserialize, Serialize};

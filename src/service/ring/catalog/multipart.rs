@@ -1,7 +1,7 @@
 //! The client's view of an upload in parts. Each part is one extent.
 
 use crate::service::ring::hashing::Hash;
-use crate::service::ring::manifest::PushId;
+use crate::service::ring::ids::PushId;
 use crate::service::ring::name::FileName;
 use serde::{Deserialize, Serialize};
 

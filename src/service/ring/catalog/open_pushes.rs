@@ -3,7 +3,7 @@
 
 use super::command::Settlement;
 use crate::id::Incarnation;
-use crate::service::ring::manifest::PushId;
+use crate::service::ring::ids::PushId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

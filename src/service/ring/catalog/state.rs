@@ -24,9 +24,9 @@ use crate::lifetime;
 use crate::protocol::replicated_log::{
     LogId, MachineReader, Pieces, QueryOutcome, SnapshotWork, StateMachine, read_items,
 };
-use crate::service::ring::manifest::{PushId, whole};
+use crate::service::ring::decode::whole;
+use crate::service::ring::ids::{PartId, PushId};
 use crate::service::ring::name::FileName;
-use crate::service::ring::part_log::PartId;
 use crate::service::ring::rebalance::RebalanceStatus;
 use crate::service::ring::text::ExpectedVersion;
 use bytes::Bytes;
@@ -122,8 +122,8 @@ fn check(holds: bool, otherwise: Refusal) -> Decided<()> {
 
 /// Decodes a command, or the one inside its guard.
 fn unguarded(bytes: &[u8]) -> Option<Command> {
-    match whole(bytes).ok()? {
-        Command::Guarded { command, .. } => whole(&command).ok(),
+    match whole(bytes)? {
+        Command::Guarded { command, .. } => whole(&command),
         other => Some(other),
     }
 }
@@ -216,7 +216,7 @@ impl Catalog {
                 return Ok(self.file_changed(at, name, expected, Vec::new()));
             }
             Command::Guarded { seen, command } => {
-                return self.guarded(at, seen, whole(&command).map_err(|_| Refusal::Invalid)?);
+                return self.guarded(at, seen, whole(&command).ok_or(Refusal::Invalid)?);
             }
             Command::Barrier(Barrier { place, stops_new }) => {
                 check(place.is_empty() || FileName::from_bytes(place.as_bytes()).is_ok(), Refusal::Invalid)?;
@@ -753,7 +753,8 @@ impl MachineReader for CatalogReader {
 
 impl StateMachine for Catalog {
     fn apply(&mut self, at: LogId, command: &[u8]) -> Bytes {
-        let command = whole(command).inspect_err(|_| self.undecodable += 1);
+        let command = whole(command);
+        self.undecodable += u64::from(command.is_none());
         let outcome = command.map_or(Err(Refusal::Invalid), |command| self.perform(at.index, command));
         self.refused_for_room += u64::from(matches!(outcome, Err(Refusal::Full { .. })));
         encoded(&outcome).into()

@@ -3,7 +3,7 @@
 
 use crate::codec::put_head;
 use crate::id::{Incarnation, NodeId};
-use crate::service::ring::manifest::PushId;
+use crate::service::ring::ids::PushId;
 use crate::shared_tree::{Leaf, SharedTree};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -5,11 +5,11 @@ use crate::id::{Incarnation, NodeId};
 use crate::protocol::replicated_log::{LogId, StateMachine};
 use crate::protocol::replicated_map::KeyValue;
 use crate::service::ring::first_ring::{Imported, TOPOLOGY};
+use crate::service::ring::ids::{PartId, PushId};
 use crate::service::ring::manifest::tests::manifest;
-use crate::service::ring::manifest::{FILES, FileManifest, ManifestState, OLD, PushId};
+use crate::service::ring::manifest::{FILES, FileManifest, ManifestState, OLD};
 use crate::service::ring::name::FileName;
 use crate::service::ring::part_layout::PartLayout;
-use crate::service::ring::part_log::PartId;
 use crate::service::ring::text::ExpectedVersion;
 use std::collections::{BTreeMap, BTreeSet};
 

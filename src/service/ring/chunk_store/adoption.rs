@@ -24,9 +24,10 @@ use crate::error::Fault;
 use crate::service::ring::catalog::ChunkRecord;
 use crate::service::ring::first_ring;
 use crate::service::ring::hashing::Hash;
-use crate::service::ring::manifest::{FileManifest, ManifestState, PushId};
+use crate::service::ring::ids::{PartId, PushId};
+use crate::service::ring::manifest::{FileManifest, ManifestState};
 use crate::service::ring::name::parse_part_file;
-use crate::service::ring::part_log::{PartId, PartLocation, PartRecord, ScanItem, Scanner};
+use crate::service::ring::part_log::{PartLocation, PartRecord, ScanItem, Scanner};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 

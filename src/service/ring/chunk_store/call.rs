@@ -5,10 +5,9 @@ use crate::event::Event;
 use crate::service::ring::catalog::{ChunkRecord, File};
 use crate::service::ring::durability::Durability;
 use crate::service::ring::hashing::Hash;
-use crate::service::ring::manifest::PushId;
+use crate::service::ring::ids::{PartId, PushId};
 use crate::service::ring::name::FileName;
 use crate::service::ring::part_layout::PartLayout;
-use crate::service::ring::part_log::PartId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 

@@ -24,8 +24,7 @@ use crate::component::{
 use crate::error::{CallError, Fault};
 use crate::event::EventType;
 use crate::service::ring::durability::GROUP_TIMEOUT;
-use crate::service::ring::manifest::PushId;
-use crate::service::ring::part_log::PartId;
+use crate::service::ring::ids::{PartId, PushId};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};

@@ -3,7 +3,7 @@
 use super::call::StoreError;
 use super::call::{Ask, Response};
 use crate::component::{DiskOp, Reply};
-use crate::service::ring::part_log::PartId;
+use crate::service::ring::ids::PartId;
 use bytes::Bytes;
 use std::io::{self, ErrorKind};
 

@@ -3,7 +3,7 @@
 use super::disk::{Effects, FOLDERS, Waiter, chunk_id, folder};
 use super::shelf::Shelf;
 use crate::component::{DiskDone, DiskOp};
-use crate::service::ring::part_log::PartId;
+use crate::service::ring::ids::PartId;
 use std::collections::BTreeSet;
 use std::io;
 

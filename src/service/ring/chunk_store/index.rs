@@ -3,8 +3,7 @@
 use super::call::{Held, Mark};
 use super::record::{Place, Summary};
 use crate::service::ring::catalog::ChunkRecord;
-use crate::service::ring::manifest::PushId;
-use crate::service::ring::part_log::PartId;
+use crate::service::ring::ids::{PartId, PushId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::RangeInclusive;

@@ -9,8 +9,7 @@ use super::index::Index;
 use super::reads::read_record;
 use super::record::{Place, Record};
 use crate::component::DiskOp;
-use crate::service::ring::manifest::PushId;
-use crate::service::ring::part_log::PartId;
+use crate::service::ring::ids::{PartId, PushId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 

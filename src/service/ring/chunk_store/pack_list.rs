@@ -3,7 +3,7 @@
 //! The list may lag, but it never overstates: it names only synced bytes, and a pack leaves it before its deletion.
 //! Version 0.2.0 ignores the file. So a mismatch never prevents a start: it is reported, and the packs themselves are read.
 
-use crate::service::ring::part_log::PartId;
+use crate::service::ring::ids::PartId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

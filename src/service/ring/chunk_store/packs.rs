@@ -5,7 +5,7 @@ use super::pack_list::{PACK_LIST, PackList, Synced};
 use super::quarantine::QUARANTINE;
 use super::record::{Place, Record, Summary, encode_checked};
 use crate::component::DiskOp;
-use crate::service::ring::part_log::PartId;
+use crate::service::ring::ids::PartId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The folder of the packs.

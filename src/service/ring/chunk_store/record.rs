@@ -11,8 +11,9 @@
 use super::call::{Head, Label};
 use crate::codec::put_head;
 use crate::service::ring::catalog::ChunkRecord;
+use crate::service::ring::decode::whole;
 use crate::service::ring::hashing::Hash;
-use crate::service::ring::manifest::{PushId, whole};
+use crate::service::ring::ids::PushId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -97,7 +98,7 @@ impl Record {
         let (length, rest) = bytes.strip_prefix(&MAGIC)?.split_first_chunk()?;
         let place = Place { pack, offset, bytes: u32::from_le_bytes(*length) };
         let record = bytes.get(HEAD_BYTES..place.bytes as usize)?;
-        rest.starts_with(&checksum(place, record).to_le_bytes()).then(|| Some((place, whole(record).ok()?)))?
+        rest.starts_with(&checksum(place, record).to_le_bytes()).then(|| Some((place, whole(record)?)))?
     }
 }
 
@@ -123,7 +124,7 @@ pub(super) fn encode_checked(value: &impl Serialize) -> (u32, Bytes) {
 pub(super) fn decode_checked<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Option<(u32, T)> {
     let (checksum, value) = bytes.split_first_chunk()?;
     let checksum = Some(u32::from_le_bytes(*checksum)).filter(|it| *it == crc32c::crc32c(value))?;
-    Some((checksum, whole(value).ok()?))
+    Some((checksum, whole(value)?))
 }
 
 #[cfg(test)]

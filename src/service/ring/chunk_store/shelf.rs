@@ -14,8 +14,7 @@ use super::quarantine::QUARANTINE;
 use super::record::{Chunk, Place, Record, Summary, stamp};
 use crate::component::{DiskOp, Reply};
 use crate::service::ring::durability::Durability;
-use crate::service::ring::manifest::PushId;
-use crate::service::ring::part_log::PartId;
+use crate::service::ring::ids::{PartId, PushId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 

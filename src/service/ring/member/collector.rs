@@ -5,7 +5,7 @@ use super::signal::{Asker, Host, Signal};
 use crate::id::NodeId;
 use crate::service::ring::chunk_store::{Delete, Head, Mark, Request};
 use crate::service::ring::hashing::Hash;
-use crate::service::ring::part_log::PartId;
+use crate::service::ring::ids::PartId;
 use crate::time::Time;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -14,7 +14,7 @@ use super::sources::HAS_TIMEOUT;
 use crate::id::NodeId;
 use crate::service::ring::catalog::{Answer, File, NodeState, Page, Query};
 use crate::service::ring::chunk_store::{self, StoreError};
-use crate::service::ring::part_log::PartId;
+use crate::service::ring::ids::PartId;
 use crate::service::ring::text::reply::{self, RingReply, error};
 use crate::service::ring::what_if::AvailabilitySummary;
 use crate::time::Time;

@@ -4,7 +4,7 @@ use super::env::{Env, time_for};
 use super::reconciler::Reconciler;
 use super::signal::{Host, Signal};
 use crate::service::ring::chunk_store::{Damage, TakeDamage};
-use crate::service::ring::manifest::PushId;
+use crate::service::ring::ids::PushId;
 use crate::time::Time;
 
 /// See the module.

@@ -3,7 +3,7 @@
 use super::env::Env;
 use super::signal::{Asker, ClientId, Found, Host};
 use crate::service::ring::catalog::{Answer, Command, ListQuery, Query, Refusal};
-use crate::service::ring::manifest::PushId;
+use crate::service::ring::ids::PushId;
 use crate::service::ring::text::json::{self, JsonRequest};
 use crate::service::ring::text::reply::{RingReply, not_found, refused};
 use std::collections::BTreeMap;

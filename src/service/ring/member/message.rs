@@ -12,8 +12,7 @@
 use crate::id::{Incarnation, NodeId};
 use crate::service::ring::catalog::Extent;
 use crate::service::ring::chunk_store::{self, Response, StoreError};
-use crate::service::ring::manifest::PushId;
-use crate::service::ring::part_log::PartId;
+use crate::service::ring::ids::{PartId, PushId};
 use serde::{Deserialize, Serialize};
 
 /// A message between ring members.

@@ -9,7 +9,7 @@ use super::sources;
 use super::view::RingView;
 use crate::id::NodeId;
 use crate::service::ring::catalog::{Answer, Content, Extent, File, Query};
-use crate::service::ring::manifest::PushId;
+use crate::service::ring::ids::PushId;
 use crate::service::ring::name::FileName;
 use crate::service::ring::part_layout::BLOCK_BYTES;
 use crate::service::ring::pull::{Pull, PullOutput, Unavailable};

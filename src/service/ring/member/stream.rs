@@ -14,7 +14,7 @@ use super::memory::GRANTED_BYTES_MAX;
 use super::signal::{Asker, ClientId, Host};
 use crate::service::ring::catalog::{Command, Completion, Extent, Labels, NewFile};
 use crate::service::ring::hashing::Hash;
-use crate::service::ring::manifest::PushId;
+use crate::service::ring::ids::PushId;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::reply::{RequestError, error};
 use bytes::{Bytes, BytesMut};

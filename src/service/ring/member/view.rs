@@ -1,7 +1,7 @@
 //! The reply formats of the commands that read files.
 
 use crate::service::ring::catalog::{File, Refusal};
-use crate::service::ring::manifest::PushId;
+use crate::service::ring::ids::PushId;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::ChunkName;
 use crate::service::ring::text::client_replies::RangeHeader;

@@ -1,6 +1,7 @@
 use super::super::manifest::tests::manifest;
 use super::*;
 use crate::id::{Incarnation, NodeId};
+use crate::service::ring::ids::PushId;
 use proptest::prelude::*;
 
 fn id(number: u64, part: u16) -> PartId {

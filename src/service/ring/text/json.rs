@@ -18,7 +18,7 @@ use super::client_replies::OK;
 use super::expected_version::ExpectedVersion;
 use crate::service::ring::catalog::{Barrier, Description, Labels, PartChoice};
 use crate::service::ring::hashing::Hash;
-use crate::service::ring::manifest::PushId;
+use crate::service::ring::ids::PushId;
 use crate::service::ring::name::FileName;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -6,10 +6,10 @@ use nodewright::service::ring::catalog::{
     Outcome, PartMove, Place, Query, RingNode, Settlement, Verdict,
 };
 use nodewright::service::ring::first_ring;
-use nodewright::service::ring::manifest::{FileManifest, ManifestState, Origin, PushId};
+use nodewright::service::ring::ids::{PartId, PushId};
+use nodewright::service::ring::manifest::{FileManifest, ManifestState, Origin};
 use nodewright::service::ring::name::FileName;
 use nodewright::service::ring::part_layout::PartLayout;
-use nodewright::service::ring::part_log::PartId;
 use std::collections::HashMap;
 
 /// A set of nodes: one bit for each.
