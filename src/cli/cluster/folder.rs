@@ -9,6 +9,7 @@ use crate::protocol::replicated_log::{
     self as log, Consistency, GroupFounded, GroupSource, NewGroup, ReadOutcome, StateMachine, Visit,
 };
 use crate::service::ring::chunk_store;
+use crate::service::ring::old_data::adoption::FIRST_LOG;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -60,10 +61,7 @@ impl OpenFolder {
             node.dir_unchanged().founds(NewGroup { index: None, source, replaces: None });
             #[cfg(feature = "documents")]
             node.has_documents(dir);
-            if [chunk_store::FORMAT, chunk_store::PACKS, chunk_store::FIRST_LOG]
-                .iter()
-                .any(|name| dir.join(name).exists())
-            {
+            if [chunk_store::FORMAT, chunk_store::PACKS, FIRST_LOG].iter().any(|name| dir.join(name).exists()) {
                 node.has_ring(dir);
             }
         })

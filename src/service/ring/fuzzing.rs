@@ -4,9 +4,9 @@
 //!   [chunk][text protocol, or a log of parts, or a manifest, or a netmap]
 //! ```
 
-use super::manifest::FileManifest;
 use super::netmap::Netmap;
-use super::part_log::{FRAME_BYTES_MAX, ScanItem, Scanner, scan};
+use super::old_data::manifest::FileManifest;
+use super::old_data::part_log::{FRAME_BYTES_MAX, ScanItem, Scanner, scan};
 use super::text::{HEADER_BYTES_MAX, ParsedInput, RequestParser, RingRequest, parse};
 use bytes::Bytes;
 
@@ -122,8 +122,8 @@ pub mod planted {
 #[cfg(test)]
 mod tests {
     use super::super::ids::PartId;
-    use super::super::manifest::tests::manifest;
-    use super::super::part_log::PartRecord;
+    use super::super::old_data::manifest::tests::manifest;
+    use super::super::old_data::part_log::PartRecord;
 
     /// Writes the binary inputs of the corpus; run by hand when a format changes.
     #[test]

@@ -65,7 +65,7 @@
 //! | choice of the entry node for a file | [`rendezvous`] |
 //! | which files would be unreadable if some nodes were down | [`what_if`] |
 //! | the chunks of one node | [`chunk_store`] |
-//! | the data of the releases up to c7e58cf: in the map, and on a node's disk | [`first_ring`], [`manifest`], [`part_log`] |
+//! | the data of the releases up to c7e58cf: in the map, and on a node's disk | [`old_data`] |
 //! | text formats of the node states | [`netmap`] |
 //! | the text protocol: all requests and replies | [`text`] |
 //! | what all clients decide alike: the end of a reply, its effect, where a download continues | [`client`] |
@@ -76,17 +76,15 @@ pub mod chunk_store;
 pub mod client;
 mod decode;
 pub mod durability;
-pub mod first_ring;
 #[cfg(feature = "lab")]
 pub mod fuzzing;
 pub mod hashing;
 pub mod ids;
-pub mod manifest;
 pub mod member;
 pub mod name;
 pub mod netmap;
+pub mod old_data;
 pub mod part_layout;
-pub mod part_log;
 pub mod placement;
 pub mod pull;
 pub mod rebalance;

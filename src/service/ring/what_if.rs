@@ -35,7 +35,7 @@ impl AvailabilitySummary {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::ring::{first_ring, manifest::tests::manifest};
+    use crate::service::ring::old_data::{first_ring, manifest::tests::manifest};
 
     #[test]
     fn a_file_is_lost_only_with_two_neighbours() {

@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, content};
 use super::faults::read;
 use crate::wait::eventually;
-use nodewright::service::ring::part_log::PartRecord;
+use nodewright::service::ring::old_data::part_log::PartRecord;
 use std::fs;
 
 /// The release 4a6ecef cannot read the manifests of later releases. It writes an empty `parts.log`, and leaves the files.

@@ -1,6 +1,5 @@
 //! The component: passes calls and results of the disk to the machines, and performs their effects.
 
-use super::adoption::Adoption;
 use super::ballast::Ballast;
 use super::call::{
     Ask, CatalogOpened, Config, Delete, Held, Inventory, Label, ReadLabels, Relabel, Request, Response, Survey, Tidy,
@@ -25,6 +24,7 @@ use crate::error::{CallError, Fault};
 use crate::event::EventType;
 use crate::service::ring::durability::GROUP_TIMEOUT;
 use crate::service::ring::ids::{PartId, PushId};
+use crate::service::ring::old_data::adoption::Adoption;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};

@@ -11,15 +11,15 @@ use std::io::{self, ErrorKind};
 pub(super) const LARGE_BYTES: u64 = 64 << 10;
 
 /// The number of folders for large chunks.
-pub(super) const FOLDERS: u64 = 16;
+pub(in crate::service::ring) const FOLDERS: u64 = 16;
 
-pub(super) const STAGE: &str = "stage";
+pub(in crate::service::ring) const STAGE: &str = "stage";
 
 pub(super) type Outcome = Result<(Response, Bytes), StoreError>;
 
 /// Who waits for a disk operation.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Waiter {
+pub(in crate::service::ring) enum Waiter {
     /// Nobody, but a failure restarts the node.
     Required,
     /// As `Required`, but the file may be gone.
@@ -48,7 +48,7 @@ pub(super) enum Waiter {
 
 /// See the module.
 #[derive(Default)]
-pub(super) struct Effects {
+pub(in crate::service::ring) struct Effects {
     pub(super) operations: Vec<(DiskOp, Waiter)>,
     pub(super) answers: Vec<(Reply<Ask>, Outcome)>,
     /// A write has found the disk full.
@@ -56,7 +56,7 @@ pub(super) struct Effects {
 }
 
 impl Effects {
-    pub(super) fn disk(&mut self, op: DiskOp, waiter: Waiter) {
+    pub(in crate::service::ring) fn disk(&mut self, op: DiskOp, waiter: Waiter) {
         self.operations.push((op, waiter));
     }
 
@@ -72,7 +72,7 @@ impl Effects {
     }
 }
 
-pub(super) fn folder(number: u64) -> String {
+pub(in crate::service::ring) fn folder(number: u64) -> String {
     format!("ring/chunks/{:x}", number % FOLDERS)
 }
 
@@ -81,7 +81,7 @@ pub(super) fn path_in(folder: &str, id: PartId) -> String {
     format!("{folder}/{}.{}", id.push, id.part)
 }
 
-pub(super) fn chunk_path(id: PartId) -> String {
+pub(in crate::service::ring) fn chunk_path(id: PartId) -> String {
     path_in(&folder(id.push.number), id)
 }
 

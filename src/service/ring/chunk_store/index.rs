@@ -9,7 +9,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::RangeInclusive;
 
 #[derive(Clone, Copy)]
-pub(super) struct IndexedChunk {
+pub(in crate::service::ring) struct IndexedChunk {
     pub(super) place: Place,
     pub(super) has_file: bool,
     /// The length of that file.
@@ -28,7 +28,7 @@ pub(super) struct IndexedLabel {
 
 /// See the module.
 #[derive(Default)]
-pub(super) struct Index {
+pub(in crate::service::ring) struct Index {
     chunks: BTreeMap<PartId, IndexedChunk>,
     labels: BTreeMap<PushId, IndexedLabel>,
     /// Large chunks whose records are lost, or were never written.
@@ -39,7 +39,7 @@ pub(super) struct Index {
     harmed: BTreeSet<PushId>,
 }
 
-pub(super) fn parts_of(push: PushId) -> RangeInclusive<PartId> {
+pub(in crate::service::ring) fn parts_of(push: PushId) -> RangeInclusive<PartId> {
     PartId { push, part: 0 }..=PartId { push, part: u16::MAX }
 }
 
@@ -48,7 +48,7 @@ impl Index {
         self.chunks.len()
     }
 
-    pub(super) fn chunk(&self, id: PartId) -> Option<IndexedChunk> {
+    pub(in crate::service::ring) fn chunk(&self, id: PartId) -> Option<IndexedChunk> {
         self.chunks.get(&id).copied()
     }
 
@@ -56,7 +56,7 @@ impl Index {
         self.labels.get(&push).copied()
     }
 
-    pub(super) fn is_unrecorded(&self, id: PartId) -> bool {
+    pub(in crate::service::ring) fn is_unrecorded(&self, id: PartId) -> bool {
         self.unrecorded.contains(&id)
     }
 

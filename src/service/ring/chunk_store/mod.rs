@@ -35,24 +35,23 @@
 //! | `component` `call` `disk` | the component, its calls, and its effects |
 //! | `writes` `reads` | chunks that arrive; reading and verifying |
 //! | `shelf` `index` `packs` `record` | recorded chunks: the steps of a change, the index in memory, the files, the format |
-//! | `start` `adoption` `compaction` `names` `ballast` | the start; folders of the first ring; freeing space; visible names; the full disk |
+//! | `start` `compaction` `names` `ballast` | the start; freeing space; visible names; the full disk |
 //! | `pack_list` `file_check` `pack_reader` `findings` `quarantine` | noticing a lost pack or file; reading past bad sectors; reporting and keeping them |
 
 mod component;
 
 mod call;
-mod disk;
+pub(super) mod disk;
 
 mod reads;
 mod writes;
 
-mod index;
+pub(super) mod index;
 mod packs;
 mod quarantine;
-mod record;
-mod shelf;
+pub(super) mod record;
+pub(super) mod shelf;
 
-mod adoption;
 mod ballast;
 mod compaction;
 mod names;
@@ -71,4 +70,4 @@ pub use call::{
 pub use call::{Mutant, Rot, ScrubResult};
 pub use component::{ChunkStore, NAME};
 #[cfg(feature = "cli")]
-pub use {adoption::FIRST_LOG, packs::PACKS, start::FORMAT};
+pub use {packs::PACKS, start::FORMAT};

@@ -31,14 +31,14 @@ pub(super) struct Place {
 
 /// A complete chunk.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Chunk {
-    pub(super) head: Head,
+pub(in crate::service::ring) struct Chunk {
+    pub(in crate::service::ring) head: Head,
     /// The time of the last scrub, in milliseconds since 1970; 0 for never.
-    pub(super) checked_ms: u64,
+    pub(in crate::service::ring) checked_ms: u64,
     /// The hashes of its blocks.
-    pub(super) sums: Vec<Hash>,
+    pub(in crate::service::ring) sums: Vec<Hash>,
     /// The bytes, unless the chunk has a file. They come last, so a record ends with them.
-    pub(super) inline: Option<Bytes>,
+    pub(in crate::service::ring) inline: Option<Bytes>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -47,7 +47,7 @@ struct Batch {
 
 /// See the module.
 #[derive(Default)]
-pub(super) struct Shelf {
+pub(in crate::service::ring) struct Shelf {
     index: Index,
     packs: Packs,
     findings: Findings,
@@ -75,7 +75,7 @@ impl Shelf {
         Shelf { packs, config, ..Shelf::default() }
     }
 
-    pub(super) fn index(&self) -> &Index {
+    pub(in crate::service::ring) fn index(&self) -> &Index {
         &self.index
     }
 
@@ -103,7 +103,7 @@ impl Shelf {
         }
     }
 
-    pub(super) fn load_unrecorded(&mut self, id: PartId) {
+    pub(in crate::service::ring) fn load_unrecorded(&mut self, id: PartId) {
         self.index.insert_unrecorded(id);
     }
 
@@ -152,7 +152,7 @@ impl Shelf {
     }
 
     /// Records a part of the first ring, whose file is durable at its new path.
-    pub(super) fn adopt(&mut self, chunk: Chunk) {
+    pub(in crate::service::ring) fn adopt(&mut self, chunk: Chunk) {
         if self.index.chunk(chunk.head.id()).is_none() {
             self.queue.push((Record::Chunk(chunk), Purpose::Adopted));
         }
@@ -160,7 +160,7 @@ impl Shelf {
     }
 
     /// Returns whether all records are written.
-    pub(super) fn is_idle(&self) -> bool {
+    pub(in crate::service::ring) fn is_idle(&self) -> bool {
         self.batch.is_none() && self.queue.is_empty() && !self.needs_sync
     }
 
@@ -232,7 +232,7 @@ impl Shelf {
     // --- labels ---
 
     /// Sets the label of a push, or removes the one that `log` has given.
-    pub(super) fn set_label(&mut self, push: PushId, label: Option<Label>, log: u64) {
+    pub(in crate::service::ring) fn set_label(&mut self, push: PushId, label: Option<Label>, log: u64) {
         let (wanted, before) = (label.as_ref().map(stamp), self.index.label(push));
         let present = self.new_labels.get(&push).copied().unwrap_or(before.map(|it| it.stamp));
         if wanted == present || wanted.is_none() && before.is_some_and(|it| it.log != log) {

@@ -6,7 +6,6 @@
 //!
 //! An index counts only if `EXTENT` has its checksum and the present length of its pack.
 
-use super::adoption::{self, Adoption, FIRST_LOG};
 use super::call::Config;
 use super::disk::{Effects, FOLDERS, STAGE, Waiter, chunk_id, folder};
 use super::names::{self, Names};
@@ -19,6 +18,7 @@ use crate::component::{DiskDone, DiskOp};
 use crate::error::Fault;
 use crate::service::ring::ids::PartId;
 use crate::service::ring::name::parse_part_file;
+use crate::service::ring::old_data::adoption::{self, Adoption, FIRST_LOG};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};

@@ -5,7 +5,6 @@ use super::caller::{self, Caller, Execute, Form, RingCallError, Talk};
 use super::collector::Collector;
 use super::config::Config;
 use super::connections::Output;
-use super::conversion::Conversion;
 use super::copy_counts::CopyCounts;
 use super::deputy::Deputy;
 use super::disk_watch::DiskWatch;
@@ -41,6 +40,7 @@ use crate::protocol::replicated_log::{
 };
 use crate::service::ring::catalog::{Answer, BYTES_MAX, NodeState, Query, USUAL_BUDGET};
 use crate::service::ring::chunk_store::{self, Ask, Damage, Response, StoreCallError, StoreError};
+use crate::service::ring::old_data::conversion::Conversion;
 use crate::service::ring::text::json::{JsonRequest, LabelledPush};
 use crate::service::ring::text::reply::{RingReply, fenced, removed};
 use crate::service::ring::text::{RequestParser, RingRequest};

@@ -22,26 +22,26 @@ use bytes::Bytes;
 use std::time::Duration;
 
 /// How long a command or a query waits for the log.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(8);
+pub(in crate::service::ring) const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A read that no majority confirms within this time is sent again.
 const CONFIRMED_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state that the machines share.
 #[derive(Default)]
-pub(super) struct Shared {
+pub(in crate::service::ring) struct Shared {
     pub(super) config: Config,
     /// The address at which clients reach this node.
     pub(super) address: String,
     /// The id of the log; 0 until it is known.
     pub(super) log: u64,
     /// Whether this node leads the log, or is the deputy of a leader without a ring.
-    pub(super) leads: bool,
+    pub(in crate::service::ring) leads: bool,
     /// Whether a ring of one node may only be waiting for its other founders.
     pub(super) expects_founders: bool,
     /// The last known date on which the voters agree, and when it was read.
     pub(super) date: Option<(Time, u64)>,
-    pub(super) topology: Topology,
+    pub(in crate::service::ring) topology: Topology,
     pub(super) zones: Zones,
     pub(super) clients: Connections,
     pub(super) memory: Memory,
@@ -49,9 +49,9 @@ pub(super) struct Shared {
 }
 
 /// The shared state and the context of one run of inputs.
-pub(super) struct Env<'a, 'b, C: Host> {
-    pub(super) it: &'a mut Shared,
-    pub(super) cx: &'a mut Context<'b, C>,
+pub(in crate::service::ring) struct Env<'a, 'b, C: Host> {
+    pub(in crate::service::ring) it: &'a mut Shared,
+    pub(in crate::service::ring) cx: &'a mut Context<'b, C>,
 }
 
 /// Returns the time in which a node reads or writes so many bytes, even beside other work.
@@ -60,7 +60,7 @@ pub(super) fn time_for(bytes: u64) -> Duration {
 }
 
 impl<C: Host> Env<'_, '_, C> {
-    pub(super) fn now(&self) -> Time {
+    pub(in crate::service::ring) fn now(&self) -> Time {
         self.cx.now()
     }
 
@@ -68,7 +68,7 @@ impl<C: Host> Env<'_, '_, C> {
         self.cx.me().node
     }
 
-    pub(super) fn wall_ms(&self) -> u64 {
+    pub(in crate::service::ring) fn wall_ms(&self) -> u64 {
         let own = (self.it.config.wall_ms)(self.now());
         let agreed = self.it.date.map(|(at, date_ms)| date_ms + self.now().since(at).as_millis() as u64);
         // Clients compare the times of files, so no single clock may set them. A small difference is only a delay.
@@ -120,7 +120,7 @@ impl<C: Host> Env<'_, '_, C> {
     }
 
     /// Proposes a command. The outcome arrives as [`Signal::Decided`].
-    pub(super) fn propose(&mut self, command: &Command, asker: Asker) {
+    pub(in crate::service::ring) fn propose(&mut self, command: &Command, asker: Asker) {
         let has_guards = self.it.topology.overview().has_guards && !planted!(self.it.config.mutant, Unguarded);
         let evidence = asker.client().and_then(|id| self.it.clients.evidence(id));
         match evidence.filter(|_| has_guards && command.target().is_some()) {
@@ -169,7 +169,7 @@ impl<C: Host> Env<'_, '_, C> {
     }
 
     /// Asks this node's replica. The answer arrives as [`Signal::Found`].
-    pub(super) fn query(&mut self, query: Query, level: Consistency, asker: Asker) {
+    pub(in crate::service::ring) fn query(&mut self, query: Query, level: Consistency, asker: Asker) {
         self.repeat(Box::new(OpenQuery { query, level, asker, until: self.deadline(asker) }));
     }
 

@@ -11,13 +11,13 @@
 //! | `json_commands` `new_uploads` `assembly` | labels and folders; begins a client's upload; completes it |
 //! | `reconciler` `fetches` `collector` `scrubber` | makes this disk match the catalog: fetches, deletes and verifies chunks |
 //! | `holders` `copy_counts` `copy_report` `disk_watch` | enough copies for a push; what-if and heal; states of copies; faults of this disk |
-//! | `moves` `agenda` `steward` `conversion` `deputy` | mostly on the log's leader: new holders; which move is next; states of nodes; the first ring's files; a leader without a ring |
+//! | `moves` `agenda` `steward` `deputy` | mostly on the log's leader: new holders; which move is next; states of nodes; a leader without a ring |
 //! | `topology` `spread` `chunk_client` `message` | the nodes as this one sees them; their zones; requests to them |
 
 mod component;
 mod config;
-mod env;
-mod signal;
+pub(super) mod env;
+pub(super) mod signal;
 
 mod caller;
 mod connections;
@@ -52,7 +52,6 @@ mod fetches;
 mod reconciler;
 mod scrubber;
 
-mod conversion;
 mod deputy;
 mod moves;
 mod steward;

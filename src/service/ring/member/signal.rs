@@ -16,7 +16,10 @@ use crate::service::ring::text::reply::RingReply;
 use bytes::Bytes;
 
 /// The component in which the machines run.
-pub(super) trait Host: NetComponent<Signal = Signal, Message = Message> {}
+pub(in crate::service::ring) trait Host:
+    NetComponent<Signal = Signal, Message = Message>
+{
+}
 
 /// One request of one client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -97,7 +100,7 @@ pub enum Failure {
 }
 
 /// The outcome of a command, with the index of its entry.
-pub(super) type Decided = Result<(Outcome, u64), Failure>;
+pub(in crate::service::ring) type Decided = Result<(Outcome, u64), Failure>;
 
 /// The answer to a query, with the index of the state; `None` if there was none in time.
 pub(super) type Found = Option<(Answer, u64)>;

@@ -22,7 +22,7 @@ const FAILING_LASTS: Duration = Duration::from_secs(300);
 
 /// See the module.
 #[derive(Default)]
-pub(super) struct Topology {
+pub(in crate::service::ring) struct Topology {
     overview: Overview,
     /// The index of the overview; 0 until it is known.
     applied: u64,
@@ -39,11 +39,11 @@ impl Topology {
         }
     }
 
-    pub(super) fn overview(&self) -> &Overview {
+    pub(in crate::service::ring) fn overview(&self) -> &Overview {
         &self.overview
     }
 
-    pub(super) fn applied(&self) -> u64 {
+    pub(in crate::service::ring) fn applied(&self) -> u64 {
         self.applied
     }
 

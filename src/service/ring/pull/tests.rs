@@ -1,8 +1,8 @@
 use super::super::hashing::{FileHasher, PartHasher};
-use super::super::manifest::tests::manifest;
+use super::super::old_data::manifest::tests::manifest;
 use super::super::part_layout::{BLOCK_BYTES, PartLayout};
 use super::*;
-use crate::service::ring::manifest::FileManifest;
+use crate::service::ring::old_data::manifest::FileManifest;
 use proptest::prelude::*;
 
 /// What is planted into a pull.
@@ -98,7 +98,8 @@ fn pull(
     bug: Option<Bug>,
     rng: &mut impl FnMut(usize) -> usize,
 ) -> (Vec<u8>, Option<Unavailable>, BTreeSet<FaultReport>) {
-    let mut pull = Pull::new(&super::super::first_ring::file(&ring.manifest, members()).extents[0], offset, length);
+    let mut pull =
+        Pull::new(&super::super::old_data::first_ring::file(&ring.manifest, members()).extents[0], offset, length);
     pull.planted = bug;
     let mut asks: Vec<(u16, NodeId)> = pull.part_queries().collect();
     let (mut fetches, mut out, mut reports) = (Vec::new(), Vec::new(), BTreeSet::new());
@@ -208,7 +209,7 @@ fn what_stands_before_a_lost_part_is_read() {
 #[test]
 fn who_has_not_answered_yet_may_have_it() {
     let ring = Ring::new(30, true, &[Copy::Flipped, Copy::Right]);
-    let mut pull = Pull::new(&super::super::first_ring::file(&ring.manifest, members()).extents[0], 0, 10);
+    let mut pull = Pull::new(&super::super::old_data::first_ring::file(&ring.manifest, members()).extents[0], 0, 10);
     let asks: Vec<(u16, NodeId)> = pull.part_queries().collect();
     assert_eq!(asks.len(), 2, "the owner and a backup of part 1");
     let (bad, right) = match ring.copies[&asks[0]] {
@@ -228,7 +229,7 @@ fn who_has_not_answered_yet_may_have_it() {
 #[test]
 fn an_expected_block_is_verified_by_its_digest_and_a_larger_part_is_asked_for() {
     let expecting = |ring: &Ring| {
-        let mut extent = super::super::first_ring::file(&ring.manifest, members()).extents.remove(0);
+        let mut extent = super::super::old_data::first_ring::file(&ring.manifest, members()).extents.remove(0);
         extent.chunks[0].holders.truncate(1);
         let mut pull = Pull::new(&extent, 2, 5);
         pull.expect_at(extent.chunks[0].holders[0]);

@@ -276,7 +276,7 @@ fn columns(line: &str) -> Option<Vec<String>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::manifest::tests::manifest;
+    use super::super::super::old_data::manifest::tests::manifest;
     use super::super::reply::error_with_code;
     use super::*;
 
@@ -297,7 +297,7 @@ mod tests {
             assert_eq!(ListLine::read(row.to_string().trim_end_matches('\n')), Ok(row));
         }
         let file = manifest("a", 3, 16 << 20, &[1, 2, 3, 4, 5]);
-        let file = crate::service::ring::first_ring::file(&file, Default::default());
+        let file = crate::service::ring::old_data::first_ring::file(&file, Default::default());
         let stat = FileStat::of(&file, 2);
         assert_eq!(FileStat::read(stat.to_string().trim_end()), Ok(stat));
         let pushed = PushReceipt {

@@ -1,7 +1,7 @@
 use super::super::durability::Durability;
-use super::super::manifest::tests::manifest;
 use super::super::name::FileName;
 use super::super::netmap::Netmap;
+use super::super::old_data::manifest::tests::manifest;
 use super::client_replies::{FileRow, FileStat, ListLine, PushReceipt, RangeHeader};
 use super::reply::{self, ErrorCode};
 use super::*;
@@ -272,7 +272,8 @@ fn a_line_has_a_limit() {
 
 #[test]
 fn answers_are_lines() {
-    let file = super::super::first_ring::file(&manifest("a", 3, 16 << 20, &[1, 2, 3, 4, 5]), Default::default());
+    let file =
+        super::super::old_data::first_ring::file(&manifest("a", 3, 16 << 20, &[1, 2, 3, 4, 5]), Default::default());
     let (size, version, copies, durability) = (16 << 20, 3, 2, Durability::Group);
     let root = "aa".repeat(32);
     let stored = format!("STORED 16777216 {root} v3 copies=2 durability=group\n");

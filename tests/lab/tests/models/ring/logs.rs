@@ -5,10 +5,10 @@ use nodewright::service::ring::catalog::{
     Answer, Catalog, Chunk, ChunkRecord, Command, Content, Extent, File, FirstFile, Labels, Mutant, NewFile, NodeState,
     Outcome, PartMove, Place, Query, RingNode, Settlement, Verdict,
 };
-use nodewright::service::ring::first_ring;
 use nodewright::service::ring::ids::{PartId, PushId};
-use nodewright::service::ring::manifest::{FileManifest, ManifestState, Origin};
 use nodewright::service::ring::name::FileName;
+use nodewright::service::ring::old_data::first_ring;
+use nodewright::service::ring::old_data::manifest::{FileManifest, ManifestState, Origin};
 use nodewright::service::ring::part_layout::PartLayout;
 use std::collections::HashMap;
 

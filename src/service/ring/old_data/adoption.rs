@@ -14,20 +14,20 @@
 //! | `content/`, `backup/` | of the newest recorded content of that name and length whose part is nowhere else |
 //! | the same without a record | unknown. It moves to `unlisted/`, until a current file asks for its name and digest |
 
-use super::call::{Head, Label};
-use super::disk::{self, Effects, STAGE, Waiter, chunk_path};
-use super::index::parts_of;
-use super::record::Chunk;
-use super::shelf::Shelf;
+use super::first_ring;
+use super::manifest::{FileManifest, ManifestState};
+use super::part_log::{PartLocation, PartRecord, ScanItem, Scanner};
 use crate::component::DiskOp;
 use crate::error::Fault;
 use crate::service::ring::catalog::ChunkRecord;
-use crate::service::ring::first_ring;
+use crate::service::ring::chunk_store::disk::{self, Effects, STAGE, Waiter, chunk_path};
+use crate::service::ring::chunk_store::index::parts_of;
+use crate::service::ring::chunk_store::record::Chunk;
+use crate::service::ring::chunk_store::shelf::Shelf;
+use crate::service::ring::chunk_store::{Head, Label};
 use crate::service::ring::hashing::Hash;
 use crate::service::ring::ids::{PartId, PushId};
-use crate::service::ring::manifest::{FileManifest, ManifestState};
 use crate::service::ring::name::parse_part_file;
-use crate::service::ring::part_log::{PartLocation, PartRecord, ScanItem, Scanner};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +37,7 @@ pub const FIRST_LOG: &str = "parts.log";
 const UNLISTED: &str = "unlisted";
 
 /// The folders with parts.
-pub(super) const FOLDERS: [&str; 5] = [STAGE, "old", "content", "backup", UNLISTED];
+pub(in crate::service::ring) const FOLDERS: [&str; 5] = [STAGE, "old", "content", "backup", UNLISTED];
 
 /// The records of `parts.log`.
 #[derive(Default)]
@@ -67,7 +67,7 @@ enum Step {
 
 /// See the module.
 #[derive(Default)]
-pub(super) struct Adoption {
+pub(in crate::service::ring) struct Adoption {
     step: Step,
     /// The paths of the parts that have not moved, with their lengths.
     parts: BTreeMap<String, u64>,
@@ -80,7 +80,11 @@ fn read(offset: u64) -> DiskOp {
 
 impl Adoption {
     /// For a folder of the `first` ring: whether it has a `FORMAT`, and the write of that file.
-    pub(super) fn new(mut parts: BTreeMap<String, u64>, first: Option<(bool, DiskOp)>, effects: &mut Effects) -> Self {
+    pub(in crate::service::ring) fn new(
+        mut parts: BTreeMap<String, u64>,
+        first: Option<(bool, DiskOp)>,
+        effects: &mut Effects,
+    ) -> Self {
         let Some((has_format, write_format)) = first else {
             parts.retain(|path, _| path.starts_with(UNLISTED));
             return Adoption { parts, ..Adoption::default() };
@@ -90,7 +94,7 @@ impl Adoption {
         Adoption { step: Step::Reading(recorded), parts, write_format: Some(write_format) }
     }
 
-    pub(super) fn is_done(&self) -> bool {
+    pub(in crate::service::ring) fn is_done(&self) -> bool {
         matches!(self.step, Step::Done)
     }
 
@@ -98,7 +102,12 @@ impl Adoption {
     ///
     /// # Errors
     /// A newer version has written the log.
-    pub(super) fn disk_done(&mut self, bytes: &[u8], shelf: &mut Shelf, effects: &mut Effects) -> Result<(), Fault> {
+    pub(in crate::service::ring) fn disk_done(
+        &mut self,
+        bytes: &[u8],
+        shelf: &mut Shelf,
+        effects: &mut Effects,
+    ) -> Result<(), Fault> {
         self.step = match std::mem::take(&mut self.step) {
             Step::Reading(mut recorded) => {
                 recorded.take(bytes)?;
@@ -120,7 +129,7 @@ impl Adoption {
     }
 
     /// Takes the next step. `opened` is an index at which the catalog was open.
-    pub(super) fn advance(&mut self, opened: Option<u64>, shelf: &mut Shelf, effects: &mut Effects) {
+    pub(in crate::service::ring) fn advance(&mut self, opened: Option<u64>, shelf: &mut Shelf, effects: &mut Effects) {
         self.step = match (std::mem::take(&mut self.step), opened) {
             (Step::Waiting(recorded), Some(since)) => self.move_parts(*recorded, since, shelf, effects),
             (Step::Recording, _) if shelf.is_idle() => {
@@ -194,7 +203,13 @@ impl Adoption {
     }
 
     /// Makes the unlisted file with this name and length an unrecorded chunk, which the caller then verifies.
-    pub(super) fn take_unlisted(&mut self, name: &str, head: &Head, shelf: &mut Shelf, effects: &mut Effects) {
+    pub(in crate::service::ring) fn take_unlisted(
+        &mut self,
+        name: &str,
+        head: &Head,
+        shelf: &mut Shelf,
+        effects: &mut Effects,
+    ) {
         let path = format!("{UNLISTED}/{name}");
         if self.parts.get(&path) == Some(&head.bytes()) && !has_file(shelf, head.id()) {
             self.take(&path, head.id(), shelf, effects);

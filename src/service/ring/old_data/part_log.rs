@@ -17,11 +17,11 @@
 //! **Bounds.** A scanner buffers one record, at most [`FRAME_BYTES_MAX`] bytes.
 //! The scanner never allocates memory based on a length field.
 
-use super::decode::whole;
-use super::hashing::Hash;
-use super::ids::PartId;
 use super::manifest::FileManifest;
-use super::name::FileName;
+use crate::service::ring::decode::whole;
+use crate::service::ring::hashing::Hash;
+use crate::service::ring::ids::PartId;
+use crate::service::ring::name::FileName;
 use serde::{Deserialize, Serialize};
 
 /// Marks the start of every record. These bytes never occur in UTF-8.

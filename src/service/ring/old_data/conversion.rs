@@ -7,13 +7,13 @@
 //! Above level 1, no program of the first ring takes part in the log, so its keys no longer change. Each step can be
 //! repeated by the next leader: the catalog skips a file that it has, and refuses all imports once it is open. Files pause until then.
 
-use super::env::{Env, TIMEOUT};
-use super::signal::{Asker, Decided, Host, Signal};
+use super::first_ring::{self, Imported, PREFIX};
 use crate::error::CallError;
 use crate::protocol::replicated_log::{Consistency, LevelRequest, LevelStatus};
 use crate::protocol::replicated_map::{Commit, KeyPage, List, ReadResult, Transaction};
 use crate::service::ring::catalog::{Command, LEVEL, Query};
-use crate::service::ring::first_ring::{self, Imported, PREFIX};
+use crate::service::ring::member::env::{Env, TIMEOUT};
+use crate::service::ring::member::signal::{Asker, Decided, Host, Signal};
 use crate::time::Time;
 use bytes::Bytes;
 use std::time::Duration;
@@ -38,7 +38,7 @@ enum Step {
 
 /// See the module.
 #[derive(Default)]
-pub(super) struct Conversion {
+pub(in crate::service::ring) struct Conversion {
     step: Step,
     is_waiting: bool,
     rests_until: Time,
@@ -50,11 +50,11 @@ pub(super) struct Conversion {
 
 impl Conversion {
     /// Returns why the catalog cannot be opened now.
-    pub(super) fn obstacle(&self) -> Option<&str> {
+    pub(in crate::service::ring) fn obstacle(&self) -> Option<&str> {
         self.obstacle.as_deref()
     }
 
-    pub(super) fn advance(&mut self, env: &mut Env<'_, '_, impl Host>) {
+    pub(in crate::service::ring) fn advance(&mut self, env: &mut Env<'_, '_, impl Host>) {
         if self.is_waiting || env.now() < self.rests_until || env.it.topology.applied() == 0 {
             return;
         }
@@ -88,7 +88,11 @@ impl Conversion {
         *self = Conversion { rests_until: now + PAUSE, obstacle, ..Conversion::default() };
     }
 
-    pub(super) fn level(&mut self, status: Result<LevelStatus, CallError>, env: &mut Env<'_, '_, impl Host>) {
+    pub(in crate::service::ring) fn level(
+        &mut self,
+        status: Result<LevelStatus, CallError>,
+        env: &mut Env<'_, '_, impl Host>,
+    ) {
         let status = match status {
             Ok(status) => status,
             Err(error) => return self.fail(Some(error.to_string()), env.now()),
@@ -115,7 +119,7 @@ impl Conversion {
         }
     }
 
-    pub(super) fn listed(&mut self, page: Option<KeyPage>, env: &mut Env<'_, '_, impl Host>) {
+    pub(in crate::service::ring) fn listed(&mut self, page: Option<KeyPage>, env: &mut Env<'_, '_, impl Host>) {
         let Some(KeyPage { entries, more }) = page else { return self.fail(None, env.now()) };
         self.is_waiting = false;
         if let Step::Nodes = self.step {
@@ -145,7 +149,7 @@ impl Conversion {
         }
     }
 
-    pub(super) fn decided(&mut self, decided: &Decided, env: &mut Env<'_, '_, impl Host>) {
+    pub(in crate::service::ring) fn decided(&mut self, decided: &Decided, env: &mut Env<'_, '_, impl Host>) {
         match decided {
             Ok(_) => env.query(Query::Overview, Consistency::Stale, Asker::Conversion),
             Err(_) => self.fail(None, env.now()),
@@ -153,7 +157,7 @@ impl Conversion {
     }
 
     /// The topology shows the last command.
-    pub(super) fn found(&mut self) {
+    pub(in crate::service::ring) fn found(&mut self) {
         self.is_waiting = false;
     }
 }

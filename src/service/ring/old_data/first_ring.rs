@@ -1,11 +1,13 @@
 //! Reads what the first ring, of the releases 4a6ecef and c7e58cf, has stored in the replicated map.
 
-use super::catalog::{Chunk, Command, Content, Extent, File, FirstFile, Labels, NodeState, Place, RingNode};
-use super::decode::whole;
 use super::manifest::{FILES, FileManifest, ManifestError, ManifestState, OLD, PUSHES};
-use super::rebalance::RebalanceStatus;
 use crate::id::NodeId;
 use crate::protocol::replicated_map::KeyValue;
+use crate::service::ring::catalog::{
+    Chunk, Command, Content, Extent, File, FirstFile, Labels, NodeState, Place, RingNode,
+};
+use crate::service::ring::decode::whole;
+use crate::service::ring::rebalance::RebalanceStatus;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

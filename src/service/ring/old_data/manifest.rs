@@ -13,13 +13,13 @@
 //! **Bounds.** An encoded manifest has at most [`MANIFEST_BYTES_MAX`] bytes, plus the file name if the name is too
 //! long for the map key.
 
-use super::decode::whole;
-use super::hashing::Hash;
-use super::ids::PushId;
-use super::name::FileName;
-use super::part_layout::PartLayout;
-use super::placement::{SLOTS_MAX, replica_nodes};
 use crate::id::NodeId;
+use crate::service::ring::decode::whole;
+use crate::service::ring::hashing::Hash;
+use crate::service::ring::ids::PushId;
+use crate::service::ring::name::FileName;
+use crate::service::ring::part_layout::PartLayout;
+use crate::service::ring::placement::{SLOTS_MAX, replica_nodes};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -236,7 +236,7 @@ fn decoded(bytes: &[u8]) -> Result<Decoded, ManifestError> {
 crate::codec::pinned::pinned!(ring_manifest: Fields, Origin);
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::id::Incarnation;
     use proptest::prelude::*;
