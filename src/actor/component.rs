@@ -1,5 +1,6 @@
 //! The component for one type of actors: connects the sender, the owner, the seat and the pool with the node.
 
+use super::LOG;
 use super::arrivals::{ARRIVED_BYTES_MAX, Arrivals, Request};
 use super::clock::Clock;
 use super::condition::{Condition, Observed};
@@ -8,7 +9,6 @@ use super::definition::{Actor, FullName};
 use super::depot::{Depot, Loaded};
 use super::holds::ScopedKey;
 use super::ledger::{Found, Handover, Usage};
-use super::message_marks::without_marks;
 use super::owner::{Address, MAIL_BYTES_MAX, Owner};
 use super::parked::{MessageParked, ParkedMessage};
 use super::placement::{Ability, HostId, Place, Placement};
@@ -17,7 +17,7 @@ use super::post::ERRAND_BYTES_MAX;
 use super::registry::{ATTEMPT, Command, Registry};
 use super::runtime_end::Probes;
 use super::seat::{Seat, Step};
-use super::sender::{CALL_BYTES_MAX, Ended, Envelope, Sender};
+use super::sender::{CALL_BYTES_MAX, Ended, Envelope, NO_HOST, Sender};
 use super::settings::Actors;
 use super::shipping::Phase;
 use super::states::States;
@@ -28,8 +28,7 @@ use super::tells::{OpenTell, Report, TellFailed, Tells, Unflushed};
 use super::tenure::Tenure;
 use super::timers::TimerFailed;
 use super::upkeep::{Chore, RoundChecked, RoundDue, Upkeep};
-use super::wire::{Batch, Errand, OpenCalls, Outbox, RequestHead, Rider, records};
-use super::{HOLDS_LEVEL, LOG};
+use super::wire::{Batch, OpenCalls, Outbox, RequestHead, Rider, records};
 use nodewright::component::{
     Answers, Call, Context, Input, Inspection, Lane, Manifest, NetComponent, PeerChange, Reply, RestartPolicy, RunMode,
     Time, To, Token,
@@ -50,9 +49,8 @@ use std::time::Duration;
 const TICK: Duration = Duration::from_millis(100);
 const QUICK_TICK: Duration = Duration::from_millis(10);
 /// The wait for another host's lock begins anew after this time, because that host may no longer be the next.
-/// Each new wait costs entries of the log, and each outdated one a lease. Level 2 has few leases.
+/// Each new wait costs entries of the log, and each outdated one a lease.
 const WATCH_TIME: Duration = Duration::from_secs(600);
-const WATCH_TIME_AT_LEVEL_2: Duration = Duration::from_secs(60);
 /// Tells that follow each other within this time share a batch, up to a number.
 const LINGER: Duration = Duration::from_millis(1);
 const LINGERING_MAX: usize = 256;
@@ -62,10 +60,14 @@ const UNACKNOWLEDGED_MAX: u64 = 16 << 20;
 const QUIET_TIME: Duration = Duration::from_millis(400);
 /// A larger step of the cluster's time moves the inherited timers.
 const JUMP_MS: u64 = 1000;
+/// The lowest cluster level at which actors run.
+const SERVING_LEVEL: u8 = 3;
+const AWAITS_LEVEL: &str =
+    "the cluster has not reached level 3 yet, which needs all its members: see `nodewright status`";
 
 type Cx<'a, 'b, A> = &'a mut Context<'b, ActorHost<A>>;
-/// The place and the handover of a shard, the time of the state machine, and the cluster level.
-type Opening = Result<(Option<Place>, Handover, Duration, u8), CallError>;
+/// The place and the handover of a shard, and the time of the state machine.
+type Opening = Result<(Option<Place>, Handover, Duration), CallError>;
 type Proposed = Result<Committed<Result<Vec<u16>, String>>, CallError>;
 
 /// Defines a call of [`ActorHost`].
@@ -147,8 +149,9 @@ struct Waiter<A> {
 pub(super) struct ActorHost<A: Actor> {
     settings: Arc<Actors<A>>,
     node: NodeHandle,
-    /// The highest cluster level that this node has seen.
-    level: u8,
+    /// Whether the cluster has reached [`SERVING_LEVEL`]. Until then, this node does not become a host, and its calls
+    /// wait: a host of version 0.3 would take a request as proof of that level.
+    is_serving: bool,
     placement: Placement,
     clock: Clock,
     seat: Seat,
@@ -194,7 +197,7 @@ impl<A: Actor> ActorHost<A> {
             deliveries: Background::new(node.clone(), wake),
             settings,
             node,
-            level: 0,
+            is_serving: false,
             arrivals: Arrivals::default(),
             upkeep: Upkeep::new(),
             placement: Placement::default(),
@@ -225,7 +228,8 @@ impl<A: Actor> ActorHost<A> {
             Signal::Alarm(Alarm::Deadline) => {
                 self.alarms[0] = None;
                 // Each alarm looks at all calls, so near deadlines share one.
-                let next = self.sender.expire(now).map(|next| next.max(now + QUICK_TICK));
+                let unrouted = if self.is_serving { NO_HOST } else { AWAITS_LEVEL };
+                let next = self.sender.expire(now, unrouted).map(|next| next.max(now + QUICK_TICK));
                 self.set_alarm(Alarm::Deadline, next, cx);
             }
             Signal::Alarm(Alarm::ActorTimer) => self.alarms[1] = None,
@@ -233,8 +237,10 @@ impl<A: Actor> ActorHost<A> {
             Signal::Polled(polled) => {
                 self.is_polling = false;
                 if let Ok((placement, usage, level)) = polled {
-                    self.level = level.max(self.level);
-                    self.tidy(&usage, cx);
+                    self.is_serving |= level >= SERVING_LEVEL;
+                    if self.is_serving {
+                        self.tidy(&usage, cx);
+                    }
                     placement.into_iter().for_each(|placement| self.adopt(placement, cx));
                     self.tend_database(&usage, now);
                 }
@@ -286,23 +292,17 @@ impl<A: Actor> ActorHost<A> {
     }
 
     fn tidy(&mut self, usage: &Usage, cx: Cx<'_, '_, A>) {
-        let (now, has_holds) = (cx.now(), self.level >= HOLDS_LEVEL);
-        // At level 2, nothing but a successful call frees these receipts, so they must not fill the budget.
-        let sender_bytes = if has_holds { usage.sender_bytes } else { 0 };
+        let (now, sender_bytes) = (cx.now(), usage.sender_bytes);
         let uses_database = matches!(usage.phase, Phase::Database | Phase::Returning(_));
         self.owner.tidy(usage.bytes + sender_bytes, uses_database, usage.states > 0, now);
-        if has_holds {
-            let ability =
-                Ability { version: self.settings.limits.readable_version(), has_store: self.settings.store.is_some() };
-            self.seat.declare(ability, self.depot.is_cut_off(now));
-        }
+        let ability =
+            Ability { version: self.settings.limits.readable_version(), has_store: self.settings.store.is_some() };
+        self.seat.declare(ability, self.depot.is_cut_off(now));
         let is_urgent = usage.bytes + 4 * sender_bytes > self.settings.limits.stored_bytes;
         if sender_bytes > 0 && (is_urgent || self.sender.len() == 0) {
             self.upkeep.settle(self.sender.floors(), is_urgent, cx);
         }
-        // At level 2, a sweep may end a key that a handler still needs. So it waits until the room is needed.
-        let sweeps = self.seat.tenancy().is_some() && (has_holds || self.owner.is_full());
-        self.upkeep.sweep(usage, sweeps, self.level, cx);
+        self.upkeep.sweep(usage, self.seat.tenancy().is_some(), cx);
         self.upkeep.age_holds(usage, cx);
         let mut keys = self.owner.old_keys(now);
         if !keys.is_empty() {
@@ -347,7 +347,7 @@ impl<A: Actor> ActorHost<A> {
         }
         if self.condition.is_due(now) {
             self.show(cx);
-            if self.settings.limits.is_durable && self.level >= HOLDS_LEVEL {
+            if self.settings.limits.is_durable {
                 cx.call(ReadTime::default(), now + ATTEMPT, move |date| Signal::Dated(now, date.ok()));
             }
         }
@@ -398,6 +398,9 @@ impl<A: Actor> ActorHost<A> {
     }
 
     fn advance_seat(&mut self, cx: Cx<'_, '_, A>) {
+        if !self.is_serving {
+            return;
+        }
         let now = cx.now();
         self.check_seat(now);
         let me = self.seat.tenancy().map(|(id, _)| id);
@@ -411,8 +414,7 @@ impl<A: Actor> ActorHost<A> {
         let ttl = self.settings.limits.lease;
         if let Some((host, lock)) = self.seat.watch(&self.placement, |host| is_alive(host, cx)) {
             let watched = move |got| Signal::Watched(host, matches!(got, Ok(Some(_))));
-            let time: Duration = if self.level >= HOLDS_LEVEL { WATCH_TIME } else { WATCH_TIME_AT_LEVEL_2 };
-            cx.call(AcquireLease::lock(lock, ttl), now + time, watched);
+            cx.call(AcquireLease::lock(lock, ttl), now + WATCH_TIME, watched);
         }
         while let Some(step) = self.seat.step(cx.me(), &self.placement, &closed, now) {
             match step {
@@ -433,17 +435,16 @@ impl<A: Actor> ActorHost<A> {
     }
 
     fn adopt_clock(&mut self, clock: Clock, now: Time) {
-        if self.level >= HOLDS_LEVEL && clock.reached_ms(now) > self.clock.reached_ms(now) + JUMP_MS {
+        if clock.reached_ms(now) > self.clock.reached_ms(now) + JUMP_MS {
             self.owner.catch_up(clock, now);
         }
         self.clock = clock;
     }
 
     fn opened(&mut self, (shard, epoch): (u16, u64), outcome: Opening, now: Time) {
-        let Ok((place, handover, time, level)) = outcome else {
+        let Ok((place, handover, time)) = outcome else {
             return self.reopen.extend(self.owner.has(shard, epoch).then_some((shard, epoch)));
         };
-        self.level = level.max(self.level);
         match (place.filter(|place| place.epoch == epoch), self.seat.tenancy()) {
             (Some(place), Some((me, lease))) if place.owner == me => {
                 let tenure = Tenure::new(lease.clone(), self.node.clone());
@@ -467,12 +468,8 @@ impl<A: Actor> ActorHost<A> {
         let now = cx.now();
         self.concerns_owner |= !matches!(batch, Batch::Responses);
         match batch {
-            Batch::Requests => {
-                self.needed_at = now;
-                for (head, key, message) in records::<(RequestHead, &str, &[u8])>(body) {
-                    self.owner.receive(from, head, key, message, Rider::default(), now);
-                }
-            }
+            // A sender that knows this node as a host also knows that the level is reached.
+            Batch::Requests => {}
             Batch::Responses => records(body).for_each(|response| self.sender.receive(from, response)),
             Batch::HeldRequests => self.admit(from, body, cx),
             Batch::Probe => {
@@ -494,8 +491,7 @@ impl<A: Actor> ActorHost<A> {
 
     fn admit(&mut self, from: Incarnation, body: &[u8], cx: &Context<'_, Self>) {
         let now = cx.now();
-        // The sender's replica may be ahead of this one.
-        (self.level, self.needed_at) = (self.level.max(HOLDS_LEVEL), now);
+        self.needed_at = now;
         let is_recent = from == cx.me() || planted!(self.settings.limits.mutant, OldRequestsPass);
         for (head, key, message, rider) in records::<(RequestHead, &str, &[u8], Rider)>(body) {
             if is_recent || !self.arrivals.must_wait(from, &head, now) {
@@ -532,15 +528,15 @@ impl<A: Actor> ActorHost<A> {
         if tells.is_some_and(|tells| tells > 0) {
             cx.set_timer(Alarm::Linger, LINGER);
         }
-        if !self.sender.is_waiting() {
+        if !self.sender.is_waiting() || !self.is_serving {
             return;
         }
-        let (with_holds, mut out) = (self.level >= HOLDS_LEVEL, Outbox::default());
+        let mut out = Outbox::default();
         let reach = |owner| {
             (is_alive(owner, cx), self.unacknowledged.get(&owner).is_none_or(|bytes| *bytes < UNACKNOWLEDGED_MAX))
         };
-        self.sender.send(&self.placement, reach, with_holds, cx.now(), &mut out);
-        self.transmit(if with_holds { Batch::HeldRequests } else { Batch::Requests }, out.take(), cx);
+        self.sender.send(&self.placement, reach, cx.now(), &mut out);
+        self.transmit(Batch::HeldRequests, out.take(), cx);
     }
 
     fn run_owner(&mut self, cx: Cx<'_, '_, A>) {
@@ -568,7 +564,7 @@ impl<A: Actor> ActorHost<A> {
             self.owner.run_post(now);
             self.owner.shrink(now);
         }
-        let turns = self.owner.turns(self.pool.waiting(), self.clock, self.level, now);
+        let turns = self.owner.turns(self.pool.waiting(), self.clock, now);
         self.pool.submit(turns);
         if self.settings.limits.threads == 0 && self.pool.waiting() > 0 {
             self.pool.job()();
@@ -604,7 +600,7 @@ impl<A: Actor> ActorHost<A> {
                     Some(runtime) => self.probes.is_shutting_down(runtime),
                     None => self.node.has_lost_tokio(),
                 });
-            if let Some(turn) = self.owner.collect(turn, self.clock, self.level, now) {
+            if let Some(turn) = self.owner.collect(turn, self.clock, now) {
                 self.suspended.add(turn, now);
             }
         }
@@ -690,7 +686,7 @@ impl<A: Actor> ActorHost<A> {
             };
             cx.call(Read::new(Consistency::Stale, read), now + ATTEMPT, |states| Signal::Loaded(actors, states.ok()));
         }
-        if let Some(command) = self.owner.command(self.level, now)
+        if let Some(command) = self.owner.command(now)
             && !self.is_stopping()
         {
             cx.call(Propose::<Registry<A>>::new(&command), now + ATTEMPT, move |outcome| Signal::Stored(now, outcome));
@@ -731,10 +727,10 @@ fn is_alive<A: Actor>(node: Incarnation, cx: &Context<'_, ActorHost<A>>) -> bool
 }
 
 fn read_handover<A: Actor>((shard, epoch): (u16, u64), cx: Cx<'_, '_, A>) {
-    let read = move |it: &Registry<A>, level: u8| {
-        (it.placement().places().get(usize::from(shard)).copied(), it.ledger().handover(shard), it.time(), level)
+    let read = move |it: &Registry<A>| {
+        (it.placement().places().get(usize::from(shard)).copied(), it.ledger().handover(shard), it.time())
     };
-    cx.call(Read::with_level(Consistency::AtLeast(epoch), read), cx.now() + ATTEMPT, move |it| {
+    cx.call(Read::new(Consistency::AtLeast(epoch), read), cx.now() + ATTEMPT, move |it| {
         Signal::Opened((shard, epoch), it)
     });
 }
@@ -744,13 +740,6 @@ impl<A: Actor> Answers<Submit<A>> for ActorHost<A> {
         if let Some(why) = &self.log_disabled {
             return reply
                 .send(Err(CallError::Refused(format!("this node cannot find actors without its log: {why}"))), cx);
-        }
-        if !matches!(envelope.rider.errand, Errand::Handle | Errand::HandleNested(_)) && self.level < HOLDS_LEVEL {
-            return reply
-                .send(Err(CallError::Refused("this needs cluster level 3: see `nodewright upgrade`".into())), cx);
-        }
-        if envelope.idempotency_key.is_some() && self.level < HOLDS_LEVEL {
-            envelope.message = without_marks::<A>(&envelope.message).unwrap_or(envelope.message);
         }
         let deadline = envelope.safe_until.map_or(reply.deadline(), |until| until.min(reply.deadline()));
         let (is_tell, teller, mut is_accepted) = (envelope.is_tell, envelope.teller.take(), false);

@@ -155,8 +155,7 @@ impl<A: Actor> ActorContext<A> {
     /// in order with this actor's other stored messages for that key. If its handler keeps failing, it is parked.
     ///
     /// This handler fails as after a panic if the actors are not durable or lack
-    /// [`Actors::sends_to`](super::Actors::sends_to), if the cluster is below level 3, or if the key or the message is
-    /// beyond its limit.
+    /// [`Actors::sends_to`](super::Actors::sends_to), or if the key or the message is beyond its limit.
     ///
     /// The message waits in the log while its receiver has no host. After 20 s, the verdict warns. While its handler
     /// fails, only the later stored messages for that key wait, until they fill the room for waiting messages at their

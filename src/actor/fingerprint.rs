@@ -1,8 +1,9 @@
 //! Tells whether a message is the one for which an idempotency key was used. Fingerprints are stored, so they never change.
 
 use super::definition::Actor;
-use super::message_marks::{decode_exactly, without_marks};
+use super::message_marks::decode_exactly;
 use super::wire::{hash, mix};
+use nodewright::Encoding;
 use nodewright::machine::{earlier_fingerprints, encode_whole};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -18,12 +19,7 @@ pub(super) fn of(bytes: &[u8], value: &impl serde::Serialize) -> u64 {
     (of_bytes & !VALUE_BITS) | (of_value & VALUE_BITS)
 }
 
-/// The only fingerprint that all nodes of level 2 know. It ignores the order of the bytes.
-pub(super) fn of_level_2(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0, |sum, byte| sum.wrapping_add(mix(u64::from(*byte) + 1)))
-}
-
-/// Returns whether a fingerprint of either kind is that of the message `bytes`.
+/// Returns whether a stored fingerprint is that of the message `bytes`.
 pub(super) fn fits<A: Actor>(fingerprint: u64, bytes: &[u8]) -> bool {
     let has_equal_value = || {
         // A field that this program does not know may be the very difference.
@@ -34,9 +30,21 @@ pub(super) fn fits<A: Actor>(fingerprint: u64, bytes: &[u8]) -> bool {
             || earlier_fingerprints(&value).take(SEARCH_BYTES / bytes.len().max(1)).map(mix).any(has_value)
     };
     (fingerprint ^ hash(bytes)) & !VALUE_BITS == 0
-        || fingerprint == of_level_2(bytes)
         || catch_unwind(AssertUnwindSafe(has_equal_value)).unwrap_or(false)
-        || without_marks::<A>(bytes).is_some_and(|plain| fingerprint == of_level_2(&plain))
+        || is_of_level_2::<A>(fingerprint, bytes)
+}
+
+/// Recognises the keys that a cluster has stored at level 2. No node writes them any more, but a folder of any age may
+/// have some, because a key does not expire while the cluster is off.
+///
+/// Their fingerprint is a sum over the bytes in any order, of a message without [marks](super::message_marks).
+fn is_of_level_2<A: Actor>(fingerprint: u64, bytes: &[u8]) -> bool {
+    let is_sum_of =
+        |bytes: &[u8]| fingerprint == bytes.iter().fold(0_u64, |sum, byte| sum.wrapping_add(mix(u64::from(*byte) + 1)));
+    let without_marks = || A::ENCODING.to_bytes(&A::ENCODING.from_bytes::<A::Message>(bytes).ok()?).ok();
+    is_sum_of(bytes)
+        || A::ENCODING == Encoding::SelfDescribing
+            && catch_unwind(without_marks).is_ok_and(|plain| plain.is_some_and(|plain| is_sum_of(&plain)))
 }
 
 /// Returns whether a fingerprint is of the self-describing form of the compact message `bytes`. Its actor has changed its
@@ -51,4 +59,33 @@ pub(super) fn is_of_described<A: Actor>(fingerprint: u64, bytes: &[u8]) -> bool 
 pub(super) fn is_unsteady<A: Actor>(bytes: &[u8]) -> bool {
     let differs = || decode_exactly::<A>(bytes).is_ok_and(|value| of(bytes, &value) != of(bytes, &value));
     catch_unwind(AssertUnwindSafe(differs)).unwrap_or(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{ActorContext, message_marks};
+    use super::*;
+    use serde::{Deserialize, Serialize};
+
+    #[derive(Serialize, Deserialize)]
+    struct Spend {
+        limit: Option<u8>,
+    }
+
+    struct Card;
+
+    impl Actor for Card {
+        const NAME: &str = "card";
+        type Message = Spend;
+        type Answer = ();
+
+        async fn handle(&mut self, _: Spend, _: &mut ActorContext<Self>) {}
+    }
+
+    #[test]
+    fn a_key_of_level_2_knows_its_message_although_that_has_marks_now() {
+        let stored = b"\xa1\x65limit\x00".iter().fold(0_u64, |sum, byte| sum.wrapping_add(mix(u64::from(*byte) + 1)));
+        let fits = |limit| fits::<Card>(stored, &message_marks::encode::<Card>(&Spend { limit }).expect("bytes"));
+        assert_eq!([Some(0), Some(1), None].map(fits), [true, false, false]);
+    }
 }

@@ -1,7 +1,6 @@
 //! A message in a mailbox, and what its handler gets.
 
 use super::definition::Actor;
-use super::fingerprint;
 use super::holds::{Hold, ScopedKey};
 use super::ledger::Receipt;
 use super::mail::{Number, StoredMessage};
@@ -85,8 +84,7 @@ impl Letter {
 
     /// The callers may repeat the letter for so many `minutes`.
     pub(super) fn used_key(&self, key: ScopedKey, receipt: Receipt, minutes: u32) -> Box<UsedKey> {
-        let about_at_level_2 = fingerprint::of_level_2(&self.message);
-        Box::new(UsedKey { key, receipt, about_at_level_2, holds: self.holds_for(minutes) })
+        Box::new(UsedKey { key, receipt, holds: self.holds_for(minutes) })
     }
 
     /// Describes how the handler of this letter can come to run again.
@@ -113,7 +111,7 @@ impl Letter {
         &self,
         limits: &Limits,
         over_budget: Option<Box<OverBudget>>,
-        send_refusal: Option<&'static str>,
+        may_send: bool,
         now: Time,
     ) -> Input {
         let (id, wants_answer) = match &self.source {
@@ -128,17 +126,6 @@ impl Letter {
         let may_run_again: bool = limits.is_durable || has_idempotency_key || !self.holds.is_empty();
         let origin = may_run_again.then(|| self.origin::<A>(limits.key_minutes, now));
         let (message, deadline, kind, depth) = (self.message.clone(), self.deadline, self.kind, self.depth);
-        Input {
-            message,
-            id,
-            deadline,
-            kind,
-            depth,
-            send_refusal,
-            wants_answer,
-            has_idempotency_key,
-            origin,
-            over_budget,
-        }
+        Input { message, id, deadline, kind, depth, may_send, wants_answer, has_idempotency_key, origin, over_budget }
     }
 }

@@ -5,7 +5,6 @@ use super::wire::{BODY_BYTES_MAX, CHANGE_BYTES_MAX};
 use nodewright::machine::{decode_whole, encode_whole};
 use nodewright::{Encoding, EncodingError};
 use serde::{Serialize, de::DeserializeOwned};
-use std::panic::catch_unwind;
 
 #[inline]
 pub(super) fn encode<A: Actor>(message: &A::Message) -> Result<Vec<u8>, EncodingError> {
@@ -40,14 +39,6 @@ pub(super) fn decode_exactly<A: Actor>(bytes: &[u8]) -> Result<A::Message, Encod
         Ok(_) => Err(EncodingError::Decode("it has a filled field that this program does not know".into())),
         Err(_) => Encoding::Compact.from_bytes(bytes), // for the cause
     }
-}
-
-/// Returns the bytes that version 0.2 gives the same message, if they may differ. Level 2 knows a repetition by them.
-pub(super) fn without_marks<A: Actor>(bytes: &[u8]) -> Option<Vec<u8>> {
-    if A::ENCODING != Encoding::SelfDescribing {
-        return None;
-    }
-    catch_unwind(|| A::ENCODING.to_bytes(&A::ENCODING.from_bytes::<A::Message>(bytes).ok()?).ok()).ok()?
 }
 
 #[cfg(test)]

@@ -99,10 +99,6 @@ pub(crate) use {
 /// The target of this module's log messages.
 const LOG: &str = "nodewright::actor";
 
-/// From this cluster level on, all nodes know holds, probes, reported floors, fingerprints of values, stored messages,
-/// errands and databases.
-const HOLDS_LEVEL: u8 = 3;
-
 /// Bugs for the tests to catch.
 #[cfg(feature = "lab")]
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]

@@ -379,7 +379,7 @@ impl<A: Actor> Owner<A> {
     }
 
     /// Returns the turns that can begin, while `queued` turns wait for a thread.
-    pub(super) fn turns(&mut self, queued: usize, clock: Clock, level: u8, now: Time) -> VecDeque<Box<Turn<A>>> {
+    pub(super) fn turns(&mut self, queued: usize, clock: Clock, now: Time) -> VecDeque<Box<Turn<A>>> {
         while let Some(stored) = self.unstored.first_entry().filter(|it| *it.key() < self.storage.stored_until()) {
             self.ready.extend(stored.remove());
         }
@@ -403,7 +403,6 @@ impl<A: Actor> Owner<A> {
             let conditions = Conditions {
                 stored_bytes,
                 stored_until,
-                level,
                 uses_database: self.uses_database,
                 has_states: self.has_states,
                 least_depth,
@@ -424,17 +423,11 @@ impl<A: Actor> Owner<A> {
     }
 
     /// Takes the results of a turn. Returns the turn if it is suspended.
-    pub(super) fn collect(
-        &mut self,
-        mut turn: Box<Turn<A>>,
-        clock: Clock,
-        level: u8,
-        now: Time,
-    ) -> Option<Box<Turn<A>>> {
+    pub(super) fn collect(&mut self, mut turn: Box<Turn<A>>, clock: Clock, now: Time) -> Option<Box<Turn<A>>> {
         let (shard, key) = (turn.place().0, turn.place().1.clone());
         // After its tenure, a turn may have dropped a running handler. Its letters stay taken until the shard closes.
         let epoch = self.shard(shard).filter(|it| it.owns(&turn) && turn.place().2.is_valid(now))?.epoch();
-        let ended = self.with(shard, |it, changes| it.record(&key, turn.take_handled(), clock, level, now, changes));
+        let ended = self.with(shard, |it, changes| it.record(&key, turn.take_handled(), clock, now, changes));
         match ended.flatten() {
             Some(Uncalled::TimerFailed(failure, to_park)) => {
                 if let Some((timer, change)) = to_park.zip(self.changes.first_mut()) {
@@ -461,8 +454,8 @@ impl<A: Actor> Owner<A> {
     }
 
     /// Returns the command to propose now. Its outcome goes to [`Owner::stored`].
-    pub(super) fn command(&mut self, level: u8, now: Time) -> Option<super::registry::Command> {
-        self.storage.command(level, now)
+    pub(super) fn command(&mut self, now: Time) -> Option<super::registry::Command> {
+        self.storage.command(now)
     }
 
     /// Takes the shards that the ledger has refused, because they have another owner.

@@ -1,6 +1,5 @@
 //! The state machine of one type of actors: the placement, and the ledger behind its fence.
 
-use super::HOLDS_LEVEL;
 use super::definition::{Actor, FullName};
 use super::holds::Round;
 use super::ledger::{Found, HeldWrite, Ledger, ShardWrite, Supplement, WholeWrite, widened};
@@ -18,8 +17,10 @@ use std::time::Duration;
 
 /// The timeout of one attempt with the log.
 pub(super) const ATTEMPT: Duration = Duration::from_secs(3);
+/// From this cluster level on, the state machine stores the time of its last command.
+const TIME_LEVEL: u8 = 3;
 
-/// Each command is harmless if it is applied twice. Those after `Store` need level 3.
+/// Each command is harmless if it is applied twice.
 #[derive(Serialize, Deserialize, Clone)]
 pub enum Command {
     Join {
@@ -33,7 +34,9 @@ pub enum Command {
     Leave(HostId),
     Depart(HostId),
     Release(Vec<(u16, u64)>),
-    /// A list of [`ShardWrite`] in postcard. The log checks a command field by field, so one field is the fastest.
+    /// Only logs of level 2 have this. A list of [`ShardWrite`] in postcard.
+    ///
+    /// The log checks a command field by field, so one field is the fastest.
     Store(Bytes),
     /// As `Store`, with a list of [`HeldWrite`]. Logs may have it, but hosts propose `StoreWhole`.
     StoreHeld(Bytes),
@@ -52,15 +55,9 @@ pub enum Command {
 }
 
 impl Command {
-    /// Returns the command that stores `writes` at this cluster level. It also lets old receipts expire.
-    pub(super) fn storing(writes: Vec<WholeWrite>, level: u8) -> Self {
-        const PLAIN: &str = "writes hold only plain values";
-        if level >= HOLDS_LEVEL {
-            return Command::StoreWhole(postcard::to_vec(&writes).expect(PLAIN).into());
-        }
-        debug_assert!(writes.iter().all(|(_, more)| more.is_empty()), "a request or a handover proves the level");
-        let writes: Vec<ShardWrite> = writes.into_iter().map(|(write, _)| write).collect();
-        Command::Store(postcard::to_vec(&writes).expect(PLAIN).into())
+    /// Returns the command that stores `writes`. It also lets old receipts expire.
+    pub(super) fn storing(writes: &[WholeWrite]) -> Self {
+        Command::StoreWhole(postcard::to_vec(writes).expect("writes hold only plain values").into())
     }
 }
 
@@ -95,9 +92,6 @@ pub(super) struct Records {
     /// The time of the last command. Zero below level 3, so that those snapshots keep their bytes.
     #[serde(default, skip_serializing_if = "Duration::is_zero")]
     time: Duration,
-    /// The same below level 3. It is zero after a snapshot was loaded, so `apply` must not read it.
-    #[serde(skip)]
-    time_at_level_2: Duration,
 }
 
 impl Records {
@@ -115,11 +109,13 @@ impl Records {
     }
 
     pub(super) fn time(&self) -> Duration {
-        self.time.max(self.time_at_level_2)
+        self.time
     }
 
     fn apply(&mut self, at: Applied, command: Command) -> Result<Vec<u16>, String> {
-        *(if at.level >= HOLDS_LEVEL { &mut self.time } else { &mut self.time_at_level_2 }) = at.time;
+        if at.level >= TIME_LEVEL {
+            self.time = at.time;
+        }
         match command {
             Command::Join { id, host, shards, expected } => {
                 self.placement.join(id, host, shards, expected, at.index)?
@@ -232,10 +228,10 @@ mod tests {
             let keyed = vec![((1, 1), super::super::ledger::Receipt { about: 0, answer: Bytes::new() })];
             registry.ledger.write((ShardWrite { number: 1, keyed, ..ShardWrite::default() }, Supplement::default()), 0);
             let ends_key = |minute: &u64| {
-                let fenced = match Command::storing(Vec::new(), level) {
-                    Command::Store(writes) => registry.store(&writes, minute * 60_000),
-                    Command::StoreWhole(writes) => registry.store_whole(&writes, 0, minute * 60_000),
-                    _ => unreachable!("no other command stores"),
+                let (no_writes, now_ms) = ([0], minute * 60_000);
+                let fenced = match level {
+                    2 => registry.store(&no_writes, now_ms),
+                    _ => registry.store_whole(&no_writes, 0, now_ms),
                 };
                 fenced.is_ok() && registry.ledger.usage().bytes == 0
             };

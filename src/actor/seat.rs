@@ -71,7 +71,7 @@ impl Seat {
         self.voters = u16::try_from(voters).unwrap_or(u16::MAX);
     }
 
-    /// Tells the placement what this node can do, and whether its database fails. That needs level 3.
+    /// Tells the placement what this node can do, and whether its database fails.
     pub(super) fn declare(&mut self, ability: Ability, is_cut_off: bool) {
         (self.ability, self.is_cut_off) = (ability, is_cut_off);
     }

@@ -196,7 +196,6 @@ impl<W> Sender<W> {
         &mut self,
         placement: &Placement,
         reach: impl Fn(Incarnation) -> (bool, bool),
-        with_holds: bool,
         now: Time,
         out: &mut Outbox,
     ) {
@@ -219,7 +218,7 @@ impl<W> Sender<W> {
                         is_repeat: call.may_be_done,
                         idempotency_key: *idempotency_key,
                     };
-                    out.request(route.owner, &head, key, message, with_holds.then_some(rider));
+                    out.request(route.owner, &head, key, message, rider);
                     call.is_sent = true;
                     lane.sent += 1;
                 }
@@ -289,15 +288,15 @@ impl<W> Sender<W> {
         self.end(shard, number, result);
     }
 
-    /// Ends the calls that are overdue, and returns the next deadline.
-    pub(super) fn expire(&mut self, now: Time) -> Option<Time> {
+    /// Ends the calls that are overdue, and returns the next deadline. `unrouted` tells why a call has found no owner.
+    pub(super) fn expire(&mut self, now: Time, unrouted: &str) -> Option<Time> {
         let (mut overdue, mut next) = (Vec::new(), None::<Time>);
         for (shard, lane) in self.lanes.iter_mut().enumerate() {
             for (number, call) in lane.calls.iter() {
                 match call.deadline {
                     deadline if deadline <= now => {
                         lane.needs_receipts |= call.may_be_done;
-                        overdue.push((shard as u16, number, call.timeout_error(lane.route)))
+                        overdue.push((shard as u16, number, call.timeout_error(lane.route, unrouted)))
                     }
                     deadline => next = Some(next.map_or(deadline, |next| next.min(deadline))),
                 }
@@ -333,11 +332,11 @@ impl<W> Open<W> {
         self.deadline.since(now).as_micros().div_ceil(1000) as u32
     }
 
-    fn timeout_error(&self, route: Option<Route>) -> CallError {
+    fn timeout_error(&self, route: Option<Route>, unrouted: &str) -> CallError {
         let Envelope { key, timeout, .. } = &self.envelope;
         let why = match route {
             _ if self.is_sent || self.may_be_done => return CallError::TimedOut(*timeout),
-            None => NO_HOST,
+            None => unrouted,
             Some(route) if route.is_closed => "its actor is moving, which needs a majority of the voters: try again",
             Some(_) => "its node does not answer: try again after the lease; if this lasts, see `nodewright status`",
         };

@@ -1,5 +1,6 @@
 //! The actors of one shard in one epoch, with their mailboxes.
 
+use super::LOG;
 use super::clock::Clock;
 use super::definition::Actor;
 use super::holds::{Hold, ScopedKey};
@@ -15,7 +16,6 @@ use super::timer_message;
 use super::timers::{Timer, TimerFailed, Timers};
 use super::turn::{BUDGET_USED, Handled, Input, InputKind, OverBudget, State, Turn};
 use super::wire::{Outcome, hash, wide_hash};
-use super::{HOLDS_LEVEL, LOG};
 use nodewright::Bytes;
 use nodewright::component::Time;
 use std::collections::{HashMap, VecDeque};
@@ -29,7 +29,6 @@ const WAITING_MINUTES: u32 = 11;
 /// The longest pause between two attempts of a timer, on the nodes of any release.
 const TIMER_PAUSE_MAX: Duration = Duration::from_secs(3600);
 const NOT_RENEWED: &str = "Repeat it only within `key_life` of its first attempt";
-const NEEDS_LEVEL: &str = "stored messages need cluster level 3: see `nodewright upgrade`";
 
 /// What a turn depends on, beside its shard.
 #[derive(Clone, Copy)]
@@ -38,7 +37,6 @@ pub(super) struct Conditions {
     pub(super) stored_bytes: u64,
     /// All changes before this time are stored.
     pub(super) stored_until: Time,
-    pub(super) level: u8,
     pub(super) uses_database: bool,
     /// Whether the log holds states, whose shipment would make room.
     pub(super) has_states: bool,
@@ -267,7 +265,7 @@ impl<A: Actor> Shard<A> {
     pub(super) fn next(
         &mut self,
         key: Arc<str>,
-        Conditions { stored_bytes, stored_until, level, uses_database, has_states, least_depth }: Conditions,
+        Conditions { stored_bytes, stored_until, uses_database, has_states, least_depth }: Conditions,
         clock: Clock,
         now: Time,
         changes: &mut Vec<Change>,
@@ -332,11 +330,9 @@ impl<A: Actor> Shard<A> {
                     // If stored messages alone fill the budget, only their handlers can make room.
                     let frees_no_state = uses_database && (has_states || !is_stored);
                     let over = || Box::new(OverBudget { timers: sizes(), own_bytes, frees_no_state });
-                    let send_refusal = (level < HOLDS_LEVEL)
-                        .then_some(NEEDS_LEVEL)
-                        .or((is_timer && is_twice_full).then_some(BUDGET_USED));
+                    let may_send = !(is_timer && is_twice_full);
                     let mut input: Input =
-                        letter.input::<A>(&self.limits, (is_full && !is_timer).then(over), send_refusal, now);
+                        letter.input::<A>(&self.limits, (is_full && !is_timer).then(over), may_send, now);
                     input.depth = input.depth.max(least_depth);
                     input
                 };
@@ -375,7 +371,6 @@ impl<A: Actor> Shard<A> {
         key: &Arc<str>,
         results: Vec<Handled>,
         clock: Clock,
-        level: u8,
         now: Time,
         changes: &mut Vec<Change>,
     ) -> Option<Uncalled> {
@@ -390,8 +385,7 @@ impl<A: Actor> Shard<A> {
             match (&letter.source, &change.outcome) {
                 (Source::Timer { name, .. }, outcome @ (Outcome::Refused(why) | Outcome::Failed(why))) => {
                     // An actor that is not durable has lost the state for which the timer was meant.
-                    let may_repeat = self.limits.is_durable && level >= HOLDS_LEVEL;
-                    let is_lost = !may_repeat && matches!(outcome, Outcome::Failed(_))
+                    let is_lost = !self.limits.is_durable && matches!(outcome, Outcome::Failed(_))
                         || planted!(self.limits.mutant, FailedTimersDropped);
                     let retry_after = match is_lost {
                         true => None,
@@ -425,7 +419,7 @@ impl<A: Actor> Shard<A> {
                         let unheld = if self.limits.is_durable { 0 } else { u64::from(minutes) };
                         self.memory.keep(scoped, receipt.clone(), now + Duration::from_secs(60 * unheld));
                         let mut used = letter.used_key(scoped, receipt, minutes);
-                        if level >= HOLDS_LEVEL && !planted!(self.limits.mutant, KeysNotHeld) {
+                        if !planted!(self.limits.mutant, KeysNotHeld) {
                             used.holds.push(Hold { holder: hash(A::NAME.as_bytes()), timer: None, minutes });
                         }
                         change.keyed = Some(used);

@@ -89,13 +89,12 @@ async fn ship(states: &States) -> Result<bool, Failure> {
 
 /// Follows an operator's order.
 pub(super) async fn manage(states: States, order: StoreOrder) -> Result<StoreStatus, CallError> {
-    let look = |it: &Records, level| (it.ledger().usage().phase, level);
-    let (phase, level) = states.read_with_level(Consistency::Linearizable, look).await?;
+    let phase = states.read(Consistency::Linearizable, |it| it.ledger().usage().phase).await?;
     let refused = |why: &str| Err(CallError::Refused(why.into()));
     match order {
         StoreOrder::Look => {}
         StoreOrder::MoveToLog if phase == Phase::Unused && states.store.is_none() => {}
-        StoreOrder::Adopt | StoreOrder::AdoptAnyway if level >= super::HOLDS_LEVEL => {
+        StoreOrder::Adopt | StoreOrder::AdoptAnyway => {
             adopt(&states, order == StoreOrder::AdoptAnyway).await?;
         }
         _ if phase == Phase::Unused => return refused(NOT_ATTACHED),

@@ -38,7 +38,7 @@ pub(super) const HAS_LEFT: &str = "the states are back in the log, but the datab
 const NOT_NEEDED: &str = "The states are back in the log: if the nodes have the newest disks, remove \
     `Actors::store`, or take a new, empty database with `nodewright actors adopt --anyway`";
 
-type Look = Box<dyn FnOnce(&Records, u8) + Send>;
+type Look = Box<dyn FnOnce(&Records) + Send>;
 type Proposed = Result<Committed<Result<Vec<u16>, String>>, CallError>;
 
 /// The states of one type of actors, for one piece of work with a deadline.
@@ -67,7 +67,7 @@ impl States {
             until,
             trusts_log: Arc::new(AtomicBool::new(settings.store.is_none())),
             read: |states, consistency, look| {
-                let read = Read::with_level(consistency, |it: &Registry<A>, level| look(it, level));
+                let read = Read::new(consistency, |it: &Registry<A>| look(it));
                 Box::pin(states.node.call_async(read, states.left()))
             },
             propose: |states, command| {
@@ -98,19 +98,11 @@ impl States {
         consistency: Consistency,
         read: impl FnOnce(&Records) -> T + Send + 'static,
     ) -> Result<T, CallError> {
-        self.read_with_level(consistency, |it, _| read(it)).await
-    }
-
-    pub(super) async fn read_with_level<T: Send + 'static>(
-        &self,
-        consistency: Consistency,
-        read: impl FnOnce(&Records, u8) -> T + Send + 'static,
-    ) -> Result<T, CallError> {
         // The log fills the place before it answers, so nobody waits for the lock.
         let place = Arc::new(Mutex::new(None));
         let filled = place.clone();
-        let look = move |it: &Records, level| {
-            let seen = read(it, level);
+        let look = move |it: &Records| {
+            let seen = read(it);
             *filled.lock().unwrap_or_else(PoisonError::into_inner) = Some(seen);
         };
         (self.read)(self, consistency, Box::new(look)).await?;
@@ -180,7 +172,6 @@ impl States {
             self.query(Query::Bind(cluster)).await?;
             binding = self.query(Query::Load(Vec::new())).await?.binding;
         }
-        // Any other binding of this cluster follows a shipment, and so proves the level that the next step needs.
         if binding.ok_or_else(|| Failure::lasting(ORPHANS))? != (Binding { cluster, head: Head::default() }) {
             self.proven(Query::Load(Vec::new()), Heads::default()).await?;
         }

@@ -3,7 +3,6 @@
 //! One command is open at a time, and takes all changes that have arrived meanwhile. An answer without a change goes
 //! through a command too: only the log can confirm that this node still owns the shard.
 
-use super::HOLDS_LEVEL;
 use super::LOG;
 use super::holds::{HOLD_BYTES, Hold, ScopedKey};
 use super::ledger::{Receipt, ShardWrite, StoredTimer, Supplement, WholeWrite};
@@ -46,8 +45,6 @@ pub(super) struct Change {
 pub(super) struct UsedKey {
     pub(super) key: ScopedKey,
     pub(super) receipt: Receipt,
-    /// Replaces the receipt's fingerprint while an older program may become the owner.
-    pub(super) about_at_level_2: u64,
     pub(super) holds: Vec<Hold>,
 }
 
@@ -105,7 +102,7 @@ impl Storage {
     }
 
     /// Returns the command to propose now. Its outcome goes to [`Storage::stored`] or [`Storage::failed`].
-    pub(super) fn command(&mut self, level: u8, now: Time) -> Option<Command> {
+    pub(super) fn command(&mut self, now: Time) -> Option<Command> {
         if self.is_proposing || self.staged.is_empty() || now < self.retry_at {
             return None;
         }
@@ -119,10 +116,10 @@ impl Storage {
                 }
                 let (shard, epoch, number) = (change.shard, change.epoch, self.number);
                 let empty = || (ShardWrite { shard, epoch, number, ..ShardWrite::default() }, Supplement::default());
-                change.add_to(writes.entry(shard).or_insert_with(empty), level);
+                change.add_to(writes.entry(shard).or_insert_with(empty));
                 self.proposed += 1;
             }
-            self.command = Some(Command::storing(writes.into_values().collect(), level));
+            self.command = Some(Command::storing(&Vec::from_iter(writes.into_values())));
         }
         self.is_proposing = true;
         self.command.clone()
@@ -168,10 +165,10 @@ impl Change {
         160 + mail + holds + self.key.len() + answer + state + self.timers.iter().map(timer).sum::<usize>()
     }
 
-    fn add_to(&self, (write, Supplement { holds, cleared, mail }): &mut WholeWrite, level: u8) {
+    fn add_to(&self, (write, Supplement { holds, cleared, mail }): &mut WholeWrite) {
         write.states.extend(self.state.clone().map(|state| (self.key.to_string(), state)));
         mail.extend_from_slice(&self.mail);
-        let clears = matches!(self.state, Some(None)) && !self.timers.is_empty() && level >= HOLDS_LEVEL;
+        let clears = matches!(self.state, Some(None)) && !self.timers.is_empty();
         if clears {
             write.timers.retain(|(key, _), _| **key != *self.key);
             cleared.insert(self.key.to_string());
@@ -181,8 +178,7 @@ impl Change {
             write.timers.insert((self.key.to_string(), name.to_string()), stored);
         }
         if let Some(used) = &self.keyed {
-            let about = if level >= HOLDS_LEVEL { used.receipt.about } else { used.about_at_level_2 };
-            write.keyed.push((used.key, Receipt { about, answer: used.receipt.answer.clone() }));
+            write.keyed.push((used.key, used.receipt.clone()));
             holds.extend(used.holds.iter().map(|hold| (used.key, *hold)));
         }
         let (Some((sender, head)), Outcome::Done(answer)) = (&self.caller, &self.outcome) else { return };

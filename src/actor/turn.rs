@@ -86,8 +86,8 @@ pub(super) struct Input {
     pub(super) deadline: Time,
     pub(super) kind: InputKind,
     pub(super) depth: u8,
-    /// Why the handler may not send stored messages.
-    pub(super) send_refusal: Option<&'static str>,
+    /// Whether the budget has room for the stored messages of this handler.
+    pub(super) may_send: bool,
     pub(super) wants_answer: bool,
     pub(super) has_idempotency_key: bool,
     pub(super) origin: Option<Arc<Origin>>,
@@ -169,7 +169,7 @@ struct Running<A: Actor> {
     fingerprint: Option<u64>,
     origin: Option<Arc<Origin>>,
     over_budget: Option<Box<OverBudget>>,
-    send_refusal: Option<&'static str>,
+    may_send: bool,
     is_stored: bool,
 }
 
@@ -393,7 +393,7 @@ impl<A: Actor> Turn<A> {
             let answer = actor.handle(message, &mut cx).await;
             (actor, cx, answer)
         });
-        let Input { wants_answer, origin, over_budget, send_refusal, .. } = input;
+        let Input { wants_answer, origin, over_budget, may_send, .. } = input;
         Ok(Running {
             future,
             deadline,
@@ -402,7 +402,7 @@ impl<A: Actor> Turn<A> {
             fingerprint,
             origin,
             over_budget,
-            send_refusal,
+            may_send,
             is_stored,
         })
     }
@@ -543,7 +543,9 @@ impl<A: Actor> Turn<A> {
             let why = format!("it has sent a stored message to '{to_type}': add `Actors::sends_to` for that type");
             return Err(why.into());
         }
-        running.send_refusal.map_or(Ok(()), |why| Err(Failure::temporary(why)))?;
+        if !running.may_send {
+            return Err(Failure::temporary(BUDGET_USED));
+        }
         check_key(&to).map_err(|why| format!("for a stored message, {why}"))?;
         let content = body.as_ref().map_or(0, |(_, content)| *content).to_le_bytes();
         let body = limited("a stored message", body.map(|(bytes, _)| bytes))?.into();

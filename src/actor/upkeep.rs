@@ -85,11 +85,11 @@ impl<A: Actor> Upkeep<A> {
     }
 
     /// Lets receipts expire if nothing was stored for a minute, all of which this node has `wanted` that.
-    pub(super) fn sweep<C: NetComponent>(&mut self, usage: &Usage, wanted: bool, level: u8, cx: &mut Context<'_, C>) {
+    pub(super) fn sweep<C: NetComponent>(&mut self, usage: &Usage, wanted: bool, cx: &mut Context<'_, C>) {
         if !wanted || !usage.has_receipts {
             self.sweep = Unchanged::default();
         } else if self.sweep.is_due(usage.expired_at_ms, cx) {
-            cx.call_and_forget(Propose::<Registry<A>>::new(&Command::storing(Vec::new(), level)), cx.now() + ATTEMPT);
+            cx.call_and_forget(Propose::<Registry<A>>::new(&Command::storing(&[])), cx.now() + ATTEMPT);
         }
     }
 

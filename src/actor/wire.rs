@@ -18,10 +18,10 @@ const BATCH_BYTES: usize = 128 << 10;
 
 #[derive(Serialize, Deserialize, Clone, Copy)]
 pub enum Batch {
-    /// Pairs of a [`RequestHead`] and its key and message.
+    /// The requests of level 2, which no host serves any more. The variant keeps the numbers of the others.
     Requests,
     Responses,
-    /// From level 3 on: as `Requests`, each followed by a [`Rider`]. Their sender answers a probe.
+    /// Each record has a [`RequestHead`], a key, a message and a [`Rider`]. Their sender answers a probe.
     HeldRequests,
     /// Asks a sender for an echo. It has no body.
     Probe,
@@ -76,7 +76,7 @@ pub enum Errand {
     HandleNested(u8),
 }
 
-/// What a request has from level 3 on.
+/// What a request has beside its head, its key and its message.
 #[derive(Serialize, Deserialize, Default)]
 pub struct Rider {
     pub errand: Errand,
@@ -134,19 +134,9 @@ pub(super) fn records<'a, T: Deserialize<'a>>(mut body: &'a [u8]) -> impl Iterat
 pub(super) struct Outbox(Vec<(Incarnation, Vec<u8>)>);
 
 impl Outbox {
-    /// With `rider`, the record is one of [`Batch::HeldRequests`].
-    pub(super) fn request(
-        &mut self,
-        to: Incarnation,
-        head: &RequestHead,
-        key: &str,
-        message: &[u8],
-        rider: Option<&Rider>,
-    ) {
-        match rider {
-            Some(rider) => self.put(to, &(head, key, Raw(message), rider)),
-            None => self.put(to, &(head, key, Raw(message))),
-        }
+    /// Adds a record of [`Batch::HeldRequests`].
+    pub(super) fn request(&mut self, to: Incarnation, head: &RequestHead, key: &str, message: &[u8], rider: &Rider) {
+        self.put(to, &(head, key, Raw(message), rider));
     }
 
     pub(super) fn echo(&mut self, to: Incarnation, calls: &OpenCalls) {

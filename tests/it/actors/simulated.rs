@@ -337,3 +337,17 @@ fn a_host_must_say_what_happens_to_the_state_of_an_idle_actor() {
     assert!(["\"list\"", ".durable()", ".rest_after("].iter().all(|part| report.contains(part)), "{report}");
     assert!(plan(Actors::durable).is_ok() && plan(|it| it.rest_after(T)).is_ok() && plan(|it| it.hosts(false)).is_ok());
 }
+
+#[test]
+fn actors_run_only_once_the_cluster_has_reached_level_3() {
+    let mut node = Node::new("alpha", 0, 8);
+    node.has_replicated_log("alpha").highest_level(2).has_actors(lists().durable());
+    let mut world = World::new(1);
+    world.add_node("alpha", node.stack().unwrap());
+    let early = world.block_on(world.handle(FIRST).actors::<List>().ask_async("a", Order::Push(1), 5 * SECOND));
+    assert_eq!(early.map_err(|error| error.effect()), Err(Effect::NotDone));
+    world.stop(FIRST);
+    world.replace_stack(FIRST, stack("alpha", lists().durable()));
+    world.restart(FIRST, true);
+    assert_eq!(ask(&mut world, "a", Order::Push(2)), Ok(vec![2]));
+}
