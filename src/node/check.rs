@@ -57,20 +57,21 @@ impl Node {
 
     pub(super) fn checked(&mut self, access: DirectoryAccess) -> Result<CheckedSettings, StartError> {
         self.joined_before()?;
+        let mut of_host = self.find_credentials();
         let closures = match access {
             DirectoryAccess::ReadOnly => self.no_closures(),
             DirectoryAccess::Write => self.take_closures(),
         };
         let composed = self.compose(closures, Driver::Threads);
         let machine = self.machine(access);
-        let of_parts: WiringFaults = self.parts.iter().flat_map(|part| part.check_host(self)).collect();
+        of_host.extend(self.parts.iter().flat_map(|part| part.check_host(self)));
         match (composed, machine) {
-            (Ok(composed), Ok((listen, advertise, security))) if of_parts.is_empty() => {
+            (Ok(composed), Ok((listen, advertise, security))) if of_host.is_empty() => {
                 Ok(CheckedSettings { composed, listen, advertise, security })
             }
             (composed, machine) => {
                 let composed = composed.err().map(|report| report.faults);
-                let faults = [composed, machine.err(), Some(of_parts)].into_iter().flatten().flatten().collect();
+                let faults = [composed, machine.err(), Some(of_host)].into_iter().flatten().flatten().collect();
                 Err(WiringReport { node: self.name.clone(), faults }.into())
             }
         }
@@ -132,7 +133,7 @@ impl Node {
         let secret = match &self.secret {
             None if self.insecure => return Ok(Security::Insecure),
             None => return Ok(Security::LoopbackOnly),
-            Some(Secret::Given(secret)) => Ok(secret.clone()),
+            Some(Secret::Given(secret) | Secret::Temporary(secret) | Secret::New(secret, _)) => Ok(secret.clone()),
             Some(Secret::File(path)) => ClusterSecret::load(path)
                 .map_err(|error| bad(format!(".secret_file({path:?})"), error, "`nodewright keygen` makes a secret")),
         };
@@ -162,9 +163,9 @@ impl Node {
             let no_key = |error| bad(format!(".key_file({path:?})"), error, "`nodewright keygen` makes a key");
             return KeyPair::load(path).map_err(no_key);
         }
-        let made = match &self.dir {
-            Some(dir) => kept_key(dir, access),
-            None => KeyPair::generate().map_err(|error| error.to_string()),
+        let made = match (&self.dir, &self.secret) {
+            (Some(dir), Some(Secret::File(_) | Secret::Given(_) | Secret::New(..))) => kept_key(dir, access),
+            _ => KeyPair::generate().map_err(|error| error.to_string()),
         };
         made.map_err(|error| bad(".secret(..)".into(), error, ".key_file(\"node.key\")"))
     }

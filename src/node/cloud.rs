@@ -66,10 +66,9 @@ impl Node {
     /// ```
     pub fn has_cloud(&mut self, settings: impl Into<Cloud>) -> &mut Self {
         let Cloud { dir, token_file } = settings.into();
-        let (ring, tasks) = Cloud::services();
         self.has_cloud_services()
-            .has_ring(Ring { token_file: token_file.clone(), ..ring }.dir(&dir))
-            .has_steganography(Steganography { token_file, ..tasks }.dir(&dir))
+            .has_ring(Ring { token_file: token_file.clone(), ..Cloud::ring() }.dir(&dir))
+            .has_steganography(Steganography { token_file, ..Steganography::default() }.dir(&dir))
             .has_documents(&dir)
             .has_sharing_directory(dir)
     }
@@ -89,11 +88,9 @@ impl Node {
 }
 
 impl Cloud {
-    /// Returns the settings in which the services of a cloud differ from single services.
-    pub(crate) fn services() -> (Ring, Steganography) {
-        // The ring holds the pictures of other people, so other users of this machine are strangers, too.
-        let ring = Ring::default().min_part(PIECE_BYTES.into()).token_on_loopback(true);
-        (ring, Steganography::default().token_on_loopback(true))
+    /// Returns the settings of a cloud's ring, in which each piece of a shared picture is one part.
+    pub(crate) fn ring() -> Ring {
+        Ring::default().min_part(PIECE_BYTES.into())
     }
 }
 

@@ -248,13 +248,6 @@ impl Node {
                 &format!("Node::new(.., {listed})"),
             );
         }
-        if self.secret.is_some() && self.insecure {
-            bad(
-                ".insecure()".into(),
-                "a secret is set, but this call disables encryption".into(),
-                "remove one of the two",
-            );
-        }
         if self.secret.is_none() {
             for (call, set) in [
                 ("key_file", self.key_file.is_some()),
@@ -290,8 +283,10 @@ impl Node {
     fn about(&self, others: usize) -> Vec<(String, String)> {
         let listen = self.listen_text();
         let links = match (&self.secret, self.insecure) {
-            (Some(Secret::File(path)), _) => format!("encrypted with Noise, secret in {}", path.display()),
-            (Some(Secret::Given(_)), _) => "encrypted with Noise".into(),
+            (Some(Secret::File(path) | Secret::New(_, path)), _) => {
+                format!("encrypted with Noise, secret in {}", path.display())
+            }
+            (Some(Secret::Given(_) | Secret::Temporary(_)), _) => "encrypted with Noise".into(),
             (None, true) => "not encrypted: everyone who reaches the port can connect".into(),
             (None, false) => "not encrypted, loopback only".into(),
         };

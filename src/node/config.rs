@@ -321,19 +321,9 @@ impl Config {
 #[cfg(feature = "cli")]
 #[cfg_attr(not(feature = "cloud"), allow(dead_code, reason = "each service needs some of the calls"))]
 impl Config {
-    /// Adds the environment like [`Config::with_environment`], but only warns about a variable without effect.
-    pub(crate) fn with_known_variables(mut self, others: &[&str]) -> Self {
-        let known = known();
-        for (variable, name, text) in ours(environment(), others) {
-            match known.iter().find(|key| key.is(&name)) {
-                Some(key) => {
-                    self.put(&known, &name, |key| (key.variable)(&text), Origin::Variable, &variable);
-                    self.accepted_alone.insert(key.id());
-                }
-                None => log::warn!(target: "nodewright::config", "{variable} is ignored: there is no key '{name}'"),
-            }
-        }
-        self
+    /// Returns the names of the environment variables that [`Config::with_environment`] would read.
+    pub(crate) fn variables(others: &[&str]) -> Vec<String> {
+        ours(environment(), others).into_iter().map(|(variable, ..)| variable).collect()
     }
 
     /// Declares that `flag` sets `key`, and stores the flag's value, which has the syntax of an environment variable.

@@ -69,6 +69,11 @@ impl Node {
             let problem = "others can reach this address, and there is no token".to_string();
             return Err(bad(call, problem, "Http::token_file(\"http.token\"), or a loopback address"));
         }
+        if token.is_none() && !self.admits_local_clients() {
+            let problem = "the rest of this node is guarded, but without a token each user of this machine could read \
+                           and change the documents";
+            return Err(bad(call, problem.into(), "Http::token_file(\"http.token\")"));
+        }
         let origins = AllowedOrigins::parse(&http.allow_origins, token.is_some()).map_err(|problem| {
             let call = format!("Http::allow_origins({:?})", http.allow_origins);
             bad(&call, problem, "Http::allow_origins([\"https://app.example\"])")

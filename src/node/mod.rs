@@ -49,6 +49,7 @@ mod compose;
 mod config;
 #[cfg(feature = "stego")]
 pub(crate) mod converters;
+mod credentials;
 #[cfg(feature = "documents")]
 mod document_iter;
 #[cfg(feature = "documents")]
@@ -102,8 +103,6 @@ mod start;
 mod stats;
 #[cfg(feature = "stego_service")]
 mod stego;
-#[cfg(any(feature = "ring", feature = "stego_service"))]
-mod token_file;
 #[cfg(feature = "tokio")]
 mod tokio_runtime;
 #[cfg(feature = "pages")]

@@ -78,6 +78,12 @@ impl Part for WebPart {
         wrong
     }
 
+    #[cfg(feature = "http")]
+    fn has_token(&self) -> bool {
+        // The page's token does not count: the page has one in any case, and it opens no data.
+        self.http.as_ref().is_some_and(|http| http.token.is_some() || http.token_file.is_some())
+    }
+
     fn check_host(&self, node: &Node) -> Vec<WiringFault> {
         let mut faults = Vec::new();
         if let Some(address) = node.own_page_address()

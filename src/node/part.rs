@@ -40,6 +40,11 @@ pub(super) trait Part {
         Vec::new()
     }
 
+    /// Returns whether the part's settings name a token for its clients.
+    fn has_token(&self) -> bool {
+        false
+    }
+
     /// Returns why the node must not join a group for the first time with the data in `dir`.
     fn objection_to_joining(&self, _dir: &Path) -> Option<String> {
         None

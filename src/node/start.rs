@@ -7,7 +7,7 @@ use super::error::{StartError, refused};
 use super::part::Serve;
 use super::running::{LaterRunning, LeaveStep, Running, StartedNode};
 use super::send_path::SendPath;
-use super::{callback_host, callback_watchdog};
+use super::{callback_host, callback_watchdog, credentials};
 use crate::component::WiringReport;
 use crate::id::{Incarnation, Kind};
 use crate::protocol;
@@ -57,6 +57,7 @@ impl Node {
         let CheckedSettings { composed, listen, advertise, security } = self.checked(DirectoryAccess::Write)?;
         let servers = self.parts.iter().filter_map(|part| part.bind(&self).transpose()).collect::<Result<_, _>>();
         let servers = servers.map_err(|faults| WiringReport { node: self.name.clone(), faults })?;
+        self.store_credentials().map_err(|why| refused(&self.name, why))?;
         let reached_at = self.reached_at.clone();
         if let Some(advertised) = &self.advertise {
             // Without an advertised address, `start` sets the listening address once the port is known.
@@ -196,13 +197,18 @@ impl std::fmt::Debug for BoundNode {
 /// The function can return before the nodes are connected. Broadcasts wait for the connections; before a private
 /// message, wait for the event [`Online`](crate::Online).
 ///
+/// Nodes with a token for their clients also need a secret. If none of the nodes has one, they get a common secret that
+/// exists only in this process.
+///
 /// # Errors
 /// A node failed to start: see [`Node::start`]. The nodes that had already started are stopped.
 pub fn start_together<N: BorrowMut<Node>>(nodes: impl IntoIterator<Item = N>) -> Result<Vec<Running>, StartError> {
     let mut nodes: Vec<N> = nodes.into_iter().collect();
     let count = nodes.len();
-    nodes.iter_mut().for_each(|node| node.borrow_mut().started_together = count);
-    let bound = nodes.into_iter().map(|mut node| node.borrow_mut().bind()).collect::<Result<Vec<_>, _>>()?;
+    let mut nodes: Vec<&mut Node> = nodes.iter_mut().map(BorrowMut::borrow_mut).collect();
+    nodes.iter_mut().for_each(|node| node.started_together = count);
+    credentials::share_secret(&mut nodes).map_err(|why| refused(&nodes[0].name, why))?;
+    let bound = nodes.into_iter().map(Node::bind).collect::<Result<Vec<_>, _>>()?;
     let addresses: Vec<_> = bound.iter().map(BoundNode::local_addr).collect();
     let mut running = Vec::<Running>::new();
     for node in bound {

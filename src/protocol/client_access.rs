@@ -1,7 +1,6 @@
 //! Which clients may use a service through the node's port.
 //!
-//! Clients on the same machine (loopback addresses) need no token by default. All other clients must send
-//! the node's token first. A node without a token rejects them.
+//! A token holds for every client, also for those on the same machine.
 
 use crate::access_key::is_same_secret;
 use std::fmt;
@@ -10,39 +9,42 @@ use std::sync::Arc;
 
 /// The rule for the clients of one service.
 #[derive(Clone, Default)]
-pub struct ClientAccess {
-    token: Option<Arc<str>>,
-    token_on_loopback: bool,
+pub enum ClientAccess {
+    /// Clients on the same machine (loopback addresses), without a token.
+    #[default]
+    Loopback,
+    /// Clients that send this token first.
+    Token(Arc<str>),
+    /// No client is admitted by its address or by a token. The ring still accepts access keys.
+    Nobody,
 }
 
 impl ClientAccess {
-    /// Admits clients on other machines if they send this token.
+    /// Admits the clients that send this token.
     pub fn with_token(token: impl Into<Arc<str>>) -> Self {
-        ClientAccess { token: Some(token.into()), token_on_loopback: false }
-    }
-
-    /// Selects whether clients on the same machine need the token, too.
-    #[must_use]
-    pub fn token_on_loopback(self, token_on_loopback: bool) -> Self {
-        ClientAccess { token_on_loopback, ..self }
+        ClientAccess::Token(token.into())
     }
 
     /// Returns whether a client needs no token. `address` is `ip:port`, as the driver reports it.
     pub fn admits_address(&self, address: &str) -> bool {
-        !self.token_on_loopback
+        matches!(self, ClientAccess::Loopback)
             && address.parse().is_ok_and(|address: SocketAddr| address.ip().to_canonical().is_loopback())
     }
 
     /// Returns whether `given` is the node's token.
     pub fn admits_token(&self, given: &str) -> bool {
-        self.token.as_ref().is_some_and(|token| is_same_secret(token.as_bytes(), given.as_bytes()))
+        matches!(self, ClientAccess::Token(token) if is_same_secret(token.as_bytes(), given.as_bytes()))
     }
 }
 
 /// Does not show the token.
 impl fmt::Debug for ClientAccess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.token.is_some() { "ClientAccess(token)" } else { "ClientAccess(this machine)" })
+        f.write_str(match self {
+            ClientAccess::Loopback => "ClientAccess(this machine)",
+            ClientAccess::Token(_) => "ClientAccess(token)",
+            ClientAccess::Nobody => "ClientAccess(nobody)",
+        })
     }
 }
 
@@ -51,10 +53,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_clients_on_this_machine_need_no_token() {
+    fn only_a_service_without_a_token_admits_the_clients_on_this_machine() {
         let access = ClientAccess::default();
         for own in ["127.0.0.1:7000", "127.8.9.1:1", "[::1]:7000", "[::ffff:127.0.0.1]:7000"] {
             assert!(access.admits_address(own), "{own}");
+            assert!(!ClientAccess::with_token("secret").admits_address(own), "{own}");
+            assert!(!ClientAccess::Nobody.admits_address(own), "{own}");
         }
         for other in ["10.0.0.1:7000", "127.0.0.1.example:7000", "[::ffff:10.0.0.1]:7000", "client", ""] {
             assert!(!access.admits_address(other), "{other}");

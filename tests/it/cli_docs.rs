@@ -37,7 +37,7 @@ impl Drop for Directory {
 }
 
 pub fn command(args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_nodewright"));
+    let mut command = crate::process::insecure_program();
     command.arg("docs").args(args).stdin(Stdio::null());
     command
 }

@@ -39,7 +39,7 @@ impl Drop for Directory {
 }
 
 fn command(args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_nodewright"));
+    let mut command = crate::process::insecure_program();
     command.args(args).stdin(Stdio::null());
     command
 }

@@ -30,7 +30,7 @@ impl Drop for Node {
 
 impl Node {
     fn start(name: &str, listen: &str, peers: &[String], delivery: &str, records: &Path, sends: bool) -> Node {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_nodewright"));
+        let mut command = crate::process::insecure_program();
         command.args(["node", "--json", "--name", name, "--listen", listen, "--delivery", delivery]);
         command.args(["--peers", &peers.join(","), "--linger", "2s"]).arg("--record").arg(records);
         if sends {

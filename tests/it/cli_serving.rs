@@ -1,6 +1,8 @@
 //! All serving commands in one table: they take the same options, file and variables, keep their identity, and word
 //! their errors alike.
 
+mod access;
+
 use crate::cli_docs::Directory;
 use crate::process::Port;
 use crate::wait;
@@ -12,7 +14,14 @@ use std::process::{Child, Command, Output, Stdio};
 const COMMANDS: [&str; 6] = ["node", "docs serve", "ring serve", "stego serve", "cloud serve", "ring join"];
 
 /// A folder in which commands run. It has the files `secret` and `token`.
-pub struct Site(pub Directory);
+pub struct Site(pub Directory, Servers);
+
+/// Whether the servers of a [`Site`] demand credentials.
+#[derive(Clone, Copy, PartialEq)]
+enum Servers {
+    Insecure,
+    Guarded,
+}
 
 /// A server's process; killed when dropped.
 pub struct Server(pub Child);
@@ -25,8 +34,18 @@ impl Drop for Server {
 }
 
 impl Site {
+    /// A site for tests that are not about access. Its servers demand only the credentials that they are given.
     pub fn new() -> Self {
-        let site = Site(Directory::new());
+        Site::with(Servers::Insecure)
+    }
+
+    /// A site whose servers have the defaults that users get.
+    pub fn guarded() -> Self {
+        Site::with(Servers::Guarded)
+    }
+
+    fn with(servers: Servers) -> Self {
+        let site = Site(Directory::new(), servers);
         assert!(site.run("keygen --secret secret").status.success());
         site.write("token", "a-token-of-sufficient-length");
         site
@@ -43,7 +62,7 @@ impl Site {
             line.split_whitespace().partition(|it| it.starts_with("NODEWRIGHT_"));
         command.env_clear().envs(variables.iter().filter_map(|it| it.split_once('=')));
         command.env("NODEWRIGHT_DISK_WARNING_BYTES", "1").args(words).current_dir(self.0.path(""));
-        command.stdin(Stdio::null());
+        command.envs((self.1 == Servers::Insecure).then_some(("NODEWRIGHT_INSECURE", "true"))).stdin(Stdio::null());
         command
     }
 
@@ -122,26 +141,32 @@ fn a_mistake_is_named_as_it_was_written() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let taken = taken.local_addr().expect("bound");
     for_all(&taken.to_string(), |command| {
-        let site = Site::new();
+        let site = Site::guarded();
         site.write("open.toml", "listen = '0.0.0.0:0'");
         site.write("typo.toml", "lisen = '127.0.0.1:0'");
         let http = "--token-file token --http 127.0.0.1:0";
         let local = format!("--listen 127.0.0.1:0 {http}");
+        // A lone node would make its own secret.
+        let joins = format!("NODEWRIGHT_JOIN={taken} {http}");
         for (options, status, expected) in [
-            (format!("--listen 0.0.0.0:0 {http}"), 2, ["--listen 0.0.0.0:0: others can reach", "fix: --secret-file"]),
-            (format!("-c open.toml {http}"), 2, ["open.toml: listen = \"0.0.0.0:0\": others", "fix: secret_file = "]),
+            (format!("--listen 0.0.0.0:0 {joins}"), 2, ["--listen 0.0.0.0:0: others can reach", "fix: --secret-file"]),
+            (format!("-c open.toml {joins}"), 2, ["open.toml: listen = \"0.0.0.0:0\": others", "fix: secret_file = "]),
             (format!("-c typo.toml {http}"), 2, ["typo.toml: unknown key 'lisen'", "did you mean 'listen'"]),
             (format!("NODEWRIGHT_SECRET_FILE=none {local}"), 2, ["NODEWRIGHT_SECRET_FILE=none: ", "keygen"]),
             (format!("--advertise none {local}"), 2, ["--advertise none: ", "fix: --advertise 127"]),
-            (format!("--key-file token {local}"), 2, ["--key-file token: ", "fix: --secret-file"]),
+            (format!("--key-file token --listen 127.0.0.1:0 {joins}"), 2, ["--key-file token: ", "fix: --secret-file"]),
             (format!("--heartbeat 0s {local}"), 2, ["--heartbeat 0ms: ", "fix: --heartbeat 500ms"]),
             (format!("--exclude-after 1ms {local}"), 2, ["--exclude-after 1ms: ", "fix: --exclude-after 30s"]),
             (
-                format!("--listen 127.0.0.1:0 --token-file token --http {taken}"),
+                format!("--listen 127.0.0.1:0 --secret-file secret --token-file token --http {taken}"),
                 2,
                 ["1. --http 127", "fix: --http 127"],
             ),
-            (format!("--listen {taken} {http}"), 1, ["cannot listen on", "choose another with --listen host:port"]),
+            (
+                format!("--listen {taken} --secret-file secret {http}"),
+                1,
+                ["cannot listen on", "choose another with --listen host:port"],
+            ),
         ] {
             let line = format!("{command} --name alpha --dir data {options}");
             let output = site.run(&line);
@@ -164,9 +189,9 @@ fn each_command_refuses_what_its_service_cannot_do() {
         ("ring serve --dir data --listen 127.0.0.1:0 --http-token-file token", "has no effect without --http"),
         ("ring join 127.0.0.1:1 --dir data --listen 127.0.0.1:0 --token-file none", "--token-file none: "),
         ("ring join 127.0.0.1:1 --dir data --listen 127.0.0.1:0 -- --token-file none", "--token-file none: "),
-        ("NODEWRIGHT_OWN=1 NODEWRIGHT_RING_COPIES=3 docs serve --dir data --collections a/b", "--collections a/b: "),
+        ("docs serve --dir data --collections a/b", "--collections a/b: "),
         ("docs serve --dir data --http 0.0.0.0:0", "fix: --token-file http.token, or a loopback address"),
-        ("cloud serve --dir data --http 127.0.0.1:0", "--http needs --token-file"),
+        ("cloud serve --dir data --http 127.0.0.1:0", "fix: --token-file"),
         ("cloud serve --dir data --allow-origin http://a.example", "--allow-origin has no effect without --http"),
         (&format!("ring serve --dir data {wildcard}"), "add --advertise HOST:PORT"),
     ] {

@@ -11,6 +11,23 @@ use std::time::{Duration, Instant};
 
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
+/// Returns the command with the defaults that users get. It lacks the variables that steer the tests, because a server
+/// refuses variables that it does not know.
+pub(crate) fn program() -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_nodewright"));
+    for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("NODEWRIGHT_")) {
+        command.env_remove(name);
+    }
+    command
+}
+
+/// Returns the command for tests that are not about access. Its servers demand only the credentials that they are given.
+pub(crate) fn insecure_program() -> Command {
+    let mut command = program();
+    command.env("NODEWRIGHT_INSECURE", "true");
+    command
+}
+
 /// Reserves a system-assigned port by binding it without listening. Only an explicit bind can reuse the port.
 pub(crate) struct Port {
     pub(crate) address: SocketAddr,
@@ -55,9 +72,8 @@ impl Process {
     }
 
     fn command(args: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_nodewright"));
+        let mut command = insecure_program();
         command.args(["node", "--json"]).args(args).env("RUST_LOG", "info");
-        command.env_remove("NODEWRIGHT_SCREENSHOTS"); // a node rejects unknown variables
         command
     }
 

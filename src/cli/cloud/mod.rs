@@ -11,7 +11,7 @@ use super::terminal::Terminal;
 use super::values::duration;
 use crate::error::{CallError, Effect};
 use crate::node::sharing::Sharing;
-use crate::node::{Cloud, Documents, NodeClient};
+use crate::node::{Cloud, Documents, NodeClient, Steganography};
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::invitation::Invitation;
 use serde_json::json;
@@ -205,6 +205,7 @@ fn no_circle(error: SharingError) -> CliError {
 }
 
 fn up(args: &UpArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
+    super::supervise::refuse_node_variables()?;
     let stop = stop_requests(false)?;
     let report = |event: &serde_json::Value, text: &str| terminal.report(json, event, text);
     let origins = args.origins.checked(true)?;
@@ -230,17 +231,13 @@ fn up(args: &UpArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
 
 fn serve_node(args: &ServeArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
     let mut config = args.server.over(args.server.file()?);
-    let (ring, tasks) = Cloud::services();
-    config.add_part(&ring);
-    config.add_part(&tasks);
+    config.add_part(&Cloud::ring());
+    config.add_part(&Steganography::default());
     config.add_part(&Documents::default());
     config.add_part(&Sharing::default());
     config.or_default("port", 7400);
     args.origins.apply(&mut config);
     args.server.serve_documents(&mut config);
-    if config.has_part("http") && !["token_file", "http.token_file", "http.token"].iter().any(|key| config.has(key)) {
-        return Err(CliError::usage("--http needs --token-file: a cloud demands the token also on this machine"));
-    }
     let mut server = Server::of_service(config)?;
     server.node.has_cloud_services();
     server.serve(args.server.supervised, json, terminal, |running| ReadyMessage {

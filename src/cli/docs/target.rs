@@ -41,7 +41,7 @@ pub(super) struct StoreArgs {
     #[command(flatten)]
     tls: ClientTlsArgs,
     /// Time limit for a request, including retries
-    #[arg(long, alias = "within", value_name = "TIME", default_value = "10s", value_parser = duration)]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
     pub(super) timeout: Duration,
     /// Print one JSON object per line
     #[arg(long)]
@@ -202,6 +202,7 @@ impl StoreArgs {
         // Once the node leads, its log marks the folder.
         let _claim = FolderClaim::take(dir, Layout::Node)?;
         let mut node = Node::new(EMBEDDED, 0, 1);
+        node.temporary_secret().map_err(CliError::failed)?;
         node.id_from(dir).keeps_limits().has_documents(dir);
         if only_reads {
             node.dir_unchanged();

@@ -177,6 +177,7 @@ impl DocsCluster {
 }
 
 pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
+    supervise::refuse_node_variables()?;
     let interrupted = crate::cli::serving::stop_requests(false)?;
     let origins = args.origins.checked(false)?;
     let mut cluster = DocsCluster::open(&args.dir, args.nodes, args.base_port)?;

@@ -7,7 +7,7 @@ mod recording;
 use super::pages;
 use super::records::{FLUSH_EVERY, FLUSH_EVERY_IDLE, HistoryRecord};
 use super::report::{NodeReport, ReportEvent};
-use super::serving::{OTHER_VARIABLES, Server, ServerArgs};
+use super::serving::{Server, ServerArgs};
 use super::terminal::Terminal;
 use super::values::{duration, rate};
 use super::{CliError, payload, process};
@@ -102,8 +102,7 @@ pub(crate) fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
         std::fs::create_dir_all(dir)
             .map_err(|error| CliError::usage(format!("--record {}: {error}", dir.display())))?;
     }
-    let config = args.server.file()?.with_environment(&OTHER_VARIABLES);
-    let mut server = Server::new(&args.server.with_options(config))?;
+    let mut server = Server::new(&args.server.over(args.server.file()?))?;
     let identity = Identity {
         name: server.node.name().to_string(),
         delivery: demo.delivery,

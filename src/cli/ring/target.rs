@@ -36,7 +36,7 @@ pub(super) struct RingArgs {
     #[command(flatten)]
     tls: ClientTlsArgs,
     /// Time limit for retries, and for a connection that makes no progress
-    #[arg(long, alias = "within", value_name = "TIME", default_value = "30s", value_parser = duration)]
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
     pub(super) timeout: Duration,
     /// Print one JSON object per line
     #[arg(long)]

@@ -140,6 +140,7 @@ struct RingProcesses<'a> {
 }
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
+    supervise::refuse_node_variables()?;
     let interrupted = stop_requests(false)?;
     if args.overwrite {
         delete_ring(&args.dir)?;

@@ -68,7 +68,7 @@ pub(in crate::cli) struct ServerArgs {
     /// Names bound to public keys, separated by commas; another key under such a name is refused
     #[arg(long, value_name = "NAME@KEY,...")]
     pin_key: Option<String>,
-    /// File with the token for clients of documents, files and image tasks; without it, other machines are rejected
+    /// File with the token that every client of documents, files and image tasks must send
     #[arg(long, value_name = "FILE")]
     token_file: Option<String>,
     /// Address of the web page with the state of the cluster; `docs` and `cloud` also serve the documents there
@@ -111,16 +111,9 @@ impl ServerArgs {
         self.config.as_deref().map_or_else(|| Ok(Config::default()), Config::read).map_err(CliError::usage)
     }
 
-    /// Adds the environment and the options to the values of a file, for the command of a service.
-    ///
-    /// A variable without effect causes only a warning: scripts for these commands may use the prefix for their own
-    /// variables.
-    #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+    /// Adds the environment and the options to the values of a file.
     pub(in crate::cli) fn over(&self, file: Config) -> Config {
-        self.with_options(file.with_known_variables(&OTHER_VARIABLES))
-    }
-
-    pub(in crate::cli) fn with_options(&self, mut config: Config) -> Config {
+        let mut config = file.with_environment(&OTHER_VARIABLES);
         if !self.join.is_empty() {
             // The file of the initial members also serves a node that joins them.
             config.remove("has_peers");

@@ -212,6 +212,7 @@ impl StegoCluster {
 }
 
 pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
+    supervise::refuse_node_variables()?;
     let interrupted = stop_requests(false)?;
     let pace = if args.as_in_files { PollInterval::AS_IN_FILES } else { PollInterval::QUICK };
     let mut cluster = StegoCluster::open(&args.dir, args.servers, args.base_port, args.workers, pace)?;

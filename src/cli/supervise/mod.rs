@@ -37,16 +37,34 @@ pub fn keep(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
     Ok((socket, address))
 }
 
-/// Returns this program as the command for a node of a service. The parent chooses all settings of its nodes, so they
-/// inherit no variable that configures a node, except the limit of the warning about disk space.
+/// The variables that the nodes of a service inherit. The parent chooses all their other settings.
+const INHERITED: [&str; 2] = ["NODEWRIGHT_DISK_WARNING_BYTES", "NODEWRIGHT_INSECURE"];
+
+/// Returns this program as the command for a node of a service.
 pub fn node_command() -> io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
     for (name, _) in std::env::vars_os() {
-        if name.as_encoded_bytes().starts_with(b"NODEWRIGHT_") && name != "NODEWRIGHT_DISK_WARNING_BYTES" {
+        if name.as_encoded_bytes().starts_with(b"NODEWRIGHT_") && !INHERITED.iter().any(|it| name == *it) {
             command.env_remove(name);
         }
     }
     Ok(command)
+}
+
+/// Refuses to run a local cluster while the environment has settings that its nodes would not get. The user would
+/// otherwise rely on a setting, such as a token, that has no effect.
+#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+pub(super) fn refuse_node_variables() -> Result<(), super::CliError> {
+    let mut ignored = crate::node::Config::variables(&super::serving::OTHER_VARIABLES);
+    ignored.retain(|name| !INHERITED.contains(&name.as_str()));
+    if ignored.is_empty() {
+        return Ok(());
+    }
+    Err(super::CliError::usage(format!(
+        "{} would have no effect, because this command chooses the settings of its nodes (nothing was started): \
+         unset each variable and use the options of this command, or start the nodes with `serve`",
+        ignored.join(", ")
+    )))
 }
 
 /// A child process that exits with its parent, and is killed on drop.

@@ -61,7 +61,8 @@ const CALLS: &[Key<Node>] = calls! {
             let (name, key) = pin.split_once('@').unwrap_or((&pin, ""));
             node.pin_key(name.trim(), key.trim());
         };
-    /// Connections are not encrypted: everyone who reaches the port can connect, read and write.
+    /// Runs without the credentials that the node was not given. Without a secret, everyone who reaches the port can
+    /// read and write. A service without a token serves all programs on this machine.
     insecure: bool = "false" => |node, on| if on { node.insecure(); };
     /// The voters as "host:port" or "name@host:port", the same list on all nodes. It may contain this node.
     has_peers: Vec<String> = "[]" => |node, peers| node.has_peers(peers);

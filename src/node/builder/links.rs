@@ -84,7 +84,9 @@ impl Node {
         self
     }
 
-    /// Allows unencrypted connections on any address. Everyone who reaches the port can connect, read and write.
+    /// Lets the node run without the credentials that it was not given. Without a secret, its connections are not
+    /// encrypted, on any address, and everyone who reaches the port can read and write. A service without a token serves
+    /// all programs on this machine. A secret or a token that the node has still holds.
     pub fn insecure(&mut self) -> &mut Self {
         self.insecure = true;
         self

@@ -127,6 +127,10 @@ struct Change {
 pub(in crate::node) enum Secret {
     File(PathBuf),
     Given(ClusterSecret),
+    /// Made by this process for its own nodes. Neither the secret nor the node's key is stored.
+    Temporary(ClusterSecret),
+    /// Made by a lone node, which writes it to this file when it starts.
+    New(ClusterSecret, PathBuf),
 }
 
 /// Maximum length of a node name. Names are sent in the handshake and used in file and thread names.

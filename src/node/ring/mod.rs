@@ -49,11 +49,9 @@ settings! {
         visible_parts: bool = false;
         /// Larger files are refused. Without this setting: 1 PiB.
         max_file_size: Option<u64> = None, from |bytes: u64| Some(bytes), as "\"10GiB\"";
-        /// File with a token, in one line. Clients on other machines must send `AUTH <token>` first; without a token,
-        /// they are rejected.
+        /// File with a token, in one line. Every client must send `AUTH <token>` first. Without a token, clients on
+        /// other machines are rejected.
         token_file: Option<PathBuf> = None, from |path: impl Into<PathBuf>| Some(path.into()), as "\"ring.token\"";
-        /// Clients on this machine need the token, too.
-        token_on_loopback: bool = false;
     }
 }
 
@@ -130,16 +128,15 @@ impl Node {
 
 impl Ring {
     /// Returns all values that cannot be used.
-    fn check(&self) -> Vec<Wrong> {
+    fn check(&self, node: &Node) -> Vec<Wrong> {
         let copies = (!(1..=8).contains(&self.copies))
             .then(|| Wrong::new(format!("Ring::copies({})", self.copies), "a part has 1 to 8 copies", "copies(2)"));
-        copies.into_iter().chain(self.access().err()).collect()
+        copies.into_iter().chain(self.access(node).err()).collect()
     }
 
-    /// Reads the token for clients on other machines.
-    fn access(&self) -> Result<ClientAccess, Wrong> {
-        let access = super::token_file::client_access("Ring", self.token_file.as_deref())?;
-        Ok(access.token_on_loopback(self.token_on_loopback))
+    /// Returns which clients the ring serves on `node`.
+    fn access(&self, node: &Node) -> Result<ClientAccess, Wrong> {
+        node.client_access("Ring", self.token_file.as_deref())
     }
 }
 
@@ -173,8 +170,12 @@ impl Part for RingPart {
         tables.table::<Ring>(Node::has_ring);
     }
 
-    fn check(&self, _: &Node) -> Vec<Wrong> {
-        self.added.iter().flat_map(|(ring, _)| ring.check()).collect()
+    fn check(&self, node: &Node) -> Vec<Wrong> {
+        self.added.iter().flat_map(|(ring, _)| ring.check(node)).collect()
+    }
+
+    fn has_token(&self) -> bool {
+        self.added.as_ref().is_some_and(|(ring, _)| ring.token_file.is_some())
     }
 
     fn add_components(&self, node: &Node, assembly: &mut Assembly<'_>) {
@@ -192,7 +193,7 @@ impl Part for RingPart {
             undo: ring.undo,
             repair_after: Some(ring.repair_after).filter(|time| !time.is_zero()),
             size_max: ring.max_file_size.map_or(usual.size_max, |bytes| bytes.min(usual.size_max)),
-            access: ring.access().unwrap_or_default(), // a node with a wrong token file does not start
+            access: ring.access(node).unwrap_or(ClientAccess::Nobody), // a node with a wrong token file does not start
             may_join: self.may_join,
             shares_log: node.shares_log_with_ring(),
             #[cfg(feature = "lab")]

@@ -46,6 +46,10 @@ impl DirectoryPart {
     pub(super) fn new(settings: Sharing, entropy: Entropy, call: String) -> Self {
         DirectoryPart { added: Some((settings, entropy, call)) }
     }
+
+    pub(in crate::node) fn is_added(&self) -> bool {
+        self.added.is_some()
+    }
 }
 
 impl Part for DirectoryPart {

@@ -127,7 +127,7 @@ fn with_new_invitation(saved: Profile, invitation: Invitation, has_circle: bool)
 fn start_cluster(addresses: &Addresses, folder: &ProfileFolder) -> Result<Running, SharingError> {
     let listen = addresses.cluster_listen();
     let mut node = closed_node("cluster", &listen)?;
-    node.has_ring(Ring::from(folder.cluster_dir()).copies(1).token_on_loopback(true));
+    node.has_ring(Ring::from(folder.cluster_dir()).copies(1));
     node.has_sharing_directory(folder.cluster_dir()).start().map_err(|error| {
         local(format!("the peer's own cluster cannot start: {}", explain(&error, "'listen' or 'cluster_listen'")))
     })

@@ -1,6 +1,5 @@
 //! Settings of the steganography service.
 
-use super::super::token_file::client_access;
 use crate::service::stego::MemoryBudget;
 use crate::service::stego::service::{Config, frame::LIMIT_BYTES_MAX};
 use crate::settings::{Wrong, settings};
@@ -37,11 +36,9 @@ settings! {
         report_timeout: Duration = Config::default().unheard_after;
         /// Cover image for clients that send only a payload.
         cover_file: Option<PathBuf> = None, from |path: impl Into<PathBuf>| Some(path.into()), as "\"cover.png\"";
-        /// File with a token, in one line. Clients on other machines must send the token; without a token, they are
-        /// rejected.
+        /// File with a token, in one line. Every client must send the token. Without a token, clients on other
+        /// machines are rejected.
         token_file: Option<PathBuf> = None, from |path: impl Into<PathBuf>| Some(path.into()), as "\"stego.token\"";
-        /// Clients on this machine need the token, too.
-        token_on_loopback: bool = false;
         /// Publishes each result as the event `TaskDone`.
         publish_results: bool = false;
     }
@@ -55,7 +52,8 @@ impl<P: Into<PathBuf>> From<P> for Steganography {
 }
 
 impl Steganography {
-    /// Checks the values, reads the files, and returns the component's configuration without an address.
+    /// Checks the values, reads the files, and returns the component's configuration without an address and
+    /// without the rule for clients.
     pub(super) fn config(&self) -> Result<Config, Wrong> {
         let times = || Duration::from_millis(10)..=Duration::from_secs(86_400);
         let read_cover = |path: &PathBuf| {
@@ -73,8 +71,6 @@ impl Steganography {
             look_every: in_range("check_every", self.check_every, times())?,
             unheard_after: self.report_timeout,
             cover: self.cover_file.as_ref().map(read_cover).transpose()?,
-            access: client_access("Steganography", self.token_file.as_deref())?
-                .token_on_loopback(self.token_on_loopback),
             publish_results: self.publish_results,
             ..Config::default()
         })

@@ -59,7 +59,7 @@ impl Cluster {
 
     pub(crate) fn command(&self, node: usize, dir: &Path) -> Command {
         let peers: Vec<String> = self.ports[..self.first].iter().map(|port| port.address.to_string()).collect();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_nodewright"));
+        let mut command = crate::process::insecure_program();
         command.args(["ring", "serve", "--json", "--supervised", "--listen", &self.address(node).to_string()]);
         command
             .arg("--dir")

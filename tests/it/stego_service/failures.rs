@@ -36,7 +36,7 @@ struct Up {
 impl Up {
     fn start(servers: usize) -> Self {
         let folder = Folder::new("up");
-        let mut child = Command::new(env!("CARGO_BIN_EXE_nodewright"))
+        let mut child = crate::process::insecure_program()
             .args(["stego", "up", "--restart", "--json", "--servers", &servers.to_string(), "--dir", &folder.path("c")])
             .stdout(Stdio::piped())
             .spawn()

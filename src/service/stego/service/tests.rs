@@ -74,7 +74,7 @@ fn a_client_on_another_machine_is_rejected_without_the_token() {
 }
 
 #[test]
-fn a_client_on_another_machine_is_served_with_the_token_and_one_on_this_machine_without() {
+fn each_client_needs_the_token_also_on_this_machine() {
     let mut server = Server::start(ClientAccess::with_token(TOKEN));
     server.connect(1, "10.0.0.9:5000");
     assert!(matches!(server.ask(1, &hello(Some(TOKEN))), (TaskReply::Welcome(_), false)));
@@ -83,7 +83,7 @@ fn a_client_on_another_machine_is_served_with_the_token_and_one_on_this_machine_
     let (text, closed) = server.send(2, format!(r#"{{"Auth":{{"token":"{TOKEN}"}}}}"#).as_bytes());
     assert_eq!((&text[..], closed), (&br#"{"AuthResponse":{"success":true}}"#[..], false));
     server.connect(3, "127.0.0.1:5002");
-    assert!(matches!(server.ask(3, &TaskRequest::Stats), (TaskReply::Stats(_), false)));
+    assert_eq!(server.ask(3, &TaskRequest::Stats), (TaskReply::Refused(TaskRejection::NoToken), true));
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn connections_without_a_token_take_no_place_of_others() {
     server.connect(301, "10.0.0.8:5000");
     assert!(matches!(server.ask(301, &hello(Some(TOKEN))), (TaskReply::Welcome(_), false)));
     server.connect(302, "127.0.0.1:5000");
-    assert!(matches!(server.ask(302, &TaskRequest::Stats), (TaskReply::Stats(_), false)));
+    assert!(matches!(server.ask(302, &hello(Some(TOKEN))), (TaskReply::Welcome(_), false)));
 }
 
 #[test]

@@ -1,0 +1,94 @@
+//! Who may use a server: each way to its data needs the token or the secret, also on this machine.
+
+use super::{Site, said};
+use crate::process::{DEADLINE, Port};
+use nodewright::documents::{BearerToken, Http};
+use nodewright::{Node, NodeClient, Security, start_together};
+
+/// Runs a command that must fail and print `text`.
+#[track_caller]
+fn refused(site: &Site, line: &str, text: &str) {
+    let output = site.run(line);
+    assert!(!output.status.success() && said(&output).contains(text), "{line}: {}", said(&output));
+}
+
+#[test]
+fn a_store_with_a_token_gives_strangers_neither_a_key_nor_a_backup() {
+    let (site, ports) = (Site::guarded(), [Port::keep(), Port::keep()]);
+    let [link, http] = ports.each_ref().map(|port| port.address);
+    let serve = format!("docs serve --dir store --listen {link} --http {http} --token-file token");
+    let server = site.start(&serve);
+    site.until(&format!("docs create people --at {http} --token-file token"), 0, "");
+    refused(&site, &format!("docs list --at {http}"), "token");
+    refused(&site, &format!("cluster keys add me --right write --out me.key --at {link}"), "secret");
+    refused(&site, &format!("cluster backup all.nwc --at {link}"), "secret");
+    // The operator finds the secret in the node's folder, and it stays the same.
+    let secret = std::fs::read_to_string(site.0.path("store/cluster.secret")).expect("the node has made it");
+    site.write("kept.secret", &secret);
+    drop(server);
+    let _server = site.start(&serve);
+    site.until(&format!("cluster members --at {link} --secret-file kept.secret"), 0, "");
+}
+
+#[test]
+fn the_token_of_files_and_image_tasks_holds_on_this_machine() {
+    for (service, client) in [("ring", "ring list"), ("stego", "stego stats")] {
+        let (site, port) = (Site::guarded(), Port::keep());
+        let at = port.address;
+        let _server =
+            site.start(&format!("{service} serve --dir data --listen {at} --token-file token --secret-file secret"));
+        site.until(&format!("{client} --at {at} --token-file token"), 0, "");
+        refused(&site, &format!("{client} --at {at}"), "token");
+    }
+}
+
+#[test]
+fn a_token_for_one_service_closes_the_others_of_the_node() {
+    let (site, ports) = (Site::guarded(), [Port::keep(), Port::keep()]);
+    let [link, http] = ports.each_ref().map(|port| port.address);
+    site.write("both.toml", "[http]\ntoken_file = 'token'\n[ring]\n");
+    let _server = site.start(&format!("docs serve --config both.toml --dir data --listen {link} --http {http}"));
+    site.until(&format!("docs list --at {http} --token-file token"), 0, "");
+    refused(&site, &format!("ring list --at {link}"), "token");
+}
+
+#[test]
+fn a_node_with_others_makes_no_secret_of_its_own() {
+    let (site, other) = (Site::guarded(), Port::keep());
+    for option in ["--peers", "--join"] {
+        let line = format!("ring serve --dir data --listen 127.0.0.1:0 --token-file token {option} {}", other.address);
+        refused(&site, &line, &format!("{option} {}: without a secret", other.address));
+        refused(&site, &line, "fix: --secret-file cluster.secret on all nodes");
+        assert!(!std::fs::exists(site.0.path("data")).expect("readable"), "nothing is written");
+    }
+}
+
+#[test]
+fn a_variable_that_would_be_ignored_stops_the_start() {
+    let site = Site::guarded();
+    for (line, text) in [
+        ("NODEWRIGHT_TOKENFILE=token docs serve --dir data --http 127.0.0.1:0", "did you mean 'token_file'"),
+        ("NODEWRIGHT_RING_COPIES=3 docs serve --dir data --http 127.0.0.1:0", "has no effect without ring.dir"),
+        ("NODEWRIGHT_TOKEN_FILE=token docs up --dir data", "NODEWRIGHT_TOKEN_FILE would have no effect"),
+        ("NODEWRIGHT_TOKEN_FILE=token ring up --dir data --base-port 0 --no-gateway", "would have no effect"),
+        ("NODEWRIGHT_TOKEN_FILE=token stego up --dir data", "would have no effect"),
+        ("NODEWRIGHT_TOKEN_FILE=token cloud up --dir data", "would have no effect"),
+    ] {
+        refused(&site, line, text);
+        assert!(!std::fs::exists(site.0.path("data")).expect("readable"), "{line}");
+    }
+}
+
+#[test]
+fn the_nodes_of_one_program_share_a_secret_if_one_has_a_token() {
+    let site = Site::guarded();
+    let [mut alpha, beta] = ["alpha", "beta"].map(|name| Node::new(name, 0, 2).has_documents(site.0.path(name)).take());
+    alpha.has_http(Http::from("127.0.0.1:0").token(BearerToken::new("0123456789abcdef").expect("a token")));
+    let nodes = start_together([alpha, beta]).expect("they start");
+    nodes[1].documents().timeout(DEADLINE).create_collection("people").expect("both nodes are connected");
+    for node in &nodes {
+        let address = node.local_addr().expect("listens").to_string();
+        assert!(NodeClient::connect([address], Security::LoopbackOnly).is_err());
+    }
+    nodes.iter().for_each(|node| node.stop());
+}
