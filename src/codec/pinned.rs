@@ -34,17 +34,6 @@ fn stored() -> Vec<String> {
     texts.flat_map(|text| text.lines().map(String::from).collect::<Vec<_>>()).collect()
 }
 
-/// Returns the labels and bytes of a message that only earlier releases send.
-#[cfg_attr(not(feature = "ring"), allow(dead_code))]
-pub(crate) fn of_a_release(name: &str) -> BTreeMap<String, Vec<u8>> {
-    let example = |line: &String| {
-        let (label, hex) = line.strip_prefix(&format!("{name} "))?.rsplit_once(' ')?;
-        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex digits");
-        Some((label.to_owned(), (0..hex.len()).step_by(2).map(byte).collect()))
-    };
-    stored().iter().filter_map(example).collect()
-}
-
 /// With the variable `PRINT_PINNED`, only prints the examples, for `tests/python/promises/pin_bytes.py`.
 pub(crate) fn check(name: &str, types: &[BTreeMap<String, String>]) {
     let mut today = BTreeMap::new();
@@ -300,7 +289,6 @@ fn all_stored_bytes_have_a_test() {
     }
     let sources = sources(concat!(env!("CARGO_MANIFEST_DIR"), "/src").as_ref());
     for name in stored().iter().filter_map(|line| line.split(' ').next()).collect::<BTreeSet<_>>() {
-        let tests = [format!("pinned!({name}:"), format!("of_a_release({name:?})")];
-        assert!(tests.iter().any(|test| sources.contains(test)), "put `pinned!({name}: ..)` back, beside its types");
+        assert!(sources.contains(&format!("pinned!({name}:")), "put `pinned!({name}: ..)` back, beside its types");
     }
 }

@@ -201,7 +201,7 @@ impl Client {
     /// Brings back a deleted file, and returns its new version. Unlike [`undo`](Client::undo), it never replaces a file.
     ///
     /// # Errors
-    /// The code is `Conflict` if the file exists, or if the time for undo is over. A cluster below level 3 refuses. For
+    /// The code is `Conflict` if the file exists, or if the time for undo is over. For
     /// other errors, see [`ClientError::effect`].
     pub fn undelete(&self, name: &str) -> Result<u64, ClientError> {
         version(&self.ask(&RingRequest::Undelete(checked(name)?))?.concat())
@@ -270,7 +270,7 @@ impl Client {
                 Err(ClientError::Unreachable("no majority of the nodes answers".into()))
             }
             // This client may not write there.
-            Err(error) if error.lacks_level() || error.code() == Some(ErrorCode::Auth) => Ok(()),
+            Err(error) if error.code() == Some(ErrorCode::Auth) => Ok(()),
             answer => answer.map(drop),
         })
     }

@@ -442,7 +442,15 @@ fn values_of_unknown_type_stay_in_component() {
 
 /// The only modules that may import a module `old_data`, which opens the data of old releases. Each entry ties living code
 /// to an old format, so keep this list short.
-const READS_OLD_DATA: &[&str] = &["protocol::replicated_log::state", "service::documents::store"];
+const READS_OLD_DATA: &[&str] = &[
+    "cli::cluster::folder",
+    "service::ring::chunk_store::component",
+    "service::ring::chunk_store::start",
+    "service::ring::fuzzing",
+    "service::ring::member::component",
+    "protocol::replicated_log::state",
+    "service::documents::store",
+];
 
 #[test]
 fn few_modules_know_the_data_of_old_releases() {

@@ -24,8 +24,7 @@ use std::time::{Instant, UNIX_EPOCH};
 
 /// Advice for a backup whose files were changed before it could read them.
 const NOT_HELD: &str = "The files in this backup are not of one moment. The nodes keep changed files for a backup only \
-    from cluster level 3 on, and only while it makes progress: see `nodewright upgrade --help`, or repeat the backup \
-    while no client changes files.";
+    while it makes progress: repeat the backup without suspending it, or while no client changes files.";
 
 /// Write everything that a cluster stores into one file, while the cluster runs
 #[derive(clap::Args)]

@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 /// Add, list and remove the access keys of applications, without a restart
 #[derive(clap::Args)]
 #[command(after_help = "\
-A client sends its key wherever it would send the token: in --token-file, as a bearer token, or behind AUTH. Keys need
-cluster level 3. An S3 client takes the key's name as AWS_ACCESS_KEY_ID, and the key as AWS_SECRET_ACCESS_KEY.
+A client sends its key wherever it would send the token: in --token-file, as a bearer token, or behind AUTH.
+An S3 client takes the key's name as AWS_ACCESS_KEY_ID, and the key as AWS_SECRET_ACCESS_KEY.
 To rotate a key, add one with another name, give it to the application, and remove the old one.
 
 Examples:

@@ -27,8 +27,8 @@ pub(super) struct LeadArgs {
 /// Replace each member's log with one snapshot, which frees the disk space of deleted data now
 #[derive(clap::Args)]
 #[command(after_help = "\
-The members compact one after the other, and serve meanwhile. The command connects to each of them. From cluster level 3
-on, it also drops the changes of documents up to the last deletion, so a watch that lags gets `gone`.
+The members compact one after the other, and serve meanwhile. The command connects to each of them.
+It also drops the changes of documents up to the last deletion, so a watch that lags gets `gone`.
 
 Example:
   nodewright cluster compact --at 10.0.0.1:7400 --secret-file cluster.secret")]

@@ -123,7 +123,7 @@ pub enum FileAnswer {
         moved: u64,
         left: u64,
     },
-    /// Whether the log has taken the hold. Below level 3, it cannot.
+    /// Whether the log has taken the hold.
     Held(bool),
 }
 

@@ -87,16 +87,11 @@ fn is_seated(node: &Running, timeout: Duration) -> Result<bool, CallError> {
 /// Snapshots hold the history of changes, so a deleted document takes room until its copies there are gone.
 #[cfg(feature = "documents")]
 fn forget_deleted_documents(node: &Running) -> Result<(), CallError> {
-    use crate::protocol::replicated_log::NEEDS_LEVEL;
     use crate::service::documents::{QueryAnswer, RunQuery, StoreQuery, forget_through};
     // A node without documents refuses the query.
     let chores = node.call(RunQuery { query: StoreQuery::Chores, level: Consistency::Stale }, LOCAL_TIMEOUT);
     let Ok(QueryAnswer::Chores(chores)) = chores.map(|read| read.value) else { return Ok(()) };
-    match chores.deletion.map(|deletion| node.call(forget_through(deletion), LOCAL_TIMEOUT)) {
-        // Below that level, the history stays, and the rest is still worth compacting.
-        Some(Err(CallError::Refused(why))) if why.starts_with(NEEDS_LEVEL) => Ok(()),
-        outcome => outcome.transpose().map(drop),
-    }
+    chores.deletion.map(|deletion| node.call(forget_through(deletion), LOCAL_TIMEOUT)).transpose().map(drop)
 }
 
 fn change_key(node: &Running, change: &KeyChange, timeout: Duration) -> Result<(), CallError> {

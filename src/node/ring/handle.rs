@@ -196,7 +196,7 @@ impl RingHandle {
     /// Brings back a deleted file, and returns its new version. Unlike [`undo`](RingHandle::undo), it never replaces a file.
     ///
     /// # Errors
-    /// The code is `Conflict` if the file exists, or if the time for undo is over. A cluster below level 3 refuses. For
+    /// The code is `Conflict` if the file exists, or if the time for undo is over. For
     /// other errors, see [`RingError::effect`].
     pub fn undelete(&self, name: &str) -> Result<u64, RingError> {
         self.version(RingRequest::Undelete(checked(name)?))

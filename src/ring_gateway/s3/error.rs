@@ -86,7 +86,6 @@ impl From<ClientError> for S3Error {
             _ if is(Refusal::NoUpload) => return S3Error::no_upload(),
             _ if is(Refusal::NotEmpty) => (StatusCode::CONFLICT, "BucketNotEmpty"),
             _ if is(Refusal::Outdated) => (StatusCode::SERVICE_UNAVAILABLE, OVERTAKEN),
-            _ if error.lacks_level() => (StatusCode::NOT_IMPLEMENTED, "NotImplemented"),
             (_, Some(ErrorCode::NotFound)) => return S3Error::no_key(),
             (_, Some(ErrorCode::Conflict)) => (StatusCode::CONFLICT, CONFLICT),
             (_, Some(ErrorCode::Full)) => (StatusCode::INSUFFICIENT_STORAGE, "InsufficientStorage"),

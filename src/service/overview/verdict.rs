@@ -318,9 +318,9 @@ impl Evidence<'_> {
 
     fn files_pause(&self) -> Option<ClusterVerdict> {
         let why = self.survey.all().find_map(|node| node.report()?.services.ring_pause.as_ref())?;
-        let (headline, action) = ("Files pause until the ring is converted.", format!("Next step: {why}."));
+        let (headline, reason) = ("Files pause until the ring is converted.", format!("The cause: {why}."));
         let consequence = "No file is lost, and other services go on.";
-        Some(stated(Situation::FilesOutOfReach, &[], [headline, "", consequence, &action]))
+        Some(stated(Situation::FilesOutOfReach, &[], [headline, &reason, consequence, ""]))
     }
 
     fn nearly_full(&self) -> Option<ClusterVerdict> {

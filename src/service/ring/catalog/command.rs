@@ -164,21 +164,6 @@ impl Command {
         };
         Some(Target::File(name, expected))
     }
-
-    pub fn needs_level_3(&self) -> bool {
-        use Command::{Barrier, CompleteIn, DeleteFolder, Guarded, Hold, SetLabels, StoreIn, Undelete};
-        matches!(
-            self,
-            Undelete { .. }
-                | StoreIn { .. }
-                | CompleteIn { .. }
-                | DeleteFolder { .. }
-                | SetLabels { .. }
-                | Guarded { .. }
-                | Barrier(_)
-                | Hold { .. }
-        )
-    }
 }
 
 /// See [`Command::target`].

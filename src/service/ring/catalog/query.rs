@@ -250,6 +250,4 @@ pub struct Overview {
     pub bytes_max: u64,
     /// The catalog's clock in milliseconds, if something waits for it.
     pub clock: Option<u64>,
-    /// Whether the cluster level allows [`Command::Guarded`](super::Command::Guarded).
-    pub has_guards: bool,
 }

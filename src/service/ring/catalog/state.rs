@@ -708,7 +708,6 @@ impl Catalog {
             bytes: self.bytes(),
             bytes_max: self.bytes_max,
             clock: (self.files.waits_for_clock() || self.uploads.waits_for_clock()).then_some(self.head.clock),
-            has_guards: self.level >= UNDO_LEVEL,
         }
     }
 

@@ -710,7 +710,7 @@ fn a_folder_takes_files_only_while_it_exists_and_ends_only_when_it_is_empty() {
     ring.apply(delete_folder()).unwrap();
     assert_eq!(ring.apply(delete_folder()), Err(Refusal::NotFound));
     let complete = Command::CompleteIn { folder: name("b/"), completion };
-    assert!(complete.needs_level_3() && ring.catalog.level_of(&postcard::to_vec(&complete).unwrap()) == 3);
+    assert!(ring.catalog.level_of(&postcard::to_vec(&complete).unwrap()) == 3);
     assert_eq!(ring.apply(complete.clone()), Err(Refusal::NoFolder));
     ring.store("b/", 0);
     assert_eq!(ring.apply(complete), Err(Refusal::NoUpload), "the upload has ended with its folder");

@@ -15,7 +15,7 @@ use super::guard::Verdict;
 use super::json_commands::JsonCommands;
 use super::keys::Keys;
 use super::memory::MEMORY_BYTES_MAX;
-use super::message::{FIRST_REFUSAL, Message, Request};
+use super::message::{Message, Request};
 use super::moves::Moves;
 use super::node_commands::{self, NodeCommands};
 use super::pulls::Pulls;
@@ -26,8 +26,8 @@ use super::signal::{Asker, ClientId, Decided, Delivery, Failure, Found, Host, Si
 use super::steward::Steward;
 use super::view::RingView;
 use crate::component::{
-    Answers, Call, ChunksArrive, Context, Input, Inspection, Lane, Manifest, NetComponent, PeerChange, PeerRole, Reply,
-    RestartPolicy, To, Zones,
+    Answers, Call, ChunksArrive, Context, Input, Inspection, Manifest, NetComponent, PeerChange, PeerRole, Reply,
+    RestartPolicy, Zones,
 };
 use crate::error::{CallError, Fault};
 use crate::event::{AnyEvent, EventType};
@@ -159,7 +159,9 @@ impl Machines {
         if self.is_fenced {
             return env.it.clients.answer(id, fenced());
         }
-        if let (true, false, Some(why)) = (needs_ring, is_open, self.conversion.obstacle()) {
+        // If all members are up, the conversion ends within moments of the start, and the request waits for that.
+        let obstacle = self.conversion.obstacle().filter(|_| env.now().since(self.started) >= SOON);
+        if let (true, false, Some(why)) = (needs_ring, is_open, obstacle) {
             let text = format!("files pause until the ring is converted (nothing was done): {why}");
             return env.it.clients.answer(id, unavailable(&text));
         }
@@ -266,10 +268,7 @@ impl Machines {
                 env.it.nodes.link_moved((from, number), bytes.len(), env.cx.now());
                 env.it.nodes.answered((Some(from), number), Some(result.map(|it| (it, bytes))))
             }
-            Message::FirstAsk(number) => {
-                _ = env.cx.send(To::Incarnation(from), Lane::Control, &Message::FirstAnswer(number, FIRST_REFUSAL))
-            }
-            Message::FirstAnswer(..) => {}
+            Message::FirstAsk(_) | Message::FirstAnswer(..) => {}
         }
     }
 

@@ -13,7 +13,7 @@ use crate::component::{Context, Time, Zones};
 use crate::error::{CallError, Effect};
 use crate::id::NodeId;
 use crate::protocol::access_keys::fence_of;
-use crate::protocol::replicated_log::{Consistency, NEEDS_LEVEL, NO_ROOM};
+use crate::protocol::replicated_log::{Consistency, NO_ROOM};
 use crate::service::ring::catalog::{self, Command, Query, Refusal};
 use crate::service::ring::chunk_store;
 use crate::service::ring::netmap::NodeStatus;
@@ -121,9 +121,9 @@ impl<C: Host> Env<'_, '_, C> {
 
     /// Proposes a command. The outcome arrives as [`Signal::Decided`].
     pub(in crate::service::ring) fn propose(&mut self, command: &Command, asker: Asker) {
-        let has_guards = self.it.topology.overview().has_guards && !planted!(self.it.config.mutant, Unguarded);
+        let is_guarded = !planted!(self.it.config.mutant, Unguarded);
         let evidence = asker.client().and_then(|id| self.it.clients.evidence(id));
-        match evidence.filter(|_| has_guards && command.target().is_some()) {
+        match evidence.filter(|_| is_guarded && command.target().is_some()) {
             Some(evidence) => self.attempt(Attempt::first(command, evidence), asker),
             None => self.call_log(command, asker, move |decided| Signal::Decided(asker, decided)),
         }
@@ -143,14 +143,10 @@ impl<C: Host> Env<'_, '_, C> {
         asker: Asker,
         signal: impl FnOnce(Decided) -> Signal + Clone + Send + 'static,
     ) {
-        let is_new = command.needs_level_3();
         let fence = asker.client().and_then(|id| self.it.clients.key(id)).map(fence_of);
         self.cx.call(catalog::proposal(command).fenced(fence.as_ref()), self.deadline(asker), move |result| {
             signal(match result {
                 Ok(done) => catalog::outcome(&done.reply).map(|it| (it, done.index)).map_err(Failure::Refused),
-                Err(CallError::Refused(why)) if is_new && why.starts_with(NEEDS_LEVEL) => {
-                    Err(Failure::Unsupported(why))
-                }
                 Err(CallError::Refused(why)) if why == NO_ROOM => Err(Failure::NoRoom),
                 Err(error) if error.effect() == Effect::NotDone => Err(Failure::NotDone),
                 Err(_) => Err(Failure::Unknown),
@@ -160,7 +156,7 @@ impl<C: Host> Env<'_, '_, C> {
 
     /// Asks a majority, if the evidence of a write needs that. The answer arrives as [`Signal::Contact`].
     pub(super) fn check_contact(&mut self) {
-        if self.it.topology.overview().has_guards && self.it.clients.asks_majority() {
+        if self.it.topology.overview().is_open && self.it.clients.asks_majority() {
             let (question, now) = (catalog::question(&Query::Overview, Consistency::Linearizable), self.now());
             self.cx.call(question, now + CONFIRMED_TIMEOUT, move |answer| {
                 Signal::Contact(now, answer.ok().map(|it| it.applied))

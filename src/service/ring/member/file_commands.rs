@@ -4,7 +4,7 @@ use super::env::{Env, overtaken, unavailable};
 use super::signal::{Asker, ClientId, Decided, Failure, Found, Host};
 use crate::service::ring::catalog::{Answer, Command, ListQuery, Listed, Outcome, Page, Query, Refusal};
 use crate::service::ring::text::client_replies::{FileRow, FileStat, ListLine};
-use crate::service::ring::text::reply::{self, RingReply, conflict, error, hex, not_found, refused};
+use crate::service::ring::text::reply::{self, RingReply, conflict, hex, not_found, refused};
 use crate::service::ring::text::{ListRequest, RingRequest};
 use std::collections::BTreeMap;
 
@@ -64,7 +64,6 @@ impl FileCommands {
         let reply = match decided {
             Ok((Outcome::Version(version), _)) => RingReply::Version(version),
             Ok((Outcome::Done, _)) => "OK\n".into(),
-            Err(Failure::Unsupported(why)) => error(&format!("{why} (nothing was done)")).into(),
             Err(Failure::Refused(why @ Refusal::NotFound)) if is_conditional => conflict(&why).into(),
             Err(Failure::Refused(why)) => refused(&why).into(),
             Err(Failure::Overtaken) => overtaken().into(),

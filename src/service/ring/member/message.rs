@@ -18,16 +18,12 @@ use serde::{Deserialize, Serialize};
 /// A message between ring members.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Message {
-    /// The start of a request of the first ring.
+    /// Only the first ring has sent this and the next variant. They stay, so that the others keep their numbers.
     FirstAsk(u64),
-    /// An answer to the first ring: [`FIRST_REFUSAL`].
     FirstAnswer(u64, [u8; 3]),
     Ask(u64, Request),
     Answer(u64, Result<Response, StoreError>),
 }
-
-/// The first ring reads this as "the part store is still reading its directory", and fails its request at once.
-pub(super) const FIRST_REFUSAL: [u8; 3] = [0, 1, 0];
 
 /// What a member asks of another.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -43,7 +39,7 @@ pub enum Request {
 
 impl Request {
     /// Asks whether a node has all its copies: `Done` or `Busy`. The question is for the part 0, which never exists,
-    /// because version 0.2.0 decodes no new request. That version answers `Unknown`.
+    /// because nodes of 0.3.0 ask and answer it in this form.
     pub(super) fn completeness(asker: Incarnation) -> Self {
         Request::Store(chunk_store::Request::Has(PartId { push: PushId { incarnation: asker, number: 0 }, part: 0 }))
     }
@@ -72,16 +68,3 @@ pub struct Fetch {
 
 #[cfg(test)]
 crate::codec::pinned::pinned!(ring_chunk_message: Message);
-
-#[test]
-fn messages_of_the_first_ring_are_told_from_ours_and_refused_in_its_words() {
-    let examples = crate::codec::pinned::of_a_release("ring_message");
-    for (label, bytes) in &examples {
-        match (label.starts_with("0/Answer"), postcard::from_bytes(bytes)) {
-            (false, Ok(Message::FirstAsk(_))) | (true, Ok(Message::FirstAnswer(..)) | Err(_)) => {}
-            (_, other) => panic!("{label} is read as {other:?}"),
-        }
-    }
-    let refusal = postcard::to_vec(&Message::FirstAnswer(232, FIRST_REFUSAL)).unwrap();
-    assert_eq!(refusal, examples["0/Answer.1/Done/Err"]);
-}

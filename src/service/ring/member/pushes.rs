@@ -298,7 +298,6 @@ impl Pushes {
                 aborted().into()
             }
             Err(Failure::Refused(Refusal::NoUpload)) if push.stream.is_some() => aborted().into(),
-            Err(Failure::Unsupported(why)) => error(&format!("{why} (nothing was stored)")).into(),
             Err(Failure::Refused(why @ (Refusal::Version(_) | Refusal::NotFound))) => conflict(&why).into(),
             Err(Failure::Refused(why)) => refused(&why).into(),
             Err(Failure::Overtaken) => overtaken().into(),

@@ -90,8 +90,6 @@ pub enum Failure {
     Refused(Refusal),
     /// The log has not taken the command.
     NotDone,
-    /// The log refuses the command with this text, because the cluster level is too low.
-    Unsupported(String),
     /// The log has no room for the command.
     NoRoom,
     /// Another write has come first, and the client may have gone: see [`guard`](super::guard).

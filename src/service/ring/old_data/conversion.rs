@@ -1,7 +1,7 @@
 //! Opens the catalog of a new ring, or fills it with the files that the first ring has in the replicated map.
 //!
 //! ```text
-//!   raise the cluster level -> Import each page of keys -> Open -> delete the keys
+//!   wait until the log takes writes -> Import each page of keys -> Open -> delete the keys
 //! ```
 //!
 //! Above level 1, no program of the first ring takes part in the log, so its keys no longer change. Each step can be
@@ -97,25 +97,15 @@ impl Conversion {
             Ok(status) => status,
             Err(error) => return self.fail(Some(error.to_string()), env.now()),
         };
-        let behind = status.nodes.iter().filter(|node| node.level_max < Some(LEVEL));
-        let behind = Vec::from_iter(behind.map(|node| node.name.clone()));
-        match status.level {
-            Some(LEVEL..) => (self.step, self.is_waiting) = (Step::Nodes, false),
-            Some(_) if !behind.is_empty() => {
-                let names = crate::words::list(&behind, "and");
-                let why = format!(
-                    "start {names} with this version, or run `nodewright cluster remove --force` for a node that is gone"
-                );
-                self.fail(Some(why), env.now());
-            }
-            Some(_) if env.it.leads => {
-                let common = status.nodes.iter().filter_map(|node| node.level_max).min().unwrap_or(LEVEL);
-                env.cx.call(LevelRequest::RaiseTo(common), env.cx.now() + 2 * TIMEOUT, Signal::Level);
-            }
-            _ => {
-                *self =
-                    Conversion { rests_until: env.now() + PAUSE / 10, obstacle: status.doubt, ..Conversion::default() }
-            }
+        if status.level >= Some(LEVEL) && status.writes_wait.is_none() {
+            (self.step, self.is_waiting) = (Step::Nodes, false);
+        } else {
+            // The log raises its level by itself, and warns of what stands in the way.
+            *self = Conversion {
+                rests_until: env.now() + PAUSE / 10,
+                obstacle: status.writes_wait,
+                ..Conversion::default()
+            };
         }
     }
 

@@ -70,12 +70,6 @@ impl ClientError {
             || matches!(self.code(), Some(ErrorCode::Unavailable | ErrorCode::Busy))
     }
 
-    /// Returns whether the request needs a higher cluster level.
-    #[cfg(any(feature = "cli", feature = "s3"))]
-    pub(crate) fn lacks_level(&self) -> bool {
-        matches!(self, ClientError::Refused(why) if why.text.starts_with(crate::protocol::replicated_log::NEEDS_LEVEL))
-    }
-
     /// Returns whether a part of one file has no copy that answers. Other requests may well succeed at the same node.
     pub(crate) fn lacks_part(&self) -> bool {
         matches!(self, ClientError::Refused(why) if why.code == Some(ErrorCode::Unavailable) && why.text.starts_with("part "))

@@ -114,7 +114,7 @@ impl FirstRing {
     }
 
     fn upgrade(&mut self, nodes: &[usize]) {
-        self.level_max.store(2, Ordering::Relaxed);
+        self.level_max.store(3, Ordering::Relaxed);
         self.ring.crash(nodes);
         self.ring.restart(nodes);
     }
@@ -135,7 +135,7 @@ impl FirstRing {
 fn files_pause_until_all_nodes_run_the_new_program() {
     let mut first = FirstRing::start();
     first.upgrade(&[0, 1]);
-    let paused = first.ring.until(0, "FILE PULL plain\n", |answer| answer.contains("start gamma with this version"));
+    let paused = first.ring.until(0, "FILE PULL plain\n", |answer| answer.contains("gamma"));
     assert!(paused.starts_with("ERR UNAVAILABLE files pause"), "{paused}");
     first.upgrade(&[2]);
     first.judge();
@@ -165,7 +165,7 @@ fn a_crash_after_any_disk_operation_of_the_conversion_loses_nothing() {
 fn a_node_that_is_down_at_the_switch_converts_its_folder_after_its_return() {
     let mut first = FirstRing::start();
     first.upgrade(&[0, 1, 2]);
-    while first.ring.world.call(NodeIndex(0), LevelRequest::Read, DEADLINE).expect("an answer").level < Some(2) {}
+    while first.ring.world.call(NodeIndex(0), LevelRequest::Read, DEADLINE).expect("an answer").level < Some(3) {}
     let late = (first.ring.leader() + 1) % 3;
     first.ring.crash(&[late]);
     first.ring.until((late + 1) % 3, "FILE STAT plain\n", |answer| answer.starts_with("OK"));

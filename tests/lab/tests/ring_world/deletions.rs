@@ -1,9 +1,8 @@
 //! Conditional deletions, and the list of deleted files.
 
-use super::{LogConfig, RingWorld, stack_with};
+use super::RingWorld;
 use nodewright::ring::Ring;
 use nodewright::service::ring::member::Config;
-use nodewright::sim::World;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -28,22 +27,18 @@ fn of_a_push_and_a_deletion_with_one_condition_exactly_one_succeeds() {
 }
 
 #[test]
-fn deleted_files_are_listed_in_pages_and_undelete_needs_level_3() {
-    for (level_max, wanted) in [(2, "nodewright upgrade"), (3, "OK v")] {
-        let mut ring = RingWorld { world: World::new(level_max.into()) };
-        ring.world
-            .add_node("alpha", stack_with(Config::default(), move || LogConfig { level_max, ..LogConfig::default() }));
-        for name in ["s", "t/a", "t/b", "t/c", "u"] {
-            ring.store(0, name, b"content");
-            ring.text(0, &format!("FILE DELETE {name}\n"));
-        }
-        ring.store(0, "t/b", b"again");
-        for (page, rows) in [("t/ - 1", "t/a OK after=t"), ("t/ t/a 9", "t/c OK")] {
-            let answer = ring.text(0, &format!("FILE LIST-DELETED {page}\n"));
-            let names = Vec::from_iter(answer.lines().skip(1).filter_map(|row| row.split(',').next()));
-            assert!(names.join(" ").starts_with(rows), "{answer}");
-        }
-        let answer = ring.text(0, "FILE UNDELETE t/a\n");
-        assert!(answer.contains(wanted), "{answer}");
+fn deleted_files_are_listed_in_pages_and_can_be_brought_back() {
+    let mut ring = RingWorld::start(1, &Config::default());
+    for name in ["s", "t/a", "t/b", "t/c", "u"] {
+        ring.store(0, name, b"content");
+        ring.text(0, &format!("FILE DELETE {name}\n"));
     }
+    ring.store(0, "t/b", b"again");
+    for (page, rows) in [("t/ - 1", "t/a OK after=t"), ("t/ t/a 9", "t/c OK")] {
+        let answer = ring.text(0, &format!("FILE LIST-DELETED {page}\n"));
+        let names = Vec::from_iter(answer.lines().skip(1).filter_map(|row| row.split(',').next()));
+        assert!(names.join(" ").starts_with(rows), "{answer}");
+    }
+    let answer = ring.text(0, "FILE UNDELETE t/a\n");
+    assert!(answer.contains("OK v"), "{answer}");
 }
