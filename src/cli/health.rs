@@ -40,7 +40,7 @@ pub(crate) struct Args {
     #[arg(long)]
     alive: bool,
     /// Time limit for the node's reply
-    #[arg(long, alias = "within", value_name = "TIME", default_value = "3s", value_parser = duration)]
+    #[arg(long, value_name = "TIME", default_value = "3s", value_parser = duration)]
     timeout: Duration,
     /// Print the result as one JSON object
     #[arg(long)]

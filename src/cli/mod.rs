@@ -11,6 +11,8 @@ mod escape;
 mod free_name;
 #[cfg(any(feature = "http", feature = "ring"))]
 mod input_file;
+#[cfg(any(feature = "http", feature = "ring"))]
+mod new_group;
 #[cfg(any(feature = "actors", feature = "ring"))]
 mod node_stats;
 #[cfg(feature = "http")]

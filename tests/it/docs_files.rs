@@ -1,6 +1,7 @@
 //! Exports and backups restore the same documents, for any content and despite concurrent writes.
 
 use crate::cli_docs::{DEADLINE, Directory, command, json, refused};
+use nodewright::documents::DocumentChanges;
 use nodewright::http::HttpClient;
 use nodewright::node::{Node, Running};
 use nodewright::service::documents::DOCUMENT_BYTES_MAX;
@@ -105,7 +106,7 @@ fn assert_round_trips(documents: Vec<(Map<String, Value>, Size, bool)>) {
     assert!(read(&again) == read(&out), "an import changed a document");
     client.drop_collection("copies").expect("it was there");
     json(&["backup", &backup, "--at", &one.at]);
-    json(&["restore", &backup, "--at", &two.at]);
+    json(&["restore", &backup, "--reuse-revisions", "--at", &two.at]);
     json(&["export", "things", &restored, "--at", &two.at]);
     assert!(read(&restored) == read(&out), "a restore changed a document");
 }
@@ -121,7 +122,7 @@ fn the_longest_document_survives_between_small_ones() {
     std::fs::write(&input, &text).expect("it is written");
     json(&["import", "things", &input, "--create", "--timeout", "90s", "--at", &one.at]);
     json(&["backup", &backup, "--timeout", "90s", "--at", &one.at]);
-    json(&["restore", &backup, "--timeout", "90s", "--at", &two.at]);
+    json(&["restore", &backup, "--reuse-revisions", "--timeout", "90s", "--at", &two.at]);
     json(&["export", "things", &output, "--timeout", "90s", "--at", &two.at]);
     assert!(read(&output) == text, "a document has changed");
 }
@@ -174,7 +175,7 @@ fn a_backup_ends_under_load_and_shows_one_moment_also_of_new_and_dropped_collect
     });
     for (number, file) in backups.iter().enumerate() {
         let restored = Served::start(&dir.path(&format!("restored-{number}")));
-        json(&["restore", file, "--at", &restored.at]);
+        json(&["restore", file, "--reuse-revisions", "--at", &restored.at]);
         let mut client = restored.client();
         let [left, right] =
             ["left", "right"].map(|name| client.get(name, "n").expect("it answers").map(|it| it.document));
@@ -375,4 +376,28 @@ fn no_patch_stores_a_document_that_a_restore_would_refuse() {
     let patch = r#"{"$set":{"\\$max":1}}"#;
     refused(&["patch", "c", "a", patch, "--at", &served.at], 1, "is an operator");
     json(&["patch", "c", "a", r#"{"$set":{"limits.\\$max":1}}"#, "--at", &served.at]);
+}
+
+#[test]
+fn a_restore_gives_out_no_revision_a_second_time() {
+    let dir = Directory::new();
+    let (old, file, new) = (Served::start(&dir.path("old")), dir.path("all.backup"), dir.path("new"));
+    let mut client = old.client();
+    client.create_collection("c").expect("new");
+    (0..20).for_each(|n| _ = client.put("c", "a", &value!({ "n": n }), None).expect("it is put"));
+    json(&["backup", &file, "--at", &old.at]);
+    let last = client.put("c", "a", &value!({}), None).expect("it is put").value.revision;
+
+    json(&["restore", &file, "--dir", &new]);
+    let restored = Served::start(&new);
+    assert!(restored.client().get("c", "a").expect("read").expect("restored").revision > last);
+    let changes = restored.node.documents().timeout(DEADLINE).watch(Some("c"), last).expect("it answers").value;
+    assert!(matches!(changes, DocumentChanges::Gone { .. }), "{changes:?}");
+
+    // The store of the backup has passed all its revisions, but another running store has not.
+    client.drop_collection("c").expect("it was there");
+    json(&["restore", &file, "--at", &old.at]);
+    let other = Served::start(&dir.path("other"));
+    refused(&["restore", &file, "--at", &other.at], 1, "--reuse-revisions");
+    json(&["restore", &file, "--reuse-revisions", "--at", &other.at]);
 }

@@ -1,6 +1,7 @@
 //! Runs the directory of a stopped node in this process, as a cluster of one.
 
 use crate::cli::CliError;
+use crate::cli::new_group::new_group;
 use crate::cli::store_folder::Layout;
 use crate::error::CallError;
 use crate::node::{Node, Running, StartError, has_group};
@@ -11,13 +12,10 @@ use crate::protocol::replicated_log::{
 use crate::service::ring::chunk_store;
 use crate::service::ring::old_data::adoption::FIRST_LOG;
 use std::path::Path;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 /// Time for a request to the node. Only the local disk can delay the answer.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
-
-/// More entries than a cluster is assumed to have taken after its backup.
-const LOST_ENTRIES_MAX: u64 = 1 << 36;
 
 /// What a folder with users' state machines loses in this program. The log holds commands, and outputs come from running them.
 pub(super) const OUTPUTS_LOST: &str = "This program cannot run your own state machines. Their commands are all kept, but \
@@ -26,16 +24,6 @@ pub(super) const OUTPUTS_LOST: &str = "This program cannot run your own state ma
 
 /// A node that runs on the directory. Dropping the value stops the node.
 pub(super) struct OpenFolder(Running);
-
-/// Returns a new group whose indexes lie above those of every earlier one: no log takes an entry each microsecond.
-/// JavaScript's numbers hold such indexes exactly until the year 2255.
-///
-/// A wrong clock may have put an earlier group ahead of today. The new one then begins far above `last`, the highest
-/// known index.
-pub(super) fn new_group(source: GroupSource, last: u64, replaces: Option<u64>) -> NewGroup {
-    let clock = UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
-    NewGroup { index: Some(if last < clock { clock } else { last.saturating_add(LOST_ENTRIES_MAX) }), source, replaces }
-}
 
 impl OpenFolder {
     /// Opens the directory without changing it, with its documents and its files.

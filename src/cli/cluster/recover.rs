@@ -1,8 +1,9 @@
 //! `nodewright cluster recover`: makes a new cluster from the directory of one surviving node.
 
-use super::folder::{OUTPUTS_LOST, OpenFolder, TIMEOUT, folder_failed, new_group};
+use super::folder::{OUTPUTS_LOST, OpenFolder, TIMEOUT, folder_failed};
 use super::old_members::OldMembers;
 use crate::cli::CliError;
+use crate::cli::new_group::new_group;
 use crate::cli::terminal::Terminal;
 use crate::error::CallError;
 use crate::node::{MEMBERS, Running};

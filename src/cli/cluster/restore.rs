@@ -1,10 +1,11 @@
 //! `nodewright cluster restore`: makes the directory of a new cluster's first node from a backup.
 
 use super::archive::{self, Reader, Verified, progress_bar};
-use super::folder::{OpenFolder, TIMEOUT, folder_failed, new_group};
+use super::folder::{OpenFolder, TIMEOUT, folder_failed};
 use crate::access_key::AccessKey;
 use crate::cli::CliError;
 use crate::cli::input_file::InputFile;
+use crate::cli::new_group::new_group;
 use crate::cli::terminal::Terminal;
 use crate::error::CallError;
 use crate::id::NodeId;

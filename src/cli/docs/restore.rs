@@ -35,7 +35,9 @@ The whole file is checked first. If the restore fails later, or at Ctrl-C, the c
 unless another client has changed a document or added an index there.
 After `kill -9` or a power failure, drop them yourself: they may be incomplete.
 Stop the programs that write to these collections. If one stores an id before the restore does, its document stays, and the
-exit status is 3. Revisions and the tokens of watches start anew, so let those programs forget theirs.
+exit status is 3.
+In a new directory, revisions and watch tokens lie above all earlier ones, so an outdated one is refused. An existing store
+cannot skip numbers: if its log has not reached the index of the backup, the restore needs --reuse-revisions.
 Backups of all earlier versions can be restored. If their documents break today's rules for an index, all documents are
 restored, and a warning names the index that was not created.
 
@@ -44,6 +46,10 @@ Example:
 pub(super) struct RestoreArgs {
     /// Backup file; '-' reads standard input
     file: PathBuf,
+    /// Restore although the store would give out revisions and watch tokens that the backed-up store has used; safe if no
+    /// client has kept one
+    #[arg(long)]
+    reuse_revisions: bool,
     #[command(flatten)]
     at: StoreArgs,
 }
@@ -53,7 +59,7 @@ pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), Cli
     let mut file = InputFile::open(&args.file)?.with_length().map_err(|error| refused(error.to_string()))?;
     let plan = RestorePlan::read(&mut file).map_err(refused)?;
     file.rewind().map_err(|error| refused(error.to_string()))?;
-    let mut target = args.at.open_or_create(terminal)?;
+    let mut target = args.at.open_or_create_above(plan.index, terminal)?;
     let stats = target.client.collections();
     let stats = target.well(stats)?;
     let there = stats["collections"].as_array().into_iter().flatten().filter_map(|it| it["name"].as_str());
@@ -63,6 +69,15 @@ pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), Cli
             "the store has {} already: remove it first (`nodewright docs drop {first}`), or restore into another store \
              (nothing was done)",
             both.join(", ")
+        )));
+    }
+    let index = stats["index"].as_u64().unwrap_or(0);
+    if index < plan.index && !args.reuse_revisions {
+        return Err(CliError::failed(format!(
+            "the store is at index {index} and the backup at {}, so the documents would get revisions that clients may \
+             hold for older versions of them (nothing was done). Restore into a new directory with --dir, serve it, and \
+             let other nodes join. If no client has kept a revision or a watch token, add --reuse-revisions",
+            plan.index
         )));
     }
     let bar = progress(file.length(), "restore", args.at.json);
@@ -95,6 +110,8 @@ pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), Cli
 struct RestorePlan {
     collections: BTreeMap<String, RestoredCollection>,
     documents: u64,
+    /// The log index of the state in the backup. No revision in that state is higher.
+    index: u64,
     /// By collection and id, the number of the last line that changes a document. Earlier lines for it are ignored.
     changed: BTreeMap<(String, String), u64>,
 }
@@ -118,7 +135,7 @@ impl RestorePlan {
     /// Verifies the whole file. The error describes the first defect.
     fn read(file: &mut InputFile) -> Result<Self, String> {
         let mut lines = Lines::new(BufReader::new(Decoder::new(file)));
-        let (mut checksum, mut number, mut end) = (0, 0, None);
+        let (mut checksum, mut number, mut end, mut index) = (0, 0, None, 0);
         let (mut collections, mut dropped) = (Vec::new(), BTreeMap::new());
         let (mut first_version, mut changed) = (None, BTreeMap::new());
         while let Some(line) = lines.next()? {
@@ -142,7 +159,7 @@ impl RestorePlan {
                 _ => {}
             }
             if let Some(it) = value.get("end") {
-                end = Some(it["crc32c"].as_u64());
+                (end, index) = (Some(it["crc32c"].as_u64()), it["index"].as_u64().unwrap_or(0));
                 continue;
             }
             checksum = crc32c::crc32c_append(checksum, text);
@@ -174,7 +191,7 @@ impl RestorePlan {
         };
         let documents = documents(&collections);
         let collections = collections.iter().filter_map(described).collect();
-        Ok(RestorePlan { collections, documents, changed })
+        Ok(RestorePlan { collections, documents, index, changed })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::failed;
 use crate::cli::CliError;
+use crate::cli::new_group::new_group;
 use crate::cli::progress::styled_bar;
 use crate::cli::serving::no_documents;
 use crate::cli::store_folder::{FolderClaim, Layout, await_cluster, check_addresses};
@@ -129,6 +130,21 @@ impl StoreArgs {
         self.find(terminal, false)
     }
 
+    /// Like [`StoreArgs::open_or_create`], but a new store begins its log above that of any earlier store, of which `last`
+    /// is the highest known index.
+    pub(super) fn open_or_create_above<'t>(
+        &self,
+        last: u64,
+        terminal: &'t Terminal,
+    ) -> Result<StoreTarget<'t>, CliError> {
+        let is_new = !self.has_store();
+        let target = self.find(terminal, false)?;
+        let Some(dir) = self.dir.as_ref().filter(|_| is_new && target.is_embedded()) else { return Ok(target) };
+        // Only an existing log can be continued at another index, so the empty store is opened a second time.
+        drop(target);
+        self.open_here(dir, false, Some(new_group(GroupSource::Log, last, None)), terminal)
+    }
+
     fn await_cluster(&self) {
         if let Some(dir) = &self.dir {
             await_cluster(dir, self.timeout);
@@ -175,7 +191,7 @@ impl StoreArgs {
                     check_addresses(dir, &addresses)?;
                     addresses
                 }
-                None => return self.open_here(dir, only_reads, terminal),
+                None => return self.open_here(dir, only_reads, None, terminal),
             },
         };
         if nodes.is_empty() {
@@ -192,8 +208,14 @@ impl StoreArgs {
         Ok(self.target(client, None, terminal))
     }
 
-    /// Opens the store in a directory, as the only node of its group.
-    fn open_here<'t>(&self, dir: &Path, only_reads: bool, terminal: &'t Terminal) -> Result<StoreTarget<'t>, CliError> {
+    /// Opens the store in a directory, as the only node of its group. With a `successor`, that group takes over the store.
+    fn open_here<'t>(
+        &self,
+        dir: &Path,
+        only_reads: bool,
+        successor: Option<NewGroup>,
+        terminal: &'t Terminal,
+    ) -> Result<StoreTarget<'t>, CliError> {
         if self.token_file.is_some() {
             let why = format!("--token-file is for running nodes, and {} is opened here", dir.display());
             return Err(CliError::usage(format!("{why}: leave it out (nothing was done)")));
@@ -204,6 +226,9 @@ impl StoreArgs {
         let mut node = Node::new(EMBEDDED, 0, 1);
         node.temporary_secret().map_err(CliError::failed)?;
         node.id_from(dir).keeps_limits().has_documents(dir);
+        if let Some(group) = successor {
+            node.founds(group);
+        }
         if only_reads {
             node.dir_unchanged();
             if crate::node::has_group(dir) {
