@@ -1,6 +1,5 @@
 //! A node with all services, and with named services for clients that send plain bytes.
 
-use super::config::distance;
 use super::sharing::{draw_landscape, system_entropy};
 use super::{Node, Ring, Running, Steganography};
 use crate::error::Effect;
@@ -38,23 +37,27 @@ impl<P: Into<PathBuf>> From<P> for Cloud {
 type ServiceError = (Effect, String);
 type NamedService = fn(&Running, &Request) -> Result<Vec<u8>, ServiceError>;
 
-const SERVICES: [(&str, NamedService); 7] = [
-    ("Stats", |node, _| Ok(text(&node.stats()))),
-    ("Encrypt", encrypt),
-    ("CreateCollection", |node, request| {
+/// The two names of the parameter for a collection. Distri's clients use the second one.
+const COLLECTION: [&str; 2] = ["collection", "collection_name"];
+
+/// Each service, with the names of all its parameters.
+const SERVICES: [(&str, &[&str], NamedService); 7] = [
+    ("Stats", &[], |node, _| Ok(text(&node.stats()))),
+    ("Encrypt", &["password"], encrypt),
+    ("CreateCollection", &COLLECTION, |node, request| {
         let created = node.documents().timeout(request.timeout).create_collection(named_collection(request)?);
         Ok(text(&json!({ "created": created.map_err(failed)?.value })))
     }),
-    ("DeleteCollection", |node, request| {
+    ("DeleteCollection", &COLLECTION, |node, request| {
         let deleted = node.documents().timeout(request.timeout).drop_collection(named_collection(request)?);
         Ok(text(&json!({ "deleted": deleted.map_err(failed)?.value })))
     }),
-    ("AddDocument", |node, request| {
+    ("AddDocument", &COLLECTION, |node, request| {
         let added = node.documents().timeout(request.timeout).insert(collection(request)?, data::<Plain>(request)?.0);
         Ok(text(&json!({ "id": added.map_err(failed)?.value.id })))
     }),
-    ("DeleteDocument", delete_documents),
-    ("ReadCollection", read_collection),
+    ("DeleteDocument", &COLLECTION, delete_documents),
+    ("ReadCollection", &[COLLECTION[0], COLLECTION[1], "skip", "limit"], read_collection),
 ];
 
 impl Node {
@@ -75,10 +78,12 @@ impl Node {
 
     /// Adds only the named services.
     pub(crate) fn has_cloud_services(&mut self) -> &mut Self {
-        for (name, serve) in SERVICES {
+        for (name, parameters, serve) in SERVICES {
             let node = self.later.clone();
-            let handler =
-                move |request: &Request| serve(node.get().ok_or_else(|| refused("the node is starting"))?, request);
+            let handler = move |request: &Request| {
+                check_parameters(request, parameters)?;
+                serve(node.get().ok_or_else(|| refused("the node is starting"))?, request)
+            };
             if self.handlers.on_built_in_service(name, handler).is_err() {
                 self.bad(".has_cloud(..)", format!("the service '{name}' exists already"), "rename your own service");
             }
@@ -99,7 +104,7 @@ fn encrypt(_: &Running, request: &Request) -> Result<Vec<u8>, ServiceError> {
     if request.body.len() > HIDDEN_BYTES_MAX {
         return Err(refused("the data has more than 2 MiB: send larger files as image tasks, with a StegoClient"));
     }
-    let mut session = optional(request, "password")?.map(PasswordSession::new).transpose().map_err(refused)?;
+    let mut session = request.param("password").map(PasswordSession::new).transpose().map_err(refused)?;
     let format = if session.is_some() { Format::Sealed } else { Format::Boxed };
     let options = EmbedOptions { format, bits: crate::lsb::Bits::MAX, ..EmbedOptions::default() };
     // A pixel has room for 1.5 bytes. The additional rows and columns hold the header.
@@ -121,8 +126,7 @@ fn delete_documents(node: &Running, request: &Request) -> Result<Vec<u8>, Servic
 
 fn read_collection(node: &Running, request: &Request) -> Result<Vec<u8>, ServiceError> {
     let number = |name, default| {
-        let text: Option<&str> = optional(request, name)?;
-        text.map_or(Ok(default), str::parse).map_err(|_| refused(format!("'{name}' must be a number")))
+        request.param(name).map_or(Ok(default), str::parse).map_err(|_| refused(format!("'{name}' must be a number")))
     };
     let (skip, limit) = (number("skip", 0)?, number("limit", usize::MAX)?);
     let documents = node.documents().timeout(request.timeout).iter::<Value>(named_collection(request)?, Find::all());
@@ -141,31 +145,39 @@ fn read_collection(node: &Running, request: &Request) -> Result<Vec<u8>, Service
     Ok(list)
 }
 
-/// Returns a parameter that may be missing, but not misspelled. Unrelated parameters pass, because clients may send them.
-fn optional<'r>(request: &'r Request, name: &str) -> Result<Option<&'r str>, ServiceError> {
-    match (request.param(name), request.params.iter().find(|(given, _)| may_mean(given, name))) {
-        (None, Some((given, _))) => Err(refused(format!("unknown parameter '{given}'; did you mean '{name}'?"))),
-        (value, _) => Ok(value),
+/// Refuses each parameter that the service would ignore. The client may rely on it, as on a password or a dry run.
+fn check_parameters(request: &Request, known: &[&str]) -> Result<(), ServiceError> {
+    for (at, (name, _)) in request.params.iter().enumerate() {
+        if !known.contains(&name.as_str()) {
+            let known = if known.is_empty() { "no parameters".into() } else { format!("only {}", known.join(", ")) };
+            return Err(refused(format!("unknown parameter '{name}': this service takes {known}")));
+        }
+        if request.params[..at].iter().any(|(earlier, _)| earlier == name) {
+            return Err(refused(format!("the parameter '{name}' is given twice: leave one out")));
+        }
+    }
+    Ok(())
+}
+
+fn collection_parameter(request: &Request) -> Result<Option<&str>, ServiceError> {
+    match COLLECTION.map(|name| request.param(name)) {
+        [Some(one), Some(other)] if one != other => Err(refused("two parameters name a collection: leave one out")),
+        [one, other] => Ok(one.or(other)),
     }
 }
 
-/// Returns whether a client that has sent the parameter `given` probably means the one with this `name`.
-fn may_mean(given: &str, name: &str) -> bool {
-    // Comparing takes time for each letter.
-    let given: String = given.chars().take(64).flat_map(char::to_lowercase).collect();
-    let has_swapped_letters: bool = given.len() == name.len() && name.chars().all(|letter| given.contains(letter));
-    let is_secret: bool = name == "password" && ["pass", "pw", "key", "secret"].iter().any(|part| given.contains(part));
-    has_swapped_letters || is_secret || distance(&given, name) <= name.len() / 4
-}
-
 fn collection(request: &Request) -> Result<&str, ServiceError> {
-    let name = request.param("collection").or(request.param("collection_name"));
-    name.ok_or_else(|| refused("the parameter 'collection' is missing"))
+    collection_parameter(request)?.ok_or_else(|| refused("the parameter 'collection' is missing"))
 }
 
 /// Returns the parameter `collection`, or else the data as a name.
 fn named_collection(request: &Request) -> Result<&str, ServiceError> {
-    collection(request).or_else(|_| str::from_utf8(&request.body).map_err(refused))
+    match collection_parameter(request)? {
+        None => str::from_utf8(&request.body).map_err(refused),
+        Some(name) if request.body.is_empty() || request.body == name => Ok(name),
+        // The data may be meant as a filter, but the service would read or delete the whole collection.
+        Some(_) => Err(refused("this service takes only the name of a collection: leave out the data")),
+    }
 }
 
 fn data<T: DeserializeOwned>(request: &Request) -> Result<T, ServiceError> {

@@ -31,12 +31,6 @@ fn one_cluster_has_all_services() -> Result<(), Box<dyn std::error::Error>> {
     assert!(
         extract(&sealed, &Default::default(), Some(&mut PasswordSession::new("word")?))?.payload.bytes() == picture
     );
-    let secrets = ["pasword", "PASSWORD", "password-file", "pwd", "key"].map(|name| ("Encrypt", name));
-    for (service, name) in secrets.into_iter().chain(["limt", "limti", "sikp"].map(|it| ("ReadCollection", it))) {
-        let outcome = client.send_data_with_params(b"notes", service, &[(name, "1")]);
-        assert!(matches!(&outcome, Err(CallError::Refused(why)) if why.contains("did you mean")), "{outcome:?}");
-    }
-    client.send_data_with_params(b"notes", "ReadCollection", &[("trace", "1"), ("site", "2")])?;
     let task = TaskInput { cover: Some(picture.into()), payload: "text".into(), is_text: true, format: Format::Boxed };
     let token = String::from_utf8(scene.read("cloud/client.token"))?;
     StegoClient::new("client", addresses()).token(token.trim()).embed(1, task, Some(Instant::now() + DEADLINE))?;
@@ -55,6 +49,32 @@ fn one_cluster_has_all_services() -> Result<(), Box<dyn std::error::Error>> {
         (0, "[{\"_id\":\"c\",\"n\":3}]\n".into())
     );
     Ok(())
+}
+
+#[test]
+fn a_named_service_refuses_what_it_would_ignore() {
+    let scene = Scene::new("parameters");
+    let _cloud = scene.cloud(1);
+    let call = |arguments: &str| scene.run(&format!("cloud call {arguments}"));
+    for arguments in ["CreateCollection --data n", r#"AddDocument collection_name=n --data {"_id":"a"}"#] {
+        assert_eq!(call(arguments).0, 0, "{arguments}");
+    }
+    for (arguments, cause) in [
+        ("Encrypt phrase=sesame --data secret", "unknown parameter 'phrase': this service takes only password"),
+        ("Stats node=n2", "takes no parameters"),
+        ("CreateCollection unique=a --data m", "unknown parameter"),
+        ("AddDocument collection=n key=1 --data {}", "unknown parameter"),
+        (r#"DeleteDocument collection=n dry_run=true --data {"_id":"a"}"#, "unknown parameter 'dry_run'"),
+        ("ReadCollection collection=n limt=1", "unknown parameter"),
+        ("DeleteCollection collection=n if_empty=true", "unknown parameter"),
+        ("DeleteCollection collection=n collection=m", "given twice"),
+        ("DeleteCollection collection=n collection_name=m", "two parameters"),
+        (r#"DeleteCollection collection=n --data {"_id":"b"}"#, "leave out the data"),
+    ] {
+        let (status, said) = call(arguments);
+        assert!(status == 1 && said.contains(cause), "{arguments}: {status} {said}");
+    }
+    assert_eq!(call("ReadCollection collection=n --data n"), (0, "[{\"_id\":\"a\"}]\n".into()));
 }
 
 #[test]
