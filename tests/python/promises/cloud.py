@@ -69,7 +69,7 @@ def share(folder: Folder, title: str, views: int, looks: int, *options: str) -> 
     (folder.path / title).write_bytes(picture(len(title)))
     peer(folder, "alpha", "publish", title, *options)
     until("the copy", lambda: all(it["copy"] != "uploading" for it in peer(folder, "alpha", "list")["pictures"]))
-    peer(folder, "alpha", "grant", title, "beta", "--views", str(views))
+    peer(folder, "alpha", "grant", title, "beta", "--views", str(views), "--save")
     for _ in range(looks):
         look(folder, title)
 

@@ -28,6 +28,7 @@ RING = """push cover.png; list; stat cover.png; explain cover.png; pull cover.pn
     scrub; heal; rm cover.png; undo cover.png; push -r tree; push -r tree --skip-stored; list --by-folder;
     pull -r tree/ --output pulled"""
 PEER = """alpha publish cover.png; beta list; beta request cover.png; alpha inbox; alpha grant cover.png beta --views 2;
+    alpha change cover.png beta --save;
     beta view cover.png --out seen.png; alpha change cover.png beta --views 3; alpha list; alpha people;
     alpha code beta; alpha status; alpha invite; alpha add-device; alpha page; alpha publish other.png;
     beta request other.png; alpha deny --all; beta request other.png; alpha grant --all"""
