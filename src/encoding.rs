@@ -36,7 +36,6 @@ mod marks;
 mod names;
 mod outline;
 mod partners;
-#[cfg(feature = "replicated_log")]
 mod positions;
 #[cfg(any(feature = "pages", all(feature = "cli", feature = "actors")))]
 mod shown;
@@ -54,7 +53,6 @@ pub(crate) use json::check_json;
 pub(crate) use layout::Layout;
 pub(crate) use marks::write_marked;
 pub(crate) use outline::outline;
-#[cfg(feature = "replicated_log")]
 pub use positions::hash_positions;
 #[cfg(any(feature = "pages", all(feature = "cli", feature = "actors")))]
 pub(crate) use shown::cbor_to_json;
@@ -87,8 +85,8 @@ pub enum Encoding {
     /// Sender and receiver need the same fields. This encoding cannot carry `serde_json::Value`, or types with the
     /// serde attributes `skip_serializing_if`, `flatten`, `tag` or `untagged`.
     ///
-    /// It also refuses a variant after one with `#[serde(skip)]`. After a type has gained a field, new nodes cannot
-    /// read old messages. Old nodes ignore the field at the very end of a message, and misread it elsewhere.
+    /// It also refuses a variant after one with `#[serde(skip)]`. The bytes do not show that a type has changed, so
+    /// a [message](crate::MessageBody) also carries a hash of its field names, and a receiver with another type refuses it.
     Compact,
     /// The fields with their names ([CBOR](https://www.rfc-editor.org/rfc/rfc8949)). Serde's attributes work.
     ///
