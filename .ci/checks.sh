@@ -77,8 +77,7 @@ check_lints() {
     clippy --workspace --all-targets
     clippy --workspace --test lab
     # Only a build without the laboratory shows the code that nobody else uses.
-    clippy --package nodewright --package nodewright-old-paths --package nodewright-outside \
-        --features nodewright-old-paths/alone,nodewright-outside/alone
+    clippy --package nodewright --package nodewright-outside --features nodewright-outside/alone
 }
 
 check_peers() {

@@ -4,8 +4,6 @@
 //! Windows, acknowledgements, votes and duplicate filters are keyed by incarnation, because a restarted node that
 //! has lost its state cannot keep its earlier promises.
 
-pub use crate::deprecated::id::*;
-
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

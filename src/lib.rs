@@ -55,37 +55,33 @@
 // Actors and topics name the crate as its users do.
 extern crate self as nodewright;
 
-use deprecated::inside;
-
 pub use bytes::Bytes;
 pub use component::{Undecodable, Unsent};
 pub use encoding::{Encoding, EncodingError};
 pub use error::CallError;
 #[cfg(feature = "cloud")]
-pub use inside::node::Cloud;
+pub use node::Cloud;
 #[cfg(feature = "replicated_log")]
-pub use inside::node::ClusterMember;
-pub use inside::node::NodeHandle;
-pub use inside::node::{Ask, RequestFuture, Responder};
-pub use inside::node::{
+pub use node::ClusterMember;
+pub use node::NodeHandle;
+pub use node::{Ask, RequestFuture, Responder};
+pub use node::{
     AsyncEvents, Body, BoundNode, Config, ConfigError, DeliveryStage, EventStream, Join, LeaderElection,
     MESSAGE_BYTES_MAX, Message, MessageBody, MessageType, Node, NodeClient, NodeError, NodeRef, NodeSender, Online,
     Peer, Publisher, Receipt, ReceiptFuture, Running, Security, SendError, SlowCallback, StartError, TypedMessage,
     TypedRequest, config_example, start_together,
 };
 #[cfg(feature = "pages")]
-pub use inside::node::{Pages, Tls};
-pub use inside::protocol::clock::{Lamport, VectorClock};
-pub use inside::protocol::delivery::{Delivery, Gap, GapReason, Guarantee, Order};
-pub use inside::protocol::election::{Epoch, Fence, LeaderElected, LeaderLost, RankBy, StaleEpoch};
-pub use inside::protocol::failure_detector::Suspicion;
-pub use inside::protocol::membership::{Member, View};
-pub use inside::protocol::request::Params;
-pub use inside::runtime::{
-    ComponentRestarted, DeadLetter, ExitReason, NodeCounters, NodeRestarted, Pending, use_one_arena,
-};
-pub use inside::transport::Credentials;
-pub use inside::transport::keys::{ClusterSecret, KeyError, KeyPair, PublicKey};
+pub use node::{Pages, Tls};
+pub use protocol::clock::{Lamport, VectorClock};
+pub use protocol::delivery::{Delivery, Gap, GapReason, Guarantee, Order};
+pub use protocol::election::{Epoch, Fence, LeaderElected, LeaderLost, RankBy, StaleEpoch};
+pub use protocol::failure_detector::Suspicion;
+pub use protocol::membership::{Member, View};
+pub use protocol::request::Params;
+pub use runtime::{ComponentRestarted, DeadLetter, ExitReason, NodeCounters, NodeRestarted, Pending, use_one_arena};
+pub use transport::Credentials;
+pub use transport::keys::{ClusterSecret, KeyError, KeyPair, PublicKey};
 
 /// The names that most programs need: `use nodewright::prelude::*;`.
 pub mod prelude {
@@ -99,7 +95,7 @@ pub mod prelude {
 /// [The guide](guide::overview) explains the values.
 pub mod overview {
     pub use crate::component::Proof;
-    pub use crate::inside::service::overview::{
+    pub use crate::service::overview::{
         ClusterHistory, ClusterVerdict, CollectionOverview, ComponentOverview, CopiesPage, DocumentsOverview,
         FileCopies, FileCounts, FilesOverview, Gauges, Health, Hearing, HistoryPoint, HistorySpan, MachineUsage,
         MayStop, NodeGauges, NodeOverview, Overview, PageAccess, PartCopy, RepairProgress, Situation, StateSource,
@@ -117,11 +113,11 @@ pub mod machine {
     pub use crate::encoding::{
         decode_whole, earlier_fingerprints, encode_whole, fingerprint, hash_positions, steady_fingerprint,
     };
-    pub use crate::inside::node::{MachineCheck, MachineHandle, check_machine as check};
-    pub use crate::inside::protocol::own_machines::{
+    pub use crate::node::{MachineCheck, MachineHandle, check_machine as check};
+    pub use crate::protocol::own_machines::{
         Applied, Committed, MachineStopped, OwnMachines, Propose, Read, ReadCluster, ReadTime, StateMachine, Versions,
     };
-    pub use crate::inside::protocol::replicated_log::{Consistency, IdempotencyKey};
+    pub use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
 }
 
 /// The replicated map: keys and values on all voters, with transactions and watches.
@@ -130,12 +126,12 @@ pub mod machine {
 /// `replicated_log`.
 #[cfg(feature = "replicated_log")]
 pub mod map {
-    pub use crate::inside::node::{Lease, MapHandle};
-    pub use crate::inside::protocol::replicated_log::{
+    pub use crate::node::{Lease, MapHandle};
+    pub use crate::protocol::replicated_log::{
         Consistency, DisksFull, FencingToken, GroupMember, IdempotencyKey, LEVEL_MAX, LevelStatus, LogLeader,
         NodeVersion, ReplicaDisabled, ReplicaStatus,
     };
-    pub use crate::inside::protocol::replicated_map::{
+    pub use crate::protocol::replicated_map::{
         Condition, KeyChange, KeyPage, KeyValue, MapChanges, Operation, ReadResult, Transaction, TxnError, TxnOutcome,
     };
 
@@ -191,7 +187,7 @@ pub mod map {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub mod calls {
-        pub use crate::inside::protocol::replicated_map::{
+        pub use crate::protocol::replicated_map::{
             AcquireLease, AwaitLeaseEnd, Commit, CommitFenced, CommitLeased, Get, HeldLease, List, ReleaseLease,
             ReplicatedMap, Watch,
         };
@@ -213,16 +209,16 @@ pub mod documents {
     #[cfg(feature = "http")]
     pub use crate::http::{BearerToken, Problem, TokenError};
     #[cfg(feature = "http")]
-    pub use crate::inside::node::Http;
-    pub use crate::inside::node::{
+    pub use crate::node::Http;
+    pub use crate::node::{
         AsyncChanges, Changes, CollectionEvent, CollectionStream, DocumentIter, Documents, DocumentsHandle, WriteBatch,
         WriteProgress,
     };
-    pub use crate::inside::protocol::replicated_log::{Consistency, IdempotencyKey};
-    pub use crate::inside::service::documents::query::{
+    pub use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
+    pub use crate::service::documents::query::{
         Direction, Filter, Grouping, Patch, PatchError, Path, Projection, QueryError, Sort,
     };
-    pub use crate::inside::service::documents::{
+    pub use crate::service::documents::{
         Access, AsDocument, ChangeKind, CollectionOptions, CollectionStats, CommandResult, Document, DocumentChange,
         DocumentChanges, DocumentError, DocumentPage, Find, FindAndUpdate, FoundDocument, IndexSpec, IndexState,
         IndexStats, QueryPlan, Returned, StoreError, StoreReadResult, StoreStats, Write, WriteMany, WriteReceipt,
@@ -238,14 +234,14 @@ pub mod documents {
 /// files in a running node. Other programs use a [`Client`](ring::Client). Needs the feature `ring`.
 #[cfg(feature = "ring")]
 pub mod ring {
-    pub use crate::inside::node::{Durability, Ring, RingError, RingHandle};
-    pub use crate::inside::service::ring::client::FolderEntry;
-    pub use crate::inside::service::ring::member::ConnectionReset;
-    pub use crate::inside::service::ring::name::{FileName, NameError};
-    pub use crate::inside::service::ring::text::ClientError;
-    pub use crate::inside::service::ring::text::client_replies::{FileRow, FileStat, PushReceipt};
-    pub use crate::inside::service::ring::text::reply::{ErrorCode, RequestError};
+    pub use crate::node::{Durability, Ring, RingError, RingHandle};
     pub use crate::ring_client::{Client, Download, PushOptions};
+    pub use crate::service::ring::client::FolderEntry;
+    pub use crate::service::ring::member::ConnectionReset;
+    pub use crate::service::ring::name::{FileName, NameError};
+    pub use crate::service::ring::text::ClientError;
+    pub use crate::service::ring::text::client_replies::{FileRow, FileStat, PushReceipt};
+    pub use crate::service::ring::text::reply::{ErrorCode, RequestError};
     pub use crate::tls::{TlsError, TrustedRoots};
 }
 
@@ -258,10 +254,10 @@ pub mod ring {
 #[cfg(feature = "stego")]
 pub mod stego {
     #[cfg(feature = "stego_service")]
-    pub use crate::inside::node::{Steganography, StegoClient, TaskError, TaskImage, verify_payload};
+    pub use crate::node::{Steganography, StegoClient, TaskError, TaskImage, verify_payload};
     #[cfg(feature = "stego_service")]
-    pub use crate::inside::service::stego::service::{OwnerKey, StegoStats, TaskDone, TaskId, TaskInput};
-    pub use crate::inside::service::stego::{
+    pub use crate::service::stego::service::{OwnerKey, StegoStats, TaskDone, TaskId, TaskInput};
+    pub use crate::service::stego::{
         ColourChunks, Cost, Cover, Detection, EmbedOptions, Error, ErrorKind, ExtractOptions, Extracted, Format,
         ImageLimits, ImageReport, Output, PasswordSession, Payload, ProbeResult, StegoImage, capacity, changed_bits,
         embed, embed_over, extract, extract_over, probe, report,
@@ -276,20 +272,17 @@ pub mod stego {
 /// [`Peer`](sharing::Peer). [The guide](guide::sharing) states the guarantees. Needs the feature `sharing`.
 #[cfg(feature = "sharing")]
 pub mod sharing {
-    pub use crate::inside::node::sharing::{Peer, PeerOptions, PublishOptions, Sharing};
-    pub use crate::inside::service::sharing::error::{Refusal, SharingError};
-    pub use crate::inside::service::sharing::identity::{PersonId, PictureId};
-    pub use crate::inside::service::sharing::invitation::Invitation;
-    pub use crate::inside::service::sharing::peer::{
+    pub use crate::node::sharing::{Peer, PeerOptions, PublishOptions, Sharing};
+    pub use crate::service::sharing::error::{Refusal, SharingError};
+    pub use crate::service::sharing::identity::{PersonId, PictureId};
+    pub use crate::service::sharing::invitation::Invitation;
+    pub use crate::service::sharing::peer::{
         Catalog, FolderStatus, GrantInfo, GrantOptions, KeyTrust, OpenPicture, PeerStatus, PersonInfo, PictureInfo,
         RequestInfo, SkippedFile, Transfer, TransferRoute,
     };
-    pub use crate::inside::service::sharing::records::{CopyState, GrantStatus, PICTURE_BYTES_MAX, RequestStatus};
+    pub use crate::service::sharing::records::{CopyState, GrantStatus, PICTURE_BYTES_MAX, RequestStatus};
 }
 
-// The names of the first release. The module is in layer 6, but its macros must stand before the modules that they declare.
-#[macro_use]
-mod deprecated;
 // L0: plain values and pure functions
 #[macro_use]
 mod lab;
@@ -343,12 +336,12 @@ mod words;
 pub mod component;
 // L2: protocols
 #[cfg(not(feature = "lab"))]
-with_old_paths!(protocol);
+mod protocol;
 #[cfg(feature = "lab")]
 pub mod protocol;
 // L3: services
 #[cfg(not(feature = "lab"))]
-with_old_paths!(service);
+mod service;
 #[cfg(feature = "lab")]
 pub mod service;
 // L4: the two drivers, the front of the document store, the gateway of the ring, and their TLS
@@ -367,22 +360,22 @@ mod ring_gateway;
 #[cfg(feature = "lab")]
 pub mod ring_gateway;
 #[cfg(not(feature = "lab"))]
-mod tls;
-#[cfg(feature = "lab")]
-pub mod tls;
-#[cfg(not(feature = "lab"))]
-with_old_paths!(runtime);
+mod runtime;
 #[cfg(feature = "lab")]
 pub mod runtime;
 #[cfg(not(as_command))]
 pub mod sim;
 #[cfg(not(feature = "lab"))]
-with_old_paths!(transport);
+mod tls;
+#[cfg(feature = "lab")]
+pub mod tls;
+#[cfg(not(feature = "lab"))]
+mod transport;
 #[cfg(feature = "lab")]
 pub mod transport;
 // L5: the node
 #[cfg(not(feature = "lab"))]
-with_old_paths!(node);
+mod node;
 #[cfg(feature = "lab")]
 pub mod node;
 // L6: what stands on the public API, and the command

@@ -45,7 +45,6 @@ mod wiring;
 mod zones;
 
 pub use crate::codec::Batch;
-pub use crate::deprecated::component::*;
 pub use crate::time::Time;
 pub use adapter::Inspection;
 pub(crate) use answer::{AnswerReceiver, AnswerSender, answer_slot};

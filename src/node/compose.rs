@@ -232,7 +232,7 @@ impl Node {
 
     /// Returns the faults for invalid values and for invalid combinations of builder calls.
     fn value_faults(&self) -> Vec<WiringFault> {
-        let mut faults: Vec<_> = self.faults.iter().cloned().chain(self.change_faults()).collect();
+        let mut faults = self.faults.clone();
         let mut bad = |call: String, problem: String, fix: &str| {
             faults.push(WiringFault::BadValue { call, problem, fix: fix.into() });
         };

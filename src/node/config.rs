@@ -32,9 +32,6 @@ use toml::Value;
 /// The beginning of all names of environment variables.
 pub const PREFIX: &str = "NODEWRIGHT_";
 
-/// Keys that the first release accepted without their part. They get a warning instead of an error.
-const ACCEPTED_ALONE: [&str; 3] = ["http_token_file", "election_timeout", "election_pre_emption"];
-
 /// Variables of `nodewright peer`. They are often set in a shell that also starts nodes.
 const PEER_VARIABLES: [&str; 2] = ["PROFILE", "INVITATION"];
 
@@ -91,8 +88,6 @@ pub struct Config {
     values: BTreeMap<KeyName, Given>,
     /// Tables that a file contains, or that a command needs.
     tables: BTreeSet<&'static str>,
-    /// Keys that get a warning instead of an error if the node lacks their part.
-    accepted_alone: BTreeSet<KeyName>,
     /// The command's flag for each key that has one.
     flags: BTreeMap<KeyName, &'static str>,
     problems: Vec<String>,
@@ -181,14 +176,13 @@ impl Config {
                     }
                 }
                 self.values.insert(key.id(), Given { value, origin, place: place.into(), key: key.id() });
-                if ACCEPTED_ALONE.contains(&name) {
-                    self.accepted_alone.insert(key.id());
-                }
             }
             None => {
                 let near = known.iter().map(|key| path(key.id())).map(|key| (distance(name, &key), key)).min();
                 let meant = near.filter(|(distance, _)| *distance <= 1 + name.len() / 3);
-                let meant = meant.map_or(String::new(), |(_, key)| format!("; did you mean '{key}'?"));
+                let meant = meant.map_or("; `nodewright config --example` prints all keys".into(), |(_, key)| {
+                    format!("; did you mean '{key}'?")
+                });
                 self.problems.push(format!("{place}: unknown key '{name}'{meant}"));
             }
         }
@@ -306,11 +300,7 @@ impl Config {
                     (Origin::Flag, Some(flag)) => format!("{place} has no effect without {flag}"),
                     _ => format!("{place}: {0}.{1} has no effect without {0}.{first}", S::NAME, key.name),
                 };
-                if self.accepted_alone.contains(&(S::NAME, key.name)) {
-                    log::warn!(target: "nodewright::config", "{problem}");
-                } else {
-                    problems.push(problem);
-                }
+                problems.push(problem);
             }
         }
         None
@@ -522,32 +512,19 @@ mod tests {
         assert!(cfg!(not(feature = "ring")) || tables.contains("[ring]\ndir = "), "{tables}");
     }
 
-    #[cfg(all(feature = "http", feature = "ring"))]
-    #[test]
-    fn the_example_of_version_0_1_0_is_still_valid() {
-        let example = include_str!("../../tests/golden/config_0.1.0.toml");
-        assert_eq!(problems(example), [] as [String; 0]);
-        // All keys, also those that the example shows as comments.
-        let is_key = |line: &str| line.split_once(" = ").is_some_and(|(key, _)| !key.contains(' '));
-        let all = example.lines().map(|line| line.strip_prefix("# ").unwrap_or(line)).filter(|line| is_key(line));
-        let all: Vec<_> = all.collect();
-        assert_eq!(all.len(), 51);
-        assert_eq!(problems(&all.join("\n")), [] as [String; 0]);
-    }
-
     #[cfg(feature = "ring")]
     #[test]
-    fn a_setting_has_the_same_meaning_in_a_table_in_old_keys_and_in_the_environment() {
+    fn a_setting_has_the_same_meaning_in_a_table_in_flat_keys_and_in_the_environment() {
         let wanted = crate::node::Ring::from("data/alpha").copies(3).undo(std::time::Duration::from_secs(60));
         let variables = [("RING_DIR", "data/alpha"), ("RING_COPIES", "3"), ("RING_UNDO", "1m")];
         let variables = variables.map(|(name, value)| (format!("{PREFIX}{name}"), value.to_string()));
         for config in [
             Config::parse("name = \"a\"\n[ring]\ndir = \"data/alpha\"\ncopies = 3\nundo = \"60s\"", "new"),
-            Config::parse("name = \"a\"\nhas_ring_store = \"data/alpha\"\nring_copies = 3\nring_undo = \"1m\"", "old"),
+            Config::parse("name = \"a\"\nring_dir = \"data/alpha\"\nring_copies = 3\nring_undo = \"1m\"", "flat"),
             Config::parse("name = \"a\"", "environment").with_variables(variables, &[]),
         ] {
-            let mut node = config.node().expect("can be read");
-            assert_eq!(node.parts.ring.settings_mut().as_deref(), Some(&wanted));
+            let node = config.node().expect("can be read");
+            assert_eq!(node.parts.ring.settings(), Some(&wanted));
         }
         assert_eq!(
             problems("name = \"a\"\nring_copies = 3"),
@@ -568,7 +545,7 @@ mod tests {
         let ring = |text: &str, variables: &[(&str, &str)]| {
             let variables = variables.iter().map(|(name, value)| (format!("{PREFIX}{name}"), value.to_string()));
             let config = Config::parse(&format!("name = 'a'\n{text}"), "a.toml").with_variables(variables, &[]);
-            let ring = config.node().expect("can be read").parts.ring.settings_mut().cloned().expect("a ring");
+            let ring = config.node().expect("can be read").parts.ring.settings().cloned().expect("a ring");
             (ring.dir.display().to_string(), ring.token_file.map(|path| path.display().to_string()))
         };
         let pair = |dir: &str, token: &str| (dir.to_string(), Some(token.to_string()));
@@ -603,7 +580,7 @@ mod tests {
             found,
             [
                 "alpha.toml: unknown key 'nmae'; did you mean 'name'?",
-                "alpha.toml: unknown key 'zebra'",
+                "alpha.toml: unknown key 'zebra'; `nodewright config --example` prints all keys",
                 "alpha.toml: port = \"x\" is not accepted: a port from 0 to 65535",
                 "alpha.toml: has_delivery = [\"uniformly\"] is not accepted: a list of best_effort, best_effort.fifo, \
                  reliable, reliable.fifo, reliable.causal, uniform, uniform.fifo, uniform.causal, uniform.all_ack",

@@ -156,7 +156,6 @@ mod transcript;
 mod wall_clock;
 mod world;
 
-pub use crate::deprecated::sim::*;
 pub use batch::{ParallelRun, SeedSummary};
 pub use disk::{DiskFault, DiskFaults, SurvivingDisk};
 pub use faults::{FaultPlan, RecurringFault};

@@ -94,7 +94,8 @@ fn a_plan_says_the_composition_or_all_its_faults() {
 fn a_plan_refuses_what_the_node_would_refuse_and_writes_nothing() {
     let dir = Dir::new("plan-as-node");
     let open = "name = \"alpha\"\nlisten = \"0.0.0.0\"";
-    let no_secret = "name = \"alpha\"\nsecret_file = \"nowhere\"\nhas_documents = \"data\"\nhas_http = \"0.0.0.0:0\"";
+    let no_secret =
+        "name = \"alpha\"\nsecret_file = \"nowhere\"\ndocuments.dir = \"data\"\nhttp.listen = \"0.0.0.0:0\"";
     for (text, why) in [(open, "others can reach this address"), (no_secret, "there is no token")] {
         let file = dir.write("alpha.toml", text);
         let plan = nodewright(&dir.0, &["plan", "--config", &file]);

@@ -96,7 +96,7 @@ fn unsafe_and_malformed_origins_are_refused_at_the_start() {
     refused(&["up", "--dir", &dir.path("store"), "--allow-origin", "*"], 2, "needs a token");
     refused(&["serve", "--dir", &dir.path("store"), "--allow-origin", "localhost:5173"], 2, "is not the origin");
 
-    let config = format!("name = 'a'\nhas_documents = '{}'\nhas_http = '127.0.0.1:0'", dir.path("store"));
+    let config = format!("name = 'a'\ndocuments.dir = '{}'\nhttp.listen = '127.0.0.1:0'", dir.path("store"));
     let variable = ("NODEWRIGHT_HTTP_ALLOW_ORIGINS".into(), "https://app.example,*".into());
     let mut node = nodewright::node::Config::parse(&config, "a.toml").with_variables([variable], &[]).node().unwrap();
     assert!(node.start().expect_err("it is refused").to_string().contains("needs a token"));

@@ -43,7 +43,6 @@ const LAYERS: &[(&str, u8)] = &[
     ("topic", 6),
     ("extensions", 6),
     ("cli", 6),
-    ("deprecated", 6),
     ("guide", 6),
     ("main", 6),
 ];
@@ -262,8 +261,6 @@ fn faults(module: &[&str], source: &str) -> Vec<String> {
         if let Some(target) = from_root(module, &path).filter(|target| !target.is_empty()) {
             let (to, below) = (target[0].as_str(), target.get(1).map(String::as_str));
             match layer(to) {
-                // A public module re-exports its old names. No code can use them without a warning.
-                _ if to == "deprecated" && target.len() == 2 && below == module.last().copied() => {}
                 Some(other) if other > own => {
                     fault(format!("imports point down: {} is in layer {own}, {to} in layer {other}", module[0]));
                 }
@@ -376,7 +373,6 @@ fn planted_imports_are_caught() {
     check(&["runtime"], "use crate::sim::World;", &["siblings"]);
     check(&["runtime"], "use crate::protocol::delivery::Delivery;", &["no protocol but"]);
     check(&["service", "stego"], "use crate::service::ring::Ring;", &["never import each other"]);
-    check(&["id"], "pub use crate::deprecated::id::*; use crate::deprecated::sim::*;", &["deprecated::sim"]);
     check(&["actor", "seat"], "use crate::component::Time;", &["only the public API"]);
     check(&["topic"], "use super::node::Node; use nodewright::protocol::link;", &["public API", "public API"]);
     check(&["stranger"], "", &["which layer is `stranger`?"]);

@@ -93,7 +93,6 @@ mod node_ring;
 #[cfg(feature = "replicated_log")]
 mod node_voters;
 #[cfg(all(feature = "cli", feature = "cloud"))]
-mod old_names;
 mod pinning;
 mod private_files;
 #[cfg(feature = "cli")]

@@ -74,7 +74,7 @@ impl Node {
         let call = format!(".has_documents({:?})", documents.dir);
         self.log_at(documents.dir.clone(), call.clone());
         self.parts.documents.added = Some((documents, call));
-        self.apply_changes()
+        self
     }
 }
 
@@ -95,10 +95,6 @@ impl DocumentsPart {
 
     pub(in crate::node) fn is_added(&self) -> bool {
         self.added.is_some()
-    }
-
-    pub(super) fn settings_mut(&mut self) -> Option<&mut Documents> {
-        self.added.as_mut().map(|(settings, _)| settings)
     }
 }
 

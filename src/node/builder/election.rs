@@ -89,7 +89,7 @@ impl Node {
             self.bad(&call, "this program was built without measuring load", "build it with the feature `load`");
         }
         self.election = Some((election, call));
-        self.apply_changes()
+        self
     }
 
     pub(in crate::node) fn election_part(&self, leader: &LeaderView) -> Option<RequestedComponent> {

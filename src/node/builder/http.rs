@@ -59,6 +59,6 @@ impl Node {
     /// ```
     pub fn has_http(&mut self, http: impl Into<Http>) -> &mut Self {
         self.parts.web.http = Some(http.into());
-        self.apply_changes()
+        self
     }
 }

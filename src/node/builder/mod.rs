@@ -1,6 +1,5 @@
 //! The builder: calls on `&mut Node`, checked as a whole when the node is planned or started.
 
-mod changes;
 mod closures;
 mod documents;
 mod election;
@@ -110,16 +109,6 @@ pub struct Node {
     /// Number of nodes in `start_together`. The plan is made before their addresses are known.
     pub(in crate::node) started_together: usize,
     pub(in crate::node) faults: Vec<WiringFault>,
-    /// Single settings of parts, which may be given before their part.
-    changes: Vec<Change>,
-}
-
-/// A change of the settings of a part.
-struct Change {
-    /// Makes the change, if the node has the part. Returns whether the node has it.
-    apply: Box<dyn Fn(&mut Node) -> bool + Send + Sync>,
-    /// The mistake to report while the part is missing.
-    fault: Option<WiringFault>,
 }
 
 /// Where the cluster secret comes from.
@@ -180,7 +169,6 @@ impl Node {
             reached_at: Arc::default(),
             started_together: 0,
             faults: Vec::new(),
-            changes: Vec::new(),
             name,
         };
         if let Some(problem) = name_fault(&node.name) {

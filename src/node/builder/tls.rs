@@ -33,7 +33,7 @@ impl Node {
     /// ```
     pub fn has_tls(&mut self, tls: Tls) -> &mut Self {
         self.parts.web.tls = Some(tls);
-        self.apply_changes()
+        self
     }
 
     /// Returns whether clients of other protocols use the node's own port.

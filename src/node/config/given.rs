@@ -31,21 +31,6 @@ pub(super) struct Given {
     pub(super) key: KeyName,
 }
 
-/// Other names of keys, mostly those of earlier versions.
-const ALIASES: [(&str, &str, &str); 11] = [
-    ("has_documents", "documents", "dir"),
-    ("collections", "documents", "collections"),
-    ("has_http", "http", "listen"),
-    ("has_ring_store", "ring", "dir"),
-    ("has_election", "election", "by"),
-    ("allow_minority", "election", "elect_in_minority"),
-    ("election.allow_minority", "election", "elect_in_minority"),
-    ("election_allow_minority", "election", "elect_in_minority"),
-    ("peers", "", "has_peers"),
-    ("joins", "", "join"),
-    ("log_leader_by_load", "", "balance_log_leader"),
-];
-
 /// A key without the type of its section.
 pub(super) struct KnownKey {
     /// The key's table; empty for keys outside of tables.
@@ -73,10 +58,10 @@ impl KnownKey {
         (self.table, self.name)
     }
 
-    /// Whether `name` means this key: `ring.copies`, `ring_copies`, or one of the [`ALIASES`].
+    /// Whether `name` means this key: `ring.copies` or `ring_copies`. `peers` is short for `has_peers`.
     pub(super) fn is(&self, name: &str) -> bool {
         let path = path(self.id());
-        name == path || name == path.replace('.', "_") || ALIASES.contains(&(name, self.table, self.name))
+        name == path || name == path.replace('.', "_") || (name, path.as_str()) == ("peers", "has_peers")
     }
 }
 

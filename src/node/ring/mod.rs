@@ -100,13 +100,7 @@ impl Node {
         let call = format!(".has_ring({:?})", ring.dir);
         self.exchangeable_log_at(ring.dir.clone(), call.clone());
         self.parts.ring.added = Some((ring, call));
-        self.apply_changes()
-    }
-
-    /// The same as [`Node::has_ring`].
-    #[deprecated(note = "renamed to `has_ring`")]
-    pub fn has_ring_store(&mut self, dir: impl Into<PathBuf>) -> &mut Self {
-        self.has_ring(dir.into())
+        self
     }
 
     /// Returns whether anything besides the ring depends on this node's replica of the log.
@@ -153,8 +147,9 @@ impl RingPart {
         self.added.is_some()
     }
 
-    pub(super) fn settings_mut(&mut self) -> Option<&mut Ring> {
-        self.added.as_mut().map(|(settings, _)| settings)
+    #[cfg(test)]
+    pub(super) fn settings(&self) -> Option<&Ring> {
+        self.added.as_ref().map(|(settings, _)| settings)
     }
 }
 

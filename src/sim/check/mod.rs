@@ -29,7 +29,6 @@ mod perfect_link;
 mod uniform_agreement;
 mod validity;
 
-pub use crate::deprecated::check::*;
 pub use agreement::agreement;
 pub use causal_order::causal_order;
 pub use detector::{Opinion, completeness, eventual_accuracy};
