@@ -138,6 +138,7 @@ impl Target {
         let use_at = |why: String| CliError::failed(format!("{why}. Start the nodes, and use --at (nothing was done)"));
         let open = |only_reads: bool| {
             let mut node = Node::new("local", 0, 1);
+            node.temporary_credentials().map_err(CliError::failed)?;
             node.opens_any_log(dir);
             if only_reads {
                 node.dir_unchanged();

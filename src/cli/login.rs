@@ -26,7 +26,7 @@ pub(crate) struct Args {
     /// Address of the page, as given to --http; write https://HOST:PORT for TLS
     #[arg(value_name = "HOST:PORT")]
     address: String,
-    /// File with the page's token; usually pages.token in the data directory
+    /// File with the page's token; in the data directory, that is client.token for documents, else pages.token
     #[arg(long, value_name = "FILE")]
     token_file: PathBuf,
     #[command(flatten)]

@@ -198,6 +198,11 @@ pub(super) fn check_stopped(dir: &Path, nodes: impl Iterator<Item = String>) -> 
     Ok(())
 }
 
+/// Returns whether an `up` command runs in `dir`.
+pub(super) fn is_claimed(dir: &Path) -> bool {
+    File::open(dir).is_ok_and(|folder| is_barred(&folder, NonBlockingLockExclusive))
+}
+
 /// Returns whether `dir` has nodes, and none of them runs.
 fn is_stopped(dir: &Path) -> bool {
     let Ok(folder) = File::open(dir) else { return false };

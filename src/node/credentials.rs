@@ -1,7 +1,10 @@
-//! Decides who may use a node, and provides the secret that the node needs for that.
+//! Decides who may use a node, and provides the credentials that the node needs for that.
 //!
 //! A node has two kinds of doors. Clients of its services show the *token*. Other nodes, and operators with commands such
 //! as `cluster backup`, show the *secret*. Either door leads to all data, so a node that guards one door guards both.
+//!
+//! A guarded node takes a credential that it was not given from its directory. A lone node makes it there. Nodes of one
+//! cluster need the same credentials, so a node that knows other nodes refuses to start instead.
 
 use super::builder::{Node, Secret};
 use crate::component::WiringFault;
@@ -9,73 +12,112 @@ use crate::component::WiringFault;
 use crate::protocol::client_access::ClientAccess;
 #[cfg(any(feature = "ring", feature = "stego_service"))]
 use crate::settings::Wrong;
-use crate::transport::keys::ClusterSecret;
+use crate::transport::keys::{self, ClusterSecret, KeyError};
 use crate::transport::{self, private};
 use std::io;
+use std::net::ToSocketAddrs;
+use std::path::{Path, PathBuf};
 
 /// The name of the file with the secret, in the directory of a node or of a local cluster.
 pub(crate) const SECRET_FILE: &str = "cluster.secret";
+/// The name of the file with the token, in the same directory.
+pub(crate) const TOKEN_FILE: &str = "client.token";
+
+/// When a node demands credentials. [`Node::insecure`] overrides this.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(not(all(feature = "cli", feature = "cloud")), allow(dead_code, reason = "only the commands choose"))]
+pub(crate) enum Guard {
+    /// If it has a secret or a token. This is the rule for programs, whose tests start nodes without any setup.
+    WithCredentials,
+    /// Always. This is the rule for the servers of the command, which also make a missing token.
+    Always,
+    /// Only if it has a token. This is the rule for the commands and files of OuroborosFS and CloudP2P, whose own clients
+    /// cannot send one.
+    WithToken,
+}
+
+/// The token of all services whose settings name none.
+pub(super) struct OwnToken {
+    text: String,
+    /// The file to write when the node starts, if the token is new.
+    new_file: Option<PathBuf>,
+}
 
 impl Node {
+    /// Selects when the node demands credentials.
+    #[cfg(feature = "cli")]
+    pub(crate) fn guard(&mut self, guard: Guard) {
+        self.guard = guard;
+    }
+
     /// Returns whether everybody who uses this node must show a secret or a token.
-    pub(super) fn is_guarded(&self) -> bool {
-        !self.insecure && self.parts.iter().any(|part| part.has_token())
+    fn is_guarded(&self) -> bool {
+        let has_token = self.parts.iter().any(|part| part.has_token());
+        let demands_credentials = match self.guard {
+            Guard::WithCredentials => has_token || self.secret.is_some(),
+            Guard::Always => true,
+            Guard::WithToken => has_token,
+        };
+        demands_credentials && !self.insecure
     }
 
     /// Returns whether a service without a token serves the programs on this machine.
-    #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
-    pub(super) fn admits_local_clients(&self) -> bool {
-        // Such a node stores the pictures of other people, so the users of this machine are strangers, too.
-        #[cfg(feature = "sharing")]
-        if self.parts.sharing.is_added() {
-            return false;
+    fn admits_local_clients(&self) -> bool {
+        !self.is_guarded() && !self.shares_pictures()
+    }
+
+    /// Returns whether the node stores the pictures of other people. The users of this machine are then strangers, too.
+    fn shares_pictures(&self) -> bool {
+        cfg_select! {
+            feature = "sharing" => self.parts.sharing.is_added(),
+            _ => false,
         }
-        !self.is_guarded()
+    }
+
+    /// Returns the token of the services whose settings name none.
+    pub(super) fn own_token(&self) -> Option<&str> {
+        self.own_token.as_ref().map(|token| &*token.text)
     }
 
     /// Returns who may use the service whose settings are `section`. `token_file` is the service's setting.
     #[cfg(any(feature = "ring", feature = "stego_service"))]
-    pub(super) fn client_access(
-        &self,
-        section: &str,
-        token_file: Option<&std::path::Path>,
-    ) -> Result<ClientAccess, Wrong> {
-        let Some(path) = token_file else {
-            return Ok(if self.admits_local_clients() { ClientAccess::Loopback } else { ClientAccess::Nobody });
-        };
-        let wrong = |problem: String| {
-            Wrong::new(format!("{section}::token_file({path:?})"), problem, "a file with one line, the token")
-        };
-        match std::fs::read(path).and_then(crate::text::decode).map_err(|error| wrong(error.to_string()))?.trim() {
-            "" => Err(wrong("the file is empty".into())),
-            token => Ok(ClientAccess::with_token(token)),
+    pub(super) fn client_access(&self, section: &str, token_file: Option<&Path>) -> Result<ClientAccess, Wrong> {
+        match (token_file, self.own_token()) {
+            (Some(path), _) => read_token(path).map(ClientAccess::with_token).map_err(|problem| {
+                Wrong::new(format!("{section}::token_file({path:?})"), problem, "a file with one line, the token")
+            }),
+            (None, Some(token)) => Ok(ClientAccess::with_token(token)),
+            (None, None) if self.admits_local_clients() => Ok(ClientAccess::Loopback),
+            (None, None) => Ok(ClientAccess::Nobody),
         }
     }
 
-    /// Closes a node that only this process uses, with a secret that is never stored. Returns that secret.
+    /// Closes a node that only this process uses. Returns its secret and its token, which are never stored.
     #[cfg(all(feature = "cli", feature = "replicated_log"))]
-    pub(crate) fn temporary_secret(&mut self) -> Result<ClusterSecret, transport::keys::KeyError> {
-        let secret = ClusterSecret::generate()?;
+    pub(crate) fn temporary_credentials(&mut self) -> Result<(ClusterSecret, String), KeyError> {
+        let (secret, token) = (ClusterSecret::generate()?, new_token()?);
         self.secret = Some(Secret::Temporary(secret.clone()));
-        Ok(secret)
+        self.own_token = Some(OwnToken { text: token.clone(), new_file: None });
+        Ok((secret, token))
     }
 
-    /// Gives a guarded node the secret in its directory, unless it was given one. If the directory has none, a lone node
-    /// gets a new secret, which [`Node::store_credentials`] writes once all checks have passed.
+    /// Gives a guarded node the credentials that it lacks, and returns why that is impossible. Writes nothing:
+    /// [`Node::store_credentials`] does that once all checks have passed.
     pub(super) fn find_credentials(&mut self) -> Vec<WiringFault> {
-        // An earlier check may have made a secret, and the node may have got peers since then.
+        // An earlier check may have made credentials, and the node may have got peers since then.
         self.secret.take_if(|secret| matches!(secret, Secret::New(..)));
-        if self.secret.is_some() || !self.is_guarded() {
-            return Vec::new();
+        self.own_token.take_if(|token| token.new_file.is_some());
+        let mut faults = Vec::new();
+        if self.secret.is_none() && self.is_guarded() {
+            self.secret = self.find_secret().map_err(|fault| faults.push(fault)).ok();
         }
-        match self.own_secret() {
-            Ok(secret) => self.secret = Some(secret),
-            Err(fault) => return vec![fault],
+        if self.own_token.is_none() && !self.admits_local_clients() && self.parts.iter().any(|it| it.lacks_token()) {
+            self.own_token = self.find_token().map_err(|fault| faults.push(fault)).ok().flatten();
         }
-        Vec::new()
+        faults
     }
 
-    fn own_secret(&self) -> Result<Secret, WiringFault> {
+    fn find_secret(&self) -> Result<Secret, WiringFault> {
         let file = self.dir.as_ref().map(|dir| dir.join(SECRET_FILE));
         if let Some(file) = file.clone().filter(|file| file.exists()) {
             return Ok(Secret::File(file));
@@ -87,20 +129,61 @@ impl Node {
                   must be stopped once to get it), or .insecure()"
                 .into(),
         };
-        match (self.call_with_other_nodes(), file) {
-            (Some(call), _) => Err(fault(call, "all nodes need the same one, so this node cannot make its own")),
-            (None, None) => Err(fault(format!("the node {}", self.name), "it has no directory for one of its own")),
-            (None, Some(file)) => match ClusterSecret::generate() {
-                Ok(secret) => Ok(Secret::New(secret, file)),
-                Err(error) => Err(fault(format!("the node {}", self.name), &error.to_string())),
-            },
+        if let Some(call) = self.call_with_other_nodes() {
+            return Err(fault(call, "all nodes need the same one, so this node cannot make its own"));
+        }
+        let this_node = format!("the node {}", self.name);
+        let secret = ClusterSecret::generate().map_err(|error| fault(this_node.clone(), &error.to_string()))?;
+        let is_local = || self.listen_text().to_socket_addrs().is_ok_and(|mut all| all.all(|it| it.ip().is_loopback()));
+        match file {
+            Some(file) => Ok(Secret::New(secret, file)),
+            // Nobody can learn this secret, so the node stays alone. That is enough to try the command.
+            None if is_local() => Ok(Secret::Temporary(secret)),
+            None => Err(fault(this_node, "it has no directory in which others could find a new one")),
+        }
+    }
+
+    /// Returns `None` if the node can run without a token. Its services then admit only access keys.
+    fn find_token(&self) -> Result<Option<OwnToken>, WiringFault> {
+        let fault = |call: String, problem: String, fix: &str| WiringFault::BadValue { call, problem, fix: fix.into() };
+        let makes_token = self.guard == Guard::Always && !self.insecure;
+        let others = self.call_with_other_nodes();
+        if let Some(file) = self.dir.as_ref().filter(|_| makes_token).map(|dir| dir.join(TOKEN_FILE)) {
+            let unusable = |why| fault(file.display().to_string(), why, "a file with one line, the token");
+            if file.exists() {
+                return Ok(Some(OwnToken { text: read_token(&file).map_err(unusable)?, new_file: None }));
+            }
+            if others.is_none() {
+                let text = new_token().map_err(|error| unusable(error.to_string()))?;
+                return Ok(Some(OwnToken { text, new_file: Some(file) }));
+            }
+        }
+        let serves_http = cfg_select! {
+            feature = "http" => super::part::Part::lacks_token(&self.parts.web),
+            _ => false,
+        };
+        match others.filter(|_| makes_token) {
+            // A cloud has a purpose without such clients, but a single service has none.
+            Some(call) if serves_http || !self.shares_pictures() => Err(fault(
+                call,
+                "clients need a token, and all nodes need the same one, so this node cannot make its own".into(),
+                ".token_file(\"client.token\") on all nodes (`nodewright keygen --token FILE` makes one)",
+            )),
+            _ if serves_http => Err(fault(
+                ".has_http(..)".into(),
+                "the rest of this node is guarded, but without a token each user of this machine could read and change \
+                 the documents"
+                    .into(),
+                "Http::token_file(\"http.token\")",
+            )),
+            _ => Ok(None),
         }
     }
 
     /// Returns the builder call through which this node knows other nodes, or `None` if the node is alone.
     fn call_with_other_nodes(&self) -> Option<String> {
         // The first node of a cluster that others have joined lists nobody, but its directory remembers them.
-        let has_met_others = |dir: &&std::path::PathBuf| !transport::last_addresses(dir).is_empty();
+        let has_met_others = |dir: &&PathBuf| !transport::last_addresses(dir).is_empty();
         if !self.peers.is_empty() {
             Some(".has_peers([..])".into())
         } else if !self.joins.is_empty() {
@@ -110,25 +193,40 @@ impl Node {
         }
     }
 
-    /// Writes a new secret into the node's directory, where operators and later starts find it.
+    /// Writes new credentials into the node's directory, where clients and later starts find them.
     pub(super) fn store_credentials(&mut self) -> io::Result<()> {
         if let Some(Secret::New(secret, file)) = &self.secret {
             store(file, &secret.to_string())?;
             self.secret = Some(Secret::File(file.clone()));
         }
+        if let Some(OwnToken { text, new_file: Some(file) }) = &self.own_token {
+            store(file, text)?;
+        }
         Ok(())
     }
 }
 
+/// Returns a new token: 128 random bits as hexadecimal digits.
+pub(crate) fn new_token() -> Result<String, KeyError> {
+    Ok(keys::random()?[..16].iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+fn read_token(file: &Path) -> Result<String, String> {
+    match std::fs::read(file).and_then(crate::text::decode).map_err(|error| error.to_string())?.trim() {
+        "" => Err("the file is empty".into()),
+        token => Ok(token.into()),
+    }
+}
+
 /// Writes a file with one line that only this user can read. A crash leaves the whole file or none.
-fn store(file: &std::path::Path, line: &str) -> io::Result<()> {
+pub(crate) fn store(file: &Path, line: &str) -> io::Result<()> {
     let written = file.parent().map_or(Ok(()), private::create_dir_all);
     let written = written.and_then(|()| private::replace(file, format!("{line}\n").as_bytes()));
     written.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", file.display())))
 }
 
 /// Gives the nodes of one process a common secret, if they need one and were given none.
-pub(super) fn share_secret(nodes: &mut [&mut Node]) -> Result<(), transport::keys::KeyError> {
+pub(super) fn share_secret(nodes: &mut [&mut Node]) -> Result<(), KeyError> {
     if nodes.len() > 1 && nodes.iter().all(|node| node.secret.is_none()) && nodes.iter().any(|node| node.is_guarded()) {
         let secret = ClusterSecret::generate()?;
         nodes.iter_mut().for_each(|node| node.secret = Some(Secret::Temporary(secret.clone())));

@@ -2,6 +2,7 @@
 
 use super::builder::Node;
 use super::cluster::{REMOVAL_STEP, has_files};
+use super::credentials::TOKEN_FILE;
 use super::running::Running;
 use crate::component::{AnyCall, Call, WiringFault};
 use crate::error::CallError;
@@ -59,7 +60,11 @@ impl Node {
                 let no_token = |error: TokenError| bad(&call, error.to_string(), "a file with one line, the token");
                 Some(BearerToken::load(path).map_err(no_token)?)
             }
-            (None, None) => None,
+            (None, None) => {
+                let malformed =
+                    |error: TokenError| bad(TOKEN_FILE, error.to_string(), "a file with one line, the token");
+                self.own_token().map(BearerToken::new).transpose().map_err(malformed)?
+            }
         };
         let refused = |problem: String| bad(call, problem, ".has_http(\"127.0.0.1:8080\")");
         let addresses =
@@ -68,11 +73,6 @@ impl Node {
         if token.is_none() && !address.ip().is_loopback() {
             let problem = "others can reach this address, and there is no token".to_string();
             return Err(bad(call, problem, "Http::token_file(\"http.token\"), or a loopback address"));
-        }
-        if token.is_none() && !self.admits_local_clients() {
-            let problem = "the rest of this node is guarded, but without a token each user of this machine could read \
-                           and change the documents";
-            return Err(bad(call, problem.into(), "Http::token_file(\"http.token\")"));
         }
         let origins = AllowedOrigins::parse(&http.allow_origins, token.is_some()).map_err(|problem| {
             let call = format!("Http::allow_origins({:?})", http.allow_origins);

@@ -49,7 +49,7 @@ mod compose;
 mod config;
 #[cfg(feature = "stego")]
 pub(crate) mod converters;
-mod credentials;
+pub(crate) mod credentials;
 #[cfg(feature = "documents")]
 mod document_iter;
 #[cfg(feature = "documents")]

@@ -84,6 +84,11 @@ impl Part for WebPart {
         self.http.as_ref().is_some_and(|http| http.token.is_some() || http.token_file.is_some())
     }
 
+    #[cfg(feature = "http")]
+    fn lacks_token(&self) -> bool {
+        self.http.is_some() && !self.has_token()
+    }
+
     fn check_host(&self, node: &Node) -> Vec<WiringFault> {
         let mut faults = Vec::new();
         if let Some(address) = node.own_page_address()

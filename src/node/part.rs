@@ -45,6 +45,11 @@ pub(super) trait Part {
         false
     }
 
+    /// Returns whether the part has clients, but its settings name no token for them.
+    fn lacks_token(&self) -> bool {
+        false
+    }
+
     /// Returns why the node must not join a group for the first time with the data in `dir`.
     fn objection_to_joining(&self, _dir: &Path) -> Option<String> {
         None

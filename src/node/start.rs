@@ -32,6 +32,8 @@ pub struct BoundNode {
     reached_at: std::sync::Arc<std::sync::OnceLock<String>>,
     /// The servers of the parts, with their own ports.
     servers: Vec<Serve>,
+    #[cfg_attr(not(all(feature = "cli", feature = "replicated_log")), allow(dead_code, reason = "only commands ask"))]
+    has_own_token: bool,
 }
 
 impl Node {
@@ -63,7 +65,7 @@ impl Node {
             // Without an advertised address, `start` sets the listening address once the port is known.
             let _ = reached_at.set(advertised.clone());
         }
-        let id = self.own_id();
+        let (id, has_own_token) = (self.own_id(), self.own_token().is_some());
         let joiner = self.is_joiner();
         let mut links = transport::Config::new(Incarnation::new(id, 0), &self.name, listen);
         #[cfg(feature = "tls")]
@@ -111,6 +113,7 @@ impl Node {
             name: self.name,
             reached_at,
             servers,
+            has_own_token,
         })
     }
 }
@@ -129,6 +132,12 @@ impl BoundNode {
     pub fn local_addr(&self) -> SocketAddr {
         let unset = SocketAddr::from(([0, 0, 0, 0], 0));
         self.prepared.local_addr().unwrap_or(unset) // a node always has links, so the address is set
+    }
+
+    /// Returns whether clients need the token in the node's directory.
+    #[cfg(all(feature = "cli", feature = "replicated_log"))]
+    pub(crate) fn has_own_token(&self) -> bool {
+        self.has_own_token
     }
 
     /// Replaces the voters' addresses. The list may contain this node's address.

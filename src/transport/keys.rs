@@ -277,7 +277,7 @@ fn read(path: &Path) -> Result<String, KeyError> {
     std::fs::read(path).and_then(crate::text::decode).map_err(file)
 }
 
-fn create(path: &Path, line: &str) -> Result<(), KeyError> {
+pub(crate) fn create(path: &Path, line: &str) -> Result<(), KeyError> {
     let file = |error| KeyError::File { path: path.to_path_buf(), error };
     let mut out = private::file_options().write(true).create_new(true).open(path).map_err(file)?;
     writeln!(out, "{line}").and_then(|()| out.sync_all()).map_err(file)

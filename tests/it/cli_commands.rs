@@ -96,7 +96,7 @@ fn a_plan_refuses_what_the_node_would_refuse_and_writes_nothing() {
     let open = "name = \"alpha\"\nlisten = \"0.0.0.0\"";
     let no_secret =
         "name = \"alpha\"\nsecret_file = \"nowhere\"\ndocuments.dir = \"data\"\nhttp.listen = \"0.0.0.0:0\"";
-    for (text, why) in [(open, "others can reach this address"), (no_secret, "there is no token")] {
+    for (text, why) in [(open, "others can reach this address"), (no_secret, "secret_file = \"nowhere\"")] {
         let file = dir.write("alpha.toml", text);
         let plan = nodewright(&dir.0, &["plan", "--config", &file]);
         assert!(!dir.0.join("data").exists(), "a plan writes nothing");

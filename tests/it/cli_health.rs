@@ -106,7 +106,10 @@ fn a_store_at_its_budget_is_not_green() {
 #[test]
 fn the_limit_of_open_files_is_raised_and_watched() {
     let (site, port) = (Site::new(), Port::keep());
-    let script = format!("ulimit -Sn 40; ulimit -Hn 200; exec \"$0\" ring serve --dir data --listen {}", port.address);
+    let script = format!(
+        "ulimit -Sn 40; ulimit -Hn 200; exec \"$0\" ring serve --insecure --dir data --listen {}",
+        port.address
+    );
     let mut command = Command::new("sh");
     command.args(["-c", &script, env!("CARGO_BIN_EXE_nodewright")]).current_dir(site.0.path("")).stdout(Stdio::null());
     let server = Server(command.spawn().expect("starts"));

@@ -218,6 +218,7 @@ fn a_server_under_nohup_outlives_its_terminal() {
         env!("CARGO_BIN_EXE_nodewright"),
         "docs",
         "serve",
+        "--insecure",
         "--dir",
         "data",
         "--http",

@@ -2,10 +2,11 @@
 
 use crate::cli::CliError;
 use crate::cli::pages::ChildPage;
+use crate::cli::serving::folder_access::{ServerAddresses, provide_secret, provide_token};
 use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT, await_cluster};
 use crate::cli::supervise::{self, ChildEvent, Restart, Supervisor, keep};
 use crate::node::NodeClient;
-use crate::node::sharing::system_entropy;
+use crate::node::credentials::{SECRET_FILE, TOKEN_FILE};
 use crate::service::sharing::invitation::Invitation;
 use crate::transport::client::ClientLink;
 use crate::transport::keys::ClusterSecret;
@@ -19,8 +20,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const CLOUD_FILE: &str = "cloud.json";
-const SECRET_FILE: &str = "cluster.secret";
-const TOKEN_FILE: &str = "client.token";
 /// The other nodes may still be a majority, so one broken node neither stops the cloud nor stays down for ever.
 const RESTART: Restart = Restart::WithPauses { limit: 10, then: Some(Duration::from_secs(120)) };
 
@@ -87,15 +86,8 @@ impl LocalCloud {
             *address = bound;
             ports.push(socket);
         }
-        if !dir.join(SECRET_FILE).exists() {
-            ClusterSecret::generate()
-                .and_then(|secret| secret.create(&dir.join(SECRET_FILE)))
-                .map_err(CliError::failed)?;
-        }
-        if !dir.join(TOKEN_FILE).exists() {
-            let token = format!("{:032x}\n", u128::from_le_bytes(system_entropy()?.bytes()));
-            private::replace(&dir.join(TOKEN_FILE), token.as_bytes()).map_err(|error| unusable(dir, error))?;
-        }
+        provide_secret(dir)?;
+        provide_token(dir)?;
         file.save(dir)?;
         let peers = file.listen.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         let mut nodes = Supervisor::default();
@@ -180,6 +172,9 @@ fn name_of(number: usize) -> String {
 
 /// Connects to the cloud in this directory. Waits for a cloud that is starting.
 pub(super) fn client_of(dir: &Path) -> Result<NodeClient, CliError> {
+    if let Some(server) = ServerAddresses::in_folder(dir) {
+        return connect(vec![server.listen], Some(&dir.join(SECRET_FILE)));
+    }
     await_cluster(dir, START_TIMEOUT);
     connect_in(dir)
 }

@@ -101,8 +101,9 @@ struct UpArgs {
 /// Run one node of a cluster
 #[derive(clap::Args)]
 #[command(after_help = "\
---dir is required. The default of --listen is 127.0.0.1:7400. Without --token-file, the node rejects all clients of
-files and image tasks, also on this machine, and cannot serve --http.
+--dir is required. The default of --listen is 127.0.0.1:7400. A lone node makes its secret and its token in its
+directory. Nodes with peers need --secret-file. Without --token-file, they reject all clients of files and image tasks,
+also on this machine, and cannot serve --http.
 
 Example:
   nodewright keygen --secret cluster.secret
@@ -137,7 +138,7 @@ struct CallArgs {
 
 #[derive(clap::Args)]
 struct CloudTarget {
-    /// Directory of a cluster that `cloud up` runs
+    /// Directory of a cluster that `cloud up` runs, or of a lone `cloud serve`
     #[arg(long, default_value = "cloud", conflicts_with = "at")]
     dir: PathBuf,
     /// Addresses of the cluster's nodes

@@ -14,7 +14,6 @@ use crate::node::cluster::messages::OpenImage;
 use crate::protocol::replicated_log::{self as log, ImageReader};
 use crate::runtime::stop_signals::on_stop_signal;
 use crate::service::ring::catalog::{self, Catalog};
-use crate::transport::Security;
 use crate::words::{counted, size};
 use serde_json::json;
 use std::fs::{self, File};
@@ -58,7 +57,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     let folder =
         args.cluster.dir().filter(|dir| dir.join(log::NAME).is_dir()).map(OpenFolder::unchanged).transpose()?;
     let nodes = match &folder {
-        Some(folder) => (vec![folder.address()], Security::LoopbackOnly),
+        Some(folder) => folder.as_cluster()?,
         None => args.cluster.locate()?,
     };
     let lacks_outputs = folder.as_ref().map_or(Ok(false), OpenFolder::has_own_machines).map_err(CliError::failed)?;

@@ -9,8 +9,12 @@ use crate::protocol::own_machines::{self, MachineHost};
 use crate::protocol::replicated_log::{
     self as log, Consistency, GroupFounded, GroupSource, NewGroup, ReadOutcome, StateMachine, Visit,
 };
+use crate::ring_client::Client;
 use crate::service::ring::chunk_store;
 use crate::service::ring::old_data::adoption::FIRST_LOG;
+use crate::transport::Security;
+use crate::transport::client::ClientLink;
+use crate::transport::keys::ClusterSecret;
 use std::path::Path;
 use std::time::Duration;
 
@@ -23,7 +27,12 @@ pub(super) const OUTPUTS_LOST: &str = "This program cannot run your own state ma
     second effect. A backup of a running node has the outputs.";
 
 /// A node that runs on the directory. Dropping the value stops the node.
-pub(super) struct OpenFolder(Running);
+pub(super) struct OpenFolder {
+    node: Running,
+    /// The node listens on loopback. Only this process has its credentials, so other users cannot read the directory.
+    secret: ClusterSecret,
+    token: String,
+}
 
 impl OpenFolder {
     /// Opens the directory without changing it, with its documents and its files.
@@ -58,40 +67,51 @@ impl OpenFolder {
     /// Starts the node with what `prepare` adds, and waits until it has applied its whole log.
     pub(super) fn open(dir: &Path, prepare: impl FnOnce(&mut Node)) -> Result<Self, CliError> {
         let mut node = Node::new("local", 0, 1);
+        let (secret, token) = node.temporary_credentials().map_err(CliError::failed)?;
         prepare(node.opens_any_log(dir));
         let in_use = |error| {
             let why = if let StartError::Refused { why, .. } = error { why } else { error.to_string() };
             let cause = why.trim_end_matches(": give each node a directory of its own");
             CliError::failed(format!("{cause}. If a node runs there, stop it first"))
         };
-        let folder = OpenFolder(node.start().map_err(in_use)?);
-        folder.0.call(ReadOutcome { key: 0 }, TIMEOUT).map_err(|error| folder_failed(dir, &error))?;
+        let folder = OpenFolder { node: node.start().map_err(in_use)?, secret, token };
+        folder.node.call(ReadOutcome { key: 0 }, TIMEOUT).map_err(|error| folder_failed(dir, &error))?;
         Ok(folder)
     }
 
     pub(super) fn node(&self) -> &Running {
-        &self.0
+        &self.node
     }
 
     /// Returns whether the log has commands of users' state machines.
     pub(super) fn has_own_machines(&self) -> Result<bool, CallError> {
         let (visit, found) =
             Visit::new(own_machines::CHANNEL, Consistency::Linearizable, |host: &MachineHost| !host.is_absent());
-        found.take(self.0.call(visit, TIMEOUT))
+        found.take(self.node.call(visit, TIMEOUT))
     }
 
     /// Stops the node, and returns a group that continues its directory.
     pub(super) fn into_successor(self, replaces: Option<u64>) -> Result<NewGroup, CallError> {
-        Ok(new_group(GroupSource::Log, self.0.call(log::ReadStatus, TIMEOUT)?.applied, replaces))
+        Ok(new_group(GroupSource::Log, self.node.call(log::ReadStatus, TIMEOUT)?.applied, replaces))
     }
 
-    pub(super) fn address(&self) -> String {
-        self.0.local_addr().map(|address| address.to_string()).unwrap_or_default()
+    /// Returns the node's address, and the credentials of an operator.
+    pub(super) fn as_cluster(&self) -> Result<(Vec<String>, Security), CliError> {
+        Ok((vec![self.address()], ClientLink::credentials(self.secret.clone()).map_err(CliError::failed)?))
+    }
+
+    /// Returns a client of the node's ring.
+    pub(super) fn ring_client(&self) -> Client {
+        Client::new([self.address()]).token(&self.token).timeout(TIMEOUT)
+    }
+
+    fn address(&self) -> String {
+        self.node.local_addr().map(|address| address.to_string()).unwrap_or_default()
     }
 
     /// Returns what the directory held of its earlier group, unless it was the only member.
     pub(super) fn founded(&self) -> Option<GroupFounded> {
-        self.0.events::<GroupFounded>().next_timeout(Duration::ZERO)
+        self.node.events::<GroupFounded>().next_timeout(Duration::ZERO)
     }
 }
 
@@ -101,6 +121,6 @@ pub(super) fn folder_failed(dir: &Path, error: &CallError) -> CliError {
 
 impl Drop for OpenFolder {
     fn drop(&mut self) {
-        self.0.stop();
+        self.node.stop();
     }
 }

@@ -9,10 +9,11 @@ use crate::cli::new_group::new_group;
 use crate::cli::terminal::Terminal;
 use crate::error::CallError;
 use crate::id::NodeId;
+use crate::node::credentials::{SECRET_FILE, TOKEN_FILE};
 use crate::node::{Ring, Running};
 use crate::protocol::replicated_log::{self as log, Consistency, GroupSource, ImageHead};
 use crate::protocol::replicated_map::{Transaction, TxnOutcome};
-use crate::ring_client::{Client, PushOptions};
+use crate::ring_client::PushOptions;
 use crate::runtime::UNFINISHED_RESTORE;
 use crate::service::ring::catalog::{self, Answer, Command, Query};
 use crate::words::{ago, counted, size};
@@ -123,10 +124,11 @@ fn check_empty(dir: &Path) -> Result<(), CliError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         other => other.map_err(|error| CliError::failed(format!("{}: {error} (nothing was done)", dir.display())))?,
     };
-    // A server with a secret creates its key before it finds that the restore is unfinished.
+    // A server creates its key and its credentials before it finds that the restore is unfinished.
+    let is_of_server = |name: &OsString| ["node.key", SECRET_FILE, TOKEN_FILE].iter().any(|own| name == own);
     let is_repeated = dir.join(UNFINISHED_RESTORE).exists();
     let is_harmless =
-        |name: &OsString| name == UNFINISHED_RESTORE || name == "lost+found" || is_repeated && name == "node.key";
+        |name: &OsString| name == UNFINISHED_RESTORE || name == "lost+found" || is_repeated && is_of_server(name);
     match entries.flatten().map(|entry| entry.file_name()).find(|name| !is_harmless(name)) {
         Some(name) => Err(CliError::failed(format!(
             "{} is not empty, it holds {name:?} (nothing was done): stop its node and move the directory aside",
@@ -168,7 +170,7 @@ fn build(
         }
     })?;
     terminal.progress_done();
-    let ring = Client::new([folder.address()]).timeout(TIMEOUT);
+    let ring = folder.ring_client();
     // A budget may have been lowered below its use, which deletes nothing.
     let budget = folder.node().level_status().map_err(failed)?.limits.get(catalog::BYTES_MAX).copied();
     let budget: Option<u64> = budget.filter(|_| backup.totals.files > 0);

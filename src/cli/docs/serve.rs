@@ -10,13 +10,14 @@ use serde_json::json;
 /// Run one member of a group, with an HTTP API
 #[derive(clap::Args)]
 #[command(after_help = "\
-Give all initial members of a group the same --peers list. Unless all run on one machine, they also need the same
-secret (`nodewright keygen --secret cluster.secret`). A node without peers forms a group of one. --dir is required, and
-may be a store created by `nodewright docs add --dir`. The defaults are --listen 127.0.0.1:0 and --http 127.0.0.1:8080.
+Give all initial members of a group the same --peers list, the same secret and the same token
+(`nodewright keygen --secret cluster.secret --token http.token`). A node without peers forms a group of one, and makes
+both in its directory. --dir is required, and may be a store created by `nodewright docs add --dir`. The defaults are
+--listen 127.0.0.1:0 and --http 127.0.0.1:8080.
 
 Examples:
   nodewright docs serve --dir store
-      A store of one node at 127.0.0.1:8080
+      A store of one node at 127.0.0.1:8080; clients send the token in store/client.token
   nodewright docs serve --dir store --allow-origin http://localhost:5173
       The same, also for the web pages of a development server
   nodewright docs serve --dir data --listen 10.0.0.1:7000 --peers 10.0.0.1:7000,10.0.0.2:7000,10.0.0.3:7000 \\

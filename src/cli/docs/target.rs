@@ -4,6 +4,7 @@ use super::failed;
 use crate::cli::CliError;
 use crate::cli::new_group::new_group;
 use crate::cli::progress::styled_bar;
+use crate::cli::serving::folder_access::{ServerAddresses, token_in};
 use crate::cli::serving::no_documents;
 use crate::cli::store_folder::{FolderClaim, Layout, await_cluster, check_addresses};
 use crate::cli::terminal::Terminal;
@@ -11,7 +12,7 @@ use crate::cli::tls::ClientTlsArgs;
 use crate::cli::values::duration;
 use crate::error::Effect;
 use crate::http::{BearerToken, HttpClient, Problem, client};
-use crate::node::{Http, Node, Running};
+use crate::node::{Node, Running};
 use crate::protocol::replicated_log::{GroupFounded, GroupSource, LogLeader, LogLoading, NewGroup, ReplicaStatus};
 use crate::tls::Endpoint;
 use crate::transport::private;
@@ -33,10 +34,10 @@ pub(super) struct StoreArgs {
     /// HTTP addresses of nodes, tried in turn; write https://HOST:PORT for TLS [env: NODEWRIGHT_AT, unless --dir is given]
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = address)]
     at: Vec<String>,
-    /// Directory of a cluster started by `docs up`, or of a store to open in this process
+    /// Directory of a cluster started by `docs up`, of a lone `docs serve`, or of a store to open in this process
     #[arg(long, value_name = "DIR", conflicts_with = "at")]
     dir: Option<PathBuf>,
-    /// File with the HTTP token that the nodes require
+    /// File with the HTTP token that the nodes require; default: client.token in --dir
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     #[command(flatten)]
@@ -191,7 +192,10 @@ impl StoreArgs {
                     check_addresses(dir, &addresses)?;
                     addresses
                 }
-                None => return self.open_here(dir, only_reads, None, terminal),
+                None => match ServerAddresses::in_folder(dir).and_then(|server| server.http) {
+                    Some(url) => vec![url],
+                    None => return self.open_here(dir, only_reads, None, terminal),
+                },
             },
         };
         if nodes.is_empty() {
@@ -199,7 +203,7 @@ impl StoreArgs {
             return Err(CliError::usage(why));
         }
         let mut client = HttpClient::new(nodes);
-        if let Some(path) = &self.token_file {
+        if let Some(path) = self.token_file.clone().or_else(|| token_in(self.dir.as_ref()?)) {
             client = client.token(BearerToken::load(path).map_err(CliError::usage)?);
         }
         if let Some(roots) = self.tls.roots()? {
@@ -220,11 +224,11 @@ impl StoreArgs {
             let why = format!("--token-file is for running nodes, and {} is opened here", dir.display());
             return Err(CliError::usage(format!("{why}: leave it out (nothing was done)")));
         }
-        let token = BearerToken::new(format!("{:032x}", client::new_key())).map_err(CliError::failed)?;
         // Once the node leads, its log marks the folder.
         let _claim = FolderClaim::take(dir, Layout::Node)?;
         let mut node = Node::new(EMBEDDED, 0, 1);
-        node.temporary_secret().map_err(CliError::failed)?;
+        let (_, token) = node.temporary_credentials().map_err(CliError::failed)?;
+        let token = BearerToken::new(token).map_err(CliError::failed)?;
         node.id_from(dir).keeps_limits().has_documents(dir);
         if let Some(group) = successor {
             node.founds(group);
@@ -237,7 +241,7 @@ impl StoreArgs {
         } else {
             no_documents::check(dir)?;
         }
-        let running = node.has_http(Http::from("127.0.0.1:0").token(token.clone())).start().map_err(|error| {
+        let running = node.has_http("127.0.0.1:0").start().map_err(|error| {
             match error.to_string().contains("is in use by another node") {
                 true => CliError::failed(format!(
                     "{} is in use by another node (nothing was done): name a server with --at, or wait for the other command",

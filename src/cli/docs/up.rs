@@ -4,11 +4,11 @@ use super::target::{ClusterFile, ClusterNode};
 use crate::cli::CliError;
 use crate::cli::origins::OriginArgs;
 use crate::cli::pages::{self, ChildPage};
+use crate::cli::serving::folder_access::{provide_secret, provide_token};
 use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT, check_stopped};
 use crate::cli::supervise::{self, ChildEvent, LOOK, Restart, Supervisor, keep};
 use crate::cli::terminal::Terminal;
-use crate::http::HttpClient;
-use crate::transport::keys::ClusterSecret;
+use crate::http::{BearerToken, HttpClient};
 use serde_json::json;
 use socket2::Socket;
 use std::io;
@@ -19,8 +19,8 @@ use std::time::{Duration, Instant};
 /// Run a cluster of processes on this machine
 #[derive(clap::Args)]
 #[command(after_help = "\
-The nodes' addresses are written to DIR/cluster.json, where the other commands find them (--dir DIR). A cluster that
-is restarted on the same directory keeps all acknowledged writes.
+The nodes' addresses are written to DIR/cluster.json, and the token for clients to DIR/client.token. The other commands
+find both with --dir DIR. A cluster that is restarted on the same directory keeps all acknowledged writes.
 
 Examples:
   nodewright docs up --nodes 3 --dir cluster
@@ -39,6 +39,9 @@ pub struct Args {
     /// Restart nodes that exit
     #[arg(long)]
     restart: bool,
+    /// Serve clients without a token. Each user of this machine can then read and change all data
+    #[arg(long, env = "NODEWRIGHT_INSECURE")]
+    insecure: bool,
     #[command(flatten)]
     origins: OriginArgs,
     /// Print one JSON object per line
@@ -50,14 +53,16 @@ pub struct Args {
 pub struct DocsCluster {
     nodes: Vec<ClusterNode>,
     processes: Supervisor,
+    /// `None` if clients need no token.
+    token_file: Option<PathBuf>,
     /// Bound sockets that do not listen. They reserve the ports, even while a node is down.
     _ports: Vec<Socket>,
     claim: FolderClaim,
 }
 
 impl DocsCluster {
-    /// Creates or opens a cluster directory. Does not start the nodes.
-    pub fn open(dir: &Path, nodes: u16, base_port: Option<u16>) -> Result<Self, CliError> {
+    /// Creates or opens a cluster directory. Does not start the nodes. If `insecure`, clients need no token.
+    pub fn open(dir: &Path, nodes: u16, base_port: Option<u16>, insecure: bool) -> Result<Self, CliError> {
         let claim = FolderClaim::take(dir, Layout::Docs)?;
         let before = ClusterFile::load(dir)?;
         if let Some(before) = before.as_ref().filter(|it| it.nodes.len() != usize::from(nodes)) {
@@ -65,10 +70,7 @@ impl DocsCluster {
             return Err(CliError::usage(format!("{dir} is a cluster of {count} nodes: use --nodes {count}")));
         }
         check_stopped(dir, (1..=nodes).map(|number| format!("n{number}")))?;
-        let secret = dir.join("cluster.secret");
-        if !secret.exists() {
-            ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(CliError::failed)?;
-        }
+        let (secret, token_file) = (provide_secret(dir)?, (!insecure).then(|| provide_token(dir)).transpose()?);
         let (mut members, mut ports) = (Vec::new(), Vec::new());
         for number in 0..nodes {
             let name = format!("n{}", number + 1);
@@ -105,9 +107,13 @@ impl DocsCluster {
                 .arg(dir.join(name))
                 .arg("--secret-file")
                 .arg(&secret);
+            match &token_file {
+                Some(file) => command.arg("--token-file").arg(file),
+                None => command.arg("--insecure"),
+            };
             processes.add(name, command, dir.join(format!("{name}.log")));
         }
-        Ok(DocsCluster { nodes: file.nodes, processes, _ports: ports, claim })
+        Ok(DocsCluster { nodes: file.nodes, processes, token_file, _ports: ports, claim })
     }
 
     pub fn node_count(&self) -> usize {
@@ -126,6 +132,11 @@ impl DocsCluster {
         self.processes.start(number)
     }
 
+    fn client(&self, node: &ClusterNode, timeout: Duration) -> Result<HttpClient, CliError> {
+        let token = self.token_file.as_ref().map(BearerToken::load).transpose().map_err(CliError::usage)?;
+        Ok(token.into_iter().fold(HttpClient::new([&node.http]), HttpClient::token).timeout(timeout))
+    }
+
     fn running(&self) -> impl Iterator<Item = &ClusterNode> {
         self.nodes.iter().enumerate().filter(|(number, _)| self.processes.is_running(*number)).map(|(_, node)| node)
     }
@@ -140,7 +151,7 @@ impl DocsCluster {
     fn ready_unless(&self, is_stopped: impl Fn() -> bool) -> Result<bool, CliError> {
         let until = Instant::now() + START_TIMEOUT;
         for node in self.running() {
-            let mut client = HttpClient::new([node.http.clone()]).timeout(Duration::from_secs(5));
+            let mut client = self.client(node, Duration::from_secs(5))?;
             while client.status().ok().is_none_or(|status| status["log"]["leader"].is_null()) {
                 if is_stopped() {
                     return Ok(false);
@@ -163,7 +174,7 @@ impl DocsCluster {
     #[cfg(feature = "lab")]
     pub fn leader(&self) -> Option<usize> {
         self.running().find_map(|node| {
-            let status = HttpClient::new([node.http.clone()]).timeout(Duration::from_secs(1)).status().ok()?;
+            let status = self.client(node, Duration::from_secs(1)).ok()?.status().ok()?;
             let name = status["log"]["leader"].as_str()?.to_string();
             let at = self.nodes.iter().position(|it| it.name == name)?;
             self.processes.is_running(at).then_some(at)
@@ -179,8 +190,8 @@ impl DocsCluster {
 pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     supervise::refuse_node_variables()?;
     let interrupted = crate::cli::serving::stop_requests(false)?;
-    let origins = args.origins.checked(false)?;
-    let mut cluster = DocsCluster::open(&args.dir, args.nodes, args.base_port)?;
+    let origins = args.origins.checked(!args.insecure)?;
+    let mut cluster = DocsCluster::open(&args.dir, args.nodes, args.base_port, args.insecure)?;
     origins.iter().for_each(|origin| cluster.processes.add_arguments(&["--allow-origin", origin]));
     let say = |event: &str, node: &ClusterNode, more: serde_json::Value, words: String| {
         if args.json {
@@ -200,7 +211,11 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         cluster.processes.stop();
         return Ok(());
     }
-    let page = |node: &ClusterNode| ChildPage::new(&args.dir, node.name.clone(), node.http.clone());
+    let page = |node: &ClusterNode| {
+        let page = ChildPage::new(&args.dir, node.name.clone(), node.http.clone());
+        // A page on the port of the REST API has the API's token.
+        ChildPage { token_file: cluster.token_file.clone().unwrap_or(page.token_file), ..page }
+    };
     let pages = pages::announce(terminal, args.json, cluster.nodes.iter().map(page).collect());
     if args.json {
         terminal.json(&json!({ "event": "ready", "nodes": cluster.node_count(), "dir": args.dir, "pages": pages }));

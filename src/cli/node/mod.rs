@@ -25,7 +25,8 @@ use std::time::{Duration, Instant};
 /// Run one node in the foreground; Ctrl-C stops it gracefully
 #[derive(clap::Args)]
 #[command(after_help = "\
-The node needs a name. By default, it listens on a free port on loopback.
+The node needs a name. By default, it listens on a free port on loopback. Other nodes, `status` and `health` reach it
+only with its secret: give one, or let a lone node make cluster.secret in --dir.
 
 Examples:
   nodewright node --config alpha.toml
@@ -33,8 +34,8 @@ Examples:
   nodewright node --name alpha --listen 10.0.0.1:8888 --peers 10.0.0.1:8888,10.0.0.2:8888,10.0.0.3:8888 \\
       --secret-file cluster.secret
   nodewright node --name alpha --listen 127.0.0.1:9001 --peers 127.0.0.1:9001,127.0.0.1:9002 \\
-      --broadcast-every 100ms --record records
-      Without a secret a node stays on loopback. Check the records with `nodewright verdict records`
+      --secret-file cluster.secret --broadcast-every 100ms --record records
+      Check the records with `nodewright verdict records`
   nodewright node --config alpha.toml --trace alpha.trace
       Record a trace; draw it with `nodewright trace alpha.trace beta.trace --html run.html`
 

@@ -12,7 +12,8 @@ use std::ffi::OsString;
 Existing files stay on their nodes until you run `ring rebalance`. New files also use the new node.
 
 Examples:
-  nodewright ring join 127.0.0.1:7000 --listen 127.0.0.1:7005 --dir nodes/7005 --secret-file nodes/cluster.secret
+  nodewright ring join 127.0.0.1:7000 --listen 127.0.0.1:7005 --dir nodes/7005 --secret-file nodes/cluster.secret \\
+      --token-file nodes/client.token
       Join a ring started by `ring up`")]
 #[command(mut_arg("peers", |it| it.hide(true)), mut_arg("join", |it| it.hide(true)))]
 #[group(skip)]

@@ -19,7 +19,7 @@ use std::time::Duration;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Parts are of equal length to the byte, in nodes/PORT/content/NAME.part-001-of-005. Ctrl-C or TERM ends all; the end of
-standard input does not.
+standard input does not. Without --token-file, each user of this machine can read and change all files.
 
 Examples:
   nodewright set-network --nodes 5 --base-port 7000 --dns-port 8000 --dns-poll 5000
@@ -104,6 +104,8 @@ pub(crate) fn set_network(args: &SetNetworkArgs, terminal: &Terminal) -> Result<
         wait_time: heartbeats(args.wait_time),
         host: args.host,
         token_file: args.token_file.clone(),
+        // The clients of OuroborosFS send no token.
+        insecure: true,
         #[cfg(feature = "http")]
         allow_origin: args.allow_origin.clone(),
         #[cfg(feature = "s3")]
@@ -184,7 +186,7 @@ pub(crate) struct RunArgs {
     /// File with the cluster secret; required unless the node listens on loopback only
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// File with the token that clients on other machines must send first
+    /// File with the token that every client must send first; without it, only clients on this machine are served
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// Print one JSON object per line

@@ -7,6 +7,7 @@ use crate::cli::terminal::Terminal;
 use crate::cli::token::token;
 use crate::cli::values::duration;
 use crate::node::Ring;
+use crate::node::credentials::Guard;
 use crate::service::ring::durability::Durability;
 use serde_json::json;
 use std::path::PathBuf;
@@ -15,14 +16,15 @@ use std::time::Duration;
 /// Run one member of a ring; clients use the text protocol on its port
 #[derive(clap::Args)]
 #[command(after_help = "\
-Give all initial members of a ring the same --peers list. Unless all run on one machine, they also need the same
-secret (`nodewright keygen --secret cluster.secret`). A node without peers forms a ring of one. --dir and --listen are
-required.
+Give all initial members of a ring the same --peers list, the same secret and the same token
+(`nodewright keygen --secret cluster.secret --token client.token`). A node without peers forms a ring of one, and makes
+both in its directory. --dir and --listen are required.
 
 Examples:
   nodewright ring serve --listen 127.0.0.1:7000 --dir nodes/7000
       A ring of one node
-  nodewright ring serve --listen 127.0.0.1:7000 --dir nodes/7000 --peers 127.0.0.1:7000,127.0.0.1:7001,127.0.0.1:7002
+  nodewright ring serve --listen 127.0.0.1:7000 --dir nodes/7000 --peers 127.0.0.1:7000,127.0.0.1:7001,127.0.0.1:7002 \\
+      --secret-file cluster.secret --token-file client.token
       One of three on this machine; the same for 7001 and 7002
   nodewright ring serve --config ring.toml --listen 0.0.0.0:7000 --advertise 10.0.0.1:7000
       One of several machines; the file has dir, peers, secret_file and token_file")]
@@ -61,7 +63,8 @@ pub(super) struct Args {
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
-    /// Allow `NODE NEXT` to connect this node to nodes that were started separately
+    /// Act as a node of OuroborosFS: `NODE NEXT` connects it to nodes that were started separately, and clients on this
+    /// machine need no token unless one is given
     #[arg(long, hide = true)]
     may_join: bool,
     #[command(flatten)]
@@ -99,6 +102,7 @@ pub(super) fn run_joining(args: &Args, members: &[String], terminal: &Terminal) 
     let (mut token_of_others, mut joins) = (None, None);
     if args.may_join {
         server.node.ring_may_join();
+        server.node.guard(Guard::WithToken);
         token_of_others = token(token_file.as_ref())?;
     }
     server.serve(args.server.supervised, args.json, terminal, |running| {

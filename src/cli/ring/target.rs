@@ -1,7 +1,9 @@
 //! Makes the client of a command, and turns its errors into exit statuses.
 
 use crate::cli::CliError;
-use crate::cli::store_folder::{await_cluster, check_addresses};
+use crate::cli::serving::folder_access::{ServerAddresses, token_in};
+use crate::cli::store_folder::{await_cluster, await_start, check_addresses, is_claimed};
+use crate::cli::supervise::LOOK;
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::ClientTlsArgs;
 use crate::cli::token::token;
@@ -15,11 +17,16 @@ use crate::service::ring::text::{ClientError, RingRequest};
 use crate::transport::private;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// File in a ring's directory that lists the nodes.
 const RING_FILE: &str = "ring.json";
+/// The directory of `ring up` without options.
+pub(super) const DEFAULT_DIR: &str = "nodes";
+/// The gateway and the first node of `ring up` without options.
+const DEFAULT_ADDRESSES: [&str; 2] = ["127.0.0.1:8000", "127.0.0.1:7000"];
 
 /// Location of the ring, and request options
 #[derive(clap::Args, Clone, Debug)]
@@ -27,10 +34,10 @@ pub(super) struct RingArgs {
     /// Addresses of a gateway or of nodes, tried in turn; write https://HOST:PORT for TLS
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', env = "NODEWRIGHT_RING")]
     at: Vec<String>,
-    /// Directory of a ring started by `ring up`; default without --at: try 127.0.0.1:8000, then port 7000
+    /// Directory of a ring started by `ring up`, or of a lone `ring serve`; default without --at: try 127.0.0.1:8000, then port 7000
     #[arg(long, value_name = "DIR", conflicts_with = "at")]
     dir: Option<PathBuf>,
-    /// File with the token that the ring requires
+    /// File with the token that the ring requires; default: that of the ring in --dir, or in nodes/
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     #[command(flatten)]
@@ -50,6 +57,8 @@ pub(super) struct RingFile {
     pub(super) nodes: Vec<String>,
     /// Address of the gateway, if the ring has one.
     pub(super) gateway: Option<String>,
+    /// The file with the token, if clients need one. A relative path begins in the ring's directory.
+    pub(super) token_file: Option<PathBuf>,
 }
 
 impl RingFile {
@@ -65,10 +74,22 @@ impl RingFile {
         }
     }
 
+    /// Returns how a client reaches this ring, whose directory is `dir`.
+    fn into_access(self, dir: &Path) -> RingAccess {
+        let addresses = self.gateway.into_iter().chain(self.nodes).collect();
+        RingAccess { addresses, token_file: self.token_file.map(|file| dir.join(file)) }
+    }
+
     /// Writes the file atomically.
     pub(super) fn save(&self, dir: &Path) -> std::io::Result<()> {
         private::replace(&dir.join(RING_FILE), &serde_json::to_vec_pretty(self)?)
     }
+}
+
+/// The addresses of a ring, and the token that was found for them.
+struct RingAccess {
+    addresses: Vec<String>,
+    token_file: Option<PathBuf>,
 }
 
 /// A client for the nodes of a ring.
@@ -80,28 +101,65 @@ pub(super) struct RingTarget<'t> {
 
 impl RingArgs {
     pub(super) fn find<'t>(&self, terminal: &'t Terminal) -> Result<RingTarget<'t>, CliError> {
-        let addresses: Vec<String> = match &self.dir {
-            Some(dir) => {
-                await_cluster(dir, self.timeout);
-                let found = RingFile::load(dir)?;
-                let none = || {
-                    let why: String = format!("{} is not a ring directory: no {RING_FILE}", dir.display());
-                    CliError::usage(format!(
-                        "{why} (nothing was done): only `ring up` writes it; name other nodes with --at"
-                    ))
-                };
-                let RingFile { nodes, gateway } = found.ok_or_else(none)?;
-                let addresses = Vec::from_iter(gateway.into_iter().chain(nodes));
-                check_addresses(dir, &addresses)?;
-                addresses
+        let mut timeout = self.timeout;
+        let RingAccess { addresses, token_file } = match &self.dir {
+            Some(dir) => self.in_folder(dir)?,
+            None if self.at.is_empty() => {
+                if !await_default_ring(self.timeout) {
+                    // The time is used up. One more attempt gives the usual error.
+                    timeout = LOOK;
+                }
+                let has_default =
+                    |ring: &RingAccess| ring.addresses.iter().any(|it| DEFAULT_ADDRESSES.contains(&&**it));
+                let other = || RingAccess { addresses: DEFAULT_ADDRESSES.map(String::from).into(), token_file: None };
+                in_default_folder().filter(has_default).unwrap_or_else(other)
             }
-            None if self.at.is_empty() => vec!["127.0.0.1:8000".into(), "127.0.0.1:7000".into()],
-            None => self.at.clone(),
+            None => {
+                let is_named = |ring: &RingAccess| self.at.iter().all(|address| ring.addresses.contains(address));
+                let token_file = in_default_folder().filter(is_named).and_then(|ring| ring.token_file);
+                RingAccess { addresses: self.at.clone(), token_file }
+            }
         };
-        let client = token(self.token_file.as_ref())?.into_iter().fold(Client::new(addresses), Client::token);
-        let client = self.tls.roots()?.into_iter().fold(client, Client::trust).timeout(self.timeout);
+        let token = token(self.token_file.as_ref().or(token_file.as_ref()))?;
+        let client = token.into_iter().fold(Client::new(addresses), Client::token);
+        let client = self.tls.roots()?.into_iter().fold(client, Client::trust).timeout(timeout);
         Ok(RingTarget { client, json: self.json, terminal })
     }
+
+    fn in_folder(&self, dir: &Path) -> Result<RingAccess, CliError> {
+        if let Some(server) = ServerAddresses::in_folder(dir) {
+            return Ok(RingAccess { addresses: vec![server.listen], token_file: token_in(dir) });
+        }
+        await_cluster(dir, self.timeout);
+        let none = || {
+            let why: String = format!("{} is not a ring directory: no {RING_FILE}", dir.display());
+            CliError::usage(format!("{why} (nothing was done): only `ring up` writes it; name other nodes with --at"))
+        };
+        let ring = RingFile::load(dir)?.ok_or_else(none)?.into_access(dir);
+        check_addresses(dir, &ring.addresses)?;
+        Ok(ring)
+    }
+}
+
+/// Waits until a ring listens at a default address, and has written its token. After `ring up &`, the shell may run the
+/// next command first. Returns false if nothing listens within `timeout`.
+fn await_default_ring(timeout: Duration) -> bool {
+    let began = Instant::now();
+    while !DEFAULT_ADDRESSES.iter().any(|address| TcpStream::connect(address).is_ok()) {
+        if began.elapsed() > timeout {
+            return false;
+        }
+        std::thread::sleep(LOOK);
+    }
+    await_start(Path::new(DEFAULT_DIR), timeout.saturating_sub(began.elapsed()), || true);
+    true
+}
+
+/// Returns the ring that `ring up` runs in its default directory. The token of a stopped ring must not be sent, because
+/// another program may have its addresses now.
+fn in_default_folder() -> Option<RingAccess> {
+    let dir = Some(Path::new(DEFAULT_DIR)).filter(|dir| is_claimed(dir))?;
+    Some(RingFile::load(dir).ok()??.into_access(dir))
 }
 
 impl RingTarget<'_> {

@@ -10,19 +10,20 @@
 //! Only a process that has exited is restarted. A paused or unresponsive process still holds the lock on its
 //! directory, so no second process is started for it.
 
-use super::target::RingFile;
+use super::target::{DEFAULT_DIR, RingFile};
 use crate::cli::CliError;
 use crate::cli::pages::{self, ChildPage};
+use crate::cli::serving::folder_access::{provide_secret, provide_token};
 use crate::cli::serving::stop_requests;
 use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT};
 use crate::cli::supervise::{self, ChildEvent, Restart, Supervisor, keep};
 use crate::cli::terminal::{Colour, Terminal};
 use crate::cli::values::{duration, show};
+use crate::node::credentials::{SECRET_FILE, TOKEN_FILE};
 use crate::ring_client::Client;
 use crate::service::ring::durability::Durability;
 use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::service::ring::text::{ListRequest, RingRequest};
-use crate::transport::keys::ClusterSecret;
 use serde_json::{Value, json};
 use socket2::Socket;
 use std::io;
@@ -30,8 +31,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The file with the cluster secret, in the ring's directory.
-const SECRET_FILE: &str = "cluster.secret";
 /// Timeout for checking whether a node is ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -39,7 +38,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(clap::Args, Clone)]
 #[command(after_help = "\
 A ring that is restarted on the same directory keeps all acknowledged files. A node that exits is restarted, unless it
-exits too often. The other commands find the ring through its gateway, or with --dir DIR.
+exits too often. The other commands find the ring and its token in nodes/, or with --dir DIR. Other clients send the
+token in DIR/client.token.
 
 Examples:
   nodewright ring up
@@ -65,7 +65,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
     pub(super) poll: Duration,
     /// Data directory; each node uses DIR/PORT
-    #[arg(long, default_value = "nodes")]
+    #[arg(long, default_value = DEFAULT_DIR)]
     pub(super) dir: PathBuf,
     /// Number of copies of each part
     #[arg(long, default_value_t = 2)]
@@ -89,9 +89,12 @@ pub(super) struct Args {
     /// Local IP address that the nodes and the gateway listen on
     #[arg(long, default_value = "127.0.0.1")]
     pub(super) host: IpAddr,
-    /// File with the token that clients must send; required unless the ring listens on loopback only
+    /// File with the token that clients must send; default: DIR/client.token, which the first start creates
     #[arg(long, value_name = "FILE")]
     pub(super) token_file: Option<PathBuf>,
+    /// Serve clients without a token. Each user of this machine can then read and change all data
+    #[arg(long, env = "NODEWRIGHT_INSECURE")]
+    pub(super) insecure: bool,
     /// Web origins that may use the gateway, such as http://localhost:5173
     #[cfg(feature = "http")]
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',')]
@@ -147,6 +150,14 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     }
     let claim = FolderClaim::take(&args.dir, Layout::Ring)?;
     let members = members(args)?;
+    provide_secret(&args.dir)?;
+    // The second path is for `ring.json`, which clients read from any working directory.
+    let (token_file, listed_token) = match &args.token_file {
+        Some(file) => (Some(file.clone()), std::path::absolute(file).ok()),
+        None if args.insecure => (None, None),
+        None => (Some(provide_token(&args.dir)?), Some(TOKEN_FILE.into())),
+    };
+    let args = &Args { token_file, ..args.clone() };
     let mut ring = RingProcesses {
         args,
         terminal,
@@ -156,10 +167,6 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         #[cfg(feature = "s3")]
         s3: None,
     };
-    let secret = args.dir.join(SECRET_FILE);
-    if !secret.exists() {
-        ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(CliError::failed)?;
-    }
     let mut nodes = ring.supervisor().map_err(CliError::failed)?;
     // A node that exits at the first start is an error, because a restart would fail too.
     nodes.start_all().map_err(CliError::failed)?;
@@ -174,7 +181,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let address = gateway.as_ref().map(|gateway| gateway.local_addr().to_string());
     #[cfg(not(feature = "http"))]
     let address = gateway.clone();
-    let file = RingFile { nodes: addresses, gateway: address };
+    let file = RingFile { nodes: addresses, gateway: address, token_file: listed_token };
     file.save(&args.dir).map_err(|error| CliError::failed(format!("{}: {error}", args.dir.display())))?;
     let watched = ring.watch(&mut nodes, &interrupted, file.gateway.as_deref());
     drop(gateway);
@@ -274,9 +281,10 @@ impl RingProcesses<'_> {
             if args.exact_split {
                 command.arg("--exact-split");
             }
-            if let Some(token) = &args.token_file {
-                command.arg("--token-file").arg(token);
-            }
+            match &args.token_file {
+                Some(file) => command.arg("--token-file").arg(file),
+                None => command.arg("--insecure"),
+            };
             if let Some(bytes) = args.max_file_size {
                 command.args(["--max-file-size", &bytes.to_string()]);
             }

@@ -5,6 +5,8 @@
 //!                                       '--> Server --> Running
 //! ```
 
+#[cfg_attr(not(feature = "cloud"), allow(dead_code, reason = "each command needs some of the calls"))]
+pub(super) mod folder_access;
 #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
 pub(super) mod no_documents;
 mod options;

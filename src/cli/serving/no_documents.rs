@@ -86,6 +86,7 @@ pub(in crate::cli) fn check_stopped_log(dir: &Path) -> Result<(), crate::cli::Cl
         return Ok(());
     }
     let mut node = crate::node::Node::new("reader", 0, 1);
+    node.temporary_credentials().map_err(crate::cli::CliError::failed)?;
     node.opens_any_log(dir).dir_unchanged().founds(NewGroup { index: None, source: GroupSource::Log, replaces: None });
     // The server's own start reports a folder that is locked, and repairs one that is damaged.
     let Ok(reader) = node.start() else { return Ok(()) };

@@ -56,7 +56,7 @@ pub(in crate::cli) struct ServerArgs {
     /// A name for the nodes that may fail together; copies and votes spread over zones. The default is the host
     #[arg(long, value_name = "NAME")]
     zone: Option<String>,
-    /// File with the cluster secret; required unless the node listens on loopback only
+    /// File with the cluster secret, the same on all nodes; default: cluster.secret in --dir, which a lone node creates
     #[arg(long, value_name = "FILE")]
     secret_file: Option<String>,
     /// File with this node's private key; required if other nodes allow or pin its public key
@@ -68,9 +68,14 @@ pub(in crate::cli) struct ServerArgs {
     /// Names bound to public keys, separated by commas; another key under such a name is refused
     #[arg(long, value_name = "NAME@KEY,...")]
     pin_key: Option<String>,
-    /// File with the token that every client of documents, files and image tasks must send
+    /// File with the token that every client of documents, files and image tasks must send, the same on all nodes;
+    /// default: client.token in --dir, which a lone node creates
     #[arg(long, value_name = "FILE")]
     token_file: Option<String>,
+    /// Run without a secret or a token that is not given. Each user of this machine, and without a secret everybody who
+    /// reaches --listen, can then read and change all data
+    #[arg(long)]
+    insecure: bool,
     /// Address of the web page with the state of the cluster; `docs` and `cloud` also serve the documents there
     #[cfg(feature = "pages")]
     #[arg(long, value_name = "HOST:PORT")]
@@ -132,6 +137,7 @@ impl ServerArgs {
             ("--allow-keys", "allow_keys", &self.allow_keys),
             ("--pin-key", "pin_key", &self.pin_key),
             ("--token-file", "token_file", &self.token_file),
+            ("--insecure", "insecure", &self.insecure.then(|| true.to_string())),
             #[cfg(feature = "pages")]
             ("--http", "pages.listen", &self.http),
             #[cfg(feature = "pages")]

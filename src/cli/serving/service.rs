@@ -4,11 +4,13 @@ use super::server::Server;
 use crate::cli::CliError;
 use crate::cli::process::die_with_parent;
 use crate::cli::terminal::Terminal;
+use crate::node::credentials::TOKEN_FILE;
 use crate::node::{Config, Running};
 use crate::runtime::stop_signals::{note_arrivals, on_stop_signal};
 use crate::transport::PeerAddr;
 use serde_json::{Map, Value, json};
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 /// Startup message. JSON output contains `facts`, the node's name and address, and the process id; text output
 /// contains `line`.
@@ -73,7 +75,9 @@ impl Server {
         if supervised {
             die_with_parent().map_err(CliError::failed)?;
         }
+        let dir = self.node.log_dir().map(PathBuf::from);
         let running = self.start()?;
+        let own_dir = dir.filter(|_| self.published.is_some());
         let ReadyMessage { facts, line } = up(&running);
         // A supervisor reads one line only, and asks for its own login addresses.
         let page = crate::cli::pages::login_of(&running).filter(|_| json || !supervised);
@@ -84,11 +88,16 @@ impl Server {
             all.insert("pid".into(), json!(std::process::id()));
             all.insert("listen".into(), json!(listens(&running)));
             all.extend(facts.as_object().cloned().unwrap_or_default());
+            all.extend(own_dir.map(|dir| ("token_file".into(), dir.join(TOKEN_FILE).to_string_lossy().into())));
             all.extend(page.map(|url| ("page".into(), url.into())));
             terminal.json(&Value::Object(all));
         } else {
             let page = page.map(|url| format!("\n{} shows the cluster at {url}", running.name())).unwrap_or_default();
-            terminal.line(&format!("{} {line}; Ctrl-C stops it{page}", running.name()));
+            let token = own_dir.filter(|_| !supervised).map_or_else(String::new, |dir| {
+                let (dir, file) = (dir.display(), dir.join(TOKEN_FILE));
+                format!("\nCommands reach it with --dir {dir}; other clients need the token in {}", file.display())
+            });
+            terminal.line(&format!("{} {line}; Ctrl-C stops it{token}{page}", running.name()));
         }
         running.stop_on_ctrl_c().map_err(CliError::failed)?;
         if supervised {

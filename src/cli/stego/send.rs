@@ -6,6 +6,8 @@ use super::schedule::Schedule;
 use super::send_report::SendReport;
 use super::{covers, files};
 use crate::cli::CliError;
+use crate::cli::output_file::folder_of;
+use crate::cli::serving::folder_access::token_in;
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::ClientTlsArgs;
 use crate::cli::token::token;
@@ -44,7 +46,7 @@ pub(super) struct Args {
     /// An image, or a folder of images [default: image_dir of the file, else user-data/uploads]
     #[arg(long, value_name = "DIR|FILE")]
     image: Option<PathBuf>,
-    /// File with the servers' token; needed for servers on other machines
+    /// File with the servers' token; default: client.token beside the configuration
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     #[command(flatten)]
@@ -122,7 +124,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         name,
         servers: file.client.server_addresses.clone(),
         schedule: file.requests.schedule().map_err(CliError::usage)?,
-        token: token(args.token_file.as_ref())?,
+        token: token(args.token_file.clone().or_else(|| token_in(folder_of(&args.config))).as_ref())?,
         roots: args.tls.roots()?,
         images: images(folder, args.format(), terminal)?,
         base: u64::try_from(since.as_micros()).unwrap_or(u64::MAX / 2),

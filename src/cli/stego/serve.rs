@@ -7,6 +7,7 @@ use crate::cli::serving::{ReadyMessage, Server, ServerArgs, listens};
 use crate::cli::terminal::Terminal;
 use crate::id::NodeId;
 use crate::node::Steganography;
+use crate::node::credentials::Guard;
 use crate::service::stego::service::TaskDone;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -19,10 +20,12 @@ own protocol or the JSON protocol of existing clients. A majority of the configu
 
 --config also reads the files of existing servers: [server] id, address, cover_image; [peers] peers; [election]
 heartbeat_interval_secs, election_timeout_secs, failure_timeout_secs, monitor_interval_secs; [encryption]
-thread_pool_size, max_queue_size. With such a file, the default of --dir is stego-data/server<ID>.
+thread_pool_size, max_queue_size. With such a file, the default of --dir is stego-data/server<ID>, and clients on this
+machine need no token unless you give one.
 
 Examples:
   nodewright stego serve --dir tasks --listen 127.0.0.1:8001
+      One server; clients send the token in tasks/client.token
   nodewright stego serve -c server1.toml
   nodewright stego serve -c server1.toml --secret-file cluster.secret --token-file client.token
       For several machines: clients send the token in client.token, 16 or more characters")]
@@ -57,7 +60,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let address = config.get::<String>("stego_service.address").or(config.get("advertise"));
     let mut server = Server::of_service(config)?;
     if let Some(file) = file {
-        server.node.id(NodeId(file.id.into()));
+        server.node.id(NodeId(file.id.into())).guard(Guard::WithToken);
     }
     if let Some(folder) = args.save_dir.clone() {
         files::folder(&folder)?;

@@ -2,6 +2,8 @@
 
 use super::config::ClientFile;
 use crate::cli::CliError;
+use crate::cli::output_file::folder_of;
+use crate::cli::serving::folder_access::token_in;
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::ClientTlsArgs;
 use crate::cli::token::token;
@@ -24,7 +26,7 @@ pub(super) struct Args {
     /// Read the server addresses from this client configuration
     #[arg(short, long, value_name = "FILE", conflicts_with = "at")]
     config: Option<PathBuf>,
-    /// File with the servers' token; needed for servers on other machines
+    /// File with the servers' token; default: client.token beside the configuration
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     #[command(flatten)]
@@ -44,7 +46,8 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         terminal.line("server                  load  run wait  served failed  full open  leads");
     }
     let mut client = StegoClient::new("stats", servers);
-    if let Some(token) = token(args.token_file.as_ref())? {
+    let token_file = args.token_file.clone().or_else(|| token_in(folder_of(args.config.as_ref()?)));
+    if let Some(token) = token(token_file.as_ref())? {
         client = client.token(token);
     }
     if let Some(roots) = args.tls.roots()? {

@@ -2,12 +2,13 @@
 
 use crate::cli::CliError;
 use crate::cli::pages::{self, ChildPage};
+use crate::cli::serving::folder_access::{provide_secret, provide_token};
 use crate::cli::serving::stop_requests;
 use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT, check_stopped};
 use crate::cli::supervise::{self, ChildEvent, LOOK, Restart, Supervisor, keep};
 use crate::cli::terminal::Terminal;
+use crate::cli::token::token;
 use crate::node::StegoClient;
-use crate::transport::keys::ClusterSecret;
 use crate::transport::private;
 use serde_json::json;
 use socket2::Socket;
@@ -19,7 +20,8 @@ use std::time::Instant;
 /// Set up and run a cluster of servers on this machine
 #[derive(clap::Args)]
 #[command(after_help = "\
-Writes server1.toml and so on, a cluster secret and client.toml into DIR, and starts a process for each server.
+Writes server1.toml and so on, a cluster secret, client.token and client.toml into DIR, and starts a process for each
+server. `stego send` finds the token beside client.toml. The clients of CloudP2P send no token, so they need --insecure.
 The timeouts suit one machine: a failed leader is replaced within about a second. A cluster that is restarted on the
 same directory keeps its task history.
 
@@ -45,6 +47,9 @@ pub struct Args {
     /// Restart servers that exit
     #[arg(long)]
     restart: bool,
+    /// Serve clients without a token. Each user of this machine can then read and change all data
+    #[arg(long, env = "NODEWRIGHT_INSECURE")]
+    insecure: bool,
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
@@ -78,24 +83,25 @@ pub struct StegoCluster {
     members: Vec<StegoPorts>,
     processes: Supervisor,
     dir: PathBuf,
+    /// `None` if clients need no token.
+    token: Option<String>,
     claim: FolderClaim,
 }
 
 impl StegoCluster {
-    /// Creates or opens a cluster directory. Does not start the servers.
+    /// Creates or opens a cluster directory. Does not start the servers. If `insecure`, clients need no token.
     pub fn open(
         dir: &Path,
         servers: u16,
         base_port: Option<u16>,
         workers: u32,
         pace: PollInterval,
+        insecure: bool,
     ) -> Result<Self, CliError> {
         let claim = FolderClaim::take(dir, Layout::Stego)?;
         check_stopped(dir, (1..=servers).map(|number| format!("server{number}")))?;
-        let secret = dir.join("cluster.secret");
-        if !secret.exists() {
-            ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(CliError::failed)?;
-        }
+        let (secret, token_file) = (provide_secret(dir)?, (!insecure).then(|| provide_token(dir)).transpose()?);
+        let token = token(token_file.as_ref())?;
         let (mut members, keep) = (Vec::new(), |port| keep((Ipv4Addr::LOCALHOST, port).into()));
         for number in 0..servers {
             let base = base_port.map_or(0, |base| base + number);
@@ -103,13 +109,17 @@ impl StegoCluster {
             let (port, address) = keep(base).map_err(refused)?;
             members.push(StegoPorts { address, _port: port, page: keep(0).map_err(CliError::failed)? });
         }
-        let mut cluster = StegoCluster { members, processes: Supervisor::default(), dir: dir.to_path_buf(), claim };
+        let mut cluster =
+            StegoCluster { members, processes: Supervisor::default(), dir: dir.to_path_buf(), token, claim };
         for (number, member) in cluster.members.iter().enumerate() {
             let name = format!("server{}", number + 1);
             let mut command = supervise::node_command().map_err(CliError::failed)?;
             command.args(["stego", "serve", "--supervised", "--json", "--config"]).arg(cluster.file(number));
             command.args(pages::child_arguments(member.page.1));
             command.arg("--dir").arg(dir.join(&name)).arg("--secret-file").arg(&secret);
+            if let Some(file) = &token_file {
+                command.arg("--token-file").arg(file);
+            }
             cluster.processes.add(&name, command, dir.join(format!("{name}.log")));
         }
         cluster.write_files(workers, pace).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))?;
@@ -197,7 +207,7 @@ impl StegoCluster {
     pub fn leader(&self) -> Option<usize> {
         let running = self.members.iter().enumerate().filter(|(number, _)| self.processes.is_running(*number));
         let addresses: Vec<String> = running.map(|(_, member)| member.address.to_string()).collect();
-        let stats = StegoClient::new("up", addresses).stats();
+        let stats = self.token.iter().fold(StegoClient::new("up", addresses), StegoClient::token).stats();
         let mut leaders = stats.iter().map(|(_, stats)| stats.as_ref().ok().and_then(|stats| stats.leader));
         let leader = leaders.next()??;
         let place = usize::try_from(leader).ok()?.checked_sub(1)?;
@@ -215,7 +225,7 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     supervise::refuse_node_variables()?;
     let interrupted = stop_requests(false)?;
     let pace = if args.as_in_files { PollInterval::AS_IN_FILES } else { PollInterval::QUICK };
-    let mut cluster = StegoCluster::open(&args.dir, args.servers, args.base_port, args.workers, pace)?;
+    let mut cluster = StegoCluster::open(&args.dir, args.servers, args.base_port, args.workers, pace, args.insecure)?;
     let say = |event: &str, number: usize, address: &str, pid: Option<u32>, words: &str| {
         let name = format!("server{}", number + 1);
         if args.json {

@@ -22,6 +22,8 @@ impl Node {
 
     /// Encrypts connections with the cluster secret in this file. All nodes need the same secret.
     /// `nodewright keygen` creates the file.
+    ///
+    /// A node with a secret serves no client without a token or an access key, not even on this machine.
     pub fn secret_file(&mut self, path: impl Into<PathBuf>) -> &mut Self {
         self.secret = Some(Secret::File(path.into()));
         self

@@ -29,6 +29,7 @@ use limits::Limits;
 
 use super::Parts;
 use super::callbacks::Callbacks;
+use super::credentials::{Guard, OwnToken};
 use super::handle::{HandleBinding, NodeHandle};
 use super::running::{LaterRunning, LeaveStep};
 use super::sender::NodeSender;
@@ -81,6 +82,8 @@ pub struct Node {
     pub(in crate::node) allowed_keys: Option<BTreeSet<PublicKey>>,
     pub(in crate::node) pinned_keys: Vec<(String, PublicKey)>,
     pub(in crate::node) insecure: bool,
+    pub(in crate::node) guard: Guard,
+    pub(in crate::node) own_token: Option<OwnToken>,
     pub(in crate::node) peers: Vec<PeerAddr>,
     pub(in crate::node) joins: Vec<PeerAddr>,
     pub(in crate::node) dir: Option<PathBuf>,
@@ -145,6 +148,8 @@ impl Node {
             allowed_keys: None,
             pinned_keys: Vec::new(),
             insecure: false,
+            guard: Guard::WithCredentials,
+            own_token: None,
             peers: Vec::new(),
             joins: Vec::new(),
             dir: None,

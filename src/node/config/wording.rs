@@ -97,6 +97,7 @@ impl Wording {
             (Origin::Variable, _) => {
                 with_value(&format!("NODEWRIGHT_{}", path(key).replace('.', "_").to_uppercase()), "=")
             }
+            (Origin::Flag, Some(flag)) if value == Some(true.into()) => flag.to_string(),
             (Origin::Flag, Some(flag)) => with_value(flag, " "),
             (Origin::Flag, None) => format!("{in_file} in the file of --config"),
             (Origin::File | Origin::Default, _) => in_file,

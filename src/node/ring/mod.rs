@@ -173,6 +173,10 @@ impl Part for RingPart {
         self.added.as_ref().is_some_and(|(ring, _)| ring.token_file.is_some())
     }
 
+    fn lacks_token(&self) -> bool {
+        self.added.is_some() && !self.has_token()
+    }
+
     fn add_components(&self, node: &Node, assembly: &mut Assembly<'_>) {
         let Some((ring, call)) = &self.added else { return };
         let usual = member::Config::default();

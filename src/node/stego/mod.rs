@@ -77,6 +77,10 @@ impl Part for StegoPart {
         self.added.as_ref().is_some_and(|added| added.settings.token_file.is_some())
     }
 
+    fn lacks_token(&self) -> bool {
+        self.added.is_some() && !self.has_token()
+    }
+
     fn add_components(&self, node: &Node, assembly: &mut Assembly<'_>) {
         let Some(added @ AddedService { settings, config: Some(config), call }) = &self.added else { return };
         let config = Config { access: added.access(node).unwrap_or(ClientAccess::Nobody), ..config.clone() };

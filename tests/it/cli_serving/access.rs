@@ -4,6 +4,8 @@ use super::{Site, said};
 use crate::process::{DEADLINE, Port};
 use nodewright::documents::{BearerToken, Http};
 use nodewright::{Node, NodeClient, Security, start_together};
+use serde_json::Value;
+use std::os::unix::fs::MetadataExt;
 
 /// Runs a command that must fail and print `text`.
 #[track_caller]
@@ -60,6 +62,80 @@ fn a_node_with_others_makes_no_secret_of_its_own() {
         refused(&site, &line, &format!("{option} {}: without a secret", other.address));
         refused(&site, &line, "fix: --secret-file cluster.secret on all nodes");
         assert!(!std::fs::exists(site.0.path("data")).expect("readable"), "nothing is written");
+    }
+}
+
+#[test]
+fn a_node_with_others_needs_their_secret_and_their_token() {
+    let (site, other) = (Site::guarded(), Port::keep());
+    let place = format!("--name alpha --dir data --listen 127.0.0.1:0 --peers {}", other.address);
+    for command in ["node", "docs serve", "ring serve", "stego serve", "cloud serve"] {
+        refused(&site, &format!("{command} {place}"), "fix: --secret-file cluster.secret on all nodes");
+    }
+    for command in ["docs serve", "ring serve", "stego serve", "cloud serve --http 127.0.0.1:0"] {
+        let line = format!("{command} {place} --secret-file secret");
+        refused(&site, &line, "fix: --token-file client.token on all nodes");
+    }
+    assert!(site.run("keygen --token new.token").status.success());
+    assert!(BearerToken::load(site.0.path("new.token")).is_ok());
+}
+
+#[test]
+fn the_first_node_of_a_grown_cluster_makes_no_secret_of_its_own() {
+    let (site, port) = (Site::guarded(), Port::keep());
+    let first = format!("ring serve --name first --dir first --listen {}", port.address);
+    let servers = [
+        site.start(&format!("{first} --insecure")),
+        site.start(&format!("ring join {} --name second --dir second --listen 127.0.0.1:0 --insecure", port.address)),
+    ];
+    site.until(&format!("cluster members --at {}", port.address), 0, "second");
+    drop(servers);
+    refused(&site, &first, "--dir first: without a secret");
+}
+
+#[test]
+fn a_lone_server_without_options_serves_only_those_who_can_read_its_folder() {
+    let (site, ports) = (Site::guarded(), [Port::keep(), Port::keep(), Port::keep()]);
+    let [link, http, ring] = ports.each_ref().map(|port| port.address);
+    let _servers = [
+        site.start(&format!("docs serve --dir store --listen {link} --http {http}")),
+        site.start(&format!("ring serve --dir files --listen {ring}")),
+    ];
+    site.until("status --dir store", 0, "");
+    site.until("docs create people --dir store", 0, "");
+    site.until(&format!("docs list --at {http} --token-file store/client.token"), 0, "people");
+    site.until("cluster backup all.nwc --dir store", 0, "");
+    site.until("ring push token --dir files", 0, "stored");
+    refused(&site, &format!("docs list --at {http}"), "token");
+    refused(&site, &format!("cluster members --at {link}"), "secret");
+    refused(&site, &format!("ring list --at {ring}"), "token");
+    for file in ["store/client.token", "store/cluster.secret"] {
+        assert_eq!(std::fs::metadata(site.0.path(file)).expect("it was made").mode() & 0o777, 0o600);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_local_cluster_serves_only_those_who_can_read_its_folder() {
+    let site = Site::guarded();
+    let _clusters =
+        ["docs up --nodes 1 --dir docs", "ring up --nodes 1 --base-port 0 --gateway-port 0", "stego up --servers 1"]
+            .map(|line| site.start(line));
+    site.until("docs list --dir docs", 0, "");
+    site.until("ring push token --dir nodes", 0, "stored");
+    site.until("stego stats --config stego-cluster/client.toml", 0, "yes");
+    let read = |file| std::fs::read_to_string(site.0.path(file)).expect("it was written");
+    let json = |file| serde_json::from_str::<Value>(&read(file)).expect("JSON");
+    let (docs, ring) = (json("docs/cluster.json"), json("nodes/ring.json"));
+    let text = |value: &Value| value.as_str().expect("an address").to_owned();
+    // The ring's commands look for the token in the default folder, too.
+    site.until(&format!("ring list --at {}", text(&ring["gateway"])), 0, "token");
+    let stranger = Site::guarded();
+    stranger.write("client.toml", &read("stego-cluster/client.toml"));
+    refused(&stranger, "stego stats --config client.toml", "token");
+    refused(&stranger, &format!("docs list --at {}", text(&docs["nodes"][0]["http"])), "token");
+    for address in [&ring["gateway"], &ring["nodes"][0]] {
+        refused(&stranger, &format!("ring list --at {}", text(address)), "token");
     }
 }
 

@@ -19,6 +19,9 @@ pub(super) const ARCHIVES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/go
 /// An unoptimised node on a busy machine needs minutes to replay the longest logs.
 const DEADLINE: Duration = Duration::from_secs(480);
 const TOKEN: &str = "0123456789abcdef";
+/// The files of [`Folder::give_credentials`].
+const NEW_SECRET_FILE: &str = "upgrade.secret";
+const NEW_TOKEN_FILE: &str = "upgrade.token";
 const ADVICE: &str = "Users have folders like this one. Change the program, never the archive or its answers. Old log \
     entries must keep their results and their hash: a new result or a new state machine needs a new cluster level.";
 
@@ -75,6 +78,8 @@ pub(super) fn check(name: &str) {
 struct Folder {
     path: PathBuf,
     processes: BTreeMap<String, Child>,
+    /// Whether the servers were recorded without credentials, and have got them by the upgrade step.
+    has_new_credentials: bool,
 }
 
 impl Folder {
@@ -84,12 +89,13 @@ impl Folder {
         fs::create_dir_all(&path).expect("the target folder is writable");
         let tar = Command::new("tar").arg("-xJf").arg(format!("{ARCHIVES}/{name}.tar.xz")).current_dir(&path).status();
         assert!(tar.is_ok_and(|status| status.success()), "{name} cannot be unpacked: install tar and xz");
-        Folder { path, processes: BTreeMap::new() }
+        Folder { path, processes: BTreeMap::new(), has_new_credentials: false }
     }
 
     fn step(&mut self, step: &Value) -> Result<(), Box<dyn Error>> {
         if let Some(processes) = step.get("start") {
-            for (name, arguments) in BTreeMap::<String, Vec<String>>::deserialize(processes)? {
+            for (name, mut arguments) in BTreeMap::<String, Vec<String>>::deserialize(processes)? {
+                self.give_credentials(&mut arguments)?;
                 let log = File::options().create(true).append(true).open(self.path.join(format!("{name}.log")))?;
                 self.processes.insert(name, self.command(&arguments).stdout(log.try_clone()?).stderr(log).spawn()?);
             }
@@ -123,11 +129,27 @@ impl Folder {
         }
     }
 
+    /// The upgrade step for servers that a release has run without credentials: all get one secret and one token.
+    /// Servers with the files of CloudP2P need none.
+    fn give_credentials(&mut self, server: &mut Vec<String>) -> Result<(), Box<dyn Error>> {
+        if !["node", "docs", "ring"].contains(&server[0].as_str()) || server.iter().any(|it| it == "--secret-file") {
+            return Ok(());
+        }
+        if !self.has_new_credentials {
+            let made = self.command(&["keygen", "--secret", NEW_SECRET_FILE].map(String::from)).output()?;
+            assert!(made.status.success(), "{made:?}");
+            fs::write(self.path.join(NEW_TOKEN_FILE), TOKEN)?;
+            self.has_new_credentials = true;
+        }
+        server.extend(["--secret-file", NEW_SECRET_FILE, "--token-file", NEW_TOKEN_FILE].map(String::from));
+        Ok(())
+    }
+
     fn ask(&self, question: &Question) -> Attempt {
         match question {
             Question::Run(arguments) => self.run(arguments),
             Question::Http(address, method, path, body, key) => http(address, method, path, body, key.as_deref()),
-            Question::Text(address, request) => text(address, request),
+            Question::Text(address, request) => text(address, request, self.has_new_credentials),
             Question::Task(address, message) => task(address, message),
             Question::Same(one, other) => Ok(json!(fs::read(self.path.join(one))? == fs::read(self.path.join(other))?)),
             Question::Map(nodes, orders) => {
@@ -146,14 +168,17 @@ impl Folder {
     }
 
     fn command(&self, arguments: &[String]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_nodewright"));
+        let mut command = crate::process::program();
         command.args(arguments).current_dir(&self.path).stdin(Stdio::null());
-        command.env_remove("NODEWRIGHT_SCREENSHOTS"); // a node rejects unknown variables
         command
     }
 
     fn run(&self, arguments: &[String]) -> Attempt {
-        let output = self.command(arguments).output()?;
+        let mut command = self.command(arguments);
+        if self.has_new_credentials && arguments.iter().any(|it| it == "--at") {
+            command.args(["--secret-file", NEW_SECRET_FILE]);
+        }
+        let output = command.output()?;
         let (status, errors) = (output.status.code(), String::from_utf8_lossy(&output.stderr));
         if matches!(status, Some(3 | 4)) {
             return Err(errors.into());
@@ -229,11 +254,15 @@ fn with_current_keys(mut body: Value) -> Value {
     body
 }
 
-fn text(address: &str, request: &str) -> Attempt {
+/// With `sends_token`, the client sends the token before the recorded request. The answer to that is left out.
+fn text(address: &str, request: &str, sends_token: bool) -> Attempt {
+    let (greeting, welcome) = if sends_token { (format!("AUTH {TOKEN}\n"), "OK\n") } else { (String::new(), "") };
+    let request = greeting + request;
     let (mut stream, mut reply) = (send(address, &request.chars().map(|it| it as u8).collect::<Vec<_>>())?, Vec::new());
     stream.shutdown(Shutdown::Write)?;
     stream.read_to_end(&mut reply)?;
     let reply: String = reply.into_iter().map(char::from).collect();
+    let reply = reply.strip_prefix(welcome).ok_or_else(|| format!("the reply to the token is {reply:?}"))?;
     if reply.is_empty() || reply.contains("ERR UNAVAILABLE") || reply.contains("ERR UNKNOWN") {
         return Err(format!("the reply is {reply:?}").into());
     }

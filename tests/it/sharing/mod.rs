@@ -67,7 +67,7 @@ impl Scene {
     }
 
     fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(PROGRAM);
+        let mut command = crate::process::program();
         command.current_dir(&self.0).args(line.split_whitespace()).stdin(Stdio::null());
         // A busy machine must not turn a slow answer into a failure.
         if line.starts_with("peer") && !line.contains("--timeout") {

@@ -175,7 +175,7 @@ fn no_disk_and_no_connection_shows_a_pixel_a_title_or_a_name() {
     let addresses = |at: usize| format!("--listen {} --advertise {}", ports[at].address, taps[at]);
     let nodes = [0, 1, 2].map(|at| {
         let others = format!("{},{}", taps[(at + 1) % 3], taps[(at + 2) % 3]);
-        scene.start(&format!("cloud serve --dir cloud/{at} {} --peers {others}", addresses(at)))
+        scene.start(&format!("cloud serve --insecure --dir cloud/{at} {} --peers {others}", addresses(at)))
     });
     let mut created = (1, String::new());
     eventually("a circle", || {

@@ -62,7 +62,7 @@ impl RingCluster {
         let address = &self.addresses[number];
         let mut command = Command::new(std::env::current_exe()?);
         command
-            .args(["ring", "serve", "--supervised", "--json", "--undo", "1s", "--listen", address])
+            .args(["ring", "serve", "--insecure", "--supervised", "--json", "--undo", "1s", "--listen", address])
             .args(["--peers", &self.addresses.join(","), "--durability", self.level.name()])
             .args(["--min-part", &self.min_part.to_string()])
             .arg("--dir")

@@ -43,7 +43,7 @@ fn failed(failure: nodewright::cli::CliError) -> io::Error {
 impl Service {
     fn start(name: &str, servers: u16, workers: u32, pace: PollInterval) -> io::Result<Self> {
         let dir = std::env::temp_dir().join(format!("nodewright-bench-{name}-{}", std::process::id()));
-        let cluster = StegoCluster::open(&dir, servers, None, workers, pace).map_err(failed)?;
+        let cluster = StegoCluster::open(&dir, servers, None, workers, pace, true).map_err(failed)?;
         let mut service = Service { cluster, dir, leader: 0 };
         for number in 0..service.cluster.server_count() {
             service.cluster.start(number)?;

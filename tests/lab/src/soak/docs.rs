@@ -153,7 +153,7 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
 }
 
 fn soak(args: &Args, dir: &std::path::Path, terminal: &Terminal) -> Result<SoakVerdict, CliError> {
-    let mut cluster = DocsCluster::open(dir, args.nodes, None)?;
+    let mut cluster = DocsCluster::open(dir, args.nodes, None, true)?;
     for number in 0..cluster.node_count() {
         cluster.start(number).map_err(CliError::failed)?;
     }

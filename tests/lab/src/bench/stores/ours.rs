@@ -1,8 +1,8 @@
 //! Nodes of `nodewright docs serve`, and their HTTP client.
 
 use super::{Folder, PATIENCE, Server, Store, StoreClient, addresses, once_up};
-use nodewright::http::HttpClient;
 use nodewright::http::client::HttpClientRequest;
+use nodewright::http::{BearerToken, HttpClient};
 use nodewright::transport::keys::ClusterSecret;
 use serde_json::{Value, json};
 use std::io::{self, Error};
@@ -11,6 +11,7 @@ use std::process::Command;
 use std::time::Duration;
 
 pub(super) const COLLECTION: &str = "bench";
+const TOKEN: &str = "the-token-of-the-benchmark";
 
 pub(super) struct Nodewright {
     /// The running nodes. They stop before their folder is removed.
@@ -20,6 +21,7 @@ pub(super) struct Nodewright {
     /// For the voters and for one further node.
     links: Vec<String>,
     fronts: Vec<String>,
+    token: BearerToken,
     folder: Folder,
 }
 
@@ -28,9 +30,11 @@ impl Nodewright {
     pub(super) fn start(name: &str, voters: usize, program: Option<&Path>) -> io::Result<Self> {
         let (folder, mut links) = (Folder::new(name)?, addresses(2 * voters + 2)?);
         ClusterSecret::generate().and_then(|made| made.create(&folder.join("secret"))).map_err(Error::other)?;
+        std::fs::write(folder.join("token"), TOKEN)?;
+        let token = BearerToken::new(TOKEN).map_err(Error::other)?;
         let program = program.map_or_else(std::env::current_exe, |path| Ok(path.into()))?;
         let fronts = links.split_off(voters + 1);
-        let mut store = Nodewright { servers: Vec::new(), program, voters, links, fronts, folder };
+        let mut store = Nodewright { servers: Vec::new(), program, voters, links, fronts, token, folder };
         store.restart()?;
         once_up(|| store.client(0).create_collection(COLLECTION).map_err(Error::other))?;
         Ok(store)
@@ -59,7 +63,9 @@ impl Nodewright {
             .arg("--dir")
             .arg(self.folder.join(format!("n{at}")))
             .arg("--secret-file")
-            .arg(self.folder.join("secret"));
+            .arg(self.folder.join("secret"))
+            .arg("--token-file")
+            .arg(self.folder.join("token"));
         if at >= self.voters || self.voters > 1 {
             command.args([if at < self.voters { "--peers" } else { "--join" }, &self.links[..self.voters].join(",")]);
         }
@@ -67,7 +73,7 @@ impl Nodewright {
     }
 
     pub(super) fn client(&self, node: usize) -> HttpClient {
-        HttpClient::new([&self.fronts[node]]).timeout(PATIENCE)
+        HttpClient::new([&self.fronts[node]]).token(self.token.clone()).timeout(PATIENCE)
     }
 
     pub(super) fn leader(&self) -> io::Result<usize> {

@@ -43,6 +43,8 @@ impl RingNodes {
     fn start_node(&mut self, node: usize) -> io::Result<()> {
         let mut command = Command::new(&self.program);
         command.args(["ring", "serve", "--listen", &self.addresses[node], "--peers", &self.addresses.join(",")]);
+        // Earlier versions lack the option `--insecure`, but all know the variable.
+        command.env("NODEWRIGHT_INSECURE", "true");
         command.args(self.flags).arg("--dir").arg(self.folder.join(node.to_string()));
         self.servers[node] = Some(Server::start(&mut command)?);
         Ok(())

@@ -1,0 +1,76 @@
+//! The files through which clients reach a server or a local cluster by its folder.
+//!
+//! Only the user who runs the server can read these files, so a command with `--dir` needs no further option.
+
+use crate::cli::CliError;
+use crate::node::credentials::{self, SECRET_FILE, TOKEN_FILE};
+use crate::transport::keys::{ClusterSecret, KeyError};
+use crate::transport::private;
+use serde::{Deserialize, Serialize};
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The file with the [`ServerAddresses`]. Its server holds a lock on it, so the file of a crashed server is ignored.
+const ADDRESSES_FILE: &str = "server.json";
+
+/// Returns the file with the secret of the local cluster in `dir`. The first call creates it.
+pub(in crate::cli) fn provide_secret(dir: &Path) -> Result<PathBuf, CliError> {
+    provide(dir.join(SECRET_FILE), || ClusterSecret::generate().map(|secret| secret.to_string()))
+}
+
+/// Returns the file with the token of the local cluster in `dir`. The first call creates it.
+pub(in crate::cli) fn provide_token(dir: &Path) -> Result<PathBuf, CliError> {
+    provide(dir.join(TOKEN_FILE), credentials::new_token)
+}
+
+fn provide(file: PathBuf, make: impl FnOnce() -> Result<String, KeyError>) -> Result<PathBuf, CliError> {
+    if !file.exists() {
+        credentials::store(&file, &make().map_err(CliError::failed)?).map_err(CliError::failed)?;
+    }
+    Ok(file)
+}
+
+/// Returns the file with the token of the server or the local cluster in `dir`, if it has one.
+pub(in crate::cli) fn token_in(dir: &Path) -> Option<PathBuf> {
+    Some(dir.join(TOKEN_FILE)).filter(|file| file.exists())
+}
+
+/// Where a server answers that keeps its token in its own folder.
+#[derive(Serialize, Deserialize)]
+pub(in crate::cli) struct ServerAddresses {
+    /// The address for nodes, operators, and clients of files and image tasks.
+    pub(in crate::cli) listen: String,
+    /// The URL of the REST API, if the server has documents.
+    pub(in crate::cli) http: Option<String>,
+}
+
+impl ServerAddresses {
+    /// Returns the addresses of the server that runs in `dir` now.
+    pub(in crate::cli) fn in_folder(dir: &Path) -> Option<Self> {
+        let file = File::open(dir.join(ADDRESSES_FILE)).ok()?;
+        let is_running = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+        is_running.then(|| serde_json::from_reader(io::BufReader::new(file)).ok())?
+    }
+
+    /// Lets clients find the addresses in `dir`, until the result is dropped.
+    pub(super) fn publish(&self, dir: &Path) -> io::Result<PublishedAddresses> {
+        let path = dir.join(ADDRESSES_FILE);
+        private::replace(&path, &serde_json::to_vec_pretty(self)?)?;
+        let file = File::options().write(true).open(&path)?;
+        file.lock()?;
+        Ok(PublishedAddresses { path, _locked: file })
+    }
+}
+
+/// See [`ServerAddresses::publish`].
+pub(super) struct PublishedAddresses {
+    path: PathBuf,
+    _locked: File,
+}
+
+impl Drop for PublishedAddresses {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.path); // without its lock, a leftover is ignored
+    }
+}
