@@ -26,21 +26,22 @@ x-node: &node
     test: [CMD, /nodewright, health, --addr, "127.0.0.1:7400"]
     interval: 5s
 
+# The pages have no TLS, because their ports are published on this machine's loopback address only.
 # The folder of the secrets is mounted, not its files, so that the nodes see a file that is replaced.
 services:
   n1:
     <<: *node
-    command: cloud serve --name n1 --advertise n1:7400 --http 0.0.0.0:8080
+    command: cloud serve --name n1 --advertise n1:7400 --http 0.0.0.0:8080 --plain-http
     volumes: ["${NODEWRIGHT_SECRETS:?}:/secrets:ro,z", "n1:/data"]
     ports: ["127.0.0.1:7401:7400", "127.0.0.1:8081:8080"]
   n2:
     <<: *node
-    command: cloud serve --name n2 --advertise n2:7400 --http 0.0.0.0:8080
+    command: cloud serve --name n2 --advertise n2:7400 --http 0.0.0.0:8080 --plain-http
     volumes: ["${NODEWRIGHT_SECRETS:?}:/secrets:ro,z", "n2:/data"]
     ports: ["127.0.0.1:7402:7400", "127.0.0.1:8082:8080"]
   n3:
     <<: *node
-    command: cloud serve --name n3 --advertise n3:7400 --http 0.0.0.0:8080
+    command: cloud serve --name n3 --advertise n3:7400 --http 0.0.0.0:8080 --plain-http
     volumes: ["${NODEWRIGHT_SECRETS:?}:/secrets:ro,z", "n3:/data"]
     ports: ["127.0.0.1:7403:7400", "127.0.0.1:8083:8080"]
   # For `cloud.sh run`: a command inside the network, where the names resolve.

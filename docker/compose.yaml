@@ -35,7 +35,7 @@ services:
     <<: *node
     container_name: nodewright-alpha
     # The page of the cluster. The engine chooses a free port, on the host's loopback address only.
-    command: [node, --http, "0.0.0.0:8080", --http-token-file, /records/pages.token]
+    command: [node, --http, "0.0.0.0:8080", --plain-http, --http-token-file, /records/pages.token]
     ports: ["127.0.0.1::8080"]
     environment: { <<: *environment, NODEWRIGHT_NAME: alpha, NODEWRIGHT_LISTEN: "${NODEWRIGHT_NET:?}.2:8888" }
     networks: { mesh: { ipv4_address: "${NODEWRIGHT_NET:?}.2" } }

@@ -47,7 +47,7 @@ services:
   gateway:
     <<: *node
     container_name: nodewright-ring-gateway
-    command: "ring gateway --listen 172.29.0.10:8000 --nodes 172.29.0.2:7000,172.29.0.3:7001,172.29.0.4:7002,172.29.0.5:7003,172.29.0.6:7004 --token-file /ring.token --poll 1s"
+    command: "ring gateway --listen 172.29.0.10:8000 --nodes 172.29.0.2:7000,172.29.0.3:7001,172.29.0.4:7002,172.29.0.5:7003,172.29.0.6:7004 --token-file /ring.token --poll 1s --plain-http"
     volumes: ["${NODEWRIGHT_TOKEN:?}:/ring.token:ro,z"]
     networks: { ring: { ipv4_address: 172.29.0.10 } }
 

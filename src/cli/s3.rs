@@ -8,8 +8,8 @@ use super::token::token;
 use crate::access_key::name_in;
 use crate::http::BearerToken;
 use crate::ring_client::Client;
-use crate::ring_gateway::GatewayOptions;
 use crate::ring_gateway::s3::{HostName, ROOT, S3Front};
+use crate::ring_gateway::{GatewayOptions, NodeEncryption};
 use crate::service::ring::text::{ClientError, RingRequest};
 use serde_json::json;
 use std::net::{IpAddr, TcpListener, ToSocketAddrs};
@@ -60,7 +60,12 @@ impl S3Args {
         if !self.s3 {
             return Ok(None);
         }
-        let options = GatewayOptions { nodes: nodes.clone(), ..GatewayOptions::default() };
+        // The nodes may listen on another address of this machine than loopback.
+        let options = GatewayOptions {
+            nodes: nodes.clone(),
+            node_encryption: NodeEncryption::Plain,
+            ..GatewayOptions::default()
+        };
         let front = start(std::net::SocketAddr::from((host, self.s3_port)), token_file, options, &self.s3_host)?;
         Ok(Some(LocalS3 { front, nodes }))
     }

@@ -99,6 +99,11 @@ impl Part for WebPart {
         #[cfg(feature = "http")]
         faults.extend(node.check_http().err().unwrap_or_default());
         faults.extend(self.certificate().err().unwrap_or_default());
+        if self.tls.is_none() && !node.plain_http && !node.insecure {
+            faults.extend(node.own_page_address().and_then(|address| unencrypted("has_pages", address)));
+            #[cfg(feature = "http")]
+            faults.extend(self.http.as_ref().and_then(|http| unencrypted("has_http", &http.listen)));
+        }
         faults
     }
 
@@ -124,6 +129,18 @@ struct BoundPage {
     hosts: Vec<String>,
     public_url: Option<String>,
     states: StateLists,
+}
+
+/// Returns the fault of a server without TLS, if other machines can reach its `address`.
+fn unencrypted(call: &str, address: &str) -> Option<WiringFault> {
+    address.to_socket_addrs().ok()?.any(|address| !address.ip().is_loopback()).then(|| WiringFault::BadValue {
+        call: format!(".{call}({address:?})"),
+        problem: "others can reach this address, and without TLS the token and the data would cross the network \
+                  unencrypted"
+            .into(),
+        fix: "Tls::cert(\"tls.crt\") and Tls::key(\"tls.key\"); behind a proxy or in a private network, .plain_http()"
+            .into(),
+    })
 }
 
 fn bad_address(address: &str, error: &io::Error) -> Vec<WiringFault> {

@@ -6,6 +6,7 @@
 //! | `options` `state` | settings and limits; what all connections share |
 //! | `nodes` | polls the states of the nodes, and decides in which order they are tried |
 //! | `names` `node_connection` `idle_connections` | the addresses of the nodes; a connection to one, with a liveness check; keeps connections |
+//! | `node_stream` | connects to a node, with or without TLS |
 //! | `node_request` | sends a request, and retries on another node if that is safe |
 //! | `failover_read` | reads a file, and continues on another node after a failure |
 //! | `proxy` | serves clients of the text protocol |
@@ -36,7 +37,7 @@
 //! direction; nothing is spooled to memory or disk.
 //!
 //! **TLS.** With a [certificate](GatewayOptions::certificate), both protocols run inside TLS. A reset then also lacks
-//! the closing message of TLS. The connections to the nodes stay unencrypted.
+//! the closing message of TLS. [`NodeEncryption`] selects TLS for the connections to the nodes.
 //!
 //! **Access control.** As in the REST API, only programs on this machine are served unless a token is set. With a
 //! token, clients of the text protocol send `AUTH <token>` first, and each HTTP request carries the token. The gateway
@@ -51,6 +52,7 @@ mod idle_connections;
 mod names;
 mod node_connection;
 mod node_request;
+mod node_stream;
 mod nodes;
 mod options;
 mod proxy;
@@ -62,5 +64,5 @@ mod state;
 mod web;
 
 pub use crate::http::server::origins::WebOrigin;
-pub use options::{GatewayLimits, GatewayOptions};
+pub use options::{GatewayLimits, GatewayOptions, NodeEncryption};
 pub use server::Gateway;

@@ -1,9 +1,11 @@
 //! A connection to a node.
 
 use super::names::Names;
-use super::options::GatewayLimits;
+use super::node_stream::{self, NodeStream};
+use super::options::{GatewayLimits, NodeEncryption};
 use crate::http::BearerToken;
 use crate::http::server::shared_socket::SharedSocket;
+use crate::http::server::socket::send;
 use crate::service::ring::client::{BLOCK_BYTES, LINE_BYTES_MAX, ReplyLines, broken};
 use crate::service::ring::text::client_replies::accepted;
 use crate::service::ring::text::reply::ErrorCode;
@@ -11,14 +13,16 @@ use crate::service::ring::text::{ClientError, RingRequest};
 use bytes::{Bytes, BytesMut};
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
+use std::task::{Context, Waker};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, timeout, timeout_at};
 
 pub(super) struct NodeConnection {
     pub(super) node: String,
-    pub(super) stream: TcpStream,
+    stream: NodeStream,
     /// The id of the node's cluster: 0 if it has none yet, and `None` if its version does not tell.
     pub(super) cluster: Option<u64>,
     /// Bytes that were received but not consumed yet.
@@ -47,11 +51,12 @@ impl NodeConnection {
         node: &str,
         names: &Names,
         token: Option<&BearerToken>,
+        encryption: &NodeEncryption,
         limits: &GatewayLimits,
     ) -> Result<NodeConnection, OpenError> {
         let mut last = OpenError::Failed("the name has no address".into());
         for address in names.resolve(node, limits.connect_timeout).await? {
-            match Self::open_at(node, address, token, limits).await {
+            match Self::open_at(node, address, token, encryption, limits).await {
                 Err(failed @ OpenError::Failed(_)) => last = failed,
                 decided => return decided,
             }
@@ -64,16 +69,14 @@ impl NodeConnection {
         node: &str,
         address: SocketAddr,
         token: Option<&BearerToken>,
+        encryption: &NodeEncryption,
         limits: &GatewayLimits,
     ) -> Result<NodeConnection, OpenError> {
-        let stream = match timeout(limits.connect_timeout, TcpStream::connect(address)).await {
+        let stream = match timeout(limits.connect_timeout, node_stream::connect(node, address, encryption)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return Err(error.to_string().into()),
             Err(_) => return Err(format!("no connection within {:?}", limits.connect_timeout).into()),
         };
-        let _ = stream.set_nodelay(true); // a failure only adds latency
-        // Closing sends a reset, so that a paused node drops the request that waits for it.
-        socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).map_err(|error| error.to_string())?;
         let mut link = NodeConnection {
             node: node.into(),
             stream,
@@ -111,7 +114,7 @@ impl NodeConnection {
 
     /// Sends `bytes`. Times out after `stall_timeout`.
     pub(super) async fn say(&mut self, bytes: impl AsRef<[u8]>) -> io::Result<()> {
-        let said = timeout(self.stall_timeout, self.stream.write_all(bytes.as_ref())).await;
+        let said = timeout(self.stall_timeout, send(&mut self.stream, bytes.as_ref())).await;
         said.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
     }
 
@@ -188,8 +191,11 @@ impl NodeConnection {
     /// Returns false if the node has sent something that nobody has asked for, or has closed. Never waits, and keeps
     /// what it reads.
     pub(super) fn is_quiet(&mut self) -> bool {
-        let is_empty = |error: io::Error| error.kind() == io::ErrorKind::WouldBlock;
-        self.read.is_empty() && self.stream.try_read_buf(&mut self.read).is_err_and(is_empty)
+        // Without `unconstrained`, a task that has used up its turn would find every connection quiet.
+        self.read.is_empty()
+            && pin!(unconstrained(self.stream.read_buf(&mut self.read)))
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_pending()
     }
 
     /// Frees the buffer of a large read.
@@ -198,7 +204,7 @@ impl NodeConnection {
     }
 
     /// Returns the unconsumed bytes and the socket.
-    pub(super) fn into_parts(self) -> (Bytes, TcpStream) {
+    pub(super) fn into_parts(self) -> (Bytes, NodeStream) {
         (self.read.freeze(), self.stream)
     }
 }

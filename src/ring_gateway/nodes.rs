@@ -3,7 +3,7 @@
 use super::idle_connections::IdleConnections;
 use super::names::Names;
 use super::node_connection::{NodeConnection, OpenError};
-use super::options::GatewayLimits;
+use super::options::{GatewayLimits, NodeEncryption};
 use crate::http::BearerToken;
 use crate::http::server::pauses::StallMeter;
 use crate::service::ring::name::FileName;
@@ -26,6 +26,7 @@ pub(super) struct Nodes {
     named: Arc<[String]>,
     names: Names,
     token: Option<BearerToken>,
+    encryption: NodeEncryption,
     /// The access key of a client, which takes the place of `token`.
     key: Option<BearerToken>,
     /// The client whose close cancels its request.
@@ -66,12 +67,19 @@ impl NodeStates {
 }
 
 impl Nodes {
-    pub(super) fn new(named: Vec<String>, token: Option<BearerToken>, limits: GatewayLimits, poll: Duration) -> Self {
+    pub(super) fn new(
+        named: Vec<String>,
+        token: Option<BearerToken>,
+        encryption: NodeEncryption,
+        limits: GatewayLimits,
+        poll: Duration,
+    ) -> Self {
         let (seen, doubt, turn) = (Arc::default(), Arc::default(), Arc::default());
         Nodes {
             named: named.into(),
             names: Names::default(),
             token,
+            encryption,
             key: None,
             client: None,
             limits,
@@ -186,7 +194,7 @@ impl Nodes {
     }
 
     async fn open_own(&self, node: &str, token: Option<&BearerToken>) -> Result<NodeConnection, OpenError> {
-        let link = NodeConnection::open(node, &self.names, token, &self.limits).await?;
+        let link = NodeConnection::open(node, &self.names, token, &self.encryption, &self.limits).await?;
         if self.seen().is_foreign(link.cluster) { Err(OpenError::Failed(FOREIGN.into())) } else { Ok(link) }
     }
 
@@ -217,7 +225,7 @@ impl Nodes {
     async fn look(&self) {
         let (mut strangers, mut has_own_node, mut most_alive) = (Vec::new(), false, None);
         for node in self.order(None) {
-            match NodeConnection::open(&node, &self.names, self.token.as_ref(), &self.limits).await {
+            match NodeConnection::open(&node, &self.names, self.token.as_ref(), &self.encryption, &self.limits).await {
                 Ok(mut link) if !self.seen().is_foreign(link.cluster) => {
                     has_own_node = true;
                     let Some(netmap) = self.netmap_of(&mut link).await else { continue };
@@ -318,7 +326,7 @@ mod tests {
 
     fn nodes(named: &[&str]) -> Nodes {
         let named = named.iter().map(ToString::to_string).collect();
-        Nodes::new(named, None, GatewayLimits::default(), Duration::from_secs(5))
+        Nodes::new(named, None, NodeEncryption::default(), GatewayLimits::default(), Duration::from_secs(5))
     }
 
     #[test]
@@ -365,7 +373,7 @@ mod tests {
         let addresses = Vec::from_iter(ids.iter().map(|id| fake(id, &ring)));
         ring.lock().expect("a ring").clone_from(&addresses);
         let limits = GatewayLimits { connect_timeout: Duration::from_secs(60), ..GatewayLimits::default() };
-        let nodes = Nodes::new(addresses.clone(), None, limits, Duration::from_secs(5));
+        let nodes = Nodes::new(addresses.clone(), None, NodeEncryption::default(), limits, Duration::from_secs(5));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let use_after = |clusters: [usize; 3]| {
             ids.iter().zip(clusters).for_each(|(id, cluster)| id.store(cluster, Ordering::SeqCst));

@@ -2,7 +2,7 @@
 
 use crate::http::BearerToken;
 use crate::http::server::origins::WebOrigin;
-use crate::tls::ServerCertificate;
+use crate::tls::{ServerCertificate, TrustedRoots};
 use std::time::Duration;
 
 /// Limits and timeouts of a gateway.
@@ -45,6 +45,19 @@ impl Default for GatewayLimits {
     }
 }
 
+/// How a gateway protects the token and the files on their way to the nodes.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub enum NodeEncryption {
+    /// No encryption, and therefore only nodes on this machine.
+    #[default]
+    LoopbackOnly,
+    /// No encryption, for nodes on any machine.
+    Plain,
+    /// TLS with each node. The gateway trusts these authorities, or else those of the system.
+    Tls(Option<TrustedRoots>),
+}
+
 /// Configuration of a gateway.
 #[derive(Clone, Debug)]
 pub struct GatewayOptions {
@@ -58,6 +71,8 @@ pub struct GatewayOptions {
     pub origins: Vec<WebOrigin>,
     /// With a certificate, HTTP and the text protocol both need TLS. Default: none.
     pub certificate: Option<ServerCertificate>,
+    /// Protection of the connections to the nodes. Default: none, for nodes on this machine only.
+    pub node_encryption: NodeEncryption,
     /// Limits and timeouts.
     pub limits: GatewayLimits,
 }
@@ -71,6 +86,7 @@ impl Default for GatewayOptions {
             token: None,
             origins,
             certificate: None,
+            node_encryption: NodeEncryption::default(),
             limits: GatewayLimits::default(),
         }
     }

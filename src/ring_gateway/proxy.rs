@@ -213,9 +213,9 @@ async fn converse(
     (from, mut is_held_up): (&Client, bool),
     limits: &GatewayLimits,
 ) -> ProxyEnd {
-    let (early, mut node) = link.into_parts();
+    let (early, node) = link.into_parts();
     debug_assert!(early.is_empty(), "a node answers no more than it was asked");
-    let (mut from_node, mut to_node) = node.split();
+    let (mut from_node, mut to_node) = tokio::io::split(node);
     let mut from_client = SharedSocket::new(&mut **client);
     let mut to_client = from_client.clone();
     let started = Instant::now();
@@ -238,7 +238,7 @@ async fn converse(
                     return ProxyEnd::HeldUp;
                 }
             }
-            match timeout(patience, to_node.write_all(&block)).await {
+            match timeout(patience, send(&mut to_node, &block)).await {
                 Ok(Ok(())) => touch(),
                 // Keep forwarding the reply that the node has already sent.
                 Ok(Err(_)) => return pending().await,

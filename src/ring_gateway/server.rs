@@ -30,7 +30,7 @@ impl Gateway {
         if options.nodes.is_empty() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "no node of the ring is named"));
         }
-        let GatewayOptions { nodes, poll, token, origins, certificate, limits } = options;
+        let GatewayOptions { nodes, poll, token, origins, certificate, node_encryption, limits } = options;
         let is_tls = certificate.is_some();
         let rules = PortRules {
             connections_max: limits.connections,
@@ -41,7 +41,7 @@ impl Gateway {
         let clients = token.clone();
         let serving = ServerThread::start("ring gateway", listener, clients.as_ref(), move |listener, stopping| {
             let shared = Arc::new(GatewayState {
-                nodes: Arc::new(Nodes::new(nodes, token.clone(), limits.clone(), poll)),
+                nodes: Arc::new(Nodes::new(nodes, token.clone(), node_encryption, limits.clone(), poll)),
                 token,
                 origins: AllowedOrigins::new(origins),
                 rates: Arc::new(RateLimit::new(limits.requests_per_second)),

@@ -69,7 +69,7 @@ impl Endpoint {
     pub(crate) async fn handshake(
         &self,
         stream: tokio::net::TcpStream,
-    ) -> Result<impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + use<>, HandshakeError> {
+    ) -> Result<impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + Sync + use<>, HandshakeError> {
         client::handshake(stream, self.host(), self.roots.as_ref()).await
     }
 }

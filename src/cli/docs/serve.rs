@@ -21,10 +21,10 @@ Examples:
   nodewright docs serve --dir store --allow-origin http://localhost:5173
       The same, also for the web pages of a development server
   nodewright docs serve --dir data --listen 10.0.0.1:7000 --peers 10.0.0.1:7000,10.0.0.2:7000,10.0.0.3:7000 \\
-      --secret-file cluster.secret --http 10.0.0.1:8080 --token-file http.token
+      --secret-file cluster.secret --http 10.0.0.1:8443 --token-file http.token --tls-cert tls.crt --tls-key tls.key
       One of three machines; the same on the others with their addresses
   nodewright docs serve --dir data --listen 10.0.0.4:7000 --join 10.0.0.1:7000 \\
-      --secret-file cluster.secret --http 10.0.0.4:8080 --token-file http.token
+      --secret-file cluster.secret --http 10.0.0.4:8443 --token-file http.token --tls-cert tls.crt --tls-key tls.key
       A fourth machine joins the running group; the next time --join may be left out
   The same command with an empty directory
       A member whose disk was lost rejoins with a new identity")]

@@ -4,12 +4,13 @@ use crate::cli::CliError;
 use crate::cli::process::die_with_parent;
 use crate::cli::serving::at_end_of_input;
 use crate::cli::terminal::Terminal;
-use crate::cli::tls::ServerTlsArgs;
+use crate::cli::tls::{ClientTlsArgs, ServerTlsArgs};
 use crate::cli::token::token;
 use crate::cli::values::duration;
 use crate::http::BearerToken;
-use crate::ring_gateway::{Gateway, GatewayOptions, WebOrigin};
+use crate::ring_gateway::{Gateway, GatewayOptions, NodeEncryption, WebOrigin};
 use crate::runtime::stop_signals::on_stop_signal;
+use crate::tls::Endpoint;
 use serde_json::json;
 use std::net::{TcpListener, ToSocketAddrs};
 use std::path::PathBuf;
@@ -19,16 +20,14 @@ use std::time::Duration;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  nodewright ring gateway --nodes 127.0.0.1:7000,127.0.0.1:7001,127.0.0.1:7002
-  curl -T photo.jpg http://127.0.0.1:8000/files/photo.jpg
-  curl -r 0-99 http://127.0.0.1:8000/files/photo.jpg
-  printf 'FILE PULL photo.jpg\\n' | nc 127.0.0.1 8000 > photo.jpg
-  nodewright ring gateway --listen 10.0.0.9:8000 --nodes 10.0.0.1:7000,10.0.0.2:7000 --token-file ring.token
-      Reachable from other machines: each client must send the token, and the gateway sends it to the nodes
-  nodewright ring gateway --s3-listen 10.0.0.9:9000 --nodes 10.0.0.1:7000,10.0.0.2:7000 --token-file ring.token
-      S3 for a ring or a cloud; `nodewright cluster keys add` makes the keys
-  nodewright ring gateway --nodes 127.0.0.1:7000 --tls-cert alpha.crt --tls-key alpha.key
-      All protocols need TLS; the connections to the nodes stay unencrypted")]
+  nodewright ring gateway --nodes 127.0.0.1:7000,127.0.0.1:7001,127.0.0.1:7002 --token-file ring.token
+  curl -T photo.jpg -H \"Authorization: Bearer $(cat ring.token)\" http://127.0.0.1:8000/files/photo.jpg
+  printf 'AUTH %s\\nFILE LIST\\n' $(cat ring.token) | nc 127.0.0.1 8000
+  nodewright ring gateway --listen 10.0.0.9:8000 --nodes 10.0.0.1:7000,10.0.0.2:7000 --token-file ring.token \\
+      --tls-cert gateway.crt --tls-key gateway.key --tls-ca ca.crt
+      Across machines: all clients need TLS, and so do the connections to the nodes, which have certificates of ca.crt
+  nodewright ring gateway --s3-listen 10.0.0.9:9000 --nodes 10.0.0.1:7000 --token-file ring.token --plain-http
+      S3 for a ring or a cloud, in a private network; `nodewright cluster keys add` makes the keys")]
 pub(super) struct Args {
     /// Address to listen on for clients
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8000")]
@@ -41,13 +40,13 @@ pub(super) struct Args {
     #[cfg(feature = "s3")]
     #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "s3_listen")]
     s3_host: Vec<crate::ring_gateway::s3::HostName>,
-    /// Some nodes of the ring; the gateway discovers the others
+    /// Some nodes of the ring; the gateway discovers the others. Write https://HOST:PORT for TLS with all nodes
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required = true)]
     nodes: Vec<String>,
     /// Interval for polling the state of the nodes
     #[arg(long, visible_alias = "dns-poll", value_name = "TIME", default_value = "5s", value_parser = duration)]
     poll: Duration,
-    /// File with the token that clients must send, also sent to the nodes; required unless on loopback only
+    /// File with the token that clients must send, also sent to the nodes; required unless the ring has no token
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// Web origins that may use the gateway, such as http://localhost:5173
@@ -55,6 +54,11 @@ pub(super) struct Args {
     allow_origin: Vec<WebOrigin>,
     #[command(flatten)]
     tls: ServerTlsArgs,
+    #[command(flatten)]
+    node_tls: ClientTlsArgs,
+    /// Use no TLS where clients or nodes are on other machines. The token and the files then cross the network unencrypted
+    #[arg(long)]
+    plain_http: bool,
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
@@ -63,7 +67,40 @@ pub(super) struct Args {
     supervised: bool,
 }
 
-/// Starts a gateway on the address `listen`.
+impl Args {
+    /// Returns the nodes as `host:port`, and how to reach them. Refuses to use a network without encryption, unless the
+    /// user has asked for that.
+    fn connections(&self) -> Result<(Vec<String>, NodeEncryption), CliError> {
+        let roots = self.node_tls.roots()?;
+        let endpoints = Vec::from_iter(self.nodes.iter().map(|node| Endpoint::new(node, roots.as_ref())));
+        let nodes = Vec::from_iter(endpoints.iter().map(|node| node.address().to_owned()));
+        let unencrypted = |option: &str, address: &String, remedy: &str| {
+            // A name that has no address yet is checked when the gateway connects to it.
+            let is_remote = || address.to_socket_addrs().is_ok_and(|mut all| all.any(|it| !it.ip().is_loopback()));
+            if self.plain_http || !is_remote() {
+                return Ok(());
+            }
+            Err(CliError::usage(format!(
+                "{option} {address}: without TLS, the token and the files would cross the network unencrypted (nothing \
+                 was started): {remedy}. Behind a proxy or in a private network, add --plain-http"
+            )))
+        };
+        if self.tls.tls_cert.is_none() {
+            let remedy = "add --tls-cert and --tls-key";
+            unencrypted("--listen", &self.listen, remedy)?;
+            #[cfg(feature = "s3")]
+            self.s3_listen.iter().try_for_each(|address| unencrypted("--s3-listen", address, remedy))?;
+        }
+        if endpoints.iter().any(Endpoint::is_tls) {
+            return Ok((nodes, NodeEncryption::Tls(roots)));
+        }
+        let remedy = "give the nodes certificates, and name their authority with --tls-ca";
+        nodes.iter().try_for_each(|node| unencrypted("--nodes", node, remedy))?;
+        Ok((nodes, if self.plain_http { NodeEncryption::Plain } else { NodeEncryption::LoopbackOnly }))
+    }
+}
+
+/// Starts a gateway on the address `listen`, for nodes on this machine.
 pub(super) fn start(
     listen: &str,
     nodes: Vec<String>,
@@ -71,7 +108,9 @@ pub(super) fn start(
     said: Option<&PathBuf>,
     origins: Vec<WebOrigin>,
 ) -> Result<Gateway, CliError> {
-    start_with(listen, said, GatewayOptions { nodes, poll, origins, ..GatewayOptions::default() })
+    // The nodes may listen on another address of this machine than loopback.
+    let node_encryption = NodeEncryption::Plain;
+    start_with(listen, said, GatewayOptions { nodes, poll, origins, node_encryption, ..GatewayOptions::default() })
 }
 
 fn start_with(listen: &str, said: Option<&PathBuf>, options: GatewayOptions) -> Result<Gateway, CliError> {
@@ -96,9 +135,11 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         let _ = interrupt.try_send(()); // once is enough
     });
     handled.map_err(CliError::failed)?;
-    let (nodes, origins, certificate) = (args.nodes.clone(), args.allow_origin.clone(), args.tls.certificate()?);
+    let (nodes, node_encryption) = args.connections()?;
+    let (origins, certificate) = (args.allow_origin.clone(), args.tls.certificate()?);
     let is_tls = certificate.is_some();
-    let options = GatewayOptions { nodes, poll: args.poll, origins, certificate, ..GatewayOptions::default() };
+    let options =
+        GatewayOptions { nodes, poll: args.poll, origins, certificate, node_encryption, ..GatewayOptions::default() };
     #[cfg(feature = "s3")]
     let s3 = args
         .s3_listen

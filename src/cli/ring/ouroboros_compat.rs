@@ -103,6 +103,7 @@ pub(crate) fn set_network(args: &SetNetworkArgs, terminal: &Terminal) -> Result<
         durability: Durability::Strict,
         wait_time: heartbeats(args.wait_time),
         host: args.host,
+        plain_http: true,
         token_file: args.token_file.clone(),
         // The clients of OuroborosFS send no token.
         insecure: true,

@@ -89,6 +89,10 @@ pub(super) struct Args {
     /// Local IP address that the nodes and the gateway listen on
     #[arg(long, default_value = "127.0.0.1")]
     pub(super) host: IpAddr,
+    /// Allow a --host that other machines can reach. The token and the files then cross the network unencrypted; for
+    /// TLS, use `ring serve` and `ring gateway`
+    #[arg(long)]
+    pub(super) plain_http: bool,
     /// File with the token that clients must send; default: DIR/client.token, which the first start creates
     #[arg(long, value_name = "FILE")]
     pub(super) token_file: Option<PathBuf>,
@@ -144,6 +148,13 @@ struct RingProcesses<'a> {
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     supervise::refuse_node_variables()?;
+    if !args.host.is_loopback() && !args.plain_http && !args.insecure {
+        return Err(CliError::usage(format!(
+            "--host {}: the token and the files would cross the network unencrypted (nothing was started): use `ring \
+             serve` and `ring gateway` with certificates, or in a private network add --plain-http",
+            args.host
+        )));
+    }
     let interrupted = stop_requests(false)?;
     if args.overwrite {
         delete_ring(&args.dir)?;

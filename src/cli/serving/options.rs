@@ -92,6 +92,11 @@ pub(in crate::cli) struct ServerArgs {
     #[cfg(feature = "pages")]
     #[command(flatten)]
     tls: ServerTlsArgs,
+    /// Let --http serve other machines without TLS, for example behind a proxy. The token and the data then cross the
+    /// network unencrypted
+    #[cfg(feature = "pages")]
+    #[arg(long)]
+    plain_http: bool,
     /// Interval between heartbeats; default: 200ms, in a ring 500ms
     #[arg(long, value_name = "TIME", value_parser = duration)]
     heartbeat: Option<Duration>,
@@ -144,6 +149,8 @@ impl ServerArgs {
             ("--http-token-file", "pages.token_file", &self.http_token_file),
             #[cfg(feature = "pages")]
             ("--public-url", "pages.public_url", &self.public_url),
+            #[cfg(feature = "pages")]
+            ("--plain-http", "plain_http", &self.plain_http.then(|| true.to_string())),
             ("--heartbeat", "heartbeat", &time(self.heartbeat)),
             ("--exclude-after", "exclude_after", &time(self.exclude_after)),
             ("--forget-after", "forget_after", &time(self.forget_after)),

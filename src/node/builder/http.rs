@@ -9,7 +9,8 @@ use toml::Value;
 settings! {
     /// HTTP server of the document store, described at `/v1/openapi.json`. Needs the document store.
     Http = "http" {
-        /// Address to listen on, `host:port`. An address that other machines can reach needs a token.
+        /// Address to listen on, `host:port`. An address that other machines can reach needs a token, and TLS or
+        /// 'plain_http'.
         listen: String = "127.0.0.1:8080".into(), from |address: impl Into<String>| address.into();
         /// File with the token that each request must contain as `Authorization: Bearer`, in one line.
         token_file: Option<PathBuf> = None, from |path: impl Into<PathBuf>| Some(path.into()), as "\"http.token\"";

@@ -64,6 +64,9 @@ const CALLS: &[Key<Node>] = calls! {
     /// Runs without the credentials that the node was not given. Without a secret, everyone who reaches the port can
     /// read and write. A service without a token serves all programs on this machine.
     insecure: bool = "false" => |node, on| if on { node.insecure(); };
+    /// Lets the page and the REST API serve other machines without TLS, for example behind a proxy. Everybody who can
+    /// read that network then sees the token and the data.
+    plain_http: bool = "false" => |node, on| if on { node.plain_http(); };
     /// The voters as "host:port" or "name@host:port", the same list on all nodes. It may contain this node.
     has_peers: Vec<String> = "[]" => |node, peers| node.has_peers(peers);
     /// Members of a running cluster that this node joins. With a replicated log it becomes a member, else an observer

@@ -94,6 +94,13 @@ impl Node {
         self
     }
 
+    /// Lets the page and the REST API serve other machines without TLS. Everybody who can read that network then sees the
+    /// token and the data. Use it behind a proxy that has the certificate, or in a private network of containers.
+    pub fn plain_http(&mut self) -> &mut Self {
+        self.plain_http = true;
+        self
+    }
+
     /// Adds voters, each as `host:port` or `name@host:port`. Use the same list on all nodes: a node recognises and
     /// skips its own address. Majorities are counted among these voters.
     ///

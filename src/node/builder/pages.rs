@@ -8,6 +8,7 @@ settings! {
     /// The web page that shows the state of the cluster, with JSON and metrics.
     Pages = "pages" {
         /// Address to listen on, `host:port`. If the document store's HTTP server has the same address, both share it.
+        /// An address that other machines can reach needs TLS or 'plain_http'.
         listen: String = "127.0.0.1:8080".into(), from |address: impl Into<String>| address.into();
         /// File with the token; created if it is missing. Default: the token of the shared HTTP server, or else
         /// 'pages.token' in the node's directory, or else a token in memory.

@@ -54,14 +54,14 @@ impl S3Front {
     /// # Errors
     /// The thread cannot be started.
     pub fn start(listener: TcpListener, options: GatewayOptions, own_names: Vec<HostName>) -> io::Result<Self> {
-        let GatewayOptions { nodes, poll, token, certificate, limits, .. } = options;
+        let GatewayOptions { nodes, poll, token, certificate, node_encryption, limits, .. } = options;
         let rules = PortRules {
             connections_max: limits.connections,
             certificate,
             handshake_timeout: limits.head_timeout,
             threads_max: std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX),
         };
-        let nodes = Arc::new(Nodes::new(nodes, token, limits.clone(), poll).keeping_connections());
+        let nodes = Arc::new(Nodes::new(nodes, token, node_encryption, limits.clone(), poll).keeping_connections());
         let state = Arc::new(FrontState { keys: SigningKeys::new(&nodes), nodes: nodes.clone(), limits, own_names });
         let serve = move |listener, stopping| async move {
             tokio::spawn(async move { nodes.watch().await });

@@ -44,7 +44,7 @@ def start(machines: Machines, host: str) -> subprocess.Popen[bytes]:
     machines.buy(host)
     peers = ",".join(f"{peer}:7400" for peer in HOSTS)
     line = f"ip netns exec {machines.home(host).name} nodewright cloud serve --name n{host[-1]} --dir {host}"
-    line += f" --listen {host}:7400 --http {host}:8080 --peers {peers} {SECRET} {TOKEN}"
+    line += f" --listen {host}:7400 --http {host}:8080 --plain-http --peers {peers} {SECRET} {TOKEN}"
     return subprocess.Popen(line.split(), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
 
