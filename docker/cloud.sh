@@ -31,7 +31,7 @@ up() {
     umask 077
     mkdir -p "$NODEWRIGHT_SECRETS"
     [ -e "$secret" ] || "$BINARY" keygen --secret "$secret" >&2
-    [ -e "$token" ] || head -c 24 /dev/urandom | od -An -tx1 | tr -d ' \n' >"$token"
+    [ -e "$token" ] || "$BINARY" keygen --token "$token" >&2
     cloud up --detach --no-build >&2
     local deadline=$((SECONDS + 120))
     for port in 7401 7402 7403; do

@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # What the scripts share: the flags -h HOST, -p PORT, -f FILE, and talking to a
 # node or a gateway with netcat, or with bash's own sockets where there is none.
+# The scripts send no token, so start the ring with `set-network` or `ring up --insecure`.
 # Sourced, not run.
 
 HOST=127.0.0.1 PORT=8000 FILE=
