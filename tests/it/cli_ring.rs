@@ -164,7 +164,7 @@ fn what_is_stored_outlives_killed_and_stopped_nodes_and_the_end_of_all() {
     let mut up = Up::start(&ring, "5");
     let content = bytes(3_000_001, 1);
     let answer = push(&up.gateway, "a file", &content);
-    assert!(answer.ends_with(" copies=2 durability=strict\nOK\n"), "{answer}");
+    assert!(answer.ends_with(" copies=3 durability=strict\nOK\n"), "{answer}");
     let pulls = |gateway: &str| netcat(gateway, b"FILE PULL a file\n") == content;
     assert!(pulls(&up.gateway));
 

@@ -96,7 +96,7 @@ pub(crate) fn set_network(args: &SetNetworkArgs, terminal: &Terminal) -> Result<
         no_gateway: args.dns_port.is_none(),
         poll: args.dns_poll,
         dir: args.dir.clone(),
-        replicas: 2,
+        replicas: Some(2),
         allow_one_copy: false,
         min_part: 0,
         exact_split: true,

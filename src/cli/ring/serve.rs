@@ -29,7 +29,7 @@ Examples:
   nodewright ring serve --config ring.toml --listen 0.0.0.0:7000 --advertise 10.0.0.1:7000
       One of several machines; the file has dir, peers, secret_file and token_file")]
 pub(super) struct Args {
-    /// Number of copies of each part; default: 2
+    /// Number of copies of each part; default: 3 in a ring that was founded by five or more nodes, otherwise 2
     #[arg(long)]
     replicas: Option<u8>,
     /// Store a file even if only one of several nodes can take it; the loss of that node may then lose the file
@@ -95,6 +95,10 @@ pub(super) fn run_joining(args: &Args, members: &[String], terminal: &Terminal) 
     config.flag("--wait-time", "heartbeat", time(args.wait_time));
     config.or_default("heartbeat", "500ms");
     config.or_default("most_peers", 64);
+    if args.may_join {
+        // This is `nodewright run`, which keeps the two copies of OuroborosFS in a ring of any size.
+        config.or_default("ring.copies", 2);
+    }
     let config = config.resolved();
     let (dir, token_file) = (config.get::<PathBuf>("ring.dir").unwrap_or_default(), config.get("ring.token_file"));
     let advertised = config.get("advertise");

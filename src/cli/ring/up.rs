@@ -67,9 +67,9 @@ pub(super) struct Args {
     /// Data directory; each node uses DIR/PORT
     #[arg(long, default_value = DEFAULT_DIR)]
     pub(super) dir: PathBuf,
-    /// Number of copies of each part
-    #[arg(long, default_value_t = 2)]
-    pub(super) replicas: u8,
+    /// Number of copies of each part; default: 3 in a ring that was founded by five or more nodes, otherwise 2
+    #[arg(long)]
+    pub(super) replicas: Option<u8>,
     /// Store a file even if only one node can take it
     #[arg(long)]
     pub(super) allow_one_copy: bool,
@@ -280,7 +280,7 @@ impl RingProcesses<'_> {
                     "--listen",
                     &member.address.to_string(),
                 ])
-                .args(["--peers", &peers.join(","), "--replicas", &args.replicas.to_string()])
+                .args(["--peers", &peers.join(",")])
                 .args(["--min-part", &args.min_part.to_string(), "--durability", args.durability.name()])
                 .args(["--wait-time", &format!("{}ms", args.wait_time.as_millis())])
                 .args(pages::child_arguments(member.page.1))
@@ -289,6 +289,9 @@ impl RingProcesses<'_> {
                 .arg("--secret-file")
                 .arg(args.dir.join(SECRET_FILE));
             command.args(args.allow_one_copy.then_some("--allow-one-copy"));
+            if let Some(replicas) = args.replicas {
+                command.args(["--replicas", &replicas.to_string()]);
+            }
             if args.exact_split {
                 command.arg("--exact-split");
             }

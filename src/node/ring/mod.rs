@@ -29,8 +29,9 @@ settings! {
     Ring = "ring" {
         /// The node's directory. It also contains the replicated log.
         dir: PathBuf = "data".into(), from |dir: impl Into<PathBuf>| dir.into();
-        /// Number of copies of each part, 1 to 8.
-        copies: u8 = 2;
+        /// Number of copies of each part, 1 to 8. Without this setting: 3 in a ring that was founded by five or more
+        /// voters, and otherwise 2.
+        copies: Option<u8> = None, from |copies: u8| Some(copies), as "3";
         /// Stores a file even if only one of several nodes can take it. Until the ring has made a second copy, the loss
         /// of that node loses the file.
         allow_one_copy: bool = false;
@@ -123,8 +124,9 @@ impl Node {
 impl Ring {
     /// Returns all values that cannot be used.
     fn check(&self, node: &Node) -> Vec<Wrong> {
-        let copies = (!(1..=8).contains(&self.copies))
-            .then(|| Wrong::new(format!("Ring::copies({})", self.copies), "a part has 1 to 8 copies", "copies(2)"));
+        let copies = self.copies.filter(|copies| !(1..=8).contains(copies));
+        let copies =
+            copies.map(|it| Wrong::new(format!("Ring::copies({it})"), "a part has 1 to 8 copies", "copies(2)"));
         copies.into_iter().chain(self.access(node).err()).collect()
     }
 
@@ -184,7 +186,8 @@ impl Part for RingPart {
             extent_bytes: usual.extent_bytes,
             address: node.reached_at.clone(),
             wall_ms: Arc::new(assembly.driver().wall_ms()),
-            copies: ring.copies,
+            copies: ring.copies.unwrap_or(usual.copies),
+            takes_default_copies: ring.copies.is_none(),
             allows_one_copy: ring.allow_one_copy,
             min_part: ring.min_part,
             exact: ring.exact_split,

@@ -9,7 +9,7 @@ use super::values::{
 };
 use super::{elapsed_ms, stop, verdict};
 use crate::component::Finding;
-use crate::words::{counted, duration, form, list, number};
+use crate::words::{counted, duration, form, list, number, spelled};
 
 /// Returns all parts of an overview that follow from the reports.
 pub(super) fn overview(survey: &Survey<'_>, tally: Option<&FileTally>) -> Overview {
@@ -168,11 +168,22 @@ fn files(survey: &Survey<'_>, tally: Option<&FileTally>) -> FilesOverview {
         Some(counts) => match counts.fewest_copies {
             0 => (Health::Well, "No file is stored.".into()),
             1 => (Health::Well, "Every part is there, but not every part has a second copy.".into()),
-            2 => (Health::Well, "Every part is there twice.".into()),
-            copies => (Health::Well, format!("Every part is there {copies} times.")),
+            2 => (Health::Well, format!("Every part is there twice. {}", failures_survived(survey, 2))),
+            copies => (
+                Health::Well,
+                format!("Every part is there {copies} times. {}", failures_survived(survey, copies as usize)),
+            ),
         },
     };
     FilesOverview { health, sentence, counts, repair }
+}
+
+/// Says how many more nodes may fail while all files stay readable, which takes one of their `copies` and a majority.
+fn failures_survived(survey: &Survey<'_>, copies: usize) -> String {
+    match (copies - 1).min(survey.running_voters().saturating_sub(survey.needed_voters())) {
+        0 => "Files cannot be read if one more voter fails.".into(),
+        nodes => format!("Files survive the failure of {} {}.", spelled(nodes), form(nodes, "node", "nodes")),
+    }
 }
 
 fn tasks(survey: &Survey<'_>) -> TasksOverview {

@@ -53,7 +53,7 @@ fn what_a_forgotten_node_held_is_made_anew() {
 #[test]
 #[ignore = "slow"]
 fn a_node_that_stays_dead_is_replaced_by_new_copies() {
-    let mut ring = Cluster::start(5, &["--repair-after", "1s"]);
+    let mut ring = Cluster::start(5, &["--repair-after", "1s", "--replicas", "2"]);
     let files = Vec::from_iter((0..40).map(|number| (format!("f{number}"), content(number * number * 997 + 1))));
     files.iter().enumerate().for_each(|(at, (name, bytes))| ring.stores(at % 5, name, bytes));
     let unreadable = format!("NODE WHATIF {}\n", ring.port(3));

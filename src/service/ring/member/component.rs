@@ -6,6 +6,7 @@ use super::collector::Collector;
 use super::config::Config;
 use super::connections::Output;
 use super::copy_counts::CopyCounts;
+use super::default_copies::DefaultCopies;
 use super::deputy::Deputy;
 use super::disk_watch::DiskWatch;
 use super::env::{Env, Shared, TIMEOUT, time_for, unavailable};
@@ -91,12 +92,11 @@ struct Machines {
     moves: Moves,
     steward: Steward,
     conversion: Conversion,
+    default_copies: DefaultCopies,
     deputy: Deputy,
     /// Requests that wait until this node knows the ring, each with the end of its wait.
     early: Vec<(ClientId, RingRequest, Time)>,
     started: Time,
-    /// How many nodes are configured.
-    voters: usize,
     ticks: u64,
     served: usize,
     is_reading_overview: bool,
@@ -147,7 +147,7 @@ impl Machines {
     fn request(&mut self, id: ClientId, request: RingRequest, until: Time, env: Own<'_, '_, '_>) {
         let topology = &env.it.topology;
         let (is_open, needs_ring) = (
-            topology.overview().is_open,
+            topology.overview().is_open && !env.it.config.takes_default_copies,
             !matches!(request, RingRequest::Ping | RingRequest::Cluster | RingRequest::Status),
         );
         // After a restart, a replica may not know of its removal: it only finds no leader.
@@ -232,7 +232,7 @@ impl Machines {
             let ring = env.it.topology.ring();
             let there = ring.iter().filter(|node| env.takes(**node)).count();
             let most = there > ring.len() / 2 && there >= ring.len().min(env.it.config.copies.into());
-            let all = env.it.topology.overview().nodes.len() >= self.voters && there == ring.len();
+            let all = env.it.topology.overview().nodes.len() >= env.it.configured_voters && there == ring.len();
             ring.contains(&env.me()) && if age < SOON { all } else { most }
         }
     }
@@ -376,6 +376,7 @@ impl Machines {
         found.iter().for_each(|(_, applied)| env.it.clients.saw(*applied));
         if let Some((Answer::Overview(overview), applied)) = &found {
             env.it.topology.update(overview, *applied);
+            self.default_copies.advance(env);
         }
         match asker {
             Asker::Push(id, ..) => self.pushes.found(id, found, env),
@@ -389,7 +390,7 @@ impl Machines {
             Asker::Reconciler => self.reconciler.found(found, &mut self.fetches, &mut self.collector, env),
             Asker::Move(round, _) => self.moves.found(round, found, env),
             Asker::Steward => self.steward.found(),
-            Asker::Conversion => self.conversion.found(),
+            Asker::Conversion => self.conversion.found(found.is_some(), env.now()),
             Asker::Overview => self.is_reading_overview = false,
             _ => {}
         }
@@ -441,6 +442,8 @@ impl Machines {
             Signal::Damage(found) => self.disk_watch.heard(found, &mut self.reconciler, now),
             Signal::RunsAlone(is_alone) => env.it.expects_founders &= !is_alone,
             Signal::Level(status) => self.conversion.level(status, env),
+            Signal::CopiesDecided(is_stored) => self.conversion.copies_decided(is_stored, now),
+            Signal::DefaultCopies(entries) => self.default_copies.read(entries, env),
             Signal::Keys(page) => self.conversion.listed(page, env),
         }
     }
@@ -499,6 +502,7 @@ impl Machines {
         env.it.clients.tick();
         env.check_contact();
         std::mem::take(&mut self.overtaken).into_iter().for_each(|refusal| self.signal(refusal, env));
+        self.default_copies.advance(env);
         self.keys.tick(env);
         self.release_keyed(env);
         for (id, request, until) in std::mem::take(&mut self.early) {
@@ -601,7 +605,8 @@ impl NetComponent for RingMember {
         let (machines, env) = (&mut self.machines, &mut Env { it: &mut self.shared, cx });
         match input {
             Input::Started(start) => {
-                (env.it.address, machines.started, machines.voters) = (start.name.to_string(), env.now(), start.voters);
+                (env.it.address, machines.started) = (start.name.to_string(), env.now());
+                env.it.configured_voters = start.voters;
                 env.it.expects_founders = start.voters > 1;
                 env.cx.set_timer(Timer::Tick, Duration::ZERO);
             }

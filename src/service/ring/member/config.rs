@@ -16,6 +16,8 @@ pub struct Config {
     pub wall_ms: Arc<dyn Fn(Time) -> u64 + Send + Sync>,
     /// The replication factor: how many nodes store each part. Default: 2.
     pub copies: u8,
+    /// The operator has not chosen `copies`, so the number that the ring got at its founding replaces it. Default: no.
+    pub takes_default_copies: bool,
     /// Whether a push succeeds with one copy although more are wanted, in a ring of several nodes. Default: no.
     pub allows_one_copy: bool,
     /// Minimum part size, in bytes. Small files are split into fewer parts, but into at least `copies` parts.
@@ -50,6 +52,7 @@ impl Default for Config {
             address: Arc::default(),
             wall_ms: Arc::new(|now| now.0 / 1_000_000),
             copies: 2,
+            takes_default_copies: false,
             allows_one_copy: false,
             min_part: 0,
             exact: false,

@@ -37,6 +37,8 @@ pub(in crate::service::ring) struct Shared {
     pub(super) log: u64,
     /// Whether this node leads the log, or is the deputy of a leader without a ring.
     pub(in crate::service::ring) leads: bool,
+    /// The number of voters in this node's configuration.
+    pub(super) configured_voters: usize,
     /// Whether a ring of one node may only be waiting for its other founders.
     pub(super) expects_founders: bool,
     /// The last known date on which the voters agree, and when it was read.

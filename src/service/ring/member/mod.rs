@@ -10,7 +10,7 @@
 //! | `file_commands` `audits` `node_commands` | stat, list, delete; explain, scrub, rebuild; order, drain, rebalance |
 //! | `json_commands` `new_uploads` `assembly` | labels and folders; begins a client's upload; completes it |
 //! | `reconciler` `fetches` `collector` `scrubber` | makes this disk match the catalog: fetches, deletes and verifies chunks |
-//! | `holders` `copy_counts` `copy_report` `disk_watch` | enough copies for a push; what-if and heal; states of copies; faults of this disk |
+//! | `default_copies` `holders` `copy_counts` `copy_report` `disk_watch` | how many copies a ring keeps; enough copies for a push; what-if and heal; states of copies; faults of this disk |
 //! | `moves` `agenda` `steward` `deputy` | mostly on the log's leader: new holders; which move is next; states of nodes; a leader without a ring |
 //! | `topology` `spread` `chunk_client` `message` | the nodes as this one sees them; their zones; requests to them |
 
@@ -25,6 +25,7 @@ mod guard;
 mod keys;
 mod memory;
 
+pub(super) mod default_copies;
 mod entry;
 mod holders;
 mod new_uploads;

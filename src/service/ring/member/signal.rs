@@ -7,7 +7,7 @@ use crate::component::{NetComponent, Time};
 use crate::error::CallError;
 use crate::id::{Incarnation, NodeId};
 use crate::protocol::replicated_log::{Consistency, LevelStatus, ReplicaStatus};
-use crate::protocol::replicated_map::KeyPage;
+use crate::protocol::replicated_map::{KeyPage, KeyValue};
 use crate::service::ring::catalog::{Answer, Outcome, Query, Refusal};
 use crate::service::ring::chunk_store::{Damage, Held, Label, Response, StoreError};
 use crate::service::ring::ids::{PartId, PushId};
@@ -163,6 +163,10 @@ pub enum Signal {
     Level(Result<LevelStatus, CallError>),
     /// A page of the first ring's keys; an empty one after a deletion.
     Keys(Option<KeyPage>),
+    /// Whether the map has stored a new ring's number of copies.
+    CopiesDecided(bool),
+    /// The entry of the map that holds this decision; `None` if the map has not answered.
+    DefaultCopies(Option<Vec<Option<KeyValue>>>),
 }
 
 /// An answer of a node that waits for its machine.

@@ -10,8 +10,9 @@
 use super::first_ring::{self, Imported, PREFIX};
 use crate::error::CallError;
 use crate::protocol::replicated_log::{Consistency, LevelRequest, LevelStatus};
-use crate::protocol::replicated_map::{Commit, KeyPage, List, ReadResult, Transaction};
+use crate::protocol::replicated_map::{Commit, KeyPage, List, ReadResult, Transaction, TxnOutcome};
 use crate::service::ring::catalog::{Command, LEVEL, Query};
+use crate::service::ring::member::default_copies;
 use crate::service::ring::member::env::{Env, TIMEOUT};
 use crate::service::ring::member::signal::{Asker, Decided, Host, Signal};
 use crate::time::Time;
@@ -31,6 +32,8 @@ enum Step {
     /// Reads the nodes, which decide the holders.
     Nodes,
     Files,
+    /// Stores the number of copies of a new ring.
+    Founding,
     Opening,
     Deleting,
     Done,
@@ -75,6 +78,12 @@ impl Conversion {
             _ if !env.it.leads => return,
             Step::Nodes => env.cx.call(list(first_ring::TOPOLOGY, None), deadline, keys),
             Step::Files | Step::Deleting => env.cx.call(list(PREFIX, self.after.clone()), deadline, keys),
+            Step::Founding => {
+                let Some(commit) = default_copies::decision(env) else { return self.step = Step::Opening };
+                env.cx.call(commit, deadline, |outcome| {
+                    Signal::CopiesDecided(matches!(outcome, Ok(TxnOutcome::Done { .. })))
+                });
+            }
             Step::Opening => env.propose(&self.imported.opening(), Asker::Conversion),
         }
         self.is_waiting = true;
@@ -130,6 +139,17 @@ impl Conversion {
         }
         self.step = if more { Step::Files } else { Step::Opening };
         match self.imported.read(&entries, env.wall_ms()) {
+            Ok(files)
+                if !more
+                    && files.is_empty()
+                    && !self.imported.has_nodes()
+                    && default_copies::decision(env).is_some() =>
+            {
+                // A replica that replays its log may not have reached the opening of an existing ring. The list has
+                // made it current, so this query tells whether the ring is really new.
+                (self.step, self.is_waiting) = (Step::Founding, true);
+                env.query(Query::Overview, Consistency::Stale, Asker::Conversion);
+            }
             Ok(files) if files.is_empty() => {}
             Ok(files) => {
                 self.is_waiting = true;
@@ -146,8 +166,12 @@ impl Conversion {
         }
     }
 
-    /// The topology shows the last command.
-    pub(in crate::service::ring) fn found(&mut self) {
-        self.is_waiting = false;
+    pub(in crate::service::ring) fn copies_decided(&mut self, is_stored: bool, now: Time) {
+        if is_stored { (self.step, self.is_waiting) = (Step::Opening, false) } else { self.fail(None, now) }
+    }
+
+    /// Takes the end of a query. If it `is_answered`, the topology shows the last command.
+    pub(in crate::service::ring) fn found(&mut self, is_answered: bool, now: Time) {
+        if is_answered { self.is_waiting = false } else { self.fail(None, now) }
     }
 }

@@ -82,6 +82,11 @@ impl Imported {
         Some(FirstFile { name: manifest.name.clone(), file: file(manifest, members), place })
     }
 
+    /// Returns whether the first ring has ever run in this cluster.
+    pub fn has_nodes(&self) -> bool {
+        !self.nodes.is_empty()
+    }
+
     /// Returns the command that ends the import.
     pub fn opening(&self) -> Command {
         Command::Open { nodes: self.nodes.clone(), rebalance: self.rebalance.clone() }

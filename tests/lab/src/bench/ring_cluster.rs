@@ -64,7 +64,8 @@ impl RingCluster {
         command
             .args(["ring", "serve", "--insecure", "--supervised", "--json", "--undo", "1s", "--listen", address])
             .args(["--peers", &self.addresses.join(","), "--durability", self.level.name()])
-            .args(["--min-part", &self.min_part.to_string()])
+            // The baselines write two copies, too.
+            .args(["--replicas", "2", "--min-part", &self.min_part.to_string()])
             .arg("--dir")
             .arg(self.dir.join(number.to_string()))
             .arg("--secret-file")

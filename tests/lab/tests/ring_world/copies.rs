@@ -1,9 +1,10 @@
 //! Pushes that get fewer copies than wanted. Once, one copy was stored, and all reports claimed two.
 
-use super::{NAMES, RingWorld, stack};
+use super::{DEADLINE, NAMES, RingWorld, stack};
 use nodewright::component::NetComponent;
 use nodewright::protocol::replicated_log::TransferLeadership;
 use nodewright::ring::Ring;
+use nodewright::service::overview::ReadOverview;
 use nodewright::service::ring::member::{Config, RingMember};
 use nodewright::sim::{NodeIndex, World};
 use std::time::Duration;
@@ -118,5 +119,43 @@ fn a_ring_repairs_and_frees_space_while_a_node_without_a_ring_leads() {
         assert!(ring.text(entry, "FILE DELETE photo\n").starts_with("OK"));
         ring.until(entry, "FILE LIST-DELETED\n", |answer| !answer.contains("photo"));
         assert!(ring.log(LEADER).leads);
+    }
+}
+
+/// Five voters survive two failures. With two copies, half of the pairs of nodes would take files with them.
+#[test]
+fn a_new_ring_of_five_keeps_three_copies_and_says_what_its_files_survive() {
+    for (nodes, copies, survived) in [(3, 2, "one node"), (5, 3, "two nodes")] {
+        let mut ring = RingWorld::built(1, nodes, &Ring::default());
+        for node in 0..nodes {
+            let receipt = ring.push(node, &format!("file{node}"), &[b'x'; 600]);
+            assert!(receipt.contains(&format!(" copies={copies} ")), "{receipt}");
+        }
+        ring.wait(5);
+        let overview = ring.world.call(NodeIndex(0), ReadOverview, DEADLINE).expect("an answer");
+        let sentence = overview.files.expect("a ring").sentence;
+        assert!(sentence.ends_with(&format!("Files survive the failure of {survived}.")), "{sentence}");
+    }
+}
+
+#[test]
+fn the_default_copies_of_a_ring_stay_when_its_nodes_restart_or_join() {
+    for (is_founded_by_default, copies) in [(false, 2), (true, 3)] {
+        let by_default = Config { takes_default_copies: true, ..Config::default() };
+        let mut ring =
+            RingWorld::start(5, &Config { takes_default_copies: is_founded_by_default, ..Config::default() });
+        ring.store(0, "first", b"content");
+        for node in (0..5).map(NodeIndex) {
+            ring.world.crash(node);
+            ring.world.replace_stack(node, stack(by_default.clone()));
+        }
+        (0..5).for_each(|node| ring.world.restart(NodeIndex(node), true));
+        ring.join(&by_default);
+        ring.until_alive(6);
+        ring.wait(10);
+        for node in 0..6 {
+            let receipt = ring.push(node, "file", &[b'x'; 600]);
+            assert!(receipt.contains(&format!(" copies={copies} ")), "{node}: {receipt}");
+        }
     }
 }

@@ -11,7 +11,7 @@ const FILES: usize = 8;
 
 /// Returns a ring of five nodes, in which a part of each file had both its holders among the last two, which are forgotten.
 fn ring_with_lost_parts(seed: u64) -> RingWorld {
-    let mut ring = RingWorld::built(seed, 5, &Ring::from("data"));
+    let mut ring = RingWorld::built(seed, 5, &Ring::from("data").copies(2));
     (0..FILES).for_each(|file| _ = ring.store(0, &format!("file{file}"), &[b'x'; 600]));
     ring.crash(&[3, 4]);
     for name in ["delta", "epsilon"] {

@@ -5,13 +5,19 @@ use nodewright::Node;
 use nodewright::component::ComponentStack;
 use nodewright::id::NodeId;
 use nodewright::overview::{ClusterVerdict, Situation};
+use nodewright::ring::Ring;
 use nodewright::service::overview::{ReadCopies, ReadOverview};
 use nodewright::sim::{NodeIndex, World};
 
 const FILES: usize = 6;
 
 fn stack(name: &str) -> ComponentStack {
-    Node::new(name, 0, 8).has_ring("data").zone(&name[..1]).has_overview().stack().expect("a valid node")
+    Node::new(name, 0, 8)
+        .has_ring(Ring::from("data").copies(2))
+        .zone(&name[..1])
+        .has_overview()
+        .stack()
+        .expect("a valid node")
 }
 
 fn start(seed: u64, names: &[&str]) -> RingWorld {
