@@ -89,6 +89,7 @@ impl Folder {
         fs::create_dir_all(&path).expect("the target folder is writable");
         let tar = Command::new("tar").arg("-xJf").arg(format!("{ARCHIVES}/{name}.tar.xz")).current_dir(&path).status();
         assert!(tar.is_ok_and(|status| status.success()), "{name} cannot be unpacked: install tar and xz");
+        rename_settings(&path).expect("the folder is writable");
         Folder { path, processes: BTreeMap::new(), has_new_credentials: false }
     }
 
@@ -208,6 +209,20 @@ impl Drop for Folder {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+/// Takes the upgrade step for configuration files, whose keys had other names before 0.2.0.
+fn rename_settings(folder: &Path) -> std::io::Result<()> {
+    const RENAMED: [(&str, &str); 3] =
+        [("has_http =", "http.listen ="), ("has_documents =", "documents.dir ="), ("has_ring_store =", "ring.dir =")];
+    for file in fs::read_dir(folder)? {
+        let path = file?.path();
+        if path.extension().is_some_and(|it| it == "toml") {
+            let text = RENAMED.iter().fold(fs::read_to_string(&path)?, |text, (old, new)| text.replace(old, new));
+            fs::write(&path, text)?;
+        }
+    }
+    Ok(())
 }
 
 fn obey_all(orders: &[String], node: &Running, obey: impl Fn(&str) -> Result<String, Box<dyn Error>>) -> Attempt {
