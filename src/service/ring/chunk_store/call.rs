@@ -66,7 +66,7 @@ pub struct Head {
 }
 
 impl Head {
-    pub(super) fn id(&self) -> PartId {
+    pub(in crate::service::ring) fn id(&self) -> PartId {
         self.record.part
     }
 
