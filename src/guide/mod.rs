@@ -22,7 +22,7 @@ macro_rules! guide_pages {
             state_machines map actors actor_handlers stored_messages postgres messages topics simulator changing_types
             documents queries documents_http import_export ring ring_http s3 steganography sharing sharing_page cloud
             recipes operation ring_operation actor_operation overview pages troubleshooting folders sizing networks
-            security access_keys upgrading upgrading_from_0_1
+            security access_keys upgrading
             guarantees sharing_guarantees replicated_log configuration features limits benchmarks ring_protocol formats
             glossary from_mongodb from_distri from_rust_net from_cloudp2p from_ouroborosfs
         }
