@@ -229,7 +229,7 @@ pub(super) fn failover(kills: usize, terminal: &Terminal, json: bool) -> io::Res
 
 fn measured_failover(kills: usize, dir: &std::path::Path, terminal: &Terminal) -> io::Result<Vec<u64>> {
     let failed = |failure: nodewright::cli::CliError| io::Error::other(failure.message);
-    let mut cluster = Processes::open(dir, 3, None).map_err(failed)?;
+    let mut cluster = Processes::open(dir, 3, None, true).map_err(failed)?;
     for number in 0..cluster.node_count() {
         cluster.start(number)?;
     }
