@@ -198,6 +198,9 @@ fn an_old_ring_names_a_dead_member_and_rises_after_its_removal() {
     let at = addresses[0].as_str();
     let status = || run(&["status", "--at", at]).1;
     wait::state("the cause", status, |text| text.contains("from level 2 to level 3, but n3 does not answer"));
+    wait::state("the verdict", status, |text| text.contains("Writes wait until the cluster level has risen"));
+    let health = || run(&["health", "--at", at]);
+    wait::state("the node is not ready", health, |(code, text)| *code != Some(0) && text.contains("writes wait"));
 
     let (code, text) = run(&["cluster", "remove", "n3", "--at", at]);
     assert!(code == Some(1) && text.contains("--force"), "{text}");

@@ -120,7 +120,7 @@ impl Node {
     ///
     /// With a replicated log, the node becomes a member of the log. The node connects to all members, catches up,
     /// and then becomes a voter if there are fewer than five voters. With or without a vote, it uses all other
-    /// deliveries, which must be the same on all nodes. At cluster level 1, only voters do.
+    /// deliveries, which must be the same on all nodes.
     /// The members are stored in the node's directory, so later starts do not need this call.
     ///
     /// Without a log, the node is an *observer*: it receives broadcasts, but cannot vote or broadcast.

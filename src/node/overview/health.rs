@@ -64,7 +64,9 @@ fn of_log(node: &Handle, timeout: Duration) -> Option<String> {
     let read = node.call(Get { keys: Vec::new(), level: Consistency::Linearizable }, timeout);
     let mut peers = node.call(LevelRequest::Read, timeout / 4).unwrap_or_default();
     if read.is_ok() {
-        return peers.rival.or_else(|| missing_seat(node, timeout / 4)).or_else(|| missing_copies(node, timeout / 4));
+        // A rolling update must not go on while the nodes that it has replaced take no writes.
+        let stated = peers.rival.or(peers.writes_wait);
+        return stated.or_else(|| missing_seat(node, timeout / 4)).or_else(|| missing_copies(node, timeout / 4));
     }
     Some(match node.call(ReadStatus, timeout / 4) {
         Ok(status) => match (status.unusable, status.leader) {

@@ -53,7 +53,12 @@ fn replica(deadline: Time, cx: Cx<'_, '_>) {
 #[cfg(feature = "replicated_log")]
 fn rules(deadline: Time, cx: Cx<'_, '_>) {
     probe(crate::protocol::replicated_log::LevelRequest::Read, deadline, cx, |it| {
-        Some(Fact::Rules { conflicts: it.conflicts, doubt: it.doubt, wrong_clock: it.wrong_clock })
+        Some(Fact::Rules {
+            conflicts: it.conflicts,
+            doubt: it.doubt,
+            wrong_clock: it.wrong_clock,
+            writes_wait: it.writes_wait,
+        })
     });
 }
 

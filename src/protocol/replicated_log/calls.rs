@@ -92,8 +92,6 @@ pub enum LevelRequest {
     },
     /// Sets the limit with this name.
     SetLimit(String, u64),
-    /// Raises the level to this one, for a cluster whose programs differ.
-    RaiseTo(u8),
 }
 
 /// A [`LevelRequest`] of a client.

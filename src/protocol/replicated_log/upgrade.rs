@@ -47,12 +47,11 @@ impl Upgrade {
         level_max: u8,
         cx: &mut Context<'_, impl Host>,
     ) -> Self {
-        let level = if let LevelRequest::RaiseTo(level) = request { level.min(level_max) } else { level_max };
         // Loading the log may take longer than a step.
         let until = last_moment(&caller, cx.now());
         // Any linearizable read brings the members and the level up to date.
         cx.call(ReadOutcome { key: 0 }, until, |outcome| Signal::UpgradeStep(outcome.map(drop)));
-        let raise = LevelRaise::new(level, matches!(request, LevelRequest::Raise { accept_limits: true }));
+        let raise = LevelRaise::new(level_max, matches!(request, LevelRequest::Raise { accept_limits: true }));
         Upgrade { request, caller, raise, step: Step::CatchingUp, until }
     }
 

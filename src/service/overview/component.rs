@@ -195,8 +195,9 @@ impl ClusterMonitor {
         facts.missing -= usize::from(fact.is_some());
         match fact {
             Some(Fact::Log(log)) => facts.log = Some(log),
-            Some(Fact::Rules { conflicts, doubt, wrong_clock }) => {
+            Some(Fact::Rules { conflicts, doubt, wrong_clock, writes_wait }) => {
                 (facts.conflicts, facts.doubt, facts.wrong_clock) = (conflicts, doubt, wrong_clock);
+                facts.writes_wait = writes_wait;
             }
             Some(Fact::Ring(ring, pause, disk)) => {
                 (facts.ring, facts.ring_pause, facts.ring_disk) = (Some(ring), pause, disk);

@@ -92,6 +92,9 @@ values! {
         /// How far the node's wall clock is off. In the body.
         #[serde(skip)]
         pub wrong_clock: Option<String>,
+        /// Why writes wait for a higher cluster level. Not sent.
+        #[serde(skip)]
+        pub writes_wait: Option<String>,
         /// Why files pause. Not sent.
         #[serde(skip)]
         pub ring_pause: Option<String>,
@@ -178,6 +181,7 @@ pub enum Fact {
         conflicts: Vec<String>,
         doubt: Option<String>,
         wrong_clock: Option<String>,
+        writes_wait: Option<String>,
     },
     /// With the reason why files pause, and the faults of the disk.
     Ring(RingFacts, Option<String>, Option<super::gauges::Gauges>),

@@ -484,6 +484,9 @@ impl Evidence<'_> {
     }
 
     fn writes_now(&self) -> String {
+        if self.survey.all().filter_map(|node| node.report()).any(|report| report.services.writes_wait.is_some()) {
+            return "Writes wait until the cluster level has risen, which needs all members. Reads go on.".into();
+        }
         let linked = || self.survey.all().filter(|node| node.votes && node.standing == Standing::Linked);
         let stores = |node: &&SurveyedNode| !node.is_disabled() && node.finding(Proof::LOG) != Some(Finding::Fails);
         let answers = linked().filter(stores).count();
