@@ -33,7 +33,7 @@ pub enum GapReason {
     /// or an exclusion, when a voter first connects, and when an observer connects to a sync source.
     BeforeThisIncarnation,
     /// In causal order: no remaining node stores these batches, or a batch that they depend on. This happens only after
-    /// uniform delivery has lost its majority, or beside nodes of a version before 0.3.0.
+    /// uniform delivery has lost its majority.
     NobodyHolds,
     /// An observer did not keep up with its sync source.
     TooSlow,

@@ -182,14 +182,14 @@ impl Broadcast {
         }
         let last = record.vouched_by_any(vouches).min(record.offered);
         if has_answered || planted!(self.mutant, LostCauseSkipped) {
-            // The sender runs, and has itself gone on without the cause, as versions before 0.3.0 do. All its further
-            // broadcasts name that cause.
+            // The sender runs, and has itself gone on without the cause, as the next case does. All its further broadcasts
+            // name that cause.
             if self.older_ends.get(cause).is_none() {
                 self.closed.entry(cause).or_insert(0);
             }
             self.raise_end(cause, count, GapReason::NobodyHolds, cx);
         } else if record.over.is_some() && last > record.delivered {
-            // Such an older version has vouched for the batches, or uniform delivery has lost its majority.
+            // Uniform delivery has lost its majority, and with it the cause.
             let (from, mut ready) = (record.delivered + 1, Vec::new());
             record.deliver_through(last);
             causal.skip(origin, last, &mut ready);

@@ -13,8 +13,6 @@
 //!   A minority partition cannot exclude a voter.
 //! - *A majority remains*: at most a minority of the voters is excluded at a time. With uniform delivery, an
 //!   excluded voter counts until its new incarnation has joined ([`Joining`]), because it has lost its messages.
-//!   A voter of version 0.1.0 excludes on votes alone and confirms nothing. While such a voter runs, it makes
-//!   the exclusions, and this property does not hold.
 //!
 //! Only votes that were repeated within the last `exclude_after` count. Otherwise a minority could
 //! add votes from before a partition to the votes that the partition causes.

@@ -23,7 +23,6 @@ const CLOSED_NAMED: usize = 2;
 
 /// The count of an entry that stands for its incarnation and all earlier ones of the same node. The sender has retired
 /// them and no longer names them. A receiver first delivers the batches that it knows of them, and none later.
-/// Versions before 0.3.0 take the entry for an old cause that is delivered.
 pub(crate) const FLOOR: u64 = 0;
 
 /// The batches of `origin` wait until `count` batches of `cause` are delivered.
