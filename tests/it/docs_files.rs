@@ -1,7 +1,6 @@
 //! Exports and backups restore the same documents, for any content and despite concurrent writes.
 
 use crate::cli_docs::{DEADLINE, Directory, command, json, refused};
-use nodewright::documents::DocumentChanges;
 use nodewright::http::HttpClient;
 use nodewright::node::{Node, Running};
 use nodewright::service::documents::DOCUMENT_BYTES_MAX;
@@ -389,10 +388,8 @@ fn a_restore_gives_out_no_revision_a_second_time() {
     let last = client.put("c", "a", &value!({}), None).expect("it is put").value.revision;
 
     json(&["restore", &file, "--dir", &new]);
-    let restored = Served::start(&new);
-    assert!(restored.client().get("c", "a").expect("read").expect("restored").revision > last);
-    let changes = restored.node.documents().timeout(DEADLINE).watch(Some("c"), last).expect("it answers").value;
-    assert!(matches!(changes, DocumentChanges::Gone { .. }), "{changes:?}");
+    assert!(json(&["get", "c", "a", "--dir", &new])[0]["revision"].as_u64() > Some(last));
+    refused(&["patch", "c", "a", "{}", "--revision", &last.to_string(), "--dir", &new], 1, "read it again");
 
     // The store of the backup has passed all its revisions, but another running store has not.
     client.drop_collection("c").expect("it was there");

@@ -4,7 +4,7 @@ use super::differences::shortened;
 use super::pages::Pages;
 use super::spelling::check_paths;
 use super::target::StoreTarget;
-use super::write_many::with_batches_hint;
+use super::with_batches_hint;
 use crate::cli::CliError;
 use crate::http::Problem;
 use crate::http::client::HttpClient;

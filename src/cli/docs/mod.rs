@@ -194,6 +194,16 @@ fn failed(problem: &Problem, json: bool, terminal: &Terminal) -> CliError {
     CliError { status, message: problem.to_string() }
 }
 
+/// Names `--batches` if the atomic write with this `body` has exceeded a limit. An upsert has no batches.
+fn with_batches_hint(problem: Problem, body: &Value) -> Problem {
+    match problem.code.as_str() {
+        "too_many" | "scan" | "work" if body["upsert"] != true => {
+            Problem { hint: "add --batches, which writes the documents in several atomic steps".into(), ..problem }
+        }
+        _ => problem,
+    }
+}
+
 fn key(text: &str) -> Result<IdempotencyKey, String> {
     let digits: String = text.chars().filter(|c| *c != '-').collect();
     let is_key = digits.len() == 32 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());

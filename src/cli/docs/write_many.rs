@@ -3,7 +3,7 @@
 use super::dry_run::DryRun;
 use super::idempotency::{IdempotencyArgs, KeyUntil, with_key_until};
 use super::target::{StoreArgs, StoreTarget};
-use super::{failed, status_after_part, status_of};
+use super::{failed, status_after_part, status_of, with_batches_hint};
 use crate::cli::serving::stop_requests;
 use crate::cli::terminal::Terminal;
 use crate::cli::{CliError, INTERRUPTED};
@@ -185,16 +185,6 @@ impl Position {
         let message =
             format!("{why}\nearlier batches have written {}; continue{when} with {options}", self.documents());
         CliError { status, message }
-    }
-}
-
-/// Names `--batches` if an atomic write has exceeded a limit. An upsert has no batches.
-pub(super) fn with_batches_hint(problem: Problem, body: &Value) -> Problem {
-    match problem.code.as_str() {
-        "too_many" | "scan" | "work" if body["upsert"] != true => {
-            Problem { hint: "add --batches, which writes the documents in several atomic steps".into(), ..problem }
-        }
-        _ => problem,
     }
 }
 
