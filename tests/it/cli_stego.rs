@@ -209,7 +209,7 @@ fn no_output_of_any_command_replaces_one_of_its_inputs() {
         let output = Command::new("sh").current_dir(&folder.0).args(["-c", &script]).output().expect("a shell");
         (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
-    let trace = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/history/a-trace");
+    let trace = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/history/a-torn-trace");
     let prepared = run(&format!(
         "mkdir runs && cp '{trace}' runs/run.trace && ln -s cover.png link.png && echo word > token && \
          nodewright stego embed cover.png --file token --out hidden.png"

@@ -4,22 +4,20 @@
 use super::Cover;
 
 impl Cover {
-    /// Makes the fully transparent pixels black, unless they all have one colour already. Returns whether a pixel has
-    /// changed. The picture looks the same afterwards.
+    /// Makes the fully transparent pixels black, and returns whether one has changed. The picture looks the same.
     pub(crate) fn clear_transparent_pixels(&mut self) -> bool {
         if !self.layout.alpha {
             return false;
         }
         let (pixel_bytes, alpha_at) = (self.layout.pixel_bytes(), self.layout.colours * self.layout.sample_bytes);
-        let is_transparent = |pixel: &[u8]| pixel[alpha_at..].iter().all(|byte| *byte == 0);
-        let mut transparent = self.pixels.chunks_exact(pixel_bytes).filter(|pixel| is_transparent(pixel));
-        let first = transparent.next();
-        if transparent.all(|pixel| Some(pixel) == first) {
-            return false;
+        let mut has_changed = false;
+        for pixel in self.pixels.chunks_exact_mut(pixel_bytes) {
+            let (colours, alpha) = pixel.split_at_mut(alpha_at);
+            if alpha.iter().all(|byte| *byte == 0) && colours.iter().any(|byte| *byte != 0) {
+                colours.fill(0);
+                has_changed = true;
+            }
         }
-        for pixel in self.pixels.chunks_exact_mut(pixel_bytes).filter(|pixel| is_transparent(pixel)) {
-            pixel.fill(0);
-        }
-        true
+        has_changed
     }
 }

@@ -11,7 +11,7 @@ use crate::image_file::FileFault;
 use crate::service::stego::{Cover, Error, ImageLimits, Output};
 use image::ImageFormat;
 
-/// Returns the file with one colour in the fully transparent pixels of each frame, or `None` if that holds already.
+/// Returns the file with black below the fully transparent pixels of each frame, or `None` if they are black already.
 ///
 /// PNG and WebP files keep their animation and their metadata. A BMP or TIFF file becomes a PNG file.
 pub(super) fn clear(file: &[u8]) -> Result<Option<Vec<u8>>, Error> {

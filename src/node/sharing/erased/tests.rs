@@ -54,6 +54,8 @@ fn each_format_loses_the_colours_of_its_erased_pixels_and_nothing_else() {
         assert_eq!(pixels(&file), ERASED);
         assert_eq!(pixels(&cleared(&file)), CLEARED);
     }
+    let with_key = png(ColorType::Grayscale, &[7, 7, 8, 9], |encoder| encoder.set_trns(vec![0, 7]));
+    assert_eq!(pixels(&cleared(&with_key)), [0, 0, 0, 0, 8, 255, 9, 255]);
     let deep = [1, 2, 0, 0, 3, 4, 0, 0, 5, 6, 0, 1, 7, 8, 1, 0];
     let gray = png(ColorType::GrayscaleAlpha, &deep, |encoder| encoder.set_depth(BitDepth::Sixteen));
     assert_eq!(pixels(&cleared(&gray)), [&[0; 8], &deep[8..]].concat());
@@ -61,8 +63,7 @@ fn each_format_loses_the_colours_of_its_erased_pixels_and_nothing_else() {
 
 #[test]
 fn a_file_that_hides_nothing_keeps_its_bytes() {
-    let on_white = [&[255, 255, 255, 0].repeat(2), &ERASED[8..]].concat();
-    for file in [png(ColorType::Rgba, &on_white, |_| {}), png(ColorType::Rgb, &[7; 12], |_| {}), webp(&on_white)] {
+    for file in [png(ColorType::Rgba, &CLEARED, |_| {}), png(ColorType::Rgb, &[7; 12], |_| {}), webp(&CLEARED)] {
         assert_eq!(clear(&file), Ok(None));
     }
 }
