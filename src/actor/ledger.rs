@@ -71,12 +71,6 @@ pub struct Supplement {
     pub mail: Vec<MailChange>,
 }
 
-impl Supplement {
-    pub(super) fn is_empty(&self) -> bool {
-        self.holds.is_empty() && self.cleared.is_empty() && self.mail.is_empty()
-    }
-}
-
 pub type WholeWrite = (ShardWrite, Supplement);
 /// The write of [`Command::StoreHeld`](super::registry::Command::StoreHeld).
 pub type HeldWrite = (ShardWrite, Vec<(ScopedKey, Hold<u8>)>);
