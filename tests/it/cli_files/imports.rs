@@ -45,9 +45,9 @@ fn no_option_makes_a_table_of_json() {
         ("docs import c ids.json --id key --create", 1, "line 1: the document has no value in 'key'"),
         ("docs import c ids.json --id _id --create", 1, "no value in '_id'"),
         (r#"echo '{"_id":"a","id":1}' | docs import notes - --id id"#, 1, "has a field '_id'"),
-        ("docs import c ids.json --id id --create && docs get c 2", 0, r#"{"_id":"2","id":2}"#),
+        ("docs import c ids.json --id id --create && docs find c", 0, r#"{"_id":"2","id":2}"#),
         ("docs import c ids.json --id id --upsert --no-convert", 0, "0 new, 2 replaced"),
-        ("docs import c nested.json --id user.key && docs get c ab", 0, r#"{"A":0,"_id":"ab","user":{"key":"ab"}}"#),
+        ("docs import c nested.json --id user.key && docs find c", 0, r#"{"A":0,"_id":"ab","user":{"key":"ab"}}"#),
         (r"printf '{x},1\n' | docs import c - --columns k,n --format csv", 0, "k (text), n (number)"),
         ("docs import c /dev/null --columns k,n", 0, "0 documents"),
     ] {

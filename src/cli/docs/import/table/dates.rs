@@ -89,9 +89,11 @@ impl DateSurvey {
 
     /// Like [`DateSurvey::confirm`], for a column without a given type. The error says why the column stays text.
     pub(super) fn guess(&self) -> Result<(DateForm, Option<String>), String> {
-        let confirmed = self.confirm(None)?;
-        self.doubt.forbid().map_err(|why| format!("{why}; the type date in --types converts the column"))?;
-        Ok(confirmed)
+        // Whether the cells are dates at all matters more than their order.
+        if self.misfits.iter().any(Example::is_none) {
+            self.doubt.forbid().map_err(|why| format!("{why}; the type date in --types converts the column"))?;
+        }
+        self.confirm(None)
     }
 
     /// Returns the form of a column that the user calls dates, and a note with one date as it is stored.
