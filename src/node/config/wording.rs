@@ -10,8 +10,11 @@ use crate::settings::toml_value;
 use std::collections::BTreeMap;
 use toml::Value;
 
-/// Builder calls whose key has another name, besides the aliases of the keys.
-const CALLS: [(&str, &str); 5] = [
+/// Builder calls whose key has another name.
+const CALLS: [(&str, &str); 8] = [
+    ("has_documents", "documents.dir"),
+    ("has_election", "election.by"),
+    ("has_http", "http.listen"),
     ("has_pages", "pages.listen"),
     ("has_ring", "ring.dir"),
     ("has_steganography", "stego_service.dir"),
