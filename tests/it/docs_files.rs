@@ -1,6 +1,7 @@
 //! Exports and backups restore the same documents, for any content and despite concurrent writes.
 
 use crate::cli_docs::{DEADLINE, Directory, command, json, refused};
+use nodewright::documents::DocumentChanges;
 use nodewright::http::HttpClient;
 use nodewright::node::{Node, Running};
 use nodewright::service::documents::DOCUMENT_BYTES_MAX;
@@ -390,6 +391,11 @@ fn a_restore_gives_out_no_revision_a_second_time() {
     json(&["restore", &file, "--dir", &new]);
     assert!(json(&["get", "c", "a", "--dir", &new])[0]["revision"].as_u64() > Some(last));
     refused(&["patch", "c", "a", "{}", "--revision", &last.to_string(), "--dir", &new], 1, "read it again");
+    let mut node = Node::new("embedded", 0, 1);
+    let node = node.id_from(&new).has_documents(new.as_str()).start().expect("it starts");
+    let changes = node.documents().timeout(DEADLINE).watch(Some("c"), last).expect("it answers").value;
+    assert!(matches!(changes, DocumentChanges::Gone { .. }), "{changes:?}");
+    node.stop();
 
     // The store of the backup has passed all its revisions, but another running store has not.
     client.drop_collection("c").expect("it was there");

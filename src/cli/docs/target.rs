@@ -139,8 +139,12 @@ impl StoreArgs {
         terminal: &'t Terminal,
     ) -> Result<StoreTarget<'t>, CliError> {
         let is_new = !self.has_store();
-        let target = self.find(terminal, false)?;
+        let mut target = self.find(terminal, false)?;
         let Some(dir) = self.dir.as_ref().filter(|_| is_new && target.is_embedded()) else { return Ok(target) };
+        // The log keeps the state of a service only after its first command, so send one without an effect. Otherwise,
+        // the store would forget where its history begins, and a watch with an old token would not start anew.
+        let used = target.client.drop_collection("restore");
+        target.well(used)?;
         // Only an existing log can be continued at another index, so the empty store is opened a second time.
         drop(target);
         self.open_here(dir, false, Some(new_group(GroupSource::Log, last, None)), terminal)
