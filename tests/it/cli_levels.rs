@@ -190,16 +190,16 @@ fn an_old_ring_names_a_dead_member_and_rises_after_its_removal() {
     unpack("ec0bfb9-ring-3-killed", &dir);
     let addresses = [1, 2, 3].map(|node| format!("{HOST}:2700{node}"));
     let _nodes = [("n1", &addresses[0]), ("n2", &addresses[1])].map(|(name, address)| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_nodewright"));
+        let mut command = crate::process::program();
         command.args(["ring", "serve", "--name", name, "--dir", &dir.path(name), "--listen", address]);
-        command.args(["--peers", &addresses.join(",")]).stdout(Stdio::null()).stderr(Stdio::null());
+        command.args(["--insecure", "--peers", &addresses.join(",")]).stdout(Stdio::null()).stderr(Stdio::null());
         OldNode(command.spawn().expect("the command starts"))
     });
     let at = addresses[0].as_str();
     let status = || run(&["status", "--at", at]).1;
     wait::state("the cause", status, |text| text.contains("from level 2 to level 3, but n3 does not answer"));
     wait::state("the verdict", status, |text| text.contains("Writes wait until the cluster level has risen"));
-    let health = || run(&["health", "--at", at]);
+    let health = || run(&["health", "--addr", at]);
     wait::state("the node is not ready", health, |(code, text)| *code != Some(0) && text.contains("writes wait"));
 
     let (code, text) = run(&["cluster", "remove", "n3", "--at", at]);

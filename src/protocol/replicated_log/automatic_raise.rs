@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// Ticks between two steps.
 pub(super) const TICKS_PER_STEP: u64 = 4;
-/// A raise that ends within this time is not worth a warning.
+/// An obstacle that ends within this time, such as an answer on its way, is not worth a warning.
 const QUIET_TIME: Duration = Duration::from_secs(5);
 
 /// See the module.
@@ -26,14 +26,15 @@ pub(super) struct AutomaticRaise {
     raise: LevelRaise,
     /// What has stopped the last step, with the remedy.
     obstacle: Option<String>,
-    began: Option<Time>,
+    /// When that obstacle has appeared.
+    since: Time,
     /// The text of the last warning.
     logged: Option<String>,
 }
 
 impl AutomaticRaise {
     pub(super) fn new(level: u8) -> Self {
-        AutomaticRaise { raise: LevelRaise::new(level, false), obstacle: None, began: None, logged: None }
+        AutomaticRaise { raise: LevelRaise::new(level, false), obstacle: None, since: Time::ZERO, logged: None }
     }
 
     pub(super) fn raise(&mut self) -> &mut LevelRaise {
@@ -48,7 +49,7 @@ impl AutomaticRaise {
         peers: &Group,
         cx: &mut Context<'_, impl Host>,
     ) {
-        self.obstacle = None;
+        let before = self.obstacle.take();
         // A replica that catches up may not have seen the newest level and the newest members yet.
         if replica.state().is_none_or(|state| state.takes_writes()) || !replica.is_current() {
             return;
@@ -59,8 +60,10 @@ impl AutomaticRaise {
             RaiseProgress::Ready(change) if !proposals.has_rule_change() => proposals.add_first(RULES, change.encode()),
             RaiseProgress::Ready(_) | RaiseProgress::Moving => {}
         }
-        let is_late = cx.now().since(*self.began.get_or_insert(cx.now())) >= QUIET_TIME;
-        if is_late && self.obstacle.is_some() && self.obstacle != self.logged {
+        if self.obstacle != before {
+            self.since = cx.now();
+        }
+        if cx.now().since(self.since) >= QUIET_TIME && self.obstacle.is_some() && self.obstacle != self.logged {
             self.logged = self.obstacle.clone();
             log::warn!(target: "nodewright::replicated_log", "{}", self.why_writes_wait(replica).unwrap_or_default());
         }

@@ -45,23 +45,6 @@ fn delivered_after_a_lost_term(mutant: Option<Mutant>) -> [Vec<String>; 2] {
 #[test]
 fn a_lone_voter_never_leads_one_term_twice() {
     assert_eq!(delivered_after_a_lost_term(None), [["kept"], ["kept"]]);
-    assert_eq!(delivered_after_a_lost_term(Some(Mutant::LeadsEarly)), [["kept"], ["lost"]]);
-}
-
-#[test]
-fn tmp_probe() {
-    let scenario = scenario::find("log.growth").expect("shipped");
-    for seed in 0..16 {
-        let run = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            scenario.run(&Setup::default().seeded(seed), Some(&scenario.mutants()[1]))
-        }));
-        let play = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            scenario.play(&Setup::default().seeded(seed), Some(&scenario.mutants()[1]))
-        }));
-        println!(
-            "{seed} {:?} / {:?}",
-            run.map(|it| it.result.err().map(|v| v.property)).ok(),
-            play.map(|it| it.result.err().map(|v| v.property)).ok()
-        );
-    }
+    // With the fault, the learner has another entry of the same index and term, and never gets the acknowledged one.
+    assert_eq!(delivered_after_a_lost_term(Some(Mutant::LeadsEarly)), [vec!["kept"], vec![]]);
 }

@@ -17,7 +17,7 @@ pub(super) struct Growth;
 const VOTER: NodeIndex = NodeIndex(0);
 const CRASHED_AS_LEADER: &str = "a lone voter leads learners, and crashes before its sync";
 
-/// Both have the same cause. The first is found by the invariant, and the second by what users see.
+/// Both have the same cause. The first is found by the invariant, and the second by the entries that the replicas apply.
 const MUTANTS: [(PlantedBug, Mutant); 2] = [
     (
         PlantedBug {
@@ -30,7 +30,7 @@ const MUTANTS: [(PlantedBug, Mutant); 2] = [
     (
         PlantedBug {
             name: "term-led-twice",
-            property: "linearizability",
+            property: "log agreement",
             about: "a lone voter forgets a term in which it has sent entries, and leads it again",
         },
         Mutant::LeadsEarly,
