@@ -1,4 +1,4 @@
-//! The token that a client sends to servers on other machines.
+//! The token that a client sends to a server.
 
 use super::CliError;
 use super::output_file::protect_input;

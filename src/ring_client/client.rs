@@ -72,7 +72,7 @@ impl Client {
         Client(Arc::new(Pool::new(settings)))
     }
 
-    /// Sets the token that the ring requires of other machines. Without TLS, it is sent unencrypted.
+    /// Sets the token that the ring requires of its clients. Without TLS, it is sent unencrypted.
     #[must_use]
     pub fn token(self, token: impl AsRef<str>) -> Self {
         self.with(|it| it.token = Some(token.as_ref().trim().to_owned()))

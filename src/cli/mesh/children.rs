@@ -119,7 +119,9 @@ impl Children {
         common.extend(plan.show_messages.then(|| "--show-messages".to_string()));
         common.extend(traces.into_iter().flat_map(|dir| ["--trace".to_string(), dir.display().to_string()]));
         let token_file = format!("--http-token-file={}", dir.join("pages.token").display());
-        let page = plan.http.as_ref().map(|address| vec![format!("--http={address}"), token_file]).unwrap_or_default();
+        let mut page =
+            plan.http.as_ref().map(|address| vec![format!("--http={address}"), token_file]).unwrap_or_default();
+        page.extend(plan.plain_http.then(|| "--plain-http".to_string()));
         let mut processes = Supervisor::default();
         for (number, node) in nodes.iter().enumerate() {
             let mut command = Command::new(std::env::current_exe()?);

@@ -77,6 +77,9 @@ pub struct Args {
     /// Let the first node serve a web page with the state of the mesh
     #[arg(long, value_name = "HOST:PORT")]
     http: Option<String>,
+    /// Let --http serve other machines. The page has no TLS, so its token then crosses the network unencrypted
+    #[arg(long, requires = "http")]
+    plain_http: bool,
     /// Print one JSON object per line, with the verdict last
     #[arg(long)]
     json: bool,

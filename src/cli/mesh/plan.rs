@@ -39,6 +39,8 @@ pub struct MeshPlan {
     pub show_messages: bool,
     /// Address of the first node's web page.
     pub http: Option<String>,
+    /// Whether that page may serve other machines.
+    pub plain_http: bool,
     /// Size of a message, in bytes.
     pub size: usize,
     /// Output directory; a temporary directory if `None`.
@@ -65,6 +67,7 @@ impl MeshPlan {
             rate: args.rate,
             show_messages: args.show_messages,
             http: args.http,
+            plain_http: args.plain_http,
             size: args.size,
             dir: args.dir,
             trace: args.trace,
@@ -129,6 +132,7 @@ mod tests {
             rate: 100.0,
             show_messages: false,
             http: None,
+            plain_http: false,
             size: 64,
             dir: None,
             trace: None,

@@ -111,7 +111,7 @@ impl StegoClient {
         self
     }
 
-    /// Sends this token to each server. Servers on other machines need it; see
+    /// Sends this token to each server. A server that has a token needs it; see
     /// [`Steganography::token_file`](super::Steganography::token_file).
     #[must_use]
     pub fn token(mut self, token: impl Into<String>) -> Self {

@@ -96,6 +96,7 @@ pub fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
     let plan = MeshPlan {
         nodes,
         http: None,
+        plain_http: false,
         run_for: args.run_for,
         script: script(nodes, args.run_for, args.every).map_err(CliError::usage)?,
         cut_links: None,

@@ -40,7 +40,7 @@
 //! thousands per second (`nodewright bench stego` measures this), while one core processes a few hundred images.
 //! So assignment is not a bottleneck, and a hash table would ignore the servers' load.
 //!
-//! **Access control.** Clients on the same machine need no token; others send it first
+//! **Access control.** If the server has a token, each client sends it first
 //! ([`ClientAccess`](crate::protocol::client_access::ClientAccess)). Each client has a secret key. A task is
 //! stored with the key's hash, and only a client that knows the key can acknowledge the task.
 //!

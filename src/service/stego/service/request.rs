@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TaskRequest {
-    /// Begins a connection. Clients on other machines must send the server's token.
+    /// Begins a connection. If the server has a token, the client must send it.
     Hello {
         /// The token, if the client has one.
         token: Option<String>,
