@@ -1,9 +1,9 @@
 //! A write that is held up does not undo a later one. Writes of the same moment all succeed.
 
-use super::RingWorld;
+use super::{NAMES, RingWorld, stack};
 use nodewright::ring::Ring;
 use nodewright::service::ring::member::{Config, Mutant};
-use nodewright::sim::NodeIndex;
+use nodewright::sim::{NodeIndex, World};
 use std::time::Duration;
 
 const DELETE: &str = "FILE DELETE f\n";
@@ -59,9 +59,23 @@ fn a_write_at_a_cut_off_node_does_not_undo_a_later_one() {
 #[test]
 fn without_its_guard_a_late_write_undoes_the_later_one() {
     for (late, wrong) in [(DELETE, "ERR file not found\n"), (PUSH, "late")] {
-        let config = Config { mutant: Some(Mutant::Unguarded), ..Config::default() };
-        let (ring, leader, follower) = with_file(RingWorld::start(3, &config));
-        assert_eq!(overtake(ring, (leader, follower), late, "FILE PUSH 3 f\nnew")[1], wrong);
+        let run = |seed, mutant| {
+            let mut ring = RingWorld { world: World::new(seed) };
+            NAMES[..3]
+                .iter()
+                .for_each(|name| _ = ring.world.add_node(name, stack(Config { mutant, ..Config::default() })));
+            ring.until_alive(3);
+            let (ring, leader, follower) = with_file(ring);
+            overtake(ring, (leader, follower), late, "FILE PUSH 3 f\nnew")
+        };
+        // In some worlds, the late write fails by itself before it reaches the log.
+        let mut outcomes = Vec::new();
+        let seed = (0..12).find(|seed| {
+            outcomes.push(run(*seed, Some(Mutant::Unguarded)));
+            outcomes.last().is_some_and(|[_, file]| file == wrong)
+        });
+        let seed = seed.unwrap_or_else(|| panic!("{late:?} has never undone the later write: {outcomes:?}"));
+        assert_eq!(run(seed, None)[1], "new", "seed {seed}");
     }
 }
 
