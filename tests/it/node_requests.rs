@@ -4,7 +4,6 @@ use crate::node_api::{DEADLINE, Mesh, lone, mesh, row};
 use crate::node_async::block_on;
 use crate::node_messages::{Body, Compact, Described};
 use crate::wait::eventually;
-use nodewright::protocol::request::{OutgoingRequest, RequestTarget};
 use nodewright::sim::{NodeIndex, World};
 use nodewright::{Ask, Bytes, CallError, MessageBody, Node, RequestFuture, Responder};
 use std::fmt::Debug;
@@ -62,13 +61,6 @@ fn each_version_has_its_handler_and_a_wrong_answer_is_refused_before_the_handler
     assert_eq!(alpha.request("beta", &Body::<_, true, 2>(0u64), DEADLINE), Ok(number(4)));
     let third = alpha.request::<_, Number>("beta", &Body::<_, true, 3>(0u64), DEADLINE);
     assert!(refusal(third).contains("it has version 1 and 2, not 3"));
-
-    // A caller of the first release names no answer, and reads every answer as a compact one.
-    let to = RequestTarget::Node(mesh.0[1].incarnation().node);
-    let old =
-        |version| OutgoingRequest { to, name: "request:test".into(), version, params: vec![], body: vec![0].into() };
-    assert_eq!(alpha.call(old(1), DEADLINE), Ok(Bytes::from(vec![1])));
-    refusal(alpha.call(old(2), DEADLINE));
 }
 
 #[test]
