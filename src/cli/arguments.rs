@@ -5,6 +5,7 @@ use super::escape;
 use super::output_file::{check_output, protect_input, unwritten};
 use crate::node::with_home;
 use clap::builder::{PathBufValueParser, TypedValueParser};
+use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgMatches, Command, Parser};
 use std::any::TypeId;
 use std::io::ErrorKind;
@@ -20,7 +21,7 @@ pub(super) fn parse<T: Parser>() -> Result<T, CliError> {
         T::from_arg_matches_mut(&mut matches)
     });
     outputs.iter().try_for_each(|output| check_output(output))?;
-    parsed.map_err(|error| {
+    parsed.map_err(with_upgrade_tip).map_err(|error| {
         let steers = |text: &str| escape::for_terminal(text) != text;
         // The message quotes the wrong argument as it is.
         if error.use_stderr() && std::env::args_os().any(|argument| steers(&argument.to_string_lossy())) {
@@ -31,6 +32,19 @@ pub(super) fn parse<T: Parser>() -> Result<T, CliError> {
             _ => CliError { status: error.exit_code() as u8, message: String::new() },
         }
     })
+}
+
+/// A script of an earlier version may use an option that is gone. Tells its author where to find the replacement.
+fn with_upgrade_tip(mut error: clap::Error) -> clap::Error {
+    if error.kind() == clap::error::ErrorKind::UnknownArgument {
+        let mut tips = match error.get(ContextKind::Suggested) {
+            Some(ContextValue::StyledStrs(tips)) => tips.clone(),
+            _ => Vec::new(),
+        };
+        tips.push("if an earlier version had this option, CHANGELOG.md names the upgrade step".into());
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
+    }
+    error
 }
 
 /// Protects each path that names an input of `command`, and appends the others to `outputs`.

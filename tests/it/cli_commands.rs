@@ -38,6 +38,12 @@ impl Drop for Dir {
 }
 
 #[test]
+fn an_option_that_is_gone_points_to_the_upgrade_steps() {
+    let refused = nodewright(Path::new("."), &["docs", "delete", "people", "--where", "{}", "--atomic"]);
+    assert!(refused.status.code() == Some(2) && said(&refused).contains("CHANGELOG.md"), "{}", said(&refused));
+}
+
+#[test]
 fn keygen_makes_files_for_the_owner_alone_and_overwrites_none() {
     use std::os::unix::fs::PermissionsExt;
     let dir = Dir::new("keygen");
