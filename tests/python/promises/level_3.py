@@ -124,12 +124,14 @@ def keys_and_objects(case: Recording, from_backup: bool = False) -> None:
     if from_backup:
         case.restore("cluster.nwc")
 
+    # A restore gives each file a new version and a new time.
+    keep = without("version", "mtime_ms") if from_backup else without()
     for _ in ("before the upgrade", "after it"):
         case.start_all(nodes.cloud())
         case.command(["cluster", "keys", "list", *target], without())
         for name in names:
             case.text(0, f"AUTH {TOKEN}\nFILE PULL {name}\n")
-            case.described(0, f"AUTH {TOKEN}\nFILE JSON {json.dumps({'describe': name})}\n")
+            case.described(0, f"AUTH {TOKEN}\nFILE JSON {json.dumps({'describe': name})}\n", keep)
         for bucket in buckets:
             stat = ["ring", "stat", f"s3/{bucket}/labelled.txt", "--at", nodes.links[0], "--token-file"]
             for key, status in {"reader": 0, "elsewhere": 1, "removed": 1}.items():

@@ -92,10 +92,10 @@ class Recording(Folder):
         self.expect({"text": [self.nodes.links[node], text]}, {"text" if keep is str else "begins": keep(answer)})
         return answer
 
-    def described(self, node: int, text: str) -> None:
+    def described(self, node: int, text: str, keep: Keep) -> None:
         """The answer ends with `OK` and JSON, which may gain keys."""
         answer = until(text, lambda: exchange(self.nodes.links[node], text))
-        self.expect({"text": [self.nodes.links[node], text]}, {"json": json.loads(answer.partition("OK ")[2])})
+        self.expect({"text": [self.nodes.links[node], text]}, {"json": keep(json.loads(answer.partition("OK ")[2]))})
 
     def task(self, node: int, message: Any, keep: Keep) -> Any:
         address = self.nodes.links[node]
