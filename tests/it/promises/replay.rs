@@ -95,7 +95,15 @@ impl Folder {
 
     fn step(&mut self, step: &Value) -> Result<(), Box<dyn Error>> {
         if let Some(processes) = step.get("start") {
-            for (name, mut arguments) in BTreeMap::<String, Vec<String>>::deserialize(processes)? {
+            let processes = BTreeMap::<String, Vec<String>>::deserialize(processes)?;
+            let is_alone = processes.len() == 1;
+            for (name, mut arguments) in processes {
+                // A member notices by this file that its folder was unpacked, and then waits for all other voters. The
+                // folder of a user stays in place, so a member that starts without the others must not take it for a copy.
+                let place = self.path.join(&name).join("replicated_log/PLACE");
+                if is_alone && arguments.iter().any(|it| it == "--peers") && place.exists() {
+                    fs::remove_file(place)?;
+                }
                 self.give_credentials(&mut arguments)?;
                 let log = File::options().create(true).append(true).open(self.path.join(format!("{name}.log")))?;
                 self.processes.insert(name, self.command(&arguments).stdout(log.try_clone()?).stderr(log).spawn()?);
