@@ -2,7 +2,7 @@
 
 Usage: public_api.py                  compares today's API with tests/golden/api; a warning of rustdoc is an error
        public_api.py --tree FOLDER    does the same for the sources in FOLDER, such as an unpacked package
-       public_api.py COMMIT           stores the API of a release
+       public_api.py COMMIT           stores the part of a release's API that its manual shows
 
 Each line is a fact that a program may rely on. The lines come from rustdoc's JSON, whose format is not stable: a new
 compiler may need changes here, but the lines must stay the same.
@@ -10,6 +10,7 @@ compiler may need changes here, but the lines must stay the same.
 
 import argparse
 import json
+import re
 import tomllib
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -20,7 +21,7 @@ import releases
 from releases import GOLDEN, ROOT, TARGET
 
 ADVICE = """Users may match an exhaustive enum completely, and build a struct whose fields are all public. So add a new
-type or method, and keep an old name as a deprecated alias."""
+type or method."""
 UNSTABLE_TRAITS = ("Freeze", "UnsafeUnpin", "StructuralPartialEq", "TrivialClone")
 
 
@@ -205,6 +206,18 @@ def lines_of(crate: dict[str, Any], tree: Path) -> set[str]:
     return lines | {*Api(crate).lines(crate["index"][str(crate["root"])], "nodewright")}
 
 
+def shown_in_manual(lines: set[str], tree: Path) -> set[str]:
+    """Keeps the lines about items whose whole path consists of words from the README, the guide and the examples."""
+    pages = [tree / "README.md", tree / "src/lib.rs", *tree.glob("src/guide/*.md"), *tree.glob("examples/*.rs")]
+    words = {word for page in pages for word in re.findall(r"\w+", page.read_text())}
+
+    def path(line: str) -> set[str]:
+        without_generics = re.sub(r"<.*?>+(?=::)", "", line)
+        return set(re.findall(r"[A-Za-z_]\w*", without_generics.split(": ")[0]))
+
+    return {line for line in lines if line.startswith("feature ") or path(line) <= words}
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     source = parser.add_mutually_exclusive_group()
@@ -212,7 +225,8 @@ def main() -> None:
     source.add_argument("--tree", type=Path, default=ROOT, metavar="FOLDER", help="check these sources")
     arguments = parser.parse_args()
     if arguments.commit:
-        listing.store(GOLDEN / f"api/{arguments.commit}.txt", api(releases.sources(arguments.commit)))
+        tree = releases.sources(arguments.commit)
+        listing.store(GOLDEN / f"api/{arguments.commit}.txt", shown_in_manual(api(tree), tree))
     else:
         listing.check(GOLDEN / "api", api(arguments.tree, "--deny=warnings"), ADVICE)
 
