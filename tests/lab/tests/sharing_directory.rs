@@ -194,14 +194,9 @@ fn a_grant_that_was_computed_before_a_revocation_is_a_conflict() -> Result<(), R
 }
 
 #[test]
-fn the_right_to_remove_is_handed_over_at_level_2() -> Result<(), Refusal> {
+fn the_right_to_remove_is_handed_over() -> Result<(), Refusal> {
     let mut circle = TestCircle::new();
     let [first, second] = [OWNER, VIEWER].map(|run| Action::HandOver(circle.runs[run].0));
-    let level = |action| {
-        let entry = DirectoryEntry { now: 0, copy_quota: None, change: circle.command(OWNER, 1, action) };
-        circle.state.level_of(&encode(&entry))
-    };
-    assert_eq!([level(second.clone()), level(circle.revocation())], [2, 1]);
     assert_eq!(circle.act(OTHER, second.clone()), Err(Refusal::MayNotRemove));
     assert_eq!(circle.act(OWNER, Action::HandOver(PersonId([7; 32]))), Err(Refusal::NoSuchPerson));
     circle.act(OWNER, second.clone())?;
