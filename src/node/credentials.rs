@@ -6,7 +6,7 @@
 //! A guarded node takes a credential that it was not given from its directory. A lone node makes it there. Nodes of one
 //! cluster need the same credentials, so a node that knows other nodes refuses to start instead.
 
-use super::builder::{Node, Secret};
+use super::builder::{Guard, Node, OwnToken, Secret};
 use crate::component::WiringFault;
 #[cfg(any(feature = "ring", feature = "stego_service"))]
 use crate::protocol::client_access::ClientAccess;
@@ -22,26 +22,6 @@ use std::path::{Path, PathBuf};
 pub(crate) const SECRET_FILE: &str = "cluster.secret";
 /// The name of the file with the token, in the same directory.
 pub(crate) const TOKEN_FILE: &str = "client.token";
-
-/// When a node demands credentials. [`Node::insecure`] overrides this.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[cfg_attr(not(all(feature = "cli", feature = "cloud")), allow(dead_code, reason = "only the commands choose"))]
-pub(crate) enum Guard {
-    /// If it has a secret or a token. This is the rule for programs, whose tests start nodes without any setup.
-    WithCredentials,
-    /// Always. This is the rule for the servers of the command, which also make a missing token.
-    Always,
-    /// Only if it has a token. This is the rule for the commands and files of OuroborosFS and CloudP2P, whose own clients
-    /// cannot send one.
-    WithToken,
-}
-
-/// The token of all services whose settings name none.
-pub(super) struct OwnToken {
-    text: String,
-    /// The file to write when the node starts, if the token is new.
-    new_file: Option<PathBuf>,
-}
 
 impl Node {
     /// Selects when the node demands credentials.

@@ -112,6 +112,8 @@ pub use crate::component::Peer;
 pub use crate::transport::Security;
 pub use ask::Ask;
 pub use body::Body;
+#[cfg(feature = "cli")]
+pub(crate) use builder::Guard;
 #[cfg(feature = "http")]
 pub use builder::Http;
 pub use builder::{Documents, LeaderElection, Node};

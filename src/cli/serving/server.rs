@@ -6,7 +6,7 @@ use crate::cli::CliError;
 #[cfg(feature = "replicated_log")]
 use crate::cli::store_folder::{FolderClaim, Layout};
 use crate::component::Plan;
-use crate::node::credentials::Guard;
+use crate::node::Guard;
 use crate::node::{Config, Node, Running, StartError, Wording};
 
 pub(in crate::cli) struct Server {

@@ -29,7 +29,6 @@ use limits::Limits;
 
 use super::Parts;
 use super::callbacks::Callbacks;
-use super::credentials::{Guard, OwnToken};
 use super::handle::{HandleBinding, NodeHandle};
 use super::running::{LaterRunning, LeaveStep};
 use super::sender::NodeSender;
@@ -113,6 +112,26 @@ pub struct Node {
     /// Number of nodes in `start_together`. The plan is made before their addresses are known.
     pub(in crate::node) started_together: usize,
     pub(in crate::node) faults: Vec<WiringFault>,
+}
+
+/// When a node demands credentials. [`Node::insecure`] overrides this.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(not(all(feature = "cli", feature = "cloud")), allow(dead_code, reason = "only the commands choose"))]
+pub(crate) enum Guard {
+    /// If it has a secret or a token. This is the rule for programs, whose tests start nodes without any setup.
+    WithCredentials,
+    /// Always. This is the rule for the servers of the command, which also make a missing token.
+    Always,
+    /// Only if it has a token. This is the rule for the commands and files of OuroborosFS and CloudP2P, whose own clients
+    /// cannot send one.
+    WithToken,
+}
+
+/// The token of all services whose settings name none.
+pub(in crate::node) struct OwnToken {
+    pub(in crate::node) text: String,
+    /// The file to write when the node starts, if the token is new.
+    pub(in crate::node) new_file: Option<PathBuf>,
 }
 
 /// Where the cluster secret comes from.
