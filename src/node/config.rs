@@ -180,9 +180,11 @@ impl Config {
             None => {
                 let near = known.iter().map(|key| path(key.id())).map(|key| (distance(name, &key), key)).min();
                 let meant = near.filter(|(distance, _)| *distance <= 1 + name.len() / 3);
-                let meant = meant.map_or("; `nodewright config --example` prints all keys".into(), |(_, key)| {
-                    format!("; did you mean '{key}'?")
-                });
+                let meant = meant.map_or(
+                    "; `nodewright config --example` prints all keys, and CHANGELOG.md names those that are gone"
+                        .into(),
+                    |(_, key)| format!("; did you mean '{key}'?"),
+                );
                 self.problems.push(format!("{place}: unknown key '{name}'{meant}"));
             }
         }
@@ -580,7 +582,7 @@ mod tests {
             found,
             [
                 "alpha.toml: unknown key 'nmae'; did you mean 'name'?",
-                "alpha.toml: unknown key 'zebra'; `nodewright config --example` prints all keys",
+                "alpha.toml: unknown key 'zebra'; `nodewright config --example` prints all keys, and CHANGELOG.md names those that are gone",
                 "alpha.toml: port = \"x\" is not accepted: a port from 0 to 65535",
                 "alpha.toml: has_delivery = [\"uniformly\"] is not accepted: a list of best_effort, best_effort.fifo, \
                  reliable, reliable.fifo, reliable.causal, uniform, uniform.fifo, uniform.causal, uniform.all_ack",

@@ -141,7 +141,8 @@ impl AccessError {
     pub(crate) fn hint(self) -> &'static str {
         match self {
             AccessError::NoToken | AccessError::WrongToken => {
-                "send the header 'Authorization: Bearer TOKEN', with an access key or the token of the node's token file"
+                "send the header 'Authorization: Bearer TOKEN', with an access key or the token of the node's token file; \
+                 a command takes that file with --token-file"
             }
             AccessError::WrongKey => "`nodewright cluster keys` lists the keys, and adds one",
             AccessError::UnconfirmedKey => "try again, or ask another node",
