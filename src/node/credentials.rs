@@ -10,7 +10,6 @@ use super::builder::{Guard, Node, OwnToken, Secret};
 use crate::component::WiringFault;
 #[cfg(any(feature = "ring", feature = "stego_service"))]
 use crate::protocol::client_access::ClientAccess;
-#[cfg(any(feature = "ring", feature = "stego_service"))]
 use crate::settings::Wrong;
 use crate::transport::keys::{self, ClusterSecret, KeyError};
 use crate::transport::{self, private};
@@ -94,15 +93,15 @@ impl Node {
         if self.own_token.is_none() && !self.admits_local_clients() && self.parts.iter().any(|it| it.lacks_token()) {
             self.own_token = self.find_token().map_err(|fault| faults.push(fault)).ok().flatten();
         }
-        faults
+        faults.into_iter().map(|Wrong { call, problem, fix }| WiringFault::BadValue { call, problem, fix }).collect()
     }
 
-    fn find_secret(&self) -> Result<Secret, WiringFault> {
+    fn find_secret(&self) -> Result<Secret, Wrong> {
         let file = self.dir.as_ref().map(|dir| dir.join(SECRET_FILE));
         if let Some(file) = file.clone().filter(|file| file.exists()) {
             return Ok(Secret::File(file));
         }
-        let fault = |call: String, why: &str| WiringFault::BadValue {
+        let fault = |call: String, why: &str| Wrong {
             call,
             problem: format!("without a secret, each user of this machine could read and change all data; {why}"),
             fix: ".secret_file(\"cluster.secret\") on all nodes (`nodewright keygen` makes one; a running cluster \
@@ -124,8 +123,8 @@ impl Node {
     }
 
     /// Returns `None` if the node can run without a token. Its services then admit only access keys.
-    fn find_token(&self) -> Result<Option<OwnToken>, WiringFault> {
-        let fault = |call: String, problem: String, fix: &str| WiringFault::BadValue { call, problem, fix: fix.into() };
+    fn find_token(&self) -> Result<Option<OwnToken>, Wrong> {
+        let fault = |call: String, problem: String, fix: &str| Wrong::new(call, problem, fix);
         let makes_token = self.guard == Guard::Always && !self.insecure;
         let others = self.call_with_other_nodes();
         if let Some(file) = self.dir.as_ref().filter(|_| makes_token).map(|dir| dir.join(TOKEN_FILE)) {
