@@ -54,7 +54,7 @@ fn delivered(world: &World, node: NodeIndex) -> Vec<String> {
 fn what_is_acknowledged_stays_whatever_fails() {
     let scenario = scenario::find("log").expect("shipped");
     let goals: Vec<&str> = scenario.goals().iter().map(|goal| goal.what).collect();
-    let batch = worlds("sim_log::what_is_acknowledged_stays_whatever_fails", 80, &goals);
+    let batch = worlds("sim_log::what_is_acknowledged_stays_whatever_fails", 200, &goals);
     let setup = Setup::default();
     let counts = batch.start_with(setup, scenario.smallest()).explore(|setup| scenario.run(setup, None));
     match counts {
