@@ -3,6 +3,7 @@
 Usage: rolling_upgrade.py [LEVEL...]    the cluster levels at which the release begins; by default 3, 2 and 1
 
 At level 3, the release founds a new cloud. At the levels 2 and 1, it continues the stored folders of an older release.
+A ring leaves level 1 at its first start with the release, so that level has a document store in place of a cloud.
 Today's program must raise these to level 3 by itself, but only when all members are up and no budget is in doubt.
 No write may be lost, and a node can go back until the level is higher than the release knows.
 """
@@ -32,6 +33,7 @@ from releases import GOLDEN, PREVIOUS, TODAY
 
 PICTURE, VIEWS = "counted.png", 20
 LOGIN = f"AUTH {TOKEN}\n"
+CREDENTIALS = [*SECRET, "--token-file", "client.token"]
 ARCHIVES = {2: "ec0bfb9-cloud-3-killed-snapshot", 1: "c7e58cf-docs-3-killed-snapshot"}
 
 
@@ -67,12 +69,12 @@ def release_on(archive: str | None, count: int = 3) -> Iterator[tuple[Folder, Ad
 class Load:
     """Writes documents and files through each node, and remembers what was acknowledged."""
 
-    def __init__(self, nodes: Addresses) -> None:
+    def __init__(self, nodes: Addresses, has_files: bool) -> None:
         self.nodes, self.stop = nodes, threading.Event()
         self.documents: list[list[str]] = [[] for _ in nodes.names]
-        self.files: list[list[str]] = [[] for _ in nodes.names]
+        self.files: list[list[str]] = [[] for _ in nodes.names if has_files]
         self.pool = ThreadPoolExecutor(2 * len(nodes.names))
-        writes = [(self.add_document, self.documents, 0.05), (self.push_file, self.files, 0.5)]
+        writes = [(self.add_document, self.documents, 0.05), (self.push_file, self.files, 0.5)][: 1 + has_files]
         self.writers = [self.pool.submit(self.repeat, node, *it) for node in range(len(nodes.names)) for it in writes]
 
     def repeat(self, node: int, write: Callable[[int, str], bool], done: list[list[str]], pause: float) -> None:
@@ -94,7 +96,7 @@ class Load:
     def wait_for_each_node(self) -> None:
         """Waits for new acknowledged writes of both kinds through each node."""
         for what, lists in {"documents": self.documents, "files": self.files}.items():
-            for name, done in zip(self.nodes.names, lists, strict=True):
+            for name, done in zip(self.nodes.names, lists, strict=False):
                 wanted = len(done) + 2
                 until(f"{name} takes {what}", lambda done=done, wanted=wanted: len(done) >= wanted)
 
@@ -110,7 +112,7 @@ class Load:
         for node, (name, link) in enumerate(zip(self.nodes.names, self.nodes.links, strict=True)):
             lost = documents - documents_at(self.nodes.https[node], "load").keys()
             assert not lost, f"{name} has lost acknowledged documents: {sorted(lost)}"
-            for file in some_files + (files[node :: len(self.files)] if all_files else []):
+            for file in some_files + (files[node :: len(self.nodes.names)] if all_files else []):
                 reply = until(file, functools.partial(exchange, link, f"{LOGIN}FILE PULL {file}\n"))
                 assert reply == f"OK\n{file * 100}", f"{name} has lost the acknowledged file {file}: {reply[:200]}"
         return len(documents), len(files)
@@ -120,18 +122,32 @@ class Upgrade:
     def __init__(self, folder: Folder, nodes: Addresses, first_level: int) -> None:
         self.folder, self.nodes, self.first_level, self.began = folder, nodes, first_level, time.monotonic()
         self.old_level, self.new_level = self.level_max(folder.program), self.level_max(TODAY)
-        # The people of an archive are in another circle.
-        for name in cloud.PEOPLE:
-            shutil.rmtree(folder.path / name, ignore_errors=True)
-        cloud.found_cloud(folder, nodes)
+        self.is_cloud = first_level > 1
+        self.servers = nodes.cloud() if self.is_cloud else nodes.serve("docs", *CREDENTIALS)
+        self.people = cloud.PEOPLE if self.is_cloud else {}
+        if self.is_cloud:
+            self.start_cloud()
+        else:
+            self.start_store()
         stored = until("a list", lambda: request(nodes.https[0], "GET", "/v1/collections"))["body"]["collections"]
         self.stored = {it["name"]: documents_at(nodes.https[0], it["name"]) for it in stored}
         assert any(self.stored.values()) == (first_level in ARCHIVES), "only an archive has documents"
-        cloud.share(folder, "kept.png", 4, 2)
-        cloud.share(folder, PICTURE, VIEWS, 0)
         self.used = 0
         until("a collection", lambda: request(nodes.https[0], "PUT", "/v1/collections/load", {}))
-        self.load = Load(nodes)
+        self.load = Load(nodes, has_files=self.is_cloud)
+
+    def start_cloud(self) -> None:
+        # The people of an archive are in another circle.
+        for name in self.people:
+            shutil.rmtree(self.folder.path / name, ignore_errors=True)
+        cloud.found_cloud(self.folder, self.nodes)
+        cloud.share(self.folder, "kept.png", 4, 2)
+        cloud.share(self.folder, PICTURE, VIEWS, 0)
+
+    def start_store(self) -> None:
+        cloud.write_credentials(self.folder)
+        for name, arguments in self.servers.items():
+            self.folder.start(name, arguments)
 
     def level_max(self, program: Path) -> int:
         version = self.folder.do("--version", program=program)
@@ -143,13 +159,14 @@ class Upgrade:
         """Each node takes writes and has all earlier ones, and the cloud counts a look once."""
         self.load.wait_for_each_node()
         documents, files = self.load.check()
-        self.used += 1
-        assert cloud.look(self.folder, PICTURE)["view"] == self.used, "a look was lost, or counted twice"
+        if self.is_cloud:
+            self.used += 1
+            assert cloud.look(self.folder, PICTURE)["view"] == self.used, "a look was lost, or counted twice"
         print(f"{time.monotonic() - self.began:4.0f} s  {step}: {documents} documents, {files} files", flush=True)
 
     def restart(self, name: str, program: Path, kill: bool = False) -> None:
         self.folder.end(name, kill=kill)
-        self.folder.start(name, self.nodes.cloud()[name], program)
+        self.folder.start(name, self.servers[name], program)
 
     def take_snapshot(self, name: str) -> None:
         """The release must also read a snapshot that today's program has written."""
@@ -173,8 +190,8 @@ class Upgrade:
         status = ["status", "--at", self.nodes.links[0], *SECRET]
         until("n3 is named", lambda: "but n3 does not answer" in str(self.folder.run(*status, program=TODAY)))
         assert level_at(self.folder, self.nodes.links[1]) == self.first_level, "the level has risen without n3"
-        self.load.check()
-        self.folder.start("n3", self.nodes.cloud()["n3"])
+        assert documents_at(self.nodes.https[0], "load"), "n1 must serve reads while its writes wait"
+        self.folder.start("n3", self.servers["n3"])
         until("the level rises by itself", lambda: level_at(self.folder, self.nodes.links[2]) == self.old_level)
 
     def check_refusal(self, name: str) -> None:
@@ -188,13 +205,13 @@ class Upgrade:
 
         self.folder.end(name, kill=False)
         before = log()
-        self.folder.start("refusing", self.nodes.cloud()[name])
+        self.folder.start("refusing", self.servers[name])
         until("the release refuses the folder", refusal)
         with contextlib.suppress(*UNANSWERED):
             assert not self.load.add_document(self.nodes.names.index(name), "refused"), "the release still writes"
         self.folder.end("refusing", kill=True)
         assert log() == before, "the release has changed the log that it refuses"
-        self.folder.start(name, self.nodes.cloud()[name], TODAY)
+        self.folder.start(name, self.servers[name], TODAY)
 
     def run(self) -> None:
         self.serves(f"all nodes run the release at level {self.first_level}")
@@ -219,7 +236,7 @@ class Upgrade:
             self.restart(name, TODAY)
             self.serves(f"{name} is upgraded")
         self.check_level(self.new_level)
-        self.serves(f"the level is {self.new_level}, and the peers still run the release")
+        self.serves(f"the level is {self.new_level}, and all nodes are upgraded")
         if self.new_level > self.old_level:
             self.check_refusal("n3")
             self.serves("the release has refused the folder of n3")
@@ -230,26 +247,26 @@ class Upgrade:
         self.load.end()
         self.folder.end(kill=True)
         self.folder.program = TODAY
-        for name, arguments in (self.nodes.cloud() | cloud.PEOPLE).items():
+        for name, arguments in (self.servers | self.people).items():
             self.folder.start(name, arguments)
         documents, files = self.load.check(all_files=True)
         for name, stored in self.stored.items():
             assert documents_at(self.nodes.https[2], name) == stored, f"the archive's collection {name} has changed"
-        for name in cloud.PEOPLE:
+        for name in self.people:
             listed = until(
                 "a list", lambda name=name: (it := cloud.peer(self.folder, name, "list"))["connected"] and it
             )
             counts = sorted((grant["views"], grant["used"]) for grant in listed["grants"])
             assert counts == [(4, 2), (VIEWS, self.used)], f"{name} has other counts: {counts}"
-        assert cloud.look(self.folder, "kept.png")["view"] == 3
-        print(f"after a crash of all: {documents} documents, {files} files and the half-used grant are there")
+        assert not self.is_cloud or cloud.look(self.folder, "kept.png")["view"] == 3
+        print(f"after a crash of all: {documents} documents and {files} files are there")
 
 
 def budget_in_doubt() -> None:
     """The release has replayed a log of level 1 with too small a budget. A raise would make the loss final."""
     with release_on("c7e58cf-docs-1-killed", count=1) as (folder, nodes):
         cloud.write_credentials(folder)
-        arguments, address = nodes.serve("docs", *SECRET, "--token-file", "client.token")["n1"], nodes.https[0]
+        arguments, address = nodes.serve("docs", *CREDENTIALS)["n1"], nodes.https[0]
         (folder.path / "small.toml").write_text("[documents]\nbytes_max = 500\n")
         folder.start("n1", [*arguments, "--config", "small.toml"])
         assert level_at(folder, nodes.links[0]) == 1
