@@ -267,8 +267,9 @@ def budget_in_doubt() -> None:
     with release_on("c7e58cf-docs-1-killed", count=1) as (folder, nodes):
         cloud.write_credentials(folder)
         arguments, address = nodes.serve("docs", *CREDENTIALS)["n1"], nodes.https[0]
-        (folder.path / "small.toml").write_text("[documents]\nbytes_max = 500\n")
-        folder.start("n1", [*arguments, "--config", "small.toml"])
+        # What a first start with a tiny budget records. No setting can be so small, but this archive has few documents.
+        (folder.path / "n1/replicated_log/LIMITS").write_text("documents.bytes_max = 500\nreplay_from = 1\n")
+        folder.start("n1", arguments)
         assert level_at(folder, nodes.links[0]) == 1
         folder.end(kill=False)
         folder.start("n1", arguments, TODAY)
