@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// Commands of the laboratory. The first release had them in `nodewright`.
+/// Commands of the laboratory.
 pub(super) const COMMANDS: [&str; 3] = ["bench", "sim", "soak"];
 
 const PROGRAM: &str = "nodewright-lab";

@@ -182,7 +182,7 @@ fn is_running(node: &Path) -> Option<bool> {
     }
 }
 
-/// Refuses a cluster while one of these `nodes` runs. A claim does not show that: earlier releases take none, and a node can
+/// Refuses a cluster while one of these `nodes` runs. A claim does not show that, because a node can
 /// be started by hand.
 pub(super) fn check_stopped(dir: &Path, nodes: impl Iterator<Item = String>) -> Result<(), CliError> {
     let began = Instant::now();

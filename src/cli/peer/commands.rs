@@ -94,7 +94,7 @@ Examples:
     #[command(
         after_help = "Examples:\n  nodewright peer view harbour.jpg\n  nodewright peer view harbour.jpg --out copy.jpg"
     )]
-    // A peer of an older version must refuse the command, because it would count the view without the steps of `delivery`.
+    // A running peer of the previous release knows the command by this name.
     #[serde(rename = "ViewInSteps")]
     View {
         /// Title or id

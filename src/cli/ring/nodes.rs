@@ -161,7 +161,7 @@ message says how many parts are left. Copying continues, and you can repeat the 
 still restore count too, for at most 10 minutes.
 
 At last the node loses its vote, and serves no clients any more. It keeps the vote if it also runs other services, as in
-a cloud; the answer then says how to remove the vote. Repeat the command for a node that version 0.1.0 has drained.
+a cloud; the answer then says how to remove the vote.
 
 Examples:
   nodewright ring drain 127.0.0.1:7004 --timeout 10m")]
@@ -184,7 +184,7 @@ pub(super) fn drain(args: &DrainArgs, terminal: &Terminal) -> Result<(), CliErro
 #[command(after_help = "\
 The node's parts are restored from their backups. Do not use this command for a node that is only temporarily down.
 The node also loses its vote, unless it runs other services, as in a cloud; the answer then says how to remove the vote.
-You can repeat the command. Do so for a node that version 0.1.0 has forgotten. 
+You can repeat the command.
 
 Examples:
   nodewright ring forget 127.0.0.1:7004")]

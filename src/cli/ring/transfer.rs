@@ -113,7 +113,7 @@ pub(super) fn download(
     loop {
         arrived(had);
         let next = match rest.next(&mut block) {
-            // The hash covers only this program's bytes, and earlier releases append without a lock.
+            // The hash covers only this program's bytes, and other programs may append without a lock.
             Ok(0) if file.metadata().map_err(here)?.len() != stat.size => {
                 Err(ClientError::Damaged(format!("{name}: another program has written into the partial file")))
             }

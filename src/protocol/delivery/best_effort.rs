@@ -21,7 +21,7 @@ use crate::id::{Incarnation, Kind, NodeId};
 use crate::protocol::ordering::dependencies::Dependencies;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Marks a batch for one node. Best effort has no causes, so their place carries the mark; versions before 0.3.0 skip it.
+/// Marks a batch for one node. Best effort has no causes, so their place carries the mark.
 fn marked_private(held: StoredBatch) -> StoredBatch {
     held.after(&Dependencies::of([(Incarnation::new(NodeId(0), 0), 1)]))
 }

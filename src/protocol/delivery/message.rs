@@ -68,7 +68,7 @@ pub struct DeliveryState {
     pub(super) under: VoterSetRef,
     /// Version of the last voter set under which the sender joined; 0 for a new incarnation.
     pub(super) joined: u64,
-    /// The other new voters of a cold start. A removed node names itself, which older versions ignore.
+    /// The other new voters of a cold start. A removed node names itself.
     pub(super) cold: Vec<Incarnation>,
     /// The voters' incarnations that the sender knows, if a log defines the voters.
     pub(super) incarnations: Vec<Incarnation>,

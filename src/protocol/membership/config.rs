@@ -40,7 +40,7 @@ impl Default for Config {
 pub enum Mutant {
     /// One voter's vote excludes a peer.
     OneOpinionEnds,
-    /// A majority of votes excludes a peer without a claim. Version 0.1.0 behaves like this.
+    /// A majority of votes excludes a peer without a claim.
     VotesEndAtOnce,
     /// A voter that has not joined confirms claims.
     UnjoinedWitness,

@@ -25,7 +25,7 @@ pub enum MembershipMessage {
         incarnations: Vec<Incarnation>,
     },
     /// These incarnations, and all earlier incarnations of their nodes, have ended.
-    /// The body may hold a `ClaimReport`. Version 0.1.0 ignores the body.
+    /// The body may hold a `ClaimReport`.
     Ended(Vec<Incarnation>),
 }
 

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The entry is proposed after the holder's request, so the holder counts from that request, as from a proposal of its
-//! own. Both messages may be lost, and earlier releases ignore them. The holder then proposes the renewal itself.
+//! own. Both messages may be lost. The holder then proposes the renewal itself.
 
 use super::lease_command::LeaseCommand;
 use super::lease_signal::{ATTEMPT_TIMEOUT, Host, LeaseSignal, Proposed, propose, renewed_ids};

@@ -1,10 +1,9 @@
 //! The store's entries in the replicated log.
 
-use super::command::{BatchWrite, IndexSpec, StoreCommand, Write};
+use super::command::{BatchWrite, StoreCommand, Write};
 use super::document::DOCUMENT_BYTES_MAX;
 use super::encoding::{encoded, encoded_size};
 use super::error::StoreError;
-use super::name_letters::has_new_letter;
 use super::store_query::Matched;
 use crate::id::NodeId;
 use bytes::Bytes;
@@ -85,21 +84,14 @@ impl StoreEntry {
         matches!(bytes, [FORMAT, 0..=8, _, ..])
     }
 
-    /// Returns the cluster level that an encoded entry needs.
-    pub(super) fn level_of(bytes: &[u8]) -> u8 {
-        match bytes {
-            [FORMAT, 4 | 5, ..] => 2,
-            [FORMAT, 6..=8, ..] => 3,
-            // A `Command` that creates a collection or an index. No other command is decoded for this.
-            [FORMAT, 0, 1 | 3, ..] => {
-                match postcard::from_bytes(&bytes[2..]) {
-                    Ok(
-                        StoreCommand::CreateCollection(name, _) | StoreCommand::CreateIndex(_, IndexSpec { name, .. }),
-                    ) if has_new_letter(&name) => 3,
-                    _ => 1,
-                }
-            }
-            _ => 1,
+    /// Returns the entry that applies the uploaded parts of the encoded `entry`. Replicas decode the parts as the kind of
+    /// entry that it names.
+    pub(super) fn assembling(entry: &[u8], upload: UploadId) -> Self {
+        let length = entry.len() as u64;
+        match entry {
+            [FORMAT, 4, ..] => StoreEntry::AssembleLargeCondition { upload, length },
+            [FORMAT, 6, ..] => StoreEntry::AssembleDollarName { upload, length },
+            _ => StoreEntry::Assemble { upload, length },
         }
     }
 

@@ -391,10 +391,6 @@ impl StateMachine for DocumentState {
         self.bytes + self.history.bytes() as u64
     }
 
-    fn level_of(&self, command: &[u8]) -> u8 {
-        StoreEntry::level_of(command)
-    }
-
     fn set_level(&mut self, level: u8) {
         self.is_strict = level >= 3;
     }

@@ -60,12 +60,9 @@ impl<T> UploadQueue<T> {
         let OutgoingUpload { id, entry, sent, caller, .. } = self.0.front_mut()?;
         let bytes = entry.slice(*sent..entry.len().min(*sent + PART_BYTES));
         *sent += bytes.len();
-        let (upload, length) = (*id, entry.len() as u64);
-        let next = match (bytes.is_empty(), StoreEntry::level_of(entry)) {
-            (false, _) => StoreEntry::Part { upload, bytes },
-            (true, 1) => StoreEntry::Assemble { upload, length },
-            (true, 2) => StoreEntry::AssembleLargeCondition { upload, length },
-            (true, _) => StoreEntry::AssembleDollarName { upload, length },
+        let next = match bytes.is_empty() {
+            false => StoreEntry::Part { upload: *id, bytes },
+            true => StoreEntry::assembling(entry, *id),
         };
         Some((next, caller))
     }

@@ -13,28 +13,27 @@ fn deletion(filter: Filter) -> StoreCommand {
 }
 
 #[test]
-fn only_what_old_replicas_cannot_read_needs_level_2() {
+fn a_large_condition_has_an_entry_of_its_own_also_in_an_upload() {
     let pattern = |pattern: &str| Filter::parse(&json!({"name": {"$regex": pattern}})).expect("a filter");
     let pull = Patch::parse(&json!({"$pull": {"a": {"$in": Vec::from_iter(0..=TERMS_MAX)}}})).expect("a patch");
     let name = pattern(r"^[\p{L} ]{1,60}$");
     assert!(name.matches(&json!({"name": "Zoë Ünal"})) && !name.matches(&json!({"name": "R2"})));
-    for (command, level) in [
-        (deletion(listing(TERMS_MAX).expect("a filter")), 1),
-        (deletion(listing(TERMS_MAX + 1).expect("a filter")), 2),
-        (deletion(pattern(r"^[\p{L} ]+$")), 1),
-        (deletion(name), 2),
-        (StoreCommand::Write(vec![step(Write::PatchWhere(Filter::default(), pull))]), 2),
+    for (command, is_large) in [
+        (deletion(listing(TERMS_MAX).expect("a filter")), false),
+        (deletion(listing(TERMS_MAX + 1).expect("a filter")), true),
+        (deletion(pattern(r"^[\p{L} ]+$")), false),
+        (deletion(name), true),
+        (StoreCommand::Write(vec![step(Write::PatchWhere(Filter::default(), pull))]), true),
     ] {
         let (store, entry) = (DocumentState::default(), command.clone().into_entry());
         assert!(store.can_decode(&entry) && StoreEntry::decode(&entry).is_some());
-        assert_eq!(store.level_of(&entry), level);
         // In the old form, a large condition stays as unreadable as it was.
-        assert_eq!(StoreEntry::decode(&StoreEntry::Command(command.into()).encode()).is_some(), level == 1);
+        assert_eq!(StoreEntry::decode(&StoreEntry::Command(command.into()).encode()).is_none(), is_large);
 
         let mut uploads = upload::UploadQueue::new();
         uploads.push(entry::UploadId { node: NodeId(1), random: 1 }, entry, ());
-        let levels = [(); 2].map(|()| store.level_of(&uploads.next_entry().expect("an upload").0.encode()));
-        assert_eq!(levels, [1, level], "the part, and the entry that applies it");
+        let [_, last] = [(); 2].map(|()| uploads.next_entry().expect("an upload").0);
+        assert_eq!(matches!(last, StoreEntry::AssembleLargeCondition { .. }), is_large);
     }
 }
 

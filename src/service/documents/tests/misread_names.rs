@@ -93,7 +93,7 @@ fn patches_and_indexes_are_refused_from_level_3_on() {
 }
 
 #[test]
-fn a_name_with_a_dollar_has_one_spelling_which_needs_level_3_in_the_log() {
+fn a_name_with_a_dollar_has_one_spelling_and_an_entry_of_its_own() {
     assert_eq!(r"a.\$ net".parse::<Path>().map(|it| it.to_string()).as_deref(), Ok(r"a.\$ net"));
     assert!([r"\$ref", r"a\$", "$ net"].iter().all(|text| text.parse::<Path>().is_err()));
     assert!(Filter::parse(&json!({"$ net": 1})).is_err_and(|why| why.to_string().contains(r"\\$ net")));
@@ -109,7 +109,7 @@ fn a_name_with_a_dollar_has_one_spelling_which_needs_level_3_in_the_log() {
         let prepared = it.resolved(command);
         assert!(StoreEntry::decode(&StoreEntry::Command(prepared.clone()).encode()).is_none());
         let entry = StoreEntry::from(prepared).encode();
-        assert!(it.store.level_of(&entry) == 3 && it.store.can_decode(&entry));
+        assert!(it.store.can_decode(&entry));
         assert!(matches!(it.apply(&entry), CommandOutcome::Done(_)));
         assert_eq!(it.restarted().store.hash(), it.store.hash());
     }

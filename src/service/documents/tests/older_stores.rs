@@ -46,8 +46,6 @@ fn a_replica_takes_a_name_whose_letter_only_another_compiler_knows() {
         for command in [create(name), index] {
             let entry = command.into_entry();
             assert_eq!(matches!(it.apply(&entry), CommandOutcome::Done(_)), is_taken, "{name:?}");
-            // Below level 3, another replica might not know the letter.
-            assert_eq!(it.store.level_of(&entry), if is_taken && name != "\u{88f}" { 3 } else { 1 }, "{name:?}");
         }
         assert_eq!(first.apply(&create(name)), is_taken, "{name:?}");
     }

@@ -174,9 +174,6 @@ pub enum Target<'a> {
     Part(PushId, u16),
 }
 
-/// The first byte of an encoded [`Command::Undelete`]. All later commands need its level, too.
-pub(super) const UNDELETE_TAG: u8 = 19;
-
 /// A content of the first ring.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FirstFile {

@@ -5,7 +5,6 @@ use super::calls::encoded;
 use super::changes::Changes;
 use super::command::{
     Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement, Target,
-    UNDELETE_TAG,
 };
 use super::content::{Content, EXTENTS_MAX, Extent, File, Labels, are_valid_holders, size_of};
 use super::extents::Extents;
@@ -814,10 +813,6 @@ impl StateMachine for Catalog {
 
     fn budget(&self) -> Option<(&'static str, u64, u64)> {
         Some((BYTES_MAX, self.bytes(), self.bytes_max))
-    }
-
-    fn level_of(&self, command: &[u8]) -> u8 {
-        if command.first() >= Some(&UNDELETE_TAG) { UNDO_LEVEL } else { LEVEL }
     }
 
     fn set_level(&mut self, level: u8) {

@@ -679,9 +679,8 @@ fn undo_gives_the_last_different_content_from_level_3_on() {
 }
 
 #[test]
-fn undelete_needs_level_3_and_brings_back_only_the_deleted_content() {
+fn undelete_brings_back_only_the_deleted_content() {
     let (mut ring, undelete) = (Ring::new(), Command::Undelete { name: name("a"), undo_ms: UNDO_MS });
-    assert_eq!([&undo("a"), &undelete].map(|it| ring.catalog.level_of(&proposal(it).command)), [2, 3]);
     ring.catalog.set_level(3);
     ring.store("a", 1);
     ring.store("a", 2);
@@ -710,7 +709,6 @@ fn a_folder_takes_files_only_while_it_exists_and_ends_only_when_it_is_empty() {
     ring.apply(delete_folder()).unwrap();
     assert_eq!(ring.apply(delete_folder()), Err(Refusal::NotFound));
     let complete = Command::CompleteIn { folder: name("b/"), completion };
-    assert!(ring.catalog.level_of(&postcard::to_vec(&complete).unwrap()) == 3);
     assert_eq!(ring.apply(complete.clone()), Err(Refusal::NoFolder));
     ring.store("b/", 0);
     assert_eq!(ring.apply(complete), Err(Refusal::NoUpload), "the upload has ended with its folder");

@@ -119,7 +119,7 @@ pub struct PartInfo {
 }
 
 impl PartInfo {
-    /// The last read of the chunk has failed. A download may still try it. Version 0.2.0 decodes no further field.
+    /// The last read of the chunk has failed. A download may still try it.
     pub const UNREADABLE: Option<u64> = Some(0);
 }
 

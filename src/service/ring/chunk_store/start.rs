@@ -164,7 +164,7 @@ impl Start {
         let Start { config, files, parts, has_format, has_first_log, mut shelf, list, orphans, .. } = self;
         files.into_keys().for_each(|id| shelf.load_unrecorded(id));
         list.unreadable.into_iter().for_each(|id| shelf.set_unreadable(id));
-        // The list takes over the numbers of the orphans. Version 0.2.0 would take such an index for that of a new pack.
+        // The list takes over the numbers of the orphans.
         shelf.save_list(effects);
         orphans.into_iter().for_each(|pack| effects.disk(DiskOp::Remove { name: index_path(pack) }, Waiter::Nobody));
         let is_visible = |path: &&String| names::FOLDERS.iter().any(|folder| path.starts_with(folder));
