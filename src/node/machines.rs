@@ -151,13 +151,14 @@ impl<M: StateMachine> MachineHandle<M> {
     }
 
     /// Applies a command once, even if the call is repeated with the same key on any node. A repeated call returns the
-    /// first output. The key is valid for at least 10 minutes; another command with the same key is refused.
+    /// first output. The key is valid for at least 10 minutes.
     /// `timeout` is cut to 5 minutes, so that the key outlasts the call.
     ///
     /// A repeated call returns no output above 1 MiB.
     ///
     /// # Errors
-    /// As [`MachineHandle::propose`].
+    /// As [`MachineHandle::propose`]. Another command with a used key is not applied, and gives [`CallError::Failed`]:
+    /// it may be the first command in the form of another version of its type.
     pub fn propose_with_key(
         &self,
         key: IdempotencyKey,

@@ -330,8 +330,21 @@ fn stopped(name: &str, stop: &Stop) -> String {
 
 fn commit<M: StateMachine>(propose: log::ProposeDated, echo: Echo, reply: Reply<Propose<M>>, cx: Cx<'_, '_>) {
     cx.call(propose, reply.deadline(), move |done| {
+        let done = done.map_err(|error| match error {
+            CallError::Refused(why) if why == log::KEY_REUSED => reused_key(),
+            error => error,
+        });
         then(move |_, cx| reply.send(done.and_then(|done| committed::<M>(done.index, &done.reply, echo)), cx))
     });
+}
+
+/// After a deployment has changed the command's type, a repeated call looks like another one. So the outcome is unknown.
+fn reused_key() -> CallError {
+    CallError::Failed(
+        "the idempotency key was used for another request in the last minutes, so this call was not applied. If it \
+         repeats a command whose type has changed since, that command is done: read the state. Otherwise use a new key"
+            .into(),
+    )
 }
 
 fn committed<M: StateMachine>(index: u64, reply: &[u8], echo: Echo) -> Result<Committed<M::Output>, CallError> {
@@ -342,9 +355,7 @@ fn committed<M: StateMachine>(index: u64, reply: &[u8], echo: Echo) -> Result<Co
     };
     let decoded = postcard::take_from_bytes::<Outcome>(reply);
     if decoded.as_ref().is_ok_and(|(_, echoed)| echo.contradicts(echoed)) {
-        let repetition: &str =
-            "If this only repeats a request, and the command's type has changed since, the request is done";
-        return Err(CallError::Refused(format!("{}. {repetition}", log::KEY_REUSED)));
+        return Err(reused_key());
     }
     match decoded.map(|(outcome, _)| outcome) {
         Ok(Outcome::Done { time_ms, output }) => done(FIRST_LEVEL, time_ms, output),

@@ -354,7 +354,9 @@ fn a_key_fits_only_its_command_in_an_older_program_and_on_a_stopped_machine() {
     for is_stopped in [false, true] {
         world.block_on(old.propose_with_key_async(7, Old { spent: 100 }, TIMEOUT)).unwrap();
         let other = world.block_on(old.propose_with_key_async(7, Old { spent: 900 }, TIMEOUT));
-        assert!(other.is_err_and(|why| why.to_string().contains("another request")), "stopped: {is_stopped}");
+        let why = other.expect_err("the key is used");
+        assert!(why.to_string().contains("another request"), "stopped: {is_stopped}");
+        assert_eq!(why.effect(), nodewright::error::Effect::Unknown, "it may be the first command in another form");
         world.block_on(new.propose_async(New::seeded(1), TIMEOUT)).unwrap();
         world.run_for(Duration::from_secs(3));
     }
