@@ -34,15 +34,19 @@ pub(super) fn parse<T: Parser>() -> Result<T, CliError> {
     })
 }
 
-/// A script of an earlier version may use an option that is gone. Tells its author where to find the replacement.
+/// The options of the previous release that are gone, each with its upgrade step.
+const REMOVED_OPTIONS: [(&str, &str); 4] = [
+    ("--atomic", "drop --atomic: a write by filter is atomic unless it has --batches"),
+    ("--within", "write --timeout for --within"),
+    ("--demand-index", "write --require-index for --demand-index"),
+    ("--examined-max", "write --max-examined for --examined-max"),
+];
+
 fn with_upgrade_tip(mut error: clap::Error) -> clap::Error {
-    if error.kind() == clap::error::ErrorKind::UnknownArgument {
-        let mut tips = match error.get(ContextKind::Suggested) {
-            Some(ContextValue::StyledStrs(tips)) => tips.clone(),
-            _ => Vec::new(),
-        };
-        tips.push("if an earlier version had this option, CHANGELOG.md names the upgrade step".into());
-        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
+    let Some(ContextValue::String(option)) = error.get(ContextKind::InvalidArg) else { return error };
+    if let Some((_, step)) = REMOVED_OPTIONS.iter().find(|(removed, _)| removed == option) {
+        error.remove(ContextKind::SuggestedArg);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![(*step).into()]));
     }
     error
 }

@@ -1,7 +1,7 @@
 //! The options by which a command finds the nodes of a running cluster.
 
 use super::CliError;
-use super::serving::folder_access::ServerAddresses;
+use super::serving::folder_access::ServerAccess;
 use crate::error::CallError;
 use crate::node::credentials::SECRET_FILE;
 use crate::node::{NodeClient, are_several_nodes};
@@ -22,7 +22,7 @@ pub(super) struct ClusterArgs {
     /// File with the cluster secret, if the nodes use one
     #[arg(long, env = "NODEWRIGHT_SECRET_FILE", value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// Directory of `mesh`, of the `up` command of docs, ring, stego or cloud, or of a lone `serve`; replaces --at and --secret-file
+    /// Directory of `mesh`, of the `up` command of docs, ring, stego or cloud, or of a running server; replaces --at and --secret-file
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
@@ -31,7 +31,7 @@ impl ClusterArgs {
     /// Returns the directory of `--dir`, unless the command should ask a server that runs in it.
     #[cfg(feature = "replicated_log")]
     pub(super) fn dir(&self) -> Option<&Path> {
-        self.dir.as_deref().filter(|dir| ServerAddresses::in_folder(dir).is_none())
+        self.dir.as_deref().filter(|dir| ServerAccess::in_folder(dir).is_none())
     }
 
     /// Returns the addresses of the nodes, and the credentials for them.
@@ -54,7 +54,9 @@ impl ClusterArgs {
     }
 
     fn secret_file(&self) -> Option<PathBuf> {
-        // A server that was given a secret has none in its directory.
+        if let Some(server) = self.dir.as_deref().and_then(ServerAccess::in_folder) {
+            return server.secret_file.or_else(|| self.secret_file.clone());
+        }
         let in_dir = self.dir.as_ref().map(|dir| dir.join(SECRET_FILE));
         in_dir.filter(|file| file.exists() || self.secret_file.is_none()).or_else(|| self.secret_file.clone())
     }
@@ -100,7 +102,7 @@ pub(super) fn unanswered(error: &CallError) -> String {
 
 /// Reads the addresses of the nodes from the file that the starting command has written.
 fn addresses_in(dir: &Path) -> Option<Vec<String>> {
-    if let Some(server) = ServerAddresses::in_folder(dir) {
+    if let Some(server) = ServerAccess::in_folder(dir) {
         return Some(vec![server.listen]);
     }
     let read = |name| std::fs::read_to_string(dir.join(name)).ok();

@@ -1,6 +1,8 @@
 //! `nodewright health`: checks a running node through the same encrypted port that its peers use.
 
 use super::CliError;
+use super::cluster_args::security_of;
+use super::serving::folder_access::ServerAccess;
 use super::terminal::{Colour, Terminal};
 use super::values::duration;
 use crate::id::Kind;
@@ -8,7 +10,6 @@ use crate::node::services::STATS;
 use crate::protocol::request::{Message, ReplyStatus};
 use crate::transport::Security;
 use crate::transport::client::ClientLink;
-use crate::transport::keys::ClusterSecret;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -24,7 +25,7 @@ Address and secret may also come from the environment (NODEWRIGHT_LISTEN, NODEWR
 a container.
 
 Examples:
-  nodewright health --addr 127.0.0.1:8888
+  nodewright health --dir data
   nodewright health --addr 127.0.0.1:8888 --alive
   nodewright health --addr 172.28.0.2:8888 --secret-file cluster.secret --json
 
@@ -36,6 +37,9 @@ pub(crate) struct Args {
     /// File with the cluster secret, if the node uses one
     #[arg(long, env = "NODEWRIGHT_SECRET_FILE", value_name = "FILE")]
     secret_file: Option<PathBuf>,
+    /// Directory of the running node; replaces --addr and --secret-file
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
     /// Ask only whether the process lives, and all its threads answer
     #[arg(long)]
     alive: bool,
@@ -49,14 +53,13 @@ pub(crate) struct Args {
 
 /// Runs the subcommand.
 pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
-    let security = match &args.secret_file {
-        Some(path) => {
-            let secret = ClusterSecret::load(path).map_err(CliError::usage)?;
-            ClientLink::credentials(secret).map_err(CliError::failed)?
-        }
-        None => Security::LoopbackOnly,
-    };
-    let asked = ask(args, &security).and_then(|stats| obstacle(&stats, args.alive).map_or(Ok(stats), Err));
+    let server = args.dir.as_deref().map(ServerAccess::of_one_node).transpose();
+    let running = server.as_ref().ok().and_then(Option::as_ref);
+    let address = running.map_or(&args.addr, |server| &server.listen).clone();
+    let secret_file = running.and_then(|server| server.secret_file.as_deref()).or(args.secret_file.as_deref());
+    let security = security_of(secret_file)?;
+    let asked = server.map_err(|error| error.message).and_then(|_| ask(&address, args, &security));
+    let asked = asked.and_then(|stats| obstacle(&stats, args.alive).map_or(Ok(stats), Err));
     if args.json {
         match &asked {
             Ok(stats) => terminal.json(
@@ -66,7 +69,8 @@ pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         }
         return asked.map(drop).map_err(|_| CliError::told());
     }
-    let stats = asked.map_err(|why| CliError::failed(format!("{} is not healthy: {why}", args.addr)))?;
+    let node = args.dir.as_ref().map_or(address, |dir| format!("the node in {}", dir.display()));
+    let stats = asked.map_err(|why| CliError::failed(format!("{node} is not healthy: {why}")))?;
     let peers = stats["peers"].as_array().cloned().unwrap_or_default();
     let is = |peer: &&Value, key: &str| peer[key].as_bool().unwrap_or(false);
     let up =
@@ -91,10 +95,10 @@ fn obstacle(stats: &Value, alive_is_enough: bool) -> Option<String> {
 }
 
 /// Requests the node's statistics.
-fn ask(args: &Args, security: &Security) -> Result<Value, String> {
+fn ask(address: &str, args: &Args, security: &Security) -> Result<Value, String> {
     let within_ms = u32::try_from(args.timeout.as_millis()).unwrap_or(u32::MAX);
     let unreachable = |error| format!("{error}. Check that the node runs, and check --addr and --secret-file");
-    let mut link = ClientLink::connect(&args.addr, security, args.timeout).map_err(unreachable)?;
+    let mut link = ClientLink::connect(address, security, args.timeout).map_err(unreachable)?;
     let params = if args.alive { Vec::new() } else { vec![("health".into(), "true".into())] };
     let mut block = Vec::new();
     let request = Message::Request { id: 1, kind: Kind::of(STATS), version: 1, within_ms, params };

@@ -1,6 +1,7 @@
 //! `nodewright login`: asks a running node or peer for a new login address.
 
 use super::CliError;
+use super::serving::folder_access::ServerAccess;
 use super::terminal::Terminal;
 use super::tls::ClientTlsArgs;
 use crate::http::BearerToken;
@@ -18,25 +19,34 @@ const ANSWER_BYTES_MAX: u64 = 16 << 10;
 #[command(after_help = "\
 The address works once, within 24 hours. The browser then keeps a cookie for 7 days.
 
-Example:
+Examples:
+  nodewright login --dir data
   nodewright login 127.0.0.1:8080 --token-file data/pages.token
 
 Exit status: 0 ok, 1 refused or unreachable, 2 wrong usage")]
 pub(crate) struct Args {
     /// Address of the page, as given to --http; write https://HOST:PORT for TLS
-    #[arg(value_name = "HOST:PORT")]
-    address: String,
+    #[arg(value_name = "HOST:PORT", required_unless_present = "dir")]
+    address: Option<String>,
+    /// Directory of the running node, which gives the address and the token
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
     /// File with the page's token; in the data directory, that is client.token for documents, else pages.token
-    #[arg(long, value_name = "FILE")]
-    token_file: PathBuf,
+    #[arg(long, value_name = "FILE", required_unless_present = "dir")]
+    token_file: Option<PathBuf>,
     #[command(flatten)]
     tls: ClientTlsArgs,
 }
 
 /// Runs the subcommand.
 pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
-    let address = Endpoint::new(&args.address, args.tls.roots()?.as_ref());
-    terminal.line(&login_url(&address, &args.token_file)?);
+    let page = args.dir.as_deref().map(ServerAccess::of_one_node).transpose()?.and_then(|server| server.page);
+    let (url, token_file) = page.map_or((None, None), |page| (Some(page.url), page.token_file));
+    let address = args.address.clone().or(url);
+    let address = address.ok_or_else(|| CliError::failed("this node has no page: restart it with --http HOST:PORT"))?;
+    let token_file = args.token_file.clone().or(token_file);
+    let token_file = token_file.ok_or_else(|| CliError::usage("the page's token is in no file: add --token-file"))?;
+    terminal.line(&login_url(&Endpoint::new(&address, args.tls.roots()?.as_ref()), &token_file)?);
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use crate::protocol::replicated_log::{GroupSource, NewGroup};
 use std::time::UNIX_EPOCH;
 
 /// More entries than a cluster is assumed to have taken after its backup.
-const LOST_ENTRIES_MAX: u64 = 1 << 36;
+pub(super) const LOST_ENTRIES_MAX: u64 = 1 << 36;
 
 /// Returns a new group whose indexes lie above those of every earlier one: no log takes an entry each microsecond.
 /// JavaScript's numbers hold such indexes exactly until the year 2255.

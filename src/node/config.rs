@@ -177,6 +177,9 @@ impl Config {
                 }
                 self.values.insert(key.id(), Given { value, origin, place: place.into(), key: key.id() });
             }
+            None if name.ends_with("token_on_loopback") => {
+                self.problems.push(format!("{place}: delete '{name}': a token now holds for every client"));
+            }
             None => {
                 let near = known.iter().map(|key| path(key.id())).map(|key| (distance(name, &key), key)).min();
                 let meant = near.filter(|(distance, _)| *distance <= 1 + name.len() / 3);

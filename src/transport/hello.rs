@@ -143,10 +143,13 @@ pub enum HandshakeError {
         ours: u32,
     },
     /// Only one side encrypts its links.
-    #[error("one side has a cluster secret and the other has none: give all nodes the same secret file")]
+    #[error(
+        "one side has a cluster secret and the other has none: give all nodes and commands the same secret file; a lone \
+         server keeps it as cluster.secret in its directory"
+    )]
     Mode,
     /// The cluster secrets differ (or the first message was damaged).
-    #[error("the cluster secrets differ: give all nodes the same secret file")]
+    #[error("the cluster secrets differ: give all nodes and commands the same secret file")]
     WrongSecret,
     /// A handshake message is invalid: damaged, replayed or forged.
     #[error("a handshake message is damaged, replayed or forged")]

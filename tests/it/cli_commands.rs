@@ -38,9 +38,9 @@ impl Drop for Dir {
 }
 
 #[test]
-fn an_option_that_is_gone_points_to_the_upgrade_steps() {
+fn an_option_that_is_gone_names_its_upgrade_step() {
     let refused = nodewright(Path::new("."), &["docs", "delete", "people", "--where", "{}", "--atomic"]);
-    assert!(refused.status.code() == Some(2) && said(&refused).contains("CHANGELOG.md"), "{}", said(&refused));
+    assert!(refused.status.code() == Some(2) && said(&refused).contains("drop --atomic"), "{}", said(&refused));
 }
 
 #[test]

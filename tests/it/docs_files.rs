@@ -402,5 +402,10 @@ fn a_restore_gives_out_no_revision_a_second_time() {
     json(&["restore", &file, "--at", &old.at]);
     let other = Served::start(&dir.path("other"));
     refused(&["restore", &file, "--at", &other.at], 1, "--reuse-revisions");
+    // An index above that of the backup proves nothing: the backed-up store has gone on, too.
+    let mut client = other.client();
+    client.create_collection("d").expect("new");
+    (0..last).for_each(|n| _ = client.put("d", "a", &value!({ "n": n }), None).expect("it is put"));
+    refused(&["restore", &file, "--at", &other.at], 1, "--reuse-revisions");
     json(&["restore", &file, "--reuse-revisions", "--at", &other.at]);
 }

@@ -2,7 +2,7 @@
 
 use crate::cli::CliError;
 use crate::cli::pages::ChildPage;
-use crate::cli::serving::folder_access::{ServerAddresses, provide_secret, provide_token};
+use crate::cli::serving::folder_access::{ServerAccess, provide_secret, provide_token};
 use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT, await_cluster};
 use crate::cli::supervise::{self, ChildEvent, Restart, Supervisor, keep};
 use crate::node::NodeClient;
@@ -172,8 +172,8 @@ fn name_of(number: usize) -> String {
 
 /// Connects to the cloud in this directory. Waits for a cloud that is starting.
 pub(super) fn client_of(dir: &Path) -> Result<NodeClient, CliError> {
-    if let Some(server) = ServerAddresses::in_folder(dir) {
-        return connect(vec![server.listen], Some(&dir.join(SECRET_FILE)));
+    if let Some(server) = ServerAccess::in_folder(dir) {
+        return connect(vec![server.listen], server.secret_file.as_deref());
     }
     await_cluster(dir, START_TIMEOUT);
     connect_in(dir)

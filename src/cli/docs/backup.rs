@@ -1,7 +1,7 @@
 //! Copies a whole store into one file while the store runs.
 //!
 //! ```text
-//!   {"backup":2}
+//!   {"backup":2,"cluster":"5f0c2a9e71d4b386"}
 //!   {"c":"people","d":{..}}                        documents, read one collection after the other
 //!   {"c":"people","put":{..}}  {"c":"people","deleted":"ada"}  {"dropped":"people"}
 //!                                                  all changes since the backup began
@@ -45,13 +45,14 @@ pub(super) struct BackupArgs {
 pub(super) fn backup(args: &BackupArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut target = args.at.open_to_read(terminal)?;
     let (start, names) = listed(&mut target)?;
+    let cluster = target.cluster_id()?;
     let out = LineOutput::create(&args.file)?;
     let changes = BackupChanges { lines: out.hold()?, through: start, count: 0 };
     // A slow reader of a pipe must not hold up the backup until the nodes have forgotten its changes.
     let waiting = out.is_stream().then(|| out.hold()).transpose()?;
     let mut backup = Backup { target: &mut target, out, waiting, checksum: 0, changes };
     let bar = progress(None, "backup", args.at.json);
-    backup.line(&json!({ "backup": VERSION }).to_string())?;
+    backup.line(&json!({ "backup": VERSION, "cluster": cluster }).to_string())?;
     for collection in names {
         backup.collection(collection["name"].as_str().unwrap_or_default(), |documents| bar.inc(documents))?;
     }

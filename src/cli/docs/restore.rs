@@ -10,6 +10,7 @@ use super::target::{StoreArgs, StoreTarget};
 use super::transfer::progress;
 use crate::cli::CliError;
 use crate::cli::input_file::InputFile;
+use crate::cli::new_group::LOST_ENTRIES_MAX;
 use crate::cli::serving::stop_requests;
 use crate::cli::terminal::Terminal;
 use crate::error::Effect;
@@ -36,8 +37,8 @@ unless another client has changed a document or added an index there.
 After `kill -9` or a power failure, drop them yourself: they may be incomplete.
 Stop the programs that write to these collections. If one stores an id before the restore does, its document stays, and the
 exit status is 3.
-In a new directory, revisions and watch tokens lie above all earlier ones, so an outdated one is refused. An existing store
-cannot skip numbers: if its log has not reached the index of the backup, the restore needs --reuse-revisions.
+Clients may still hold revisions and watch tokens of the backed-up store. That store and a new directory go on above them,
+so outdated ones are refused. Any other store could give out the same numbers again, and needs --reuse-revisions.
 Backups of all earlier versions can be restored. If their documents break today's rules for an index, all documents are
 restored, and a warning names the index that was not created.
 
@@ -59,6 +60,7 @@ pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), Cli
     let mut file = InputFile::open(&args.file)?.with_length().map_err(|error| refused(error.to_string()))?;
     let plan = RestorePlan::read(&mut file).map_err(refused)?;
     file.rewind().map_err(|error| refused(error.to_string()))?;
+    let is_new = !args.at.has_store();
     let mut target = args.at.open_or_create_above(plan.index, terminal)?;
     let stats = target.client.collections();
     let stats = target.well(stats)?;
@@ -72,13 +74,16 @@ pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), Cli
         )));
     }
     let index = stats["index"].as_u64().unwrap_or(0);
-    if index < plan.index && !args.reuse_revisions {
-        return Err(CliError::failed(format!(
-            "the store is at index {index} and the backup at {}, so the documents would get revisions that clients may \
-             hold for older versions of them (nothing was done). Restore into a new directory with --dir, serve it, and \
-             let other nodes join. If no client has kept a revision or a watch token, add --reuse-revisions",
-            plan.index
-        )));
+    // The backed-up store may have gone on for long after the backup, so only its own log knows a safe index.
+    let is_same_log = plan.cluster.is_some() && plan.cluster == target.cluster_id()?;
+    let is_above = is_new || index >= plan.index.saturating_add(if is_same_log { 0 } else { LOST_ENTRIES_MAX });
+    if !is_above && !args.reuse_revisions {
+        return Err(CliError::failed(
+            "nothing shows that this store has passed the revisions of the backed-up one, so an outdated revision that a \
+             client has kept could match a restored document (nothing was done). Restore into a new directory with \
+             --dir, serve it, and let other nodes join. If no client has kept a revision or a watch token, add \
+             --reuse-revisions",
+        ));
     }
     let bar = progress(file.length(), "restore", args.at.json);
     let (inserts, created, refused_indexes) = (Inserts::new(), Vec::new(), Vec::new());
@@ -112,6 +117,8 @@ struct RestorePlan {
     documents: u64,
     /// The log index of the state in the backup. No revision in that state is higher.
     index: u64,
+    /// The id of the backed-up store's log, if the file names it.
+    cluster: Option<String>,
     /// By collection and id, the number of the last line that changes a document. Earlier lines for it are ignored.
     changed: BTreeMap<(String, String), u64>,
 }
@@ -137,7 +144,7 @@ impl RestorePlan {
         let mut lines = Lines::new(BufReader::new(Decoder::new(file)));
         let (mut checksum, mut number, mut end, mut index) = (0, 0, None, 0);
         let (mut collections, mut dropped) = (Vec::new(), BTreeMap::new());
-        let (mut first_version, mut changed) = (None, BTreeMap::new());
+        let (mut first_version, mut cluster, mut changed) = (None, None, BTreeMap::new());
         while let Some(line) = lines.next()? {
             number += 1;
             // A copy through Windows may have changed the line breaks.
@@ -150,7 +157,7 @@ impl RestorePlan {
                 return Err(format!("line {number} follows the end marker"));
             }
             match value["backup"].as_u64() {
-                Some(VERSION) if number == 1 => {}
+                Some(VERSION) if number == 1 => cluster = value["cluster"].as_str().map(String::from),
                 Some(1) if number == 1 => first_version = Some(FirstVersion::new(&value)),
                 Some(other) if number == 1 => {
                     return Err(format!("it has version {other}, this program reads up to {VERSION}: use a newer one"));
@@ -191,7 +198,7 @@ impl RestorePlan {
         };
         let documents = documents(&collections);
         let collections = collections.iter().filter_map(described).collect();
-        Ok(RestorePlan { collections, documents, index, changed })
+        Ok(RestorePlan { collections, documents, index, cluster, changed })
     }
 }
 

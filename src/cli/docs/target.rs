@@ -4,7 +4,7 @@ use super::failed;
 use crate::cli::CliError;
 use crate::cli::new_group::new_group;
 use crate::cli::progress::styled_bar;
-use crate::cli::serving::folder_access::{ServerAddresses, token_in};
+use crate::cli::serving::folder_access::{ServerAccess, WebAccess, token_in};
 use crate::cli::serving::no_documents;
 use crate::cli::store_folder::{FolderClaim, Layout, await_cluster, check_addresses};
 use crate::cli::terminal::Terminal;
@@ -34,10 +34,10 @@ pub(super) struct StoreArgs {
     /// HTTP addresses of nodes, tried in turn; write https://HOST:PORT for TLS [env: NODEWRIGHT_AT, unless --dir is given]
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = address)]
     at: Vec<String>,
-    /// Directory of a cluster started by `docs up`, of a lone `docs serve`, or of a store to open in this process
+    /// Directory of a cluster started by `docs up`, of a running server, or of a store to open in this process
     #[arg(long, value_name = "DIR", conflicts_with = "at")]
     dir: Option<PathBuf>,
-    /// File with the HTTP token that the nodes require; default: client.token in --dir
+    /// File with the HTTP token that the nodes require; default: that of the store in --dir
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     #[command(flatten)]
@@ -187,17 +187,24 @@ impl StoreArgs {
     }
 
     fn find<'t>(&self, terminal: &'t Terminal, only_reads: bool) -> Result<StoreTarget<'t>, CliError> {
-        let nodes = match &self.dir {
-            None => self.addresses()?,
+        let (nodes, token_file) = match &self.dir {
+            None => (self.addresses()?, None),
             Some(dir) => match ClusterFile::load(dir)? {
                 Some(cluster) => {
                     Layout::Docs.check(dir)?;
                     let addresses = Vec::from_iter(cluster.nodes.into_iter().map(|node| node.http));
                     check_addresses(dir, &addresses)?;
-                    addresses
+                    (addresses, token_in(dir))
                 }
-                None => match ServerAddresses::in_folder(dir).and_then(|server| server.http) {
-                    Some(url) => vec![url],
+                None => match ServerAccess::in_folder(dir).map(|server| server.documents) {
+                    Some(Some(WebAccess { url, token_file })) => (vec![url], token_file),
+                    Some(None) => {
+                        return Err(CliError::failed(format!(
+                            "the server in {} serves no documents over HTTP (nothing was done): if it has documents, \
+                             restart it with --http, or name another node with --at",
+                            dir.display()
+                        )));
+                    }
                     None => return self.open_here(dir, only_reads, None, terminal),
                 },
             },
@@ -207,7 +214,7 @@ impl StoreArgs {
             return Err(CliError::usage(why));
         }
         let mut client = HttpClient::new(nodes);
-        if let Some(path) = self.token_file.clone().or_else(|| token_in(self.dir.as_ref()?)) {
+        if let Some(path) = self.token_file.clone().or(token_file) {
             client = client.token(BearerToken::load(path).map_err(CliError::usage)?);
         }
         if let Some(roots) = self.tls.roots()? {
@@ -306,6 +313,12 @@ impl StoreTarget<'_> {
     /// Returns whether the store runs only as long as this command.
     pub(super) fn is_embedded(&self) -> bool {
         self.embedded.is_some()
+    }
+
+    /// Returns the id of the store's log. Nodes of version 0.3.0 do not tell it.
+    pub(super) fn cluster_id(&mut self) -> Result<Option<String>, CliError> {
+        let status = self.client.status();
+        Ok(self.well(status)?["log"]["cluster"].as_str().map(String::from))
     }
 
     /// Returns `None` while an index is being built, after a short pause. Then returns why the build was refused, if it was.

@@ -33,7 +33,10 @@ pub(super) fn run(
         PeerCommand::Inspect { file } => return inspect(file, json, terminal),
         PeerCommand::View { out: Some(path), .. } => Some(Delivery::open(Some(path))?),
         PeerCommand::View { .. } if json || !io::stdout().is_terminal() || !io::stdin().is_terminal() => {
-            return Err(CliError::usage("there is no terminal for the picture: use --out FILE (nothing was counted)"));
+            return Err(CliError::usage(
+                "there is no terminal for the picture (nothing was counted): look at it in a terminal or on the peer's \
+                 page. If the owner allows saving, --out FILE writes it to a file",
+            ));
         }
         PeerCommand::View { .. } => Some(Delivery::open(None)?),
         _ => None,

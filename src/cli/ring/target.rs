@@ -1,7 +1,7 @@
 //! Makes the client of a command, and turns its errors into exit statuses.
 
 use crate::cli::CliError;
-use crate::cli::serving::folder_access::{ServerAddresses, token_in};
+use crate::cli::serving::folder_access::ServerAccess;
 use crate::cli::store_folder::{await_cluster, await_start, check_addresses, is_claimed};
 use crate::cli::supervise::LOOK;
 use crate::cli::terminal::Terminal;
@@ -34,7 +34,7 @@ pub(super) struct RingArgs {
     /// Addresses of a gateway or of nodes, tried in turn; write https://HOST:PORT for TLS
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', env = "NODEWRIGHT_RING")]
     at: Vec<String>,
-    /// Directory of a ring started by `ring up`, or of a lone `ring serve`; default without --at: try 127.0.0.1:8000, then port 7000
+    /// Directory of a ring started by `ring up`, or of a running server; default without --at: try 127.0.0.1:8000, then port 7000
     #[arg(long, value_name = "DIR", conflicts_with = "at")]
     dir: Option<PathBuf>,
     /// File with the token that the ring requires; default: that of the ring in --dir, or in nodes/
@@ -127,13 +127,13 @@ impl RingArgs {
     }
 
     fn in_folder(&self, dir: &Path) -> Result<RingAccess, CliError> {
-        if let Some(server) = ServerAddresses::in_folder(dir) {
-            return Ok(RingAccess { addresses: vec![server.listen], token_file: token_in(dir) });
+        if let Some(server) = ServerAccess::in_folder(dir) {
+            return Ok(RingAccess { addresses: vec![server.listen], token_file: server.ring_token_file });
         }
         await_cluster(dir, self.timeout);
         let none = || {
-            let why: String = format!("{} is not a ring directory: no {RING_FILE}", dir.display());
-            CliError::usage(format!("{why} (nothing was done): only `ring up` writes it; name other nodes with --at"))
+            let why = format!("no server runs in {}, and it has no {RING_FILE} of `ring up`", dir.display());
+            CliError::usage(format!("{why} (nothing was done): start the server, or name running nodes with --at"))
         };
         let ring = RingFile::load(dir)?.ok_or_else(none)?.into_access(dir);
         check_addresses(dir, &ring.addresses)?;
@@ -189,8 +189,9 @@ impl RingTarget<'_> {
         if !self.json {
             // The refusal of an access key explains itself.
             let lacks_token = error.code() == Some(ErrorCode::Auth) && !error.to_string().contains(" key ");
-            let advice = if lacks_token { ": name the ring's token with --token-file" } else { "" };
-            return CliError { status, message: format!("{error}{advice}") };
+            let missing = "the ring's token is missing or wrong (nothing was done): name its file with --token-file, or \
+                           the directory of a running node with --dir";
+            return CliError { status, message: if lacks_token { missing.into() } else { error.to_string() } };
         }
         let mut told = json!({ "problem": { "code": code, "message": error.to_string(), "state": error.effect() } });
         name.into_iter().for_each(|name| told["name"] = name.into());

@@ -1,6 +1,7 @@
 //! The files through which clients reach a server or a local cluster by its folder.
 //!
-//! Only the user who runs the server can read these files, so a command with `--dir` needs no further option.
+//! Only the user who runs the server can read these files. They hold the credentials, or name the files that the server
+//! was given, so a command with `--dir` needs no further option.
 
 use crate::cli::CliError;
 use crate::node::credentials::{self, SECRET_FILE, TOKEN_FILE};
@@ -11,7 +12,7 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The file with the [`ServerAddresses`]. Its server holds a lock on it, so the file of a crashed server is ignored.
+/// The file with the [`ServerAccess`]. Its server holds a lock on it, so the file of a crashed server is ignored.
 const ADDRESSES_FILE: &str = "server.json";
 
 /// Returns the file with the secret of the local cluster in `dir`. The first call creates it.
@@ -36,16 +37,27 @@ pub(in crate::cli) fn token_in(dir: &Path) -> Option<PathBuf> {
     Some(dir.join(TOKEN_FILE)).filter(|file| file.exists())
 }
 
-/// Where a server answers that keeps its token in its own folder.
+/// How the clients on this machine reach a running server.
 #[derive(Serialize, Deserialize)]
-pub(in crate::cli) struct ServerAddresses {
+pub(in crate::cli) struct ServerAccess {
     /// The address for nodes, operators, and clients of files and image tasks.
     pub(in crate::cli) listen: String,
-    /// The URL of the REST API, if the server has documents.
-    pub(in crate::cli) http: Option<String>,
+    pub(in crate::cli) secret_file: Option<PathBuf>,
+    /// The file with the token for the ring at `listen`.
+    pub(in crate::cli) ring_token_file: Option<PathBuf>,
+    /// The REST API, if the server has one.
+    pub(in crate::cli) documents: Option<WebAccess>,
+    /// The web page, if the server has one.
+    pub(in crate::cli) page: Option<WebAccess>,
 }
 
-impl ServerAddresses {
+#[derive(Serialize, Deserialize)]
+pub(in crate::cli) struct WebAccess {
+    pub(in crate::cli) url: String,
+    pub(in crate::cli) token_file: Option<PathBuf>,
+}
+
+impl ServerAccess {
     /// Returns the addresses of the server that runs in `dir` now.
     pub(in crate::cli) fn in_folder(dir: &Path) -> Option<Self> {
         let file = File::open(dir.join(ADDRESSES_FILE)).ok()?;
@@ -53,23 +65,34 @@ impl ServerAddresses {
         is_running.then(|| serde_json::from_reader(io::BufReader::new(file)).ok())?
     }
 
+    /// Like [`ServerAccess::in_folder`], for a command that asks exactly one node.
+    pub(in crate::cli) fn of_one_node(dir: &Path) -> Result<Self, CliError> {
+        Self::in_folder(dir).ok_or_else(|| {
+            CliError::failed(format!(
+                "no server runs in {}: start it, or name the directory of one node. An `up` command keeps the \
+                 directories of its nodes inside its own",
+                dir.display()
+            ))
+        })
+    }
+
     /// Lets clients find the addresses in `dir`, until the result is dropped.
-    pub(super) fn publish(&self, dir: &Path) -> io::Result<PublishedAddresses> {
+    pub(super) fn publish(&self, dir: &Path) -> io::Result<PublishedAccess> {
         let path = dir.join(ADDRESSES_FILE);
         private::replace(&path, &serde_json::to_vec_pretty(self)?)?;
         let file = File::options().write(true).open(&path)?;
         file.lock()?;
-        Ok(PublishedAddresses { path, _locked: file })
+        Ok(PublishedAccess { path, _locked: file })
     }
 }
 
-/// See [`ServerAddresses::publish`].
-pub(super) struct PublishedAddresses {
+/// See [`ServerAccess::publish`].
+pub(super) struct PublishedAccess {
     path: PathBuf,
     _locked: File,
 }
 
-impl Drop for PublishedAddresses {
+impl Drop for PublishedAccess {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.path); // without its lock, a leftover is ignored
     }

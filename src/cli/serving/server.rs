@@ -1,26 +1,25 @@
 //! A configured node that reports its mistakes in the words of its configuration.
 
-#[cfg(feature = "replicated_log")]
-use super::folder_access::{PublishedAddresses, ServerAddresses};
+use super::folder_access::{PublishedAccess, ServerAccess, WebAccess};
 use crate::cli::CliError;
 #[cfg(feature = "replicated_log")]
 use crate::cli::store_folder::{FolderClaim, Layout};
 use crate::component::Plan;
-use crate::node::Guard;
-use crate::node::{Config, Node, Running, StartError, Wording};
+use crate::node::credentials::{SECRET_FILE, TOKEN_FILE};
+use crate::node::{Config, Guard, Node, Running, StartError, Wording};
+use std::path::{Path, PathBuf};
 
 pub(in crate::cli) struct Server {
     /// The command may add callbacks before the start.
     pub(in crate::cli) node: Node,
     wording: Wording,
-    #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
-    has_documents: bool,
+    /// The values as the node has got them.
+    config: Config,
     #[cfg(feature = "replicated_log")]
     _claim: Option<FolderClaim>,
-    /// Set while clients find this server, and its token, by its folder.
-    #[cfg(feature = "replicated_log")]
-    #[cfg_attr(not(feature = "cloud"), allow(dead_code, reason = "only the server of a service reads it"))]
-    pub(super) published: Option<PublishedAddresses>,
+    /// Set while clients find this server by its folder.
+    _published: Option<PublishedAccess>,
+    has_own_token: bool,
 }
 
 impl Server {
@@ -42,12 +41,11 @@ impl Server {
         Ok(Server {
             node,
             wording: config.wording(),
-            #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
-            has_documents: config.has_part("documents"),
+            config: config.clone().resolved(),
             #[cfg(feature = "replicated_log")]
             _claim: None,
-            #[cfg(feature = "replicated_log")]
-            published: None,
+            _published: None,
+            has_own_token: false,
         })
     }
 
@@ -63,28 +61,57 @@ impl Server {
         if let Some(dir) = self.node.log_dir() {
             self._claim = Some(FolderClaim::take(dir, Layout::Node)?);
         }
-        #[cfg(feature = "replicated_log")]
-        let dir = self.node.log_dir().map(std::path::PathBuf::from);
+        let log_dir = cfg_select! {
+            feature = "replicated_log" => self.node.log_dir().map(PathBuf::from),
+            _ => None::<PathBuf>,
+        };
         let bound = self.node.bind().map_err(|error| self.refused(&error))?;
-        #[cfg(feature = "replicated_log")]
-        let (has_own_token, listen) = (bound.has_own_token(), bound.local_addr().to_string());
+        self.has_own_token = bound.has_own_token();
+        let listen = bound.local_addr().to_string();
         let running = bound.start().map_err(|error| self.refused(&error))?;
         #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
-        if let Some(dir) = &dir {
-            super::no_documents::update(&running, dir, self.has_documents);
+        if let Some(dir) = &log_dir {
+            super::no_documents::update(&running, dir, self.config.has_part("documents"));
         }
-        #[cfg(feature = "replicated_log")]
-        if let Some(dir) = dir.filter(|_| has_own_token) {
-            let http = cfg_select! {
-                feature = "http" => running.http_addr().map(|address| format!("{}://{address}", running.web_scheme())),
-                _ => None,
-            };
+        if let Some(dir) = log_dir.or_else(|| self.config.get("dir")) {
             // A server must also start on a full disk, so that its users can delete data.
             let unpublished =
                 |error: &std::io::Error| log::warn!("{}: {error}: clients need --at, not --dir", dir.display());
-            self.published = ServerAddresses { listen, http }.publish(&dir).inspect_err(unpublished).ok();
+            self._published = self.access(&running, listen, &dir).publish(&dir).inspect_err(unpublished).ok();
         }
         Ok(running)
+    }
+
+    /// Returns whether the node has started with the token in its own directory.
+    #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+    pub(super) fn has_own_token(&self) -> bool {
+        self.has_own_token
+    }
+
+    #[cfg_attr(not(feature = "pages"), allow(unused_variables, reason = "only pages have further addresses"))]
+    fn access(&self, running: &Running, listen: String, dir: &Path) -> ServerAccess {
+        // A credential from a pipe cannot be read again.
+        let readable = |path: PathBuf| std::path::absolute(path).ok().filter(|file| file.is_file());
+        let file = |key: &str, default: &str| readable(self.config.get(key).unwrap_or_else(|| dir.join(default)));
+        let documents: Option<WebAccess> = cfg_select! {
+            feature = "http" => running.http_addr().map(|address| WebAccess {
+                url: format!("{}://{address}", running.web_scheme()),
+                token_file: file("http.token_file", TOKEN_FILE),
+            }),
+            _ => None,
+        };
+        let page = cfg_select! {
+            feature = "pages" => running.page_addr().map(|address| {
+                let url = format!("{}://{address}", running.web_scheme());
+                // On the port of the REST API, the page takes that token, unless it has its own.
+                let shared = documents.as_ref().filter(|it| it.url == url && !self.config.has("pages.token_file"));
+                let shared = shared.and_then(|it| it.token_file.clone());
+                WebAccess { url, token_file: shared.or_else(|| file("pages.token_file", "pages.token")) }
+            }),
+            _ => None,
+        };
+        let (secret_file, ring_token_file) = (file("secret_file", SECRET_FILE), file("ring.token_file", TOKEN_FILE));
+        ServerAccess { listen, secret_file, ring_token_file, documents, page }
     }
 
     /// A wrong configuration is wrong usage; everything else is a failure.

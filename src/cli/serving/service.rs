@@ -77,7 +77,7 @@ impl Server {
         }
         let dir = self.node.log_dir().map(PathBuf::from);
         let running = self.start()?;
-        let own_dir = dir.filter(|_| self.published.is_some());
+        let own_dir = dir.filter(|_| self.has_own_token());
         let ReadyMessage { facts, line } = up(&running);
         // A supervisor reads one line only, and asks for its own login addresses.
         let page = crate::cli::pages::login_of(&running).filter(|_| json || !supervised);

@@ -37,11 +37,11 @@ pub(super) async fn status(front: Arc<AppState>, asked: HttpRequest) -> Result<R
         },
         _ => Value::Null,
     };
-    let ReplicaStatus { replica, leads, leader, term, commit, applied, voters, learners, hash, unusable, group: _ } =
-        log;
+    let ReplicaStatus { replica, leads, leader, term, commit, applied, voters, learners, hash, unusable, group } = log;
     let body = json!({
         "node": front.store.about(),
         "log": {
+            "cluster": format!("{group:016x}"),
             "replica": format!("{replica:016x}"),
             "leads": leads,
             "leader": leader.map(|leader| name_of(&front, leader)),

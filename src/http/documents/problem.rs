@@ -77,9 +77,10 @@ impl std::error::Error for Problem {}
 /// Returns the HTTP status and the hint for a store error.
 fn of_refusal(why: &StoreError) -> (StatusCode, &'static str) {
     match why {
-        StoreError::NoCollection(_) => {
-            (StatusCode::NOT_FOUND, "`nodewright docs create NAME` or PUT /v1/collections/NAME creates it")
-        }
+        StoreError::NoCollection(_) => (
+            StatusCode::NOT_FOUND,
+            "`nodewright docs create NAME`, the option --create of `add` and `import`, or PUT /v1/collections/NAME creates it",
+        ),
         StoreError::NoDocument { .. } | StoreError::NoIndex { .. } => (StatusCode::NOT_FOUND, "check the name"),
         StoreError::Exists { .. } | StoreError::Unique { .. } | StoreError::Differs(_) => {
             (StatusCode::CONFLICT, "read what is there, then decide")

@@ -33,6 +33,30 @@ fn a_store_with_a_token_gives_strangers_neither_a_key_nor_a_backup() {
 }
 
 #[test]
+fn a_folder_leads_to_its_server_and_to_the_credentials_that_it_was_given() {
+    let (site, port) = (Site::guarded(), Port::keep());
+    let (at, given) = (port.address, "--token-file token --secret-file secret");
+    let _servers = [
+        site.start("docs serve --dir store --listen 127.0.0.1:0 --http 127.0.0.1:0 --token-file token"),
+        site.start(&format!("cloud serve --dir cloud --listen {at} --peers {at} {given}")),
+        site.start("ring serve --dir open --listen 127.0.0.1:0 --http 127.0.0.1:0 --insecure"),
+    ];
+    for dir in ["store", "cloud", "open"] {
+        site.until(&format!("health --dir {dir}"), 0, "healthy");
+        site.until(&format!("cluster members --dir {dir}"), 0, "");
+    }
+    site.until("docs create people --dir store", 0, "");
+    site.until("ring push token --dir cloud", 0, "stored");
+    site.until("ring push token --dir open", 0, "stored");
+    site.until("cloud call Stats --dir cloud", 0, "");
+    site.until("login --dir store", 0, "/login?code=");
+    site.until("login --dir open", 0, "/login?code=");
+    refused(&site, "login --dir cloud", "restart it with --http");
+    refused(&site, "docs list --dir cloud", "restart it with --http");
+    refused(&site, "health --dir nowhere", "no server runs in nowhere");
+}
+
+#[test]
 fn the_token_of_files_and_image_tasks_holds_on_this_machine() {
     for (service, client) in [("ring", "ring list"), ("stego", "stego stats")] {
         let (site, port) = (Site::guarded(), Port::keep());
