@@ -13,7 +13,7 @@ use crate::cli::CliError;
 use crate::error::Effect;
 use crate::http::Problem;
 use crate::http::client::HttpClient;
-use crate::service::documents::query::date_forms::may_be_date;
+use crate::service::documents::query::date_forms::may_mean_date;
 use crate::service::documents::query::patch::is_patch_operator;
 use crate::service::documents::query::{Filter, ID, Path};
 use serde_json::{Map, Value, json};
@@ -103,7 +103,7 @@ fn check_dates(client: &mut HttpClient, collection: &str, patch: &Value) -> Resu
 /// Adds a filter `{path: date}` for each date in `value`, which the patch puts at `path`.
 fn collect_dates(path: &str, value: &Value, dates: &mut Vec<Map<String, Value>>) {
     match value {
-        Value::String(text) if dates.len() < DATES_MAX && may_be_date(text) && path.parse::<Path>().is_ok() => {
+        Value::String(text) if dates.len() < DATES_MAX && may_mean_date(text) && path.parse::<Path>().is_ok() => {
             dates.push(Map::from_iter([(path.into(), value.clone())]));
         }
         Value::Array(items) => items.iter().for_each(|item| collect_dates(path, item, dates)),

@@ -30,13 +30,14 @@ pub(super) fn check_query(collections: &Collections, query: &StoreQuery) -> Resu
 
 /// Checks a filter at the start of the collection, and in the documents with the ids `selected`.
 pub(super) fn check_filter(collection: &Collection, filter: &Filter, selected: &[String]) -> Result<(), StoreError> {
-    let documents = || {
+    let first = || {
         let mut bytes = 0;
-        let sample = collection.documents.iter().take(SAMPLE_MAX).map(|(_, held)| held).take_while(move |held| {
-            bytes += held.document.len() as u64;
+        let documents = collection.documents.iter().take(SAMPLE_MAX).map(|(_, held)| held.document.as_bytes());
+        documents.take_while(move |document| {
+            bytes += document.len() as u64;
             bytes <= IN_PLACE_BYTES
-        });
-        sample.chain(selected.iter().filter_map(|id| collection.get(id))).map(|held| held.document.as_bytes())
+        })
     };
-    Ok(DateOperands::of(filter).check(documents)?)
+    let selected = || selected.iter().filter_map(|id| collection.get(id)).map(|held| held.document.as_bytes());
+    Ok(DateOperands::of(filter).check(first, selected)?)
 }

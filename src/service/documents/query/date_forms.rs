@@ -1,157 +1,170 @@
-//! Refuses a date that is written in another form than the stored dates.
+//! Refuses a filter whose dates would be compared wrongly.
 //!
-//! The store has no type for dates, so it compares them as strings. That gives the order of time only if both sides have
-//! the same form: `"31.12.2020"` is greater than `"2024-03-15"`, and `"…08:00:00Z"` is greater than `"…08:00:00.000Z"`.
-//! An import rewrites dates, so a user who copies one from the file would select the wrong documents.
+//! The store has no type for dates, so it compares them as strings. That gives the order of time only if all dates begin
+//! with their year and have one *form*: the same separators, widths and time zone. For example, `"31.12.2020"` is greater
+//! than `"2024-03-15"`, and `"…08:00:00Z"` is greater than `"…08:00:00.000Z"`.
 //!
-//! A wrong equality selects nothing, but a wrong range can select everything. So a range over ISO 8601 dates takes only
-//! the stored form, and a range over dates that end with their year is always refused: their strings do not sort by time.
-//! The first stored string that fits the operand ends the check, so fields with other strings are not affected.
+//! The check knows no list of wrong cases. If a field holds dates, a comparison must prove that it is right:
+//!
+//! | comparison | passes if |
+//! |---|---|
+//! | a range | all stored dates begin with their year, and have the operand's form |
+//! | an equality with a date | some stored date has the operand's form, or neither side is ISO 8601 |
+//!
+//! A field holds dates if at least half of its different strings are dates. So `"n/a"` among dates changes nothing, and
+//! neither does a date among titles.
 
 use super::condition::Test;
 use super::lean::{Lean, LeanValue};
 use super::text::WantedFields;
-use super::{Filter, Path, QueryError};
+use super::{Filter, ID, Path, QueryError};
 use memchr::memmem::Finder;
 use serde_json::Value;
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Longest text that can be a date, in bytes.
 const DATE_BYTES_MAX: usize = 48;
+/// The longest name of a time zone, such as CEST.
+const ZONE_LETTERS_MAX: usize = 4;
 /// Maximum number of different fields and forms that one filter has checked.
 const OPERANDS_MAX: usize = 16;
+/// So many strings from the start of a collection show what a field holds.
+const SAMPLE_STRINGS: usize = 32;
 const MONTHS: &str = "january february march april may june july august september october november december";
 /// The [`form`] of an ISO date without a time.
 const DAY: &str = "0000-00-00";
-const TIME_WORDS: [&str; 6] = ["t", "z", "am", "pm", "utc", "gmt"];
+const YEAR: &str = "0000";
 
-/// The dates with which a filter compares fields. One operand stands for all others with the same field and form.
+/// The strings with which a filter compares fields. One operand stands for all others with the same field and form.
 #[derive(Default)]
-pub(crate) struct DateOperands(BTreeMap<Comparison, String>);
+pub(crate) struct DateOperands(BTreeMap<(Path, Operator, String), String>);
 
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Comparison {
-    path: Path,
-    /// See [`form`].
-    form: String,
-    /// Whether the operator is `$gte` or `$lt`. These are also right for the start of a date, such as `"2024-03"`.
-    accepts_start: bool,
-    /// Whether the operator compares the order.
-    is_range: bool,
-    /// See [`may_be_date`].
-    is_date: bool,
-}
-
-/// What a stored string shows about a comparison.
-enum Evidence {
-    Fits,
-    Contradicts,
-    /// The string stands for a missing date, as `""` and `"n/a"` do.
-    Nothing,
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Operator {
+    Equality,
+    /// `$gt` and `$lte`.
+    Range,
+    /// `$gte` and `$lt`. These are also right for the start of a date, such as `"2024-03"`.
+    RangeFromStart,
 }
 
 impl DateOperands {
     pub(crate) fn of(filter: &Filter) -> Self {
         let mut operands = BTreeMap::new();
         filter.condition().for_each_test(None, false, &mut |path, test, _| {
-            let accepts_start = matches!(
-                test,
+            let operator = match test {
+                // Programs page through a collection in this way, whatever its ids look like.
+                Test::Compare { order: Ordering::Greater, or_equal: false, .. } if path.root() == ID => return,
                 Test::Compare { order: Ordering::Greater, or_equal: true, .. }
-                    | Test::Compare { order: Ordering::Less, or_equal: false, .. }
-            );
-            let is_range = matches!(test, Test::Compare { .. });
+                | Test::Compare { order: Ordering::Less, or_equal: false, .. } => Operator::RangeFromStart,
+                Test::Compare { .. } => Operator::Range,
+                _ => Operator::Equality,
+            };
             for operand in test.compared_values().iter().map(LeanValue::root) {
                 if let Lean::String(text) = operand
                     && operands.len() < OPERANDS_MAX
-                    && let is_date = may_be_date(text)
-                    && (is_date || is_range && !text.is_empty())
+                    && if operator == Operator::Equality { may_mean_date(text) } else { !text.is_empty() }
                 {
-                    // A longer text is no date, and the message needs only its start.
-                    let text = &text[..text.ceil_char_boundary(DATE_BYTES_MAX + 1)];
-                    let form = if has_no_such_month(text) { text.into() } else { form(text) };
-                    let comparison = Comparison { path: path.clone(), form, accepts_start, is_range, is_date };
-                    operands.entry(comparison).or_insert_with(|| text.to_string());
+                    let text = shortened(text);
+                    operands.entry((path.clone(), operator, form(text))).or_insert_with(|| text.to_string());
                 }
             }
         });
         DateOperands(operands)
     }
 
-    /// Compares the operands with the compact texts of some documents. The first stored value with the right form ends
-    /// the search, so a correct filter usually reads one document.
-    pub(crate) fn check<'d, I: Iterator<Item = &'d [u8]>>(&self, documents: impl Fn() -> I) -> Result<(), QueryError> {
-        for (comparison, operand) in &self.0 {
-            if let Some(stored) = comparison.other_form(documents()) {
-                if !is_iso(&stored) {
-                    return Err(QueryError::Mistake(format!(
-                        "'{}' holds dates such as \"{stored}\". Dates are compared as strings, and these do not sort by \
-                         time, so store them in ISO 8601 first: `docs import` does that with --types",
-                        comparison.path
-                    )));
-                }
-                let advice = match respelled(operand, &stored) {
-                    Some(date) if comparison.form == DAY && date != *operand => {
-                        format!("write \"{date}\" for that moment; for whole days, use $gte and $lt")
-                    }
-                    Some(date) => format!("write \"{date}\""),
-                    None => "write it in the stored form".into(),
-                };
-                return Err(QueryError::Mistake(format!(
-                    "'{}' holds dates such as \"{stored}\", and {} has another form. Dates are compared as strings, so \
-                     {advice}",
-                    comparison.path,
-                    Value::from(operand.as_str())
-                )));
+    /// Compares the operands with the compact texts of documents: the `first` ones of the collection, and those that a
+    /// write has `selected`.
+    pub(crate) fn check<'d, F, S>(&self, first: impl Fn() -> F, selected: impl Fn() -> S) -> Result<(), QueryError>
+    where
+        F: Iterator<Item = &'d [u8]>,
+        S: Iterator<Item = &'d [u8]>,
+    {
+        for ((path, operator, _), operand) in &self.0 {
+            // Beside a date, a word such as "n/a" can only stand for a missing date.
+            let skips_words = is_date(operand);
+            let counts = |text: &String| if skips_words { has_digit(text) } else { !text.is_empty() };
+            let stored = strings_at(path, first()).filter(counts).take(SAMPLE_STRINGS);
+            let stored = BTreeSet::from_iter(stored.chain(strings_at(path, selected()).filter(counts)));
+            // An ISO date in a range shows that the field is meant to hold dates, in whatever language they are written.
+            let expects_dates = *operator != Operator::Equality && is_iso(operand);
+            let dates = Vec::from_iter(stored.iter().map(String::as_str).filter(|it| expects_dates || is_date(it)));
+            if let Some(why) = mistake(*operator, operand, &dates).filter(|_| 2 * dates.len() >= stored.len()) {
+                return Err(QueryError::Mistake(format!("'{path}' holds {why}")));
             }
         }
         Ok(())
     }
 }
 
-impl Comparison {
-    /// Returns a stored date, if the operand cannot be compared with it and fits no other stored string.
-    fn other_form<'d>(&self, documents: impl Iterator<Item = &'d [u8]>) -> Option<String> {
-        let name = format!("{}:", Value::from(self.path.root()));
-        let (name, wanted) = (Finder::new(&name), WantedFields::from_iter([&self.path]));
-        let (mut fields, mut example) = (LeanValue::default(), None);
-        for document in documents.filter(|document| name.find(document).is_some()) {
-            fields.read(document, Some(&wanted));
-            let visited = self.path.try_for_each(fields.root(), |value| {
-                let Lean::String(stored) = value else { return Ok(()) };
-                match self.evidence(stored) {
-                    Evidence::Fits => return Err(()),
-                    Evidence::Contradicts if example.is_none() => example = Some(stored.to_string()),
-                    Evidence::Contradicts | Evidence::Nothing => {}
-                }
-                Ok(())
-            });
-            visited.ok()?;
-        }
-        example
-    }
-
-    fn evidence(&self, stored: &str) -> Evidence {
-        let is_date_range = self.is_range && self.is_date;
-        if is_iso(stored) {
-            let stored = form(stored);
-            let fits = stored == self.form || self.accepts_start && stored.starts_with(&self.form);
-            if fits { Evidence::Fits } else { Evidence::Contradicts }
-        } else if is_date_range && ends_with_year(stored) {
-            Evidence::Contradicts
-        } else if stored.is_empty() || is_date_range && !stored.contains(|c: char| c.is_ascii_digit()) {
-            Evidence::Nothing
-        } else {
-            Evidence::Fits
-        }
-    }
+/// Lists the strings that the documents have at `path`.
+fn strings_at<'d>(path: &Path, documents: impl Iterator<Item = &'d [u8]>) -> impl Iterator<Item = String> {
+    let name = Finder::new(&format!("{}:", Value::from(path.root()))).into_owned();
+    let (wanted, mut fields) = (WantedFields::from_iter([path]), LeanValue::default());
+    documents.filter(move |document| name.find(document).is_some()).flat_map(move |document| {
+        let mut strings = Vec::new();
+        fields.read(document, Some(&wanted));
+        let _ = path.try_for_each(fields.root(), |value| {
+            if let Lean::String(text) = value {
+                strings.push(shortened(text).to_string());
+            }
+            Ok::<_, ()>(())
+        });
+        strings
+    })
 }
 
-/// Returns whether a text is a date such as `15.03.2024` or `3/15/2024`, with or without a time.
-fn ends_with_year(text: &str) -> bool {
-    let date = text.split_once(' ').map_or(text, |(date, _)| date);
-    let digits = |part: &str| if part.bytes().all(|it| it.is_ascii_digit()) { part.len() } else { 0 };
-    matches!(Vec::from_iter(date.splitn(4, ['.', '/', '-']).map(digits))[..], [1 | 2, 1 | 2, 4])
+/// Says why `operand` cannot be compared with the stored `dates`, and what to do.
+fn mistake(operator: Operator, operand: &str, dates: &[&str]) -> Option<String> {
+    let fits = |stored: &str, form: fn(&str) -> String| {
+        let (stored, wanted) = (form(stored), form(operand));
+        let is_start = operator == Operator::RangeFromStart && wanted.starts_with(YEAR) && stored.starts_with(&wanted);
+        (stored == wanted || is_start) && !has_no_such_month(operand)
+    };
+    if operator == Operator::Equality {
+        let example = dates.iter().find(|date| is_iso(date) || is_iso(operand))?;
+        return (!dates.iter().any(|date| fits(date, form_in_any_zone))).then(|| other_form(operand, example));
+    }
+    if let Some(date) = dates.iter().find(|date| !form(date).starts_with(YEAR)) {
+        return Some(format!(
+            "values such as {}. Dates are compared as strings, and these do not sort by time, so store them in ISO 8601 \
+             first: `docs import` does that with --types",
+            Value::from(*date)
+        ));
+    }
+    let Some(fitting) = dates.iter().find(|date| fits(date, form)) else {
+        return dates.first().map(|date| other_form(operand, date));
+    };
+    // Many libraries drop the last zeros of a fraction, so its length may differ from one date to the next.
+    let other = dates.iter().find(|date| !fits(date, form_in_seconds))?;
+    Some(format!(
+        "dates in several forms or time zones, such as {} and {}. Dates are compared as strings, so store them in one \
+         form first: `docs import` does that with --types",
+        Value::from(*fitting),
+        Value::from(*other)
+    ))
+}
+
+fn other_form(operand: &str, stored: &str) -> String {
+    let advice = match respelled(operand, stored) {
+        Some(date) if form(operand) == DAY && date != operand => {
+            format!("write \"{date}\" for that moment; for whole days, use $gte and $lt")
+        }
+        Some(date) => format!("write \"{date}\""),
+        None => "write it in the stored form".into(),
+    };
+    let (stored, operand) = (Value::from(stored), Value::from(operand));
+    format!("dates such as {stored}, and {operand} has another form. Dates are compared as strings, so {advice}")
+}
+
+/// A longer text is no date, and a message needs only its start.
+fn shortened(text: &str) -> &str {
+    &text[..text.ceil_char_boundary(DATE_BYTES_MAX + 1)]
+}
+
+fn has_digit(text: &str) -> bool {
+    text.contains(|c: char| c.is_ascii_digit())
 }
 
 /// Returns whether a text such as `2024-31-01` only looks like an ISO date.
@@ -159,53 +172,77 @@ fn has_no_such_month(text: &str) -> bool {
     is_iso(text) && text.get(5..7).is_some_and(|month| month > "12")
 }
 
-/// Returns whether a text consists of the parts of a date. This only spares other operands the check.
-pub(crate) fn may_be_date(text: &str) -> bool {
-    if text.len() > DATE_BYTES_MAX {
+/// Returns whether an operand is a date, or could be one without its separators.
+pub(crate) fn may_mean_date(text: &str) -> bool {
+    is_date(text) || text.len() == 8 && text.bytes().all(|it| it.is_ascii_digit())
+}
+
+/// Returns whether a text is a date in numbers or with the English name of a month, perhaps with a weekday and a time.
+fn is_date(text: &str) -> bool {
+    let words = || text.split(|c: char| !c.is_alphabetic());
+    let is_month = |word: &str| word.len() >= 3 && MONTHS.split(' ').any(|it| it.starts_with(&word.to_lowercase()));
+    // A key that only begins with a date, such as `2024-03-15#order-17`, is none.
+    let is_only_a_date = text.len() <= DATE_BYTES_MAX
+        && has_digit(text)
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || " ,./-:+".contains(c))
+        && words().all(|word| word.len() <= ZONE_LETTERS_MAX || word.ends_with("day") || is_month(word));
+    if !is_only_a_date {
         return false;
     }
-    let numbers = text.split(|c: char| !c.is_ascii_digit()).filter(|number| !number.is_empty());
-    let is_date_word = |word: &str| {
-        let word = word.to_lowercase();
-        TIME_WORDS.contains(&word.as_str()) || word.len() >= 3 && MONTHS.split(' ').any(|it| it.starts_with(&word))
-    };
-    // A single number may be a year, or a date without separators.
-    (numbers.clone().count() > 1 || numbers.map(str::len).any(|digits| matches!(digits, 4 | 8)))
-        && text.split(|c: char| !c.is_alphabetic()).filter(|word| !word.is_empty()).all(is_date_word)
+    let start = text.split([' ', ',', 'T']).next().unwrap_or_default();
+    let numbers: Option<Vec<(usize, u32)>> =
+        start.split(['.', '/', '-']).map(|part| Some((part.len(), part.parse().ok()?))).collect();
+    match numbers.as_deref() {
+        Some([(4, _), (2, 1..=12)] | [(4, _), (1 | 2, _), (1 | 2, _)]) => true,
+        Some([(1 | 2, one @ 1..=31), (1 | 2, other @ 1..=31), (2 | 4, _)]) => *one.min(other) <= 12,
+        _ => words().any(is_month),
+    }
 }
 
 /// Returns whether a text is a date such as `2024-02-29`, with or without a time.
 fn is_iso(text: &str) -> bool {
-    if text.len() > DATE_BYTES_MAX {
-        return false;
-    }
-    let form = form(text);
+    let form = form_in_any_zone(text);
     let time = form.strip_prefix("0000-00-00T00:00").or(form.strip_prefix("0000-00-00 00:00"));
     form == DAY || time.is_some_and(|rest| rest.chars().all(|c| "0:.Z+".contains(c)))
 }
 
-/// Replaces each digit with 0, and the sign of an offset with `+`.
-///
-/// Many libraries drop the last zeros of microseconds and nanoseconds. So all fractions with more than three digits
-/// count as one form, or a program would be refused at random.
+/// Replaces each digit with 0, except in the offset of a time. Fractions with more than three digits count as one form.
 fn form(text: &str) -> String {
+    let (time, offset) = split_offset(text);
     let mut form = String::with_capacity(text.len());
-    let mut is_time = false;
-    for c in text.chars() {
-        is_time |= c == ':';
+    for c in time.chars() {
         match c {
-            '0'..='9' if is_time && form.ends_with(".0000") => {}
+            '0'..='9' if form.ends_with(":00.0000") => {}
             '0'..='9' => form.push('0'),
-            '-' if is_time => form.push('+'),
             other => form.push(other),
         }
     }
-    form
+    form + offset
+}
+
+fn form_in_any_zone(text: &str) -> String {
+    let (time, offset) = split_offset(text);
+    form(time) + if offset.is_empty() { "" } else { "+" }
+}
+
+/// Returns the form without the fraction of a second.
+fn form_in_seconds(text: &str) -> String {
+    let form = form(text);
+    match form.split_once(":00.") {
+        Some((time, rest)) => format!("{time}:00{}", rest.trim_start_matches('0')),
+        None => form,
+    }
+}
+
+/// Splits a text before the sign of its time's offset from UTC, if it has one.
+fn split_offset(text: &str) -> (&str, &str) {
+    let sign = text.find(':').and_then(|time| Some(time + text[time..].find(['+', '-'])?));
+    text.split_at(sign.unwrap_or(text.len()))
 }
 
 /// Writes the ISO date `operand` in the form of `stored`. Returns `None` if that needs a time zone or loses a digit.
 fn respelled(operand: &str, stored: &str) -> Option<String> {
-    if !is_iso(operand) || has_no_such_month(operand) || [operand, stored].iter().any(|date| form(date).contains('+')) {
+    if has_no_such_month(operand) || [operand, stored].iter().any(|it| !is_iso(it) || !split_offset(it).1.is_empty()) {
         return None;
     }
     let mut digits = operand.chars().filter(char::is_ascii_digit);
@@ -222,7 +259,7 @@ mod tests {
     fn checked(stored: &[&str], test: &Value) -> Result<(), String> {
         let documents = Vec::from_iter(stored.iter().map(|date| json!({ "at": date }).to_string()));
         let operands = DateOperands::of(&Filter::parse(&json!({ "at": test })).expect("a filter"));
-        operands.check(|| documents.iter().map(String::as_bytes)).map_err(|why| why.to_string())
+        operands.check(|| documents.iter().map(String::as_bytes), std::iter::empty).map_err(|why| why.to_string())
     }
 
     #[test]
@@ -232,6 +269,7 @@ mod tests {
             ("2024-03-15", json!("15 March 2024"), "in the stored form"),
             ("2024-03-15", json!({"$nin": ["2024-03-15", "3/16/24"]}), r#""3/16/24" has"#),
             ("2024-03-15", json!({"$lt": "20240301"}), "in the stored form"),
+            ("2024-03-15", json!({"$ne": "20240315"}), "in the stored form"),
             ("2024-03-15", json!({"$lt": "2024-03-15T00:00:00.000Z"}), r#"write "2024-03-15""#),
             ("2024-03-15", json!({"$lt": "2024-03-15T12:00:00"}), "in the stored form"),
             ("2024-03-01T08:00:00", json!({"$gt": "2024-03-01 12:00:00"}), r#"write "2024-03-01T12:00:00""#),
@@ -252,9 +290,37 @@ mod tests {
 
     #[test]
     fn a_word_for_a_missing_date_does_not_switch_the_check_off() {
-        for stored in ["15.03.2024", "2024-03-15 08:00"] {
-            assert!(checked(&["n/a", stored], &json!({"$lte": "2020-01-01"})).is_err(), "{stored}");
+        for stored in [["15.03.2019", "01.12.2026"], ["2019-03-15 08:00", "2026-12-01 08:00"]] {
+            for test in [json!({"$lte": "2020-01-01"}), json!({"$lt": "yesterday"}), json!({"$ne": "2019-03-15"})] {
+                assert!(checked(&["n/a", stored[0], "n/a", "n/a", stored[1]], &test).is_err(), "{stored:?} {test}");
+            }
         }
+    }
+
+    #[test]
+    fn a_range_passes_only_over_dates_of_one_form_that_begins_with_the_year() {
+        for stored in [
+            &["15.03.24"][..],
+            &["15-Mar-2019"],
+            &["3/15/2019, 8:00:00 AM"],
+            &["Fri, 15 Mar 2019 08:00:00 GMT"],
+            &["2024/03/15"],
+            &["2024-03-15 20:00:00 UTC"],
+            &["2019-03"],
+            &["2024-03-01T08:00:00+01:00", "2024-03-01T03:00:00-08:00"],
+            &["2024-03-01T08:00:00+01:00", "01.03.2024"],
+        ] {
+            for operand in ["2024-03-01T07:30:00+01:00", "31.12.2020", "31.12.20", "yesterday", "31"] {
+                assert!(checked(stored, &json!({ "$lt": operand })).is_err(), "{stored:?} {operand}");
+            }
+        }
+        assert!(checked(&["15. März 2019"], &json!({"$lt": "2020-01-01"})).is_err());
+    }
+
+    #[test]
+    fn any_id_can_begin_the_next_page() {
+        let operands = DateOperands::of(&Filter::parse(&json!({"_id": {"$gt": "15.03.2024"}})).expect("a filter"));
+        assert_eq!(operands.check(|| [&br#"{"_id":"16.03.2024"}"#[..]].into_iter(), std::iter::empty), Ok(()));
     }
 
     #[test]
@@ -270,7 +336,13 @@ mod tests {
             (&[], json!("31.12.2020")),
             (&["2024-03-15"], json!({"$gt": ""})),
             (&["15.03.2024"], json!("31.12.2020")),
-            (&["ada", "2024-03-15"], json!({"$lt": "m"})),
+            (&["ada", "bo", "2024-03-15"], json!({"$lt": "m"})),
+            (&["2024/03/15"], json!({"$lte": "2024/12/31"})),
+            (&["2024-03-01T08:00:00.5Z", "2024-03-01T08:00:00.123456Z"], json!({"$gt": "2024-03-01T09:00:00.12345Z"})),
+            (&["2024-03-15#order-7", "2024-03-16#order-17"], json!({"$gt": "2024-03-15#order-7"})),
+            (&["invoice-may-2024.pdf"], json!({"$lt": "j"})),
+            (&["08:00", "17:30"], json!({"$lt": "12:00"})),
+            (&["2024-0001", "A-17", "10115"], json!({"$gte": "2024-0100"})),
             (&["1.10.2"], json!({"$lt": "1.2.0"})),
         ] {
             assert_eq!(checked(stored, &test), Ok(()), "{test}");
