@@ -3,6 +3,7 @@
 use super::CliError;
 use super::escape;
 use super::output_file::{check_output, protect_input, unwritten};
+use super::serving::folder_access::credential_files;
 use crate::node::with_home;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::error::{ContextKind, ContextValue};
@@ -35,7 +36,8 @@ pub(super) fn parse<T: Parser>() -> Result<T, CliError> {
 }
 
 /// The options of the previous release that are gone, each with its upgrade step.
-const REMOVED_OPTIONS: [(&str, &str); 4] = [
+const REMOVED_OPTIONS: [(&str, &str); 5] = [
+    ("--sort", "drop --sort: this command does not sort"),
     ("--atomic", "drop --atomic: a write by filter is atomic unless it has --batches"),
     ("--within", "write --timeout for --within"),
     ("--demand-index", "write --require-index for --demand-index"),
@@ -56,7 +58,14 @@ fn sort_paths(command: &str, matches: &ArgMatches, outputs: &mut Vec<PathBuf>) {
     for id in matches.ids().map(clap::Id::as_str) {
         // Arguments of other types give an error.
         for path in matches.try_get_many::<PathBuf>(id).ok().flatten().into_iter().flatten() {
-            if is_output(command, id) { outputs.push(path.clone()) } else { protect_input(path) }
+            if is_output(command, id) {
+                outputs.push(path.clone())
+            } else {
+                protect_input(path)
+            }
+            if id == "dir" {
+                credential_files(path).iter().for_each(|file| protect_input(file));
+            }
         }
     }
     if let Some((name, matches)) = matches.subcommand() {

@@ -1,5 +1,6 @@
 //! The login addresses that commands print. A build without pages has none.
 
+use super::serving::folder_access::PAGE_TOKEN_FILE;
 use super::terminal::Terminal;
 use crate::node::Running;
 use serde_json::{Map, Value};
@@ -32,7 +33,7 @@ pub(super) struct ChildPage {
 impl ChildPage {
     /// Describes a node whose data directory is `name` in `cluster_dir`.
     pub(super) fn new(cluster_dir: &Path, name: String, address: String) -> Self {
-        ChildPage { token_file: cluster_dir.join(&name).join("pages.token"), name, address }
+        ChildPage { token_file: cluster_dir.join(&name).join(PAGE_TOKEN_FILE), name, address }
     }
 
     #[cfg(feature = "pages")]

@@ -14,6 +14,8 @@ use std::path::{Path, PathBuf};
 
 /// The file with the [`ServerAccess`]. Its server holds a lock on it, so the file of a crashed server is ignored.
 const ADDRESSES_FILE: &str = "server.json";
+/// The file with the token of a page that shares none with the documents.
+pub(in crate::cli) const PAGE_TOKEN_FILE: &str = "pages.token";
 
 /// Returns the file with the secret of the local cluster in `dir`. The first call creates it.
 pub(in crate::cli) fn provide_secret(dir: &Path) -> Result<PathBuf, CliError> {
@@ -35,6 +37,15 @@ fn provide(file: PathBuf, make: impl FnOnce() -> Result<String, KeyError>) -> Re
 /// Returns the file with the token of the server or the local cluster in `dir`, if it has one.
 pub(in crate::cli) fn token_in(dir: &Path) -> Option<PathBuf> {
     Some(dir.join(TOKEN_FILE)).filter(|file| file.exists())
+}
+
+/// Lists the files that may hold the credentials of the server or the local cluster in `dir`.
+pub(in crate::cli) fn credential_files(dir: &Path) -> Vec<PathBuf> {
+    let given = ServerAccess::in_folder(dir).into_iter().flat_map(|server| {
+        let [documents, page] = [server.documents, server.page].map(|web| web?.token_file);
+        [server.secret_file, server.ring_token_file, documents, page]
+    });
+    given.flatten().chain([SECRET_FILE, TOKEN_FILE, PAGE_TOKEN_FILE].map(|name| dir.join(name))).collect()
 }
 
 /// How the clients on this machine reach a running server.
@@ -68,11 +79,13 @@ impl ServerAccess {
     /// Like [`ServerAccess::in_folder`], for a command that asks exactly one node.
     pub(in crate::cli) fn of_one_node(dir: &Path) -> Result<Self, CliError> {
         Self::in_folder(dir).ok_or_else(|| {
-            CliError::failed(format!(
-                "no server runs in {}: start it, or name the directory of one node. An `up` command keeps the \
-                 directories of its nodes inside its own",
-                dir.display()
-            ))
+            let inner = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+            CliError::failed(match inner.filter(|node| Self::in_folder(node).is_some()).min() {
+                Some(node) => {
+                    format!("{} holds several nodes: name one, as in --dir {}", dir.display(), node.display())
+                }
+                None => format!("no server runs in {}: start it, or check the path", dir.display()),
+            })
         })
     }
 

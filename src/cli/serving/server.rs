@@ -106,7 +106,7 @@ impl Server {
                 // On the port of the REST API, the page takes that token, unless it has its own.
                 let shared = documents.as_ref().filter(|it| it.url == url && !self.config.has("pages.token_file"));
                 let shared = shared.and_then(|it| it.token_file.clone());
-                WebAccess { url, token_file: shared.or_else(|| file("pages.token_file", "pages.token")) }
+                WebAccess { url, token_file: shared.or_else(|| file("pages.token_file", super::folder_access::PAGE_TOKEN_FILE)) }
             }),
             _ => None,
         };

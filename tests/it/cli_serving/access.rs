@@ -53,6 +53,10 @@ fn a_folder_leads_to_its_server_and_to_the_credentials_that_it_was_given() {
     site.until("login --dir open", 0, "/login?code=");
     refused(&site, "login --dir cloud", "restart it with --http");
     refused(&site, "docs list --dir cloud", "restart it with --http");
+    refused(&site, "health --dir .", "name one, as in --dir ./cloud");
+    for credential in ["token", "store/cluster.secret"] {
+        refused(&site, &format!("docs backup {credential} --dir store"), "input");
+    }
     refused(&site, "health --dir nowhere", "no server runs in nowhere");
 }
 
