@@ -227,7 +227,9 @@ fn ctrl_c_undoes_a_restore() {
     lines.push(value!({"collection": {"name": "people", "options": {}, "indexes": [], "documents": 50_000}}));
     std::fs::write(&file, backup_of(&lines)).expect("it is written");
     let mut restore = std::process::Command::new(env!("CARGO_BIN_EXE_nodewright"));
-    let restore = restore.args(["docs", "restore", &file, "--at", &served.at]).stderr(std::process::Stdio::piped());
+    let restore = restore
+        .args(["docs", "restore", &file, "--reuse-revisions", "--at", &served.at])
+        .stderr(std::process::Stdio::piped());
     let (mut restore, mut client) =
         (restore.spawn().expect("it starts"), HttpClient::new([&served.at]).timeout(DEADLINE));
     while client.collections().expect("listed")["collections"] == value!([]) {
@@ -334,7 +336,9 @@ fn an_interrupted_restore_drops_no_collection_that_another_client_has_changed() 
     lines.push(value!({"collection": {"name": "people", "options": {}, "indexes": [], "documents": 50_000}}));
     std::fs::write(&file, backup_of(&lines)).expect("it is written");
     let mut restore = std::process::Command::new(env!("CARGO_BIN_EXE_nodewright"));
-    let restore = restore.args(["docs", "restore", &file, "--at", &served.at]).stderr(std::process::Stdio::piped());
+    let restore = restore
+        .args(["docs", "restore", &file, "--reuse-revisions", "--at", &served.at])
+        .stderr(std::process::Stdio::piped());
     let (restore, mut client) = (restore.spawn().expect("it starts"), served.client());
     crate::wait::eventually("the first batch", || client.get("people", "0").is_ok_and(|found| found.is_some()));
     client.put("people", "0", &value!({"v": 1}), None).expect("it is put");
@@ -357,7 +361,9 @@ fn a_restore_keeps_what_another_client_stores_meanwhile_and_says_so() {
     std::fs::write(&file, backup_of(&lines)).expect("it is written");
     let mut client = served.client();
     std::thread::scope(|scope| {
-        scope.spawn(|| refused(&["restore", &file, "--at", &served.at], 3, "2 of the backup's ids"));
+        scope.spawn(|| {
+            refused(&["restore", &file, "--reuse-revisions", "--at", &served.at], 3, "2 of the backup's ids")
+        });
         // This id is the first of its batch.
         crate::wait::eventually("the insert", || client.insert("people", &value!({"_id": "19502"})).is_ok());
         crate::wait::eventually("the insert", || client.insert("people", &value!({"_id": "19999", "v": 3})).is_ok());

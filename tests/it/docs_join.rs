@@ -199,7 +199,7 @@ fn a_joiner_with_another_secret_is_refused_and_told_why() {
     process.kill().expect("it runs");
     process.wait().expect("it ends");
     let told = told.expect("told before the end");
-    assert!(told.contains("the cluster secrets differ: give all nodes the same secret file"), "{told}");
+    assert!(told.contains("the cluster secrets differ: give all nodes and commands the same secret file"), "{told}");
     let members = json(&["members", "--at", up.at(1)]).remove(0);
     assert_eq!(members["members"].as_array().map(Vec::len), Some(3), "{members}");
 }

@@ -111,7 +111,7 @@ fn hash_maps_in_a_state_are_no_difference_and_a_key_applies_once() {
         assert_eq!(world.block_on(other.commit_async(Some(more.into()), Step::Add(more), T)), Ok(first));
     }
     let reused = world.block_on(world.handle(nodes[0]).machine::<Sum>().propose_with_key_async(1, Step::Add(2), T));
-    assert_eq!(reused.unwrap_err().effect(), Effect::NotDone);
+    assert_eq!(reused.unwrap_err().effect(), Effect::Unknown);
     restart_one_by_one(&mut world);
     for node in nodes {
         assert_eq!((total(&mut world, node), stops(&world, node)), (Ok(820), vec![]));

@@ -152,9 +152,11 @@ impl MachineUser {
                     eprintln!("'{order}' is refused: {why}");
                     Ok("refused".into())
                 }
-                // An actor does not handle another message with a used key. The archives have recorded that as a
+                // Another message or command with a used key has no effect. The archives have recorded that as a
                 // refusal, but the outcome now counts as unknown, because the message may be a changed repetition.
-                Some(CallError::Failed(why)) if why.contains("it had another message") => Ok("refused".into()),
+                Some(CallError::Failed(why)) if why.contains("another message") || why.contains("another request") => {
+                    Ok("refused".into())
+                }
                 _ => Err(error),
             });
             match answer {

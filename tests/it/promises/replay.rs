@@ -64,7 +64,8 @@ pub(super) fn check(name: &str) {
     let lock = File::create(std::env::temp_dir().join(format!("nodewright-{host}.lock"))).expect("a temporary file");
     lock.lock().expect("a file can be locked");
     for (number, step) in steps.iter().enumerate() {
-        if let Err(fault) = folder.step(step) {
+        let follows_start = steps[..number].last().is_some_and(|before| before.get("start").is_some());
+        if let Err(fault) = folder.step(step, follows_start) {
             folder.kill();
             let (question, path) = (shortened(&step["ask"]), folder.path.display());
             panic!("{name}, step {number}: {question}\n{fault}\n{}\n{ADVICE}\nThe folder is {path}", folder.logs());
@@ -93,7 +94,7 @@ impl Folder {
         Folder { path, processes: BTreeMap::new(), has_new_credentials: false }
     }
 
-    fn step(&mut self, step: &Value) -> Result<(), Box<dyn Error>> {
+    fn step(&mut self, step: &Value, follows_start: bool) -> Result<(), Box<dyn Error>> {
         if let Some(processes) = step.get("start") {
             let processes = BTreeMap::<String, Vec<String>>::deserialize(processes)?;
             let is_alone = processes.len() == 1;
@@ -118,7 +119,11 @@ impl Folder {
         loop {
             let (fault, may_pass) = match self.ask(&question) {
                 Ok(answer) => match difference(&step["answer"], &answer, "answer") {
-                    Some(fault) => (format!("{fault}\nin {}", shortened(&answer)), step["eventually"] == true),
+                    Some(fault) => {
+                        // The nodes may still elect their leader. A command with these statuses has changed nothing.
+                        let is_early = follows_start && (answer["status"] == 1 || answer["status"] == 4);
+                        (format!("{fault}\nin {}", shortened(&answer)), step["eventually"] == true || is_early)
+                    }
                     None => return Ok(()),
                 },
                 Err(error) => (
