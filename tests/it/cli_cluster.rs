@@ -212,7 +212,8 @@ fn a_backup_of_a_ring_becomes_a_new_ring_with_all_copies() {
     nodes.expect(&format!("limits --set ring.catalog_bytes_max=100 {}", nodes.at(1)), 0, "");
     assert_eq!(nodes.json(&format!("cluster backup all.nwc {}", nodes.at(1)), 0)["files"], 4);
     nodes.expect(&format!("cluster backup all.nwc {}", nodes.at(1)), 2, "exists");
-    nodes.expect("cluster backup live.nwc --dir n0", 1, "stop it first");
+    // The folder of a running member leads to its cluster, so this backup is whole.
+    assert_eq!(nodes.json("cluster backup live.nwc --dir n0", 0)["files"], 4);
     drop(servers);
     // One disk has only two of the three parts of a file.
     let alone = nodes.json("cluster backup alone.nwc --dir n0", 1);
