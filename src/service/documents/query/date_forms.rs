@@ -54,8 +54,11 @@ impl DateOperands {
         let mut operands = BTreeMap::new();
         filter.condition().for_each_test(None, false, &mut |path, test, _| {
             let operator = match test {
-                // Programs page through a collection in this way, whatever its ids look like.
-                Test::Compare { order: Ordering::Greater, or_equal: false, .. } if path.root() == ID => return,
+                // Programs page through a collection in this way, whatever its ids look like. The operand is then a stored
+                // id, so it only needs the form of one.
+                Test::Compare { order: Ordering::Greater, or_equal: false, .. } if path.root() == ID => {
+                    Operator::Equality
+                }
                 Test::Compare { order: Ordering::Greater, or_equal: true, .. }
                 | Test::Compare { order: Ordering::Less, or_equal: false, .. } => Operator::RangeFromStart,
                 Test::Compare { .. } => Operator::Range,
@@ -318,9 +321,10 @@ mod tests {
     }
 
     #[test]
-    fn any_id_can_begin_the_next_page() {
+    fn the_next_page_begins_at_an_id_in_the_stored_form() {
         let operands = DateOperands::of(&Filter::parse(&json!({"_id": {"$gt": "15.03.2024"}})).expect("a filter"));
         assert_eq!(operands.check(|| [&br#"{"_id":"16.03.2024"}"#[..]].into_iter(), std::iter::empty), Ok(()));
+        assert!(operands.check(|| [&br#"{"_id":"2024-03-16"}"#[..]].into_iter(), std::iter::empty).is_err());
     }
 
     #[test]
