@@ -34,10 +34,6 @@ pub(super) async fn send_last(
 ) -> Result<Vec<String>, ClientError> {
     let node = link.node.clone();
     let exchange = async {
-        // The node dates a write by its arrival there, and this client may have written newer data since.
-        if !request.is_repeatable() && nodes.is_given_up() {
-            return Err(ClientError::Local("the client has closed its connection (nothing was done)".into()));
-        }
         link.say(last).await.map_err(|error| broken(request, false, &node, error))?;
         link.reply(request, nodes.limits.answer_timeout).await
     };

@@ -5,7 +5,6 @@ use super::names::Names;
 use super::node_connection::{NodeConnection, OpenError};
 use super::options::{GatewayLimits, NodeEncryption};
 use crate::http::BearerToken;
-use crate::http::server::pauses::StallMeter;
 use crate::service::ring::name::FileName;
 use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::service::ring::rendezvous::ranked;
@@ -29,8 +28,6 @@ pub(super) struct Nodes {
     encryption: NodeEncryption,
     /// The access key of a client, which takes the place of `token`.
     key: Option<BearerToken>,
-    /// The client whose close cancels its request.
-    client: Option<StallMeter>,
     pub(super) limits: GatewayLimits,
     poll: Duration,
     /// Node states by address. The lock is held only for a single read or update.
@@ -81,7 +78,6 @@ impl Nodes {
             token,
             encryption,
             key: None,
-            client: None,
             limits,
             poll,
             seen,
@@ -121,17 +117,6 @@ impl Nodes {
     /// Returns the nodes as a client with this access key reaches them. The nodes check the key and its rights.
     pub(super) fn with_key(&self, key: BearerToken) -> Self {
         Nodes { key: Some(key), ..self.clone() }
-    }
-
-    /// Returns the nodes for the current request of a client that gives up by a close.
-    #[cfg(feature = "s3")]
-    pub(super) fn for_client(self, client: StallMeter) -> Self {
-        Nodes { client: Some(client), ..self }
-    }
-
-    /// See [`StallMeter::is_given_up`].
-    pub(super) fn is_given_up(&self) -> bool {
-        self.client.as_ref().is_some_and(StallMeter::is_given_up)
     }
 
     /// Asks a node whether the client's key is valid. A wrong key gives [`ClientError::Denied`].

@@ -14,7 +14,7 @@ pub struct GatewayLimits {
     pub connections: usize,
     /// New connections and HTTP requests per second from one address; also the burst size. Default: 50,000.
     pub requests_per_second: u32,
-    /// Timeout for a TLS handshake, for a client's first line, or for the head of an HTTP request. Default: 30 s.
+    /// Timeout for a TLS handshake, for a client's first line, or for the head of its first HTTP request. Default: 30 s.
     pub head_timeout: Duration,
     /// Time after which a client or node is disconnected if a transfer makes no progress. Default: 30 s.
     pub stall_timeout: Duration,

@@ -171,11 +171,8 @@ async fn pipe(
     // Only the first line was checked. Any further byte may belong to a push or a deletion.
     let whole = request.as_ref().is_none_or(RingRequest::is_repeatable) && split_line(&said).1.is_empty();
     let mut replay = RequestReplay { said: BytesMut::from(&said[..]), ended: false, whole };
-    from.stalls.request_begins();
-    let age = from.stalls.age();
     loop {
-        let (link, is_held_up) =
-            super::web::run_step(nodes.open(&mut order), age, &SharedSocket::new(&mut *client)).await;
+        let (link, is_held_up) = super::web::run_step(nodes.open(&mut order), &SharedSocket::new(&mut *client)).await;
         let link = match link {
             Ok(link) => link,
             Err(nobody) => return refuse(client, unavailable(&nobody)).await,
@@ -234,7 +231,7 @@ async fn converse(
             if !replay.whole && !block.is_empty() {
                 if from_client.was_reset() {
                     return ProxyEnd::ClientGone;
-                } else if (std::mem::take(&mut is_held_up) || from.may_have_waited()) && from_client.has_closed() {
+                } else if std::mem::take(&mut is_held_up) && from_client.has_closed() {
                     return ProxyEnd::HeldUp;
                 }
             }

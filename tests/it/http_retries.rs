@@ -5,7 +5,8 @@ use nodewright::documents::{BearerToken, Http, HttpClient, HttpClientRequest, Pr
 use nodewright::error::Effect;
 use serde_json::json;
 use std::io::{Read, Write};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Sends a write to a server that never answers, and then to `second`.
@@ -30,6 +31,41 @@ fn a_refusal_before_the_log_leaves_the_outcome_unknown() {
 fn a_refusal_by_the_log_holds_for_all_attempts() {
     let problem = retried_at(&Served::start());
     assert_eq!((problem.state, problem.code.as_str()), (Effect::NotDone, "no_collection"));
+}
+
+/// Passes connections on to `node`, except the one after a message on `holds`. That one is sent to `held`, unread.
+fn holding_proxy(node: String, holds: flume::Receiver<()>, held: flume::Sender<TcpStream>) -> String {
+    let proxy = TcpListener::bind("127.0.0.1:0").expect("a local socket");
+    let address = proxy.local_addr().expect("a local socket").to_string();
+    std::thread::spawn(move || {
+        for client in proxy.incoming().flatten() {
+            if holds.try_recv().is_ok() {
+                _ = held.send(client);
+                continue;
+            }
+            let (client, node) = (Arc::new(client), Arc::new(TcpStream::connect(&node).expect("it listens")));
+            for (from, to) in [(client.clone(), node.clone()), (node, client)] {
+                std::thread::spawn(move || std::io::copy(&mut &*from, &mut &*to));
+            }
+        }
+    });
+    address
+}
+
+#[test]
+fn a_write_that_a_proxy_has_held_back_does_not_replace_the_next_write_of_its_client() {
+    let (served, (hold, holds), (keep, held)) = (Served::start(), flume::unbounded(), flume::unbounded());
+    served.client().create_collection("c").unwrap();
+    hold.send(()).unwrap();
+    let mut client = HttpClient::new([holding_proxy(served.address(), holds, keep)]).timeout(Duration::from_secs(5));
+    assert_eq!(client.put("c", "a", &json!({"v": "old"}), None).unwrap_err().state, Effect::Unknown);
+    let mut client = client.timeout(Duration::from_secs(60));
+    client.put("c", "a", &json!({"v": "new"}), None).unwrap();
+
+    let (mut late, mut node) = (held.recv().unwrap(), TcpStream::connect(served.address()).unwrap());
+    std::io::copy(&mut late, &mut node).unwrap();
+    assert_eq!(std::io::read_to_string(node.take(12)).unwrap(), "HTTP/1.1 409");
+    assert_eq!(client.count("c", &json!({"v": "new"})).unwrap(), 1);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use super::rights::Caller;
 use super::state::{AppState, HttpOptions};
 use super::{lookup, openapi, watch_token};
 use crate::http::server::auth::{self, AccessError};
+use crate::http::server::exchange::ExchangeRules;
 use crate::http::server::listener::{self, Client, Front, PortRules};
 use crate::http::server::probes::Probe;
 use crate::http::server::rate::RateLimit;
@@ -15,7 +16,7 @@ use crate::http::server::thread::ServerThread;
 use crate::http::server::{exchange, origins};
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -81,7 +82,7 @@ struct RestFront {
 
 impl Front for RestFront {
     async fn serve(self: Arc<Self>, socket: Socket, client: Client) -> io::Result<()> {
-        let rules = (&self.state.options.limits).into();
+        let rules = ExchangeRules::new(&self.state.options.limits, lookup::after_close);
         exchange::serve(socket, &client, rules, |request| self.dispatch(&client, request)).await
     }
 }
@@ -100,6 +101,8 @@ impl RestFront {
         let origin = origins.find(request.headers());
         let mut response = self.let_in(client, request).await;
         origins.expose(response.headers_mut(), origin, EXPOSED_HEADERS);
+        // Without this header, a cache may guess a lifetime, and serve an old document (RFC 9111, section 4.2.2).
+        response.headers_mut().entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache"));
         response
     }
 
@@ -126,7 +129,7 @@ impl RestFront {
             Ok(_) if is_preflight => origins::preflight(request.headers()),
             Ok(caller) => {
                 let key = caller.key().cloned().zip(self.state.options.keys.clone());
-                let response = lookup::answer(&self.state, caller, &client.stalls, request).await;
+                let response = lookup::answer(&self.state, caller, request).await;
                 let Some((key, checker)) = key else { return response };
                 let key_ends = move || {
                     let (key, checker) = (key.clone(), checker.clone());

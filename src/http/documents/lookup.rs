@@ -5,7 +5,7 @@ use super::request::PathParams;
 use super::rights::Caller;
 use super::routes::{self, HttpRoute, ROUTES};
 use super::state::AppState;
-use crate::http::server::pauses::StallMeter;
+use crate::http::server::exchange::AfterClose;
 use crate::words::percent_decoded;
 use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
@@ -15,13 +15,19 @@ use std::sync::Arc;
 const HINT: &str = "GET /v1/openapi.json describes all routes";
 
 /// Answers a request of a client that is admitted.
-pub(super) async fn answer(front: &Arc<AppState>, caller: Caller, stalls: &StallMeter, request: Request) -> Response {
+pub(super) async fn answer(front: &Arc<AppState>, caller: Caller, request: Request) -> Response {
     let (method, path) = (request.method(), request.uri().path());
     let Some(route) = route(method, path) else { return refusal(method, path) };
     match params(route, path) {
-        Ok(params) => routes::answered(front, route, params, caller, stalls, request).await.into_response(),
+        Ok(params) => routes::answered(front, route, params, caller, request).await.into_response(),
         Err(problem) => problem.into_response(),
     }
+}
+
+/// Tells reads from writes. The method does not, because queries use `POST`.
+pub(super) fn after_close(request: &Request) -> AfterClose {
+    let is_query = || route(request.method(), request.uri().path()).is_some_and(|route| !route.changes());
+    if request.method() == Method::POST && is_query() { AfterClose::AnswerSoon } else { AfterClose::by_method(request) }
 }
 
 /// Returns the route for a request. `HEAD` takes the route of `GET`.

@@ -3,12 +3,11 @@
 use super::problem::Problem;
 use super::rights::Caller;
 use crate::http::server::meaning::KEY_HEADERS;
-use crate::http::server::pauses::StallMeter;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
 use crate::service::documents::compact::{JsonFault, compact_request, outline};
 use crate::service::documents::query::text::{count_values, elements, is_object, members};
 use crate::service::documents::query::{DEPTH_MAX, Patch};
-use crate::service::documents::{DocumentError, STEPS_MAX, StoreError};
+use crate::service::documents::{STEPS_MAX, StoreError};
 use axum::http::{HeaderMap, StatusCode, header};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -43,8 +42,6 @@ pub(super) struct HttpRequest {
     pub(super) query: BTreeMap<String, String>,
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
-    /// The stalls of the server that count towards the timeout.
-    pub(super) stalls: Option<StallMeter>,
 }
 
 impl HttpRequest {
@@ -122,20 +119,8 @@ impl HttpRequest {
         }
     }
 
-    /// Returns the time that is left for the request. Call it before any effect, because its error says "not done".
-    pub(super) fn timeout(&self) -> Result<Duration, Problem> {
-        if self.stalls.as_ref().is_some_and(StallMeter::is_given_up) {
-            return Err(DocumentError::NotDone("the client has closed its connection".into()).into());
-        }
-        let waited: Duration = self.stalls.as_ref().map_or(Duration::ZERO, StallMeter::waited);
-        let left: Option<Duration> = self.within()?.checked_sub(waited).filter(|left| !left.is_zero());
-        // Its client may have given up, and may have written newer data at another node.
-        let why = || format!("this node has stood still for {waited:.1?}, which is longer than the request may take");
-        left.ok_or_else(|| DocumentError::NotDone(why()).into())
-    }
-
     /// Returns the timeout from the query, such as `within=500ms`. A bare number means seconds.
-    fn within(&self) -> Result<Duration, Problem> {
+    pub(super) fn timeout(&self) -> Result<Duration, Problem> {
         let Some(text) = self.query.get("within") else { return Ok(TIMEOUT) };
         let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len()));
         let factor = match unit {

@@ -7,7 +7,6 @@ use super::state::AppState;
 use super::{batch, body, cluster, collections, queries, single, watch, worker};
 use crate::access_key::Right;
 use crate::http::server::meaning;
-use crate::http::server::pauses::StallMeter;
 use crate::service::documents::DocumentError;
 use axum::extract::{Query, Request};
 use axum::response::Response;
@@ -51,7 +50,7 @@ pub(super) struct HttpRoute {
 
 impl HttpRoute {
     /// Whether the route changes the store or its group.
-    fn changes(&self) -> bool {
+    pub(super) fn changes(&self) -> bool {
         self.kind == RouteKind::Writes || self.method == "delete"
     }
 }
@@ -155,7 +154,6 @@ pub(super) async fn answered(
     route: &'static HttpRoute,
     params: PathParams,
     caller: Caller,
-    stalls: &StallMeter,
     request: Request,
 ) -> Result<Response, Problem> {
     let pairs = Query::<Vec<(String, String)>>::try_from_uri(request.uri());
@@ -171,15 +169,13 @@ pub(super) async fn answered(
         }
     }
     let (parts, content) = request.into_parts();
-    let mut asked = HttpRequest { caller, params, query, headers: parts.headers, body: Bytes::new(), stalls: None };
+    let mut asked = HttpRequest { caller, params, query, headers: parts.headers, body: Bytes::new() };
     asked.caller.check(route.rule.need(&asked.param("collection")))?;
     let (patience, budgets) = (asked.timeout()?, &front.budgets);
     asked.body = body::read(content, &front.options.limits, &budgets.requests, patience).await?;
     // Only now, because many clients read the response only after they have sent the whole body.
     if route.changes() {
         meaning::check_headers(&parts.method, &asked.headers)?;
-        // A late read does no harm.
-        asked.stalls = Some(stalls.clone());
     }
     let key = asked.caller.key().cloned().zip(front.options.keys.as_ref());
     let work = worker::run(handle(front.clone(), route, asked));

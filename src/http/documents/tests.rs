@@ -3,6 +3,7 @@
 mod cut_off;
 mod keys;
 mod large_bodies;
+mod proxies;
 mod web_pages;
 
 use super::backend::{StoreBackend, StoreFuture};

@@ -27,7 +27,7 @@ use super::{replies, watch_token, worker};
 use crate::access_key::AccessKey;
 use crate::http::server::auth::AccessError;
 use crate::http::server::budget::Reservation;
-use crate::http::server::exchange::UNBUFFERED;
+use crate::http::server::exchange::{EVENT_STREAM, UNBUFFERED};
 use crate::protocol::replicated_log::Consistency;
 use crate::service::documents::query::Filter;
 use crate::service::documents::{
@@ -52,7 +52,6 @@ const QUIET: Duration = Duration::from_secs(10);
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of chunks to buffer for a slow reader, each at most one page. A full buffer pauses the queries to the store.
 const PIECES: usize = 2;
-const EVENT_STREAM: &str = "text/event-stream";
 /// A comment line for idle connections.
 const NOTHING_NEW: &str = ": nothing new\n\n";
 

@@ -8,13 +8,12 @@ use super::live::Streams;
 use super::page::{FORM_BYTES_MAX, Page, PageReply, PageRequest, PageView};
 use crate::access_key::{AccessKey, Need, Right};
 use crate::http::server::auth::{self, AccessError, BearerToken};
-use crate::http::server::exchange::{self, UNBUFFERED};
+use crate::http::server::exchange::{self, AfterClose, EVENT_STREAM, ExchangeRules, UNBUFFERED};
 use crate::http::server::keys::KeyChecker;
 use crate::http::server::limits::HttpLimits;
 use crate::http::server::listener::{self, Client, Front, PortRules};
 use crate::http::server::meaning::{self, OtherMeaning};
 use crate::http::server::origins::WebOrigin;
-use crate::http::server::pauses::StallMeter;
 use crate::http::server::probes::{Probe, Probes};
 use crate::http::server::socket::Socket;
 use crate::http::server::thread::ServerThread;
@@ -38,8 +37,6 @@ const WORKERS_MAX: usize = 16;
 const UPLOADS_MAX: usize = 2;
 const METRICS: &str = "/metrics";
 const BODY_TIMEOUT: Duration = Duration::from_secs(120);
-/// After a longer stall, the person may have given up a form, and may have done something else on another device.
-const FORM_STALL_MAX: Duration = Duration::from_secs(5);
 
 /// Headers of every response.
 const HEADERS: [(&str, &str); 5] = [
@@ -162,7 +159,7 @@ impl Site {
                     return self.text(status.as_u16(), &format!("Nothing was done, because {cause}: {remedy}."));
                 }
                 let request = PageRequest { is_post, path: path.into(), query, headers, body: Bytes::new() };
-                self.response(self.ask_page(request, body, &client.stalls).await)
+                self.response(self.ask_page(request, body).await)
             }
         }
     }
@@ -221,12 +218,11 @@ impl Site {
         };
         // Streams have their own limit, so watchers never take the places of other clients.
         client.connection.release_place();
-        ([(header::CONTENT_TYPE, "text/event-stream"), (header::CONNECTION, "close")], UNBUFFERED, events)
-            .into_response()
+        ([(header::CONTENT_TYPE, EVENT_STREAM), (header::CONNECTION, "close")], UNBUFFERED, events).into_response()
     }
 
     /// Reads the body, and calls the page on a worker thread.
-    async fn ask_page(&self, mut request: PageRequest, body: Body, stalls: &StallMeter) -> PageReply {
+    async fn ask_page(&self, mut request: PageRequest, body: Body) -> PageReply {
         let (bytes_max, upload) = match self.page.upload_bytes_max(&request.path).filter(|_| request.is_post) {
             Some(bytes_max) => (bytes_max, self.uploads.clone().acquire_owned().await.ok()),
             None => (FORM_BYTES_MAX, None),
@@ -243,9 +239,6 @@ impl Site {
             }
         }
         let (page, worker) = (self.page.clone(), self.workers.clone().acquire_owned().await);
-        if request.is_post && (stalls.waited() > FORM_STALL_MAX || stalls.is_given_up()) {
-            return PageReply::text(503, "This server has stood still. Nothing was done. Try again.");
-        }
         let work = tokio::task::spawn_blocking(move || {
             // The thread keeps the permits, because the work goes on if the client disconnects.
             let _permits = (worker, upload);
@@ -275,7 +268,7 @@ impl Site {
 
 impl Front for Site {
     async fn serve(self: Arc<Self>, socket: Socket, client: Client) -> io::Result<()> {
-        let rules = (&HttpLimits::default()).into();
+        let rules = ExchangeRules::new(&HttpLimits::default(), AfterClose::by_method);
         exchange::serve(socket, &client, rules, |request| self.answer(&client, request)).await
     }
 }

@@ -7,37 +7,115 @@ use super::shared_socket::SharedSocket;
 use super::socket::Socket;
 use super::unread::UnreadBody;
 use super::write_timeout::WriteTimeout;
+use axum_core::body::Body;
 use axum_core::extract::Request;
 use axum_core::response::Response;
-use hyper::body::Incoming;
-use hyper::http::{HeaderValue, header};
+use bytes::Bytes;
+use hyper::body::{Body as HttpBody, Frame, Incoming};
+use hyper::http::header;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use socket2::SockRef;
-use std::convert::Infallible;
 use std::io;
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::sleep;
 
 /// Longest head of a request, in bytes.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// The header that makes nginx pass each event of a stream on at once. By default, nginx fills a buffer first.
 pub(crate) const UNBUFFERED: [(&str, &str); 1] = [("x-accel-buffering", "no")];
+/// The type of a response with server-sent events.
+pub(crate) const EVENT_STREAM: &str = "text/event-stream";
+/// How long a read goes on after its client has closed.
+const READ_AFTER_CLOSE: Duration = Duration::from_secs(1);
 
 /// When a connection ends.
 #[derive(Clone, Copy)]
 pub(crate) struct ExchangeRules {
-    /// Timeout for the head of a request, and for the idle time between requests.
+    /// Timeout for the head of the first request.
     pub(crate) head_timeout: Duration,
+    /// Timeout from a response to the head of the next request.
+    pub(crate) idle_timeout: Duration,
     /// Timeout for a client that stops reading its response.
     pub(crate) write_timeout: Duration,
-    /// Whether a client that has closed its write side still gets its response. Otherwise its request is cancelled.
-    pub(crate) half_close: bool,
+    /// Tells what a close means for a request.
+    pub(crate) after_close: fn(&Request) -> AfterClose,
 }
 
-impl From<&HttpLimits> for ExchangeRules {
-    fn from(limits: &HttpLimits) -> Self {
-        ExchangeRules { head_timeout: limits.head_timeout, write_timeout: limits.write_timeout, half_close: false }
+impl ExchangeRules {
+    pub(crate) fn new(limits: &HttpLimits, after_close: fn(&Request) -> AfterClose) -> Self {
+        let HttpLimits { head_timeout, idle_timeout, write_timeout, .. } = *limits;
+        ExchangeRules { head_timeout, idle_timeout, write_timeout, after_close }
     }
+}
+
+/// What becomes of a request whose client closes its side. TCP does not tell whether that client has gone, or only has no
+/// more to say and waits for the response, as netcat does (RFC 9112, section 9.6).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AfterClose {
+    /// For a write: its client may go on to write something newer.
+    Cancel,
+    /// For a read: it gets a response if that begins within a second. So abandoned reads do not pile up.
+    AnswerSoon,
+    /// The front watches the socket itself.
+    #[cfg(all(feature = "ring", feature = "http"))]
+    Answer,
+}
+
+impl AfterClose {
+    /// The rule for a front whose methods tell reads from writes.
+    pub(crate) fn by_method(request: &Request) -> Self {
+        if request.method().is_safe() { AfterClose::AnswerSoon } else { AfterClose::Cancel }
+    }
+
+    /// Waits until the request has to end.
+    async fn ends(self, socket: &SharedSocket) {
+        match self {
+            AfterClose::Cancel => socket.closes().await,
+            AfterClose::AnswerSoon => {
+                socket.closes().await;
+                sleep(READ_AFTER_CLOSE).await;
+            }
+            #[cfg(all(feature = "ring", feature = "http"))]
+            AfterClose::Answer => std::future::pending().await,
+        }
+    }
+
+    /// Lets a close also end the body of `response`, if there is work behind that body: a watch, or a long write that
+    /// sends signs of life. A download learns of a client that has gone from its next bytes.
+    fn watch_body(self, response: Response, socket: &SharedSocket) -> Response {
+        let has_events = || response.headers().get(header::CONTENT_TYPE).is_some_and(|it| it == EVENT_STREAM);
+        if response.body().size_hint().exact().is_some() || self != AfterClose::Cancel && !has_events() {
+            return response;
+        }
+        let socket = socket.clone();
+        response.map(|body| Body::new(UntilClosed { body, closes: Box::pin(async move { socket.closes().await }) }))
+    }
+}
+
+/// A body that breaks off if its client closes while it waits for more content.
+struct UntilClosed {
+    body: Body,
+    closes: Pin<Box<dyn Future<Output = ()> + Send>>,
+}
+
+impl HttpBody for UntilClosed {
+    type Data = Bytes;
+    type Error = axum_core::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        match Pin::new(&mut self.body).poll_frame(cx) {
+            Poll::Pending => self.closes.as_mut().poll(cx).map(|()| Some(Err(axum_core::Error::new(client_closed())))),
+            frame => frame,
+        }
+    }
+}
+
+fn client_closed() -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionAborted, "the client has closed")
 }
 
 /// A socket that discards its unsent bytes if its connection is cut. The system would still deliver them.
@@ -70,7 +148,7 @@ pub(crate) async fn serve<F: Future<Output = Response> + Send>(
 #[cfg(all(feature = "ring", feature = "http"))]
 pub(crate) async fn serve_after<F: Future<Output = Response> + Send>(
     socket: SharedSocket,
-    said: bytes::Bytes,
+    said: Bytes,
     client: &Client,
     rules: ExchangeRules,
     answer: impl Fn(Request) -> F + Send,
@@ -88,31 +166,37 @@ async fn serve_stream<F: Future<Output = Response> + Send>(
     rules: ExchangeRules,
     answer: impl Fn(Request) -> F + Send,
 ) -> io::Result<()> {
-    client.stalls.watch(socket.close_watch());
+    let has_begun = &AtomicBool::new(false);
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-        client.stalls.request_begins();
+        has_begun.store(true, Ordering::Relaxed);
         let (request, unread) = UnreadBody::track(request);
-        let response = answer(request);
+        let (after_close, response) = ((rules.after_close)(&request), answer(request));
         async move {
-            let mut response = response.await;
-            // Nothing tells later requests from those that have waited behind this one.
-            if client.may_have_waited() {
-                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-            }
+            let mut response = tokio::select! {
+                // The close comes first, so that a write which has waited in the socket does not even begin.
+                biased;
+                () = after_close.ends(socket) => return Err(client_closed()),
+                response = response => response,
+            };
             unread.settle(&mut response).await;
-            Ok::<_, Infallible>(response)
+            Ok(after_close.watch_body(response, socket))
         }
     });
     let mut http = hyper::server::conn::http1::Builder::new();
-    http.timer(TokioTimer::new())
-        .header_read_timeout(rules.head_timeout)
-        .max_buf_size(HEAD_BYTES_MAX)
-        .half_close(rules.half_close);
+    http.timer(TokioTimer::new()).header_read_timeout(rules.idle_timeout).max_buf_size(HEAD_BYTES_MAX).half_close(true);
     let io = TokioIo::new(WriteTimeout::new(stream, client.connection.clone(), rules.write_timeout));
-    let mut http = std::pin::pin!(http.serve_connection(io, service));
+    let mut http = pin!(http.serve_connection(io, service));
+    let stays_silent = async {
+        sleep(rules.head_timeout).await;
+        if has_begun.load(Ordering::Relaxed) {
+            std::future::pending::<()>().await;
+        }
+    };
     let mut stopping = client.stopping.clone();
     let ended = tokio::select! {
+        biased;
         ended = http.as_mut() => ended,
+        () = stays_silent => return Err(io::ErrorKind::TimedOut.into()),
         _ = stopping.changed() => {
             http.as_mut().graceful_shutdown();
             http.await

@@ -1,10 +1,10 @@
 //! TLS on a new connection.
 
-use super::dated_socket::DatedSocket;
 use super::socket::{Socket, linger, send};
 use crate::tls::{Acceptor, FIRST_BYTE};
 use serde_json::json;
 use std::io;
+use tokio::net::TcpStream;
 
 /// The part of a plain request that a front sees, in bytes.
 const PEEK_BYTES: usize = 1024;
@@ -12,14 +12,12 @@ const PEEK_BYTES: usize = 1024;
 /// Makes the handshake. A client without TLS gets the reply that `refusal` makes from its first bytes; its request
 /// never reaches a front. The caller limits the time.
 pub(super) async fn secure(
-    mut stream: DatedSocket,
+    stream: TcpStream,
     acceptor: &Acceptor,
     refusal: impl FnOnce(&[u8]) -> String,
 ) -> io::Result<Socket> {
     let mut first = vec![0; PEEK_BYTES];
-    let length = stream.tcp().peek(&mut first).await?;
-    // No request comes before the server has answered this.
-    stream.restart();
+    let length = stream.peek(&mut first).await?;
     if length == 0 || first[0] == FIRST_BYTE {
         return Ok(Box::new(acceptor.accept(stream).await?));
     }

@@ -19,8 +19,11 @@ pub struct HttpLimits {
     pub watches: usize,
     /// Maximum requests per second from one address, and also the burst size. Default: 50,000.
     pub requests_per_second: u32,
-    /// Timeout for a TLS handshake, for the head of a request, and for the idle time between requests. Default: 30 s.
+    /// Timeout for a TLS handshake, and for the head of a connection's first request. Default: 30 s.
     pub head_timeout: Duration,
+    /// Time after which a connection without a further request is closed. Default: 10 min, which is longer than proxies
+    /// usually keep theirs. Otherwise a write could meet the close, and its outcome would be unknown.
+    pub idle_timeout: Duration,
     /// Timeout for a pause in the body of a request. The whole body has one more second for each 128 KiB. Default: 30 s.
     pub body_timeout: Duration,
     /// Timeout for a client that stops reading its response. Default: 30 s.
@@ -37,6 +40,7 @@ impl Default for HttpLimits {
             watches: 64,
             requests_per_second: 50_000,
             head_timeout: half_a_minute,
+            idle_timeout: Duration::from_secs(600),
             body_timeout: half_a_minute,
             write_timeout: half_a_minute,
         }

@@ -1,14 +1,12 @@
 //! The connection loop: accepts connections within their limit, and hands them to a front.
 
 use super::connections::{AcceptedConnection, Connections};
-use super::dated_socket::DatedSocket;
 use super::handshake;
 use super::limits::HttpLimits;
-use super::pauses::{Pauses, StallMeter};
+use super::pauses::{LOOK_EVERY, Pauses};
 use super::socket::Socket;
 use super::spread::Spread;
 use crate::tls::{Acceptor, ServerCertificate};
-use crate::transport::arrivals::{Arrivals, LOOK_EVERY, is_empty};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -70,14 +68,6 @@ pub(crate) struct Client {
     pub(crate) connection: AcceptedConnection,
     /// Changes when the server stops.
     pub(crate) stopping: watch::Receiver<bool>,
-    pub(crate) stalls: StallMeter,
-}
-
-impl Client {
-    /// Returns whether the bytes that are read now may have waited in the socket while the server was stalled.
-    pub(crate) fn may_have_waited(&self) -> bool {
-        !self.stalls.waited().is_zero()
-    }
 }
 
 /// Serves connections until `stopping` changes.
@@ -91,10 +81,7 @@ pub(crate) async fn serve(
     let (connections, mut tasks) = (Connections::new(rules.connections_max), JoinSet::new());
     let acceptor = rules.certificate.map(Acceptor::start);
     let (pauses, mut pause_count) = (Arc::new(Pauses::new()), 0);
-    let mut arrivals: Arrivals = Arrivals::new(pauses.clock());
     loop {
-        // The runtime may not have learnt of a connection yet, so only the system can tell.
-        arrivals.look(|| is_empty(&listener));
         let accepting = tokio::time::timeout(LOOK_EVERY, accept(&listener, &mut stopping));
         let Some(accepted) = accepting.await.transpose() else { break };
         if pauses.count() != pause_count {
@@ -118,11 +105,9 @@ pub(crate) async fn serve(
             is_tls: acceptor.is_some(),
             connection: connection.clone(),
             stopping: stopping.clone(),
-            stalls: StallMeter::start(&pauses),
         };
         // The socket must leave this thread's runtime before it can enter another.
-        let serve =
-            open((stream.into_std(), arrivals), client, acceptor.clone(), rules.handshake_timeout, front.clone());
+        let serve = open(stream.into_std(), client, acceptor.clone(), rules.handshake_timeout, front.clone());
         let pauses = pauses.clone();
         let task = async move {
             // After a pause, this task may run before the loop does.
@@ -141,13 +126,13 @@ pub(crate) async fn serve(
 /// Hands a connection to the front, after the handshake if the port has TLS. Until its first request the connection
 /// counts as idle, so stalled handshakes only displace each other.
 async fn open(
-    (stream, arrivals): (io::Result<std::net::TcpStream>, Arrivals),
+    stream: io::Result<std::net::TcpStream>,
     mut client: Client,
     acceptor: Option<Acceptor>,
     handshake_timeout: Duration,
     front: Arc<impl Front>,
 ) -> io::Result<()> {
-    let stream = DatedSocket::new(TcpStream::from_std(stream?)?, arrivals, client.stalls.clone());
+    let stream = TcpStream::from_std(stream?)?;
     let Some(acceptor) = acceptor else { return front.serve(Box::new(stream), client).await };
     let secure = handshake::secure(stream, &acceptor, |first| front.refusal_without_tls(first));
     let socket = tokio::select! {

@@ -4,10 +4,10 @@
 //! |---|---|
 //! | `thread` `spread` | the thread of one port; further threads for many connections |
 //! | `listener` | the connection loop, which hands each connection to a [`Front`](listener::Front) |
-//! | `pauses` `dated_socket` | notice late requests; end all connections after a long pause |
+//! | `pauses` | ends all connections after a long pause of the process |
 //! | `handshake` | TLS on a new connection; the reply to a client without TLS |
 //! | `exchange` `unread` | HTTP/1.1 on one connection; keeps the connection usable after a refused request |
-//! | `socket` `write_timeout` | a client's connection; closes it if the client stops reading |
+//! | `socket` `shared_socket` `write_timeout` | a client's connection; notices its close; closes it if the client stops reading |
 //! | `limits` `connections` `rate` `budget` | limits for connections, requests and memory |
 //! | `auth` `keys` `origins` | tokens, access keys, and the checks against foreign web pages |
 //! | `probes` | liveness and readiness, without a token |
@@ -21,7 +21,6 @@ pub(crate) mod budget;
 pub(crate) mod connections;
 #[cfg(feature = "http")]
 pub(crate) mod cutoff;
-mod dated_socket;
 pub(crate) mod exchange;
 pub(crate) mod handshake;
 pub(crate) mod keys;
@@ -29,7 +28,7 @@ pub(crate) mod limits;
 pub(crate) mod listener;
 pub(crate) mod meaning;
 pub(crate) mod origins;
-pub(crate) mod pauses;
+mod pauses;
 pub(crate) mod probes;
 #[cfg(feature = "http")]
 pub(crate) mod rate;

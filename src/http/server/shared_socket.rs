@@ -1,18 +1,19 @@
 //! A socket that carries requests, while their handlers can see whether the client has closed its side.
 
-use super::pauses::CloseWatch;
 use super::socket::{ByteStream, Socket};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use std::future::poll_fn;
 use std::io;
 use std::ops::DerefMut;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Sleep, sleep};
 
-/// Time between two looks at the socket. Only its reader can wait for an event.
-#[cfg(all(feature = "ring", feature = "http"))]
-const LOOK_PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
+/// Time between two looks at a socket with unread bytes. Such a socket is always readable, so no event tells its close.
+const LOOK_PAUSE: Duration = Duration::from_millis(20);
 /// Shows the end of the input, also behind unread bytes.
 #[cfg(target_os = "linux")]
 const INPUT_ENDS: PollFlags = PollFlags::RDHUP;
@@ -53,29 +54,27 @@ impl<S: DerefMut<Target = dyn ByteStream>> SharedSocket<S> {
         poll(&mut [PollFd::new(socket.tcp(), event)], Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
     }
 
-    /// Waits until [`SharedSocket::has_closed`].
-    #[cfg(all(feature = "ring", feature = "http"))]
+    /// Waits until [`SharedSocket::has_closed`]. Only the task that reads the socket may call this, because a socket wakes
+    /// one reader.
     pub(crate) async fn closes(&self) {
-        while !self.has_closed() {
-            tokio::time::sleep(LOOK_PAUSE).await;
-        }
-    }
-}
-
-impl SharedSocket {
-    /// Returns a watch that does not keep the connection open.
-    pub(super) fn close_watch(&self) -> CloseWatch {
-        let socket: Weak<Mutex<Socket>> = Arc::downgrade(&self.0);
-        Arc::new(move || socket.upgrade().is_none_or(|socket| SharedSocket(socket).has_closed()))
+        let mut next_look: Option<Pin<Box<Sleep>>> = None;
+        poll_fn(|cx| {
+            let unread: io::Result<usize> = ready!(self.lock().tcp().poll_peek(cx, &mut ReadBuf::new(&mut [0])));
+            if !matches!(unread, Ok(1..)) || self.has_closed() {
+                return Poll::Ready(());
+            }
+            while next_look.as_mut().is_none_or(|it| it.as_mut().poll(cx).is_ready()) {
+                next_look = Some(Box::pin(sleep(LOOK_PAUSE)));
+            }
+            Poll::Pending
+        })
+        .await
     }
 }
 
 impl<S: DerefMut<Target = dyn ByteStream>> AsyncRead for SharedSocket<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let mut socket: MutexGuard<'_, S> = self.lock();
-        let read: io::Result<()> = ready!(Pin::new(&mut **socket).poll_read(cx, buffer));
-        socket.stop_awaiting();
-        Poll::Ready(read)
+        Pin::new(&mut **self.lock()).poll_read(cx, buffer)
     }
 }
 

@@ -1,6 +1,5 @@
 //! A client's connection, as the fronts see it.
 
-use super::dated_socket::DatedSocket;
 use socket2::SockRef;
 use std::io;
 use std::time::Duration;
@@ -16,29 +15,18 @@ pub(crate) type Socket = Box<dyn ByteStream>;
 pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {
     /// Returns the TCP connection, for socket options.
     fn tcp(&self) -> &TcpStream;
-
-    /// See [`DatedSocket::stop_awaiting`].
-    fn stop_awaiting(&mut self);
 }
 
-impl ByteStream for DatedSocket {
+impl ByteStream for TcpStream {
     fn tcp(&self) -> &TcpStream {
-        DatedSocket::tcp(self)
-    }
-
-    fn stop_awaiting(&mut self) {
-        DatedSocket::stop_awaiting(self);
+        self
     }
 }
 
 #[cfg(feature = "tls")]
-impl ByteStream for tokio_rustls::server::TlsStream<DatedSocket> {
+impl ByteStream for tokio_rustls::server::TlsStream<TcpStream> {
     fn tcp(&self) -> &TcpStream {
-        self.get_ref().0.tcp()
-    }
-
-    fn stop_awaiting(&mut self) {
-        self.get_mut().0.stop_awaiting();
+        self.get_ref().0
     }
 }
 

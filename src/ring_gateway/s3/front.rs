@@ -16,7 +16,7 @@ use super::store::Store;
 use super::{buckets, completion, deletes, listing, multipart, reads, writes};
 use crate::access_key::{AccessKey, Right};
 use crate::http::server::cutoff::Cutoff;
-use crate::http::server::exchange::{self, ExchangeRules};
+use crate::http::server::exchange::{self, AfterClose, ExchangeRules};
 use crate::http::server::listener::{self, Client, Front, PortRules};
 use crate::http::server::probes::Probe;
 use crate::http::server::socket::Socket;
@@ -84,8 +84,13 @@ impl std::fmt::Debug for S3Front {
 
 impl Front for FrontState {
     async fn serve(self: Arc<Self>, socket: Socket, client: Client) -> io::Result<()> {
-        let GatewayLimits { head_timeout, stall_timeout, .. } = self.limits;
-        let rules = ExchangeRules { head_timeout, write_timeout: stall_timeout, half_close: false };
+        let GatewayLimits { head_timeout, idle_timeout, stall_timeout, .. } = self.limits;
+        let rules = ExchangeRules {
+            head_timeout,
+            idle_timeout,
+            write_timeout: stall_timeout,
+            after_close: AfterClose::by_method,
+        };
         exchange::serve(socket, &client, rules, |request| self.respond(request, &client)).await
     }
 }
@@ -119,7 +124,7 @@ impl FrontState {
             S3Error::new(StatusCode::SERVICE_UNAVAILABLE, "SlowDown", "too many other requests are being answered")
         })?;
         let source = Source::Client(body, self.limits.stall_timeout);
-        let store = Store::new(key.clone(), &self.nodes, client.stalls.clone());
+        let store = Store::new(key.clone(), &self.nodes);
         let mut response = perform(store, request, (&claim, &key), source).await?;
         if response.body().size_hint().exact().is_none() {
             // A node cannot cut the megabytes that are on their way to a slow client.

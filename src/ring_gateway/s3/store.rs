@@ -10,7 +10,6 @@ use super::payload::Sums;
 use super::request::{Bucket, Object};
 use crate::access_key::{AccessKey, Need, Right};
 use crate::http::BearerToken;
-use crate::http::server::pauses::StallMeter;
 use crate::service::ring::catalog::{Description, Labels, ListEntry};
 use crate::service::ring::client::{ReadPosition, broken};
 use crate::service::ring::name::FileName;
@@ -49,8 +48,8 @@ async fn page(nodes: &Nodes, request: JsonRequest) -> S3Result<(Vec<ListEntry>, 
 }
 
 impl Store {
-    pub(super) fn new(key: AccessKey, nodes: &Arc<Nodes>, client: StallMeter) -> Self {
-        Store { own: Arc::new(nodes.with_key(BearerToken::of_key(&key)).for_client(client)), key, all: nodes.clone() }
+    pub(super) fn new(key: AccessKey, nodes: &Arc<Nodes>) -> Self {
+        Store { own: Arc::new(nodes.with_key(BearerToken::of_key(&key))), key, all: nodes.clone() }
     }
 
     /// Refuses early what the nodes would refuse, for all names that begin with `start`.

@@ -30,7 +30,7 @@ mod waiting;
 use super::bodies::ResponseBody;
 use super::state::GatewayState;
 use crate::http::server::auth;
-use crate::http::server::exchange::{self, ExchangeRules};
+use crate::http::server::exchange::{self, AfterClose, ExchangeRules};
 use crate::http::server::listener::Client;
 use crate::http::server::origins;
 use crate::http::server::probes::Probe;
@@ -57,9 +57,10 @@ pub(super) fn speaks_http(said: &[u8]) -> bool {
 pub(super) async fn serve(socket: Socket, said: Bytes, client: &Client, shared: &Arc<GatewayState>) -> io::Result<()> {
     let rules = ExchangeRules {
         head_timeout: shared.limits.head_timeout,
+        idle_timeout: shared.limits.idle_timeout,
         write_timeout: shared.limits.stall_timeout,
         // netcat closes its write side before the response arrives.
-        half_close: true,
+        after_close: |_| AfterClose::Answer,
     };
     let socket = SharedSocket::new(socket);
     let answer = |request| let_in(request, (client, &socket), shared);
@@ -114,7 +115,7 @@ async fn answer(
         let why = format!("more than {} requests a second", shared.limits.requests_per_second);
         return Err(GatewayProblem::new(StatusCode::TOO_MANY_REQUESTS, "rate", why));
     }
-    let (token, waiting) = (shared.token.as_ref(), WaitingClient::new(client, socket));
+    let (token, waiting) = (shared.token.as_ref(), WaitingClient::new(socket));
     let by_token = auth::admit(token, request.headers());
     let Some(text) = auth::key_in(token, request.headers()).filter(|_| token.is_some() || by_token.is_ok()) else {
         by_token?;

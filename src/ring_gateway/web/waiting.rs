@@ -4,8 +4,6 @@
 //! waits for the answer. So the gateway passes the close on, and the node refuses a write whose file has changed since
 //! the request began. A node cannot see delays inside the gateway, so the gateway refuses a delayed write of a closed client.
 
-use crate::http::server::listener::Client;
-use crate::http::server::pauses::RequestAge;
 use crate::http::server::shared_socket::SharedSocket;
 use crate::http::server::socket::ByteStream;
 use crate::service::ring::client::{CLOSE_FOLLOWS, FIRST_MOMENT};
@@ -15,9 +13,7 @@ use tokio::time::timeout;
 
 /// The client of one write.
 pub(super) struct WaitingClient<'a> {
-    client: &'a Client,
     socket: &'a SharedSocket,
-    age: RequestAge,
     is_held_up: bool,
 }
 
@@ -25,29 +21,27 @@ pub(super) struct WaitingClient<'a> {
 /// later close may come from a client that has given up.
 pub(in crate::ring_gateway) async fn run_step<T, S: DerefMut<Target = dyn ByteStream>>(
     step: impl Future<Output = T>,
-    age: RequestAge,
     socket: &SharedSocket<S>,
 ) -> (T, bool) {
     let mut step = std::pin::pin!(step);
     match timeout(FIRST_MOMENT, &mut step).await {
-        Ok(done) => (done, age.is_late()),
+        Ok(done) => (done, false),
         Err(_) => {
-            // On a slow machine, this look can come long after its time.
-            let is_held_up: bool = !socket.has_closed() || age.is_late();
+            let is_held_up: bool = !socket.has_closed();
             (step.await, is_held_up)
         }
     }
 }
 
 impl<'a> WaitingClient<'a> {
-    pub(super) fn new(client: &'a Client, socket: &'a SharedSocket) -> Self {
-        WaitingClient { client, socket, age: client.stalls.age(), is_held_up: client.may_have_waited() }
+    pub(super) fn new(socket: &'a SharedSocket) -> Self {
+        WaitingClient { socket, is_held_up: false }
     }
 
     /// See [`run_step`].
     pub(super) async fn prepare<T>(&mut self, step: impl Future<Output = T>) -> T {
-        let (done, is_held_up): (T, bool) = run_step(step, self.age, self.socket).await;
-        self.is_held_up |= is_held_up || self.client.may_have_waited();
+        let (done, is_held_up): (T, bool) = run_step(step, self.socket).await;
+        self.is_held_up |= is_held_up;
         done
     }
 

@@ -153,36 +153,14 @@ fn a_write_that_is_interrupted_says_that_it_may_be_done_and_dies_of_the_signal()
 }
 
 #[test]
-fn a_short_stall_counts_towards_the_timeout_of_a_write() {
-    let desk = Desk::new();
-    let put = |id: &str, within: &str, bytes: usize| {
-        let body = format!(r#"{{"late":"{}"}}"#, "x".repeat(bytes));
-        let head = format!("host: localhost\r\ncontent-length: {}", body.len());
-        format!("PUT /v1/collections/notes/documents/{id}?within={within} HTTP/1.1\r\n{head}\r\n\r\n{body}")
-    };
-    let mut streams = [(); 3].map(|()| TcpStream::connect(desk.docs).expect("it listens"));
-    while_paused(&desk.servers[1], || {
-        // These clients stay connected, as behind a proxy.
-        let requests = [put("a", "1s", 1) + &put("b", "5m", 1), put("c", "1s", 20_000), put("patient", "5m", 1)];
-        streams.iter_mut().zip(requests).for_each(|(to, text)| to.write_all(text.as_bytes()).expect("is sent"));
-        sleep(3 * SECOND);
-    });
-    let statuses = streams.map(|stream| std::io::read_to_string(stream.take(12)).expect("a response"));
-    assert_eq!(statuses, ["HTTP/1.1 503", "HTTP/1.1 503", "HTTP/1.1 201"]);
-    desk.check("docs count notes --json", 0, r#""count":2"#);
-}
-
-/// A server that wakes slowly reads its backlog long after the stall.
-#[test]
-fn a_connection_from_before_a_stall_stays_in_doubt_and_a_new_one_is_not() {
+fn a_past_pause_refuses_no_write() {
     let desk = Desk::new();
     let mut old = TcpStream::connect(desk.docs).expect("it listens");
     // The server accepts in order, so it has this connection afterwards.
     desk.check("docs export notes -", 0, "kept");
-    while_paused(&desk.servers[1], || sleep(3 * SECOND));
-    old.write_all(b"DELETE /v1/collections/notes?within=1s HTTP/1.1\r\nhost: localhost\r\n\r\n").expect("is sent");
-    assert_eq!(std::io::read_to_string(old.take(12)).expect("a response"), "HTTP/1.1 503");
-    desk.check("docs add notes '{}' && docs count notes --json", 0, r#""count":2"#);
+    while_paused(&desk.servers[1], || sleep(6 * SECOND));
+    old.write_all(b"DELETE /v1/collections/notes?within=5s HTTP/1.1\r\nhost: localhost\r\n\r\n").expect("is sent");
+    assert_eq!(std::io::read_to_string(old.take(12)).expect("a response"), "HTTP/1.1 200");
 }
 
 /// The close is already there when the node has read the body, as at a node that is slow itself.
@@ -195,7 +173,6 @@ fn a_late_write_does_not_begin_if_its_client_has_closed() {
         stream.write_all(format!("PUT /v1/collections/notes/documents/d{id}?within=5m {head}").as_bytes()).unwrap();
         stream.read_exact(&mut [0; b"HTTP/1.1 100 Continue\r\n\r\n".len()]).unwrap();
     }
-    sleep(3 * SECOND);
     let mut waiting = streams.pop().unwrap();
     while_paused(&desk.servers[1], || {
         for mut stream in streams {

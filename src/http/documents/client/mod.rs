@@ -17,8 +17,10 @@
 //!
 //! **Guarantee.** Each write has its own idempotency key, so it takes effect at most once, even with retries on other
 //! nodes. The client retries until the timeout. The error then says whether the outcome is *not done* or *unknown*.
-//! For an unknown outcome, the error includes the key. The client numbers its keys, so the cluster remembers only its
-//! newest write, and any rate of writes is possible.
+//! For an unknown outcome, the error includes the key.
+//!
+//! **Order.** A client is one *session*: it numbers its keys, and the log refuses a number below the last one that it has
+//! applied. So a write with an unknown outcome takes effect before the client's next successful write, or never.
 //!
 //! Only a node's receipt makes a write a success. The answer of any other server is an error with the code `foreign`.
 //! The client follows no redirect.
@@ -291,10 +293,6 @@ impl HttpClient {
         let (key, may_be_used) =
             self.key.take().unwrap_or_else(|| (self.numbered.next_key().unwrap_or_else(new_key), false));
         let outcome = self.call_with_key(&request, key, KeyLife::new(may_be_used));
-        // The caller may ask for this key, so the next write must not replace its outcome.
-        if outcome.as_ref().is_err_and(|problem| problem.state != Effect::NotDone) {
-            self.numbered = NumberedKeys::new(new_key() as u64);
-        }
         outcome.map_err(|problem| match problem.state {
             Effect::Unknown if !names_key => Problem { hint: String::new(), ..problem },
             _ => problem,
