@@ -4,7 +4,7 @@ use super::LOG;
 use super::arrivals::{ARRIVED_BYTES_MAX, Arrivals, Request};
 use super::clock::Clock;
 use super::condition::{Condition, Observed};
-use super::courier::Waybill;
+use super::courier::{Deferred, Waybill};
 use super::definition::{Actor, FullName};
 use super::depot::{Depot, Loaded};
 use super::holds::ScopedKey;
@@ -62,6 +62,8 @@ const QUIET_TIME: Duration = Duration::from_millis(400);
 const JUMP_MS: u64 = 1000;
 /// The lowest cluster level at which actors run.
 const SERVING_LEVEL: u8 = 3;
+/// From this level on, all nodes know deferred stored messages.
+const DEFERRING_LEVEL: u8 = 4;
 const AWAITS_LEVEL: &str =
     "the cluster has not reached level 3 yet, which needs all its members: see `nodewright status`";
 
@@ -163,7 +165,7 @@ pub(super) struct ActorHost<A: Actor> {
     suspended: Suspended<A>,
     upkeep: Upkeep<A>,
     depot: Depot,
-    deliveries: Background<(Waybill, Result<(), CallError>)>,
+    deliveries: Background<(Waybill, Result<Deferred, CallError>)>,
     unacknowledged: BTreeMap<Incarnation, u64>,
     /// The times of the alarms `Deadline` and `ActorTimer`.
     alarms: [Option<Time>; 2],
@@ -238,6 +240,9 @@ impl<A: Actor> ActorHost<A> {
                 self.is_polling = false;
                 if let Ok((placement, usage, level)) = polled {
                     self.is_serving |= level >= SERVING_LEVEL;
+                    if level >= DEFERRING_LEVEL {
+                        self.owner.post().allow_deferring();
+                    }
                     if self.is_serving {
                         self.tidy(&usage, cx);
                     }
@@ -363,6 +368,7 @@ impl<A: Actor> ActorHost<A> {
             placement: &self.placement,
             seat_error: self.seat.last_error(),
             open_calls: self.sender.len(),
+            refused: self.sender.refused() + self.owner.refused(),
             has_lost_tokio: self.needs_tokio && self.node.has_lost_tokio(),
             database_problem: self.depot.problem(now).filter(|_| self.seat.tenancy().is_some()),
             oldest_handler: self.pool.oldest().into_iter().chain(self.suspended.oldest(now)).min(),
@@ -893,5 +899,6 @@ impl<A: Actor> NetComponent for ActorHost<A> {
         into.row("handled", handled);
         into.row("failed", failed);
         into.row("open calls", self.sender.len());
+        into.row("deferred messages", self.owner.peek_post().deferred());
     }
 }

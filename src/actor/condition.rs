@@ -32,6 +32,8 @@ pub(super) struct Observed<'a, A: Actor> {
     pub(super) placement: &'a Placement,
     pub(super) seat_error: Option<&'a str>,
     pub(super) open_calls: usize,
+    /// The calls and requests that have found no room.
+    pub(super) refused: u64,
     pub(super) has_lost_tokio: bool,
     pub(super) database_problem: Option<&'a str>,
     /// The start and the key of the handler that has run longest.
@@ -72,6 +74,8 @@ impl Condition {
             .with("waiting_messages", waiting as u64)
             .with("failing_messages", failing_messages as u64)
             .with("parked_messages", parked as u64)
+            .with("deferred_messages", owner.peek_post().deferred() as u64)
+            .with("overloads_total", seen.refused)
             .warn(
                 seen.seat_error
                     .or(is_unhosted.then_some(NO_HOST))

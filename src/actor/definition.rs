@@ -158,8 +158,7 @@ impl<A: Actor> ActorContext<A> {
     /// [`Actors::sends_to`](super::Actors::sends_to), or if the key or the message is beyond its limit.
     ///
     /// The message waits in the log while its receiver has no host. After 20 s, the verdict warns. While its handler
-    /// fails, only the later stored messages for that key wait, until they fill the room for waiting messages at their
-    /// host.
+    /// fails, only the later stored messages for that key wait.
     ///
     /// Each message takes 192 bytes of `stored_bytes` beside its content and the two keys. One handler can store 900
     /// KiB in all. These limits hold:
@@ -168,6 +167,9 @@ impl<A: Actor> ActorContext<A> {
     ///   twice, so that a circle drains; then they fail, too.
     /// - The messages that wait at one host may take a quarter of `stored_bytes`, and the receiver may fill its budget
     ///   three times. Further messages wait at their senders.
+    /// - From cluster level 4 on, one key gets at most a quarter of that room, and less beside other backlogs. Its further
+    ///   messages wait at their senders. Once they take more of the sender's budget than is still free, the handlers of
+    ///   calls and timers fail if they send to that key.
     pub fn send<B: Actor>(&mut self, key: &str, message: B::Message) {
         let body = timer_message::encode(B::ENCODING, STORED_MESSAGE, &message);
         // Equal messages can have different bytes: in a hash map, or with a fresh nonce.

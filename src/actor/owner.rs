@@ -7,7 +7,7 @@
 //! wait.
 
 use super::clock::Clock;
-use super::courier::Waybill;
+use super::courier::{Deferred, Waybill};
 use super::definition::Actor;
 use super::halt::{Halt, Turns, Underway};
 use super::holds::ScopedKey;
@@ -15,7 +15,7 @@ use super::ledger::Handover;
 use super::letter::{Letter, Source};
 use super::mail::MailChange;
 use super::placement::{HostId, Placement};
-use super::post::Post;
+use super::post::{FullLanes, Post};
 use super::settings::Limits;
 use super::shard::{Conditions, Load, Next, Shard, Uncalled};
 use super::storage::{Change, Storage};
@@ -95,6 +95,9 @@ pub(super) struct Owner<A: Actor> {
     has_states: bool,
     handled: u64,
     failed: u64,
+    /// The requests that have found no room.
+    refused: u64,
+    full_lanes: Option<FullLanes>,
     changes: Vec<Change>,
     storage: Storage,
     post: Post,
@@ -135,6 +138,8 @@ impl<A: Actor> Owner<A> {
             post: Post::new(limits),
             handled,
             failed,
+            refused: 0,
+            full_lanes: None,
             changes,
             storage,
             responses,
@@ -149,6 +154,11 @@ impl<A: Actor> Owner<A> {
             self.handled,
             self.failed,
         ]
+    }
+
+    /// Returns the number of requests that have found no room.
+    pub(super) fn refused(&self) -> u64 {
+        self.refused
     }
 
     pub(super) fn stored_bytes(&self) -> u64 {
@@ -271,7 +281,7 @@ impl<A: Actor> Owner<A> {
                 return kept.unwrap_or_else(|why| self.refuse(from, head.ticket, why));
             }
         };
-        if let Some(why) = self.refusal(shard, key, head.is_tell) {
+        if let Some(why) = self.share_used(shard, key).or_else(|| self.refusal(shard, key, head.is_tell)) {
             return self.refuse(from, head.ticket, why);
         }
         let (source, deadline) = (Source::Call((from, head)), now + Duration::from_millis(head.timeout_ms.into()));
@@ -282,6 +292,7 @@ impl<A: Actor> Owner<A> {
 
     pub(super) fn refuse(&mut self, sender: Incarnation, ticket: Ticket, why: String) {
         self.failed += 1;
+        self.refused += 1;
         self.responses.respond(sender, ticket, Outcome::Refused(why));
     }
 
@@ -408,7 +419,10 @@ impl<A: Actor> Owner<A> {
                 least_depth,
             };
             match self.with(shard, |it, changes| it.next(key.clone(), conditions, clock, now, changes)) {
-                Some(Next::Run(turn)) => turns.push_back(turn),
+                Some(Next::Run(mut turn)) => {
+                    turn.avoid(self.full_lanes.clone());
+                    turns.push_back(turn);
+                }
                 Some(Next::Load) => self.unloaded.push((shard, epoch, key)),
                 Some(Next::Stored(until)) => self.unstored.entry(until).or_default().push((shard, epoch, key)),
                 Some(Next::Store(change)) => {
@@ -542,7 +556,10 @@ impl<A: Actor> Owner<A> {
         let is_ready = |shard: u16| !is_full && is_open(shard) && halts.get(&shard).is_none_or(Halt::is_lifted);
         for change in self.post.run_errands(is_ready, self.stored_bytes) {
             match (change.caller, &change.outcome) {
-                (Some((to, head)), Outcome::Refused(_)) => self.responses.respond(to, head.ticket, change.outcome),
+                (Some((to, head)), Outcome::Refused(_)) => {
+                    self.refused += 1;
+                    self.responses.respond(to, head.ticket, change.outcome);
+                }
                 // A repeated parcel changes nothing, but its first copy may not be stored yet.
                 _ => self.storage.stage(change, now),
             }
@@ -561,7 +578,7 @@ impl<A: Actor> Owner<A> {
     }
 
     /// Takes the outcome of a delivery of stored messages.
-    pub(super) fn delivered(&mut self, waybill: Waybill, outcome: &Result<(), CallError>, now: Time) {
+    pub(super) fn delivered(&mut self, waybill: Waybill, outcome: &Result<Deferred, CallError>, now: Time) {
         self.post.delivered(waybill, outcome, now).into_iter().for_each(|change| self.storage.stage(change, now));
     }
 
@@ -586,6 +603,7 @@ impl<A: Actor> Owner<A> {
         (self.uses_database, self.has_states) = (uses_database, has_states);
         let keyed_bytes = || self.shards.iter().flatten().map(|shard| shard.memory().keyed_bytes()).sum();
         self.stored_bytes = if self.limits.is_durable { ledger_bytes } else { keyed_bytes() };
+        self.full_lanes = self.post.full_lanes(self.stored_bytes);
         if now.since(self.rested_at) >= (self.limits.rest_after() / 4).min(Duration::from_secs(30)) {
             self.rested_at = now;
             let before = (now - self.limits.rest_after()).min(self.storage.stored_until());
@@ -622,6 +640,14 @@ impl<A: Actor> Owner<A> {
         self.shards[usize::from(number)] = Some(Shard::new(number, epoch, self.limits));
         self.unopened.push((number, epoch));
         true
+    }
+
+    /// Returns why a call finds no room, if the mailbox of its key takes as much as is still free.
+    fn share_used(&self, shard: u16, key: &str) -> Option<String> {
+        let free: usize =
+            MAIL_BYTES_MAX.checked_sub(self.load.mail_bytes).filter(|free| *free <= MAIL_BYTES_MAX / 2)?;
+        let bytes: usize = self.shard(shard)?.waiting_bytes(key);
+        (bytes > free).then(|| format!("busy: {bytes} bytes of messages wait for {key:?}; try again later"))
     }
 
     /// Returns why a message finds no room. The windows of the senders limit the tells for one key.

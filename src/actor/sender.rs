@@ -86,8 +86,8 @@ struct Route {
 struct Lane<W> {
     route: Option<Route>,
     calls: Window<Open<W>>,
-    /// The number of open calls for each hash of a key.
-    per_key: BTreeMap<u64, usize>,
+    /// The number and the size of the open calls for each hash of a key.
+    per_key: BTreeMap<u64, (usize, usize)>,
     /// No call from this number on is sent.
     unsent_from: u64,
     sent: usize,
@@ -104,17 +104,24 @@ pub(super) struct Sender<W> {
     listed: Vec<u16>,
     calls: usize,
     bytes: usize,
+    /// The calls that have found no room.
+    refused: u64,
     ended: Vec<Ended<W>>,
 }
 
 impl<W> Sender<W> {
     pub(super) fn new(limits: Limits) -> Self {
         let (lanes, listed, ended) = (Vec::new(), Vec::new(), Vec::new());
-        Sender { limits, lanes, listed, calls: 0, bytes: 0, ended }
+        Sender { limits, lanes, listed, calls: 0, bytes: 0, refused: 0, ended }
     }
 
     pub(super) fn len(&self) -> usize {
         self.calls
+    }
+
+    /// Returns the number of calls that have found no room.
+    pub(super) fn refused(&self) -> u64 {
+        self.refused
     }
 
     /// Returns whether calls wait for a new owner, or for a link.
@@ -173,16 +180,22 @@ impl<W> Sender<W> {
         let lane = &mut self.lanes[usize::from(shard)];
         let span = lane.calls.next_number() - lane.calls.floor();
         if self.calls >= CALLS_MAX || self.bytes >= CALL_BYTES_MAX || (self.limits.is_durable && span >= SPAN_MAX) {
+            self.refused += 1;
             return Err("busy: this node has too many open calls to actors; try again later".into());
         }
-        let for_key = lane.per_key.entry(key_hash).or_default();
+        let (for_key, key_bytes) = lane.per_key.entry(key_hash).or_default();
         let is_key_full = *for_key >= self.limits.mailbox;
+        // A key may take as much room as is still free. A parcel also has the messages of other keys.
+        let has_used_share = *key_bytes > CALL_BYTES_MAX - self.bytes && envelope.rider.errand != Errand::Accept;
         // Each task may bring one tell that waits. There are more tasks than a mailbox should take.
-        if is_key_full && (!envelope.is_tell || *for_key >= self.limits.mailbox + 1024) {
+        if has_used_share || is_key_full && (!envelope.is_tell || *for_key >= self.limits.mailbox + 1024) {
+            self.refused += 1;
             return Err(format!("busy: {for_key} messages of this node wait for {:?}; try again later", envelope.key));
         }
-        let must_wait = is_key_full || self.calls >= CALLS_MAX / 2 || self.bytes >= CALL_BYTES_MAX / 2;
+        let is_node_full = self.calls >= CALLS_MAX / 2 || self.bytes >= CALL_BYTES_MAX / 2;
+        let must_wait = is_key_full || *key_bytes >= CALL_BYTES_MAX / 8 || is_node_full;
         *for_key += 1;
+        *key_bytes += envelope.message.len();
         self.calls += 1;
         self.bytes += envelope.message.len();
         let waiter: W = waiter(must_wait);
@@ -313,8 +326,10 @@ impl<W> Sender<W> {
         self.calls -= 1;
         self.bytes -= envelope.message.len();
         match lane.per_key.entry(key_hash) {
-            Entry::Occupied(count) if *count.get() == 1 => _ = count.remove(),
-            count => _ = count.and_modify(|count| *count -= 1),
+            Entry::Occupied(open) if open.get().0 == 1 => _ = open.remove(),
+            open => {
+                _ = open.and_modify(|(count, bytes)| (*count, *bytes) = (*count - 1, *bytes - envelope.message.len()))
+            }
         }
         self.ended.push(Ended { waiter, key: envelope.key, result });
     }

@@ -1,7 +1,7 @@
 //! The settings of one type of actors.
 
 use super::contained::Contained;
-use super::courier::Run;
+use super::courier::{Deferred, Run};
 use super::definition::{Actor, NAME_BYTES_MAX};
 use super::message_marks::encode_state;
 use super::store::Store;
@@ -46,7 +46,7 @@ pub(super) struct Receiver {
 }
 
 /// Takes the name of the sending type.
-type Deliver = fn(NodeHandle, &'static str, Vec<Run>) -> Boxed<Result<(), CallError>>;
+type Deliver = fn(NodeHandle, &'static str, Vec<Run>) -> Boxed<Result<Deferred, CallError>>;
 
 /// Only durable actors need serde, so the functions are chosen where that is known.
 pub(super) struct StateCodec<A> {
@@ -98,6 +98,8 @@ pub(super) struct Limits {
     pub(super) page: Option<PageAccess>,
     #[cfg(feature = "lab")]
     pub(super) mutant: Option<super::Mutant>,
+    #[cfg(feature = "lab")]
+    pub(super) defers_early: bool,
 }
 
 impl Limits {
@@ -139,6 +141,8 @@ impl<A: Actor> Actors<A> {
             page: None,
             #[cfg(feature = "lab")]
             mutant: None,
+            #[cfg(feature = "lab")]
+            defers_early: false,
         };
         let (migrations, (dependencies, receivers)) = (Migrations::new(), Default::default());
         Actors { start: Arc::new(start), codec: None, dependencies, migrations, receivers, store: None, limits }
@@ -299,6 +303,8 @@ impl<A: Actor> Actors<A> {
     /// The number of messages that may wait for one actor: 1 to 16,384. Further asks are refused, and further tells
     /// wait at their senders. Default: 1,024.
     ///
+    /// Large messages reach a limit earlier: one key gets at most half of the 64 MiB that a node has for open calls.
+    ///
     /// All mailboxes of a type on one node hold at most 256 MiB.
     pub fn mailbox(mut self, messages: usize) -> Self {
         self.limits.mailbox = messages;
@@ -344,6 +350,13 @@ impl<A: Actor> Actors<A> {
     #[cfg(feature = "lab")]
     pub fn planted(mut self, mutant: Option<super::Mutant>) -> Self {
         self.limits.mutant = mutant;
+        self
+    }
+
+    /// With `true`, a key has used its share as soon as one stored message waits for it. So short runs meet deferrals.
+    #[cfg(feature = "lab")]
+    pub fn defers_early(mut self, defers_early: bool) -> Self {
+        self.limits.defers_early = defers_early;
         self
     }
 

@@ -101,6 +101,21 @@ struct Mailbox {
     letters: VecDeque<Letter>,
     /// So many of the first letters are in the present turn.
     taken: usize,
+    /// The size of the letters.
+    bytes: usize,
+}
+
+impl Mailbox {
+    #[inline]
+    fn insert(&mut self, at: usize, letter: Letter) {
+        self.bytes += letter.bytes();
+        self.letters.insert(at, letter);
+    }
+
+    #[inline]
+    fn pop(&mut self) -> Option<Letter> {
+        self.letters.pop_front().inspect(|letter| self.bytes -= letter.bytes())
+    }
 }
 
 pub(super) struct Shard<A: Actor> {
@@ -176,6 +191,11 @@ impl<A: Actor> Shard<A> {
         Some(self.actors.get(key)?.mailbox.as_ref().map_or(0, |mailbox| mailbox.letters.len()))
     }
 
+    /// Returns the size of the messages that wait for an actor.
+    pub(super) fn waiting_bytes(&self, key: &str) -> usize {
+        self.actors.get(key).and_then(|slot| slot.mailbox.as_ref()).map_or(0, |mailbox| mailbox.bytes)
+    }
+
     pub(super) fn open(&mut self, tenure: Arc<Tenure>, mut handover: Handover, clock: Clock, now: Time) {
         handover.senders.retain(|_, _| !planted!(self.limits.mutant, OutcomesForgotten));
         handover.keyed.retain(|_, _| !planted!(self.limits.mutant, KeysForgotten));
@@ -193,14 +213,14 @@ impl<A: Actor> Shard<A> {
     pub(super) fn post(&mut self, key: &str, letter: Letter, now: Time) -> Option<Arc<str>> {
         self.mail_bytes += letter.bytes();
         if let Some(mailbox) = self.actors.get_mut(key).and_then(|slot| slot.mailbox.as_mut()) {
-            mailbox.letters.push_back(letter);
+            mailbox.insert(mailbox.letters.len(), letter);
             return planted!(self.limits.mutant, TurnsOverlap).then(|| key.into());
         }
         let key: Arc<str> = key.into();
         let earlier_timers = usize::from(letter.kind == InputKind::Timer);
         let state = (!self.limits.is_durable).then_some(State::New);
         let slot = self.actors.entry(key.clone()).or_insert(Slot { state, mailbox: None, used_at: now, bytes: 0 });
-        slot.mailbox.insert(Box::default()).letters.push_back(letter);
+        slot.mailbox.insert(Box::default()).insert(0, letter);
         self.busy += 1;
         self.put_timers_first(&key, earlier_timers, now);
         Some(key)
@@ -214,7 +234,7 @@ impl<A: Actor> Shard<A> {
             let mailbox = self.actors.get_mut(key).and_then(|slot| slot.mailbox.as_mut());
             let letter = Letter::of_timer(name, &timer);
             self.mail_bytes += letter.bytes();
-            mailbox.expect("the actor has got a letter, and no turn since").letters.insert(at, letter);
+            mailbox.expect("the actor has got a letter, and no turn since").insert(at, letter);
         }
     }
 
@@ -255,6 +275,7 @@ impl<A: Actor> Shard<A> {
         debug_assert!(mailbox.taken == 0, "an actor without its state has no turn");
         let (calls, others): (VecDeque<_>, _) = mailbox.letters.drain(..).partition(|it| it.caller().is_some());
         mailbox.letters = others;
+        mailbox.bytes -= calls.iter().map(Letter::bytes).sum::<usize>();
         for letter in calls {
             self.mail_bytes -= letter.bytes();
             changes.push(self.change(key, letter.caller(), Outcome::Refused(why.into())));
@@ -343,7 +364,7 @@ impl<A: Actor> Shard<A> {
                 let state = slot.state.take().unwrap_or_default();
                 return Next::Run(Box::new(Turn::new(self.number, key, tenure.clone(), state, inputs)));
             };
-            let Some(letter) = mailbox.letters.pop_front() else { continue };
+            let Some(letter) = mailbox.pop() else { continue };
             slot.used_at = now;
             self.mail_bytes -= letter.bytes();
             let Some(outcome) = outcome else { continue };
@@ -377,7 +398,7 @@ impl<A: Actor> Shard<A> {
         let mut mailbox = self.actors.get_mut(key)?.mailbox.take()?;
         let mut ended = None;
         for Handled { outcome, state, forgets, timers, sent, receipt, cause } in results {
-            let Some(letter) = mailbox.letters.pop_front() else { break };
+            let Some(letter) = mailbox.pop() else { break };
             mailbox.taken -= 1;
             self.mail_bytes -= letter.bytes();
             let mut change = self.change(key, letter.caller(), outcome);

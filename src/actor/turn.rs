@@ -2,6 +2,7 @@
 
 use super::LOG;
 use super::contained::Contained;
+use super::courier::side_lane;
 use super::definition::{Actor, ActorContext, SendWish, Wishes, check_key, message_id};
 use super::fingerprint;
 use super::halt::Underway;
@@ -9,6 +10,7 @@ use super::ledger::{RECORD_BYTES, Receipt};
 use super::mail::StoredMessage;
 use super::message_marks::decode_exactly;
 use super::origin::Origin;
+use super::post::FullLanes;
 use super::retries::Cause;
 use super::settings::Actors;
 use super::tenure::Tenure;
@@ -170,6 +172,7 @@ struct Running<A: Actor> {
     origin: Option<Arc<Origin>>,
     over_budget: Option<Box<OverBudget>>,
     may_send: bool,
+    full_lanes: Option<FullLanes>,
     is_stored: bool,
 }
 
@@ -205,6 +208,7 @@ pub(super) struct Turn<A: Actor> {
     begins_uncalled: bool,
     /// That of the first input, and then of the one that has begun last.
     depth: u8,
+    full_lanes: Option<FullLanes>,
     running: Option<Running<A>>,
     handled: Vec<Handled>,
 }
@@ -228,7 +232,24 @@ impl<A: Actor> Turn<A> {
         let begins_uncalled: bool =
             inputs.front().is_some_and(|it| matches!(it.kind, InputKind::Timer | InputKind::Stored));
         let depth: u8 = inputs.front().map_or(0, |it| it.depth);
-        Turn { shard, key, tenure, state, saved, inputs, begins_uncalled, depth, running: None, handled }
+        Turn {
+            shard,
+            key,
+            tenure,
+            state,
+            saved,
+            inputs,
+            begins_uncalled,
+            depth,
+            full_lanes: None,
+            running: None,
+            handled,
+        }
+    }
+
+    /// Lets the handlers of calls and timers fail if they send a stored message into one of these lanes.
+    pub(super) fn avoid(&mut self, full_lanes: Option<FullLanes>) {
+        self.full_lanes = full_lanes;
     }
 
     pub(super) fn place(&self) -> (u16, &Arc<str>, &Arc<Tenure>) {
@@ -393,6 +414,8 @@ impl<A: Actor> Turn<A> {
             let answer = actor.handle(message, &mut cx).await;
             (actor, cx, answer)
         });
+        // Two actors with backlogs for each other would wait for ever, so the handler of a stored message may always send.
+        let full_lanes = self.full_lanes.clone().filter(|_| input.kind != InputKind::Stored);
         let Input { wants_answer, origin, over_budget, may_send, .. } = input;
         Ok(Running {
             future,
@@ -403,6 +426,7 @@ impl<A: Actor> Turn<A> {
             origin,
             over_budget,
             may_send,
+            full_lanes,
             is_stored,
         })
     }
@@ -545,6 +569,13 @@ impl<A: Actor> Turn<A> {
         }
         if !running.may_send {
             return Err(Failure::temporary(BUDGET_USED));
+        }
+        if running.full_lanes.as_ref().is_some_and(|full| full.contains(&side_lane(to_type, &to))) {
+            let why = format!(
+                "busy: the stored messages that wait for {to_type} {to:?} have used their share of `Actors::stored_bytes`; \
+                 try again when that actor has caught up"
+            );
+            return Err(Failure { why, cause: Cause::Blocked });
         }
         check_key(&to).map_err(|why| format!("for a stored message, {why}"))?;
         let content = body.as_ref().map_or(0, |(_, content)| *content).to_le_bytes();

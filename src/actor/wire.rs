@@ -7,7 +7,7 @@ use super::holds::Hold;
 use nodewright::Bytes;
 use nodewright::id::Incarnation;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum size of an encoded message or answer.
 pub(super) const BODY_BYTES_MAX: usize = 1 << 20;
@@ -67,7 +67,7 @@ pub enum Errand {
     Delete,
     /// The message is the wanted version.
     Migrate,
-    /// The message is a [`Parcel`](super::inbox::Parcel).
+    /// The message is a [`Parcel`](super::inbox::Parcel). For the answer, see [`Outcome::accepted`].
     Accept,
     /// The message is the id of a parked one.
     Retry,
@@ -108,6 +108,15 @@ impl Outcome {
     /// Returns the answer to an [`Errand`].
     pub(super) fn found(is_found: bool) -> Self {
         Outcome::Done(Bytes::from_static(if is_found { &[1] } else { &[0] }))
+    }
+
+    /// As [`Outcome::found`], followed by a record for each sending shard and key whose messages are deferred.
+    pub(super) fn accepted(is_found: bool, deferred: &BTreeSet<(u16, String)>) -> Self {
+        let mut answer = vec![u8::from(is_found)];
+        for record in deferred {
+            postcard::serialize_with_flavor(record, &mut answer).expect("records hold only plain values");
+        }
+        Outcome::Done(answer.into())
     }
 }
 

@@ -9,6 +9,7 @@
 
 use super::queue::{MissedReason, Writer};
 use super::subscribers::Subscribers;
+use super::window::{UNACKNOWLEDGED_MAX, Window};
 use nodewright::component::{
     Answers, Call, Context, Input, Inspection, Lane, Manifest, NetComponent, PeerChange, PeerRole, Reply,
     RestartPolicy, RunMode, Time, To,
@@ -26,8 +27,6 @@ use std::time::Duration;
 
 /// Maximum number of subscriptions of a node, and of remembered times of publishing.
 const TOPICS_MAX: usize = 16_384;
-/// A peer gets no messages while it has not acknowledged so many bytes.
-const UNACKNOWLEDGED_MAX: u64 = 16 << 20;
 /// After the start, calls wait at most this long for the greetings of the other nodes.
 const GREETING_TIME: Duration = Duration::from_secs(2);
 const TICK: Duration = Duration::from_millis(250);
@@ -82,7 +81,7 @@ struct Peer {
     wants: BTreeSet<String>,
     /// The topics of this node that the peer has not confirmed yet, each with the number of open requests.
     unconfirmed: BTreeMap<String, u32>,
-    unacknowledged: u64,
+    window: Window,
     skipped: BTreeMap<String, u64>,
 }
 
@@ -106,7 +105,8 @@ type Cx<'a, 'b> = &'a mut Context<'b, TopicHost>;
 
 impl Peer {
     fn send(&mut self, to: Incarnation, message: &Message, body: &[u8], cx: Cx<'_, '_>) {
-        self.unacknowledged += cx.send_with(To::Incarnation(to), Lane::Data, message, body);
+        let topic = if let Message::Published(topic) = message { topic.as_str() } else { "" };
+        self.window.sent(topic, cx.send_with(To::Incarnation(to), Lane::Data, message, body));
     }
 
     fn subscribe(&mut self, to: Incarnation, topics: Vec<String>, cx: Cx<'_, '_>) {
@@ -114,9 +114,11 @@ impl Peer {
         self.send(to, &Message::Subscribe(topics), &[], cx);
     }
 
-    fn report_skipped(&mut self, to: Incarnation, cx: Cx<'_, '_>) {
-        if !self.skipped.is_empty() {
-            let skipped = std::mem::take(&mut self.skipped).into_iter().collect();
+    /// Reports the gaps of the topics that have room again, before their next messages; or all gaps.
+    fn report_skipped(&mut self, to: Incarnation, reports_all: bool, cx: Cx<'_, '_>) {
+        let skipped =
+            Vec::from_iter(self.skipped.extract_if(.., |topic, _| reports_all || self.window.has_room(topic)));
+        if !skipped.is_empty() {
             self.send(to, &Message::Skipped(skipped), &[], cx);
         }
     }
@@ -225,7 +227,7 @@ impl Answers<Publish> for TopicHost {
         self.lasting.subscribers().deliver(&topic, &body);
         let message = Message::Published(topic.clone());
         for (to, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.wants.contains(&topic)) {
-            if peer.unacknowledged >= UNACKNOWLEDGED_MAX {
+            if !peer.window.has_room(&topic) {
                 *peer.skipped.entry(topic.clone()).or_default() += 1;
             } else {
                 peer.send(*to, &message, &body, cx);
@@ -307,15 +309,13 @@ impl NetComponent for TopicHost {
                 .for_each(|it| self.write_off(it.incarnation)),
             Input::Credit { incarnation, bytes } => {
                 if let Some(peer) = self.peers.get_mut(&incarnation) {
-                    peer.unacknowledged = peer.unacknowledged.saturating_sub(bytes);
-                    if peer.unacknowledged < UNACKNOWLEDGED_MAX {
-                        peer.report_skipped(incarnation, cx);
-                    }
+                    peer.window.acknowledged(bytes);
+                    peer.report_skipped(incarnation, false, cx);
                 }
             }
             Input::Stop => {
                 for (to, peer) in &mut self.peers {
-                    peer.report_skipped(*to, cx);
+                    peer.report_skipped(*to, true, cx);
                     peer.send(*to, &Message::Goodbye, &[], cx);
                 }
                 self.lasting.subscribers().stop();

@@ -10,6 +10,7 @@ mod handle;
 mod queue;
 mod subscribers;
 mod subscription;
+mod window;
 
 pub use handle::{Topic, Topics};
 pub use queue::{Missed, MissedReason};

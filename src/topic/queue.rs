@@ -29,7 +29,7 @@ pub struct Missed {
 pub enum MissedReason {
     /// 16 MiB of messages waited for this subscriber.
     SlowSubscriber,
-    /// 16 MiB of messages waited for the link from a publisher.
+    /// The topic had used its share of the link from a publisher: 16 MiB, or less beside other busy topics.
     SlowLink,
     /// A node has published before it knew of this subscription.
     Unknown,

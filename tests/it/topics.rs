@@ -79,6 +79,20 @@ fn a_slow_subscriber_and_a_slow_link_count_what_was_missed() {
 }
 
 #[test]
+fn a_topic_that_fills_a_link_causes_no_gap_in_another() {
+    let mut world = world(2);
+    let (_large, small) = (subscribe::<Bytes>(&mut world, 1, "large"), subscribe::<u32>(&mut world, 1, "small"));
+    world.block(NODES[0], NODES[1]);
+    for number in 0..40u32 {
+        publish(&mut world, 0, "large", Bytes::from(vec![0; 1_000_000]));
+        publish(&mut world, 0, "small", number);
+    }
+    world.heal();
+    world.run_for(10 * SECOND);
+    assert_eq!(waiting(&small), Vec::from_iter((0..40).map(Ok)));
+}
+
+#[test]
 fn under_all_faults_each_gap_is_announced_and_the_order_holds() {
     let mut gaps = 0;
     for seed in 0..20 {

@@ -1,6 +1,6 @@
 //! Stored messages, as their users meet them. The scenario `actors.mail` has the random faults.
 
-use super::{SECOND, T, cluster, composed, reasons};
+use super::{List, Order, SECOND, T, cluster, composed, lists, reasons};
 use nodewright::actor::{Actor, ActorContext, Actors, SimulatedDatabase, Store};
 use nodewright::error::Effect;
 use nodewright::service::overview::ReadGauges;
@@ -137,6 +137,60 @@ fn by_default_a_message_outlasts_an_outage_of_its_provider_and_keeps_its_place()
     outside.is_broken.store(false, SeqCst);
     world.run_for(30 * SECOND);
     assert_eq!(kept::<1>(&mut world, "b"), [1, 2]);
+}
+
+#[test]
+fn the_backlog_of_one_key_waits_at_its_sender_and_holds_up_no_other_key() {
+    let (outside, budget) = (Arc::new(Outside { is_broken: true.into(), ..Outside::default() }), 2 << 20);
+    let mut world = cluster(5, |_, node| {
+        node.has_actors(trays::<0>(&outside).sends_to::<Tray<1>>().stored_bytes(budget));
+        node.has_actors(trays::<1>(&outside).stored_bytes(budget));
+    });
+    let padded = |key: &str, step: Step| vec![Step::Pass(key.into(), vec![step, Step::Pad("x".repeat(50_000))])];
+    let mut sent = Vec::new();
+    let refusal = (0..100).find_map(|number| {
+        world.run_for(SECOND / 10);
+        ask(&mut world, padded("down", Step::KeepUnlessBroken(number))).map(|()| sent.push(number)).err()
+    });
+    assert!(refusal.as_ref().is_some_and(|it| it.to_string().contains("second \"down\" have used")), "{refusal:?}");
+    let deferred = |world: &mut World| -> usize {
+        let rows = world.all().filter_map(|node| world.inspect_row(node, "actor.first", "deferred messages"));
+        rows.map(|row| row.parse::<usize>().unwrap()).sum()
+    };
+    assert!(deferred(&mut world) > 15 && deferred(&mut world) < sent.len(), "{sent:?}");
+
+    // The same sender reaches keys in all shards, also when new owners have only what is stored.
+    for round in 0..2 {
+        for key in 0..12 {
+            ask(&mut world, padded(&format!("key {key}"), Step::Keep(round))).unwrap();
+        }
+        world.run_for(2 * SECOND);
+        (0..12).for_each(|key| assert_eq!(kept::<1>(&mut world, &format!("key {key}")), Vec::from_iter(0..=round)));
+        world.all().for_each(|node| world.crash(node));
+        world.all().for_each(|node| world.restart(node, true));
+        world.run_for(15 * SECOND);
+    }
+    outside.is_broken.store(false, SeqCst);
+    world.run_for(40 * SECOND);
+    assert_eq!((kept::<1>(&mut world, "down"), deferred(&mut world)), (sent, 0));
+}
+
+#[test]
+fn large_calls_for_one_key_leave_room_for_those_of_other_keys() {
+    let mut world = World::new(1);
+    let node = world.add_node("alpha", composed(0, |node| _ = node.has_actors(lists())));
+    let lists = world.handle(node).actors::<List>();
+    world.block_on(lists.tell_async("slow", Order::Wait(50), T)).unwrap();
+    let (failed, failures) = flume::unbounded();
+    for _ in 0..70 {
+        let (asked, failed) = (lists.ask_async("slow", Order::Ignore("x".repeat(1_000_000)), T), failed.clone());
+        world.spawn(async move { asked.await.err().into_iter().for_each(|error| _ = failed.send(error.effect())) });
+    }
+    world.run_for(2 * SECOND);
+    assert_eq!(world.block_on(lists.ask_async("other", Order::Push(1), T)), Ok(vec![1]));
+    assert_eq!(Vec::from_iter(failures.try_iter()), [Effect::NotDone; 36]);
+    let gauges = world.call(node, ReadGauges, T).unwrap();
+    assert_eq!(gauges.iter().filter_map(|it| it.gauges.get("overloads_total")).sum::<u64>(), 36);
 }
 
 #[test]
