@@ -28,6 +28,7 @@ use super::tells::{OpenTell, Report, TellFailed, Tells, Unflushed};
 use super::tenure::Tenure;
 use super::timers::TimerFailed;
 use super::upkeep::{Chore, RoundChecked, RoundDue, Upkeep};
+use super::waking::Wakes;
 use super::wire::{Batch, OpenCalls, Outbox, RequestHead, Rider, records};
 use nodewright::component::{
     Answers, Call, Context, Input, Inspection, Lane, Manifest, NetComponent, PeerChange, Reply, RestartPolicy, RunMode,
@@ -91,7 +92,7 @@ call! { #[doc = "Waits for the tells so far."] Flush() -> Report }
 call! { #[doc = "Ends this node's time as a host; with `true`, also for the other types."] HandOver(bool) -> () }
 call! { #[doc = "Returns the settings of this node."] Settings() -> Arc<Actors<A>> }
 call! { #[doc = "Returns access to the stored states, until this time."] OpenStates(Time) -> States }
-call! { #[doc = "Does nothing but cause a flush, which collects the finished turns."] Wake() -> () }
+call! { #[doc = "Does nothing but cause a flush, which collects finished tasks and woken handlers."] Wake() -> () }
 
 /// All types hand their shards over at once, so that their waits for slow handlers do not add up.
 #[derive(Clone, Debug)]
@@ -192,9 +193,10 @@ impl<A: Actor> ActorHost<A> {
         let limits = settings.limits;
         // If the call fails, the next tick collects the turns.
         let wake = |node: &NodeHandle| drop(node.call_later(Wake::<A>(PhantomData), ATTEMPT));
+        let wakes = Arc::new(Wakes::default());
         ActorHost {
-            pool: Pool::new(settings.clone(), node.clone()),
-            suspended: Suspended::new(settings.clone(), node.clone(), wake),
+            pool: Pool::new(settings.clone(), node.clone(), wakes.clone()),
+            suspended: Suspended::new(node.clone(), wakes, wake),
             depot: Depot::new(States::new(node.clone(), &settings, Time::ZERO), wake),
             deliveries: Background::new(node.clone(), wake),
             settings,
@@ -371,7 +373,7 @@ impl<A: Actor> ActorHost<A> {
             refused: self.sender.refused() + self.owner.refused(),
             has_lost_tokio: self.needs_tokio && self.node.has_lost_tokio(),
             database_problem: self.depot.problem(now).filter(|_| self.seat.tenancy().is_some()),
-            oldest_handler: self.pool.oldest().into_iter().chain(self.suspended.oldest(now)).min(),
+            oldest_handlers: [self.pool.oldest(), self.suspended.oldest(now)],
         };
         self.condition.publish(&observed, cx);
     }
@@ -465,7 +467,7 @@ impl<A: Actor> ActorHost<A> {
 
     /// A shard can get its next epoch on the same node, as after an adoption, while a handler of the last one blocks.
     fn note_outlived(&mut self, now: Time) {
-        let blocking = self.pool.running().into_iter().chain(self.suspended.polled());
+        let blocking = self.pool.running().into_iter();
         let outlived = blocking.filter(|(turn, _, tenure)| !tenure.is_valid(now) && !turn.hangs(now));
         self.owner.set_outlived(outlived.map(|(turn, key, _)| (turn.shard, key)).collect());
     }
@@ -570,11 +572,13 @@ impl<A: Actor> ActorHost<A> {
             self.owner.run_post(now);
             self.owner.shrink(now);
         }
-        let turns = self.owner.turns(self.pool.waiting(), self.clock, now);
+        self.pool.submit(self.suspended.take_woken());
+        let turns = self.owner.turns(self.pool.unbegun(), self.clock, now);
         self.pool.submit(turns);
         if self.settings.limits.threads == 0 && self.pool.waiting() > 0 {
             self.pool.job()();
             self.collect_turns(now);
+            self.pool.submit(self.suspended.take_woken());
             if self.pool.waiting() > 0 || self.owner.has_ready() {
                 cx.set_timer(Alarm::Stall, Duration::ZERO);
             }
@@ -595,7 +599,8 @@ impl<A: Actor> ActorHost<A> {
     }
 
     fn collect_turns(&mut self, now: Time) {
-        for mut turn in self.pool.collect().into_iter().chain(self.suspended.collect()) {
+        for turn in self.pool.collect() {
+            let Some(mut turn) = self.suspended.sift(turn) else { continue };
             // A waiting handler is dropped here if its shard has left, and its destructors may need the runtime.
             let _entered = self.node.tokio().filter(|_| turn.is_suspended()).map(|runtime| runtime.enter());
             if self.settings.limits.is_durable && turn.has_failed() && self.is_stopping() {
@@ -607,12 +612,11 @@ impl<A: Actor> ActorHost<A> {
                     None => self.node.has_lost_tokio(),
                 });
             if let Some(turn) = self.owner.collect(turn, self.clock, now) {
-                self.suspended.add(turn, now);
+                self.suspended.add(turn);
             }
         }
-        self.suspended.start();
         if self.owner.take_has_closed() {
-            self.suspended.purge();
+            self.suspended.purge(now);
         }
     }
 

@@ -36,8 +36,8 @@ pub(super) struct Observed<'a, A: Actor> {
     pub(super) refused: u64,
     pub(super) has_lost_tokio: bool,
     pub(super) database_problem: Option<&'a str>,
-    /// The start and the key of the handler that has run longest.
-    pub(super) oldest_handler: Option<(Time, Arc<str>)>,
+    /// The start and the key of the oldest handler that has a thread, and of the oldest that waits, perhaps for the first.
+    pub(super) oldest_handlers: [Option<(Time, Arc<str>)>; 2],
 }
 
 /// The last publication.
@@ -107,7 +107,12 @@ impl<A: Actor> Observed<'_, A> {
             ("its Tokio runtime has shut down".into(), "Keep the runtime until the node has stopped.")
         } else if let Some(cause) = self.database_problem {
             (cause.into(), "See `nodewright actors store`.")
-        } else if let Some(cause) = self.hanging_handler(now) {
+        } else if let Some(cause) = self.hanging(&self.oldest_handlers[0], now) {
+            (
+                cause,
+                "It blocks a thread, which no deadline can interrupt: restart the node, and limit what it blocks on.",
+            )
+        } else if let Some(cause) = self.hanging(&self.oldest_handlers[1], now) {
             (cause, "Restart the node, and limit its handlers with `Actors::deadline`.")
         } else if self.owner.is_full() {
             ("its budget is used up".into(), "Raise `Actors::stored_bytes`, or forget actors.")
@@ -116,9 +121,9 @@ impl<A: Actor> Observed<'_, A> {
         })
     }
 
-    fn hanging_handler(&self, now: Time) -> Option<String> {
+    fn hanging(&self, handler: &Option<(Time, Arc<str>)>, now: Time) -> Option<String> {
         let usual = self.limits.deadline.unwrap_or_default().max(HANGS_AFTER);
-        let (start, key) = self.oldest_handler.as_ref()?;
+        let (start, key) = handler.as_ref()?;
         (now.since(*start) > usual.saturating_add(RETURN_TIME))
             .then(|| format!("the handler of {key:?} has run for more than {} s", usual.as_secs()))
     }

@@ -35,12 +35,9 @@ pub trait Actor: Sized + Send + 'static {
 
     /// Handles one message. Write it as an `async fn`. The next message of this key waits until it has returned.
     ///
-    /// Up to its first wait, the function runs on one of the [actors' threads](super::Actors::threads), and may block
-    /// that thread. After a wait, it goes on in a [task of the node](NodeHandle::spawn), and must not block.
-    /// In both places, it can use the [Tokio runtime](NodeHandle::tokio) in which its node was built.
-    ///
-    /// Each live actor can have one handler that waits. All such handlers of a type use one of the node's 65,536 tasks,
-    /// and wait until the node has room for that task.
+    /// The function runs on the [threads of its type](super::Actors::threads), also after a wait. It may compute or block
+    /// there, which holds up no other type, and it needs no thread while it waits. It can use the
+    /// [Tokio runtime](NodeHandle::tokio) in which its node was built.
     fn handle(
         &mut self,
         message: Self::Message,

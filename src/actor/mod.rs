@@ -6,13 +6,15 @@
 
 // This module uses only the public API of the crate.
 //
-//   handle -> sender -- requests -> arrivals -> owner -> shard -> pool, suspended -> turn (the user's code)
+//   handle -> sender -- requests -> arrivals -> owner -> shard -> pool -> turn (the user's code)
 //                ^                                |
 //                +---------- responses -----------+<- storage <-> registry (placement, ledger) <- seat, upkeep
 //
 // A hash divides the keys into shards. The registry, a state machine on the log, gives each shard an owner and an epoch.
 // The ledger stores a change only with the shard's present epoch, and a durable actor answers only after that. So the
 // safety of durable actors depends on no clock. Leases only decide when the shards of a silent host move.
+//
+// While a handler waits, `suspended` keeps its turn. `waking` tells when the turn must go back to the pool.
 //
 // A call has one effect because `memory` recognises its repetition. For the calls of a handler that may run again,
 // `origin` names that handler, `holds` keeps their idempotency keys, and `upkeep` lets them go.
@@ -76,6 +78,7 @@ mod timers;
 mod turn;
 mod upkeep;
 mod versions;
+mod waking;
 mod window;
 mod wire;
 

@@ -1,12 +1,14 @@
 //! Runs turns on a few threads.
 //!
 //! Jobs take turns from one queue, for a millisecond each. While handlers are short, one job runs many turns, which saves
-//! thread switches. When a job takes longer, further jobs take the turns behind it.
+//! thread switches. When a job takes longer, further jobs take the turns behind it. A turn whose handler has
+//! waited joins the end of the same queue when it is woken.
 
 use super::definition::Actor;
 use super::halt::Underway;
 use super::settings::Actors;
 use super::turn::{Sighting, Turn};
+use super::waking::Wakes;
 use nodewright::NodeHandle;
 use nodewright::component::{Time, Token};
 use std::collections::VecDeque;
@@ -32,11 +34,14 @@ pub(super) struct Pool<A: Actor> {
 struct Shared<A: Actor> {
     settings: Arc<Actors<A>>,
     node: NodeHandle,
+    wakes: Arc<Wakes>,
     turns: Mutex<Turns<A>>,
 }
 
 struct Turns<A: Actor> {
     waiting: VecDeque<Box<Turn<A>>>,
+    /// How many of the waiting turns continue a handler.
+    woken: usize,
     done: VecDeque<Box<Turn<A>>>,
     /// The turns that jobs are running.
     running: Vec<Sighting>,
@@ -44,7 +49,10 @@ struct Turns<A: Actor> {
 
 impl<A: Actor> Turns<A> {
     fn begin(&mut self, now: Time) -> Option<Box<Turn<A>>> {
-        self.waiting.pop_front().inspect(|turn| self.running.push(turn.sighting(now)))
+        let turn = self.waiting.pop_front()?;
+        self.woken -= usize::from(turn.is_suspended());
+        self.running.push(turn.sighting(now));
+        Some(turn)
     }
 
     fn end(&mut self, turn: Box<Turn<A>>) {
@@ -60,15 +68,23 @@ impl<A: Actor> Shared<A> {
 }
 
 impl<A: Actor> Pool<A> {
-    pub(super) fn new(settings: Arc<Actors<A>>, node: NodeHandle) -> Self {
-        let turns = Mutex::new(Turns { waiting: VecDeque::new(), done: VecDeque::new(), running: Vec::new() });
-        Pool { shared: Arc::new(Shared { settings, node, turns }), jobs: Vec::new(), unsettled: 0, is_slow: false }
+    pub(super) fn new(settings: Arc<Actors<A>>, node: NodeHandle, wakes: Arc<Wakes>) -> Self {
+        let turns =
+            Mutex::new(Turns { waiting: VecDeque::new(), woken: 0, done: VecDeque::new(), running: Vec::new() });
+        Pool {
+            shared: Arc::new(Shared { settings, node, wakes, turns }),
+            jobs: Vec::new(),
+            unsettled: 0,
+            is_slow: false,
+        }
     }
 
     pub(super) fn submit(&mut self, turns: VecDeque<Box<Turn<A>>>) {
         if !turns.is_empty() {
             self.unsettled += turns.len();
-            self.shared.turns().waiting.extend(turns);
+            let queue = &mut *self.shared.turns();
+            queue.woken += turns.iter().filter(|turn| turn.is_suspended()).count();
+            queue.waiting.extend(turns);
         }
     }
 
@@ -85,7 +101,16 @@ impl<A: Actor> Pool<A> {
         if self.unsettled == 0 { 0 } else { self.shared.turns().waiting.len() }
     }
 
-    /// Returns the start and the key of the turn that has had its thread for the longest time.
+    /// Returns the number of waiting turns that have not begun. Handlers that wake often must not keep new turns out.
+    pub(super) fn unbegun(&self) -> usize {
+        if self.unsettled == 0 {
+            return 0;
+        }
+        let turns = self.shared.turns();
+        turns.waiting.len() - turns.woken
+    }
+
+    /// Returns the start and the key of the oldest turn that has a thread.
     pub(super) fn oldest(&self) -> Option<(Time, Arc<str>)> {
         self.shared.turns().running.iter().map(|(turn, key, _)| (turn.start, key.clone())).min()
     }
@@ -104,7 +129,7 @@ impl<A: Actor> Pool<A> {
     pub(super) fn recall(&mut self, may_begin: impl Fn(u16, &str) -> bool) {
         let turns = &mut *self.shared.turns();
         let (kept, recalled): (VecDeque<_>, _) =
-            turns.waiting.drain(..).partition(|turn| may_begin(turn.place().0, turn.place().1));
+            turns.waiting.drain(..).partition(|turn| turn.is_suspended() || may_begin(turn.place().0, turn.place().1));
         turns.waiting = kept;
         turns.done.extend(recalled);
     }
@@ -134,7 +159,7 @@ impl<A: Actor> Pool<A> {
             let _entered = shared.node.tokio().map(|runtime| runtime.enter());
             let mut next = shared.turns().begin(now);
             while let Some(mut turn) = next {
-                now = turn.run(&shared.settings, &shared.node, now, until);
+                now = turn.run(&shared.settings, &shared.node, &shared.wakes, now, until);
                 count += 1;
                 let mut turns = shared.turns();
                 turns.end(turn);

@@ -292,7 +292,7 @@ impl<A: Actor> Actors<A> {
     /// The number of threads that the actors of this type share: 0 to 256. Default: 4.
     ///
     /// With 0, a handler runs on the thread that brings its message, which saves a thread switch. Use that only for
-    /// short handlers that never block: all other messages from that peer wait for the handler.
+    /// short handlers that never block, not even after a wait: all other messages from that peer wait for the handler.
     ///
     /// An actor with many messages makes way for others after a millisecond.
     pub fn threads(mut self, threads: usize) -> Self {

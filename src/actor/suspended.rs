@@ -1,199 +1,98 @@
-//! Continues the handlers that wait. They share one task of the node, so the node's limit of tasks never ends one.
+//! Keeps the turns whose handlers wait, and gives the woken ones back to the pool.
 //!
-//! **Bound.** A live actor has one turn at most, and a turn is among the woken ones at most once.
+//! So a handler runs on the threads of its type from its beginning to its end, and cannot hold up another type.
+//!
+//! **Bound.** A live actor has one turn at most.
 
 use super::definition::Actor;
 use super::halt::Underway;
-use super::settings::Actors;
 use super::turn::{Sighting, Turn};
+use super::waking::{Wait, Wakes};
 use nodewright::NodeHandle;
 use nodewright::component::Time;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::task::{Context, Poll, Wake, Waker};
-
-/// After so many turns, the task makes way for the other tasks of the node.
-const POLLS_MAX: usize = 64;
+use std::sync::Arc;
+use std::task::Wake;
 
 pub(super) struct Suspended<A: Actor> {
-    shared: Arc<Shared<A>>,
-    numbered: u64,
-    /// For each turn that is not collected yet, from the start of its wait on.
-    waits: BTreeMap<u64, Sighting>,
-    has_task: bool,
-    /// The value of [`Queues::polled`] at the last look for a hanging handler.
-    seen_poll: Option<(u64, u64)>,
-}
-
-/// The lock hands turns between the component, the task and the wakers. Nobody holds it while users' code runs.
-struct Shared<A: Actor> {
-    settings: Arc<Actors<A>>,
     node: NodeHandle,
-    /// Tells the component that turns can be collected.
+    /// Tells the component that handlers are woken.
     notify: fn(&NodeHandle),
-    queues: Mutex<Queues<A>>,
+    wakes: Arc<Wakes>,
+    /// By the numbers of their waits, so the oldest comes first.
+    handlers: BTreeMap<u64, Handler<A>>,
+    /// The handlers that were woken before their turns came back.
+    due: Vec<u64>,
+    has_task: bool,
 }
 
-struct Queues<A: Actor> {
-    /// The numbers of the turns to poll. A new turn comes with its number.
-    woken: VecDeque<(u64, Option<Box<Turn<A>>>)>,
-    ended: VecDeque<(u64, Box<Turn<A>>)>,
-    /// The waker of the task, while that sleeps.
-    task: Option<Waker>,
-    polls: u64,
-    /// The number of the running poll, and of its turn.
-    polled: Option<(u64, u64)>,
-    must_purge: bool,
-    is_closed: bool,
+struct Handler<A: Actor> {
+    wait: Arc<Wait>,
+    sighting: Sighting,
+    /// `None` while the pool has it.
+    turn: Option<Box<Turn<A>>>,
 }
-
-struct TurnWaker<A: Actor> {
-    number: u64,
-    is_woken: AtomicBool,
-    shared: Weak<Shared<A>>,
-}
-
-type Waiting<A> = BTreeMap<u64, (Box<Turn<A>>, Arc<TurnWaker<A>>)>;
 
 impl<A: Actor> Suspended<A> {
-    pub(super) fn new(settings: Arc<Actors<A>>, node: NodeHandle, notify: fn(&NodeHandle)) -> Self {
-        let (woken, ended) = Default::default();
-        let queues = Mutex::new(Queues {
-            woken,
-            ended,
-            task: None,
-            polls: 0,
-            polled: None,
-            must_purge: false,
-            is_closed: false,
-        });
-        let shared = Arc::new(Shared { settings, node, notify, queues });
-        Suspended { shared, numbered: 0, waits: BTreeMap::new(), has_task: false, seen_poll: None }
+    pub(super) fn new(node: NodeHandle, wakes: Arc<Wakes>, notify: fn(&NodeHandle)) -> Self {
+        Suspended { node, notify, wakes, handlers: BTreeMap::new(), due: Vec::new(), has_task: false }
     }
 
-    pub(super) fn add(&mut self, turn: Box<Turn<A>>, now: Time) {
-        self.numbered += 1;
-        self.waits.insert(self.numbered, turn.sighting(now));
-        self.shared.change(|queues| queues.woken.push_back((self.numbered, Some(turn))));
+    /// Keeps a turn whose handler waits, until that is woken.
+    pub(super) fn add(&mut self, turn: Box<Turn<A>>) {
+        let Some(wait) = turn.wait().cloned() else { return };
+        self.due.extend(wait.is_woken().then_some(wait.number()));
+        let sighting: Sighting = turn.sighting(wait.start());
+        self.handlers.insert(wait.number(), Handler { wait, sighting, turn: Some(turn) });
     }
 
-    /// Ends the turns of the epochs that are over. Nothing else may ever wake them.
-    pub(super) fn purge(&self) {
-        self.shared.change(|queues| queues.must_purge = true);
-    }
-
-    /// Starts the task once a handler needs it. If the node has no room, the handlers wait for a later call.
-    pub(super) fn start(&mut self) {
-        if !self.has_task && self.numbered > 0 {
-            let (shared, mut waiting) = (self.shared.clone(), Waiting::<A>::new());
-            self.has_task =
-                self.shared.node.spawn(std::future::poll_fn(move |cx| shared.run(&mut waiting, cx))).is_ok();
+    /// Takes a turn that comes from the pool. Keeps it if it is known here and still waits, and otherwise returns it.
+    pub(super) fn sift(&mut self, turn: Box<Turn<A>>) -> Option<Box<Turn<A>>> {
+        let known = turn.wait().and_then(|wait| self.handlers.remove(&wait.number()));
+        if known.is_none() || !turn.is_suspended() {
+            return Some(turn);
         }
+        self.add(turn);
+        None
     }
 
-    /// Returns the turns whose handlers have ended.
-    pub(super) fn collect(&mut self) -> impl Iterator<Item = Box<Turn<A>>> + use<A> {
-        let ended = if self.has_task { std::mem::take(&mut self.shared.queues().ended) } else { VecDeque::new() };
-        ended.iter().for_each(|(number, _)| _ = self.waits.remove(number));
-        ended.into_iter().map(|(_, turn)| turn)
+    /// Wakes the handlers of the epochs that are over, so that the pool drops them. Nothing else may ever wake them.
+    pub(super) fn purge(&self, now: Time) {
+        let over = self.handlers.values().filter(|it| !it.sighting.2.is_valid(now));
+        over.for_each(|it| it.wait.wake_by_ref());
     }
 
-    /// Returns the start and the key of the longest wait that still holds up its actor. A handler that has blocked the
-    /// task since the last call comes first, because all others wait for it.
-    pub(super) fn oldest(&mut self, now: Time) -> Option<(Time, Arc<str>)> {
-        let polled = self.shared.queues().polled;
-        let blocking = std::mem::replace(&mut self.seen_poll, polled).filter(|seen| Some(*seen) == polled);
-        let longest = || self.waits.values().find(|(.., tenure)| tenure.is_valid(now));
-        let (turn, key, _) = blocking.and_then(|(_, number)| self.waits.get(&number)).or_else(longest)?;
-        Some((turn.start, key.clone()))
+    /// Returns the turns that need a poll.
+    pub(super) fn take_woken(&mut self) -> VecDeque<Box<Turn<A>>> {
+        // While the node has no room for the task, the component finds the woken handlers at its ticks.
+        if !self.has_task && !self.handlers.is_empty() {
+            let (wakes, node, notify) = (self.wakes.clone(), self.node.clone(), self.notify);
+            self.has_task = self.node.spawn(std::future::poll_fn(move |cx| wakes.relay(&node, notify, cx))).is_ok();
+        }
+        let numbers = self.due.drain(..).chain(self.wakes.take_woken());
+        numbers
+            .filter_map(|number| self.handlers.get_mut(&number).filter(|it| it.wait.is_woken())?.turn.take())
+            .collect()
     }
 
-    /// Returns the turn whose handler has the task now.
-    pub(super) fn polled(&self) -> Option<Sighting> {
-        self.shared.queues().polled.and_then(|(_, number)| self.waits.get(&number).cloned())
+    /// Returns the start and the key of the longest wait that still holds up its actor.
+    pub(super) fn oldest(&self, now: Time) -> Option<(Time, Arc<str>)> {
+        self.valid(now).next().map(|(turn, key, _)| (turn.start, key.clone()))
     }
 
     pub(super) fn underway(&self, now: Time) -> impl Iterator<Item = Underway> {
-        self.waits.values().filter(move |(.., tenure)| tenure.is_valid(now)).map(|(turn, ..)| *turn)
+        self.valid(now).map(|(turn, ..)| *turn)
+    }
+
+    fn valid(&self, now: Time) -> impl Iterator<Item = &Sighting> {
+        self.handlers.values().map(|it| &it.sighting).filter(move |(.., tenure)| tenure.is_valid(now))
     }
 }
 
-/// The handlers end without a result, so their timers stay stored.
+/// The handlers end without a result, so their timers stay stored. The task drops them, because their destructors may
+/// call the node, which would block the thread that restarts it.
 impl<A: Actor> Drop for Suspended<A> {
     fn drop(&mut self) {
-        self.shared.change(|queues| queues.is_closed = true);
-    }
-}
-
-impl<A: Actor> Shared<A> {
-    fn queues(&self) -> MutexGuard<'_, Queues<A>> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Changes the queues, and wakes the task.
-    fn change(&self, change: impl FnOnce(&mut Queues<A>)) {
-        let mut queues = self.queues();
-        change(&mut queues);
-        let task = queues.task.take();
-        drop(queues);
-        task.into_iter().for_each(Waker::wake);
-    }
-
-    fn run(self: &Arc<Self>, waiting: &mut Waiting<A>, cx: &Context<'_>) -> Poll<()> {
-        for _ in 0..POLLS_MAX {
-            let mut queues = self.queues();
-            if queues.is_closed {
-                return Poll::Ready(());
-            }
-            if std::mem::take(&mut queues.must_purge) {
-                drop(queues);
-                let now: Time = self.node.now();
-                waiting.values().filter(|(turn, _)| !turn.place().2.is_valid(now)).for_each(|it| it.1.wake_by_ref());
-                continue;
-            }
-            let Some((number, new)) = queues.woken.pop_front() else {
-                (queues.task, queues.polled) = (Some(cx.waker().clone()), None);
-                return Poll::Pending;
-            };
-            queues.polls += 1;
-            queues.polled = Some((queues.polls, number));
-            drop(queues);
-            if let Some(turn) = new {
-                let waker = TurnWaker { number, is_woken: AtomicBool::new(true), shared: Arc::downgrade(self) };
-                waiting.insert(number, (turn, Arc::new(waker)));
-            }
-            self.resume(number, waiting);
-        }
-        self.queues().polled = None;
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    }
-
-    fn resume(&self, number: u64, waiting: &mut Waiting<A>) {
-        let Some((turn, waker)) = waiting.get_mut(&number) else { return };
-        // Before the poll, so that a wake during the poll is not lost.
-        waker.is_woken.swap(false, Ordering::AcqRel);
-        let waker = Waker::from(waker.clone());
-        if turn.poll(&self.settings, &self.node, &mut Context::from_waker(&waker)).is_pending() {
-            return;
-        }
-        let mut queues = self.queues();
-        let is_first = queues.ended.is_empty();
-        queues.ended.extend(waiting.remove(&number).map(|(turn, _)| (number, turn)));
-        drop(queues);
-        if is_first {
-            (self.notify)(&self.node);
-        }
-    }
-}
-
-impl<A: Actor> Wake for TurnWaker<A> {
-    fn wake(self: Arc<Self>) {
-        if !self.is_woken.swap(true, Ordering::AcqRel)
-            && let Some(shared) = self.shared.upgrade()
-        {
-            shared.change(|queues| queues.woken.push_back((self.number, None)));
-        }
+        self.wakes.close(Box::new(std::mem::take(&mut self.handlers)));
     }
 }

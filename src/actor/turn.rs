@@ -17,6 +17,7 @@ use super::tenure::Tenure;
 use super::timer_message::{self, STORED_MESSAGE};
 use super::timers::Timer;
 use super::versions;
+use super::waking::{Wait, Wakes};
 use super::wire::{BODY_BYTES_MAX, CHANGE_BYTES_MAX, Outcome, records, wide_hash};
 use nodewright::component::{Time, panic_text};
 use nodewright::{Bytes, Encoding, EncodingError, NodeHandle};
@@ -210,6 +211,8 @@ pub(super) struct Turn<A: Actor> {
     depth: u8,
     full_lanes: Option<FullLanes>,
     running: Option<Running<A>>,
+    /// Exists once a handler has had to wait. That handler is the last of its turn.
+    wait: Option<Arc<Wait>>,
     handled: Vec<Handled>,
 }
 
@@ -243,6 +246,7 @@ impl<A: Actor> Turn<A> {
             depth,
             full_lanes: None,
             running: None,
+            wait: None,
             handled,
         }
     }
@@ -260,11 +264,17 @@ impl<A: Actor> Turn<A> {
         (self.underway(start), self.key.clone(), self.tenure.clone())
     }
 
+    /// A turn that has waited keeps the start of its wait.
     pub(super) fn underway(&self, start: Time) -> Underway {
+        let start: Time = self.wait.as_ref().map_or(start, |wait| wait.start());
         Underway { shard: self.shard, start, depth: self.depth }
     }
 
-    /// Returns whether a handler waits for something. [`Turn::poll`] continues it.
+    pub(super) fn wait(&self) -> Option<&Arc<Wait>> {
+        self.wait.as_ref()
+    }
+
+    /// Returns whether a handler waits for something. [`Turn::run`] continues it.
     pub(super) fn is_suspended(&self) -> bool {
         self.running.is_some()
     }
@@ -294,8 +304,33 @@ impl<A: Actor> Turn<A> {
         }
     }
 
-    /// Handles inputs until one waits or `until` has passed. Returns the present time.
-    pub(super) fn run(&mut self, settings: &Actors<A>, node: &NodeHandle, mut now: Time, until: Time) -> Time {
+    /// Continues the handler that waits. Otherwise, handles inputs until one waits or `until` has passed. Returns the
+    /// present time.
+    pub(super) fn run(
+        &mut self,
+        settings: &Actors<A>,
+        node: &NodeHandle,
+        wakes: &Arc<Wakes>,
+        mut now: Time,
+        until: Time,
+    ) -> Time {
+        if !self.is_suspended() {
+            // Most handlers never wait, so their first poll has no waker. One that waits gets a second poll at once.
+            now = self.handle_inputs(settings, node, now, until);
+            if !self.is_suspended() {
+                return now;
+            }
+        }
+        let waker: Waker = self.wait.get_or_insert_with(|| wakes.begin_wait(now)).begin_poll();
+        if self.tenure.is_valid(now) {
+            _ = self.resume(settings, node, now, &mut Context::from_waker(&waker));
+        } else {
+            self.running.take().into_iter().for_each(drop_handler);
+        }
+        node.now()
+    }
+
+    fn handle_inputs(&mut self, settings: &Actors<A>, node: &NodeHandle, mut now: Time, until: Time) -> Time {
         let mut stored_bytes = 0;
         while self.tenure.is_valid(now)
             && let Some(input) = self.inputs.pop_front()
@@ -325,16 +360,6 @@ impl<A: Actor> Turn<A> {
             }
         }
         now
-    }
-
-    /// Continues a suspended handler, unless the shard has left this node.
-    pub(super) fn poll(&mut self, settings: &Actors<A>, node: &NodeHandle, cx: &mut Context<'_>) -> Poll<()> {
-        let now = node.now();
-        if self.tenure.is_valid(now) {
-            return self.resume(settings, node, now, cx);
-        }
-        self.running.take().into_iter().for_each(drop_handler);
-        Poll::Ready(())
     }
 
     fn delete(&mut self, settings: &Actors<A>) -> Handled {
@@ -610,7 +635,7 @@ fn decode_message<A: Actor>(settings: &Actors<A>, input: &Input) -> Result<A::Me
     })
 }
 
-/// A panic in a destructor would end the task that all waiting handlers share.
+/// A panic in a destructor would end the job, and lose its turn.
 fn drop_handler<A: Actor>(running: Running<A>) {
     let _ = catch_unwind(AssertUnwindSafe(|| drop(running)));
 }

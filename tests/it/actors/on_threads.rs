@@ -178,6 +178,40 @@ fn handlers_that_block_leave_the_last_thread_to_the_others() {
     node.stop();
 }
 
+/// Waits, reports that it goes on, and blocks its thread until the gate closes.
+struct LateBlocker(flume::Sender<()>, flume::Receiver<()>);
+
+impl Actor for LateBlocker {
+    const NAME: &str = "late_blocker";
+    type Message = bool;
+    type Answer = ();
+
+    async fn handle(&mut self, blocks: bool, cx: &mut ActorContext<Self>) {
+        cx.node().sleep(Duration::from_millis(20)).await;
+        if blocks {
+            self.0.send(()).expect("the test listens");
+            _ = self.1.recv();
+        }
+    }
+}
+
+#[test]
+fn handlers_that_block_after_a_wait_hold_up_neither_other_types_nor_the_last_thread() {
+    let (dirs, (blocking, blocked), (gate, closed)) = (Directories::new(), flume::unbounded(), flume::unbounded());
+    let blockers = Actors::new(move |_| LateBlocker(blocking.clone(), closed.clone())).rest_after(T).threads(2);
+    let node = node("alpha", &dirs, blockers).has_actors(lists()).start().unwrap();
+    let (blockers, lists) = (node.actors::<LateBlocker>(), node.actors::<List>());
+    for key in ["a", "b"] {
+        blockers.ask("free", false, T).unwrap();
+        blockers.tell(key, true, 4 * T).unwrap();
+        blocked.recv_timeout(T).unwrap();
+        assert_eq!(lists.ask("first", Order::WaitAndAsk(20, "second".into()), T), Ok(vec![]));
+    }
+    drop(gate);
+    assert_eq!(blockers.flush(T), Ok(()));
+    node.stop();
+}
+
 #[test]
 fn a_thread_learns_of_its_failed_tell_although_another_thread_has_flushed() {
     let dirs = Directories::new();
@@ -306,7 +340,7 @@ fn status_the_page_and_the_metrics_show_the_actors_of_each_node() {
     nodes.iter().for_each(Running::stop);
 }
 
-/// One handler blocks the component until the lease has ended. Meanwhile, the task gives the other one up.
+/// One handler blocks the component until the lease has ended. The other one waits, and is given up.
 #[test]
 fn a_call_that_the_end_of_the_lease_interrupts_is_not_sent_again_as_new() {
     static RUNS: AtomicUsize = AtomicUsize::new(0);
