@@ -13,12 +13,14 @@ use crate::service::sharing::identity::{PersonId, PictureId};
 use crate::service::sharing::invitation::Invitation;
 use crate::service::sharing::metadata::{are_alike, is_bare};
 use crate::service::sharing::peer::{
-    AwaitChange, AwaitTransfer, Catalog, GrantOptions, Handover, Invite, KeyTrust, Look, LookMode, OpenPicture,
-    PeerOperation, PeerStatus, PictureInfo, Profile, Publish, ReadCatalog, ReadPeerStatus, StagedLook,
+    AwaitChange, AwaitTransfer, Catalog, GrantOptions, GrantStart, Handover, Invite, KeyTrust, Look, LookMode,
+    OpenPicture, PeerOperation, PeerStatus, PictureInfo, Profile, Publish, ReadCatalog, ReadDecisions, ReadPeerStatus,
+    StagedLook,
 };
 use crate::service::sharing::records::{Label, PICTURE_BYTES_MAX};
 use crate::service::sharing::secret::encode;
 use crate::service::sharing::titles::printable;
+use crate::time::Time;
 use bytes::Bytes;
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -69,7 +71,8 @@ pub struct Peer {
     page: Arc<std::sync::Mutex<Option<PageServer>>>,
     id: PersonId,
     timeout: Duration,
-    caller: Option<Arc<dyn RemoteCaller>>,
+    /// With the time at which its command has begun.
+    caller: Option<(Arc<dyn RemoteCaller>, Time)>,
 }
 
 /// Somebody in another process for whom a handle works.
@@ -104,7 +107,7 @@ impl Peer {
     /// Returns a handle that begins no operation after `caller` has given up.
     #[cfg(all(feature = "cli", feature = "cloud"))]
     pub(crate) fn for_caller(self, caller: Arc<dyn RemoteCaller>) -> Self {
-        Peer { caller: Some(caller), ..self }
+        Peer { caller: Some((caller, self.nodes.node.handle().now())), ..self }
     }
 
     /// Returns the id of the peer's person.
@@ -253,15 +256,19 @@ impl Peer {
     ///
     /// Afterwards the viewer has this number of views left, however many there were before. So a grant that is repeated
     /// after an unknown outcome does not double the views.
+    ///
+    /// The grant fails if the owner denies or revokes these views while it waits.
     pub fn grant(
         &self,
         picture: PictureId,
         viewer: PersonId,
         options: impl Into<GrantOptions>,
     ) -> Result<(), SharingError> {
+        let at: Time = self.caller.as_ref().map_or_else(|| self.nodes.node.handle().now(), |(_, begun)| *begun);
         // The new total includes the used views, and the catalog may not have the viewer's newest looks yet.
         self.refresh()?;
-        self.run(PeerOperation::Grant(picture, viewer, options.into()))
+        let start = GrantStart { at, seen: self.nodes.node.call(ReadDecisions(picture, viewer), self.timeout)? };
+        self.run(PeerOperation::Grant(picture, viewer, start.attach(options.into())))
     }
 
     /// Changes a grant. The number of views is the new total: after 2 used views, 1 leaves none and 4 leaves two.
@@ -373,7 +380,7 @@ impl Peer {
     fn with_fresh_catalog<T>(&self, operation: impl Fn() -> Result<T, SharingError>) -> Result<T, SharingError> {
         // A refresh can hang. A caller that has given up meanwhile may have revoked, or repeated its grant.
         let operation = || match &self.caller {
-            Some(caller) if !caller.is_waiting() => Err(SharingError::Unreachable),
+            Some((caller, _)) if !caller.is_waiting() => Err(SharingError::Unreachable),
             _ => operation(),
         };
         match operation() {

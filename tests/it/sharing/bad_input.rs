@@ -162,6 +162,43 @@ fn a_form_may_grant_behind_a_form_that_revokes() {
 }
 
 #[test]
+fn a_late_form_undoes_no_later_decision() {
+    use std::io::Write;
+    let (scene, port) = (Scene::new("late-form"), crate::process::Port::keep());
+    let (_cloud, invitation, _) = scene.cloud(1);
+    let _peers =
+        [scene.peer("owner", &format!("{invitation} --http {}", port.address)), scene.peer("viewer", &invitation)];
+    scene.share("--views 1");
+    let token = String::from_utf8(scene.read("owner/pages.token")).unwrap();
+    let grant = || scene.ok("owner list")["grants"][0].clone();
+    let (picture, viewer) = (text(&grant()["picture"]).to_owned(), text(&grant()["viewer"]).to_owned());
+    let send = |method: &str, path: &str, body: &str| {
+        let mut page = std::net::TcpStream::connect(port.address).unwrap();
+        let head = format!("host: localhost\r\nauthorization: Bearer {}\r\nconnection: close", token.trim());
+        write!(page, "{method} {path} HTTP/1.1\r\n{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
+        std::io::read_to_string(page).unwrap()
+    };
+    let fields = format!("picture={picture}&person={viewer}");
+    let show = |verb: &str| {
+        let dialog = send("GET", &format!("/pictures/{verb}?{fields}"), "");
+        dialog.split(r#"name="version" value=""#).nth(1).and_then(|rest| rest.split('"').next()).unwrap().to_owned()
+    };
+    let post = |verb: &str, version: &str| {
+        let response = send("POST", &format!("/pictures/{verb}"), &format!("{fields}&version={version}&views=5"));
+        assert!(response.starts_with("HTTP/1.1 303"), "{response}");
+        eventually("the form has ended", || send("GET", "/pictures.json", "").contains(r#""pending":0"#));
+        (grant()["status"] == "revoked", grant()["views"].as_u64())
+    };
+    let before_grant = show("revoke");
+    scene.ok(&format!("owner grant {picture} viewer --views 2"));
+    assert_eq!(post("revoke", &before_grant), (false, Some(2)));
+    let before_revocation = show("share");
+    assert_eq!(post("revoke", &show("revoke")), (true, Some(2)));
+    assert_eq!(post("grant", &before_revocation), (true, Some(2)));
+    assert_eq!(post("grant", &show("share")), (false, Some(5)));
+}
+
+#[test]
 fn without_a_majority_lists_are_old_and_nothing_is_counted_or_deleted() {
     let scene = Scene::new("minority");
     let (_cloud, invitation, nodes) = scene.cloud(3);

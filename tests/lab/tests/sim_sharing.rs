@@ -5,8 +5,8 @@ use nodewright::component::Call;
 use nodewright::id::Kind;
 use nodewright::service::ring::member::Talk;
 use nodewright::service::sharing::peer::{
-    self, AwaitTransfer, GrantCondition, Handover, Look, LookMode, OwnerDecisions, PeerOperation, Profile, Publish,
-    ReadCatalog, ReadPeerStatus, StagedLook, TakeView,
+    self, AwaitTransfer, GrantCondition, GrantStart, Handover, Look, LookMode, OwnerDecisions, PeerOperation, Profile,
+    Publish, ReadCatalog, ReadDecisions, ReadPeerStatus, StagedLook, TakeView,
 };
 use nodewright::sharing::{GrantOptions, PersonId, PictureId, Refusal, RequestStatus, SharingError};
 use nodewright::sim::{NodeIndex, Setup, World};
@@ -26,6 +26,7 @@ const VIEWER: usize = 1;
 struct SimulatedCircle {
     world: World,
     people: Vec<(NodeIndex, PersonId)>,
+    profiles: Vec<Profile>,
 }
 
 impl SimulatedCircle {
@@ -37,13 +38,36 @@ impl SimulatedCircle {
         let mut world = World::new(7);
         let invitation =
             start_cluster(&mut world, &Changes::new(0), 3, |time| time.0 / 11_574, None).expect("no faults");
+        let mut profiles = Vec::new();
         let mut join = |name: String| {
             let profile = Profile::new(&name, invitation.clone(), &mut entropy(&mut world));
+            profiles.push(profile.clone());
             (add_peer_with_pieces(&mut world, &name, &profile, None, piece_bytes), profile.identity().id())
         };
         let people = (0..people).map(|number| join(format!("p{number}"))).collect();
         world.run_for(3 * DAY);
-        SimulatedCircle { world, people }
+        SimulatedCircle { world, people, profiles }
+    }
+
+    /// Starts another device of the owner, and returns its place among the people.
+    fn add_device(&mut self) -> Result<usize, SharingError> {
+        let profile = Profile::new("second", self.profiles[OWNER].device_invitation(), &mut entropy(&mut self.world));
+        let node = add_peer_with_pieces(&mut self.world, "second", &profile, None, PIECE_BYTES);
+        self.people.push((node, self.people[OWNER].1));
+        self.call(self.people.len() - 1, PeerOperation::Refresh).map(|()| self.people.len() - 1)
+    }
+
+    /// Loses all that the owner's first device sends to the cluster; with `hears_nothing`, the answers instead.
+    fn cut_owner_off(&mut self, hears_nothing: bool) {
+        let owner = self.people[OWNER].0;
+        for node in (0..3).map(NodeIndex) {
+            if hears_nothing { self.world.block(node, owner) } else { self.world.block(owner, node) }
+        }
+    }
+
+    fn views_left(&mut self) -> Result<u32, SharingError> {
+        self.call(VIEWER, PeerOperation::Refresh)?;
+        Ok(self.call(VIEWER, ReadCatalog)?.grants.iter().map(|grant| grant.left).sum())
     }
 
     fn call<Q: Call>(&mut self, person: usize, call: Q) -> Result<Q::Reply, Q::Error> {
@@ -183,6 +207,59 @@ fn a_grant_that_has_waited_undoes_no_revocation_and_no_denial() -> Result<(), Sh
     }
     let fresh = prepare(&mut circle)?;
     circle.call(OWNER, fresh)
+}
+
+#[test]
+fn a_grant_that_has_begun_before_a_refusal_does_not_follow_it() -> Result<(), SharingError> {
+    let mut circle = SimulatedCircle::new(2);
+    let (picture, viewer) = (circle.share("harbour", true)?, circle.people[VIEWER].1);
+    let (owner, second) = (circle.people[OWNER].0, circle.add_device()?);
+    circle.start(VIEWER)?;
+    for device in [OWNER, second] {
+        for refusal in [PeerOperation::Deny(picture, viewer), PeerOperation::Revoke(picture, viewer)] {
+            circle.call(OWNER, PeerOperation::Grant(picture, viewer, 2.into()))?;
+            circle.call(VIEWER, PeerOperation::Request(picture, 1))?;
+            circle.call(OWNER, PeerOperation::Refresh)?;
+            let (at, earlier) = (circle.world.clock(owner), circle.call(OWNER, ReadDecisions(picture, viewer))?);
+            circle.world.run_for(DAY);
+            circle.call(device, refusal)?;
+            circle.call(OWNER, PeerOperation::Refresh)?;
+            // On its own device, a refusal also counts if it has come before the grant's refresh.
+            let seen = if device == OWNER { circle.call(OWNER, ReadDecisions(picture, viewer))? } else { earlier };
+            let late = PeerOperation::Grant(picture, viewer, GrantStart { at, seen }.attach(50.into()));
+            assert!(matches!(circle.call(OWNER, late), Err(SharingError::Invalid(_))), "{device}: {refusal:?}");
+            assert!(circle.views_left()? <= 2);
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_command_that_is_repeated_after_an_outage_undoes_no_decision_of_another_device() -> Result<(), SharingError> {
+    let mut circle = SimulatedCircle::new(2);
+    let (picture, viewer) = (circle.call(OWNER, publication("harbour", false))?, circle.people[VIEWER].1);
+    let (owner, second) = (circle.people[OWNER].0, circle.add_device()?);
+    circle.call(VIEWER, PeerOperation::Request(picture, 1))?;
+    let race = |circle: &mut SimulatedCircle, first, has_arrived, then| {
+        circle.call(OWNER, PeerOperation::Refresh)?;
+        circle.cut_owner_off(has_arrived);
+        let ticket = circle.world.call_later(owner, first, 100 * DAY);
+        circle.world.run_for(DAY);
+        circle.call(second, then)?;
+        circle.world.run_for(20 * DAY);
+        circle.world.heal();
+        circle.world.run_for(20 * DAY);
+        Ok::<_, SharingError>((circle.world.outcome(&ticket).expect("an outcome").is_ok(), circle.views_left()?))
+    };
+    let grant = |views: u32| PeerOperation::Grant(picture, viewer, views.into());
+    assert_eq!(race(&mut circle, grant(5), false, PeerOperation::Deny(picture, viewer))?, (false, 0));
+    // The repetition tells the truth about a grant that has arrived.
+    assert_eq!(race(&mut circle, grant(5), true, PeerOperation::Revoke(picture, viewer))?, (true, 0));
+    circle.call(OWNER, grant(2))?;
+    let version = circle.call(OWNER, ReadDecisions(picture, viewer))?.version();
+    let revoke = PeerOperation::RevokeVersion(picture, viewer, version);
+    assert_eq!(race(&mut circle, revoke, false, grant(3))?, (false, 3));
+    Ok(())
 }
 
 #[test]

@@ -20,9 +20,33 @@ const FIELDS: [&str; 9] =
 /// One change of the directory.
 pub(super) struct FormAction {
     operation: PeerOperation,
-    /// The version of the grant that the form showed; 0 if there was no grant. So a repeated POST changes nothing.
-    version: u32,
+    /// So a form that is repeated or late changes nothing.
+    shown: Shown,
     terms: ChosenTerms,
+}
+
+/// What the field `version` tells about the decisions that a form has shown.
+#[derive(Clone, Copy)]
+enum Shown {
+    Nothing,
+    /// Scripts send the version of the grant, or 0 for none. A revocation and a denial leave it as it is.
+    Version(u32),
+    Decisions(OwnerDecisions),
+}
+
+impl Shown {
+    fn parse(text: &str) -> Option<Self> {
+        text.parse().ok().map(Shown::Version).or_else(|| OwnerDecisions::parse(text).map(Shown::Decisions))
+    }
+
+    /// Takes what the form does not tell from `present`.
+    fn or(self, present: OwnerDecisions) -> OwnerDecisions {
+        match self {
+            Shown::Nothing => present,
+            Shown::Version(version) => present.at_version(version),
+            Shown::Decisions(decisions) => decisions,
+        }
+    }
 }
 
 impl FormAction {
@@ -31,12 +55,13 @@ impl FormAction {
         let picture = || PictureId::parse(form.get("picture")?);
         let person = || PersonId::parse(form.get("person")?);
         let number = |field| form.get(field)?.parse::<u32>().ok();
+        let shown = || Shown::parse(form.get("version")?);
         let views = || number("views").filter(|views| *views > 0);
         let terms = ChosenTerms::parse(form).filter(|_| form.names().all(|name| FIELDS.contains(&name)))?;
-        let (operation, version) = match verb {
+        let (operation, shown) = match verb {
             "ask" => {
                 let request = |id| Some(PeerOperation::Request(PictureId::parse(id)?, views()?));
-                let action = |id| Some(FormAction { operation: request(id)?, version: 0, terms });
+                let action = |id| Some(FormAction { operation: request(id)?, shown: Shown::Nothing, terms });
                 return form.all("picture").into_iter().map(action).collect();
             }
             "share" => return Self::parse_grants(picture()?, form, terms),
@@ -44,15 +69,18 @@ impl FormAction {
                 let answer = |request| Self::parse_answer(verb == "grant-all", request, terms);
                 return form.all("request").into_iter().map(answer).collect();
             }
-            "grant" => (PeerOperation::Grant(picture()?, person()?, views()?.into()), number("version")?),
-            "change" => (PeerOperation::Change(picture()?, person()?, number("views")?.into()), number("version")?),
-            "deny" => (PeerOperation::Deny(picture()?, person()?), 0),
-            "revoke" => (PeerOperation::Revoke(picture()?, person()?), 0),
-            "take-back" => (PeerOperation::TakeBack(picture()?), 0),
-            "withdraw" => (PeerOperation::Withdraw(picture()?), 0),
+            "grant" => (PeerOperation::Grant(picture()?, person()?, views()?.into()), shown()?),
+            "change" => (PeerOperation::Change(picture()?, person()?, number("views")?.into()), shown()?),
+            "deny" => (PeerOperation::Deny(picture()?, person()?), Shown::Nothing),
+            "revoke" => {
+                let shown = form.get("version").map_or(Some(Shown::Nothing), Shown::parse)?;
+                (PeerOperation::Revoke(picture()?, person()?), shown)
+            }
+            "take-back" => (PeerOperation::TakeBack(picture()?), Shown::Nothing),
+            "withdraw" => (PeerOperation::Withdraw(picture()?), Shown::Nothing),
             _ => return None,
         };
-        Some(vec![FormAction { operation, version, terms }])
+        Some(vec![FormAction { operation, shown, terms }])
     }
 
     /// Reads `picture.person.views.version`. The form names each request, so a later request is never answered unseen.
@@ -63,7 +91,7 @@ impl FormAction {
             true => PeerOperation::Grant(picture, person, views.parse::<u32>().ok().filter(|views| *views > 0)?.into()),
             false => PeerOperation::Deny(picture, person),
         };
-        Some(FormAction { operation, version: version.parse().ok()?, terms })
+        Some(FormAction { operation, shown: Shown::parse(version)?, terms })
     }
 
     /// Reads one group of fields for each person. People with 0 views get no grant.
@@ -73,7 +101,7 @@ impl FormAction {
             let views: u32 = views.get(at)?.parse().ok()?;
             if views > 0 {
                 let operation = PeerOperation::Grant(picture, PersonId::parse(person)?, views.into());
-                actions.push(FormAction { operation, version: versions.get(at)?.parse().ok()?, terms });
+                actions.push(FormAction { operation, shown: Shown::parse(versions.get(at)?)?, terms });
             }
         }
         Some(actions)
@@ -81,10 +109,7 @@ impl FormAction {
 
     /// Returns the picture and the viewer of a revocation or a denial.
     pub(super) fn refused(&self) -> Option<(PictureId, PersonId)> {
-        match self.operation {
-            PeerOperation::Revoke(picture, viewer) | PeerOperation::Deny(picture, viewer) => Some((picture, viewer)),
-            _ => None,
-        }
+        self.operation.refused()
     }
 
     /// Returns the picture and the viewer of a grant or a change.
@@ -97,13 +122,30 @@ impl FormAction {
         }
     }
 
-    /// Lets a grant or a change hold only while the owner decides nothing beyond `catalog`.
+    /// Lets a grant, a change or a revocation hold only while the owner decides nothing beyond what its form has shown.
+    /// `catalog` is that of the form's arrival.
     pub(super) fn guard(&mut self, catalog: &Catalog) {
-        if let PeerOperation::Grant(picture, viewer, options) | PeerOperation::Change(picture, viewer, options) =
-            &mut self.operation
-        {
-            let seen: OwnerDecisions = OwnerDecisions::of(catalog, *picture, *viewer).at_version(self.version);
-            *options = GrantCondition::Unchanged(seen).attach(*options);
+        let seen = |picture, viewer| self.shown.or(OwnerDecisions::of(catalog, picture, viewer));
+        match &mut self.operation {
+            PeerOperation::Grant(picture, viewer, options) | PeerOperation::Change(picture, viewer, options) => {
+                *options = GrantCondition::Unchanged(seen(*picture, *viewer)).attach(*options);
+            }
+            &mut PeerOperation::Revoke(picture, viewer) => {
+                self.operation = PeerOperation::RevokeVersion(picture, viewer, seen(picture, viewer).version());
+            }
+            _ => {}
+        }
+    }
+
+    /// Changes the guard after a form ahead in the queue has decided the opposite. `catalog` has the outcome of that form.
+    pub(super) fn follow(&mut self, catalog: &Catalog) {
+        if let PeerOperation::RevokeVersion(picture, viewer, _) = self.operation {
+            self.operation = PeerOperation::Revoke(picture, viewer);
+        } else {
+            if let Shown::Decisions(decisions) = self.shown {
+                self.shown = Shown::Version(decisions.version());
+            }
+            self.guard(catalog);
         }
     }
 
@@ -134,7 +176,9 @@ impl FormAction {
             PeerOperation::Deny(picture, person) => ("Denying", "denied", of("request for", picture, person)),
             PeerOperation::Grant(picture, person, _) => ("Granting", "granted", of("views of", picture, person)),
             PeerOperation::Change(picture, person, _) => ("Changing", "changed", of("views of", picture, person)),
-            PeerOperation::Revoke(picture, person) => ("Revoking", "revoked", of("views of", picture, person)),
+            PeerOperation::Revoke(picture, person) | PeerOperation::RevokeVersion(picture, person, _) => {
+                ("Revoking", "revoked", of("views of", picture, person))
+            }
             _ => ("Changing", "changed", "the circle".into()),
         };
         (format!("{attempt} {object}"), format!("You {done} {object}."))

@@ -5,7 +5,7 @@ use super::parts::{hidden, name, node_warning, now, seal, title, viewer_fields, 
 use super::terms;
 use crate::http::pages::{Html, html};
 use crate::service::sharing::identity::{PersonId, PictureId};
-use crate::service::sharing::peer::{Catalog, PeerStatus, PersonInfo, PictureInfo, RequestInfo};
+use crate::service::sharing::peer::{Catalog, OwnerDecisions, PeerStatus, PersonInfo, PictureInfo, RequestInfo};
 use crate::service::sharing::records::CopyState;
 use crate::service::sharing::titles::name_order;
 use crate::words::counted;
@@ -97,7 +97,7 @@ pub(super) fn question(verb: &str, catalog: &Catalog, picture: &PictureInfo, per
             let name = name(catalog, grant.viewer);
             let content = html!(
                 "{}<p>The picture is deleted from {}’s devices as soon as they are reached. What was seen was seen.</p>",
-                hidden("person", &grant.viewer),
+                viewer_fields(catalog, id, grant.viewer),
                 name
             );
             (format!("Revoke {name}’s views of {title}?"), content, "Revoke")
@@ -117,7 +117,7 @@ pub(super) fn answer_all(catalog: &Catalog, requests: &[&RequestInfo]) -> Option
     let requests = requests.chunks(ANSWERS_MAX).next()?;
     let (mut fields, mut people) = (Html::default(), BTreeMap::<PersonId, (u64, u32)>::new());
     for &&RequestInfo { picture, viewer, views, .. } in requests {
-        let version = catalog.grant(picture, viewer).map_or(0, |grant| grant.version);
+        let version = OwnerDecisions::of(catalog, picture, viewer);
         fields += hidden("request", &format!("{picture}.{viewer}.{views}.{version}"));
         let (pictures, views_max) = people.entry(viewer).or_default();
         (*pictures, *views_max) = (*pictures + 1, views.max(*views_max));

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `backend` `worker` | the interface to the peer; threads with a bounded queue |
 //! | `routes` | the addresses, and the cached view |
-//! | `actions` `open_refusals` `upload` `notices` | changes from forms; the revocations among them; files from forms; their outcomes |
+//! | `actions` `open_decisions` `upload` `notices` | changes from forms; those that still wait; files from forms; their outcomes |
 //! | `looks` | the only place that spends a view |
 //! | `previews` `images` | thumbnails and safety codes; conversions for the browser |
 //! | `view` `sections` `history` `folder` `dialogs` | the markup |
@@ -22,7 +22,7 @@ mod history;
 mod images;
 mod looks;
 mod notices;
-mod open_refusals;
+mod open_decisions;
 mod paging;
 mod parts;
 mod previews;

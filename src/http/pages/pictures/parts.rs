@@ -3,7 +3,7 @@
 use crate::http::pages::{Html, html};
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::identity::{PersonId, PictureId};
-use crate::service::sharing::peer::Catalog;
+use crate::service::sharing::peer::{Catalog, OwnerDecisions};
 use crate::words::counted;
 use std::fmt::Display;
 
@@ -63,9 +63,9 @@ pub(super) fn hidden(field: &str, value: &dyn Display) -> Html {
     html!(r#"<input type="hidden" name="{}" value="{}">"#, field, value)
 }
 
-/// Returns the fields that name a viewer and the present version of the viewer's grant.
+/// Returns the fields that name a viewer and the owner's decisions that the form shows.
 pub(super) fn viewer_fields(catalog: &Catalog, picture: PictureId, viewer: PersonId) -> Html {
-    let version = catalog.grant(picture, viewer).map_or(0, |grant| grant.version);
+    let version = OwnerDecisions::of(catalog, picture, viewer);
     html!("{}{}", hidden("person", &viewer), hidden("version", &version))
 }
 

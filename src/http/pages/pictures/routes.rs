@@ -5,7 +5,7 @@ use super::backend::PeerBackend;
 use super::dialogs::{self, LookDialog};
 use super::looks::{Confirmation, LookStage, Looks};
 use super::notices::Notices;
-use super::open_refusals::{FormTicket, OpenRefusals};
+use super::open_decisions::{FormTicket, OpenDecisions};
 use super::paging::Paging;
 use super::parts::{name, now, sentence};
 use super::previews::Previews;
@@ -50,7 +50,8 @@ pub(crate) struct PicturesPage {
     previews: Previews,
     paging: Mutex<Paging>,
     notices: Arc<Mutex<Notices>>,
-    refusals: Mutex<OpenRefusals>,
+    /// The grants and changes in `changes`, and the revocations and denials.
+    open: Mutex<(OpenDecisions, OpenDecisions)>,
     /// One thread, so that changes keep the order of the clicks.
     changes: TaskQueue,
     /// A second queue, so that a revocation overtakes large files.
@@ -66,7 +67,7 @@ impl PicturesPage {
             previews: Previews::start(peer.clone())?,
             paging: Mutex::default(),
             notices: Arc::default(),
-            refusals: Mutex::default(),
+            open: Mutex::default(),
             changes: TaskQueue::start("nw-changes", 1, QUEUED_FORMS_MAX)?,
             uploads: TaskQueue::start("nw-uploads", 1, QUEUED_UPLOADS_MAX)?,
             rendered: Mutex::default(),
@@ -142,24 +143,28 @@ impl PicturesPage {
     }
 
     fn queue_actions(&self, actions: Vec<FormAction>) -> PageReply {
-        let mut refusals = lock(&self.refusals);
-        let ticket: FormTicket = refusals.add(actions.iter().filter_map(FormAction::refused));
-        let follows_refusal: Vec<bool> =
-            actions.iter().map(|it| it.granted().is_some_and(|loan| refusals.had(loan))).collect();
-        drop(refusals);
-        // Only now, so that the catalog has each refusal that is no longer open.
+        let (ticket, mut open) = (FormTicket::default(), lock(&self.open));
+        let (grants, refusals) = &mut *open;
+        grants.add(actions.iter().filter_map(FormAction::granted), &ticket);
+        refusals.add(actions.iter().filter_map(FormAction::refused), &ticket);
+        let follows_opposite = |it: &FormAction| {
+            it.granted().is_some_and(|loan| refusals.had(loan)) || it.refused().is_some_and(|loan| grants.had(loan))
+        };
+        let follows_opposite: Vec<bool> = actions.iter().map(follows_opposite).collect();
+        drop(open);
+        // Only now, so that the catalog has each decision that is no longer open.
         let Ok(seen) = self.peer.catalog() else {
             return PageReply::text(503, "The peer does not answer. Nothing was done. Try again.");
         };
-        let mut actions: Vec<(FormAction, bool)> = actions.into_iter().zip(follows_refusal).collect();
-        // The form may wait long, and the owner may revoke on another device meanwhile.
+        let mut actions: Vec<(FormAction, bool)> = actions.into_iter().zip(follows_opposite).collect();
+        // The form may wait long, and the owner may decide on another device meanwhile.
         actions.iter_mut().for_each(|(action, _)| action.guard(&seen));
         let (peer, notices, queued_at) = (self.peer.clone(), self.notices.clone(), Instant::now());
         queued(self.changes.push(Box::new(move || {
             let (_ticket, catalog) = (ticket, peer.catalog());
-            for (mut action, follows_refusal) in actions {
-                if follows_refusal && let Ok(catalog) = &catalog {
-                    action.guard(catalog);
+            for (mut action, follows_opposite) in actions {
+                if follows_opposite && let Ok(catalog) = &catalog {
+                    action.follow(catalog);
                 }
                 let (attempt, done) = catalog.as_ref().map(|catalog| action.describe(catalog)).unwrap_or_default();
                 let outcome = action.run(&*peer, queued_at);

@@ -4,9 +4,12 @@ use super::catalog::Catalog;
 use super::mirror::Mirror;
 use crate::service::sharing::error::{Refusal, SharingError, require};
 use crate::service::sharing::identity::{ExchangeKey, PersonId, PictureId};
-use crate::service::sharing::records::{Grant, GrantStatus, Label, Loan, RequestStatus, Terms};
+use crate::service::sharing::records::{
+    Grant, GrantStatus, Label, Loan, Record, RecordKey, Records, RequestStatus, Terms,
+};
 use crate::service::sharing::secret::Entropy;
 use crate::service::sharing::wire::Action;
+use crate::time::Time;
 use bytes::Bytes;
 use std::fmt;
 use std::time::Duration;
@@ -55,6 +58,9 @@ pub struct AwaitChange(pub u64);
 
 pub struct ReadCatalog;
 
+/// Returns the [`OwnerDecisions`] in the mirror.
+pub struct ReadDecisions(pub PictureId, pub PersonId);
+
 pub struct ReadPeerStatus;
 
 pub struct Invite {
@@ -76,6 +82,8 @@ pub enum PeerOperation {
     /// Sets the total number of views.
     Change(PictureId, PersonId, GrantOptions),
     Revoke(PictureId, PersonId),
+    /// Revokes a grant, unless it has a later version than this one.
+    RevokeVersion(PictureId, PersonId, u32),
     Remove(PersonId),
     HandOver(PersonId),
 }
@@ -91,6 +99,23 @@ pub struct GrantOptions {
     valid_for: Option<Option<Duration>>,
     may_save: Option<bool>,
     condition: Option<GrantCondition>,
+    start: Option<GrantStart>,
+}
+
+/// The beginning of a grant that needs several calls. No denial or revocation after it is undone.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct GrantStart {
+    /// By the peer's clock. It orders the grant with the refusals on this device.
+    pub at: Time,
+    /// The decisions after the first refresh. They order the grant with the refusals on other devices.
+    pub seen: OwnerDecisions,
+}
+
+impl GrantStart {
+    /// Returns the options of a grant with this beginning.
+    pub fn attach(self, options: GrantOptions) -> GrantOptions {
+        GrantOptions { start: Some(self), ..options }
+    }
 }
 
 /// What must hold when a grant is computed. Its version then protects it on the way to the log.
@@ -128,10 +153,52 @@ impl OwnerDecisions {
         }
     }
 
+    pub(super) fn in_records(records: &Records, picture: PictureId, viewer: PersonId) -> Self {
+        let loan = records.loan(picture, viewer).ok();
+        OwnerDecisions {
+            version: loan.map_or(0, |loan| loan.terms().version),
+            revoked_at: loan.filter(|it| it.status == GrantStatus::Revoked).map(|it| it.since),
+            denied_at: match records.0.get(&RecordKey::Request(picture, viewer)) {
+                Some(Record::Request(request)) if request.status == RequestStatus::Denied => Some(request.since),
+                _ => None,
+            },
+        }
+    }
+
+    /// Reads the text of `Display`.
+    pub fn parse(text: &str) -> Option<Self> {
+        let [version, revoked_at, denied_at] = text.split('-').collect::<Vec<_>>()[..] else { return None };
+        let time = |text: &str| if text.is_empty() { Some(None) } else { text.parse().ok().map(Some) };
+        Some(OwnerDecisions {
+            version: version.parse().ok()?,
+            revoked_at: time(revoked_at)?,
+            denied_at: time(denied_at)?,
+        })
+    }
+
+    /// Returns the version of the grant, or 0 for none.
+    pub fn version(self) -> u32 {
+        self.version
+    }
+
     /// Returns the decisions for a grant of which the owner has seen this version, or 0 for none.
     #[must_use]
     pub fn at_version(self, version: u32) -> Self {
         OwnerDecisions { version, ..self }
+    }
+
+    /// Returns whether there is a revocation or a denial that `seen` lacks.
+    pub(super) fn has_refusal_beyond(self, seen: Self) -> bool {
+        let is_new = |time: Option<u64>, seen: Option<u64>| time.is_some() && time != seen;
+        is_new(self.revoked_at, seen.revoked_at) || is_new(self.denied_at, seen.denied_at)
+    }
+}
+
+/// The version, and the times of the revocation and of the denial, with hyphens between them. A missing time is empty.
+impl fmt::Display for OwnerDecisions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let time = |time: Option<u64>| time.map(|time| time.to_string()).unwrap_or_default();
+        write!(f, "{}-{}-{}", self.version, time(self.revoked_at), time(self.denied_at))
     }
 }
 
@@ -150,6 +217,10 @@ impl GrantOptions {
     /// Allows or forbids writing the picture to a file.
     pub fn may_save(self, may_save: bool) -> Self {
         GrantOptions { may_save: Some(may_save), ..self }
+    }
+
+    pub(super) fn start(self) -> Option<GrantStart> {
+        self.start
     }
 }
 
@@ -177,17 +248,30 @@ impl fmt::Debug for OpenPicture {
 }
 
 impl PeerOperation {
+    /// Returns the picture and the viewer of a revocation or a denial.
+    pub fn refused(self) -> Option<(PictureId, PersonId)> {
+        match self {
+            PeerOperation::Deny(picture, viewer)
+            | PeerOperation::Revoke(picture, viewer)
+            | PeerOperation::RevokeVersion(picture, viewer, _) => Some((picture, viewer)),
+            _ => None,
+        }
+    }
+
     /// Refuses a grant or a change whose condition does not hold.
-    pub(super) fn check_condition(self, mirror: &mut Mirror) -> Result<(), SharingError> {
+    pub(super) fn check_condition(self, records: &Records) -> Result<(), SharingError> {
         let (PeerOperation::Grant(picture, viewer, options) | PeerOperation::Change(picture, viewer, options)) = self
         else {
             return Ok(());
         };
+        let present = OwnerDecisions::in_records(records, picture, viewer);
         let problem: &str = match options.condition {
-            Some(GrantCondition::RequestWaits) if mirror.records().waiting_request(picture, viewer).is_err() => {
+            Some(GrantCondition::RequestWaits) if records.waiting_request(picture, viewer).is_err() => {
                 "this request has been answered or taken back meanwhile"
             }
-            Some(GrantCondition::Unchanged(seen)) if seen != OwnerDecisions::of(&mirror.catalog(), picture, viewer) => {
+            Some(GrantCondition::Unchanged(seen))
+                if seen.version != present.version || present.has_refusal_beyond(seen) =>
+            {
                 "these views were already given or changed: look at the new numbers first"
             }
             _ => return Ok(()),
@@ -210,7 +294,9 @@ impl PeerOperation {
             PeerOperation::Request(picture, views) => Action::Request { picture, views },
             PeerOperation::TakeBack(picture) => Action::TakeBack(picture),
             PeerOperation::Deny(picture, viewer) => Action::Deny { picture, viewer },
-            PeerOperation::Revoke(picture, viewer) => Action::Revoke { picture, viewer },
+            PeerOperation::Revoke(picture, viewer) | PeerOperation::RevokeVersion(picture, viewer, _) => {
+                Action::Revoke { picture, viewer }
+            }
             PeerOperation::Grant(picture, viewer, options) | PeerOperation::Change(picture, viewer, options) => {
                 let body_hash = records.picture_of(mirror.me(), picture)?.body.hash;
                 require(viewer != mirror.me(), Refusal::OwnPicture)?;

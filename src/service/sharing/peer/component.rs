@@ -1,13 +1,14 @@
 //! The peer's component: passes each input to the part that waits for it, and serves own pictures to other peers.
 
 use super::calls::{
-    AwaitChange, AwaitTransfer, Handover, Invite, Look, OpenPicture, PeerOperation, Publish, ReadCatalog,
-    ReadPeerStatus, StagedLook, TakeView,
+    AwaitChange, AwaitTransfer, Handover, Invite, Look, OpenPicture, OwnerDecisions, PeerOperation, Publish,
+    ReadCatalog, ReadDecisions, ReadPeerStatus, StagedLook, TakeView,
 };
 use super::catalog::{Catalog, FolderStatus, PeerStatus};
 use super::cluster::{ClusterConnection, Topic};
 use super::connection::Dialer;
 use super::files::{self, DiskOutput, DiskSequences, FileKind, MIRROR};
+use super::guards::{Guard, OwnRefusals};
 use super::mirror::Mirror;
 use super::outbox::{CommandEnd, CommandOutbox};
 use super::profile::Config;
@@ -51,6 +52,9 @@ pub struct SharingPeer {
     rereading: Rereading,
     awaited_transfers: Vec<(PictureId, Reply<AwaitTransfer>)>,
     awaited_changes: Vec<(u64, Reply<AwaitChange>)>,
+    refusals: OwnRefusals,
+    /// Whether the mirror has all changes from before the present connection.
+    has_caught_up: bool,
     is_loaded: bool,
     /// The version of the saved mirror, and the earliest time of the next save. No time while a save runs.
     saved: (u64, Option<Time>),
@@ -82,6 +86,8 @@ impl SharingPeer {
             rereading: Rereading::default(),
             awaited_transfers: Vec::new(),
             awaited_changes: Vec::new(),
+            refusals: OwnRefusals::default(),
+            has_caught_up: false,
             is_loaded: false,
             saved: (0, Some(Time::ZERO)),
         }
@@ -176,10 +182,12 @@ impl SharingPeer {
                 (Topic::Piece(id), response) => self.transfers.response(id, response, &mut self.resources, cx),
                 // The first page comes at once, even if it is empty: it confirms the mirror.
                 (Topic::Hello, PeerResponse::Welcome(session)) => {
+                    self.has_caught_up = false;
                     self.rereading.connected(session, &mut self.resources.mirror);
                     self.ask_for_changes(false, cx);
                 }
                 (Topic::Changes, PeerResponse::Changes(page, now)) => {
+                    self.has_caught_up |= !page.more;
                     self.mirror_page(page, now);
                     self.ask_for_changes(true, cx);
                 }
@@ -218,7 +226,7 @@ impl SharingPeer {
 
     fn command_ended(&mut self, then: AfterCommand, outcome: CommandEnd, cx: Cx<'_, '_>) {
         match then {
-            AfterCommand::Answer(reply) => reply.send(outcome.map(drop), cx),
+            AfterCommand::Answer(reply, _) => reply.send(outcome.map(drop), cx),
             AfterCommand::Invited(reply, draft) => {
                 let Invitation { servers, cluster, circle, .. } = self.resources.config.profile.invitation.clone();
                 reply.send(outcome.map(|_| draft.finish(servers, cluster, circle)), cx);
@@ -320,6 +328,11 @@ impl NetComponent for SharingPeer {
         if let Some(refusal) = self.resources.cluster.rejected {
             self.resources.outbox.reject(refusal);
         }
+        let PeerResources { outbox, mirror, .. } = &mut self.resources;
+        outbox.withdraw(|then| {
+            let guard = then.guard().filter(|guard| self.refusals.is_overtaken(*guard, mirror.records()))?;
+            Some((guard.error(), guard.substitute()))
+        });
         while let Some((then, outcome)) = self.resources.outbox.next_ended(self.resources.mirror.position(), cx.now()) {
             self.command_ended(then, outcome, cx);
         }
@@ -330,8 +343,11 @@ impl NetComponent for SharingPeer {
         let wanted = self.viewings.pictures().chain(self.awaited_transfers.iter().map(|(id, _)| *id));
         self.transfers.start_tasks(wanted.collect(), peer, cx);
         let cluster_key = peer.config.profile.invitation.cluster;
+        // Another device may have decided while this one had no connection.
+        let is_checked = self.has_caught_up || peer.outbox.open().all(|(_, then)| then.guard().is_none());
         if let Some(session) =
             peer.cluster.session.filter(|_| peer.mirror.is_confirmed && peer.cluster.can_send(Topic::Command))
+            && is_checked
             && let Some(request) = peer.outbox.next_request(session, cluster_key, &peer.mirror.identity)
         {
             peer.cluster.send(Topic::Command, &request, cx);
@@ -367,6 +383,7 @@ calls! {
     AwaitTransfer => (),
     AwaitChange => (),
     ReadCatalog => Arc<Catalog>,
+    ReadDecisions => OwnerDecisions,
     ReadPeerStatus => PeerStatus,
 }
 
@@ -378,12 +395,23 @@ impl Answers<PeerOperation> for SharingPeer {
             return reply.send(Err(lost), cx);
         }
         let PeerResources { mirror, cluster, config, outbox, .. } = &mut self.resources;
-        if let Err(changed) = operation.check_condition(mirror) {
+        if let Err(changed) = operation.check_condition(mirror.records()) {
             return reply.send(Err(changed), cx);
         }
+        let guard = Guard::of(operation, mirror.records(), cx.now());
+        if let Some(guard) = guard.filter(|guard| self.refusals.is_overtaken(*guard, mirror.records())) {
+            return reply.send(Err(guard.error()), cx);
+        }
+        self.refusals.note(operation, cx.now());
+        // A grant ahead in the outbox is older than this revocation, although its version will be later.
+        let is_granted = |action: Option<&Action>| {
+            matches!(action, Some(Action::Grant { grant, .. })
+                if operation.refused() == Some((grant.value.terms.picture, grant.value.terms.viewer)))
+        };
+        let guard = guard.filter(|_| !outbox.open().any(|(action, _)| is_granted(action)));
         let (key, now, deadline) = (config.profile.invitation.cluster, cluster.time(cx.now()), reply.deadline());
         match operation.action(mirror, key, now, &mut config.entropy) {
-            Ok(action) => outbox.push(action, deadline, AfterCommand::Answer(reply)),
+            Ok(action) => outbox.push(action, deadline, AfterCommand::Answer(reply, guard)),
             Err(refusal) => reply.send(Err(refusal.into()), cx),
         }
     }
@@ -445,6 +473,12 @@ impl Answers<AwaitChange> for SharingPeer {
 impl Answers<ReadCatalog> for SharingPeer {
     fn answer(&mut self, _: ReadCatalog, reply: Reply<ReadCatalog>, cx: Cx<'_, '_>) {
         reply.send(Ok(self.resources.mirror.catalog()), cx);
+    }
+}
+
+impl Answers<ReadDecisions> for SharingPeer {
+    fn answer(&mut self, ReadDecisions(picture, viewer): ReadDecisions, reply: Reply<ReadDecisions>, cx: Cx<'_, '_>) {
+        reply.send(Ok(OwnerDecisions::in_records(self.resources.mirror.records(), picture, viewer)), cx);
     }
 }
 

@@ -9,6 +9,7 @@
 //! | `component` | passes inputs to the parts below |
 //! | `profile` `calls` `catalog` | settings, operations and lists |
 //! | `connection` `cluster` `outbox` | one channel; the channel to the cluster; the commands that wait for it |
+//! | `guards` | keeps a command that waits from undoing a later decision |
 //! | `mirror` `pinned_keys` | the local copy of the directory's records; the keys that this peer trusts |
 //! | `files` | names of files, and sequences of disk operations |
 //! | `transfers` `download` | makes the disk match the mirror |
@@ -22,6 +23,7 @@ mod component;
 mod connection;
 mod download;
 mod files;
+mod guards;
 mod mirror;
 mod outbox;
 mod pinned_keys;
@@ -33,8 +35,9 @@ mod transfers;
 mod viewing;
 
 pub use calls::{
-    AwaitChange, AwaitTransfer, GrantCondition, GrantOptions, Handover, Invite, Look, LookMode, OpenPicture,
-    OwnerDecisions, PeerOperation, Publish, ReadCatalog, ReadPeerStatus, StagedLook, TakeView,
+    AwaitChange, AwaitTransfer, GrantCondition, GrantOptions, GrantStart, Handover, Invite, Look, LookMode,
+    OpenPicture, OwnerDecisions, PeerOperation, Publish, ReadCatalog, ReadDecisions, ReadPeerStatus, StagedLook,
+    TakeView,
 };
 pub use catalog::{
     Catalog, FolderStatus, GrantInfo, KeyTrust, PeerStatus, PersonInfo, PictureInfo, RequestInfo, SkippedFile,

@@ -5,6 +5,7 @@ use super::calls::{Invite, PeerOperation};
 use super::cluster::ClusterConnection;
 use super::connection::Dialer;
 use super::files::DiskSequences;
+use super::guards::Guard;
 use super::mirror::Mirror;
 use super::outbox::CommandOutbox;
 use super::profile::Config;
@@ -36,11 +37,17 @@ pub(super) enum AfterDisk {
 }
 
 pub(super) enum AfterCommand {
-    Answer(Reply<PeerOperation>),
+    Answer(Reply<PeerOperation>, Option<Guard>),
     Invited(Reply<Invite>, InvitationDraft),
     Publishing(PictureId),
     Transfer(PictureId),
     Viewing(PictureId),
+}
+
+impl AfterCommand {
+    pub(super) fn guard(&self) -> Option<Guard> {
+        if let AfterCommand::Answer(_, guard) = self { *guard } else { None }
+    }
 }
 
 /// The timer, and the results of jobs.
