@@ -1,5 +1,6 @@
 //! Reads a file, and continues on another node if the current node fails.
 
+use super::long_downloads::LongDownload;
 use super::node_connection::NodeConnection;
 use super::node_request::ask;
 use super::nodes::Nodes;
@@ -16,6 +17,7 @@ pub(super) struct FailoverRead {
     position: ReadPosition,
     /// `None` after the last byte.
     link: Option<NodeConnection>,
+    _counted: Option<LongDownload>,
 }
 
 impl FailoverRead {
@@ -26,7 +28,8 @@ impl FailoverRead {
 
     /// Goes on with a connection on which the bytes of `position` come next.
     pub(super) fn at(nodes: Arc<Nodes>, position: ReadPosition, link: NodeConnection) -> FailoverRead {
-        let mut read = FailoverRead { nodes, position, link: Some(link) };
+        let counted = nodes.download_begins(position.name(), position.left());
+        let mut read = FailoverRead { nodes, position, link: Some(link), _counted: counted };
         read.release_at_end();
         read
     }

@@ -8,7 +8,7 @@
 //! | `names` `node_connection` `idle_connections` | the addresses of the nodes; a connection to one, with a liveness check; keeps connections |
 //! | `node_stream` | connects to a node, with or without TLS |
 //! | `node_request` | sends a request, and retries on another node if that is safe |
-//! | `failover_read` | reads a file, and continues on another node after a failure |
+//! | `failover_read` `long_downloads` | reads a file, and continues on another node after a failure; the files that are being read |
 //! | `proxy` | serves clients of the text protocol |
 //! | `web` `s3` | serves HTTP clients; serves S3 clients, on a port of their own |
 //! | `bodies` `headers` `range` | what these two share |
@@ -49,6 +49,7 @@ mod failover_read;
 mod first_line;
 mod headers;
 mod idle_connections;
+mod long_downloads;
 mod names;
 mod node_connection;
 mod node_request;

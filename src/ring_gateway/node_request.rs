@@ -8,7 +8,7 @@ use crate::service::ring::text::{ClientError, RingRequest};
 
 /// Tries the nodes in order until one answers. Returns the lines of its reply, and the connection for the bytes behind.
 pub(super) async fn ask(nodes: &Nodes, request: &RingRequest) -> Result<(Vec<String>, NodeConnection), ClientError> {
-    let (mut order, mut earlier) = (nodes.order(request.name()), None);
+    let (mut order, mut earlier) = (nodes.order_for(request), None);
     loop {
         let mut link = nodes.open(&mut order).await.map_err(|nobody| earlier.take().unwrap_or(nobody))?;
         let error = match send_last(nodes, &mut link, request, format!("{request}\n").as_bytes()).await {

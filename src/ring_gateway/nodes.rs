@@ -1,6 +1,7 @@
 //! Tracks the nodes of the ring and their states.
 
 use super::idle_connections::IdleConnections;
+use super::long_downloads::{LongDownload, LongDownloads};
 use super::names::Names;
 use super::node_connection::{NodeConnection, OpenError};
 use super::options::{GatewayLimits, NodeEncryption};
@@ -8,6 +9,7 @@ use crate::http::BearerToken;
 use crate::service::ring::name::FileName;
 use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::service::ring::rendezvous::ranked;
+use crate::service::ring::text::json::JsonRequest;
 use crate::service::ring::text::{ClientError, RingRequest};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -35,6 +37,7 @@ pub(super) struct Nodes {
     /// Notified when a node fails, so that the netmap is polled early.
     doubt: Arc<Notify>,
     turn: Arc<AtomicUsize>,
+    downloads: LongDownloads,
     /// `None` if each request gets a new connection.
     idle: Option<Arc<IdleConnections>>,
 }
@@ -83,6 +86,7 @@ impl Nodes {
             seen,
             doubt,
             turn,
+            downloads: LongDownloads::default(),
             idle: None,
         }
     }
@@ -148,6 +152,18 @@ impl Nodes {
             Some(NodeStatus::Joining | NodeStatus::Dead) => 4,
         });
         order
+    }
+
+    /// As [`Nodes::order`], but the further readers of a file that is being downloaded go to any live node. A large file has
+    /// parts on all nodes, and the one that its name selects would have to send every byte.
+    pub(super) fn order_for(&self, request: &RingRequest) -> Vec<String> {
+        let is_read = matches!(request, RingRequest::Get { .. } | RingRequest::Json(JsonRequest::Read { .. }));
+        self.order(request.name().filter(|name| !(is_read && self.downloads.contains(name))))
+    }
+
+    /// Counts a download of so many bytes, if it is long, until the result is dropped.
+    pub(super) fn download_begins(&self, name: &FileName, bytes: u64) -> Option<LongDownload> {
+        self.downloads.begin(name, bytes)
     }
 
     /// Connects to the first node in `order` that answers. Removes the nodes that it has tried.
@@ -324,6 +340,21 @@ mod tests {
         assert_eq!(nodes.order(FileName::from_bytes(b"a").ok().as_ref()), [&before[1..], &before[..1]].concat());
         let firsts: std::collections::BTreeSet<_> = (0..100).map(|_| nodes.order(None).remove(0)).collect();
         assert_eq!(firsts.len(), 2, "without a name they take turns");
+    }
+
+    #[test]
+    fn the_readers_of_a_file_spread_while_it_is_being_downloaded() {
+        let (nodes, name) = (nodes(&["h:7000", "h:7001", "h:7002"]), FileName::from_bytes(b"film").expect("a name"));
+        let get = RingRequest::Get { offset: 0, length: 9, name: name.clone() };
+        let firsts =
+            |request: &RingRequest| BTreeSet::from_iter((0..100).map(|_| nodes.order_for(request).remove(0))).len();
+        let short = nodes.download_begins(&name, 1000);
+        assert_eq!((firsts(&get), short.is_some()), (1, false));
+        let [first, second] = [(); 2].map(|()| nodes.download_begins(&name, 1 << 30));
+        drop(first);
+        assert_eq!([firsts(&get), firsts(&RingRequest::Delete(name.clone()))], [3, 1]);
+        drop(second);
+        assert_eq!(firsts(&get), 1);
     }
 
     /// Starts a node whose cluster is `id`, and whose ring has the addresses `ring`. With the id 0 it is down.

@@ -126,11 +126,16 @@ mod ring {
             ReadMemberStatus,
             deadline,
             cx,
-            |MemberStatus { members, missing, repaired, repairing_for, pause, damage, .. }| {
+            |MemberStatus { members, missing, repaired, repairing_for, pause, damage, refused, .. }| {
                 let left_ms = (repairing_for.as_millis() as u64 * missing).checked_div(repaired);
                 let repair =
                     (missing > 0).then_some(RepairProgress { done: repaired, total: repaired + missing, left_ms });
-                Some(Fact::Ring(RingFacts { members, repair }, pause, disk(&damage)))
+                let overload = (refused > 0).then(|| Gauges::new("overload", "ring").with("refused_total", refused));
+                Some(Fact::Ring(
+                    RingFacts { members, repair },
+                    pause,
+                    disk(&damage).into_iter().chain(overload).collect(),
+                ))
             },
         );
     }

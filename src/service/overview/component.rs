@@ -199,8 +199,8 @@ impl ClusterMonitor {
                 (facts.conflicts, facts.doubt, facts.wrong_clock) = (conflicts, doubt, wrong_clock);
                 facts.writes_wait = writes_wait;
             }
-            Some(Fact::Ring(ring, pause, disk)) => {
-                (facts.ring, facts.ring_pause, facts.ring_disk) = (Some(ring), pause, disk);
+            Some(Fact::Ring(ring, pause, gauges)) => {
+                (facts.ring, facts.ring_pause, facts.ring_gauges) = (Some(ring), pause, gauges);
             }
             Some(Fact::Tasks(tasks)) => facts.tasks = Some(tasks),
             Some(Fact::Collections(collections, budget)) => {
@@ -246,7 +246,7 @@ impl ClusterMonitor {
             disk_is_low: shortage.is_some() || machine.disk_free_bytes.is_some_and(|free| free < warning_bytes),
             disk_full_in_ms: machine.disk_free_bytes.and_then(|free| self.history.disk_full_in_ms(free, now)),
             settled_index: self.history.settled_index(),
-            gauges: services.ring_disk.iter().chain(&self.identity.gauges).cloned().collect(),
+            gauges: services.ring_gauges.iter().chain(&self.identity.gauges).cloned().collect(),
             machine,
             services,
             ..self.identity.clone()

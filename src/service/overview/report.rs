@@ -98,9 +98,9 @@ values! {
         /// Why files pause. Not sent.
         #[serde(skip)]
         pub ring_pause: Option<String>,
-        /// The faults of the ring's disk, if it has had any. They travel with the other gauges.
+        /// The faults of the ring's disk and its refusals, if it has had any. They travel with the other gauges.
         #[serde(skip)]
-        pub ring_disk: Option<super::gauges::Gauges>,
+        pub ring_gauges: Vec<super::gauges::Gauges>,
         /// Not sent either.
         #[serde(skip)]
         pub budget: BudgetUse,
@@ -183,8 +183,8 @@ pub enum Fact {
         wrong_clock: Option<String>,
         writes_wait: Option<String>,
     },
-    /// With the reason why files pause, and the faults of the disk.
-    Ring(RingFacts, Option<String>, Option<super::gauges::Gauges>),
+    /// With the reason why files pause, the faults of the disk, and the refusals for overload.
+    Ring(RingFacts, Option<String>, Vec<super::gauges::Gauges>),
     Tasks(TaskCounts),
     Collections(Vec<(CollectionOverview, u64)>, BudgetUse),
     Names(BTreeMap<NodeId, String>),

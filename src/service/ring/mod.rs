@@ -33,7 +33,7 @@
 //!                 HAS, for each part     ------------------------->  lists of hashes
 //!                 the digest in the catalog verifies a list; if a part has no valid list:
 //!             <-  ERR UNAVAILABLE, and no data
-//!                 READ, four blocks ahead ------------------------>  a block
+//!                 READ, up to 4 blocks ahead --------------------->  a block
 //!   bytes     <-  each block is verified; a corrupt block is fetched from the backup,
 //!                 and the node that sent it scrubs its copy
 //! ```

@@ -232,14 +232,15 @@ impl Pull {
     }
 
     /// Returns the next block to fetch, once planning has succeeded. Reads up to `ahead` blocks ahead,
-    /// at most [`AHEAD_MAX`].
-    pub fn next_fetch(&mut self, ahead: usize) -> Option<Fetch> {
+    /// at most [`AHEAD_MAX`]. A holder that `is_busy` is asked only if all sources are.
+    pub fn next_fetch(&mut self, ahead: usize, is_busy: impl Fn(NodeId) -> bool) -> Option<Fetch> {
         // A part that becomes unavailable later is reported only when the read reaches it.
         self.stands |= matches!(self.plan(), Some(Ok(())));
         if !self.stands {
             return None;
         }
-        while self.ahead.len() < ahead.clamp(1, AHEAD_MAX)
+        let ahead = ahead.clamp(1, AHEAD_MAX);
+        while self.ahead.len() < ahead
             && let Some(piece) = self.pieces.pop_front()
         {
             self.ahead.push_back(BlockSlot { piece, asked: None, bytes: None });
@@ -248,9 +249,10 @@ impl Pull {
         // Among the other sources, prefer the owner, then the nearest backup.
         let best = |part: u16| {
             let sources = sources.get(&part)?;
-            nearest.iter().chain(holders.get(&part)?).copied().find(|node| sources.contains(node))
+            let able = nearest.iter().chain(holders.get(&part)?).copied().filter(|node| sources.contains(node));
+            able.min_by_key(|node| Some(*node) != nearest && is_busy(*node))
         };
-        let open = self.ahead.iter_mut().filter(|slot| slot.asked.is_none() && slot.bytes.is_none());
+        let open = self.ahead.iter_mut().take(ahead).filter(|slot| slot.asked.is_none() && slot.bytes.is_none());
         let (node, slot) = open.into_iter().find_map(|slot| Some((best(slot.piece.part)?, slot)))?;
         let BlockRange { part, block, bytes, .. } = slot.piece;
         slot.asked = Some(node);

@@ -150,7 +150,7 @@ pub struct FilePart<'f> {
 
 impl File {
     /// Iterates over the extents, each with its offset in the file.
-    fn placed(&self) -> impl Iterator<Item = (u64, &Extent)> {
+    pub fn placed(&self) -> impl Iterator<Item = (u64, &Extent)> {
         self.extents.iter().scan(0, |end, extent| Some((std::mem::replace(end, *end + extent.layout.size()), extent)))
     }
 

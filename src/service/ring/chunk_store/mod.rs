@@ -21,6 +21,7 @@
 //! copy, but stays until a read succeeds or a put replaces it.
 //!
 //! **Bounds.** A chunk needs about 145 bytes of memory. At most 256 chunks are incomplete, and at most 32 MiB wait for a pack.
+//! The disk has at most four reads of blocks at once, so that a small request never waits behind many.
 //!
 //! # Decisions
 //!

@@ -12,8 +12,15 @@ use crate::service::ring::hashing::{Hash, PartHasher, part_digest};
 use crate::service::ring::ids::PartId;
 use crate::service::ring::part_layout::BLOCK_BYTES;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
+
+/// Maximum number of long reads that the disk has at once. It works in order, so all other requests wait for these.
+const LONG_READS_MAX: usize = 4;
+
+fn is_long_read(request: &Request) -> bool {
+    matches!(request, Request::Read { bytes, .. } if *bytes > BLOCK_BYTES / 4)
+}
 
 pub(super) fn read_record(place: Place) -> DiskOp {
     DiskOp::Read { name: pack_path(place.pack), offset: place.offset.into(), bytes: place.bytes.into() }
@@ -44,6 +51,9 @@ struct Reading {
 pub(super) struct Reads {
     open: BTreeMap<u64, (Reading, Step)>,
     numbered: u64,
+    /// The number of long reads in `open`, and those that wait. The member limits its open requests.
+    long_reads: usize,
+    waiting: VecDeque<(Request, Reply<Ask>)>,
 }
 
 impl Reading {
@@ -108,12 +118,16 @@ impl Reading {
 impl Reads {
     fn wait(&mut self, reading: Reading, op: DiskOp, step: Step, effects: &mut Effects) {
         self.numbered += 1;
+        self.long_reads += usize::from(is_long_read(&reading.request));
         self.open.insert(self.numbered, (reading, step));
         effects.disk(op, Waiter::Read(self.numbered));
     }
 
     /// Begins any request but a put.
     pub(super) fn begin(&mut self, request: Request, reply: Reply<Ask>, shelf: &mut Shelf, effects: &mut Effects) {
+        if is_long_read(&request) && self.long_reads >= LONG_READS_MAX {
+            return self.waiting.push_back((request, reply));
+        }
         let id = match request {
             Request::Put { head, .. } | Request::Keep { head, .. } => head.id(),
             Request::Has(id) | Request::Read { id, .. } | Request::Scrub { id, .. } => id,
@@ -162,6 +176,21 @@ impl Reads {
         effects: &mut Effects,
     ) -> io::Result<()> {
         let Some((reading, step)) = self.open.remove(&number) else { return Ok(()) };
+        self.long_reads -= usize::from(is_long_read(&reading.request));
+        self.step_done((reading, step), result, shelf, effects)?;
+        while let Some((request, reply)) = self.waiting.pop_front_if(|_| self.long_reads < LONG_READS_MAX) {
+            self.begin(request, reply, shelf, effects);
+        }
+        Ok(())
+    }
+
+    fn step_done(
+        &mut self,
+        (reading, step): (Reading, Step),
+        result: io::Result<Bytes>,
+        shelf: &mut Shelf,
+        effects: &mut Effects,
+    ) -> io::Result<()> {
         // A missing file is damaged, as an empty one is.
         let result = result.or_else(|it| if it.kind() == ErrorKind::NotFound { Ok(Bytes::new()) } else { Err(it) });
         match (step, result) {

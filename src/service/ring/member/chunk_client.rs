@@ -1,7 +1,9 @@
-//! Numbers the requests to all nodes, and ends each with exactly one delivery.
+//! Numbers the requests to all nodes, and ends each with exactly one delivery, unless its asker cancels it.
 
+use super::env::time_for;
 use super::message::{Message, Request};
-use super::signal::{Asker, Delivery, Heard, Host, Source};
+use super::read_windows::{ReadWindows, WindowId};
+use super::signal::{Asker, ClientId, Delivery, Heard, Host, Source};
 use crate::component::{Context, Lane, PeerRole, Time, To};
 use crate::id::{Incarnation, NodeId};
 use crate::service::ring::chunk_store;
@@ -20,6 +22,10 @@ struct Open {
     is_bulk: bool,
     /// The asker has a choice, so it need not wait for a suspected node.
     is_impatient: bool,
+    /// Set for the read of a block.
+    window: Option<WindowId>,
+    /// A read that waits for room in its window.
+    unsent: Option<Request>,
 }
 
 /// See the module.
@@ -27,6 +33,7 @@ struct Open {
 pub(super) struct ChunkClient {
     numbered: u64,
     open: BTreeMap<u64, Open>,
+    windows: ReadWindows,
     /// Requests to this node.
     own: VecDeque<(Source, Request, Bytes)>,
     deliveries: VecDeque<Delivery>,
@@ -42,6 +49,15 @@ impl ChunkClient {
         self.open.len()
     }
 
+    /// Sets the number of nodes in the ring.
+    pub(super) fn set_nodes(&mut self, nodes: usize) {
+        self.windows.set_nodes(nodes);
+    }
+
+    pub(super) fn is_window_full(&self, window: WindowId) -> bool {
+        self.windows.is_full(window)
+    }
+
     pub(super) fn ask(
         &mut self,
         node: NodeId,
@@ -50,42 +66,97 @@ impl ChunkClient {
         until: Time,
         cx: &mut Context<'_, impl Host>,
     ) {
-        self.numbered += 1;
+        if let Some(number) = self.begin(node, (&request, &bytes), asker, until, cx) {
+            self.dispatch(number, request, bytes);
+        }
+    }
+
+    /// Asks a node for a block, as soon as there is room in its [window](super::read_windows).
+    pub(super) fn read(
+        &mut self,
+        window: WindowId,
+        read: chunk_store::Request,
+        asker: Asker,
+        until: Time,
+        cx: &mut Context<'_, impl Host>,
+    ) {
+        let length = if let chunk_store::Request::Read { bytes, .. } = read { bytes } else { 0 };
+        let request = Request::Store(read);
+        if length <= SHORT_BYTES as u64 {
+            return self.ask(window.0, (request, Bytes::new()), asker, until, cx);
+        }
+        if let Some(number) = self.begin(window.0, (&request, &Bytes::new()), asker, until, cx)
+            && let Some(open) = self.open.get_mut(&number)
+        {
+            (open.window, open.unsent) = (Some(window), Some(request));
+            self.windows.add(window, number, length);
+            self.fill_windows();
+        }
+    }
+
+    /// Numbers a request. Returns `None` if the request has ended, because its node is unknown.
+    fn begin(
+        &mut self,
+        node: NodeId,
+        (request, bytes): (&Request, &Bytes),
+        asker: Asker,
+        until: Time,
+        cx: &Context<'_, impl Host>,
+    ) -> Option<u64> {
         let incarnation = cx.members().get(node).map(|peer| peer.incarnation).filter(|_| node != cx.me().node);
+        if incarnation.is_none() && node != cx.me().node {
+            self.deliveries.push_back(Delivery { asker, node, heard: None });
+            return None;
+        }
         // The pieces of a large chunk must not overtake each other.
-        let is_piece = matches!(&request, Request::Store(chunk_store::Request::Put { seal: None, .. }));
+        let is_piece = matches!(request, Request::Store(chunk_store::Request::Put { seal: None, .. }));
         let is_bulk = bytes.len() > SHORT_BYTES || is_piece && !bytes.is_empty();
-        let is_impatient = match &request {
+        let is_impatient = match request {
             Request::Store(chunk_store::Request::Put { offset, seal, .. }) => {
                 *offset == 0 && (seal.is_some() || bytes.is_empty())
             }
-            Request::Store(chunk_store::Request::Has(_)) => matches!(asker, Asker::Audit(..)),
+            Request::Store(chunk_store::Request::Has(_)) => matches!(asker, Asker::Audit(..) | Asker::Readers(_)),
             request => matches!(request, Request::Fetch(_) | Request::Store(chunk_store::Request::Keep { .. })),
         };
-        let timeout = until.since(cx.now());
-        self.open.insert(self.numbered, Open { node, incarnation, asker, until, timeout, is_bulk, is_impatient });
-        match incarnation {
-            Some(to) => self.outgoing.push((to, is_bulk, Message::Ask(self.numbered, request), bytes)),
-            None if node == cx.me().node => self.own.push_back(((None, self.numbered), request, bytes)),
-            None => self.end(self.numbered, None),
+        let (timeout, window, unsent) = (until.since(cx.now()), None, None);
+        self.numbered += 1;
+        let open = Open { node, incarnation, asker, until, timeout, is_bulk, is_impatient, window, unsent };
+        self.open.insert(self.numbered, open);
+        Some(self.numbered)
+    }
+
+    fn dispatch(&mut self, number: u64, request: Request, bytes: Bytes) {
+        let Some(open) = self.open.get(&number) else { return };
+        match open.incarnation {
+            Some(to) => self.outgoing.push((to, open.is_bulk, Message::Ask(number, request), bytes)),
+            None => self.own.push_back(((None, number), request, bytes)),
+        }
+    }
+
+    fn fill_windows(&mut self) {
+        while let Some(number) = self.windows.next_to_send() {
+            if let Some(request) = self.open.get_mut(&number).and_then(|open| open.unsent.take()) {
+                self.dispatch(number, request, Bytes::new());
+            }
         }
     }
 
     /// Takes an answer from the node that was asked.
-    pub(super) fn answered(&mut self, (from, number): Source, heard: Heard) {
+    pub(super) fn answered(&mut self, (from, number): Source, heard: Heard, now: Time) {
         if self.open.get(&number).is_some_and(|open| open.incarnation == from) {
+            let bytes = heard.as_ref().and_then(|it| it.as_ref().ok()).map_or(0, |(_, bytes)| bytes.len());
+            self.queue_moved((from, number), bytes, now);
             self.end(number, heard);
+            self.fill_windows();
         }
     }
 
-    /// Restarts the timeouts of the requests that have waited on the link behind the bytes of the request `number`.
-    /// On a thin link they are only slow, and asking another node would send their bytes twice. A request that hangs
+    /// Restarts the timeouts of the requests that have waited behind the bytes of the request `number`.
+    /// On a thin link or a slow disk they are only slow, and asking another node would send their bytes twice. A request that hangs
     /// becomes the oldest, and so still ends.
-    pub(super) fn link_moved(&mut self, (from, number): (Incarnation, u64), answer_bytes: usize, now: Time) {
-        let carries_bytes =
-            |open: &Open| open.incarnation == Some(from) && (open.is_bulk || answer_bytes > SHORT_BYTES);
-        if self.open.get(&number).is_some_and(carries_bytes) {
-            let later = self.open.range_mut(number..).filter(|(_, open)| open.incarnation == Some(from));
+    fn queue_moved(&mut self, (from, number): Source, answer_bytes: usize, now: Time) {
+        if answer_bytes > SHORT_BYTES || self.open.get(&number).is_some_and(|open| open.is_bulk && from.is_some()) {
+            let later = self.open.range_mut(number..).filter(|(_, open)| open.incarnation == from);
             later.for_each(|(_, open)| open.until = open.until.max(now + open.timeout));
         }
     }
@@ -93,7 +164,7 @@ impl ChunkClient {
     /// Answers a request of any member.
     pub(super) fn answer(&mut self, source: Source, heard: Heard, cx: &mut Context<'_, impl Host>) {
         match (source, heard) {
-            ((None, _), heard) => self.answered(source, heard),
+            ((None, _), heard) => self.answered(source, heard, cx.now()),
             ((Some(to), number), Some(result))
                 if cx.members().current(to).is_some_and(|it| it.role != PeerRole::Client) =>
             {
@@ -118,22 +189,47 @@ impl ChunkClient {
     }
 
     fn end(&mut self, number: u64, heard: Heard) {
-        if let Some(Open { asker, node, .. }) = self.open.remove(&number) {
+        if let Some(Open { asker, node, window, .. }) = self.open.remove(&number) {
+            window.into_iter().for_each(|window| self.windows.remove(window, number));
             self.deliveries.push_back(Delivery { asker, node, heard });
         }
     }
 
-    fn end_all(&mut self, is_over: impl Fn(&Open) -> bool) {
-        let over = self.open.extract_if(.., |_, open| is_over(open));
-        self.deliveries.extend(over.map(|(_, Open { asker, node, .. })| Delivery { asker, node, heard: None }));
+    fn numbers(&self, is_chosen: impl Fn(&Open) -> bool) -> Vec<u64> {
+        self.open.iter().filter(|(_, open)| is_chosen(open)).map(|(number, _)| *number).collect()
+    }
+
+    /// Ends a request for its asker. A read that was sent stays in its window for as long as the holder may work on it.
+    fn give_up(&mut self, number: u64, now: Time) {
+        match self.open.get_mut(&number) {
+            Some(open) if open.window.is_some() && open.unsent.is_none() && open.asker != Asker::Nobody => {
+                let asker = std::mem::replace(&mut open.asker, Asker::Nobody);
+                open.until = now + time_for(0);
+                self.deliveries.push_back(Delivery { asker, node: open.node, heard: None });
+            }
+            _ => self.end(number, None),
+        }
+    }
+
+    /// Drops the reads of blocks for a client, without deliveries.
+    pub(super) fn cancel_reads(&mut self, id: ClientId, now: Time) {
+        let delivered = self.deliveries.len();
+        for number in self.numbers(|open| open.window.is_some() && open.asker.client() == Some(id)) {
+            self.give_up(number, now);
+        }
+        self.deliveries.truncate(delivered);
     }
 
     pub(super) fn peer_ended(&mut self, incarnation: Incarnation) {
-        self.end_all(|open| open.incarnation == Some(incarnation));
+        self.numbers(|open| open.incarnation == Some(incarnation)).into_iter().for_each(|it| self.end(it, None));
+        self.fill_windows();
     }
 
     pub(super) fn expire(&mut self, now: Time, is_suspected: impl Fn(NodeId) -> bool) {
-        self.end_all(|open| open.until <= now || open.is_impatient && is_suspected(open.node));
+        for number in self.numbers(|open| open.until <= now || open.is_impatient && is_suspected(open.node)) {
+            self.give_up(number, now);
+        }
+        self.fill_windows();
     }
 
     pub(super) fn next_own(&mut self) -> Option<(Source, Request, Bytes)> {

@@ -1,7 +1,12 @@
 //! Deletes the chunks that the catalog does not need on this node, by the rules of [the catalog](crate::service::ring::catalog).
+//!
+//! ```text
+//!   a verdict -> a short wait -> no download needs the chunk -> for a surplus copy, the holders confirm theirs -> delete
+//! ```
 
 use super::env::{Env, time_for};
-use super::signal::{Asker, Host, Signal};
+use super::readers::Readers;
+use super::signal::{Asker, Heard, Host, Signal};
 use crate::id::NodeId;
 use crate::service::ring::chunk_store::{Delete, Head, Mark, Request};
 use crate::service::ring::hashing::Hash;
@@ -11,8 +16,14 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// How long a chunk stays for running downloads, unless the time for undo is shorter.
+/// How long a chunk stays for reads that are about to begin at a replica that lags, unless the time for undo is shorter.
 const KEPT_FOR: Duration = Duration::from_secs(30);
+
+/// The nodes are asked again after this time for a chunk that a download needs.
+const ASKED_AGAIN_AFTER: Duration = Duration::from_secs(2);
+
+/// Pause between two questions to the nodes, so that many deletions share one.
+const QUESTION_PAUSE: Duration = Duration::from_millis(200);
 
 /// Maximum number of chunks that wait. The reconciler finds the others again.
 const WAITING_MAX: usize = 100_000;
@@ -32,7 +43,15 @@ pub(super) struct Proof {
 #[derive(Default)]
 pub(super) struct Collector {
     queue: VecDeque<(Time, PartId)>,
-    /// The newest verdict of each chunk in the queue.
+    /// Chunks that a download has needed, each with the time of the next question.
+    in_use: VecDeque<(Time, PartId)>,
+    readers: Readers,
+    /// The chunks of the open question, and the earliest time of the next one.
+    asked: Vec<PartId>,
+    next_question: Time,
+    /// Chunks that no download needs.
+    unused: VecDeque<PartId>,
+    /// The newest verdict of each chunk in those four places.
     verdicts: BTreeMap<PartId, (Mark, Option<Box<Proof>>)>,
     /// The number of holders that have not confirmed yet, and whether one has failed.
     confirming: BTreeMap<PartId, (Mark, usize, bool)>,
@@ -46,12 +65,12 @@ pub(super) struct Collector {
 
 impl Collector {
     pub(super) fn len(&self) -> usize {
-        self.queue.len() + self.confirming.len()
+        self.queue.len() + self.in_use.len() + self.asked.len() + self.unused.len() + self.confirming.len()
     }
 
     /// Deletes a chunk after a while. Returns false if too many wait.
     pub(super) fn add(&mut self, id: PartId, mark: Mark, proof: Option<Proof>, env: &Env<'_, '_, impl Host>) -> bool {
-        let has_room = self.queue.len() < WAITING_MAX;
+        let has_room = self.len() < WAITING_MAX;
         if has_room && self.verdicts.insert(id, (mark, proof.map(Box::new))).is_none() {
             match self.overdue.remove(&id) && !planted!(env.it.config.mutant, WaitsAgain) {
                 true => self.queue.push_front((env.now(), id)),
@@ -94,10 +113,38 @@ impl Collector {
         std::mem::take(&mut self.spared)
     }
 
+    /// Takes a node's answer to the question for its downloads.
+    pub(super) fn readers_heard(&mut self, round: u64, node: NodeId, heard: Heard, now: Time) {
+        self.readers.heard(round, node, heard, now);
+    }
+
+    /// Sorts the chunks of a question that all nodes have answered, and asks the next one.
+    fn ask_readers(&mut self, env: &mut Env<'_, '_, impl Host>) {
+        let (Some(needed), now) = (self.readers.needed(), env.now()) else { return };
+        for id in self.asked.drain(..) {
+            match needed.contains(&id.push) {
+                true => self.in_use.push_back((now + ASKED_AGAIN_AFTER, id)),
+                false => self.unused.push_back(id),
+            }
+        }
+        if !self.unused.is_empty() || now < self.next_question {
+            return;
+        }
+        for queue in [&mut self.in_use, &mut self.queue] {
+            let due = std::iter::from_fn(|| queue.pop_front_if(|(due, _)| *due <= now));
+            self.asked.extend(due.map(|(_, id)| id).filter(|id| self.verdicts.contains_key(id)).take(DELETED_MAX));
+        }
+        if !self.asked.is_empty() {
+            self.next_question = if self.asked.len() < DELETED_MAX { now + QUESTION_PAUSE } else { now };
+            self.readers.ask(self.asked.iter().map(|id| id.push).collect(), env);
+        }
+    }
+
     pub(super) fn advance(&mut self, env: &mut Env<'_, '_, impl Host>) {
+        self.ask_readers(env);
         while self.confirming.len() < CONFIRMING_MAX
             && self.condemned.len() < DELETED_MAX
-            && let Some((_, id)) = self.queue.pop_front_if(|(due, _)| *due <= env.now())
+            && let Some(id) = self.unused.pop_front()
         {
             match self.verdicts.remove(&id) {
                 Some((mark, None)) => self.condemned.push((id, mark)),

@@ -21,6 +21,7 @@ use super::moves::Moves;
 use super::node_commands::{self, NodeCommands};
 use super::pulls::Pulls;
 use super::pushes::Pushes;
+use super::readers;
 use super::reconciler::Reconciler;
 use super::scrubber::Scrubber;
 use super::signal::{Asker, ClientId, Decided, Delivery, Failure, Found, Host, Signal, Source, Timer, Touched};
@@ -99,6 +100,8 @@ struct Machines {
     started: Time,
     ticks: u64,
     served: usize,
+    /// The number of requests of members that this node's store had no time or memory for.
+    refused: u64,
     is_reading_overview: bool,
     /// The refused attempts that wait for a verdict; at most one of each client.
     overtaken: Vec<Signal>,
@@ -265,8 +268,7 @@ impl Machines {
             _ if env.cx.members().current(from).is_none_or(|peer| peer.role == PeerRole::Client) => {}
             Message::Ask(number, request) => self.serve((Some(from), number), request, bytes, env),
             Message::Answer(number, result) => {
-                env.it.nodes.link_moved((from, number), bytes.len(), env.cx.now());
-                env.it.nodes.answered((Some(from), number), Some(result.map(|it| (it, bytes))))
+                env.it.nodes.answered((Some(from), number), Some(result.map(|it| (it, bytes))), env.cx.now())
             }
             Message::FirstAsk(_) | Message::FirstAnswer(..) => {}
         }
@@ -279,6 +281,10 @@ impl Machines {
         }
         let is_done = match request {
             _ if request.is_completeness() => self.reconciler.is_complete(&self.fetches) && self.disk_watch.is_sound(),
+            _ if request.is_readers() => {
+                let needed = readers::encode(&self.pulls.needed(&readers::decode(&bytes)));
+                return env.it.nodes.answer(source, Some(Ok((Response::Done, needed))), env.cx);
+            }
             Request::Fetch(fetch) => return self.fetches.add(fetch, Reason::Move(source), env),
             Request::Store(request) if self.served < SERVED_MAX => {
                 let (mut touched, mut timeout) = (None, time_for(1 << 40));
@@ -304,7 +310,10 @@ impl Machines {
                     Signal::Served(source, touched, heard)
                 });
             }
-            Request::Store(_) => false,
+            Request::Store(_) => {
+                self.refused += 1;
+                false
+            }
             Request::IsSettled => !self.reconciler.has_open_pushes(),
             Request::Check(push) => {
                 if push.is_none() {
@@ -325,7 +334,7 @@ impl Machines {
 
     fn heard(&mut self, Delivery { asker, node, heard }: Delivery, env: Own<'_, '_, '_>) {
         let is_done = matches!(heard, Some(Ok(_)));
-        if heard.is_none() && asker != Asker::Nobody {
+        if heard.is_none() && !matches!(asker, Asker::Nobody | Asker::Readers(_)) {
             env.it.topology.doubt(node, env.cx.now());
         }
         match asker {
@@ -338,6 +347,7 @@ impl Machines {
             Asker::NodeCommand(id) => self.node_commands.heard(id, node, &heard, env),
             Asker::Fetch(number, asked) => self.fetches.heard(number, asked, node, heard, env),
             Asker::Collector(id) => self.collector.heard(id, is_done),
+            Asker::Readers(round) => self.collector.readers_heard(round, node, heard, env.now()),
             Asker::Move(round, at) => {
                 if let Some(Err(StoreError::Full)) = heard {
                     env.it.topology.is_full(node, env.cx.now());
@@ -417,6 +427,7 @@ impl Machines {
             Signal::Found(open, _, found) => self.found(open.asker, found, env),
             Signal::Served(source, touched, heard) => {
                 self.served -= 1;
+                self.refused += u64::from(matches!(heard, Some(Err(StoreError::Busy))));
                 match touched {
                     Some(Touched::ByPut(push)) => self.reconciler.receives(push),
                     Some(Touched::ByRepair(push)) => self.reconciler.check(Some(push), now),
@@ -498,6 +509,7 @@ impl Machines {
         }
         self.ticks += 1;
         env.it.leads = !self.is_removed && self.deputy.leads(self.conversion.obstacle().is_some(), env);
+        env.it.nodes.set_nodes(env.it.topology.present().count());
         env.it.nodes.expire(now, |node| env.it.topology.is_suspected(node));
         env.it.clients.tick();
         env.check_contact();
@@ -697,6 +709,8 @@ pub struct MemberStatus {
     pub pause: Option<String>,
     /// The faults of this node's disk.
     pub damage: Damage,
+    /// Number of requests that this node has refused for overload since its start.
+    pub refused: u64,
 }
 
 impl Call for ReadMemberStatus {
@@ -719,6 +733,7 @@ impl Answers<ReadMemberStatus> for RingMember {
             has_caught_up: machines.has_caught_up || self.is_unconverted(),
             pause: machines.conversion.obstacle().map(String::from),
             damage: machines.disk_watch.damage().clone(),
+            refused: self.shared.clients.refused() + machines.pulls.refused() + machines.refused,
         };
         reply.send(Ok(status), cx);
     }

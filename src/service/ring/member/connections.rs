@@ -118,6 +118,8 @@ struct Connection {
 /// All client connections of this node.
 pub(super) struct Connections {
     limit: ConnectionLimit<u64>,
+    /// The number of requests that the limit has refused.
+    refused: u64,
     numbered: u64,
     all: BTreeMap<u64, Connection>,
     streams: BTreeMap<StreamId, u64>,
@@ -136,6 +138,7 @@ impl Default for Connections {
     fn default() -> Self {
         Connections {
             limit: ConnectionLimit::new(CLIENTS_MAX, YIELDS_AFTER),
+            refused: 0,
             numbered: 0,
             all: BTreeMap::new(),
             streams: BTreeMap::new(),
@@ -211,6 +214,10 @@ impl Connection {
 impl Connections {
     pub(super) fn len(&self) -> usize {
         self.all.len()
+    }
+
+    pub(super) fn refused(&self) -> u64 {
+        self.refused
     }
 
     /// Sets the time of all calls that follow.
@@ -429,6 +436,7 @@ impl Connections {
                 Ok(None) => {}
                 Ok(Some(stalled)) => self.reset(stalled, "the request stalled, and another one needs its place"),
                 Err(NoRoom) => {
+                    self.refused += 1;
                     let text = "too many other requests are being answered: nothing was done, try again";
                     self.answer(id, error_with_code(ErrorCode::Busy, text));
                     return None;

@@ -9,6 +9,7 @@
 
 use super::env::{Env, time_for};
 use super::message::Fetch;
+use super::read_windows::ReadKind;
 use super::signal::{Asked, Asker, Heard, Host, Source};
 use super::sources;
 use crate::id::NodeId;
@@ -247,7 +248,8 @@ impl Running {
         if self.is_outdated {
             return self.is_writing;
         }
-        sources::read_ahead((pull, self.fetch.extent.push), AHEAD_MAX, |asked| Asker::Fetch(number, Some(asked)), env);
+        let asker = |asked| Asker::Fetch(number, Some(asked));
+        sources::read_ahead((pull, self.fetch.extent.push), (AHEAD_MAX, ReadKind::Bulk), asker, env);
         let allowed = self.fetch.rate.map(|rate| (rate as f64 * env.now().since(self.began).as_secs_f64()) as u64);
         let bytes = match pull.plan() {
             _ if self.is_writing || allowed.is_some_and(|bytes| self.offset > bytes) => return true,

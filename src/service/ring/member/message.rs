@@ -38,10 +38,16 @@ pub enum Request {
 }
 
 impl Request {
-    /// Asks whether a node has all its copies: `Done` or `Busy`. The question is for the part 0, which never exists,
-    /// because nodes of 0.3.0 ask and answer it in this form.
+    /// Asks whether a node has all its copies: `Done`, `Busy`, or why its repairs fail. The question is for the part 0,
+    /// which never exists, because nodes of 0.3.0 ask and answer it in this form.
     pub(super) fn completeness(asker: Incarnation) -> Self {
         Request::Store(chunk_store::Request::Has(PartId { push: PushId { incarnation: asker, number: 0 }, part: 0 }))
+    }
+
+    /// Asks which of the pushes in the body a node's downloads [still need](super::readers). Nodes of 0.3.0 take this
+    /// for [`Request::completeness`], and name none.
+    pub(super) fn readers(asker: Incarnation) -> Self {
+        Request::Store(chunk_store::Request::Has(PartId { push: PushId { incarnation: asker, number: 1 }, part: 0 }))
     }
 
     pub(super) fn adds_copy(&self) -> bool {
@@ -50,7 +56,11 @@ impl Request {
     }
 
     pub(super) fn is_completeness(&self) -> bool {
-        matches!(self, Request::Store(chunk_store::Request::Has(PartId { part: 0, .. })))
+        matches!(self, Request::Store(chunk_store::Request::Has(PartId { part: 0, push })) if push.number == 0)
+    }
+
+    pub(super) fn is_readers(&self) -> bool {
+        matches!(self, Request::Store(chunk_store::Request::Has(PartId { part: 0, push })) if push.number == 1)
     }
 }
 

@@ -9,10 +9,10 @@
 //! | `pulls` `view` `sources` | sends files; the formats of the replies; reads from the holders |
 //! | `file_commands` `audits` `node_commands` | stat, list, delete; explain, scrub, rebuild; order, drain, rebalance |
 //! | `json_commands` `new_uploads` `assembly` | labels and folders; begins a client's upload; completes it |
-//! | `reconciler` `fetches` `collector` `scrubber` | makes this disk match the catalog: fetches, deletes and verifies chunks |
+//! | `reconciler` `fetches` `collector` `readers` `scrubber` | makes this disk match the catalog: fetches chunks, deletes those that no download needs, and verifies them |
 //! | `default_copies` `holders` `copy_counts` `copy_report` `disk_watch` | how many copies a ring keeps; enough copies for a push; what-if and heal; states of copies; faults of this disk |
 //! | `moves` `agenda` `steward` `deputy` | mostly on the log's leader: new holders; which move is next; states of nodes; a leader without a ring |
-//! | `topology` `spread` `chunk_client` `message` | the nodes as this one sees them; their zones; requests to them |
+//! | `topology` `spread` `chunk_client` `read_windows` `message` | the nodes as this one sees them; their zones; requests to them, and their flow control |
 
 mod component;
 mod config;
@@ -50,6 +50,7 @@ mod node_commands;
 mod collector;
 mod disk_watch;
 mod fetches;
+mod readers;
 mod reconciler;
 mod scrubber;
 
@@ -59,6 +60,7 @@ mod steward;
 
 mod chunk_client;
 mod message;
+mod read_windows;
 mod topology;
 
 pub use caller::{ConnectionReset, Execute, RingCallError, Talk};

@@ -1,9 +1,13 @@
 //! Sends files to clients, one extent after the other. The read of an extent is planned before its first byte is sent,
 //! and each block is verified ([`pull`](crate::service::ring::pull)). Data is written as fast as the client reads it.
+//!
+//! A download that has begun ends with the content that it has begun with: the holders [ask](super::readers) before they
+//! delete a chunk.
 
 use super::assembly::Assembly;
 use super::env::{Env, unavailable};
-use super::memory::{RESUMES_WITH_BYTES, TRANSFERS_MAX};
+use super::memory::{RESUMES_WITH_BYTES, Share};
+use super::read_windows::ReadKind;
 use super::signal::{Asked, Asker, ClientId, Found, Heard, Host};
 use super::sources;
 use super::view::RingView;
@@ -14,10 +18,21 @@ use crate::service::ring::name::FileName;
 use crate::service::ring::part_layout::BLOCK_BYTES;
 use crate::service::ring::pull::{Pull, PullOutput, Unavailable};
 use crate::service::ring::text::json::UploadEnd;
-use crate::service::ring::text::reply::{RequestError, RingReply, error};
+use crate::service::ring::text::reply::{ErrorCode, RequestError, RingReply, error, error_with_code};
 use crate::time::Time;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// A read that gets no memory within this time is refused, unless it has begun.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// Maximum number of long downloads of one access key, and of all clients without a key. It leaves some of the node's
+/// places for requests to other keys, and to short requests.
+const DOWNLOADS_PER_KEY_MAX: usize = 128;
+
+/// With more reads than this, each piece of a reply is copied out of its block.
+const UNCOPIED_MAX: usize = 6;
 
 struct Download {
     name: FileName,
@@ -26,6 +41,10 @@ struct Download {
     file: Option<File>,
     /// The offset of the next byte, and the end of the range.
     range: (u64, u64),
+    /// The share of the memory, and the bytes of the largest block. Known with the range.
+    need: (Share, u64),
+    /// Since when the read waits for memory before its first byte.
+    waits_since: Option<Time>,
     /// The extent that is being read.
     pull: Option<(Pull, PushId)>,
     /// Sent before the first byte.
@@ -51,11 +70,25 @@ enum End {
 
 /// See the module.
 #[derive(Default)]
-pub(super) struct Pulls(BTreeMap<ClientId, Download>);
+pub(super) struct Pulls {
+    all: BTreeMap<ClientId, Download>,
+    refused: u64,
+}
 
 impl Pulls {
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.all.len()
+    }
+
+    /// Returns how many reads were refused for overload.
+    pub(super) fn refused(&self) -> u64 {
+        self.refused
+    }
+
+    /// Returns those of these pushes that a download has yet to send.
+    pub(super) fn needed(&self, pushes: &BTreeSet<PushId>) -> BTreeSet<PushId> {
+        let rest = self.all.values().flat_map(Download::rest).map(|(_, extent)| extent.push);
+        rest.filter(|push| pushes.contains(push)).collect()
     }
 
     pub(super) fn begin(&mut self, id: ClientId, name: FileName, view: RingView, env: &mut Env<'_, '_, impl Host>) {
@@ -69,18 +102,39 @@ impl Pulls {
 
     fn add(&mut self, id: ClientId, download: Download, env: &mut Env<'_, '_, impl Host>) {
         download.look_up(id, env);
-        self.0.insert(id, download);
+        self.all.insert(id, download);
     }
 
     pub(super) fn found(&mut self, id: ClientId, found: Found, env: &mut Env<'_, '_, impl Host>) {
-        match self.0.get_mut(&id).map(|download| download.found(id, found, env)) {
-            Some(Err(end)) => self.end(id, end, env),
-            _ => self.advance(id, env),
+        let Some(download) = self.all.get_mut(&id) else { return };
+        let is_new = download.file.is_none();
+        match download.found(id, found, env) {
+            Err(end) => self.end(id, end, env),
+            Ok(()) if is_new && self.is_beyond_quota(id, env) => {
+                self.refuse(id, &format!("this client has {DOWNLOADS_PER_KEY_MAX} downloads at this node"), env)
+            }
+            Ok(()) => self.advance(id, env),
         }
     }
 
+    fn is_beyond_quota(&self, id: ClientId, env: &Env<'_, '_, impl Host>) -> bool {
+        // A client inside the process takes no connection, and has a deadline instead.
+        let key_of = |(id, download): (&ClientId, &Download)| {
+            let counts = download.need.0 == Share::Downloads && env.it.clients.deadline(*id).is_none();
+            counts.then(|| env.it.clients.key(*id).map(|key| key.name()))
+        };
+        let Some(key) = self.all.get_key_value(&id).and_then(key_of) else { return false };
+        self.all.iter().filter_map(key_of).filter(|other| *other == key).count() > DOWNLOADS_PER_KEY_MAX
+    }
+
+    fn refuse(&mut self, id: ClientId, cause: &str, env: &mut Env<'_, '_, impl Host>) {
+        self.refused += 1;
+        let why = error_with_code(ErrorCode::Busy, &format!("{cause}: nothing was done, try again"));
+        self.end(id, End::Refused(why), env);
+    }
+
     pub(super) fn heard(&mut self, id: ClientId, answer: (Asked, NodeId, Heard), env: &mut Env<'_, '_, impl Host>) {
-        if let Some((pull, push)) = self.0.get_mut(&id).and_then(|download| download.pull.as_mut()) {
+        if let Some((pull, push)) = self.all.get_mut(&id).and_then(|download| download.pull.as_mut()) {
             sources::hear((pull, *push), answer, true, env);
             self.advance(id, env);
         }
@@ -88,8 +142,8 @@ impl Pulls {
 
     /// Requests more blocks, and sends as many bytes as the client accepts.
     pub(super) fn advance(&mut self, id: ClientId, env: &mut Env<'_, '_, impl Host>) {
-        let is_crowded = self.0.len() as u64 > TRANSFERS_MAX;
-        let Some(download) = self.0.get_mut(&id) else { return };
+        let is_crowded = self.all.len() > UNCOPIED_MAX;
+        let Some(download) = self.all.get_mut(&id) else { return };
         let end = if env.it.clients.is_open(id) { download.advance(id, is_crowded, env) } else { Some(End::Done) };
         if let Some(end) = end {
             self.end(id, end, env);
@@ -97,7 +151,8 @@ impl Pulls {
     }
 
     fn end(&mut self, id: ClientId, end: End, env: &mut Env<'_, '_, impl Host>) {
-        let Some(download) = self.0.remove(&id) else { return };
+        let Some(mut download) = self.all.remove(&id) else { return };
+        download.drop_blocks(id, env);
         env.it.memory.release(id);
         // A read is also done when its client is gone.
         if let (End::Done, true, Some(assembly), Some(parts)) =
@@ -120,26 +175,32 @@ impl Pulls {
         env.it.clients.end(id, download.view == RingView::Whole);
     }
 
-    /// Suspends the running reads, if other transfers wait for memory. A dropped block crosses the
+    /// Suspends the running reads, if other transfers wait for their memory. A dropped block crosses the
     /// network again, so each read first gets some time to send its blocks.
     pub(super) fn tick(&mut self, env: &mut Env<'_, '_, impl Host>) {
-        let (is_short, patience, now) = (env.it.memory.is_short(), env.it.memory.patience(), env.now());
-        let mut ended = Vec::new();
-        for (id, download) in &mut self.0 {
-            let waits = is_short && env.it.clients.room(*id) == 0;
+        let (now, mut ended, mut overdue) = (env.now(), Vec::new(), Vec::new());
+        // A read that leaves the queue must not change the turn of those behind it.
+        let turns =
+            Vec::from_iter(self.all.keys().map(|id| (env.it.memory.is_contended(*id), env.it.memory.patience(*id))));
+        for ((id, download), (is_contended, patience)) in self.all.iter_mut().zip(turns) {
+            let waits = is_contended && env.it.clients.room(*id) == 0;
             if waits && !env.it.memory.is_running(*id) {
                 env.it.memory.release(*id);
-            } else if waits || is_short && download.has_begun && env.it.memory.is_running(*id) {
+            } else if waits || is_contended && download.has_begun && env.it.memory.is_running(*id) {
                 download.yields_since.get_or_insert(now);
             }
-            if download.yields_since.take_if(|since| !is_short || now.since(*since) >= patience).is_some() {
-                if is_short {
+            if download.yields_since.take_if(|since| !is_contended || now.since(*since) >= patience).is_some() {
+                if is_contended {
                     env.it.memory.release(*id);
-                    download.pull.iter_mut().for_each(|(pull, _)| pull.release());
+                    download.drop_blocks(*id, env);
                 }
                 ended.push(*id);
             }
+            if download.waits_since.is_some_and(|since| now.since(since) >= WAIT_MAX) {
+                overdue.push(*id);
+            }
         }
+        overdue.into_iter().for_each(|id| self.refuse(id, "other reads hold this node's memory", env));
         ended.into_iter().for_each(|id| self.advance(id, env));
     }
 }
@@ -165,6 +226,8 @@ impl Download {
             view,
             file: None,
             range: (0, 0),
+            need: (Share::SmallReads, 0),
+            waits_since: None,
             pull: None,
             header: None,
             has_begun: false,
@@ -172,6 +235,38 @@ impl Download {
             yields_since: None,
             assembly,
         }
+    }
+
+    /// Iterates over the extents with bytes that are not sent yet, each with its offset in the file.
+    fn rest(&self) -> impl Iterator<Item = (u64, &Extent)> {
+        let (next, end) = self.range;
+        let all = self.file.iter().flat_map(File::placed);
+        all.skip_while(move |(start, extent)| start + extent.layout.size() <= next).take_while(move |it| it.0 < end)
+    }
+
+    /// Returns the length of the largest block that a short range needs. A long one counts with its length.
+    fn block_bytes(&self) -> u64 {
+        let (next, end) = self.range;
+        if end - next >= BLOCK_BYTES {
+            return BLOCK_BYTES;
+        }
+        let pieces =
+            |(start, extent): (u64, &Extent)| extent.layout.pieces(next.saturating_sub(start), end - next.max(start));
+        self.rest().flat_map(pieces).map(|piece| piece.bytes).fold(end - next, u64::max)
+    }
+
+    /// Frees the blocks that have arrived, and cancels the others. They are read again if the download goes on.
+    fn drop_blocks(&mut self, id: ClientId, env: &mut Env<'_, '_, impl Host>) {
+        if let Some((pull, _)) = self.pull.as_mut().filter(|(pull, _)| pull.holds_blocks()) {
+            pull.release();
+            env.it.nodes.cancel_reads(id, env.cx.now());
+        }
+    }
+
+    /// Takes the present holders of an extent. Returns whether they are others.
+    fn follow(&mut self, moved: &Extent) -> bool {
+        let mut extents = self.file.iter_mut().flat_map(|file| &mut file.extents);
+        extents.find(|it| it.push == moved.push && **it != *moved).map(|it| it.clone_from(moved)).is_some()
     }
 
     fn look_up(&self, id: ClientId, env: &mut Env<'_, '_, impl Host>) {
@@ -183,7 +278,14 @@ impl Download {
         env.query_for(id, query, Asker::Pull(id, None));
     }
 
-    fn found(&mut self, id: ClientId, found: Found, env: &Env<'_, '_, impl Host>) -> Result<(), End> {
+    fn found(&mut self, id: ClientId, found: Found, env: &mut Env<'_, '_, impl Host>) -> Result<(), End> {
+        if let Some((Answer::Extent(Some((_, moved)), _), _)) = &found
+            && self.follow(moved)
+        {
+            self.lost = None;
+            return Ok(());
+        }
+        let is_by_name = matches!(found, Some((Answer::File(_), _)));
         let file = match found {
             Some((Answer::File(file), _)) => file.ok_or_else(|| self.view.not_found(&self.name)),
             Some((Answer::Extent(found, _), _)) => {
@@ -198,7 +300,14 @@ impl Download {
             {
                 file
             }
-            (Some(lost), ..) => return Err(End::Lost(lost)),
+            (Some(lost), ..) => {
+                let push = self.rest().next().map(|(_, extent)| extent.push);
+                let Some(push) = push.filter(|_| is_by_name && self.has_begun) else { return Err(End::Lost(lost)) };
+                // The name may have another content by now, while a drain has moved this one for an undo.
+                env.query_for(id, Query::Extent(push), Asker::Pull(id, None));
+                self.lost = Some(lost);
+                return Ok(());
+            }
         };
         if self.assembly.is_some() && file.content.size > env.it.config.size_max {
             let text = format!("at most {} bytes are allowed: nothing was stored", env.it.config.size_max);
@@ -212,6 +321,10 @@ impl Download {
             (self.range, self.header) = ((offset, offset + length), self.view.header(length, &file, next));
         }
         self.file = Some(file);
+        if !keeps_range {
+            let block_bytes = self.block_bytes();
+            self.need = (Share::of_read(self.range.1 - self.range.0, block_bytes), block_bytes);
+        }
         Ok(())
     }
 
@@ -225,11 +338,15 @@ impl Download {
                 env.it.memory.release(id);
             }
             let is_suspended = self.pull.is_some() && !env.it.memory.is_running(id);
-            if is_suspended && env.it.clients.room(id) < RESUMES_WITH_BYTES.min(end - next)
-                || !env.it.memory.admit(id, extent.layout.size())
-            {
+            if is_suspended && env.it.clients.room(id) < RESUMES_WITH_BYTES.min(end - next) {
                 return None;
             }
+            let (share, block_bytes) = self.need;
+            if !env.it.memory.admit(id, share, block_bytes) {
+                self.waits_since = self.waits_since.or((!self.has_begun).then(|| env.now()));
+                return None;
+            }
+            self.waits_since = None;
             let (pull, push) = self.pull.get_or_insert_with(|| {
                 let own = self.trusts_own_copies.then(|| with_own_copies(extent, env.me()));
                 let mut pull = Pull::new(own.as_ref().unwrap_or(extent), next - start, end - next);
@@ -241,8 +358,9 @@ impl Download {
                 (pull, extent.push)
             });
             if self.yields_since.is_none() {
-                let ahead = (env.it.memory.bytes_per_transfer() / BLOCK_BYTES) as usize;
-                sources::read_ahead((pull, *push), ahead, asker, env);
+                let ahead = (env.it.memory.bytes_for(id) / BLOCK_BYTES) as usize;
+                let kind = if share == Share::Downloads { ReadKind::Bulk } else { ReadKind::Short };
+                sources::read_ahead((pull, *push), (ahead, kind), asker, env);
             }
             let output = match (pull.plan(), env.it.clients.room(id)) {
                 (None, _) if !self.has_begun => return None,
@@ -258,17 +376,22 @@ impl Download {
                     match &mut self.assembly {
                         Some(assembly) => assembly.add(id, &bytes, env),
                         // A slow client may hold its piece for long, and each piece would keep a whole block.
-                        None if is_crowded => env.it.clients.write(id, Bytes::copy_from_slice(&bytes)),
+                        None if is_crowded || share == Share::Ranges => {
+                            env.it.clients.write(id, Bytes::copy_from_slice(&bytes))
+                        }
                         None => env.it.clients.write(id, bytes),
                     }
                 }
                 PullOutput::Later => return None,
                 PullOutput::Done => self.pull = None,
-                PullOutput::Lost(_) if self.trusts_own_copies => (self.pull, self.trusts_own_copies) = (None, false),
                 PullOutput::Lost(lost) => {
-                    (self.pull, self.lost) = (None, Some(lost));
-                    self.look_up(id, env);
-                    return None;
+                    self.pull = None;
+                    env.it.nodes.cancel_reads(id, env.cx.now());
+                    if !std::mem::take(&mut self.trusts_own_copies) {
+                        self.lost = Some(lost);
+                        self.look_up(id, env);
+                        return None;
+                    }
                 }
             }
         }

@@ -14,7 +14,7 @@ use super::connections::Body;
 use super::entry::Entry;
 use super::env::{Env, TIMEOUT, overtaken, unavailable};
 use super::holders;
-use super::memory::GRANTED_BYTES_MAX;
+use super::memory::{GRANTED_BYTES_MAX, Share};
 use super::new_uploads::NewUploads;
 use super::puts::{Length, Puts, WINDOW};
 use super::signal::{Asker, ClientId, Decided, Failure, Found, Heard, Host};
@@ -327,12 +327,13 @@ impl Pushes {
     pub(super) fn tick(&mut self, env: &mut Env<'_, '_, impl Host>) {
         self.entry.tick(env);
         self.new_uploads.advance(&mut self.entry, env);
-        let is_short = env.it.memory.is_short();
         for (id, push) in &self.all {
             let is_idle = push.puts.as_ref().is_none_or(Puts::is_answered) && env.it.clients.credit(*id) > 0;
             match push.stage {
                 Stage::Placing(_) => env.it.clients.wake(*id),
-                Stage::Streaming | Stage::Gathering if is_short && is_idle => env.it.memory.release(*id),
+                Stage::Streaming | Stage::Gathering if is_idle && env.it.memory.is_contended(*id) => {
+                    env.it.memory.release(*id)
+                }
                 _ => {}
             }
         }
@@ -405,11 +406,12 @@ impl Push {
     }
 
     fn has_had_its_turn(&mut self, id: ClientId, env: &Env<'_, '_, impl Host>) -> bool {
-        let is_crowded = self.stage == Stage::Streaming && env.it.memory.is_short() && env.it.memory.is_running(id);
+        let is_crowded =
+            self.stage == Stage::Streaming && env.it.memory.is_contended(id) && env.it.memory.is_running(id);
         let left = self.puts.as_ref().map_or(0, Puts::left);
         self.crowded_since = is_crowded.then(|| self.crowded_since.unwrap_or((env.now(), left)));
         self.crowded_since.is_some_and(|(since, before)| {
-            env.now().since(since) >= env.it.memory.patience() || before >= left + TURN_BYTES
+            env.now().since(since) >= env.it.memory.patience(id) || before >= left + TURN_BYTES
         })
     }
 
@@ -432,8 +434,8 @@ impl Push {
             }
             // A suspended push needs memory again only when its client has used its credit.
             let may_wait = env.it.clients.credit(id) > 0 && !env.it.memory.is_running(id);
-            let runs = !may_wait && env.it.memory.admit(id, self.size);
-            let room = WINDOW.min(env.it.memory.bytes_per_transfer()).saturating_sub(under_way).min(GRANTED_BYTES_MAX);
+            let runs = !may_wait && env.it.memory.admit(id, Share::of_push(self.size), self.size);
+            let room = WINDOW.min(env.it.memory.bytes_for(id)).saturating_sub(under_way).min(GRANTED_BYTES_MAX);
             let room = if runs { room } else { 0 };
             if let Some(stream) = &mut self.stream {
                 stream.fill(id, room, env)?;

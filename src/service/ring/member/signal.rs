@@ -56,6 +56,8 @@ pub enum Asker {
     /// The number of the fetch; `None` for a request to the local store.
     Fetch(u64, Option<Asked>),
     Collector(PartId),
+    /// The number of the collector's question for running downloads.
+    Readers(u64),
     /// The number of the leader's batch, and the position of a part in it.
     Move(u64, usize),
     Steward,

@@ -2,6 +2,7 @@
 
 use super::env::{Env, time_for};
 use super::message::Request;
+use super::read_windows::ReadKind;
 use super::signal::{Asked, Asker, Heard, Host};
 use crate::id::NodeId;
 use crate::service::ring::chunk_store::{self, Response};
@@ -28,17 +29,18 @@ pub(super) fn find(pull: &Pull, push: PushId, asker: impl Fn(Asked) -> Asker, en
 /// Asks for the next blocks, so that `ahead` are under way.
 pub(super) fn read_ahead(
     (pull, push): (&mut Pull, PushId),
-    ahead: usize,
+    (ahead, kind): (usize, ReadKind),
     asker: impl Fn(Asked) -> Asker,
     env: &mut Env<'_, '_, impl Host>,
 ) {
-    while let Some(fetch) = pull.next_fetch(ahead) {
+    while let Some(fetch) = pull.next_fetch(ahead, |node| env.it.nodes.is_window_full((node, kind))) {
         let read = chunk_store::Request::Read {
             id: PartId { push, part: fetch.part },
             offset: fetch.offset,
             bytes: fetch.bytes,
         };
-        env.ask_store(fetch.node, read, Bytes::new(), asker(Asked::Block(push, fetch)), BLOCK_TIMEOUT);
+        let until = env.now() + BLOCK_TIMEOUT;
+        env.it.nodes.read((fetch.node, kind), read, asker(Asked::Block(push, fetch)), until, env.cx);
     }
 }
 
@@ -49,7 +51,8 @@ pub(super) fn hear(
     should_have: bool,
     env: &mut Env<'_, '_, impl Host>,
 ) {
-    match (asked, heard) {
+    // An overloaded holder has said nothing about its copy.
+    match (asked, heard.filter(|answer| !matches!(answer, Err(chunk_store::StoreError::Busy)))) {
         (Asked::Has(PartId { push: other, .. }) | Asked::Block(other, _), _) if other != push => {}
         (Asked::Has(id), Some(Ok((Response::Held(held), _)))) => pull.part_info_received(id.part, node, Some(held)),
         (Asked::Has(id), Some(_)) => pull.part_info_received(id.part, node, None),

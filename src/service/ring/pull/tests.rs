@@ -116,7 +116,7 @@ fn pull(
                 _ => pull.part_info_received(part, node, ring.held(part, node)),
             }
         }
-        while let Some(fetch) = pull.next_fetch(AHEAD_MAX) {
+        while let Some(fetch) = pull.next_fetch(AHEAD_MAX, |_| false) {
             fetches.push(fetch);
             assert!(fetches.len() <= AHEAD_MAX * 2, "bounded");
         }
@@ -217,11 +217,11 @@ fn who_has_not_answered_yet_may_have_it() {
         _ => (asks[1].1, asks[0].1),
     };
     pull.part_info_received(1, bad, ring.held(1, bad));
-    let fetch = pull.next_fetch(AHEAD_MAX).expect("it has a source");
+    let fetch = pull.next_fetch(AHEAD_MAX, |_| false).expect("it has a source");
     pull.block_received(fetch, ring.bytes(1, bad).into());
     assert_eq!(pull.take(), PullOutput::Later);
     pull.part_info_received(1, right, ring.held(1, right));
-    let fetch = pull.next_fetch(AHEAD_MAX).expect("another source");
+    let fetch = pull.next_fetch(AHEAD_MAX, |_| false).expect("another source");
     pull.block_received(fetch, ring.bytes(1, right).into());
     assert!(matches!(pull.take(), PullOutput::Bytes(_)));
 }
@@ -239,7 +239,7 @@ fn an_expected_block_is_verified_by_its_digest_and_a_larger_part_is_asked_for() 
         let ring = Ring::new(30, true, &[copy]);
         let mut pull = expecting(&ring);
         assert_eq!(pull.part_queries().count(), 0);
-        let fetch = pull.next_fetch(AHEAD_MAX).expect("it has a source");
+        let fetch = pull.next_fetch(AHEAD_MAX, |_| false).expect("it has a source");
         pull.block_received(fetch, ring.bytes(1, fetch.node).into());
         match pull.take() {
             PullOutput::Bytes(bytes) => assert_eq!((copy, &bytes[..]), (Copy::Right, &ring.content[2..7])),
@@ -278,4 +278,16 @@ proptest! {
         let (offset, length) = if whole { (0, u64::MAX >> 1) } else { (offset, length) };
         prop_assert_eq!(judge(&ring, offset, length, None, seed), Ok(()));
     }
+}
+
+#[test]
+fn a_busy_holder_is_passed_over_and_a_resumed_pull_asks_only_for_what_it_may_hold() {
+    let ring = Ring::new(12 * BLOCK_BYTES, false, &[Copy::Right]);
+    let extent = &super::super::old_data::first_ring::file(&ring.manifest, members()).extents[0];
+    let (mut pull, holders) = (Pull::new(extent, 0, 4 * BLOCK_BYTES), &extent.chunks[0].holders);
+    holders.iter().for_each(|node| pull.part_info_received(1, *node, ring.held(1, *node)));
+    let mut source = |busy: &[NodeId]| pull.next_fetch(AHEAD_MAX, |node| busy.contains(&node)).map(|it| it.node);
+    assert_eq!([source(&[]), source(&holders[..1]), source(holders)], [0, 1, 0].map(|at| Some(holders[at])));
+    pull.release();
+    assert_eq!(std::iter::from_fn(|| pull.next_fetch(1, |_| false)).count(), 1);
 }

@@ -7,6 +7,7 @@ mod copies;
 mod damage;
 mod dead;
 mod deletions;
+mod downloads;
 mod drain;
 mod first_push;
 mod keys;
