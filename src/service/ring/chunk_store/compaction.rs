@@ -33,22 +33,25 @@ impl Compaction {
     pub(super) fn disk_done(&mut self, result: io::Result<Bytes>, shelf: &mut Shelf, effects: &mut Effects) {
         let Some(mut reader) = self.reading.take() else { return };
         let pack = reader.pack();
-        match reader.take(result) {
-            Ok(false) => self.read(reader, effects),
-            Ok(true) => {
-                let read = || BTreeSet::from_iter(reader.records().map(|(place, _)| place));
-                // The error may pass, and the gap may hold a last copy. So the pack stays until its chunks are replaced.
-                match reader.gap().is_some_and(|error| shelf.pack_failed(pack, &read(), error)) {
-                    true => shelf.packs_mut().postpone(pack),
-                    false => shelf.compact(pack, reader.records()),
-                }
-            }
-            Err(error) => {
-                if error.kind() == ErrorKind::PermissionDenied {
-                    shelf.pack_failed(pack, &BTreeSet::new(), &error);
-                }
-                shelf.packs_mut().postpone(pack);
-            }
+        let refusal = match reader.take(result) {
+            Ok(false) => return self.read(reader, effects),
+            Ok(true) => None,
+            Err(error) if is_shortage(&error) => return shelf.packs_mut().postpone(pack),
+            Err(error) => Some(error),
+        };
+        let read = || BTreeSet::from_iter(reader.records().map(|(place, _)| place));
+        // The error may pass, and the gap may hold a last copy. So the pack stays until its chunks are replaced.
+        match refusal.as_ref().or(reader.gap()).is_some_and(|error| shelf.pack_failed(pack, &read(), error)) {
+            true => shelf.packs_mut().postpone(pack),
+            false => shelf.compact(pack, reader.records()),
         }
     }
+}
+
+/// Returns whether a read has failed for lack of memory or descriptors, which says nothing about its file.
+fn is_shortage(error: &io::Error) -> bool {
+    const ENFILE: i32 = 23;
+    const EMFILE: i32 = 24;
+    matches!(error.raw_os_error(), Some(ENFILE | EMFILE))
+        || matches!(error.kind(), ErrorKind::OutOfMemory | ErrorKind::Interrupted | ErrorKind::WouldBlock)
 }

@@ -6,7 +6,7 @@ use super::disk::{Effects, Waiter, chunk_path};
 use super::packs::pack_path;
 use super::record::{Chunk, Place, Record};
 use super::shelf::Shelf;
-use crate::component::{DiskOp, Reply, is_damage};
+use crate::component::{DiskOp, Reply};
 use crate::service::ring::durability::Durability;
 use crate::service::ring::hashing::{Hash, PartHasher, part_digest};
 use crate::service::ring::ids::PartId;
@@ -91,8 +91,8 @@ impl Reading {
         shelf.findings_mut().read_failed(&path, error);
         shelf.set_unreadable(self.id);
         let why = match self.request {
-            // The member then fetches a good copy, whose put replaces this one.
-            Request::Keep { .. } if is_damage(error) => StoreError::Unknown,
+            // The member then fetches a good copy, whose put replaces this one. That loses nothing, whatever the error was.
+            Request::Keep { .. } => StoreError::Unknown,
             _ => StoreError::Disk(error.to_string()),
         };
         self.end(Err(why), shelf, effects);

@@ -57,6 +57,8 @@ enum Step {
     Probe(Reply<Ask>),
     Write(Reply<Ask>, Option<Seal>),
     Sync(Reply<Ask>, Chunk),
+    /// The file gets its final name. The chunk is pinned, and no longer incomplete.
+    Rename(Reply<Ask>, Chunk, Durability),
 }
 
 /// See the module.
@@ -191,10 +193,13 @@ impl Writes {
     fn finish(&mut self, chunk: Chunk, level: Durability, reply: Reply<Ask>, shelf: &mut Shelf, effects: &mut Effects) {
         let id = chunk.head.id();
         self.incomplete.remove(&id);
-        if chunk.inline.is_none() {
-            effects.disk(DiskOp::Rename { from: path_in(STAGE, id), to: chunk_path(id) }, Waiter::Required);
+        if chunk.inline.is_some() {
+            return shelf.put(chunk, level, (reply, Response::Done));
         }
-        shelf.put(chunk, level, (reply, Response::Done));
+        // Without the pin, the deletion of an older copy could remove the new file.
+        shelf.pin(id);
+        let rename = DiskOp::Rename { from: path_in(STAGE, id), to: chunk_path(id) };
+        self.wait(id, rename, Step::Rename(reply, chunk, level), effects);
     }
 
     /// Continues the put that waits under this number. A failure costs only its chunk, whose file is new.
@@ -204,6 +209,19 @@ impl Writes {
         let allocate = |bytes| DiskOp::Allocate { name: path_in(STAGE, id), bytes };
         let lacks_room = |error: &io::Error| matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::FileTooLarge);
         match (step, result) {
+            (Step::Rename(reply, chunk, level), Ok(())) => {
+                shelf.unpin(id);
+                shelf.put(chunk, level, (reply, Response::Done));
+            }
+            // What keeps an older copy from being read may also keep it from being replaced. A restart would not help.
+            (Step::Rename(reply, ..), Err(error)) => {
+                shelf.unpin(id);
+                if !self.incomplete.contains_key(&id) {
+                    effects.disk(DiskOp::Remove { name: path_in(STAGE, id) }, Waiter::Required);
+                }
+                let why = effects.refusal(&error);
+                effects.answer(reply, Err(why));
+            }
             (step, _) if !is_current => effects.answer(step.into_reply(), Err(StoreError::Unknown)),
             (Step::Allocation(put), Err(error)) if lacks_room(&error) && put.head.bytes() > BLOCK_BYTES => {
                 shelf.packs_mut().room_is_short();
@@ -228,8 +246,9 @@ impl Writes {
 
 impl Step {
     fn into_reply(self) -> Reply<Ask> {
-        let (Step::Allocation(Put { reply, .. }) | Step::Probe(reply) | Step::Write(reply, _) | Step::Sync(reply, _)) =
-            self;
-        reply
+        match self {
+            Step::Allocation(Put { reply, .. }) | Step::Probe(reply) => reply,
+            Step::Write(reply, _) | Step::Sync(reply, _) | Step::Rename(reply, ..) => reply,
+        }
     }
 }

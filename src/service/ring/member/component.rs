@@ -280,7 +280,10 @@ impl Machines {
             return env.it.nodes.answer(source, Some(Err(StoreError::Full)), env.cx);
         }
         let is_done = match request {
-            _ if request.is_completeness() => self.reconciler.is_complete(&self.fetches) && self.disk_watch.is_sound(),
+            _ if request.is_completeness() => match self.reconciler.obstacle(&self.fetches) {
+                Some(why) => return env.it.nodes.answer(source, Some(Err(why)), env.cx),
+                None => self.reconciler.is_complete(&self.fetches) && self.disk_watch.is_sound(),
+            },
             _ if request.is_readers() => {
                 let needed = readers::encode(&self.pulls.needed(&readers::decode(&bytes)));
                 return env.it.nodes.answer(source, Some(Ok((Response::Done, needed))), env.cx);
@@ -318,6 +321,7 @@ impl Machines {
             Request::Check(push) => {
                 if push.is_none() {
                     self.disk_watch.check_files();
+                    self.reconciler.retry_all(env.now());
                 }
                 self.reconciler.check(push, env.now());
                 true

@@ -4,7 +4,7 @@
 //!   ask each node whether it has all its copies -> a page of files -> ask the other nodes for each copy -> count
 //! ```
 //!
-//! A heal first makes each node check its disk, and counts until no copy lacks.
+//! A heal first makes each node check its disk, and counts until no copy lacks, or until the repairs that are left have failed.
 
 use super::copy_report::CopyState;
 use super::env::Env;
@@ -38,6 +38,8 @@ struct Count {
     /// The nodes that answer, each with whether it has all its copies.
     nodes: BTreeMap<NodeId, bool>,
     is_repairing: bool,
+    /// A node whose repairs fail, and why.
+    obstacle: Option<(NodeId, StoreError)>,
     /// The questions of this step: for one copy, or for all copies of a node.
     questions: Vec<(NodeId, Option<PartId>)>,
     asked: usize,
@@ -92,7 +94,11 @@ impl CopyCounts {
             ((node, _), None) => _ = count.nodes.remove(&node),
             ((node, None), Some(answer)) => {
                 count.nodes.insert(node, answer.is_ok());
-                count.is_repairing |= matches!(answer, Err(StoreError::Busy));
+                match answer {
+                    Ok(_) => {}
+                    Err(StoreError::Busy) => count.is_repairing = true,
+                    Err(why) => count.obstacle = Some((node, why.clone())),
+                }
             }
             ((node, Some(part)), _) => {
                 count.confirmed.extend((CopyState::of(heard) == CopyState::There).then_some((node, part)));
@@ -135,6 +141,18 @@ fn not_healed(why: &str) -> RingReply {
     error(&format!("heal walk timed out: {why}. The repair goes on; `nodewright status` says what it needs")).into()
 }
 
+fn cannot_heal(shortfall: &str, node: &str, why: &StoreError) -> RingReply {
+    let cause = match why {
+        StoreError::Unknown => {
+            format!("Node {node} finds no readable copy of a part: `nodewright ring scrub` names the files")
+        }
+        why => {
+            format!("Node {node} cannot store a copy: {why}. Make room on its disk or repair it, or retire the node")
+        }
+    };
+    error(&format!("heal walk failed: {shortfall}. {cause}")).into()
+}
+
 impl Count {
     fn without(down: &[NodeId], env: &Env<'_, '_, impl Host>) -> Self {
         let nodes = env.it.topology.overview().nodes.iter();
@@ -163,7 +181,7 @@ impl Count {
         self.files.drain(..).for_each(|file| self.tally.add(&file, nodes, serves));
         let short = self.tally.unreadable + self.tally.degraded;
         match (self.heals_until, self.next_page.take()) {
-            (Some(until), _) if env.now() < until && (self.is_repairing || short > 0) => {
+            (Some(until), _) if env.now() < until && (self.is_repairing || short > 0 && self.obstacle.is_none()) => {
                 *self = Count::for_heal(until, env);
             }
             (_, Some(after)) => env.query_for(id, Query::Files(after), Asker::Audit(id, 0)),
@@ -171,7 +189,11 @@ impl Count {
             (Some(_), None) if short == 0 => return Some("OK network healed\n".into()),
             (Some(_), None) => {
                 let (short, unreadable) = (counted(short, "file"), self.tally.unreadable);
-                return Some(not_healed(&format!("{short} with too few copies, {unreadable} unreadable")));
+                let shortfall = format!("{short} with too few copies, {unreadable} unreadable");
+                return Some(match self.obstacle.as_ref().filter(|_| !self.is_repairing) {
+                    Some((node, why)) => cannot_heal(&shortfall, &env.it.topology.port(*node), why),
+                    None => not_healed(&shortfall),
+                });
             }
         }
         None

@@ -24,7 +24,7 @@ use crate::time::Time;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Maximum number of chunks that are fetched at once, and of their bytes in memory.
+/// Maximum number of chunks that are fetched at once, and of their bytes in memory. Repairs may add as many bytes again.
 const RUNNING_MAX: usize = 128;
 const RUNNING_BYTES_MAX: u64 = 16 << 20;
 
@@ -39,10 +39,13 @@ pub(super) enum Reason {
 }
 
 /// How a fetch has ended.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) enum End {
     Here,
+    /// A node was silent or busy, so the next attempt may succeed.
     Failed,
+    /// This disk does not take the chunk; or with [`StoreError::Unknown`], no source can read its copy.
+    Refused(StoreError),
     /// Each source has said that it lacks the chunk.
     Lost,
 }
@@ -61,6 +64,8 @@ struct Running {
     is_outdated: bool,
     /// The sources that have not denied having the chunk.
     possible: BTreeSet<NodeId>,
+    /// Some source has not answered.
+    has_met_silence: bool,
     began: Time,
 }
 
@@ -132,10 +137,19 @@ impl Fetches {
     /// Starts waiting fetches, as far as there is room.
     pub(super) fn start(&mut self, env: &mut Env<'_, '_, impl Host>) {
         while !self.waiting.is_empty() && self.running.len() < RUNNING_MAX {
-            let memory: u64 = self.running.values().map(|it| it.head.bytes().min(AHEAD_MAX as u64 * BLOCK_BYTES)).sum();
+            let has_room = |counts: fn(&Running) -> bool| {
+                let counted = self.running.values().filter(|it| counts(it));
+                counted.map(|it| it.head.bytes().min(AHEAD_MAX as u64 * BLOCK_BYTES)).sum::<u64>() < RUNNING_BYTES_MAX
+            };
+            // The moves of a slow rebalance can hold their memory for hours, so a repair does not count them.
+            let (takes_move, takes_repair) = (has_room(|_| true), has_room(|it| it.fetch.rate.is_none()));
+            if !takes_repair {
+                return;
+            }
             // The store takes one put of a chunk at a time.
             let is_free = |fetch: &Fetch| self.running.values().all(|it| it.head.record.part != id_of(fetch));
-            let next = self.waiting.iter().position(|(fetch, _)| is_free(fetch)).filter(|_| memory < RUNNING_BYTES_MAX);
+            let next =
+                self.waiting.iter().position(|(fetch, _)| (takes_move || fetch.rate.is_none()) && is_free(fetch));
             let Some((fetch, reason)) = next.and_then(|at| self.waiting.remove(at)) else { return };
             let head = Head {
                 record: ChunkRecord { part: id_of(&fetch), log: env.it.log, since: fetch.since },
@@ -163,6 +177,7 @@ impl Fetches {
                 is_writing: true,
                 is_outdated,
                 possible,
+                has_met_silence: false,
                 began,
             };
             self.running.insert(self.numbered, running);
@@ -182,6 +197,7 @@ impl Fetches {
         match (asked, &heard) {
             (Some(Asked::Has(_)), Some(Err(StoreError::Unknown))) => _ = running.possible.remove(&node),
             (Some(Asked::Block(..)), Some(Ok((_, block)))) => self.bytes += block.len() as u64,
+            (Some(_), None | Some(Err(StoreError::Busy))) => running.has_met_silence = true,
             _ => {}
         }
         match (asked, &mut running.pull, heard) {
@@ -201,7 +217,10 @@ impl Fetches {
     }
 
     fn end(&mut self, number: u64, result: Result<(), StoreError>, env: &mut Env<'_, '_, impl Host>) {
-        let Some(Running { reason, head, pull, offset, possible, .. }) = self.running.remove(&number) else { return };
+        let Some(Running { reason, head, pull, offset, possible, has_met_silence, .. }) = self.running.remove(&number)
+        else {
+            return;
+        };
         if result.is_err() && offset > 0 {
             // A put behind the end is refused, and a refusal discards the bytes so far.
             let put = Request::Put { head, offset: u64::MAX, seal: None };
@@ -211,8 +230,14 @@ impl Fetches {
             Reason::Repair(_) => {
                 self.repairs.remove(&head.record.part);
                 self.fetched += u64::from(result.is_ok() && pull.is_some());
-                let failure = if pull.is_some() && possible.is_empty() { End::Lost } else { End::Failed };
-                self.ended.push((head.record.part, result.map_or(failure, |()| End::Here)));
+                let end = match result {
+                    Ok(()) => End::Here,
+                    Err(_) if pull.is_some() && possible.is_empty() => End::Lost,
+                    Err(why @ (StoreError::Full | StoreError::TooLarge | StoreError::Disk(_))) => End::Refused(why),
+                    Err(why @ StoreError::Unknown) if !has_met_silence => End::Refused(why),
+                    Err(_) => End::Failed,
+                };
+                self.ended.push((head.record.part, end));
             }
             Reason::Move(source) => {
                 // The move may have ended meanwhile.

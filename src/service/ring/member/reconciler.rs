@@ -15,7 +15,9 @@ use super::message::Fetch;
 use super::signal::{Asker, Found, Host, Signal, Timer};
 use crate::protocol::replicated_log::Consistency;
 use crate::service::ring::catalog::{Answer, Change, ChunkRecord, NodeState, Page, Query, Standing, Verdict};
-use crate::service::ring::chunk_store::{CatalogOpened, Head, Held, Inventory, Label, Labelled, Relabel, Survey, Tidy};
+use crate::service::ring::chunk_store::{
+    CatalogOpened, Head, Held, Inventory, Label, Labelled, Relabel, StoreError, Survey, Tidy,
+};
 use crate::service::ring::ids::{PartId, PushId};
 use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,6 +70,8 @@ struct Retry {
     lost: BTreeSet<u16>,
     /// Whether the last comparison has missed no other part.
     lacks_only_lost: bool,
+    /// Why the last fetch has failed, if another attempt will fail too: see [`End::Refused`].
+    obstacle: Option<StoreError>,
 }
 
 /// See the module.
@@ -110,12 +114,29 @@ impl Reconciler {
     /// The same, except for chunks that all nodes have denied after `since`. Asks again if the answers are older.
     pub(super) fn has_all_it_can_get(&mut self, since: Time, fetches: &Fetches, now: Time) -> bool {
         if self.doubted_at.is_none_or(|at| at < since) {
-            self.doubted_at = Some(now);
-            for retry in self.retries.values_mut() {
-                *retry = Retry { at: Some(now), missing: retry.missing, ..Retry::default() };
-            }
+            self.retry_all(now);
         }
         self.lacks_only_lost_chunks(fetches)
+    }
+
+    /// Tries all failed repairs again at once, and forgets why they have failed.
+    pub(super) fn retry_all(&mut self, now: Time) {
+        self.doubted_at = Some(now);
+        for retry in self.retries.values_mut() {
+            *retry = Retry { at: Some(now), missing: retry.missing, ..Retry::default() };
+        }
+    }
+
+    /// Returns why a repair fails, once all that can succeed have ended.
+    pub(super) fn obstacle(&self, fetches: &Fetches) -> Option<StoreError> {
+        let is_stuck = self.has_compared_all(fetches) && self.retries.values().all(|it| it.obstacle.is_some());
+        self.retries.values().next().filter(|_| is_stuck)?.obstacle.clone()
+    }
+
+    /// Returns whether the whole disk was compared with the catalog, and no repair runs.
+    fn has_compared_all(&self, fetches: &Fetches) -> bool {
+        let has_scanned = self.is_current() && self.scan.is_none() && self.next_scan.is_none();
+        has_scanned && self.doubtful.len() < BATCH && fetches.repairs() == 0
     }
 
     /// A node that starts may have chunks that it has denied before.
@@ -125,11 +146,7 @@ impl Reconciler {
 
     /// Returns whether the whole disk was compared with the catalog, and only chunks are missing that all nodes have denied.
     pub(super) fn lacks_only_lost_chunks(&self, fetches: &Fetches) -> bool {
-        let has_scanned = self.is_current() && self.scan.is_none() && self.next_scan.is_none();
-        has_scanned
-            && self.doubtful.len() < BATCH
-            && fetches.repairs() == 0
-            && self.retries.values().all(|it| it.lacks_only_lost)
+        self.has_compared_all(fetches) && self.retries.values().all(|it| it.lacks_only_lost)
     }
 
     pub(super) fn has_open_pushes(&self) -> bool {
@@ -170,7 +187,12 @@ impl Reconciler {
         }
         if let Some(retry) = self.retries.get_mut(&push) {
             _ = if is_lost { retry.lost.insert(part) } else { retry.lost.remove(&part) };
-            retry.lacks_only_lost &= end != End::Failed;
+            retry.lacks_only_lost &= matches!(end, End::Here | End::Lost);
+            match end {
+                End::Here => {}
+                End::Refused(why) if retry.asks_all => retry.obstacle = Some(why),
+                _ => retry.obstacle = is_lost.then_some(StoreError::Unknown),
+            }
         }
     }
 

@@ -25,7 +25,7 @@
 //! | `NODE PING` | `PONG` |
 //! | `NODE STATUS` | `PORT <host:port>`, `NEXT <host:port>` or `NEXT <unset>`, `OK` |
 //! | `NODE NEXT <address>` | `OK next=<address>` |
-//! | `NODE HEAL` | `OK network healed` once all files have their copies; `ERR heal walk canceled`; `ERR heal walk timed out: <text>` after 10 to 20 s |
+//! | `NODE HEAL` | `OK network healed` once all files have their copies; `ERR heal walk canceled`; `ERR heal walk failed: <text>` as soon as the repairs that are left have failed; `ERR heal walk timed out: <text>` after 10 to 20 s |
 //! | `NODE CLUSTER` | `OK cluster=<id>`, in 16 hexadecimal digits; all are 0 while the node has no cluster |
 //! | `NODE COPIES` | `OK wanted=<n>`: the copies that a push at this node should get, at most one for each node |
 //! | `NODE REBUILD` | `OK files=<n>`: the number of files restored from this node's disk, after a majority of the nodes lost their logs. Files that the ring knows are unchanged |

@@ -13,6 +13,8 @@ use std::ops::Range;
 /// The node with the bad disk.
 const ALPHA: NodeIndex = NodeIndex(0);
 const EACCES: i32 = 13;
+/// The error of opening a symbolic link to itself.
+const ELOOP: i32 = 40;
 const ALL: Range<u64> = 0..u64::MAX;
 /// So many small files fill a pack that is too large for an early compaction.
 const FILES: u8 = 12;
@@ -50,6 +52,19 @@ impl RingWorld {
 
     fn spoil(&mut self, pattern: &str, bytes: Range<u64>, errno: i32) {
         self.paths(pattern).iter().for_each(|path| self.world.fail_reads(ALPHA, STORE, path, bytes.clone(), errno));
+    }
+
+    /// Shrinks the disk until at most so many further bytes fit.
+    fn leave_room(&mut self, bytes: u64) {
+        let (mut too_small, mut enough) = (0, 1 << 32);
+        while enough - too_small > 1000 {
+            let (space, name) = ((too_small + enough) / 2, "probe".to_owned());
+            self.world.set_disk_space(ALPHA, Some(space));
+            let fits = self.world.use_disk(ALPHA, STORE, DiskOp::Allocate { name: name.clone(), bytes }).is_ok();
+            self.disk(DiskOp::Remove { name });
+            (too_small, enough) = if fits { (too_small, space) } else { (space, enough) };
+        }
+        self.world.set_disk_space(ALPHA, Some(too_small));
     }
 
     fn overview(&mut self) -> Overview {
@@ -128,10 +143,10 @@ fn a_lost_pack_is_repaired_for_good_also_on_a_running_node() {
 
 #[test]
 fn an_unreadable_pack_is_replaced_after_one_read_or_a_start() {
-    for (seed, is_running) in [(1, false), (2, true)] {
+    for (seed, is_running, errno) in [(1, false, EIO), (2, true, EIO), (3, true, ELOOP)] {
         let mut ring = RingWorld::filled(seed, 3);
         let bad = ring.paths(".pack");
-        ring.spoil(".pack", ALL, EIO);
+        ring.spoil(".pack", ALL, errno);
         match is_running {
             true => assert!(ring.text(1, "FILE EXPLAIN 0\n").contains(" alpha unreadable ")),
             false => ring.reboot(|_| {}),
@@ -144,10 +159,10 @@ fn an_unreadable_pack_is_replaced_after_one_read_or_a_start() {
 
 #[test]
 fn an_unreadable_large_part_is_named_and_replaced() {
-    for seed in 0..2 {
+    for (seed, errno) in (0..).zip([EIO, EACCES, ELOOP]) {
         let mut ring = RingWorld::built(seed, 3, &Ring::default());
         ring.store(0, "a photo", &vec![7; 300_000]);
-        ring.spoil("chunks/", ALL, EIO);
+        ring.spoil("chunks/", ALL, errno);
         let found = ring.text(1, "FILE SCRUB-LIST\n");
         assert!(found.contains("unreadable 1 alpha a photo\n") && found.ends_with(" bad=2\n"), "{found}");
         assert_eq!(ring.text(1, "NODE HEAL\n"), "OK network healed\n");
@@ -216,8 +231,9 @@ fn the_last_copy_outlasts_an_error_that_passes() {
 fn every_report_knows_a_copy_that_stays_unreadable_also_after_a_restart() {
     for seed in 0..2 {
         let mut ring = RingWorld::built(seed, 3, &Ring::default());
-        ring.store(0, "photo", &vec![7; 300_000]);
+        ring.store(0, "photo", &vec![7; 9 << 20]);
         ring.spoil("chunks/", ALL, EACCES);
+        ring.leave_room(2 << 20);
         assert!(ring.text(1, "FILE SCRUB\n").ends_with(" bad=2\n"));
         ring.wait(1);
         ring.reboot(|_| {});
@@ -246,5 +262,43 @@ fn a_fenced_node_takes_no_copy_and_sends_its_clients_away() {
             .for_each(|file| _ = ring.store(1, &file.to_string(), &vec![file; [SMALL, 5 * SMALL][file as usize % 2]]));
         assert_eq!(ring.parts(0), 0, "seed {seed}");
         assert!(ring.text(0, "FILE LIST\n").contains("this node is fenced"), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_heal_says_at_once_why_a_copy_cannot_be_replaced() {
+    for (nodes, cause) in
+        [(3, "Node alpha cannot store a copy: the part is larger"), (1, "Node alpha finds no readable copy")]
+    {
+        let mut ring = RingWorld::built(1, nodes, &Ring::default());
+        ring.store(0, "photo", &vec![7; 9 << 20]);
+        ring.spoil("chunks/", ALL, ELOOP);
+        ring.leave_room(2 << 20);
+        ring.text(0, "FILE SCRUB\n");
+        // By now the node tries only twice a minute.
+        ring.wait(40);
+        let began = ring.world.now();
+        let answer = ring.text(0, "NODE HEAL\n");
+        assert!(
+            answer.starts_with("ERR heal walk failed: 1 file with too few copies") && answer.contains(cause),
+            "{answer}"
+        );
+        assert!(ring.world.now().since(began).as_secs() < 3);
+        ring.spoil("chunks/", 0..0, ELOOP);
+        assert_eq!(ring.text(0, "NODE HEAL\n"), "OK network healed\n");
+    }
+}
+
+#[test]
+fn a_drain_passes_another_holder_that_is_damaged_and_full() {
+    for drained in ["beta", "gamma", "delta"] {
+        let mut ring = RingWorld::built(1, 4, &Ring::default());
+        ring.store(0, "photo", &vec![7; 12 << 20]);
+        ring.spoil("chunks/", ALL, EIO);
+        ring.leave_room(2 << 20);
+        let began = ring.world.now();
+        ring.until(0, &format!("NODE DRAIN {drained}\n"), |answer| answer.starts_with("OK"));
+        assert!(ring.world.now().since(began).as_secs() < 90, "{drained}");
+        assert_eq!(ring.bytes(0, b"FILE PULL photo\n".to_vec()).len(), 12 << 20);
     }
 }
