@@ -42,6 +42,11 @@ impl Agenda {
         self.wants_repair = true;
     }
 
+    /// Asks for a repair that interrupts a rebalance, as a change of the nodes does.
+    pub(super) fn want_repair_now(&mut self) {
+        self.repaired_for.clear();
+    }
+
     /// Returns whether the nodes have changed since the last repair began.
     pub(super) fn is_outdated(&self, nodes: &Nodes) -> bool {
         *nodes != self.repaired_for

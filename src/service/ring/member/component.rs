@@ -356,7 +356,7 @@ impl Machines {
                 if let Some(Err(StoreError::Full)) = heard {
                     env.it.topology.is_full(node, env.cx.now());
                 }
-                self.moves.heard((round, at), is_done, env);
+                self.moves.heard((round, at), node, &heard, env);
             }
             _ => {}
         }
@@ -563,8 +563,8 @@ impl Machines {
             self.reconciler.advance(&self.fetches, env);
             self.fetches.start(env);
             self.collector.advance(env);
-            if self.reconciler.take_short_extent() {
-                self.moves.repair_again();
+            for (push, lacks_holder) in self.reconciler.take_short_extents() {
+                self.moves.saw_short_extent(push, lacks_holder);
             }
             if self.reconciler.is_current() {
                 self.moves.advance(env);

@@ -7,6 +7,7 @@
 //! | cause | chunks that move | targets |
 //! |---|---|---|
 //! | a holder drains, has left, or is away; a push got too few copies | those with one reachable copy, then the others | the next live nodes without a copy |
+//! | during a drain, another holder cannot keep an intact copy | that holder's copy too | the same |
 //! | two copies share a zone | one of the two | a live node in a zone without a copy |
 //! | `NODE REBALANCE` | those whose holder has more bytes than another node, even after the move | the node with the fewest bytes |
 //!
@@ -17,12 +18,13 @@
 use super::agenda::{Agenda, Nodes, Work};
 use super::env::{Env, time_for};
 use super::message::{Fetch, Request};
-use super::signal::{Asker, Decided, Found, Host};
+use super::signal::{Asker, Decided, Found, Heard, Host};
 use super::spread::spread;
 use crate::component::Zones;
 use crate::id::NodeId;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::ring::catalog::{Answer, Command, Extent, NodeState, Outcome, Page, PartMove, Query};
+use crate::service::ring::chunk_store::StoreError;
 use crate::service::ring::ids::{PartId, PushId};
 use crate::service::ring::netmap::NodeStatus;
 use crate::service::ring::rebalance::{RebalanceState, RebalanceStatus, USUAL_RATE};
@@ -42,8 +44,8 @@ const MOVING_PASSES_MAX: u8 = 5;
 /// A rebalance ends after so many passes in a row in which all moves have failed.
 const FAILED_PASSES_MAX: u8 = 10;
 
-/// The most extents whose failure a rebalance remembers.
-const UNMOVABLE_MAX: usize = 10_000;
+/// The most extents or copies that each set of [`Moves`] remembers.
+const REMEMBERED_MAX: usize = 10_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -101,6 +103,12 @@ pub(super) struct Moves {
     interrupted: Option<Pass>,
     /// Extents whose move has failed in this rebalance. They are tried again, but must not take a node's share.
     unmovable: BTreeSet<PushId>,
+    /// Extents that were seen without enough holders during this rebalance. Each interrupts it only once, because some
+    /// cannot be repaired, and each attempt shows them again.
+    short: BTreeSet<PushId>,
+    has_new_short: bool,
+    /// Copies that their holders could neither confirm nor replace during a drain, for example on a full disk.
+    unfit: BTreeSet<(PartId, NodeId)>,
     step: Step,
     batch: Vec<Planned>,
     /// Numbers the steps, so that late answers to earlier steps are ignored.
@@ -135,6 +143,12 @@ impl Moves {
         self.agenda.want_repair();
     }
 
+    /// Asks for the repair of an extent with too few holders or zones.
+    pub(super) fn saw_short_extent(&mut self, push: PushId, lacks_holder: bool) {
+        self.repair_again();
+        self.has_new_short |= lacks_holder && self.short.len() < REMEMBERED_MAX && self.short.insert(push);
+    }
+
     fn asker(&mut self, step: Step) -> Asker {
         (self.step, self.round) = (step, self.round + 1);
         Asker::Move(self.round, 0)
@@ -151,6 +165,13 @@ impl Moves {
         if !is_ordered {
             (self.moving_passes, self.failed_passes, self.interrupted) = (0, 0, None);
             self.unmovable.clear();
+            self.short.clear();
+            self.has_new_short = false;
+        }
+        // A push that has left out a node gets its last copy when that node is back. The rebalance goes on only then too.
+        if self.has_new_short && env.it.topology.present().all(|it| env.takes(it.node)) {
+            self.has_new_short = false;
+            self.agenda.want_repair_now();
         }
         let is_stopped = !is_ordered && self.pass.as_ref().is_some_and(|pass| pass.kind == Kind::Rebalance);
         if !env.it.leads || is_stopped {
@@ -194,7 +215,7 @@ impl Moves {
         {
             let loads: Option<BTreeMap<NodeId, u64>> =
                 self.unmovable.contains(&extent.push).then(|| pass.loads.clone());
-            let changes: Vec<PartMove> = pass.choose(&extent, env);
+            let changes: Vec<PartMove> = pass.choose(&extent, &self.unfit, env);
             if let Some(loads) = loads {
                 pass.loads = loads;
             }
@@ -241,8 +262,9 @@ impl Moves {
         if self.agenda.is_outdated(&nodes) {
             self.interrupted = None;
         }
-        if is_draining {
-            self.agenda.want_repair();
+        match is_draining {
+            true => self.agenda.want_repair(),
+            false => self.unfit.clear(),
         }
         self.agenda.next(nodes, is_ordered, env.now()).map(|work| match work {
             Work::Repair => Kind::Urgent,
@@ -360,10 +382,20 @@ impl Moves {
         self.finish(env);
     }
 
-    pub(super) fn heard(&mut self, (round, at): (u64, usize), has_copy: bool, env: &mut Env<'_, '_, impl Host>) {
+    pub(super) fn heard(
+        &mut self,
+        (round, at): (u64, usize),
+        node: NodeId,
+        heard: &Heard,
+        env: &mut Env<'_, '_, impl Host>,
+    ) {
         if let Some(planned) = self.batch.get_mut(at).filter(|_| round == self.round) {
             planned.open -= 1;
-            planned.has_failed |= !has_copy && !planted!(env.it.config.mutant, MovesBlindly);
+            planned.has_failed |= !matches!(heard, Some(Ok(_))) && !planted!(env.it.config.mutant, MovesBlindly);
+            let is_refused = matches!(heard, Some(Err(StoreError::Full | StoreError::TooLarge | StoreError::Disk(_))));
+            if is_refused && planned.change.from.contains(&node) && self.unfit.len() < REMEMBERED_MAX {
+                self.unfit.insert((planned.change.part, node));
+            }
             self.finish(env);
         }
     }
@@ -381,6 +413,7 @@ impl Moves {
     /// Ends a batch, of which these parts have `moved`.
     fn count(&mut self, moved: &BTreeSet<PartId>) {
         let batch = std::mem::take(&mut self.batch);
+        self.unfit.retain(|(part, _)| !moved.contains(part));
         let Some(pass) = &mut self.pass else { return };
         for parts in batch.chunk_by(|one, other| one.extent.push == other.extent.push) {
             let done = Vec::from_iter(parts.iter().map(|it| it.change.part).filter(|part| moved.contains(part)));
@@ -388,8 +421,11 @@ impl Moves {
             let is_left =
                 |it: &Planned| it.has_failed || pass.kind != Kind::Rebalance && !moved.contains(&it.change.part);
             pass.left += u64::from(parts.iter().any(is_left));
-            if pass.kind == Kind::Rebalance && parts.iter().any(is_left) && self.unmovable.len() < UNMOVABLE_MAX {
+            if pass.kind == Kind::Rebalance && parts.iter().any(is_left) && self.unmovable.len() < REMEMBERED_MAX {
                 self.unmovable.insert(parts[0].extent.push);
+            }
+            if pass.kind != Kind::Rebalance && done.len() == parts.len() {
+                self.short.remove(&parts[0].extent.push);
             }
             pass.has_moved |= !done.is_empty();
             self.moved += done.len() as u64;
@@ -409,14 +445,21 @@ impl Pass {
         Pass { kind, todo: VecDeque::new(), next_page: Some(None), loads, left: 0, has_moved: false, turn }
     }
 
-    fn choose(&mut self, extent: &Extent, env: &Env<'_, '_, impl Host>) -> Vec<PartMove> {
+    fn choose(
+        &mut self,
+        extent: &Extent,
+        unfit: &BTreeSet<(PartId, NodeId)>,
+        env: &Env<'_, '_, impl Host>,
+    ) -> Vec<PartMove> {
         let mut changes = Vec::new();
         for (part, chunk) in (1..).zip(&extent.chunks) {
+            let id = PartId { push: extent.push, part };
+            let is_unfit = |node| unfit.contains(&(id, node));
             let to = match self.kind {
                 Kind::Rebalance => self.balanced(&chunk.holders, extent.layout.bytes(part), &env.it.zones),
-                kind => repaired(&chunk.holders, extent, kind == Kind::Urgent, self.turn, env),
+                kind => repaired((&chunk.holders, is_unfit), extent, kind == Kind::Urgent, self.turn, env),
             };
-            let change = |to| PartMove { part: PartId { push: extent.push, part }, from: chunk.holders.clone(), to };
+            let change = |to| PartMove { part: id, from: chunk.holders.clone(), to };
             changes.extend(to.filter(|to| *to != chunk.holders).map(change));
         }
         changes
@@ -449,9 +492,9 @@ fn have_left(holders: &[NodeId], env: &Env<'_, '_, impl Host>) -> bool {
     holders.iter().all(|node| env.it.topology.state(*node) == NodeState::Left)
 }
 
-/// Returns the holders that a chunk should have in today's ring.
+/// Returns the holders that a chunk should have in today's ring. A holder that `is_unfit` has no intact copy.
 fn repaired(
-    holders: &[NodeId],
+    (holders, is_unfit): (&[NodeId], impl Fn(NodeId) -> bool),
     extent: &Extent,
     only_urgent: bool,
     turn: u64,
@@ -459,7 +502,8 @@ fn repaired(
 ) -> Option<Vec<NodeId>> {
     let topology = &env.it.topology;
     let wanted = topology.present().count().min(extent.copies.into());
-    let mut to = Vec::from_iter(holders.iter().copied().filter(|node| topology.state(*node) == NodeState::Member));
+    let members = holders.iter().copied().filter(|node| topology.state(*node) == NodeState::Member);
+    let (unfit, mut to): (Vec<NodeId>, Vec<NodeId>) = members.partition(|node| is_unfit(*node));
     let reachable = holders.iter().filter(|node| env.status(**node) != NodeStatus::Dead).count();
     let is_whole = to.len() == holders.len() && to.len() >= wanted;
     // After a rebuild, the catalog may name the holders from before a move. Then the other nodes are asked.
@@ -479,7 +523,7 @@ fn repaired(
     // A copy that finds no new place stays where it is.
     let stays = holders.iter().filter(|node| matches!(topology.state(**node), NodeState::Away | NodeState::Draining));
     let missing = wanted.saturating_sub(to.len());
-    to.extend(stays.take(missing));
+    to.extend(stays.chain(&unfit).take(missing));
     let is_unchanged = to.len() == holders.len() && to.iter().all(|node| holders.contains(node));
     (!to.is_empty() && !is_unchanged).then_some(to)
 }

@@ -93,7 +93,8 @@ pub(super) struct Reconciler {
     next_scan: Option<Time>,
     /// When all losses were last put in doubt; `None` if a node has started since.
     doubted_at: Option<Time>,
-    has_seen_short_extent: bool,
+    /// On the leader: pushes with too few holders or zones, each with whether it lacks a holder.
+    short: BTreeMap<PushId, bool>,
     has_warned: bool,
 }
 
@@ -158,9 +159,9 @@ impl Reconciler {
         self.retries.values().filter(|retry| retry.at.is_some()).map(|retry| retry.missing).sum()
     }
 
-    /// Returns whether an extent with too few holders or zones was seen since the last call.
-    pub(super) fn take_short_extent(&mut self) -> bool {
-        std::mem::take(&mut self.has_seen_short_extent)
+    /// Returns the pushes with too few holders or zones that were seen since the last call, each with whether it lacks a holder.
+    pub(super) fn take_short_extents(&mut self) -> BTreeMap<PushId, bool> {
+        std::mem::take(&mut self.short)
     }
 
     /// A put of this push has begun or ended. Both count, because the store does not list a chunk that waits for its sync.
@@ -430,7 +431,9 @@ impl Reconciler {
         let copies = topology.present().count().min(extent.copies.into());
         for (part, chunk) in (1..).zip(&extent.chunks) {
             let holders: usize = chunk.holders.iter().filter(|node| topology.state(**node) != NodeState::Left).count();
-            self.has_seen_short_extent |= holders < copies || env.it.leads && env.is_crowded(&chunk.holders);
+            if env.it.leads && (holders < copies || env.is_crowded(&chunk.holders)) {
+                *self.short.entry(push).or_default() |= holders < copies;
+            }
             let found = here.iter().find(|(held, _)| held.id == PartId { push, part } && held.is_whole);
             let is_holder = chunk.holders.contains(&env.me()) && topology.state(env.me()) != NodeState::Left;
             // A surplus file without a record may be the last copy. Only a verified chunk is served.

@@ -134,3 +134,26 @@ fn a_drain_that_cannot_end_counts_its_parts_in_time_and_its_node_is_still_known(
         assert!(answer.ends_with("OK\n"), "{answer}");
     }
 }
+
+#[test]
+fn a_push_gets_its_missing_copy_during_the_slow_move_of_a_large_part() {
+    for seed in 0..2 {
+        let mut ring = RingWorld::built(seed, 3, &Ring::from("data"));
+        ring.store(0, "large", &vec![b'x'; 6 << 20]);
+        let stack = nodewright::Node::new("delta", 0, 5).has_ring(Ring::from("data").copies(4)).has_overview().stack();
+        ring.world.add_joiner("delta", stack.expect("a valid node"));
+        ring.until_alive(4);
+        ring.text(0, "NODE REBALANCE 1000\n");
+        ring.wait(5);
+        // The new node wants its files on all nodes, but one of them pauses.
+        let paused = NodeIndex((ring.leader() + 1) % 3);
+        ring.world.pause(paused);
+        ring.wait(4);
+        assert!(ring.push(3, "new", b"content").contains(" copies=3 "));
+        ring.world.resume(paused);
+        ring.wait(20);
+        let stat = ring.text(0, "FILE STAT new\n");
+        assert!(stat.contains(" copies=4 "), "{stat}");
+        assert!(ring.text(0, "NODE REBALANCE status\n").contains("state=running"));
+    }
+}
