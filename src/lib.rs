@@ -318,7 +318,6 @@ pub mod lsb;
 mod settings;
 #[cfg(any(feature = "documents", feature = "ring"))]
 mod shared_tree;
-mod stalls;
 #[cfg(not(feature = "lab"))]
 mod text;
 #[cfg(feature = "lab")]

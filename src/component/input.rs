@@ -4,9 +4,8 @@ use super::NetComponent;
 use super::effect::{StreamId, Token};
 use super::members::PeerChange;
 use crate::codec::Batch;
-use crate::event::{AnyEvent, Event};
+use crate::event::AnyEvent;
 use crate::id::{Incarnation, Kind, MessageId, NodeId};
-use crate::time::Time;
 use bytes::Bytes;
 use std::io;
 use std::sync::Arc;
@@ -232,32 +231,6 @@ pub enum StreamInput {
     Finished,
     /// The stream was aborted. Bytes that the other side has not acknowledged may be lost.
     Reset(String),
-}
-
-/// The following chunks of a client's connection have reached this machine at `earliest` or later.
-///
-/// Only the stream's component gets this event, if it subscribes. While the node keeps up, the bound is less than half a
-/// second before the arrival.
-#[derive(Debug)]
-#[cfg_attr(not(feature = "ring"), expect(dead_code, reason = "only the ring subscribes"))]
-pub(crate) struct ChunksArrive {
-    pub(crate) stream: StreamId,
-    pub(crate) earliest: Time,
-}
-
-impl Event for ChunksArrive {
-    const NAME: &'static str = "chunks_arrive";
-}
-
-/// The following messages of a linked client have reached this machine at `earliest` or later. See [`ChunksArrive`].
-#[derive(Debug)]
-pub(crate) struct MessagesArrive {
-    pub(crate) from: Incarnation,
-    pub(crate) earliest: Time,
-}
-
-impl Event for MessagesArrive {
-    const NAME: &'static str = "messages_arrive";
 }
 
 /// One input, typed for the component `C`.

@@ -61,7 +61,6 @@ pub use dependencies::Dependencies;
 pub(crate) use disk_rules::is_damage;
 pub(crate) use disk_rules::{RESERVED, Successes, check_name, file_to_read};
 pub use effect::{DiskOp, StreamId, StreamOp, Token};
-pub(crate) use input::{ChunksArrive, MessagesArrive};
 pub use input::{
     Delivered, DeliveredBatch, DiskDone, FailedRange, FailureReason, Input, Lane, LoadSample, Progress, RequestNumber,
     RequestState, StartInfo, StreamInput, Target, Timestamps, To,

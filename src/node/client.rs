@@ -2,6 +2,9 @@
 //!
 //! The client tries the next address only if the request certainly had no effect: the node was unreachable, was
 //! busy, or lacks the service. If the outcome is unknown, the caller decides whether to retry.
+//!
+//! A write with an unknown outcome may still arrive. So the client numbers its writes to the cloud's documents, and the log
+//! refuses a number below the last one that it has applied.
 
 use super::services::STATS;
 use crate::error::CallError;
@@ -12,6 +15,7 @@ use crate::transport::Security;
 use crate::transport::client::{ClientError, ClientLink};
 use bytes::Bytes;
 use serde_json::Value;
+use std::hash::{BuildHasher, RandomState};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
@@ -20,7 +24,14 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for connecting to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The named services of a cloud that write.
+const ORDERED_SERVICES: [&str; 4] = ["CreateCollection", "DeleteCollection", "AddDocument", "DeleteDocument"];
+/// The parameter that gives such a write its place: `<session>:<number>`, in decimal. Nodes of version 0.3 ignore it.
+pub(super) const SESSION: &str = "session";
+
 /// A blocking client for named services. A client makes one call at a time, so create one for each thread.
+///
+/// A write to the documents of a cloud may take effect after its call has failed, but not after a later write of this client.
 ///
 /// ```no_run
 /// use nodewright::{NodeClient, Security};
@@ -45,6 +56,8 @@ pub struct NodeClient {
     tried: Vec<SocketAddr>,
     timeout: Duration,
     next_id: u64,
+    /// The random id of this client's session, and the number of its last write.
+    session: (u64, u32),
 }
 
 /// The result of one attempt at one node.
@@ -65,7 +78,17 @@ impl NodeClient {
     ) -> Result<Self, CallError> {
         let addresses = addresses.into_iter().map(Into::into).collect();
         let (link, choice, tried) = Default::default();
-        let mut client = NodeClient { addresses, at: 0, security, link, choice, tried, timeout: TIMEOUT, next_id: 1 };
+        let mut client = NodeClient {
+            addresses,
+            at: 0,
+            security,
+            link,
+            choice,
+            tried,
+            timeout: TIMEOUT,
+            next_id: 1,
+            session: new_session(),
+        };
         client.over_all(Instant::now() + TIMEOUT, |client, deadline| match client.linked(deadline) {
             Ok(_) => CallAttempt::Answered(Ok(Bytes::new())),
             Err(why) => CallAttempt::NotDone(why),
@@ -109,7 +132,14 @@ impl NodeClient {
         service: &str,
         params: &[(&str, &str)],
     ) -> Result<Bytes, CallError> {
-        let params = params.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        let mut params: Params = params.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        if ORDERED_SERVICES.contains(&service) {
+            if self.session.1 == u32::MAX {
+                self.session = new_session();
+            }
+            self.session.1 += 1;
+            params.push((SESSION.into(), format!("{}:{}", self.session.0, self.session.1)));
+        }
         self.ask(&service_name(service), params, data)
     }
 
@@ -214,6 +244,11 @@ impl NodeClient {
             }
         }
     }
+}
+
+fn new_session() -> (u64, u32) {
+    // The standard library keys its hashers with the system's randomness.
+    (RandomState::new().hash_one(()), 0)
 }
 
 /// Returns whether the addresses of a name lead to several nodes. An IPv4 and an IPv6 address may be one node.

@@ -1,8 +1,10 @@
 //! A node with all services, and with named services for clients that send plain bytes.
 
+use super::client::SESSION;
 use super::sharing::{draw_landscape, system_entropy};
-use super::{Node, Ring, Running, Steganography};
+use super::{DocumentsHandle, Node, Ring, Running, Steganography};
 use crate::error::Effect;
+use crate::protocol::replicated_log::NumberedKeys;
 use crate::protocol::request::{self, Request};
 use crate::service::documents::json::{Plain, object};
 use crate::service::documents::query::Filter;
@@ -39,24 +41,26 @@ type NamedService = fn(&Running, &Request) -> Result<Vec<u8>, ServiceError>;
 
 /// The two names of the parameter for a collection. Distri's clients use the second one.
 const COLLECTION: [&str; 2] = ["collection", "collection_name"];
+/// The parameters of a service that writes.
+const WRITE: [&str; 3] = [COLLECTION[0], COLLECTION[1], SESSION];
 
 /// Each service, with the names of all its parameters.
 const SERVICES: [(&str, &[&str], NamedService); 7] = [
     ("Stats", &[], |node, _| Ok(text(&node.stats()))),
     ("Encrypt", &["password"], encrypt),
-    ("CreateCollection", &COLLECTION, |node, request| {
-        let created = node.documents().timeout(request.timeout).create_collection(named_collection(request)?);
+    ("CreateCollection", &WRITE, |node, request| {
+        let created = writer(node, request)?.create_collection(named_collection(request)?);
         Ok(text(&json!({ "created": created.map_err(failed)?.value })))
     }),
-    ("DeleteCollection", &COLLECTION, |node, request| {
-        let deleted = node.documents().timeout(request.timeout).drop_collection(named_collection(request)?);
+    ("DeleteCollection", &WRITE, |node, request| {
+        let deleted = writer(node, request)?.drop_collection(named_collection(request)?);
         Ok(text(&json!({ "deleted": deleted.map_err(failed)?.value })))
     }),
-    ("AddDocument", &COLLECTION, |node, request| {
-        let added = node.documents().timeout(request.timeout).insert(collection(request)?, data::<Plain>(request)?.0);
+    ("AddDocument", &WRITE, |node, request| {
+        let added = writer(node, request)?.insert(collection(request)?, data::<Plain>(request)?.0);
         Ok(text(&json!({ "id": added.map_err(failed)?.value.id })))
     }),
-    ("DeleteDocument", &COLLECTION, delete_documents),
+    ("DeleteDocument", &WRITE, delete_documents),
     ("ReadCollection", &[COLLECTION[0], COLLECTION[1], "skip", "limit"], read_collection),
 ];
 
@@ -114,13 +118,22 @@ fn encrypt(_: &Running, request: &Request) -> Result<Vec<u8>, ServiceError> {
     Ok(stego::embed(&cover, &payload, &options, session.as_mut(), &mut |out| entropy.fill(out)).map_err(refused)?.image)
 }
 
+/// Returns the store for the write of `request`, with its place in the session of a [`NodeClient`](super::NodeClient).
+fn writer(node: &Running, request: &Request) -> Result<DocumentsHandle, ServiceError> {
+    let documents = node.documents().timeout(request.timeout);
+    let Some(place) = request.param(SESSION) else { return Ok(documents) };
+    let key = |(session, number): (&str, &str)| Some(NumberedKeys::key(session.parse().ok()?, number.parse().ok()?));
+    let wrong = || refused(format!("the client sets the parameter '{SESSION}' itself: leave it out"));
+    Ok(documents.key(place.split_once(':').and_then(key).ok_or_else(wrong)?))
+}
+
 fn delete_documents(node: &Running, request: &Request) -> Result<Vec<u8>, ServiceError> {
     let fields = object(data(request)?);
     if fields.is_empty() {
         return Err(refused("an empty object matches all documents: use DeleteCollection for that"));
     }
     let filter = Filter::exact(&fields).map_err(refused)?;
-    let deleted = node.documents().timeout(request.timeout).delete_where(collection(request)?, filter);
+    let deleted = writer(node, request)?.delete_where(collection(request)?, filter);
     Ok(text(&json!({ "deleted": deleted.map_err(failed)?.value.deleted })))
 }
 
@@ -149,6 +162,7 @@ fn read_collection(node: &Running, request: &Request) -> Result<Vec<u8>, Service
 fn check_parameters(request: &Request, known: &[&str]) -> Result<(), ServiceError> {
     for (at, (name, _)) in request.params.iter().enumerate() {
         if !known.contains(&name.as_str()) {
+            let known = Vec::from_iter(known.iter().copied().filter(|name| *name != SESSION));
             let known = if known.is_empty() { "no parameters".into() } else { format!("only {}", known.join(", ")) };
             return Err(refused(format!("unknown parameter '{name}': this service takes {known}")));
         }
@@ -201,7 +215,7 @@ fn unread(error: DocumentError) -> ServiceError {
 }
 
 fn failed(error: DocumentError) -> ServiceError {
-    // The error's own advice needs a key, and these services take none.
+    // The error's own advice needs a key, and callers of these services cannot choose one.
     let advice: &str = "it may still arrive, and no key keeps a repetition from taking effect twice";
     let text: String = match &error {
         DocumentError::Unknown(why) => format!("it is unknown whether it is done ({why}): {advice}"),

@@ -44,7 +44,8 @@ const READS_MAX: usize = 5;
 ///
 /// The client uses the first address that answers, and the next one after a failure. Until its [timeout](Client::timeout),
 /// it repeats each request that has failed temporarily and had no effect. It never repeats a change with an unknown
-/// [effect](ClientError::effect): [`stat`](Client::stat) shows what has happened.
+/// [effect](ClientError::effect): [`stat`](Client::stat) shows what has happened so far. Such a change may still be done, but
+/// not after a later change by this client or its clones: see [the guide](crate::guide::ring#writes-without-an-answer).
 ///
 /// Threads can share a client or its clones; each running request has a connection of its own. A name has 1 to 1,024 bytes,
 /// no control character, no leading `/`, and no `.` or `..` between slashes.
@@ -67,9 +68,7 @@ impl Client {
     }
 
     fn with(self, change: impl FnOnce(&mut Settings)) -> Self {
-        let mut settings = self.0.settings().clone();
-        change(&mut settings);
-        Client(Arc::new(Pool::new(settings)))
+        Client(Arc::new(self.0.changed(change)))
     }
 
     /// Sets the token that the ring requires of its clients. Without TLS, it is sent unencrypted.
@@ -224,7 +223,10 @@ impl Client {
 
     /// Sends a request without a body once, and returns the lines of its reply.
     pub(crate) fn ask_once(&self, request: &RingRequest) -> Result<Vec<String>, ClientError> {
-        self.0.with(|connection| connection.ask(request))
+        match request.changes_file() {
+            true => self.0.write(|connection| connection.ask(request)),
+            false => self.0.with(|connection| connection.ask(request)),
+        }
     }
 
     /// Like [`Client::ask_once`], with retries.
@@ -258,7 +260,13 @@ impl Client {
         Listing::new(self.0.clone(), RingRequest::ListDeleted, first)
     }
 
-    /// Keeps held-up writes of a file or a folder from landing behind the next read. Changes no file.
+    /// Waits until each write with an unknown outcome has been done, or never will be. Later reads show which.
+    #[cfg(feature = "cli")]
+    pub(crate) fn settle_writes(&self) -> Result<(), ClientError> {
+        self.0.retry(|| self.0.end_unanswered())
+    }
+
+    /// Keeps the nodes from repeating writes of a file or a folder for clients that have gone. Changes no file.
     #[cfg(feature = "cli")]
     pub(crate) fn barrier(&self, barrier: crate::service::ring::catalog::Barrier) -> Result<(), ClientError> {
         use crate::error::Effect;

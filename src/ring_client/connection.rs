@@ -1,8 +1,10 @@
 //! A blocking connection to a node or a gateway.
 
 use crate::service::ring::client::{BLOCK_BYTES, LINE_BYTES_MAX, ReplyLines, broken};
+use crate::service::ring::text::json::JsonRequest;
 use crate::service::ring::text::{ClientError, RingRequest};
 use crate::tls::{BlockingStream, Endpoint, LeftAddresses};
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
@@ -18,6 +20,8 @@ pub(super) struct Connection {
     stream: BufReader<Box<dyn BlockingStream>>,
     /// The same socket, below TLS.
     socket: TcpStream,
+    /// The session of this connection, from its first write on.
+    session: Option<u64>,
 }
 
 impl Connection {
@@ -83,7 +87,7 @@ impl Connection {
         #[cfg(target_os = "linux")]
         let _ = socket2::SockRef::from(&socket).set_tcp_user_timeout(timeout); // it refuses more than 24 days
         let stream = BufReader::with_capacity(BLOCK_BYTES / 8, endpoint.prepare(socket.try_clone()?)?);
-        Ok(Connection { address: endpoint.to_string(), peer: address, stream, socket })
+        Ok(Connection { address: endpoint.to_string(), peer: address, stream, socket, session: None })
     }
 
     pub(super) fn address(&self) -> &str {
@@ -92,6 +96,25 @@ impl Connection {
 
     pub(super) fn peer(&self) -> SocketAddr {
         self.peer
+    }
+
+    /// Returns the session of this connection's writes, and begins it if necessary.
+    pub(super) fn session(&mut self) -> Result<u64, ClientError> {
+        if let Some(session) = self.session {
+            return Ok(session);
+        }
+        // The standard library keys its hashers with the system's randomness.
+        let session = RandomState::new().hash_one(());
+        self.ask_about_session(JsonRequest::Session(session))?;
+        Ok(*self.session.insert(session))
+    }
+
+    /// Begins or ends a session. Succeeds also at a node of version 0.3, which has no sessions.
+    pub(super) fn ask_about_session(&mut self, request: JsonRequest) -> Result<(), ClientError> {
+        match self.ask(&RingRequest::Json(request)) {
+            Err(ClientError::Refused(refusal)) if refusal.is_unknown_json() => Ok(()),
+            answer => answer.map(drop),
+        }
     }
 
     pub(super) fn say(&mut self, bytes: &[u8]) -> io::Result<()> {

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `client` | the public methods |
 //! | `upload` `download` `listing` | sends a file; reads one, also across failures; reads a list page by page |
-//! | `pool` `connection` | chooses a node, repeats requests, and keeps idle connections; one connection |
+//! | `pool` `connection` | chooses a node, repeats requests, orders writes, and keeps idle connections; one connection |
 
 mod client;
 

@@ -1,12 +1,14 @@
-//! Chooses the node for each request, repeats requests, and keeps idle connections.
+//! Chooses the node for each request, repeats requests, keeps idle connections, and keeps the order of writes.
 
 use super::connection::Connection;
 use crate::error::Effect;
 use crate::service::ring::client::AGAIN_AFTER;
+use crate::service::ring::text::json::JsonRequest;
 use crate::service::ring::text::reply::{ErrorCode, FENCED, REMOVED};
 use crate::service::ring::text::{ClientError, RingRequest};
 use crate::tls::{Endpoint, LeftAddresses, TrustedRoots};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Time in which a node must answer a ping, if there are other addresses.
@@ -35,6 +37,9 @@ pub(super) struct Pool {
     settings: Settings,
     /// The lock is never held during a request.
     state: Mutex<State>,
+    /// The [sessions](crate::service::ring::text::json#sessions) whose last write has an unknown outcome. No write begins
+    /// before they have ended, so there are no more of them than concurrent writes.
+    unanswered: Arc<Mutex<BTreeSet<u64>>>,
 }
 
 struct State {
@@ -50,7 +55,14 @@ impl Pool {
     pub(super) fn new(settings: Settings) -> Self {
         let endpoints = settings.addresses.iter().map(|it| Endpoint::new(it, settings.roots.as_ref())).collect();
         let state = State { endpoints, order: None, left: LeftAddresses::default(), idle: Vec::new() };
-        Pool { settings, state: Mutex::new(state) }
+        Pool { settings, state: Mutex::new(state), unanswered: Arc::default() }
+    }
+
+    /// Returns a pool with other settings. Its writes keep their order with the writes of this one.
+    pub(super) fn changed(&self, change: impl FnOnce(&mut Settings)) -> Self {
+        let mut settings = self.settings.clone();
+        change(&mut settings);
+        Pool { unanswered: self.unanswered.clone(), ..Pool::new(settings) }
     }
 
     pub(super) fn settings(&self) -> &Settings {
@@ -93,6 +105,46 @@ impl Pool {
         let result = talk(&mut connection);
         self.give_back(connection, result.as_ref().err());
         result
+    }
+
+    /// Like [`Pool::with`], for a request that changes a file. No earlier write of this client can take effect after it.
+    pub(super) fn write<T>(
+        &self,
+        talk: impl FnOnce(&mut Connection) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        self.end_unanswered()?;
+        self.with(|connection| {
+            let session = connection.session()?;
+            talk(connection).inspect_err(|error| {
+                if error.effect() == Effect::Unknown {
+                    self.unanswered().insert(session);
+                }
+            })
+        })
+    }
+
+    /// Ends the sessions with an unanswered write. Afterwards, each such write has been done, or never will be.
+    ///
+    /// # Errors
+    /// A session may still be open. The effect is *not done*, because no file has changed.
+    pub(super) fn end_unanswered(&self) -> Result<(), ClientError> {
+        // A session stays in the set until it has ended, so that the write of another thread cannot pass it.
+        let sessions = self.unanswered().clone();
+        for session in sessions {
+            match self.with(|connection| connection.ask_about_session(JsonRequest::EndSession(session))) {
+                Ok(()) => _ = self.unanswered().remove(&session),
+                Err(error) if error.effect() == Effect::NotDone => return Err(error),
+                Err(_) => {
+                    let why = "an earlier write got no answer, and no majority of the nodes confirms that it has ended";
+                    return Err(ClientError::Unreachable(why.into()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn unanswered(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        self.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns an idle connection, or connects to the first address that answers.

@@ -101,7 +101,7 @@ pub(super) fn push(
         ),
     };
     let tried = pool.retry(|| {
-        let receipt = pool.with(|connection| exchange(connection, &request, (&start, size, &end), &mut source));
+        let receipt = pool.write(|connection| exchange(connection, &request, (&start, size, &end), &mut source));
         let may_repeat = !options.is_tried_once && source.hash.count() == start.len() as u64;
         if may_repeat { receipt.map(Ok) } else { Ok(receipt) }
     });

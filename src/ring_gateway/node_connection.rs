@@ -4,7 +4,6 @@ use super::names::Names;
 use super::node_stream::{self, NodeStream};
 use super::options::{GatewayLimits, NodeEncryption};
 use crate::http::BearerToken;
-use crate::http::server::shared_socket::SharedSocket;
 use crate::http::server::socket::send;
 use crate::service::ring::client::{BLOCK_BYTES, LINE_BYTES_MAX, ReplyLines, broken};
 use crate::service::ring::text::client_replies::accepted;
@@ -16,7 +15,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::task::{Context, Waker};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -28,8 +27,6 @@ pub(super) struct NodeConnection {
     /// Bytes that were received but not consumed yet.
     read: BytesMut,
     stall_timeout: Duration,
-    /// See [`NodeConnection::close_with`].
-    client: Option<SharedSocket>,
 }
 
 /// Why a node cannot be used.
@@ -83,7 +80,6 @@ impl NodeConnection {
             cluster: None,
             read: BytesMut::new(),
             stall_timeout: limits.stall_timeout,
-            client: None,
         };
         let proved = async {
             let hello = match token {
@@ -118,12 +114,6 @@ impl NodeConnection {
         said.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
     }
 
-    /// Tells that the last bytes of a write follow. While the reply is awaited, the write side closes when that of `client`
-    /// does. The node then knows that the client may have given up.
-    pub(super) fn close_with(&mut self, client: &SharedSocket) {
-        self.client = Some(client.clone());
-    }
-
     /// Reads the next line, without its line break.
     pub(super) async fn line(&mut self) -> io::Result<String> {
         let mut looked = 0;
@@ -138,21 +128,8 @@ impl NodeConnection {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "a reply line is too long"));
             }
             self.read.reserve(4 << 10);
-            let read = match &self.client {
-                None => Some(self.stream.read_buf(&mut self.read).await?),
-                Some(client) => tokio::select! {
-                    biased;
-                    () = client.closes() => None,
-                    read = self.stream.read_buf(&mut self.read) => Some(read?),
-                },
-            };
-            match read {
-                Some(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Some(_) => {}
-                None => {
-                    self.client = None;
-                    let _ = self.stream.shutdown().await; // the next read reports a failure
-                }
+            if self.stream.read_buf(&mut self.read).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
     }

@@ -146,8 +146,6 @@ enum ProxyEnd {
     Broken(String),
     /// The client disconnected, stopped reading, or was idle for too long.
     ClientGone,
-    /// The gateway has stood still, and the client has closed its side.
-    HeldUp,
 }
 
 /// The client's input so far, buffered for a retry if the request is safe to repeat.
@@ -172,13 +170,12 @@ async fn pipe(
     let whole = request.as_ref().is_none_or(RingRequest::is_repeatable) && split_line(&said).1.is_empty();
     let mut replay = RequestReplay { said: BytesMut::from(&said[..]), ended: false, whole };
     loop {
-        let (link, is_held_up) = super::web::run_step(nodes.open(&mut order), &SharedSocket::new(&mut *client)).await;
-        let link = match link {
+        let link = match nodes.open(&mut order).await {
             Ok(link) => link,
             Err(nobody) => return refuse(client, unavailable(&nobody)).await,
         };
         let node = link.node.clone();
-        match converse(&mut client, link, &mut replay, (from, is_held_up), &shared.limits).await {
+        match converse(&mut client, link, &mut replay, from, &shared.limits).await {
             ProxyEnd::Done => {
                 linger(&mut client).await;
                 return Ok(());
@@ -195,10 +192,6 @@ async fn pipe(
                 return reset(client, &format!("lost the connection to {node}: {why}"));
             }
             ProxyEnd::ClientGone => return Ok(()),
-            ProxyEnd::HeldUp => {
-                let why = "the gateway was slow, so a late write is not passed on: it is not known whether it was done";
-                return refuse(client, unavailable(&why)).await;
-            }
         }
     }
 }
@@ -207,7 +200,7 @@ async fn converse(
     client: &mut Socket,
     link: NodeConnection,
     replay: &mut RequestReplay,
-    (from, mut is_held_up): (&Client, bool),
+    from: &Client,
     limits: &GatewayLimits,
 ) -> ProxyEnd {
     let (early, node) = link.into_parts();
@@ -227,13 +220,9 @@ async fn converse(
     let up = async {
         let mut block = replay.said.clone();
         loop {
-            // The node dates a write by its arrival, and this client may have written newer data since it gave up.
-            if !replay.whole && !block.is_empty() {
-                if from_client.was_reset() {
-                    return ProxyEnd::ClientGone;
-                } else if std::mem::take(&mut is_held_up) && from_client.has_closed() {
-                    return ProxyEnd::HeldUp;
-                }
+            // The system still delivers the bytes of a client that has given up by a reset.
+            if !replay.whole && from_client.was_reset() {
+                return ProxyEnd::ClientGone;
             }
             match timeout(patience, send(&mut to_node, &block)).await {
                 Ok(Ok(())) => touch(),
@@ -294,7 +283,6 @@ async fn converse(
     match end {
         // The client has received part of a reply, so a retry is impossible.
         ProxyEnd::Silent(why) if answered.load(Ordering::Relaxed) => ProxyEnd::Broken(why),
-        ProxyEnd::HeldUp if answered.load(Ordering::Relaxed) => ProxyEnd::ClientGone,
         end => end,
     }
 }

@@ -170,8 +170,8 @@ impl ActiveIncarnation {
         self.node.event_bus.publish(self.me, event, self.counts(), |event| self.tell_components(&event));
     }
 
-    /// Passes an event to the components that subscribe to it, but not to the user or the trace.
-    pub(super) fn tell_components(&self, event: &AnyEvent) {
+    /// Passes an event to the components that subscribe to it.
+    fn tell_components(&self, event: &AnyEvent) {
         for (_, hearer) in self.subscribers.iter().filter(|(wanted, _)| *wanted == event.event_type()) {
             self.mailboxes[*hearer].queue(ErasedInput::Event(event.clone()));
         }

@@ -4,7 +4,7 @@ use super::active_incarnation::ActiveIncarnation;
 use super::counters::count;
 use super::node::SupervisorEvent;
 use super::streams::STREAM;
-use crate::component::{ClusterMet, ErasedInput, Lane, MessagesArrive, PeerChange, RunsTwice, To};
+use crate::component::{ClusterMet, ErasedInput, Lane, PeerChange, RunsTwice, To};
 use crate::event::AnyEvent;
 use crate::id::{Incarnation, Kind};
 use crate::time::Time;
@@ -102,12 +102,6 @@ impl LinkEvents for LinkSink {
     fn dialect(&self, component: Kind, connection: ClientConnection, first: Vec<u8>) {
         if let Some(live) = self.live.upgrade() {
             live.dialect(component, connection, first);
-        }
-    }
-
-    fn client_blocks_arrive(&self, from: Incarnation, earliest: Time) {
-        if let Some(live) = self.live.upgrade() {
-            live.tell_components(&AnyEvent::new(MessagesArrive { from, earliest }));
         }
     }
 

@@ -78,11 +78,6 @@ impl ClientSession for Session {
         }
     }
 
-    fn has_unread(&self) -> bool {
-        let (received, taken) = &*lock(&self.received);
-        *taken < received.len() || !lock(&self.connection).wants_read()
-    }
-
     fn seal(&self, plain: &[u8]) -> Vec<u8> {
         let mut connection = lock(&self.connection);
         let _ = connection.writer().write_all(plain); // a buffer without a limit takes everything

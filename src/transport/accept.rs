@@ -6,7 +6,6 @@
 //! handshakes of nodes, also if those are far away.
 
 use super::admission::ConnectionOrigin;
-use super::arrivals::Arrivals;
 use super::client_cipher::{ClientConnection, ClientSession, PlainBytes};
 use super::clock::TransportClock;
 use super::dial::{configure, configure_link};
@@ -34,16 +33,14 @@ const FOREVER: Duration = Duration::from_secs(3600);
 pub(super) fn accept_loop(shared: &Arc<TransportState>, listener: &TcpListener) {
     let unbounded = shared.planted.is(Mutant::HalfOpenUnbounded);
     let half_open = Arc::new(HalfOpen::new(if unbounded { usize::MAX } else { shared.limits.half_open_max }));
-    let mut arrivals: Arrivals = Arrivals::new(shared.clock);
     loop {
-        let accepted = arrivals.wait(listener).then(|| listener.accept());
+        let accepted = listener.accept();
         if shared.thread_group.stopped() {
             return half_open.close();
         }
         let (stream, remote) = match accepted {
-            None => continue,
-            Some(Ok(accepted)) => accepted,
-            Some(Err(error)) => {
+            Ok(accepted) => accepted,
+            Err(error) => {
                 log::warn!(target: "nodewright::link", "cannot accept: {error}");
                 shared.thread_group.pause(EXHAUSTED_PAUSE);
                 continue;
@@ -55,7 +52,7 @@ pub(super) fn accept_loop(shared: &Arc<TransportState>, listener: &TcpListener) 
             shared.counters.refused("pushed out half-open");
         }
         let others = half_open.clone();
-        let welcome = move |shared: &Arc<TransportState>| welcome(shared, stream, remote, arrivals, &others, id);
+        let welcome = move |shared: &Arc<TransportState>| welcome(shared, stream, remote, &others, id);
         if let Err(error) = shared.thread_group.spawn(shared, "nw-accept", welcome) {
             half_open.leave(id);
             log::warn!(target: "nodewright::link", "{remote} not served: {error}");
@@ -75,7 +72,6 @@ fn welcome(
     shared: &Arc<TransportState>,
     stream: Arc<TcpStream>,
     remote: SocketAddr,
-    mut arrivals: Arrivals,
     half_open: &HalfOpen,
     id: ConnectionId,
 ) {
@@ -84,9 +80,8 @@ fn welcome(
     let (mut first, mut session) = (Vec::new(), None);
     let sniffed = configure(&stream, shared)
         .and_then(|()| {
-            await_bytes(&stream, &mut arrivals, deadline)?;
             session = encrypt(shared, &stream, deadline)?;
-            sniff(PlainBytes(&stream, session.as_deref()), &mut arrivals, deadline, &shared.dialects, &mut first)
+            sniff(PlainBytes(&stream, session.as_deref()), deadline, &shared.dialects, &mut first)
         })
         .unwrap_or(ConnectionKind::Unknown);
     let (mut judged, mut is_foreign) = (None, false);
@@ -101,8 +96,6 @@ fn welcome(
                 .map_err(HandshakeFailure::Io)
                 .and_then(|()| handshake::accept(&stream, &first, &shared.secrets.valid(), deadline))
                 .and_then(|dialler| half_open.proven(id).map(|()| dialler))
-                // A client sends no request before it has the answer.
-                .inspect(|_| arrivals.restart())
                 .and_then(|dialler| dialler.answer(&shared.hello(), judge, members))
         }
         ConnectionKind::Dialect(component) => {
@@ -110,7 +103,7 @@ fn welcome(
             if let Some(stream) = Arc::into_inner(stream)
                 && stream.set_read_timeout(None).is_ok()
             {
-                let connection = ClientConnection { socket: stream, session, arrivals: Some(arrivals) };
+                let connection = ClientConnection { socket: stream, session };
                 shared.sink.dialect(component, connection, first);
             }
             return;
@@ -133,25 +126,14 @@ fn welcome(
         }
     };
     match attached {
-        Some((peer, mut reading)) => {
+        Some((peer, reading)) => {
             let incarnation = reading.incarnation;
-            reading.arrivals = incarnation.node.is_client().then_some(arrivals);
             member_addresses::accepted(shared, incarnation.node);
             reading.run(shared, &peer);
             shared.ended_reading(incarnation);
         }
         None => drop(judged.inspect(|incarnation| shared.abandoned(*incarnation))),
     }
-}
-
-/// Waits until the socket is ready. A client that is silent at first must not look like one whose bytes have waited.
-fn await_bytes(stream: &TcpStream, arrivals: &mut Arrivals, deadline: Instant) -> io::Result<()> {
-    while !arrivals.wait(stream) {
-        if Instant::now() >= deadline {
-            return Err(io::ErrorKind::TimedOut.into());
-        }
-    }
-    Ok(())
 }
 
 /// Begins an encrypted session, if the node offers one and the first byte asks for it.
@@ -170,7 +152,6 @@ fn encrypt(
 /// Reads byte by byte until the protocol is known. The remaining bytes stay in the socket for the protocol's handler.
 fn sniff(
     mut stream: PlainBytes<'_>,
-    arrivals: &mut Arrivals,
     deadline: Instant,
     dialects: &[(&'static [u8], Kind)],
     first: &mut Vec<u8>,
@@ -186,9 +167,6 @@ fn sniff(
         if !MAGIC.starts_with(first) && !said.clone().any(|(prefix, _)| prefix.starts_with(first)) {
             let other = dialects.iter().find(|(prefix, _)| prefix.is_empty());
             return Ok(other.map_or(ConnectionKind::Unknown, |(_, component)| ConnectionKind::Dialect(*component)));
-        }
-        if stream.is_empty() {
-            await_bytes(stream.0, arrivals, deadline)?;
         }
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {

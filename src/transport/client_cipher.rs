@@ -1,6 +1,5 @@
 //! Encryption for the clients of other protocols on the node's port. The node supplies it; links never use it.
 
-use super::arrivals::{self, Arrivals};
 use std::fmt::Debug;
 use std::io::{self, Read};
 use std::net::TcpStream;
@@ -26,9 +25,6 @@ pub trait ClientSession: Send + Sync {
     /// The socket has failed, or its bytes are invalid.
     fn read(&self, socket: &TcpStream, plain: &mut [u8]) -> io::Result<usize>;
 
-    /// Returns whether the session has taken bytes from the socket that the next read may return.
-    fn has_unread(&self) -> bool;
-
     /// Returns the bytes for the socket that carry `plain`.
     fn seal(&self, plain: &[u8]) -> Vec<u8>;
 
@@ -42,19 +38,10 @@ pub struct ClientConnection {
     pub socket: TcpStream,
     /// The session, if the connection is encrypted.
     pub session: Option<Box<dyn ClientSession>>,
-    /// The earliest arrival of the client's bytes; `None` for a connection that this node has opened.
-    pub(crate) arrivals: Option<Arrivals>,
 }
 
 /// Reads the plain bytes of a socket, with or without a session.
 pub struct PlainBytes<'a>(pub &'a TcpStream, pub Option<&'a dyn ClientSession>);
-
-impl PlainBytes<'_> {
-    /// Returns whether everything that has arrived was read.
-    pub(crate) fn is_empty(&self) -> bool {
-        !self.1.is_some_and(ClientSession::has_unread) && arrivals::is_empty(self.0)
-    }
-}
 
 impl Read for PlainBytes<'_> {
     fn read(&mut self, plain: &mut [u8]) -> io::Result<usize> {

@@ -156,7 +156,6 @@ impl Links {
             mine,
             secrets: Secrets::new(config.security, config.secret_file),
             limits: config.limits,
-            clock: config.clock,
             planted,
             dialects: config.dialects,
             client_cipher: config.client_cipher,

@@ -15,7 +15,6 @@
 
 mod accept;
 mod admission;
-pub(crate) mod arrivals;
 mod at_once;
 mod bound;
 pub mod client;
@@ -70,7 +69,6 @@ pub use {counters::PeerInfo, links::Disconnect};
 
 use crate::component::{ClusterMet, Lane, PeerChange};
 use crate::id::{Incarnation, Kind};
-use crate::time::Time;
 use bytes::Bytes;
 
 /// Receives data and events from a node's links. Called on reader threads, so the methods must not block for long.
@@ -86,8 +84,6 @@ pub trait LinkEvents: Send + Sync + 'static {
     /// The peers reject this incarnation, because a majority excluded it or they know a newer incarnation.
     /// The node must restart with an incarnation number of at least `at_least`.
     fn superseded(&self, at_least: u64, why: String);
-    /// The next blocks of the client `from` have reached this machine at `earliest` or later.
-    fn client_blocks_arrive(&self, _from: Incarnation, _earliest: Time) {}
     /// A handshake has shown a node of another cluster, whether or not a link results.
     fn met(&self, _: ClusterMet) {}
     /// A peer keeps refusing this node, because another process runs with its id.

@@ -7,7 +7,6 @@
 //! cause more page faults.
 
 use super::ReceivedBlock;
-use super::arrivals::{Arrivals, LOOK_EVERY, is_empty};
 use super::peer::{PeerLink, ReceiveOutcome};
 use super::planted::Mutant;
 use super::record_cipher::{LENGTH, RecordCipher, record_bytes};
@@ -15,7 +14,6 @@ use super::state::TransportState;
 use crate::component::{EndReason, PeerChange};
 use crate::id::Incarnation;
 use crate::protocol::link::{BLOCK_BYTES_MAX, FrameHeader};
-use crate::time::Time;
 use bytes::{Buf, Bytes, BytesMut};
 use std::io::{self, Read};
 use std::net::TcpStream;
@@ -33,8 +31,6 @@ pub(super) struct SessionReader {
     pub(super) nonce: u64,
     pub(super) incarnation: Incarnation,
     pub(super) epoch: u64,
-    /// Only for a client.
-    pub(super) arrivals: Option<Arrivals>,
 }
 
 impl SessionReader {
@@ -43,19 +39,11 @@ impl SessionReader {
         let mut raw = RecordBuffer::new();
         let mut frames = FrameParser::default();
         let (mut blocks, mut credits) = (Vec::<ReceivedBlock>::new(), Vec::new());
-        let mut told: Option<Time> = None;
-        if self.arrivals.is_some() {
-            // Without it, the requests of an idle client look old, and are refused.
-            let _ = self.socket.set_read_timeout(Some(LOOK_EVERY));
-        }
         loop {
-            let (read, earliest) = (raw.read(&self.socket), self.arrivals.map(Arrivals::earliest));
-            self.arrivals.iter_mut().for_each(|it| it.look(|| is_empty(&self.socket)));
-            match read {
+            match raw.read(&self.socket) {
                 Ok(0) => break,
                 Ok(bytes) => peer.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock && self.arrivals.is_some() => continue,
                 Err(_) => break,
             };
             let mut sound = raw.open(&self.seal, &mut self.nonce, &mut frames.plain);
@@ -66,11 +54,6 @@ impl SessionReader {
                 match peer.receive(epoch, &mut frames.whole, &mut blocks, &mut credits) {
                     ReceiveOutcome::Stale => break,
                     received => {
-                        if let Some(earliest) =
-                            earliest.filter(|it| !blocks.is_empty() && told.replace(*it) != Some(*it))
-                        {
-                            shared.sink.client_blocks_arrive(self.incarnation, earliest);
-                        }
                         if !blocks.is_empty() || !credits.is_empty() {
                             shared.sink.received(self.incarnation, &mut blocks, &credits);
                             blocks.clear();

@@ -3,7 +3,6 @@
 use super::LinkEvents;
 use super::admission::{ConnectionOrigin, INCARNATION_MAX, PeerRegistry};
 use super::client_cipher::ClientCipher;
-use super::clock::TransportClock;
 use super::config::{PeerAddr, TransportLimits};
 use super::handshake::{HandshakeFailure, HandshakeResult};
 use super::hello::{HandshakeError, HandshakeHello};
@@ -91,8 +90,6 @@ pub(super) struct TransportState {
     pub(super) mine: HandshakeHello,
     pub(super) secrets: Secrets,
     pub(super) limits: TransportLimits,
-    /// The node's clock.
-    pub(super) clock: TransportClock,
     pub(super) planted: PlantedMutant,
     pub(super) dialects: Vec<(&'static [u8], Kind)>,
     pub(super) client_cipher: Option<Arc<dyn ClientCipher>>,
@@ -217,7 +214,6 @@ impl TransportState {
             self.last_addresses.met(who.incarnation.node, sighting, listed_as.as_ref());
         }
         let reading = SessionReader {
-            arrivals: None,
             socket,
             seal,
             nonce: agreed.receive_nonce,

@@ -19,7 +19,6 @@ const LAYERS: &[(&str, u8)] = &[
     ("lsb", 0),
     ("image_file", 0),
     ("lifetime", 0),
-    ("stalls", 0),
     ("shared_tree", 0),
     ("settings", 0),
     ("text", 0),

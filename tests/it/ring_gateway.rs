@@ -24,8 +24,6 @@ enum Way {
     Newer,
     /// Disconnects when a push begins.
     GoesAtPush,
-    /// Answers a write only when the gateway has closed its side.
-    WaitsForClose,
 }
 
 /// The file as the first version has it.
@@ -58,7 +56,6 @@ fn serve(mut stream: TcpStream, way: Way) {
     while let Ok(read) = stream.read(&mut block) {
         if read == 0 || way == Way::Silent {
             if read == 0 {
-                let _ = stream.write_all(if way == Way::WaitsForClose { b"ERR saw the close\n" } else { b"" });
                 return;
             }
             continue;
@@ -83,11 +80,6 @@ fn serve(mut stream: TcpStream, way: Way) {
                     written
                 }
                 ParsedInput::Request(RingRequest::Push { .. }) if way == Way::GoesAtPush => return,
-                ParsedInput::Request(RingRequest::Push { .. } | RingRequest::Delete(_))
-                    if way == Way::WaitsForClose =>
-                {
-                    Ok(())
-                }
                 ParsedInput::Request(RingRequest::Status) if way == Way::GoesAtPush => Ok(()), // the reply is lost
                 ParsedInput::Request(RingRequest::Status) => stream.write_all(b"PORT x:1\nNEXT <unset>\nOK\n"),
                 ParsedInput::Request(RingRequest::Json(_)) => stream.write_all(b"ERR unknown FILE command\n"),
@@ -197,7 +189,10 @@ fn a_gateway_that_refuses_other_requests_is_alive() {
 }
 
 fn http(gateway: &Gateway, lines: &[&str]) -> String {
-    let (all, _) = say(gateway, format!("{}\r\nConnection: close\r\n\r\n", lines.join("\r\n")).as_bytes());
+    let (mut stream, mut all) = (TcpStream::connect(gateway.local_addr()).expect("connects"), Vec::new());
+    stream.set_read_timeout(Some(DEADLINE)).expect("is set");
+    stream.write_all(format!("{}\r\nConnection: close\r\n\r\n", lines.join("\r\n")).as_bytes()).expect("is said");
+    let _ = stream.read_to_end(&mut all); // a refusal may end with a reset
     String::from_utf8_lossy(&all).to_lowercase()
 }
 
@@ -248,16 +243,4 @@ fn a_push_behind_a_harmless_request_is_not_sent_twice() {
     let (all, _) = say(&gateway, b"NODE STATUS\nFILE PUSH 3 a\nabc");
     let text = String::from_utf8_lossy(&all);
     assert!(text.contains("not known whether"), "{text}");
-}
-
-#[test]
-fn the_node_learns_that_the_client_of_a_write_has_closed() {
-    let gateway = gateway(&[Way::WaitsForClose]);
-    for rest in ["Content-Length: 3\r\n\r\nabc", "Content-Length: 0\r\n\r\n", "\r\n"] {
-        let method = if rest.contains("Length") { "PUT" } else { "DELETE" };
-        let request = format!("{method} /files/a HTTP/1.1\r\nHost: localhost\r\n{rest}");
-        // On a busy machine, the gateway may refuse the request as held up.
-        let answer = || String::from_utf8_lossy(&say(&gateway, request.as_bytes()).0).into_owned();
-        crate::wait::state("the node's answer", answer, |answer| answer.contains("saw the close"));
-    }
 }

@@ -143,7 +143,7 @@ fn rm_folders(args: &RmArgs, target: &RingTarget<'_>) -> Result<(), CliError> {
         // An empty variable in a script must not empty the ring.
         let whole = || CliError::usage(format!("'{folder}' is the whole ring (nothing was done): name its folders"));
         let prefix = Some(folder_prefix(folder)?).filter(|prefix| !prefix.is_empty()).ok_or_else(whole)?;
-        // A held-up push of a new name is not in the list.
+        // An abandoned push of a new name is not in the list.
         target.well(target.client.barrier(Barrier { place: prefix.clone(), stops_new: true }))?;
         files.append(&mut Listed::in_folder(target, &prefix)?);
     }
@@ -206,7 +206,7 @@ pub(super) fn undo(args: &UndoArgs, terminal: &Terminal) -> Result<(), CliError>
 
 fn undo_folder(args: &UndoArgs, target: &RingTarget<'_>) -> Result<(), CliError> {
     let (prefix, listed) = (folder_prefix(&args.name)?, |(name, stat)| Listed { name, stat });
-    // A held-up deletion is not in the list.
+    // An abandoned deletion is not in the list.
     target.well(target.client.barrier(Barrier { place: prefix.clone(), stops_new: false }))?;
     let files: Vec<_> =
         target.well(target.client.list_deleted(&prefix).map(|row| Ok(listed(row?.into_stat()))).collect())?;

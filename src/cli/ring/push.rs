@@ -162,7 +162,7 @@ fn store(
     }
     if args.skip_stored {
         input = input.with_length().map_err(unreadable)?;
-        // A file that is skipped gets no new version, which would stop a held-up push of other bytes.
+        // A skipped file gets no new version, which would stop an abandoned push of other bytes.
         target.well(target.client.barrier(Barrier { place: name.as_str().into(), stops_new: false }))?;
         if let Some(stat) = stored_alike(target, &mut input, name).map_err(unreadable)? {
             let text = format!("{name} is stored already: version {}, {}", stat.version, copies_text(stat.copies));

@@ -1,8 +1,7 @@
 //! `nodewright ring push -r`: stores the files of folders that the ring does not have yet.
 //!
-//! Each push names the version that it replaces. So an attempt that was given up cannot replace a later version.
-//! A deleted name has no version, so such an attempt for a new name could bring back a deleted file. The command ends only
-//! when each node has run or dropped these attempts, and names them, because a proxy might keep one for longer.
+//! Each push names the version that it replaces. After an attempt without an answer, the command ends that attempt's session,
+//! and then reads whether it was done.
 
 use super::file_labels;
 use super::parallel::{self, Done, FolderArgs, Job, Share};
@@ -29,18 +28,6 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-
-/// A node drops its requests after a pause of 10 s. It then needs at most 8 s to place a file, and 8 s for the log.
-const LATE_MAX: Duration = Duration::from_secs(26);
-
-/// The attempts of one file that may still take effect.
-#[derive(Default)]
-struct Unanswered {
-    /// The last one's error. No later failure disproves it.
-    error: Option<ClientError>,
-    /// The end of the last one that needs only the absence of its name.
-    for_new_name: Option<Instant>,
-}
 
 /// A local file, or a folder that cannot be read.
 struct Found {
@@ -88,24 +75,20 @@ pub(super) fn run(
     for (path, name) in tops {
         let name = name.to_string_lossy();
         let place = if path.is_dir() { prefix_of(&name) } else { name.into() };
-        // A file that is skipped gets no new version, which would stop a held-up push of other bytes.
+        // A skipped file gets no new version, which would stop an abandoned push of other bytes.
         target.well(target.client.barrier(Barrier { place: place.clone(), stops_new: false }))?;
         compare(&place, &mut files, target)?;
     }
     target.terminal.progress_done();
     let stops = stop_requests(false)?;
-    let (late, repeated) = flume::bounded(files.len());
     let (unlabelled, replaced) = (OnceLock::new(), AtomicU64::new(0));
     let work = |file: &Found, share: &Share<'_>| {
-        let mut unanswered = Unanswered::default();
+        let mut unanswered = None;
         let done = store(&target.client, file, (&stops, timeout), share, (&mut unanswered, &unlabelled));
-        if let (Some(at), Ok(_)) = (unanswered.for_new_name, &done) {
-            let _ = late.send((at, file.name().into_owned())); // each file has a place
-        }
         if file.version.is_some() && matches!(done, Ok(Done::Changed(_))) {
             replaced.fetch_add(1, Ordering::Relaxed);
         }
-        done.map_err(|last| unanswered.error.unwrap_or(last))
+        done.map_err(|last| unanswered.unwrap_or(last))
     };
     let outcome = parallel::run((target, args), (&files, "stored"), || !stops.is_empty(), work);
     if let replaced @ 1.. = replaced.into_inner() {
@@ -114,14 +97,6 @@ pub(super) fn run(
     }
     if let Some(why) = unlabelled.get() {
         target.terminal.note(&format!("the ring has not taken the time and the mode of each file: {why}"));
-    }
-    let (times, names): (Vec<Instant>, Vec<String>) = repeated.drain().unzip();
-    if let Some(last) = times.into_iter().max() {
-        target.terminal.note(&format!(
-            "an attempt got no answer for {}. Waiting up to {LATE_MAX:?}, so that it cannot undo a later deletion",
-            names.join(", ")
-        ));
-        let _ = stops.recv_deadline(last + LATE_MAX); // Ctrl-C ends the wait
     }
     outcome
 }
@@ -185,13 +160,14 @@ fn compare(prefix: &str, files: &mut [Found], target: &RingTarget<'_>) -> Result
     Ok(())
 }
 
-/// Stores one file. `unlabelled` gets the first reason why only the bytes of a file were stored.
+/// Stores one file. `unanswered` gets the error of the last attempt with an unknown outcome, which no later failure
+/// disproves. `unlabelled` gets the first reason why only the bytes of a file were stored.
 fn store(
     client: &Client,
     file: &Found,
     (stops, timeout): (&flume::Receiver<()>, Duration),
     share: &Share<'_>,
-    (unanswered, unlabelled): (&mut Unanswered, &OnceLock<String>),
+    (unanswered, unlabelled): (&mut Option<ClientError>, &OnceLock<String>),
 ) -> Result<Done, ClientError> {
     let name = file.name.as_ref().map_err(|why| local(&file.path, why))?;
     let open =
@@ -230,8 +206,8 @@ fn store(
             Err(error) => error,
         };
         if error.effect() == Effect::Unknown {
-            unanswered.error = Some(error.clone());
-            unanswered.for_new_name = version.is_none().then(Instant::now).or(unanswered.for_new_name);
+            *unanswered = Some(error.clone());
+            client.settle_writes()?;
         }
         let is_conflict = error.code() == Some(ErrorCode::Conflict);
         if !(is_conflict || error.is_temporary()) || first_failure.get_or_insert_with(Instant::now).elapsed() >= timeout
@@ -244,12 +220,12 @@ fn store(
             match client.stat(name.as_str()) {
                 Ok(stat) if is_equal(&stat)? && is_readable(client, name, &stat)? => return skip(&stat, &labels),
                 // Another writer may have seen an unanswered attempt, so a repetition would undo that writer's work.
-                Ok(stat) if unanswered.error.is_some() && version != Some(stat.version) && !is_own(&stat)? => {
+                Ok(stat) if unanswered.is_some() && version != Some(stat.version) && !is_own(&stat)? => {
                     return Err(error);
                 }
                 Ok(stat) => version = Some(stat.version),
                 Err(gone) if gone.code() == Some(ErrorCode::NotFound) => {
-                    if unanswered.error.is_some() && (version.is_some() || may_be_deleted(client, name)) {
+                    if unanswered.is_some() && (version.is_some() || may_be_deleted(client, name)) {
                         return Err(error);
                     }
                     version = None;

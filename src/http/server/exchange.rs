@@ -60,9 +60,6 @@ pub(crate) enum AfterClose {
     Cancel,
     /// For a read: it gets a response if that begins within a second. So abandoned reads do not pile up.
     AnswerSoon,
-    /// The front watches the socket itself.
-    #[cfg(all(feature = "ring", feature = "http"))]
-    Answer,
 }
 
 impl AfterClose {
@@ -79,8 +76,6 @@ impl AfterClose {
                 socket.closes().await;
                 sleep(READ_AFTER_CLOSE).await;
             }
-            #[cfg(all(feature = "ring", feature = "http"))]
-            AfterClose::Answer => std::future::pending().await,
         }
     }
 
@@ -147,12 +142,13 @@ pub(crate) async fn serve<F: Future<Output = Response> + Send>(
 /// Like [`serve`], for a socket from which the bytes `said` were read already.
 #[cfg(all(feature = "ring", feature = "http"))]
 pub(crate) async fn serve_after<F: Future<Output = Response> + Send>(
-    socket: SharedSocket,
+    socket: Socket,
     said: Bytes,
     client: &Client,
     rules: ExchangeRules,
     answer: impl Fn(Request) -> F + Send,
 ) -> io::Result<()> {
+    let socket = SharedSocket::new(socket);
     let (read, write) = (socket.clone(), socket.clone());
     let guarded = ResetIfCut { socket, connection: &client.connection };
     let rewound = tokio::io::join(tokio::io::AsyncReadExt::chain(io::Cursor::new(said), read), write);

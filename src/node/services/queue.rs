@@ -3,7 +3,6 @@
 use super::ServiceCaller;
 use crate::id::{Incarnation, Kind};
 use crate::protocol::request::Request;
-use crate::stalls::stall_between;
 use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -32,11 +31,11 @@ pub(super) struct QueuedRequest {
     pub(super) deadline: Time,
 }
 
-/// Returns a request that starts `now`, whose timeout is shorter by any long wait.
+/// Returns a request that starts `now`, whose timeout is shorter by its wait.
 ///
 /// A handler passes the timeout on to its own calls, which must not outlast the caller either.
 pub(super) fn shortened(mut request: Request, deadline: Time, now: Time) -> Request {
-    request.timeout = request.timeout.saturating_sub(stall_between(deadline - request.timeout, now));
+    request.timeout = request.timeout.min(deadline.since(now));
     request
 }
 
@@ -180,7 +179,7 @@ mod tests {
         queue.push(request, None, caller, at(4));
         let next = queue.next(at(4)).unwrap();
         let left = [1, 7, 10].map(|now| started_at(next.request.clone(), next.deadline, at(now)).map(|it| it.timeout));
-        assert_eq!(left, [Some(timeout), Some(3 * SECOND), None]);
+        assert_eq!(left, [Some(9 * SECOND), Some(3 * SECOND), None]);
     }
 
     #[test]

@@ -224,6 +224,9 @@ pub const KEY_REUSED: &str = "the idempotency key was used for another request i
 /// The text of [`CallError::Refused`](crate::error::CallError) for a late copy of a write with one of [`NumberedKeys`].
 pub const KEY_SUPERSEDED: &str = "a later write of this client has replaced the outcome of this numbered key (nothing \
                                   was changed now): read to learn whether the write was done before";
+/// The text of [`CallError::Refused`](crate::error::CallError) for a new idempotency key while the table of keys is full.
+pub(crate) const KEYS_FULL: &str = "too many idempotency keys were used lately, and none may be forgotten yet (nothing \
+                                    was changed): repeat the request later, or send it without a key";
 /// The text of [`CallError::Refused`](crate::error::CallError) for a command whose [`FencingToken`] is outdated.
 pub const LOCK_LOST: &str = "the lock of this fencing token has ended (nothing was changed): take the lock again";
 /// Maximum number of replicas in a group.

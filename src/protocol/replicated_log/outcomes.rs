@@ -65,7 +65,12 @@ impl NumberedKeys {
 
     /// Starts the keys of a new client.
     pub fn new(random: u64) -> Self {
-        NumberedKeys { last: Self::MARK << 96 | u128::from(random) << 32 }
+        NumberedKeys { last: Self::key(random, 0) }
+    }
+
+    /// Returns the key with this number of the client that has drawn `random`.
+    pub(crate) fn key(random: u64, number: u32) -> IdempotencyKey {
+        Self::MARK << 96 | u128::from(random) << 32 | u128::from(number)
     }
 
     /// Returns the next key; `None` if the numbers are used up.
@@ -105,10 +110,7 @@ impl KeyRefusal {
             KeyRefusal::OtherRequest => super::KEY_REUSED,
             KeyRefusal::Fenced => super::LOCK_LOST,
             KeyRefusal::Superseded => super::KEY_SUPERSEDED,
-            KeyRefusal::Full => {
-                "too many idempotency keys were used lately, and none may be forgotten yet (nothing was \
-                 changed): repeat the request later, or send it without a key"
-            }
+            KeyRefusal::Full => super::KEYS_FULL,
         }
     }
 }

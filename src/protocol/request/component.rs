@@ -9,13 +9,11 @@ use super::{
     lane_for,
 };
 use crate::component::{
-    Answers, Context, Input, Inspection, Manifest, Members, MessagesArrive, NetComponent, PeerChange, PeerRole, Reply,
-    RestartPolicy, RunMode, To,
+    Answers, Context, Input, Inspection, Manifest, Members, NetComponent, PeerChange, PeerRole, Reply, RestartPolicy,
+    RunMode, To,
 };
 use crate::error::{CallError, Fault};
-use crate::event::EventType;
 use crate::id::{Incarnation, Kind};
-use crate::stalls::stall_between;
 use crate::time::Time;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -41,8 +39,6 @@ pub struct Requests {
 /// A peer's share of the limits.
 #[derive(Default)]
 struct PeerUsage {
-    /// Of a client: the earliest time at which its next request has reached this machine.
-    arrival: Option<Time>,
     asked: usize,
     serving: usize,
     unacknowledged: u64,
@@ -232,16 +228,11 @@ impl Requests {
                 let max = self.config.unacknowledged_bytes_max;
                 let unacknowledged = self.linked(from).map_or(u64::MAX, |linked| linked.unacknowledged);
                 let timeout = Duration::from_millis(u64::from(within_ms));
-                // The client may have given up while its request waited, and a late write could undo its newer ones.
-                let arrival: Option<Time> = self.linked(from).and_then(|linked| linked.arrival);
-                let waited: Duration = arrival.map_or(Duration::ZERO, |arrival| stall_between(arrival, cx.now()));
                 if unacknowledged > 2 * max {
                     self.counts.dropped += 1; // The peer keeps sending requests without reading the replies.
-                } else if unacknowledged > max || !waited.is_zero() && waited >= timeout {
-                    // A client that still waits may try again, because nothing was done.
+                } else if unacknowledged > max {
                     self.answer(from, id, ReplyStatus::Busy, &[], cx);
                 } else {
-                    let timeout = timeout - waited;
                     self.serve(id, Request { from, kind, version, params, body, timeout }, cx);
                 }
             }
@@ -310,7 +301,6 @@ impl NetComponent for Requests {
             run_mode: RunMode::Inline,
             restart_policy: RestartPolicy::RestartNode,
             wants_credit: true,
-            subscribes: vec![EventType::of::<MessagesArrive>()],
             guarantee: "a request is done at most once and its answer says whether it was: done, refused (not done), \
                         or unknown (timed out, failed, the peer ended); no detector and no majority needed",
             memory_ceiling: Some(|peers| {
@@ -332,13 +322,6 @@ impl NetComponent for Requests {
             Input::Credit { incarnation, bytes } => {
                 if let Some(linked) = self.linked(incarnation) {
                     linked.unacknowledged = linked.unacknowledged.saturating_sub(bytes);
-                }
-            }
-            Input::Event(event) => {
-                if let Some(MessagesArrive { from, earliest }) = event.get()
-                    && let Some(linked) = self.linked(*from)
-                {
-                    linked.arrival = Some(*earliest);
                 }
             }
             Input::Started(start) => self.awaited.started(start),

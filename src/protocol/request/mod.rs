@@ -7,7 +7,6 @@
 //! - *At most once*: links deliver exactly once between two incarnations, and requests are not retried automatically.
 //! - *Always completes*: a request ends at its deadline at the latest. The deadline uses the local clock, so it
 //!   is independent of the peer.
-//! - *No late start for clients*: the time in which a node has stood still counts towards a client's timeout.
 //! - *No order*: two requests to one peer may be answered in any order.
 //!
 //! Short requests (health, counters) are handled by an [`InlineHandler`] as soon as they arrive.

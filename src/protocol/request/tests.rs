@@ -269,22 +269,6 @@ fn what_is_short_is_answered_in_place() {
 }
 
 #[test]
-fn the_time_for_which_a_request_has_waited_counts_towards_its_timeout() {
-    let status = |driven: &mut TestDriver<Requests>| outcomes(&request(driven, client(), 1, "echo"))[0].2.clone();
-    let arrive =
-        |earliest: Duration| component::MessagesArrive { from: client(), earliest: crate::time::Time::ZERO + earliest };
-    let mut driven = linked(config());
-    driven.event(arrive(Duration::ZERO));
-    driven.run_for(TIMEOUT * 10);
-    assert_eq!([status(&mut driven), status(&mut driven)], [ReplyStatus::Busy, ReplyStatus::Busy]);
-
-    driven.event(arrive(TIMEOUT * 10));
-    assert_eq!(status(&mut driven), ReplyStatus::Done);
-    driven.pause(Duration::from_secs(3));
-    assert_eq!(called(request(&mut driven, client(), 2, "slow")).1.timeout, Duration::from_secs(2));
-}
-
-#[test]
 fn what_is_long_is_answered_by_a_component() {
     let mut driven = linked(config());
     let (to, asked, token) = called(request(&mut driven, beta(), 7, "slow"));

@@ -5,7 +5,6 @@ use super::super::failover_read::FailoverRead;
 use super::error::{S3Error, S3Result};
 use super::payload::{Payload, Sums};
 use super::xml::{self, Element};
-use crate::service::ring::client::{CLOSE_FOLLOWS, FIRST_MOMENT};
 use axum::body::Body;
 use bytes::Bytes;
 use std::time::Duration;
@@ -34,8 +33,6 @@ pub(super) struct Incoming<'b> {
     size: u64,
     /// By how much the client is behind its lowest rate.
     delay: Duration,
-    /// How long the first batch took. Only then does a node learn of the write.
-    first_wait: Option<Duration>,
     /// `None` after the last batch.
     payload: Option<Box<Payload>>,
 }
@@ -48,13 +45,7 @@ pub(super) struct Batch {
 
 impl<'b> Incoming<'b> {
     pub(super) fn new(source: Source<'b>, payload: Payload) -> Self {
-        Incoming {
-            source,
-            size: payload.size(),
-            delay: Duration::ZERO,
-            first_wait: None,
-            payload: Some(payload.into()),
-        }
+        Incoming { source, size: payload.size(), delay: Duration::ZERO, payload: Some(payload.into()) }
     }
 
     /// Returns the length of the whole content, in bytes.
@@ -90,11 +81,6 @@ impl<'b> Incoming<'b> {
             (has_ended, bytes) = (input.is_none(), bytes + input.as_ref().map_or(0, Bytes::len));
             inputs.extend(input);
         }
-        // The client may have given up and written the key again, and its close ends this request.
-        let is_held_up = *self.first_wait.get_or_insert(began.elapsed()) > FIRST_MOMENT;
-        if has_ended && is_held_up && matches!(self.source, Source::Client(..)) {
-            tokio::time::sleep(CLOSE_FOLLOWS).await;
-        }
         let mut payload = self.payload.take().ok_or_else(|| S3Error::unavailable("the body has ended"))?;
         let check = move || -> S3Result<_> {
             let mut content = Vec::new();
@@ -117,16 +103,11 @@ impl<'b> Incoming<'b> {
         if self.size > xml::BYTES_MAX {
             return Err(S3Error::bad("MaxMessageLengthExceeded", format!("XML has at most {} bytes", xml::BYTES_MAX)));
         }
-        let (mut all, began) = (Vec::new(), Instant::now());
-        // No node learns of the request before its last batch.
-        self.first_wait = Some(Duration::ZERO);
+        let mut all = Vec::new();
         loop {
             let Batch { content, sums } = self.next().await?;
             content.iter().for_each(|bytes| all.extend_from_slice(bytes));
             if sums.is_some() {
-                if began.elapsed() > FIRST_MOMENT {
-                    tokio::time::sleep(CLOSE_FOLLOWS).await;
-                }
                 return Element::read(&all, name);
             }
         }
@@ -147,17 +128,6 @@ mod tests {
             runtime.block_on(incoming.next()).map(drop).map_err(|error| error.code)
         };
         assert_eq!([result(500), result(50_000)], [Err("RequestTimeout"), Ok(())]);
-    }
-
-    #[test]
-    fn a_body_that_began_late_waits_for_the_close_of_its_client() {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-        let mut body = Body::from("a");
-        let mut incoming = Incoming::new(Source::Client(&mut body, Duration::from_secs(30)), Payload::of_size(1));
-        incoming.first_wait = Some(2 * FIRST_MOMENT);
-        let began = Instant::now();
-        while runtime.block_on(incoming.next()).unwrap().sums.is_none() {}
-        assert!(began.elapsed() >= CLOSE_FOLLOWS);
     }
 
     #[test]

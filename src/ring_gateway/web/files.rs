@@ -3,11 +3,10 @@
 use super::super::bodies::{ResponseBody, json, streamed, whole};
 use super::super::failover_read::FailoverRead;
 use super::super::headers::{compare_time, describe, names, set};
-use super::super::node_request::{ask, send_last};
+use super::super::node_request::{ask, ask_line};
 use super::super::range::{ByteRange, wanted};
 use super::super::state::GatewayState;
 use super::problem::{GatewayProblem, HttpResult};
-use super::waiting::WaitingClient;
 use crate::service::ring::catalog::Description;
 use crate::service::ring::client::{FolderEntry, ListPage, ReadPosition};
 use crate::service::ring::name::{FileName, percent_decode};
@@ -120,26 +119,15 @@ fn headed(file: &Description, range: Option<ByteRange>, body: ResponseBody) -> R
 }
 
 /// Deletes a file. The log compares the version again, because a push may come between the check and the deletion.
-pub(super) async fn delete(
-    shared: &Arc<GatewayState>,
-    name: FileName,
-    headers: &HeaderMap,
-    mut client: WaitingClient<'_>,
-) -> HttpResult {
-    let prepared = client.prepare(async {
-        let expected = expected(shared, &name, headers).await?;
-        Ok::<_, GatewayProblem>((expected, shared.nodes.open(&mut shared.nodes.order(Some(&name))).await?))
-    });
-    let (expected, mut link) = prepared.await?;
-    let request = match expected {
+pub(super) async fn delete(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap) -> HttpResult {
+    let request = match expected(shared, &name, headers).await? {
         None => Line::Delete(name),
         Some(ExpectedVersion::Version(version)) => Line::DeleteIf { version, name },
         Some(ExpectedVersion::Nothing) => {
             return Err(GatewayProblem::new(StatusCode::NOT_FOUND, "no_file", "file not found"));
         }
     };
-    link.close_with(client.confirm().await?);
-    let line = send_last(&shared.nodes, &mut link, &request, format!("{request}\n").as_bytes()).await?.concat();
+    let line = ask_line(&shared.nodes, &request).await?;
     Ok(json(StatusCode::OK, &json!({ "version": version(&line)? })))
 }
 

@@ -3,7 +3,6 @@
 use super::super::state::GatewayState;
 use super::problem::{GatewayProblem, HttpResult};
 use super::routes;
-use super::waiting::WaitingClient;
 use crate::http::server::auth::AccessError;
 use crate::http::server::connections::AcceptedConnection;
 use crate::service::ring::text::ClientError;
@@ -18,7 +17,7 @@ use std::sync::Arc;
 pub(super) async fn answer(
     request: Request<Body>,
     key: &str,
-    (connection, client): (&AcceptedConnection, WaitingClient<'_>),
+    connection: &AcceptedConnection,
     shared: &GatewayState,
 ) -> HttpResult {
     let keyed = shared.with_key(key).ok_or(AccessError::WrongKey)?;
@@ -28,7 +27,7 @@ pub(super) async fn answer(
         Err(ClientError::Denied(_)) => return Err(AccessError::WrongKey.into()),
         Err(nobody) => return Err(nobody.into()),
     }
-    let mut response = routes::answer(request, client, &keyed).await.map_err(GatewayProblem::of_key)?;
+    let mut response = routes::answer(request, &keyed).await.map_err(GatewayProblem::of_key)?;
     let Some(cutoff) = keyed.cutoff(connection).map(Arc::new) else { return Ok(response) };
     // A mapped body no longer tells its length.
     if let Some(length) = response.body().size_hint().exact().filter(|length| *length > 0) {

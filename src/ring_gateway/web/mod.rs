@@ -25,7 +25,6 @@ mod keyed;
 mod problem;
 mod routes;
 mod upload;
-mod waiting;
 
 use super::bodies::ResponseBody;
 use super::state::GatewayState;
@@ -34,7 +33,6 @@ use crate::http::server::exchange::{self, AfterClose, ExchangeRules};
 use crate::http::server::listener::Client;
 use crate::http::server::origins;
 use crate::http::server::probes::Probe;
-use crate::http::server::shared_socket::SharedSocket;
 use crate::http::server::socket::Socket;
 use axum::body::Body;
 use bytes::Bytes;
@@ -42,8 +40,6 @@ use hyper::{Request, Response, StatusCode};
 use problem::{GatewayProblem, HttpResult};
 use std::io;
 use std::sync::Arc;
-use waiting::WaitingClient;
-pub(super) use waiting::run_step;
 
 /// Returns whether the first line is an HTTP request line, which ends in ` HTTP/1.` and a digit. The method does not
 /// matter, because a web page can choose any method for its own host name.
@@ -59,20 +55,14 @@ pub(super) async fn serve(socket: Socket, said: Bytes, client: &Client, shared: 
         head_timeout: shared.limits.head_timeout,
         idle_timeout: shared.limits.idle_timeout,
         write_timeout: shared.limits.stall_timeout,
-        // netcat closes its write side before the response arrives.
-        after_close: |_| AfterClose::Answer,
+        after_close: AfterClose::by_method,
     };
-    let socket = SharedSocket::new(socket);
-    let answer = |request| let_in(request, (client, &socket), shared);
-    exchange::serve_after(socket.clone(), said, client, rules, answer).await
+    let answer = |request| let_in(request, client, shared);
+    exchange::serve_after(socket, said, client, rules, answer).await
 }
 
 /// Answers a request, if its client may send one now.
-async fn let_in(
-    request: Request<Body>,
-    (client, socket): (&Client, &SharedSocket),
-    shared: &Arc<GatewayState>,
-) -> Response<Body> {
+async fn let_in(request: Request<Body>, client: &Client, shared: &Arc<GatewayState>) -> Response<Body> {
     // A busy gateway is alive, and a restart would break its transfers.
     if let Some(probe) = Probe::of(&request) {
         return routes::probe(probe, shared).map(Body::new);
@@ -81,15 +71,11 @@ async fn let_in(
         let why = "too many other requests are being answered: nothing was done, try again";
         return GatewayProblem::new(StatusCode::SERVICE_UNAVAILABLE, "connections", why).into_response().map(Body::new);
     };
-    respond(request, (client, socket), shared).await.map(|body| Body::new(in_progress.until_sent(body)))
+    respond(request, client, shared).await.map(|body| Body::new(in_progress.until_sent(body)))
 }
 
 /// Answers a request. Pages of an allowed origin are treated as programs of this machine, and may read the answer.
-async fn respond(
-    mut request: Request<Body>,
-    from: (&Client, &SharedSocket),
-    shared: &Arc<GatewayState>,
-) -> Response<ResponseBody> {
+async fn respond(mut request: Request<Body>, client: &Client, shared: &Arc<GatewayState>) -> Response<ResponseBody> {
     let page = shared.origins.find_with_links(request.headers());
     let mut response = match &page {
         Some(_) if origins::is_preflight(&request) => origins::preflight(request.headers()),
@@ -99,30 +85,26 @@ async fn respond(
                 request.headers_mut().remove("origin");
                 request.headers_mut().remove("sec-fetch-site");
             }
-            answer(request, from, shared).await.unwrap_or_else(GatewayProblem::into_response)
+            answer(request, client, shared).await.unwrap_or_else(GatewayProblem::into_response)
         }
     };
     shared.origins.expose(response.headers_mut(), page, "ETag, X-Version, Content-Range");
     response
 }
 
-async fn answer(
-    request: Request<Body>,
-    (client, socket): (&Client, &SharedSocket),
-    shared: &Arc<GatewayState>,
-) -> HttpResult {
+async fn answer(request: Request<Body>, client: &Client, shared: &Arc<GatewayState>) -> HttpResult {
     if !shared.rates.allows(client.address.ip()) {
         let why = format!("more than {} requests a second", shared.limits.requests_per_second);
         return Err(GatewayProblem::new(StatusCode::TOO_MANY_REQUESTS, "rate", why));
     }
-    let (token, waiting) = (shared.token.as_ref(), WaitingClient::new(socket));
+    let token = shared.token.as_ref();
     let by_token = auth::admit(token, request.headers());
     let Some(text) = auth::key_in(token, request.headers()).filter(|_| token.is_some() || by_token.is_ok()) else {
         by_token?;
-        return routes::answer(request, waiting, shared).await;
+        return routes::answer(request, shared).await;
     };
     let key = text.to_owned();
-    keyed::answer(request, &key, (&client.connection, waiting), shared).await
+    keyed::answer(request, &key, &client.connection, shared).await
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use super::super::bodies::{ResponseBody, discard, json, whole};
 use super::super::node_request::{ask, ask_line};
 use super::super::state::GatewayState;
 use super::problem::{GatewayProblem, HttpResult};
-use super::waiting::WaitingClient;
 use super::{files, upload};
 use crate::http::server::meaning::{self, OtherMeaning};
 use crate::http::server::probes::Probe;
@@ -16,11 +15,7 @@ use hyper::{Method, Request, StatusCode, header};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
-pub(super) async fn answer(
-    request: Request<Body>,
-    client: WaitingClient<'_>,
-    shared: &Arc<GatewayState>,
-) -> HttpResult {
+pub(super) async fn answer(request: Request<Body>, shared: &Arc<GatewayState>) -> HttpResult {
     let uri = request.uri().clone();
     let path = uri.path();
     let method = request.method().clone();
@@ -35,8 +30,8 @@ pub(super) async fn answer(
         let name = name(text)?;
         return match method {
             Method::GET | Method::HEAD => files::get(shared, name, &request.into_parts().0).await,
-            Method::PUT | Method::POST => upload::put(shared, name, request, client).await,
-            Method::DELETE => files::delete(shared, name, &request.into_parts().0.headers, client).await,
+            Method::PUT | Method::POST => upload::put(shared, name, request).await,
+            Method::DELETE => files::delete(shared, name, &request.into_parts().0.headers).await,
             _ => Err(not_allowed("GET, HEAD, PUT, POST, DELETE")),
         };
     }
@@ -56,7 +51,7 @@ pub(super) async fn answer(
         "/api/upload" | "/file/push" if method == Method::POST || method == Method::PUT => {
             let given = request.headers().get("x-filename").map(|value| value.as_bytes().to_vec());
             let missing = || GatewayProblem::new(StatusCode::BAD_REQUEST, "name", "the header X-Filename is missing");
-            upload::put(shared, of_bytes(&given.ok_or_else(missing)?)?, request, client).await
+            upload::put(shared, of_bytes(&given.ok_or_else(missing)?)?, request).await
         }
         "/network/heal" if method == Method::POST => {
             meaning::check_unconditional(request.headers())?;

@@ -7,9 +7,8 @@ use super::super::options::GatewayLimits;
 use super::super::state::GatewayState;
 use super::files::{expected, stat, tag};
 use super::problem::{GatewayProblem, HttpResult};
-use super::waiting::WaitingClient;
 use crate::service::ring::catalog::Labels;
-use crate::service::ring::client::{FIRST_MOMENT, broken, frame_head};
+use crate::service::ring::client::{broken, frame_head};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::{PushReceipt, accepted};
 use crate::service::ring::text::json::{LabelledPush, labels_line};
@@ -21,37 +20,31 @@ use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Request, StatusCode};
 use serde_json::json;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-pub(super) async fn put(
-    shared: &Arc<GatewayState>,
-    name: FileName,
-    request: Request<Body>,
-    client: WaitingClient<'_>,
-) -> HttpResult {
+/// A body without a declared length becomes a stream unless it ends within this time.
+const HOLD_TIME: Duration = Duration::from_millis(500);
+
+pub(super) async fn put(shared: &Arc<GatewayState>, name: FileName, request: Request<Body>) -> HttpResult {
     let (head, mut body) = request.into_parts();
-    let answer = store(shared, name, (&head.headers, &mut body), client).await;
+    let answer = store(shared, name, (&head.headers, &mut body)).await;
     if answer.is_err() {
         discard(Request::from_parts(head, body)).await;
     }
     answer
 }
 
-async fn store(
-    shared: &Arc<GatewayState>,
-    name: FileName,
-    (headers, body): (&HeaderMap, &mut Body),
-    mut client: WaitingClient<'_>,
-) -> HttpResult {
+async fn store(shared: &Arc<GatewayState>, name: FileName, (headers, body): (&HeaderMap, &mut Body)) -> HttpResult {
     check_plain(headers)?;
     let labels = kept_headers(headers)?;
     let Prepared { expected, size, early, is_new, may_be_empty, mut link } =
-        client.prepare(prepare(shared, &name, headers, body)).await?;
+        prepare(shared, &name, headers, body).await?;
     let (line, end) = match labels == Labels::default() {
         true => (Line::push(name.clone(), size, expected), String::new()),
         false => (Line::PushLabelled(LabelledPush::of_file(name.clone(), size, expected)), labels_line(&labels)),
     };
-    let pushed = push(&mut link, (&line, &end), (early, body, &client), may_be_empty, &shared.limits).await?;
+    let pushed = push(&mut link, (&line, &end), (early, body), may_be_empty, &shared.limits).await?;
     let PushReceipt { size, root, version, copies, durability, .. } = pushed;
     let told = json!({
         "name": name.as_str(), "size": size, "root": root, "version": version, "copies": copies,
@@ -174,8 +167,7 @@ fn declared(headers: &HeaderMap, body: &Body) -> Result<Option<u64>, GatewayProb
 
 /// Reads the start of a body without a declared length. Also returns the length, if the body ends soon.
 async fn hold(body: &mut Body, limits: &GatewayLimits) -> Result<(Option<u64>, Bytes), ClientError> {
-    // Only a node can tell whether a slow upload was overtaken, so it must know of the upload in time.
-    let (mut held, until) = (BytesMut::new(), Instant::now() + FIRST_MOMENT / 2);
+    let (mut held, until) = (BytesMut::new(), Instant::now() + HOLD_TIME);
     while held.len() <= limits.unsized_body_bytes
         && let Ok(more) = timeout_at(until, next(body, limits.stall_timeout)).await
     {
@@ -191,7 +183,7 @@ async fn hold(body: &mut Body, limits: &GatewayLimits) -> Result<(Option<u64>, B
 async fn push(
     link: &mut NodeConnection,
     (line, end): (&Line, &str),
-    (mut held, body, client): (Bytes, &mut Body, &WaitingClient<'_>),
+    (mut held, body): (Bytes, &mut Body),
     may_be_empty: bool,
     limits: &GatewayLimits,
 ) -> Result<PushReceipt, ClientError> {
@@ -201,7 +193,6 @@ async fn push(
     if !is_stream && line.body() == 0 {
         return match next(body, limits.stall_timeout).await? {
             None => {
-                link.close_with(client.confirm().await?);
                 link.say(format!("{line}\n{end}")).await.map_err(lost)?;
                 PushReceipt::read(&link.reply(line, limits.answer_timeout).await?)
             }
@@ -238,7 +229,6 @@ async fn push(
     if got < size {
         return Err(ClientError::Local(format!("the body is shorter than it should be: {got} of {size} bytes")));
     }
-    link.close_with(client.confirm().await?);
     let last = if is_stream { frame_head(0).into() } else { held };
     link.say([&last[..], end.as_bytes()].concat()).await.map_err(lost)?;
     PushReceipt::read(&link.reply(line, limits.answer_timeout).await?)

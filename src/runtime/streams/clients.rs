@@ -8,14 +8,10 @@
 
 use super::super::active_incarnation::ActiveIncarnation;
 use super::super::counters::count;
-use super::super::outbox::tag;
 use super::{StreamEnd, StreamKey, StreamMap};
-use crate::component::{ChunksArrive, ErasedInput, StreamId, StreamInput, StreamOp};
+use crate::component::{StreamInput, StreamOp};
 use crate::connection_limit::ConnectionId;
-use crate::event::{AnyEvent, EventType};
 use crate::id::Kind;
-use crate::time::Time;
-use crate::transport::arrivals::{Arrivals, LOOK_EVERY};
 use crate::transport::{ClientConnection, PlainBytes, send_at_once};
 use bytes::{Buf, Bytes};
 use std::io::{self, Read, Write};
@@ -147,7 +143,7 @@ impl ActiveIncarnation {
             let mut table = live.streams.table();
             if table.ends.contains_key(&key)
                 && let Err(error) = connection.and_then(|socket| {
-                    live.adopt(&mut table, key, ClientConnection { socket, session: None, arrivals: None }, Vec::new())
+                    live.adopt(&mut table, key, ClientConnection { socket, session: None }, Vec::new())
                 })
             {
                 live.cut_stream(&mut table, key, &format!("{address}: {error}"));
@@ -186,14 +182,11 @@ impl ActiveIncarnation {
         &self,
         key: StreamKey,
         id: ConnectionId,
-        mut connection: ClientConnection,
+        connection: ClientConnection,
         first: Vec<u8>,
     ) -> io::Result<ClientEnd> {
-        // Only these components need a reader that wakes while its client is idle.
-        let subscribes: bool = self.manifest(key.0).subscribes.contains(&EventType::of::<ChunksArrive>());
-        connection.arrivals.take_if(|_| !subscribes);
         connection.socket.set_nonblocking(false)?;
-        connection.socket.set_read_timeout(connection.arrivals.map(|_| LOOK_EVERY))?;
+        connection.socket.set_read_timeout(None)?;
         connection.socket.set_write_timeout(Some(WRITE_TIMEOUT))?;
         socket2::SockRef::from(&connection.socket).set_linger(Some(Duration::ZERO))?;
         connection.socket.set_nodelay(true)?;
@@ -294,14 +287,6 @@ impl ActiveIncarnation {
         true
     }
 
-    fn chunks_arrive(&self, key: StreamKey, earliest: Time) {
-        let table = self.streams.table();
-        if table.ends.contains_key(&key) {
-            let event = ChunksArrive { stream: StreamId(tag(key.1.0, 0)), earliest };
-            self.mailboxes[key.0].queue(ErasedInput::Event(AnyEvent::new(event)));
-        }
-    }
-
     fn client_cut(&self, key: StreamKey, error: &io::Error) {
         self.cut_stream(&mut self.streams.table(), key, &error.to_string());
     }
@@ -326,7 +311,6 @@ fn read_loop(
 ) {
     // Only an accepted connection comes with first bytes.
     let (socket, is_accepted) = (&connection.socket, !first.is_empty());
-    let (mut arrivals, mut told): (Option<Arrivals>, Option<Time>) = (connection.arrivals, None);
     let mut connection = PlainBytes(socket, connection.session.as_deref());
     let mut buffer = Vec::new();
     while let Some(granted) = credit.wait() {
@@ -342,11 +326,8 @@ fn read_loop(
         } else {
             Ok(first.split_to(wanted.min(first.len())))
         };
-        let earliest: Option<Time> = arrivals.map(Arrivals::earliest);
-        // The look comes before the component can answer, so it succeeds for each client that waits for its answers.
-        arrivals.iter_mut().for_each(|it| it.look(|| first.is_empty() && connection.is_empty()));
         let Some(live) = live.upgrade() else { return };
-        // The system delivers the bytes before a reset at any later time. Their client may have written newer data since.
+        // The system delivers the bytes before a reset at any later time. Their client has gone.
         if is_accepted && let Ok(Some(error)) = socket.take_error() {
             return live.client_cut(key, &error);
         }
@@ -354,14 +335,11 @@ fn read_loop(
             Ok(chunk) if chunk.is_empty() => return live.client_finished(key, true),
             Ok(chunk) => {
                 credit.take(chunk.len() as u64);
-                if let Some(earliest) = earliest.filter(|it| told.replace(*it) != Some(*it)) {
-                    live.chunks_arrive(key, earliest);
-                }
                 if !live.client_input(key, StreamInput::Chunk(chunk)) {
                     return;
                 }
             }
-            Err(error) if matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock) => {}
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return live.client_cut(key, &error),
         }
     }

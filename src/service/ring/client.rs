@@ -14,10 +14,6 @@ use std::time::Duration;
 
 /// Delay before all nodes are tried again.
 pub(crate) const AGAIN_AFTER: Duration = Duration::from_millis(200);
-/// A client that closes within this time after the start of a write has not given up, and a gateway has not held it up.
-pub(crate) const FIRST_MOMENT: Duration = Duration::from_secs(1);
-/// After an outage, the close of a client follows its last bytes by a round trip.
-pub(crate) const CLOSE_FOLLOWS: Duration = Duration::from_secs(1);
 
 /// Size of the buffers for bodies, in bytes.
 pub(crate) const BLOCK_BYTES: usize = 256 << 10;

@@ -7,6 +7,7 @@ mod meanings;
 mod output;
 mod pauses;
 mod receipts;
+mod sessions;
 mod store_folders;
 mod transfers;
 

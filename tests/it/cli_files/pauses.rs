@@ -1,8 +1,7 @@
 //! Requests that wait in the sockets of a paused server.
 
 use super::Desk;
-use crate::cli_serving::{Server, Site};
-use crate::process::Port;
+use crate::cli_serving::Server;
 use nodewright::ring::Client;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use std::io::{Read, Write};
@@ -13,7 +12,7 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn stop(server: &Server) {
+pub(super) fn stop(server: &Server) {
     let pid = Pid::from_child(&server.0);
     kill_process(pid, Signal::STOP).expect("it runs");
     waitpid(Some(pid), WaitOptions::UNTRACED).expect("it stops");
@@ -31,85 +30,12 @@ fn while_paused(server: &Server, act: impl FnOnce()) {
 fn a_ring_drops_the_requests_that_were_given_up() {
     let desk = Desk::new();
     let connected = Client::new([desk.ring.to_string()]).timeout(SECOND);
-    crate::wait::eventually("the client has a connection", || connected.stat("note").is_ok());
+    crate::wait::eventually("the client has a session", || connected.push("other", "").is_ok());
     while_paused(&desk.servers[0], || {
         assert!(connected.delete("note").is_err());
-        desk.check("echo late > late; ring push late --name note --timeout 1s", 3, "not known");
+        desk.check("echo late > late; ring push late --name note --timeout 1s", 4, "nothing was done");
     });
     desk.check("ring pull note --output -", 0, "kept");
-}
-
-/// Gives a stopped server a moment of processor time now and then, as on a machine that swaps. No gap is a pause.
-fn starve(server: &Server, rounds: usize) {
-    for _ in 0..rounds {
-        kill_process(Pid::from_child(&server.0), Signal::CONT).expect("it runs");
-        sleep(Duration::from_micros(50));
-        stop(server);
-        sleep(SECOND * 7 / 10);
-    }
-}
-
-#[test]
-fn a_node_that_wakes_slowly_starts_no_call_after_its_timeout() {
-    use nodewright::{NodeClient, Security};
-    let (site, port) = (Site::new(), Port::keep());
-    let server = site.start(&format!("cloud serve --dir n --listen {}", port.address));
-    site.until(&format!("cloud call CreateCollection --data notes --at {}", port.address), 0, "");
-    let connect = || NodeClient::connect([port.address.to_string()], Security::LoopbackOnly).unwrap();
-    let add = |client: &mut NodeClient| client.send_data_with_params(b"{}", "AddDocument", &[("collection", "notes")]);
-    let count = || {
-        let all = connect().send_data(b"notes", "ReadCollection").unwrap();
-        serde_json::from_slice::<Vec<serde_json::Value>>(&all).unwrap().len()
-    };
-    let (mut idle, late) = (connect().timeout(2 * SECOND), [(); 40].map(|()| connect().timeout(2 * SECOND)));
-    stop(&server);
-    std::thread::scope(|scope| {
-        late.into_iter().for_each(|mut client| _ = scope.spawn(move || add(&mut client)));
-    });
-    sleep(SECOND);
-    starve(&server, 4);
-    kill_process(Pid::from_child(&server.0), Signal::CONT).unwrap();
-    sleep(3 * SECOND);
-    assert!(count() == 0, "calls were begun after their timeout");
-    crate::wait::eventually("the idle client is served", || add(&mut idle).is_ok());
-}
-
-#[test]
-fn a_ring_node_that_wakes_slowly_undoes_no_newer_write() {
-    let (site, ports) = (Site::new(), [(); 3].map(|()| Port::keep()));
-    let nodes = ports.each_ref().map(|port| port.address.to_string());
-    let serve = |n: usize| format!("ring serve --dir n{n} --listen {} --peers {}", nodes[n], nodes.join(","));
-    let servers = [0, 1, 2].map(|n| site.start(&serve(n)));
-    let ask = |request: String| {
-        let mut stream = TcpStream::connect(&nodes[0]).expect("it listens");
-        stream.write_all(request.as_bytes()).and_then(|()| stream.shutdown(Shutdown::Write)).expect("is sent");
-        stream
-    };
-    let names = Vec::from_iter((0..60).map(|n| format!("f{n}")));
-    let others = Client::new(nodes[1..].to_vec());
-    let push_all = |text: &str| {
-        for name in &names {
-            crate::wait::eventually("the push succeeds", || others.push(name, text).is_ok());
-        }
-    };
-    push_all("old");
-    site.until(&format!("ring pull f0 --output - --at {}", nodes[0]), 0, "old");
-
-    stop(&servers[0]);
-    let given_up = Vec::from_iter(names.iter().map(|name| ask(format!("FILE DELETE {name}\n"))));
-    sleep(3 * SECOND);
-    push_all("new");
-    starve(&servers[0], 4);
-    kill_process(Pid::from_child(&servers[0].0), Signal::CONT).expect("it runs");
-
-    let answers = given_up.into_iter().map(|stream| std::io::read_to_string(stream).unwrap_or_default());
-    assert_eq!(answers.filter(|answer| answer.contains("OK")).count(), 0, "deletions were done");
-    for name in &names {
-        crate::wait::eventually("the new file is there", || others.stat(name).is_ok());
-    }
-    crate::wait::eventually("a new request is done", || {
-        std::io::read_to_string(ask("FILE DELETE f0\n".into())).is_ok_and(|answer| answer.contains("OK"))
-    });
 }
 
 #[test]
@@ -237,14 +163,6 @@ fn a_late_attempt_of_a_folder_push_replaces_no_newer_file() {
 }
 
 #[test]
-fn a_folder_push_outwaits_an_attempt_that_could_undo_a_deletion() {
-    let desk = Desk::new();
-    let (proxy, began) = (keeping_a_push(desk.ring, Arc::default(), None), std::time::Instant::now());
-    desk.check(&format!("mkdir f; echo a > f/a; nodewright ring push -r f --at {proxy}"), 0, "no answer for f/a");
-    assert!(began.elapsed() > 10 * SECOND, "a node survives a pause of that length with its requests");
-}
-
-#[test]
 fn a_folder_push_does_not_undo_what_has_followed_its_unanswered_attempt() {
     let desk = Desk::new();
     for (later, status, text) in [("ring push note --name f/a", 0, "kept"), ("ring rm f/a", 5, "not found")] {
@@ -311,7 +229,7 @@ fn rows_that_are_appended_after_the_check_of_a_table_are_refused() {
 }
 
 #[test]
-fn a_command_that_decides_by_a_read_stops_held_up_writes_first() {
+fn a_command_that_decides_by_a_read_stops_abandoned_writes_first() {
     let desk = Desk::new();
     desk.check("mkdir f; echo a > f/a; ring push -r f", 0, "1 file");
     let (proxy, ring) = (TcpListener::bind("127.0.0.1:0").unwrap(), desk.ring);

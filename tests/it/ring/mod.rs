@@ -5,7 +5,6 @@ mod cluster;
 mod faults;
 mod folders;
 mod interrupted;
-mod late_writes;
 mod members;
 mod old_verbs;
 mod separate;

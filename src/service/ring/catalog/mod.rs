@@ -38,8 +38,8 @@
 //!
 //! - `apply` compares and decides, so no member reads and retries. It uses no local setting: the time for undo is part of
 //!   each command, and the budget is a limit of the log.
-//! - Commands need no idempotency key. A push is stored at most once, because its `Store` ends it.
-//! - A client's command is [guarded](Command::Guarded), so that it cannot arrive behind the client's next one and undo that.
+//! - A push is stored at most once, because its `Store` ends it. Idempotency keys only order the writes of a client's session.
+//! - A client's command is [guarded](Command::Guarded), so that a node can stop repeating it when the client has gone.
 //! - Extents are apart from contents. A move or a verdict then costs the same in a file of 10,000 extents.
 //! - A backup [holds](Command::Hold) the contents of its moment. Their extents stay, so repairs and drains cover them.
 //! - Clocks end only the time for undo, holds, and idle uploads. No clock costs the current content of a file.

@@ -12,7 +12,6 @@ use super::disk_watch::DiskWatch;
 use super::env::{Env, Shared, TIMEOUT, time_for, unavailable};
 use super::fetches::{Fetches, Reason};
 use super::file_commands::FileCommands;
-use super::guard::Verdict;
 use super::json_commands::JsonCommands;
 use super::keys::Keys;
 use super::memory::MEMORY_BYTES_MAX;
@@ -28,8 +27,8 @@ use super::signal::{Asker, ClientId, Decided, Delivery, Failure, Found, Host, Si
 use super::steward::Steward;
 use super::view::RingView;
 use crate::component::{
-    Answers, Call, ChunksArrive, Context, Input, Inspection, Manifest, NetComponent, PeerChange, PeerRole, Reply,
-    RestartPolicy, Zones,
+    Answers, Call, Context, Input, Inspection, Manifest, NetComponent, PeerChange, PeerRole, Reply, RestartPolicy,
+    Zones,
 };
 use crate::error::{CallError, Fault};
 use crate::event::{AnyEvent, EventType};
@@ -103,8 +102,6 @@ struct Machines {
     /// The number of requests of members that this node's store had no time or memory for.
     refused: u64,
     is_reading_overview: bool,
-    /// The refused attempts that wait for a verdict; at most one of each client.
-    overtaken: Vec<Signal>,
     /// This node has applied its own removal from the log.
     is_removed: bool,
     is_fenced: bool,
@@ -364,8 +361,7 @@ impl Machines {
 
     fn decided(&mut self, asker: Asker, decided: Decided, env: Own<'_, '_, '_>) {
         if let Ok((_, index)) = &decided {
-            env.it.clients.saw(*index);
-            asker.client().into_iter().for_each(|id| env.it.clients.wrote(id, *index));
+            env.it.seen = env.it.seen.max(*index);
         }
         match asker {
             Asker::Push(id, number, _) => self.pushes.decided(id, number, decided, env),
@@ -387,7 +383,7 @@ impl Machines {
     }
 
     fn found(&mut self, asker: Asker, found: Found, env: Own<'_, '_, '_>) {
-        found.iter().for_each(|(_, applied)| env.it.clients.saw(*applied));
+        found.iter().for_each(|(_, applied)| env.it.seen = env.it.seen.max(*applied));
         if let Some((Answer::Overview(overview), applied)) = &found {
             env.it.topology.update(overview, *applied);
             self.default_copies.advance(env);
@@ -417,14 +413,10 @@ impl Machines {
             Signal::Timer(Timer::Watch) => self.reconciler.watch(env),
             Signal::Decided(asker, decided) => self.decided(asker, decided, env),
             Signal::Overtaken(asker, attempt, seen) => {
-                match asker.client().map(|id| env.it.clients.judge(id, &attempt, seen)) {
-                    Some(Verdict::Repeat) => env.attempt(attempt.next(seen), asker),
-                    Some(Verdict::Wait) => self.overtaken.push(Signal::Overtaken(asker, attempt, seen)),
-                    _ => self.decided(asker, Err(Failure::Overtaken), env),
+                match asker.client().is_some_and(|id| env.it.clients.is_open(id)) {
+                    true => env.attempt(attempt.next(seen), asker),
+                    false => self.decided(asker, Err(Failure::NotDone), env),
                 }
-            }
-            Signal::Contact(asked, applied) => {
-                applied.into_iter().for_each(|it| env.it.clients.majority_answered(asked, it))
             }
             // A leader may be elected within the time that is left.
             Signal::Found(open, deadline, None) if deadline <= now && now < open.until => env.repeat(open),
@@ -464,9 +456,7 @@ impl Machines {
     }
 
     fn event(&mut self, event: &AnyEvent, env: Own<'_, '_, '_>) {
-        if let Some(ChunksArrive { stream, earliest }) = event.get() {
-            env.it.clients.chunks_arrive(*stream, *earliest);
-        } else if let Some(Suspicion { incarnation, suspected, .. }) = event.get() {
+        if let Some(Suspicion { incarnation, suspected, .. }) = event.get() {
             env.it.topology.suspect(incarnation.node, suspected.then_some(env.cx.now()));
         } else if let Some(leader) = event.get::<LogLeader>() {
             self.deputy.follow(leader.node, env.now());
@@ -516,8 +506,6 @@ impl Machines {
         env.it.nodes.set_nodes(env.it.topology.present().count());
         env.it.nodes.expire(now, |node| env.it.topology.is_suspected(node));
         env.it.clients.tick();
-        env.check_contact();
-        std::mem::take(&mut self.overtaken).into_iter().for_each(|refusal| self.signal(refusal, env));
         self.default_copies.advance(env);
         self.keys.tick(env);
         self.release_keyed(env);
@@ -603,7 +591,6 @@ impl NetComponent for RingMember {
                 EventType::of::<Zones>(),
                 EventType::of::<MembersOverdue>(),
                 EventType::of::<ReplicaDisabled>(),
-                EventType::of::<ChunksArrive>(),
             ],
             restart_policy: RestartPolicy::RestartNode,
             client_protocols: vec![b""],

@@ -90,6 +90,6 @@ pub enum Mutant {
     PlacesAtOnce,
     /// A needless chunk waits again for its deletion after each compaction.
     WaitsAgain,
-    /// A client's command has no guard.
-    Unguarded,
+    /// A client's command is proposed without the key of its session.
+    IgnoresSession,
 }

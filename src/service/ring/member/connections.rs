@@ -14,14 +14,14 @@
 //! earlier: [`ConnectionLimit`] decides which.
 
 use super::caller::{Caller, Ending, Form};
-use super::guard::{Attempt, Evidence, Verdict, Witness, is_read_late};
 use super::signal::ClientId;
 use crate::access_key::{AccessKey, name_in};
 use crate::component::{StreamId, StreamInput, StreamOp};
 use crate::connection_limit::{ConnectionId, ConnectionLimit, NoRoom};
 use crate::protocol::client_access::ClientAccess;
-use crate::protocol::replicated_log::Consistency;
+use crate::protocol::replicated_log::{Consistency, IdempotencyKey, NumberedKeys};
 use crate::service::ring::catalog::Labels;
+use crate::service::ring::text::json::JsonRequest;
 use crate::service::ring::text::reply::{ErrorCode, RingReply, error, error_with_code};
 use crate::service::ring::text::{AfterError, InvalidRequest, ParsedInput, RequestParser, RingRequest};
 use crate::time::Time;
@@ -43,11 +43,9 @@ const STALLED_AFTER: Duration = Duration::from_secs(30);
 /// Time after which an idle client is disconnected.
 const IDLE_AFTER: Duration = Duration::from_secs(600);
 /// A longer time without any input, not even a tick, means that this node was paused.
-const GAP_MAX: Duration = Duration::from_secs(10);
+const GAP_MAX: Duration = Duration::from_secs(30);
 /// Time after a pause in which new connections may be old ones: a port forwarder has accepted them meanwhile.
 const BACKLOG_TIME: Duration = Duration::from_secs(3);
-/// The most writes that a connection remembers as its own.
-const OWN_WRITES_MAX: usize = 4096;
 
 /// Where the replies to a client go.
 enum Wire {
@@ -85,13 +83,9 @@ pub(super) enum Output {
 struct Connection {
     wire: Wire,
     parser: RequestParser,
-    /// Received bytes that are not parsed yet, with their earliest arrival.
-    pending: VecDeque<(Bytes, Time)>,
+    /// Received bytes that are not parsed yet.
+    pending: VecDeque<Bytes>,
     pending_bytes: u64,
-    /// The earliest arrival of the next bytes, if the runtime has told it.
-    next_arrival: Option<Time>,
-    /// The earliest arrival of the bytes that were parsed last.
-    parsed_arrival: Time,
     /// Remaining credit: the number of bytes that the client may still send.
     granted: u64,
     out: VecDeque<Bytes>,
@@ -106,13 +100,10 @@ struct Connection {
     request: u64,
     level: Consistency,
     is_write: bool,
-    /// For a write, and for the requests that have arrived behind the current one.
-    evidence: Option<Evidence>,
-    /// The indexes of this client's last writes.
-    own_writes: VecDeque<u64>,
-    answered_at: Time,
-    /// The end of the last request whose evidence has held. Until then, the next request has only waited for its turn.
-    served_at: Time,
+    /// Numbers the writes, after the client has named its session.
+    session: Option<NumberedKeys>,
+    /// The key of the current request, if that is a write within a session.
+    write_key: Option<IdempotencyKey>,
 }
 
 /// All client connections of this node.
@@ -131,7 +122,6 @@ pub(super) struct Connections {
     now: Time,
     /// Until then, clients on connections can change nothing: see [`BACKLOG_TIME`].
     backlog_until: Time,
-    witness: Witness,
 }
 
 impl Default for Connections {
@@ -147,7 +137,6 @@ impl Default for Connections {
             outputs: Vec::new(),
             now: Time::ZERO,
             backlog_until: Time::ZERO,
-            witness: Witness::default(),
         }
     }
 }
@@ -169,12 +158,11 @@ impl Connection {
     }
 
     fn parse(&mut self) -> Option<ParsedInput> {
-        while let Some((first, arrival)) = self.pending.front_mut() {
-            self.parsed_arrival = *arrival;
+        while let Some(first) = self.pending.front_mut() {
             let before = first.len();
             let parsed = self.parser.read(first);
             self.pending_bytes -= (before - first.len()) as u64;
-            self.pending.pop_front_if(|(first, _)| first.is_empty());
+            self.pending.pop_front_if(|first| first.is_empty());
             if parsed.is_some() {
                 return parsed;
             }
@@ -222,8 +210,8 @@ impl Connections {
 
     /// Sets the time of all calls that follow.
     ///
-    /// A pause ends all connections. Their clients may have stored newer files elsewhere, and a suspended machine misses
-    /// their resets.
+    /// A long pause ends all connections. A write that has waited through it could outlast the log's memory of its session,
+    /// and a suspended machine misses the resets of clients that have given up.
     pub(super) fn set_time(&mut self, now: Time) {
         // The time before the first input is no pause.
         if self.now > Time::ZERO && now.since(self.now) > GAP_MAX {
@@ -232,7 +220,6 @@ impl Connections {
                 self.reset(number, "this node was paused");
             }
         }
-        self.witness.slept(self.now, now);
         self.now = now;
     }
 
@@ -258,9 +245,7 @@ impl Connections {
             parser,
             pending_bytes: input.as_ref().map_or(0, |bytes| bytes.len() as u64),
             has_ended: input.is_some(),
-            pending: input.into_iter().map(|bytes| (bytes, self.now)).collect(),
-            next_arrival: None,
-            parsed_arrival: self.now,
+            pending: input.into_iter().collect(),
             granted: 0,
             out: VecDeque::new(),
             state: State::Line,
@@ -270,10 +255,8 @@ impl Connections {
             request: 0,
             level: Consistency::Linearizable,
             is_write: false,
-            evidence: None,
-            own_writes: VecDeque::new(),
-            answered_at: Time::ZERO,
-            served_at: Time::ZERO,
+            session: None,
+            write_key: None,
         };
         self.all.insert(self.numbered, connection);
         self.ready.push_back(self.numbered);
@@ -283,13 +266,6 @@ impl Connections {
     pub(super) fn called(&mut self, caller: Caller, parser: RequestParser, bytes: Bytes) {
         self.numbered += 1;
         self.add(Wire::Caller(caller), parser, true, Some(bytes));
-    }
-
-    /// See [`ChunksArrive`](crate::component::ChunksArrive).
-    pub(super) fn chunks_arrive(&mut self, stream: StreamId, earliest: Time) {
-        if let Some(client) = self.streams.get(&stream).and_then(|number| self.all.get_mut(number)) {
-            client.next_arrival = Some(earliest);
-        }
     }
 
     pub(super) fn stream(&mut self, stream: StreamId, input: StreamInput, access: &ClientAccess) {
@@ -314,17 +290,13 @@ impl Connections {
             StreamInput::Chunk(bytes) => {
                 client.granted = client.granted.saturating_sub(bytes.len() as u64);
                 client.pending_bytes += bytes.len() as u64;
-                client.pending.push_back((bytes, client.next_arrival.unwrap_or(self.now)));
-                client.evidence.iter_mut().for_each(|it| self.witness.hear(it, self.now));
+                client.pending.push_back(bytes);
             }
             StreamInput::Writable(bytes) => {
                 client.writable += bytes;
                 client.write(&mut self.outputs);
             }
-            StreamInput::Finished if client.state != State::Said => {
-                client.has_ended = true;
-                client.evidence.iter_mut().for_each(|it| it.closed(self.now));
-            }
+            StreamInput::Finished if client.state != State::Said => client.has_ended = true,
             _ => return drop(self.remove(number)),
         }
         client.heard = self.now;
@@ -392,6 +364,11 @@ impl Connections {
                 Some(ParsedInput::Request(RingRequest::Auth(_))) => {
                     error_with_code(ErrorCode::Auth, "the token is wrong")
                 }
+                Some(ParsedInput::Request(RingRequest::Json(JsonRequest::Session(id)))) if client.is_admitted => {
+                    client.session = Some(NumberedKeys::new(id));
+                    client.reply("OK\n", outputs);
+                    continue;
+                }
                 Some(ParsedInput::Request(request)) if client.is_admitted => return self.begin(number, request),
                 Some(ParsedInput::Request(_)) => error_with_code(ErrorCode::Auth, "send AUTH <token> first"),
                 Some(ParsedInput::Refused(InvalidRequest { text, then: AfterError::Close })) => error(&text),
@@ -403,7 +380,6 @@ impl Connections {
                 Some(ParsedInput::Body(_) | ParsedInput::BodyEnds) => continue,
                 None if client.has_ended => return self.finish(number),
                 None => {
-                    client.evidence = None;
                     client.grant_up_to(LINE_CREDIT, outputs);
                     return None;
                 }
@@ -421,16 +397,16 @@ impl Connections {
         };
         (client.state, client.level, client.request) = (State::Busy, level, client.request + 1);
         client.is_write = !request.is_repeatable();
-        client.evidence.iter_mut().for_each(|it| self.witness.go_on(it, self.now));
-        // Only a socket can hold a request back unseen. A call has a deadline instead.
-        let arrival: Time = if client.next_arrival.is_some() { client.parsed_arrival } else { self.now };
-        // The socket of a long pipeline is never empty, so even a read must pass the evidence on.
-        let is_backlog: bool = client.pending_bytes > 0 || is_read_late(arrival, self.now);
-        let arrival: Time = arrival.max(client.served_at);
-        if client.is_write || is_backlog {
-            client.evidence.get_or_insert_with(|| self.witness.begin(arrival, client.answered_at, self.now));
-        }
         let id = ClientId { connection, request: client.request };
+        client.write_key = None;
+        if let Some(session) = client.session.as_mut().filter(|_| request.changes_file()) {
+            client.write_key = session.next_key();
+            if client.write_key.is_none() {
+                let text = "this session has used up its numbers: nothing was done, begin another one";
+                self.answer(id, error_with_code(ErrorCode::Busy, text));
+                return None;
+            }
+        }
         if let Wire::Stream(_, counted) = client.wire {
             match self.limit.request_begins(counted, self.now) {
                 Ok(None) => {}
@@ -443,7 +419,7 @@ impl Connections {
                 }
             }
             // A port forwarder turns the reset of a client that has given up into an ordinary close.
-            if self.now.min(arrival + BACKLOG_TIME) < self.backlog_until && !request.is_repeatable() {
+            if self.now < self.backlog_until && !request.is_repeatable() {
                 self.answer(id, error_with_code(ErrorCode::Busy, "this node was paused: nothing was done, try again"));
                 return None;
             }
@@ -489,44 +465,9 @@ impl Connections {
         self.get(id).is_some_and(|client| client.is_write && client.state == State::Busy)
     }
 
-    /// Records that the log has reached this index.
-    pub(super) fn saw(&mut self, index: u64) {
-        self.witness.saw(index);
-    }
-
-    /// Returns `None` if the client is gone. A read may have none either.
-    pub(super) fn evidence(&self, id: ClientId) -> Option<Evidence> {
-        self.get(id)?.evidence
-    }
-
-    /// Records that a command of this request has got this index.
-    pub(super) fn wrote(&mut self, id: ClientId, index: u64) {
-        if let Some((client, _)) = self.get_mut(id) {
-            if client.own_writes.len() == OWN_WRITES_MAX {
-                client.own_writes.pop_front();
-            }
-            client.own_writes.push_back(index);
-        }
-    }
-
-    /// See [`Witness::judge`]. The attempt was refused for the change at the index `changed_at`.
-    pub(super) fn judge(&self, id: ClientId, attempt: &Attempt, changed_at: u64) -> Verdict {
-        // That write has passed its own guard, so the client has not written the file anywhere else.
-        if self.get(id).is_some_and(|client| client.own_writes.contains(&changed_at)) {
-            return Verdict::Repeat;
-        }
-        self.evidence(id).map_or(Verdict::GiveUp, |evidence| self.witness.judge(attempt, evidence, self.now))
-    }
-
-    /// See [`Witness::asks`].
-    pub(super) fn asks_majority(&mut self) -> bool {
-        self.witness.asks(self.all.values().filter_map(|client| client.evidence), self.now)
-    }
-
-    /// A majority has confirmed the index `applied`, for a question of the time `asked`.
-    pub(super) fn majority_answered(&mut self, asked: Time, applied: u64) {
-        self.witness.saw(applied);
-        self.witness.answered(asked, self.all.values_mut().filter_map(|client| client.evidence.as_mut()), self.now);
+    /// Returns the key by which the log orders this write within its client's session.
+    pub(super) fn write_key(&self, id: ClientId) -> Option<IdempotencyKey> {
+        self.get(id)?.write_key
     }
 
     /// Returns the deadline of a client inside the process. Clients on connections have none.
@@ -595,14 +536,8 @@ impl Connections {
 
     /// Ends a request whose reply is complete. If it `closes`, the connection ends after all output is written.
     pub(super) fn end(&mut self, id: ClientId, closes: bool) {
-        let now = self.now;
         let Some((client, _)) = self.get_mut(id) else { return };
         client.parser.skip_body();
-        client.answered_at = now;
-        if client.evidence.is_some_and(|it| it.holds(now)) {
-            client.served_at = now;
-        }
-        client.evidence.take_if(|_| client.pending_bytes == 0);
         let closes = closes || client.parser.is_closed();
         client.state = if closes { State::Closing } else { State::Line };
         if let (Wire::Stream(_, counted), false) = (&client.wire, closes) {
@@ -630,7 +565,7 @@ impl Connections {
     /// Closes a connection whose output is written.
     fn finish<T>(&mut self, number: u64) -> Option<T> {
         let client = self.all.get_mut(&number)?;
-        (client.state, client.evidence) = (State::Said, None);
+        client.state = State::Said;
         if let Wire::Stream(stream, _) = client.wire {
             self.outputs.push(Output::Stream(stream, StreamOp::Finish));
             if !client.has_ended {
@@ -678,33 +613,6 @@ mod tests {
     }
 
     #[test]
-    fn a_close_behind_a_slow_body_is_read_and_ends_the_evidence() {
-        let (mut clients, access) = (Connections::default(), ClientAccess::default());
-        let at = |ms: u64| Time::ZERO + Duration::from_millis(ms);
-        clients.majority_answered(Time::ZERO, 5);
-        clients.stream(StreamId(1), StreamInput::Opened { peer: None, name: "127.0.0.1:9".into() }, &access);
-        clients.stream(StreamId(1), StreamInput::Chunk(Bytes::from_static(b"FILE PUSH 3 a\n")), &access);
-        let (id, request) = clients.next_request(&access).expect("a push");
-        assert!(matches!(clients.body(id, 100), Body::Later));
-        for ms in (200..=3000).step_by(200) {
-            clients.set_time(at(ms));
-            clients.majority_answered(at(ms), 5);
-        }
-        clients.stream(StreamId(1), StreamInput::Chunk(Bytes::from_static(b"old")), &access);
-        assert!(clients.credit(id) > 0, "the reader can see the close");
-        let undo =
-            crate::service::ring::catalog::Command::Undo { name: request.name().expect("a name").clone(), undo_ms: 0 };
-        let attempt = Attempt::first(&undo, clients.evidence(id).expect("a write"));
-        assert_eq!(clients.judge(id, &attempt, 9), Verdict::Wait);
-        clients.stream(StreamId(1), StreamInput::Finished, &access);
-        clients.wrote(id, 8);
-        assert_eq!(
-            [9, 8].map(|changed_at| clients.judge(id, &attempt, changed_at)),
-            [Verdict::GiveUp, Verdict::Repeat]
-        );
-    }
-
-    #[test]
     fn a_connection_that_has_waited_through_a_pause_changes_nothing() {
         let (mut clients, access) = (Connections::default(), ClientAccess::default());
         let mut runs = |stream, now, request: &'static str| {
@@ -719,62 +627,5 @@ mod tests {
         assert!(!runs(2, awake, push));
         assert!(runs(3, awake, "FILE STAT a\n"));
         assert!(runs(4, awake + BACKLOG_TIME, push));
-    }
-
-    /// Lets a node run without a pause until `now`. The log's index is the time in seconds.
-    fn run_until(clients: &mut Connections, now: Time) {
-        while clients.now < now {
-            clients.set_time(clients.now + Duration::from_millis(500));
-            clients.majority_answered(clients.now, clients.now.since(Time::ZERO).as_secs());
-        }
-    }
-
-    /// Sends a deletion on the stream. Returns its guard, and the verdict if a change at the index 99 refuses it.
-    fn delete(clients: &mut Connections, stream: u64, earliest: Time) -> Option<(u64, Verdict)> {
-        use crate::service::ring::catalog::Command;
-        let (stream, access) = (StreamId(stream), ClientAccess::default());
-        if !clients.streams.contains_key(&stream) {
-            clients.stream(stream, StreamInput::Opened { peer: None, name: "127.0.0.1:9".into() }, &access);
-            clients.stream(stream, StreamInput::Writable(1 << 20), &access);
-        }
-        clients.chunks_arrive(stream, earliest);
-        clients.stream(stream, StreamInput::Chunk(Bytes::from_static(b"FILE DELETE a\n")), &access);
-        let (id, request) = clients.next_request(&access)?;
-        let undo = Command::Undo { name: request.name().expect("a name").clone(), undo_ms: 0 };
-        let attempt = Attempt::first(&undo, clients.evidence(id).expect("a write"));
-        let Command::Guarded { seen, .. } = attempt.command() else { unreachable!() };
-        let verdict = clients.judge(id, &attempt, 99);
-        clients.answer(id, "OK\n");
-        Some((seen, verdict))
-    }
-
-    #[test]
-    fn a_request_that_is_read_late_is_dated_by_its_arrival() {
-        let (mut clients, at) = (Connections::default(), |seconds| Time::ZERO + Duration::from_secs(seconds));
-        run_until(&mut clients, at(20));
-        assert_eq!(delete(&mut clients, 1, at(5)), Some((5, Verdict::GiveUp)));
-        assert_eq!(delete(&mut clients, 1, at(5)), Some((5, Verdict::GiveUp)), "an answer makes no later byte new");
-        assert_eq!(delete(&mut clients, 1, at(20)), Some((20, Verdict::Repeat)));
-        run_until(&mut clients, at(1000));
-        assert!(matches!(delete(&mut clients, 2, at(30)), Some((25..=30, Verdict::GiveUp))));
-    }
-
-    #[test]
-    fn a_pipeline_that_is_served_without_a_gap_never_gets_old() {
-        let (mut clients, at) = (Connections::default(), |seconds| Time::ZERO + Duration::from_secs(seconds));
-        for now in 5..50 {
-            run_until(&mut clients, at(now));
-            assert_eq!(delete(&mut clients, 1, at(5)), Some((now, Verdict::Repeat)));
-        }
-    }
-
-    #[test]
-    fn a_request_from_a_long_pause_changes_nothing_however_late_it_is_read() {
-        let (mut clients, at) = (Connections::default(), |seconds| Time::ZERO + Duration::from_secs(seconds));
-        run_until(&mut clients, at(5));
-        clients.set_time(at(30));
-        run_until(&mut clients, at(40));
-        assert_eq!(delete(&mut clients, 1, at(5)), None);
-        assert_eq!(delete(&mut clients, 2, at(40)), Some((40, Verdict::Repeat)));
     }
 }

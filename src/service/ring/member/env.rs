@@ -13,8 +13,10 @@ use crate::component::{Context, Time, Zones};
 use crate::error::{CallError, Effect};
 use crate::id::NodeId;
 use crate::protocol::access_keys::fence_of;
-use crate::protocol::replicated_log::{Consistency, NO_ROOM};
-use crate::service::ring::catalog::{self, Command, Query, Refusal};
+use crate::protocol::replicated_log::{
+    Consistency, KEY_SUPERSEDED, KEYS_FULL, NO_ROOM, NumberedKeys, Propose, RequestKey,
+};
+use crate::service::ring::catalog::{self, Command, Query, Refusal, Settlement};
 use crate::service::ring::chunk_store;
 use crate::service::ring::netmap::NodeStatus;
 use crate::service::ring::text::reply::{ErrorCode, RequestError, error_with_code, unconfirmed};
@@ -35,6 +37,8 @@ pub(in crate::service::ring) struct Shared {
     pub(super) address: String,
     /// The id of the log; 0 until it is known.
     pub(super) log: u64,
+    /// The newest index of the log that an outcome or an answer has shown.
+    pub(super) seen: u64,
     /// Whether this node leads the log, or is the deputy of a leader without a ring.
     pub(in crate::service::ring) leads: bool,
     /// The number of voters in this node's configuration.
@@ -123,17 +127,32 @@ impl<C: Host> Env<'_, '_, C> {
 
     /// Proposes a command. The outcome arrives as [`Signal::Decided`].
     pub(in crate::service::ring) fn propose(&mut self, command: &Command, asker: Asker) {
-        let is_guarded = !planted!(self.it.config.mutant, Unguarded);
-        let evidence = asker.client().and_then(|id| self.it.clients.evidence(id));
-        match evidence.filter(|_| is_guarded && command.target().is_some()) {
-            Some(evidence) => self.attempt(Attempt::first(command, evidence), asker),
-            None => self.call_log(command, asker, move |decided| Signal::Decided(asker, decided)),
+        let decided = move |decided| Signal::Decided(asker, decided);
+        let Some(id) = asker.client().filter(|_| command.target().is_some()) else {
+            return self.call_log(catalog::proposal(command), asker, decided);
+        };
+        match self.it.clients.write_key(id).filter(|_| !planted!(self.it.config.mutant, IgnoresSession)) {
+            // The log would keep a guard's refusal as the outcome of the key, so such a write has only one attempt.
+            Some(key) => {
+                let proposal = catalog::proposal(&Attempt::only(command).command());
+                let key = Some(RequestKey::new(key, &proposal.command));
+                self.call_log(Propose { key, ..proposal }, asker, decided);
+            }
+            None => self.attempt(Attempt::first(command, self.it.seen), asker),
         }
+    }
+
+    /// Makes the log refuse all further writes of a session. The outcome arrives as [`Signal::Decided`].
+    pub(super) fn end_session(&mut self, session: u64, asker: Asker) {
+        // Only the key matters: an empty settlement changes nothing. Its hash is equal at all nodes, so a client can repeat this.
+        let proposal = catalog::proposal(&Command::Settle(self.cx.me(), Settlement::default()));
+        let key = Some(RequestKey::new(NumberedKeys::key(session, u32::MAX), &[]));
+        self.call_log(Propose { key, ..proposal }, asker, move |decided| Signal::Decided(asker, decided));
     }
 
     /// Proposes a guarded command. [`Signal::Overtaken`] may take the place of its outcome.
     pub(super) fn attempt(&mut self, attempt: Attempt, asker: Asker) {
-        self.call_log(&attempt.command(), asker, move |decided| match decided {
+        self.call_log(catalog::proposal(&attempt.command()), asker, move |decided| match decided {
             Err(Failure::Refused(Refusal::Overtaken(seen))) => Signal::Overtaken(asker, Box::new(attempt), seen),
             decided => Signal::Decided(asker, decided),
         });
@@ -141,29 +160,21 @@ impl<C: Host> Env<'_, '_, C> {
 
     fn call_log(
         &mut self,
-        command: &Command,
+        proposal: Propose,
         asker: Asker,
         signal: impl FnOnce(Decided) -> Signal + Clone + Send + 'static,
     ) {
         let fence = asker.client().and_then(|id| self.it.clients.key(id)).map(fence_of);
-        self.cx.call(catalog::proposal(command).fenced(fence.as_ref()), self.deadline(asker), move |result| {
+        self.cx.call(proposal.fenced(fence.as_ref()), self.deadline(asker), move |result| {
             signal(match result {
                 Ok(done) => catalog::outcome(&done.reply).map(|it| (it, done.index)).map_err(Failure::Refused),
                 Err(CallError::Refused(why)) if why == NO_ROOM => Err(Failure::NoRoom),
+                Err(CallError::Refused(why)) if why == KEY_SUPERSEDED => Err(Failure::SessionEnded),
+                Err(CallError::Refused(why)) if why == KEYS_FULL => Err(Failure::TooManySessions),
                 Err(error) if error.effect() == Effect::NotDone => Err(Failure::NotDone),
                 Err(_) => Err(Failure::Unknown),
             })
         });
-    }
-
-    /// Asks a majority, if the evidence of a write needs that. The answer arrives as [`Signal::Contact`].
-    pub(super) fn check_contact(&mut self) {
-        if self.it.topology.overview().is_open && self.it.clients.asks_majority() {
-            let (question, now) = (catalog::question(&Query::Overview, Consistency::Linearizable), self.now());
-            self.cx.call(question, now + CONFIRMED_TIMEOUT, move |answer| {
-                Signal::Contact(now, answer.ok().map(|it| it.applied))
-            });
-        }
     }
 
     /// Asks this node's replica. The answer arrives as [`Signal::Found`].
@@ -197,9 +208,16 @@ pub(super) fn unavailable(text: &str) -> RequestError {
     error_with_code(ErrorCode::Unavailable, text)
 }
 
-/// The answer for [`Failure::Overtaken`].
-pub(super) fn overtaken() -> RequestError {
-    unavailable(
-        "this request was held up, and another one has changed the file meanwhile, or has relied on its folder: nothing was done",
+/// The answer for [`Failure::SessionEnded`].
+pub(super) fn session_ended() -> RequestError {
+    error_with_code(
+        ErrorCode::Conflict,
+        "this write has come after a later one of its session, or after its end: nothing was done",
     )
+}
+
+/// The answer for [`Failure::TooManySessions`].
+pub(super) fn too_many_sessions() -> RequestError {
+    let text = "the cluster remembers too many sessions and idempotency keys: nothing was done, try again";
+    error_with_code(ErrorCode::Busy, text)
 }

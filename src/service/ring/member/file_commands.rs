@@ -1,6 +1,6 @@
 //! Commands about files that need only the catalog: stat, manifest, list, delete and undo.
 
-use super::env::{Env, overtaken, unavailable};
+use super::env::{Env, session_ended, too_many_sessions, unavailable};
 use super::signal::{Asker, ClientId, Decided, Failure, Found, Host};
 use crate::service::ring::catalog::{Answer, Command, ListQuery, Listed, Outcome, Page, Query, Refusal};
 use crate::service::ring::text::client_replies::{FileRow, FileStat, ListLine};
@@ -66,7 +66,8 @@ impl FileCommands {
             Ok((Outcome::Done, _)) => "OK\n".into(),
             Err(Failure::Refused(why @ Refusal::NotFound)) if is_conditional => conflict(&why).into(),
             Err(Failure::Refused(why)) => refused(&why).into(),
-            Err(Failure::Overtaken) => overtaken().into(),
+            Err(Failure::SessionEnded) => session_ended().into(),
+            Err(Failure::TooManySessions) => too_many_sessions().into(),
             Err(Failure::NotDone) => unavailable("no quorum: nothing was done").into(),
             _ => unavailable("no quorum: it is not known whether it was done").into(),
         };

@@ -37,7 +37,9 @@ impl JsonCommands {
                 return env.propose(&Command::DeleteFolder { name, undo_ms: env.undo_ms() }, Asker::FileCommand(id));
             }
             JsonRequest::Barrier(barrier) => return env.propose(&Command::Barrier(barrier), Asker::FileCommand(id)),
-            JsonRequest::Read { .. }
+            JsonRequest::EndSession(session) => return env.end_session(session, Asker::FileCommand(id)),
+            JsonRequest::Session(_)
+            | JsonRequest::Read { .. }
             | JsonRequest::ReadExtent { .. }
             | JsonRequest::BeginUpload { .. }
             | JsonRequest::CompleteUpload(_) => {

@@ -8,6 +8,7 @@ use crate::access_key::{
 use crate::protocol::access_keys::question;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::ring::text::RingRequest;
+use crate::service::ring::text::json::JsonRequest;
 use crate::service::ring::text::reply::{self, ErrorCode, error_with_code};
 use crate::time::Time;
 use std::time::Duration;
@@ -158,6 +159,7 @@ fn need(request: &RingRequest) -> Option<Need<'_>> {
             Need::Everywhere(Right::Operate)
         }
         PushLabelled(push) => Need::Files(Right::Write, push.name.as_str().as_bytes()),
+        Json(JsonRequest::EndSession(_)) => Need::Somewhere(Right::Write),
         Json(request) => {
             Need::Files(if request.only_reads() { Right::Read } else { Right::Write }, request.place().as_bytes())
         }

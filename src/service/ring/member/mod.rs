@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `component` `signal` `env` `config` | the order of the machines; their inputs; what they share; settings |
 //! | `connections` `caller` `keys` `memory` | clients: requests, replies and flow control; clients in the process; their rights; their memory |
-//! | `guard` | keeps a write that was held up from undoing a later one |
+//! | `guard` | keeps this node from repeating a write for a client that has gone |
 //! | `pushes` `puts` `stream` `entry` | receives files; sends their chunks; files of unknown length; the numbers of this node's pushes |
 //! | `pulls` `view` `sources` | sends files; the formats of the replies; reads from the holders |
 //! | `file_commands` `audits` `node_commands` | stat, list, delete; explain, scrub, rebuild; order, drain, rebalance |

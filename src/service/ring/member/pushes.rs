@@ -12,7 +12,7 @@
 
 use super::connections::Body;
 use super::entry::Entry;
-use super::env::{Env, TIMEOUT, overtaken, unavailable};
+use super::env::{Env, TIMEOUT, session_ended, too_many_sessions, unavailable};
 use super::holders;
 use super::memory::{GRANTED_BYTES_MAX, Share};
 use super::new_uploads::NewUploads;
@@ -300,7 +300,8 @@ impl Pushes {
             Err(Failure::Refused(Refusal::NoUpload)) if push.stream.is_some() => aborted().into(),
             Err(Failure::Refused(why @ (Refusal::Version(_) | Refusal::NotFound))) => conflict(&why).into(),
             Err(Failure::Refused(why)) => refused(&why).into(),
-            Err(Failure::Overtaken) => overtaken().into(),
+            Err(Failure::SessionEnded) => session_ended().into(),
+            Err(Failure::TooManySessions) => too_many_sessions().into(),
             Err(Failure::NoRoom) => error_with_code(ErrorCode::Full, &format!("{NO_ROOM} (nothing was stored)")).into(),
             // Whatever became of an extent, the upload ends.
             Err(failure) if failure == Failure::NotDone || push.stage == Stage::Adding => {

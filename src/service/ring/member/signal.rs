@@ -94,8 +94,10 @@ pub enum Failure {
     NotDone,
     /// The log has no room for the command.
     NoRoom,
-    /// Another write has come first, and the client may have gone: see [`guard`](super::guard).
-    Overtaken,
+    /// The client has made a later write in its session, or has ended the session.
+    SessionEnded,
+    /// The log's table of keys has no room for a new session.
+    TooManySessions,
     Unknown,
 }
 
@@ -138,8 +140,6 @@ pub enum Signal {
     Decided(Asker, Decided),
     /// The catalog has refused an attempt, because its file had changed up to this index.
     Overtaken(Asker, Box<Attempt>, u64),
-    /// The index that a majority has confirmed, if it has answered the question of this time.
-    Contact(Time, Option<u64>),
     /// The time is the deadline of this attempt.
     Found(Box<OpenQuery>, Time, Found),
     /// The local store has answered a member's request.

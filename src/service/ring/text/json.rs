@@ -1,4 +1,4 @@
-//! The requests about labels, folders and uploads. Their arguments are JSON, because most have several texts.
+//! The requests about labels, folders, uploads and sessions. Their arguments are JSON, because most have several texts.
 //!
 //! ```text
 //!   FILE JSON {"describe":"a b.txt"}      ->   OK {"version":14,"size":5,..,"labels":{..}}
@@ -12,6 +12,14 @@
 //!
 //! The labels of a push follow its body, so they can hold a hash of the body. Nothing is stored before that line, so a
 //! client can still give up after its last byte.
+//!
+//! # Sessions
+//!
+//! A write without an answer may still reach the log, even after the client's next write. To prevent that, the client gives
+//! each connection a random [session](JsonRequest::Session). The node proposes the connection's writes with the
+//! [numbered keys](crate::protocol::replicated_log::NumberedKeys) of that session. After an unknown outcome, the client
+//! [ends the session](JsonRequest::EndSession) at any node, which uses the highest number. The log refuses all lower
+//! numbers from then on. So the unanswered write precedes the end in the log, or it has no effect.
 
 use super::client_error::ClientError;
 use super::client_replies::OK;
@@ -54,8 +62,13 @@ pub enum JsonRequest {
     Uploads { prefix: String, after: Option<PushId> },
     /// The node reads the parts once, to hash the file. The reply is `OK v<version>`.
     CompleteUpload(Box<UploadEnd>),
-    /// Stops the held-up writes of a file, or of all files in a folder. Nothing follows `OK`.
+    /// Counts as a change of a file, or of all files in a folder. So no node repeats a write of these files for a client
+    /// that has gone. Nothing follows `OK`.
     Barrier(Barrier),
+    /// Puts the further writes of this connection into a new [session](self#sessions). Nothing follows `OK`.
+    Session(u64),
+    /// Ends a session. Nothing follows `OK`.
+    EndSession(u64),
     /// Only the bytes of a range of one extent, also of a content that is not current. No client can send this: a key
     /// for a name must not read what was deleted there.
     #[serde(skip_deserializing)]
@@ -116,7 +129,7 @@ impl JsonRequest {
             BeginUpload { name, .. } | AbortUpload { name, .. } | Parts { name, .. } => Some(name),
             ReadExtent { name, .. } => Some(name),
             CompleteUpload(end) => Some(&end.name),
-            List { .. } | Uploads { .. } | Barrier(_) => None,
+            List { .. } | Uploads { .. } | Barrier(_) | Session(_) | EndSession(_) => None,
         }
     }
 
@@ -131,7 +144,10 @@ impl JsonRequest {
 
     pub(crate) fn only_reads(&self) -> bool {
         use JsonRequest::*;
-        matches!(self, Describe(_) | Read { .. } | ReadExtent { .. } | List { .. } | Parts { .. } | Uploads { .. })
+        matches!(
+            self,
+            Describe(_) | Read { .. } | ReadExtent { .. } | List { .. } | Parts { .. } | Uploads { .. } | Session(_)
+        )
     }
 }
 

@@ -4,6 +4,7 @@ use super::super::name::{FileName, NameError, parse_part_file, percent_decode};
 use super::expected_version::ExpectedVersion;
 use super::json::{JsonRequest, LabelledPush};
 use super::request::{AfterError, ChunkName, InvalidRequest, ListRequest, RebalanceRate, RingRequest, SIZE_MAX};
+use super::request_error::INVALID_JSON;
 use crate::access_key::SignatureVersion;
 
 /// Maximum number of names in one page of a list.
@@ -246,7 +247,7 @@ fn push(verb: &str, rest: Option<&[u8]>, expected: Option<ExpectedVersion>) -> P
 }
 
 fn json_request(json: &[u8]) -> Parsed {
-    let wrong = |why: &str| InvalidRequest::line(format!("invalid request for FILE JSON: {why}"));
+    let wrong = |why: &str| InvalidRequest::line(format!("{INVALID_JSON}: {why}"));
     match serde_json::from_slice::<JsonRequest>(json).map_err(|why| wrong(&why.to_string()))? {
         request if !request.is_valid() => Err(wrong("the labels are too long, or the file is not in the folder")),
         request => Ok(RingRequest::Json(request)),

@@ -164,15 +164,20 @@ impl RingRequest {
 
     /// Returns whether the request may be sent again, also to another node, after an unknown outcome.
     pub(crate) fn is_repeatable(&self) -> bool {
-        use RingRequest::{Delete, DeleteIf, Drain, Forget, Next, Push, PushIf, PushStream, Rebuild, Undelete, Undo};
-        let changes_file = matches!(
-            self,
-            Push { .. } | PushIf { .. } | PushStream { .. } | Delete(_) | DeleteIf { .. } | Undo(_) | Undelete(_)
-        );
+        use RingRequest::{Drain, Forget, Next, Rebuild};
         match self {
             Self::Json(request) => request.only_reads(),
-            _ => !changes_file && !matches!(self, Self::PushLabelled(_) | Next(_) | Drain(_) | Forget(_) | Rebuild),
+            _ => !self.changes_file() && !matches!(self, Next(_) | Drain(_) | Forget(_) | Rebuild),
         }
+    }
+
+    /// Returns whether the request changes a file or a part of an upload. A session orders these requests.
+    pub(crate) fn changes_file(&self) -> bool {
+        use JsonRequest::{CompleteUpload, DeleteFolder, Relabel};
+        use RingRequest::{Delete, DeleteIf, Json, Push, PushIf, PushLabelled, PushStream, Undelete, Undo};
+        matches!(self, Push { .. } | PushIf { .. } | PushStream { .. } | PushLabelled(_))
+            || matches!(self, Delete(_) | DeleteIf { .. } | Undo(_) | Undelete(_))
+            || matches!(self, Json(Relabel { .. } | DeleteFolder(_) | CompleteUpload(_)))
     }
 
     /// Returns the file that the request is about.

@@ -7,6 +7,9 @@ use thiserror::Error;
 /// These words are in the text of every error after which a request may have had an effect.
 pub const UNKNOWN: &str = "not known whether";
 
+/// The start of the error for a `FILE JSON` that a node cannot read. It has no code in version 0.3, so the text must stay.
+pub(super) const INVALID_JSON: &str = "invalid request for FILE JSON";
+
 /// Returns whether a request that failed with this error text took effect.
 pub fn effect(text: &str) -> Effect {
     if text.contains(UNKNOWN) { Effect::Unknown } else { Effect::NotDone }
@@ -80,6 +83,11 @@ impl RequestError {
     /// Returns whether the request took effect.
     pub fn effect(&self) -> Effect {
         effect(&self.text)
+    }
+
+    /// Returns whether the node could not read a `FILE JSON`, as if it is too old for that request. It reads the next line.
+    pub(crate) fn is_unknown_json(&self) -> bool {
+        self.text.starts_with(INVALID_JSON)
     }
 
     /// The line `ERR <text>` or `ERR <CODE> <text>`, with its end.
