@@ -73,13 +73,18 @@ pub enum CallError {
     /// This node is stopping, so nothing was requested.
     #[error("the node is stopping (not done)")]
     Stopping,
+    /// The node has more work than it can queue, so the request had no effect. The text names the queue.
+    #[error("overloaded (not done): {0}; try again later, or ask another node")]
+    Overloaded(String),
 }
 
 impl CallError {
     /// Returns whether the request took effect.
     pub fn effect(&self) -> Effect {
         match self {
-            CallError::Refused(_) | CallError::NotReady | CallError::Stopping => Effect::NotDone,
+            CallError::Refused(_) | CallError::NotReady | CallError::Stopping | CallError::Overloaded(_) => {
+                Effect::NotDone
+            }
             CallError::TimedOut(_) | CallError::PeerGone(_) | CallError::Failed(_) | CallError::Waiting { .. } => {
                 Effect::Unknown
             }

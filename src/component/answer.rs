@@ -16,6 +16,8 @@ struct Slot {
     content: Mutex<Content>,
     /// True from the arrival of the answer on, also after the caller has taken it. Set while `content` is locked.
     has_ended: AtomicBool,
+    /// The [`AnswerReceiver`] is dropped.
+    is_abandoned: AtomicBool,
     ended: Condvar,
 }
 
@@ -57,6 +59,16 @@ pub(crate) struct AnswerSender(Arc<Slot>);
 /// Gives the answer once, and [`CallError::Failed`] to each later wait.
 pub(crate) struct AnswerReceiver(Arc<Slot>);
 
+/// Shows whether the user behind a call still waits. The default stands for a component, which waits until its deadline.
+#[derive(Clone, Default)]
+pub(crate) struct Waiter(Option<Arc<Slot>>);
+
+impl Waiter {
+    pub(super) fn has_gone(&self) -> bool {
+        self.0.as_ref().is_some_and(|slot| slot.is_abandoned.load(Ordering::Relaxed))
+    }
+}
+
 pub(crate) fn answer_slot() -> (AnswerSender, AnswerReceiver) {
     let slot: Arc<Slot> = Arc::default();
     (AnswerSender(slot.clone()), AnswerReceiver(slot))
@@ -65,9 +77,13 @@ pub(crate) fn answer_slot() -> (AnswerSender, AnswerReceiver) {
 impl AnswerSender {
     /// Returns whether the caller still wanted the answer.
     pub(crate) fn send(self, answer: CallResult) -> bool {
-        let is_wanted: bool = Arc::strong_count(&self.0) > 1;
+        let is_wanted: bool = !self.0.is_abandoned.load(Ordering::Relaxed);
         self.0.end(answer);
         is_wanted
+    }
+
+    pub(crate) fn waiter(&self) -> Waiter {
+        Waiter(Some(self.0.clone()))
     }
 }
 
@@ -85,6 +101,10 @@ impl AnswerReceiver {
         let (sender, receiver) = answer_slot();
         sender.send(Err(why));
         receiver
+    }
+
+    pub(crate) fn waiter(&self) -> Waiter {
+        Waiter(Some(self.0.clone()))
     }
 
     pub(crate) fn has_ended(&self) -> bool {
@@ -127,6 +147,7 @@ impl AnswerReceiver {
 
 impl Drop for AnswerReceiver {
     fn drop(&mut self) {
+        self.0.is_abandoned.store(true, Ordering::Relaxed);
         // A waker can keep its task's memory until the call ends.
         if !self.has_ended() {
             let _task: Option<Waker> = self.0.content().task.take();
@@ -184,7 +205,11 @@ mod tests {
 
     #[test]
     fn the_sender_learns_that_the_caller_is_gone() {
-        let (sender, _) = answer_slot();
+        let (sender, receiver) = answer_slot();
+        let waiter = receiver.waiter();
+        assert!(!waiter.has_gone());
+        drop(receiver);
+        assert!(waiter.has_gone());
         assert!(!sender.send(Ok(Box::new(()))));
     }
 }

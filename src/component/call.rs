@@ -1,5 +1,6 @@
 //! Typed calls between the components of one node.
 
+use super::answer::Waiter;
 use super::context::Context;
 use super::effect::{Erased, ReplyTo};
 use super::{NetComponent, Token};
@@ -100,12 +101,23 @@ pub trait Answers<Q: Call<To = Self>>: NetComponent {
 pub struct Reply<Q> {
     to: ReplyTo,
     deadline: Time,
+    waiter: Waiter,
     call: PhantomData<fn(Q)>,
 }
 
 impl<Q: Call> Reply<Q> {
     pub(crate) fn new(to: ReplyTo, deadline: Time) -> Self {
-        Reply { to, deadline, call: PhantomData }
+        Reply { to, deadline, waiter: Waiter::default(), call: PhantomData }
+    }
+
+    /// Returns whether the user has stopped waiting, because the call's future or handle was dropped. Work that only
+    /// serves the answer may then end. Calls that were made with [`Context::call_for`] share this state.
+    pub fn is_abandoned(&self) -> bool {
+        self.waiter.has_gone()
+    }
+
+    pub(super) fn waiter(&self) -> Waiter {
+        self.waiter.clone()
     }
 
     /// Returns the deadline in the node's time. Pass it on with each further call.
@@ -115,7 +127,7 @@ impl<Q: Call> Reply<Q> {
 
     /// Brings the deadline forward to `limit`, if there is an earlier one.
     pub(crate) fn limited(self, limit: Option<Time>) -> Self {
-        Reply::new(self.to, limit.map_or(self.deadline, |limit| limit.min(self.deadline)))
+        Reply { deadline: limit.map_or(self.deadline, |limit| limit.min(self.deadline)), ..self }
     }
 
     /// Sends the answer. An answer that is more than [`SLACK`] late is dropped.
@@ -126,7 +138,7 @@ impl<Q: Call> Reply<Q> {
     /// Converts this handle to another call type with the same answer type. A component can then keep the callers of
     /// both types in one list.
     pub(crate) fn cast<P: Call<Reply = Q::Reply, Error = Q::Error>>(self) -> Reply<P> {
-        Reply::new(self.to, self.deadline)
+        Reply { to: self.to, deadline: self.deadline, waiter: self.waiter, call: PhantomData }
     }
 
     /// Erases the type, so that programs compile the code which keeps the handle only once.
@@ -143,7 +155,7 @@ impl<Q: Call> Reply<Q> {
 
 impl<Q> Clone for Reply<Q> {
     fn clone(&self) -> Self {
-        Reply { to: self.to, deadline: self.deadline, call: PhantomData }
+        Reply { to: self.to, deadline: self.deadline, waiter: self.waiter.clone(), call: PhantomData }
     }
 }
 
@@ -196,7 +208,7 @@ impl AnyReply {
 }
 
 /// Answers a call of one type. `C` is the component.
-type Opener<C> = fn(&mut C, Erased, ReplyTo, Time, &mut Context<'_, C>);
+type Opener<C> = fn(&mut C, AnyCall, ReplyTo, Time, &mut Context<'_, C>);
 
 /// The target and the functions for one type of call.
 struct Route {
@@ -222,10 +234,11 @@ trait Routed: Call {
 
 impl<Q: Call> Routed for Q {}
 
-fn open<Q: Call>(component: &mut Q::To, call: Erased, to: ReplyTo, deadline: Time, cx: &mut Context<'_, Q::To>) {
+fn open<Q: Call>(component: &mut Q::To, call: AnyCall, to: ReplyTo, deadline: Time, cx: &mut Context<'_, Q::To>) {
+    let AnyCall { call, waiter, .. } = call;
     // Only `AnyCall::new` pairs a call with its route, so the types always match.
     if let Ok(call) = call.downcast::<Q>() {
-        component.answer(*call, Reply::new(to, deadline), cx);
+        component.answer(*call, Reply { to, deadline, waiter, call: PhantomData }, cx);
     }
 }
 
@@ -234,12 +247,18 @@ pub struct AnyCall {
     call: Erased,
     to: Kind,
     route: &'static Route,
+    waiter: Waiter,
 }
 
 impl AnyCall {
     /// Erases the type of a call.
     pub fn new<Q: Call>(call: Q) -> Self {
-        AnyCall { call: Box::new(call), to: Q::ROUTE.to, route: Q::ROUTE }
+        AnyCall { call: Box::new(call), to: Q::ROUTE.to, route: Q::ROUTE, waiter: Waiter::default() }
+    }
+
+    /// Ties the call to the user who waits for it. See [`Reply::is_abandoned`].
+    pub(crate) fn awaited_by(self, waiter: Waiter) -> Self {
+        AnyCall { waiter, ..self }
     }
 
     /// Sends the call to the component `to`, for components whose name is chosen at run time.
@@ -264,8 +283,8 @@ impl AnyCall {
     /// Returns `self` if the call has another type.
     #[cfg(feature = "lab")]
     pub fn downcast<Q: Call>(self) -> Result<Q, AnyCall> {
-        let AnyCall { call, to, route } = self;
-        call.downcast::<Q>().map(|call| *call).map_err(|call| AnyCall { call, to, route })
+        let AnyCall { call, to, route, waiter } = self;
+        call.downcast::<Q>().map(|call| *call).map_err(|call| AnyCall { call, to, route, waiter })
     }
 
     /// Makes the answer that reports `error` to the caller.
@@ -276,7 +295,7 @@ impl AnyCall {
     /// Passes the call to `component`. A component of another type refuses the call.
     pub(super) fn open<C: NetComponent>(self, component: &mut C, to: ReplyTo, deadline: Time, cx: &mut Context<'_, C>) {
         match self.route.open.downcast_ref::<Opener<C>>() {
-            Some(open) => open(component, self.call, to, deadline, cx),
+            Some(open) => open(component, self, to, deadline, cx),
             None => {
                 let why = format!("{self:?} is a call for another component");
                 cx.out.reply(to, self.refusal(CallError::Refused(why)));

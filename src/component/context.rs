@@ -1,7 +1,7 @@
 //! The typed interface through which a component causes effects.
 
 use super::NetComponent;
-use super::call::{AnyCall, Call, Expects, OpenCalls};
+use super::call::{AnyCall, Call, Expects, OpenCalls, Reply};
 use super::effect::{DiskOp, Outbox, StreamId, StreamOp, Token};
 use super::input::{DeliveredBatch, Lane, Progress, Target, To};
 use super::lost::Unsent;
@@ -194,7 +194,7 @@ impl<'a, C: NetComponent> Context<'a, C> {
     /// own type; it arrives as [`Input::Signal`](super::Input::Signal).
     ///
     /// `deadline` is in the node's time. If the call is made to answer another call, use the
-    /// [deadline of that call](super::Reply::deadline).
+    /// [deadline of that call](Reply::deadline).
     pub fn call<Q: Call>(
         &mut self,
         call: Q,
@@ -202,6 +202,18 @@ impl<'a, C: NetComponent> Context<'a, C> {
         signal: impl FnOnce(Result<Q::Reply, Q::Error>) -> C::Signal + Clone + Send + 'static,
     ) {
         self.call_any(AnyCall::new(call), deadline, signal);
+    }
+
+    /// Makes a call in order to answer `reply`, as [`Context::call`] does. The new call has the deadline of `reply`, and
+    /// is [abandoned](Reply::is_abandoned) together with it. `signal` gets `reply` back.
+    pub fn call_for<P: Call, Q: Call>(
+        &mut self,
+        reply: Reply<P>,
+        call: Q,
+        signal: impl FnOnce(Reply<P>, Result<Q::Reply, Q::Error>) -> C::Signal + Clone + Send + 'static,
+    ) {
+        let (call, deadline) = (AnyCall::new(call).awaited_by(reply.waiter()), reply.deadline());
+        self.call_any(call, deadline, move |outcome| signal(reply, outcome));
     }
 
     /// Calls another component of this node and drops the outcome.

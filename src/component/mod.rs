@@ -47,7 +47,7 @@ mod zones;
 pub use crate::codec::Batch;
 pub use crate::time::Time;
 pub use adapter::Inspection;
-pub(crate) use answer::{AnswerReceiver, AnswerSender, answer_slot};
+pub(crate) use answer::{AnswerReceiver, AnswerSender, Waiter, answer_slot};
 pub(crate) use call::CallResult;
 pub use call::{Answers, Call, Reply, SLACK};
 #[cfg(feature = "replicated_log")]

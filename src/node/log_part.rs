@@ -280,6 +280,7 @@ impl Part for LogPart {
             #[cfg(feature = "lab")]
             level_max: self.highest_level.unwrap_or(replicated_log::LEVEL_MAX),
             new_group: self.new_group,
+            scans_max: node.limits.workers.saturating_sub(1),
             replace_after: node.limits.replace_after,
             forget_after: Some(node.limits.forget_after).filter(|time| !time.is_zero()),
             ..replicated_log::Config::default()

@@ -52,6 +52,9 @@ fn of_log(log: crate::protocol::replicated_log::LogFigures) -> impl Iterator<Ite
         ("log_snapshots_received_total", "Snapshots that have arrived whole.", log.snapshots_received),
         ("log_snapshot_loops", "Followers that get one snapshot after the other.", log.snapshot_loops),
         ("log_syncs_total", "Writes of the log, each with its sync.", log.syncs),
+        ("log_queries_pooled", "Queries that wait for the worker pool, or run on it.", log.queries_pooled),
+        ("log_queries_cancelled_total", "Long queries that lost their client or their time.", log.queries_cancelled),
+        ("log_reads_overloaded_total", "Reads that were refused because of overload.", log.reads_overloaded),
     ];
     let offset = log.clock_offset_ms.map(|ms| ms as f64 / 1000.0);
     let others = [

@@ -19,7 +19,8 @@ impl Handle {
     /// the calls that gather gets one.
     pub(crate) fn call_gathered(&self, call: AnyCall, timeout: Duration) -> (AnswerReceiver, Option<GatheredCalls>) {
         let (to, now, mut gathered) = (call.to(), self.now(), None);
-        let answered = place_by(self.node(), to, (now, timeout, SLACK), |live, to, reply_to| {
+        let answered = place_by(self.node(), to, (now, timeout, SLACK), |live, to, reply_to, waiter| {
+            let call = call.awaited_by(waiter);
             let is_left =
                 live.mailboxes[to].gather(live, ErasedInput::Call { call, reply_to, deadline: now + timeout });
             gathered = (is_left && live.mailboxes[to].promise_run())

@@ -13,7 +13,7 @@ use super::tasks;
 use crate::codec::Batch;
 use crate::component::{
     AnswerReceiver, AnyCall, BoxedTask, Call, ComponentName, Erased, ErasedInput, Inspection, ReplyTo, RequestNumber,
-    RequestState, SLACK, Target, TaskLimit, description,
+    RequestState, SLACK, Target, TaskLimit, Waiter, description,
 };
 use crate::error::CallError;
 use crate::event::{AnyEvent, EventType};
@@ -150,7 +150,7 @@ impl Handle {
     }
 
     fn ask(&self, to: Kind, deadline: Duration, item: impl FnOnce(ReplyTo) -> ErasedInput) -> AnswerReceiver {
-        place(self.node(), to, (self.now(), deadline, Duration::ZERO), item)
+        place(self.node(), to, (self.now(), deadline, Duration::ZERO), |reply_to, _| item(reply_to))
     }
 
     /// Subscribes to an event type. Retained events arrive first. Up to 1,024 events are queued; then the oldest
@@ -305,17 +305,26 @@ impl Handle {
 
 fn send_call(node: &NodeShared, call: AnyCall, timeout: Duration) -> AnswerReceiver {
     let (to, now): (Kind, Time) = (call.to(), node.clock.now());
-    place(node, to, (now, timeout, SLACK), |reply_to| ErasedInput::Call { call, reply_to, deadline: now + timeout })
+    place(node, to, (now, timeout, SLACK), |reply_to, waiter| ErasedInput::Call {
+        call: call.awaited_by(waiter),
+        reply_to,
+        deadline: now + timeout,
+    })
 }
 
 /// The start of a call, its timeout, and the time for which its caller waits longer.
 type Times = (Time, Duration, Duration);
 
 /// Opens a call and sends it. Blocks like [`Handle::send_input`].
-fn place(node: &NodeShared, to: Kind, times: Times, item: impl FnOnce(ReplyTo) -> ErasedInput) -> AnswerReceiver {
-    place_by(node, to, times, |live, to, reply_to| {
+fn place(
+    node: &NodeShared,
+    to: Kind,
+    times: Times,
+    item: impl FnOnce(ReplyTo, Waiter) -> ErasedInput,
+) -> AnswerReceiver {
+    place_by(node, to, times, |live, to, reply_to, waiter| {
         live.mailboxes[to].room();
-        live.hand(to, item(reply_to));
+        live.hand(to, item(reply_to, waiter));
     })
 }
 
@@ -324,7 +333,7 @@ pub(super) fn place_by(
     node: &NodeShared,
     to: Kind,
     times: Times,
-    send: impl FnOnce(&ActiveIncarnation, usize, ReplyTo),
+    send: impl FnOnce(&ActiveIncarnation, usize, ReplyTo, Waiter),
 ) -> AnswerReceiver {
     // A restart waits for the threads of its components, so a callback that hangs can hold it up for ever.
     if !node.await_restart(times.1) {
@@ -333,7 +342,7 @@ pub(super) fn place_by(
     let (reply_to, answered) = open(node, times);
     let sent = node.current().map_err(|Stopped| CallError::Stopping).and_then(|live| {
         let to = live.index(to).ok_or_else(no_such_component)?;
-        send(&live, to, reply_to);
+        send(&live, to, reply_to, answered.waiter());
         Ok(())
     });
     if let Err(refusal) = sent {
@@ -482,7 +491,7 @@ impl Caller {
         let why: CallError = match node.now() {
             NodePhase::Running(live) => match live.index(call.to()) {
                 Some(to) if takes_call(&live.mailboxes[to]) => {
-                    pass(&live, to, ErasedInput::Call { call, reply_to, deadline });
+                    pass(&live, to, ErasedInput::Call { call: call.awaited_by(answered.waiter()), reply_to, deadline });
                     return Attempt::Sent(answered);
                 }
                 Some(_) => CallError::NotReady,

@@ -105,6 +105,7 @@ impl World {
     fn call_for_handle(&mut self, node: usize, call: AnyCall, timeout: Duration, answer: AnswerSender) {
         self.trace.note_call(self.now, self.nodes[node].incarnation(), &call);
         let (token, up) = (self.token(), self.nodes[node].up);
+        let call = call.awaited_by(answer.waiter());
         self.tasks.open_call(token.0, up.then_some(node), answer);
         if !up {
             return self.queue.plan(self.now + REFUSAL_TAKES, SimEvent::Task(TaskEvent::Refusal(token.0)));

@@ -105,6 +105,8 @@ mod proxy;
 mod python_mongodb;
 #[cfg(feature = "http")]
 mod python_openapi;
+#[cfg(feature = "documents")]
+mod query_load;
 mod requests;
 mod resolver;
 #[cfg(all(feature = "cli", feature = "ring"))]

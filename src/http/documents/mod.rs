@@ -9,6 +9,7 @@
 //! | [`client`] | the client, for Rust programs and the command line |
 //! | `state` `replies` `request` | what the handlers share; JSON responses; request parsing |
 //! | `body` `worker` | large bodies: their limits, their total memory, and the threads that parse them |
+//! | `patterns` | requests with regular expressions take turns to compile, off the server thread |
 //! | `problem` `backend` | errors as JSON; the interface to the node |
 //!
 //! **Guarantee.** A response with a receipt means that the write is synced on a majority of the nodes.
@@ -35,6 +36,7 @@ mod collections;
 mod front;
 mod lookup;
 mod openapi;
+mod patterns;
 mod problem;
 mod queries;
 mod replies;

@@ -144,6 +144,9 @@ impl From<DocumentError> for Problem {
                             that a majority of the nodes is up and connected";
                 (StatusCode::SERVICE_UNAVAILABLE, "unavailable", hint, None)
             }
+            DocumentError::Overloaded(_) => {
+                (StatusCode::SERVICE_UNAVAILABLE, "busy", "try again later, or ask another node", None)
+            }
             DocumentError::NotDone(_) => {
                 let hint = "ask again, here or at another node: a majority of the nodes must be up and connected";
                 (StatusCode::SERVICE_UNAVAILABLE, "unavailable", hint, None)
@@ -160,6 +163,7 @@ impl From<DocumentError> for Problem {
         };
         let message = match &error {
             DocumentError::Refused { why, .. } => why.to_string(),
+            DocumentError::Overloaded(why) => format!("the node is overloaded: {why}"),
             DocumentError::NotDone(why) | DocumentError::Done(why) | DocumentError::Unknown(why) => why.clone(),
         };
         Problem { state, write, ..Problem::new(status, code, message, hint) }

@@ -4,7 +4,7 @@ use super::problem::Problem;
 use super::request::{HttpRequest, PathParams};
 use super::rights::{Caller, Rule};
 use super::state::AppState;
-use super::{batch, body, cluster, collections, queries, single, watch, worker};
+use super::{batch, body, cluster, collections, patterns, queries, single, watch, worker};
 use crate::access_key::Right;
 use crate::http::server::meaning;
 use crate::service::documents::DocumentError;
@@ -216,6 +216,9 @@ async fn handle(front: Arc<AppState>, route: &'static HttpRoute, asked: HttpRequ
     }
     if route.changes() && !route.path.ends_with("{id}") {
         asked.refuse_conditions()?;
+    }
+    if patterns::may_be_in(&asked.body) {
+        return patterns::in_turn(asked.timeout()?, async { (route.does)(front, asked).await }).await;
     }
     (route.does)(front, asked).await
 }

@@ -61,7 +61,7 @@ limits! {
     slow_callback_after: Duration = Duration::from_secs(1);
     /// Maximum size of the file that `trace` names. When the file is full, recording ends. At least 1 MiB.
     trace_bytes_max: u64 = 256 << 20;
-    /// Number of threads for long jobs of components.
+    /// Number of threads for long jobs of components. All but one may run long queries of the document store.
     workers: usize = 2;
     /// Number of threads for request handlers and services. Limits how many requests run at the same time.
     service_threads: usize = 8;

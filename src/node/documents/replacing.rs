@@ -51,6 +51,7 @@ fn check_stored<T: Serialize + DeserializeOwned>(
         Ok(Some(found)) => found,
         // The write itself reports a missing document or collection.
         Ok(None) | Err(DocumentError::Refused { .. }) => return Ok(()),
+        Err(overloaded @ DocumentError::Overloaded(_)) => return Err(overloaded),
         Err(DocumentError::NotDone(why) | DocumentError::Done(why) | DocumentError::Unknown(why)) => {
             return Err(DocumentError::NotDone(format!("the stored document was not read: {why}")));
         }

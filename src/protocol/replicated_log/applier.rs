@@ -80,15 +80,20 @@ impl Applier {
         self.unhandled.memory() / 4 >= self.config.unhandled_bytes_max
     }
 
-    /// Returns whether so many entries wait for these consumers that the replica must take no more.
+    /// Returns whether so many entries wait, for these consumers or for the next turn, that the replica must take no more.
     pub(super) fn is_full(&self) -> bool {
-        self.waits() && self.committed_bytes / 2 >= self.config.unhandled_bytes_max
+        self.committed_bytes / 2 >= self.config.unhandled_bytes_max
+    }
+
+    /// Returns whether [`Self::next_entry`] would return an entry.
+    pub(super) fn has_entries(&self) -> bool {
+        !self.committed.is_empty() && !self.waits()
     }
 
     /// Returns whether the entries that are applied next may take long.
     pub(super) fn may_be_slow(&self) -> bool {
         let is_slow = || self.committed_bytes > SLOW_BYTES || self.state().is_some_and(ReplicatedState::may_be_slow);
-        !self.committed.is_empty() && !self.waits() && is_slow()
+        self.has_entries() && is_slow()
     }
 
     /// Removes the next committed entry, as long as the consumers of broadcasts keep up.

@@ -144,6 +144,12 @@ pub struct LogFigures {
     pub syncs: u64,
     /// The time of all those writes.
     pub sync_time: std::time::Duration,
+    /// Queries that wait for the worker pool, or run on it.
+    pub queries_pooled: u64,
+    /// Reads that were refused because of overload.
+    pub reads_overloaded: u64,
+    /// Queries for the worker pool that were ended because their deadline had passed, or their user had gone.
+    pub queries_cancelled: u64,
     /// How far its wall clock is ahead of the cluster's time; 0 while a majority is within a second of it.
     pub clock_offset_ms: Option<i64>,
 }

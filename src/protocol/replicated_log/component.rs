@@ -618,7 +618,7 @@ impl ReplicatedLog {
         }
         let timeout = reply.deadline().since(cx.now());
         if let Err(reply) = self.callers.reads.add(what, level, reply, timeout) {
-            reply.send(Err(CallError::NotReady), cx); // too many reads wait
+            reply.send(Err(CallError::Overloaded(format!("{} reads wait", self.callers.reads.len()))), cx);
         }
     }
 
@@ -812,7 +812,8 @@ impl Call for ReadFigures {
 impl Answers<ReadFigures> for ReplicatedLog {
     fn answer(&mut self, _: ReadFigures, reply: Reply<ReadFigures>, cx: Cx<'_, '_>) {
         let Phase::Running(replica) = &self.phase else { return reply.send(Err(CallError::NotReady), cx) };
-        reply.send(Ok(LogFigures { clock_offset_ms: self.time.error_ms(), ..replica.figures() }), cx);
+        reply
+            .send(Ok(LogFigures { clock_offset_ms: self.time.error_ms(), ..replica.figures(&self.callers.reads) }), cx);
     }
 }
 

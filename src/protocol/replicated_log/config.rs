@@ -28,6 +28,8 @@ pub struct Config {
     pub proposed_bytes_max: u64,
     /// Bytes delivered and not yet handled, above which all nodes hold their broadcasts: 8 MiB.
     pub unhandled_bytes_max: u64,
+    /// Number of long queries that run at once on the worker pool. Short ones use one further worker. Default: 1.
+    pub scans_max: usize,
     /// Time after which a learner takes the vote of a silent voter. Default: 10 s.
     pub replace_after: Duration,
     /// Time after which a member that is down is removed, as long as three voters stay. Default: never.
@@ -96,6 +98,7 @@ impl Default for Config {
             tick: Duration::from_millis(25),
             proposed_bytes_max: 16 << 20,
             unhandled_bytes_max: 8 << 20,
+            scans_max: 1,
             replace_after: Duration::from_secs(10),
             forget_after: None,
             scrub_every: Duration::from_secs(3600),

@@ -66,6 +66,7 @@
 //! | `back_pressure` | slow consumers of broadcasts |
 //! | `snapshots` `snapshot` `snapshot_file` `snapshot_meta` `pieces` `fields` `state_reader` `snapshot_transfer` | snapshots: files, format and streams |
 //! | `applier` `queries` `state` `state_machine` `outcomes` `fence` `visit` | the replicated state |
+//! | `turn` | pauses in long work, so that heartbeats go out in time |
 //! | `histories` `state_hashes` | comparison of the replicas |
 //! | `level` `level_status` `folder_marks` | versions, the cluster level, and limits |
 //! | `old_data` | replaying a log of the first release |
@@ -156,6 +157,7 @@ mod state_hashes;
 mod state_image;
 mod state_machine;
 mod state_reader;
+mod turn;
 mod upgrade;
 mod visit;
 mod wal;
@@ -191,7 +193,9 @@ pub use place::{PLACE, Place, PlaceFinder, vouch_for};
 pub use rivals::{ClusterFence, FENCE};
 pub use signal::Timer;
 pub use state_image::{ImageHead, ImageReader, StateImage};
-pub use state_machine::{LogId, MachineReader, QueryOutcome, SnapshotWork, StateMachine, read_items};
+pub use state_machine::{
+    Allowance, LogId, MachineReader, QueryJob, QueryOutcome, SnapshotWork, StateMachine, read_items,
+};
 pub use visit::Visit;
 
 /// The component's name.

@@ -48,15 +48,18 @@ pub(super) enum Attempt {
     NotYet,
     /// The query needs the worker pool, whose queue is full.
     NoRoom,
+    /// The log's turn is over, and the read was not looked at.
+    Paused,
 }
 
-struct PendingRead {
-    what: ReadRequest,
+/// A read, with its caller.
+pub(super) struct PendingRead {
+    pub(super) what: ReadRequest,
     /// An attempt to answer has returned [`Attempt::NoRoom`].
-    is_long: bool,
-    reply: Reply<Query>,
+    pub(super) is_long: bool,
+    pub(super) reply: Reply<Query>,
     /// How long the caller waits.
-    timeout: Duration,
+    pub(super) timeout: Duration,
     stage: ReadStage,
 }
 
@@ -69,6 +72,8 @@ pub(super) struct Reads {
     counter: u64,
     /// The end of the last hold that [`Reads::new_hold`] has reported.
     reported_hold: Time,
+    /// Number of reads that were refused because too many were pending.
+    refused: u64,
 }
 
 impl Reads {
@@ -89,6 +94,7 @@ impl Reads {
         timeout: Duration,
     ) -> Result<(), Reply<Query>> {
         if self.waiting.len() >= READS_MAX {
+            self.refused += 1;
             return Err(reply);
         }
         let stage = match level {
@@ -102,6 +108,10 @@ impl Reads {
 
     pub(super) fn len(&self) -> usize {
         self.waiting.len()
+    }
+
+    pub(super) fn refused(&self) -> u64 {
+        self.refused
     }
 
     /// Starts an attempt for all new reads and all reads whose attempt has timed out. Returns its context.
@@ -178,30 +188,28 @@ impl Reads {
         }
     }
 
-    /// Calls `answer` for each read whose index is applied, with whether the query is known to be
-    /// long. Removes the reads that are answered.
-    pub(super) fn answer(
-        &mut self,
-        applied: u64,
-        mut answer: impl FnMut(&ReadRequest, bool, &Reply<Query>) -> Attempt,
-    ) {
-        self.waiting.retain_mut(|read| match read.stage {
-            ReadStage::At(index) if index <= applied => match answer(&read.what, read.is_long, &read.reply) {
-                Attempt::Answered => false,
-                Attempt::NotYet => true,
-                Attempt::NoRoom => {
-                    read.is_long = true;
-                    true
+    /// Calls `answer` for each read whose index is applied, until it pauses. Removes the reads that are answered.
+    pub(super) fn answer(&mut self, applied: u64, mut answer: impl FnMut(&PendingRead) -> Attempt) {
+        let (mut passed, mut is_paused) = (0, false);
+        self.waiting.retain_mut(|read| {
+            if !is_paused && matches!(read.stage, ReadStage::At(index) if index <= applied) {
+                match answer(read) {
+                    Attempt::Answered => return false,
+                    Attempt::NotYet => read.stage = ReadStage::At(applied + 1),
+                    Attempt::NoRoom => read.is_long = true,
+                    Attempt::Paused => is_paused = true,
                 }
-            },
-            _ => true,
+            }
+            passed += usize::from(!is_paused);
+            true
         });
+        // The next turn begins where this one has stopped. Otherwise, waiting watches could use up every turn.
+        self.waiting.rotate_left(passed);
     }
 
-    /// Removes the reads whose deadline has passed, and returns their callers with how long each of
-    /// them waited.
+    /// Removes the reads whose deadline has passed or whose user has gone. Returns their callers with their timeouts.
     pub(super) fn overdue(&mut self, now: Time) -> Vec<(Reply<Query>, Duration)> {
-        let over = self.waiting.extract_if(.., |read| read.reply.deadline() <= now);
+        let over = self.waiting.extract_if(.., |read| read.reply.deadline() <= now || read.reply.is_abandoned());
         over.map(|read| (read.reply, read.timeout)).collect()
     }
 
@@ -224,7 +232,7 @@ mod tests {
 
     fn answered(reads: &mut Reads, applied: u64) -> usize {
         let mut count = 0;
-        reads.answer(applied, |_, _, _| {
+        reads.answer(applied, |_| {
             count += 1;
             Attempt::Answered
         });
@@ -236,13 +244,32 @@ mod tests {
         let mut reads = Reads::default().of(5, 77);
         (0..2).for_each(|_| add(&mut reads, Consistency::Stale));
         let mut asked = Vec::new();
-        reads.answer(1, |_, is_long, _| {
-            asked.push(is_long);
+        reads.answer(1, |read| {
+            asked.push(read.is_long);
             if asked.len() == 1 { Attempt::NoRoom } else { Attempt::Answered }
         });
         assert_eq!((asked, reads.len()), (vec![false, false], 1));
-        reads.answer(1, |_, is_long, _| if is_long { Attempt::Answered } else { Attempt::NotYet });
+        reads.answer(1, |read| if read.is_long { Attempt::Answered } else { Attempt::NotYet });
         assert_eq!(reads.len(), 0);
+    }
+
+    #[test]
+    fn waiting_watches_keep_no_read_from_its_turn_and_are_repeated_only_after_new_entries() {
+        let mut reads = Reads::default().of(5, 77);
+        (0..3).for_each(|_| add(&mut reads, Consistency::Stale));
+        reads.waiting[2].is_long = true;
+        // Each turn has time for one read, and each sees a new entry.
+        for applied in 1..=3 {
+            let mut has_time = true;
+            reads.answer(applied, |read| match std::mem::take(&mut has_time) {
+                true if read.is_long => Attempt::Answered,
+                true => Attempt::NotYet,
+                false => Attempt::Paused,
+            });
+        }
+        assert_eq!(reads.len(), 2);
+        reads.answer(4, |_| Attempt::NotYet);
+        assert_eq!((answered(&mut reads, 4), answered(&mut reads, 5)), (0, 2));
     }
 
     #[test]

@@ -41,12 +41,13 @@ use super::reconfiguration::{self, Backlog, ReconfigRequest, Reconfigurations};
 use super::recovery::RecoveredLog;
 use super::room::Rooms;
 use super::scrubber::{NeededFile, Scrubber};
-use super::signal::{Halt, Host, Timer};
+use super::signal::{Halt, Host, JobEnd, Timer};
 use super::snapshot_meta::SnapshotMeta;
 use super::snapshot_transfer::{ReceivedSnapshot, SnapshotTransfers, TransferEnd, Unreadable};
 use super::snapshots::{AfterSnapshot, DurableSnapshot, Snapshots};
 use super::state::ReplicatedState;
 use super::state_hashes::StateHashes;
+use super::turn::Turn;
 use super::wal::Start;
 use super::wire::{EntryKind, WireEntry, WireMessage};
 use crate::component::{
@@ -198,7 +199,7 @@ impl Replica {
             hashes: StateHashes::default(),
             leadership: Leadership::default(),
             backlog: Backlog::default(),
-            queries: Queries::default(),
+            queries: Queries::new(config.scans_max),
             pace: Pace::default(),
             attendance: Attendance::default(),
             names: loaded.names,
@@ -520,9 +521,9 @@ impl Replica {
         }
     }
 
-    /// Handles a query that has ended on the worker pool. `result` is `None` if the query panicked.
-    pub(super) fn query_done(&mut self, token: Token, result: Option<Bytes>, cx: &mut Context<'_, impl Host>) {
-        self.queries.finished(token, result, cx);
+    /// Handles a query that has ended on the worker pool.
+    pub(super) fn query_done(&mut self, token: Token, end: JobEnd, cx: &mut Context<'_, impl Host>) {
+        self.queries.finished(token, end, cx);
     }
 
     /// Handles the encoded state from the worker pool. `state` is `None` if the encoding panicked.
@@ -658,7 +659,7 @@ impl Replica {
         callers: &mut Callers,
         cx: &mut Context<'_, impl Host>,
     ) -> Result<(), Halt> {
-        let mut moved = true;
+        let (mut moved, mut turn) = (true, None);
         while std::mem::take(&mut moved) {
             self.ask_leader(peers, callers, cx);
             while let Some(engine) = &mut self.engine
@@ -675,7 +676,7 @@ impl Replica {
                 self.log.write(cx);
                 cx.perform_effects();
             }
-            moved |= self.apply(peers, callers, cx)?;
+            moved |= self.apply(&mut turn, peers, callers, cx)?;
             if let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) {
                 moved |= self.backlog.resume(self.id, peers.zones(), state, engine);
             }
@@ -688,6 +689,7 @@ impl Replica {
         {
             self.queries.answer(&mut callers.reads, state, cx);
         }
+        self.queries.advance(cx);
         self.keep_room(cx);
         self.log.write(cx);
         callers.broadcasts.report(cx);
@@ -825,17 +827,22 @@ impl Replica {
     /// Applies committed entries. Returns whether there were any.
     fn apply(
         &mut self,
+        turn: &mut Option<Turn>,
         peers: &mut Group,
         callers: &mut Callers,
         cx: &mut Context<'_, impl Host>,
     ) -> Result<bool, Halt> {
         let Some(engine) = &mut self.engine else { return Ok(false) };
+        // Without a leader or a peer, no heartbeat is at stake. So the replay at a start is never interrupted.
+        let may_pause = engine.leader() != 0 && self.applier.state().is_some_and(|state| state.members.len() > 1);
         let mut moved = false;
         let era = |state: &ReplicatedState| (state.rules().level, state.is_undecided());
         let before = self.applier.state().map(era);
         while !self.histories.is_in_doubt(engine)
+            && !(may_pause && self.applier.has_entries() && turn.as_ref().is_some_and(|turn| turn.pauses(cx)))
             && let Some(entry) = self.applier.next_entry()
         {
+            turn.get_or_insert_with(|| Turn::of_entries(cx));
             self.snapshots.count(&entry);
             self.writes.1 = self.writes.1 || entry.term > self.writes.0 && is_write(&entry);
             let (outcome, state) = self.applier.apply(&entry, engine, cx)?;
@@ -1007,7 +1014,7 @@ impl Replica {
         if engine.leads() { Some(me) } else { self.state()?.members.get(&engine.leader()).copied() }
     }
 
-    pub(super) fn figures(&self) -> LogFigures {
+    pub(super) fn figures(&self, reads: &Reads) -> LogFigures {
         let ((syncs, sync_time), (snapshots_sent, snapshots_received)) = (self.log.syncs(), self.transfers.counts());
         LogFigures {
             leader_changes: self.leadership.leaders(),
@@ -1017,6 +1024,9 @@ impl Replica {
             snapshot_loops: self.catch_ups.looping().count() as u64,
             syncs,
             sync_time,
+            queries_pooled: self.queries.len() as u64,
+            reads_overloaded: reads.refused() + self.queries.counts().overloaded,
+            queries_cancelled: self.queries.counts().cancelled,
             clock_offset_ms: None,
         }
     }

@@ -21,14 +21,26 @@ pub enum Timer {
     Gather,
     /// Reads have waited long enough for an earlier confirmation. The flush asks for theirs.
     Reads,
+    /// Entries or reads were left over at the end of a turn. The flush continues with them.
+    NextTurn,
+}
+
+/// How a query on the worker pool has ended.
+pub enum JobEnd {
+    /// It has computed its answer.
+    Answered(Bytes),
+    /// It has used up its allowance.
+    Interrupted,
+    /// It has panicked.
+    Panicked,
 }
 
 /// The component's own inputs.
 pub enum Signal {
     /// A timer has fired.
     Timer(Timer),
-    /// A query on the worker pool is done.
-    Done(Token, Option<Bytes>),
+    /// A query on the worker pool has ended.
+    Done(Token, JobEnd),
     /// The worker pool has encoded the state for a snapshot.
     Encoded(Token, Option<Pieces>),
     /// A call that an upgrade has made is answered.

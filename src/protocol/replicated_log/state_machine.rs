@@ -5,6 +5,8 @@ use super::pieces::Pieces;
 use crate::codec::Items;
 use crate::component::Typed;
 use bytes::Bytes;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The position of a command in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,12 +21,43 @@ pub struct LogId {
 pub enum QueryOutcome {
     /// The answer.
     Now(Bytes),
-    /// This closure computes the answer on the worker pool, while the log keeps applying entries.
-    /// The closure owns a copy of the state that it needs.
-    Later(Box<dyn FnOnce() -> Bytes + Send>),
+    /// This job computes the answer on the worker pool, while the log keeps applying entries.
+    Later(QueryJob),
     /// There is no answer yet. The log repeats the query after new entries, until the caller's
     /// deadline. Watches use this to wait.
     NotYet,
+}
+
+/// Computes the answer to a query from its own copy of the state. Returns `None` if it has used up its [`Allowance`].
+/// After a trial without an answer, the log runs the job again from its start.
+pub type QueryJob = Arc<dyn Fn(&Allowance) -> Option<Bytes> + Send + Sync>;
+
+/// How long a [`QueryJob`] may run. The default has no limit.
+#[derive(Clone, Default, Debug)]
+pub struct Allowance {
+    is_trial: bool,
+    is_cancelled: Arc<AtomicBool>,
+}
+
+impl Allowance {
+    /// Returns the allowance of a job's first run.
+    pub(crate) fn trial() -> Self {
+        Allowance { is_trial: true, ..Allowance::default() }
+    }
+
+    /// Returns whether the job must give up after some milliseconds of work, so that other short queries get their turn.
+    pub fn is_trial(&self) -> bool {
+        self.is_trial
+    }
+
+    /// Returns whether nobody waits for the answer any more. A job checks this often.
+    pub fn is_cancelled(&self) -> bool {
+        self.is_cancelled.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn cancel(&self) {
+        self.is_cancelled.store(true, Ordering::Relaxed);
+    }
 }
 
 /// See [`StateMachine::background_snapshot`].

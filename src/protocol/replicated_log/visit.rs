@@ -1,16 +1,18 @@
-//! Reads that pass a state machine to a closure, for results that have no encoding.
+//! Reads that pass a state machine to a closure, for queries and results that need no encoding.
 
 use super::calls::Consistency;
 use super::message::QueryReply;
 use super::state::ReplicatedState;
 use super::state_image::StateImage;
-use super::state_machine::StateMachine;
+use super::state_machine::{QueryOutcome, StateMachine};
 use crate::component::with_type;
 use crate::error::CallError;
 use crate::id::Kind;
+use bytes::Bytes;
 use std::sync::{Arc, Mutex, PoisonError};
 
-pub(super) type Visitor = Arc<dyn Fn(&ReplicatedState) + Send + Sync>;
+/// Returns `None` if the state has no such machine.
+pub(super) type Visitor = Arc<dyn Fn(&ReplicatedState) -> Option<QueryOutcome> + Send + Sync>;
 
 /// Runs a closure on the state machine of a channel, when a query would be answered.
 pub struct Visit {
@@ -31,6 +33,20 @@ impl Visit {
         Visit::of_state(level, move |state| with_type(state.machine(channel)?).map(read))
     }
 
+    /// Returns a call that works like a [`Query`](super::Query), with `answer` in place of [`StateMachine::query`]. So the
+    /// log's thread need not decode a query that is costly to parse.
+    pub fn query<M: StateMachine>(
+        channel: Kind,
+        level: Consistency,
+        answer: impl Fn(&M, u64) -> QueryOutcome + Send + Sync + 'static,
+    ) -> Self {
+        let visitor = Arc::new(move |state: &ReplicatedState| {
+            // While a log of the first release is replayed, the machine has another type, and answers no queries.
+            Some(with_type(state.machine(channel)?).map_or(QueryOutcome::NotYet, |it| answer(it, state.applied)))
+        });
+        Visit { level, visitor }
+    }
+
     /// Returns the call that copies the state of all machines, with everything that was acknowledged before.
     pub fn image() -> (Self, Visited<StateImage>) {
         Visit::of_state(Consistency::Linearizable, |state| Some(StateImage::of(state)))
@@ -46,6 +62,7 @@ impl Visit {
             let read = read.lock().unwrap_or_else(PoisonError::into_inner).take();
             let value = read.and_then(|read| read(state));
             *place.lock().unwrap_or_else(PoisonError::into_inner) = value;
+            Some(QueryOutcome::Now(Bytes::new()))
         });
         (Visit { level, visitor }, result)
     }

@@ -297,7 +297,7 @@ impl ReplicatedMap {
     ) {
         self.count();
         let query = log::Query { channel: CHANNEL, query: encoded(query), level };
-        cx.call(query, reply.deadline(), move |answer| Signal(OwnInput::Answer(signal(reply, answer))));
+        cx.call_for(reply, query, move |reply, answer| Signal(OwnInput::Answer(signal(reply, answer))));
     }
 
     fn count(&mut self) {

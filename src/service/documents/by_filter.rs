@@ -15,6 +15,7 @@
 //!
 //! **The first document.** Workers on a queue all want the same document. So the entry lists spare documents, too. If
 //! all listed documents have changed, the replicas search again. If the search is short, the entry lists no documents.
+//! A search with patterns or long lists never counts as short, because each replica would have to compile or plan it.
 
 use super::change_log::{ChangeLog, LoggedChange};
 use super::collection::{Collection, Collections};
@@ -27,7 +28,7 @@ use super::query::{Filter, Sort};
 use super::query_plan::{Candidate, CandidateVisitor, ChosenPlan, choose, id_key};
 use super::search::{Matcher, Search, sort_key};
 use super::store_query::{EXAMINED_DEFAULT, Matched, QueryAnswer, Selector, StoreQuery};
-use super::work::{IN_PLACE_BYTES, QUERY_BYTES_MAX, Work};
+use super::work::{IN_PLACE_BYTES, Work};
 use crate::protocol::replicated_log::QueryOutcome;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,6 +41,8 @@ pub(super) const WRITTEN_BYTES: u64 = 4 << 20;
 const BATCH_SEARCH_BYTES: u64 = 64 << 20;
 /// Maximum total size, in bytes, of the ids that the filters of one entry may match.
 const ID_BYTES_MAX: u64 = 3 << 20;
+/// Estimated work of planning and checking one filter.
+const CHECKS_BYTES: u64 = 64 << 10;
 /// Maximum number of documents that an entry lists for [`Selector::First`].
 const SPARES_MAX: usize = 128;
 
@@ -71,35 +74,38 @@ pub(super) fn select(
     let with_state = |(name, selector): (String, Selector)| (collections.get(&*name).cloned(), selector);
     let selectors: Vec<_> = selectors.into_iter().map(with_state).collect();
     let is_short = move |collection: &Collection, filter: &Filter, sort: &Sort| {
-        Search::new(collection, filter, sort, short).first(&mut Work::new(IN_PLACE_BYTES)).is_ok()
+        filter.cost().patterns == 0
+            && !filter.cost().is_large
+            && Search::new(collection, filter, sort, short).first(&mut Work::new(IN_PLACE_BYTES)).is_ok()
     };
     if let [(Some(collection), selector @ Selector::First(filter, sort))] = &selectors[..]
         && Doubts::of_selector(collection, selector).is_empty()
-        && date_checks::check_filter(collection, filter, &[]).is_ok()
+        && date_checks::check_write(collection, filter, &[]).is_ok()
         && is_short(collection, filter, sort)
     {
         return QueryOutcome::Now(encoded(&QueryAnswer::Matched(vec![matched(at, not_searched())])));
     }
-    QueryOutcome::Later(Box::new(move || {
-        let (mut work, mut asked) = (Work::new(QUERY_BYTES_MAX), 0);
+    QueryOutcome::Later(Work::job(move |work| {
+        let mut asked = 0;
         let mut search = |collection: Option<&Collection>, selector: &Selector| {
+            work.proceed(CHECKS_BYTES)?;
             // A refusal passes through the log, so a repeated write still gets the result of its first attempt.
             let doubts = collection.map(|state| Doubts::of_selector(state, selector)).unwrap_or_default();
-            collection.map_or(Ok(()), |state| doubts.check_all(state))?;
+            collection.map_or(Ok(()), |state| doubts.check_all(state, work))?;
             let (ids, stopped_after) = match (collection, selector) {
                 // Without the collection, the replicas refuse the write when they apply it.
                 (None, _) => (Vec::new(), None),
-                (Some(state), Selector::All(filter)) => select_all(state, filter, &mut work)?,
+                (Some(state), Selector::All(filter)) => select_all(state, filter, work)?,
                 (Some(state), Selector::First(filter, sort)) if doubts.is_empty() && is_short(state, filter, sort) => {
                     not_searched()?
                 }
-                (Some(state), Selector::First(filter, sort)) => select_first(state, filter, sort, &mut work)?,
+                (Some(state), Selector::First(filter, sort)) => select_first(state, filter, sort, work)?,
                 (Some(state), Selector::Batch(filter, after, limit)) => {
-                    select_batch(state, filter, after, *limit, &mut work)?
+                    select_batch(state, filter, after, *limit, work)?
                 }
             };
             let (Selector::All(filter) | Selector::First(filter, _) | Selector::Batch(filter, ..)) = selector;
-            collection.map_or(Ok(()), |state| date_checks::check_filter(state, filter, &ids))?;
+            collection.map_or(Ok(()), |state| date_checks::check_write(state, filter, &ids))?;
             if let Some(state) = collection.filter(|_| !doubts.is_empty()) {
                 let written = ids.iter().take(if matches!(selector, Selector::First(..)) { 1 } else { usize::MAX });
                 written.filter_map(|id| state.get(id)).try_for_each(|held| doubts.check_one(&held.document))?;
@@ -196,7 +202,8 @@ fn visit_by_id<'a>(
         return plan.visit(Some(&start), work, visit);
     }
     let mut candidates = Vec::new();
-    plan.visit(None, work, &mut |candidate, _| {
+    plan.visit(None, work, &mut |candidate, work| {
+        work.proceed(0)?;
         candidates.push(candidate);
         Ok(candidates.len() as u64 <= EXAMINED_DEFAULT)
     })?;

@@ -13,6 +13,7 @@ use super::named::{HeldCall, Named, NextStep};
 use super::replies::{
     StoreRead, StoreReadResult, WriteReceipt, answer, built, committed, indexed, not_proposed, remembered,
 };
+use super::store::DocumentState;
 use super::store_query::{MaintenanceNeeded, QueryAnswer, StoreQuery, WatchQuery};
 use super::upload::UploadQueue;
 use crate::component::{
@@ -179,7 +180,7 @@ impl DocumentStore {
 
     fn upload(&mut self, entry: Bytes, checks: EntryChecks, reply: Reply<RunCommand>, cx: Cx<'_, '_>) {
         if !self.uploads.has_room(&entry) {
-            return reply.send(Err(DocumentError::NotDone("too many large writes wait on this node".into())), cx);
+            return reply.send(Err(DocumentError::Overloaded("too many large writes wait on this node".into())), cx);
         }
         let was_idle = self.uploads.is_empty();
         self.uploads.push(UploadId { node: cx.me().node, random: cx.rng().u64(..) }, entry, (checks, reply));
@@ -225,21 +226,27 @@ impl DocumentStore {
         cx.call(propose, deadline, move |answer| Signal::Answer(signal(answer)));
     }
 
-    fn query(
+    /// Runs a query in order to answer `reply`. The query ends when that caller has gone.
+    fn query_for<Q: Call>(
         &mut self,
-        query: &StoreQuery,
+        reply: Reply<Q>,
+        query: StoreQuery,
         level: Consistency,
-        deadline: Time,
-        signal: impl FnOnce(StoreRead) -> LogAnswer + Clone + Send + 'static,
+        signal: impl FnOnce(Reply<Q>, StoreRead) -> LogAnswer + Clone + Send + 'static,
         cx: Cx<'_, '_>,
     ) {
         if matches!(query, StoreQuery::FindHeld(..)) {
             self.holds_end = Some(cx.now() + HOLD_TIME);
         }
         self.waiting += 1;
-        cx.call(log::Query { channel: CHANNEL, query: encoded(query), level }, deadline, move |answer| {
-            Signal::Answer(signal(answer))
-        });
+        cx.call_for(reply, visit(query, level), move |reply, answer| Signal::Answer(signal(reply, answer)));
+    }
+
+    /// Runs one of the component's own queries on the local replica.
+    fn query(&mut self, query: StoreQuery, signal: fn(StoreRead) -> LogAnswer, cx: Cx<'_, '_>) {
+        self.waiting += 1;
+        let deadline = cx.now() + CHORES_TIMEOUT;
+        cx.call(visit(query, Consistency::Stale), deadline, move |answer| Signal::Answer(signal(answer)));
     }
 
     fn log_answered(&mut self, signal: LogAnswer, cx: Cx<'_, '_>) {
@@ -251,9 +258,8 @@ impl DocumentStore {
                 Ok(receipt) => {
                     let (query, level) =
                         (StoreQuery::Built(collection, name.clone()), Consistency::AtLeast(receipt.index));
-                    let deadline = reply.deadline();
-                    let built = move |state| LogAnswer::IndexBuilt { name, receipt, reply, state };
-                    self.query(&query, level, deadline, built, cx);
+                    let built = move |reply, state| LogAnswer::IndexBuilt { name, receipt, reply, state };
+                    self.query_for(reply, query, level, built, cx);
                 }
                 error => reply.send(error, cx),
             },
@@ -278,8 +284,8 @@ impl DocumentStore {
             LogAnswer::Assembled(done) => self.finish_upload(committed(done), cx),
             // Only a majority knows whether this replica lags, or the index comes from another store.
             LogAnswer::Watched(reply, watch, level, Ok(own)) if own.applied < watch.after => {
-                let (deadline, read) = (reply.deadline(), move |answer| LogAnswer::Read(reply, level, answer));
-                self.query(&StoreQuery::Watch(watch), Consistency::Linearizable, deadline, read, cx);
+                let read = move |reply, answer| LogAnswer::Read(reply, level, answer);
+                self.query_for(reply, StoreQuery::Watch(watch), Consistency::Linearizable, read, cx);
             }
             LogAnswer::Read(reply, level, answer) | LogAnswer::Watched(reply, _, level, answer) => {
                 let answer = indexed(answer).map(|(applied, value)| StoreReadResult { applied, level, value });
@@ -322,9 +328,7 @@ impl DocumentStore {
     fn create_named(&mut self, cx: Cx<'_, '_>) {
         let deadline = cx.now() + CHORES_TIMEOUT;
         match self.named.next_step() {
-            NextStep::ReadCollections => {
-                self.query(&StoreQuery::Collections, Consistency::Stale, deadline, LogAnswer::Existing, cx);
-            }
+            NextStep::ReadCollections => self.query(StoreQuery::Collections, LogAnswer::Existing, cx),
             NextStep::Create(command) => {
                 self.propose(command.into_entry(), EntryChecks::default(), deadline, LogAnswer::Named, cx)
             }
@@ -358,17 +362,11 @@ impl DocumentStore {
     /// Queries the local replica for pending maintenance.
     fn look(&mut self, cx: Cx<'_, '_>) {
         if self.holds_end.take_if(|end| *end <= cx.now()).is_some() {
-            self.query(
-                &StoreQuery::ReleaseHeld,
-                Consistency::Stale,
-                cx.now() + CHORES_TIMEOUT,
-                |_| LogAnswer::Released,
-                cx,
-            );
+            self.query(StoreQuery::ReleaseHeld, |_| LogAnswer::Released, cx);
         }
         if self.leads && !self.busy {
             self.busy = true;
-            self.query(&StoreQuery::Chores, Consistency::Stale, cx.now() + CHORES_TIMEOUT, LogAnswer::Chores, cx);
+            self.query(StoreQuery::Chores, LogAnswer::Chores, cx);
         }
     }
 
@@ -390,6 +388,11 @@ impl DocumentStore {
         let passed = move |done| LogAnswer::Passed(measured, chores.building, done);
         self.propose(command.into_entry(), EntryChecks::default(), cx.now() + CHORES_TIMEOUT, passed, cx);
     }
+}
+
+/// Returns the call that runs a query. The query is not encoded, so the log's thread parses no filter.
+fn visit(query: StoreQuery, level: Consistency) -> log::Visit {
+    log::Visit::query(CHANNEL, level, move |store: &DocumentState, applied| store.answer(applied, query.clone()))
 }
 
 /// Returns the call that drops the documents up to the index of a `deletion` from the history of changes.
@@ -416,9 +419,8 @@ impl Answers<RunCommand> for DocumentStore {
         let Some(query) = by_filter::question(&prepared.command) else {
             return self.commit(prepared, checks, reply, cx);
         };
-        let deadline = reply.deadline();
-        let matched = move |found| LogAnswer::Matched { prepared: Box::new(prepared), checks, reply, found };
-        self.query(&query, Consistency::Linearizable, deadline, matched, cx);
+        let matched = move |reply, found| LogAnswer::Matched { prepared: Box::new(prepared), checks, reply, found };
+        self.query_for(reply, query, Consistency::Linearizable, matched, cx);
     }
 }
 
@@ -445,12 +447,12 @@ impl Answers<RunQuery> for DocumentStore {
         }
         if let StoreQuery::Watch(watch) = &query {
             // All replicas report the same changes, so a majority is not needed.
-            let (deadline, watch) = (reply.deadline(), watch.clone());
-            let watched = move |answer| LogAnswer::Watched(reply, watch, level, answer);
-            return self.query(&query, Consistency::Stale, deadline, watched, cx);
+            let watch = watch.clone();
+            let watched = move |reply, answer| LogAnswer::Watched(reply, watch, level, answer);
+            return self.query_for(reply, query, Consistency::Stale, watched, cx);
         }
         let of_log: Consistency = if planted!(self.mutant, ReadStale) { Consistency::Stale } else { level };
-        self.query(&query, of_log, reply.deadline(), move |answer| LogAnswer::Read(reply, level, answer), cx);
+        self.query_for(reply, query, of_log, move |reply, answer| LogAnswer::Read(reply, level, answer), cx);
     }
 }
 

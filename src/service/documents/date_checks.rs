@@ -25,11 +25,16 @@ pub(super) fn check_query(collections: &Collections, query: &StoreQuery) -> Resu
     else {
         return Ok(());
     };
-    collections.get(name.as_str()).map_or(Ok(()), |collection| check_filter(collection, filter, &[]))
+    collections.get(name.as_str()).map_or(Ok(()), |collection| check(collection, DateOperands::of_read(filter), &[]))
 }
 
-/// Checks a filter at the start of the collection, and in the documents with the ids `selected`.
-pub(super) fn check_filter(collection: &Collection, filter: &Filter, selected: &[String]) -> Result<(), StoreError> {
+/// Checks the filter of a write that has selected the documents with these ids.
+pub(super) fn check_write(collection: &Collection, filter: &Filter, selected: &[String]) -> Result<(), StoreError> {
+    check(collection, DateOperands::of_write(filter), selected)
+}
+
+/// Checks the operands at the start of the collection, and in the documents with the ids `selected`.
+fn check(collection: &Collection, operands: DateOperands, selected: &[String]) -> Result<(), StoreError> {
     let first = || {
         let mut bytes = 0;
         let documents = collection.documents.iter().take(SAMPLE_MAX).map(|(_, held)| held.document.as_bytes());
@@ -39,5 +44,5 @@ pub(super) fn check_filter(collection: &Collection, filter: &Filter, selected: &
         })
     };
     let selected = || selected.iter().filter_map(|id| collection.get(id)).map(|held| held.document.as_bytes());
-    Ok(DateOperands::of(filter).check(first, selected)?)
+    Ok(operands.check(first, selected)?)
 }

@@ -4,6 +4,7 @@ use super::command::{BatchWrite, StoreCommand, Write};
 use super::document::DOCUMENT_BYTES_MAX;
 use super::encoding::{encoded, encoded_size};
 use super::error::StoreError;
+use super::query;
 use super::store_query::Matched;
 use crate::id::NodeId;
 use bytes::Bytes;
@@ -78,7 +79,7 @@ impl StoreEntry {
 
     /// Returns whether the bytes start like an entry.
     ///
-    /// Decoding each proposal would copy its documents and compile its patterns once more. That is not needed: only
+    /// Decoding each proposal would copy its documents and parse its filters once more. That is not needed: only
     /// [`StoreEntry::encode`] makes proposals, and each part of a command exists only if its encoded form is valid.
     pub(super) fn is_marked(bytes: &[u8]) -> bool {
         matches!(bytes, [FORMAT, 0..=8, _, ..])
@@ -108,7 +109,9 @@ impl StoreEntry {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let entry = postcard::from_bytes(bytes.strip_prefix(&[FORMAT])?).ok();
+        let bytes = bytes.strip_prefix(&[FORMAT])?;
+        // The proposing node has compiled and measured the patterns. A replica needs them only if it tests a document.
+        let entry = query::deferred(|| postcard::from_bytes(bytes).ok());
         // The parsers of lower levels fail at these commands.
         entry.filter(|entry| match entry {
             StoreEntry::Command(it) if it.command.has_large_condition() => false,

@@ -247,6 +247,9 @@ pub enum DocumentError {
     /// The request never reached the log.
     #[error("not done: {0}")]
     NotDone(String),
+    /// The node has more work than it can queue, so the request had no effect. The text names the queue.
+    #[error("not done: the node is overloaded ({0}): try again later, or ask another node")]
+    Overloaded(String),
     /// The write took effect, but its result is lost.
     #[error("done, but its answer is lost ({0}): read, or ask for the outcome by its key")]
     Done(String),
@@ -264,7 +267,7 @@ impl DocumentError {
     /// Returns whether the request took effect.
     pub fn effect(&self) -> Effect {
         match self {
-            DocumentError::Refused { .. } | DocumentError::NotDone(_) => Effect::NotDone,
+            DocumentError::Refused { .. } | DocumentError::NotDone(_) | DocumentError::Overloaded(_) => Effect::NotDone,
             DocumentError::Done(_) => Effect::Done,
             DocumentError::Unknown(_) => Effect::Unknown,
         }
@@ -286,6 +289,7 @@ impl From<CallError> for DocumentError {
             // This copy has changed nothing, but an earlier copy of the same write may have.
             CallError::Refused(why) if why == KEY_SUPERSEDED => DocumentError::Unknown(why),
             CallError::Refused(why) => DocumentError::NotDone(why),
+            CallError::Overloaded(why) => DocumentError::Overloaded(why),
             CallError::NotReady => DocumentError::NotDone(error.to_string()),
             // A request that was in flight when the node stopped may be in the log.
             CallError::Stopping => DocumentError::Unknown("the node stopped meanwhile".into()),

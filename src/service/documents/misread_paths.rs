@@ -21,7 +21,7 @@ use super::odd_names::OddNames;
 use super::query::text::WantedFields;
 use super::query::{Filter, Path};
 use super::store_query::{Find, Selector, StoreQuery};
-use super::work::{WRITE_BYTES_MAX, Work};
+use super::work::{COPY_SPEED, WRITE_BYTES_MAX, Work};
 use memchr::memmem::Finder;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -116,8 +116,10 @@ impl Doubts {
     }
 
     /// Refuses a path that is misread in the collection. May read all documents.
-    pub(super) fn check_all(&self, collection: &Collection) -> Result<(), StoreError> {
-        self.lack_backslash.iter().try_for_each(|doubt| check(doubt, documents(collection)))
+    pub(super) fn check_all(&self, collection: &Collection, work: &mut Work) -> Result<(), StoreError> {
+        self.lack_backslash.iter().try_for_each(|doubt| {
+            check(doubt, documents(collection).take_while(|it| work.proceed(it.len() as u64 / COPY_SPEED).is_ok()))
+        })
     }
 
     /// Refuses a path that is misread in this document.

@@ -16,15 +16,18 @@ use super::store_query::{
     ANSWER_BYTES, ANSWER_MAX, DocumentChanges, EXAMINED_DEFAULT, Find, FoundDocument, IndexState, MaintenanceNeeded,
     QueryAnswer, StoreQuery, StoreStats,
 };
-use super::work::{IN_PLACE_BYTES, QUERY_BYTES_MAX, Work};
-use crate::protocol::replicated_log::QueryOutcome;
+use super::work::{IN_PLACE_BYTES, Work};
+use crate::protocol::replicated_log::{Allowance, QueryJob, QueryOutcome};
 use std::sync::Arc;
 
 /// Maximum size of the documents that one query reads by their ids, in bytes.
 const GET_BYTES_MAX: usize = DOCUMENT_BYTES_MAX + ANSWER_BYTES;
 
+/// Matching a pattern can be so many times slower than its counted work says.
+const PATTERN_SLOWDOWN: u64 = 16;
+
 /// Computes the answer to a query from its search.
-type AnswerBuilder = Box<dyn Fn(Search<'_>, &Find, &mut Work) -> Result<QueryAnswer, StoreError> + Send>;
+type AnswerBuilder = Box<dyn Fn(Search<'_>, &Find, &mut Work) -> Result<QueryAnswer, StoreError> + Send + Sync>;
 
 impl DocumentState {
     /// Returns the answer, a job that computes the answer, or `NotYet` if the query has to wait.
@@ -37,14 +40,20 @@ impl DocumentState {
         };
         let collection = self.collections[name].clone();
         if collection.bytes <= IN_PLACE_BYTES {
-            return now(doubts.check_all(&collection).map(|()| self.answer_as_written(applied, question)));
+            let checked = doubts.check_all(&collection, &mut Work::new(IN_PLACE_BYTES));
+            return now(checked.map(|()| self.answer_as_written(applied, question)));
         }
-        let refusal = move || doubts.check_all(&collection).err().map(|why| encoded(&QueryAnswer::Refused(why)));
-        match self.answer_as_written(applied, question) {
-            QueryOutcome::Now(answer) => QueryOutcome::Later(Box::new(move || refusal().unwrap_or(answer))),
-            QueryOutcome::Later(answer) => QueryOutcome::Later(Box::new(move || refusal().unwrap_or_else(answer))),
-            QueryOutcome::NotYet => QueryOutcome::NotYet,
-        }
+        let answer: QueryJob = match self.answer_as_written(applied, question) {
+            QueryOutcome::Now(answer) => Work::job(move |_| answer.clone()),
+            QueryOutcome::Later(answer) => answer,
+            QueryOutcome::NotYet => return QueryOutcome::NotYet,
+        };
+        QueryOutcome::Later(Arc::new(move |allowance: &Allowance| {
+            match Work::within(allowance, |work| doubts.check_all(&collection, work))? {
+                Ok(()) => answer(allowance),
+                Err(why) => Some(encoded(&QueryAnswer::Refused(why))),
+            }
+        }))
     }
 
     fn answer_as_written(&self, applied: u64, question: StoreQuery) -> QueryOutcome {
@@ -106,23 +115,28 @@ impl DocumentState {
         pages_at: Option<u64>,
         build: AnswerBuilder,
     ) -> Result<QueryOutcome, StoreError> {
-        let examined_max = find.max_examined.unwrap_or(EXAMINED_DEFAULT);
-        let run = move |state: &Collection, examined_max, bytes_max| {
+        let (examined_max, cost) = (find.max_examined.unwrap_or(EXAMINED_DEFAULT), find.filter.cost());
+        let run = move |state: &Collection, examined_max, work: &mut Work| {
             let search = Search::new(state, &find.filter, &find.sort, examined_max);
             if find.require_index {
                 search.require_index()?;
             }
-            build(search, &find, &mut Work::new(bytes_max))
+            build(search, &find, work)
         };
-        let answer = match run(&state, examined_max.min(self.limits.examined_in_place), IN_PLACE_BYTES) {
-            Err(StoreError::Scan { .. } | StoreError::Work { .. }) => None,
-            answer => Some(answer?),
+        let mut in_place =
+            Work::new(if cost.patterns > 0 { IN_PLACE_BYTES / PATTERN_SLOWDOWN } else { IN_PLACE_BYTES });
+        // A long list takes long to plan, and a large pattern to set up, however few documents there are.
+        let tried =
+            (!cost.is_large).then(|| run(&state, examined_max.min(self.limits.examined_in_place), &mut in_place));
+        let answer = match tried {
+            None | Some(Err(StoreError::Scan { .. } | StoreError::Work { .. })) => None,
+            Some(answer) => Some(answer?),
         };
         let is_last_page = matches!(&answer, Some(QueryAnswer::Page(page)) if page.cursor.is_none());
         if let Some(at) = pages_at.filter(|_| !is_last_page) {
             self.pins.borrow_mut().pin(&state, at, self.written, &self.limits);
         }
-        Ok(answer.map_or_else(|| later(move || run(&state, examined_max, QUERY_BYTES_MAX)), respond))
+        Ok(answer.map_or_else(|| later(move |work| run(&state, examined_max, work)), respond))
     }
 
     fn get(&self, collection: &str, ids: Vec<String>, projection: Projection) -> Result<QueryOutcome, StoreError> {
@@ -132,9 +146,9 @@ impl DocumentState {
             return Err(StoreError::TooMany { what: "documents in one answer".into(), asked, max });
         }
         let held: Vec<Option<StoredDocument>> = ids.iter().map(|id| collection.get(id).cloned()).collect();
-        let read = move |bytes_max| documents(&ids, &held, &projection, &mut Work::new(bytes_max));
-        match read(IN_PLACE_BYTES) {
-            Err(StoreError::Work { .. }) => Ok(later(move || read(QUERY_BYTES_MAX))),
+        let read = move |work: &mut Work| documents(&ids, &held, &projection, work);
+        match read(&mut Work::new(IN_PLACE_BYTES)) {
+            Err(StoreError::Work { .. }) => Ok(later(read)),
             answer => answer.map(respond),
         }
     }
@@ -247,13 +261,15 @@ fn documents(
 /// Encodes an answer. Large documents are copied on the worker pool, so that the log can continue.
 fn respond(answer: QueryAnswer) -> QueryOutcome {
     match encoded_size(&answer) {
-        size if size > 2 * ANSWER_BYTES => later(|| Ok(answer)),
+        size if size > 2 * ANSWER_BYTES => {
+            QueryOutcome::Later(Work::job(move |_| encoded_with_capacity(&answer, size)))
+        }
         size => QueryOutcome::Now(encoded_with_capacity(&answer, size)),
     }
 }
 
-fn later(answer: impl FnOnce() -> Result<QueryAnswer, StoreError> + Send + 'static) -> QueryOutcome {
-    QueryOutcome::Later(Box::new(|| encoded(&answer().unwrap_or_else(QueryAnswer::Refused))))
+fn later(answer: impl Fn(&mut Work) -> Result<QueryAnswer, StoreError> + Send + Sync + 'static) -> QueryOutcome {
+    QueryOutcome::Later(Work::job(move |work| encoded(&answer(work).unwrap_or_else(QueryAnswer::Refused))))
 }
 
 fn now(answered: Result<QueryOutcome, StoreError>) -> QueryOutcome {

@@ -69,7 +69,7 @@ pub(super) fn choose<'a>(collection: &'a Collection, filter: &Filter, sort: &'a 
 /// Returns the maximum number of key ranges in a plan: one for each test and each listed value. The plan decides the work
 /// of a write, so filters that old log entries can contain keep their limit.
 fn ranges_max(filter: &Filter) -> usize {
-    if filter.cost().is_large { TERMS_MAX + LISTED_MAX } else { TERMS_MAX }
+    if filter.is_large() { TERMS_MAX + LISTED_MAX } else { TERMS_MAX }
 }
 
 /// Returns the longest run of index fields that starts the sort. The run may begin after fields with a fixed value.

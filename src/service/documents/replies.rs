@@ -130,7 +130,7 @@ pub(super) fn built(
 /// Converts the failure of a step that comes before a write's own entry. The write is certainly not done.
 pub(super) fn not_proposed(step: &str, error: DocumentError) -> DocumentError {
     match error {
-        DocumentError::Refused { .. } => error,
+        DocumentError::Refused { .. } | DocumentError::Overloaded(_) => error,
         DocumentError::NotDone(why) | DocumentError::Done(why) | DocumentError::Unknown(why) => {
             DocumentError::NotDone(format!("{step}: {why}"))
         }

@@ -1,6 +1,9 @@
 //! Limits the work of one query or one write.
 
 use super::error::StoreError;
+use crate::protocol::replicated_log::{Allowance, QueryJob};
+use bytes::Bytes;
+use std::sync::Arc;
 
 /// Maximum bytes of documents read per query: 1 GiB, the default memory budget of a store.
 pub const QUERY_BYTES_MAX: u64 = 1 << 30;
@@ -13,28 +16,58 @@ pub(super) const IN_PLACE_BYTES: u64 = 1 << 20;
 pub(super) const COPY_SPEED: u64 = 4;
 /// Bytes of documents that are added to an index with one entry of the log.
 pub(super) const BUILD_BYTES: u64 = 4 << 20;
+/// Bytes that a query may read in its [trial](Allowance::is_trial). That is enough for a full page.
+const TRIAL_BYTES: u64 = 4 << 20;
+/// Each step of a trial counts at least so much, because small documents cost more than their bytes.
+const STEP_BYTES_MIN: u64 = 1 << 10;
 
 /// Counts the document bytes read by a query or a write.
 ///
 /// The limit counts bytes and not time, so that all replicas refuse the same writes.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct Work {
     done: u64,
     max: u64,
+    /// Only jobs on the worker pool have one, so a write is never interrupted.
+    allowance: Option<Allowance>,
+    /// The work that counts against [`TRIAL_BYTES`].
+    spent: u64,
+    is_interrupted: bool,
 }
 
 impl Work {
     pub(super) fn new(max: u64) -> Self {
-        Work { done: 0, max }
+        Work { done: 0, max, allowance: None, spent: 0, is_interrupted: false }
+    }
+
+    /// Runs a part of a job on the worker pool. If it uses up the allowance, its work fails, and whatever `run` makes of
+    /// that failure is dropped.
+    pub(super) fn within<T>(allowance: &Allowance, run: impl FnOnce(&mut Work) -> T) -> Option<T> {
+        let mut work = Work { allowance: Some(allowance.clone()), ..Work::new(QUERY_BYTES_MAX) };
+        let result = run(&mut work);
+        (!work.is_interrupted).then_some(result)
+    }
+
+    /// Returns the job that computes `answer` [within](Work::within) its allowance.
+    pub(super) fn job(answer: impl Fn(&mut Work) -> Bytes + Send + Sync + 'static) -> QueryJob {
+        Arc::new(move |allowance: &Allowance| Work::within(allowance, &answer))
     }
 
     /// Adds bytes that are about to be read.
     ///
     /// # Errors
-    /// [`StoreError::Work`] if this is more than the limit.
+    /// [`StoreError::Work`] if this is more than the limit, or than the allowance.
     pub(super) fn add(&mut self, bytes: u64) -> Result<(), StoreError> {
         self.done = self.done.saturating_add(bytes);
-        if self.done > self.max { Err(StoreError::Work { max: self.max }) } else { Ok(()) }
+        if self.done > self.max { Err(StoreError::Work { max: self.max }) } else { self.proceed(bytes) }
+    }
+
+    /// Like [`Work::add`], for work that counts only against the allowance.
+    pub(super) fn proceed(&mut self, bytes: u64) -> Result<(), StoreError> {
+        let Some(allowance) = &self.allowance else { return Ok(()) };
+        self.spent = self.spent.saturating_add(bytes.max(STEP_BYTES_MIN));
+        self.is_interrupted |= allowance.is_cancelled() || allowance.is_trial() && self.spent > TRIAL_BYTES;
+        if self.is_interrupted { Err(StoreError::Work { max: self.max }) } else { Ok(()) }
     }
 
     /// Adds work that must not fail. Only the next [`Work::add`] checks the limit.
@@ -43,7 +76,7 @@ impl Work {
     }
 
     /// Returns the bytes that were added so far.
-    pub(super) fn done(self) -> u64 {
+    pub(super) fn done(&self) -> u64 {
         self.done
     }
 }

@@ -103,7 +103,7 @@ impl SharingError {
 impl From<CallError> for SharingError {
     fn from(error: CallError) -> Self {
         match error {
-            CallError::NotReady => SharingError::Unreachable,
+            CallError::NotReady | CallError::Overloaded(_) => SharingError::Unreachable,
             CallError::Stopping => SharingError::Local("the peer or node has stopped".into()),
             CallError::Refused(why) => SharingError::Local(why),
             _ => SharingError::Unknown,

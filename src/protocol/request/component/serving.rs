@@ -53,7 +53,9 @@ impl Requests {
         let reply = match reply {
             Ok(reply) => reply,
             Err(CallError::Refused(why)) => HandlerReply::Refused(why),
-            Err(error @ (CallError::Stopping | CallError::NotReady)) => HandlerReply::Refused(error.to_string()),
+            Err(error @ (CallError::Stopping | CallError::NotReady | CallError::Overloaded(_))) => {
+                HandlerReply::Refused(error.to_string())
+            }
             Err(unknown) => HandlerReply::Failed(unknown.to_string()),
         };
         self.reply(asker, id, reply, cx);

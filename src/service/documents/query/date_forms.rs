@@ -50,15 +50,23 @@ enum Operator {
 }
 
 impl DateOperands {
-    pub(crate) fn of(filter: &Filter) -> Self {
+    /// Programs page through a collection with `$gt` on the id, whatever its ids look like. The operand is then a stored
+    /// id, so it only needs the form of one.
+    pub(crate) fn of_read(filter: &Filter) -> Self {
+        Self::of(filter, Operator::Equality)
+    }
+
+    /// A write by filter pages with `after`, so each of its ranges must be right.
+    pub(crate) fn of_write(filter: &Filter) -> Self {
+        Self::of(filter, Operator::Range)
+    }
+
+    /// `above_id` says how `$gt` on the id is checked.
+    fn of(filter: &Filter, above_id: Operator) -> Self {
         let mut operands = BTreeMap::new();
         filter.condition().for_each_test(None, false, &mut |path, test, _| {
             let operator = match test {
-                // Programs page through a collection in this way, whatever its ids look like. The operand is then a stored
-                // id, so it only needs the form of one.
-                Test::Compare { order: Ordering::Greater, or_equal: false, .. } if path.root() == ID => {
-                    Operator::Equality
-                }
+                Test::Compare { order: Ordering::Greater, or_equal: false, .. } if path.root() == ID => above_id,
                 Test::Compare { order: Ordering::Greater, or_equal: true, .. }
                 | Test::Compare { order: Ordering::Less, or_equal: false, .. } => Operator::RangeFromStart,
                 Test::Compare { .. } => Operator::Range,
@@ -261,7 +269,7 @@ mod tests {
 
     fn checked(stored: &[&str], test: &Value) -> Result<(), String> {
         let documents = Vec::from_iter(stored.iter().map(|date| json!({ "at": date }).to_string()));
-        let operands = DateOperands::of(&Filter::parse(&json!({ "at": test })).expect("a filter"));
+        let operands = DateOperands::of_read(&Filter::parse(&json!({ "at": test })).expect("a filter"));
         operands.check(|| documents.iter().map(String::as_bytes), std::iter::empty).map_err(|why| why.to_string())
     }
 
@@ -322,7 +330,7 @@ mod tests {
 
     #[test]
     fn the_next_page_begins_at_an_id_in_the_stored_form() {
-        let operands = DateOperands::of(&Filter::parse(&json!({"_id": {"$gt": "15.03.2024"}})).expect("a filter"));
+        let operands = DateOperands::of_read(&Filter::parse(&json!({"_id": {"$gt": "15.03.2024"}})).expect("a filter"));
         assert_eq!(operands.check(|| [&br#"{"_id":"16.03.2024"}"#[..]].into_iter(), std::iter::empty), Ok(()));
         assert!(operands.check(|| [&br#"{"_id":"2024-03-16"}"#[..]].into_iter(), std::iter::empty).is_err());
     }

@@ -111,6 +111,17 @@ impl Filter {
         self.0.cost
     }
 
+    /// Like [`FilterCost::is_large`], but also right for a filter from a log entry, whose patterns it compiles.
+    pub(crate) fn is_large(&self) -> bool {
+        let mut is_large = self.cost().is_large;
+        if self.cost().patterns > 0 {
+            self.condition().for_each_test(None, false, &mut |_, test, _| {
+                is_large = is_large || matches!(test, Test::Regex(pattern) if pattern.is_large());
+            });
+        }
+        is_large
+    }
+
     /// Returns the paths that the filter reads.
     pub(crate) fn paths(&self) -> Vec<&Path> {
         self.condition().paths()

@@ -24,6 +24,7 @@ pub(crate) struct FilterCost {
     passes: u64,
     pub(crate) patterns: u64,
     /// Whether a list or a pattern exceeds the limits of cluster level 1. Replicas of that level cannot read it.
+    /// Patterns whose compilation is [deferred](super::pattern::deferred) count as small, here and in `patterns`.
     pub(crate) is_large: bool,
     /// See [`Path::has_dollar_name`].
     pub(crate) has_dollar_name: bool,
@@ -201,7 +202,7 @@ impl FilterParser {
         let pattern = pattern.as_str().ok_or_else(|| expects("$regex", "a string"))?;
         let options = options.map_or(Some(""), Value::as_str).ok_or_else(|| expects("$options", "a string"))?;
         let pattern = Pattern::new(pattern, options, &mut self.cost.patterns)?;
-        self.cost.is_large |= pattern.is_large();
+        self.cost.is_large |= pattern.is_known_as_large();
         self.leaf(path, Test::Regex(pattern))
     }
 

@@ -5,7 +5,7 @@
 //! | [`order`] | the total order over mixed types, and bytes in the same order |
 //! | [`path`] | where a field is: `address.city`, `tags.0` |
 //! | [`filter`] | which documents: `{"age": {"$gte": 18}, "$or": [..]}` |
-//! | `filter_parser` `condition` `pattern` `pattern_tree` | reads filters; evaluates them; regular expressions |
+//! | `filter_parser` `condition` `pattern` `pattern_cache` `pattern_tree` | reads filters; evaluates them; regular expressions |
 //! | [`ranges`] | the ranges of index keys that can match a filter |
 //! | [`sort`] | in which order: `["-age", "name"]`, the id last |
 //! | [`projection`] | which fields: `["name", "address.city"]` or `["-secret"]` |
@@ -44,6 +44,7 @@ pub mod order;
 pub mod patch;
 pub mod path;
 mod pattern;
+mod pattern_cache;
 mod pattern_dialect;
 mod pattern_tree;
 pub mod projection;
@@ -62,7 +63,9 @@ pub(crate) use mistakes::check_spelling;
 
 pub use patch::{Patch, PatchContext, PatchError};
 pub use path::Path;
-pub(crate) use pattern::PATTERNS_MAX;
+#[cfg(test)]
+pub(crate) use pattern::is_compiled;
+pub(crate) use pattern::{PATTERNS_MAX, deferred};
 pub use projection::Projection;
 pub use ranges::{KeyRanges, Range};
 pub use sort::{Direction, Sort};

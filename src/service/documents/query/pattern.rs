@@ -1,11 +1,17 @@
 //! Regular expressions. Matching takes time in proportion to the text, so no pattern can block a node.
+//!
+//! Compiling can take long. It happens on the thread that parses the request, and once for all requests with the same
+//! pattern: see [`super::pattern_cache`].
 
+use super::pattern_cache::PATTERNS;
 use super::{QueryError, pattern_dialect, pattern_tree};
 use regex_automata::meta::{BuildError, Regex};
 use regex_syntax::ast::{self, Ast, ClassSet, ClassSetItem, Flag};
 use regex_syntax::hir::{Hir, HirKind, Look};
+use std::cell::Cell;
+use std::sync::{Arc, OnceLock};
 
-/// Maximum number of regular expressions in a filter, a patch or a batch. The log's thread compiles them.
+/// Maximum number of regular expressions in a filter, a patch or a batch.
 pub(crate) const PATTERNS_MAX: u64 = 16;
 /// Longest pattern, in bytes.
 const PATTERN_BYTES_MAX: usize = 1024;
@@ -15,15 +21,52 @@ const COMPILED_BYTES_MAX: usize = 2 << 20;
 /// needs that.
 const LARGE_PATTERN_SHARES: u64 = 8;
 
-/// A compiled operand of `$regex`.
+thread_local! {
+    /// Whether this thread is inside [`deferred`].
+    static IS_DEFERRED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `decode`, and compiles the patterns that it parses only when they are first used.
+///
+/// Only compiling shows whether a pattern is too large, so this is for filters that have passed that check before. The
+/// flag belongs to the thread because serde passes no context to the values that it decodes.
+pub(crate) fn deferred<T>(decode: impl FnOnce() -> T) -> T {
+    struct Reset(bool);
+    impl Drop for Reset {
+        fn drop(&mut self) {
+            IS_DEFERRED.set(self.0);
+        }
+    }
+    let _reset = Reset(IS_DEFERRED.replace(true));
+    decode()
+}
+
+/// An operand of `$regex`.
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
+    source: Arc<Source>,
+    is_deferred: bool,
+    /// A clone shares the automaton, but has its own scratch memory. So that memory ends with the request.
+    regex: OnceLock<Option<Regex>>,
+}
+
+/// What all requests with the same pattern share.
+#[derive(Debug)]
+pub(super) struct Source {
     /// The operands of `$regex` and `$options`.
     written: (String, String),
-    regex: Regex,
+    /// See [`CaseFolding`].
+    slow_classes: u64,
     prefix: String,
     states: u64,
+    compiled: OnceLock<Result<Compiled, QueryError>>,
+}
+
+#[derive(Debug)]
+struct Compiled {
+    regex: Regex,
     is_large: bool,
+    bytes: usize,
 }
 
 impl Pattern {
@@ -38,63 +81,119 @@ impl Pattern {
                 wants: "some of the letters i, m, s and x",
             });
         }
-        let flags = if options.is_empty() { String::new() } else { format!("(?{options})") };
-        let source = flags + &with_ascii_classes(pattern);
-        // The first lines of a message repeat the rewritten pattern, which the user has never seen.
-        let invalid = |message: String| {
-            QueryError::Pattern(message.lines().last().unwrap_or_default().trim_start_matches("error: ").into())
+        let source = match PATTERNS.get(pattern, options) {
+            Some(source) => count_pattern(count, source.slow_classes).map(|()| source)?,
+            None => PATTERNS.insert(Source::new(pattern, options, count)?),
         };
-        let tree = ast::parse::Parser::new().parse(&source).map_err(|error| invalid(error.to_string()))?;
-        let Ok(slow_classes) = ast::visit(&tree, CaseFolding::default());
-        *count += 1 + slow_classes;
-        if *count > PATTERNS_MAX {
-            let why = "with the option 'i', each large class of characters counts as a pattern";
-            return Err(QueryError::Pattern(format!("at most {PATTERNS_MAX} patterns are allowed; {why}")));
+        let is_deferred = IS_DEFERRED.get();
+        if !is_deferred && source.compiled().map_err(QueryError::clone)?.is_large {
+            let why = format!("one with long repetitions of large classes counts as {LARGE_PATTERN_SHARES}");
+            add_shares(count, LARGE_PATTERN_SHARES - 1, &why)?;
         }
-        let syntax = pattern_tree::translate(&source, tree).map_err(|error| invalid(error.to_string()))?;
+        Ok(Pattern { source, is_deferred, regex: OnceLock::new() })
+    }
+
+    /// Refuses a pattern that matches other texts here than in PCRE.
+    pub(super) fn check_meaning(&self) -> Result<(), QueryError> {
+        let (pattern, options) = self.source.written();
+        pattern_dialect::check(pattern, options).map_err(|why| QueryError::Pattern(format!("it {why}")))
+    }
+
+    /// Returns whether the pattern exceeds the memory limit of cluster level 1. Compiles a deferred pattern.
+    pub(super) fn is_large(&self) -> bool {
+        self.source.compiled().is_ok_and(|compiled| compiled.is_large)
+    }
+
+    /// Like [`Pattern::is_large`], but false for a deferred pattern, whatever the cache holds.
+    pub(super) fn is_known_as_large(&self) -> bool {
+        !self.is_deferred && self.is_large()
+    }
+
+    pub(super) fn matches(&self, text: &str) -> bool {
+        let regex = self.regex.get_or_init(|| self.source.compiled().ok().map(|compiled| compiled.regex.clone()));
+        regex.as_ref().is_some_and(|regex| regex.is_match(text))
+    }
+
+    /// Returns a text with which all matching strings start.
+    pub(super) fn prefix(&self) -> &str {
+        &self.source.prefix
+    }
+
+    /// Returns the work of a match, as a number of passes over the text. In the worst case, all states are active.
+    pub(super) fn passes(&self) -> u64 {
+        1 + self.source.states / 8
+    }
+}
+
+impl Source {
+    fn new(pattern: &str, options: &str, count: &mut u64) -> Result<Self, QueryError> {
+        let (syntax, slow_classes) = translate(pattern, options, count)?;
+        let (written, prefix) = ((pattern.into(), options.into()), prefix(&syntax).unwrap_or_default());
+        Ok(Source { written, slow_classes, prefix, states: states(&syntax), compiled: OnceLock::new() })
+    }
+
+    pub(super) fn written(&self) -> (&str, &str) {
+        (&self.written.0, &self.written.1)
+    }
+
+    /// Returns the memory of the automaton; 0 if it is not compiled.
+    pub(super) fn compiled_bytes(&self) -> usize {
+        self.compiled.get().and_then(|compiled| compiled.as_ref().ok()).map_or(0, |compiled| compiled.bytes)
+    }
+
+    /// Compiles the pattern at the first call. Other threads wait for that result.
+    fn compiled(&self) -> Result<&Compiled, &QueryError> {
+        if let Some(compiled) = self.compiled.get() {
+            return compiled.as_ref();
+        }
+        let compiled = self.compiled.get_or_init(|| self.compile());
+        PATTERNS.trim();
+        compiled.as_ref()
+    }
+
+    fn compile(&self) -> Result<Compiled, QueryError> {
+        // The tree can take megabytes, so it is built again instead of being kept.
+        let (syntax, _) = translate(&self.written.0, &self.written.1, &mut 0)?;
         let mut regex = compile(&syntax, COMPILED_BYTES_MAX);
         let is_large = regex.as_ref().is_err_and(|error| error.size_limit().is_some());
         if is_large {
-            *count += LARGE_PATTERN_SHARES - 1;
-            if *count > PATTERNS_MAX {
-                let why = format!("one with long repetitions of large classes counts as {LARGE_PATTERN_SHARES}");
-                return Err(QueryError::Pattern(format!("at most {PATTERNS_MAX} patterns are allowed; {why}")));
-            }
             regex = compile(&syntax, LARGE_PATTERN_SHARES as usize * COMPILED_BYTES_MAX);
         }
         let regex = regex.map_err(|error| match error.size_limit() {
             Some(max) => QueryError::Pattern(format!(
                 "compiled, it exceeds the size limit of {max} bytes: write + or * for long repetitions"
             )),
-            None => invalid(error.to_string()),
+            None => invalid(&error),
         })?;
-        let (written, prefix) = ((pattern.into(), options.into()), prefix(&syntax).unwrap_or_default());
-        Ok(Pattern { written, regex, prefix, states: states(&syntax), is_large })
+        Ok(Compiled { bytes: regex.memory_usage(), regex, is_large })
     }
+}
 
-    /// Refuses a pattern that matches other texts here than in PCRE.
-    pub(super) fn check_meaning(&self) -> Result<(), QueryError> {
-        pattern_dialect::check(&self.written.0, &self.written.1).map_err(|why| QueryError::Pattern(format!("it {why}")))
-    }
+/// Returns the tree of a pattern, and the number of its slow classes. Adds the pattern to `count` before the slow step.
+fn translate(pattern: &str, options: &str, count: &mut u64) -> Result<(Hir, u64), QueryError> {
+    let flags = if options.is_empty() { String::new() } else { format!("(?{options})") };
+    let source = flags + &with_ascii_classes(pattern);
+    let tree = ast::parse::Parser::new().parse(&source).map_err(|error| invalid(&error))?;
+    let Ok(slow_classes) = ast::visit(&tree, CaseFolding::default());
+    count_pattern(count, slow_classes)?;
+    Ok((pattern_tree::translate(&source, tree).map_err(|error| invalid(&error))?, slow_classes))
+}
 
-    /// Returns whether the pattern exceeds the memory limit of cluster level 1.
-    pub(super) fn is_large(&self) -> bool {
-        self.is_large
-    }
+fn count_pattern(count: &mut u64, slow_classes: u64) -> Result<(), QueryError> {
+    add_shares(count, 1 + slow_classes, "with the option 'i', each large class of characters counts as a pattern")
+}
 
-    pub(super) fn matches(&self, text: &str) -> bool {
-        self.regex.is_match(text)
+fn add_shares(count: &mut u64, shares: u64, why: &str) -> Result<(), QueryError> {
+    *count += shares;
+    if *count > PATTERNS_MAX {
+        return Err(QueryError::Pattern(format!("at most {PATTERNS_MAX} patterns are allowed; {why}")));
     }
+    Ok(())
+}
 
-    /// Returns a text with which all matching strings start.
-    pub(super) fn prefix(&self) -> &str {
-        &self.prefix
-    }
-
-    /// Returns the work of a match, as a number of passes over the text. In the worst case, all states are active.
-    pub(super) fn passes(&self) -> u64 {
-        1 + self.states / 8
-    }
+/// The first lines of the library's message repeat the rewritten pattern, which the user has never seen.
+fn invalid(error: &impl std::fmt::Display) -> QueryError {
+    QueryError::Pattern(error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ").into())
 }
 
 fn compile(syntax: &Hir, bytes_max: usize) -> Result<Regex, Box<BuildError>> {
@@ -186,6 +285,12 @@ fn states(syntax: &Hir) -> u64 {
     }
 }
 
+/// Returns whether the cache has the automaton of a pattern without options.
+#[cfg(test)]
+pub(crate) fn is_compiled(pattern: &str) -> bool {
+    PATTERNS.get(pattern, "").is_some_and(|source| source.compiled.get().is_some())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -210,6 +315,32 @@ mod tests {
         assert_eq!(compiled("a{80}b|a{80}c").passes(), compiled("a{80}[bc]").passes());
         // The first is a letter from Unicode 16.0 on, the second from 17.0 on.
         assert_eq!(["\u{1c89}", "\u{88f}"].map(|text| compiled(r"\p{L}").matches(text)), [true, false]);
+    }
+
+    #[test]
+    fn a_deferred_pattern_is_compiled_at_its_first_use_and_has_the_same_properties() {
+        let text = r"^deferred\p{L}{1,60}$";
+        let pattern = deferred(|| compiled(text));
+        assert_eq!((pattern.source.compiled_bytes(), pattern.is_known_as_large()), (0, false));
+        assert!(pattern.matches("deferredÜ") && !pattern.matches("deferred1") && pattern.is_large());
+        let at_once = compiled(text);
+        assert!(at_once.is_known_as_large() && !pattern.is_known_as_large());
+        assert_eq!((pattern.prefix(), pattern.passes()), (at_once.prefix(), at_once.passes()));
+    }
+
+    #[test]
+    fn the_cache_shares_a_pattern_and_drops_the_oldest_beyond_its_limits() {
+        let cache = super::super::pattern_cache::PatternCache::new(3, 100_000);
+        let insert = |pattern: &str| cache.insert(Source::new(pattern, "", &mut 0).expect("a valid pattern"));
+        let has = |pattern: &str| cache.get(pattern, "").is_some();
+        let [first, ..] = ["a", "b", "c"].map(insert);
+        assert!(Arc::ptr_eq(&first, &insert("a")) && cache.get("a", "i").is_none());
+        insert("d");
+        assert_eq!(["b", "c", "d", "a"].map(has), [false, true, true, true]);
+        assert!(insert(r"\p{L}{10}").compiled().is_ok_and(|compiled| compiled.bytes > 100_000));
+        assert!(has("a"));
+        cache.trim();
+        assert_eq!([r"\p{L}{10}", "a"].map(has), [false, true]);
     }
 
     #[test]

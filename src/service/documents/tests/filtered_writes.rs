@@ -213,3 +213,13 @@ fn an_upsert_may_name_the_id_of_a_new_document() {
     let other = it.write(Write::Patch { id: "b".into(), patch: named, revision: None, upsert: true });
     assert!(matches!(other, Err(StoreError::Patch { .. })), "{other:?}");
 }
+
+#[test]
+fn only_a_read_may_page_over_ids_that_are_dates_out_of_order() {
+    let (mut it, above) = (Machinery::with_people(), filter(json!({"_id": {"$gt": "15.03.2024"}})));
+    it.load(["01.01.2025", "15.03.2024", "31.12.2020"].map(|id| json!({"_id": id})));
+    assert_eq!(ids(&it.find(above.clone().into()).expect("the next page")), ["31.12.2020"]);
+    for write in [Write::DeleteWhere(above.clone()), Write::First(Box::new(FindAndUpdate::delete(above)))] {
+        assert!(matches!(it.write(write), Err(StoreError::Query(why)) if why.contains("do not sort by time")));
+    }
+}

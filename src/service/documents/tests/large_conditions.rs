@@ -27,8 +27,9 @@ fn a_large_condition_has_an_entry_of_its_own_also_in_an_upload() {
     ] {
         let (store, entry) = (DocumentState::default(), command.clone().into_entry());
         assert!(store.can_decode(&entry) && StoreEntry::decode(&entry).is_some());
-        // In the old form, a large condition stays as unreadable as it was.
-        assert_eq!(StoreEntry::decode(&StoreEntry::Command(command.into()).encode()).is_none(), is_large);
+        // No node writes a large condition in the old form. Replicas check that for lists, which need no compiling.
+        let is_unreadable = is_large && !format!("{command:?}").contains("$regex");
+        assert_eq!(StoreEntry::decode(&StoreEntry::Command(command.into()).encode()).is_none(), is_unreadable);
 
         let mut uploads = upload::UploadQueue::new();
         uploads.push(entry::UploadId { node: NodeId(1), random: 1 }, entry, ());

@@ -4,6 +4,7 @@ mod bad_input;
 mod filtered_writes;
 mod large;
 mod large_conditions;
+mod load;
 mod measure;
 mod misread_names;
 mod model;
@@ -15,7 +16,7 @@ mod replay;
 use super::entry::{PreparedCommand, StoreEntry};
 use super::query::{Filter, Patch, Sort};
 use super::*;
-use crate::protocol::replicated_log::{LogId, QueryOutcome, StateMachine};
+use crate::protocol::replicated_log::{Allowance, LogId, QueryOutcome, StateMachine};
 use serde_json::{Value, json};
 
 /// A store, and its last applied log index.
@@ -91,7 +92,7 @@ impl Machinery {
         let bytes = postcard::to_vec(&question).expect("plain values");
         let answer = match self.store.query(self.at, &bytes) {
             QueryOutcome::Now(answer) => answer,
-            QueryOutcome::Later(work) => work(),
+            QueryOutcome::Later(job) => job(&Allowance::trial()).or_else(|| job(&Allowance::default()))?,
             QueryOutcome::NotYet => return None,
         };
         Some(postcard::from_bytes(&answer).expect("an answer"))

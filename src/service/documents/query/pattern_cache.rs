@@ -1,0 +1,64 @@
+//! Keeps the patterns that were used last, because compiling one can take a fifth of a second.
+//!
+//! All stores of a process share one cache. It changes only the speed: a pattern's properties depend on its text alone.
+
+use super::pattern::Source;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+const PATTERNS_MAX: usize = 256;
+/// Maximum memory of the compiled patterns in the cache, in bytes.
+const BYTES_MAX: usize = 64 << 20;
+
+pub(super) static PATTERNS: PatternCache = PatternCache::new(PATTERNS_MAX, BYTES_MAX);
+
+/// The lock is never held while a pattern is parsed, compiled or freed.
+pub(super) struct PatternCache {
+    /// The pattern that was used last comes first.
+    sources: Mutex<VecDeque<Arc<Source>>>,
+    patterns_max: usize,
+    bytes_max: usize,
+}
+
+impl PatternCache {
+    pub(super) const fn new(patterns_max: usize, bytes_max: usize) -> Self {
+        PatternCache { sources: Mutex::new(VecDeque::new()), patterns_max, bytes_max }
+    }
+
+    fn sources(&self) -> MutexGuard<'_, VecDeque<Arc<Source>>> {
+        self.sources.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn get(&self, pattern: &str, options: &str) -> Option<Arc<Source>> {
+        renew(&mut self.sources(), (pattern, options))
+    }
+
+    /// Adds a pattern. If another thread was quicker, returns that thread's copy, so that only one of them compiles.
+    pub(super) fn insert(&self, source: Source) -> Arc<Source> {
+        let mut sources = self.sources();
+        let source =
+            renew(&mut sources, source.written()).unwrap_or_else(|| sources.push_front_mut(Arc::new(source)).clone());
+        drop(sources);
+        self.trim();
+        source
+    }
+
+    /// Drops the oldest patterns, until the rest is within the limits.
+    pub(super) fn trim(&self) {
+        let (mut sources, mut bytes) = (self.sources(), 0);
+        let fitting = sources.iter().take(self.patterns_max).take_while(|source| {
+            bytes += source.compiled_bytes();
+            bytes <= self.bytes_max
+        });
+        let fitting = fitting.count();
+        let _freed_without_the_lock = sources.split_off(fitting);
+        drop(sources);
+    }
+}
+
+/// Finds a pattern, and marks it as the one that was used last.
+fn renew(sources: &mut VecDeque<Arc<Source>>, written: (&str, &str)) -> Option<Arc<Source>> {
+    let source = sources.remove(sources.iter().position(|source| source.written() == written)?)?;
+    sources.push_front(source.clone());
+    Some(source)
+}
