@@ -87,7 +87,10 @@ pub enum DiskOp {
         /// Path of the file, relative to the component's directory.
         name: String,
     },
-    /// Sets the file's length. A growing file is extended with preallocated zeros. Not durable.
+    /// Sets the file's length. A growing file is extended with zeros. Not durable.
+    ///
+    /// The zeros have their space if the file system can preallocate. The name `ballast` is for a file that holds room
+    /// back: it occupies its length on any file system, and its content is unspecified.
     Allocate {
         /// Path of the file, relative to the component's directory.
         name: String,

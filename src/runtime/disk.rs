@@ -15,6 +15,7 @@
 //! replaces a file may use the node's [`Reserve`]. `Allocate` and the growth of a file never do.
 
 use super::disk_reserve::{Reserve, lacks_room};
+use super::disk_space::{allocate, occupy};
 use crate::component::{DiskDone, DiskOp, RESERVED, check_name, file_to_read};
 use crate::transport::private;
 use bytes::Bytes;
@@ -119,6 +120,8 @@ fn rename(dir: &Path, from: &str, to: &str) -> io::Result<()> {
     if to.is_dir() { Err(ErrorKind::IsADirectory.into()) } else { fs::rename(from, to) }
 }
 
+/// The file with which a component holds room back. See [`DiskOp::Allocate`].
+const BALLAST: &str = "ballast";
 /// Maximum number of files kept open per component.
 const OPEN_MAX: usize = 8;
 
@@ -174,7 +177,8 @@ impl OpenFiles {
                 if !self.reserve.refill() && grows() {
                     return Err(ErrorKind::StorageFull.into());
                 }
-                self.write(name, Missing::Create, |file| allocate(file, bytes))?;
+                let resize = if name == BALLAST { occupy } else { allocate };
+                self.write(name, Missing::Create, |file| resize(file, bytes))?;
             }
             DiskOp::Replace { name, bytes } => {
                 self.close(&name);
@@ -260,24 +264,6 @@ fn count_names(file: &File) -> io::Result<u64> {
         }
     }
     Ok(file.metadata()?.nlink())
-}
-
-fn allocate(file: &File, bytes: u64) -> io::Result<()> {
-    let now = file.metadata()?.len();
-    if bytes > now {
-        // A file system may fill the disk before it notices that there is not enough room.
-        let space = rustix::fs::fstatvfs(file)?;
-        // file systems without a size report no blocks
-        if space.f_blocks > 0 && bytes - now > space.f_bfree.saturating_mul(space.f_frsize) {
-            return Err(ErrorKind::StorageFull.into());
-        }
-        match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), now, bytes - now) {
-            // The file system cannot preallocate: only set the length.
-            Err(rustix::io::Errno::OPNOTSUPP) => {}
-            other => return other.map_err(io::Error::from),
-        }
-    }
-    file.set_len(bytes)
 }
 
 /// Makes the next reads of the file go to the device. That is only advice, and other systems than Linux lack it.

@@ -3,7 +3,10 @@
 //! A start replaces some small files, and a deletion may need a new folder or log segment before it frees anything.
 //! Such an operation gets the reserve, file by file. New data cannot use it up: space for data is allocated only
 //! while the reserve is complete.
+//!
+//! A snapshot of the file system keeps the blocks of deleted files, so the reserve frees nothing while it is in one.
 
+use super::disk_space::occupy;
 use crate::transport::private;
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
@@ -69,14 +72,18 @@ impl Reserve {
         !made.is_err_and(|error| lacks_room(&error))
     }
 
+    /// Gives space to the files that have none: the release 0.3.0 left them so on file systems without preallocation.
+    pub(super) fn fill_sparse_files(&self) {
+        for file in (0..FILES).filter_map(|number| fs::File::options().write(true).open(self.file(number)).ok()) {
+            // A file that finds no room still reserves its inode.
+            let _ = occupy(&file, FILE_BYTES);
+        }
+    }
+
     fn create(&self, number: usize) -> io::Result<()> {
         let path = self.file(number);
         let file = private::file_options().write(true).create(true).truncate(false).open(&path)?;
-        match rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, FILE_BYTES) {
-            // Such a file system can reserve only the inode.
-            Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
-            Err(error) => fs::remove_file(path).and(Err(error.into())),
-        }
+        occupy(&file, FILE_BYTES).or_else(|error| fs::remove_file(path).and(Err(error)))
     }
 
     fn file(&self, number: usize) -> PathBuf {
@@ -110,6 +117,9 @@ mod tests {
         assert!(reserve.lend_to_replace(&dir.join("file"), 5000, needs_all).is_err());
         assert!(reserve.lend_to_replace(&dir.join("file"), 4, needs_all).is_ok());
         assert_eq!((reserve.refill(), left()), (true, FILES));
+        fs::write(reserve.file(3), "").expect("is emptied");
+        reserve.fill_sparse_files();
+        assert_eq!(fs::metadata(reserve.file(3)).expect("exists").len(), FILE_BYTES);
         fs::remove_dir_all(&dir).expect("is removed");
         assert!(reserve.refill() && !dir.exists());
     }

@@ -1,7 +1,7 @@
 //! Assigns incarnation numbers, and locks the node's directory against other processes.
 
 use super::disk;
-use super::disk_reserve::Reserve;
+use super::disk_reserve::{Reserve, lacks_room};
 use crate::id::IncarnationNumber;
 use crate::transport::{FileLock, private};
 use std::fs::{self, File, TryLockError};
@@ -42,6 +42,16 @@ pub enum DirError {
         /// The error from the operating system.
         error: io::Error,
     },
+}
+
+/// A start uses the [`Reserve`]. So if it still lacks room, deleting the reserve's files has probably freed nothing.
+fn with_remedy(error: io::Error) -> io::Error {
+    if !lacks_room(&error) {
+        return error;
+    }
+    let remedy =
+        "enlarge the disk, or delete the file system's snapshots: they keep the space that the node has held back";
+    io::Error::new(error.kind(), format!("{error}; {remedy}"))
 }
 
 /// The folder in which a restore builds a node's directory.
@@ -93,8 +103,10 @@ impl IncarnationCounter {
         }
         self.last = next;
         if let Some(file) = &self.file {
-            disk::replace(file, format!("{next}\n").as_bytes(), &Reserve::of(file.parent().unwrap_or(file)))
-                .map_err(|error| DirError::Io { dir: file.clone(), error })?;
+            let reserve = Reserve::of(file.parent().unwrap_or(file));
+            disk::replace(file, format!("{next}\n").as_bytes(), &reserve)
+                .map_err(|error| DirError::Io { dir: file.clone(), error: with_remedy(error) })?;
+            reserve.fill_sparse_files();
         }
         Ok(IncarnationNumber(next))
     }

@@ -29,6 +29,7 @@ mod directory;
 mod disk;
 mod disk_refusals;
 mod disk_reserve;
+mod disk_space;
 mod event_bus;
 mod events;
 mod gathered;
