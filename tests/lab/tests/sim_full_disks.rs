@@ -113,6 +113,77 @@ fn deleting_makes_room_after_a_crash_in_a_compaction() {
     }
 }
 
+fn complete_snapshots(world: &mut World, node: NodeIndex) -> Vec<(String, u64)> {
+    files(world, node, "snapshot").into_iter().filter(|(name, _)| name != "unfinished").collect()
+}
+
+/// Proposes a transaction every 20 ms, until a compaction has put its snapshot beside the older files.
+fn run_into_compaction(world: &mut World, node: NodeIndex, transaction: impl Fn(u32) -> Transaction) {
+    // Only a compaction releases the ballast, and no ordinary snapshot is written after that.
+    let mut before: Option<Vec<(String, u64)>> = None;
+    for step in 0..200_000 {
+        if step % 100 == 0 {
+            let command = postcard::to_vec(&transaction(step / 100)).expect("plain values").into();
+            let _ = world.call_later(node, Propose { channel: CHANNEL, command, key: None }, PATIENCE);
+        }
+        world.run_for(Duration::from_micros(200));
+        let is_released = |(name, bytes): &(String, u64)| name == "ballast" && *bytes <= SEGMENT_BYTES / 8;
+        let Some(before) = &before else {
+            before = files(world, node, "").iter().any(is_released).then(|| complete_snapshots(world, node));
+            continue;
+        };
+        let now = complete_snapshots(world, node);
+        if now.len() > 1 && now.last() > before.last() {
+            return;
+        }
+    }
+    panic!("no compaction has run");
+}
+
+/// Crashes a node in its first compaction, or in one after a deletion. Returns the stopped node if the crash has left the
+/// new snapshot and an older one, and no room for a further one.
+fn crashed_in_compaction(seed: u64, mutant: Option<Mutant>) -> Option<(World, NodeIndex)> {
+    let space = 400_000 + 7000 * seed;
+    let (mut world, node) = started(seed, space, mutant);
+    if seed.is_multiple_of(2) {
+        run_into_compaction(&mut world, node, |key| Transaction::default().put(key.to_string(), vec![7; 4000]));
+    } else {
+        assert!((0..1000).any(|key| !put(&mut world, node, key)));
+        world.run_for(PATIENCE);
+        run_into_compaction(&mut world, node, |_| Transaction::default().delete("0"));
+    }
+    let newest = complete_snapshots(&mut world, node).pop()?;
+    // The power fails before the folder is synced, or a moment later.
+    world.run_for(Duration::from_micros(seed / 2 % 4 * 400));
+    world.crash(node);
+    let left = complete_snapshots(&mut world, node);
+    let all = ["", "log", "snapshot"].into_iter().flat_map(|folder| files(&mut world, node, folder));
+    let needed: u64 = all.map(|(_, bytes)| bytes).sum::<u64>() + newest.1;
+    (left.len() > 1 && left.contains(&newest) && needed > space).then_some((world, node))
+}
+
+#[test]
+fn a_crash_on_a_full_disk_between_the_snapshot_of_a_compaction_and_the_removals_loses_no_room() {
+    let recovers = |(mut world, node): (World, NodeIndex)| {
+        world.restart(node, true);
+        world.run_for(PATIENCE);
+        let deletion = (0..KEYS).fold(Transaction::default(), |all, key| all.delete(key.to_string()));
+        let is_deleted = commit(&mut world, node, deletion, PATIENCE);
+        world.run_for(PATIENCE);
+        is_deleted && (1000..1003).all(|key| put(&mut world, node, key))
+    };
+    let outcomes = |mutant| {
+        Vec::from_iter((0..24).filter_map(|seed| Some((seed, recovers(crashed_in_compaction(seed, mutant)?)))))
+    };
+    let sound = outcomes(None);
+    assert!(sound.iter().all(|(_, has_recovered)| *has_recovered), "{sound:?}");
+    for kind in 0..2 {
+        assert!(sound.iter().filter(|(seed, _)| seed % 2 == kind).count() >= 3, "too few worlds get there: {sound:?}");
+    }
+    let planted = outcomes(Some(Mutant::LeftoversKept));
+    assert!(planted.iter().any(|(_, has_recovered)| !has_recovered), "the older files are in no world's way");
+}
+
 /// Renames the newest snapshot durably. Returns the operation that undoes this.
 fn rename_newest(world: &mut World, node: NodeIndex, ending: &str) -> DiskOp {
     let name = format!("snapshot/{}", files(world, node, "snapshot")[1].0);
