@@ -471,6 +471,7 @@ check_containers() {
     # Only newer distributions have a package without the server.
     need_programs promtool promtool || need_programs promtool prometheus || not_tested "the alert rules: promtool is missing"
     promtool check rules docker/alerts.yml
+    promtool test rules tests/alerts.yml
     (. docker/engine.sh && find_engine) || not_tested "the cloud in containers: no engine answers"
     ./Build.sh || exit 1
     python3 tests/python/recipes/containers.py

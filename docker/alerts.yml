@@ -1,4 +1,5 @@
 # Alert rules for Prometheus. Scrape /metrics of each node; `instance` is the node that was asked.
+# If one job scrapes several clusters, give the targets of each a label `cluster`: nodes of two clusters may share a name.
 groups:
   - name: nodewright
     rules:
@@ -9,11 +10,18 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot serve. `nodewright status` names the cause."
       - alert: NodewrightAllNodesDown
-        expr: count by (job) (last_over_time(nodewright_health[1d])) unless count by (job) (nodewright_health)
+        # The first line finds the clusters, whatever their job is called. The second keeps the alert beyond that day, for
+        # as long as Prometheus has the targets.
+        expr: |
+          (
+            count by (job, cluster) (last_over_time(nodewright_health[1d]))
+            or count by (job, cluster) (up) and on (job, cluster) last_over_time(ALERTS{alertname="NodewrightAllNodesDown"}[1d])
+          )
+          unless count by (job, cluster) (nodewright_health)
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "No node of {{ $labels.job }} gives metrics. Check the machines, and the key of the scraper."
+          summary: "No node of {{ or $labels.cluster $labels.job }} gives metrics. Check the machines, and the key of the scraper."
       - alert: NodewrightClusterNotWell
         expr: nodewright_health{state="well"} == 0
         for: 15m
@@ -21,7 +29,7 @@ groups:
         annotations:
           summary: "The cluster needs a look. `nodewright status` names the next step."
       - alert: NodewrightNodeDown
-        expr: max by (job, node) (nodewright_node_up) == 0
+        expr: max by (job, cluster, node) (nodewright_node_up) == 0
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -44,6 +52,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A sync on {{ $labels.node }} takes more than 250 ms on average. Check its disk."
+      - alert: NodewrightReadsRefused
+        expr: rate(nodewright_log_reads_overloaded_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.node }} refuses reads because of overload. Create indexes, or spread the reads over the nodes."
       - alert: NodewrightClockWrong
         expr: abs(nodewright_clock_offset_seconds) > 5
         for: 5m
@@ -51,7 +65,7 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.node }} differs from the cluster's time. Set it."
       - alert: NodewrightDiskNearlyFull
-        expr: min by (job, node) (nodewright_node_disk_free_bytes / nodewright_node_disk_bytes) < 0.1
+        expr: min by (job, cluster, node) (nodewright_node_disk_free_bytes / nodewright_node_disk_bytes) < 0.1
         for: 5m
         labels: { severity: warning }
         annotations:
