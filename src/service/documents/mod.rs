@@ -26,6 +26,9 @@
 //! rejected and changes nothing. A query may read 1 GiB of documents, and a write may read and change 64 MiB.
 //! Cursors expire by the amount of data written, not by time.
 //!
+//! **Load.** A long query runs on the worker pool, and ends when its caller has gone or its deadline has passed. If too
+//! many wait, further ones get [`DocumentError::Overloaded`].
+//!
 //! **Lifetimes.** In a collection with [`CollectionOptions::expire_after_ms`] a document
 //! is kept at least that long after its last write. It is deleted about two seconds later,
 //! and later still while the group has no leader.

@@ -66,6 +66,7 @@ pub use path::Path;
 #[cfg(test)]
 pub(crate) use pattern::is_compiled;
 pub(crate) use pattern::{PATTERNS_MAX, deferred};
+pub(crate) use pattern_cache::CACHE_BYTES_MAX;
 pub use projection::Projection;
 pub use ranges::{KeyRanges, Range};
 pub use sort::{Direction, Sort};

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 const PATTERNS_MAX: usize = 256;
 /// Maximum memory of the compiled patterns in the cache, in bytes.
-const BYTES_MAX: usize = 64 << 20;
+pub(crate) const CACHE_BYTES_MAX: usize = 64 << 20;
 
-pub(super) static PATTERNS: PatternCache = PatternCache::new(PATTERNS_MAX, BYTES_MAX);
+pub(super) static PATTERNS: PatternCache = PatternCache::new(PATTERNS_MAX, CACHE_BYTES_MAX);
 
 /// The lock is never held while a pattern is parsed, compiled or freed.
 pub(super) struct PatternCache {

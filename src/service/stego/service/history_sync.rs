@@ -230,7 +230,7 @@ pub(super) fn unreadable() -> TaskRejection {
 /// Returns the client's reply for a transaction that ended without an outcome.
 pub(super) fn without_outcome(committed: &Result<TxnOutcome, CallError>) -> TaskReply {
     match committed {
-        Ok(_) | Err(CallError::Refused(_) | CallError::NotReady | CallError::Stopping) => {
+        Ok(_) | Err(CallError::Refused(_) | CallError::NotReady | CallError::Overloaded(_) | CallError::Stopping) => {
             TaskReply::Refused(TaskRejection::NoLeader)
         }
         Err(CallError::TimedOut(_) | CallError::PeerGone(_) | CallError::Failed(_) | CallError::Waiting { .. }) => {
