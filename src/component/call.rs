@@ -106,6 +106,7 @@ pub struct Reply<Q> {
 }
 
 impl<Q: Call> Reply<Q> {
+    #[cfg(test)]
     pub(crate) fn new(to: ReplyTo, deadline: Time) -> Self {
         Reply { to, deadline, waiter: Waiter::default(), call: PhantomData }
     }
