@@ -53,6 +53,12 @@ fn the_page_shows_and_deletes_only_the_states_that_the_program_opens() {
     assert!(state.contains("4711") && state.contains("method=\"post\"") && !state.contains("<b>"), "{state}");
     assert!(!get("/states?of=second&key=a").contains("method=\"post\""));
 
+    let form = |page: &str| page.split("action=\"").nth(1).unwrap().split('"').next().unwrap().replace("&amp;", "&");
+    let outdated = form(&get("/states?of=first&key=n100"));
+    first.ask("n100", vec![Step::Keep(1)], T).unwrap();
+    assert_eq!(ask(address, &format!("POST {outdated}"), &token).0, 409);
+    assert_eq!(ask(address, &format!("POST {}", form(&get("/states?of=first&key=n100"))), &token).0, 200);
+
     let key = |right: &str| {
         let at = node.local_addr().unwrap();
         site.until(&format!("cluster keys add {right} --right {right} --out {right}.key --at {at}"), 0, "The key");

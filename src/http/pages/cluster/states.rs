@@ -9,6 +9,7 @@ use crate::http::pages::{Html, PageRequest, html};
 use crate::service::overview::{PageAccess, StateSource};
 use crate::words::percent_encoded;
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 
 pub(in crate::http::pages) const PATH: &str = "/states";
@@ -50,10 +51,7 @@ impl StateLists {
             }
             (false, None) => list(name, &**source, field("prefix").unwrap_or_default(), field("after")),
             (false, Some(key)) => show(name, &**source, key, *access, &back),
-            (true, Some(key)) if *access == PageAccess::Delete => source.delete(key).map(|had_state| {
-                let result = if had_state { "is deleted" } else { "had no state" };
-                page(200, format!("{name} {key:?} {result}"), "", &back)
-            }),
+            (true, Some(key)) if *access == PageAccess::Delete => delete(name, &**source, key, field("version"), &back),
             (true, Some(_)) => Ok(page(403, format!("This page only reads {name}"), "Nothing was done.", &back)),
             (true, None) => Ok(page(400, "The key is missing".into(), "Nothing was done.", &back)),
         };
@@ -104,6 +102,39 @@ fn list(name: &str, source: &dyn StateSource, prefix: &str, after: Option<&str>)
     Ok(page(200, format!("The states of {name}"), sentence, &content))
 }
 
+/// Tells the states of one key apart.
+fn version_of(state: &[u8]) -> String {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(state);
+    format!("{:016x}", hasher.finish())
+}
+
+/// Deletes a state, unless it differs from the version that the form has `shown`. A form can arrive long after its click.
+fn delete(
+    name: &str,
+    source: &dyn StateSource,
+    key: &str,
+    shown: Option<&str>,
+    back: &Html,
+) -> Result<Answer, CallError> {
+    if let Some(shown) = shown {
+        match source.state(key) {
+            Ok(Some(state)) if version_of(&state) != shown => {
+                return Ok(page(
+                    409,
+                    format!("{name} {key:?} has changed"),
+                    "Nothing was done. Look at it again.",
+                    back,
+                ));
+            }
+            Ok(_) => {}
+            Err(error) => return Ok(page(503, "The state is not deleted".into(), &error.to_string(), back)),
+        }
+    }
+    let result = if source.delete(key)? { "is deleted" } else { "had no state" };
+    Ok(page(200, format!("{name} {key:?} {result}"), "", back))
+}
+
 fn show(name: &str, source: &dyn StateSource, key: &str, access: PageAccess, back: &Html) -> Result<Answer, CallError> {
     let Some(bytes) = source.state(key)? else {
         return Ok(page(404, format!("{name} {key:?} has no stored state"), "", back));
@@ -116,7 +147,7 @@ fn show(name: &str, source: &dyn StateSource, key: &str, access: PageAccess, bac
         html!(
             r#"<details><summary>Delete this state</summary><form method="post" action="{}">
 <button>Delete it for good</button></form></details>"#,
-            address(name, &[("key", key)])
+            address(name, &[("key", key), ("version", &version_of(&bytes))])
         )
     });
     let content = html!(
