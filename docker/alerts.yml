@@ -58,6 +58,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.node }} refuses reads because of overload. Create indexes, or spread the reads over the nodes."
+      - alert: NodewrightHttpOverloaded
+        expr: rate(nodewright_http_refused_total[5m]) + rate(nodewright_http_displaced_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.node }} lacks room for its HTTP clients. Spread them over more nodes, or raise its limits."
       - alert: NodewrightClockWrong
         expr: abs(nodewright_clock_offset_seconds) > 5
         for: 5m

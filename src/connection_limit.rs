@@ -16,7 +16,7 @@
 
 use crate::time::Time;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
@@ -36,6 +36,43 @@ pub struct ConnectionLimit<H> {
     stalled_after: Duration,
     next: u64,
     connections: BTreeMap<ConnectionId, Connection<H>>,
+    idle: ByClient,
+    busy: ByClient,
+}
+
+/// Connections by their client, the one with the oldest progress first. A full server searches for a connection with each
+/// request, and a search through thousands would slow it down just then.
+#[derive(Debug, Default)]
+struct ByClient {
+    clients: BTreeMap<IpAddr, BTreeSet<(Time, ConnectionId)>>,
+    len: usize,
+}
+
+impl ByClient {
+    fn insert(&mut self, client: IpAddr, entry: (Time, ConnectionId)) {
+        self.len += usize::from(self.clients.entry(client).or_default().insert(entry));
+    }
+
+    fn remove(&mut self, client: IpAddr, entry: (Time, ConnectionId)) {
+        let Some(entries) = self.clients.get_mut(&client) else { return };
+        self.len -= usize::from(entries.remove(&entry));
+        if entries.is_empty() {
+            self.clients.remove(&client);
+        }
+    }
+
+    fn count(&self, client: IpAddr) -> usize {
+        self.clients.get(&client).map_or(0, BTreeSet::len)
+    }
+
+    /// Finds the connection that has to make room for one of `newcomer`. Returns also how many connections its client
+    /// has here. The newcomer counts for its own address.
+    fn longest_without_progress(&self, newcomer: IpAddr) -> Option<(ConnectionId, usize)> {
+        let oldest = self.clients.iter().filter_map(|(client, entries)| {
+            Some((entries.len() + usize::from(*client == newcomer), Reverse(*entries.first()?)))
+        });
+        oldest.max().map(|(count, Reverse((_, id)))| (id, count))
+    }
 }
 
 #[derive(Debug)]
@@ -56,6 +93,8 @@ impl<H> ConnectionLimit<H> {
             stalled_after,
             next: 0,
             connections: BTreeMap::new(),
+            idle: ByClient::default(),
+            busy: ByClient::default(),
         }
     }
 
@@ -64,11 +103,12 @@ impl<H> ConnectionLimit<H> {
         let client = network(from);
         let closed = match self.connections.len() < self.connections_max {
             true => None,
-            false => self.longest_without_progress(false, client).and_then(|(id, _)| self.closed(id)),
+            false => self.idle.longest_without_progress(client).and_then(|(id, _)| self.closed(id)),
         };
         self.next += 1;
         let id = ConnectionId(self.next);
         self.connections.insert(id, Connection { client, handle, busy: false, active: now });
+        self.idle.insert(client, (now, id));
         (id, closed)
     }
 
@@ -79,38 +119,39 @@ impl<H> ConnectionLimit<H> {
     pub fn request_begins(&mut self, id: ConnectionId, now: Time) -> Result<Option<H>, NoRoom> {
         let Connection { client, busy, .. } = *self.connections.get(&id).ok_or(NoRoom)?;
         let mut closed = None;
-        // Counting visits all connections, so the length comes first.
-        if !busy && self.connections.len() > self.busy_max() && self.busy(None) >= self.busy_max() {
-            let (victim, others) = self.longest_without_progress(true, client).ok_or(NoRoom)?;
+        if !busy && self.busy.len >= self.busy_max() {
+            let (victim, others) = self.busy.longest_without_progress(client).ok_or(NoRoom)?;
             let stalled = now.since(self.connections[&victim].active) >= self.stalled_after;
-            if !stalled && others <= self.busy(Some(client)) + 1 {
+            if !stalled && others <= self.busy.count(client) + 1 {
                 return Err(NoRoom);
             }
             closed = self.closed(victim);
         }
-        if let Some(connection) = self.connections.get_mut(&id) {
-            (connection.busy, connection.active) = (true, now);
-        }
+        self.update(id, Some(true), now);
         Ok(closed)
     }
 
     /// Records that bytes of a request or of its answer were transferred.
     pub fn progress(&mut self, id: ConnectionId, now: Time) {
-        if let Some(connection) = self.connections.get_mut(&id) {
-            connection.active = now;
-        }
+        self.update(id, None, now);
+    }
+
+    /// Records that the server works on the request. Until its next progress, it is not stalled, and is cut last.
+    #[cfg(feature = "pages")]
+    pub fn awaits_server(&mut self, id: ConnectionId) {
+        self.update(id, None, Time(u64::MAX));
     }
 
     /// The request is answered: the connection is idle again.
     pub fn request_ends(&mut self, id: ConnectionId, now: Time) {
-        if let Some(connection) = self.connections.get_mut(&id) {
-            (connection.busy, connection.active) = (false, now);
-        }
+        self.update(id, Some(false), now);
     }
 
     /// Removes a connection that has ended. Returns `None` if it was closed to make room.
     pub fn closed(&mut self, id: ConnectionId) -> Option<H> {
-        self.connections.remove(&id).map(|connection| connection.handle)
+        let Connection { client, handle, busy, active } = self.connections.remove(&id)?;
+        self.index(busy).remove(client, (active, id));
+        Some(handle)
     }
 
     /// The number of open connections.
@@ -135,24 +176,21 @@ impl<H> ConnectionLimit<H> {
         self.connections_max - (self.connections_max / 4).max(1)
     }
 
-    /// How many connections are busy, of one client or of all.
-    fn busy(&self, client: Option<IpAddr>) -> usize {
-        let busy = self.connections.values().filter(|connection| connection.busy);
-        busy.filter(|connection| client.is_none_or(|client| connection.client == client)).count()
+    fn index(&mut self, busy: bool) -> &mut ByClient {
+        if busy { &mut self.busy } else { &mut self.idle }
     }
 
-    /// Finds the busy or idle connection that has to make room for one of `newcomer`. Returns also how many such
-    /// connections its client has. The newcomer counts for its own address.
-    fn longest_without_progress(&self, busy: bool, newcomer: IpAddr) -> Option<(ConnectionId, usize)> {
-        let candidates = || self.connections.iter().filter(|(_, connection)| connection.busy == busy);
-        let mut counts = BTreeMap::from([(newcomer, 1)]);
-        for (_, connection) in candidates() {
-            *counts.entry(connection.client).or_default() += 1;
+    /// Sets the time of the last progress, and with `Some` whether the connection is busy.
+    fn update(&mut self, id: ConnectionId, busy: Option<bool>, active: Time) {
+        let Some(connection) = self.connections.get_mut(&id) else { return };
+        let (client, was_busy, was_active) = (connection.client, connection.busy, connection.active);
+        let busy = busy.unwrap_or(was_busy);
+        (connection.busy, connection.active) = (busy, active);
+        if (busy, active) != (was_busy, was_active) {
+            // In this order, the client's entries do not become empty and get freed in between.
+            self.index(busy).insert(client, (active, id));
+            self.index(was_busy).remove(client, (was_active, id));
         }
-        let count = |connection: &Connection<H>| counts.get(&connection.client).copied().unwrap_or(0);
-        candidates()
-            .max_by_key(|(id, connection)| (count(connection), Reverse(connection.active), Reverse(**id)))
-            .map(|(id, connection)| (*id, count(connection)))
     }
 }
 

@@ -9,6 +9,8 @@ mod arguments;
 mod escape;
 #[cfg(any(feature = "ring", feature = "stego"))]
 mod free_name;
+#[cfg(feature = "http")]
+mod http_limits;
 #[cfg(any(feature = "http", feature = "ring"))]
 mod input_file;
 #[cfg(any(feature = "http", feature = "ring"))]

@@ -159,9 +159,9 @@ fn the_limits_hold_for_random_events() {
             let connection = rng.usize(0..listener.ids.len().max(1)).max(listener.ids.len().saturating_sub(20));
             match rng.u8(0..5) {
                 0 | 1 => {
-                    let before = listener.limit.busy(None);
+                    let before = listener.limit.busy.len;
                     listener.connect(&format!("10.0.0.{}", rng.u8(0..4)));
-                    assert_eq!(listener.limit.busy(None), before, "a new connection ends no request");
+                    assert_eq!(listener.limit.busy.len, before, "a new connection ends no request");
                 }
                 2 if !listener.ids.is_empty() => _ = listener.request(connection),
                 3 if !listener.ids.is_empty() => listener.limit.request_ends(listener.ids[connection], listener.now),
@@ -169,7 +169,21 @@ fn the_limits_hold_for_random_events() {
                 _ => {}
             }
             assert!(listener.limit.len() <= connections_max.max(2));
-            assert!(listener.limit.busy(None) <= listener.limit.busy_max());
+            assert_eq!(listener.limit.busy.len + listener.limit.idle.len, listener.limit.len());
+            assert!(listener.limit.busy.len <= listener.limit.busy_max());
         }
     }
+}
+
+#[cfg(feature = "pages")]
+#[test]
+fn a_request_that_waits_for_the_server_is_not_stalled() {
+    let mut listener = Listener::new(2);
+    assert_eq!((listener.connect(A), listener.connect(A), listener.request(0)), (None, None, Ok(None)));
+    listener.limit.awaits_server(listener.ids[0]);
+    listener.pass(2 * STALLED_AFTER);
+    assert_eq!(listener.request(1), Err(NoRoom));
+    listener.limit.progress(listener.ids[0], listener.now);
+    listener.pass(STALLED_AFTER);
+    assert_eq!(listener.request(1), Ok(Some(0)));
 }

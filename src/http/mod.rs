@@ -22,6 +22,7 @@ pub use documents::{
 pub use server::auth::{BearerToken, TokenError};
 pub use server::keys::{KeyChecker, KeySource, KeysFuture};
 pub use server::limits::HttpLimits;
+pub use server::meter::LoadMeter;
 #[cfg(feature = "http")]
 pub use server::origins::AllowedOrigins;
 pub use server::probes::Probes;

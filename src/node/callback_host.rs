@@ -53,6 +53,9 @@ pub(super) struct NodeState {
     pub(super) busy: CallbackTimer,
     /// Number of messages that this incarnation has delivered. Readers must not wait for a slow callback.
     pub(super) delivered: Arc<AtomicU64>,
+    /// The load of the node's web servers.
+    #[cfg(feature = "pages")]
+    pub(super) http_load: Arc<crate::http::LoadMeter>,
     /// The current leader, if the node takes part in an election.
     pub(super) leader: LeaderView,
     pub(super) sender: NodeSender,

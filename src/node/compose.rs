@@ -92,6 +92,8 @@ impl Node {
             peer_directory: Arc::default(),
             busy: CallbackTimer::default(),
             delivered: Arc::default(),
+            #[cfg(feature = "pages")]
+            http_load: Arc::default(),
             leader: LeaderView::default(),
             sender: self.sender.clone(),
             slow_after: self.limits.slow_callback_after,

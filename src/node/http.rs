@@ -78,7 +78,10 @@ impl Node {
             let call = format!("Http::allow_origins({:?})", http.allow_origins);
             bad(&call, problem, "Http::allow_origins([\"https://app.example\"])")
         })?;
-        Ok(Some((address, HttpOptions { token, origins, ..HttpOptions::default() })))
+        let mut options = HttpOptions { token, origins, ..HttpOptions::default() };
+        options.limits.connections = http.connections.unwrap_or(options.limits.connections);
+        options.limits.watches = http.watches.unwrap_or(options.limits.watches);
+        Ok(Some((address, options)))
     }
 }
 
@@ -87,7 +90,7 @@ impl BoundHttpServer {
     pub(in crate::node) fn serve(self, node: &Running) -> std::io::Result<HttpServer> {
         let scheme = if self.options.certificate.is_some() { "https" } else { "http" };
         let probes = Some(node.probes(self.options.certificate.clone()));
-        let options = HttpOptions { keys: node.key_checker(), probes, ..self.options };
+        let options = HttpOptions { keys: node.key_checker(), probes, meter: node.http_load(), ..self.options };
         let server = HttpServer::start(self.listener, options, Arc::new(node.clone()))?;
         log::info!(target: "nodewright::http", "{} answers at {scheme}://{}", node.name(), server.local_addr());
         Ok(server)

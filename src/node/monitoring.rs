@@ -3,13 +3,22 @@
 use super::overview::health;
 use super::running::Running;
 use crate::http::pages::OwnFigure;
-use crate::http::{KeyChecker, Probes};
+use crate::http::server::meter::Load;
+use crate::http::{KeyChecker, LoadMeter, Probes};
 use crate::tls::ServerCertificate;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Container engines wait one second for a probe by default.
 const READY_TIMEOUT: Duration = Duration::from_millis(800);
+
+const HTTP_FIGURES: [(&str, &str, Load); 5] = [
+    ("http_connections", "Open connections, with those of watches.", Load::Connections),
+    ("http_watches", "Open watches and streams of events.", Load::Watches),
+    ("http_requests_waiting", "Requests that wait for their turn.", Load::Waiting),
+    ("http_refused_total", "Requests that were refused for overload.", Load::Refused),
+    ("http_displaced_total", "Connections that were closed to make room for others.", Load::Displaced),
+];
 
 impl Running {
     /// Container engines check no `certificate`, so the probe must say that clients refuse it.
@@ -27,8 +36,14 @@ impl Running {
         None
     }
 
+    pub(super) fn http_load(&self) -> Arc<LoadMeter> {
+        self.node.shared.http_load.clone()
+    }
+
     pub(super) fn own_figures(&self) -> Vec<OwnFigure> {
-        let mut figures = Vec::new();
+        let meter = self.http_load();
+        let of_load = |(name, help, load)| OwnFigure { name, help, peer: None, value: meter.get(load) as f64 };
+        let mut figures = Vec::from(HTTP_FIGURES.map(of_load));
         for (peer, sent, received) in self.handle().links().map(|links| links.traffic()).unwrap_or_default() {
             let of_peer =
                 |name, help, bytes: u64| OwnFigure { name, help, peer: Some(peer.to_string()), value: bytes as f64 };

@@ -9,6 +9,7 @@ use super::web_servers::WebServers;
 use crate::component::WiringFault;
 use crate::error::CallError;
 use crate::http::pages::{ClusterPage, ClusterSource, OwnFigure, PageServer, Site, StateLists, TOKEN_FILE, page_token};
+use crate::http::server::listener::PortRules;
 use crate::http::server::origins::WebOrigin;
 use crate::http::{BearerToken, KeyChecker, Probes};
 use crate::service::overview::{ClusterHistory, CopiesPage, HistorySpan, NodeGauges, Overview};
@@ -128,6 +129,7 @@ struct BoundPage {
     dir: Option<PathBuf>,
     hosts: Vec<String>,
     public_url: Option<String>,
+    connections: Option<usize>,
     states: StateLists,
 }
 
@@ -190,6 +192,7 @@ impl Node {
                 dir: self.dir.clone(),
                 hosts: pages.hosts,
                 public_url: pages.public_url,
+                connections: pages.connections,
                 states: self.parts.web.states.clone(),
             }
         });
@@ -226,8 +229,10 @@ impl BoundWebServers {
         if let Some(listener) = self.page.as_mut().and_then(|page| page.listener.take())
             && let Some(page) = self.page.take()
         {
+            let rules =
+                PortRules { meter: node.http_load(), ..PortRules::of_page(page.connections, self.certificate.clone()) };
             let site = page.site(node, None)?;
-            let server = servers.page.insert(PageServer::start(listener, site.clone(), self.certificate.clone())?);
+            let server = servers.page.insert(PageServer::start(listener, site.clone(), rules)?);
             servers.site = Some((site, server.local_addr()));
         }
         #[cfg(feature = "http")]

@@ -33,8 +33,8 @@
 //! `FILE PULL` is the exception: the gateway sends `FILE GET` instead. That reply contains the length, so the gateway
 //! can detect a truncated file.
 //!
-//! **Limits.** [`GatewayLimits`] limits connections, headers, times and bodies. Buffers have 256 KiB per connection and
-//! direction; nothing is spooled to memory or disk.
+//! **Limits.** [`GatewayLimits`] limits connections, headers, times and bodies. A port passes 256 requests on at a time,
+//! and further ones wait for up to 10 s. Buffers have 256 KiB per request and direction; nothing is spooled to memory or disk.
 //!
 //! **TLS.** With a [certificate](GatewayOptions::certificate), both protocols run inside TLS. A reset then also lacks
 //! the closing message of TLS. [`NodeEncryption`] selects TLS for the connections to the nodes.

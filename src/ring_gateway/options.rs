@@ -1,16 +1,22 @@
 //! The settings of a gateway.
 
 use crate::http::BearerToken;
+use crate::http::server::limits::connections_by_default;
+use crate::http::server::listener::PortRules;
 use crate::http::server::origins::WebOrigin;
 use crate::tls::{ServerCertificate, TrustedRoots};
+use std::sync::Arc;
 use std::time::Duration;
+
+/// Requests that one port passes on at a time. Each has its buffers, and a connection to a node. Further ones wait.
+pub(super) const TRANSFERS_MAX: usize = 256;
 
 /// Limits and timeouts of a gateway.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GatewayLimits {
-    /// Open connections. Default: 256. If more clients connect, idle connections are closed. At most three quarters may
-    /// have a request in progress; a further request is answered with an error. See
-    /// [`ConnectionLimit`](crate::connection_limit::ConnectionLimit).
+    /// Open connections. If more clients connect, idle connections are closed. At most three quarters may have a request
+    /// in progress or waiting for its turn; a further request is answered with an error. Default: a quarter of the process's
+    /// limit of open files, and at most 4,096.
     pub connections: usize,
     /// New connections and HTTP requests per second from one address; also the burst size. Default: 50,000.
     pub requests_per_second: u32,
@@ -30,10 +36,24 @@ pub struct GatewayLimits {
     pub unsized_body_bytes: usize,
 }
 
+impl GatewayLimits {
+    pub(super) fn port_rules(&self, certificate: Option<ServerCertificate>, threads_max: usize) -> PortRules {
+        let (connections_max, handshake_timeout) = (self.connections, self.head_timeout);
+        PortRules {
+            connections_max,
+            watches_max: 0,
+            meter: Arc::default(),
+            certificate,
+            handshake_timeout,
+            threads_max,
+        }
+    }
+}
+
 impl Default for GatewayLimits {
     fn default() -> Self {
         GatewayLimits {
-            connections: 256,
+            connections: connections_by_default(),
             requests_per_second: 50_000,
             head_timeout: Duration::from_secs(30),
             stall_timeout: Duration::from_secs(30),

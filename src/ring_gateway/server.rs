@@ -2,15 +2,16 @@
 
 use super::first_line::first_line;
 use super::nodes::Nodes;
-use super::options::GatewayOptions;
+use super::options::{GatewayOptions, TRANSFERS_MAX};
 use super::state::GatewayState;
 use super::{proxy, web};
 use crate::http::server::handshake::http_refusal;
-use crate::http::server::listener::{self, Client, Front, PortRules};
+use crate::http::server::listener::{self, Client, Front};
 use crate::http::server::origins::AllowedOrigins;
 use crate::http::server::rate::RateLimit;
 use crate::http::server::socket::{Socket, linger, send};
 use crate::http::server::thread::ServerThread;
+use crate::http::server::turns::Turns;
 use bytes::BytesMut;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -32,12 +33,7 @@ impl Gateway {
         }
         let GatewayOptions { nodes, poll, token, origins, certificate, node_encryption, limits } = options;
         let is_tls = certificate.is_some();
-        let rules = PortRules {
-            connections_max: limits.connections,
-            certificate,
-            handshake_timeout: limits.head_timeout,
-            threads_max: 1,
-        };
+        let rules = limits.port_rules(certificate, 1);
         let clients = token.clone();
         let serving = ServerThread::start("ring gateway", listener, clients.as_ref(), move |listener, stopping| {
             let shared = Arc::new(GatewayState {
@@ -45,6 +41,7 @@ impl Gateway {
                 token,
                 origins: AllowedOrigins::new(origins),
                 rates: Arc::new(RateLimit::new(limits.requests_per_second)),
+                transfers: Arc::new(Turns::new(TRANSFERS_MAX)),
                 limits,
                 is_tls,
             });
@@ -100,7 +97,7 @@ impl Front for GatewayState {
         match first {
             Err(_) => Ok(()), // no request arrived in time, so no reply is needed
             Ok(Ok(())) if web::speaks_http(&said) => web::serve(socket, said.freeze(), &client, &self).await,
-            Ok(Ok(())) => match client.connection.request() {
+            Ok(Ok(())) => match self.begin_transfer(&client).await {
                 // A session counts as one request. It loses its place only if it stalls and another request needs the place.
                 Ok(_in_progress) => proxy::serve(socket, said.freeze(), &client, &self).await,
                 Err(full) => {

@@ -2,11 +2,14 @@
 
 use super::nodes::Nodes;
 use super::options::GatewayLimits;
+use crate::connection_limit::NoRoom;
 use crate::http::BearerToken;
-use crate::http::server::connections::AcceptedConnection;
+use crate::http::server::connections::{AcceptedConnection, RequestInProgress};
 use crate::http::server::cutoff::Cutoff;
+use crate::http::server::listener::Client;
 use crate::http::server::origins::AllowedOrigins;
 use crate::http::server::rate::RateLimit;
+use crate::http::server::turns::{Owner, Turns};
 use crate::service::ring::text::ClientError;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,9 +29,15 @@ pub(super) struct GatewayState {
     pub(super) is_tls: bool,
     /// Counts new connections and HTTP requests.
     pub(super) rates: Arc<RateLimit>,
+    pub(super) transfers: Arc<Turns>,
 }
 
 impl GatewayState {
+    /// Waits for the turn of a request. Only a node can check a key, so the request counts for its address.
+    pub(super) async fn begin_transfer(&self, client: &Client) -> Result<RequestInProgress, NoRoom> {
+        client.connection.transfer(&self.transfers, &Owner::new(client.address.ip(), None)).await
+    }
+
     /// Returns the state for the requests of a client with an access key, or `None` if no node could have that key.
     pub(super) fn with_key(&self, text: &str) -> Option<Arc<Self>> {
         let nodes = Arc::new(self.nodes.with_key(BearerToken::new(text).ok()?));

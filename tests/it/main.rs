@@ -57,6 +57,8 @@ mod http_documents;
 #[cfg(feature = "http")]
 mod http_large;
 #[cfg(feature = "http")]
+mod http_load;
+#[cfg(feature = "http")]
 mod http_retries;
 #[cfg(feature = "http")]
 mod http_schemas;

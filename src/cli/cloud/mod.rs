@@ -5,6 +5,7 @@ mod local;
 pub use local::LocalCloud;
 
 use super::CliError;
+use super::http_limits::HttpLimitArgs;
 use super::origins::OriginArgs;
 use super::serving::{ReadyMessage, Server, ServerArgs, listens, stop_requests};
 use super::terminal::Terminal;
@@ -113,6 +114,8 @@ Example:
 struct ServeArgs {
     #[command(flatten)]
     origins: OriginArgs,
+    #[command(flatten)]
+    http_limits: HttpLimitArgs,
     #[command(flatten)]
     server: Box<ServerArgs>,
 }
@@ -238,6 +241,7 @@ fn serve_node(args: &ServeArgs, json: bool, terminal: &Terminal) -> Result<(), C
     config.add_part(&Sharing::default());
     config.or_default("port", 7400);
     args.origins.apply(&mut config);
+    args.http_limits.apply(&mut config);
     args.server.serve_documents(&mut config);
     let mut server = Server::of_service(config)?;
     server.node.has_cloud_services();

@@ -1,6 +1,7 @@
 //! `nodewright docs serve`: runs one member of a group.
 
 use crate::cli::CliError;
+use crate::cli::http_limits::HttpLimitArgs;
 use crate::cli::origins::OriginArgs;
 use crate::cli::serving::{ReadyMessage, Server, ServerArgs, list, listens, no_documents};
 use crate::cli::terminal::Terminal;
@@ -31,6 +32,8 @@ Examples:
 pub(super) struct Args {
     #[command(flatten)]
     origins: OriginArgs,
+    #[command(flatten)]
+    http_limits: HttpLimitArgs,
     /// Collections to create if they do not exist
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     collections: Vec<String>,
@@ -52,6 +55,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     config.flag("--collections", "documents.collections", list(&args.collections));
     config.flag("--leader-by-load", "balance_log_leader", args.leader_by_load.then_some(true));
     args.origins.apply(&mut config);
+    args.http_limits.apply(&mut config);
     args.server.serve_documents(&mut config);
     let adds_to_service = config.has_part("ring") || config.has_part("stego_service");
     let server = Server::of_service(config)?;

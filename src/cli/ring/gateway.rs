@@ -52,6 +52,9 @@ pub(super) struct Args {
     /// Web origins that may use the gateway, such as http://localhost:5173
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',')]
     allow_origin: Vec<WebOrigin>,
+    /// Open connections of each port. Default: a quarter of the limit of open files, and at most 4096
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(2..))]
+    connections: Option<u32>,
     #[command(flatten)]
     tls: ServerTlsArgs,
     #[command(flatten)]
@@ -138,8 +141,11 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let (nodes, node_encryption) = args.connections()?;
     let (origins, certificate) = (args.allow_origin.clone(), args.tls.certificate()?);
     let is_tls = certificate.is_some();
-    let options =
+    let mut options =
         GatewayOptions { nodes, poll: args.poll, origins, certificate, node_encryption, ..GatewayOptions::default() };
+    if let Some(connections) = args.connections {
+        options.limits.connections = connections as usize;
+    }
     #[cfg(feature = "s3")]
     let s3 = args
         .s3_listen

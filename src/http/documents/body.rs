@@ -1,8 +1,8 @@
 //! Limits the size, the time and the memory of bodies.
 
-use super::problem::Problem;
+use super::problem::{BUSY, Problem};
 use super::worker::INLINE_BYTES_MAX;
-use crate::http::server::budget::{Budget, Reservation};
+use crate::http::server::budget::{Budget, Reservation, SendBudget};
 use crate::http::server::connections::AcceptedConnection;
 use crate::http::server::cutoff::Cutoff;
 use crate::http::server::limits::HttpLimits;
@@ -19,9 +19,6 @@ use tokio::time::timeout;
 /// The slowest transfer that timeouts allow for: about 1 Mbit/s.
 const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 
-/// Responses and events up to this size need no reservation. So pages of small documents never wait for large documents.
-pub(super) const UNCOUNTED_BYTES_MAX: usize = 2 << 20;
-
 /// A connection takes a response up to this size at once.
 const UNCUT_BYTES_MAX: u64 = 64 << 10;
 
@@ -30,13 +27,14 @@ pub(super) struct Budgets {
     pub(super) requests: Budget,
     /// Counts the JSON text that handlers and filters parse. Parsed values need many times the memory of their text.
     pub(super) parsed: Budget,
-    pub(super) responses: Budget,
-    pub(super) events: Budget,
+    pub(super) responses: SendBudget,
+    pub(super) events: SendBudget,
 }
 
 impl Budgets {
     pub(super) fn new(bytes: u32) -> Self {
-        let [requests, parsed, responses, events] = [bytes, bytes / 8, bytes, bytes].map(Budget::new);
+        let ([requests, parsed], [responses, events]) =
+            ([bytes, bytes / 8].map(Budget::new), [bytes; 2].map(SendBudget::new));
         Budgets { requests, parsed, responses, events }
     }
 }
@@ -44,7 +42,7 @@ impl Budgets {
 /// Returns the error for a request that found no room in a budget.
 pub(super) fn busy() -> Problem {
     let why = "too many large bodies are in transit: nothing was done";
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", why, "try again, or ask another node")
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, BUSY, why, "try again, or ask another node")
 }
 
 /// Returns the time that a slow network needs for `bytes`, in whole seconds.
@@ -118,9 +116,13 @@ impl Upload<'_> {
 
 /// Counts a large response in `budget` until the response is sent. A read fails if the budget is full, because waiting
 /// would keep the memory. The result of a write is always sent.
-pub(super) async fn count_response(response: Response, budget: &Budget, is_write: bool) -> Result<Response, Problem> {
+pub(super) async fn count_response(
+    response: Response,
+    budget: &SendBudget,
+    is_write: bool,
+) -> Result<Response, Problem> {
     let bytes = response.body().size_hint().exact().unwrap_or(0) as usize;
-    if bytes <= UNCOUNTED_BYTES_MAX {
+    if !SendBudget::counts(bytes) {
         return Ok(response);
     }
     let Some(reservation) = budget.try_reserve(bytes) else { return if is_write { Ok(response) } else { Err(busy()) } };

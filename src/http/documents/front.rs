@@ -2,13 +2,15 @@
 
 use super::backend::StoreBackend;
 use super::body::{self, Budgets};
+use super::feed::Feeds;
 use super::problem::Problem;
 use super::rights::Caller;
-use super::state::{AppState, HttpOptions};
+use super::state::{AppState, HttpOptions, WorkTurns};
 use super::{lookup, openapi, watch_token};
 use crate::http::server::auth::{self, AccessError};
 use crate::http::server::exchange::ExchangeRules;
 use crate::http::server::listener::{self, Client, Front, PortRules};
+use crate::http::server::meter::Load;
 use crate::http::server::probes::Probe;
 use crate::http::server::rate::RateLimit;
 use crate::http::server::socket::Socket;
@@ -21,7 +23,6 @@ use axum::response::{IntoResponse, Response};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
-use tokio::sync::Semaphore;
 
 /// The response headers that pages of allowed origins can read.
 const EXPOSED_HEADERS: &str = "etag, nodewright-index, nodewright-receipt, retry-after, www-authenticate";
@@ -41,11 +42,16 @@ impl HttpServer {
         let serving = ServerThread::start("http", listener, token.as_ref(), |listener, stopping| {
             let limits = options.limits.clone();
             let threads_max = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(THREADS_MAX));
-            let rules = PortRules { threads_max, ..PortRules::new(&limits, options.certificate.clone()) };
+            let rules = PortRules {
+                threads_max,
+                meter: options.meter.clone(),
+                ..PortRules::new(&limits, options.certificate.clone())
+            };
             let state = Arc::new(AppState {
+                feeds: Feeds::new(store.clone()),
                 store,
                 description: openapi::description(options.token.is_some()).to_string(),
-                watches: Arc::new(Semaphore::new(limits.watches)),
+                turns: WorkTurns::default(),
                 budgets: Budgets::new(limits.transit_bytes),
                 options,
                 stopping: stopping.clone(),
@@ -108,10 +114,9 @@ impl RestFront {
 
     /// Answers a request, if its client may send one now.
     async fn let_in(&self, client: &Client, request: Request) -> Response {
-        let Ok(in_progress) = client.connection.request() else {
-            let why = "too many other requests are being answered: nothing was done";
-            let hint = "try again, or ask another node";
-            return Problem::new(StatusCode::SERVICE_UNAVAILABLE, "connections", why, hint).into_response();
+        let in_progress = match client.connection.request() {
+            Ok(in_progress) => in_progress,
+            Err(no_room) => return Problem::from(no_room).into_response(),
         };
         self.answer(client, request).await.map(|body| Body::new(in_progress.until_sent(body)))
     }
@@ -119,6 +124,7 @@ impl RestFront {
     async fn answer(&self, client: &Client, request: Request) -> Response {
         let from = client.address;
         if !self.rates.allows(from.ip()) {
+            self.state.options.meter.record(Load::Refused);
             let most = self.state.options.limits.requests_per_second;
             let why = format!("more than {most} requests a second come from {}", from.ip());
             let hint = "wait a second, and combine writes into batches";
@@ -129,7 +135,7 @@ impl RestFront {
             Ok(_) if is_preflight => origins::preflight(request.headers()),
             Ok(caller) => {
                 let key = caller.key().cloned().zip(self.state.options.keys.clone());
-                let response = lookup::answer(&self.state, caller, request).await;
+                let response = lookup::answer(&self.state, caller, client, request).await;
                 let Some((key, checker)) = key else { return response };
                 let key_ends = move || {
                     let (key, checker) = (key.clone(), checker.clone());

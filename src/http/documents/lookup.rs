@@ -1,11 +1,13 @@
 //! Finds the route of a request in the table.
 
-use super::problem::Problem;
+use super::problem::{BUSY, Problem};
 use super::request::PathParams;
 use super::rights::Caller;
 use super::routes::{self, HttpRoute, ROUTES};
 use super::state::AppState;
 use crate::http::server::exchange::AfterClose;
+use crate::http::server::listener::Client;
+use crate::http::server::meter::Load;
 use crate::words::percent_decoded;
 use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
@@ -15,13 +17,17 @@ use std::sync::Arc;
 const HINT: &str = "GET /v1/openapi.json describes all routes";
 
 /// Answers a request of a client that is admitted.
-pub(super) async fn answer(front: &Arc<AppState>, caller: Caller, request: Request) -> Response {
+pub(super) async fn answer(front: &Arc<AppState>, caller: Caller, client: &Client, request: Request) -> Response {
     let (method, path) = (request.method(), request.uri().path());
     let Some(route) = route(method, path) else { return refusal(method, path) };
-    match params(route, path) {
-        Ok(params) => routes::answered(front, route, params, caller, request).await.into_response(),
-        Err(problem) => problem.into_response(),
+    let answered = match params(route, path) {
+        Ok(params) => routes::answered(front, route, params, caller, client, request).await,
+        Err(problem) => Err(problem),
+    };
+    if answered.as_ref().is_err_and(|problem| problem.code == BUSY) {
+        front.options.meter.record(Load::Refused);
     }
+    answered.into_response()
 }
 
 /// Tells reads from writes. The method does not, because queries use `POST`.

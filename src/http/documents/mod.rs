@@ -5,7 +5,7 @@
 //! | `front` | starts the server; rate limits and access rules |
 //! | `lookup` `openapi` `routes` | the route of a request; the description, with `schemas.json`; the table of routes |
 //! | `collections` `single` `queries` `batch` `cluster` `watch` | the route handlers |
-//! | `watch_token` `watch_events` | tokens that open only watches; changes as text |
+//! | `feed` `watch_token` `watch_events` | one query for all watches of a collection; tokens that open only watches; changes as text |
 //! | [`client`] | the client, for Rust programs and the command line |
 //! | `state` `replies` `request` | what the handlers share; JSON responses; request parsing |
 //! | `body` `worker` | large bodies: their limits, their total memory, and the threads that parse them |
@@ -17,15 +17,15 @@
 //! An idempotency key lets the client resolve `unknown`. Reads are linearizable unless they request weaker consistency.
 //!
 //! **Limits.** The server limits the size and depth of bodies, the connections, and the request rate per address.
-//! Request heads, bodies and stalled responses have timeouts. See [`HttpLimits`](super::HttpLimits). There is no request queue: each
-//! connection has at most one request in progress.
+//! Request heads, bodies and stalled responses have timeouts. See [`HttpLimits`](super::HttpLimits). Each connection has at most one
+//! request in progress, which may wait for its turn.
 //!
 //! **Access.** If the server has a token, every request must include it. Otherwise, only programs on the same machine
 //! have access: requests from web pages and requests for a foreign host name are refused.
 //! Two exceptions serve web pages: allowed origins, and watch tokens.
 //!
 //! Each connection stays on one of a few threads, which run tokio's current-thread runtime. Like a user's thread, each
-//! may block until a component's mailbox has room. The mailbox's capacity is larger than the number of connections.
+//! may block until a component's mailbox has room. The mailbox's capacity is larger than the number of turns.
 
 mod backend;
 mod batch;
@@ -33,6 +33,7 @@ mod body;
 pub mod client;
 mod cluster;
 mod collections;
+mod feed;
 mod front;
 mod lookup;
 mod openapi;

@@ -1,5 +1,6 @@
 //! Error responses, as JSON: `{"code", "message", "state", "hint"}`.
 
+use crate::connection_limit::NoRoom;
 use crate::error::Effect;
 use crate::http::server::auth::AccessError;
 use crate::http::server::meaning::OtherMeaning;
@@ -13,6 +14,8 @@ use std::fmt;
 
 /// The code for a numbered key whose outcome is forgotten. Asking again cannot tell more.
 pub(super) const SUPERSEDED: &str = "key_superseded";
+/// The code for a request that has found no room for its body or its response, or in the store.
+pub(super) const BUSY: &str = "busy";
 
 /// The error of a failed request.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
@@ -145,7 +148,7 @@ impl From<DocumentError> for Problem {
                 (StatusCode::SERVICE_UNAVAILABLE, "unavailable", hint, None)
             }
             DocumentError::Overloaded(_) => {
-                (StatusCode::SERVICE_UNAVAILABLE, "busy", "try again later, or ask another node", None)
+                (StatusCode::SERVICE_UNAVAILABLE, BUSY, "try again later, or ask another node", None)
             }
             DocumentError::NotDone(_) => {
                 let hint = "ask again, here or at another node: a majority of the nodes must be up and connected";
@@ -167,6 +170,13 @@ impl From<DocumentError> for Problem {
             DocumentError::NotDone(why) | DocumentError::Done(why) | DocumentError::Unknown(why) => why.clone(),
         };
         Problem { state, write, ..Problem::new(status, code, message, hint) }
+    }
+}
+
+impl From<NoRoom> for Problem {
+    fn from(_: NoRoom) -> Self {
+        let why = "too many other requests are being answered: nothing was done";
+        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "connections", why, "try again, or ask another node")
     }
 }
 

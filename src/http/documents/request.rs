@@ -2,7 +2,9 @@
 
 use super::problem::Problem;
 use super::rights::Caller;
+use crate::http::server::connections::AcceptedConnection;
 use crate::http::server::meaning::KEY_HEADERS;
+use crate::http::server::turns::Owner;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
 use crate::service::documents::compact::{JsonFault, compact_request, outline};
 use crate::service::documents::query::text::{count_values, elements, is_object, members};
@@ -36,12 +38,16 @@ pub(super) type PathParams = Vec<(&'static str, String)>;
 /// A request to one route.
 pub(super) struct HttpRequest {
     pub(super) caller: Caller,
+    pub(super) owner: Owner,
+    pub(super) connection: AcceptedConnection,
     /// Path parameters, by name.
     pub(super) params: PathParams,
     /// Query parameters, by name.
     pub(super) query: BTreeMap<String, String>,
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
+    /// The time until the request got its turn, which counts towards its timeout.
+    pub(super) waited: Duration,
 }
 
 impl HttpRequest {
@@ -119,8 +125,14 @@ impl HttpRequest {
         }
     }
 
-    /// Returns the timeout from the query, such as `within=500ms`. A bare number means seconds.
+    /// Returns the time that the request has for its work.
     pub(super) fn timeout(&self) -> Result<Duration, Problem> {
+        // Whole milliseconds, because messages name this time.
+        Ok(self.within()?.saturating_sub(Duration::from_millis(self.waited.as_millis() as u64)))
+    }
+
+    /// Returns the timeout from the query, such as `within=500ms`. A bare number means seconds.
+    fn within(&self) -> Result<Duration, Problem> {
         let Some(text) = self.query.get("within") else { return Ok(TIMEOUT) };
         let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len()));
         let factor = match unit {

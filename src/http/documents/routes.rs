@@ -6,7 +6,9 @@ use super::rights::{Caller, Rule};
 use super::state::AppState;
 use super::{batch, body, cluster, collections, patterns, queries, single, watch, worker};
 use crate::access_key::Right;
+use crate::http::server::listener::Client;
 use crate::http::server::meaning;
+use crate::http::server::turns::Owner;
 use crate::service::documents::DocumentError;
 use axum::extract::{Query, Request};
 use axum::response::Response;
@@ -14,6 +16,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 /// Stands for the schema of a request without a body, and of an answer that is a stream.
 pub(super) const NOTHING: &str = "None";
@@ -154,6 +157,7 @@ pub(super) async fn answered(
     route: &'static HttpRoute,
     params: PathParams,
     caller: Caller,
+    client: &Client,
     request: Request,
 ) -> Result<Response, Problem> {
     let pairs = Query::<Vec<(String, String)>>::try_from_uri(request.uri());
@@ -169,7 +173,10 @@ pub(super) async fn answered(
         }
     }
     let (parts, content) = request.into_parts();
-    let mut asked = HttpRequest { caller, params, query, headers: parts.headers, body: Bytes::new() };
+    let (owner, connection) =
+        (Owner::new(client.address.ip(), caller.key().map(|key| key.name())), client.connection.clone());
+    let (headers, body, waited) = (parts.headers, Bytes::new(), Duration::ZERO);
+    let mut asked = HttpRequest { caller, owner, connection, params, query, headers, body, waited };
     asked.caller.check(route.rule.need(&asked.param("collection")))?;
     let (patience, budgets) = (asked.timeout()?, &front.budgets);
     asked.body = body::read(content, &front.options.limits, &budgets.requests, patience).await?;
@@ -177,6 +184,15 @@ pub(super) async fn answered(
     if route.changes() {
         meaning::check_headers(&parts.method, &asked.headers)?;
     }
+    let turns = match route.kind {
+        RouteKind::Writes => &front.turns.writes,
+        RouteKind::Reads => &front.turns.reads,
+        RouteKind::Other => &front.turns.others,
+    };
+    // The other half of the time is for the work. A write that begins just before its deadline would end as "unknown".
+    let (queued, patience) = (Instant::now(), patience / 2);
+    let _turn = client.connection.turn(turns, &asked.owner, patience).await?;
+    asked.waited = queued.elapsed().min(patience);
     let key = asked.caller.key().cloned().zip(front.options.keys.as_ref());
     let work = worker::run(handle(front.clone(), route, asked));
     // The body and the answer can each take minutes, in which the key may be removed. For writes, the log checks that.

@@ -2,6 +2,7 @@
 
 use super::backend::StoreBackend;
 use super::body::Budgets;
+use super::feed::Feeds;
 use super::problem::Problem;
 use super::replies::{ReceiptBody, WriteReply, answer, lost, receipt_headers};
 use super::request::HttpRequest;
@@ -11,8 +12,10 @@ use crate::http::pages::Site;
 use crate::http::server::auth::{AccessError, BearerToken};
 use crate::http::server::keys::KeyChecker;
 use crate::http::server::limits::HttpLimits;
+use crate::http::server::meter::LoadMeter;
 use crate::http::server::origins::AllowedOrigins;
 use crate::http::server::probes::Probes;
+use crate::http::server::turns::Turns;
 use crate::protocol::access_keys::fence_of;
 use crate::protocol::replicated_log::{Consistency, LOCK_LOST};
 use crate::service::documents::{
@@ -23,7 +26,7 @@ use crate::tls::ServerCertificate;
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use std::sync::Arc;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
 /// The configuration of an HTTP server.
 #[derive(Clone, Debug, Default)]
@@ -38,10 +41,30 @@ pub struct HttpOptions {
     pub origins: AllowedOrigins,
     /// Resource limits and timeouts.
     pub limits: HttpLimits,
+    /// Counts the load and the refusals.
+    pub meter: Arc<LoadMeter>,
     /// A page that shares the port.
     pub site: Option<Arc<Site>>,
     /// With a certificate, the port accepts only TLS.
     pub certificate: Option<ServerCertificate>,
+}
+
+/// The places for work in the store. Each kind has its own, so slow queries delay neither writes nor the status.
+pub(super) struct WorkTurns {
+    pub(super) writes: Turns,
+    pub(super) reads: Turns,
+    pub(super) others: Turns,
+    /// For the queries of watches that read their state, or are behind their feed.
+    pub(super) catching_up: Turns,
+}
+
+impl Default for WorkTurns {
+    /// The sum is below the 1,024 calls that the store's mailbox takes without blocking. So many writes fill a round of
+    /// the log, and more would only wait there.
+    fn default() -> Self {
+        let [writes, reads, others, catching_up] = [384, 256, 128, 32].map(Turns::new);
+        WorkTurns { writes, reads, others, catching_up }
+    }
 }
 
 /// State that all route handlers share.
@@ -50,7 +73,8 @@ pub(super) struct AppState {
     pub(super) options: HttpOptions,
     /// The OpenAPI document, as JSON.
     pub(super) description: String,
-    pub(super) watches: Arc<Semaphore>,
+    pub(super) turns: WorkTurns,
+    pub(super) feeds: Feeds,
     pub(super) budgets: Budgets,
     /// Changes when the server stops: streams end then.
     pub(super) stopping: watch::Receiver<bool>,

@@ -17,7 +17,7 @@
 //! `/v1/watch?state` lists the collections, reads them one after another, and reports the index of the list.
 //! The following changes may therefore repeat data that the state already contained.
 
-use super::body::UNCOUNTED_BYTES_MAX;
+use super::feed::{FeedReader, Next, PAGE, QUIET};
 use super::problem::Problem;
 use super::replies::{answer, append_found, index_headers, strange};
 use super::request::HttpRequest;
@@ -26,8 +26,10 @@ use super::watch_events::{append_change, append_event, change_events, event};
 use super::{replies, watch_token, worker};
 use crate::access_key::AccessKey;
 use crate::http::server::auth::AccessError;
-use crate::http::server::budget::Reservation;
+use crate::http::server::budget::{Reservation, SendBudget};
+use crate::http::server::connections::keep_until_sent;
 use crate::http::server::exchange::{EVENT_STREAM, UNBUFFERED};
+use crate::http::server::turns::Owner;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::documents::query::Filter;
 use crate::service::documents::{
@@ -42,14 +44,10 @@ use serde_json::{Value, json};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::oneshot;
 
-/// Number of changes or documents to request from the store at once.
-const PAGE: u32 = 500;
-/// Idle time after which the server sends a comment, to detect a disconnected client.
-const QUIET: Duration = Duration::from_secs(10);
-/// Time in which a majority must confirm that a quiet node is up to date. An election takes less.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout of a query for the state or for older changes.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of chunks to buffer for a slow reader, each at most one page. A full buffer pauses the queries to the store.
 const PIECES: usize = 2;
 /// A comment line for idle connections.
@@ -114,7 +112,8 @@ struct Stream {
     filter: Filter,
     key: Option<Arc<AccessKey>>,
     out: Sender<Bytes, Infallible>,
-    _permit: OwnedSemaphorePermit,
+    owner: Owner,
+    feed: FeedReader,
 }
 
 /// The size of an answer, and its part of the budget for events.
@@ -151,9 +150,12 @@ async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<Strin
         Some(token) => tokio::time::sleep(watch_token::time_left(token, &*front.store).await?),
         None => tokio::time::sleep(Duration::MAX),
     };
-    let Ok(permit) = front.watches.clone().try_acquire_owned() else {
-        let why = format!("{} watches are open already", front.options.limits.watches);
-        return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "watches", why, "close some, or ask another node"));
+    let Ok(place) = asked.connection.watch(&asked.owner) else {
+        let most = front.options.limits.watches;
+        let why =
+            format!("too many watches are open: this node takes {most}, and three quarters of them from one client");
+        let hint = "close some, ask another node, or raise http.watches";
+        return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "watches", why, hint));
     };
     // The header overrides the query, because a browser reconnects to its first address.
     let last = asked.headers.get("last-event-id").and_then(|value| value.to_str().ok());
@@ -194,7 +196,9 @@ async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<Strin
         let Some((key, checker)) = key else { return std::future::pending().await };
         checker.ended(&key).await
     };
-    let mut stream = Stream { front, collection, filter, key: asked.caller.key().cloned(), out, _permit: permit };
+    let (feed, (mut reader, is_read)) = (front.feeds.join(&collection, got.applied), oneshot::channel::<()>());
+    let (key, owner) = (asked.caller.key().cloned(), asked.owner.clone());
+    let mut stream = Stream { front, collection, filter, key, out, owner, feed };
     let from = if state && after.is_none() { None } else { Some(after.unwrap_or(got.applied)) };
     tokio::spawn(async move {
         if let (None, Some(now)) = (after, from) {
@@ -207,12 +211,13 @@ async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<Strin
             () = end => WatchEnd::Problem(AccessError::ExpiredWatchToken.into()),
             why = key_ends => WatchEnd::Problem(why.into()),
             _ = stopping.changed() => WatchEnd::Closed,
+            () = reader.closed() => WatchEnd::Closed,
         };
         if let WatchEnd::Problem(problem) = ended {
             let _ = stream.send("problem", None, &json!(problem)).await; // the other side may be gone as well
         }
     });
-    Ok(Body::new(body))
+    Ok(Body::new(keep_until_sent((place, is_read), body)))
 }
 
 impl Stream {
@@ -258,23 +263,19 @@ impl Stream {
     }
 
     /// Returns the applied index and the answer, as soon as the budget for events has room for the answer.
-    async fn ask(
-        &mut self,
-        question: StoreQuery,
-        level: Consistency,
-        timeout: Duration,
-    ) -> Result<Option<(u64, QueryAnswer, Room)>, WatchEnd> {
-        let (front, mut reservation) = (self.front.clone(), Reservation::default());
+    async fn ask(&mut self, question: StoreQuery, level: Consistency) -> Result<(u64, QueryAnswer, Room), WatchEnd> {
+        let (front, owner, mut reservation) = (self.front.clone(), self.owner.clone(), Reservation::default());
         loop {
-            let got = front.store.ask(question.clone(), level, timeout).await.map_err(Problem::from)?;
-            let Some(got) = got else { return Ok(None) };
+            let turn = self.keep_alive(front.turns.catching_up.take(&owner)).await?;
+            let got = front.store.ask(question.clone(), level, QUERY_TIMEOUT).await.map_err(Problem::from)?;
+            let got = got.ok_or_else(strange)?;
             let bytes = worker::answer_bytes(&got.value);
-            let fits = bytes <= UNCOUNTED_BYTES_MAX || reservation.covers(bytes);
+            let fits = reservation.covers(bytes);
             if let Some(reservation) = fits.then_some(reservation).or_else(|| front.budgets.events.try_reserve(bytes)) {
-                return Ok(Some((got.applied, got.value, Room { bytes, reservation })));
+                return Ok((got.applied, got.value, Room { bytes, reservation }));
             }
             // A waiting watch must hold no documents, so the query runs again.
-            drop(got);
+            drop((got, turn));
             reservation = self.keep_alive(front.budgets.events.reserve(bytes)).await?;
         }
     }
@@ -292,9 +293,8 @@ impl Stream {
 
     /// Sends all documents page by page, followed by the index of that state.
     async fn state(&mut self) -> Result<u64, WatchEnd> {
-        let timeout = Duration::from_secs(10);
-        let asked = self.ask(StoreQuery::Collections, Consistency::Linearizable, timeout).await?;
-        let Some((start, QueryAnswer::Collections(stats), _)) = asked else { return Err(strange().into()) };
+        let asked = self.ask(StoreQuery::Collections, Consistency::Linearizable).await?;
+        let (start, QueryAnswer::Collections(stats), _) = asked else { return Err(strange().into()) };
         let names: Vec<String> = match &self.collection {
             Some(name) => vec![name.clone()],
             None => stats.collections.into_iter().map(|it| it.name).collect(),
@@ -303,10 +303,8 @@ impl Stream {
         for name in &names {
             let mut find = Find { filter: self.filter.clone(), limit: PAGE, ..Find::default() }.max_examined(u64::MAX);
             loop {
-                let asked = self
-                    .ask(StoreQuery::Find(name.clone(), find.clone()), Consistency::AtLeast(start), timeout)
-                    .await?;
-                let Some((_, QueryAnswer::Page(page), room)) = asked else { return Err(strange().into()) };
+                let asked = self.ask(StoreQuery::Find(name.clone(), find.clone()), Consistency::AtLeast(start)).await?;
+                let (_, QueryAnswer::Page(page), room) = asked else { return Err(strange().into()) };
                 let (collection, documents) = (Value::from(name.as_str()), page.documents);
                 self.send_answer(room, move || document_events(&collection, &documents)).await?;
                 // A watch of all collections needs each change since their list, which lacks the newer ones.
@@ -324,41 +322,59 @@ impl Stream {
     /// Sends the changes after an index. Returns the index for the next query, or `None` if the history is gone and the
     /// full state must be sent.
     async fn changes(&mut self, after: u64) -> Result<Option<u64>, WatchEnd> {
-        let watch = WatchQuery { collection: self.collection.clone(), after, limit: PAGE };
-        let asked = self.ask(StoreQuery::Watch(watch), Consistency::Stale, QUIET).await?;
-        let (watched, room) = match asked {
-            None => {
-                // A node that is cut off sees no changes either. Any key serves for this read, which needs a majority.
-                self.front.store.outcome(0, CONFIRM_TIMEOUT).await.map_err(Problem::from)?;
-                self.piece(NOTHING_NEW).await?;
-                return Ok(Some(after));
-            }
-            Some((_, QueryAnswer::Watched(watched), room)) => (watched, room),
-            Some(_) => return Err(strange().into()),
+        let pages = match self.feed.next(after).await? {
+            Next::Pages(pages) => pages,
+            Next::Quiet => return self.piece(NOTHING_NEW).await.map(|()| Some(after)),
+            Next::Behind => return self.older_changes(after).await,
         };
-        match watched {
-            DocumentChanges::Gone { oldest } => {
+        let (front, through) = (self.front.clone(), pages.last().map(|page| page.through()));
+        let bytes = pages.iter().map(|page| page.bytes()).sum();
+        let reservation = self.keep_alive(front.budgets.events.reserve(bytes)).await?;
+        let render = move |filter: &Filter| {
+            let mut events = Vec::with_capacity(bytes);
+            pages.iter().for_each(|page| page.append_events(&mut events, after, filter));
+            events
+        };
+        self.send_changes(Room { bytes, reservation }, render).await?;
+        Ok(through)
+    }
+
+    /// Like [`Stream::changes`], for changes that the feed does not have.
+    async fn older_changes(&mut self, after: u64) -> Result<Option<u64>, WatchEnd> {
+        let watch = WatchQuery { collection: self.collection.clone(), after, limit: PAGE };
+        match self.ask(StoreQuery::Changes(watch), Consistency::Stale).await? {
+            (_, QueryAnswer::Watched(DocumentChanges::Gone { oldest }), _) => {
                 self.send("gone", None, &json!({ "after": after, "oldest": oldest })).await?;
                 Ok(None)
             }
-            DocumentChanges::Changes { changes, through } => {
-                let (front, filter) = (self.front.clone(), self.filter.clone());
-                let work = filter.cost().of_text(room.bytes);
-                if work > QUERY_BYTES_MAX {
-                    return Err(Problem::from(StoreError::Work { max: QUERY_BYTES_MAX }).into());
-                }
-                let parsed = match !filter.is_all() && room.bytes > UNCOUNTED_BYTES_MAX {
-                    true => self.keep_alive(front.budgets.parsed.reserve(room.bytes)).await?,
-                    false => Reservation::default(),
-                };
-                let render = move || {
-                    let _parsed = parsed;
-                    change_events(&changes, through, &filter)
-                };
-                self.send_answer(Room { bytes: work as usize, ..room }, render).await?;
+            (_, QueryAnswer::Watched(DocumentChanges::Changes { changes, through }), room) => {
+                self.send_changes(room, move |filter| change_events(&changes, through, filter)).await?;
                 Ok(Some(through))
             }
+            _ => Err(strange().into()),
         }
+    }
+
+    /// Sends the events that `render` makes with the watch's filter.
+    async fn send_changes(
+        &mut self,
+        room: Room,
+        render: impl FnOnce(&Filter) -> Vec<u8> + Send + 'static,
+    ) -> Result<(), WatchEnd> {
+        let (front, filter) = (self.front.clone(), self.filter.clone());
+        let work = filter.cost().of_text(room.bytes);
+        if work > QUERY_BYTES_MAX {
+            return Err(Problem::from(StoreError::Work { max: QUERY_BYTES_MAX }).into());
+        }
+        let parsed = match !filter.is_all() && room.bytes > SendBudget::ORDINARY_BYTES_MAX {
+            true => self.keep_alive(front.budgets.parsed.reserve(room.bytes)).await?,
+            false => Reservation::default(),
+        };
+        let render = move || {
+            let _parsed = parsed;
+            render(&filter)
+        };
+        self.send_answer(Room { bytes: work as usize, ..room }, render).await
     }
 }
 

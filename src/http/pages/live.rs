@@ -20,8 +20,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Maximum number of open streams.
-pub(super) const STREAMS_MAX: usize = 256;
 /// An empty event. The browser learns that the unchanged page is still up to date.
 const HEARTBEAT: Bytes = Bytes::from_static(b"data:\n\n");
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,16 +35,10 @@ pub(super) struct Streams {
 }
 
 impl Streams {
-    /// Opens a stream, unless too many are open. It ends with its `key`. Runs on the server thread.
-    pub(super) fn open(
-        &self,
-        page: &Arc<dyn Page>,
-        mut stopping: watch::Receiver<bool>,
-        key: StreamKey,
-    ) -> Option<Body> {
+    /// Opens a stream. It ends with its `key`. Runs on the server thread.
+    pub(super) fn open(&self, page: &Arc<dyn Page>, mut stopping: watch::Receiver<bool>, key: StreamKey) -> Body {
         let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
         let events = match newest.upgrade() {
-            Some(sender) if sender.receiver_count() >= STREAMS_MAX => return None,
             Some(sender) => {
                 let mut events = sender.subscribe();
                 // A new stream starts with the present page.
@@ -73,7 +65,7 @@ impl Streams {
             let Some((key, checker)) = watched else { return std::future::pending().await };
             checker.ended(&key).await;
         });
-        Some(Body::from_stream(EventStream { key, end, change, sent: Bytes::new() }))
+        Body::from_stream(EventStream { key, end, change, sent: Bytes::new() })
     }
 }
 

@@ -8,6 +8,7 @@ use super::live::Streams;
 use super::page::{FORM_BYTES_MAX, Page, PageReply, PageRequest, PageView};
 use crate::access_key::{AccessKey, Need, Right};
 use crate::http::server::auth::{self, AccessError, BearerToken};
+use crate::http::server::connections::{TURN_TIMEOUT, keep_until_sent};
 use crate::http::server::exchange::{self, AfterClose, EVENT_STREAM, ExchangeRules, UNBUFFERED};
 use crate::http::server::keys::KeyChecker;
 use crate::http::server::limits::HttpLimits;
@@ -17,7 +18,7 @@ use crate::http::server::origins::WebOrigin;
 use crate::http::server::probes::{Probe, Probes};
 use crate::http::server::socket::Socket;
 use crate::http::server::thread::ServerThread;
-use crate::tls::ServerCertificate;
+use crate::http::server::turns::{Owner, Turns};
 use axum_core::body::Body;
 use axum_core::extract::Request;
 use axum_core::response::{IntoResponse, Response};
@@ -29,12 +30,12 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
 
-/// Maximum number of requests on worker threads. Further requests wait; the connection limit bounds their number.
-const WORKERS_MAX: usize = 16;
+/// Maximum number of requests on worker threads. Further requests wait for their turn.
+const WORKERS_MAX: usize = 24;
 /// Maximum number of uploads in memory.
 const UPLOADS_MAX: usize = 2;
+const BUSY: &str = "Too many requests are being answered. Nothing was done. Try again.";
 const METRICS: &str = "/metrics";
 const BODY_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -58,8 +59,8 @@ pub struct Site {
     keys: Option<Arc<KeyChecker>>,
     probes: Option<Arc<Probes>>,
     streams: Streams,
-    workers: Arc<Semaphore>,
-    uploads: Arc<Semaphore>,
+    workers: Turns,
+    uploads: Turns,
 }
 
 impl Site {
@@ -77,8 +78,8 @@ impl Site {
             page,
             gate: Gate::new(token, hosts, public_url),
             streams: Streams::default(),
-            workers: Arc::new(Semaphore::new(WORKERS_MAX)),
-            uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
+            workers: Turns::new(WORKERS_MAX),
+            uploads: Turns::new(UPLOADS_MAX),
         })
     }
 
@@ -107,7 +108,7 @@ impl Site {
         }
         let mut response = match client.connection.request() {
             Ok(in_progress) => self.route(client, request).await.map(|body| Body::new(in_progress.until_sent(body))),
-            Err(_) => self.text(503, "Too many requests are being answered. Nothing was done. Try again."),
+            Err(_) => self.text(503, BUSY),
         };
         for (name, value) in HEADERS {
             response.headers_mut().insert(name, HeaderValue::from_static(value));
@@ -149,9 +150,10 @@ impl Site {
         if let Some(Err(why)) = key.as_ref().map(|key| key.allows(Need::Everywhere(right))) {
             return self.text(403, &format!("Nothing was done: {why}."));
         }
+        let owner = Owner::new(client.address.ip(), key.as_ref().map(AccessKey::name));
         match (is_post, path) {
             (true, "/login") => self.new_login(&headers, is_https, key),
-            (false, "/events") => self.stream(client, key),
+            (false, "/events") => self.stream(client, &owner, key),
             _ => {
                 let check =
                     || meaning::check_headers(&head.method, &headers).and(meaning::check_unconditional(&headers));
@@ -159,7 +161,7 @@ impl Site {
                     return self.text(status.as_u16(), &format!("Nothing was done, because {cause}: {remedy}."));
                 }
                 let request = PageRequest { is_post, path: path.into(), query, headers, body: Bytes::new() };
-                self.response(self.ask_page(request, body).await)
+                self.response(self.ask_page(request, body, client, &owner).await)
             }
         }
     }
@@ -212,19 +214,21 @@ impl Site {
         ([(header::WWW_AUTHENTICATE, "Bearer")], self.response(reply)).into_response()
     }
 
-    fn stream(&self, client: &Client, key: Option<AccessKey>) -> Response {
-        let Some(events) = self.streams.open(&self.page, client.stopping.clone(), key.zip(self.keys.clone())) else {
+    fn stream(&self, client: &Client, owner: &Owner, key: Option<AccessKey>) -> Response {
+        let Ok(place) = client.connection.watch(owner) else {
             return self.text(503, "Too many tabs watch this page. Close some of them.");
         };
-        // Streams have their own limit, so watchers never take the places of other clients.
-        client.connection.release_place();
-        ([(header::CONTENT_TYPE, EVENT_STREAM), (header::CONNECTION, "close")], UNBUFFERED, events).into_response()
+        let events = self.streams.open(&self.page, client.stopping.clone(), key.zip(self.keys.clone()));
+        ([(header::CONTENT_TYPE, EVENT_STREAM)], UNBUFFERED, Body::new(keep_until_sent(place, events))).into_response()
     }
 
     /// Reads the body, and calls the page on a worker thread.
-    async fn ask_page(&self, mut request: PageRequest, body: Body) -> PageReply {
+    async fn ask_page(&self, mut request: PageRequest, body: Body, client: &Client, owner: &Owner) -> PageReply {
         let (bytes_max, upload) = match self.page.upload_bytes_max(&request.path).filter(|_| request.is_post) {
-            Some(bytes_max) => (bytes_max, self.uploads.clone().acquire_owned().await.ok()),
+            Some(bytes_max) => match client.connection.turn(&self.uploads, owner, BODY_TIMEOUT).await {
+                Ok(turn) => (bytes_max, Some(turn)),
+                Err(_) => return PageReply::text(503, BUSY),
+            },
             None => (FORM_BYTES_MAX, None),
         };
         if body.size_hint().lower() > bytes_max as u64 {
@@ -238,10 +242,13 @@ impl Site {
                 return PageReply::text(400, &format!("{why} Send fewer files at once."));
             }
         }
-        let (page, worker) = (self.page.clone(), self.workers.clone().acquire_owned().await);
+        let Ok(worker) = client.connection.turn(&self.workers, owner, TURN_TIMEOUT).await else {
+            return PageReply::text(503, BUSY);
+        };
+        let page = self.page.clone();
         let work = tokio::task::spawn_blocking(move || {
-            // The thread keeps the permits, because the work goes on if the client disconnects.
-            let _permits = (worker, upload);
+            // The thread keeps the turns, because the work goes on if the client disconnects.
+            let _turns = (worker, upload);
             page.answer(&request).unwrap_or_else(|| match (request.is_post, request.path.as_str()) {
                 (false, "/") => document(&*page, 200, &page.view(), Scripts::Live),
                 _ => PageReply::text(404, "Nothing is at this address."),
@@ -313,14 +320,14 @@ impl std::fmt::Debug for PageServer {
 }
 
 impl PageServer {
-    /// Serves on a bound listener, on a thread of its own. With a certificate, the port accepts only TLS.
+    /// Serves on a bound listener, on a thread of its own.
     ///
     /// # Errors
     /// The thread cannot be started.
-    pub fn start(listener: TcpListener, site: Arc<Site>, certificate: Option<ServerCertificate>) -> io::Result<Self> {
-        let (served, is_tls) = (site.clone(), certificate.is_some());
+    pub(crate) fn start(listener: TcpListener, site: Arc<Site>, rules: PortRules) -> io::Result<Self> {
+        let (served, is_tls) = (site.clone(), rules.certificate.is_some());
         let thread = ServerThread::start("pages", listener, Some(site.gate.token()), |listener, stopping| {
-            listener::serve(listener, stopping, PortRules::new(&HttpLimits::default(), certificate), served)
+            listener::serve(listener, stopping, rules, served)
         })?;
         Ok(PageServer { site, thread, is_tls })
     }

@@ -1,7 +1,7 @@
 use super::gate::{CODE_SECONDS, COOKIE_SECONDS, Gate};
-use super::live::STREAMS_MAX;
 use super::*;
 use crate::http::BearerToken;
+use crate::http::server::listener::PortRules;
 use crate::http::server::origins::WebOrigin;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 const TOKEN: &str = "0123456789abcdef";
 const BEARER: &str = "Authorization: Bearer 0123456789abcdef";
 const HOST: &str = "Host: localhost:81";
+const CONNECTIONS_MAX: usize = 256;
 const INTERVAL: Duration = Duration::from_millis(20);
 
 /// Shows the body of the last POST.
@@ -59,7 +60,15 @@ fn serve_at(token: &str, public_url: Option<&str>) -> (PageServer, Arc<Board>) {
     let (board, public_url) =
         (Arc::new(Board::default()), public_url.map(|url| WebOrigin::of_public_url(url).unwrap()));
     let site = Site::new(board.clone(), BearerToken::new(token).unwrap(), vec!["alpha.example".into()], public_url);
-    (PageServer::start(TcpListener::bind("127.0.0.1:0").unwrap(), site, None).unwrap(), board)
+    (
+        PageServer::start(
+            TcpListener::bind("127.0.0.1:0").unwrap(),
+            site,
+            PortRules::of_page(Some(CONNECTIONS_MAX), None),
+        )
+        .unwrap(),
+        board,
+    )
 }
 
 fn send(server: &PageServer, request: &str, headers: &[&str], body: &str) -> BufReader<TcpStream> {
@@ -188,7 +197,7 @@ fn all_streams_share_one_rendering_which_ends_with_the_last_stream() {
         read_until(&mut stream, "<p></p>");
         stream
     };
-    let mut streams: Vec<_> = (0..STREAMS_MAX).map(open).collect();
+    let mut streams: Vec<_> = (0..CONNECTIONS_MAX * 3 / 4).map(open).collect();
     assert_eq!(ask(&server, "GET /events", &[HOST, BEARER]).0, 503);
     read_until(&mut send(&server, "POST /", &[HOST, BEARER], "\r\r<news>"), "303");
     for stream in &mut streams {

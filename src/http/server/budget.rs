@@ -31,6 +31,40 @@ impl Budget {
     }
 }
 
+/// A budget for what a server sends. Slow readers of large documents cannot use up the room for ordinary pages.
+pub(crate) struct SendBudget {
+    ordinary: Budget,
+    large: Budget,
+}
+
+impl SendBudget {
+    /// Needs no reservation, because the number of connections limits the sum.
+    const SMALL_BYTES_MAX: usize = 16 << 10;
+    pub(crate) const ORDINARY_BYTES_MAX: usize = 2 << 20;
+    const ORDINARY_TOTAL: u32 = 128 << 20;
+
+    pub(crate) fn new(large_total: u32) -> Self {
+        SendBudget { ordinary: Budget::new(Self::ORDINARY_TOTAL), large: Budget::new(large_total) }
+    }
+
+    pub(crate) fn counts(bytes: usize) -> bool {
+        bytes > Self::SMALL_BYTES_MAX
+    }
+
+    fn part_for(&self, bytes: usize) -> &Budget {
+        if bytes > Self::ORDINARY_BYTES_MAX { &self.large } else { &self.ordinary }
+    }
+
+    /// See [`Budget::reserve`].
+    pub(crate) async fn reserve(&self, bytes: usize) -> Reservation {
+        if Self::counts(bytes) { self.part_for(bytes).reserve(bytes).await } else { Reservation::default() }
+    }
+
+    pub(crate) fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
+        if Self::counts(bytes) { self.part_for(bytes).try_reserve(bytes) } else { Some(Reservation::default()) }
+    }
+}
+
 /// A part of a budget, which is given back when dropped. The default is empty.
 #[derive(Default)]
 pub(crate) struct Reservation {

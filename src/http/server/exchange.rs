@@ -12,7 +12,7 @@ use axum_core::extract::Request;
 use axum_core::response::Response;
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, Incoming};
-use hyper::http::header;
+use hyper::http::{HeaderValue, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use socket2::SockRef;
 use std::io;
@@ -82,8 +82,7 @@ impl AfterClose {
     /// Lets a close also end the body of `response`, if there is work behind that body: a watch, or a long write that
     /// sends signs of life. A download learns of a client that has gone from its next bytes.
     fn watch_body(self, response: Response, socket: &SharedSocket) -> Response {
-        let has_events = || response.headers().get(header::CONTENT_TYPE).is_some_and(|it| it == EVENT_STREAM);
-        if response.body().size_hint().exact().is_some() || self != AfterClose::Cancel && !has_events() {
+        if response.body().size_hint().exact().is_some() || self != AfterClose::Cancel && !has_events(&response) {
             return response;
         }
         let socket = socket.clone();
@@ -107,6 +106,10 @@ impl HttpBody for UntilClosed {
             frame => frame,
         }
     }
+}
+
+fn has_events(response: &Response) -> bool {
+    response.headers().get(header::CONTENT_TYPE).is_some_and(|it| it == EVENT_STREAM)
 }
 
 fn client_closed() -> io::Error {
@@ -175,6 +178,14 @@ async fn serve_stream<F: Future<Output = Response> + Send>(
                 response = response => response,
             };
             unread.settle(&mut response).await;
+            let is_watch = has_events(&response);
+            if is_watch {
+                // Watches have their own limit, so they never take the places of other clients.
+                client.connection.release_place();
+            }
+            if is_watch || client.connection.is_displaced() {
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
             Ok(after_close.watch_body(response, socket))
         }
     });

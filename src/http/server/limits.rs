@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+/// The default of [`HttpLimits::body_bytes`].
+pub(crate) const BODY_BYTES_MAX: usize = 64 << 20;
+
 /// Resource limits and timeouts of an HTTP server.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HttpLimits {
@@ -11,11 +14,11 @@ pub struct HttpLimits {
     /// Maximum total size of large request bodies, in bytes. Large responses have the same limit, and so have large
     /// events. Default: 256 MiB.
     pub transit_bytes: u32,
-    /// Open connections, including watches. Default: 256. If more clients connect, idle connections are closed. At most
-    /// three quarters may have a request in progress; a further request is answered with 503. See
-    /// [`ConnectionLimit`](crate::connection_limit::ConnectionLimit).
+    /// Open connections, without watches. If more clients connect, idle connections are closed. At most three quarters
+    /// may have a request in progress; a further request is answered with 503. Default: a quarter of the process's limit
+    /// of open files, and at most 4,096.
     pub connections: usize,
-    /// Maximum number of open watches. Default: 64.
+    /// Open watches. One client may have three quarters of them. Default: as for `connections`.
     pub watches: usize,
     /// Maximum requests per second from one address, and also the burst size. Default: 50,000.
     pub requests_per_second: u32,
@@ -30,14 +33,20 @@ pub struct HttpLimits {
     pub write_timeout: Duration,
 }
 
+/// Returns the default of a limit for sockets. A node has several of them, and must still be able to open its files.
+pub(crate) fn connections_by_default() -> usize {
+    let open_files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    (open_files.unwrap_or(u64::MAX) / 4).min(4096) as usize
+}
+
 impl Default for HttpLimits {
     fn default() -> Self {
         let half_a_minute = Duration::from_secs(30);
         HttpLimits {
-            body_bytes: 64 << 20,
+            body_bytes: BODY_BYTES_MAX,
             transit_bytes: 256 << 20,
-            connections: 256,
-            watches: 64,
+            connections: connections_by_default(),
+            watches: connections_by_default(),
             requests_per_second: 50_000,
             head_timeout: half_a_minute,
             idle_timeout: Duration::from_secs(600),

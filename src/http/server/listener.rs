@@ -2,7 +2,8 @@
 
 use super::connections::{AcceptedConnection, Connections};
 use super::handshake;
-use super::limits::HttpLimits;
+use super::limits::{HttpLimits, connections_by_default};
+use super::meter::LoadMeter;
 use super::pauses::{LOOK_EVERY, Pauses};
 use super::socket::Socket;
 use super::spread::Spread;
@@ -25,6 +26,9 @@ const NOT_SENT_BYTES_MAX: u32 = 256 << 10;
 pub(crate) struct PortRules {
     /// Open connections, including those in their handshake.
     pub(crate) connections_max: usize,
+    /// Open streams of events.
+    pub(crate) watches_max: usize,
+    pub(crate) meter: Arc<LoadMeter>,
     /// With a certificate, the port accepts only TLS.
     pub(crate) certificate: Option<ServerCertificate>,
     /// Time from the connection to the end of its handshake.
@@ -37,10 +41,19 @@ impl PortRules {
     pub(crate) fn new(limits: &HttpLimits, certificate: Option<ServerCertificate>) -> Self {
         PortRules {
             connections_max: limits.connections,
+            watches_max: limits.watches,
+            meter: Arc::default(),
             certificate,
             handshake_timeout: limits.head_timeout,
             threads_max: 1,
         }
+    }
+
+    /// Returns the rules for a port that has only a page. That port has so many streams of events as connections.
+    pub(crate) fn of_page(connections: Option<usize>, certificate: Option<ServerCertificate>) -> Self {
+        // The REST API may need the other half of the sockets.
+        let connections = connections.unwrap_or_else(|| connections_by_default() / 2);
+        PortRules::new(&HttpLimits { connections, watches: connections, ..HttpLimits::default() }, certificate)
     }
 }
 
@@ -56,7 +69,7 @@ pub(crate) trait Front: Send + Sync + 'static {
         handshake::http_refusal()
     }
 
-    /// Serves all requests of one connection. The future is dropped if another connection needs the place.
+    /// Serves all requests of one connection. The future is dropped soon after another connection needs the place.
     fn serve(self: Arc<Self>, socket: Socket, client: Client) -> impl Future<Output = io::Result<()>> + Send;
 }
 
@@ -78,7 +91,8 @@ pub(crate) async fn serve(
     front: Arc<impl Front>,
 ) {
     let mut spread = Spread::new(rules.threads_max);
-    let (connections, mut tasks) = (Connections::new(rules.connections_max), JoinSet::new());
+    let (connections, mut tasks) =
+        (Connections::new(rules.connections_max, rules.watches_max, rules.meter), JoinSet::new());
     let acceptor = rules.certificate.map(Acceptor::start);
     let (pauses, mut pause_count) = (Arc::new(Pauses::new()), 0);
     loop {

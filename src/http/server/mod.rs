@@ -8,7 +8,8 @@
 //! | `handshake` | TLS on a new connection; the reply to a client without TLS |
 //! | `exchange` `unread` | HTTP/1.1 on one connection; keeps the connection usable after a refused request |
 //! | `socket` `shared_socket` `write_timeout` | a client's connection; notices its close; closes it if the client stops reading |
-//! | `limits` `connections` `rate` `budget` | limits for connections, requests and memory |
+//! | `connections` `turns` `meter` | the rule for load; fair queues; counts for the metrics |
+//! | `limits` `rate` `budget` | the settings; limits for the rate of requests and for memory |
 //! | `auth` `keys` `origins` | tokens, access keys, and the checks against foreign web pages |
 //! | `probes` | liveness and readiness, without a token |
 //! | `meaning` | refuses a write that asks for something that no front does |
@@ -27,6 +28,7 @@ pub(crate) mod keys;
 pub(crate) mod limits;
 pub(crate) mod listener;
 pub(crate) mod meaning;
+pub(crate) mod meter;
 pub(crate) mod origins;
 mod pauses;
 pub(crate) mod probes;
@@ -36,5 +38,6 @@ pub(crate) mod shared_socket;
 pub(crate) mod socket;
 mod spread;
 pub(crate) mod thread;
+pub(crate) mod turns;
 mod unread;
 mod write_timeout;

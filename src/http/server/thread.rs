@@ -7,6 +7,10 @@ use std::net::{SocketAddr, TcpListener};
 use std::thread::JoinHandle;
 use tokio::sync::watch;
 
+/// Connections that may wait to be accepted. With the usual 128, a crowd of clients loses its first packets, and waits for
+/// seconds.
+const BACKLOG: i32 = 4096;
+
 /// Handle of a server thread. Dropping the handle stops the thread.
 pub(crate) struct ServerThread {
     name: &'static str,
@@ -42,6 +46,7 @@ impl ServerThread {
     ) -> io::Result<Self> {
         let address = listener.local_addr()?;
         listener.set_nonblocking(true)?;
+        socket2::SockRef::from(&listener).listen(BACKLOG)?;
         let runtime = runtime()?;
         let listener = {
             let _entered = runtime.enter();

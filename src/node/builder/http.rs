@@ -19,6 +19,11 @@ settings! {
         /// Origins whose web pages may use the documents, such as `http://localhost:5173`. `*` needs a token.
         allow_origins: Vec<String> = Vec::new(),
             from |origins: impl IntoIterator<Item: Into<String>>| origins.into_iter().map(Into::into).collect();
+        /// Open connections, without watches. Three quarters of them may have a request at a time. Default: a quarter of
+        /// the limit of open files, and at most 4096.
+        connections: Option<usize> = None, from |count: usize| Some(count), as "4096";
+        /// Open watches. One client may have three quarters of them. Default: as for 'connections'.
+        watches: Option<usize> = None, from |count: usize| Some(count), as "4096";
     }
 }
 

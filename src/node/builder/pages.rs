@@ -18,6 +18,9 @@ settings! {
             from |names: impl IntoIterator<Item: Into<String>>| names.into_iter().map(Into::into).collect();
         /// The address under which browsers reach the page, for example through a proxy. Login addresses begin with it.
         public_url: Option<String> = None, from |url: impl Into<String>| Some(url.into()), as "\"https://alpha.example\"";
+        /// Open connections, and also open streams of events, if the page has a port of its own. Default: an eighth of the
+        /// limit of open files, and at most 2048.
+        connections: Option<usize> = None, from |count: usize| Some(count), as "2048";
     }
 }
 

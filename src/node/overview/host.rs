@@ -1,7 +1,7 @@
 //! Measures the process and its machine for the overview.
 
 use crate::runtime::Handle;
-use crate::service::overview::{ComponentOverview, Host, LinkFacts, MachineUsage, Shortage};
+use crate::service::overview::{ComponentOverview, Gauges, Host, LinkFacts, MachineUsage, Shortage};
 use crate::tls::ServerCertificate;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,6 +15,8 @@ pub(in crate::node) struct ThisMachine {
     pub runtime: Arc<OnceLock<Handle>>,
     /// Empty without TLS.
     pub certificate: Arc<OnceLock<ServerCertificate>>,
+    #[cfg(feature = "pages")]
+    pub http_load: Arc<crate::http::LoadMeter>,
 }
 
 impl Host for ThisMachine {
@@ -42,6 +44,21 @@ impl Host for ThisMachine {
 
     fn peer_limit_warning(&self) -> Option<String> {
         self.runtime.get()?.links()?.peer_limit_warning()
+    }
+
+    #[cfg(feature = "pages")]
+    fn overload(&self) -> Option<Gauges> {
+        use crate::http::server::meter::Load;
+        let [refused, displaced] = [Load::Refused, Load::Displaced].map(|load| self.http_load.get(load));
+        let warning = "its HTTP server has lacked room for clients within the last minute. Spread them over more nodes, or \
+                       raise http.connections, http.watches and the limit of open files";
+        let gauges = Gauges::new("overload", "http").with("refused_total", refused).with("displaced_total", displaced);
+        (refused + displaced > 0).then(|| gauges.warn(self.http_load.is_overloaded().then_some(warning)))
+    }
+
+    #[cfg(not(feature = "pages"))]
+    fn overload(&self) -> Option<Gauges> {
+        None
     }
 
     fn links(&self) -> LinkFacts {

@@ -61,6 +61,8 @@ impl Part for OverviewPart {
                 delivered,
                 runtime,
                 certificate: assembly.stats().certificate(),
+                #[cfg(feature = "pages")]
+                http_load: assembly.shared().http_load.clone(),
             }) as _
         });
         let config =

@@ -5,6 +5,7 @@ use super::options::PeerOptions;
 use super::peer::Peer;
 use crate::http::pages::pictures::{PeerBackend, PicturesPage};
 use crate::http::pages::{PageServer, Site, TOKEN_FILE, page_token};
+use crate::http::server::listener::PortRules;
 use crate::http::server::origins::WebOrigin;
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::identity::{PersonId, PictureId};
@@ -33,7 +34,7 @@ pub(super) fn serve(peer: &Peer, options: &PeerOptions) -> Result<(), SharingErr
     let folder = options.folder.as_ref().map(|folder| folder.display().to_string());
     let page = PicturesPage::start(Arc::new(peer.clone()), folder).map_err(local)?;
     let site = Site::new(Arc::new(page), token, Vec::new(), public_url);
-    *peer.page() = Some(PageServer::start(listener, site, certificate).map_err(local)?);
+    *peer.page() = Some(PageServer::start(listener, site, PortRules::of_page(None, certificate)).map_err(local)?);
     Ok(())
 }
 

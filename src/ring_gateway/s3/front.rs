@@ -2,7 +2,7 @@
 
 use super::super::bodies::discard;
 use super::super::nodes::Nodes;
-use super::super::options::{GatewayLimits, GatewayOptions};
+use super::super::options::{GatewayLimits, GatewayOptions, TRANSFERS_MAX};
 use super::error::{S3Error, S3Result};
 use super::hosts::HostName;
 use super::incoming::{Incoming, Source};
@@ -17,10 +17,11 @@ use super::{buckets, completion, deletes, listing, multipart, reads, writes};
 use crate::access_key::{AccessKey, Right};
 use crate::http::server::cutoff::Cutoff;
 use crate::http::server::exchange::{self, AfterClose, ExchangeRules};
-use crate::http::server::listener::{self, Client, Front, PortRules};
+use crate::http::server::listener::{self, Client, Front};
 use crate::http::server::probes::Probe;
 use crate::http::server::socket::Socket;
 use crate::http::server::thread::ServerThread;
+use crate::http::server::turns::{Owner, Turns};
 use crate::service::ring::netmap::NodeStatus;
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
@@ -45,6 +46,7 @@ struct FrontState {
     keys: SigningKeys,
     limits: GatewayLimits,
     own_names: Vec<HostName>,
+    transfers: Turns,
 }
 
 impl S3Front {
@@ -55,14 +57,16 @@ impl S3Front {
     /// The thread cannot be started.
     pub fn start(listener: TcpListener, options: GatewayOptions, own_names: Vec<HostName>) -> io::Result<Self> {
         let GatewayOptions { nodes, poll, token, certificate, node_encryption, limits, .. } = options;
-        let rules = PortRules {
-            connections_max: limits.connections,
-            certificate,
-            handshake_timeout: limits.head_timeout,
-            threads_max: std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX),
-        };
+        let threads_max = std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
+        let rules = limits.port_rules(certificate, threads_max);
         let nodes = Arc::new(Nodes::new(nodes, token, node_encryption, limits.clone(), poll).keeping_connections());
-        let state = Arc::new(FrontState { keys: SigningKeys::new(&nodes), nodes: nodes.clone(), limits, own_names });
+        let state = Arc::new(FrontState {
+            keys: SigningKeys::new(&nodes),
+            nodes: nodes.clone(),
+            limits,
+            own_names,
+            transfers: Turns::new(TRANSFERS_MAX),
+        });
         let serve = move |listener, stopping| async move {
             tokio::spawn(async move { nodes.watch().await });
             listener::serve(listener, stopping, rules, state).await;
@@ -120,8 +124,13 @@ impl FrontState {
         let claim = Claim::read(&request, SystemTime::now())?;
         let key = self.keys.signer_of(&claim).await?;
         // Only now: a stranger's connection counts as idle, and makes room for others.
-        let in_progress = client.connection.request().map_err(|_| {
-            S3Error::new(StatusCode::SERVICE_UNAVAILABLE, "SlowDown", "too many other requests are being answered")
+        let owner = Owner::new(client.address.ip(), Some(key.name()));
+        let in_progress = client.connection.transfer(&self.transfers, &owner).await.map_err(|_| {
+            S3Error::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "SlowDown",
+                "too many other requests are being answered: nothing was done",
+            )
         })?;
         let source = Source::Client(body, self.limits.stall_timeout);
         let store = Store::new(key.clone(), &self.nodes);

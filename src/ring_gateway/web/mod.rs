@@ -67,7 +67,7 @@ async fn let_in(request: Request<Body>, client: &Client, shared: &Arc<GatewaySta
     if let Some(probe) = Probe::of(&request) {
         return routes::probe(probe, shared).map(Body::new);
     }
-    let Ok(in_progress) = client.connection.request() else {
+    let Ok(in_progress) = shared.begin_transfer(client).await else {
         let why = "too many other requests are being answered: nothing was done, try again";
         return GatewayProblem::new(StatusCode::SERVICE_UNAVAILABLE, "connections", why).into_response().map(Body::new);
     };

@@ -62,6 +62,8 @@ pub trait Host: Send + Sync {
     fn certificate_warning(&self) -> Option<String>;
     /// Returns which limit of peers keeps this node from another one.
     fn peer_limit_warning(&self) -> Option<String>;
+    /// Returns what the web servers have refused for lack of room, if anything.
+    fn overload(&self) -> Option<Gauges>;
     fn links(&self) -> LinkFacts;
     /// Returns the number of broadcast messages that the user has received.
     fn delivered(&self) -> u64;
@@ -233,6 +235,7 @@ impl ClusterMonitor {
     fn own_report(&mut self, services: ServiceFacts, now: Time) -> NodeReport {
         let machine = self.config.host.as_ref().map(|host| host.machine()).unwrap_or_default();
         let warning_bytes = (machine.disk_bytes.unwrap_or(0) / 20).min(1 << 30).max(self.config.disk_warning_bytes);
+        let overload = self.config.host.as_ref().and_then(|host| host.overload());
         let shortage = self.config.host.as_ref().and_then(|host| host.shortage());
         NodeReport {
             shortage,
@@ -246,7 +249,7 @@ impl ClusterMonitor {
             disk_is_low: shortage.is_some() || machine.disk_free_bytes.is_some_and(|free| free < warning_bytes),
             disk_full_in_ms: machine.disk_free_bytes.and_then(|free| self.history.disk_full_in_ms(free, now)),
             settled_index: self.history.settled_index(),
-            gauges: services.ring_gauges.iter().chain(&self.identity.gauges).cloned().collect(),
+            gauges: services.ring_gauges.iter().chain(&overload).chain(&self.identity.gauges).cloned().collect(),
             machine,
             services,
             ..self.identity.clone()

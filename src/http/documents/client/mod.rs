@@ -40,7 +40,7 @@ use super::problem::Problem;
 use super::{IDEMPOTENCY_KEY, RECEIPT, body};
 use crate::error::Effect;
 use crate::http::server::auth::BearerToken;
-use crate::http::server::limits::HttpLimits;
+use crate::http::server::limits::BODY_BYTES_MAX;
 use crate::protocol::replicated_log::{IdempotencyKey, NumberedKeys};
 use crate::service::documents::json;
 use crate::time::CENTURY;
@@ -253,7 +253,8 @@ impl HttpClient {
         self
     }
 
-    /// Sets the idempotency key of the next call. Use this to retry a write whose outcome is unknown.
+    /// Sets the idempotency key of the next call. Use this to retry a write whose outcome is unknown. If the client has chosen
+    /// that key, retry before the next other write, which replaces the outcome. A key of your own is outside the client's order.
     pub fn idempotency_key(&mut self, key: IdempotencyKey) {
         self.key = Some((key, true));
     }
@@ -306,9 +307,8 @@ impl HttpClient {
         mut life: KeyLife,
     ) -> Result<HttpResponse, Problem> {
         // The server would close the connection during the upload, and the outcome would seem unknown.
-        let bytes_max = HttpLimits::default().body_bytes;
-        if request.body.len() > bytes_max {
-            return Err(body::too_long(bytes_max));
+        if request.body.len() > BODY_BYTES_MAX {
+            return Err(body::too_long(BODY_BYTES_MAX));
         }
         let until = Instant::now() + self.timeout + connection::extra_time(request.body.len());
         let (mut tried, mut unknown): (usize, Option<Problem>) = (0, None);

@@ -2,7 +2,7 @@
 
 use super::super::backend::{StoreBackend, StoreFuture};
 use super::super::client::{HttpClient, HttpClientRequest};
-use super::{Yes, raw, serve};
+use super::{Yes, ask, connect_from, raw, raw_on, refused, serve};
 use crate::error::Effect;
 use crate::http::{BearerToken, HttpOptions, HttpServer};
 use crate::id::NodeId;
@@ -11,7 +11,8 @@ use crate::service::documents::{
     CommandResult, DocumentError, QueryAnswer, StoreCommand, StoreQuery, StoreReadResult, WriteReceipt,
 };
 use serde_json::Value;
-use std::net::TcpListener;
+use std::io::Write;
+use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -101,6 +102,31 @@ fn a_write_that_no_node_could_take_is_not_done() {
     let mut client = HttpClient::new(addresses);
     let problem = client.call(HttpClientRequest::new("PUT", "/v1/collections/a")).expect_err("no majority");
     assert_eq!(problem.state, Effect::NotDone, "{problem}");
+}
+
+#[test]
+fn writes_that_find_no_turn_are_not_done_and_delay_neither_another_client_nor_the_status() {
+    let mut options = HttpOptions::default();
+    options.limits.connections = 1000;
+    let server = serve_cut_off(options, true);
+    let to = server.local_addr();
+    let write = |within: &str| {
+        format!("PUT /v1/collections/a?within={within} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
+    };
+    let hold = |_| {
+        let mut stream = TcpStream::connect(to).expect("listens");
+        stream.write_all(write("5m").as_bytes()).map(|()| stream).expect("is sent")
+    };
+    let is_queued = |stream| raw_on(stream, &write("20ms")).1.contains("too many other requests");
+    let wait_until_queued = |wanted: bool| assert!((0..3000).any(|_| is_queued(connect_from(1, to)) == wanted));
+    let held = Vec::from_iter((0..288).map(hold));
+    wait_until_queued(true);
+    refused(ask(to, "PUT", "/v1/collections/a?within=20ms", ""), 503, "connections");
+    assert!(!is_queued(connect_from(2, to)));
+    assert_eq!(ask(to, "GET", "/v1/status", "").0, 200);
+    // The writes end with their clients, long before their deadline.
+    drop(held);
+    wait_until_queued(false);
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! The memory and the threads of large bodies.
 
 use super::*;
-use crate::http::documents::body::{Budgets, UNCOUNTED_BYTES_MAX};
+use crate::http::documents::body::Budgets;
 use crate::http::documents::{body, worker};
+use crate::http::server::budget::SendBudget;
 use crate::http::server::connections::Connections;
 use axum::response::Response;
 use http_body_util::BodyExt;
@@ -25,8 +26,9 @@ fn an_upload_that_fills_the_budget_delays_only_large_requests() {
 #[tokio::test]
 async fn a_large_response_counts_until_its_bytes_are_dropped() {
     let budget = Budgets::new(1).responses;
-    let count =
-        |is_write| body::count_response(Response::new(vec![0; UNCOUNTED_BYTES_MAX + 1].into()), &budget, is_write);
+    let count = |is_write| {
+        body::count_response(Response::new(vec![0; SendBudget::ORDINARY_BYTES_MAX + 1].into()), &budget, is_write)
+    };
     let unsent = count(false).await.expect("there is room").into_body().frame().await;
     assert_eq!(count(false).await.expect_err("there is no room").code, "busy");
     assert!(count(true).await.is_ok(), "a write never loses its result");
@@ -36,7 +38,7 @@ async fn a_large_response_counts_until_its_bytes_are_dropped() {
 
 #[tokio::test]
 async fn a_large_response_can_be_cut_off_until_its_bytes_are_dropped() {
-    let connection = Connections::new(1).connected([127, 0, 0, 1].into());
+    let connection = Connections::new(1, 0, Arc::default()).connected([127, 0, 0, 1].into());
     let unsent = async |condition: tokio::sync::oneshot::Receiver<()>| {
         let mut condition = Some(async { _ = condition.await });
         let once = move || condition.take().expect("the body has one piece");
