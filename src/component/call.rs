@@ -147,6 +147,12 @@ impl<Q: Call> Reply<Q> {
         AnyReply { to: self.to, deadline: self.deadline, refuse: Q::ROUTE.refuse }
     }
 
+    /// Ties the call to a user, as a driver does.
+    #[cfg(all(test, feature = "replicated_log"))]
+    pub(crate) fn awaited_by(self, waiter: Waiter) -> Self {
+        Reply { waiter, ..self }
+    }
+
     /// Returns the caller's number of the call.
     #[cfg(test)]
     pub(crate) fn number(&self) -> u64 {

@@ -7,6 +7,9 @@
 //! Nobody waits for a proposal after its deadline, and the leader refuses to append it
 //! then ([`super::leader_clock`]). Its number is still needed, because proposals are
 //! applied in the order of their numbers: an entry without an effect takes the number.
+//!
+//! A proposal whose caller has gone ends in the same way, before its next attempt. That caller may have written newer data
+//! through another node. What a leader already has may still take effect.
 
 use super::calls::Propose;
 use super::entry::{EntryHeader, NO_EFFECT, RequestKey};
@@ -57,6 +60,10 @@ impl Proposal {
             Proposer::Call(reply, _) => Some(reply.deadline()),
             Proposer::Broadcast | Proposer::Gone => None,
         }
+    }
+
+    fn is_abandoned(&self) -> bool {
+        matches!(&self.asker, Proposer::Call(reply, _) if reply.is_abandoned())
     }
 }
 
@@ -205,6 +212,9 @@ impl Proposals {
         if self.sent_to != Some(leader) || stuck {
             self.repeats = if self.sent_to == Some(leader) { DOUBLINGS_MAX.min(self.repeats + 1) } else { 0 };
             (self.sent_to, self.sent, self.moved_at) = (Some(leader), 0, now);
+            // After a pause of the process, the news of another leader can come before the next call of `overdue`. Nobody
+            // reads the answers.
+            self.give_up(Proposal::is_abandoned);
         }
         loop {
             if self.sent == self.open.len() {
@@ -289,12 +299,15 @@ impl Proposals {
         }
     }
 
-    /// Calls whose deadline has passed: proposals that were never sent (`true`), and
+    /// Calls whose deadline has passed or whose caller has gone: proposals that were never sent (`true`), and
     /// proposals that the leader may have appended. When such a proposal is resent, an entry
     /// without an effect takes the place of the proposal.
     pub(super) fn overdue(&mut self, now: Time) -> Vec<(Reply<Propose>, Duration, bool)> {
+        self.give_up(|proposal| proposal.is_abandoned() || proposal.deadline().is_some_and(|deadline| deadline <= now))
+    }
+
+    fn give_up(&mut self, is_over: impl Fn(&Proposal) -> bool) -> Vec<(Reply<Propose>, Duration, bool)> {
         let mut overdue = Vec::new();
-        let is_over = |proposal: &Proposal| proposal.deadline().is_some_and(|deadline| deadline <= now);
         for proposal in self.open.iter_mut().filter(|proposal| is_over(proposal)) {
             if let Proposer::Call(reply, timeout) = std::mem::replace(&mut proposal.asker, Proposer::Gone) {
                 overdue.push((reply, timeout, false));
@@ -378,6 +391,29 @@ mod tests {
         };
         assert_eq!(overdue, [(reply(0), false), (reply(1), false), (reply(2), true)]);
         assert_eq!(proposals.len(), 2, "what has a number stays until it is applied");
+    }
+
+    #[test]
+    fn a_proposal_whose_caller_has_gone_is_not_tried_again() {
+        let awaited = |token| {
+            let (mut proposal, (_, caller)) = (call(token, 1 << 60), crate::component::answer_slot());
+            if let Proposer::Call(reply, _) = &mut proposal.asker {
+                *reply = reply.clone().awaited_by(caller.waiter());
+            }
+            (proposal, caller)
+        };
+        let (mut proposals, [(sent, first), (kept, _second), (unsent, third)]) =
+            (Proposals::default(), [0, 1, 2].map(awaited));
+        assert!(proposals.add(sent, 100).is_ok() && proposals.add(kept, 100).is_ok());
+        assert_eq!(numbers(&mut proposals, (7, 1), 0, 9), [1, 2]);
+        assert!(proposals.add(unsent, 100).is_ok());
+        drop((first, third));
+        let mut channels = Vec::new();
+        proposals.send(ME, 2, (8, 2), Time(1), |entry, _| {
+            channels.push(EntryHeader::decode(&entry.into()).expect("a head").0.channel);
+            true
+        });
+        assert_eq!(channels, [NO_EFFECT, Kind(1)]);
     }
 
     #[test]

@@ -165,16 +165,15 @@ impl DocumentStore {
             StoreCommand::CreateIndex(collection, spec) if spec.unique => Some((collection.clone(), spec.name.clone())),
             _ => None,
         };
-        let deadline = reply.deadline();
         let token_bytes = checks.fence.as_ref().map_or(0, |token| token.key().len());
         match (prepared.into_entry(), unique_index) {
             (Err(why), _) => reply.send(Err(why.into()), cx),
             (Ok(entry), _) if entry.len() + token_bytes > ENTRY_BYTES_MAX => self.upload(entry, checks, reply, cx),
             (Ok(entry), Some((collection, name))) => {
-                let created = |done| LogAnswer::IndexCreated { collection, name, reply, done };
-                self.propose(entry, checks, deadline, created, cx);
+                let created = |reply, done| LogAnswer::IndexCreated { collection, name, reply, done };
+                self.propose_for(reply, entry, checks, created, cx);
             }
-            (Ok(entry), None) => self.propose(entry, checks, deadline, |done| LogAnswer::Done(reply, done), cx),
+            (Ok(entry), None) => self.propose_for(reply, entry, checks, LogAnswer::Done, cx),
         }
     }
 
@@ -191,16 +190,16 @@ impl DocumentStore {
 
     fn continue_upload(&mut self, cx: Cx<'_, '_>) {
         let Some((entry, (checks, reply))) = self.uploads.next_entry() else { return };
-        let (checks, deadline, now) = (checks.clone(), reply.deadline(), cx.now());
+        let (checks, reply, now) = (checks.clone(), reply.clone(), cx.now());
         match entry {
-            StoreEntry::Part { .. } => self.propose(
+            StoreEntry::Part { .. } => self.propose_for(
+                reply,
                 entry.encode(),
                 EntryChecks::default(),
-                deadline,
-                move |done| LogAnswer::Part(now, done),
+                move |_, done| LogAnswer::Part(now, done),
                 cx,
             ),
-            _ => self.propose(entry.encode(), checks, deadline, LogAnswer::Assembled, cx),
+            _ => self.propose_for(reply, entry.encode(), checks, |_, done| LogAnswer::Assembled(done), cx),
         }
     }
 
@@ -213,16 +212,30 @@ impl DocumentStore {
         self.continue_upload(cx);
     }
 
+    /// Proposes a command in order to answer `reply`. The log stops repeating it when that caller has gone.
+    fn propose_for(
+        &mut self,
+        reply: Reply<RunCommand>,
+        command: Bytes,
+        checks: EntryChecks,
+        signal: impl FnOnce(Reply<RunCommand>, Result<log::ProposalReply, CallError>) -> LogAnswer + Clone + Send + 'static,
+        cx: Cx<'_, '_>,
+    ) {
+        self.waiting += 1;
+        let propose = log::Propose { channel: CHANNEL, command, key: checks.key }.fenced(checks.fence.as_ref());
+        cx.call_for(reply, propose, move |reply, answer| Signal::Answer(signal(reply, answer)));
+    }
+
+    /// Proposes one of the component's own commands.
     fn propose(
         &mut self,
         command: Bytes,
-        checks: EntryChecks,
         deadline: Time,
         signal: impl FnOnce(Result<log::ProposalReply, CallError>) -> LogAnswer + Clone + Send + 'static,
         cx: Cx<'_, '_>,
     ) {
         self.waiting += 1;
-        let propose = log::Propose { channel: CHANNEL, command, key: checks.key }.fenced(checks.fence.as_ref());
+        let propose = log::Propose { channel: CHANNEL, command, key: None };
         cx.call(propose, deadline, move |answer| Signal::Answer(signal(answer)));
     }
 
@@ -329,9 +342,7 @@ impl DocumentStore {
         let deadline = cx.now() + CHORES_TIMEOUT;
         match self.named.next_step() {
             NextStep::ReadCollections => self.query(StoreQuery::Collections, LogAnswer::Existing, cx),
-            NextStep::Create(command) => {
-                self.propose(command.into_entry(), EntryChecks::default(), deadline, LogAnswer::Named, cx)
-            }
+            NextStep::Create(command) => self.propose(command.into_entry(), deadline, LogAnswer::Named, cx),
             NextStep::Answer(calls) => {
                 for call in calls {
                     match call {
@@ -386,7 +397,7 @@ impl DocumentStore {
         }
         let command = StoreCommand::Pass { clock: measured.clock, passed: measured.passed };
         let passed = move |done| LogAnswer::Passed(measured, chores.building, done);
-        self.propose(command.into_entry(), EntryChecks::default(), cx.now() + CHORES_TIMEOUT, passed, cx);
+        self.propose(command.into_entry(), cx.now() + CHORES_TIMEOUT, passed, cx);
     }
 }
 
