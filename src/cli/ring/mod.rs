@@ -10,6 +10,7 @@
 //! | `push_folders` `pull_folder` `parallel` | the same with `-r`; their workers, progress bar and sum |
 //! | `file_labels` | times and modes of local files |
 //! | `files` `part_copy` | list, rm, undo, stat, explain; the copies of a part |
+//! | `uploads` | lists and aborts the unfinished uploads of S3 clients |
 //! | `nodes` | heal, scrub, what-if, drain, forget, rebuild, topology |
 //! | `rebalance` | moves files to nodes that joined later |
 //! | `status` | the ring as a picture |
@@ -36,6 +37,7 @@ mod status;
 mod target;
 mod transfer;
 mod up;
+mod uploads;
 
 use super::CliError;
 use super::terminal::Terminal;
@@ -75,6 +77,7 @@ enum RingCommand {
     Undo(files::UndoArgs),
     Stat(files::StatArgs),
     Explain(files::ExplainArgs),
+    Uploads(uploads::Args),
     Status(status::Args),
     Topology(nodes::TopologyArgs),
     Heal(nodes::HealArgs),
@@ -90,6 +93,7 @@ impl Args {
     pub(super) fn writes(&self) -> bool {
         use RingCommand::*;
         match &self.what {
+            Uploads(args) => args.abort,
             Rebalance(args) => !args.status,
             other => matches!(other, Push(_) | Rm(_) | Undo(_) | Drain(_) | Forget(_) | Rebuild(_)),
         }
@@ -111,6 +115,7 @@ pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         RingCommand::Undo(args) => files::undo(args, terminal),
         RingCommand::Stat(args) => files::stat(args, terminal),
         RingCommand::Explain(args) => files::explain(args, terminal),
+        RingCommand::Uploads(args) => uploads::run(args, terminal),
         RingCommand::Status(args) => status::run(args, terminal),
         RingCommand::Topology(args) => nodes::topology(args, terminal),
         RingCommand::Heal(args) => nodes::heal(args, terminal),

@@ -106,7 +106,7 @@ mod ring {
         Cx, Fact, FileList, FileSource, Gauges, InventoryPage, InventoryRequest, ListedFile, RepairProgress, RingFacts,
         Signal,
     };
-    use crate::service::ring::catalog::{self, Answer, File, Query};
+    use crate::service::ring::catalog::{self, Answer, File, OtherBytes, Query};
     use crate::service::ring::chunk_store::{Damage, Held, Inventory};
     use crate::service::ring::ids::PushId;
     use crate::service::ring::member::{MemberStatus, ReadMemberStatus};
@@ -126,7 +126,9 @@ mod ring {
             ReadMemberStatus,
             deadline,
             cx,
-            |MemberStatus { members, missing, repaired, repairing_for, pause, damage, refused, .. }| {
+            |MemberStatus {
+                 members, missing, repaired, repairing_for, pause, damage, refused, other_bytes, ..
+             }| {
                 let left_ms = (repairing_for.as_millis() as u64 * missing).checked_div(repaired);
                 let repair =
                     (missing > 0).then_some(RepairProgress { done: repaired, total: repaired + missing, left_ms });
@@ -134,10 +136,16 @@ mod ring {
                 Some(Fact::Ring(
                     RingFacts { members, repair },
                     pause,
-                    disk(&damage).into_iter().chain(overload).collect(),
+                    disk(&damage).into_iter().chain(overload).chain(other_bytes.and_then(space)).collect(),
                 ))
             },
         );
+    }
+
+    fn space(bytes: OtherBytes) -> Option<Gauges> {
+        (bytes != OtherBytes::default()).then(|| {
+            Gauges::new("space", "ring").with("unfinished_uploads_bytes", bytes.uploads).with("undo_bytes", bytes.undo)
+        })
     }
 
     fn disk(damage: &Damage) -> Option<Gauges> {

@@ -185,7 +185,7 @@ pub(super) async fn list_uploads(store: &Store, request: &S3Request) -> S3Result
     let (mut first, mut after) = (BTreeMap::<(String, String), Option<u64>>::new(), None);
     loop {
         let lines = store.call(JsonRequest::Uploads { prefix: options.name_of(options.prefix), after }).await?;
-        for UploadRow { id, name, tag } in rows_of(&lines)? {
+        for UploadRow { id, name, tag, .. } in rows_of(&lines)? {
             let key = options.bucket.key_in(name.as_str());
             let behind = key.get(options.prefix.len()..).filter(|_| !options.delimiter.is_empty());
             let (key, id, begun_ms) = match behind.and_then(|rest| rest.find(options.delimiter)) {

@@ -12,7 +12,7 @@ use std::net::Ipv4Addr;
 use std::str::FromStr;
 
 /// The start of the names of all buckets in the ring.
-pub const ROOT: &str = "s3/";
+pub const ROOT: &str = crate::service::ring::name::S3_ROOT;
 
 /// The parameters that sign an address.
 const SIGNING: [&str; 9] = [

@@ -98,7 +98,7 @@ values! {
         /// Why files pause. Not sent.
         #[serde(skip)]
         pub ring_pause: Option<String>,
-        /// The faults of the ring's disk and its refusals, if it has had any. They travel with the other gauges.
+        /// The faults of the ring's disk, its refusals, and the space of uploads and undo. They travel with the other gauges.
         #[serde(skip)]
         pub ring_gauges: Vec<super::gauges::Gauges>,
         /// Not sent either.
@@ -183,7 +183,7 @@ pub enum Fact {
         wrong_clock: Option<String>,
         writes_wait: Option<String>,
     },
-    /// With the reason why files pause, the faults of the disk, and the refusals for overload.
+    /// With the reason why files pause, and the ring's gauges.
     Ring(RingFacts, Option<String>, Vec<super::gauges::Gauges>),
     Tasks(TaskCounts),
     Collections(Vec<(CollectionOverview, u64)>, BudgetUse),

@@ -17,6 +17,8 @@ use std::fmt;
 
 /// Maximum length of a name, in bytes.
 pub const NAME_BYTES_MAX: usize = 1024;
+/// The folder that holds the buckets of S3.
+pub const S3_ROOT: &str = "s3/";
 /// Maximum length of a key without a hash, in bytes.
 const KEY_BYTES_MAX: usize = 200;
 /// Maximum number of bytes of a longer encoding that are kept before the hash.
@@ -66,6 +68,12 @@ impl NameError {
 }
 
 impl FileName {
+    /// Returns the folder of the S3 bucket that this name is in, such as `s3/photos/`.
+    pub(crate) fn bucket(&self) -> Option<FileName> {
+        let (bucket, _) = self.0.strip_prefix(S3_ROOT)?.split_once('/')?;
+        Some(FileName(format!("{S3_ROOT}{bucket}/").into()))
+    }
+
     /// Validates `bytes` and returns them as a name.
     ///
     /// # Errors

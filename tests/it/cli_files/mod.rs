@@ -10,6 +10,7 @@ mod receipts;
 mod sessions;
 mod store_folders;
 mod transfers;
+mod uploads;
 
 use crate::cli_serving::{Server, Site, said};
 use crate::process::Port;

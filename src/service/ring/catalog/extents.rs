@@ -22,6 +22,8 @@ pub(super) struct Extents {
     restored: Table<()>,
     /// Only nodes that hold something.
     totals: BTreeMap<NodeId, Totals>,
+    /// Each extent once, however many copies it has.
+    sum: Totals,
 }
 
 fn part_key(part: PartId) -> Vec<u8> {
@@ -35,8 +37,12 @@ fn count(totals: &mut BTreeMap<NodeId, Totals>, extent: &Extent) {
 impl Extents {
     pub(super) fn from_tables([by_push, moves, restored]: [Rows; 3]) -> Self {
         let (by_push, mut totals) = (Table::<(FileName, Extent)>::from(by_push), BTreeMap::new());
-        by_push.after(&[]).for_each(|(_, (_, extent))| count(&mut totals, &extent));
-        Extents { by_push, moves: moves.into(), restored: restored.into(), totals }
+        let mut sum = Totals::default();
+        for (_, (_, extent)) in by_push.after(&[]) {
+            count(&mut totals, &extent);
+            sum.add(extent.layout.size());
+        }
+        Extents { by_push, moves: moves.into(), restored: restored.into(), totals, sum }
     }
 
     pub(super) fn tables(&self) -> [&Rows; 3] {
@@ -45,6 +51,16 @@ impl Extents {
 
     pub(super) fn totals(&self) -> &BTreeMap<NodeId, Totals> {
         &self.totals
+    }
+
+    /// Returns the length of all extents, without their copies.
+    pub(super) fn bytes(&self) -> u64 {
+        self.sum.bytes
+    }
+
+    /// Returns the length of an extent, or 0 if there is none.
+    pub(super) fn size(&self, push: PushId) -> u64 {
+        self.get(push).map_or(0, |(_, extent)| extent.layout.size())
     }
 
     /// Returns how many parts a node holds or receives.
@@ -84,6 +100,7 @@ impl Extents {
     pub(super) fn insert(&mut self, name: FileName, extent: Extent) {
         self.take(extent.push);
         count(&mut self.totals, &extent);
+        self.sum.add(extent.layout.size());
         self.by_push.insert(&push_key(extent.push), &(name, extent));
     }
 
@@ -101,6 +118,7 @@ impl Extents {
     fn take(&mut self, push: PushId) -> Option<Extent> {
         let (_, extent) = self.by_push.remove(&push_key(push))?;
         extent.held().for_each(|(node, bytes)| self.totals.entry(node).or_default().remove(bytes));
+        self.sum.remove(extent.layout.size());
         self.totals.retain(|_, held| held.count > 0);
         Some(extent)
     }

@@ -71,8 +71,8 @@ pub use command::{
 pub use content::{Chunk, Content, Description, Extent, File, FilePart, Labels};
 pub use multipart::{PartChoice, UploadPart, UploadRow};
 pub use query::{
-    Answer, Change, ChunkRecord, ListEntry, ListQuery, Listed, NodeState, Overview, Page, PendingMove, Query, RingNode,
-    Standing, Totals, Verdict,
+    Answer, Change, ChunkRecord, ListEntry, ListQuery, Listed, NodeState, OtherBytes, Overview, Page, PendingMove,
+    Query, RingNode, Standing, Totals, Verdict,
 };
 #[cfg(feature = "lab")]
 pub use state::Mutant;

@@ -12,6 +12,10 @@ pub struct UploadRow {
     pub name: FileName,
     /// The tag with which the upload has begun.
     pub tag: Option<String>,
+    /// The length of all its parts. A node of version 0.3 tells neither this nor the next value.
+    pub bytes: Option<u64>,
+    /// The time since its last part, or since its start.
+    pub idle_ms: Option<u64>,
 }
 
 /// A stored part of an upload.

@@ -229,6 +229,15 @@ impl Totals {
     }
 }
 
+/// The bytes that belong to no current file, without their copies.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct OtherBytes {
+    /// Of unfinished uploads.
+    pub uploads: u64,
+    /// Of deleted and replaced contents, which an undo or a running backup needs.
+    pub undo: u64,
+}
+
 /// The small parts of the catalog, and sums of the large ones.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Overview {
@@ -241,6 +250,9 @@ pub struct Overview {
     pub entries: Vec<Incarnation>,
     /// The current contents.
     pub files: Totals,
+    pub other_bytes: OtherBytes,
+    /// An upload whose S3 bucket is gone, for the leader to abort.
+    pub orphan: Option<PushId>,
     /// The chunks of each holder.
     pub chunks: BTreeMap<NodeId, Totals>,
     /// The number of parts that are being moved.

@@ -13,7 +13,7 @@ use super::multipart::{PartChoice, UploadPart};
 use super::nodes::Nodes;
 use super::open_pushes::{self, OpenPushes};
 use super::query::{
-    Answer, Change, ChunkRecord, ListQuery, Listed, Overview, PAGE_ROWS_MAX, Page, Query, Standing, Verdict,
+    Answer, Change, ChunkRecord, ListQuery, Listed, OtherBytes, Overview, PAGE_ROWS_MAX, Page, Query, Standing, Verdict,
 };
 use super::snapshot::{self, SnapshotReader, TABLES};
 use super::table::Rows;
@@ -185,6 +185,9 @@ impl Catalog {
                 let version = self.files.next_version(&name, expected.map(ExpectedVersion::Version), at)?;
                 self.touch(at, &name);
                 let gone = self.files.delete(&name, version, self.until(undo_ms))?;
+                if let Some(bucket) = self.missing_bucket(&name) {
+                    self.uploads.below(&bucket).into_iter().for_each(|upload| self.uploads.add_orphan(upload));
+                }
                 return Ok(self.file_changed(at, name, version, gone));
             }
             Command::Undo { name, undo_ms } => return self.undo(at, name, None, undo_ms),
@@ -230,6 +233,7 @@ impl Catalog {
                 check(self.head.open.contains(id), Refusal::PushEnded)?;
                 self.check_room()?;
                 self.uploads.begin(id, name, labels, (!follows_push).then_some(self.head.clock));
+                self.note_if_orphan(id);
             }
             Command::AddExtent { upload, number, tag, extent, settlement } => {
                 let numbered = (number, tag, extent.push);
@@ -509,11 +513,28 @@ impl Catalog {
 
     // --- uploads ---
 
+    /// Returns the S3 bucket of `name`, if that has no file. Without uploads, nobody needs to know.
+    fn missing_bucket(&self, name: &FileName) -> Option<FileName> {
+        (!self.uploads.is_empty()).then(|| name.bucket())?.filter(|bucket| self.check_folder(bucket).is_err())
+    }
+
+    fn note_if_orphan(&mut self, id: PushId) {
+        if self.uploads.get(id).is_some_and(|upload| self.missing_bucket(&upload.name).is_some()) {
+            self.uploads.add_orphan(id);
+        }
+    }
+
+    /// Returns the length of an upload's extents. It reads all of them.
+    fn upload_bytes(&self, id: PushId) -> u64 {
+        self.uploads.extents(id, 0).map(|(.., push)| self.extents.size(push)).fold(0, u64::wrapping_add)
+    }
+
     fn add_extent(&mut self, at: u64, id: PushId, numbered: NumberedExtent, extent: Extent) -> Decided {
         let labels = Labels { tag: numbered.1.clone(), ..Labels::default() };
         check((1..=EXTENTS_MAX).contains(&numbered.0.into()) && labels.is_valid(), Refusal::Invalid)?;
         let upload = self.uploads.get(id).ok_or(Refusal::NoUpload)?;
         let replaced = self.uploads.add(id, &numbered, self.head.clock);
+        self.uploads.resize(id, extent.layout.size(), replaced.map_or(0, |push| self.extents.size(push)));
         self.remove_extents(at, replaced);
         self.put_extent(at, upload.name, extent);
         Ok(Outcome::Done)
@@ -624,7 +645,7 @@ impl Catalog {
                 }))
             }
             Query::Uploads { prefix, after } => {
-                let (rows, next) = self.uploads.list(prefix, *after);
+                let (rows, next) = self.uploads.list(prefix, *after, self.head.clock);
                 Answer::Uploads(rows, next)
             }
             Query::Assembly { upload, name, choice } => Answer::File(self.assembly(*upload, name, choice)),
@@ -637,7 +658,7 @@ impl Catalog {
     }
 
     fn upload_part(&self, (number, tag, push): NumberedExtent) -> UploadPart {
-        UploadPart { number, tag, size: self.extents.get(push).map_or(0, |(_, extent)| extent.layout.size()) }
+        UploadPart { number, tag, size: self.extents.size(push) }
     }
 
     /// Returns the file that the chosen extents of an upload would be.
@@ -696,12 +717,16 @@ impl Catalog {
     }
 
     fn overview(&self) -> Overview {
+        let (files, uploads) = (self.files.totals(), self.uploads.bytes());
+        let undo = self.extents.bytes().saturating_sub(files.bytes).saturating_sub(uploads);
         Overview {
             nodes: self.head.nodes.all().to_vec(),
             rebalance: self.head.rebalance.clone(),
             is_open: self.head.is_open,
             entries: self.head.open.entries().collect(),
-            files: self.files.totals(),
+            files,
+            other_bytes: OtherBytes { uploads, undo },
+            orphan: self.uploads.first_orphan(),
             chunks: self.extents.totals().clone(),
             moves: self.extents.count_moves() as u64,
             bytes: self.bytes(),
@@ -728,6 +753,10 @@ impl Catalog {
         self.files = Files::from_tables([current, older, ends]);
         self.extents = Extents::from_tables([extents, moves, restored]);
         self.uploads = Uploads::from_tables(uploads);
+        for id in self.uploads.ids() {
+            self.uploads.resize(id, self.upload_bytes(id), 0);
+            self.note_if_orphan(id);
+        }
     }
 }
 
@@ -795,6 +824,9 @@ impl StateMachine for Catalog {
         let rebuilt = Extents::from_tables(self.extents.tables().map(Clone::clone));
         let (kept, right) = (self.extents.totals(), rebuilt.totals());
         invariant!(EQUALS_RECOUNT, kept == right, "chunks: {kept:?}, not {right:?}");
+        let uploads = self.uploads.ids().into_iter().map(|id| self.upload_bytes(id)).fold(0, u64::wrapping_add);
+        let (kept, right) = ((self.extents.bytes(), self.uploads.bytes()), (rebuilt.bytes(), uploads));
+        invariant!(EQUALS_RECOUNT, kept == right, "bytes of extents and uploads: {kept:?}, not {right:?}");
         self.tables().for_each(|rows| rows.check_invariants());
     }
 

@@ -382,6 +382,58 @@ fn an_upload_ends_with_its_push_or_its_abort() {
     }
 }
 
+/// Returns the catalog that a replica gets from a snapshot.
+fn from_snapshot(ring: &Ring) -> Ring {
+    let (mut catalog, mut bytes) = (Catalog::default(), Vec::new());
+    ring.catalog.snapshot(&mut bytes);
+    catalog.restore(ring.index, &bytes).unwrap();
+    Ring { catalog, running: ring.running.clone(), ..*ring }
+}
+
+fn uploads(ring: &Ring) -> Vec<UploadRow> {
+    let Answer::Uploads(rows, _) = ring.ask(Query::Uploads { prefix: String::new(), after: None }) else { panic!() };
+    rows
+}
+
+#[test]
+fn the_bytes_of_uploads_and_of_undo_are_counted() {
+    let mut ring = Ring::new();
+    [1000, 200].into_iter().for_each(|size| _ = ring.store("a", size));
+    let id = ring.begin_upload("b", false);
+    let [_, first, _] = [(1, 7), (1, 30), (2, 4)].map(|it| ring.add(id, it.0, it.1).unwrap());
+    ring.pass(2);
+    for ring in [&ring, &from_snapshot(&ring)] {
+        assert_eq!(ring.overview().other_bytes, OtherBytes { uploads: 34, undo: 1000 });
+        assert_eq!(uploads(ring), [UploadRow { id, name: name("b"), tag: None, bytes: Some(34), idle_ms: Some(2000) }]);
+    }
+    ring.complete(id, "b", &[first]).unwrap();
+    ring.apply(delete("a")).unwrap();
+    assert_eq!(ring.overview().other_bytes, OtherBytes { uploads: 0, undo: 1200 });
+    ring.pass(60);
+    assert_eq!(ring.overview().other_bytes, OtherBytes::default());
+}
+
+#[test]
+fn an_upload_is_an_orphan_once_its_bucket_has_lost_its_last_file() {
+    let mut ring = Ring::new();
+    ["s3/lab/a", "s3/lab/b", "s3/lab2/a"].into_iter().for_each(|file| _ = ring.store(file, 1));
+    let [id, other, outside] = ["s3/lab/x/y", "s3/lab2/x", "lab/x"].map(|file| ring.begin_upload(file, false));
+    ring.begin_upload("s3/lab/stream", true);
+    ring.apply(delete("s3/lab/a")).unwrap();
+    assert_eq!(ring.overview().orphan, None);
+    ring.apply(delete("s3/lab/b")).unwrap();
+    assert_eq!(from_snapshot(&ring).overview().orphan, Some(id));
+
+    ring.store("s3/lab/", 0);
+    assert_eq!(ring.overview().orphan, Some(id), "a new bucket of that name does not inherit it");
+    assert!(uploads(&ring).iter().map(|row| row.id).eq([other, outside]));
+    ring.apply(Command::AbortUpload(id)).unwrap();
+    assert_eq!(ring.overview().orphan, None);
+
+    let late = ring.begin_upload("s3/gone/x", false);
+    assert_eq!(ring.overview().orphan, Some(late));
+}
+
 #[test]
 fn an_upload_without_a_push_ends_after_seven_idle_days() {
     let mut ring = Ring::new();
@@ -764,7 +816,7 @@ fn an_upload_answers_only_under_its_name_and_for_the_parts_that_the_client_has_s
     assert_eq!([size(upload, "a", &[(1, Some("older"))]), size(upload, "a", &[(1, None), (2, None)])], [None; 2]);
     assert_eq!([size(upload, "b", &[(1, None)]), size(stream, "a", &[(1, None)])], [None; 2]);
     let listed = ring.catalog.answer(0, &Query::Uploads { prefix: "a".into(), after: None });
-    assert_eq!(listed, Some(Answer::Uploads(vec![UploadRow { id: upload, name: name("a"), tag: None }], None)));
+    assert!(matches!(listed, Some(Answer::Uploads(rows, None)) if rows.iter().map(|row| row.id).eq([upload])));
 }
 
 #[test]

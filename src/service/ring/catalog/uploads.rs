@@ -1,4 +1,8 @@
 //! Uploads: contents that are built from several pushes, because their length is unknown or their parts come in any order.
+//!
+//! An upload into an S3 bucket cannot be completed after the bucket's last file is gone. `apply` must keep the results of
+//! released versions, so it leaves such an *orphan* in the replicated state. Each replica notes it and hides it from
+//! clients, and the leader aborts it with the next command.
 
 use super::content::Labels;
 use super::multipart::UploadRow;
@@ -8,6 +12,7 @@ use crate::id::Incarnation;
 use crate::service::ring::ids::PushId;
 use crate::service::ring::name::FileName;
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An upload that follows no push ends after so many milliseconds without a new extent: seven days.
 const IDLE_MS: u64 = 7 * 24 * 3600 * 1000;
@@ -33,6 +38,11 @@ pub(super) struct Uploads {
     following: Table<PushId>,
     /// The other uploads, in the order of their ends.
     deadlines: Table<(u64, PushId)>,
+    // The rest is not replicated, so `apply` must not decide by it.
+    /// The length of the extents of each upload, and their sum.
+    sizes: BTreeMap<PushId, u64>,
+    bytes: u64,
+    orphans: BTreeSet<PushId>,
 }
 
 fn deadline_key(until: u64, id: PushId) -> Vec<u8> {
@@ -40,12 +50,14 @@ fn deadline_key(until: u64, id: PushId) -> Vec<u8> {
 }
 
 impl Uploads {
+    /// The caller must add the [sizes](Uploads::resize) and the [orphans](Uploads::add_orphan).
     pub(super) fn from_tables([by_id, extents, following, deadlines]: [Rows; 4]) -> Self {
         Uploads {
             by_id: by_id.into(),
             extents: extents.into(),
             following: following.into(),
             deadlines: deadlines.into(),
+            ..Uploads::default()
         }
     }
 
@@ -59,7 +71,38 @@ impl Uploads {
 
     /// Returns an upload for `name` whose parts a client sends. The upload of a stream belongs to its node.
     pub(super) fn of_client(&self, id: PushId, name: &FileName) -> Option<Upload> {
-        self.get(id).filter(|upload| upload.until.is_some() && upload.name == *name)
+        self.get(id).filter(|upload| upload.until.is_some() && upload.name == *name && !self.orphans.contains(&id))
+    }
+
+    pub(super) fn ids(&self) -> Vec<PushId> {
+        self.by_id.after(&[]).filter_map(|(key, _)| push_in(key)).collect()
+    }
+
+    /// Counts an extent of `added` bytes in place of one of `removed` bytes. The sums wrap, as those of all totals do.
+    pub(super) fn resize(&mut self, id: PushId, added: u64, removed: u64) {
+        for sum in [self.sizes.entry(id).or_default(), &mut self.bytes] {
+            *sum = sum.wrapping_add(added).wrapping_sub(removed);
+        }
+    }
+
+    /// Returns the length of all extents of all uploads.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_id.rows().len() == 0
+    }
+
+    /// Notes that the bucket of an upload is gone. The upload of a stream needs no bucket.
+    pub(super) fn add_orphan(&mut self, id: PushId) {
+        if self.get(id).is_some_and(|upload| upload.until.is_some()) {
+            self.orphans.insert(id);
+        }
+    }
+
+    pub(super) fn first_orphan(&self) -> Option<PushId> {
+        self.orphans.first().copied()
     }
 
     /// Returns the uploads of clients whose names begin with `folder`. It reads all uploads.
@@ -70,13 +113,18 @@ impl Uploads {
 
     /// Reads one page of all uploads, and returns those of clients whose names begin with `prefix`. Also returns the id
     /// behind which the next page begins.
-    pub(super) fn list(&self, prefix: &str, after: Option<PushId>) -> (Vec<UploadRow>, Option<PushId>) {
+    pub(super) fn list(&self, prefix: &str, after: Option<PushId>, clock: u64) -> (Vec<UploadRow>, Option<PushId>) {
         let after = after.map(push_key).unwrap_or_default();
         let rows = self.by_id.after(&after).filter_map(|(key, upload)| Some((push_in(key)?, upload)));
         let Page { rows, has_more } = Page::of(rows, PAGE_ROWS_MAX);
         let next = rows.last().map(|(id, _)| *id).filter(|_| has_more);
-        let rows = rows.into_iter().filter(|(_, it)| it.until.is_some() && it.name.as_str().starts_with(prefix));
-        (rows.map(|(id, upload)| UploadRow { id, name: upload.name, tag: upload.labels.tag }).collect(), next)
+        let row = |(id, Upload { name, labels, until }): (PushId, Upload)| {
+            let idle_ms = Some(clock.saturating_add(IDLE_MS).saturating_sub(until?));
+            let bytes = Some(self.sizes.get(&id).copied().unwrap_or(0));
+            Some(UploadRow { id, name, tag: labels.tag, bytes, idle_ms })
+        };
+        let is_listed = |row: &UploadRow| row.name.as_str().starts_with(prefix) && !self.orphans.contains(&row.id);
+        (rows.into_iter().filter_map(row).filter(is_listed).collect(), next)
     }
 
     /// Iterates over the extents behind the number `after`.
@@ -114,6 +162,8 @@ impl Uploads {
             self.deadlines.remove(&deadline_key(until, id));
         }
         self.following.remove(&push_key(id));
+        self.orphans.remove(&id);
+        self.bytes = self.bytes.wrapping_sub(self.sizes.remove(&id).unwrap_or(0));
         let extents = Vec::from_iter(self.extents(id, 0));
         extents.iter().for_each(|(number, ..)| _ = self.extents.remove(&numbered_key(id, *number)));
         extents.into_iter().map(|(.., push)| push).collect()

@@ -39,7 +39,7 @@ use crate::protocol::replicated_log::{
     Consistency, FENCED, LogLeader, LogMembers, MembersOverdue, REMOVED, ReadDate, ReadStatus, ReplicaDisabled,
     RunsAlone,
 };
-use crate::service::ring::catalog::{Answer, BYTES_MAX, NodeState, Query, USUAL_BUDGET};
+use crate::service::ring::catalog::{Answer, BYTES_MAX, NodeState, OtherBytes, Query, USUAL_BUDGET};
 use crate::service::ring::chunk_store::{self, Ask, Damage, Response, StoreCallError, StoreError};
 use crate::service::ring::old_data::conversion::Conversion;
 use crate::service::ring::text::json::{JsonRequest, LabelledPush};
@@ -700,6 +700,8 @@ pub struct MemberStatus {
     pub pause: Option<String>,
     /// The faults of this node's disk.
     pub damage: Damage,
+    /// These are equal on all nodes, so only the leader reports them.
+    pub other_bytes: Option<OtherBytes>,
     /// Number of requests that this node has refused for overload since its start.
     pub refused: u64,
 }
@@ -724,6 +726,7 @@ impl Answers<ReadMemberStatus> for RingMember {
             has_caught_up: machines.has_caught_up || self.is_unconverted(),
             pause: machines.conversion.obstacle().map(String::from),
             damage: machines.disk_watch.damage().clone(),
+            other_bytes: self.shared.leads.then_some(topology.overview().other_bytes),
             refused: self.shared.clients.refused() + machines.pulls.refused() + machines.refused,
         };
         reply.send(Ok(status), cx);

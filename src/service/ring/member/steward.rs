@@ -4,6 +4,7 @@
 //!   enters the ring, even if an earlier node with its name has left.
 //! - A node that stays dead is marked *away*, so that other nodes get its chunks. A new leader counts from zero.
 //! - The log forgets a dead member only when that holds no chunk any more. Until then, its return makes files readable.
+//! - An upload whose S3 bucket is gone is aborted.
 
 use super::env::{Env, TIMEOUT};
 use super::signal::{Asker, Decided, Host};
@@ -162,7 +163,8 @@ impl Steward {
             present.is_some_and(|it| it.number > entry.number) || is_dead_for(entry.node, ORPHANED_AFTER)
         };
         let revoke = || topology.overview().entries.iter().find(is_orphaned).map(|entry| Command::Revoke(*entry));
-        env.it.leads.then(|| topology.overview().nodes.iter().find_map(change).or_else(revoke))?
+        let abort = || topology.overview().orphan.map(Command::AbortUpload);
+        env.it.leads.then(|| topology.overview().nodes.iter().find_map(change).or_else(revoke).or_else(abort))?
     }
 
     fn advance_clock(&mut self, env: &mut Env<'_, '_, impl Host>) {

@@ -200,13 +200,13 @@ fn decoded<T: DeserializeOwned>(text: &str) -> Result<T, ClientError> {
 }
 
 /// Reads the rows of a reply.
-#[cfg(feature = "s3")]
+#[cfg(any(feature = "s3", feature = "cli"))]
 pub(crate) fn rows_of<R: DeserializeOwned>(lines: &[String]) -> Result<Vec<R>, ClientError> {
     lines[..lines.len().saturating_sub(1)].iter().map(|line| decoded(line)).collect()
 }
 
 /// Reads what follows `OK` in a reply.
-#[cfg(feature = "s3")]
+#[cfg(any(feature = "s3", feature = "cli"))]
 pub(crate) fn end_of<T: DeserializeOwned>(lines: &[String]) -> Result<T, ClientError> {
     decoded(lines.last().and_then(|line| line.strip_prefix(OK)).unwrap_or_default())
 }
