@@ -132,4 +132,6 @@ pub enum Mutant {
     SkipsInSilence,
     /// A vector leaves out the origins that all running voters have retired, although another voter may keep them.
     AbsentHoldsNothing,
+    /// A paused voter skips what a restarted origin has released without it.
+    TrustsRestartedOrigin,
 }

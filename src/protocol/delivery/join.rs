@@ -143,7 +143,12 @@ impl Broadcast {
             self.heard_over(origin, cx);
         }
         self.acked(slot, origin, have, cx);
-        self.released_elsewhere(slot, origin, base, cx);
+        // Without a log, the origin's link has queued its first batches for this node, and a state overtakes them. The
+        // answer to the pull follows them, and has the base, too.
+        let may_be_queued = origin == from && self.voters.list.is_none() && self.is_older_than(origin);
+        if !may_be_queued {
+            self.released_elsewhere(slot, origin, base, cx);
+        }
         let lacking = self.origins.get(&origin).is_some_and(|record| record.have() < have && record.pull.is_none());
         if lacking {
             self.pull(origin, cx);

@@ -8,6 +8,10 @@
 //! The node waits for a silent origin until it answers or ends. Any other peer has [`absent_after`](super::Config::absent_after)
 //! to answer: it is owed no acknowledgement, and no majority may be left to exclude it. Until this node has joined, that
 //! limit also holds for the origin, because the exclusion of a crashed origin may need this node.
+//!
+//! A restarted origin cannot tell a paused voter from one that has not started, and releases its first batches without
+//! it. But the other voters keep them for that voter, and so does the origin's link. So a node that is older than the
+//! origin does not take the origin's release as proof.
 
 use super::broadcast::{Broadcast, Cx, Timer};
 use super::inquiry::{Hole, Inquiry};
@@ -16,6 +20,14 @@ use super::voters::VoterState;
 use crate::id::Incarnation;
 
 impl Broadcast {
+    /// Returns whether this node works, and has met an earlier incarnation of the node of `origin`.
+    pub(super) fn is_older_than(&self, origin: Incarnation) -> bool {
+        let first = self.voters.index_of_node(origin.node).and_then(|slot| self.voters.slots[slot].first_linked);
+        self.joining.joined
+            && first.is_some_and(|first| first < origin.number)
+            && !planted!(self.mutant, TrustsRestartedOrigin)
+    }
+
     /// Records that a voter has released the batches of `incarnation` up to `base`.
     pub(super) fn released_elsewhere(&mut self, slot: usize, incarnation: Incarnation, base: u64, cx: Cx<'_, '_>) {
         let pulls = !planted!(self.mutant, NoRelayNoPull);
@@ -36,7 +48,8 @@ impl Broadcast {
         let base = self.base_beyond_reach(origin)?;
         let hole = Hole { origin: incarnation, after: origin.have() };
         let round = self.holes.round_for(&[hole], &self.voters.audience());
-        let is_released = self.voters.index_of(incarnation).is_some_and(|slot| origin.base_of(slot) > hole.after);
+        let is_released = self.voters.index_of(incarnation).is_some_and(|slot| origin.base_of(slot) > hole.after)
+            && !self.is_older_than(incarnation);
         let is_open = |(slot, voter): (usize, &VoterState)| {
             let has_answered = voter.report.as_ref().zip(round).is_some_and(|(report, round)| report.round >= round);
             let is_awaited_for_good = self.joining.joined && voter.incarnation == Some(incarnation);

@@ -25,6 +25,7 @@ impl Broadcast {
             return; // an even newer incarnation was announced
         }
         self.voters.slots[slot].linked = true;
+        self.voters.slots[slot].first_linked.get_or_insert(incarnation.number);
         self.retract(slot, cx);
         if !self.voter {
             self.sync_source_appeared(incarnation, cx);

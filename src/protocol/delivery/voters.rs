@@ -44,6 +44,8 @@ pub(super) struct VoterState {
     pub(super) incarnation: Option<Incarnation>,
     /// Whether that incarnation is connected, rather than only announced by other nodes.
     pub(super) linked: bool,
+    /// The first incarnation of the node that has been connected.
+    pub(super) first_linked: Option<IncarnationNumber>,
     pub(super) suspected: bool,
     /// Whether the node has restarted and its new incarnation is about to connect. Stability waits until then.
     pub(super) succeeded: bool,
@@ -156,6 +158,7 @@ impl VoterTable {
                 under: VoterSetRef { list: CONFIGURED, seat: None },
                 incarnation: None,
                 linked: false,
+                first_linked: None,
                 suspected: false,
                 succeeded: false,
                 over: None,

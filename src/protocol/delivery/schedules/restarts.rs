@@ -3,9 +3,9 @@
 use super::{has, id};
 use crate::component::ErasedInput;
 use crate::id::{Incarnation, NodeId};
-use crate::protocol::delivery::Delivery;
 use crate::protocol::delivery::cluster::Cluster;
 use crate::protocol::delivery::message::{DeliveryState, VoterSetRef};
+use crate::protocol::delivery::{Delivery, Mutant};
 use std::time::Duration;
 
 /// n0 and n2 acknowledge, n1 delivers; n1, then n0 restart without memory; n2
@@ -228,5 +228,40 @@ fn a_restarted_voter_joins_although_the_unstable_batches_exceed_its_limit() {
         cluster.start(2);
         cluster.run_for(Duration::from_secs(10));
         assert!(cluster.core(2).joining.joined, "{batches} batches, seed {seed}");
+    }
+}
+
+/// n0 is silent while n1 restarts, broadcasts, and gives up waiting for it. Then the state of n1 may be the first message
+/// that n0 gets. With a small limit, the link of n1 has kept only the first batch, and the others come from n2.
+#[test]
+fn a_paused_voter_gets_the_first_batches_of_a_restarted_peer() {
+    let misses = |(delivery, voters, link_is_full): (Delivery, u64, bool), mutant: Option<Mutant>, seed: u64| {
+        let mut cluster = Cluster::new(delivery, voters, seed);
+        cluster.mutant = mutant;
+        (0..voters).for_each(|node| _ = cluster.start(node));
+        cluster.heal();
+        cluster.cut.extend((1..voters).map(|node| (NodeId(0), NodeId(node))));
+        cluster.crash(1);
+        if link_is_full {
+            cluster.config.origin_bytes_max = 1000;
+        }
+        let sender = cluster.start(1);
+        (0..3).for_each(|_| cluster.broadcast(1, 1000));
+        cluster.run_for(Duration::from_secs(20));
+        assert_eq!(cluster.core(1).origins[&sender].released, 3, "{delivery}, seed {seed}");
+        cluster.cut.remove(&(NodeId(0), NodeId(1)));
+        cluster.run_for(Duration::from_secs(1));
+        cluster.heal();
+        !cluster.of(0).gaps.is_empty() || !(1..=3).all(|batch| has(cluster.of(0), id(delivery, sender, batch)))
+    };
+    for case in [
+        (Delivery::Reliable, 2, false),
+        (Delivery::Reliable, 3, true),
+        (Delivery::ReliableCausal, 3, false),
+        (Delivery::Uniform, 5, false),
+        (Delivery::UniformCausal, 5, true),
+    ] {
+        (0..20).for_each(|seed| assert!(!misses(case, None, seed), "{case:?}, seed {seed}"));
+        assert!((0..20).any(|seed| misses(case, Some(Mutant::TrustsRestartedOrigin), seed)), "{case:?}");
     }
 }
