@@ -4,7 +4,7 @@ use super::LOG;
 use super::arrivals::{ARRIVED_BYTES_MAX, Arrivals, Request};
 use super::clock::Clock;
 use super::condition::{Condition, Observed};
-use super::courier::{Deferred, Waybill};
+use super::courier::{FullKeys, Waybill};
 use super::definition::{Actor, FullName};
 use super::depot::{Depot, Loaded};
 use super::holds::ScopedKey;
@@ -63,8 +63,6 @@ const QUIET_TIME: Duration = Duration::from_millis(400);
 const JUMP_MS: u64 = 1000;
 /// The lowest cluster level at which actors run.
 const SERVING_LEVEL: u8 = 3;
-/// From this level on, all nodes know deferred stored messages.
-const DEFERRING_LEVEL: u8 = 4;
 const AWAITS_LEVEL: &str =
     "the cluster has not reached level 3 yet, which needs all its members: see `nodewright status`";
 
@@ -166,7 +164,7 @@ pub(super) struct ActorHost<A: Actor> {
     suspended: Suspended<A>,
     upkeep: Upkeep<A>,
     depot: Depot,
-    deliveries: Background<(Waybill, Result<Deferred, CallError>)>,
+    deliveries: Background<(Waybill, Result<FullKeys, CallError>)>,
     unacknowledged: BTreeMap<Incarnation, u64>,
     /// The times of the alarms `Deadline` and `ActorTimer`.
     alarms: [Option<Time>; 2],
@@ -242,9 +240,6 @@ impl<A: Actor> ActorHost<A> {
                 self.is_polling = false;
                 if let Ok((placement, usage, level)) = polled {
                     self.is_serving |= level >= SERVING_LEVEL;
-                    if level >= DEFERRING_LEVEL {
-                        self.owner.post().allow_deferring();
-                    }
                     if self.is_serving {
                         self.tidy(&usage, cx);
                     }
@@ -666,8 +661,8 @@ impl<A: Actor> ActorHost<A> {
 
     fn start_tasks(&mut self, now: Time) {
         self.depot.load(self.owner.is_crowded(), self.owner.is_storing(), now);
-        for (to_type, (waybill, runs)) in self.owner.post().depart(now) {
-            let Some(receiver) = self.settings.receivers.get(to_type.as_str()) else {
+        for (waybill, runs) in self.owner.post().depart(now) {
+            let Some(receiver) = self.settings.receivers.get(waybill.receiving_type()) else {
                 let unknown = CallError::Refused("this node's program lacks `Actors::sends_to` for that type".into());
                 self.owner.delivered(waybill, &Err(unknown), now);
                 continue;
@@ -903,6 +898,5 @@ impl<A: Actor> NetComponent for ActorHost<A> {
         into.row("handled", handled);
         into.row("failed", failed);
         into.row("open calls", self.sender.len());
-        into.row("deferred messages", self.owner.peek_post().deferred());
     }
 }

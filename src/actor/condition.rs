@@ -74,7 +74,7 @@ impl Condition {
             .with("waiting_messages", waiting as u64)
             .with("failing_messages", failing_messages as u64)
             .with("parked_messages", parked as u64)
-            .with("deferred_messages", owner.peek_post().deferred() as u64)
+            .with("full_receivers", owner.full_receivers() as u64)
             .with("overloads_total", seen.refused)
             .warn(
                 seen.seat_error

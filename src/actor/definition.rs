@@ -164,9 +164,9 @@ impl<A: Actor> ActorContext<A> {
     ///   twice, so that a circle drains; then they fail, too.
     /// - The messages that wait at one host may take a quarter of `stored_bytes`, and the receiver may fill its budget
     ///   three times. Further messages wait at their senders.
-    /// - From cluster level 4 on, one key gets at most a quarter of that room, and less beside other backlogs. Its further
-    ///   messages wait at their senders. Once they take more of the sender's budget than is still free, the handlers of
-    ///   calls and timers fail if they send to that key.
+    /// - A key with more than 1/64 of `stored_bytes` does not count for that quarter, and may take as much of the budget
+    ///   as is still free: at most half. From 3/8 on, or earlier beside other data, the handlers of calls and timers
+    ///   fail if they send to this key.
     pub fn send<B: Actor>(&mut self, key: &str, message: B::Message) {
         let body = timer_message::encode(B::ENCODING, STORED_MESSAGE, &message);
         // Equal messages can have different bytes: in a hash map, or with a fresh nonce.

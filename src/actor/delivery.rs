@@ -1,7 +1,7 @@
 //! Takes stored messages to the owners of their receivers, through this node's component for the receiving type.
 
 use super::component::Submit;
-use super::courier::{Deferred, Run};
+use super::courier::{FullKeys, Run};
 use super::definition::{Actor, FullName, padded, trimmed};
 use super::inbox::Parcel;
 use super::placement::shard_of;
@@ -28,16 +28,15 @@ impl<A: Actor> Actors<A> {
     /// durable, and this node needs `B`, at least with `hosts(false)`. A type can always send to itself.
     ///
     /// For each pair of shards that has ever exchanged a message, the log keeps a number for good, outside
-    /// `stored_bytes`. Two types with 256 shards can have 65,536 pairs in each direction. It also keeps a number for
-    /// each key that has ever had a backlog beyond its share, and each shard that has sent to it then.
+    /// `stored_bytes`. Two types with 256 shards can have 65,536 pairs in each direction.
     pub fn sends_to<B: Actor>(mut self) -> Self {
         self.receivers.insert(B::NAME, Receiver { component: B::FULL_NAME, deliver: deliver::<B> });
         self
     }
 }
 
-/// Ends when the receivers have stored all messages, or have deferred them.
-fn deliver<B: Actor>(node: NodeHandle, from_type: &'static str, runs: Vec<Run>) -> Boxed<Result<Deferred, CallError>> {
+/// Ends when the receivers have stored all messages.
+fn deliver<B: Actor>(node: NodeHandle, from_type: &'static str, runs: Vec<Run>) -> Boxed<Result<FullKeys, CallError>> {
     Box::pin(async move {
         let count = Read::new(Consistency::Stale, |it: &Registry<B>| it.placement().places().len());
         let shards = node.call_async(count, ATTEMPT).await?;
@@ -48,7 +47,7 @@ fn deliver<B: Actor>(node: NodeHandle, from_type: &'static str, runs: Vec<Run>) 
         };
         let calls = Vec::from_iter(parcels.iter().map(submit));
         let answers = all(calls).await?;
-        Ok(answers.iter().flat_map(|answer| records::<(u16, String)>(answer.get(1..).unwrap_or_default())).collect())
+        Ok(answers.iter().flat_map(|answer| records::<String>(answer.get(1..).unwrap_or_default())).collect())
     })
 }
 

@@ -1,17 +1,12 @@
 //! The stored messages that wait for the actors of this node.
 //!
 //! An actor's mailbox gets one at a time. So a message that fails holds up only the later ones for its own key.
-//!
-//! **Shares.** The waiting messages of a host share a quarter of the budget, the *room*. A key may take as much of the
-//! room's first half as is still free there, so other keys always find room. Its further messages are *deferred*: they
-//! stay with their senders, while the mark of their stream passes them. The key therefore gets a mark of its own for that
-//! stream. It keeps this mark for good, because a parcel of any age may arrive again.
 
-use super::courier::Deferred;
 use super::mail::{MailChange, Number, Received, StoredMessage, Stream};
 use super::retries::{Cause, Retries};
 use super::settings::Limits;
-use super::wire::{hash, wide_hash};
+use super::shares::{Name, Shares};
+use super::wire::hash;
 use nodewright::component::Time;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -21,8 +16,6 @@ use std::sync::Arc;
 const WHY_BYTES_MAX: usize = 1 << 10;
 /// Further messages wait for these. So their handlers leave room among the open calls of the node.
 const RUNNING_MAX: usize = 1 << 13;
-/// A key may always take the room divided by this number. So only a real backlog costs a mark.
-const SHARES_MAX: u64 = 256;
 
 /// Messages for one shard. A run's messages for that shard are never split between two parcels.
 #[derive(Serialize, Deserialize)]
@@ -38,9 +31,6 @@ pub(super) enum Attempt {
     Failed(String, Cause),
 }
 
-/// A shard, and the key of an actor.
-type Name = (u16, Arc<str>);
-
 #[derive(Default)]
 struct Queue {
     messages: VecDeque<(Number, Received)>,
@@ -53,10 +43,7 @@ pub(super) struct Inbox {
     queues: BTreeMap<Name, Queue>,
     /// The queues whose first message is in no mailbox.
     due: BTreeSet<(Time, Name)>,
-    /// The size of each key's messages, including those that are not stored yet, and their sum.
-    loads: BTreeMap<Name, usize>,
-    bytes: usize,
-    may_defer: bool,
+    shares: Shares,
     /// By shard and id. Two messages have one id if an idempotency key was used again after its end.
     parked: BTreeMap<(u16, u128, Number), Received>,
     marks: BTreeMap<(u16, Stream), Number>,
@@ -65,22 +52,23 @@ pub(super) struct Inbox {
 
 impl Inbox {
     pub(super) fn new(limits: Limits) -> Self {
-        let (queues, due, loads, parked, marks) = Default::default();
-        Inbox { limits, queues, due, loads, bytes: 0, may_defer: false, parked, marks, numbered: 0 }
+        let (queues, due, parked, marks) = Default::default();
+        Inbox { limits, queues, due, shares: Shares::new(limits.stored_bytes), parked, marks, numbered: 0 }
     }
 
-    /// Call this once all nodes know side lanes and the marks of keys. An older owner would lose deferred messages.
-    pub(super) fn allow_deferring(&mut self) {
-        self.may_defer = true;
+    /// Returns whether all new messages of a parcel find room. `stored_bytes` is the used budget.
+    pub(super) fn has_room(&self, shard: u16, parcel: &Parcel, stored_bytes: u64) -> bool {
+        let sender = hash(parcel.from_type.as_bytes());
+        parcel.messages.iter().all(|(source, number, message)| {
+            self.shares.has_room(shard, &message.to, stored_bytes)
+                || *number <= self.marks.get(&(shard, (sender, *source))).copied().unwrap_or_default()
+        })
     }
 
-    /// Returns the size that all waiting messages may have.
-    pub(super) fn room(&self) -> u64 {
-        self.limits.stored_bytes / 4
-    }
-
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
+    /// Returns the [full](Shares::is_full) keys of a parcel.
+    pub(super) fn full_keys(&self, shard: u16, parcel: &Parcel, stored_bytes: u64) -> BTreeSet<String> {
+        let keys = parcel.messages.iter().map(|(.., message)| &message.to);
+        keys.filter(|key| self.shares.is_full(shard, key, stored_bytes)).cloned().collect()
     }
 
     /// Returns the numbers of waiting and of parked messages.
@@ -100,14 +88,9 @@ impl Inbox {
     /// Adds a message that a former owner has stored.
     pub(super) fn restore(&mut self, shard: u16, number: Number, received: Received, now: Time) {
         if received.parked.is_none() {
-            self.count(shard, &received);
+            self.shares.add((shard, received.message.to.as_str().into()), received.bytes());
         }
         self.add(shard, number, received, now);
-    }
-
-    fn count(&mut self, shard: u16, received: &Received) {
-        self.bytes += received.bytes();
-        *self.loads.entry((shard, received.message.to.as_str().into())).or_default() += received.bytes();
     }
 
     /// Adds a message of [`Inbox::accept`] or [`Inbox::unpark`] that is stored now.
@@ -124,54 +107,26 @@ impl Inbox {
     }
 
     pub(super) fn close(&mut self, shard: u16) {
-        let names = (shard, Arc::<str>::default())..(shard + 1, Arc::default());
-        self.queues.extract_if(names.clone(), |_, _| true).for_each(drop);
-        self.bytes -= self.loads.extract_if(names, |_, _| true).map(|(_, bytes)| bytes).sum::<usize>();
+        self.queues.extract_if((shard, Arc::default())..(shard + 1, Arc::default()), |_, _| true).for_each(drop);
+        self.shares.close(shard);
         self.due.retain(|(_, name)| name.0 != shard);
         self.parked.extract_if((shard, 0, (0, 0))..(shard + 1, 0, (0, 0)), |_, _| true).for_each(drop);
         self.marks.extract_if((shard, (0, 0))..(shard + 1, (0, 0)), |_, _| true).for_each(drop);
     }
 
-    /// Returns the changes that store the new messages of a parcel, and the keys whose new messages are deferred.
-    pub(super) fn accept(&mut self, shard: u16, epoch: u64, parcel: Parcel) -> (Vec<MailChange>, Deferred) {
-        let Parcel { from_type, messages } = parcel;
-        // Decided once for the parcel: if a message followed a deferred one, the key's mark would pass that.
-        let keys = messages.iter().map(|(.., message)| &message.to);
-        let full: BTreeSet<String> = keys.filter(|key| self.has_used_share(shard, key)).cloned().collect();
-        let sender = hash(from_type.as_bytes());
-        let (mut changes, mut moved, mut deferred) = (Vec::new(), BTreeMap::new(), Deferred::new());
+    /// Returns the changes that store the new messages of a parcel.
+    pub(super) fn accept(&mut self, shard: u16, epoch: u64, Parcel { from_type, messages }: Parcel) -> Vec<MailChange> {
+        let (sender, mut changes, mut moved) = (hash(from_type.as_bytes()), Vec::new(), BTreeMap::new());
         for (source, number, message) in messages {
-            let own: Stream = (wide_hash(&[from_type.as_bytes(), message.to.as_bytes()]) as u64, source);
-            let has_own: bool = self.marks.contains_key(&(shard, own));
-            let stream: Stream = if has_own { own } else { (sender, source) };
-            let mark: Number = self.marks.get(&(shard, stream)).copied().unwrap_or_default();
-            if number <= mark {
-                continue;
-            }
-            let (stream, mark) = if full.contains(&message.to) {
-                deferred.insert((source, message.to));
-                if has_own {
-                    continue;
-                }
-                (own, mark)
-            } else {
+            let mark = self.marks.entry((shard, (sender, source))).or_default();
+            if number > *mark {
+                *mark = number;
+                moved.insert((sender, source), number);
                 changes.push(self.keep(shard, epoch, Received { from_type: from_type.clone(), message, parked: None }));
-                (stream, number)
-            };
-            self.marks.insert((shard, stream), mark);
-            moved.insert(stream, mark);
+            }
         }
         changes.extend(moved.into_iter().map(|(stream, number)| MailChange::Mark(stream, number)));
-        (changes, deferred)
-    }
-
-    fn has_used_share(&self, shard: u16, key: &str) -> bool {
-        let share: u64 = (self.room() / 2).saturating_sub(self.bytes as u64).max(self.room() / SHARES_MAX);
-        #[cfg(feature = "lab")]
-        let share: u64 = if self.limits.defers_early { 0 } else { share };
-        self.may_defer
-            && self.bytes as u64 >= share
-            && self.loads.get(&(shard, Arc::from(key))).is_some_and(|load| *load as u64 >= share)
+        changes
     }
 
     /// Returns the changes that drop a parked message, or put it behind the waiting ones. Empty if it is not parked.
@@ -186,7 +141,7 @@ impl Inbox {
 
     /// Counts the message at once, so that a burst of parcels cannot pass the limits before it is stored.
     fn keep(&mut self, shard: u16, epoch: u64, received: Received) -> MailChange {
-        self.count(shard, &received);
+        self.shares.add((shard, received.message.to.as_str().into()), received.bytes());
         MailChange::Keep(self.next_number(epoch), received)
     }
 
@@ -232,11 +187,7 @@ impl Inbox {
             return None;
         }
         let (number, received) = queue.messages.pop_front()?;
-        self.bytes -= received.bytes();
-        match self.loads.get_mut(&name) {
-            Some(load) if *load > received.bytes() => *load -= received.bytes(),
-            _ => _ = self.loads.remove(&name),
-        }
+        self.shares.remove(name.clone(), received.bytes());
         queue.retries = Retries::default();
         if queue.messages.is_empty() {
             self.queues.remove(&name);

@@ -7,10 +7,6 @@
 //!
 //! The messages of one shard to one type form a *stream*, in the order of their numbers. A delivery always begins at
 //! the first message that is not confirmed. So a receiver has all messages up to its *mark*, which never expires.
-//!
-//! From cluster level 4 on, the messages for a key with a backlog can fall behind their stream. They then wait under
-//! another name than their type's (see [`courier`](super::courier)), and the key has a mark of its own (see
-//! [`inbox`](super::inbox)).
 
 use super::wire::wide_hash;
 use nodewright::Bytes;
@@ -22,7 +18,7 @@ pub(super) const MESSAGE_BYTES: usize = 192;
 
 /// An epoch, and a count within it. Epochs rise, so no counter is stored.
 pub type Number = (u64, u64);
-/// The hash of the sending type's name, and the sending shard. For the mark of one key, the hash includes that key.
+/// The hash of the sending type's name, and the sending shard.
 pub type Stream = (u64, u16);
 
 #[derive(Serialize, Deserialize, Clone)]
@@ -64,9 +60,9 @@ impl Received {
 
 #[derive(Serialize, Deserialize, Clone)]
 pub enum MailChange {
-    /// Adds a message to the lane of this name.
+    /// Adds a message for this type.
     Send(String, Number, StoredMessage),
-    /// Removes the messages of this lane up to the number.
+    /// This type has stored all messages up to the number.
     Confirm(String, Number),
     Mark(Stream, Number),
     Keep(Number, Received),
@@ -77,10 +73,9 @@ impl MailChange {
     /// Returns an upper bound of the encoded size.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            MailChange::Send(lane, _, message) => lane.len() + message.bytes(),
+            MailChange::Send(.., message) => message.bytes(),
             MailChange::Keep(_, received) => received.bytes(),
-            MailChange::Confirm(lane, _) => lane.len() + MESSAGE_BYTES / 2,
-            MailChange::Mark(..) | MailChange::Remove(_) => MESSAGE_BYTES / 2,
+            MailChange::Confirm(..) | MailChange::Mark(..) | MailChange::Remove(_) => MESSAGE_BYTES / 2,
         }
     }
 }

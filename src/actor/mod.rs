@@ -20,7 +20,8 @@
 // `origin` names that handler, `holds` keeps their idempotency keys, and `upkeep` lets them go.
 //
 // Stored messages are part of the ledger (`mail`). The owner's `post` sends them on (`courier`, `delivery`), and gives
-// them to handlers (`inbox`). `retries` decides what follows the failure of a stored message or a timer.
+// them to handlers (`inbox`). `shares` keeps one key from taking the room of all. `retries` decides what follows the failure
+// of a stored message or a timer.
 //
 // With a database, the ledger passes states on (`shipping`, `shipper`), and `states` finds them.
 
@@ -63,6 +64,7 @@ mod service;
 mod settings;
 mod setup;
 mod shard;
+mod shares;
 mod shipper;
 mod shipping;
 mod simulated_database;

@@ -2,8 +2,8 @@
 //!
 //! A message leaves, or reaches a handler, only after its change is stored.
 
-use super::courier::{Courier, Deferred, Run, Waybill, is_side_lane};
-use super::inbox::{Attempt, Inbox};
+use super::courier::{Courier, FullKeys, Receiver, Run, Waybill};
+use super::inbox::{Attempt, Inbox, Parcel};
 use super::mail::{Mail, MailChange, Number, Received, StoredMessage};
 use super::parked::ParkedMessage;
 use super::settings::Limits;
@@ -11,14 +11,14 @@ use super::storage::{Caller, Change};
 use super::wire::{Errand, Outcome, records};
 use nodewright::component::Time;
 use nodewright::{Bytes, CallError};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// Maximum size of the requests that wait for their shard.
 pub(super) const ERRAND_BYTES_MAX: usize = 32 << 20;
 
-/// The names of the [side lanes](super::courier::side_lane) that have used their share of their senders' budget.
-pub(super) type FullLanes = Arc<BTreeSet<String>>;
+/// The actors that are [full](super::shares), as far as this node knows.
+pub(super) type FullReceivers = Arc<BTreeSet<Receiver>>;
 
 pub(super) struct Post {
     limits: Limits,
@@ -41,19 +41,9 @@ impl Post {
         (waiting + self.courier.waiting(), parked)
     }
 
-    /// See [`Courier::deferred`].
-    pub(super) fn deferred(&self) -> usize {
-        self.courier.deferred()
-    }
-
-    /// See [`Inbox::allow_deferring`].
-    pub(super) fn allow_deferring(&mut self) {
-        self.inbox.allow_deferring();
-    }
-
-    /// Returns `None` if there are none. The backlog for one key may take as much of the budget as is still free.
-    pub(super) fn full_lanes(&self, stored_bytes: u64) -> Option<FullLanes> {
-        let full = self.courier.side_lanes_from(self.limits.stored_bytes.saturating_sub(stored_bytes));
+    /// Returns `None` if there are none.
+    pub(super) fn full_receivers(&self) -> Option<FullReceivers> {
+        let full = BTreeSet::from_iter(self.courier.full_keys().cloned());
         (!full.is_empty()).then(|| Arc::new(full))
     }
 
@@ -77,8 +67,7 @@ impl Post {
                 MailChange::Mark(..) if planted!(self.limits.mutant, MarksForgotten) => {}
                 MailChange::Mark(stream, number) => self.inbox.mark(shard, stream, number),
                 MailChange::Keep(number, received) => self.inbox.restore(shard, number, received, now),
-                MailChange::Send(lane, number, message) => self.courier.add((shard, epoch, lane), number, message),
-                MailChange::Confirm(..) | MailChange::Remove(_) => {}
+                other => self.stored(shard, epoch, other, now),
             }
         }
     }
@@ -90,13 +79,10 @@ impl Post {
         Vec::from_iter(self.take_errands(|it| it == shard).into_iter().map(|(caller, ..)| caller))
     }
 
-    /// Takes a change of an open shard that is stored. Marks, side lanes and parked messages are known since they were
-    /// staged.
+    /// Takes a change of an open shard that is stored. Marks and parked messages are known since they were staged.
     pub(super) fn stored(&mut self, shard: u16, epoch: u64, change: MailChange, now: Time) {
         match change {
-            MailChange::Send(lane, number, it) if !is_side_lane(&lane) => {
-                self.courier.add((shard, epoch, lane), number, it)
-            }
+            MailChange::Send(to_type, number, message) => self.courier.add((shard, epoch, to_type), number, message),
             MailChange::Keep(number, it) if it.parked.is_none() => self.inbox.add(shard, number, it, now),
             _ => {}
         }
@@ -127,7 +113,7 @@ impl Post {
         let run = |(caller, errand, body): (Caller, Errand, Box<[u8]>)| {
             let (shard, epoch) = (caller.1.ticket.shard, caller.1.ticket.epoch);
             let (outcome, mail) = match self.run(shard, epoch, errand, &body, stored_bytes) {
-                Ok((mail, deferred)) => (Outcome::accepted(!mail.is_empty(), &deferred), mail),
+                Ok((mail, full)) => (Outcome::accepted(!mail.is_empty(), &full), mail),
                 Err(why) => (Outcome::Refused(why.into()), Vec::new()),
             };
             Change { mail, ..Change::new((shard, epoch), Arc::default(), Some(caller), outcome) }
@@ -142,21 +128,23 @@ impl Post {
         errand: Errand,
         body: &[u8],
         stored_bytes: u64,
-    ) -> Result<(Vec<MailChange>, Deferred), &'static str> {
+    ) -> Result<(Vec<MailChange>, FullKeys), &'static str> {
         const MALFORMED: &str = "the request cannot be read: run the same release on all nodes";
         if errand != Errand::Accept {
             let id: u128 = records(body).next().ok_or(MALFORMED)?;
-            return Ok((self.inbox.unpark(shard, epoch, id, errand == Errand::Retry), Deferred::new()));
+            return Ok((self.inbox.unpark(shard, epoch, id, errand == Errand::Retry), FullKeys::new()));
         }
-        // A backlog stays with its senders, so that it does not use up the budget that its handlers need.
-        if self.inbox.bytes() as u64 > self.inbox.room() {
+        let parcel: Parcel = records(body).next().ok_or(MALFORMED)?;
+        // The excess stays with its senders, so that it does not use up the budget that its handlers need.
+        if !self.inbox.has_room(shard, &parcel, stored_bytes) {
             return Err("the receivers are behind with their stored messages");
         }
         // Handlers stop at twice the budget. A type that sends to itself needs room above that to get rid of messages.
         if stored_bytes > self.limits.stored_bytes.saturating_mul(3) {
             return Err("the receivers have used their budget: raise `Actors::stored_bytes`, or drop parked messages");
         }
-        Ok(self.inbox.accept(shard, epoch, records(body).next().ok_or(MALFORMED)?))
+        let full: FullKeys = self.inbox.full_keys(shard, &parcel, stored_bytes);
+        Ok((self.inbox.accept(shard, epoch, parcel), full))
     }
 
     fn take_errands(&mut self, is_wanted: impl Fn(u16) -> bool) -> VecDeque<(Caller, Errand, Box<[u8]>)> {
@@ -196,7 +184,7 @@ impl Post {
     }
 
     /// See [`Courier::depart`].
-    pub(super) fn depart(&mut self, now: Time) -> BTreeMap<String, (Waybill, Vec<Run>)> {
+    pub(super) fn depart(&mut self, now: Time) -> Vec<(Waybill, Vec<Run>)> {
         self.courier.depart(now)
     }
 
@@ -204,12 +192,14 @@ impl Post {
     pub(super) fn delivered(
         &mut self,
         waybill: Waybill,
-        outcome: &Result<Deferred, CallError>,
+        outcome: &Result<FullKeys, CallError>,
         now: Time,
     ) -> Vec<Change> {
-        let change =
-            |(place, mail)| Change { mail, ..Change::new(place, Arc::default(), None, Outcome::Done(Bytes::new())) };
-        self.courier.ended(waybill, outcome, now).into_iter().map(change).collect()
+        let confirm = |((shard, epoch, to_type), last)| Change {
+            mail: vec![MailChange::Confirm(to_type, last)],
+            ..Change::new((shard, epoch), Arc::default(), None, Outcome::Done(Bytes::new()))
+        };
+        self.courier.ended(waybill, outcome, now).into_iter().map(confirm).collect()
     }
 }
 

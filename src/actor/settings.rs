@@ -1,7 +1,7 @@
 //! The settings of one type of actors.
 
 use super::contained::Contained;
-use super::courier::{Deferred, Run};
+use super::courier::{FullKeys, Run};
 use super::definition::{Actor, NAME_BYTES_MAX};
 use super::message_marks::encode_state;
 use super::store::Store;
@@ -46,7 +46,7 @@ pub(super) struct Receiver {
 }
 
 /// Takes the name of the sending type.
-type Deliver = fn(NodeHandle, &'static str, Vec<Run>) -> Boxed<Result<Deferred, CallError>>;
+type Deliver = fn(NodeHandle, &'static str, Vec<Run>) -> Boxed<Result<FullKeys, CallError>>;
 
 /// Only durable actors need serde, so the functions are chosen where that is known.
 pub(super) struct StateCodec<A> {
@@ -98,8 +98,6 @@ pub(super) struct Limits {
     pub(super) page: Option<PageAccess>,
     #[cfg(feature = "lab")]
     pub(super) mutant: Option<super::Mutant>,
-    #[cfg(feature = "lab")]
-    pub(super) defers_early: bool,
 }
 
 impl Limits {
@@ -141,8 +139,6 @@ impl<A: Actor> Actors<A> {
             page: None,
             #[cfg(feature = "lab")]
             mutant: None,
-            #[cfg(feature = "lab")]
-            defers_early: false,
         };
         let (migrations, (dependencies, receivers)) = (Migrations::new(), Default::default());
         Actors { start: Arc::new(start), codec: None, dependencies, migrations, receivers, store: None, limits }
@@ -350,13 +346,6 @@ impl<A: Actor> Actors<A> {
     #[cfg(feature = "lab")]
     pub fn planted(mut self, mutant: Option<super::Mutant>) -> Self {
         self.limits.mutant = mutant;
-        self
-    }
-
-    /// With `true`, a key has used its share as soon as one stored message waits for it. So short runs meet deferrals.
-    #[cfg(feature = "lab")]
-    pub fn defers_early(mut self, defers_early: bool) -> Self {
-        self.limits.defers_early = defers_early;
         self
     }
 

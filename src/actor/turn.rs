@@ -2,7 +2,6 @@
 
 use super::LOG;
 use super::contained::Contained;
-use super::courier::side_lane;
 use super::definition::{Actor, ActorContext, SendWish, Wishes, check_key, message_id};
 use super::fingerprint;
 use super::halt::Underway;
@@ -10,7 +9,7 @@ use super::ledger::{RECORD_BYTES, Receipt};
 use super::mail::StoredMessage;
 use super::message_marks::decode_exactly;
 use super::origin::Origin;
-use super::post::FullLanes;
+use super::post::FullReceivers;
 use super::retries::Cause;
 use super::settings::Actors;
 use super::tenure::Tenure;
@@ -173,7 +172,7 @@ struct Running<A: Actor> {
     origin: Option<Arc<Origin>>,
     over_budget: Option<Box<OverBudget>>,
     may_send: bool,
-    full_lanes: Option<FullLanes>,
+    full_receivers: Option<FullReceivers>,
     is_stored: bool,
 }
 
@@ -209,7 +208,7 @@ pub(super) struct Turn<A: Actor> {
     begins_uncalled: bool,
     /// That of the first input, and then of the one that has begun last.
     depth: u8,
-    full_lanes: Option<FullLanes>,
+    full_receivers: Option<FullReceivers>,
     running: Option<Running<A>>,
     /// Exists once a handler has had to wait. That handler is the last of its turn.
     wait: Option<Arc<Wait>>,
@@ -244,16 +243,16 @@ impl<A: Actor> Turn<A> {
             inputs,
             begins_uncalled,
             depth,
-            full_lanes: None,
+            full_receivers: None,
             running: None,
             wait: None,
             handled,
         }
     }
 
-    /// Lets the handlers of calls and timers fail if they send a stored message into one of these lanes.
-    pub(super) fn avoid(&mut self, full_lanes: Option<FullLanes>) {
-        self.full_lanes = full_lanes;
+    /// Lets the handlers of calls and timers fail if they send a stored message to one of these actors.
+    pub(super) fn avoid(&mut self, full_receivers: Option<FullReceivers>) {
+        self.full_receivers = full_receivers;
     }
 
     pub(super) fn place(&self) -> (u16, &Arc<str>, &Arc<Tenure>) {
@@ -440,7 +439,7 @@ impl<A: Actor> Turn<A> {
             (actor, cx, answer)
         });
         // Two actors with backlogs for each other would wait for ever, so the handler of a stored message may always send.
-        let full_lanes = self.full_lanes.clone().filter(|_| input.kind != InputKind::Stored);
+        let full_receivers = self.full_receivers.clone().filter(|_| input.kind != InputKind::Stored);
         let Input { wants_answer, origin, over_budget, may_send, .. } = input;
         Ok(Running {
             future,
@@ -451,7 +450,7 @@ impl<A: Actor> Turn<A> {
             origin,
             over_budget,
             may_send,
-            full_lanes,
+            full_receivers,
             is_stored,
         })
     }
@@ -595,7 +594,7 @@ impl<A: Actor> Turn<A> {
         if !running.may_send {
             return Err(Failure::temporary(BUDGET_USED));
         }
-        if running.full_lanes.as_ref().is_some_and(|full| full.contains(&side_lane(to_type, &to))) {
+        if running.full_receivers.as_ref().is_some_and(|full| full.contains(&(to_type.to_owned(), to.clone()))) {
             let why = format!(
                 "busy: the stored messages that wait for {to_type} {to:?} have used their share of `Actors::stored_bytes`; \
                  try again when that actor has caught up"

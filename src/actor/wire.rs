@@ -110,11 +110,11 @@ impl Outcome {
         Outcome::Done(Bytes::from_static(if is_found { &[1] } else { &[0] }))
     }
 
-    /// As [`Outcome::found`], followed by a record for each sending shard and key whose messages are deferred.
-    pub(super) fn accepted(is_found: bool, deferred: &BTreeSet<(u16, String)>) -> Self {
+    /// As [`Outcome::found`], followed by a record for each [full](super::shares) key. Version 0.3 ignores these.
+    pub(super) fn accepted(is_found: bool, full: &BTreeSet<String>) -> Self {
         let mut answer = vec![u8::from(is_found)];
-        for record in deferred {
-            postcard::serialize_with_flavor(record, &mut answer).expect("records hold only plain values");
+        for key in full {
+            postcard::serialize_with_flavor(key, &mut answer).expect("records hold only plain values");
         }
         Outcome::Done(answer.into())
     }

@@ -139,40 +139,63 @@ fn by_default_a_message_outlasts_an_outage_of_its_provider_and_keeps_its_place()
     assert_eq!(kept::<1>(&mut world, "b"), [1, 2]);
 }
 
-#[test]
-fn the_backlog_of_one_key_waits_at_its_sender_and_holds_up_no_other_key() {
+/// The receivers are broken for the key "down".
+fn with_small_budgets() -> (World, Arc<Outside>) {
     let (outside, budget) = (Arc::new(Outside { is_broken: true.into(), ..Outside::default() }), 2 << 20);
-    let mut world = cluster(5, |_, node| {
+    let world = cluster(5, |_, node| {
         node.has_actors(trays::<0>(&outside).sends_to::<Tray<1>>().stored_bytes(budget));
         node.has_actors(trays::<1>(&outside).stored_bytes(budget));
     });
-    let padded = |key: &str, step: Step| vec![Step::Pass(key.into(), vec![step, Step::Pad("x".repeat(50_000))])];
+    (world, outside)
+}
+
+fn padded(key: &str, step: Step) -> Vec<Step> {
+    vec![Step::Pass(key.into(), vec![step, Step::Pad("x".repeat(50_000))])]
+}
+
+#[test]
+fn the_backlog_of_one_key_stops_only_the_calls_that_add_to_it() {
+    let (mut world, outside) = with_small_budgets();
     let mut sent = Vec::new();
     let refusal = (0..100).find_map(|number| {
         world.run_for(SECOND / 10);
         ask(&mut world, padded("down", Step::KeepUnlessBroken(number))).map(|()| sent.push(number)).err()
     });
     assert!(refusal.as_ref().is_some_and(|it| it.to_string().contains("second \"down\" have used")), "{refusal:?}");
-    let deferred = |world: &mut World| -> usize {
-        let rows = world.all().filter_map(|node| world.inspect_row(node, "actor.first", "deferred messages"));
-        rows.map(|row| row.parse::<usize>().unwrap()).sum()
-    };
-    assert!(deferred(&mut world) > 15 && deferred(&mut world) < sent.len(), "{sent:?}");
+    assert!(sent.len() >= 15, "{sent:?}");
+    ask(&mut world, vec![Step::Later(vec![pass("down", Step::Keep(100))])]).unwrap();
+    sent.push(100);
 
-    // The same sender reaches keys in all shards, also when new owners have only what is stored.
-    for round in 0..2 {
-        for key in 0..12 {
-            ask(&mut world, padded(&format!("key {key}"), Step::Keep(round))).unwrap();
-        }
-        world.run_for(2 * SECOND);
-        (0..12).for_each(|key| assert_eq!(kept::<1>(&mut world, &format!("key {key}")), Vec::from_iter(0..=round)));
-        world.all().for_each(|node| world.crash(node));
-        world.all().for_each(|node| world.restart(node, true));
-        world.run_for(15 * SECOND);
+    for key in 0..12 {
+        ask(&mut world, padded(&format!("key {key}"), Step::Keep(1))).unwrap();
     }
+    world.run_for(5 * SECOND);
+    (0..12).for_each(|key| assert_eq!(kept::<1>(&mut world, &format!("key {key}")), [1]));
+    assert!(ask(&mut world, padded("down", Step::Keep(0))).is_err());
+
     outside.is_broken.store(false, SeqCst);
     world.run_for(40 * SECOND);
-    assert_eq!((kept::<1>(&mut world, "down"), deferred(&mut world)), (sent, 0));
+    assert_eq!(kept::<1>(&mut world, "down"), sent);
+    ask(&mut world, padded("down", Step::Keep(0))).unwrap();
+}
+
+#[test]
+fn what_stored_messages_add_to_a_backlog_waits_at_their_shard_and_other_shards_go_on() {
+    let (mut world, outside) = with_small_budgets();
+    for number in 0..30 {
+        ask(&mut world, vec![Step::PassBack("a".into(), padded("down", Step::KeepUnlessBroken(number)))]).unwrap();
+        world.run_for(SECOND / 10);
+    }
+    // Three of the four shards are not that of "a".
+    let (senders, keys) = (world.handle(NodeIndex(0)).actors::<Tray<0>>(), (0..20).map(|key| format!("key {key}")));
+    keys.clone().for_each(|key| world.block_on(senders.ask_async(&key, vec![pass(&key, Step::Keep(1))], T)).unwrap());
+    world.run_for(3 * SECOND);
+    assert!(keys.clone().filter(|key| kept::<1>(&mut world, key) == [1]).count() >= 10);
+
+    outside.is_broken.store(false, SeqCst);
+    world.run_for(20 * SECOND);
+    assert_eq!(kept::<1>(&mut world, "down"), Vec::from_iter(0..30));
+    assert!(keys.clone().all(|key| kept::<1>(&mut world, &key) == [1]));
 }
 
 #[test]
@@ -189,6 +212,7 @@ fn large_calls_for_one_key_leave_room_for_those_of_other_keys() {
     world.run_for(2 * SECOND);
     assert_eq!(world.block_on(lists.ask_async("other", Order::Push(1), T)), Ok(vec![1]));
     assert_eq!(Vec::from_iter(failures.try_iter()), [Effect::NotDone; 36]);
+    reasons(&mut world);
     let gauges = world.call(node, ReadGauges, T).unwrap();
     assert_eq!(gauges.iter().filter_map(|it| it.gauges.get("overloads_total")).sum::<u64>(), 36);
 }

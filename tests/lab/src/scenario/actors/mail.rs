@@ -105,7 +105,6 @@ impl<'a> MailRun<'a> {
         let mut world = World::with_separate_randomness(setup.seed);
         for name in &NAMES[..setup.nodes] {
             let (front, back) = (desks::<0>(&mut world, &database, mutant), desks::<1>(&mut world, &database, mutant));
-            let (front, back) = (front.defers_early(setup.seed % 2 == 1), back.defers_early(setup.seed % 2 == 1));
             let mut node = Node::new(*name, 0, setup.nodes);
             node.has_replicated_log("data").small_snapshots();
             node.has_actors(front.sends_to::<Desk<1>>()).has_actors(back.sends_to::<Desk<0>>());
