@@ -413,7 +413,10 @@ impl Moves {
     /// Ends a batch, of which these parts have `moved`.
     fn count(&mut self, moved: &BTreeSet<PartId>) {
         let batch = std::mem::take(&mut self.batch);
-        self.unfit.retain(|(part, _)| !moved.contains(part));
+        // A pass that cancels moves reports their parts too, but has no batch.
+        for PartMove { part, from, .. } in batch.iter().map(|it| &it.change).filter(|it| moved.contains(&it.part)) {
+            from.iter().for_each(|node| _ = self.unfit.remove(&(*part, *node)));
+        }
         let Some(pass) = &mut self.pass else { return };
         for parts in batch.chunk_by(|one, other| one.extent.push == other.extent.push) {
             let done = Vec::from_iter(parts.iter().map(|it| it.change.part).filter(|part| moved.contains(part)));

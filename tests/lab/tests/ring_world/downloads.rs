@@ -66,7 +66,7 @@ impl NetComponent for Viewers {
     }
 }
 
-/// Starts a ring whose files have one part.
+/// Starts a ring whose files have as many parts as copies.
 fn ring(nodes: usize, config: Config) -> RingWorld {
     RingWorld::start(nodes, &Config { access: ClientAccess::with_token("token"), min_part: 1 << 30, ..config })
 }
@@ -94,7 +94,8 @@ fn a_download_gets_its_content_although_the_file_changes_and_then_the_space_is_f
         assert!(!ring.text(2, changes).contains("ERR"));
         ring.wait(85);
         assert_eq!(ring.ended(viewer), format!("[{}]", 10 * MIB));
-        assert_eq!((0..3).map(|node| ring.parts(node)).sum::<usize>(), if undo > 0 { 4 } else { 0 });
+        // Each of the two later contents has two copies of two parts.
+        assert_eq!((0..3).map(|node| ring.parts(node)).sum::<usize>(), if undo > 0 { 8 } else { 0 });
     }
 }
 
