@@ -25,7 +25,6 @@ fn slow_readers_keep_nobody_waiting_and_get_the_whole_file() {
     let (fast_ones_run, fast_ones_end) = flume::bounded::<()>(0);
     let read_slowly = |mut reader: TcpStream| {
         let mut rest = Vec::new();
-        // A node disconnects a reader that takes nothing for 30 s, and a busy machine needs longer for the fast ones.
         // The second half waits for their end, so they cannot succeed by waiting for this reader.
         while fast_ones_end.recv_timeout(Duration::from_secs(10)) == Err(flume::RecvTimeoutError::Timeout) {
             if rest.len() < big.len() / 2 {
@@ -58,7 +57,7 @@ fn slow_pushes_keep_nobody_waiting_and_are_stored() {
     let (fast_one_runs, fast_one_ends) = flume::bounded::<()>(0);
     let push_slowly = |mut pusher: TcpStream| {
         let mut sent = 1000;
-        // As for the readers: a silent client is disconnected, and the second half waits for the fast one.
+        // A silent client is disconnected. As for the readers, the second half waits for the fast one.
         while fast_one_ends.recv_timeout(Duration::from_secs(10)) == Err(flume::RecvTimeoutError::Timeout) {
             let end = (sent + (128 << 10)).min(big.len() / 2);
             pusher.write_all(&big[sent..end]).expect("taken");

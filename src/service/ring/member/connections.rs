@@ -9,7 +9,7 @@
 //!
 //! **Bounds.** A client may send [`LINE_CREDIT`] bytes ahead, or as many as its push has room for.
 //! Replies are written only as fast as the client reads them. A client that stops in the middle of a
-//! request or reply is disconnected after [`STALLED_AFTER`], an idle client after
+//! request is disconnected after [`STALLED_AFTER`]; one that is idle, or takes nothing of a reply, after
 //! [`IDLE_AFTER`]. If more than [`CLIENTS_MAX`] connect, idle ones are disconnected
 //! earlier: [`ConnectionLimit`] decides which.
 
@@ -38,9 +38,10 @@ const YIELDS_AFTER: Duration = Duration::from_secs(5);
 const LINE_CREDIT: u64 = 64 << 10;
 /// Short pieces of a reply share one write up to this length, because each write wakes the client.
 const JOINED_BYTES_MAX: usize = 8 << 10;
-/// Time after which a client that stalls during a request or reply is disconnected.
+/// Time after which a client that stalls during a request is disconnected.
 const STALLED_AFTER: Duration = Duration::from_secs(30);
-/// Time after which an idle client is disconnected.
+/// Time after which an idle client is disconnected, or one that takes nothing of a reply. The buffers of a gateway or a
+/// proxy hold megabytes, so a slow but steady reader behind them shows no progress for minutes.
 const IDLE_AFTER: Duration = Duration::from_secs(600);
 /// A longer time without any input, not even a tick, means that this node was paused.
 const GAP_MAX: Duration = Duration::from_secs(30);
@@ -319,7 +320,7 @@ impl Connections {
             match client.state {
                 State::Line if client.parser.is_between_lines() => idle > IDLE_AFTER,
                 // While the client accepts output and has no credit, any delay is caused by this node.
-                State::Busy => client.room() == 0 && idle > STALLED_AFTER,
+                State::Busy => client.room() == 0 && idle > IDLE_AFTER,
                 State::Body => client.granted > 0 && idle > STALLED_AFTER,
                 _ => idle > STALLED_AFTER,
             }

@@ -15,11 +15,12 @@ use std::time::Duration;
 const MIB: usize = 1 << 20;
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Pulls the file `film` from `alpha` on several connections. Each takes so many bytes each second.
+/// Pulls the file `film` from `alpha` on several connections. Each takes so many bytes after each pause.
 #[derive(Clone)]
 struct Viewers {
     count: usize,
-    rate: u64,
+    bytes: u64,
+    pause: Duration,
     /// The bytes that each open connection has received.
     open: BTreeMap<StreamId, Option<usize>>,
     /// The number of bytes of each reply that has ended without a reset.
@@ -41,8 +42,8 @@ impl NetComponent for Viewers {
                 cx.set_timer((), SECOND);
             }
             Input::Signal(()) => {
-                self.open.keys().for_each(|id| cx.stream(*id, StreamOp::Grant(self.rate)));
-                cx.set_timer((), SECOND);
+                self.open.keys().for_each(|id| cx.stream(*id, StreamOp::Grant(self.bytes)));
+                cx.set_timer((), self.pause);
             }
             Input::Stream { id, input } => match (input, self.open.get_mut(&id)) {
                 (StreamInput::Writable(_), Some(received @ None)) => {
@@ -72,9 +73,9 @@ fn ring(nodes: usize, config: Config) -> RingWorld {
 }
 
 impl RingWorld {
-    fn watch(&mut self, name: &str, count: usize, rate: usize) -> NodeIndex {
-        let viewers = Viewers { count, rate: rate as u64, open: BTreeMap::new(), ended: Vec::new() };
-        self.world.add_client(name, ComponentStack::new(move || viewers.clone()))
+    fn watch(&mut self, count: usize, bytes: usize, pause: Duration) -> NodeIndex {
+        let viewers = Viewers { count, bytes: bytes as u64, pause, open: BTreeMap::new(), ended: Vec::new() };
+        self.world.add_client("viewers", ComponentStack::new(move || viewers.clone()))
     }
 
     fn ended(&mut self, viewers: NodeIndex) -> String {
@@ -89,7 +90,8 @@ fn a_download_gets_its_content_although_the_file_changes_and_then_the_space_is_f
         // The node of the download holds no copy.
         ring.store(1, "film", &vec![7; 10 * MIB]);
         assert_eq!(ring.parts(0), 0);
-        let viewer = ring.watch("viewer", 1, MIB / 8);
+        // Behind the buffers of a gateway, a slow client takes its bytes in bursts.
+        let viewer = ring.watch(1, 4 * MIB, 40 * SECOND);
         ring.wait(3);
         assert!(!ring.text(2, changes).contains("ERR"));
         ring.wait(85);
@@ -103,7 +105,7 @@ fn a_download_gets_its_content_although_the_file_changes_and_then_the_space_is_f
 fn a_download_follows_its_replaced_content_to_new_holders() {
     let mut ring = ring(3, Config { copies: 1, ..Config::default() });
     ring.store(1, "film", &vec![7; 8 * MIB]);
-    let viewer = ring.watch("viewer", 1, MIB / 4);
+    let viewer = ring.watch(1, MIB / 4, SECOND);
     ring.wait(2);
     ring.store(0, "film", b"newer");
     ring.until(0, "NODE DRAIN beta\n", |answer| answer == "OK\n");
@@ -117,7 +119,7 @@ fn small_requests_do_not_wait_for_slow_downloads_and_one_key_cannot_take_all_pla
     let mut ring = ring(1, Config::default());
     ring.store(0, "film", &vec![7; MIB + 5000]);
     ring.store(0, "small", b"content");
-    ring.watch("viewers", 130, 1000);
+    ring.watch(130, 1000, SECOND);
     ring.wait(2);
     let began = ring.world.now();
     for _ in 0..5 {
@@ -134,7 +136,7 @@ fn a_holder_that_has_paused_sends_few_blocks_that_nobody_wants() {
     let mut ring = ring(3, Config { copies: 1, ..Config::default() });
     let (entry, holder) = (NodeIndex(0), NodeIndex(1));
     ring.store(holder.0, "film", &vec![7; 8 * MIB]);
-    let viewers = ring.watch("viewers", 30, MIB);
+    let viewers = ring.watch(30, MIB, SECOND);
     ring.world.run_for(SECOND * 3 / 2);
     ring.world.pause(holder);
     ring.wait(3);
