@@ -78,6 +78,12 @@ impl DiskOp {
         DiskOp::WriteAt { name: format!("{name}/{count}{CONFIRMS}"), offset, bytes }
     }
 
+    /// Returns a write over existing bytes. Unlike other writes, its success does not show that the disk has room.
+    #[cfg(feature = "replicated_log")]
+    pub(crate) fn overwrite(name: &str, offset: u64, bytes: bytes::Bytes) -> Self {
+        DiskOp::confirm(0, name, offset, bytes)
+    }
+
     /// Returns the file and the number of confirmed operations, if this operation is a confirmation.
     pub(crate) fn as_confirmation(&self) -> Option<(&str, usize)> {
         let DiskOp::WriteAt { name, .. } = self else { return None };

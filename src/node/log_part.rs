@@ -2,7 +2,7 @@
 
 use super::builder::Node;
 #[cfg(feature = "replicated_log")]
-use super::log_place::log_place;
+use super::log_files::LogFiles;
 use super::part::Part;
 #[cfg(feature = "replicated_log")]
 use super::part::{Assembly, Driver};
@@ -20,6 +20,8 @@ use crate::{
 #[cfg(feature = "replicated_log")]
 use std::path::Path;
 use std::path::PathBuf;
+#[cfg(feature = "replicated_log")]
+use std::sync::Arc;
 
 /// The log in a node under construction.
 #[derive(Default)]
@@ -32,6 +34,7 @@ pub(super) struct LogPart {
     balancer: Option<String>,
     cluster: Option<u64>,
     zone: Option<String>,
+    is_restored: bool,
     #[cfg(feature = "replicated_log")]
     keeps_limits: bool,
     #[cfg(all(feature = "lab", feature = "replicated_log"))]
@@ -106,6 +109,17 @@ impl Node {
             let fix = "copy the id from `nodewright cluster members`";
             self.bad(format!(".cluster_id({id:?})"), "an id has 16 hexadecimal digits", fix);
         }
+        self
+    }
+
+    /// Says that the node's directory was put back from a disk snapshot or a backup. Use it for one start. Needs a
+    /// replicated log.
+    ///
+    /// The node then neither votes nor serves until it has the newest data of the other voters. Without this call, it
+    /// notices an older directory only if it reaches a peer that has seen a later state. The only member of a cluster
+    /// refuses to serve, because it needs `nodewright cluster recover`.
+    pub fn restored(&mut self) -> &mut Self {
+        self.parts.log.is_restored = true;
         self
     }
 
@@ -228,6 +242,9 @@ impl Part for LogPart {
                 add_log,
             ));
         }
+        if self.is_restored && self.call.is_none() {
+            wrong.push(Wrong::new(".restored()", "only a replicated log compares its directory with its peers", add_log));
+        }
         if let (Some(zone), None) = (&self.zone, &self.call) {
             wrong.push(Wrong::new(format!(".zone({zone:?})"), "only a replicated log uses zones", add_log));
         }
@@ -271,7 +288,8 @@ impl Part for LogPart {
         let may_be_missed = has_fixed_port && node.secret.is_some() && assembly.driver() == Driver::Threads;
         let dir: Option<PathBuf> = node.dir.clone().filter(|_| assembly.driver() == Driver::Threads);
         let config = replicated_log::Config {
-            place: dir.as_deref().map(log_place),
+            files: dir.map(|dir| Arc::new(LogFiles::of(&dir)) as _),
+            is_restored: Arc::new(self.is_restored.into()),
             cluster: self.cluster,
             zone: self.zone.clone().or_else(|| (assembly.driver() == Driver::Threads).then(|| node.host())),
             claim_wait: std::time::Duration::from_secs(if may_be_missed { 3 } else { 0 }),

@@ -68,7 +68,7 @@ mod leases;
 mod levels;
 mod log_part;
 #[cfg(feature = "replicated_log")]
-mod log_place;
+mod log_files;
 #[cfg(feature = "replicated_log")]
 mod machine_check;
 #[cfg(feature = "replicated_log")]
@@ -148,7 +148,7 @@ pub use join::{Join, NodeError};
 #[cfg(feature = "replicated_log")]
 pub use leases::Lease;
 #[cfg(all(feature = "cli", feature = "replicated_log"))]
-pub(crate) use log_place::log_place;
+pub(crate) use log_files::LogFiles;
 #[cfg(feature = "replicated_log")]
 pub use machine_check::{MachineCheck, check as check_machine};
 #[cfg(feature = "replicated_log")]

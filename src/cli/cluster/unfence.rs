@@ -1,17 +1,18 @@
-//! `nodewright cluster unfence`: lets a fenced node, or one whose directory has moved, serve its data again.
+//! `nodewright cluster unfence`: lets a fenced node, or one whose directory is in doubt, serve its data again.
 
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
-use crate::node::log_place;
-use crate::protocol::replicated_log::{ClusterFence, EXTENT, FENCE, NAME, PLACE, vouch_for};
+use crate::node::LogFiles;
+use crate::protocol::replicated_log::{ClusterFence, FENCE, FileFacts, NAME, WITNESS, vouch_for};
 use crate::transport::private;
 use serde_json::json;
 use std::fs::File;
 use std::io::{Error, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
-/// Let a node serve again that has stopped for another cluster, or as a copy
+/// Let a node serve again that has stopped for another cluster, or because its directory may be old
 #[derive(clap::Args)]
 #[command(after_help = "\
 A node is fenced when another cluster serves in the place of its own: after a recovery or a restore, or after a start
@@ -19,9 +20,9 @@ with an empty directory. First stop the other cluster for good, or both will tak
 fenced node, and restart the node. That cluster never fences it again.
 A node is also fenced when another one runs with its id. Stop that one for good first.
 
-A directory that was copied or has moved to another machine waits for all other voters. If one is lost for good, stop the
-node and run this command, but only if the original has not run since the copy was made, and never will again. Otherwise
-acknowledged writes can be lost: use `nodewright cluster recover` then.
+A directory that was copied, restored or rolled back waits for all other voters. If one is lost for good, stop the node
+and run this command, but only if the directory is the last state of its member, and the original will never run again.
+Otherwise acknowledged writes can be lost: use `nodewright cluster recover` then.
 
 Example:
   nodewright cluster unfence --dir data")]
@@ -60,25 +61,17 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
 
 /// Lets the next start take `dir` for the original. Returns whether it was a copy.
 fn accept_copy(dir: &Path) -> Result<bool, CliError> {
-    let file: PathBuf = dir.join(NAME).join(PLACE);
+    let file: PathBuf = dir.join(NAME).join(WITNESS);
     let failed = |error: Error| CliError::failed(format!("{}: {error} (nothing was done)", file.display()));
     let recorded: Vec<u8> = match std::fs::read(&file) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
         read => read.map_err(failed)?,
     };
     // On an overlay, a file gets a new creation time when it is first opened for writing.
-    for name in [EXTENT, PLACE] {
-        _ = File::options().write(true).open(dir.join(NAME).join(name));
-    }
-    let Some(text) = vouch_for(&recorded, &log_place(dir)) else { return Ok(false) };
-    overwrite(&file, text.as_bytes()).map_err(failed)?;
+    let open: File = File::options().write(true).open(&file).map_err(failed)?;
+    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    let Some(content) = vouch_for(&recorded, LogFiles::of(dir).created(WITNESS), now_ms) else { return Ok(false) };
+    // A new file would have another creation time.
+    open.write_all_at(&content, 0).and_then(|()| open.sync_all()).map_err(failed)?;
     Ok(true)
-}
-
-/// Keeps the file, and so its creation time. The file is never empty in between.
-fn overwrite(path: &Path, content: &[u8]) -> std::io::Result<()> {
-    let file: File = File::options().write(true).open(path)?;
-    file.write_all_at(content, 0)?;
-    file.set_len(content.len() as u64)?;
-    file.sync_all()
 }

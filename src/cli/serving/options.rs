@@ -53,6 +53,10 @@ pub(in crate::cli) struct ServerArgs {
     /// The cluster's id, from `nodewright cluster members`; with an empty directory, the node then never founds a new one
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
+    /// For one start after the directory was put back from a disk snapshot or a backup: neither vote nor serve until the
+    /// other voters have supplied the newest data
+    #[arg(long)]
+    restored: bool,
     /// A name for the nodes that may fail together; copies and votes spread over zones. The default is the host
     #[arg(long, value_name = "NAME")]
     zone: Option<String>,
@@ -136,6 +140,7 @@ impl ServerArgs {
             ("--peers", "has_peers", &list(&self.peers)),
             ("--join", "join", &list(&self.join)),
             ("--cluster", "cluster_id", &self.cluster),
+            ("--restored", "restored", &self.restored.then(|| true.to_string())),
             ("--zone", "zone", &self.zone),
             ("--secret-file", "secret_file", &self.secret_file),
             ("--key-file", "key_file", &self.key_file),

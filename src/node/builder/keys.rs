@@ -74,6 +74,8 @@ const CALLS: &[Key<Node>] = calls! {
     join: Vec<String> = "[]" => |node, members| node.join(members);
     /// The id that `nodewright cluster members` shows. With it, an empty directory never becomes a new cluster.
     cluster_id: String, as "\"5f0c2a9e71d4b386\"" => |node, id| node.cluster_id(&id);
+    /// For one start after the directory was put back from a snapshot: the node waits until it has the newest data.
+    restored: bool = "false" => |node, on| if on { node.restored(); };
     /// A name for the nodes that may fail together. Copies and votes spread over zones. The default is the host.
     zone: String, as "\"rack-1\"" => |node, name| node.zone(&name);
     /// The node's directory, also for all its parts. Without one, the node loses its state at every restart.

@@ -9,7 +9,7 @@ use super::event::EntriesSkipped;
 use super::member_events::MemberEvents;
 use super::message::ProposalReply;
 use super::signal::{Halt, Host};
-use super::state::{ApplyOutcome, ReplicatedState, decode_change};
+use super::state::{ApplyOutcome, ReplicatedState, decode_change, read_change};
 use super::state_machine::LogId;
 use super::wire::{EntryKind, WireEntry};
 use crate::component::{Context, DeliveredBatch, Timestamps};
@@ -94,6 +94,16 @@ impl Applier {
     pub(super) fn may_be_slow(&self) -> bool {
         let is_slow = || self.committed_bytes > SLOW_BYTES || self.state().is_some_and(ReplicatedState::may_be_slow);
         self.has_entries() && is_slow()
+    }
+
+    /// Returns whether the next committed entry ends the membership of `replica`.
+    pub(super) fn is_about_to_remove(&self, replica: u64) -> bool {
+        let next = self.committed.front().filter(|entry| entry.kind == EntryKind::Change);
+        next.zip(self.state()).is_some_and(|(entry, ReplicatedState { conf, .. })| match read_change(entry) {
+            Some(change) => change.steps() == [(replica, None)],
+            // An empty change ends a joint one.
+            None => ![&conf.voters, &conf.learners, &conf.learners_next].iter().any(|it| it.contains(&replica)),
+        })
     }
 
     /// Removes the next committed entry, as long as the consumers of broadcasts keep up.

@@ -25,9 +25,7 @@ use super::level_raise::LevelRaise;
 use super::level_status::LevelStatus;
 use super::load_directory::{DirectoryLoader, LoadAction, LoadedDirectory};
 use super::message::{LogMessage, Message, ProposalReply, QueryReply, ReplicaStatus, Standing};
-use super::place::PLACE;
-use super::place_keeper::PlaceKeeper;
-use super::probation::Probation;
+use super::probation::{Probation, RESTORED_ALONE, is_alone};
 use super::proposals::{Proposal, Proposer};
 use super::reads::ReadRequest;
 use super::reconfiguration::ReconfigRequest;
@@ -39,9 +37,11 @@ use super::snapshot_file::remove_unfinished;
 use super::state_machine::StateMachine;
 use super::upgrade::Upgrade;
 use super::visit::Visit;
+use super::witness::Witness;
+use super::witness_file::Doubt;
 use super::{DISABLED, NAME, NEEDS_LEVEL, NO_MACHINE, REMOVED};
 use crate::component::{
-    Answers, AnyCall, Call, ClusterClaim, ClusterMet, Context, DiskOp, Input, Inspection, Lane, Manifest, NetComponent,
+    Answers, AnyCall, Call, ClusterClaim, ClusterMet, Context, Input, Inspection, Lane, Manifest, NetComponent,
     PeerChange, Reply, RequestNumber, RequestState, RestartPolicy, RunMode, RunsTwice, StreamInput, StreamOp, To,
     Token,
 };
@@ -52,6 +52,7 @@ use crate::protocol::membership::RemovedFromLog;
 use crate::protocol::request::{ComponentRoute, HandlerReply};
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 /// Longest command, in bytes.
 const COMMAND_BYTES_MAX: usize = 1 << 20;
@@ -70,7 +71,6 @@ pub struct ReplicatedLog {
     upgrade: Option<Upgrade>,
     /// The way out for a replica that is disabled by damage.
     repair: Option<Repair>,
-    places: PlaceKeeper,
     /// An empty state machine for each channel. They check commands, also before the log is loaded.
     checkers: BTreeMap<Kind, Box<dyn StateMachine>>,
     /// The status whose conflicts and warnings were logged last.
@@ -85,7 +85,7 @@ enum Phase {
     Idle,
     /// Reading the directory.
     Loading(Box<DirectoryLoader>),
-    /// The directory is a copy, and waits for the other voters.
+    /// The directory may have gone back, and waits for the other voters.
     Proving(Box<Probation>),
     /// The small files that the directory lacks are on their way to the disk.
     Making(u64, Token, Box<LoadedDirectory>),
@@ -105,7 +105,6 @@ impl ReplicatedLog {
         let checkers = config.machines.iter().map(|(channel, make)| (*channel, make())).collect();
         let logged = LevelStatus::default();
         ReplicatedLog {
-            places: PlaceKeeper::new(&config),
             automatic_raise: AutomaticRaise::new(config.level_min()),
             config,
             phase: Phase::Idle,
@@ -140,8 +139,8 @@ impl ReplicatedLog {
                 self.phase = Phase::Loading(Box::new(loader));
                 cx.set_timer(Timer::Tick, self.config.tick);
             }
-            (Input::Disk { token, result }, _) if self.places.awaits(token) => {
-                self.places.finished(token, result, &self.peers, cx)?
+            (Input::Disk { token, result }, _) if self.peers.witness().awaits(token) => {
+                self.peers.witness_mut().finished(token, result, cx)
             }
             (Input::Disk { result, .. }, Phase::Loading(loader)) => match loader.done(result)? {
                 LoadAction::Ask(op) => {
@@ -184,8 +183,11 @@ impl ReplicatedLog {
                 self.callers.broadcasts.request(from, target, &batch, &mut self.callers.proposals);
             }
             (Input::Consumed { bytes, .. }, Phase::Running(replica)) => replica.consumed(bytes),
-            // A short command may end before the next round.
-            (Input::Stop, _) => self.log_news(cx),
+            (Input::Stop, _) => {
+                self.peers.witness_mut().stop(cx);
+                // A short command may end before the next round.
+                self.log_news(cx);
+            }
             (Input::Peer(change), _) => self.peer_changed(change, cx),
             (Input::Signal(Signal::Done(job, result)), Phase::Running(replica)) => replica.query_done(job, result, cx),
             (Input::Signal(Signal::Encoded(job, state)), Phase::Running(replica)) => replica.encoded(job, state, cx)?,
@@ -225,14 +227,10 @@ impl ReplicatedLog {
                 if self.ticks.is_multiple_of(TICKS_PER_STEP) {
                     self.automatic_raise.advance(replica, &mut self.callers.proposals, &self.peers, cx);
                 }
-                // A small write that succeeds would make the node report that its disk has room.
-                if !replica.lacks_room() {
-                    self.places.tick(cx);
-                }
             }
             Phase::Disabled(why) => self.callers.expire(false, Some(why), cx),
             Phase::Proving(probation) => {
-                let cause: Option<String> = probation.cause();
+                let cause: Option<String> = probation.cause(self.peers.witness());
                 self.callers.expire(cause.is_none(), cause.as_deref(), cx);
                 if self.ticks % TICKS_PER_ROUND == 1 {
                     probation.count_round(self.ticks / TICKS_PER_ROUND, &self.peers, cx);
@@ -254,10 +252,6 @@ impl ReplicatedLog {
     /// Runs the replica until nothing moves, and then judges new evidence with its newest members.
     fn settle(&mut self, cx: Cx<'_, '_>) -> Result<(), Halt> {
         let Phase::Running(replica) = &mut self.phase else { return Ok(()) };
-        // This precedes the engine's round, so that an outdated original gets no answer.
-        if let Some(group) = replica.group().filter(|_| self.has_evidence) {
-            self.places.review(group, &mut self.peers, cx);
-        }
         replica.run_until_idle(&mut self.peers, &mut self.callers, cx)?;
         if !std::mem::take(&mut self.has_evidence) && self.callers.dated.is_empty() {
             return Ok(());
@@ -361,7 +355,7 @@ impl ReplicatedLog {
         LevelStatus { wrong_clock: self.time.warning(self.peers.own_name()), rival: self.rivals.split(), ..status }
     }
 
-    fn loaded(&mut self, loaded: Box<LoadedDirectory>, cx: Cx<'_, '_>) -> Result<(), Halt> {
+    fn loaded(&mut self, mut loaded: Box<LoadedDirectory>, cx: Cx<'_, '_>) -> Result<(), Halt> {
         let group = loaded.state.as_ref().map(|loaded| loaded.state.founders.group());
         if let Some((wanted, group)) = self.config.cluster.zip(group).filter(|(wanted, group)| wanted != group) {
             self.rivals.retire(Some(group), cx);
@@ -372,10 +366,16 @@ impl ReplicatedLog {
         }
         // A fenced directory can still be read, backed up and recovered.
         self.rivals.load(loaded.fence.clone().filter(|_| self.config.new_group.is_none()), group)?;
-        if !self.places.load(loaded.place.as_ref()) || self.config.new_group.is_some() {
-            return self.make(loaded, cx);
+        let end = loaded.recovered.as_ref().map(|log| log.end).unwrap_or_default();
+        let witness = self.peers.witness_mut();
+        *witness = Witness::new(std::mem::take(&mut loaded.witness), end, &self.config);
+        let is_restored = loaded.state.is_some() && self.config.is_restored.load(Ordering::Relaxed);
+        if is_restored && is_alone(&loaded) {
+            return Err(Halt::Disabled(RESTORED_ALONE.into()));
         }
-        let probation = Probation::new(loaded, self.config.copy_wait, cx);
+        let Some(doubt) = witness.doubt().max(is_restored.then_some(Doubt::Restored)) else { return self.make(loaded, cx) };
+        witness.raise_doubt(doubt, cx);
+        let probation = Probation::new(loaded, self.config.copy_wait, witness, cx);
         self.rivals.hold_copy(probation.members(), cx);
         self.phase = Phase::Proving(Box::new(probation));
         Ok(())
@@ -384,19 +384,15 @@ impl ReplicatedLog {
     /// Ends the wait of a copy, if its peers have told enough.
     fn release_copy(&mut self, cx: Cx<'_, '_>) -> Result<(), Halt> {
         let Phase::Proving(probation) = &mut self.phase else { return Ok(()) };
-        probation.release(cx)?.map_or(Ok(()), |loaded| self.make(loaded, cx))
+        probation.release(self.peers.witness_mut(), cx)?.map_or(Ok(()), |loaded| self.make(loaded, cx))
     }
 
     /// Writes the small files that the directory lacks, and then runs its replica.
-    fn make(&mut self, mut loaded: Box<LoadedDirectory>, cx: Cx<'_, '_>) -> Result<(), Halt> {
+    fn make(&mut self, loaded: Box<LoadedDirectory>, cx: Cx<'_, '_>) -> Result<(), Halt> {
         let id = loaded.replica.unwrap_or_else(|| cx.rng().u64(1..));
         let extent = loaded.extent.unwrap_or(Extent::new(id, None));
         if !extent.needs_creation() {
             return self.run(id, *loaded, cx);
-        }
-        // After a crash, the new extent would look like a copy. That is the lesser harm if moves would be forgotten.
-        if loaded.place.take_if(|file| file.moves.is_empty()).is_some() {
-            cx.disk(DiskOp::Remove { name: PLACE.into() });
         }
         // Files that exist are written again, because their earlier sync may have failed. No data depends on them yet.
         if loaded.recovered.is_none() {
@@ -412,7 +408,8 @@ impl ReplicatedLog {
     }
 
     fn run(&mut self, id: u64, loaded: LoadedDirectory, cx: Cx<'_, '_>) -> Result<(), Halt> {
-        self.places.start(id, loaded.place.as_ref(), &mut self.peers, cx);
+        self.config.is_restored.store(false, Ordering::Relaxed);
+        self.peers.witness_mut().begin_run(id, cx);
         self.phase = Phase::Saving(Box::new(Replica::new(id, &self.config, loaded, &mut self.callers.reads, cx)?));
         self.start_if_saved(cx)
     }
@@ -495,18 +492,23 @@ impl ReplicatedLog {
                 }
             }
             (LogMessage::Standing(group, theirs), Phase::Running(replica)) => {
+                let witness = self.peers.witness_mut();
+                if replica.group() == Some(group) {
+                    witness.hear(from.node, body, cx);
+                }
                 if let Some(own) = replica.standing(group).filter(|_| theirs.is_copy) {
-                    let own = Standing { moves: self.peers.own_moves().clone(), ..own };
-                    cx.send(To::Incarnation(from), Lane::Control, &Message(LogMessage::Standing(group, own)));
+                    let own = Standing { moves: [(own.replica, witness.epoch())].into(), ..own };
+                    let body = witness.testimony_for(from.node, theirs.replica);
+                    cx.send_with(To::Incarnation(from), Lane::Control, &Message(LogMessage::Standing(group, own)), &body);
                 }
             }
             (LogMessage::HelloRequest, _) => self.peers.greet(from, cx),
             (message, Phase::Proving(probation)) => {
-                probation.receive(from.node, message, cx);
+                probation.receive(from.node, message, body, self.peers.witness_mut(), cx);
                 self.release_copy(cx)?;
             }
             (message, Phase::Running(replica)) => {
-                self.junk += u64::from(!replica.receive(from, message, body, &self.peers, &self.callers.reads, cx));
+                self.junk += u64::from(!replica.receive(from, message, body, &mut self.peers, &self.callers.reads, cx));
             }
             // A replica that is removed while it joins may be added again, by a request that it has sent before it knew.
             // The leader would then count on a replica that never answers.
@@ -559,7 +561,7 @@ impl ReplicatedLog {
         match &self.phase {
             Phase::Running(replica) => replica.status(),
             Phase::Disabled(why) => ReplicaStatus { unusable: Some(why.clone()), ..ReplicaStatus::default() },
-            Phase::Proving(probation) => ReplicaStatus { unusable: probation.cause(), ..ReplicaStatus::default() },
+            Phase::Proving(probation) => ReplicaStatus { unusable: probation.cause(self.peers.witness()), ..ReplicaStatus::default() },
             _ => ReplicaStatus::default(),
         }
     }
@@ -689,7 +691,7 @@ impl NetComponent for ReplicatedLog {
         match &self.phase {
             Phase::Running(replica) => replica.inspect(&self.callers.reads, into),
             Phase::Disabled(why) => into.row("disabled", why),
-            Phase::Proving(_) => into.row("role", "a copy: waits for the other voters"),
+            Phase::Proving(_) => into.row("role", "its directory is in doubt: waits for the other voters"),
             _ => into.row("role", "reads its log"),
         }
         into.row("leader", status.leader.map_or("none".to_string(), |node| node.to_string()));

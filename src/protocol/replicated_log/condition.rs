@@ -1,5 +1,6 @@
 //! Builds the proof of a running replica. The overview itself sees whether a majority has a leader.
 
+use super::config::Config;
 use super::catch_ups::CatchUps;
 use super::message::Room;
 use super::persist_queue::PersistQueue;
@@ -7,11 +8,13 @@ use super::pulse::Pulse;
 use super::scrubber::Scrubber;
 use super::snapshots::Snapshots;
 use super::state::ReplicatedState;
+use super::{DAMAGED, NAME};
 use crate::component::Proof;
+use crate::words::size;
 
 /// Returns the worst finding about a replica whose disk has this `room`.
 pub(super) fn proof(
-    room: Room,
+    (room, config): (Room, &Config),
     log: &PersistQueue,
     snapshots: &Snapshots,
     scrubber: &Scrubber,
@@ -20,7 +23,11 @@ pub(super) fn proof(
     state: Option<&ReplicatedState>,
 ) -> Proof {
     if room == Room::None || log.lacks_room() {
-        Proof::fails(Proof::LOG, "the disk is full", "Delete data, or enlarge the disk.")
+        let next_step = match config.files.as_ref().map_or(0, |files| files.bytes_in(DAMAGED)) {
+            0 => "Delete data, or enlarge the disk.".into(),
+            bytes => format!("Delete data or the {} of old logs in {NAME}/{DAMAGED}, or enlarge the disk.", size(bytes)),
+        };
+        Proof::fails(Proof::LOG, "the disk is full", &next_step)
     } else if log.is_stalled() {
         Proof::fails(Proof::LOG, "a write has waited for 10 s", "Check the disk.")
     } else if let Some(fault) = pulse.fault() {

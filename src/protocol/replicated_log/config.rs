@@ -1,11 +1,12 @@
 //! Settings of a replica.
 
 use super::level::{LEVEL_MAX, LEVEL_MIN, Limits};
-use super::place::PlaceFinder;
 use super::state_machine::StateMachine;
+use super::witness_file::FileFacts;
 use crate::id::Kind;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 /// The state machines of a group, by the channel of their commands. All replicas need equal machines.
@@ -46,8 +47,10 @@ pub struct Config {
     /// How long a lone replica without a write waits at its start, so that a group that misses it can reach it. A replica
     /// also waits so long before it founds a group in several zones.
     pub claim_wait: Duration,
-    /// Tells a copy of the directory from the original. Without it, no copy is noticed.
-    pub place: Option<PlaceFinder>,
+    /// Facts about the real files. Without their creation times, only the peers notice an older copy of the directory.
+    pub files: Option<Arc<dyn FileFacts>>,
+    /// Whether the operator has said that the directory was restored. The replica clears this once it may run.
+    pub is_restored: Arc<AtomicBool>,
     /// How long copies wait for a peer that is no copy, because their originals may have got further peers since.
     pub copy_wait: Duration,
     /// Makes the replica the only member of a new group, with the data in its directory.
@@ -106,7 +109,8 @@ impl Default for Config {
             zone: None,
             cluster: None,
             claim_wait: Duration::ZERO,
-            place: None,
+            files: None,
+            is_restored: Arc::default(),
             copy_wait: Duration::ZERO,
             new_group: None,
             keeps_limits: false,
@@ -197,4 +201,12 @@ pub enum Mutant {
     NoBallast,
     /// The files that an interrupted compaction has left stay.
     LeftoversKept,
+    /// A replica does not check the marks that its peers return.
+    MarksIgnored,
+    /// The marks of the peers stay in memory.
+    MarksNotStored,
+    /// A starting replica votes before its peers have returned their marks.
+    VotesBeforeWitnesses,
+    /// A replica stops as soon as it learns that its removal is committed.
+    RemovalAppliedEarly,
 }

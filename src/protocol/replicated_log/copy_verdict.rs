@@ -1,16 +1,18 @@
-//! Decides whether a copy of a member's directory goes on, from the [`Standing`] of each replica that answers.
+//! Decides what becomes of a directory in doubt, here called a *copy*, from the [`Standing`] of each replica that answers.
 //!
-//! | the voters that are no copies | the copy |
+//! Nothing is decided until all voters have answered, or a majority that is in no doubt. Then the first row that holds applies:
+//!
+//! | the voters that have answered | the copy |
 //! |---|---|
-//! | are a majority | is replaced like a [damaged](super::repair) replica, unless its node was removed |
-//! | are fewer, and all voters have answered | goes on if it has the newest log, or if it is among the newest copies that complete a majority |
+//! | each hold a mark of it that fits, and only its creation times are new | is confirmed, and goes on as it is |
+//! | include a majority that is in no doubt | is replaced like a [damaged](super::repair) replica, unless its node was removed |
+//! | are all voters | goes on if it has the newest log, or if it is among the newest copies that complete a majority |
 //!
-//! In the second row, each majority that can form includes the newest log, so an election keeps all that any voter holds.
+//! In the last row, each majority that can form includes the newest log, so an election keeps all that any voter holds.
 //! The other copies wait, and are replaced once the cluster runs.
 
 use super::members::ConfChange;
 use super::message::Standing;
-use super::moves::is_outdated;
 use super::state::{ReplicatedState, read_change};
 use super::wire::{EntryKind, WireEntry};
 use crate::id::NodeId;
@@ -20,6 +22,7 @@ use std::collections::BTreeSet;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Verdict {
     Wait,
+    Confirmed,
     GoOn,
     Replace,
     Removed,
@@ -65,22 +68,25 @@ impl Standing {
     }
 }
 
-/// Judges the copy `own` on the node `me` by the standings of the replicas that are connected.
-pub(super) fn judge(me: NodeId, own: &Standing, others: &[&Standing]) -> Verdict {
-    let told = || others.iter().copied().chain([own]);
-    // An original whose copy has gone on may lack as much as this copy, and does not know it.
-    let is_witness =
-        |it: &&Standing| -> bool { it.is_copy || !told().any(|by| is_outdated(it.replica, &it.moves, &by.moves)) };
-    let all = || told().filter(is_witness);
+/// Judges the copy `own` on the node `me` by the standings of the replicas that are connected. `confirms` tells whether a
+/// replica has shown that the copy is not older than its original.
+pub(super) fn judge(me: NodeId, own: &Standing, others: &[&Standing], confirms: impl Fn(u64) -> bool) -> Verdict {
+    let all = || others.iter().copied().chain([own]);
     let answer = |replica: &u64| -> Option<&Standing> { all().find(|it| it.replica == *replica) };
     // An older log may list too few voters.
     let newest: &Standing = all().max_by_key(|it| (it.end, it.commit)).unwrap_or(own);
     let voters: Vec<&Standing> = newest.voters.iter().filter_map(answer).collect();
-    if newest.is_majority(voters.iter().filter(|it| !it.is_copy).count()) {
-        return if newest.members.values().any(|node| *node == me) { Verdict::Replace } else { Verdict::Removed };
-    }
+    let has_majority: bool = newest.is_majority(voters.iter().filter(|it| !it.is_copy).count());
     // A promotion may be committed, although no answer says so. The new voter can then hold the only newer log.
     let is_complete: bool = newest.voters.iter().chain(&newest.coming).all(|replica| answer(replica).is_some());
+    let witnesses = || voters.iter().map(|it| it.replica).filter(|replica| *replica != own.replica);
+    let is_member: bool = newest.members.contains_key(&own.replica) && !newest.leaving.contains(&own.replica);
+    if (has_majority || is_complete) && is_member && witnesses().count() > 0 && witnesses().all(confirms) {
+        return Verdict::Confirmed;
+    }
+    if has_majority {
+        return if newest.members.values().any(|node| *node == me) { Verdict::Replace } else { Verdict::Removed };
+    }
     // With an older list of voters, a copy could count a majority of its own. One that is being replaced would soon stop.
     let may_fill = |it: &Standing| -> bool {
         it.end == newest.end || it.voters == newest.voters && !newest.leaving.contains(&it.replica)
@@ -101,7 +107,7 @@ mod tests {
     }
 
     fn verdict(own: &Standing, others: &[&Standing]) -> Verdict {
-        judge(NodeId(own.replica), own, others)
+        judge(NodeId(own.replica), own, others, |_| false)
     }
 
     #[test]
@@ -134,12 +140,13 @@ mod tests {
     }
 
     #[test]
-    fn an_original_whose_copy_has_gone_on_is_no_witness() {
-        let (own, mut second, mut third) = (voter(1, true, 9, 3), voter(2, false, 7, 3), voter(3, true, 9, 3));
-        third.moves.insert(2, 40);
-        assert_eq!(verdict(&own, &[&second, &third]), Verdict::Wait);
-        second.moves.insert(2, 40);
-        assert_eq!(verdict(&own, &[&second, &third]), Verdict::GoOn);
+    fn a_copy_keeps_its_log_if_all_voters_or_a_sound_majority_answer_and_each_confirms_it() {
+        let (own, others) = (voter(1, true, 7, 5), [2, 3, 4, 5].map(|replica| voter(replica, false, 9, 5)));
+        let verdict = |answers: usize, without_mark: u64| {
+            judge(NodeId(1), &own, &Vec::from_iter(&others[..answers]), |replica| replica != without_mark)
+        };
+        assert_eq!([verdict(2, 0), verdict(3, 0)], [Verdict::Wait, Verdict::Confirmed]);
+        assert_eq!([verdict(3, 4), verdict(4, 5)], [Verdict::Replace; 2]);
     }
 
     #[test]

@@ -7,11 +7,11 @@ use super::level::{Limits, Rules, difference};
 use super::level_status::NodeVersion;
 use super::members::{GroupMember, HelloBody, InitialMembers, ReplicaHello};
 use super::message::{LogMessage, Message};
-use super::moves::{Moves, is_outdated};
 use super::names::Names;
 use super::reconfiguration::ReconfigRequest;
 use super::signal::Host;
 use super::state::ReplicatedState;
+use super::witness::Witness;
 use crate::component::{Context, Lane, PeerRole, StartInfo, To, Zones};
 use crate::id::{Incarnation, NodeId};
 use std::collections::BTreeMap;
@@ -40,14 +40,12 @@ pub(super) struct Group {
     limit_names: Vec<String>,
     own_zone: Option<String>,
     zones: Zones,
-    moves: Moves,
+    witness: Witness,
     own: Option<(ReplicaHello, HelloBody)>,
     /// The hellos of the peers whose version fits.
     hellos: BTreeMap<NodeId, ReplicaHello>,
     /// What all peers that have sent a hello tell about their programs.
     programs: BTreeMap<NodeId, HelloBody>,
-    /// The replica and the group of each peer that has named both.
-    claimed: BTreeMap<NodeId, (u64, u64)>,
     /// The incarnation that runs each replica, according to its hello.
     incarnations: BTreeMap<u64, Incarnation>,
     #[cfg(feature = "lab")]
@@ -122,30 +120,21 @@ impl Group {
         let hello = ReplicaHello { version: VERSION, replica, founders: state.map(|state| state.founders.clone()) };
         let first_rules = state.map(|state| state.first_rules().clone());
         let (level_max, settings, limit_names) = (self.level_max, self.settings.clone(), self.limit_names.clone());
-        let (zone, moves) = (self.own_zone.clone(), self.moves.clone());
-        (
-            hello,
-            HelloBody { version: PROGRAM.into(), level_max, level, first_rules, settings, limit_names, zone, moves },
-        )
+        let zone = self.own_zone.clone();
+        (hello, HelloBody { version: PROGRAM.into(), level_max, level, first_rules, settings, limit_names, zone })
     }
 
-    pub(super) fn own_moves(&self) -> &Moves {
-        &self.moves
+    pub(super) fn witness(&self) -> &Witness {
+        &self.witness
     }
 
-    /// Sets the moves that the next hellos tell, and shuts out the peers that they show to be outdated.
-    pub(super) fn set_moves(&mut self, moves: Moves) {
-        self.own.iter_mut().for_each(|(_, body)| body.moves = moves.clone());
-        self.moves = moves;
-        let outdated: Vec<NodeId> =
-            self.hellos.keys().copied().filter(|node| self.other_side(*node).is_some()).collect();
-        outdated.into_iter().for_each(|node| _ = self.shut_out(node));
+    pub(super) fn witness_mut(&mut self) -> &mut Witness {
+        &mut self.witness
     }
 
-    /// Lists the moves that the members of `group` have told.
-    pub(super) fn told_moves(&self, group: u64) -> impl Iterator<Item = (u64, u64)> {
-        let members = self.hellos.iter().filter(move |(_, hello)| hello.group() == Some(group));
-        members.filter_map(|(node, _)| self.body(*node)).flat_map(|body| body.moves.clone())
+    /// Returns whether each of these nodes has returned its mark of this replica, or holds no log that could have one.
+    pub(super) fn have_testified(&self, mut nodes: impl Iterator<Item = NodeId>) -> bool {
+        nodes.all(|node| self.witness.has_answered(node) || self.hello(node).is_some_and(|it| it.founders.is_none()))
     }
 
     /// Notes that a copy looks for this node in `group`. It sends no hello, but its group exists.
@@ -161,7 +150,7 @@ impl Group {
         for peer in cx.members().possible_voters() {
             let group = self.hello(peer.node).and_then(ReplicaHello::group);
             if let Some(group) = group.filter(|group| wanted.is_none_or(|wanted| wanted == *group)) {
-                send_hello(&hello, peer, cx);
+                send_hello(&hello, 0, peer, cx);
                 cx.send(To::Incarnation(peer), Lane::Control, &Message(LogMessage::Wish(group, join)));
             }
         }
@@ -173,7 +162,7 @@ impl Group {
             return;
         }
         if let Some(own) = &self.own {
-            send_hello(own, peer, cx);
+            send_hello(own, self.witness.epoch(), peer, cx);
         }
     }
 
@@ -201,15 +190,13 @@ impl Group {
                 HelloBody { version: "0.1.0".into(), level_max: 1, level: 1, ..HelloBody::default() }
             }
             (VERSION | VERSION_AT_LEVEL_1, Ok((body, rest))) => {
-                let ((limit_names, zone), rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-                HelloBody { limit_names, zone, moves: postcard::from_bytes(rest).unwrap_or_default(), ..body }
+                let ((limit_names, zone), _) = postcard::take_from_bytes(rest).unwrap_or_default();
+                HelloBody { limit_names, zone, ..body }
             }
             _ => return false,
         };
         self.shut_out(from.node);
         self.programs.insert(from.node, program);
-        self.claimed.remove(&from.node);
-        self.claimed.extend(hello.group().map(|group| (from.node, (hello.replica, group))));
         let is_unwanted = self.wanted.zip(hello.group()).is_some_and(|(wanted, group)| wanted != group);
         if self.misfit(from.node).is_none() && !is_unwanted {
             let group = hello.group().filter(|_| self.has_named_no_group);
@@ -223,7 +210,7 @@ impl Group {
     /// Forgets a peer that has ended, and returns its replica.
     pub(super) fn forget(&mut self, node: NodeId) -> Option<u64> {
         self.programs.remove(&node);
-        self.claimed.remove(&node);
+        self.witness.forget(node);
         self.shut_out(node)
     }
 
@@ -255,7 +242,11 @@ impl Group {
     /// Sends a message to a replica, if its hello is known.
     pub(super) fn tell(&self, replica: u64, message: LogMessage, cx: &mut Context<'_, impl Host>) {
         if let Some(peer) = self.incarnation(replica) {
-            cx.send(To::Incarnation(peer), Lane::Control, &Message(message));
+            let body = match message {
+                LogMessage::Position(..) => self.witness.testimony_for(peer.node, replica),
+                _ => Vec::new(),
+            };
+            cx.send_with(To::Incarnation(peer), Lane::Control, &Message(message), &body);
         }
     }
 
@@ -507,39 +498,18 @@ impl Group {
             Some(format!(
                 "runs version {version}, but the cluster has level {level}: restart it with version {PROGRAM}"
             ))
-        } else if theirs > self.level_max {
-            Some(format!("has level {theirs}: restart {} with version {version}", self.own_name))
         } else {
-            self.other_side(node)
-        }
-    }
-
-    /// Returns why a move separates a peer from this replica: see [`super::place_keeper`].
-    fn other_side(&self, node: NodeId) -> Option<String> {
-        let ((own, _), (replica, group), theirs) =
-            (self.own.as_ref()?, self.claimed.get(&node)?, &self.body(node)?.moves);
-        if own.group() != Some(*group) {
-            None
-        } else if is_outdated(own.replica, &self.moves, theirs) {
-            Some(format!(
-                "has met a copy of the directory of {} that has taken its place, and is ignored: stop either the \
-                 copies or the originals, whichever lack the newest writes",
-                self.own_name
-            ))
-        } else {
-            is_outdated(*replica, theirs, &self.moves).then(|| {
-                "runs with a directory whose copy has taken its place, and is ignored: stop either the copies or the \
-                 originals, whichever lack the newest writes"
-                    .into()
-            })
+            (theirs > self.level_max)
+                .then(|| format!("has level {theirs}: restart {} with version {version}", self.own_name))
         }
     }
 }
 
-fn send_hello((hello, body): &(ReplicaHello, HelloBody), peer: Incarnation, cx: &mut Context<'_, impl Host>) {
+fn send_hello((hello, body): &(ReplicaHello, HelloBody), epoch: u64, peer: Incarnation, cx: &mut Context<'_, impl Host>) {
     let mut bytes: Vec<u8> = postcard::to_vec(&(body, &body.limit_names, &body.zone)).unwrap_or_default();
-    if !body.moves.is_empty() {
-        bytes.extend(postcard::to_vec(&body.moves).unwrap_or_default());
+    // A peer of version 0.3.0 ignores a replica that tells a lower epoch than before.
+    if epoch > 0 {
+        bytes.extend(postcard::to_vec(&BTreeMap::from([(hello.replica, epoch)])).unwrap_or_default());
     }
     cx.send_with(To::Incarnation(peer), Lane::Control, &Message(LogMessage::Hello(hello.clone())), &bytes);
 }

@@ -89,6 +89,16 @@ impl Histories {
         }
     }
 
+    /// Makes the next round report to all peers.
+    pub(super) fn repeat_report(&mut self) {
+        self.reported = None;
+    }
+
+    /// Returns whether `replica` has reported that it has applied the entry at `index`.
+    pub(super) fn has_applied(&self, replica: u64, index: u64) -> bool {
+        self.positions.get(&replica).is_some_and(|it| it.state.map_or(it.commit, |(applied, _)| applied) >= index)
+    }
+
     /// Records a peer's report for the next comparison.
     pub(super) fn record(&mut self, replica: u64, position: Position) {
         self.positions.insert(replica, position);

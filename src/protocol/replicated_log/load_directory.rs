@@ -1,7 +1,7 @@
 //! Loads a replica from its data directory, one file at a time.
 //!
 //! ```text
-//!   FORMAT -> LIMITS -> NAMES -> FENCE -> PLACE -> IDENTITY -> EXTENT
+//!   FORMAT -> LIMITS -> NAMES -> FENCE -> IDENTITY -> WITNESS -> EXTENT
 //!     -> list log, snapshot -> snapshots -> headers -> segments
 //! ```
 //!
@@ -15,7 +15,7 @@ use super::folder_marks::{FORMAT, FolderMarks, LIMITS, format_level};
 use super::identity::{IDENTITY, read_identity};
 use super::loaded_state::LoadedState;
 use super::names::{NAMES, Names};
-use super::place::{PLACE, PlaceFile};
+use super::old_data::place::{PLACE, read_place};
 use super::read_errors::{ReadErrors, Reading};
 use super::recovery::{HEADER_BYTES, RecoveredLog, Recovery};
 use super::rivals::{ClusterFence, FENCE};
@@ -24,6 +24,7 @@ use super::snapshot::{Decoder, is_newer};
 use super::snapshot_meta::SnapshotMeta;
 use super::state::SnapshotContent;
 use super::state_machine::LogId;
+use super::witness_file::{Record, WITNESS};
 use super::{MOVE_ASIDE, wal};
 use crate::component::{DiskDone, DiskOp};
 use crate::id::NodeId;
@@ -59,7 +60,7 @@ pub(super) struct DirectoryLoader {
     marks: FolderMarks,
     names: Names,
     fence: Option<ClusterFence>,
-    place: Option<PlaceFile>,
+    witness: Option<Record>,
     replica: Option<u64>,
     /// The first bytes of each segment.
     starts: BTreeMap<u64, wal::SegmentBytes>,
@@ -89,8 +90,9 @@ enum LoadStep {
     Limits,
     Names,
     Fence,
-    Place,
     Identity,
+    Witness,
+    Place,
     Extent,
     ExtentSync,
     Logs,
@@ -163,8 +165,7 @@ pub(super) struct LoadedDirectory {
     pub(super) marks: FolderMarks,
     pub(super) names: Names,
     pub(super) fence: Option<ClusterFence>,
-    /// Where it was at its last start.
-    pub(super) place: Option<PlaceFile>,
+    pub(super) witness: Record,
     /// See [`Damage::files`].
     files: Vec<String>,
 }
@@ -192,7 +193,7 @@ impl DirectoryLoader {
             marks: FolderMarks::default(),
             names: Names::default(),
             fence: None,
-            place: None,
+            witness: None,
             replica: None,
             starts: BTreeMap::new(),
             segments: Segments::Unread,
@@ -278,17 +279,26 @@ impl DirectoryLoader {
                          changed): copy that file from another node, or delete it to serve this data"
                     ));
                 }
-                match self.config.place {
-                    Some(_) => (LoadStep::Place, read(PLACE.into(), 0)),
-                    None => (LoadStep::Identity, read(IDENTITY.into(), 0)),
-                }
-            }
-            LoadStep::Place => {
-                self.place = bytes.as_deref().map(PlaceFile::read);
                 (LoadStep::Identity, read(IDENTITY.into(), 0))
             }
             LoadStep::Identity => {
                 bytes.map_or(Ok(()), |bytes| self.identity(&bytes))?;
+                (LoadStep::Witness, read(WITNESS.into(), 0))
+            }
+            LoadStep::Witness => {
+                let created = self.config.files.as_ref().and_then(|files| files.created(WITNESS));
+                let record = bytes.and_then(|bytes| Record::read(&bytes, created));
+                // After a repair, the file is still that of the replaced replica.
+                self.witness = record.filter(|record| Some(record.replica) == self.replica);
+                match self.witness {
+                    None if self.config.files.is_some() => (LoadStep::Place, read(PLACE.into(), 0)),
+                    _ => (LoadStep::Extent, read(EXTENT.into(), 0)),
+                }
+            }
+            LoadStep::Place => {
+                if let (Some(bytes), Some(replica), Some(files)) = (bytes, self.replica, &self.config.files) {
+                    self.witness = Some(read_place(&bytes, replica, &**files));
+                }
                 (LoadStep::Extent, read(EXTENT.into(), 0))
             }
             LoadStep::Extent => {
@@ -489,10 +499,11 @@ impl DirectoryLoader {
             _ => Some(RecoveredLog { snapshot: metas.drain(..).next(), ..RecoveredLog::empty() }),
         };
         self.restore(recovered.as_ref().and_then(|log| log.snapshot.as_ref()))?;
+        let witness = self.witness.take().filter(|_| self.replica.is_some());
         Ok(LoadAction::Loaded(Box::new(LoadedDirectory {
             replica: self.replica,
             files: self.own_files(),
-            place: self.place.take(),
+            witness: Record { replica: self.replica.unwrap_or(0), ..witness.unwrap_or_default() },
             extent: self.own_extent(),
             damage: self.damage.take(),
             recovered,
@@ -543,7 +554,7 @@ impl DirectoryLoader {
     fn own_files(&self) -> Vec<String> {
         let segments = self.starts.keys().copied().map(wal::name);
         let snapshots = self.snapshots.iter().copied().map(snapshot_name);
-        segments.chain(snapshots).chain(self.place.as_ref().map(|_| PLACE.into())).collect()
+        segments.chain(snapshots).chain([PLACE.into()]).collect()
     }
 
     /// Reads the file `IDENTITY`, or returns why this node cannot use the directory.

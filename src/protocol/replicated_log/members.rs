@@ -6,7 +6,6 @@
 
 use super::level::{Limits, Rules};
 use super::mix::mix;
-use super::moves::Moves;
 use super::snapshot_meta::{GroupConfig, SnapshotMeta};
 use crate::id::NodeId;
 use crate::protocol::membership::{MemberSet, VoterEntry, VoterSet};
@@ -169,9 +168,6 @@ pub(super) struct HelloBody {
     /// It follows those names.
     #[serde(skip)]
     pub(super) zone: Option<String>,
-    /// They follow the zone, unless there are none.
-    #[serde(skip)]
-    pub(super) moves: Moves,
 }
 
 impl ReplicaHello {

@@ -2,7 +2,6 @@
 
 use super::cluster_time::ClockReading;
 use super::members::{GroupMember, ReplicaHello};
-use super::moves::Moves;
 use super::reconfiguration::ReconfigRequest;
 use super::wire::{Fingerprint, WireMessage};
 use crate::component::ClusterClaim;
@@ -29,8 +28,10 @@ use std::collections::{BTreeMap, BTreeSet};
 ///   AskDate                ->  <-  Date       to each voter, every few seconds
 ///   Claim(..)              -><-               after each change, also between different groups
 ///   Room(..)               ->                 after each change, and while the disk lacks room
-///   Standing(..)           ->  <-  Standing   from a copy of a directory, until it is judged
+///   Standing(..)           ->  <-  Standing   from a directory in doubt, until it is judged
 /// ```
+///
+/// The bodies of `Engine`, `Position` and `Standing` carry marks: see [`super::witness`].
 #[derive(Serialize, Deserialize)]
 pub struct Message(pub(super) LogMessage);
 
@@ -87,7 +88,8 @@ pub(super) struct Standing {
     /// The replicas that its later entries promote, and those that they remove.
     pub(super) coming: BTreeSet<u64>,
     pub(super) leaving: BTreeSet<u64>,
-    pub(super) moves: Moves,
+    /// The [epoch](super::lineage::Lineage::begin_epoch) of each replica, as far as the sender tells it.
+    pub(super) moves: BTreeMap<u64, u64>,
 }
 
 /// The end of a replica's history. See [`super::histories`].

@@ -49,7 +49,7 @@
 //! | `load_directory` `identity` `loaded_state` `first_writes` | reading the directory at the start, and the first writes |
 //! | `group` `members` | hellos; founding and joining |
 //! | `rivals` | two clusters in one place |
-//! | `place` `place_keeper` `place_stamp` `moves` `probation` `copy_verdict` | copies of a directory: noticing one, and what becomes of it |
+//! | `witness` `lineage` `witness_file` `probation` `copy_verdict` | a directory that was rolled back or copied: noticing it, and what becomes of it |
 //! | `cluster_time` `dates` | the date on which the voters agree, and the calls that need it |
 //! | `attendance` `roll_call` `member_events` `names` | silent members; who answers now; events about the members; their names |
 //! | `new_group` `state_image` | recovery from one directory; backups |
@@ -69,7 +69,7 @@
 //! | `turn` | pauses in long work, so that heartbeats go out in time |
 //! | `histories` `state_hashes` | comparison of the replicas |
 //! | `level` `level_status` `folder_marks` | versions, the cluster level, and limits |
-//! | `old_data` | replaying a log of the first release |
+//! | `old_data` | replaying a log of the first release; the file `PLACE` of version 0.3.0 |
 //! | `level_raise` `automatic_raise` `upgrade` | raising the level: the steps; for an old cluster; on request |
 //! | `message` `wire` `entry` | wire formats |
 //!
@@ -112,13 +112,13 @@ mod leftovers;
 mod level;
 mod level_raise;
 mod level_status;
+mod lineage;
 mod load_directory;
 mod loaded_state;
 mod member_events;
 mod members;
 mod message;
 mod mix;
-mod moves;
 mod names;
 mod new_group;
 mod old_data;
@@ -126,9 +126,6 @@ mod outcomes;
 mod pace;
 mod persist_queue;
 mod pieces;
-mod place;
-mod place_keeper;
-mod place_stamp;
 mod probation;
 mod proposal_batcher;
 mod proposals;
@@ -162,6 +159,8 @@ mod upgrade;
 mod visit;
 mod wal;
 mod wire;
+mod witness;
+mod witness_file;
 
 pub use calls::{
     CompactLog, Consistency, LevelRequest, LogFigures, Propose, ProposeDated, Query, ReadChannels, ReadDate,
@@ -189,7 +188,6 @@ pub use message::{Message, ProposalReply, QueryReply, ReplicaStatus};
 pub(crate) use outcomes::KEYED_TIMEOUT_MAX;
 pub use outcomes::{KEY_BYTES_MAX, KEYS_MAX, NumberedKeys};
 pub use pieces::Pieces;
-pub use place::{PLACE, Place, PlaceFinder, vouch_for};
 pub use rivals::{ClusterFence, FENCE};
 pub use signal::Timer;
 pub use state_image::{ImageHead, ImageReader, StateImage};
@@ -197,6 +195,7 @@ pub use state_machine::{
     Allowance, LogId, MachineReader, QueryJob, QueryOutcome, SnapshotWork, StateMachine, read_items,
 };
 pub use visit::Visit;
+pub use witness_file::{FileFacts, WITNESS, vouch_for};
 
 /// The component's name.
 pub const NAME: &str = "replicated_log";

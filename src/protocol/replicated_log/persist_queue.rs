@@ -126,15 +126,16 @@ impl PersistQueue {
         self.wal.segments()
     }
 
-    /// Counts a tick, and returns how many ticks a write takes at present.
-    pub(super) fn tick(&mut self, cx: &mut Context<'_, impl Host>) -> u32 {
-        let (present, last) = &mut self.write_ticks;
-        *present = present.saturating_add(u32::from(self.wal.wanted() > self.wal.durable()));
-        let write_ticks = (*present).max(*last);
-        if let Some(sync) = self.extent.tick(write_ticks) {
+    pub(super) fn tick(&mut self, cx: &mut Context<'_, impl Host>) {
+        self.write_ticks.0 = self.write_ticks.0.saturating_add(u32::from(self.wal.wanted() > self.wal.durable()));
+        if let Some(sync) = self.extent.tick(self.write_ticks()) {
             cx.disk(sync);
         }
-        write_ticks
+    }
+
+    /// Returns how many ticks a write takes at present.
+    pub(super) fn write_ticks(&self) -> u32 {
+        self.write_ticks.0.max(self.write_ticks.1)
     }
 
     /// Returns whether a write waits for room.

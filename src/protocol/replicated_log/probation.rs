@@ -1,5 +1,5 @@
-//! A directory at another [place](super::place) is a *copy*. Its original may have voted or stored entries since, so its
-//! replica takes no part until the other voters have told their [`Standing`].
+//! A directory in [`Doubt`] may lack votes or entries that its replica has acknowledged. So the replica takes no part in
+//! Raft until the other voters have told their [`Standing`].
 //!
 //! The [`Verdict`] can change until a replacement is committed, because other directories can move meanwhile.
 
@@ -9,6 +9,8 @@ use super::load_directory::LoadedDirectory;
 use super::message::{LogMessage, Message, Standing};
 use super::repair::Repair;
 use super::signal::{Halt, Host};
+use super::witness::Witness;
+use super::witness_file::Doubt;
 use crate::component::{Context, DiskDone, Lane, To};
 use crate::id::NodeId;
 use crate::time::Time;
@@ -18,11 +20,12 @@ use std::time::Duration;
 
 /// A cluster that has moved as a whole needs a few seconds, which is no news.
 const QUIET_TIME: Duration = Duration::from_secs(5);
-/// The start of each text about a copy.
-const MAY_BE_A_COPY: &str =
-    "its directory may be a copy, because its files or its machine have changed since the last start";
+/// Why the only member refuses to run with a restored directory.
+pub(super) const RESTORED_ALONE: &str = "its directory was restored, and no other member holds the later writes (nothing \
+                                         was changed). So that no revision is given out twice, stop the node, run \
+                                         `nodewright cluster recover`, and start it without --restored";
 
-/// A copy that waits for its [`Verdict`].
+/// A directory that waits for its [`Verdict`].
 pub(super) struct Probation {
     loaded: Box<LoadedDirectory>,
     /// Its group and its standing. `None` for an empty copy, which is always replaced.
@@ -36,44 +39,55 @@ pub(super) struct Probation {
 }
 
 /// Returns the group and the standing of a copy; `None` if it has never held a state.
-fn standing(loaded: &LoadedDirectory) -> Option<(u64, Standing)> {
+fn standing(loaded: &LoadedDirectory, epoch: u64) -> Option<(u64, Standing)> {
     let (log, state) = (loaded.recovered.as_ref()?, &loaded.state.as_ref()?.state);
     let meta = log.snapshot.as_ref()?;
     let end: (u64, u64) = log.entries.last().map_or((meta.term, meta.index), |entry| (entry.term, entry.index));
     let standing = Standing::new(loaded.replica?, state, &log.entries, end, log.hard.commit.max(meta.index));
-    let moves = loaded.place.as_ref()?.moves.clone();
+    let moves = [(standing.replica, epoch)].into();
     Some((state.founders.group(), Standing { is_copy: true, moves, ..standing }))
 }
 
+/// Returns whether a directory is that of the only member.
+pub(super) fn is_alone(loaded: &LoadedDirectory) -> bool {
+    standing(loaded, 0).is_some_and(|(_, own)| own.members.len() == 1)
+}
+
 impl Probation {
-    pub(super) fn new(loaded: Box<LoadedDirectory>, wait: Duration, cx: &mut Context<'_, impl Host>) -> Self {
-        let (own, repair) = (standing(&loaded), Repair::new(loaded.damage_of_copy(), cx));
+    pub(super) fn new(loaded: Box<LoadedDirectory>, wait: Duration, witness: &Witness, cx: &mut Context<'_, impl Host>) -> Self {
+        let (own, repair) = (standing(&loaded, witness.epoch()), Repair::new(loaded.damage_of_copy(), cx));
         Probation { loaded, own, answers: BTreeMap::new(), repair, began: cx.now(), wait, is_reported: false }
     }
 
     /// Repeats the question to the peers, and the request for a replacement while that is the verdict.
     pub(super) fn count_round(&mut self, round: u64, peers: &Group, cx: &mut Context<'_, impl Host>) {
-        if self.verdict(cx) == Verdict::Replace {
+        // The marks go first. A starting peer takes the hello of a new replica for an answer without one.
+        self.ask(peers.witness(), cx);
+        if self.verdict(peers.witness(), cx) == Verdict::Replace {
             self.repair.ask(round, peers, cx);
         }
-        self.ask(cx);
         if !self.is_reported && cx.now().since(self.began) >= QUIET_TIME {
             self.is_reported = true;
-            log::warn!(target: "nodewright::replicated_log", "{}: {}", cx.me(), self.cause().unwrap_or_default());
+            log::warn!(target: "nodewright::replicated_log", "{}: {}", cx.me(), self.cause(peers.witness()).unwrap_or_default());
         }
     }
 
     /// Tells all peers this copy's standing. Each running replica answers with its own standing.
-    fn ask(&self, cx: &mut Context<'_, impl Host>) {
+    fn ask(&self, witness: &Witness, cx: &mut Context<'_, impl Host>) {
         let Some((group, own)) = &self.own else { return };
         for peer in cx.members().possible_voters() {
-            cx.send(To::Incarnation(peer), Lane::Control, &Message(LogMessage::Standing(*group, own.clone())));
+            let listed = own.members.iter().find(|(_, node)| **node == peer.node).map(|(replica, _)| *replica);
+            let replica = self.answers.get(&peer.node).map(|answer| answer.replica).or(listed);
+            let body = witness.testimony_for(peer.node, replica.unwrap_or(0));
+            let standing = Message(LogMessage::Standing(*group, own.clone()));
+            cx.send_with(To::Incarnation(peer), Lane::Control, &standing, &body);
         }
     }
 
-    pub(super) fn receive(&mut self, from: NodeId, message: LogMessage, cx: &mut Context<'_, impl Host>) {
+    pub(super) fn receive(&mut self, from: NodeId, message: LogMessage, body: &[u8], witness: &mut Witness, cx: &mut Context<'_, impl Host>) {
         match (message, &self.own) {
             (LogMessage::Standing(of, theirs), Some((group, own))) if of == *group && theirs.replica != own.replica => {
+                witness.hear(from, body, cx);
                 self.answers.insert(from, theirs);
             }
             (LogMessage::Engine(group, message), _) => self.repair.addressed(group, message.to, cx),
@@ -96,14 +110,18 @@ impl Probation {
         self.answers.remove(&node);
     }
 
-    fn verdict(&self, cx: &Context<'_, impl Host>) -> Verdict {
+    fn verdict(&self, witness: &Witness, cx: &Context<'_, impl Host>) -> Verdict {
         let Some((_, own)) = &self.own else { return Verdict::Replace };
         let is_connected = |node: NodeId| -> bool { cx.members().get(node).is_some_and(|peer| peer.connected) };
         let others: Vec<&Standing> = self.answers.iter().filter(|it| is_connected(*it.0)).map(|it| it.1).collect();
         // Copies from before a growth agree with each other on too few voters, and do not dial the later ones.
         let may_miss_voters: bool = others.iter().all(|it| it.is_copy) && cx.now().since(self.began) < self.wait;
-        match judge(cx.me().node, own, &others) {
-            Verdict::GoOn if may_miss_voters => Verdict::Wait,
+        let confirms = |replica: u64| {
+            witness.doubt() == Some(Doubt::Copied)
+                && self.answers.iter().any(|(node, answer)| answer.replica == replica && witness.is_confirmed_by(*node))
+        };
+        match judge(cx.me().node, own, &others, confirms) {
+            Verdict::Confirmed | Verdict::GoOn if may_miss_voters => Verdict::Wait,
             verdict => verdict,
         }
     }
@@ -112,23 +130,25 @@ impl Probation {
     ///
     /// # Errors
     /// Its node was removed from the group.
-    pub(super) fn release(&mut self, cx: &mut Context<'_, impl Host>) -> Result<Option<Box<LoadedDirectory>>, Halt> {
-        match self.verdict(cx) {
-            _ if self.repair.uses_disk() => Ok(None),
-            Verdict::Wait | Verdict::Replace => Ok(None),
-            Verdict::Removed => Err(Halt::removed()),
-            Verdict::GoOn => {
-                // Otherwise the last copy of a moved cluster would meet a majority, and be replaced without need.
-                self.ask(cx);
-                // Its new number must be above those of other copies of this directory.
-                if let Some((replica, file)) = self.loaded.replica.zip(self.loaded.place.as_mut()) {
-                    let told = self.answers.values().map(|answer| &answer.moves).chain([&file.moves]);
-                    let highest: u64 = told.filter_map(|moves| moves.get(&replica).copied()).max().unwrap_or(0);
-                    file.moves.insert(replica, highest);
-                }
-                Ok(Some(std::mem::take(&mut self.loaded)))
-            }
+    pub(super) fn release(
+        &mut self,
+        witness: &mut Witness,
+        cx: &mut Context<'_, impl Host>,
+    ) -> Result<Option<Box<LoadedDirectory>>, Halt> {
+        let verdict = self.verdict(witness, cx);
+        match verdict {
+            _ if self.repair.uses_disk() => return Ok(None),
+            Verdict::Wait | Verdict::Replace => return Ok(None),
+            Verdict::Removed => return Err(Halt::removed()),
+            Verdict::Confirmed | Verdict::GoOn => {}
         }
+        // Otherwise the last copy of a moved cluster would meet a majority, and be replaced without need.
+        self.ask(witness, cx);
+        if verdict == Verdict::GoOn {
+            let told = self.answers.values().filter_map(|answer| answer.moves.get(&self.loaded.replica?).copied());
+            witness.accept_loss(told.max().unwrap_or(0), cx);
+        }
+        Ok(Some(std::mem::take(&mut self.loaded)))
     }
 
     /// Lists the nodes that this copy takes for the members.
@@ -137,13 +157,17 @@ impl Probation {
     }
 
     /// Returns the cause and the remedy of a long wait.
-    pub(super) fn cause(&self) -> Option<String> {
-        self.is_reported.then(|| match self.own {
-            None => format!("{MAY_BE_A_COPY}. It holds no data: start the other voters, or move it aside"),
+    pub(super) fn cause(&self, witness: &Witness) -> Option<String> {
+        let cause = match witness.doubt().filter(|_| self.is_reported)? {
+            Doubt::Copied => "its directory may be a copy, because its files were created anew since the last start",
+            Doubt::Restored => "its directory was restored, as --restored has said",
+            Doubt::RolledBack => "its directory has gone back to an older state: a peer has seen a later one",
+        };
+        Some(match self.own {
+            None => format!("{cause}. It holds no data: start the other voters, or move it aside"),
             Some(_) => format!(
-                "{MAY_BE_A_COPY}. It may lack acknowledged writes, so it neither votes nor serves (nothing was \
-                 changed): start all other voters. If one is lost for good, see \
-                 `nodewright cluster unfence --help`"
+                "{cause}. It may lack acknowledged writes, so it neither votes nor serves (no data was changed): start \
+                 all other voters. If one is lost for good, see `nodewright cluster unfence --help`"
             ),
         })
     }

@@ -25,6 +25,8 @@ pub(super) struct RecoveredLog {
     pub(super) snapshot: Option<SnapshotMeta>,
     /// The entries after the snapshot.
     pub(super) entries: Vec<WireEntry>,
+    /// The position behind the last whole record.
+    pub(super) end: WalPosition,
     /// Where the log continues.
     pub(super) start: Start,
     /// Segments of the chain, and the highest index in each.
@@ -39,8 +41,8 @@ impl RecoveredLog {
     /// Returns the log of a new directory.
     pub(super) fn empty() -> Self {
         let start = Start::Begin { segment: 1, header: SegmentHeader::default(), records: Vec::new() };
-        let hard = DurableState::default();
-        RecoveredLog { hard, snapshot: None, entries: vec![], start, live: vec![], dead: vec![], torn: false }
+        let (hard, end) = (DurableState::default(), WalPosition::default());
+        RecoveredLog { hard, snapshot: None, entries: vec![], end, start, live: vec![], dead: vec![], torn: false }
     }
 }
 
@@ -188,6 +190,7 @@ impl Recovery {
             return if is_lost { Err("the log is lost or has no header".into()) } else { Ok(None) };
         };
         let (next, torn) = (segments.last().map_or(1, |segment| segment + 1), tail.used() > tail.end);
+        let end = WalPosition { segment: number, offset: tail.end };
         let mut start = match known.filter(|known| known.segment == number) {
             Some(known) => tail.resume(known),
             None => {
@@ -221,7 +224,7 @@ impl Recovery {
         }
         hard.commit = hard.commit.max(index).min(last);
         let dead = segments.into_iter().filter(|segment| live.iter().all(|(alive, _)| alive != segment)).collect();
-        Ok(Some(RecoveredLog { hard, snapshot, entries: log.entries, start, live, dead, torn }))
+        Ok(Some(RecoveredLog { hard, snapshot, entries: log.entries, end, start, live, dead, torn }))
     }
 }
 

@@ -107,7 +107,7 @@ impl Repair {
         }
         let Some(step) = self.steps.as_mut().and_then(VecDeque::pop_front) else {
             let effect: &str = match (self.damage.is_copy, self.damage.is_blank()) {
-                (true, _) => "its directory was a copy, so the node starts a new replica with their data. The old",
+                (true, _) => "its directory may lack writes, so the node starts a new replica with their data. The old",
                 (_, true) => {
                     "its replica was damaged before it held any data, and the node now starts a new one. Check this \
                      disk. The damaged"

@@ -25,6 +25,7 @@ use super::leadership::{Leadership, send_clock};
 use super::leftovers::Leftovers;
 use super::level::{LEVEL_MIN, RULES, Rules, difference};
 use super::level_status::LevelStatus;
+use super::lineage::Mark;
 use super::load_directory::{LoadedDirectory, SNAPSHOTS, snapshot_name};
 use super::loaded_state::LoadedState;
 use super::members::{GroupMember, InitialMembers};
@@ -103,8 +104,8 @@ pub(super) struct Replica {
     claim_ticks: u128,
     /// The term at the start, and whether a write of a later term has been applied.
     writes: (u64, bool),
-    /// The engine's last round in which one of two voters committed a change of the members.
-    changing_round: u64,
+    /// The engine's last round that has committed a change of the members, and the index of that change.
+    last_change: (u64, u64),
     /// Messages of the engine that leave at the end of the flush.
     outgoing: Vec<WireMessage>,
 }
@@ -125,7 +126,7 @@ impl Replica {
             Some(group) => new_group::found(group, id, &mut loaded, cx).map_err(Halt::Disabled)?,
             None => Vec::new(),
         };
-        let RecoveredLog { mut hard, snapshot, entries, start, live, dead, torn } =
+        let RecoveredLog { mut hard, snapshot, entries, start, live, dead, torn, .. } =
             loaded.recovered.unwrap_or_else(RecoveredLog::empty);
         if planted!(config.mutant, TermForgotten) {
             let floor = entries.last().map(|entry| entry.term).or(snapshot.as_ref().map(|it| it.term));
@@ -208,7 +209,7 @@ impl Replica {
             has_new_hellos: false,
             claim_ticks: config.claim_wait.as_nanos() / config.tick.as_nanos(),
             writes: (hard.term, false),
-            changing_round: 0,
+            last_change: (0, 0),
             outgoing: Vec::new(),
         };
         Ok((replica, first))
@@ -286,7 +287,7 @@ impl Replica {
         from: Incarnation,
         message: LogMessage,
         body: &Bytes,
-        peers: &Group,
+        peers: &mut Group,
         reads: &Reads,
         cx: &mut Context<'_, impl Host>,
     ) -> bool {
@@ -299,6 +300,8 @@ impl Replica {
         let sender = GroupMember { replica: hello.replica, node: from.node };
         match message {
             LogMessage::Position(_, position) => {
+                let mark = peers.witness_mut().hear(from.node, body, cx);
+                self.keep_mark(sender.replica, mark, peers, cx);
                 self.histories.record(sender.replica, position);
                 if let (Some(engine), Some(state)) = (&self.engine, self.applier.state()) {
                     self.histories.compare(sender.replica..=sender.replica, engine, state, peers, cx);
@@ -311,7 +314,9 @@ impl Replica {
                     peers.tell(sender.replica, LogMessage::Prepared(group, answer), cx);
                 }
             }
+            LogMessage::Engine(..) if peers.witness().holds_replica() => {}
             LogMessage::Engine(_, message) => {
+                self.keep_mark(sender.replica, postcard::from_bytes(body).ok(), peers, cx);
                 let is_expired = message.answers_read().is_some_and(|context| !reads.expects(context));
                 // The leader notices the missing entries at a later heartbeat, and sends them again.
                 let must_wait = message.carries_entries() && (self.applier.is_full() || self.log.lacks_room());
@@ -347,6 +352,13 @@ impl Replica {
             | LogMessage::Claim(_) => {}
         }
         true
+    }
+
+    fn keep_mark(&self, replica: u64, mark: Option<Mark>, peers: &mut Group, cx: &mut Context<'_, impl Host>) {
+        if let Some(mark) = mark {
+            let votes = |replica: u64| self.state().is_some_and(|state| state.conf.votes(replica));
+            peers.witness_mut().keep((replica, mark), votes, cx);
+        }
     }
 
     /// Marks the directory with `level`, if one is given. Returns how far this replica is prepared, or `None` while it
@@ -564,7 +576,10 @@ impl Replica {
                 self.meet(&[], peers, cx)?;
             }
         }
-        let sync_ticks = self.log.tick(cx);
+        self.log.tick(cx);
+        let sync_ticks = self.log.write_ticks();
+        peers.witness_mut().tick(sync_ticks, self.ballast.room() == Room::Enough && !self.log.lacks_room(), cx);
+        waits |= peers.witness().holds_replica();
         if self.snapshots.newest() > 0 && self.config.new_group.is_none() {
             self.scrubber.tick(self.log.wal(), self.snapshots.newest(), cx);
             self.pulse.tick(cx);
@@ -580,12 +595,23 @@ impl Replica {
             if let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) {
                 self.attendance.review(self.id, &self.config, state, engine, cx);
                 self.names.update(state.members.values().copied(), peers.own_name(), cx);
-                if engine.leads() && self.changing_round <= self.log.durable_round() {
+                // A removed replica stops for good. If a crash then made the others forget the removal, they would count
+                // on its vote. So a position tells only a synced change, and the leader waits for a majority of those.
+                let (round, index) = self.last_change;
+                let is_change_synced = round <= self.log.durable_round();
+                let has_synced = |id: &&u64| **id == self.id || self.histories.has_applied(**id, index);
+                let has_majority = 2 * state.conf.voters.iter().filter(has_synced).count() > state.conf.voters.len();
+                if engine.leads() && is_change_synced && has_majority {
                     peers.tell_removed(state, cx);
                 }
                 send_clock(engine, state, peers, cx);
                 self.leadership.count_period(engine, state, cx.me(), cx.now());
-                self.histories.report(self.id, engine, state, peers, cx);
+                if peers.witness_mut().take_news() {
+                    self.histories.repeat_report();
+                }
+                if is_change_synced {
+                    self.histories.report(self.id, engine, state, peers, cx);
+                }
                 self.histories.compare(.., engine, state, peers, cx);
                 self.histories.count_round(engine);
                 self.pressure.count_round(state.founders.group(), peers, cx);
@@ -596,7 +622,7 @@ impl Replica {
         if ticks.is_multiple_of(WRITE_AGAIN_TICKS) {
             let (room, state) = (self.ballast.room(), self.state());
             let (log, snapshots) = (&self.log, &self.snapshots);
-            cx.publish(condition::proof(room, log, snapshots, &self.scrubber, &self.pulse, &self.catch_ups, state));
+            cx.publish(condition::proof((room, &self.config), log, snapshots, &self.scrubber, &self.pulse, &self.catch_ups, state));
         }
         if ticks.is_multiple_of(SNAPSHOT_AGAIN_TICKS) {
             self.snapshots.write_again(cx);
@@ -669,6 +695,7 @@ impl Replica {
                 moved = true;
             }
             moved |= self.engine.as_mut().is_some_and(|engine| self.log.release(engine, &mut self.outgoing, cx));
+            peers.witness_mut().synced(self.log.wal().synced());
             // The followers then apply at the same time as their leader. Otherwise they would miss it while it works, and
             // the next write would wait for one after the other.
             if self.applier.may_be_slow() && self.is_steady() {
@@ -694,7 +721,20 @@ impl Replica {
         self.log.write(cx);
         callers.broadcasts.report(cx);
         self.applier.publish_members(cx);
-        Ok(())
+        self.review_witnesses(peers, cx.me().node)
+    }
+
+    /// This follows the replay, because the snapshot alone may list too few voters.
+    fn review_witnesses(&self, peers: &mut Group, me: NodeId) -> Result<(), Halt> {
+        if self.has_leader() {
+            peers.witness_mut().note_leader();
+        }
+        if let Some(state) = self.state().filter(|_| peers.witness().holds_replica())
+            && peers.have_testified(state.voting().filter(|node| *node != me))
+        {
+            peers.witness_mut().end_wait();
+        }
+        peers.witness().check()
     }
 
     fn keep_room(&mut self, cx: &mut Context<'_, impl Host>) {
@@ -752,18 +792,15 @@ impl Replica {
         callers: &mut Callers,
         cx: &mut Context<'_, impl Host>,
     ) -> Result<(), Fault> {
-        let changes_members = ready.committed.iter().any(|entry| matches!(entry.kind, EntryKind::Change));
-        if changes_members && self.state().is_some_and(|state| state.conf.voters.len() == 2) {
-            self.changing_round = ready.number;
-        }
-        // A voter stops when it learns of its removal. If a crash made this replica forget it, no majority would be left.
-        let may_forget_change = self.changing_round > self.log.durable_round();
+        let change = ready.committed.iter().rfind(|entry| entry.kind == EntryKind::Change);
+        let changes_members = change.is_some();
+        self.last_change = change.map_or(self.last_change, |entry| (ready.number, entry.index));
         // The engine lets a leader send before its sync, because an election has made its term durable. But a lone voter
         // wins without asking anybody. If a crash made it forget the term, it would lead that term again with other
         // entries, and its learners would keep the first ones.
         let may_forget_term = self.engine.as_ref().is_some_and(|it| it.leads() && it.term() > self.log.durable_term())
             && !planted!(self.config.mutant, LeadsEarly);
-        match may_forget_change || may_forget_term {
+        match may_forget_term {
             true => ready.messages_after_sync.extend(ready.messages),
             false => self.outgoing.extend(ready.messages),
         }
@@ -838,8 +875,11 @@ impl Replica {
         let mut moved = false;
         let era = |state: &ReplicatedState| (state.rules().level, state.is_undecided());
         let before = self.applier.state().map(era);
+        // Until the leader says that the others cannot forget its removal, this replica still answers their votes.
+        let may_leave = self.is_removed || engine.leads() || planted!(self.config.mutant, RemovalAppliedEarly);
         while !self.histories.is_in_doubt(engine)
             && !(may_pause && self.applier.has_entries() && turn.as_ref().is_some_and(|turn| turn.pauses(cx)))
+            && (may_leave || !self.applier.is_about_to_remove(self.id))
             && let Some(entry) = self.applier.next_entry()
         {
             turn.get_or_insert_with(|| Turn::of_entries(cx));
@@ -912,7 +952,8 @@ impl Replica {
                 }
             } else if let Some(peer) = peer {
                 let lane = if message.is_append() { Lane::Data } else { Lane::Control };
-                cx.send(To::Incarnation(peer), lane, &Message(LogMessage::Engine(group, message)));
+                let (message, mark) = (Message(LogMessage::Engine(group, message)), peers.witness().mark_for(peer.node));
+                cx.send_with(To::Incarnation(peer), lane, &message, mark);
             }
         }
         Ok(())
@@ -1067,6 +1108,13 @@ impl Replica {
                 "{peer} gets one snapshot after the other, because writes are faster than its link or its disk: write \
                  less until it has caught up, or make it faster"
             ))
+        }));
+        warnings.extend(peers.witness().objectors().map(|peer| {
+            format!(
+                "{} has seen a later state of this node's directory. If that node is a clone, stop it. Otherwise this \
+                 directory was rolled back: restart this node while all others run, and it takes their data",
+                name(peer, cx)
+            )
         }));
         let mut nodes: Vec<_> = state.members.values().map(|node| peers.version_of(*node, &self.names, cx)).collect();
         nodes.sort_by(|one, other| one.name.cmp(&other.name));

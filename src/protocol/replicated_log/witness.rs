@@ -1,0 +1,312 @@
+//! Notices a directory that has gone back to an older state, as after a disk snapshot was restored.
+//!
+//! Raft assumes that a disk keeps what it has synced. A replica cannot check that alone, because an older directory looks
+//! like one after a crash. So its peers are its *witnesses*:
+//!
+//! 1. The replica sends its [`Mark`] with its Raft messages and positions. Each peer stores the newest one within a second.
+//! 2. A peer returns that mark at the first contact. Only if it fits the [lineage](super::lineage) does the replica send
+//!    that peer newer marks.
+//! 3. After a start, the replica takes no part in Raft until all voters have answered, or for 3 s.
+//! 4. If a mark does not fit, the replica stores that [`Doubt`], and restarts into [probation](super::probation).
+//!
+//! A replica that has had a leader since its start only warns. So a cloned cluster that reaches the real one cannot stop
+//! it, and [`super::histories`] finds any difference between them.
+
+use super::config::Config;
+use super::lineage::Mark;
+use super::record::WalPosition;
+use super::signal::{Halt, Host};
+use super::witness_file::{Doubt, FileFacts, MARKS_MAX, Record, WITNESS, WitnessFile};
+use crate::component::{Context, DiskDone, Token};
+use crate::error::Fault;
+use crate::id::NodeId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+/// Ticks for which a starting replica waits for the voters: 3 s.
+const WAIT_TICKS: u32 = 120;
+/// Ticks from the write of a mark to its sync, and between two attempts to create the file: 0.8 s.
+const SYNC_TICKS: u32 = 32;
+/// A slow disk gets the time of so many writes of the log between two syncs.
+const WRITES_PER_SYNC: u32 = 20;
+
+/// The body of a position or a standing. Version 0.3.0 sends none, and ignores it.
+#[derive(Serialize, Deserialize, Default)]
+struct Testimony {
+    own: Option<Mark>,
+    /// The receiver's replica id, and the mark that the sender holds of it.
+    seen: Option<(u64, Mark)>,
+}
+
+/// What a peer knows about this directory.
+#[derive(Clone, Copy, PartialEq)]
+enum Answer {
+    NoMark,
+    Fits,
+    Misfits,
+}
+
+/// Both roles of a replica: it keeps the marks of its peers, and checks the marks that they keep of it.
+#[derive(Default)]
+pub(super) struct Witness {
+    record: Record,
+    file: WitnessFile,
+    facts: Option<Arc<dyn FileFacts>>,
+    /// Whether the record belongs on the disk. A command that only reads the directory stores nothing.
+    is_stored: bool,
+    has_unwritten: bool,
+    /// Ticks since the first write that is not synced, or since the file could not be written.
+    unsynced_ticks: Option<u32>,
+    /// Whether the present run is on the disk. Before that, a crash would make its marks misfit.
+    is_run_durable: bool,
+    /// The present mark as it is sent; empty while there is none.
+    encoded_mark: Vec<u8>,
+    answers: BTreeMap<NodeId, Answer>,
+    /// The highest epoch among the marks that did not fit.
+    highest_epoch: u64,
+    wait_ticks: u32,
+    has_had_leader: bool,
+    /// Whether a peer may lack a mark of the present run.
+    has_news: bool,
+    #[cfg(feature = "lab")]
+    mutant: Option<super::config::Mutant>,
+}
+
+impl Witness {
+    /// Takes the `record` of a directory whose log has this `end`.
+    pub(super) fn new(mut record: Record, end: WalPosition, config: &Config) -> Self {
+        record.lineage.reach(end);
+        if config.new_group.is_some() {
+            (record.doubt, record.marks) = (None, BTreeMap::new());
+        }
+        Witness {
+            facts: config.files.clone(),
+            is_stored: !config.only_reads(),
+            wait_ticks: if record.replica == 0 || config.new_group.is_some() { 0 } else { WAIT_TICKS },
+            record,
+            #[cfg(feature = "lab")]
+            mutant: config.mutant,
+            ..Witness::default()
+        }
+    }
+
+    // --- this replica's directory ---
+
+    pub(super) fn doubt(&self) -> Option<Doubt> {
+        self.record.doubt
+    }
+
+    /// Stores a doubt, so that a restart does not end it.
+    pub(super) fn raise_doubt(&mut self, doubt: Doubt, cx: &mut Context<'_, impl Host>) {
+        self.record.doubt = self.record.doubt.max(Some(doubt));
+        self.store(cx);
+    }
+
+    /// Ends the doubt about a directory that goes on although no witness has confirmed it. Its new epoch is above `told`.
+    pub(super) fn accept_loss(&mut self, told: u64, cx: &Context<'_, impl Host>) {
+        self.record.lineage.begin_epoch(self.highest_epoch.max(told).saturating_add(1).max(cx.wall_ms()));
+    }
+
+    pub(super) fn epoch(&self) -> u64 {
+        self.record.lineage.epoch()
+    }
+
+    /// Begins a run of `replica`. This precedes the first write of its log.
+    pub(super) fn begin_run(&mut self, replica: u64, cx: &mut Context<'_, impl Host>) {
+        (self.record.replica, self.record.doubt) = (replica, None);
+        self.record.lineage.begin_run(cx.rng().u32(..));
+        self.answers.clear();
+        if self.is_stored {
+            self.file.create(&self.record, cx);
+        }
+    }
+
+    /// Takes the synced end of the log.
+    pub(super) fn synced(&mut self, end: WalPosition) {
+        let before = self.record.lineage.mark();
+        self.record.lineage.reach(end);
+        let mark = self.record.lineage.mark().filter(|_| self.is_run_durable);
+        if let Some(mark) = mark.filter(|_| mark != before || self.encoded_mark.is_empty()) {
+            self.has_news |= self.encoded_mark.is_empty();
+            self.encoded_mark = postcard::to_vec(&mark).unwrap_or_default();
+        }
+    }
+
+    /// Returns whether the replica must not take part in Raft now.
+    pub(super) fn holds_replica(&self) -> bool {
+        self.doubt().is_some() || self.wait_ticks > 0 && !planted!(self.mutant, VotesBeforeWitnesses)
+    }
+
+    /// Ends the wait after the start, because all voters have answered.
+    pub(super) fn end_wait(&mut self) {
+        self.wait_ticks = 0;
+    }
+
+    pub(super) fn note_leader(&mut self) {
+        self.has_had_leader = true;
+    }
+
+    pub(super) fn has_answered(&self, node: NodeId) -> bool {
+        self.answers.contains_key(&node)
+    }
+
+    /// Returns whether `node` holds a mark of this replica that fits.
+    pub(super) fn is_confirmed_by(&self, node: NodeId) -> bool {
+        self.answers.get(&node) == Some(&Answer::Fits)
+    }
+
+    /// Lists the peers that hold a mark which does not fit.
+    pub(super) fn objectors(&self) -> impl Iterator<Item = NodeId> {
+        self.answers.iter().filter(|(_, answer)| **answer == Answer::Misfits).map(|(node, _)| *node)
+    }
+
+    /// Forgets the answer of a peer that has ended. It may return with another directory.
+    pub(super) fn forget(&mut self, node: NodeId) {
+        self.answers.remove(&node);
+    }
+
+    /// Checks a running replica.
+    ///
+    /// # Errors
+    /// The node restarts, because its directory has gone back, and that doubt is stored.
+    pub(super) fn check(&self) -> Result<(), Halt> {
+        if self.doubt().is_none() || !self.file.is_open() || self.file.is_busy() {
+            return Ok(());
+        }
+        let why = "a peer has seen a later state of its directory, as after a restored snapshot (no data was changed)";
+        Err(Fault::Excluded(why.into()).into())
+    }
+
+    // --- messages ---
+
+    /// Returns the body of a Raft message to `node`. A new mark must not replace one that has not been checked.
+    pub(super) fn mark_for(&self, node: NodeId) -> &[u8] {
+        let has_passed = self.answers.get(&node).is_some_and(|answer| *answer != Answer::Misfits);
+        if has_passed && self.doubt().is_none() { &self.encoded_mark } else { &[] }
+    }
+
+    /// Returns the body of a position or a standing for the `replica` on `node`.
+    pub(super) fn testimony_for(&self, node: NodeId, replica: u64) -> Vec<u8> {
+        let own = self.record.lineage.mark().filter(|_| !self.mark_for(node).is_empty());
+        let seen = self.record.marks.get(&replica).map(|mark| (replica, *mark));
+        postcard::to_vec(&Testimony { own, seen }).unwrap_or_default()
+    }
+
+    /// Returns whether all peers should get a position, so that they learn the present mark.
+    pub(super) fn take_news(&mut self) -> bool {
+        std::mem::take(&mut self.has_news)
+    }
+
+    /// Checks the mark that `node` has returned in the `body` of a position or a standing. Returns that peer's own mark.
+    pub(super) fn hear(&mut self, node: NodeId, body: &[u8], cx: &mut Context<'_, impl Host>) -> Option<Mark> {
+        let Testimony { own, seen } = postcard::from_bytes(body).unwrap_or_default();
+        let is_ignored = planted!(self.mutant, MarksIgnored) || planted!(self.mutant, ExtentIgnored);
+        let answer = match seen.filter(|(replica, _)| *replica == self.record.replica && !is_ignored) {
+            None => Answer::NoMark,
+            Some((_, mark)) if self.record.lineage.fits(mark) => Answer::Fits,
+            Some((_, mark)) => {
+                self.highest_epoch = self.highest_epoch.max(mark.epoch());
+                Answer::Misfits
+            }
+        };
+        self.has_news |= self.answers.insert(node, answer).is_none();
+        if answer == Answer::Misfits && !self.has_had_leader && self.doubt() != Some(Doubt::RolledBack) {
+            self.raise_doubt(Doubt::RolledBack, cx);
+        }
+        own
+    }
+
+    /// Keeps the mark of a peer's `replica`. If there are too many peers, the marks of voters stay.
+    pub(super) fn keep(
+        &mut self,
+        (replica, mark): (u64, Mark),
+        votes: impl Fn(u64) -> bool,
+        cx: &mut Context<'_, impl Host>,
+    ) {
+        let marks = &mut self.record.marks;
+        if marks.len() >= MARKS_MAX && !marks.contains_key(&replica) {
+            let Some(other) = marks.keys().copied().find(|other| votes(replica) && !votes(*other)) else { return };
+            marks.remove(&other);
+        }
+        match marks.insert(replica, mark) {
+            Some(old) if old.is_of_same_run(mark) => self.has_unwritten |= old != mark,
+            // This sync precedes the log's next one. So the replica never acknowledges anything to a copy, and then
+            // forgets that the original is outdated.
+            _ if self.file.is_open() => self.store(cx),
+            _ => self.has_unwritten = true,
+        }
+    }
+
+    // --- the file ---
+
+    /// Writes and syncs the record now.
+    fn store(&mut self, cx: &mut Context<'_, impl Host>) {
+        (self.has_unwritten, self.unsynced_ticks) = (false, None);
+        if planted!(self.mutant, MarksNotStored) && self.file.is_open() && self.doubt().is_none() {
+            return;
+        }
+        if self.file.is_open() {
+            self.file.write(&self.record, cx);
+            self.file.sync(cx);
+        } else if self.is_stored {
+            self.file.create(&self.record, cx);
+        }
+    }
+
+    /// Writes new marks, and syncs them if that is due. A write of the log takes `write_ticks` at present.
+    pub(super) fn tick(&mut self, write_ticks: u32, has_room: bool, cx: &mut Context<'_, impl Host>) {
+        self.wait_ticks = self.wait_ticks.saturating_sub(1);
+        self.unsynced_ticks = self.unsynced_ticks.map(|ticks| ticks.saturating_add(1));
+        if self.file.is_busy() {
+            return;
+        }
+        let pause = SYNC_TICKS.max(write_ticks.saturating_mul(WRITES_PER_SYNC));
+        // A new file on a full disk could take the room that the log needs to get out of that state.
+        if self.unsynced_ticks.is_some_and(|ticks| ticks >= pause) && (self.file.is_open() || has_room) {
+            self.store(cx);
+        } else if self.file.is_open() && self.has_unwritten && !planted!(self.mutant, MarksNotStored) {
+            self.file.write(&self.record, cx);
+            self.has_unwritten = false;
+            self.unsynced_ticks.get_or_insert(0);
+        }
+    }
+
+    /// Syncs the newest marks before the node stops.
+    pub(super) fn stop(&mut self, cx: &mut Context<'_, impl Host>) {
+        if self.file.is_open() && (self.has_unwritten || self.unsynced_ticks.is_some()) {
+            self.store(cx);
+        }
+    }
+
+    pub(super) fn awaits(&self, token: Token) -> bool {
+        self.file.awaits(token)
+    }
+
+    /// Takes the result of a disk operation. A failure does not stop the replica, because a node on a full disk must run.
+    pub(super) fn finished(&mut self, token: Token, result: io::Result<DiskDone>, cx: &mut Context<'_, impl Host>) {
+        if let Err(error) = &result {
+            log::debug!(target: "nodewright::replicated_log", "cannot write {WITNESS}, and tries again: {error}");
+            self.unsynced_ticks.get_or_insert(0);
+        }
+        if !self.file.finished(token, result.is_ok()) {
+            return;
+        }
+        self.record.created = self.facts.as_ref().and_then(|facts| facts.created(WITNESS));
+        if self.facts.is_some() && self.record.created.is_none() && !self.is_run_durable {
+            log::warn!(
+                target: "nodewright::replicated_log",
+                "the file system of this node's directory records no creation times, so only its peers can notice that \
+                 an older copy was put back: start such a copy with --restored"
+            );
+        }
+        // Only a directory in doubt writes the file before its run begins.
+        self.is_run_durable |= self.doubt().is_none();
+        if self.record.created.is_some() || self.has_unwritten {
+            self.file.write(&self.record, cx);
+            self.file.sync(cx);
+            self.has_unwritten = false;
+        }
+    }
+}
