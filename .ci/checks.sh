@@ -392,7 +392,7 @@ check_seeds() {
     build_lab worlds
     worlds 200 "${GUARANTEES[@]}" "${GUARANTEES[@]/#/core.}" detector link log voters election
     worlds 50 overview overview.services
-    worlds 25 log.full log.rivals log.copies log.growth
+    worlds 25 log.full log.rivals log.copies log.growth log.rollbacks
     "$LAB" sim --scenario actors.mail --nodes 3 --seeds 0..20
     "$LAB" sim --scenario actors.database --nodes 3 --seeds 0..20
 }
@@ -404,7 +404,7 @@ check_more_seeds() {
     worlds 1000 detector link log
     worlds 300 voters election
     worlds 200 "${SERVICES[@]}" actors.mail actors.database
-    worlds 50 log.full log.rivals log.copies log.growth
+    worlds 50 log.full log.rivals log.copies log.growth log.rollbacks
     worlds 700 thin
     "$LAB" sim --scenario voters --nodes 7 --seeds 0..200
 }

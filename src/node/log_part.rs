@@ -243,7 +243,11 @@ impl Part for LogPart {
             ));
         }
         if self.is_restored && self.call.is_none() {
-            wrong.push(Wrong::new(".restored()", "only a replicated log compares its directory with its peers", add_log));
+            wrong.push(Wrong::new(
+                ".restored()",
+                "only a replicated log compares its directory with its peers",
+                add_log,
+            ));
         }
         if let (Some(zone), None) = (&self.zone, &self.call) {
             wrong.push(Wrong::new(format!(".zone({zone:?})"), "only a replicated log uses zones", add_log));

@@ -66,9 +66,9 @@ mod join;
 mod leases;
 #[cfg(feature = "replicated_log")]
 mod levels;
-mod log_part;
 #[cfg(feature = "replicated_log")]
 mod log_files;
+mod log_part;
 #[cfg(feature = "replicated_log")]
 mod machine_check;
 #[cfg(feature = "replicated_log")]

@@ -157,7 +157,7 @@ mod wall_clock;
 mod world;
 
 pub use batch::{ParallelRun, SeedSummary};
-pub use disk::{DiskFault, DiskFaults, SurvivingDisk};
+pub use disk::{DiskFault, DiskFaults, DiskSnapshot, SurvivingDisk};
 pub use faults::{FaultPlan, RecurringFault};
 pub use outcome::RunResult;
 pub(crate) use port::{Port, PortWanted};

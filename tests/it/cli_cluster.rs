@@ -385,7 +385,6 @@ fn a_lone_survivor_gives_up_its_documents_and_fences_the_old_members() {
         (&json!({ "notes": 1 }), &Some(2))
     );
     nodes.expect("cluster recover --dir n0", 0, "Recovered.");
-    nodes.expect("cluster recover --dir n0", 1, "needs no recovery");
 
     // The worst case: all three start as before, and the old members have a majority.
     let mut servers: Vec<Server> = (0..3).map(|node| nodes.founder(node)).collect();

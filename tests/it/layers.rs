@@ -443,6 +443,7 @@ const READS_OLD_DATA: &[&str] = &[
     "service::ring::chunk_store::start",
     "service::ring::fuzzing",
     "service::ring::member::component",
+    "protocol::replicated_log::load_directory",
     "protocol::replicated_log::state",
     "service::documents::store",
 ];

@@ -21,12 +21,15 @@ use std::path::{Path, PathBuf};
 /// So many names of files are printed without `--json`.
 const NAMES_SHOWN: usize = 20;
 
-/// Make a new cluster from one node's directory, after the majority is lost for good
+/// Make a new cluster from one node's directory: after the majority is lost for good, or from an older copy
 #[derive(clap::Args)]
 #[command(after_help = "\
 Stop the node first. If several directories survive, run the dry run on each, and take the one with the highest entry.
 Then start the node without --peers and --join, and let other nodes join it with empty directories. Of a damaged log,
 the new cluster gets what precedes the damage.
+
+Also use this when you put back an older copy of a single store, or of all directories of a cluster. The new cluster
+starts with higher revisions and fencing tokens, so that those of the lost writes are never given out again.
 
 The command asks the other members at their last addresses, and refuses while a majority of them works. Keep them off
 afterwards. If they start again and find this node at its old address, they stop serving. But if the old cluster still
@@ -134,15 +137,8 @@ fn idle_ms(dir: &Path) -> Option<u64> {
 
 fn survey(dir: &Path) -> Result<Survey, CliError> {
     let folder = OpenFolder::salvaged(dir)?;
-    let Some(founded) = folder.founded().filter(|founded| !founded.others.is_empty() || founded.damage.is_some())
-    else {
-        return Err(CliError::failed(format!(
-            "{} is the only member of its cluster, and needs no recovery (nothing was done): start the node without \
-             --peers and --join",
-            dir.display()
-        )));
-    };
     let failed = |error| folder_failed(dir, &error);
+    let founded = folder.founded().map_err(failed)?;
     let (whole_files, partial_files) = files(folder.node()).map_err(failed)?;
     let lacks_outputs = folder.has_own_machines().map_err(failed)?;
     Ok(Survey {

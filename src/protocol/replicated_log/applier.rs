@@ -96,14 +96,20 @@ impl Applier {
         self.has_entries() && is_slow()
     }
 
-    /// Returns whether the next committed entry ends the membership of `replica`.
+    /// Returns whether the next committed entry removes the voter `replica`, and is the last change of the members.
     pub(super) fn is_about_to_remove(&self, replica: u64) -> bool {
-        let next = self.committed.front().filter(|entry| entry.kind == EntryKind::Change);
-        next.zip(self.state()).is_some_and(|(entry, ReplicatedState { conf, .. })| match read_change(entry) {
+        let is_change = |entry: &&WireEntry| entry.kind == EntryKind::Change;
+        let (Some(entry), Some(ReplicatedState { conf, .. })) =
+            (self.committed.front().filter(is_change), self.state())
+        else {
+            return false;
+        };
+        let removes = match read_change(entry) {
             Some(change) => change.steps() == [(replica, None)],
             // An empty change ends a joint one.
-            None => ![&conf.voters, &conf.learners, &conf.learners_next].iter().any(|it| it.contains(&replica)),
-        })
+            None => !conf.voters.contains(&replica) && !conf.learners_next.contains(&replica),
+        };
+        removes && conf.votes(replica) && self.committed.iter().filter(is_change).count() == 1
     }
 
     /// Removes the next committed entry, as long as the consumers of broadcasts keep up.

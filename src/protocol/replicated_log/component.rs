@@ -373,7 +373,9 @@ impl ReplicatedLog {
         if is_restored && is_alone(&loaded) {
             return Err(Halt::Disabled(RESTORED_ALONE.into()));
         }
-        let Some(doubt) = witness.doubt().max(is_restored.then_some(Doubt::Restored)) else { return self.make(loaded, cx) };
+        let Some(doubt) = witness.doubt().max(is_restored.then_some(Doubt::Restored)) else {
+            return self.make(loaded, cx);
+        };
         witness.raise_doubt(doubt, cx);
         let probation = Probation::new(loaded, self.config.copy_wait, witness, cx);
         self.rivals.hold_copy(probation.members(), cx);
@@ -499,7 +501,12 @@ impl ReplicatedLog {
                 if let Some(own) = replica.standing(group).filter(|_| theirs.is_copy) {
                     let own = Standing { moves: [(own.replica, witness.epoch())].into(), ..own };
                     let body = witness.testimony_for(from.node, theirs.replica);
-                    cx.send_with(To::Incarnation(from), Lane::Control, &Message(LogMessage::Standing(group, own)), &body);
+                    cx.send_with(
+                        To::Incarnation(from),
+                        Lane::Control,
+                        &Message(LogMessage::Standing(group, own)),
+                        &body,
+                    );
                 }
             }
             (LogMessage::HelloRequest, _) => self.peers.greet(from, cx),
@@ -561,7 +568,9 @@ impl ReplicatedLog {
         match &self.phase {
             Phase::Running(replica) => replica.status(),
             Phase::Disabled(why) => ReplicaStatus { unusable: Some(why.clone()), ..ReplicaStatus::default() },
-            Phase::Proving(probation) => ReplicaStatus { unusable: probation.cause(self.peers.witness()), ..ReplicaStatus::default() },
+            Phase::Proving(probation) => {
+                ReplicaStatus { unusable: probation.cause(self.peers.witness()), ..ReplicaStatus::default() }
+            }
             _ => ReplicaStatus::default(),
         }
     }

@@ -1,7 +1,7 @@
 //! Builds the proof of a running replica. The overview itself sees whether a majority has a leader.
 
-use super::config::Config;
 use super::catch_ups::CatchUps;
+use super::config::Config;
 use super::message::Room;
 use super::persist_queue::PersistQueue;
 use super::pulse::Pulse;
@@ -25,7 +25,9 @@ pub(super) fn proof(
     if room == Room::None || log.lacks_room() {
         let next_step = match config.files.as_ref().map_or(0, |files| files.bytes_in(DAMAGED)) {
             0 => "Delete data, or enlarge the disk.".into(),
-            bytes => format!("Delete data or the {} of old logs in {NAME}/{DAMAGED}, or enlarge the disk.", size(bytes)),
+            bytes => {
+                format!("Delete data or the {} of old logs in {NAME}/{DAMAGED}, or enlarge the disk.", size(bytes))
+            }
         };
         Proof::fails(Proof::LOG, "the disk is full", &next_step)
     } else if log.is_stalled() {

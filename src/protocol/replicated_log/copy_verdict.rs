@@ -1,15 +1,13 @@
 //! Decides what becomes of a directory in doubt, here called a *copy*, from the [`Standing`] of each replica that answers.
 //!
-//! Nothing is decided until all voters have answered, or a majority that is in no doubt. Then the first row that holds applies:
-//!
-//! | the voters that have answered | the copy |
+//! | the voters that are no copies | the copy |
 //! |---|---|
-//! | each hold a mark of it that fits, and only its creation times are new | is confirmed, and goes on as it is |
-//! | include a majority that is in no doubt | is replaced like a [damaged](super::repair) replica, unless its node was removed |
-//! | are all voters | goes on if it has the newest log, or if it is among the newest copies that complete a majority |
+//! | are a majority, and each that answers confirms it | goes on with its own log, once no majority can lack the newest one |
+//! | are a majority otherwise | is replaced like a [damaged](super::repair) replica, unless its node was removed |
+//! | are fewer, and all voters have answered | goes on if it has the newest log, or if it is among the newest copies that complete a majority |
 //!
-//! In the last row, each majority that can form includes the newest log, so an election keeps all that any voter holds.
-//! The other copies wait, and are replaced once the cluster runs.
+//! So each majority that can form includes the newest log, and an election keeps all that any voter holds. The other
+//! copies wait until the cluster runs.
 
 use super::members::ConfChange;
 use super::message::Standing;
@@ -68,25 +66,34 @@ impl Standing {
     }
 }
 
-/// Judges the copy `own` on the node `me` by the standings of the replicas that are connected. `confirms` tells whether a
-/// replica has shown that the copy is not older than its original.
-pub(super) fn judge(me: NodeId, own: &Standing, others: &[&Standing], confirms: impl Fn(u64) -> bool) -> Verdict {
+/// Judges the copy `own` on the node `me` by the standings of the replicas that are connected.
+///
+/// `confirms` tells whether a replica holds a mark of the copy that fits. `needed` is the newest end of a log when the
+/// copy first asked, so it includes all that the original has acknowledged.
+pub(super) fn judge(
+    me: NodeId,
+    own: &Standing,
+    others: &[&Standing],
+    confirms: impl Fn(u64) -> bool,
+    needed: (u64, u64),
+) -> Verdict {
     let all = || others.iter().copied().chain([own]);
     let answer = |replica: &u64| -> Option<&Standing> { all().find(|it| it.replica == *replica) };
     // An older log may list too few voters.
     let newest: &Standing = all().max_by_key(|it| (it.end, it.commit)).unwrap_or(own);
     let voters: Vec<&Standing> = newest.voters.iter().filter_map(answer).collect();
-    let has_majority: bool = newest.is_majority(voters.iter().filter(|it| !it.is_copy).count());
+    if newest.is_majority(voters.iter().filter(|it| !it.is_copy).count()) {
+        let peers = || voters.iter().filter(|it| it.replica != own.replica);
+        let is_member: bool = newest.members.contains_key(&own.replica) && !newest.leaving.contains(&own.replica);
+        if !is_member || !peers().all(|it| confirms(it.replica)) {
+            return if newest.members.values().any(|node| *node == me) { Verdict::Replace } else { Verdict::Removed };
+        }
+        // The original may have stopped before it sent the mark of its last write.
+        let lacking: usize = newest.voters.len() - peers().filter(|it| it.end >= needed).count();
+        return if own.end >= needed || !newest.is_majority(lacking) { Verdict::Confirmed } else { Verdict::Wait };
+    }
     // A promotion may be committed, although no answer says so. The new voter can then hold the only newer log.
     let is_complete: bool = newest.voters.iter().chain(&newest.coming).all(|replica| answer(replica).is_some());
-    let witnesses = || voters.iter().map(|it| it.replica).filter(|replica| *replica != own.replica);
-    let is_member: bool = newest.members.contains_key(&own.replica) && !newest.leaving.contains(&own.replica);
-    if (has_majority || is_complete) && is_member && witnesses().count() > 0 && witnesses().all(confirms) {
-        return Verdict::Confirmed;
-    }
-    if has_majority {
-        return if newest.members.values().any(|node| *node == me) { Verdict::Replace } else { Verdict::Removed };
-    }
     // With an older list of voters, a copy could count a majority of its own. One that is being replaced would soon stop.
     let may_fill = |it: &Standing| -> bool {
         it.end == newest.end || it.voters == newest.voters && !newest.leaving.contains(&it.replica)
@@ -107,7 +114,7 @@ mod tests {
     }
 
     fn verdict(own: &Standing, others: &[&Standing]) -> Verdict {
-        judge(NodeId(own.replica), own, others, |_| false)
+        judge(NodeId(own.replica), own, others, |_| false, (0, 0))
     }
 
     #[test]
@@ -140,13 +147,14 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_keeps_its_log_if_all_voters_or_a_sound_majority_answer_and_each_confirms_it() {
-        let (own, others) = (voter(1, true, 7, 5), [2, 3, 4, 5].map(|replica| voter(replica, false, 9, 5)));
-        let verdict = |answers: usize, without_mark: u64| {
-            judge(NodeId(1), &own, &Vec::from_iter(&others[..answers]), |replica| replica != without_mark)
+    fn a_confirmed_copy_keeps_its_log_but_cannot_help_a_voter_that_lags() {
+        let (own, second) = (voter(1, true, 7, 3), voter(2, false, 9, 3));
+        let verdict = |end_of_third: u64, without_mark: u64| {
+            let others = [&second, &voter(3, false, end_of_third, 3)];
+            judge(NodeId(1), &own, &others, |replica| replica != without_mark, second.end)
         };
-        assert_eq!([verdict(2, 0), verdict(3, 0)], [Verdict::Wait, Verdict::Confirmed]);
-        assert_eq!([verdict(3, 4), verdict(4, 5)], [Verdict::Replace; 2]);
+        assert_eq!([verdict(9, 0), verdict(8, 0)], [Verdict::Confirmed, Verdict::Wait]);
+        assert_eq!(verdict(9, 3), Verdict::Replace);
     }
 
     #[test]

@@ -505,7 +505,12 @@ impl Group {
     }
 }
 
-fn send_hello((hello, body): &(ReplicaHello, HelloBody), epoch: u64, peer: Incarnation, cx: &mut Context<'_, impl Host>) {
+fn send_hello(
+    (hello, body): &(ReplicaHello, HelloBody),
+    epoch: u64,
+    peer: Incarnation,
+    cx: &mut Context<'_, impl Host>,
+) {
     let mut bytes: Vec<u8> = postcard::to_vec(&(body, &body.limit_names, &body.zone)).unwrap_or_default();
     // A peer of version 0.3.0 ignores a replica that tells a lower epoch than before.
     if epoch > 0 {

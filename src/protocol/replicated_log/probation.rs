@@ -31,6 +31,8 @@ pub(super) struct Probation {
     /// Its group and its standing. `None` for an empty copy, which is always replaced.
     own: Option<(u64, Standing)>,
     answers: BTreeMap<NodeId, Standing>,
+    /// The newest end of a log among the first answers of the peers.
+    needed: (u64, u64),
     repair: Repair,
     began: Time,
     /// See [`Config::copy_wait`](super::Config::copy_wait).
@@ -54,9 +56,23 @@ pub(super) fn is_alone(loaded: &LoadedDirectory) -> bool {
 }
 
 impl Probation {
-    pub(super) fn new(loaded: Box<LoadedDirectory>, wait: Duration, witness: &Witness, cx: &mut Context<'_, impl Host>) -> Self {
+    pub(super) fn new(
+        loaded: Box<LoadedDirectory>,
+        wait: Duration,
+        witness: &Witness,
+        cx: &mut Context<'_, impl Host>,
+    ) -> Self {
         let (own, repair) = (standing(&loaded, witness.epoch()), Repair::new(loaded.damage_of_copy(), cx));
-        Probation { loaded, own, answers: BTreeMap::new(), repair, began: cx.now(), wait, is_reported: false }
+        Probation {
+            loaded,
+            own,
+            answers: BTreeMap::new(),
+            needed: (0, 0),
+            repair,
+            began: cx.now(),
+            wait,
+            is_reported: false,
+        }
     }
 
     /// Repeats the question to the peers, and the request for a replacement while that is the verdict.
@@ -84,11 +100,21 @@ impl Probation {
         }
     }
 
-    pub(super) fn receive(&mut self, from: NodeId, message: LogMessage, body: &[u8], witness: &mut Witness, cx: &mut Context<'_, impl Host>) {
+    pub(super) fn receive(
+        &mut self,
+        from: NodeId,
+        message: LogMessage,
+        body: &[u8],
+        witness: &mut Witness,
+        cx: &mut Context<'_, impl Host>,
+    ) {
         match (message, &self.own) {
             (LogMessage::Standing(of, theirs), Some((group, own))) if of == *group && theirs.replica != own.replica => {
                 witness.hear(from, body, cx);
-                self.answers.insert(from, theirs);
+                let end = theirs.end;
+                if self.answers.insert(from, theirs).is_none() {
+                    self.needed = self.needed.max(end);
+                }
             }
             (LogMessage::Engine(group, message), _) => self.repair.addressed(group, message.to, cx),
             _ => {}
@@ -120,8 +146,8 @@ impl Probation {
             witness.doubt() == Some(Doubt::Copied)
                 && self.answers.iter().any(|(node, answer)| answer.replica == replica && witness.is_confirmed_by(*node))
         };
-        match judge(cx.me().node, own, &others, confirms) {
-            Verdict::Confirmed | Verdict::GoOn if may_miss_voters => Verdict::Wait,
+        match judge(cx.me().node, own, &others, confirms, self.needed) {
+            Verdict::GoOn if may_miss_voters => Verdict::Wait,
             verdict => verdict,
         }
     }

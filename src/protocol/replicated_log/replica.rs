@@ -622,7 +622,15 @@ impl Replica {
         if ticks.is_multiple_of(WRITE_AGAIN_TICKS) {
             let (room, state) = (self.ballast.room(), self.state());
             let (log, snapshots) = (&self.log, &self.snapshots);
-            cx.publish(condition::proof((room, &self.config), log, snapshots, &self.scrubber, &self.pulse, &self.catch_ups, state));
+            cx.publish(condition::proof(
+                (room, &self.config),
+                log,
+                snapshots,
+                &self.scrubber,
+                &self.pulse,
+                &self.catch_ups,
+                state,
+            ));
         }
         if ticks.is_multiple_of(SNAPSHOT_AGAIN_TICKS) {
             self.snapshots.write_again(cx);
@@ -952,7 +960,8 @@ impl Replica {
                 }
             } else if let Some(peer) = peer {
                 let lane = if message.is_append() { Lane::Data } else { Lane::Control };
-                let (message, mark) = (Message(LogMessage::Engine(group, message)), peers.witness().mark_for(peer.node));
+                let (message, mark) =
+                    (Message(LogMessage::Engine(group, message)), peers.witness().mark_for(peer.node));
                 cx.send_with(To::Incarnation(peer), lane, &message, mark);
             }
         }

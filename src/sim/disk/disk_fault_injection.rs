@@ -1,6 +1,6 @@
 //! Injects disk faults, either on request of the test or at random.
 
-use super::{CrashLoss, DiskFault, SurvivingDisk};
+use super::{CrashLoss, DiskFault, DiskSnapshot, SurvivingDisk};
 use crate::component::{DiskOp, ErasedInput, Token};
 use crate::id::Kind;
 use crate::sim::queue::SimEvent;
@@ -26,6 +26,18 @@ impl World {
     pub fn snapshot_disk(&mut self, node: NodeIndex) {
         self.ensure_started();
         self.nodes[node.0].storage.snapshot();
+    }
+
+    /// Returns the durable state of a node's disk, as a snapshot of its volume would hold it.
+    pub fn save_disk(&mut self, node: NodeIndex) -> DiskSnapshot {
+        self.ensure_started();
+        self.nodes[node.0].storage.save()
+    }
+
+    /// Restarts a crashed node with a disk state from [`World::save_disk`], however often the node has started since.
+    pub fn restart_from(&mut self, node: NodeIndex, snapshot: DiskSnapshot) {
+        self.nodes[node.0].storage.set_older(snapshot);
+        self.restart_with(node, SurvivingDisk::Older);
     }
 
     /// Limits a node's disk to `bytes`; `None` removes the limit. Existing data is kept.

@@ -45,6 +45,7 @@ mod tests;
 
 pub(super) use faults::CrashLoss;
 pub use faults::{DiskFault, DiskFaults, SurvivingDisk};
+pub use storage::DiskSnapshot;
 pub(super) use storage::Storage;
 
 use crate::component::{DiskDone, DiskOp, Successes, check_name, file_to_read};

@@ -8,6 +8,17 @@ use fastrand::Rng;
 use std::collections::BTreeMap;
 use std::io;
 
+/// The durable state of a node's disk at one moment: see [`World::save_disk`](crate::sim::World::save_disk).
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct DiskSnapshot(BTreeMap<Kind, SimDisk>);
+
+impl std::fmt::Debug for DiskSnapshot {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("DiskSnapshot").finish_non_exhaustive()
+    }
+}
+
 /// A node's disk.
 #[derive(Default)]
 pub(in crate::sim) struct Storage {
@@ -136,11 +147,25 @@ impl Storage {
 
     /// Saves the current durable state.
     pub(in crate::sim) fn snapshot(&mut self) {
-        self.older = self.disks.clone();
-        for disk in self.older.values_mut() {
+        self.older = self.durable();
+    }
+
+    fn durable(&self) -> BTreeMap<Kind, SimDisk> {
+        let mut disks = self.disks.clone();
+        for disk in disks.values_mut() {
             disk.disarm();
             disk.crash(&DiskFaults::none(), &mut Rng::with_seed(0), &mut CrashLoss::default());
         }
+        disks
+    }
+
+    pub(super) fn save(&self) -> DiskSnapshot {
+        DiskSnapshot(self.durable())
+    }
+
+    /// Makes `snapshot` the state that [`SurvivingDisk::Older`] selects.
+    pub(super) fn set_older(&mut self, snapshot: DiskSnapshot) {
+        self.older = snapshot.0;
     }
 
     /// Prepares the disk for the next incarnation.

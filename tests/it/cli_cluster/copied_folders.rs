@@ -1,4 +1,4 @@
-//! Copies of members' folders: older ones, moved ones, and originals that return.
+//! Copies of members' folders: older ones, moved ones, disk snapshots, and originals that return.
 
 use super::*;
 
@@ -17,6 +17,7 @@ impl Nodes {
         let nodes = Nodes::new("docs");
         let servers = [0, 1, 2].map(|node| nodes.founder(node));
         (0..3).for_each(|node| nodes.create(node, &format!("c{node}")));
+        nodes.await_marks();
         (nodes, servers)
     }
 
@@ -25,11 +26,21 @@ impl Nodes {
         self.site.until(&format!("docs count {name} {}", self.http(node)), 0, "0");
     }
 
-    /// Waits until the place of `folder` has another stamp than `old`, and returns the file.
-    fn await_stamp(&self, folder: &str, old: &str) -> String {
-        let file = self.site.0.path(&format!("{folder}/replicated_log/PLACE"));
-        let read = || std::fs::read_to_string(&file).unwrap_or_default();
-        crate::wait::state("a new stamp", read, |text| text.contains("stamp") && text != old)
+    /// Waits until each node has stored a mark of both others.
+    fn await_marks(&self) {
+        for node in 0..3 {
+            let file = self.site.0.path(&format!("n{node}/replicated_log/WITNESS"));
+            let ids = [0, 1, 2].map(|peer| self.replica_id(peer));
+            let knows_peers = |bytes: &Vec<u8>| ids.iter().all(|id| bytes.windows(id.len()).any(|part| part == id));
+            crate::wait::state("the marks of all peers", || std::fs::read(&file).unwrap_or_default(), knows_peers);
+        }
+    }
+
+    /// Returns the replica id of a node, as its peers store it.
+    fn replica_id(&self, node: usize) -> Vec<u8> {
+        let file = std::fs::read(self.site.0.path(&format!("n{node}/replicated_log/IDENTITY"))).expect("an identity");
+        let (_, replica) = nodewright::protocol::replicated_log::read_identity(&file).expect("an intact identity");
+        postcard::to_vec(&replica).expect("a number")
     }
 
     fn was_replaced(&self, node: usize) -> bool {
@@ -37,107 +48,86 @@ impl Nodes {
     }
 }
 
-/// `restore` puts the folder `older` in the place of `n2`.
-fn restore_beside_a_voter_that_lags(restore: &str) {
+/// `save` keeps the folder `n2`, and `restore` puts it back after a write that `n1` has missed.
+fn restore_beside_a_voter_that_lags(save: &str, restore: &str, option: &str, cause: &str) {
     let (nodes, [first, second, third]) = Nodes::three();
-    nodes.await_stamp("n2", "");
     drop(third);
-    nodes.shell("cp -a n2 older");
-    let older = std::fs::read_to_string(nodes.site.0.path("older/replicated_log/PLACE")).expect("a place");
+    nodes.shell(save);
+    // With the option, the voter that lags never sees a later state.
+    let second = option.is_empty().then_some(second);
     let third = nodes.founder(2);
-    nodes.await_stamp("n2", &older);
     nodes.create(2, "before");
+    if second.is_some() {
+        let mark_of_third = || {
+            let (file, id) = (std::fs::read(nodes.site.0.path("n1/replicated_log/WITNESS")), nodes.replica_id(2));
+            let file = file.expect("a file");
+            file.windows(id.len() + 12).filter(|part| part.starts_with(&id)).map(<[u8]>::to_vec).collect::<Vec<_>>()
+        };
+        let (old, mut round) = (mark_of_third(), 0);
+        crate::wait::eventually("a later mark", || {
+            round += 1;
+            nodes.create(2, &format!("round{round}"));
+            mark_of_third() != old
+        });
+    }
     drop(second);
     nodes.create(2, "acknowledged");
     drop((first, third));
 
     nodes.shell(restore);
-    let _servers = [nodes.founder(1), nodes.founder(2)];
-    nodes.health(2, 1, "may be a copy");
+    let peers = format!("--peers {}", [0, 1, 2].map(|node| nodes.ports[node][0].address.to_string()).join(","));
+    let _second = nodes.founder(1);
     nodes.health(1, 1, "no majority");
+    let _third = nodes.start(2, &format!("{peers} {option}"));
+    nodes.health(2, 1, cause);
     let _first = nodes.founder(0);
     (0..3).for_each(|node| nodes.has_collection(node, "acknowledged"));
     assert!(nodes.was_replaced(2));
 }
 
+/// A snapshot of a disk keeps the files with their creation times. Links keep them here, and a copy keeps their bytes.
+const SAVE_SNAPSHOT: &str = "cp -al n2 links && cp -a n2 bytes";
+const RESTORE_SNAPSHOT: &str = "rm -r n2 && cp -a bytes/. links && mv links n2";
+
 #[test]
 fn an_older_copy_and_a_voter_that_lags_erase_no_write() {
-    restore_beside_a_voter_that_lags("rm -r n2 && mv older n2");
+    restore_beside_a_voter_that_lags("cp -a n2 older", "rm -r n2 && mv older n2", "", "has gone back");
 }
 
 #[test]
 fn an_older_copy_that_overwrites_the_files_erases_no_write() {
-    restore_beside_a_voter_that_lags("cp -a older/. n2");
+    restore_beside_a_voter_that_lags("cp -a n2 older", "cp -a older/. n2", "", "has gone back");
 }
 
 #[test]
-fn a_copy_of_a_quiet_node_is_noticed_although_it_overwrites_the_files() {
-    let (nodes, [_first, _second, third]) = Nodes::three();
-    let older = nodes.await_stamp("n2", "");
-    let older = nodes.await_stamp("n2", &older);
-    nodes.await_stamp("n2", &older);
-    drop(third);
-    nodes.expect("cluster unfence --dir n2", 1, "has no fence");
-    std::fs::write(nodes.site.0.path("n2/replicated_log/PLACE"), older).expect("a writable file");
-    nodes.expect("cluster unfence --dir n2", 0, "now counts as the member");
-
-    // The operator's word must not hold a second time.
-    let vouched = nodes.await_stamp("n2", "");
-    nodes.shell("cp -a n2 vouched");
-    let third = nodes.founder(2);
-    nodes.await_stamp("n2", &vouched);
-    nodes.has_collection(2, "c2");
-    drop(third);
-    assert!(!nodes.was_replaced(2));
-    nodes.shell("cp -a vouched/. n2");
-    let _third = nodes.founder(2);
-    crate::wait::eventually("the copy is replaced", || nodes.was_replaced(2));
-}
-
-/// `restore` puts the folder `older`, or a part of it, in the place of `n2`.
-fn restore_under_a_running_node(restore: &str) {
-    let (nodes, [_first, _second, third]) = Nodes::three();
-    nodes.await_stamp("n2", "");
-    drop(third);
-    nodes.shell("cp -a n2 older");
-    let older = nodes.await_stamp("older", "");
-    let _third = nodes.founder(2);
-    nodes.create(2, "acknowledged");
-    nodes.await_stamp("n2", &older);
-    nodes.shell(restore);
-    crate::wait::eventually("the copy is replaced", || nodes.was_replaced(2));
-    nodes.has_collection(2, "acknowledged");
+fn a_disk_snapshot_and_a_voter_that_lags_erase_no_write() {
+    restore_beside_a_voter_that_lags(SAVE_SNAPSHOT, RESTORE_SNAPSHOT, "", "has gone back");
 }
 
 #[test]
-fn a_copy_that_takes_the_place_of_a_running_folder_gets_no_stamp() {
-    restore_under_a_running_node("mv n2 away && mv older n2");
+fn a_disk_snapshot_without_a_witness_erases_no_write_if_the_operator_names_it() {
+    restore_beside_a_voter_that_lags(SAVE_SNAPSHOT, RESTORE_SNAPSHOT, "--restored", "was restored");
 }
 
 #[test]
-fn a_copy_that_overwrites_the_place_of_a_running_node_gets_no_stamp() {
-    restore_under_a_running_node("cp older/replicated_log/PLACE n2/replicated_log");
-}
-
-#[test]
-fn the_original_of_a_moved_folder_never_votes_again() {
+fn a_moved_folder_keeps_its_data_and_its_original_never_votes_again() {
     let (nodes, [first, second, third]) = Nodes::three();
     drop(third);
     nodes.move_folders("n2");
     let third = nodes.founder(2);
-    nodes.site.until(&format!("cluster add n2 {}", nodes.at(0)), 0, "with a vote");
     nodes.create(2, "before");
-    nodes.site.until(&format!("status {}", nodes.at(1)), 0, "");
+    assert!(!nodes.was_replaced(2));
     drop(second);
     nodes.create(2, "acknowledged");
     drop((first, third));
 
     nodes.shell("mv n2 new.n2 && mv old.n2 n2");
-    let (_second, _third) = (nodes.founder(1), nodes.founder(2));
-    nodes.health(1, 1, "no majority");
     let _first = nodes.founder(0);
-    nodes.health(2, 1, "removed from the group");
-    nodes.has_collection(1, "acknowledged");
+    nodes.health(0, 1, "no majority");
+    let _original = nodes.founder(2);
+    nodes.health(2, 1, "has gone back");
+    let _second = nodes.founder(1);
+    (0..3).for_each(|node| nodes.has_collection(node, "acknowledged"));
 }
 
 #[test]
@@ -148,6 +138,33 @@ fn a_cluster_whose_folders_have_all_moved_serves_by_itself() {
     let _servers = [0, 1, 2].map(|node| nodes.founder(node));
     (0..3).for_each(|node| nodes.has_collection(node, "c2"));
     nodes.create(1, "later");
+    assert!((0..3).all(|node| !nodes.was_replaced(node)));
+}
+
+#[test]
+fn an_older_copy_of_a_single_store_gives_out_new_revisions_after_a_recovery() {
+    let nodes = Nodes::new("docs");
+    let revision = |value: u32| {
+        let put = format!("docs insert notes {{\"v\":{value}}} {}", nodes.http(3));
+        nodes.json(&put, 0)["revision"].as_u64().expect("a revision")
+    };
+    let alone = nodes.start(3, "");
+    nodes.create(3, "notes");
+    drop(alone);
+    nodes.shell("cp -a n3 older");
+    let alone = nodes.start(3, "");
+    nodes.has_collection(3, "notes");
+    let lost = revision(1);
+    drop(alone);
+
+    nodes.shell("rm -r n3 && mv older n3");
+    let refusing = nodes.start(3, "--restored");
+    nodes.health(3, 1, "cluster recover");
+    drop(refusing);
+    nodes.expect("cluster recover --dir n3", 0, "Recovered.");
+    let _alone = nodes.start(3, "");
+    nodes.has_collection(3, "notes");
+    assert!(revision(2) > lost + 1_000_000);
 }
 
 #[test]
@@ -180,33 +197,13 @@ fn the_operator_can_vouch_for_a_moved_folder_when_a_voter_is_lost() {
     nodes.expect("cluster unfence --dir n1", 0, "now counts as the member");
     let second = nodes.founder(1);
     nodes.has_collection(1, "c2");
+    nodes.create(1, "later");
     assert!(!nodes.was_replaced(1));
 
     drop(second);
     nodes.shell("rm -r n1 && mv old.n1 n1");
     let _original = nodes.founder(1);
-    nodes.health(1, 1, "has taken its place");
-}
-
-#[test]
-fn an_original_is_ignored_after_all_folders_have_moved() {
-    let (nodes, servers) = Nodes::three();
-    drop(servers);
-    nodes.move_folders("n0 n1 n2");
-    let [first, second, third] = [0, 1, 2].map(|node| nodes.founder(node));
-    (0..3).for_each(|node| nodes.create(node, &format!("before{node}")));
-    nodes.site.until(&format!("status {}", nodes.at(1)), 0, "");
-    // One of the copies may have lagged, and was replaced.
-    let kept = if nodes.was_replaced(2) { 0 } else { 2 };
-    drop(second);
-    nodes.create(2, "acknowledged");
-    drop((first, third));
-
-    nodes.shell(&format!("rm -r n{kept} && mv old.n{kept} n{kept}"));
-    let _servers = [nodes.founder(1), nodes.founder(kept)];
-    [kept, 1].into_iter().for_each(|node| nodes.health(node, 1, "has taken its place"));
-    let _last = nodes.founder(2 - kept);
-    nodes.has_collection(1, "acknowledged");
+    nodes.health(1, 1, "has gone back");
 }
 
 #[test]

@@ -38,6 +38,7 @@ mod sim_ring_holder;
 mod sim_ring_planted;
 mod sim_ring_rebalance;
 mod sim_rivals;
+mod sim_rollbacks;
 mod sim_schedules;
 mod sim_sharing;
 mod sim_slow;

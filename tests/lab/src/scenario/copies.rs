@@ -5,9 +5,7 @@
 use super::stacks::{NAMES, millis};
 use super::{Goal, PlantedBug, Scenario, chaos};
 use nodewright::component::ComponentStack;
-use nodewright::protocol::replicated_log::{
-    Config, Consistency, Place, PlaceFinder, Propose, ReadStatus, ReplicatedLog,
-};
+use nodewright::protocol::replicated_log::{Config, Consistency, FileFacts, Propose, ReadStatus, ReplicatedLog};
 use nodewright::protocol::replicated_map::{CHANNEL, Get, MapState, ReplicatedMap, Transaction};
 use nodewright::sim::check::Violation;
 use nodewright::sim::{FaultClass, NodeIndex, RunResult, Setup, SurvivingDisk, World};
@@ -21,6 +19,23 @@ pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
 }
 
 struct Copies;
+
+/// The creation time of all files of a simulated node.
+#[derive(Default)]
+pub struct CreationTime(AtomicU64);
+
+impl CreationTime {
+    /// Makes the node's folder a copy.
+    pub fn renew(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+impl FileFacts for CreationTime {
+    fn created(&self, _: &str) -> Option<u64> {
+        Some(self.0.load(Ordering::Relaxed))
+    }
+}
 
 const DURABILITY: &str = "durability";
 const PUT_BACK: &str = "a copy lacks an acknowledged write";
@@ -50,11 +65,10 @@ impl Scenario for Copies {
 
     fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut world = World::with_separate_randomness(setup.seed);
-        let births: Vec<Arc<AtomicU64>> = (0..setup.nodes).map(|_| Arc::default()).collect();
+        let births: Vec<Arc<CreationTime>> = (0..setup.nodes).map(|_| Arc::default()).collect();
         let has_joiners: bool = world.rng().bool();
         for (at, (name, born)) in NAMES.iter().zip(births.iter().cloned()).enumerate() {
-            let find: PlaceFinder = Arc::new(move |_| Place::new(Some(born.load(Ordering::Relaxed)), None));
-            let config = Config { place: planted.is_none().then_some(find), ..Config::default() }
+            let config = Config { files: planted.is_none().then_some(born as _), ..Config::default() }
                 .machine(CHANNEL, || Box::new(MapState::default()));
             let stack =
                 ComponentStack::default().with(move || ReplicatedLog::new(config.clone())).with(ReplicatedMap::default);
@@ -74,8 +88,7 @@ impl Scenario for Copies {
 struct CopiesRun<'a> {
     setup: &'a Setup,
     world: World,
-    /// A new value makes the folder of that node a copy.
-    births: Vec<Arc<AtomicU64>>,
+    births: Vec<Arc<CreationTime>>,
     /// Whether each write was acknowledged. Its position is its key.
     is_done: Vec<bool>,
     put_back: u64,
@@ -96,7 +109,7 @@ impl CopiesRun<'_> {
     }
 
     fn start_copy(&mut self, node: NodeIndex) {
-        self.births[node.0].fetch_add(1, Ordering::Relaxed);
+        self.births[node.0].renew();
         self.world.restart(node, true);
     }
 
@@ -147,7 +160,7 @@ impl CopiesRun<'_> {
         self.world.crash(node);
         side.push(node);
         self.world.partition(&side);
-        self.births[node.0].fetch_add(1, Ordering::Relaxed);
+        self.births[node.0].renew();
         self.world.restart_with(node, SurvivingDisk::Older);
         self.world.run_for(millis(3000));
         self.write(node);

@@ -10,6 +10,7 @@
 mod growth;
 pub(super) mod judge;
 mod register;
+mod rollbacks;
 
 use super::changes::{Changes, older_copies};
 use super::stacks::{NAMES, chosen, millis};
@@ -34,7 +35,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
-    vec![Box::new(LogScenario), Box::new(growth::Growth)]
+    vec![Box::new(LogScenario), Box::new(growth::Growth), Box::new(rollbacks::Rollbacks)]
 }
 
 struct LogScenario;
@@ -175,10 +176,14 @@ const LINK_SILENCE_MAX: Duration = millis(32_000);
 /// The channel of the register.
 const CHANNEL: Kind = Kind::of("register");
 
-/// Returns the components of a log node, tuned for short runs: small segments, many snapshots.
+/// Returns the settings of a log node, tuned for short runs: small segments, many snapshots.
+fn config(mutant: Option<Mutant>) -> Config {
+    Config { segment_bytes: 4096, snapshot_bytes: 2500, traced: true, mutant, ..Config::default() }
+        .machine(CHANNEL, || Box::new(CommandRegister::default()))
+}
+
 fn stack(mutant: Option<Mutant>, changes: &Changes) -> ComponentStack {
-    let config = Config { segment_bytes: 4096, snapshot_bytes: 2500, traced: true, mutant, ..Config::default() };
-    ComponentStack { factories: vec![changes.log(config.machine(CHANNEL, || Box::new(CommandRegister::default())))] }
+    ComponentStack { factories: vec![changes.log(config(mutant))] }
 }
 
 /// A call that is not answered yet.

@@ -62,6 +62,8 @@ pub mod stego;
 mod thin;
 mod voters;
 
+pub use copies::CreationTime;
+
 use nodewright::invariants;
 use nodewright::sim::check::Violation;
 use nodewright::sim::{EventCounts, FaultClass, RunResult, Setup, SimTrace, Smallest};
