@@ -109,12 +109,9 @@ impl OpenFolder {
         self.node.local_addr().map(|address| address.to_string()).unwrap_or_default()
     }
 
-    /// Returns what the directory held of its earlier group.
-    pub(super) fn founded(&self) -> Result<GroupFounded, CallError> {
-        let log::ReplicaStatus { group: predecessor, applied: last, .. } = self.node.call(log::ReadStatus, TIMEOUT)?;
-        // The only member of a group runs as it is, and founds nothing.
-        let alone = GroupFounded { predecessor, last, unconfirmed: 0, others: Vec::new(), damage: None, lost: None };
-        Ok(self.node.events::<GroupFounded>().next_timeout(Duration::ZERO).unwrap_or(alone))
+    /// Returns what the directory held of its earlier group, unless it was the only member.
+    pub(super) fn founded(&self) -> Option<GroupFounded> {
+        self.node.events::<GroupFounded>().next_timeout(Duration::ZERO)
     }
 }
 

@@ -138,7 +138,10 @@ fn idle_ms(dir: &Path) -> Option<u64> {
 fn survey(dir: &Path) -> Result<Survey, CliError> {
     let folder = OpenFolder::salvaged(dir)?;
     let failed = |error| folder_failed(dir, &error);
-    let founded = folder.founded().map_err(failed)?;
+    let log::ReplicaStatus { group: predecessor, applied: last, .. } =
+        folder.node().call(log::ReadStatus, TIMEOUT).map_err(failed)?;
+    let alone = GroupFounded { predecessor, last, unconfirmed: 0, others: Vec::new(), damage: None, lost: None };
+    let founded = folder.founded().unwrap_or(alone);
     let (whole_files, partial_files) = files(folder.node()).map_err(failed)?;
     let lacks_outputs = folder.has_own_machines().map_err(failed)?;
     Ok(Survey {

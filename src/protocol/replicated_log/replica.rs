@@ -738,7 +738,7 @@ impl Replica {
             peers.witness_mut().note_leader();
         }
         if let Some(state) = self.state().filter(|_| peers.witness().holds_replica())
-            && peers.have_testified(state.voting().filter(|node| *node != me))
+            && peers.have_testified(state.voting().into_iter().filter(|node| *node != me))
         {
             peers.witness_mut().end_wait();
         }
