@@ -144,9 +144,9 @@ fn a_cluster_whose_folders_have_all_moved_serves_by_itself() {
 #[test]
 fn an_older_copy_of_a_single_store_gives_out_new_revisions_after_a_recovery() {
     let nodes = Nodes::new("docs");
-    let revision = |value: u32| {
-        let put = format!("docs insert notes {{\"v\":{value}}} {}", nodes.http(3));
-        nodes.json(&put, 0)["revision"].as_u64().expect("a revision")
+    let write = || {
+        nodes.expect(&format!(r#"docs add notes {{"_id":"a"}} {}"#, nodes.http(3)), 0, "");
+        nodes.json(&format!("docs get notes a {}", nodes.http(3)), 0)["revision"].as_u64().expect("a revision")
     };
     let alone = nodes.start(3, "");
     nodes.create(3, "notes");
@@ -154,7 +154,7 @@ fn an_older_copy_of_a_single_store_gives_out_new_revisions_after_a_recovery() {
     nodes.shell("cp -a n3 older");
     let alone = nodes.start(3, "");
     nodes.has_collection(3, "notes");
-    let lost = revision(1);
+    let lost = write();
     drop(alone);
 
     nodes.shell("rm -r n3 && mv older n3");
@@ -164,7 +164,7 @@ fn an_older_copy_of_a_single_store_gives_out_new_revisions_after_a_recovery() {
     nodes.expect("cluster recover --dir n3", 0, "Recovered.");
     let _alone = nodes.start(3, "");
     nodes.has_collection(3, "notes");
-    assert!(revision(2) > lost + 1_000_000);
+    assert!(write() > lost + 1_000_000);
 }
 
 #[test]
