@@ -1,6 +1,7 @@
 //! A blocking connection to a node or a gateway.
 
 use crate::service::ring::client::{BLOCK_BYTES, LINE_BYTES_MAX, ReplyLines, broken};
+use crate::service::ring::text::client_replies::OK;
 use crate::service::ring::text::json::JsonRequest;
 use crate::service::ring::text::{ClientError, RingRequest};
 use crate::tls::{BlockingStream, Endpoint, LeftAddresses};
@@ -111,7 +112,8 @@ impl Connection {
 
     /// Begins or ends a session. Succeeds also at a node of version 0.3, which has no sessions.
     pub(super) fn ask_about_session(&mut self, request: JsonRequest) -> Result<(), ClientError> {
-        match self.ask(&RingRequest::Json(request)) {
+        match self.ask(&RingRequest::Json(request)).map(|lines| lines.concat()) {
+            Ok(line) if line != OK => Err(ClientError::Unexpected(line.chars().take(100).collect())),
             Err(ClientError::Refused(refusal)) if refusal.is_unknown_json() => Ok(()),
             answer => answer.map(drop),
         }

@@ -6,6 +6,7 @@
 
 use super::name::FileName;
 use super::text::client_replies::{FileRow, ListLine, OK, RangeHeader, accepted};
+use super::text::json::JsonRequest;
 use super::text::reply::ErrorCode;
 use super::text::{ClientError, RingRequest};
 use crate::error::Effect;
@@ -69,6 +70,7 @@ impl<'r> ReplyLines<'r> {
         self.bytes += line.len() + size_of::<String>();
         let is_last = match self.request {
             _ if self.bytes > REPLY_BYTES_MAX => return Err(ClientError::Unexpected("lines without an end".into())),
+            RingRequest::Json(JsonRequest::Session(_) | JsonRequest::EndSession(_)) => true,
             RingRequest::ScrubList(_) | RingRequest::Json(_) => line.starts_with(OK),
             RingRequest::PushLabelled(_) | RingRequest::SigningKeys(_) => line == OK,
             ListPage(_) | RingRequest::ListDeleted(_) => matches!(ListLine::read(&line)?, ListLine::End(_)),

@@ -65,7 +65,7 @@ fn a_write_that_arrives_minutes_after_the_end_of_its_session_has_no_effect() {
     assert!(ring.text(0, &[SESSION, PUSH, PUSH].concat()).matches("STORED").count() == 2);
     (0..3).for_each(|node| assert_eq!(ring.text(node, END), "OK\n", "each node can repeat the end"));
     ring.store(1, "f", b"new");
-    ring.wait(600);
+    ring.wait(120);
     for late in [PUSH, DELETE] {
         let answer = ring.text(2, &[SESSION, late].concat());
         assert!(answer.starts_with("OK\nERR CONFLICT") && answer.contains("nothing was done"), "{answer}");
