@@ -1,6 +1,5 @@
 //! Numbers the requests to all nodes, and ends each with exactly one delivery, unless its asker cancels it.
 
-use super::env::time_for;
 use super::message::{Message, Request};
 use super::read_windows::{ReadWindows, WindowId};
 use super::signal::{Asker, ClientId, Delivery, Heard, Host, Source};
@@ -43,6 +42,9 @@ pub(super) struct ChunkClient {
 
 /// A message with more bytes takes the lane for bulk data.
 const SHORT_BYTES: usize = 4096;
+
+/// How long a read that nobody waits for keeps its place in the window. A holder whose disk takes longer sends no answer.
+const UNWANTED_READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl ChunkClient {
     pub(super) fn len(&self) -> usize {
@@ -204,7 +206,7 @@ impl ChunkClient {
         match self.open.get_mut(&number) {
             Some(open) if open.window.is_some() && open.unsent.is_none() && open.asker != Asker::Nobody => {
                 let asker = std::mem::replace(&mut open.asker, Asker::Nobody);
-                open.until = now + time_for(0);
+                open.until = now + UNWANTED_READ_TIMEOUT;
                 self.deliveries.push_back(Delivery { asker, node: open.node, heard: None });
             }
             _ => self.end(number, None),
