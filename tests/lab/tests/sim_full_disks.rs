@@ -242,3 +242,28 @@ fn a_file_with_the_second_name_replaces_no_snapshot() {
     world.restart(node, true);
     assert!(has_all_keys(&mut world, node));
 }
+
+/// The manual's rule for the size of a disk, with all sizes of the log scaled down.
+#[test]
+fn a_disk_of_six_times_the_data_and_a_fixed_amount_never_fills() {
+    let default = Config::default();
+    let scale: u64 = default.segment_bytes / SEGMENT_BYTES;
+    for keys in [10, 100, 600] {
+        let config = Config {
+            segment_bytes: SEGMENT_BYTES,
+            snapshot_bytes: default.snapshot_bytes / scale,
+            ..Config::default()
+        }
+        .machine(CHANNEL, || Box::new(MapState::default()));
+        let mut world = World::new(keys.into());
+        let node = world.add_node("alpha", ComponentStack::default().with(move || ReplicatedLog::new(config.clone())));
+        let (data, mut peak) = (u64::from(keys) * 4000, 0);
+        for write in 0..300 + 3 * keys {
+            assert!(put(&mut world, node, write % keys));
+            let all = ["", "log", "snapshot"].into_iter().flat_map(|folder| files(&mut world, node, folder));
+            peak = all.map(|(_, bytes)| bytes).sum::<u64>().max(peak);
+        }
+        println!("{data} bytes of data have taken {peak} bytes of disk");
+        assert!((4 * data..6 * data + (250 << 20) / scale).contains(&peak), "{peak} bytes for {data}");
+    }
+}
