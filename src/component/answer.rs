@@ -4,6 +4,7 @@
 //! so on a busy machine the caller has to sleep again.
 
 use super::call::CallResult;
+use super::waiter::{Awaited, Waiter};
 use crate::error::CallError;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -59,13 +60,9 @@ pub(crate) struct AnswerSender(Arc<Slot>);
 /// Gives the answer once, and [`CallError::Failed`] to each later wait.
 pub(crate) struct AnswerReceiver(Arc<Slot>);
 
-/// Shows whether the user behind a call still waits. The default stands for a component, which waits until its deadline.
-#[derive(Clone, Default)]
-pub(crate) struct Waiter(Option<Arc<Slot>>);
-
-impl Waiter {
-    pub(super) fn has_gone(&self) -> bool {
-        self.0.as_ref().is_some_and(|slot| slot.is_abandoned.load(Ordering::Relaxed))
+impl Awaited for Slot {
+    fn is_abandoned(&self) -> bool {
+        self.is_abandoned.load(Ordering::Relaxed)
     }
 }
 
@@ -77,13 +74,13 @@ pub(crate) fn answer_slot() -> (AnswerSender, AnswerReceiver) {
 impl AnswerSender {
     /// Returns whether the caller still wanted the answer.
     pub(crate) fn send(self, answer: CallResult) -> bool {
-        let is_wanted: bool = !self.0.is_abandoned.load(Ordering::Relaxed);
+        let is_wanted: bool = !self.0.is_abandoned();
         self.0.end(answer);
         is_wanted
     }
 
     pub(crate) fn waiter(&self) -> Waiter {
-        Waiter(Some(self.0.clone()))
+        Waiter::of(self.0.clone())
     }
 }
 
@@ -104,7 +101,7 @@ impl AnswerReceiver {
     }
 
     pub(crate) fn waiter(&self) -> Waiter {
-        Waiter(Some(self.0.clone()))
+        Waiter::of(self.0.clone())
     }
 
     pub(crate) fn has_ended(&self) -> bool {

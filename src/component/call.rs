@@ -1,8 +1,8 @@
 //! Typed calls between the components of one node.
 
-use super::answer::Waiter;
 use super::context::Context;
 use super::effect::{Erased, ReplyTo};
+use super::waiter::Waiter;
 use super::{NetComponent, Token};
 use crate::error::CallError;
 use crate::id::Kind;

@@ -41,13 +41,14 @@ mod task;
 mod tests;
 mod timers;
 mod typed;
+mod waiter;
 mod wiring;
 mod zones;
 
 pub use crate::codec::Batch;
 pub use crate::time::Time;
 pub use adapter::Inspection;
-pub(crate) use answer::{AnswerReceiver, AnswerSender, Waiter, answer_slot};
+pub(crate) use answer::{AnswerReceiver, AnswerSender, answer_slot};
 pub(crate) use call::CallResult;
 pub use call::{Answers, Call, Reply, SLACK};
 #[cfg(feature = "replicated_log")]
@@ -76,6 +77,7 @@ pub use stack::ComponentStack;
 pub(crate) use task::{BoxedTask, TaskLimit};
 pub use typed::panic_text;
 pub(crate) use typed::{Typed, with_type};
+pub(crate) use waiter::Waiter;
 pub use wiring::{WiringFault, WiringReport};
 pub(crate) use zones::Zones;
 

@@ -158,8 +158,11 @@ fn crashed_in_compaction(seed: u64, mutant: Option<Mutant>) -> Option<(World, No
     world.crash(node);
     let left = complete_snapshots(&mut world, node);
     let all = ["", "log", "snapshot"].into_iter().flat_map(|folder| files(&mut world, node, folder));
-    let needed: u64 = all.map(|(_, bytes)| bytes).sum::<u64>() + newest.1;
-    (left.len() > 1 && left.contains(&newest) && needed > space).then_some((world, node))
+    let used: u64 = all.map(|(_, bytes)| bytes).sum();
+    // The first compaction often leaves room for a second snapshot. Another program takes it while the node is down.
+    let space = if seed.is_multiple_of(2) { space.min(used + newest.1 / 2) } else { space };
+    world.set_disk_space(node, Some(space));
+    (left.len() > 1 && left.contains(&newest) && used + newest.1 > space).then_some((world, node))
 }
 
 #[test]
