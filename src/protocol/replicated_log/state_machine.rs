@@ -166,6 +166,11 @@ pub trait StateMachine: Typed + Send {
     /// Answers a query from the current state, which includes all entries up to `applied`.
     fn query(&self, applied: u64, query: &[u8]) -> QueryOutcome;
 
+    /// If this machine only wraps another one, as those of checkers do, returns that one for a typed query.
+    fn wrapped(&self) -> Option<&dyn StateMachine> {
+        None
+    }
+
     /// Appends the encoded state to `out`.
     fn snapshot(&self, out: &mut Vec<u8>);
 

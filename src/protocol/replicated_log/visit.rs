@@ -41,8 +41,10 @@ impl Visit {
         answer: impl Fn(&M, u64) -> QueryOutcome + Send + Sync + 'static,
     ) -> Self {
         let visitor = Arc::new(move |state: &ReplicatedState| {
+            let machine = state.machine(channel)?;
+            let machine = machine.wrapped().unwrap_or(machine);
             // While a log of the first release is replayed, the machine has another type, and answers no queries.
-            Some(with_type(state.machine(channel)?).map_or(QueryOutcome::NotYet, |it| answer(it, state.applied)))
+            Some(with_type(machine).map_or(QueryOutcome::NotYet, |it| answer(it, state.applied)))
         });
         Visit { level, visitor }
     }

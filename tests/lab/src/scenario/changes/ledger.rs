@@ -148,6 +148,10 @@ impl StateMachine for Watched {
         self.machine.query(applied, query)
     }
 
+    fn wrapped(&self) -> Option<&dyn StateMachine> {
+        Some(&*self.machine)
+    }
+
     fn snapshot(&self, out: &mut Vec<u8>) {
         self.machine.snapshot(out);
     }
