@@ -116,6 +116,11 @@ impl<'a> ChosenPlan<'a> {
         self.presorted.len() < self.sort.fields().len()
     }
 
+    /// Returns whether even the first result is known only after the last candidate.
+    pub(super) fn sorts_all(&self) -> bool {
+        self.sorts() && self.presorted.is_empty()
+    }
+
     pub(super) fn is_narrowed(&self) -> bool {
         self.keys.fields > 0 || self.index.is_some_and(|index| index.spec.sparse)
     }

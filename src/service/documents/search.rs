@@ -73,6 +73,12 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Announces a search that tests each candidate. Their number is known only if nothing narrows the search.
+    fn foresee_all(&self, work: &mut Work) -> Result<(), StoreError> {
+        let documents = if self.plan.is_narrowed() { 0 } else { self.plan.collection.documents.len() as u64 };
+        work.foresee(documents.min(self.examined_max))
+    }
+
     /// Visits all matching documents in any order, with their `wanted` fields. Returns the number of documents.
     pub(super) fn for_each(
         &self,
@@ -80,6 +86,7 @@ impl<'a> Search<'a> {
         work: &mut Work,
         visit: MatchVisitor<'_>,
     ) -> Result<u64, StoreError> {
+        self.foresee_all(work)?;
         let (mut matcher, mut examined, mut matched) = (Matcher::new(self.filter, wanted.iter().copied()), 0, 0);
         self.plan.visit(None, work, &mut |candidate, work| {
             self.count(&mut examined)?;
@@ -108,6 +115,9 @@ impl<'a> Search<'a> {
         visit: CandidateVisitor<'a, '_>,
     ) -> Result<(), StoreError> {
         let (sort, sorts) = (self.plan.sort, self.plan.sorts());
+        if self.plan.sorts_all() {
+            self.foresee_all(work)?;
+        }
         let needs_keys = sorts || after.is_some() && self.plan.repeats();
         let mut matcher = Matcher::new(self.filter, sort.paths().filter(|_| needs_keys));
         let (mut best, mut examined, mut matched) = (BTreeMap::<Vec<u8>, Candidate<'a>>::new(), 0, 0);

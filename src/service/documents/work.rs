@@ -20,6 +20,8 @@ pub(super) const BUILD_BYTES: u64 = 4 << 20;
 const TRIAL_BYTES: u64 = 4 << 20;
 /// Each step of a trial counts at least so much, because small documents cost more than their bytes.
 const STEP_BYTES_MIN: u64 = 1 << 10;
+/// Testing a document counts its text, and then its arrays.
+const STEPS_PER_DOCUMENT: u64 = 2;
 
 /// Counts the document bytes read by a query or a write.
 ///
@@ -68,6 +70,12 @@ impl Work {
         self.spent = self.spent.saturating_add(bytes.max(STEP_BYTES_MIN));
         self.is_interrupted |= allowance.is_cancelled() || allowance.is_trial() && self.spent > TRIAL_BYTES;
         if self.is_interrupted { Err(StoreError::Work { max: self.max }) } else { Ok(()) }
+    }
+
+    /// Ends a trial at once if it cannot test so many documents. Then a crowd of scans does not delay other trials.
+    pub(super) fn foresee(&mut self, documents: u64) -> Result<(), StoreError> {
+        let bytes = documents.saturating_mul(STEP_BYTES_MIN * STEPS_PER_DOCUMENT);
+        if bytes > TRIAL_BYTES { self.proceed(bytes) } else { Ok(()) }
     }
 
     /// Adds work that must not fail. Only the next [`Work::add`] checks the limit.

@@ -32,7 +32,11 @@ fn a_short_search_ends_in_its_trial_and_a_scan_does_not() {
     ] {
         assert!(job(&it, short.clone())(&Allowance::trial()).is_some(), "{short:?}");
     }
-    for scan in [counting(json!({"n": 7})), selecting(Write::DeleteWhere(filter(json!({"n": 7}))))] {
+    for scan in [
+        StoreQuery::Find("people".into(), filter(json!({"n": -1})).into()),
+        counting(json!({"n": 7})),
+        selecting(Write::DeleteWhere(filter(json!({"n": 7})))),
+    ] {
         let (job, cancelled) = (job(&it, scan), Allowance::default());
         cancelled.cancel();
         assert!(job(&Allowance::trial()).is_none() && job(&cancelled).is_none());
@@ -68,4 +72,12 @@ fn a_replica_compiles_a_pattern_only_to_test_a_changed_document() {
     assert!(!query::is_compiled(only_here));
     it.load([json!({"_id": "0", "name": "Bo"}), json!({"_id": "00", "name": "Ada"})]);
     assert_eq!(delete(&mut it).as_deref(), Some("00"));
+}
+
+#[test]
+fn a_search_that_must_test_a_large_collection_skips_its_trial() {
+    let (it, all, by_id) = (with_numbers(5000), Filter::default(), Sort::default());
+    let search = search::Search::new(&it.store.collections["people"], &all, &by_id, EXAMINED_DEFAULT);
+    let visit = |work: &mut work::Work| search.for_each(&[], work, &mut |_, _, _| panic!("a document was tested"));
+    assert!(work::Work::within(&Allowance::trial(), visit).is_none());
 }
