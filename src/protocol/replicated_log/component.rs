@@ -589,7 +589,7 @@ impl ReplicatedLog {
                 let Propose { channel, command, key } = propose;
                 let asker = Proposer::Call(reply.clone(), reply.deadline().since(cx.now()));
                 let proposal = Proposal { asker, key, channel, messages: 0, body: command };
-                if self.callers.proposals.add(proposal, self.config.proposed_bytes_max).is_ok() {
+                if self.callers.proposals.add(proposal, self.config.proposed_bytes_max) {
                     return;
                 }
                 format!("busy: {} proposals wait", self.callers.proposals.len())

@@ -105,15 +105,16 @@ impl Proposals {
         all.filter(|it| matches!(it.asker, Proposer::Broadcast))
     }
 
-    /// Queues a command. Returns the proposal as an error if the queue is full.
-    pub(super) fn add(&mut self, proposal: Proposal, bytes_max: u64) -> Result<(), Proposal> {
+    /// Queues a command. Returns false if the queue is full.
+    #[must_use]
+    pub(super) fn add(&mut self, proposal: Proposal, bytes_max: u64) -> bool {
         debug_assert!(!matches!(proposal.asker, Proposer::Broadcast), "a broadcast takes no room of the commands");
         if self.bytes + proposal.body.len() as u64 > bytes_max && self.bytes > 0 {
-            return Err(proposal);
+            return false;
         }
         self.bytes += proposal.body.len() as u64;
         self.waiting.push_back(proposal);
-        Ok(())
+        true
     }
 
     /// Holds all broadcasts that have no number yet, or lets them go on.
@@ -359,9 +360,9 @@ mod tests {
     fn trap_7_what_is_open_is_sent_again_in_order_to_a_new_leader_and_when_nothing_moves() {
         let mut proposals = Proposals::default();
         for token in 0..3 {
-            assert!(proposals.add(call(token, 1 << 60), 30).is_ok());
+            assert!(proposals.add(call(token, 1 << 60), 30));
         }
-        assert!(proposals.add(call(3, 1 << 60), 30).is_err(), "bounded");
+        assert!(!proposals.add(call(3, 1 << 60), 30), "bounded");
         assert_eq!(numbers(&mut proposals, (7, 1), 0, 2), [1, 2]);
         assert_eq!(numbers(&mut proposals, (7, 1), 1, 9), [3], "each once");
         assert_eq!(numbers(&mut proposals, (8, 2), 2, 9), [1, 2, 3], "a new leader");
@@ -379,10 +380,10 @@ mod tests {
     #[test]
     fn not_done_and_unknown_are_told_apart_at_the_deadline() {
         let mut proposals = Proposals::default();
-        assert!(proposals.add(call(0, 10), 100).is_ok() && proposals.add(call(1, 10), 100).is_ok());
+        assert!(proposals.add(call(0, 10), 100) && proposals.add(call(1, 10), 100));
         assert_eq!(numbers(&mut proposals, (7, 1), 0, 1), [1]);
         // the second has a number as well, since it was tried
-        assert!(proposals.add(call(2, 10), 100).is_ok());
+        assert!(proposals.add(call(2, 10), 100));
         let overdue: Vec<_> =
             proposals.overdue(Time(10)).into_iter().map(|(reply, _, not_done)| (reply, not_done)).collect();
         let reply = |token| match call(token, 10).asker {
@@ -404,9 +405,9 @@ mod tests {
         };
         let (mut proposals, [(sent, first), (kept, _second), (unsent, third)]) =
             (Proposals::default(), [0, 1, 2].map(awaited));
-        assert!(proposals.add(sent, 100).is_ok() && proposals.add(kept, 100).is_ok());
+        assert!(proposals.add(sent, 100) && proposals.add(kept, 100));
         assert_eq!(numbers(&mut proposals, (7, 1), 0, 9), [1, 2]);
-        assert!(proposals.add(unsent, 100).is_ok());
+        assert!(proposals.add(unsent, 100));
         drop((first, third));
         let mut channels = Vec::new();
         proposals.send(ME, 2, (8, 2), Time(1), |entry, _| {
@@ -428,10 +429,10 @@ mod tests {
             sent
         };
         let mut proposals = Proposals::default();
-        assert!(proposals.add(call(0, 10), 15).is_ok());
+        assert!(proposals.add(call(0, 10), 15));
         assert_eq!(sent(&mut proposals, (7, 1), 0), [(1, Kind(1), 10, Some(Time(10)))]);
         assert_eq!(proposals.overdue(Time(10)).len(), 1);
         assert_eq!(sent(&mut proposals, (8, 2), 10), [(1, NO_EFFECT, 0, None)]);
-        assert!(proposals.add(call(1, 90), 10).is_ok(), "there is room for the next one");
+        assert!(proposals.add(call(1, 90), 10), "there is room for the next one");
     }
 }
