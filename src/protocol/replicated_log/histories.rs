@@ -50,7 +50,7 @@ fn position(engine: &Engine, state: &ReplicatedState) -> Position {
 }
 
 impl Histories {
-    /// Sends this replica's position to the replicas of a first contact.
+    /// Sends this replica's position to these replicas now, as at a first contact.
     pub(super) fn greet(
         &mut self,
         replicas: &[u64],

@@ -51,7 +51,7 @@
 //! | `rivals` | two clusters in one place |
 //! | `witness` `lineage` `witness_file` `probation` `copy_verdict` | a directory that was rolled back or copied: noticing it, and what becomes of it |
 //! | `cluster_time` `dates` | the date on which the voters agree, and the calls that need it |
-//! | `attendance` `roll_call` `member_events` `names` | silent members; who answers now; events about the members; their names |
+//! | `attendance` `roll_call` `last_change` `member_events` `names` | silent members; who answers now; when a removed voter may stop; events about the members; their names |
 //! | `new_group` `state_image` | recovery from one directory; backups |
 //! | `calls` `callers` `proposals` `broadcasts` `reads` `reconfiguration` | open requests of this node |
 //! | `replica` | connects the engine with the machines below |
@@ -106,6 +106,7 @@ mod full_disk;
 mod group;
 mod histories;
 mod identity;
+mod last_change;
 mod leader_clock;
 mod leadership;
 mod leftovers;

@@ -20,6 +20,7 @@ use super::folder_marks::{FolderMarks, write_format};
 use super::group::{Entrance, Group, name};
 use super::histories::Histories;
 use super::identity::{IDENTITY, write_identity};
+use super::last_change::LastChange;
 use super::leader_clock::LeaderClock;
 use super::leadership::{Leadership, send_clock};
 use super::leftovers::Leftovers;
@@ -104,8 +105,7 @@ pub(super) struct Replica {
     claim_ticks: u128,
     /// The term at the start, and whether a write of a later term has been applied.
     writes: (u64, bool),
-    /// The engine's last round that has committed a change of the members, and the index of that change.
-    last_change: (u64, u64),
+    last_change: LastChange,
     /// Messages of the engine that leave at the end of the flush.
     outgoing: Vec<WireMessage>,
 }
@@ -209,7 +209,7 @@ impl Replica {
             has_new_hellos: false,
             claim_ticks: config.claim_wait.as_nanos() / config.tick.as_nanos(),
             writes: (hard.term, false),
-            last_change: (0, 0),
+            last_change: LastChange::default(),
             outgoing: Vec::new(),
         };
         Ok((replica, first))
@@ -595,13 +595,7 @@ impl Replica {
             if let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) {
                 self.attendance.review(self.id, &self.config, state, engine, cx);
                 self.names.update(state.members.values().copied(), peers.own_name(), cx);
-                // A removed replica stops for good. If a crash then made the others forget the removal, they would count
-                // on its vote. So a position tells only a synced change, and the leader waits for a majority of those.
-                let (round, index) = self.last_change;
-                let is_change_synced = round <= self.log.durable_round();
-                let has_synced = |id: &&u64| **id == self.id || self.histories.has_applied(**id, index);
-                let has_majority = 2 * state.conf.voters.iter().filter(has_synced).count() > state.conf.voters.len();
-                if engine.leads() && is_change_synced && has_majority {
+                if engine.leads() && self.last_change.is_synced_on_majority() {
                     peers.tell_removed(state, cx);
                 }
                 send_clock(engine, state, peers, cx);
@@ -609,7 +603,7 @@ impl Replica {
                 if peers.witness_mut().take_news() {
                     self.histories.repeat_report();
                 }
-                if is_change_synced {
+                if self.last_change.is_synced() {
                     self.histories.report(self.id, engine, state, peers, cx);
                 }
                 self.histories.compare(.., engine, state, peers, cx);
@@ -729,6 +723,9 @@ impl Replica {
         self.log.write(cx);
         callers.broadcasts.report(cx);
         self.applier.publish_members(cx);
+        if let Some(replica) = self.engine.as_ref().zip(self.applier.state()) {
+            self.last_change.advance((self.id, self.log.durable_round()), &mut self.histories, replica, peers, cx);
+        }
         self.review_witnesses(peers, cx.me().node)
     }
 
@@ -802,7 +799,9 @@ impl Replica {
     ) -> Result<(), Fault> {
         let change = ready.committed.iter().rfind(|entry| entry.kind == EntryKind::Change);
         let changes_members = change.is_some();
-        self.last_change = change.map_or(self.last_change, |entry| (ready.number, entry.index));
+        if let Some(entry) = change {
+            self.last_change = LastChange::new(ready.number, entry.index);
+        }
         // The engine lets a leader send before its sync, because an election has made its term durable. But a lone voter
         // wins without asking anybody. If a crash made it forget the term, it would lead that term again with other
         // entries, and its learners would keep the first ones.
@@ -883,7 +882,7 @@ impl Replica {
         let mut moved = false;
         let era = |state: &ReplicatedState| (state.rules().level, state.is_undecided());
         let before = self.applier.state().map(era);
-        // Until the leader says that the others cannot forget its removal, this replica still answers their votes.
+        // A removed voter waits for the leader's word: see `LastChange`.
         let may_leave = self.is_removed || engine.leads() || planted!(self.config.mutant, RemovalAppliedEarly);
         while !self.histories.is_in_doubt(engine)
             && !(may_pause && self.applier.has_entries() && turn.as_ref().is_some_and(|turn| turn.pauses(cx)))
