@@ -4,7 +4,7 @@
 use crate::worlds::worlds;
 use nodewright::component::ComponentStack;
 use nodewright::protocol::delivery::{Delivery, Gap, Mutant};
-use nodewright::sim::World;
+use nodewright::sim::{FaultPlan, World};
 use nodewright_lab::scenario::{self, stacks};
 use std::time::Duration;
 
@@ -74,13 +74,13 @@ fn uniform_all_ack_under_synchrony() {
     rung("uniform_all_ack_under_synchrony", "uniform.all-ack");
 }
 
-/// The restarted sender stores 2 MiB, and so stops waiting for the voter that it has never met.
+/// The restarted sender stores 2 MiB, and so stops waiting for the voter that it has never met. If a frame is lost
+/// when they meet, its state overtakes the batches that its link has kept.
 #[test]
 fn a_short_pause_costs_a_voter_no_message_of_a_restarted_peer() {
     let play = |seed: u64, mutant: Option<Mutant>| {
         let mut world = World::new(seed);
-        let [paused, sender, _] =
-            ["alpha", "beta", "gamma"].map(|name| world.add_node(name, stack(Delivery::Reliable, mutant)));
+        let [paused, sender] = ["alpha", "beta"].map(|name| world.add_node(name, stack(Delivery::Reliable, mutant)));
         world.run_for(millis(2000));
         world.pause(paused);
         world.crash(sender);
@@ -89,12 +89,17 @@ fn a_short_pause_costs_a_voter_no_message_of_a_restarted_peer() {
             assert!(world.broadcast(sender, Delivery::Reliable.kind(), vec![number; 60_000]));
             world.run_for(millis(20));
         }
+        let mut lossy = FaultPlan::none();
+        lossy.loss = 0.4;
+        world.set_faults(lossy);
         world.resume(paused);
-        world.run_for(millis(10_000));
+        world.run_for(millis(1000));
+        world.set_faults(FaultPlan::none());
+        world.run_for(millis(30_000));
         (world.delivered(paused).count(), world.events::<Gap>(paused).count())
     };
-    (0..10).for_each(|seed| assert_eq!(play(seed, None), (50, 0), "seed {seed}"));
-    assert!((0..10).any(|seed| play(seed, Some(Mutant::TrustsRestartedOrigin)).1 > 0));
+    (0..20).for_each(|seed| assert_eq!(play(seed, None), (50, 0), "seed {seed}"));
+    assert!((0..20).any(|seed| play(seed, Some(Mutant::TrustsRestartedOrigin)).1 > 0));
 }
 
 #[test]
