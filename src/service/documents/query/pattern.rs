@@ -3,7 +3,7 @@
 //! Compiling can take long. It happens on the thread that parses the request, and once for all requests with the same
 //! pattern: see [`super::pattern_cache`].
 
-use super::pattern_cache::PATTERNS;
+use super::pattern_cache::{CACHE_BYTES_MAX, CACHED_MAX, Cached, PatternCache};
 use super::{QueryError, pattern_dialect, pattern_tree};
 use regex_automata::meta::{BuildError, Regex};
 use regex_syntax::ast::{self, Ast, ClassSet, ClassSetItem, Flag};
@@ -20,6 +20,8 @@ const COMPILED_BYTES_MAX: usize = 2 << 20;
 /// A pattern beyond that limit may take the memory of this many patterns, and then counts as so many. `\p{L}{1,255}`
 /// needs that.
 const LARGE_PATTERN_SHARES: u64 = 8;
+
+static PATTERNS: PatternCache<Source> = PatternCache::new(CACHED_MAX, CACHE_BYTES_MAX);
 
 thread_local! {
     /// Whether this thread is inside [`deferred`].
@@ -125,20 +127,21 @@ impl Pattern {
     }
 }
 
+impl Cached for Source {
+    fn written(&self) -> (&str, &str) {
+        (&self.written.0, &self.written.1)
+    }
+
+    fn compiled_bytes(&self) -> usize {
+        self.compiled.get().and_then(|compiled| compiled.as_ref().ok()).map_or(0, |compiled| compiled.bytes)
+    }
+}
+
 impl Source {
     fn new(pattern: &str, options: &str, count: &mut u64) -> Result<Self, QueryError> {
         let (syntax, slow_classes) = translate(pattern, options, count)?;
         let (written, prefix) = ((pattern.into(), options.into()), prefix(&syntax).unwrap_or_default());
         Ok(Source { written, slow_classes, prefix, states: states(&syntax), compiled: OnceLock::new() })
-    }
-
-    pub(super) fn written(&self) -> (&str, &str) {
-        (&self.written.0, &self.written.1)
-    }
-
-    /// Returns the memory of the automaton; 0 if it is not compiled.
-    pub(super) fn compiled_bytes(&self) -> usize {
-        self.compiled.get().and_then(|compiled| compiled.as_ref().ok()).map_or(0, |compiled| compiled.bytes)
     }
 
     /// Compiles the pattern at the first call. Other threads wait for that result.
@@ -330,7 +333,7 @@ mod tests {
 
     #[test]
     fn the_cache_shares_a_pattern_and_drops_the_oldest_beyond_its_limits() {
-        let cache = super::super::pattern_cache::PatternCache::new(3, 100_000);
+        let cache = PatternCache::new(3, 100_000);
         let insert = |pattern: &str| cache.insert(Source::new(pattern, "", &mut 0).expect("a valid pattern"));
         let has = |pattern: &str| cache.get(pattern, "").is_some();
         let [first, ..] = ["a", "b", "c"].map(insert);

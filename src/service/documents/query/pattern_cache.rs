@@ -2,39 +2,46 @@
 //!
 //! All stores of a process share one cache. It changes only the speed: a pattern's properties depend on its text alone.
 
-use super::pattern::Source;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-const PATTERNS_MAX: usize = 256;
+/// Maximum number of patterns in the cache.
+pub(super) const CACHED_MAX: usize = 256;
 /// Maximum memory of the compiled patterns in the cache, in bytes.
 pub(crate) const CACHE_BYTES_MAX: usize = 64 << 20;
 
-pub(super) static PATTERNS: PatternCache = PatternCache::new(PATTERNS_MAX, CACHE_BYTES_MAX);
+/// A pattern in the cache.
+pub(super) trait Cached {
+    /// Returns the operands of `$regex` and `$options`.
+    fn written(&self) -> (&str, &str);
+
+    /// Returns the memory of the automaton; 0 if it is not compiled.
+    fn compiled_bytes(&self) -> usize;
+}
 
 /// The lock is never held while a pattern is parsed, compiled or freed.
-pub(super) struct PatternCache {
+pub(super) struct PatternCache<S> {
     /// The pattern that was used last comes first.
-    sources: Mutex<VecDeque<Arc<Source>>>,
+    sources: Mutex<VecDeque<Arc<S>>>,
     patterns_max: usize,
     bytes_max: usize,
 }
 
-impl PatternCache {
+impl<S: Cached> PatternCache<S> {
     pub(super) const fn new(patterns_max: usize, bytes_max: usize) -> Self {
         PatternCache { sources: Mutex::new(VecDeque::new()), patterns_max, bytes_max }
     }
 
-    fn sources(&self) -> MutexGuard<'_, VecDeque<Arc<Source>>> {
+    fn sources(&self) -> MutexGuard<'_, VecDeque<Arc<S>>> {
         self.sources.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn get(&self, pattern: &str, options: &str) -> Option<Arc<Source>> {
+    pub(super) fn get(&self, pattern: &str, options: &str) -> Option<Arc<S>> {
         renew(&mut self.sources(), (pattern, options))
     }
 
     /// Adds a pattern. If another thread was quicker, returns that thread's copy, so that only one of them compiles.
-    pub(super) fn insert(&self, source: Source) -> Arc<Source> {
+    pub(super) fn insert(&self, source: S) -> Arc<S> {
         let mut sources = self.sources();
         let source =
             renew(&mut sources, source.written()).unwrap_or_else(|| sources.push_front_mut(Arc::new(source)).clone());
@@ -57,7 +64,7 @@ impl PatternCache {
 }
 
 /// Finds a pattern, and marks it as the one that was used last.
-fn renew(sources: &mut VecDeque<Arc<Source>>, written: (&str, &str)) -> Option<Arc<Source>> {
+fn renew<S: Cached>(sources: &mut VecDeque<Arc<S>>, written: (&str, &str)) -> Option<Arc<S>> {
     let source = sources.remove(sources.iter().position(|source| source.written() == written)?)?;
     sources.push_front(source.clone());
     Some(source)
