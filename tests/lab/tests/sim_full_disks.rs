@@ -170,10 +170,14 @@ fn a_crash_on_a_full_disk_between_the_snapshot_of_a_compaction_and_the_removals_
     let recovers = |(mut world, node): (World, NodeIndex)| {
         world.restart(node, true);
         world.run_for(PATIENCE);
-        let deletion = (0..KEYS).fold(Transaction::default(), |all, key| all.delete(key.to_string()));
-        let is_deleted = commit(&mut world, node, deletion, PATIENCE);
+        // After a small deletion, the next snapshot fits only if the older files go first.
+        let is_deleted = commit(&mut world, node, Transaction::default().delete("1"), PATIENCE);
         world.run_for(PATIENCE);
-        is_deleted && (1000..1003).all(|key| put(&mut world, node, key))
+        let is_compacted = complete_snapshots(&mut world, node).len() == 1;
+        let deletion = (0..KEYS).fold(Transaction::default(), |all, key| all.delete(key.to_string()));
+        let is_deleted = is_deleted && commit(&mut world, node, deletion, PATIENCE);
+        world.run_for(PATIENCE);
+        is_compacted && is_deleted && (1000..1003).all(|key| put(&mut world, node, key))
     };
     let outcomes = |mutant| {
         Vec::from_iter((0..24).filter_map(|seed| Some((seed, recovers(crashed_in_compaction(seed, mutant)?)))))
