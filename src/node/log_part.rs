@@ -116,8 +116,8 @@ impl Node {
     /// replicated log.
     ///
     /// The node then neither votes nor serves until it has the newest data of the other voters. Without this call, it
-    /// notices an older directory only if it reaches a peer that has seen a later state. The only member of a cluster
-    /// refuses to serve, because it needs `nodewright cluster recover`.
+    /// notices an older directory only if it reaches a peer that has seen a later state. A directory that lists no other
+    /// member waits for nodes that have joined since. If there are none, it needs `nodewright cluster recover`.
     pub fn restored(&mut self) -> &mut Self {
         self.parts.log.is_restored = true;
         self

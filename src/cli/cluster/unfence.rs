@@ -22,7 +22,7 @@ A node is also fenced when another one runs with its id. Stop that one for good 
 
 A directory that was copied, restored or rolled back waits for all other voters. If one is lost for good, stop the node
 and run this command, but only if the directory is the last state of its member, and the original will never run again.
-Otherwise acknowledged writes can be lost: use `nodewright cluster recover` then.
+Otherwise acknowledged writes can be lost: use `nodewright cluster recover` on the newest directory then.
 
 Example:
   nodewright cluster unfence --dir data")]

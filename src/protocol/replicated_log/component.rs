@@ -25,7 +25,7 @@ use super::level_raise::LevelRaise;
 use super::level_status::LevelStatus;
 use super::load_directory::{DirectoryLoader, LoadAction, LoadedDirectory};
 use super::message::{LogMessage, Message, ProposalReply, QueryReply, ReplicaStatus, Standing};
-use super::probation::{Probation, RESTORED_ALONE, is_alone};
+use super::probation::Probation;
 use super::proposals::{Proposal, Proposer};
 use super::reads::ReadRequest;
 use super::reconfiguration::ReconfigRequest;
@@ -370,9 +370,6 @@ impl ReplicatedLog {
         let witness = self.peers.witness_mut();
         *witness = Witness::new(std::mem::take(&mut loaded.witness), end, &self.config);
         let is_restored = loaded.state.is_some() && self.config.is_restored.load(Ordering::Relaxed);
-        if is_restored && is_alone(&loaded) {
-            return Err(Halt::Disabled(RESTORED_ALONE.into()));
-        }
         let Some(doubt) = witness.doubt().max(is_restored.then_some(Doubt::Restored)) else {
             return self.make(loaded, cx);
         };
@@ -496,11 +493,11 @@ impl ReplicatedLog {
             (LogMessage::Standing(group, theirs), Phase::Running(replica)) => {
                 let witness = self.peers.witness_mut();
                 if replica.group() == Some(group) {
-                    witness.hear(from.node, body, cx);
+                    witness.hear(from.node, body, replica.view_of(from.node), cx);
                 }
                 if let Some(own) = replica.standing(group).filter(|_| theirs.is_copy) {
                     let own = Standing { moves: [(own.replica, witness.epoch())].into(), ..own };
-                    let body = witness.testimony_for(from.node, theirs.replica);
+                    let body = witness.testimony_for(from.node, theirs.replica, None);
                     cx.send_with(
                         To::Incarnation(from),
                         Lane::Control,

@@ -6,7 +6,7 @@ use super::config::Config;
 use super::level::{Limits, Rules, difference};
 use super::level_status::NodeVersion;
 use super::members::{GroupMember, HelloBody, InitialMembers, ReplicaHello};
-use super::message::{LogMessage, Message};
+use super::message::{LogMessage, Message, Position};
 use super::names::Names;
 use super::reconfiguration::ReconfigRequest;
 use super::signal::Host;
@@ -242,12 +242,23 @@ impl Group {
     /// Sends a message to a replica, if its hello is known.
     pub(super) fn tell(&self, replica: u64, message: LogMessage, cx: &mut Context<'_, impl Host>) {
         if let Some(peer) = self.incarnation(replica) {
-            let body = match message {
-                LogMessage::Position(..) => self.witness.testimony_for(peer.node, replica),
-                _ => Vec::new(),
-            };
-            cx.send_with(To::Incarnation(peer), Lane::Control, &Message(message), &body);
+            cx.send(To::Incarnation(peer), Lane::Control, &Message(message));
         }
+    }
+
+    /// Sends this replica's position to a replica, together with what it knows about that replica's directory.
+    pub(super) fn tell_position(
+        &self,
+        replica: u64,
+        position: Position,
+        state: &ReplicatedState,
+        cx: &mut Context<'_, impl Host>,
+    ) {
+        let Some(peer) = self.incarnation(replica) else { return };
+        let is_replaced = !state.members.contains_key(&replica) && state.has_node(peer.node);
+        let body = self.witness.testimony_for(peer.node, replica, is_replaced.then_some(state.applied));
+        let message = Message(LogMessage::Position(state.founders.group(), position));
+        cx.send_with(To::Incarnation(peer), Lane::Control, &message, &body);
     }
 
     /// Tells each replica that has a state of this group, but is no member, that it was removed.

@@ -63,7 +63,7 @@ impl Histories {
         // The next round must report to this peer too, even if the position returns to the last reported one.
         self.reported.take_if(|reported| *reported != now);
         for replica in replicas {
-            peers.tell(*replica, LogMessage::Position(state.founders.group(), now), cx);
+            peers.tell_position(*replica, now, state, cx);
         }
     }
 
@@ -85,13 +85,18 @@ impl Histories {
         // A replica that lags may not know yet that its leader votes.
         let is_learner = |id: u64| state.members.contains_key(&id) && !state.conf.votes(id) && id != engine.leader();
         for replica in peers.replicas().filter(|replica| !is_learner(me) || !is_learner(*replica)) {
-            peers.tell(replica, LogMessage::Position(state.founders.group(), now), cx);
+            peers.tell_position(replica, now, state, cx);
         }
     }
 
     /// Makes the next round report to all peers.
     pub(super) fn repeat_report(&mut self) {
         self.reported = None;
+    }
+
+    /// Returns whether `replica` has reported that it has a leader.
+    pub(super) fn has_leader(&self, replica: u64) -> bool {
+        self.positions.get(&replica).is_some_and(|it| it.has_leader)
     }
 
     /// Returns whether `replica` has reported that it has applied the entry at `index`.

@@ -75,9 +75,14 @@ impl Lineage {
     }
 
     /// Returns whether the directory holds all that it held at `mark`.
-    pub(super) fn fits(&self, mark: Mark) -> bool {
+    pub(super) fn holds(&self, mark: Mark) -> bool {
         let reached = self.runs.iter().find(|(id, _)| *id == mark.run).map_or(self.first_end, |(_, end)| *end);
-        mark.epoch < self.epoch || mark.epoch == self.epoch && mark.end <= reached
+        mark.epoch <= self.epoch && mark.end <= reached
+    }
+
+    /// Like [`Lineage::holds`], but accepts the losses of earlier epochs.
+    pub(super) fn fits(&self, mark: Mark) -> bool {
+        mark.epoch < self.epoch || self.holds(mark)
     }
 }
 
@@ -123,6 +128,6 @@ mod tests {
         let lost = run(&mut original, 2, 90);
         copy.begin_epoch(0);
         let later = run(&mut copy, 3, 10);
-        assert_eq!((copy.fits(lost), original.fits(later)), (true, false));
+        assert_eq!((copy.fits(lost), copy.holds(lost), original.fits(later)), (true, false, false));
     }
 }

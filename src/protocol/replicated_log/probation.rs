@@ -9,7 +9,7 @@ use super::load_directory::LoadedDirectory;
 use super::message::{LogMessage, Message, Standing};
 use super::repair::Repair;
 use super::signal::{Halt, Host};
-use super::witness::Witness;
+use super::witness::{OwnView, Witness};
 use super::witness_file::Doubt;
 use crate::component::{Context, DiskDone, Lane, To};
 use crate::id::NodeId;
@@ -20,10 +20,6 @@ use std::time::Duration;
 
 /// A cluster that has moved as a whole needs a few seconds, which is no news.
 const QUIET_TIME: Duration = Duration::from_secs(5);
-/// Why the only member refuses to run with a restored directory.
-pub(super) const RESTORED_ALONE: &str = "its directory was restored, and no other member holds the later writes (nothing \
-                                         was changed). So that no revision is given out twice, stop the node, run \
-                                         `nodewright cluster recover`, and start it without --restored";
 
 /// A directory that waits for its [`Verdict`].
 pub(super) struct Probation {
@@ -48,11 +44,6 @@ fn standing(loaded: &LoadedDirectory, epoch: u64) -> Option<(u64, Standing)> {
     let standing = Standing::new(loaded.replica?, state, &log.entries, end, log.hard.commit.max(meta.index));
     let moves = [(standing.replica, epoch)].into();
     Some((state.founders.group(), Standing { is_copy: true, moves, ..standing }))
-}
-
-/// Returns whether a directory is that of the only member.
-pub(super) fn is_alone(loaded: &LoadedDirectory) -> bool {
-    standing(loaded, 0).is_some_and(|(_, own)| own.members.len() == 1)
 }
 
 impl Probation {
@@ -94,7 +85,7 @@ impl Probation {
         for peer in cx.members().possible_voters() {
             let listed = own.members.iter().find(|(_, node)| **node == peer.node).map(|(replica, _)| *replica);
             let replica = self.answers.get(&peer.node).map(|answer| answer.replica).or(listed);
-            let body = witness.testimony_for(peer.node, replica.unwrap_or(0));
+            let body = witness.testimony_for(peer.node, replica.unwrap_or(0), None);
             let standing = Message(LogMessage::Standing(*group, own.clone()));
             cx.send_with(To::Incarnation(peer), Lane::Control, &standing, &body);
         }
@@ -110,7 +101,8 @@ impl Probation {
     ) {
         match (message, &self.own) {
             (LogMessage::Standing(of, theirs), Some((group, own))) if of == *group && theirs.replica != own.replica => {
-                witness.hear(from, body, cx);
+                let knows_peer = own.members.values().any(|node| *node == from);
+                witness.hear(from, body, OwnView { applied: None, knows_peer }, cx);
                 let end = theirs.end;
                 if self.answers.insert(from, theirs).is_none() {
                     self.needed = self.needed.max(end);
@@ -146,6 +138,10 @@ impl Probation {
             witness.doubt() == Some(Doubt::Copied)
                 && self.answers.iter().any(|(node, answer)| answer.replica == replica && witness.is_confirmed_by(*node))
         };
+        // A single store that has gone back may have grown since. If not, it must not give out its revisions again.
+        if own.members.len() == 1 && others.is_empty() && witness.doubt() != Some(Doubt::Copied) {
+            return Verdict::Wait;
+        }
         match judge(cx.me().node, own, &others, confirms, self.needed) {
             Verdict::GoOn if may_miss_voters => Verdict::Wait,
             verdict => verdict,
@@ -186,15 +182,22 @@ impl Probation {
     pub(super) fn cause(&self, witness: &Witness) -> Option<String> {
         let cause = match witness.doubt().filter(|_| self.is_reported)? {
             Doubt::Copied => "its directory may be a copy, because its files were created anew since the last start",
-            Doubt::Restored => "its directory was restored, as --restored has said",
+            Doubt::Restored => "its directory was restored, says the option --restored, which is meant for one start",
             Doubt::RolledBack => "its directory has gone back to an older state: a peer has seen a later one",
         };
-        Some(match self.own {
-            None => format!("{cause}. It holds no data: start the other voters, or move it aside"),
-            Some(_) => format!(
-                "{cause}. It may lack acknowledged writes, so it neither votes nor serves (no data was changed): start \
-                 all other voters. If one is lost for good, see `nodewright cluster unfence --help`"
-            ),
-        })
+        let next_step = match &self.own {
+            None => return Some(format!("{cause}. It holds no data: start the other voters, or move it aside")),
+            Some((_, own)) if own.members.len() == 1 && self.answers.is_empty() => {
+                "if other nodes have joined this one since, start them. If it has always run alone, stop it, run \
+                 `nodewright cluster recover`, and start it without --restored"
+            }
+            Some(_) => {
+                "start all other voters. If one is lost for good, or if all run and too many directories are old, see \
+                 `nodewright cluster unfence --help`"
+            }
+        };
+        Some(format!(
+            "{cause}. It may lack acknowledged writes, so it neither votes nor serves (no data was changed): {next_step}"
+        ))
     }
 }

@@ -52,6 +52,7 @@ use super::state_hashes::StateHashes;
 use super::turn::Turn;
 use super::wal::Start;
 use super::wire::{EntryKind, WireEntry, WireMessage};
+use super::witness::OwnView;
 use crate::component::{
     ClusterClaim, Context, DiskDone, DiskOp, Inspection, Lane, Reply, StreamId, StreamInput, To, Token,
 };
@@ -300,7 +301,7 @@ impl Replica {
         let sender = GroupMember { replica: hello.replica, node: from.node };
         match message {
             LogMessage::Position(_, position) => {
-                let mark = peers.witness_mut().hear(from.node, body, cx);
+                let mark = peers.witness_mut().hear(from.node, body, self.view_of(from.node), cx);
                 self.keep_mark(sender.replica, mark, peers, cx);
                 self.histories.record(sender.replica, position);
                 if let (Some(engine), Some(state)) = (&self.engine, self.applier.state()) {
@@ -339,6 +340,8 @@ impl Replica {
             LogMessage::Clock(_, sent) => {
                 self.leadership.set_clock(LeaderClock { leader: from, sent, received: cx.now() });
             }
+            // The node of a replaced replica is still a member, and repairs itself.
+            LogMessage::Removed(..) if peers.witness().doubt().is_some() => {}
             // A leader that lags may not know yet that this replica was added.
             LogMessage::Removed(_, index) => self.is_removed |= self.state().is_some_and(|own| own.applied <= index),
             LogMessage::Behind(_, is_behind) => self.pressure.record(sender.replica, is_behind),
@@ -352,6 +355,11 @@ impl Replica {
             | LogMessage::Claim(_) => {}
         }
         true
+    }
+
+    pub(super) fn view_of(&self, peer: NodeId) -> OwnView {
+        let state = self.state();
+        OwnView { applied: state.map(|it| it.applied), knows_peer: state.is_some_and(|it| it.has_node(peer)) }
     }
 
     fn keep_mark(&self, replica: u64, mark: Option<Mark>, peers: &mut Group, cx: &mut Context<'_, impl Host>) {
@@ -990,6 +998,17 @@ impl Replica {
             && let Some(why) = peers.reason_to_yield(state, cx)
         {
             return Err(Halt::Disabled(why));
+        }
+        // A directory from before the cluster grew counts too few voters, so both sides can have a majority.
+        let has_leader = |node: NodeId| peers.hello(node).is_some_and(|hello| self.histories.has_leader(hello.replica));
+        if peers.witness().doubt().is_none()
+            && let Some(later) = peers.witness().objectors().find(|node| !state.has_node(*node) && has_leader(*node))
+        {
+            return Err(Halt::Disabled(format!(
+                "its directory has gone back to a time before {} joined, and the later cluster runs. It may hold writes \
+                 that the others lack. {MOVE_ASIDE}",
+                name(later, cx)
+            )));
         }
         let voters = &state.conf.voters;
         let Some(index) = self.histories.diverged(voters).or_else(|| self.hashes.diverged(self.id, voters)) else {

@@ -485,6 +485,10 @@ impl ReplicatedState {
         self.conf.voters.iter().filter_map(|replica| self.members.get(replica)).copied().collect()
     }
 
+    pub(super) fn has_node(&self, node: NodeId) -> bool {
+        self.members.values().any(|member| *member == node)
+    }
+
     /// Returns the sum of [`StateMachine::estimated_bytes`].
     pub(super) fn estimated_bytes(&self) -> u64 {
         self.machines.values().map(|machine| machine.estimated_bytes()).sum()

@@ -9,8 +9,10 @@
 //! 3. After a start, the replica takes no part in Raft until all voters have answered, or for 3 s.
 //! 4. If a mark does not fit, the replica stores that [`Doubt`], and restarts into [probation](super::probation).
 //!
-//! A replica that has had a leader since its start only warns. So a cloned cluster that reaches the real one cannot stop
-//! it, and [`super::histories`] finds any difference between them.
+//! A peer also says if it knows a later replica on the same node. That proves a rollback as well.
+//!
+//! A replica that has had a leader since its start only warns, so that a cloned cluster cannot stop the real one.
+//! [`super::histories`] then finds any difference between them, and the side without a majority stops.
 
 use super::config::Config;
 use super::lineage::Mark;
@@ -38,6 +40,17 @@ struct Testimony {
     own: Option<Mark>,
     /// The receiver's replica id, and the mark that the sender holds of it.
     seen: Option<(u64, Mark)>,
+    /// The sender's applied index, if its state lists another replica on the receiver's node.
+    replaced_at: Option<u64>,
+}
+
+/// What a replica's own state says, as far as that matters for the testimony of one peer.
+#[derive(Clone, Copy)]
+pub(super) struct OwnView {
+    /// `None` while the replica has no state.
+    pub(super) applied: Option<u64>,
+    /// Whether the peer's node is a member. An accepted loss was judged only with the members.
+    pub(super) knows_peer: bool,
 }
 
 /// What a peer knows about this directory.
@@ -157,7 +170,7 @@ impl Witness {
         self.answers.get(&node) == Some(&Answer::Fits)
     }
 
-    /// Lists the peers that hold a mark which does not fit.
+    /// Lists the peers that know a later state of this directory.
     pub(super) fn objectors(&self) -> impl Iterator<Item = NodeId> {
         self.answers.iter().filter(|(_, answer)| **answer == Answer::Misfits).map(|(node, _)| *node)
     }
@@ -188,10 +201,10 @@ impl Witness {
     }
 
     /// Returns the body of a position or a standing for the `replica` on `node`.
-    pub(super) fn testimony_for(&self, node: NodeId, replica: u64) -> Vec<u8> {
+    pub(super) fn testimony_for(&self, node: NodeId, replica: u64, replaced_at: Option<u64>) -> Vec<u8> {
         let own = self.record.lineage.mark().filter(|_| !self.mark_for(node).is_empty());
         let seen = self.record.marks.get(&replica).map(|mark| (replica, *mark));
-        postcard::to_vec(&Testimony { own, seen }).unwrap_or_default()
+        postcard::to_vec(&Testimony { own, seen, replaced_at }).unwrap_or_default()
     }
 
     /// Returns whether all peers should get a position, so that they learn the present mark.
@@ -200,12 +213,20 @@ impl Witness {
     }
 
     /// Checks the mark that `node` has returned in the `body` of a position or a standing. Returns that peer's own mark.
-    pub(super) fn hear(&mut self, node: NodeId, body: &[u8], cx: &mut Context<'_, impl Host>) -> Option<Mark> {
-        let Testimony { own, seen } = postcard::from_bytes(body).unwrap_or_default();
+    pub(super) fn hear(
+        &mut self,
+        node: NodeId,
+        body: &[u8],
+        view: OwnView,
+        cx: &mut Context<'_, impl Host>,
+    ) -> Option<Mark> {
+        let Testimony { own, seen, replaced_at } = postcard::from_bytes(body).unwrap_or_default();
         let is_ignored = planted!(self.mutant, MarksIgnored) || planted!(self.mutant, ExtentIgnored);
+        let lineage = &self.record.lineage;
         let answer = match seen.filter(|(replica, _)| *replica == self.record.replica && !is_ignored) {
+            _ if view.applied.is_some() && replaced_at > view.applied && !is_ignored => Answer::Misfits,
             None => Answer::NoMark,
-            Some((_, mark)) if self.record.lineage.fits(mark) => Answer::Fits,
+            Some((_, mark)) if lineage.holds(mark) || view.knows_peer && lineage.fits(mark) => Answer::Fits,
             Some((_, mark)) => {
                 self.highest_epoch = self.highest_epoch.max(mark.epoch());
                 Answer::Misfits

@@ -6,7 +6,7 @@ use nodewright::id::Kind;
 use nodewright::protocol::replicated_log::{
     Config, Mutant, NAME, ReadOutcome, ReadStatus, RemoveMember, ReplicaDisabled, ReplicaStatus, ReplicatedLog,
 };
-use nodewright::sim::{NodeIndex, Setup, World};
+use nodewright::sim::{NodeIndex, Setup, SurvivingDisk, World};
 use nodewright_lab::scenario;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -62,6 +62,82 @@ fn a_node_that_was_told_of_its_restore_waits_for_the_absent_witness() {
     world.run_for(PATIENCE);
     assert!(nodes.iter().all(|node| serves(&mut world, *node)));
     assert!(world.delivered(nodes[2]).any(|(.., body)| &body[..] == b"acknowledged"));
+}
+
+fn join(world: &mut World, name: &str) -> NodeIndex {
+    let node = world.add_joiner(name, ComponentStack::new(|| ReplicatedLog::new(Config::default())));
+    world.run_for(PATIENCE);
+    node
+}
+
+fn replace_disk(world: &mut World, node: NodeIndex) {
+    world.crash(node);
+    world.restart_with(node, SurvivingDisk::Nothing);
+    world.run_for(PATIENCE);
+}
+
+#[test]
+fn the_snapshot_of_a_replaced_disk_takes_the_data_of_the_others() {
+    let (mut world, nodes) = cluster(2, [(); 3].map(|()| Config::default()));
+    let snapshot = world.save_disk(nodes[0]);
+    replace_disk(&mut world, nodes[0]);
+    world.crash(nodes[0]);
+    world.restart_from(nodes[0], snapshot);
+    world.run_for(PATIENCE);
+    assert!(serves(&mut world, nodes[0]));
+}
+
+/// The third node has never met the replicas of the snapshots, so it has no mark of them.
+#[test]
+fn snapshots_of_replaced_disks_form_no_majority() {
+    let (mut world, nodes) = cluster(3, [(); 3].map(|()| Config::default()));
+    let snapshots = [0, 1].map(|at| (nodes[at], world.save_disk(nodes[at])));
+    nodes.iter().for_each(|node| replace_disk(&mut world, *node));
+    nodes[..2].iter().for_each(|node| world.crash(*node));
+    snapshots.into_iter().for_each(|(node, snapshot)| world.restart_from(node, snapshot));
+    assert!(!serves(&mut world, nodes[0]) && !serves(&mut world, nodes[1]));
+    assert_eq!(status(&mut world, nodes[2]).unusable, None);
+}
+
+#[test]
+fn snapshots_from_before_the_growth_stop_when_they_meet_the_later_cluster() {
+    for is_restored in [false, true] {
+        let configs = [(); 2].map(|()| Config::default());
+        let options = configs.each_ref().map(|config| config.is_restored.clone());
+        let (mut world, founders) = cluster(4, configs);
+        let snapshots = [0, 1].map(|at| (founders[at], world.save_disk(founders[at])));
+        let later = ["gamma", "delta", "epsilon"].map(|name| join(&mut world, name));
+        world.all().for_each(|node| world.crash(node));
+
+        options.iter().for_each(|option| option.store(is_restored, Ordering::Relaxed));
+        snapshots.into_iter().for_each(|(node, snapshot)| world.restart_from(node, snapshot));
+        assert!(serves(&mut world, founders[0]), "nothing shows the growth yet");
+        world.partition(&founders);
+        later.iter().for_each(|node| world.restart(*node, true));
+        assert!(serves(&mut world, later[0]));
+        world.heal();
+        world.run_for(3 * PATIENCE);
+        assert!(founders.iter().all(|node| status(&mut world, *node).unusable.is_some()), "{is_restored}");
+        assert!(serves(&mut world, later[0]));
+    }
+}
+
+#[test]
+fn a_restored_single_store_waits_for_the_nodes_that_have_joined_it() {
+    let config = Config::default();
+    let is_restored = config.is_restored.clone();
+    let (mut world, nodes) = cluster(5, [config]);
+    let snapshot = world.save_disk(nodes[0]);
+    let later = ["beta", "gamma"].map(|name| join(&mut world, name));
+    world.all().for_each(|node| world.crash(node));
+
+    is_restored.store(true, Ordering::Relaxed);
+    world.restart_from(nodes[0], snapshot);
+    assert!(!serves(&mut world, nodes[0]));
+    later.iter().for_each(|node| world.restart(*node, true));
+    world.run_for(PATIENCE);
+    assert!(serves(&mut world, nodes[0]));
+    assert_eq!(status(&mut world, nodes[0]).voters.len(), 3);
 }
 
 /// Removes the third running voter of four, and crashes the two others as soon as it stops. Returns whether they recover.
