@@ -27,6 +27,7 @@ pub struct ConnectionId(u64);
 /// There is no room for another request: the client should try again later.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("too many requests are being answered")]
+#[allow(unnameable_types, reason = "users reach it only through its conversion into an HTTP problem")]
 pub struct NoRoom;
 
 /// The connections of one listening socket. `H` is a handle for closing a connection.

@@ -33,8 +33,8 @@ pub(super) struct Args {
     /// Only uploads that have got no part for this time
     #[arg(long, group = "selection", value_name = "TIME", value_parser = duration)]
     idle: Option<Duration>,
-    /// Only the upload with this id, as the list shows it
-    #[arg(long, group = "selection")]
+    /// Only the upload with this id, which S3 calls UploadId
+    #[arg(value_parser = |text: &str| PushId::from_upload_id(text).ok_or("an upload's id has 48 hexadecimal digits"), long, group = "selection")]
     id: Option<PushId>,
     /// Abort the selected uploads, and free their space; needs a prefix, --idle or --id
     #[arg(long, requires = "selection")]
@@ -54,12 +54,12 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     }
     if !uploads.is_empty() && !target.json {
         terminal
-            .line(&terminal.paint(Colour::Dim, &format!("{:>14}  {:>10}  {:<40}  name", "bytes", "idle for", "id")));
+            .line(&terminal.paint(Colour::Dim, &format!("{:>14}  {:>10}  {:<48}  name", "bytes", "idle for", "id")));
     }
     for upload @ UploadRow { id, name, bytes, idle_ms, .. } in &uploads {
         let (bytes, idle) =
             (bytes.map_or("?".into(), |it| it.to_string()), idle_ms.map_or("?".into(), words::duration));
-        let text = format!("{bytes:>14}  {idle:>10}  {:<40}  {name}", id.to_string());
+        let text = format!("{bytes:>14}  {idle:>10}  {:<48}  {name}", id.upload_id());
         terminal.report(target.json, &described(upload), &text);
     }
     Ok(())
@@ -98,7 +98,7 @@ fn abort(uploads: &[UploadRow], target: &RingTarget<'_>) -> Result<(), CliError>
             Ok(_) => {
                 let mut told = described(upload);
                 told["done"] = "aborted".into();
-                target.terminal.report(target.json, &told, &format!("{name} aborted (upload {id})"));
+                target.terminal.report(target.json, &told, &format!("{name} aborted (upload {})", id.upload_id()));
             }
             Err(error) => target.terminal.complain(&error.message),
         }
@@ -110,5 +110,5 @@ fn abort(uploads: &[UploadRow], target: &RingTarget<'_>) -> Result<(), CliError>
 }
 
 fn described(UploadRow { id, name, bytes, idle_ms, .. }: &UploadRow) -> Value {
-    json!({ "name": name.as_str(), "id": id.to_string(), "bytes": bytes, "idle_ms": idle_ms })
+    json!({ "name": name.as_str(), "id": id.upload_id(), "bytes": bytes, "idle_ms": idle_ms })
 }

@@ -16,7 +16,6 @@ use super::writes::{copied, source_of, stored};
 use super::xml::Xml;
 use crate::access_key::Right;
 use crate::http::server::auth::since_1970;
-use crate::id::{Incarnation, NodeId};
 use crate::service::ring::catalog::{Labels, UploadPart, UploadRow};
 use crate::service::ring::ids::PushId;
 use crate::service::ring::text::json::{JsonRequest, LabelledPush, PushTarget, end_of, rows_of, to_json};
@@ -59,16 +58,10 @@ pub(super) struct Upload {
     pub(super) id: PushId,
 }
 
-fn id_text(id: PushId) -> String {
-    format!("{:016x}{:016x}{:016x}", id.incarnation.node.0, id.incarnation.number.0, id.number)
-}
-
 impl Upload {
     pub(super) fn of(request: &S3Request) -> S3Result<Self> {
         let (object, text) = (request.object()?, request.parameter("uploadId").unwrap_or_default());
-        let number = |at: usize| u64::from_str_radix(text.get(16 * at..16 * at + 16)?, 16).ok();
-        let id = || Some(PushId { incarnation: Incarnation::new(NodeId(number(0)?), number(1)?), number: number(2)? });
-        Ok(Upload { object, id: id().filter(|id| id_text(*id) == text).ok_or_else(S3Error::no_upload)? })
+        Ok(Upload { object, id: PushId::from_upload_id(text).ok_or_else(S3Error::no_upload)? })
     }
 
     /// Returns the upload's tag, at most `limit` parts behind the number `after`, and whether more follow.
@@ -86,7 +79,7 @@ impl Upload {
 
     fn named_in(&self, element: &'static str) -> Xml {
         let xml = Xml::new(element).with("Bucket", self.object.bucket.name()).with("Key", self.object.key());
-        xml.with("UploadId", id_text(self.id))
+        xml.with("UploadId", self.id.upload_id())
     }
 }
 
@@ -190,7 +183,7 @@ pub(super) async fn list_uploads(store: &Store, request: &S3Request) -> S3Result
             let behind = key.get(options.prefix.len()..).filter(|_| !options.delimiter.is_empty());
             let (key, id, begun_ms) = match behind.and_then(|rest| rest.find(options.delimiter)) {
                 Some(at) => (&key[..options.prefix.len() + at + options.delimiter.len()], String::new(), None),
-                None => (key, id_text(id), Some(decoded::<UploadTag>(tag.as_deref()).begun_ms)),
+                None => (key, id.upload_id(), Some(decoded::<UploadTag>(tag.as_deref()).begun_ms)),
             };
             if key > marker || key == marker && id_marker.is_some_and(|marker| *id > *marker) {
                 first.insert((key.into(), id), begun_ms);

@@ -22,6 +22,21 @@ pub struct PartId {
     pub part: u16,
 }
 
+#[cfg(any(feature = "cli", feature = "s3"))]
+impl PushId {
+    /// Returns the id of an upload as S3 clients know it.
+    pub(crate) fn upload_id(self) -> String {
+        format!("{:016x}{:016x}{:016x}", self.incarnation.node.0, self.incarnation.number.0, self.number)
+    }
+
+    /// Parses the output of [`PushId::upload_id`].
+    pub(crate) fn from_upload_id(text: &str) -> Option<Self> {
+        let number = |at: usize| u64::from_str_radix(text.get(16 * at..16 * at + 16)?, 16).ok();
+        let incarnation = Incarnation::new(crate::id::NodeId(number(0)?), number(1)?);
+        Some(PushId { incarnation, number: number(2)? }).filter(|id| id.upload_id() == text)
+    }
+}
+
 /// Formats the id as a valid directory name: `n<hex>.<incarnation_number>.<number>`.
 impl fmt::Display for PushId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
