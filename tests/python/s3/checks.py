@@ -4,6 +4,7 @@ Usage: checks.py PROGRAM [CHECK..]
 """
 
 import base64
+import contextlib
 import hashlib
 import json
 import os
@@ -90,7 +91,8 @@ def check_bad_writes_change_nothing(ring: Ring) -> None:
             head = "PUT /bad/k HTTP/1.1\r\n" + "".join(f"{name}: {value}\r\n" for name, value in lines.items())
             cut.sendall(f"{head}\r\n".encode() + body[:-1])
             cut.shutdown(socket.SHUT_WR)
-            assert not cut.recv(100).startswith(b"HTTP/1.1 200")
+            with contextlib.suppress(ConnectionResetError):  # a write whose client has closed gets no answer
+                assert not cut.recv(100).startswith(b"HTTP/1.1 200")
     for method, query in (("PUT", "?acl"), ("PUT", "?tagging"), ("DELETE", "?tagging"), ("DELETE", "?versionId=3")):
         assert send(method, url + query, b"", signed(method, url + query, ring.key)).status == 501
     refused = ring.s3.delete_objects(Bucket="bad", Delete={"Objects": [{"Key": "../bad/k"}, {"Key": "k", "ETag": "x"}]})
