@@ -49,6 +49,12 @@ fn position(engine: &Engine, state: &ReplicatedState) -> Position {
     }
 }
 
+/// Tells all peers that this replica has no leader, because it is about to stop. Otherwise they would yield to it.
+pub(super) fn resign(engine: &Engine, state: &ReplicatedState, peers: &Group, cx: &mut Context<'_, impl Host>) {
+    let last = Position { has_leader: false, ..position(engine, state) };
+    peers.replicas().for_each(|replica| peers.tell_position(replica, last, state, cx));
+}
+
 impl Histories {
     /// Sends this replica's position to these replicas now, as at a first contact.
     pub(super) fn greet(
@@ -92,11 +98,6 @@ impl Histories {
     /// Makes the next round report to all peers.
     pub(super) fn repeat_report(&mut self) {
         self.reported = None;
-    }
-
-    /// Returns whether `replica` has reported that it has a leader.
-    pub(super) fn has_leader(&self, replica: u64) -> bool {
-        self.positions.get(&replica).is_some_and(|it| it.has_leader)
     }
 
     /// Returns whether `replica` has reported that it has applied the entry at `index`.

@@ -192,8 +192,8 @@ impl Probation {
                  `nodewright cluster recover`, and start it without --restored"
             }
             Some(_) => {
-                "start all other voters. If one is lost for good, or if all run and too many directories are old, see \
-                 `nodewright cluster unfence --help`"
+                "start all other voters. If the wait goes on although they all run, use `nodewright cluster recover` on \
+                 the newest directory. If one is lost for good, see `nodewright cluster unfence --help`"
             }
         };
         Some(format!(

@@ -18,7 +18,7 @@ use super::extent::Extent;
 use super::first_writes::FirstWrites;
 use super::folder_marks::{FolderMarks, write_format};
 use super::group::{Entrance, Group, name};
-use super::histories::Histories;
+use super::histories::{Histories, resign};
 use super::identity::{IDENTITY, write_identity};
 use super::last_change::LastChange;
 use super::leader_clock::LeaderClock;
@@ -1000,12 +1000,12 @@ impl Replica {
             return Err(Halt::Disabled(why));
         }
         // A directory from before the cluster grew counts too few voters, so both sides can have a majority.
-        let has_leader = |node: NodeId| peers.hello(node).is_some_and(|hello| self.histories.has_leader(hello.replica));
-        if peers.witness().doubt().is_none()
-            && let Some(later) = peers.witness().objectors().find(|node| !state.has_node(*node) && has_leader(*node))
+        if let Some(engine) = self.engine.as_ref().filter(|_| peers.witness().doubt().is_none())
+            && let Some(later) = peers.witness().objectors().find(|node| !state.has_node(*node))
         {
+            resign(engine, state, peers, cx);
             return Err(Halt::Disabled(format!(
-                "its directory has gone back to a time before {} joined, and the later cluster runs. It may hold writes \
+                "its directory has gone back to a time before {} joined. It may hold writes \
                  that the others lack. {MOVE_ASIDE}",
                 name(later, cx)
             )));

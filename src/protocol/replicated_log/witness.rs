@@ -12,7 +12,8 @@
 //! A peer also says if it knows a later replica on the same node. That proves a rollback as well.
 //!
 //! A replica that has had a leader since its start only warns, so that a cloned cluster cannot stop the real one.
-//! [`super::histories`] then finds any difference between them, and the side without a majority stops.
+//! [`super::histories`] then finds any difference between them, and the side without a majority stops. But if the witness
+//! is no member in the replica's state, that state counts too few voters, and the replica stops at once.
 
 use super::config::Config;
 use super::lineage::Mark;

@@ -100,7 +100,7 @@ fn snapshots_of_replaced_disks_form_no_majority() {
 }
 
 #[test]
-fn snapshots_from_before_the_growth_stop_when_they_meet_the_later_cluster() {
+fn snapshots_from_before_the_growth_stop_when_they_meet_a_later_member() {
     for is_restored in [false, true] {
         let configs = [(); 2].map(|()| Config::default());
         let options = configs.each_ref().map(|config| config.is_restored.clone());
@@ -112,11 +112,11 @@ fn snapshots_from_before_the_growth_stop_when_they_meet_the_later_cluster() {
         options.iter().for_each(|option| option.store(is_restored, Ordering::Relaxed));
         snapshots.into_iter().for_each(|(node, snapshot)| world.restart_from(node, snapshot));
         assert!(serves(&mut world, founders[0]), "nothing shows the growth yet");
-        world.partition(&founders);
-        later.iter().for_each(|node| world.restart(*node, true));
-        assert!(serves(&mut world, later[0]));
-        world.heal();
-        world.run_for(3 * PATIENCE);
+        // The first ones cannot elect a leader yet, and must not yield to the side that has one.
+        for node in later {
+            world.restart(node, true);
+            world.run_for(PATIENCE);
+        }
         assert!(founders.iter().all(|node| status(&mut world, *node).unusable.is_some()), "{is_restored}");
         assert!(serves(&mut world, later[0]));
     }
