@@ -437,6 +437,14 @@ check_orders() {
     python3 tests/python/actors/released.py "${LAB%/examples/*}"
 }
 
+check_load() {
+    build_lab worlds
+    local script
+    for script in tests/python/load/*.py; do
+        NW_BIN=${LAB%/examples/*}/nodewright python3 "$script"
+    done
+}
+
 check_soak() {
     build_lab release
     "${LAB/worlds/release}" soak mesh --for 48s --every 12s

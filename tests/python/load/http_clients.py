@@ -1,14 +1,33 @@
 #!/usr/bin/env python3
-"""NW_BIN=path/to/nodewright python3 load_http.py [SECONDS=8] [CLIENTS=2000] [WATCHES=1000]
+"""NW_BIN=path/to/nodewright python3 http_clients.py [SECONDS=8] [CLIENTS=2000] [WATCHES=1000]
 
 Three nodes on loopback. Measures the rate of successful writes with 64 and with CLIENTS connections at one node, asks /livez
 meanwhile, lets WATCHES watches follow NW_CHANGES (200) changes, and prints the nodes' peak memory. Exits with 1 if a target is missed.
 The load comes from one epoll loop without a parser; its share of a core is printed, so that a limit of the generator shows."""
-import collections, http.client, json, os, re, resource, select, shutil, socket, subprocess, sys, tempfile, threading, time
+
+import collections
+import http.client
+import json
+import os
+import re
+import resource
+import select
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from pathlib import Path
 
 NW = os.path.abspath(os.environ.get("NW_BIN") or sys.exit("set NW_BIN"))
-SECONDS, CLIENTS, WATCHES = [int(it) for it in sys.argv[1:] + ["8", "2000", "1000"][len(sys.argv) - 1:]]
-PORT, TOKEN, CHANGES = int(os.environ.get("NW_PORT", 23400)), "a-token-for-load-tests", int(os.environ.get("NW_CHANGES", 200))
+SECONDS, CLIENTS, WATCHES = [int(it) for it in sys.argv[1:] + ["8", "2000", "1000"][len(sys.argv) - 1 :]]
+PORT, TOKEN, CHANGES = (
+    int(os.environ.get("NW_PORT", "23400")),
+    "a-token-for-load-tests",
+    int(os.environ.get("NW_CHANGES", "200")),
+)
 WEB = ("127.0.0.1", PORT + 10)
 ENV = {k: v for k, v in os.environ.items() if not k.startswith("NODEWRIGHT_")}
 resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
@@ -60,6 +79,7 @@ def writes(count):
         while time.monotonic() < end:
             live[ask("GET", "/livez")[0]] += 1
             time.sleep(0.1)
+
     prober = threading.Thread(target=probe)
     prober.start()
     for fd, it in sockets.items():
@@ -82,7 +102,9 @@ def writes(count):
     seen["broken"] += len(sockets)
     share = (time.process_time() - cpu) / (time.monotonic() - began)
     prober.join()
-    print(f"{count} clients: {done / SECONDS:.0f} writes/s; {dict(seen)}; /livez {dict(live)}; generator {share:.0%} of a core; {memory()}")
+    print(
+        f"{count} clients: {done / SECONDS:.0f} writes/s; {dict(seen)}; /livez {dict(live)}; generator {share:.0%} of a core; {memory()}"
+    )
     return done / SECONDS, seen["broken"] == 0 and set(live) == {200}
 
 
@@ -98,25 +120,30 @@ def watches():
                 end = time.monotonic() + 30 if b"event: change" in data else end
                 if not data:
                     poller.unregister(fd)
-                if not data or mark in got[fd][-len(data) - len(mark):]:
+                if not data or mark in got[fd][-len(data) - len(mark) :]:
                     open.discard(fd)
+
     for it in sockets.values():
         it.sendall(request("GET /v1/collections/c/watch"))
     read_until(b"\r\n\r\n")
     began = time.monotonic()
-    writer = threading.Thread(target=lambda: [ask("PUT", "/v1/collections/c/documents/w", json.dumps({"n": n})) for n in range(CHANGES)])
+    writer = threading.Thread(
+        target=lambda: [ask("PUT", "/v1/collections/c/documents/w", json.dumps({"n": n})) for n in range(CHANGES)]
+    )
     writer.start()
     read_until(b'"n":%d' % (CHANGES - 1))
     writer.join()
     whole = sum([int(n) for n in re.findall(rb'"n":(\d+)', it)] == list(range(CHANGES)) for it in got.values())
-    print(f"{whole} of {WATCHES} watches got each of {CHANGES} changes once and in order, in {time.monotonic() - began:.1f} s; {memory()}")
+    print(
+        f"{whole} of {WATCHES} watches got each of {CHANGES} changes once and in order, in {time.monotonic() - began:.1f} s; {memory()}"
+    )
     for it in sockets.values():
         it.close()
     return whole == WATCHES
 
 
 def memory():
-    peak = lambda node: int(re.search(r"VmHWM:\s*(\d+)", open(f"/proc/{node.pid}/status").read())[1]) >> 10
+    peak = lambda node: int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{node.pid}/status").read_text())[1]) >> 10
     return f"peak MiB {[peak(node) for node in nodes]}"
 
 
@@ -127,9 +154,15 @@ try:
         file.write(TOKEN)
     peers = ",".join(f"127.0.0.1:{PORT + n}" for n in range(3))
     for n in range(3):
-        line = (f"docs serve --name n{n} --dir n{n} --listen 127.0.0.1:{PORT + n} --http 127.0.0.1:{PORT + 10 + n} --peers {peers} "
-                "--secret-file secret --token-file token")
-        nodes.append(subprocess.Popen([NW, *line.split()], cwd=folder, env=ENV, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL))
+        line = (
+            f"docs serve --name n{n} --dir n{n} --listen 127.0.0.1:{PORT + n} --http 127.0.0.1:{PORT + 10 + n} --peers {peers} "
+            "--secret-file secret --token-file token"
+        )
+        nodes.append(
+            subprocess.Popen(
+                [NW, *line.split()], cwd=folder, env=ENV, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL
+            )
+        )
     end = time.monotonic() + 60
     while ask("PUT", "/v1/collections/c")[0] != 200:
         assert time.monotonic() < end, "no cluster"
@@ -140,7 +173,7 @@ try:
     print(f"ratio {many / few:.2f} (target 0.8)")
     all_watched = watches()
     time.sleep(1)
-    print(view(), *re.findall(r"^nodewright_http_.*", ask("GET", "/metrics")[1], re.M), sep="\n")
+    print(view(), *re.findall(r"^nodewright_http_.*", ask("GET", "/metrics")[1], re.MULTILINE), sep="\n")
     holds = many >= 0.8 * few and few_whole and many_whole and all_watched
     print("holds" if holds else "MISSED")
 finally:

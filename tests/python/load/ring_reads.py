@@ -1,17 +1,29 @@
 #!/usr/bin/env python3
 """The ring under download load: three real nodes and a gateway on loopback, S3 clients. About 70 s; only the standard library.
 
-    NW_BIN=PROGRAM python3 load_ring.py      NW_PORT: the first of ten ports (22400). NW_SCALE: factor for all times (1).
+    NW_BIN=PROGRAM python3 ring_reads.py      NW_PORT: the first of ten ports (22400). NW_SCALE: factor for all times (1).
 
 Exits with 1 if the p99 of small reads beside 24 slow downloads is above 5 times that of a quiet ring, or if a node's
 peak memory grows by more than the 180 MiB of sizing.md.
 """
-import sys
-sys.path[:] = sys.path[0 if sys.flags.safe_path else 1:]  # an http.py beside this script must not replace the standard module
-import hashlib, hmac, http.client, json, multiprocessing, os, shutil, signal, subprocess, tempfile, threading, time
 
-BIN, PORT = os.path.abspath(os.environ["NW_BIN"]), int(os.environ.get("NW_PORT", 22400))
-SCALE, MIB, BUDGET_MIB = float(os.environ.get("NW_SCALE", 1)), 1 << 20, 180
+import hashlib
+import hmac
+import http.client
+import json
+import multiprocessing
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from pathlib import Path
+
+BIN, PORT = os.path.abspath(os.environ["NW_BIN"]), int(os.environ.get("NW_PORT", "22400"))
+SCALE, MIB, BUDGET_MIB = float(os.environ.get("NW_SCALE", "1")), 1 << 20, 180
 NODES, S3 = [f"127.0.0.1:{PORT + i}" for i in range(3)], PORT + 8
 KEY = None
 
@@ -20,7 +32,7 @@ def connect():
     return http.client.HTTPConnection("127.0.0.1", S3, timeout=60)
 
 
-def ask(link, method, path, body=None, more={}):
+def ask(link, method, path, body=None, more=None):
     stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     headers = {"host": f"127.0.0.1:{S3}", "x-amz-content-sha256": "UNSIGNED-PAYLOAD", "x-amz-date": stamp}
     names, scope = ";".join(headers), f"{stamp[:8]}/us-east-1/s3/aws4_request"
@@ -29,7 +41,7 @@ def ask(link, method, path, body=None, more={}):
     for part in [*scope.split("/"), f"AWS4-HMAC-SHA256\n{stamp}\n{scope}\n{hashlib.sha256(text.encode()).hexdigest()}"]:
         key = hmac.digest(key, part.encode(), "sha256")
     headers["authorization"] = f"AWS4-HMAC-SHA256 Credential=load/{scope}, SignedHeaders={names}, Signature={key.hex()}"
-    link.request(method, path, body, {**headers, **more})
+    link.request(method, path, body, {**headers, **(more or {})})
     return link.getresponse()
 
 
@@ -53,6 +65,7 @@ def until(action, seconds=60):
 
 def viewers(count, pause, done, received, failed):
     """Downloads the film again and again: 100 kB after each pause."""
+
     def view():
         while not done.is_set():
             link = connect()
@@ -69,6 +82,7 @@ def viewers(count, pause, done, received, failed):
                     failed.value += 1
                 time.sleep(0.5)
             link.close()
+
     for _ in range(count):
         threading.Thread(target=view, daemon=True).start()
         time.sleep(pause / count)
@@ -86,7 +100,9 @@ def beside(count, pause, work):
     finally:
         done.set()
         process.join()
-    print(f"  {count} downloads: {received.value / (time.time() - began) / 1e6:.1f} MB/s together, {failed.value} refused or broken")
+    print(
+        f"  {count} downloads: {received.value / (time.time() - began) / 1e6:.1f} MB/s together, {failed.value} refused or broken"
+    )
     return result
 
 
@@ -104,12 +120,17 @@ def small_reads(seconds):
         time.sleep(0.002)
     for name, all in zip(("1 KiB", "ranges"), times):
         all.sort()
-        print(f"  {name}: {len(all)} reads, median {all[len(all) // 2]:.2f} ms, p99 {all[len(all) * 99 // 100]:.2f} ms, longest {all[-1]:.1f} ms")
+        print(
+            f"  {name}: {len(all)} reads, median {all[len(all) // 2]:.2f} ms, p99 {all[len(all) * 99 // 100]:.2f} ms, longest {all[-1]:.1f} ms"
+        )
     return [all[len(all) * 99 // 100] for all in times]
 
 
 def peaks():
-    lines = (next(it for it in open(f"/proc/{node.pid}/status") if it.startswith("VmHWM")) for node in running[:3])
+    lines = (
+        next(it for it in Path(f"/proc/{node.pid}/status").read_text().splitlines() if it.startswith("VmHWM"))
+        for node in running[:3]
+    )
     return [int(line.split()[1]) >> 10 for line in lines]
 
 
@@ -126,14 +147,36 @@ folder, running = tempfile.mkdtemp(prefix="load-ring-"), []
 os.chdir(folder)
 try:
     run = lambda *line: subprocess.run([BIN, *line], check=True, capture_output=True).stdout
-    spawn = lambda *line: running.append(subprocess.Popen([BIN, "ring", *line, "--token-file", "token"], stdout=open("log", "ab"), stderr=subprocess.STDOUT))
+    spawn = lambda *line: running.append(
+        subprocess.Popen(
+            [BIN, "ring", *line, "--token-file", "token"], stdout=subprocess.DEVNULL, stderr=subprocess.STDOUT
+        )
+    )
     run("keygen", "--secret", "secret", "--token", "token")
     for number, address in enumerate(NODES):
-        spawn("serve", "--dir", f"n{number}", "--listen", address, "--peers", ",".join(NODES), "--secret-file", "secret")
+        spawn(
+            "serve", "--dir", f"n{number}", "--listen", address, "--peers", ",".join(NODES), "--secret-file", "secret"
+        )
     for address in NODES:
-        until(lambda: run("ring", "list", "--at", address, "--token-file", "token"))
+        until(lambda address=address: run("ring", "list", "--at", address, "--token-file", "token"))
     spawn("gateway", "--listen", f"127.0.0.1:{PORT + 9}", "--s3-listen", f"127.0.0.1:{S3}", "--nodes", ",".join(NODES))
-    KEY = json.loads(until(lambda: run("cluster", "keys", "add", "load", "--right", "write", "--at", ",".join(NODES), "--secret-file", "secret", "--json")))["key"]
+    KEY = json.loads(
+        until(
+            lambda: run(
+                "cluster",
+                "keys",
+                "add",
+                "load",
+                "--right",
+                "write",
+                "--at",
+                ",".join(NODES),
+                "--secret-file",
+                "secret",
+                "--json",
+            )
+        )
+    )["key"]
     until(lambda: call(connect(), "PUT", "/lab"))
     idle, link = peaks(), connect()
     call(link, "PUT", "/lab/film", os.urandom(48 * MIB))
@@ -144,7 +187,9 @@ try:
     print("beside 24 downloads of 1 MB/s")
     loaded = beside(24, 0.1, lambda: time.sleep(4 * SCALE) or small_reads(12))
     ratios = [after / before for before, after in zip(quiet, loaded)]
-    print(f"  p99 against the quiet ring: {ratios[0]:.1f} for 1 KiB, {ratios[1]:.1f} for ranges (wanted: at most 5); peaks {peaks()} MiB")
+    print(
+        f"  p99 against the quiet ring: {ratios[0]:.1f} for 1 KiB, {ratios[1]:.1f} for ranges (wanted: at most 5); peaks {peaks()} MiB"
+    )
     print("140 fast downloads, while each node pauses once")
     beside(140, 0.01, pause_each_node)
     growth = max(after - before for before, after in zip(idle, peaks()))
