@@ -140,7 +140,7 @@ impl ReplicatedLog {
                 cx.set_timer(Timer::Tick, self.config.tick);
             }
             (Input::Disk { token, result }, _) if self.peers.witness().awaits(token) => {
-                self.peers.witness_mut().finished(token, result, cx)
+                self.peers.witness_mut().finished(token, result, cx)?
             }
             (Input::Disk { result, .. }, Phase::Loading(loader)) => match loader.done(result)? {
                 LoadAction::Ask(op) => {
@@ -490,14 +490,14 @@ impl ReplicatedLog {
                     self.raises().for_each(|raise| raise.answered(replica, answer));
                 }
             }
-            (LogMessage::Standing(group, theirs), Phase::Running(replica)) => {
-                let witness = self.peers.witness_mut();
+            (LogMessage::Standing(group, mut theirs), Phase::Running(replica)) => {
+                let (witness, testimony) = (self.peers.witness_mut(), theirs.read_body(body));
                 if replica.group() == Some(group) {
-                    witness.hear(from.node, body, replica.view_of(from.node), cx);
+                    witness.hear(from.node, testimony, replica.view_of(from.node), cx);
                 }
-                if let Some(own) = replica.standing(group).filter(|_| theirs.is_copy) {
+                if let Some(own) = replica.standing(group, &theirs).filter(|_| theirs.is_copy) {
                     let own = Standing { moves: [(own.replica, witness.epoch())].into(), ..own };
-                    let body = witness.testimony_for(from.node, theirs.replica, None);
+                    let body = own.body(&witness.testimony_for(from.node, theirs.replica, None));
                     cx.send_with(
                         To::Incarnation(from),
                         Lane::Control,

@@ -2,6 +2,7 @@
 //!
 //! | the voters that are no copies | the copy |
 //! |---|---|
+//! | are a majority, and lack an entry that it has committed | has served apart from them, and stops with its data |
 //! | are a majority, and each that answers confirms it | goes on with its own log, once no majority can lack the newest one |
 //! | are a majority otherwise | is replaced like a [damaged](super::repair) replica, unless its node was removed |
 //! | are fewer, and all voters have answered | goes on if it has the newest log, or if it is among the newest copies that complete a majority |
@@ -24,6 +25,18 @@ pub(super) enum Verdict {
     GoOn,
     Replace,
     Removed,
+    Diverged,
+}
+
+/// What the [witnesses](super::witness) and the first answers have shown about a copy.
+#[derive(Default)]
+pub(super) struct Evidence {
+    /// The replicas that hold a mark of the copy which fits.
+    pub(super) confirming: BTreeSet<u64>,
+    /// A node that has seen a later state of the copy, and is missing from its list of members.
+    pub(super) later_member: Option<NodeId>,
+    /// The newest end of a log when the copy first asked. It includes all that the original has acknowledged.
+    pub(super) needed: (u64, u64),
 }
 
 impl Standing {
@@ -67,30 +80,27 @@ impl Standing {
 }
 
 /// Judges the copy `own` on the node `me` by the standings of the replicas that are connected.
-///
-/// `confirms` tells whether a replica holds a mark of the copy that fits. `needed` is the newest end of a log when the
-/// copy first asked, so it includes all that the original has acknowledged.
-pub(super) fn judge(
-    me: NodeId,
-    own: &Standing,
-    others: &[&Standing],
-    confirms: impl Fn(u64) -> bool,
-    needed: (u64, u64),
-) -> Verdict {
+pub(super) fn judge(me: NodeId, own: &Standing, others: &[&Standing], evidence: &Evidence) -> Verdict {
+    let Evidence { confirming, later_member, needed } = evidence;
     let all = || others.iter().copied().chain([own]);
     let answer = |replica: &u64| -> Option<&Standing> { all().find(|it| it.replica == *replica) };
-    // An older log may list too few voters.
-    let newest: &Standing = all().max_by_key(|it| (it.end, it.commit)).unwrap_or(own);
+    // An older log may list too few voters. So may a longer one, if it has grown apart from the later members.
+    let is_current = |it: &Standing| later_member.is_none_or(|later| it.members.values().any(|node| *node == later));
+    let newest: &Standing = all().max_by_key(|it| (is_current(it), it.end, it.commit)).unwrap_or(own);
     let voters: Vec<&Standing> = newest.voters.iter().filter_map(answer).collect();
     if newest.is_majority(voters.iter().filter(|it| !it.is_copy).count()) {
+        // The newest log of a majority has all committed entries.
+        if voters.iter().filter(|it| !it.is_copy).max_by_key(|it| it.end).is_some_and(|it| it.lacks_committed) {
+            return Verdict::Diverged;
+        }
         let peers = || voters.iter().filter(|it| it.replica != own.replica);
         let is_member: bool = newest.members.contains_key(&own.replica) && !newest.leaving.contains(&own.replica);
-        if !is_member || !peers().all(|it| confirms(it.replica)) {
+        if !is_member || !peers().all(|it| confirming.contains(&it.replica)) {
             return if newest.members.values().any(|node| *node == me) { Verdict::Replace } else { Verdict::Removed };
         }
         // The original may have stopped before it sent the mark of its last write.
-        let lacking: usize = newest.voters.len() - peers().filter(|it| it.end >= needed).count();
-        return if own.end >= needed || !newest.is_majority(lacking) { Verdict::Confirmed } else { Verdict::Wait };
+        let lacking: usize = newest.voters.len() - peers().filter(|it| it.end >= *needed).count();
+        return if own.end >= *needed || !newest.is_majority(lacking) { Verdict::Confirmed } else { Verdict::Wait };
     }
     // A promotion may be committed, although no answer says so. The new voter can then hold the only newer log.
     let is_complete: bool = newest.voters.iter().chain(&newest.coming).all(|replica| answer(replica).is_some());
@@ -114,7 +124,7 @@ mod tests {
     }
 
     fn verdict(own: &Standing, others: &[&Standing]) -> Verdict {
-        judge(NodeId(own.replica), own, others, |_| false, (0, 0))
+        judge(NodeId(own.replica), own, others, &Evidence::default())
     }
 
     #[test]
@@ -151,10 +161,19 @@ mod tests {
         let (own, second) = (voter(1, true, 7, 3), voter(2, false, 9, 3));
         let verdict = |end_of_third: u64, without_mark: u64| {
             let others = [&second, &voter(3, false, end_of_third, 3)];
-            judge(NodeId(1), &own, &others, |replica| replica != without_mark, second.end)
+            let confirming = [2, 3].into_iter().filter(|replica| *replica != without_mark).collect();
+            judge(NodeId(1), &own, &others, &Evidence { confirming, later_member: None, needed: second.end })
         };
         assert_eq!([verdict(9, 0), verdict(8, 0)], [Verdict::Confirmed, Verdict::Wait]);
         assert_eq!(verdict(9, 3), Verdict::Replace);
+    }
+
+    #[test]
+    fn a_copy_that_has_served_apart_from_the_later_members_keeps_its_data() {
+        let evidence = Evidence { later_member: Some(NodeId(2)), ..Evidence::default() };
+        let later = [2, 3].map(|replica| Standing { lacks_committed: true, ..voter(replica, false, 7, 3) });
+        let verdict = |others: &[&Standing]| judge(NodeId(1), &voter(1, true, 9, 1), others, &evidence);
+        assert_eq!([verdict(&[&later[0]]), verdict(&later.each_ref())], [Verdict::Wait, Verdict::Diverged]);
     }
 
     #[test]

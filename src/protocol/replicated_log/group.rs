@@ -455,7 +455,12 @@ impl Group {
     }
 
     /// Describes the peers with which this replica cannot work.
-    pub(super) fn conflicts(&self, state: Option<&ReplicatedState>, cx: &Context<'_, impl Host>) -> Vec<String> {
+    pub(super) fn conflicts(
+        &self,
+        state: Option<&ReplicatedState>,
+        is_joining: bool,
+        cx: &Context<'_, impl Host>,
+    ) -> Vec<String> {
         let unfit =
             self.programs.keys().filter_map(|node| Some(format!("{} {}", name(*node, cx), self.misfit(*node)?)));
         let mut conflicts: Vec<String> = unfit.collect();
@@ -482,7 +487,7 @@ impl Group {
                  disk is mounted, or name a member with --join",
                 self.own_name
             ));
-        } else if let Some((node, group)) = self.missed_by {
+        } else if let Some((node, group)) = self.missed_by.filter(|_| !is_joining) {
             conflicts.push(format!(
                 "the directory of {} is empty, but {} misses it in the cluster {group:016x}: check that the disk is \
                  mounted, or restart it with --join and --cluster {group:016x} to repair it. A new cluster needs another \

@@ -62,6 +62,11 @@ impl Lineage {
         self.runs.push_back((id, WalPosition::default()));
     }
 
+    /// Returns the id of the newest run.
+    pub(super) fn run(&self) -> Option<u32> {
+        self.runs.back().map(|(id, _)| *id)
+    }
+
     /// Makes all marks so far fit, because the directory goes on although it may have gone back. The new epoch is
     /// `at_least` a date, so that two copies of one directory do not take the same one.
     pub(super) fn begin_epoch(&mut self, at_least: u64) {

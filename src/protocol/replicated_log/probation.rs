@@ -3,12 +3,14 @@
 //!
 //! The [`Verdict`] can change until a replacement is committed, because other directories can move meanwhile.
 
-use super::copy_verdict::{Verdict, judge};
+use super::MOVE_ASIDE;
+use super::copy_verdict::{Evidence, Verdict, judge};
 use super::group::Group;
 use super::load_directory::LoadedDirectory;
 use super::message::{LogMessage, Message, Standing};
 use super::repair::Repair;
 use super::signal::{Halt, Host};
+use super::wire::Fingerprint;
 use super::witness::{OwnView, Witness};
 use super::witness_file::Doubt;
 use crate::component::{Context, DiskDone, Lane, To};
@@ -20,6 +22,10 @@ use std::time::Duration;
 
 /// A cluster that has moved as a whole needs a few seconds, which is no news.
 const QUIET_TIME: Duration = Duration::from_secs(5);
+/// Without an original, nobody can tell a move from the return of an older backup.
+const ALL_ARE_COPIES: &str = "the directories of all members are copies, and go on as after a move. If they are an older \
+                              backup, they give out the revisions of the lost writes again: stop the nodes, and run \
+                              `nodewright cluster recover`";
 
 /// A directory that waits for its [`Verdict`].
 pub(super) struct Probation {
@@ -43,7 +49,11 @@ fn standing(loaded: &LoadedDirectory, epoch: u64) -> Option<(u64, Standing)> {
     let end: (u64, u64) = log.entries.last().map_or((meta.term, meta.index), |entry| (entry.term, entry.index));
     let standing = Standing::new(loaded.replica?, state, &log.entries, end, log.hard.commit.max(meta.index));
     let moves = [(standing.replica, epoch)].into();
-    Some((state.founders.group(), Standing { is_copy: true, moves, ..standing }))
+    let committed = match log.entries.iter().find(|entry| entry.index == standing.commit) {
+        Some(entry) => Fingerprint { term: Some(entry.term), checksum: Some(crc32c::crc32c(&entry.payload)) },
+        None => Fingerprint { term: Some(meta.term), checksum: None },
+    };
+    Some((state.founders.group(), Standing { is_copy: true, moves, committed, ..standing }))
 }
 
 impl Probation {
@@ -85,7 +95,7 @@ impl Probation {
         for peer in cx.members().possible_voters() {
             let listed = own.members.iter().find(|(_, node)| **node == peer.node).map(|(replica, _)| *replica);
             let replica = self.answers.get(&peer.node).map(|answer| answer.replica).or(listed);
-            let body = witness.testimony_for(peer.node, replica.unwrap_or(0), None);
+            let body = own.body(&witness.testimony_for(peer.node, replica.unwrap_or(0), None));
             let standing = Message(LogMessage::Standing(*group, own.clone()));
             cx.send_with(To::Incarnation(peer), Lane::Control, &standing, &body);
         }
@@ -100,9 +110,11 @@ impl Probation {
         cx: &mut Context<'_, impl Host>,
     ) {
         match (message, &self.own) {
-            (LogMessage::Standing(of, theirs), Some((group, own))) if of == *group && theirs.replica != own.replica => {
+            (LogMessage::Standing(of, mut theirs), Some((group, own)))
+                if of == *group && theirs.replica != own.replica =>
+            {
                 let knows_peer = own.members.values().any(|node| *node == from);
-                witness.hear(from, body, OwnView { applied: None, knows_peer }, cx);
+                witness.hear(from, theirs.read_body(body), OwnView { applied: None, knows_peer }, cx);
                 let end = theirs.end;
                 if self.answers.insert(from, theirs).is_none() {
                     self.needed = self.needed.max(end);
@@ -134,15 +146,18 @@ impl Probation {
         let others: Vec<&Standing> = self.answers.iter().filter(|it| is_connected(*it.0)).map(|it| it.1).collect();
         // Copies from before a growth agree with each other on too few voters, and do not dial the later ones.
         let may_miss_voters: bool = others.iter().all(|it| it.is_copy) && cx.now().since(self.began) < self.wait;
-        let confirms = |replica: u64| {
-            witness.doubt() == Some(Doubt::Copied)
-                && self.answers.iter().any(|(node, answer)| answer.replica == replica && witness.is_confirmed_by(*node))
+        let is_only_copied = witness.doubt() == Some(Doubt::Copied);
+        let confirming = self.answers.iter().filter(|(node, _)| is_only_copied && witness.is_confirmed_by(**node));
+        let evidence = Evidence {
+            confirming: confirming.map(|(_, answer)| answer.replica).collect(),
+            later_member: witness.objectors().find(|node| own.members.values().all(|member| member != node)),
+            needed: self.needed,
         };
         // A single store that has gone back may have grown since. If not, it must not give out its revisions again.
-        if own.members.len() == 1 && others.is_empty() && witness.doubt() != Some(Doubt::Copied) {
+        if own.members.len() == 1 && others.is_empty() && !is_only_copied {
             return Verdict::Wait;
         }
-        match judge(cx.me().node, own, &others, confirms, self.needed) {
+        match judge(cx.me().node, own, &others, &evidence) {
             Verdict::GoOn if may_miss_voters => Verdict::Wait,
             verdict => verdict,
         }
@@ -151,7 +166,7 @@ impl Probation {
     /// Returns the directory, once its replica may go on.
     ///
     /// # Errors
-    /// Its node was removed from the group.
+    /// Its node was removed from the group, or it holds writes that the others lack.
     pub(super) fn release(
         &mut self,
         witness: &mut Witness,
@@ -162,11 +177,20 @@ impl Probation {
             _ if self.repair.uses_disk() => return Ok(None),
             Verdict::Wait | Verdict::Replace => return Ok(None),
             Verdict::Removed => return Err(Halt::removed()),
+            Verdict::Diverged => {
+                return Err(Halt::Disabled(format!(
+                    "its directory was put back, and has served apart from the other nodes. It may hold writes that \
+                     they lack. {MOVE_ASIDE}"
+                )));
+            }
             Verdict::Confirmed | Verdict::GoOn => {}
         }
         // Otherwise the last copy of a moved cluster would meet a majority, and be replaced without need.
         self.ask(witness, cx);
         if verdict == Verdict::GoOn {
+            if self.answers.values().all(|answer| answer.is_copy) {
+                log::warn!(target: "nodewright::replicated_log", "{}: {ALL_ARE_COPIES}", cx.me());
+            }
             let told = self.answers.values().filter_map(|answer| answer.moves.get(&self.loaded.replica?).copied());
             witness.accept_loss(told.max().unwrap_or(0), cx);
         }

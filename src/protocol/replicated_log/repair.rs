@@ -118,9 +118,8 @@ impl Repair {
                 }
             };
             return Err(Halt::Fault(Fault::Excluded(format!(
-                "{effect} files are in {NAME}/{}, and may be deleted once the node is healthy{}",
-                self.aside(),
-                if self.damage.is_copy { ", unless it has taken writes apart from the others" } else { "" }
+                "{effect} files are in {NAME}/{}, and may be deleted once the node is healthy",
+                self.aside()
             ))));
         };
         cx.disk(step);

@@ -1042,14 +1042,16 @@ impl Replica {
         Some(ClusterClaim { is_unused, has_written: self.writes.1, ..claim })
     }
 
-    /// Returns what this replica tells a copy in `group`; `None` while it has committed entries to apply.
-    pub(super) fn standing(&self, group: u64) -> Option<Standing> {
+    /// Returns what this replica tells a `copy` in `group`; `None` while it has committed entries to apply.
+    pub(super) fn standing(&self, group: u64, copy: &Standing) -> Option<Standing> {
         let (engine, state) = self.engine.as_ref().zip(self.state())?;
         let (end, commit) = ((engine.term_at(engine.last())?, engine.last()), engine.commit());
         // A replay would make this answer costly, and the copy asks again.
         let rest = engine.store().after(state.applied).filter(|_| state.applied >= commit)?;
         let entries: Vec<WireEntry> = rest.map(WireEntry::of).collect();
-        (self.group() == Some(group)).then(|| Standing::new(self.id, state, &entries, end, commit))
+        let lacks_committed = copy.commit > engine.last() || engine.fingerprint(copy.commit).differs(copy.committed);
+        let standing = || Standing { lacks_committed, ..Standing::new(self.id, state, &entries, end, commit) };
+        (self.group() == Some(group)).then(standing)
     }
 
     pub(super) fn lacks_room(&self) -> bool {
@@ -1108,7 +1110,7 @@ impl Replica {
     }
 
     pub(super) fn level_status(&self, peers: &Group, cx: &Context<'_, impl Host>) -> LevelStatus {
-        let mut conflicts = peers.conflicts(self.state(), cx);
+        let mut conflicts = peers.conflicts(self.state(), self.engine.is_some(), cx);
         let Some(state) = self.state() else { return LevelStatus { conflicts, ..LevelStatus::default() } };
         conflicts.extend(self.histories.differing().filter_map(|(replica, index)| {
             let peer = name(peers.incarnation(replica)?.node, cx);

@@ -9,6 +9,9 @@
 //! 3. After a start, the replica takes no part in Raft until all voters have answered, or for 3 s.
 //! 4. If a mark does not fit, the replica stores that [`Doubt`], and restarts into [probation](super::probation).
 //!
+//! The replica also reads its own file every few seconds. If that names another run, the directory was exchanged while the
+//! node ran, and the node restarts to check it.
+//!
 //! A peer also says if it knows a later replica on the same node. That proves a rollback as well.
 //!
 //! A replica that has had a leader since its start only warns, so that a cloned cluster cannot stop the real one.
@@ -20,7 +23,7 @@ use super::lineage::Mark;
 use super::record::WalPosition;
 use super::signal::{Halt, Host};
 use super::witness_file::{Doubt, FileFacts, MARKS_MAX, Record, WITNESS, WitnessFile};
-use crate::component::{Context, DiskDone, Token};
+use crate::component::{Context, DiskDone, DiskOp, Token};
 use crate::error::Fault;
 use crate::id::NodeId;
 use serde::{Deserialize, Serialize};
@@ -32,6 +35,8 @@ use std::sync::Arc;
 const WAIT_TICKS: u32 = 120;
 /// Ticks from the write of a mark to its sync, and between two attempts to create the file: 0.8 s.
 const SYNC_TICKS: u32 = 32;
+/// Ticks between two readings of the file: 5 s.
+const READ_TICKS: u32 = 200;
 /// A slow disk gets the time of so many writes of the log between two syncs.
 const WRITES_PER_SYNC: u32 = 20;
 
@@ -71,6 +76,9 @@ pub(super) struct Witness {
     /// Whether the record belongs on the disk. A command that only reads the directory stores nothing.
     is_stored: bool,
     has_unwritten: bool,
+    /// Ticks since the file was last read, and the read that is under way.
+    unread_ticks: u32,
+    reading: Option<Token>,
     /// Ticks since the first write that is not synced, or since the file could not be written.
     unsynced_ticks: Option<u32>,
     /// Whether the present run is on the disk. Before that, a crash would make its marks misfit.
@@ -281,8 +289,13 @@ impl Witness {
     pub(super) fn tick(&mut self, write_ticks: u32, has_room: bool, cx: &mut Context<'_, impl Host>) {
         self.wait_ticks = self.wait_ticks.saturating_sub(1);
         self.unsynced_ticks = self.unsynced_ticks.map(|ticks| ticks.saturating_add(1));
-        if self.file.is_busy() {
+        self.unread_ticks = self.unread_ticks.saturating_add(1);
+        if self.file.is_busy() || self.reading.is_some() {
             return;
+        }
+        if self.file.is_open() && self.unread_ticks >= READ_TICKS {
+            let read = DiskOp::Read { name: WITNESS.into(), offset: 0, bytes: DiskOp::READ_BYTES_MAX };
+            (self.unread_ticks, self.reading) = (0, Some(cx.disk(read)));
         }
         let pause = SYNC_TICKS.max(write_ticks.saturating_mul(WRITES_PER_SYNC));
         // A new file on a full disk could take the room that the log needs to get out of that state.
@@ -303,11 +316,32 @@ impl Witness {
     }
 
     pub(super) fn awaits(&self, token: Token) -> bool {
-        self.file.awaits(token)
+        self.file.awaits(token) || self.reading == Some(token)
     }
 
     /// Takes the result of a disk operation. A failure does not stop the replica, because a node on a full disk must run.
-    pub(super) fn finished(&mut self, token: Token, result: io::Result<DiskDone>, cx: &mut Context<'_, impl Host>) {
+    ///
+    /// # Errors
+    /// The node restarts, because its directory was exchanged.
+    pub(super) fn finished(
+        &mut self,
+        token: Token,
+        result: io::Result<DiskDone>,
+        cx: &mut Context<'_, impl Host>,
+    ) -> Result<(), Halt> {
+        if self.reading.take_if(|reading| *reading == token).is_none() {
+            self.written(token, result, cx);
+        } else if let Ok(DiskDone::Read(bytes)) = result
+            && Record::read(&bytes, None).is_some_and(|found| found.lineage.run() != self.record.lineage.run())
+        {
+            let why = "the files of its log were replaced or overwritten while it ran, so it reads them again: stop a \
+                       node before you change its directory";
+            return Err(Fault::Broken(why.into()).into());
+        }
+        Ok(())
+    }
+
+    fn written(&mut self, token: Token, result: io::Result<DiskDone>, cx: &mut Context<'_, impl Host>) {
         if let Err(error) = &result {
             log::debug!(target: "nodewright::replicated_log", "cannot write {WITNESS}, and tries again: {error}");
             self.unsynced_ticks.get_or_insert(0);

@@ -110,6 +110,18 @@ fn a_disk_snapshot_without_a_witness_erases_no_write_if_the_operator_names_it() 
 }
 
 #[test]
+fn a_running_node_notices_that_its_folder_was_exchanged() {
+    let (nodes, [_first, _second, third]) = Nodes::three();
+    drop(third);
+    nodes.shell("cp -a n2 older");
+    let _third = nodes.founder(2);
+    nodes.create(2, "acknowledged");
+    nodes.shell("mv n2 away && mv older n2");
+    crate::wait::eventually("the copy is replaced", || nodes.was_replaced(2));
+    nodes.has_collection(2, "acknowledged");
+}
+
+#[test]
 fn a_moved_folder_keeps_its_data_and_its_original_never_votes_again() {
     let (nodes, [first, second, third]) = Nodes::three();
     drop(third);

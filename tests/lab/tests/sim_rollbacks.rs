@@ -122,6 +122,32 @@ fn snapshots_from_before_the_growth_stop_when_they_meet_a_later_member() {
     }
 }
 
+/// With many elections, the snapshot's own history has the newer log.
+#[test]
+fn a_snapshot_that_has_served_alone_keeps_its_writes_after_a_restart() {
+    for elections in [1, 8] {
+        let (mut world, nodes) = cluster(6, [Config::default()]);
+        let snapshot = world.save_disk(nodes[0]);
+        let later = ["beta", "gamma"].map(|name| join(&mut world, name));
+        world.all().for_each(|node| world.crash(node));
+
+        world.restart_from(nodes[0], snapshot);
+        for _ in 0..elections {
+            world.restart(nodes[0], true);
+            world.broadcast(nodes[0], Kind::of(NAME), "apart");
+            world.run_for(PATIENCE);
+            world.crash(nodes[0]);
+        }
+        later.iter().for_each(|node| world.restart(*node, true));
+        assert!(serves(&mut world, later[0]));
+        world.restart(nodes[0], true);
+        world.run_for(PATIENCE);
+        let why = status(&mut world, nodes[0]).unusable;
+        assert!(why.as_ref().is_some_and(|why| why.contains("has served apart")), "{elections}: {why:?}");
+        assert!(serves(&mut world, later[0]));
+    }
+}
+
 #[test]
 fn a_restored_single_store_waits_for_the_nodes_that_have_joined_it() {
     let config = Config::default();

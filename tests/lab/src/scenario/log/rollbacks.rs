@@ -1,4 +1,5 @@
-//! One disk goes back to a snapshot again and again, and sound folders move. The usual faults go on in between.
+//! One disk goes back to a snapshot again and again, and sound folders move. The usual faults go on in between, and a
+//! snapshot may be from before a node joined, or before the disk was replaced.
 //!
 //! Each rollback erases writes that only a bare majority has stored, and the node then meets the voters that lack them.
 //! A witness is always in reach within 2 s, so no acknowledged write may be lost.
@@ -9,9 +10,9 @@ use crate::scenario::copies::CreationTime;
 use crate::scenario::stacks::{NAMES, chosen, millis};
 use crate::scenario::{Goal, PlantedBug, Scenario, bugs_of};
 use nodewright::component::ComponentStack;
-use nodewright::protocol::replicated_log::{Config, Mutant};
+use nodewright::protocol::replicated_log::{Config, Mutant, VOTERS_MAX};
 use nodewright::sim::check::Violation;
-use nodewright::sim::{DiskSnapshot, EventCounts, FaultClass, NodeIndex, RunResult, Setup, World};
+use nodewright::sim::{DiskSnapshot, EventCounts, FaultClass, NodeIndex, RunResult, Setup, SurvivingDisk, World};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -21,6 +22,7 @@ pub(super) struct Rollbacks;
 const VICTIM: NodeIndex = NodeIndex(0);
 const EARLY_WITNESS: &str = "rollbacks beside a witness that lacks the writes";
 const LATE_WITNESS: &str = "rollbacks whose witness starts later";
+const REPLACED: &str = "disks replaced after their snapshot";
 const MOVES: &str = "folders moved";
 
 const fn loses_writes(name: &'static str, about: &'static str) -> PlantedBug {
@@ -53,6 +55,7 @@ impl Scenario for Rollbacks {
             Goal { what: EARLY_WITNESS, by: CRASHING },
             Goal { what: LATE_WITNESS, by: CRASHING },
             Goal { what: MOVES, by: CRASHING },
+            Goal { what: REPLACED, by: CRASHING },
         ]
     }
 
@@ -107,6 +110,12 @@ impl<'a> RollbackRun<'a> {
         let early = self.log.world.save_disk(VICTIM);
         let plan = faults(self.log.setup, &mut self.log.world.rng().fork());
         self.log.world.set_faults(plan);
+        if self.log.world.len() == self.created.len()
+            && self.created.len() < VOTERS_MAX
+            && self.log.world.rng().u32(..3) == 0
+        {
+            self.log.joins.push(0);
+        }
         self.log.chaos()?;
         self.keeps_replicas(&replicas, 0)?;
         if !self.log.setup.faults.has(FaultClass::Crash) {
@@ -114,6 +123,12 @@ impl<'a> RollbackRun<'a> {
         }
         self.move_some();
         self.keeps_replicas(&replicas, 0)?;
+        if self.log.world.len() >= 3 && self.log.world.rng().u32(..4) == 0 {
+            self.log.world.crash(VICTIM);
+            self.log.world.restart_with(VICTIM, SurvivingDisk::Nothing);
+            self.count(REPLACED);
+            self.keeps_replicas(&replicas, 1)?;
+        }
         self.roll_back(early);
         self.keeps_replicas(&replicas, 1)
     }
@@ -136,7 +151,7 @@ impl<'a> RollbackRun<'a> {
     /// Checks that the nodes from the index `first` on still have their replicas, and so have copied nothing.
     fn keeps_replicas(&mut self, before: &[u64], first: usize) -> Result<(), Violation> {
         let now = self.calm()?;
-        match now.get(first..) == before.get(first..) {
+        match now.get(first..before.len()) == before.get(first..) {
             true => Ok(()),
             false => Err(Violation::new("honest disks serve", format!("the replicas {before:x?} became {now:x?}"))),
         }
@@ -162,7 +177,7 @@ impl<'a> RollbackRun<'a> {
 
     /// Stops some nodes in the middle of writes, and starts copies of their folders.
     fn move_some(&mut self) {
-        let mut nodes: Vec<NodeIndex> = self.log.world.all().collect();
+        let mut nodes: Vec<NodeIndex> = self.log.world.all().take(self.created.len()).collect();
         self.log.world.rng().shuffle(&mut nodes);
         nodes.truncate(self.log.world.rng().usize(1..=self.log.setup.nodes));
         let moment = self.log.world.rng().u64(..20);
