@@ -179,6 +179,42 @@ fn the_backlog_of_one_key_stops_only_the_calls_that_add_to_it() {
     ask(&mut world, padded("down", Step::Keep(0))).unwrap();
 }
 
+/// Sends messages of 100 kB to a key that fails, without a pause, and then one to each of 30 other keys, which must
+/// all get theirs. Returns how many the failing key's sender has accepted.
+fn send_beside_a_backlog(messages: usize, budget: Option<u64>) -> usize {
+    fn limited<const TYPE: usize>(outside: &Arc<Outside>, budget: Option<u64>) -> Actors<Tray<TYPE>> {
+        budget.into_iter().fold(trays(outside).shards(12), Actors::stored_bytes)
+    }
+    let outside = Arc::new(Outside { is_broken: true.into(), ..Outside::default() });
+    let mut world = cluster(1, |_, node| {
+        node.has_actors(limited::<0>(&outside, budget).sends_to::<Tray<1>>());
+        node.has_actors(limited::<1>(&outside, budget).park_after(100));
+    });
+    let senders = world.handle(NodeIndex(0)).actors::<Tray<0>>();
+    let send = |world: &mut World, key: &str, step: Step| {
+        let message = vec![Step::Pass(key.into(), vec![step, Step::Pad("x".repeat(100_000))])];
+        world.block_on(senders.ask_async(key, message, T))
+    };
+    let accepted = (0..messages).filter(|_| send(&mut world, "down", Step::KeepUnlessBroken(0)).is_ok()).count();
+    world.run_for(5 * SECOND);
+    let keys = Vec::from_iter((0..30).map(|number| format!("k{number}")));
+    keys.iter().for_each(|key| assert_eq!(send(&mut world, key, Step::Keep(1)), Ok(()), "{key}"));
+    world.run_for(20 * SECOND);
+    keys.iter().for_each(|key| assert_eq!(kept::<1>(&mut world, key), [1], "{key}"));
+    accepted
+}
+
+#[test]
+fn with_default_budgets_a_backlog_of_20_mb_is_kept_and_holds_up_no_other_key() {
+    assert_eq!(send_beside_a_backlog(200, None), 200);
+}
+
+#[test]
+fn a_backlog_that_would_exceed_the_budgets_many_times_holds_up_no_other_key() {
+    let accepted = send_beside_a_backlog(400, Some(4 << 20));
+    assert!((15..400).contains(&accepted), "{accepted}");
+}
+
 #[test]
 fn what_stored_messages_add_to_a_backlog_waits_at_their_shard_and_other_shards_go_on() {
     let (mut world, outside) = with_small_budgets();
