@@ -95,9 +95,9 @@ struct Cli {
     command: CliCommand,
 }
 
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (cluster levels 1 to 3)");
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (cluster levels 1 to 4)");
 #[cfg(feature = "replicated_log")]
-const _: () = assert!(crate::protocol::replicated_log::LEVEL_MAX == 3, "VERSION names the levels");
+const _: () = assert!(crate::protocol::replicated_log::LEVEL_MAX == 4, "VERSION names the levels");
 
 const EXAMPLES: &str = "\
 Examples:

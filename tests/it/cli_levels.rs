@@ -69,7 +69,7 @@ fn the_budget_of_a_running_cluster_changes_on_all_nodes() {
     let cluster = dir.path("cluster");
     let up = Up::start(&cluster);
     json(&["add", "c", "{}", "--create", "--at", up.at(0)]);
-    assert_eq!(levels(&["upgrade", "--dir", &cluster])["level"], 3);
+    assert_eq!(levels(&["upgrade", "--dir", &cluster])["level"], 4);
     levels(&["limits", "--set", "documents.bytes_max=1", "--dir", &cluster]);
     (0..3).for_each(|node| refused(&["add", "c", "{}", "--at", up.at(node)], 1, "no room"));
     let (status, text) = run(&["limits", "--set", "documents.bytes=1GiB", "--dir", &cluster]);
@@ -87,7 +87,7 @@ fn the_directory_of_a_single_node_opens_with_any_services_and_gains_none() {
     node.map().commit(Transaction::default().put("key", "value"), DEADLINE).expect("done");
     node.stop();
     refused(&["add", "c", "{}", "--create", "--dir", &path], 1, "belongs to another service");
-    assert_eq!(levels(&["upgrade", "--dir", &path])["level"], 3);
+    assert_eq!(levels(&["upgrade", "--dir", &path])["level"], 4);
     assert_eq!(levels(&["limits", "--set", "map.bytes_max=1MiB", "--dir", &path])["limits"]["map.bytes_max"], 1 << 20);
     let node = start();
     node.map().commit(Transaction::default().put("other", "value"), DEADLINE).expect("done");
@@ -149,7 +149,7 @@ fn a_budget_that_the_release_did_not_record_is_not_guessed_and_can_be_corrected(
 
     let recorded = std::fs::read_to_string(&limits).expect("read");
     std::fs::write(&limits, recorded.replace("= 500\n", "= 1073741824\n")).expect("written");
-    assert_eq!(levels(&["upgrade", "--dir", &path])["level"], 3);
+    assert_eq!(levels(&["upgrade", "--dir", &path])["level"], 4);
     assert_eq!(documents("--dir", &path), all);
 }
 

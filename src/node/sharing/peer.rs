@@ -14,7 +14,7 @@ use crate::service::sharing::invitation::Invitation;
 use crate::service::sharing::metadata::{are_alike, is_bare};
 use crate::service::sharing::peer::{
     AwaitChange, AwaitTransfer, Catalog, GrantOptions, GrantStart, Handover, Invite, KeyTrust, Look, LookMode,
-    OpenPicture, PeerOperation, PeerStatus, PictureInfo, Profile, Publish, ReadCatalog, ReadDecisions, ReadPeerStatus,
+    OpenPicture, PeerOperation, PeerStatus, PictureInfo, Profile, Publish, ReadCatalog, ReadGrantStart, ReadPeerStatus,
     StagedLook,
 };
 use crate::service::sharing::records::{Label, PICTURE_BYTES_MAX};
@@ -267,7 +267,7 @@ impl Peer {
         let at: Time = self.caller.as_ref().map_or_else(|| self.nodes.node.handle().now(), |(_, begun)| *begun);
         // The new total includes the used views, and the catalog may not have the viewer's newest looks yet.
         self.refresh()?;
-        let start = GrantStart { at, seen: self.nodes.node.call(ReadDecisions(picture, viewer), self.timeout)? };
+        let start = GrantStart { at, ..self.nodes.node.call(ReadGrantStart(picture, viewer), self.timeout)? };
         self.run(PeerOperation::Grant(picture, viewer, start.attach(options.into())))
     }
 

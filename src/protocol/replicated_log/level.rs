@@ -3,7 +3,7 @@
 //! | level | entries, snapshots and hashes | limits | an entry that cannot be decoded |
 //! |---|---|---|---|
 //! | 1 | those of the release c7e58cf | recorded in each directory | is reported, and has no effect |
-//! | 2, 3 | name their level | replicated | disables the replica |
+//! | 2 to 4 | name their level | replicated | disables the replica |
 //!
 //! A new command, another result of a command, or another state machine needs a new level. A replica applies the entries
 //! of all levels, but writes only from [`LEVEL_MIN`] on. So no code outside `apply` and the loading of a directory needs to
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The highest cluster level that this program knows.
-pub const LEVEL_MAX: u8 = 3;
+pub const LEVEL_MAX: u8 = 4;
 /// The lowest cluster level at which this program writes, and the lowest that its peers must know. A cluster below it
 /// rises by itself: see [`super::automatic_raise`].
 pub(super) const LEVEL_MIN: u8 = 3;

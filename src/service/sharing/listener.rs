@@ -4,7 +4,7 @@ use super::channel::{Channel, ChannelCodec, ChannelEnd};
 use super::identity::PersonId;
 use super::records::CircleId;
 use super::secret::{Entropy, Secret};
-use super::wire::{PeerRequest, PeerResponse};
+use super::wire::{Conditional, PeerRequest, PeerResponse};
 use crate::component::{Context, Inspection, NetComponent, StreamId, StreamInput, StreamOp};
 use crate::connection_limit::{ConnectionId, ConnectionLimit};
 use std::collections::BTreeMap;
@@ -73,7 +73,7 @@ impl Listener {
         stream: StreamId,
         input: StreamInput,
         cx: &mut Context<'_, impl NetComponent>,
-    ) -> Vec<(Requester, PeerRequest)> {
+    ) -> Vec<(Requester, Conditional<PeerRequest>)> {
         if let StreamInput::Opened { name, .. } = &input {
             self.accept(stream, name, cx);
         }
@@ -101,11 +101,12 @@ impl Listener {
         stream: StreamId,
         input: StreamInput,
         cx: &mut Context<'_, impl NetComponent>,
-    ) -> Result<Vec<(Requester, PeerRequest)>, ChannelEnd> {
+    ) -> Result<Vec<(Requester, Conditional<PeerRequest>)>, ChannelEnd> {
         let incoming = self.channels.get_mut(&stream).ok_or(ChannelEnd::Closed)?;
         let mut requests = Vec::new();
-        for (id, request) in incoming.channel.handle(input, cx)? {
-            let (circle, person) = incoming.authenticate(&request).ok_or(ChannelEnd::Malformed)?;
+        let received: Vec<(u64, Conditional<PeerRequest>)> = incoming.channel.handle(input, cx)?;
+        for (id, request) in received {
+            let (circle, person) = incoming.authenticate(&request.value).ok_or(ChannelEnd::Malformed)?;
             incoming.unanswered += 1;
             if incoming.unanswered > REQUESTS_MAX {
                 return Err(ChannelEnd::Malformed);

@@ -6,7 +6,7 @@ use super::records::{CircleId, DeviceId, Grant, Picture, Record, RecordKey};
 use super::secret::Secret;
 use super::titles::{CircleText, KeyRenewal};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum PeerRequest {
@@ -166,6 +166,35 @@ pub enum Action {
     HandOver(PersonId),
 }
 
+/// What the author of a command has seen. The directory refuses the command if a later decision has overtaken it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Precondition {
+    /// For a grant: the owner has neither denied nor revoked these views after this position.
+    NoRefusalAfter(FeedCursor),
+    /// For a revocation: the grant has no later version.
+    VersionAtMost(u32),
+}
+
+impl Precondition {
+    /// The answer if a precondition does not hold. The directory gives it for no other fault of a grant or revocation.
+    pub const REFUSAL: Refusal = Refusal::NoSuchRequest;
+}
+
+/// A request or a log entry, and the precondition of its command.
+///
+/// The precondition follows the bytes of the value, where a program of cluster level 3 does not look. So a peer need
+/// not know the version of its node, nor a node the level at which its entry will be applied.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Conditional<T> {
+    pub value: T,
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "none_at_the_end")]
+    pub precondition: Option<Precondition>,
+}
+
+fn none_at_the_end<'de, D: Deserializer<'de>>(rest: D) -> Result<Option<Precondition>, D::Error> {
+    Ok(Option::deserialize(rest).unwrap_or(None))
+}
+
 /// A position in the changes of a circle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct FeedCursor {
@@ -186,4 +215,4 @@ pub struct ChangePage {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(sharing_message: PeerRequest, PeerResponse);
+crate::codec::pinned::pinned!(sharing_message: PeerRequest, PeerResponse, Precondition);

@@ -8,7 +8,9 @@ use nodewright::service::sharing::peer::Profile;
 use nodewright::service::sharing::records::{BodyInfo, Grant, Loan, Picture, Record, Terms};
 use nodewright::service::sharing::secret::{Entropy, encode};
 use nodewright::service::sharing::titles::CircleText;
-use nodewright::service::sharing::wire::{Action, ChangePage, Command, CommandOutcome, FeedCursor, PeerResponse};
+use nodewright::service::sharing::wire::{
+    Action, ChangePage, Command, CommandOutcome, Conditional, FeedCursor, PeerResponse, Precondition,
+};
 use nodewright::sharing::{CopyState, Invitation, PersonId, PictureId, Refusal};
 use std::time::Duration;
 
@@ -110,6 +112,18 @@ impl TestCircle {
         self.numbered(run, self.index, action)
     }
 
+    /// Applies a first grant whose author has seen the changes up to `seen`.
+    fn give_after(&mut self, seen: FeedCursor) -> CommandOutcome {
+        self.index += 1;
+        let change = self.command(OWNER, self.index, self.grant(self.terms(1, 5)));
+        let value = DirectoryEntry { now: self.now, copy_quota: None, change };
+        let entry = encode(&Conditional { value, precondition: Some(Precondition::NoRefusalAfter(seen)) });
+        assert!(postcard::from_bytes::<DirectoryEntry>(&entry).is_ok(), "a program of level 3 reads the entry");
+        let answer = self.state.apply(LogId { index: self.index, term: 1 }, &entry);
+        let Ok(PeerResponse::Outcome { outcome, .. }) = postcard::from_bytes(&answer) else { panic!("no session") };
+        outcome
+    }
+
     pub fn terms(&self, version: u32, views: u32) -> Terms {
         let (owner, viewer) = (self.runs[OWNER].0, self.runs[VIEWER].0);
         Terms {
@@ -189,6 +203,36 @@ fn a_grant_that_was_computed_before_a_revocation_is_a_conflict() -> Result<(), R
         let next = guarded(&circle).expect("a loan");
         assert!(next > std::mem::replace(&mut last, next));
         circle.give(next, 9)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_denial_outlasts_a_new_request_and_a_snapshot_from_level_4_on() -> Result<(), Refusal> {
+    for level in [3, 4] {
+        let (mut circle, request) = (TestCircle::new(), Action::Request { picture: PICTURE, views: 3 });
+        let newest = |circle: &TestCircle| page(&circle.state, circle.runs[OWNER].0, FeedCursor::default()).next;
+        circle.state.set_level(level);
+        circle.act(VIEWER, request.clone())?;
+        let before = newest(&circle);
+        circle.act(OWNER, Action::Deny { picture: PICTURE, viewer: circle.runs[VIEWER].0 })?;
+        let after = newest(&circle);
+        circle.act(VIEWER, request)?;
+
+        let mut snapshot = Vec::new();
+        std::mem::take(&mut circle.state).snapshot(&mut snapshot);
+        circle.state.restore(circle.index, &snapshot).expect("its own");
+        circle.state.set_level(level);
+        if level == 3 {
+            assert_eq!((snapshot[0], circle.give_after(before)), (1, Ok(None)), "as a program of level 3 has it");
+            continue;
+        }
+        for unseen in [before, FeedCursor { epoch: after.epoch + 1, ..after }] {
+            assert_eq!(circle.give_after(unseen), Err(Precondition::REFUSAL));
+        }
+        assert_eq!(circle.look(), Err(Refusal::NoGrant));
+        circle.give_after(after)?;
+        assert_eq!(circle.look(), Ok(1));
     }
     Ok(())
 }
@@ -356,5 +400,5 @@ fn entries_and_snapshots_of_a_newer_version_are_noticed() {
     let (mut state, unknown) = (DirectoryState::default(), [0, 0, 99]);
     state.apply(LogId { index: 1, term: 1 }, &unknown);
     assert_eq!((state.can_decode(&unknown), state.undecodable()), (false, 1));
-    assert!(state.restore(1, &[2, 0, 0]).is_err_and(|why| why.contains("written by a newer version")));
+    assert!(state.restore(1, &[3, 0, 0]).is_err_and(|why| why.contains("written by a newer version")));
 }

@@ -79,7 +79,7 @@ struct Program {
 }
 
 const TODAY: Program = Program { level_max: 3, room: 100, item_max: 200, has_shelf: true, keeps_limits: false };
-/// A later release, whose level needs an operator's request.
+/// A program whose level needs an operator's request.
 const NEXT: Program = Program { level_max: 4, ..TODAY };
 /// Old releases, which serve to write old directories.
 const LEVEL_1: Program = Program { level_max: 1, ..TODAY };

@@ -3,10 +3,11 @@
 use crate::worlds::worlds;
 use nodewright::component::Call;
 use nodewright::id::Kind;
+use nodewright::protocol::replicated_log::LevelRequest;
 use nodewright::service::ring::member::Talk;
 use nodewright::service::sharing::peer::{
     self, AwaitTransfer, GrantCondition, GrantStart, Handover, Look, LookMode, OwnerDecisions, PeerOperation, Profile,
-    Publish, ReadCatalog, ReadDecisions, ReadPeerStatus, StagedLook, TakeView,
+    Publish, ReadCatalog, ReadGrantStart, ReadPeerStatus, StagedLook, TakeView,
 };
 use nodewright::sharing::{GrantOptions, PersonId, PictureId, Refusal, RequestStatus, SharingError};
 use nodewright::sim::{NodeIndex, Setup, World};
@@ -35,9 +36,12 @@ impl SimulatedCircle {
     }
 
     fn with_pieces(people: usize, piece_bytes: u32) -> Self {
+        SimulatedCircle::with_changes(people, piece_bytes, &Changes::new(0))
+    }
+
+    fn with_changes(people: usize, piece_bytes: u32, changes: &Changes) -> Self {
         let mut world = World::new(7);
-        let invitation =
-            start_cluster(&mut world, &Changes::new(0), 3, |time| time.0 / 11_574, None).expect("no faults");
+        let invitation = start_cluster(&mut world, changes, 3, |time| time.0 / 11_574, None).expect("no faults");
         let mut profiles = Vec::new();
         let mut join = |name: String| {
             let profile = Profile::new(&name, invitation.clone(), &mut entropy(&mut world));
@@ -63,6 +67,27 @@ impl SimulatedCircle {
         for node in (0..3).map(NodeIndex) {
             if hears_nothing { self.world.block(node, owner) } else { self.world.block(owner, node) }
         }
+    }
+
+    /// Sends a command of the owner's first device over a link on which it takes seconds, and does `others` meanwhile.
+    /// Returns the command's outcome.
+    fn overtake(
+        &mut self,
+        held_up: PeerOperation,
+        others: &[(usize, PeerOperation)],
+    ) -> Result<Result<(), SharingError>, SharingError> {
+        self.call(OWNER, PeerOperation::Refresh)?;
+        let owner = self.people[OWNER].0;
+        (0..3).for_each(|node| self.world.set_bandwidth(owner, NodeIndex(node), 150));
+        let ticket = self.world.call_later(owner, held_up, 100 * DAY);
+        self.world.run_for(DAY / 10);
+        for (person, operation) in others {
+            self.call(*person, PeerOperation::Refresh)?;
+            self.call(*person, *operation)?;
+        }
+        (0..3).for_each(|node| self.world.set_bandwidth(owner, NodeIndex(node), 0));
+        self.world.run_for(10 * DAY);
+        Ok(self.world.outcome(&ticket).expect("an outcome"))
     }
 
     fn views_left(&mut self) -> Result<u32, SharingError> {
@@ -213,20 +238,20 @@ fn a_grant_that_has_waited_undoes_no_revocation_and_no_denial() -> Result<(), Sh
 fn a_grant_that_has_begun_before_a_refusal_does_not_follow_it() -> Result<(), SharingError> {
     let mut circle = SimulatedCircle::new(2);
     let (picture, viewer) = (circle.share("harbour", true)?, circle.people[VIEWER].1);
-    let (owner, second) = (circle.people[OWNER].0, circle.add_device()?);
+    let second = circle.add_device()?;
     circle.start(VIEWER)?;
     for device in [OWNER, second] {
         for refusal in [PeerOperation::Deny(picture, viewer), PeerOperation::Revoke(picture, viewer)] {
             circle.call(OWNER, PeerOperation::Grant(picture, viewer, 2.into()))?;
             circle.call(VIEWER, PeerOperation::Request(picture, 1))?;
             circle.call(OWNER, PeerOperation::Refresh)?;
-            let (at, earlier) = (circle.world.clock(owner), circle.call(OWNER, ReadDecisions(picture, viewer))?);
+            let earlier = circle.call(OWNER, ReadGrantStart(picture, viewer))?;
             circle.world.run_for(DAY);
             circle.call(device, refusal)?;
             circle.call(OWNER, PeerOperation::Refresh)?;
             // On its own device, a refusal also counts if it has come before the grant's refresh.
-            let seen = if device == OWNER { circle.call(OWNER, ReadDecisions(picture, viewer))? } else { earlier };
-            let late = PeerOperation::Grant(picture, viewer, GrantStart { at, seen }.attach(50.into()));
+            let start = if device == OWNER { circle.call(OWNER, ReadGrantStart(picture, viewer))? } else { earlier };
+            let late = PeerOperation::Grant(picture, viewer, GrantStart { at: earlier.at, ..start }.attach(50.into()));
             assert!(matches!(circle.call(OWNER, late), Err(SharingError::Invalid(_))), "{device}: {refusal:?}");
             assert!(circle.views_left()? <= 2);
         }
@@ -256,9 +281,56 @@ fn a_command_that_is_repeated_after_an_outage_undoes_no_decision_of_another_devi
     // The repetition tells the truth about a grant that has arrived.
     assert_eq!(race(&mut circle, grant(5), true, PeerOperation::Revoke(picture, viewer))?, (true, 0));
     circle.call(OWNER, grant(2))?;
-    let version = circle.call(OWNER, ReadDecisions(picture, viewer))?.version();
+    let version = circle.call(OWNER, ReadGrantStart(picture, viewer))?.seen.version();
     let revoke = PeerOperation::RevokeVersion(picture, viewer, version);
     assert_eq!(race(&mut circle, revoke, false, grant(3))?, (false, 3));
+    Ok(())
+}
+
+#[test]
+fn the_log_refuses_a_command_that_another_device_has_overtaken_on_its_way() -> Result<(), SharingError> {
+    let mut circle = SimulatedCircle::new(2);
+    let (picture, viewer) = (circle.call(OWNER, publication("harbour", false))?, circle.people[VIEWER].1);
+    let (second, request) = (circle.add_device()?, PeerOperation::Request(picture, 1));
+    let (deny, revoke) = (PeerOperation::Deny(picture, viewer), PeerOperation::Revoke(picture, viewer));
+    let grant = |views: u32| PeerOperation::Grant(picture, viewer, views.into());
+    let is_overtaken = |outcome: Result<(), SharingError>| matches!(outcome, Err(SharingError::Invalid(_)));
+
+    // In the second round, a new request has replaced the denied one before the grant arrives.
+    for others in [&[(second, deny)][..], &[(second, deny), (VIEWER, request)]] {
+        circle.call(VIEWER, request)?;
+        assert!(is_overtaken(circle.overtake(grant(5), others)?), "{others:?}");
+        assert_eq!(circle.views_left()?, 0);
+    }
+    // Neither a denial that the owner has seen nor a new request stands in the way.
+    assert_eq!((circle.overtake(grant(2), &[(VIEWER, request)])?, circle.views_left()?), (Ok(()), 2));
+
+    let version = circle.call(OWNER, ReadGrantStart(picture, viewer))?.seen.version();
+    let late_revocation = PeerOperation::RevokeVersion(picture, viewer, version);
+    assert!(is_overtaken(circle.overtake(late_revocation, &[(second, grant(3))])?));
+    assert_eq!(circle.views_left()?, 3);
+    assert!(is_overtaken(circle.overtake(grant(5), &[(second, revoke)])?));
+    assert_eq!(circle.views_left()?, 0);
+    Ok(())
+}
+
+#[test]
+fn an_upgraded_cluster_checks_grants_once_its_level_is_raised() -> Result<(), SharingError> {
+    let changes = Changes::new(0).beginning_at(3);
+    let mut circle = SimulatedCircle::with_changes(2, PIECE_BYTES, &changes);
+    let (viewer, second) = (circle.people[VIEWER].1, circle.add_device()?);
+    changes.replace_old_program(&mut circle.world);
+    circle.world.run_for(20 * DAY);
+    let grant_follows_denial = |circle: &mut SimulatedCircle| {
+        let picture = circle.call(OWNER, publication("harbour", false))?;
+        circle.call(VIEWER, PeerOperation::Request(picture, 1))?;
+        let grant = PeerOperation::Grant(picture, viewer, 5.into());
+        circle.overtake(grant, &[(second, PeerOperation::Deny(picture, viewer))]).map(|outcome| outcome.is_ok())
+    };
+    assert!(grant_follows_denial(&mut circle)?, "a replica of level 3 would apply this grant");
+    let raised = circle.world.call(NodeIndex(0), LevelRequest::Raise { accept_limits: false }, 30 * DAY);
+    assert_eq!(raised.map(|status| status.level), Ok(Some(4)));
+    assert!(!grant_follows_denial(&mut circle)?);
     Ok(())
 }
 

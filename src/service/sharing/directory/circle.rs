@@ -3,6 +3,7 @@
 use super::EntryContext;
 use super::feed::Feed;
 use super::loans::{ClusterShares, Loans};
+use super::refusals::OwnerRefusals;
 use super::sessions::PeerSessions;
 use crate::codec::Undecodable;
 use crate::codec::put_head;
@@ -54,6 +55,9 @@ pub(super) struct Circle {
     invitations: BTreeMap<PersonId, OpenInvitation>,
     /// The member who may remove people: the person who joined first, until a hand-over.
     first_person: Option<PersonId>,
+    /// Follows the other fields, but only in a snapshot whose version says so.
+    #[serde(skip)]
+    pub(super) refusals: OwnerRefusals,
 }
 
 impl Circle {
@@ -145,6 +149,7 @@ impl Circle {
     }
 
     fn act(&mut self, from: PersonId, action: Action, entry: EntryContext) -> CommandOutcome {
+        self.refusals.check(from, &action, &self.feed, entry)?;
         match action {
             Action::Publish(picture) => self.publish(from, *picture, entry)?,
             Action::CopyStored(picture) => {
@@ -162,6 +167,7 @@ impl Circle {
                 self.records().picture_of(from, picture)?;
                 self.records().waiting_request(picture, viewer)?;
                 self.end_request(picture, viewer, RequestStatus::Denied, entry);
+                self.refusals.note(RecordKey::Request(picture, viewer), &self.feed, entry);
             }
             Action::Grant { grant, cluster_share } => {
                 let (picture, viewer) = (grant.value.terms.picture, grant.value.terms.viewer);
@@ -171,7 +177,10 @@ impl Circle {
                     self.end_request(picture, viewer, RequestStatus::Granted, entry);
                 }
             }
-            Action::Revoke { picture, viewer } => self.loans(entry).revoke(from, picture, viewer)?,
+            Action::Revoke { picture, viewer } => {
+                self.loans(entry).revoke(from, picture, viewer)?;
+                self.refusals.note(RecordKey::Loan(picture, viewer), &self.feed, entry);
+            }
             Action::Reserve(picture) => return Ok(Some(Box::new(self.loans(entry).reserve(from, picture)?))),
             Action::Open { picture, ticket, version } => self.loans(entry).open(from, picture, ticket, version)?,
             Action::ReportFile { picture, device, has_file } => self.report_file(from, picture, device, has_file)?,
@@ -336,7 +345,10 @@ impl Circle {
                     self.end_request(request.picture, request.viewer, status, entry);
                 }
                 Some(Record::Loan(loan)) if loan.allows_display() => self.loans(entry).end(*loan, GrantStatus::Expired),
-                Some(ended) => self.feed.delete(ended.key()),
+                Some(ended) => {
+                    self.feed.delete(ended.key());
+                    self.refusals.forget(ended.key());
+                }
                 None => return,
             }
         }

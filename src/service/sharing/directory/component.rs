@@ -14,7 +14,7 @@ use crate::service::sharing::listener::{Listener, Requester};
 use crate::service::sharing::records::CircleId;
 use crate::service::sharing::secret::{Entropy, Secret, encode};
 use crate::service::sharing::wire::{
-    Action, Command, FeedCursor, Introduction, InvitationTerms, PeerRequest, PeerResponse,
+    Action, Command, Conditional, FeedCursor, Introduction, InvitationTerms, PeerRequest, PeerResponse, Precondition,
 };
 use crate::time::Time;
 use bytes::Bytes;
@@ -88,7 +88,7 @@ pub enum AfterLog {
 /// A step that needs the cluster's time.
 #[derive(Clone)]
 pub enum Dated {
-    Propose(DirectoryChange, AfterLog),
+    Propose(Box<DirectoryChange>, Option<Precondition>, AfterLog),
     CheckAdmission(Requester, Box<Introduction>),
     SendChanges(Requester, PeerResponse),
     FindDueWork,
@@ -96,7 +96,7 @@ pub enum Dated {
 
 impl Dated {
     fn deadline(&self, now: Time) -> Time {
-        if let Dated::Propose(_, AfterLog::CircleCreated(reply)) = self { reply.deadline() } else { now + LOG_TIMEOUT }
+        if let Dated::Propose(.., AfterLog::CircleCreated(reply)) = self { reply.deadline() } else { now + LOG_TIMEOUT }
     }
 }
 
@@ -140,13 +140,15 @@ impl Directory {
     fn dated(&mut self, step: Dated, date_ms: Result<u64, CallError>, cx: Cx<'_, '_>) {
         let deadline = step.deadline(cx.now());
         match (step, date_ms.map(|ms| (self.config.clock)(Time(ms.saturating_mul(1_000_000))))) {
-            (Dated::Propose(change, then), Ok(now)) => {
+            (Dated::Propose(change, precondition, then), Ok(now)) => {
                 let copy_quota = self.config.copies.map(|_| self.config.copy_bytes_per_person);
-                let command = encode(&DirectoryEntry { now, copy_quota, change }).into();
+                let command =
+                    encode(&Conditional { value: DirectoryEntry { now, copy_quota, change: *change }, precondition })
+                        .into();
                 let propose = Propose { channel: CHANNEL, command, key: None };
                 cx.call(propose, deadline, |answer| Signal::Log(then, answer.map(|answer| answer.reply)));
             }
-            (Dated::Propose(_, then), Err(error)) => self.log_answered(then, Err(error), cx),
+            (Dated::Propose(.., then), Err(error)) => self.log_answered(then, Err(error), cx),
             (Dated::CheckAdmission(from, peer), Ok(now)) => {
                 let check = DirectoryQuery::CheckAdmission { peer: peer.clone(), now };
                 query(&check, Consistency::Linearizable, AfterLog::Attach(from, peer), cx);
@@ -164,8 +166,9 @@ impl Directory {
         }
     }
 
-    fn request(&mut self, from: Requester, request: PeerRequest, cx: Cx<'_, '_>) {
+    fn request(&mut self, from: Requester, request: Conditional<PeerRequest>, cx: Cx<'_, '_>) {
         let Requester { circle, person, .. } = from;
+        let Conditional { value: request, precondition } = request;
         match request {
             PeerRequest::Hello(hello) => {
                 let peer = Box::new(hello.value.introduction);
@@ -176,7 +179,8 @@ impl Directory {
                 with_date(Dated::CheckAdmission(from, peer), cx);
             }
             PeerRequest::Command(command) if self.cluster.is_some_and(|key| is_genuine(&command, person, key)) => {
-                propose(DirectoryChange::Command(circle, person, command.value), AfterLog::Respond(from), cx);
+                let change = Box::new(DirectoryChange::Command(circle, person, command.value));
+                with_date(Dated::Propose(change, precondition, AfterLog::Respond(from)), cx);
             }
             PeerRequest::Command(_) => {
                 self.respond(from, PeerResponse::Outcome { outcome: Err(Refusal::BadSignature), position: 0 }, cx);
@@ -319,7 +323,7 @@ fn is_genuine(command: &Signed<Command>, person: PersonId, cluster: ExchangeKey)
 }
 
 fn propose(change: DirectoryChange, then: AfterLog, cx: Cx<'_, '_>) {
-    with_date(Dated::Propose(change, then), cx);
+    with_date(Dated::Propose(Box::new(change), None, then), cx);
 }
 
 fn with_date(step: Dated, cx: Cx<'_, '_>) {

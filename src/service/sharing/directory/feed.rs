@@ -48,6 +48,10 @@ impl Feed {
         &self.records
     }
 
+    pub(super) fn newest(&self) -> FeedCursor {
+        self.newest
+    }
+
     /// Appends the encoding of the feed of `owner`.
     pub(super) fn write<S: Send + Sync + 'static>(owner: &Arc<S>, feed: fn(&S) -> &Feed, out: &mut Pieces) {
         out.put_map(owner, move |it| &feed(it).records.0);

@@ -14,6 +14,7 @@
 //! | `state` | the state machine: the cluster's key and all circles |
 //! | `circle` | members, invitations and pictures of one circle |
 //! | `loans` | the rules for grants and views; the cluster's shares |
+//! | `refusals` | keeps a grant from following a denial or a revocation that its author has not seen |
 //! | `sessions` | applies each command once |
 //! | `feed` | records in the order of their changes |
 
@@ -21,6 +22,7 @@ mod circle;
 mod component;
 mod feed;
 mod loans;
+mod refusals;
 mod sessions;
 mod snapshot;
 mod state;
@@ -67,6 +69,7 @@ struct EntryContext {
     now: u64,
     /// Bytes of copies that one person may store. `None` if the cluster stores no copies.
     copy_quota: Option<u64>,
+    precondition: Option<super::wire::Precondition>,
     #[cfg(feature = "lab")]
     mutant: Option<Mutant>,
 }

@@ -8,7 +8,7 @@ use crate::service::sharing::error::{Refusal, require};
 use crate::service::sharing::identity::{ExchangeKey, PersonId, PictureId};
 use crate::service::sharing::records::{CircleId, CopyState, Record, RequestStatus};
 use crate::service::sharing::secret::{Secret, encode};
-use crate::service::sharing::wire::{Command, FeedCursor, Introduction, InvitationTerms, PeerResponse};
+use crate::service::sharing::wire::{Command, Conditional, FeedCursor, Introduction, InvitationTerms, PeerResponse};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -16,6 +16,8 @@ use std::sync::Arc;
 const CIRCLES_MAX: usize = 64;
 
 /// A log entry. The proposer adds its time and its settings, so that all replicas decide alike.
+///
+/// The log stores it as a [`Conditional`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DirectoryEntry {
     pub now: u64,
@@ -221,7 +223,9 @@ impl MachineReader for DirectoryReader {
 
 impl StateMachine for DirectoryState {
     fn apply(&mut self, at: LogId, entry: &[u8]) -> Bytes {
-        let Ok(DirectoryEntry { now, copy_quota, change }) = postcard::from_bytes(entry) else {
+        let Ok(Conditional { value: DirectoryEntry { now, copy_quota, change }, precondition }) =
+            postcard::from_bytes(entry)
+        else {
             self.undecodable += 1;
             return Bytes::new();
         };
@@ -230,6 +234,7 @@ impl StateMachine for DirectoryState {
             level: self.level,
             now,
             copy_quota,
+            precondition,
             #[cfg(feature = "lab")]
             mutant: self.mutant,
         };

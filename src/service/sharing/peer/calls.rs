@@ -8,7 +8,7 @@ use crate::service::sharing::records::{
     Grant, GrantStatus, Label, Loan, Record, RecordKey, Records, RequestStatus, Terms,
 };
 use crate::service::sharing::secret::Entropy;
-use crate::service::sharing::wire::Action;
+use crate::service::sharing::wire::{Action, FeedCursor};
 use crate::time::Time;
 use bytes::Bytes;
 use std::fmt;
@@ -58,8 +58,8 @@ pub struct AwaitChange(pub u64);
 
 pub struct ReadCatalog;
 
-/// Returns the [`OwnerDecisions`] in the mirror.
-pub struct ReadDecisions(pub PictureId, pub PersonId);
+/// Returns the start of a grant that begins now, with what the mirror shows.
+pub struct ReadGrantStart(pub PictureId, pub PersonId);
 
 pub struct ReadPeerStatus;
 
@@ -109,9 +109,15 @@ pub struct GrantStart {
     pub at: Time,
     /// The decisions after the first refresh. They order the grant with the refusals on other devices.
     pub seen: OwnerDecisions,
+    /// The place of these decisions in the directory's changes, for the directory's own check.
+    pub cursor: FeedCursor,
 }
 
 impl GrantStart {
+    pub(super) fn new(mirror: &Mirror, picture: PictureId, viewer: PersonId, at: Time) -> Self {
+        GrantStart { at, seen: OwnerDecisions::in_records(mirror.records(), picture, viewer), cursor: mirror.cursor() }
+    }
+
     /// Returns the options of a grant with this beginning.
     pub fn attach(self, options: GrantOptions) -> GrantOptions {
         GrantOptions { start: Some(self), ..options }

@@ -4,8 +4,9 @@ use super::connection::{Dialer, PeerConnection};
 use crate::component::{Context, NetComponent, StreamId, StreamInput};
 use crate::service::sharing::error::Refusal;
 use crate::service::sharing::identity::{ExchangeKey, PictureId};
-use crate::service::sharing::wire::{PeerRequest, PeerResponse};
+use crate::service::sharing::wire::PeerResponse;
 use crate::time::Time;
+use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -75,7 +76,7 @@ impl ClusterConnection {
     pub(super) fn send(
         &mut self,
         topic: Topic,
-        request: &PeerRequest,
+        request: &impl Serialize,
         cx: &mut Context<'_, impl NetComponent>,
     ) -> bool {
         let can_send = self.can_send(topic);

@@ -1,8 +1,8 @@
 //! The peer's component: passes each input to the part that waits for it, and serves own pictures to other peers.
 
 use super::calls::{
-    AwaitChange, AwaitTransfer, Handover, Invite, Look, OpenPicture, OwnerDecisions, PeerOperation, Publish,
-    ReadCatalog, ReadDecisions, ReadPeerStatus, StagedLook, TakeView,
+    AwaitChange, AwaitTransfer, GrantStart, Handover, Invite, Look, OpenPicture, PeerOperation, Publish, ReadCatalog,
+    ReadGrantStart, ReadPeerStatus, StagedLook, TakeView,
 };
 use super::catalog::{Catalog, FolderStatus, PeerStatus};
 use super::cluster::{ClusterConnection, Topic};
@@ -25,7 +25,7 @@ use crate::service::sharing::identity::PictureId;
 use crate::service::sharing::invitation::{Invitation, InvitationDraft};
 use crate::service::sharing::listener::{Listener, Requester};
 use crate::service::sharing::records::{CopyState, Loan, Record};
-use crate::service::sharing::wire::{Action, ChangePage, PeerRequest, PeerResponse};
+use crate::service::sharing::wire::{Action, ChangePage, Conditional, PeerRequest, PeerResponse, Precondition};
 use crate::time::Time;
 use std::io;
 use std::sync::Arc;
@@ -226,6 +226,9 @@ impl SharingPeer {
 
     fn command_ended(&mut self, then: AfterCommand, outcome: CommandEnd, cx: Cx<'_, '_>) {
         match then {
+            AfterCommand::Answer(reply, Some(guard)) if outcome == Err(Precondition::REFUSAL.into()) => {
+                reply.send(Err(guard.error()), cx);
+            }
             AfterCommand::Answer(reply, _) => reply.send(outcome.map(drop), cx),
             AfterCommand::Invited(reply, draft) => {
                 let Invitation { servers, cluster, circle, .. } = self.resources.config.profile.invitation.clone();
@@ -306,7 +309,7 @@ impl NetComponent for SharingPeer {
             }
             Input::Stream { id, input } if id.is_incoming() => {
                 for (from, request) in self.listener.handle(id, input, cx) {
-                    self.serve(from, &request, cx);
+                    self.serve(from, &request.value, cx);
                 }
             }
             Input::Stream { id, input } if self.resources.cluster.owns(id) => {
@@ -350,7 +353,8 @@ impl NetComponent for SharingPeer {
             && is_checked
             && let Some(request) = peer.outbox.next_request(session, cluster_key, &peer.mirror.identity)
         {
-            peer.cluster.send(Topic::Command, &request, cx);
+            let precondition = peer.outbox.open().next().and_then(|(_, then)| then.guard()).map(Guard::precondition);
+            peer.cluster.send(Topic::Command, &Conditional { value: request, precondition }, cx);
         }
         Ok(())
     }
@@ -383,7 +387,7 @@ calls! {
     AwaitTransfer => (),
     AwaitChange => (),
     ReadCatalog => Arc<Catalog>,
-    ReadDecisions => OwnerDecisions,
+    ReadGrantStart => GrantStart,
     ReadPeerStatus => PeerStatus,
 }
 
@@ -398,7 +402,7 @@ impl Answers<PeerOperation> for SharingPeer {
         if let Err(changed) = operation.check_condition(mirror.records()) {
             return reply.send(Err(changed), cx);
         }
-        let guard = Guard::of(operation, mirror.records(), cx.now());
+        let guard = Guard::of(operation, mirror, cx.now());
         if let Some(guard) = guard.filter(|guard| self.refusals.is_overtaken(*guard, mirror.records())) {
             return reply.send(Err(guard.error()), cx);
         }
@@ -476,9 +480,14 @@ impl Answers<ReadCatalog> for SharingPeer {
     }
 }
 
-impl Answers<ReadDecisions> for SharingPeer {
-    fn answer(&mut self, ReadDecisions(picture, viewer): ReadDecisions, reply: Reply<ReadDecisions>, cx: Cx<'_, '_>) {
-        reply.send(Ok(OwnerDecisions::in_records(self.resources.mirror.records(), picture, viewer)), cx);
+impl Answers<ReadGrantStart> for SharingPeer {
+    fn answer(
+        &mut self,
+        ReadGrantStart(picture, viewer): ReadGrantStart,
+        reply: Reply<ReadGrantStart>,
+        cx: Cx<'_, '_>,
+    ) {
+        reply.send(Ok(GrantStart::new(&self.resources.mirror, picture, viewer, cx.now())), cx);
     }
 }
 

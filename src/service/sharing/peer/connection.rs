@@ -6,6 +6,7 @@ use crate::service::sharing::identity::{ExchangeKey, Identity};
 use crate::service::sharing::secret::Entropy;
 use crate::service::sharing::wire::{Hello, Introduction, PeerRequest, PeerResponse};
 use crate::time::Time;
+use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,8 +63,8 @@ impl PeerConnection {
         Ok(responses)
     }
 
-    /// Sends a request, and returns its id.
-    pub(super) fn send(&mut self, request: &PeerRequest, cx: &mut Context<'_, impl NetComponent>) -> u64 {
+    /// Sends a [`PeerRequest`], which a precondition may follow, and returns its id.
+    pub(super) fn send(&mut self, request: &impl Serialize, cx: &mut Context<'_, impl NetComponent>) -> u64 {
         self.last_request += 1;
         self.channel.send(self.last_request, request, cx);
         self.last_request

@@ -1,20 +1,23 @@
 //! Keeps a decision of the owner from undoing a later one.
 //!
-//! A grant or a revocation can wait long: for a refresh, in the outbox, or for a connection on which it is repeated. The
-//! directory refuses a grant whose loan has changed, but it knows neither of denials nor which grant a revocation means.
-//! So the peer checks these commands until they are answered.
+//! A grant or a revocation can wait long: for a refresh, in the outbox, or for a connection on which it is repeated. So it
+//! carries a [`Precondition`], which the directory checks in the order of the log.
+//!
+//! The peer also checks these commands until they are answered. A cluster below level 4 ignores preconditions, and only
+//! the peer knows of a refusal that was given here after the grant, but has not reached the log before it.
 
 use super::calls::{GrantStart, OwnerDecisions, PeerOperation};
+use super::mirror::Mirror;
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::identity::{PersonId, PictureId};
 use crate::service::sharing::records::Records;
-use crate::service::sharing::wire::Action;
+use crate::service::sharing::wire::{Action, Precondition};
 use crate::time::Time;
 use std::collections::BTreeMap;
 
 const REFUSALS_MAX: usize = 1 << 16;
 
-/// What must still hold when a command leaves.
+/// What must still hold when a command is applied.
 #[derive(Clone, Copy)]
 pub(super) enum Guard {
     /// The owner has neither denied nor revoked since the start of the grant.
@@ -24,10 +27,10 @@ pub(super) enum Guard {
 }
 
 impl Guard {
-    pub(super) fn of(operation: PeerOperation, records: &Records, now: Time) -> Option<Self> {
+    pub(super) fn of(operation: PeerOperation, mirror: &Mirror, now: Time) -> Option<Self> {
         match operation {
             PeerOperation::Grant(picture, viewer, options) => {
-                let present = || GrantStart { at: now, seen: OwnerDecisions::in_records(records, picture, viewer) };
+                let present = || GrantStart::new(mirror, picture, viewer, now);
                 Some(Guard::Grant(picture, viewer, options.start().unwrap_or_else(present)))
             }
             PeerOperation::RevokeVersion(picture, viewer, version) => Some(Guard::Revocation(picture, viewer, version)),
@@ -35,8 +38,15 @@ impl Guard {
         }
     }
 
+    pub(super) fn precondition(self) -> Precondition {
+        match self {
+            Guard::Grant(.., start) => Precondition::NoRefusalAfter(start.cursor),
+            Guard::Revocation(.., version) => Precondition::VersionAtMost(version),
+        }
+    }
+
     /// Returns the action that takes the place of the guarded one in a repetition. It changes nothing, and is refused with
-    /// `NoSuchRequest`, because an owner has no request for an own picture.
+    /// [`Precondition::REFUSAL`], because an owner has no request for an own picture.
     pub(super) fn substitute(self) -> Action {
         let (Guard::Grant(picture, ..) | Guard::Revocation(picture, ..)) = self;
         Action::TakeBack(picture)
@@ -72,7 +82,7 @@ impl OwnRefusals {
     /// Returns whether a later decision, on this device or another, has overtaken the command.
     pub(super) fn is_overtaken(&self, guard: Guard, records: &Records) -> bool {
         match guard {
-            Guard::Grant(picture, viewer, GrantStart { at, seen }) => {
+            Guard::Grant(picture, viewer, GrantStart { at, seen, .. }) => {
                 *self.times.get(&(picture, viewer)).unwrap_or(&self.forgotten_at) > at
                     || OwnerDecisions::in_records(records, picture, viewer).has_refusal_beyond(seen)
             }

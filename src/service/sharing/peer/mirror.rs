@@ -70,6 +70,11 @@ impl Mirror {
         self.cursor.position
     }
 
+    /// Returns the place in the directory's changes that the records show.
+    pub(super) fn cursor(&self) -> FeedCursor {
+        self.cursor
+    }
+
     /// Returns the cursor for the next page.
     pub(super) fn next_cursor(&self) -> FeedCursor {
         self.incoming.as_ref().map_or(self.cursor, |pages| pages.next)

@@ -36,7 +36,7 @@ mod viewing;
 
 pub use calls::{
     AwaitChange, AwaitTransfer, GrantCondition, GrantOptions, GrantStart, Handover, Invite, Look, LookMode,
-    OpenPicture, OwnerDecisions, PeerOperation, Publish, ReadCatalog, ReadDecisions, ReadPeerStatus, StagedLook,
+    OpenPicture, OwnerDecisions, PeerOperation, Publish, ReadCatalog, ReadGrantStart, ReadPeerStatus, StagedLook,
     TakeView,
 };
 pub use catalog::{

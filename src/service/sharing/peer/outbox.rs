@@ -37,15 +37,13 @@ pub(super) struct CommandOutbox<T> {
     queued: VecDeque<QueuedCommand<T>>,
     /// The command in flight, with its session.
     sent: Option<(QueuedCommand<T>, u64)>,
-    /// If the command in flight is a substitute: the error that stands for its refusal.
-    withdrawn: Option<SharingError>,
     last_number: u64,
     answered: Vec<AnsweredCommand<T>>,
 }
 
 impl<T> CommandOutbox<T> {
     pub(super) fn new() -> Self {
-        CommandOutbox { queued: VecDeque::new(), sent: None, withdrawn: None, last_number: 0, answered: Vec::new() }
+        CommandOutbox { queued: VecDeque::new(), sent: None, last_number: 0, answered: Vec::new() }
     }
 
     pub(super) fn push(&mut self, action: Option<Action>, deadline: Time, then: T) {
@@ -65,16 +63,15 @@ impl<T> CommandOutbox<T> {
         self.sent.iter().map(|(sent, _)| sent).chain(&self.queued).map(|it| (it.action.as_ref(), &it.then))
     }
 
-    /// Withdraws the commands for which `objection` returns an error and a substitute. The directory must refuse that
-    /// substitute with `NoSuchRequest`, and never the command.
+    /// Withdraws the commands for which `objection` returns an error and a substitute that changes nothing.
     ///
     /// The command in flight may have been applied. So the substitute is repeated under its number: the directory then
     /// answers with the outcome of the command, or will never apply it.
     pub(super) fn withdraw(&mut self, objection: impl Fn(&T) -> Option<(SharingError, Action)>) {
         if let Some((sent, _)) = &mut self.sent
-            && let Some((error, substitute)) = objection(&sent.then)
+            && let Some((_, substitute)) = objection(&sent.then)
         {
-            (sent.action, self.withdrawn) = (Some(substitute), Some(error));
+            sent.action = Some(substitute);
         }
         while let Some((at, (error, _))) =
             self.queued.iter().enumerate().find_map(|(at, it)| Some((at, objection(&it.then)?)))
@@ -96,7 +93,6 @@ impl<T> CommandOutbox<T> {
         }
         if self.sent.is_none() {
             self.sent = Some((self.queued.pop_front()?, session));
-            self.withdrawn = None;
             self.last_number += 1;
         }
         let Some(action) = self.sent.as_ref()?.0.action.clone() else { return Some(PeerRequest::Position) };
@@ -106,8 +102,7 @@ impl<T> CommandOutbox<T> {
     pub(super) fn answer(&mut self, outcome: CommandOutcome, position: u64, now: Time) {
         let Some((QueuedCommand { action, deadline, then }, _)) = self.sent.take() else { return };
         let release_at = if action.is_some() { deadline.min(now + MIRROR_WAIT) } else { deadline };
-        let withdrawn = self.withdrawn.take().filter(|_| outcome == Err(Refusal::NoSuchRequest));
-        let outcome = outcome.map_err(|refusal| withdrawn.unwrap_or(refusal.into()));
+        let outcome = outcome.map_err(SharingError::from);
         self.answered.push(AnsweredCommand { then, outcome, position, release_at, is_refresh: action.is_none() });
     }
 

@@ -44,6 +44,13 @@ impl Changes {
         Changes { operator: Arc::new(Mutex::new(operator)), ledger: Ledger::default() }
     }
 
+    /// Lets the world begin with a program that knows no level above this one.
+    #[must_use]
+    pub fn beginning_at(self, level: u8) -> Self {
+        locked(&self.operator).level_max = level;
+        self
+    }
+
     /// Lets a third of the worlds with crashes begin at level 1 or 2.
     #[must_use]
     pub fn sometimes_old(self, setup: &Setup) -> Self {
