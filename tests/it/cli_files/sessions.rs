@@ -156,6 +156,23 @@ fn a_held_call_of_a_node_client_does_not_replace_its_later_one() {
 
 #[test]
 fn a_ring_node_does_not_repeat_a_write_for_a_client_that_has_gone() {
+    assert_eq!(after_abandoned_deletion(|node| Client::new([node]).push("f", "new").is_ok()), b"new");
+}
+
+#[test]
+fn a_barrier_stops_the_write_of_a_client_that_has_gone() {
+    let barrier = |node: &str| -> std::io::Result<String> {
+        let (mut stream, mut answer) = (TcpStream::connect(node)?, String::new());
+        stream.write_all(b"FILE JSON {\"barrier\":{\"place\":\"\",\"stops_new\":false}}\n")?;
+        stream.shutdown(Shutdown::Write)?;
+        stream.read_to_string(&mut answer).map(|_| answer)
+    };
+    assert_eq!(after_abandoned_deletion(|node| barrier(node).is_ok_and(|answer| answer.starts_with("OK"))), b"old");
+}
+
+/// Holds the deletion of a file up at one node until its client has gone, and `later` has succeeded at another node.
+/// Returns the file afterwards.
+fn after_abandoned_deletion(later: impl Fn(&str) -> bool) -> Vec<u8> {
     let (site, ports) = (Site::new(), [(); 3].map(|()| Port::keep()));
     let nodes = ports.each_ref().map(|port| port.address.to_string());
     let serve =
@@ -173,10 +190,10 @@ fn a_ring_node_does_not_repeat_a_write_for_a_client_that_has_gone() {
     stop(&first);
     drop((client, second, third));
     let _restarted = [1, 2].map(serve);
-    wait::eventually("the later write is done", || others.push("f", "new").is_ok());
+    wait::eventually("the later write is done", || later(&nodes[1]));
     kill_process(Pid::from_child(&first.0), Signal::CONT).unwrap();
 
     // The log keeps the order of one node's proposals.
     wait::eventually("the node has caught up", || Client::new([&nodes[0]]).push("other", "").is_ok());
-    assert_eq!(others.pull("f").unwrap(), b"new");
+    others.pull("f").unwrap()
 }

@@ -97,6 +97,30 @@ fn without_its_session_a_late_write_undoes_the_later_one() {
 }
 
 #[test]
+fn a_push_at_a_cut_off_node_does_not_undo_the_deletion_that_found_nothing() {
+    for seed in 0..3 {
+        let (mut ring, leader, follower) = ring_with_file(seed, &Ring::default());
+        ring.text(leader, DELETE);
+        ring.wait(1);
+        let [answer, file] = overtake(ring, (leader, follower), PUSH, &[END, DELETE].concat());
+        assert_eq!(file, "ERR file not found\n", "seed {seed}: {answer}");
+    }
+}
+
+#[test]
+fn a_write_without_a_session_at_a_cut_off_node_succeeds_if_its_file_has_not_changed() {
+    let (mut ring, leader, follower) = ring_with_file(0, &Ring::default());
+    ring.world.partition(&[NodeIndex(follower)]);
+    let held_up = ring.begin(follower, DELETE.into());
+    ring.wait(2);
+    ring.store(leader, "other", b"new");
+    ring.world.heal();
+    let answer = ring.end(&held_up);
+    assert!(answer.starts_with("OK v"), "{answer}");
+    assert_eq!(ring.text(leader, "FILE PULL f\n"), "ERR file not found\n");
+}
+
+#[test]
 fn a_write_at_a_cut_off_node_succeeds_while_its_session_is_open() {
     let (ring, leader, follower) = ring_with_file(0, &Ring::default());
     let [answer, file] = overtake(ring, (leader, follower), DELETE, "FILE PUSH 3 other\nnew");
