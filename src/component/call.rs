@@ -117,7 +117,7 @@ impl<Q: Call> Reply<Q> {
         self.waiter.has_gone()
     }
 
-    pub(super) fn waiter(&self) -> Waiter {
+    pub(crate) fn waiter(&self) -> Waiter {
         self.waiter.clone()
     }
 

@@ -77,7 +77,7 @@ pub use stack::ComponentStack;
 pub(crate) use task::{BoxedTask, TaskLimit};
 pub use typed::panic_text;
 pub(crate) use typed::{Typed, with_type};
-pub(crate) use waiter::Waiter;
+pub(crate) use waiter::{RemoteCaller, Waiter};
 pub use wiring::{WiringFault, WiringReport};
 pub(crate) use zones::Zones;
 

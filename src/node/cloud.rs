@@ -3,6 +3,7 @@
 use super::client::SESSION;
 use super::sharing::{draw_landscape, system_entropy};
 use super::{DocumentsHandle, Node, Ring, Running, Steganography};
+use crate::component::Waiter;
 use crate::error::Effect;
 use crate::protocol::replicated_log::NumberedKeys;
 use crate::protocol::request::{self, Request};
@@ -37,7 +38,14 @@ impl<P: Into<PathBuf>> From<P> for Cloud {
 }
 
 type ServiceError = (Effect, String);
-type NamedService = fn(&Running, &Request) -> Result<Vec<u8>, ServiceError>;
+type NamedService = fn(&Serving<'_>, &Request) -> Result<Vec<u8>, ServiceError>;
+
+/// The node, as a named service sees it during one request.
+struct Serving<'a> {
+    node: &'a Running,
+    /// Its calls end with the request's timeout, or when the client has gone.
+    documents: DocumentsHandle,
+}
 
 /// The two names of the parameter for a collection. Distri's clients use the second one.
 const COLLECTION: [&str; 2] = ["collection", "collection_name"];
@@ -46,18 +54,18 @@ const WRITE: [&str; 3] = [COLLECTION[0], COLLECTION[1], SESSION];
 
 /// Each service, with the names of all its parameters.
 const SERVICES: [(&str, &[&str], NamedService); 7] = [
-    ("Stats", &[], |node, _| Ok(text(&node.stats()))),
+    ("Stats", &[], |serving, _| Ok(text(&serving.node.stats()))),
     ("Encrypt", &["password"], encrypt),
-    ("CreateCollection", &WRITE, |node, request| {
-        let created = writer(node, request)?.create_collection(named_collection(request)?);
+    ("CreateCollection", &WRITE, |serving, request| {
+        let created = writer(serving, request)?.create_collection(named_collection(request)?);
         Ok(text(&json!({ "created": created.map_err(failed)?.value })))
     }),
-    ("DeleteCollection", &WRITE, |node, request| {
-        let deleted = writer(node, request)?.drop_collection(named_collection(request)?);
+    ("DeleteCollection", &WRITE, |serving, request| {
+        let deleted = writer(serving, request)?.drop_collection(named_collection(request)?);
         Ok(text(&json!({ "deleted": deleted.map_err(failed)?.value })))
     }),
-    ("AddDocument", &WRITE, |node, request| {
-        let added = writer(node, request)?.insert(collection(request)?, data::<Plain>(request)?.0);
+    ("AddDocument", &WRITE, |serving, request| {
+        let added = writer(serving, request)?.insert(collection(request)?, data::<Plain>(request)?.0);
         Ok(text(&json!({ "id": added.map_err(failed)?.value.id })))
     }),
     ("DeleteDocument", &WRITE, delete_documents),
@@ -84,11 +92,13 @@ impl Node {
     pub(crate) fn has_cloud_services(&mut self) -> &mut Self {
         for (name, parameters, serve) in SERVICES {
             let node = self.later.clone();
-            let handler = move |request: &Request| {
+            let handler = move |request: &Request, client: &Waiter| {
                 check_parameters(request, parameters)?;
-                serve(node.get().ok_or_else(|| refused("the node is starting"))?, request)
+                let node = node.get().ok_or_else(|| refused("the node is starting"))?;
+                let documents = node.node_handle().on_behalf_of(client).documents().timeout(request.timeout);
+                serve(&Serving { node, documents }, request)
             };
-            if self.handlers.on_built_in_service(name, handler).is_err() {
+            if self.handlers.on_abandonable_service(name, handler).is_err() {
                 self.bad(".has_cloud(..)", format!("the service '{name}' exists already"), "rename your own service");
             }
         }
@@ -104,7 +114,7 @@ impl Cloud {
 }
 
 /// Hides the data in a drawn picture that is just large enough.
-fn encrypt(_: &Running, request: &Request) -> Result<Vec<u8>, ServiceError> {
+fn encrypt(_: &Serving<'_>, request: &Request) -> Result<Vec<u8>, ServiceError> {
     if request.body.len() > HIDDEN_BYTES_MAX {
         return Err(refused("the data has more than 2 MiB: send larger files as image tasks, with a StegoClient"));
     }
@@ -119,30 +129,30 @@ fn encrypt(_: &Running, request: &Request) -> Result<Vec<u8>, ServiceError> {
 }
 
 /// Returns the store for the write of `request`, with its place in the session of a [`NodeClient`](super::NodeClient).
-fn writer(node: &Running, request: &Request) -> Result<DocumentsHandle, ServiceError> {
-    let documents = node.documents().timeout(request.timeout);
+fn writer(serving: &Serving<'_>, request: &Request) -> Result<DocumentsHandle, ServiceError> {
+    let documents = serving.documents.clone();
     let Some(place) = request.param(SESSION) else { return Ok(documents) };
     let key = |(session, number): (&str, &str)| Some(NumberedKeys::key(session.parse().ok()?, number.parse().ok()?));
     let wrong = || refused(format!("the client sets the parameter '{SESSION}' itself: leave it out"));
     Ok(documents.key(place.split_once(':').and_then(key).ok_or_else(wrong)?))
 }
 
-fn delete_documents(node: &Running, request: &Request) -> Result<Vec<u8>, ServiceError> {
+fn delete_documents(serving: &Serving<'_>, request: &Request) -> Result<Vec<u8>, ServiceError> {
     let fields = object(data(request)?);
     if fields.is_empty() {
         return Err(refused("an empty object matches all documents: use DeleteCollection for that"));
     }
     let filter = Filter::exact(&fields).map_err(refused)?;
-    let deleted = writer(node, request)?.delete_where(collection(request)?, filter);
+    let deleted = writer(serving, request)?.delete_where(collection(request)?, filter);
     Ok(text(&json!({ "deleted": deleted.map_err(failed)?.value.deleted })))
 }
 
-fn read_collection(node: &Running, request: &Request) -> Result<Vec<u8>, ServiceError> {
+fn read_collection(serving: &Serving<'_>, request: &Request) -> Result<Vec<u8>, ServiceError> {
     let number = |name, default| {
         request.param(name).map_or(Ok(default), str::parse).map_err(|_| refused(format!("'{name}' must be a number")))
     };
     let (skip, limit) = (number("skip", 0)?, number("limit", usize::MAX)?);
-    let documents = node.documents().timeout(request.timeout).iter::<Value>(named_collection(request)?, Find::all());
+    let documents = serving.documents.iter::<Value>(named_collection(request)?, Find::all());
     let (mut list, bytes_max) = (b"[".to_vec(), request::Config::default().body_bytes_max);
     for (at, document) in documents.enumerate().take(skip.saturating_add(limit)) {
         let document = document.map_err(unread)?;

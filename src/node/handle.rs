@@ -3,7 +3,7 @@
 #[cfg(feature = "tokio")]
 use super::tokio_runtime::TokioRuntime;
 use crate::component::call::outcome;
-use crate::component::{AnswerReceiver, AnyCall, BoxedTask, Call, CallResult, ComponentStack, TaskLimit};
+use crate::component::{AnswerReceiver, AnyCall, BoxedTask, Call, CallResult, ComponentStack, TaskLimit, Waiter};
 use crate::error::CallError;
 use crate::id::Kind;
 use crate::runtime::{Caller, Pending};
@@ -14,6 +14,9 @@ use crate::time::Time;
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
+
+/// Time between two looks at the requester, during a call [on its behalf](NodeHandle::on_behalf_of).
+const REQUESTER_CHECK: Duration = Duration::from_millis(10);
 
 /// Calls the components of one node, tells its time and runs tasks on it. Code that uses only this handle runs
 /// unchanged on threads and in the [simulator](crate::sim).
@@ -33,6 +36,7 @@ use std::time::Duration;
 pub struct NodeHandle {
     slot: Arc<Slot>,
     tag: Option<(Kind, Arc<[u8]>)>,
+    requester: Option<Waiter>,
 }
 
 #[derive(Default)]
@@ -77,7 +81,25 @@ impl NodeHandle {
             Driver::Threads(caller) => caller.may_wait()?,
             Driver::Simulated(_) => return Err(cannot_block().into()),
         }
-        Pending::<Q>::new(self.send(call, timeout)?).wait()
+        match &self.requester {
+            None => Pending::<Q>::new(self.send(call, timeout)?).wait(),
+            Some(requester) => outcome(self.answer_for(requester, call, timeout)),
+        }
+    }
+
+    /// Blocks until the answer arrives, or `requester` has gone.
+    fn answer_for(&self, requester: &Waiter, call: AnyCall, timeout: Duration) -> CallResult {
+        if requester.has_gone() {
+            return Err(CallError::Refused("the client has gone".into()));
+        }
+        let answered = self.send(call, timeout)?;
+        while !requester.has_gone() {
+            if let Some(answer) = answered.wait_timeout(REQUESTER_CHECK) {
+                return answer;
+            }
+        }
+        // Dropping the receiver tells the component.
+        Err(CallError::PeerGone("the client".into()))
     }
 
     /// Sends a call at once, and returns its future answer. The call goes on if you drop the result.
@@ -191,7 +213,13 @@ impl NodeHandle {
     /// a service learns on whose behalf a call is made, also from another task. The handle of an actor has such a tag.
     #[must_use]
     pub fn tagged(&self, kind: Kind, tag: Arc<[u8]>) -> Self {
-        NodeHandle { slot: self.slot.clone(), tag: Some((kind, tag)) }
+        NodeHandle { slot: self.slot.clone(), tag: Some((kind, tag)), requester: self.requester.clone() }
+    }
+
+    /// Returns a handle whose blocking calls are [abandoned](crate::component::Reply::is_abandoned) when `requester` has gone.
+    #[cfg(feature = "cloud")]
+    pub(super) fn on_behalf_of(&self, requester: &Waiter) -> Self {
+        NodeHandle { requester: Some(requester.clone()), ..self.clone() }
     }
 
     /// Returns the bytes of [`NodeHandle::tagged`], if they are of this kind.
@@ -262,7 +290,7 @@ impl World {
     /// [`CallError::Stopping`]. Calls that are open at a crash fail with [`CallError::PeerGone`].
     pub fn handle(&self, node: NodeIndex) -> NodeHandle {
         let driver = OnceLock::from(Driver::Simulated(self.port(node)));
-        NodeHandle { slot: Arc::new(Slot { driver, ..Slot::default() }), tag: None }
+        NodeHandle { slot: Arc::new(Slot { driver, ..Slot::default() }), tag: None, requester: None }
     }
 }
 
@@ -277,7 +305,7 @@ impl Default for HandleBinding {
     fn default() -> Self {
         let slot = Slot { early: Mutex::new(Some(Default::default())), ..Slot::default() };
         HandleBinding {
-            node: NodeHandle { slot: Arc::new(slot), tag: None },
+            node: NodeHandle { slot: Arc::new(slot), tag: None, requester: None },
             #[cfg(feature = "tokio")]
             built_in: tokio::runtime::Handle::try_current().ok(),
         }

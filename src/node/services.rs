@@ -9,7 +9,7 @@
 //! Requests from one caller to one service run in arrival order. Other requests run concurrently, up to the number
 //! of threads. A concurrent handler has threads of its own, and a deferred handler needs none: it starts on this
 //! component's thread, and its answer comes back as a call. Statistics use separate threads, so a slow handler never
-//! delays them.
+//! delays them. A request whose caller has gone does not start.
 
 mod handlers;
 mod queue;
@@ -138,12 +138,14 @@ impl Services {
     fn start_handlers(&mut self, cx: &mut Context<'_, Self>) {
         while let Some(next) = self.queue.next(cx.now()) {
             let (place, request, caller) = (next.place, next.request, next.caller);
-            match self.handlers.find(&request) {
+            let gone = || HandlerReply::Refused("its caller has gone before it could start".into());
+            match if caller.is_abandoned() { Err(gone()) } else { self.handlers.find(&request) } {
                 Ok(Handler::Returning(_, handle)) => {
                     // On a slow machine, the thread starts much later. A simulated node has no runtime.
                     let (runtime, now, deadline) = (self.stats.runtime(), cx.now(), next.deadline);
+                    let requester = caller.waiter();
                     let run = move || match started_at(request, deadline, runtime.get().map_or(now, Handle::now)) {
-                        Some(request) => handle(&request),
+                        Some(request) => handle(&request, &requester),
                         None => HandlerReply::Refused("its timeout has passed before it could start".into()),
                     };
                     let token = cx.job(run, ServicesSignal::ended);

@@ -3,9 +3,10 @@
 use super::super::handle::NodeHandle;
 use super::super::message_body::{BodyType, EXPECTED_ANSWER, MessageBody, decode, encode};
 use super::responder::{Respond, Responder};
+use crate::component::Waiter;
 use crate::error::Effect;
 use crate::id::{Incarnation, Kind};
-use crate::protocol::request::{self, ComponentRoute, HandlerReply, InlineHandler, Params, Request, service_name};
+use crate::protocol::request::{self, ComponentRoute, HandlerReply, Params, Request, service_name};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -42,12 +43,14 @@ pub(in crate::node) enum Schedule {
     Concurrent(usize),
 }
 
+/// The [`Waiter`] shows whether the requester is still there.
+type ReturningHandler = Arc<dyn Fn(&Request, &Waiter) -> HandlerReply + Send + Sync>;
 type DeferredHandler = Arc<dyn Fn(&Request, Respond) + Send + Sync>;
 
 /// A handler's closure, with the way to run it.
 #[derive(Clone)]
 pub(super) enum Handler {
-    Returning(Schedule, InlineHandler),
+    Returning(Schedule, ReturningHandler),
     /// Answers through `node`, and has at most `limit` requests without an answer.
     Deferred {
         limit: usize,
@@ -111,7 +114,7 @@ impl Handlers {
         handle: impl Fn(TypedRequest<Q>) -> Result<R, String> + Send + Sync + 'static,
     ) -> Result<(), Arc<str>> {
         let decode = decoder::<Q, R>();
-        let typed = move |request: &Request| match decode(request) {
+        let typed = move |request: &Request, _: &Waiter| match decode(request) {
             Ok(asked) => done(handle(asked)),
             Err(refusal) => refusal,
         };
@@ -148,7 +151,16 @@ impl Handlers {
         name: &str,
         handle: impl Fn(&Request) -> Result<Vec<u8>, (Effect, String)> + Send + Sync + 'static,
     ) -> Result<(), Arc<str>> {
-        let on_bytes = move |request: &Request| match handle(request) {
+        self.on_abandonable_service(name, move |request, _| handle(request))
+    }
+
+    /// As [`Handlers::on_built_in_service`], for a service that gives up when its requester has gone.
+    pub(in crate::node) fn on_abandonable_service(
+        &mut self,
+        name: &str,
+        handle: impl Fn(&Request, &Waiter) -> Result<Vec<u8>, (Effect, String)> + Send + Sync + 'static,
+    ) -> Result<(), Arc<str>> {
+        let on_bytes = move |request: &Request, requester: &Waiter| match handle(request, requester) {
             Ok(bytes) => HandlerReply::Done(Bytes::from(bytes)),
             Err((Effect::NotDone, why)) => HandlerReply::Refused(why),
             Err((_, why)) => HandlerReply::Failed(why),
@@ -216,7 +228,7 @@ impl Handlers {
                 }
                 let handlers = self.clone();
                 config.handle_inline(&versions.name, move |request| match handlers.find(request) {
-                    Ok(Handler::Returning(_, handle)) => handle(request),
+                    Ok(Handler::Returning(_, handle)) => handle(request, &Waiter::default()),
                     Ok(Handler::Deferred { .. }) => HandlerReply::Refused("the handler is not short".into()),
                     Err(refusal) => refusal,
                 })

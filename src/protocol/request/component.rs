@@ -9,8 +9,8 @@ use super::{
     lane_for,
 };
 use crate::component::{
-    Answers, Context, Input, Inspection, Manifest, Members, NetComponent, PeerChange, PeerRole, Reply, RestartPolicy,
-    RunMode, To,
+    Answers, Context, Input, Inspection, Manifest, Members, NetComponent, PeerChange, PeerRole, RemoteCaller, Reply,
+    RestartPolicy, RunMode, To,
 };
 use crate::error::{CallError, Fault};
 use crate::id::{Incarnation, Kind};
@@ -42,6 +42,8 @@ struct PeerUsage {
     asked: usize,
     serving: usize,
     unacknowledged: u64,
+    /// Dropped when the peer ends, which abandons the calls that serve its requests.
+    caller: RemoteCaller,
 }
 
 #[derive(Default)]
@@ -245,7 +247,7 @@ impl Requests {
         for pending in self.asked.take_all(incarnation) {
             pending.reply.send(Err(CallError::PeerGone(format!("{name} ({incarnation})"))), cx);
         }
-        // Replies that components are still preparing for this peer are dropped later.
+        // Components see its open requests as abandoned. Replies that they still send are dropped.
     }
 }
 

@@ -34,7 +34,8 @@ impl Requests {
                 let timeout = request.timeout.min(self.config.serve_within_max);
                 // The component must not keep the request longer than its call lasts.
                 let request = Request { timeout, ..request };
-                let call = (route.wrap)(request).addressed_to(route.component);
+                let waiter = self.usage.get(&from).map(|linked| linked.caller.waiter()).unwrap_or_default();
+                let call = (route.wrap)(request).addressed_to(route.component).awaited_by(waiter);
                 cx.call_any(call, cx.now() + timeout, move |reply| Signal::Answer(Served { asker: from, id, reply }));
                 self.serving += 1;
                 if let Some(linked) = self.linked(from) {
