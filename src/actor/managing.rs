@@ -275,7 +275,7 @@ async fn migrate_all<A: Actor>(mut states: States, timeout: Duration) -> Result<
     let (mut migrated, mut after) = (0, Some(String::new()));
     while let Some(from) = after {
         let (count, next) = migrate_page::<A>(&states, &from).await.map_err(|error| match error {
-            CallError::Refused(why) if migrated > 0 => CallError::Failed(why),
+            CallError::Refused(why) | CallError::Overloaded(why) if migrated > 0 => CallError::Failed(why),
             other => other,
         })?;
         (migrated, after, states.until) = (migrated + count, next, states.node.now() + timeout.min(TIMEOUT_MAX));

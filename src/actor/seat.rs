@@ -215,7 +215,7 @@ impl Seat {
 
     fn failed(&mut self, error: &CallError, now: Time) {
         self.free_at = Some(now + RETRY_AFTER);
-        if let CallError::Refused(why) = error
+        if let CallError::Refused(why) | CallError::Overloaded(why) = error
             && self.last_error.replace(why.clone()).is_none()
         {
             log::warn!(target: LOG, "the actors '{}' wait for the log: {why}", self.name);

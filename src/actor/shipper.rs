@@ -108,7 +108,7 @@ pub(super) async fn manage(states: States, order: StoreOrder) -> Result<StoreSta
         }
     }
     status(&states).await.map_err(|error| match error {
-        CallError::Refused(why) if order != StoreOrder::Look => CallError::Failed(why),
+        CallError::Refused(why) | CallError::Overloaded(why) if order != StoreOrder::Look => CallError::Failed(why),
         other => other,
     })
 }

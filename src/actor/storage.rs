@@ -138,7 +138,7 @@ impl Storage {
 
     pub(super) fn failed(&mut self, error: CallError, now: Time) {
         (self.is_proposing, self.retry_at) = (false, now + RETRY_AFTER);
-        if let CallError::Refused(why) = error
+        if let CallError::Refused(why) | CallError::Overloaded(why) = error
             && !std::mem::replace(&mut self.has_warned, true)
         {
             log::warn!(target: LOG, "durable actors cannot answer, because the log refuses their states: {why}");

@@ -173,10 +173,10 @@ impl Node {
             #[cfg(feature = "documents")]
             if component.name == crate::service::documents::NAME {
                 component.memory_ceiling = self.parts.documents.memory_ceiling();
-                // The server is no component. Its large requests and responses each have this much room.
+                // The server is no component.
                 #[cfg(feature = "http")]
-                if let Some(ceiling) = component.memory_ceiling.as_mut().filter(|_| self.parts.web.http.is_some()) {
-                    *ceiling = ceiling.saturating_add(2 * crate::http::HttpLimits::default().transit_bytes as u64);
+                if let Some((ceiling, http)) = component.memory_ceiling.as_mut().zip(self.parts.web.http.as_ref()) {
+                    *ceiling = ceiling.saturating_add(crate::http::HttpOptions::memory_ceiling(&http.limits()));
                 }
             }
         }

@@ -1,13 +1,15 @@
 //! Connects the HTTP server to the node's document store.
 
-use super::builder::Node;
+use super::builder::{Http, Node};
 use super::cluster::{REMOVAL_STEP, has_files};
 use super::credentials::TOKEN_FILE;
 use super::running::Running;
 use crate::component::{AnyCall, Call, WiringFault};
 use crate::error::CallError;
 use crate::error::Effect;
-use crate::http::{AllowedOrigins, BearerToken, HttpOptions, HttpServer, StoreBackend, StoreFuture, TokenError};
+use crate::http::{
+    AllowedOrigins, BearerToken, HttpLimits, HttpOptions, HttpServer, StoreBackend, StoreFuture, TokenError,
+};
 use crate::id::NodeId;
 use crate::protocol::replicated_log::{
     Consistency, FencingToken, IdempotencyKey, ReadDate, ReadStatus, RemoveMember, ReplicaStatus,
@@ -78,10 +80,16 @@ impl Node {
             let call = format!("Http::allow_origins({:?})", http.allow_origins);
             bad(&call, problem, "Http::allow_origins([\"https://app.example\"])")
         })?;
-        let mut options = HttpOptions { token, origins, ..HttpOptions::default() };
-        options.limits.connections = http.connections.unwrap_or(options.limits.connections);
-        options.limits.watches = http.watches.unwrap_or(options.limits.watches);
-        Ok(Some((address, options)))
+        Ok(Some((address, HttpOptions { token, origins, limits: http.limits(), ..HttpOptions::default() })))
+    }
+}
+
+impl Http {
+    pub(in crate::node) fn limits(&self) -> HttpLimits {
+        let usual = HttpLimits::default();
+        let (connections, watches) =
+            (self.connections.unwrap_or(usual.connections), self.watches.unwrap_or(usual.watches));
+        HttpLimits { connections, watches, ..usual }
     }
 }
 

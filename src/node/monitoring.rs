@@ -3,7 +3,6 @@
 use super::overview::health;
 use super::running::Running;
 use crate::http::pages::OwnFigure;
-use crate::http::server::meter::Load;
 use crate::http::{KeyChecker, LoadMeter, Probes};
 use crate::tls::ServerCertificate;
 use std::sync::Arc;
@@ -11,14 +10,6 @@ use std::time::Duration;
 
 /// Container engines wait one second for a probe by default.
 const READY_TIMEOUT: Duration = Duration::from_millis(800);
-
-const HTTP_FIGURES: [(&str, &str, Load); 5] = [
-    ("http_connections", "Open connections, with those of watches.", Load::Connections),
-    ("http_watches", "Open watches and streams of events.", Load::Watches),
-    ("http_requests_waiting", "Requests that wait for their turn.", Load::Waiting),
-    ("http_refused_total", "Requests that were refused for overload.", Load::Refused),
-    ("http_displaced_total", "Connections that were closed to make room for others.", Load::Displaced),
-];
 
 impl Running {
     /// Container engines check no `certificate`, so the probe must say that clients refuse it.
@@ -41,9 +32,7 @@ impl Running {
     }
 
     pub(super) fn own_figures(&self) -> Vec<OwnFigure> {
-        let meter = self.http_load();
-        let of_load = |(name, help, load)| OwnFigure { name, help, peer: None, value: meter.get(load) as f64 };
-        let mut figures = Vec::from(HTTP_FIGURES.map(of_load));
+        let mut figures = OwnFigure::of_load(&self.http_load());
         for (peer, sent, received) in self.handle().links().map(|links| links.traffic()).unwrap_or_default() {
             let of_peer =
                 |name, help, bytes: u64| OwnFigure { name, help, peer: Some(peer.to_string()), value: bytes as f64 };
@@ -54,6 +43,12 @@ impl Running {
         figures.extend(
             self.call(crate::protocol::replicated_log::ReadFigures, READY_TIMEOUT).into_iter().flat_map(of_log),
         );
+        #[cfg(feature = "documents")]
+        if let Ok(refused) = self.node_handle().call(crate::service::documents::CountRefusedUploads, READY_TIMEOUT) {
+            let (name, help) =
+                ("documents_uploads_overloaded_total", "Writes above 1 MiB that found their queue full.");
+            figures.push(OwnFigure { name, help, peer: None, value: refused as f64 });
+        }
         figures
     }
 }
@@ -70,6 +65,8 @@ fn of_log(log: crate::protocol::replicated_log::LogFigures) -> impl Iterator<Ite
         ("log_queries_pooled", "Queries that wait for the worker pool, or run on it.", log.queries_pooled),
         ("log_queries_cancelled_total", "Long queries that lost their client or their time.", log.queries_cancelled),
         ("log_reads_overloaded_total", "Reads that were refused because of overload.", log.reads_overloaded),
+        ("log_writes_overloaded_total", "Writes that were refused because of overload.", log.writes_overloaded),
+        ("log_reads_slow_total", "Reads whose closure has held up the log for 100 ms or more.", log.reads_slow),
     ];
     let offset = log.clock_offset_ms.map(|ms| ms as f64 / 1000.0);
     let others = [

@@ -50,6 +50,7 @@ mod first_line;
 mod headers;
 mod idle_connections;
 mod long_downloads;
+mod metrics;
 mod names;
 mod node_connection;
 mod node_request;

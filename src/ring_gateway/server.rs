@@ -34,7 +34,7 @@ impl Gateway {
         let GatewayOptions { nodes, poll, token, origins, certificate, node_encryption, limits } = options;
         let is_tls = certificate.is_some();
         let rules = limits.port_rules(certificate, 1);
-        let clients = token.clone();
+        let (clients, meter) = (token.clone(), rules.meter.clone());
         let serving = ServerThread::start("ring gateway", listener, clients.as_ref(), move |listener, stopping| {
             let shared = Arc::new(GatewayState {
                 nodes: Arc::new(Nodes::new(nodes, token.clone(), node_encryption, limits.clone(), poll)),
@@ -44,6 +44,7 @@ impl Gateway {
                 transfers: Arc::new(Turns::new(TRANSFERS_MAX)),
                 limits,
                 is_tls,
+                meter,
             });
             async move {
                 let nodes = shared.nodes.clone();
@@ -73,7 +74,7 @@ impl std::fmt::Debug for Gateway {
 
 impl Front for GatewayState {
     fn admits(&self, from: SocketAddr, stream: &TcpStream) -> bool {
-        let is_allowed = self.rates.allows(from.ip());
+        let is_allowed = self.is_within_rate(from.ip());
         // A TLS client would conclude from plain text that this port has no TLS.
         if !is_allowed && !self.is_tls {
             // A new socket's buffer is empty, so the write is never partial.

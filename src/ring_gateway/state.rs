@@ -3,14 +3,16 @@
 use super::nodes::Nodes;
 use super::options::GatewayLimits;
 use crate::connection_limit::NoRoom;
-use crate::http::BearerToken;
 use crate::http::server::connections::{AcceptedConnection, RequestInProgress};
 use crate::http::server::cutoff::Cutoff;
 use crate::http::server::listener::Client;
+use crate::http::server::meter::Load;
 use crate::http::server::origins::AllowedOrigins;
 use crate::http::server::rate::RateLimit;
 use crate::http::server::turns::{Owner, Turns};
+use crate::http::{BearerToken, LoadMeter};
 use crate::service::ring::text::ClientError;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -30,9 +32,19 @@ pub(super) struct GatewayState {
     /// Counts new connections and HTTP requests.
     pub(super) rates: Arc<RateLimit>,
     pub(super) transfers: Arc<Turns>,
+    pub(super) meter: Arc<LoadMeter>,
 }
 
 impl GatewayState {
+    /// Counts a connection or a request for the rate of its address, or else as refused.
+    pub(super) fn is_within_rate(&self, from: IpAddr) -> bool {
+        let is_allowed = self.rates.allows(from);
+        if !is_allowed {
+            self.meter.record(Load::Refused);
+        }
+        is_allowed
+    }
+
     /// Waits for the turn of a request. Only a node can check a key, so the request counts for its address.
     pub(super) async fn begin_transfer(&self, client: &Client) -> Result<RequestInProgress, NoRoom> {
         client.connection.transfer(&self.transfers, &Owner::new(client.address.ip(), None)).await

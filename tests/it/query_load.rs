@@ -1,6 +1,7 @@
 //! Long and abandoned work on real threads: it waits in bounded queues, ends with its client, and leaves the log free.
 
 use crate::node_log::Directories;
+use crate::proxy::Proxy;
 use crate::wait::{HANG, eventually, state};
 use bytes::Bytes;
 use nodewright::component::{ComponentStack, Factory};
@@ -8,15 +9,21 @@ use nodewright::error::{CallError, Effect};
 use nodewright::machine::{self, Applied};
 use nodewright::node::Documents;
 use nodewright::protocol::replicated_log::{
-    Allowance, Config, Consistency, LogFigures, LogId, Query, QueryOutcome, ReadFigures, ReplicatedLog, StateMachine,
+    Allowance, Config, Consistency, LogFigures, LogId, Preparation, Propose, Query, QueryOutcome, ReadFigures,
+    ReplicatedLog, StateMachine,
 };
 use nodewright::runtime::{self, Handle, Pending, RuntimeOptions};
-use nodewright::service::documents::{RunQuery, StoreQuery, WatchQuery};
-use nodewright::{Node, Running, start_together};
+use nodewright::service::documents::query::{Filter, Patch};
+use nodewright::service::documents::{
+    BatchWrite, CountRefusedUploads, Document, DocumentError, RunCommand, RunQuery, StoreCommand, StoreQuery,
+    WatchQuery, Write,
+};
+use nodewright::sim::World;
+use nodewright::{Node, NodeClient, Running, Security, start_together};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const CHANNEL: nodewright::id::Kind = nodewright::id::Kind::of("endless");
 const HOUR: Duration = Duration::from_secs(3600);
@@ -144,7 +151,7 @@ impl machine::StateMachine for Slow {
 }
 
 #[test]
-fn the_log_handles_other_inputs_between_slow_entries() {
+fn the_log_handles_other_inputs_between_slow_entries_and_counts_a_slow_read() {
     const COMMANDS: u32 = 30;
     let dirs = Directories::new();
     let node =
@@ -164,5 +171,135 @@ fn the_log_handles_other_inputs_between_slow_entries() {
     });
     // The commands are committed in a few batches. Without pauses, a read sees only the ends of those.
     assert!(seen.len() >= 8, "{seen:?}");
+
+    let slow_reads = || nodes[0].call(ReadFigures, HANG).expect("the log runs").reads_slow;
+    let before = slow_reads();
+    slow.read(Consistency::Stale, |_| std::thread::sleep(Duration::from_millis(150)), HANG).expect("the replica runs");
+    assert_eq!(slow_reads(), before + 1);
     nodes.iter().for_each(Running::stop);
+}
+
+/// Answers each command with the number of preparations that have run.
+#[derive(Default)]
+struct Prepared(Arc<AtomicU64>);
+
+impl StateMachine for Prepared {
+    fn apply(&mut self, _: LogId, _: &[u8]) -> Bytes {
+        self.0.load(Ordering::SeqCst).to_string().into()
+    }
+
+    fn preparation(&self, command: &[u8]) -> Option<Preparation> {
+        let count = self.0.clone();
+        (command == b"slow").then(|| Box::new(move || _ = count.fetch_add(1, Ordering::SeqCst)) as Preparation)
+    }
+
+    fn query(&self, _: u64, _: &[u8]) -> QueryOutcome {
+        QueryOutcome::Now(Bytes::new())
+    }
+
+    fn snapshot(&self, _: &mut Vec<u8>) {}
+
+    fn restore(&mut self, _: u64, _: &[u8]) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn hash(&self) -> u64 {
+        0
+    }
+}
+
+#[test]
+fn each_replica_prepares_an_entry_once_and_just_before_it_applies_it() {
+    for seed in 0..5 {
+        let (mut world, config) = (World::new(seed), Config::default().machine(CHANNEL, || Box::<Prepared>::default()));
+        let nodes = ["alpha", "beta", "gamma"].map(|name| {
+            let config = config.clone();
+            let factories = vec![Factory::new(move || ReplicatedLog::new(config.clone()))];
+            world.add_node(name, ComponentStack { factories })
+        });
+        let propose = |command: &'static str| Propose { channel: CHANNEL, command: command.into(), key: None };
+        for node in nodes {
+            world.call(node, propose("quick"), HANG).expect("a majority is up");
+        }
+        for (round, node) in nodes.into_iter().enumerate() {
+            let calls = ["slow", "quick", "slow"].map(|command| world.call_later(node, propose(command), HANG));
+            world.run_for(Duration::from_secs(5));
+            let replies = calls.map(|call| world.outcome(&call).expect("it has ended").expect("it is applied").reply);
+            assert_eq!(replies, [1, 1, 2].map(|count| Bytes::from((2 * round + count).to_string())), "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn each_replica_pulls_by_a_pattern() {
+    let dirs = Directories::new();
+    let node = |name| Node::new(name, 0, 2).has_documents(dirs.path().join(name)).take();
+    let nodes = start_together(["alpha", "beta"].map(node)).expect("they start");
+    let store = nodes[0].documents().timeout(HANG);
+    store.create_collection("notes").expect("a majority is up");
+    store.insert("notes", serde_json::json!({"_id": "a", "tags": ["red", "7", "green"]})).expect("it is stored");
+    let pull: Patch = r#"{"$pull": {"tags": {"$regex": "^[a-z]+$"}}}"#.parse().expect("a patch");
+    store.patch_where("notes", Filter::default(), pull).expect("it is applied");
+    for node in &nodes {
+        let pulled: Filter = r#"{"tags": ["7"]}"#.parse().expect("a filter");
+        assert_eq!(node.documents().timeout(HANG).count("notes", pulled).expect("it is read").value, 1);
+    }
+    nodes.iter().for_each(Running::stop);
+}
+
+#[test]
+fn a_full_queue_of_proposals_or_uploads_is_an_overload_and_is_counted() {
+    let dirs = Directories::new();
+    let node = |name| Node::new(name, 0, 2).has_documents(dirs.path().join(name)).take();
+    let nodes = start_together(["alpha", "beta"].map(node)).expect("they start");
+    nodes[0].documents().timeout(HANG).create_collection("notes").expect("a majority is up");
+    nodes[1].stop();
+
+    // Sixteen writes of each size fit into their queue.
+    let _waiting = [8_000_000, 1_000_000].map(|bytes| {
+        let note = Document::new(&serde_json::json!({ "text": "x".repeat(bytes) })).expect("a document");
+        let command = StoreCommand::Write(vec![BatchWrite { collection: "notes".into(), write: Write::Insert(note) }]);
+        let add = || nodes[0].call_later(RunCommand { command: command.clone(), key: None, fence: None }, HOUR);
+        let waiting = Vec::from_iter((0..16).map(|_| add()));
+        let refusal = add().wait_until(Instant::now() + HANG).expect("an answer").expect_err("the queue is full");
+        assert!(matches!(refusal, DocumentError::Overloaded(_)) && refusal.effect() == Effect::NotDone, "{refusal}");
+        waiting
+    });
+    assert_eq!(nodes[0].call(CountRefusedUploads, HANG), Ok(1));
+    assert_eq!(nodes[0].call(ReadFigures, HANG).expect("the log runs").writes_overloaded, 1);
+    nodes[0].stop();
+}
+
+#[test]
+fn a_named_service_ends_its_write_when_its_client_has_gone() {
+    let dirs = Directories::new();
+    let node = |name| Node::new(name, 0, 2).has_cloud(dirs.path().join(name)).take();
+    let nodes = start_together(["alpha", "beta"].map(node)).expect("they start");
+    nodes[0].documents().timeout(HANG).create_collection("notes").expect("a majority is up");
+    nodes[1].stop();
+
+    let running = || {
+        let mut rows = nodes[0].inspect().into_iter().flat_map(|(_, inspection)| inspection.rows);
+        rows.find(|(name, _)| name == "requests running").map(|(_, count)| count)
+    };
+    let proxy = Proxy::to(nodes[0].local_addr().expect("it listens"), 0);
+    let mut client =
+        NodeClient::connect([proxy.address.to_string()], Security::LoopbackOnly).expect("it connects").timeout(HOUR);
+    std::thread::scope(|scope| {
+        let call = scope.spawn(|| client.send_data_with_params(b"{}", "AddDocument", &[("collection", "notes")]));
+        state("the write waits for a majority", running, |count| count.as_deref() == Some("1"));
+        drop(proxy);
+        assert!(call.join().is_ok_and(|answer| answer.is_err()));
+    });
+    state("the write has ended", running, |count| count.as_deref() == Some("0"));
+    nodes[0].stop();
+}
+
+#[test]
+fn the_plan_counts_the_budgets_of_the_http_server() {
+    let ceiling = |node: &mut Node| node.has_documents("data").plan().expect("a plan").memory_ceiling();
+    let http = nodewright::documents::Http::from("127.0.0.1:8080").connections(300).watches(100);
+    let added = ceiling(Node::new("alpha", 7400, 1).has_http(http)) - ceiling(&mut Node::new("alpha", 7400, 1));
+    // The rows of the table in the guide's page on sizing, in MiB.
+    assert_eq!(added >> 20, 400 / 4 + 256 + 2 * (128 + 256) + 64);
 }

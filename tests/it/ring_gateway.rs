@@ -188,8 +188,41 @@ fn a_gateway_that_refuses_other_requests_is_alive() {
     assert!(statuses.len() == 21 && statuses.contains(&"429") && statuses[20] == "200", "{statuses:?}");
 }
 
+#[test]
+fn the_metrics_count_the_refusals_and_are_never_refused_themselves() {
+    let limits = GatewayLimits { requests_per_second: 1, ..GatewayLimits::default() };
+    let options = GatewayOptions { nodes: vec![node(Way::Well)], limits, ..GatewayOptions::default() };
+    let gateway = Gateway::start(TcpListener::bind("127.0.0.1:0").expect("a port"), options).expect("starts");
+    let lines = ["GET /health HTTP/1.1", "Host: 127.0.0.1", ""].repeat(20);
+    let answers = http(&gateway, &[&lines[..], &["GET /metrics HTTP/1.1", "Host: 127.0.0.1"]].concat());
+    let refused = answers.matches("http/1.1 429").count();
+    assert!(refused > 0 && answers.contains(&format!("\nnodewright_http_refused_total {refused}\n")), "{answers}");
+}
+
+#[test]
+fn the_metrics_of_both_ports_need_the_token() {
+    const TOKEN: &str = "a-token-for-tests-only";
+    let token = Some(nodewright::http::BearerToken::new(TOKEN).expect("a token"));
+    let options = GatewayOptions { nodes: vec![node(Way::Well)], token, ..GatewayOptions::default() };
+    let port = || TcpListener::bind("127.0.0.1:0").expect("a port");
+    let gateway = Gateway::start(port(), options.clone()).expect("starts");
+    let s3 = nodewright::ring_gateway::s3::S3Front::start(port(), options, Vec::new()).expect("starts");
+    for address in [gateway.local_addr(), s3.local_addr()] {
+        let ask = |header: &str| http_at(address, &["GET /metrics HTTP/1.1", "Host: 127.0.0.1", header]);
+        for stranger in [ask("Accept: */*"), ask("Authorization: Bearer another-token-for-tests")] {
+            assert!(stranger.starts_with("http/1.1 401") && !stranger.contains("nodewright_"), "{stranger}");
+        }
+        let answer = ask(&format!("Authorization: Bearer {TOKEN}"));
+        assert!(answer.contains("\nnodewright_http_refused_total 0\n"), "{answer}");
+    }
+}
+
 fn http(gateway: &Gateway, lines: &[&str]) -> String {
-    let (mut stream, mut all) = (TcpStream::connect(gateway.local_addr()).expect("connects"), Vec::new());
+    http_at(gateway.local_addr(), lines)
+}
+
+fn http_at(address: std::net::SocketAddr, lines: &[&str]) -> String {
+    let (mut stream, mut all) = (TcpStream::connect(address).expect("connects"), Vec::new());
     stream.set_read_timeout(Some(DEADLINE)).expect("is set");
     stream.write_all(format!("{}\r\nConnection: close\r\n\r\n", lines.join("\r\n")).as_bytes()).expect("is said");
     let _ = stream.read_to_end(&mut all); // a refusal may end with a reset

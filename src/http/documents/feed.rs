@@ -26,7 +26,7 @@ pub(super) const QUIET: Duration = Duration::from_secs(10);
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// The memory of one feed's pages, and of all feeds together.
 const WINDOW_BYTES_MAX: usize = 4 << 20;
-const TOTAL_BYTES_MAX: u32 = 64 << 20;
+pub(super) const TOTAL_BYTES_MAX: u32 = 64 << 20;
 /// The memory of a page besides its text, estimated.
 const PAGE_OVERHEAD: usize = 256;
 

@@ -3,19 +3,13 @@
 use super::problem::Problem;
 use super::worker;
 use crate::service::documents::DocumentError;
-use memchr::memmem;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// One request of the process compiles at a time, so that patterns take at most one core, and the memory of one compiler.
-static COMPILER: Semaphore = Semaphore::const_new(1);
-
-/// Returns whether JSON may contain the operator `$regex`, also with escapes in its name.
-pub(super) fn may_be_in(body: &[u8]) -> bool {
-    [r"$regex", r"\u0024", r"\u006", r"\u007"].iter().any(|sign| memmem::find(body, sign.as_bytes()).is_some())
-}
+pub(super) static COMPILER: Semaphore = Semaphore::const_new(1);
 
 /// Runs a handler on a worker thread, when it is its turn to compile. For use inside [`worker::run`].
 pub(super) async fn in_turn<T>(
@@ -27,7 +21,7 @@ pub(super) async fn in_turn<T>(
     worker::move_if_large(usize::MAX).await;
     let mut handler = pin!(handler);
     poll_fn(|cx| {
-        // A handler parses its body before it first waits, so the turn ends with the first poll.
+        // A handler parses its filters before it first waits, so the turn ends with the first poll.
         let _turn = turn.take();
         handler.as_mut().poll(cx)
     })
@@ -37,13 +31,6 @@ pub(super) async fn in_turn<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn no_spelling_of_the_operator_is_missed() {
-        let escaped = |at: usize| format!(r"{}\u{:04x}{}", &"$regex"[..at], b"$regex"[at], &"$regex"[at + 1..]);
-        assert!(may_be_in(br#"{"a":{"$regex":"b"}}"#) && (0..6).all(|at| may_be_in(escaped(at).as_bytes())));
-        assert!(!may_be_in(br#"{"regex":"Zo\u00eb \u0026 $5"}"#));
-    }
 
     #[tokio::test]
     async fn a_request_compiles_on_a_worker_and_waits_for_the_store_without_its_turn() {

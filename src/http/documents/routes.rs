@@ -10,6 +10,7 @@ use crate::http::server::listener::Client;
 use crate::http::server::meaning;
 use crate::http::server::turns::Owner;
 use crate::service::documents::DocumentError;
+use crate::service::documents::query::may_have_patterns;
 use axum::extract::{Query, Request};
 use axum::response::Response;
 use bytes::Bytes;
@@ -233,7 +234,7 @@ async fn handle(front: Arc<AppState>, route: &'static HttpRoute, asked: HttpRequ
     if route.changes() && !route.path.ends_with("{id}") {
         asked.refuse_conditions()?;
     }
-    if patterns::may_be_in(&asked.body) {
+    if may_have_patterns(&asked.body) {
         return patterns::in_turn(asked.timeout()?, async { (route.does)(front, asked).await }).await;
     }
     (route.does)(front, asked).await

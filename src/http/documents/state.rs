@@ -2,7 +2,7 @@
 
 use super::backend::StoreBackend;
 use super::body::Budgets;
-use super::feed::Feeds;
+use super::feed::{self, Feeds};
 use super::problem::Problem;
 use super::replies::{ReceiptBody, WriteReply, answer, lost, receipt_headers};
 use super::request::HttpRequest;
@@ -10,6 +10,7 @@ use super::worker;
 use crate::access_key::{Need, Right};
 use crate::http::pages::Site;
 use crate::http::server::auth::{AccessError, BearerToken};
+use crate::http::server::budget::SendBudget;
 use crate::http::server::keys::KeyChecker;
 use crate::http::server::limits::HttpLimits;
 use crate::http::server::meter::LoadMeter;
@@ -47,6 +48,19 @@ pub struct HttpOptions {
     pub site: Option<Arc<Site>>,
     /// With a certificate, the port accepts only TLS.
     pub certificate: Option<ServerCertificate>,
+}
+
+impl HttpOptions {
+    /// Returns the most memory that a server with these limits takes, in bytes.
+    pub(crate) fn memory_ceiling(limits: &HttpLimits) -> u64 {
+        /// The buffers of a connection or watch, and the bodies that no budget counts. The worst case was measured.
+        const CONNECTION_BYTES: u64 = 256 << 10;
+        let large = u64::from(limits.transit_bytes);
+        // One budget is for requests. Responses and events each have one for large bodies, and one for ordinary ones.
+        let bodies = large + 2 * (large + u64::from(SendBudget::ORDINARY_TOTAL)) + u64::from(feed::TOTAL_BYTES_MAX);
+        let connections = limits.connections.saturating_add(limits.watches) as u64;
+        connections.saturating_mul(CONNECTION_BYTES).saturating_add(bodies)
+    }
 }
 
 /// The places for work in the store. Each kind has its own, so slow queries delay neither writes nor the status.

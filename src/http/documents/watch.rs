@@ -23,7 +23,7 @@ use super::replies::{answer, append_found, index_headers, strange};
 use super::request::HttpRequest;
 use super::state::AppState;
 use super::watch_events::{append_change, append_event, change_events, event};
-use super::{replies, watch_token, worker};
+use super::{patterns, replies, watch_token, worker};
 use crate::access_key::AccessKey;
 use crate::http::server::auth::AccessError;
 use crate::http::server::budget::{Reservation, SendBudget};
@@ -32,6 +32,7 @@ use crate::http::server::exchange::{EVENT_STREAM, UNBUFFERED};
 use crate::http::server::turns::Owner;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::documents::query::Filter;
+use crate::service::documents::query::may_have_patterns;
 use crate::service::documents::{
     DocumentChanges, Find, FoundDocument, QUERY_BYTES_MAX, QueryAnswer, StoreError, StoreQuery, WatchQuery,
 };
@@ -166,10 +167,12 @@ async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<Strin
         },
         None => asked.number("after")?,
     };
-    // Even a short filter may have patterns that take long to compile.
-    worker::move_if_large(asked.query.get("filter").map_or(0, |_| usize::MAX)).await;
+    let parse = |text: &str| text.parse::<Filter>().map_err(|why| Problem::from(StoreError::from(why)));
     let filter = match asked.query.get("filter") {
-        Some(text) => text.parse::<Filter>().map_err(StoreError::from)?,
+        Some(text) if may_have_patterns(text.as_bytes()) => {
+            patterns::in_turn(asked.timeout()?, async { parse(text) }).await?
+        }
+        Some(text) => parse(text)?,
         None => Filter::default(),
     };
     filter.check_meaning()?;

@@ -26,6 +26,8 @@ mod site;
 mod tests;
 mod token;
 
+#[cfg(all(feature = "ring", feature = "http"))]
+pub(crate) use cluster::METRICS_TYPE;
 pub use cluster::{ClusterPage, ClusterSource, OwnFigure, StateLists};
 pub use form::Fields;
 pub(crate) use markup::html;

@@ -41,7 +41,7 @@ impl SendBudget {
     /// Needs no reservation, because the number of connections limits the sum.
     const SMALL_BYTES_MAX: usize = 16 << 10;
     pub(crate) const ORDINARY_BYTES_MAX: usize = 2 << 20;
-    const ORDINARY_TOTAL: u32 = 128 << 20;
+    pub(crate) const ORDINARY_TOTAL: u32 = 128 << 20;
 
     pub(crate) fn new(large_total: u32) -> Self {
         SendBudget { ordinary: Budget::new(Self::ORDINARY_TOTAL), large: Budget::new(large_total) }

@@ -150,7 +150,9 @@ impl Running {
                 Ok(Removal::Done) => return Ok(()),
                 Ok(Removal::Waiting(why)) if Instant::now() >= until => return Err(CallError::Failed(why)),
                 Ok(Removal::Waiting(_)) => has_begun = true,
-                Err(CallError::Refused(why)) if has_begun => return Err(CallError::Failed(why)),
+                Err(CallError::Refused(why) | CallError::Overloaded(why)) if has_begun => {
+                    return Err(CallError::Failed(why));
+                }
                 Err(error) => return Err(error),
             }
         }

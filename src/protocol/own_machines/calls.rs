@@ -5,6 +5,7 @@ use super::echo::Echo;
 use super::machine::{Applied, StateMachine};
 use crate::encoding::to_whole;
 use crate::protocol::replicated_log::{Consistency, FencingToken, IdempotencyKey};
+use std::any::type_name_of_val;
 use std::marker::PhantomData;
 
 /// A [call](crate::component::Call) that applies a command to the machine `M`. The answer is a [`Committed`].
@@ -53,19 +54,21 @@ pub struct Committed<T> {
 pub struct Read<M, R> {
     pub(super) consistency: Consistency,
     pub(super) read: Reader<M, R>,
+    /// The compiler's name of the closure, which has the path of the function around it.
+    pub(super) closure: &'static str,
 }
 
 type Reader<M, R> = Box<dyn FnOnce(&M, u8) -> R + Send>;
 
 impl<M: StateMachine, R> Read<M, R> {
-    /// `read` runs on the thread of the log, so it must be short and must not wait.
+    /// `read` runs on the thread of the log, so it must be short and must not wait. A warning names one that takes 100 ms.
     pub fn new(consistency: Consistency, read: impl FnOnce(&M) -> R + Send + 'static) -> Self {
-        Read::with_level(consistency, |state, _| read(state))
+        Read { consistency, closure: type_name_of_val(&read), read: Box::new(|state, _| read(state)) }
     }
 
     /// As [`Read::new`]. `read` also gets the cluster level; no later command has a lower [`Applied::level`].
     pub fn with_level(consistency: Consistency, read: impl FnOnce(&M, u8) -> R + Send + 'static) -> Self {
-        Read { consistency, read: Box::new(read) }
+        Read { consistency, closure: type_name_of_val(&read), read: Box::new(read) }
     }
 }
 

@@ -405,22 +405,28 @@ impl<M: StateMachine, R: Send + 'static> Call for Read<M, R> {
 }
 
 impl<M: StateMachine, R: Send + 'static> Answers<Read<M, R>> for OwnMachines {
-    fn answer(&mut self, Read { consistency, read }: Read<M, R>, reply: Reply<Read<M, R>>, cx: Cx<'_, '_>) {
+    fn answer(&mut self, Read { consistency, read, closure }: Read<M, R>, reply: Reply<Read<M, R>>, cx: Cx<'_, '_>) {
         if let Err(error) = self.requires::<M>() {
             return reply.send(Err(error), cx);
         }
         let read: AnyReader =
             Box::new(move |state, level| Some(AnyAnswer::new::<Read<M, R>>(read(with_type(state)?, level))));
-        read_machine(M::NAME, consistency, read, reply.erased(), cx);
+        read_machine(M::NAME, consistency, (read, closure), reply.erased(), cx);
     }
 }
 
 /// Returns the answer to a [`Read`], or `None` for a state of another type.
 type AnyReader = Box<dyn FnOnce(&dyn Instance, u8) -> Option<AnyAnswer> + Send>;
 
-fn read_machine(name: &'static str, consistency: Consistency, read: AnyReader, reply: AnyReply, cx: Cx<'_, '_>) {
+fn read_machine(
+    name: &'static str,
+    consistency: Consistency,
+    (read, closure): (AnyReader, &'static str),
+    reply: AnyReply,
+    cx: Cx<'_, '_>,
+) {
     let (visit, result) = Visit::new(CHANNEL, consistency, move |host: &MachineHost| host.read(name, read));
-    cx.call(visit, reply.deadline(), move |answer| {
+    cx.call(visit.of_closure(closure), reply.deadline(), move |answer| {
         let refused = move |why| CallError::Refused(format!("the state machine '{name}': {why}"));
         then(move |_, cx| reply.send(result.take(answer).and_then(|read| read.map_err(refused)), cx))
     });

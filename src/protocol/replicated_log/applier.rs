@@ -6,13 +6,14 @@ use super::config::Config;
 use super::engine::Engine;
 use super::entry::EntryHeader;
 use super::event::EntriesSkipped;
+use super::fence;
 use super::member_events::MemberEvents;
 use super::message::ProposalReply;
-use super::signal::{Halt, Host};
+use super::signal::{Halt, Host, Signal};
 use super::state::{ApplyOutcome, ReplicatedState, decode_change, read_change};
-use super::state_machine::LogId;
+use super::state_machine::{LogId, Preparation};
 use super::wire::{EntryKind, WireEntry};
-use crate::component::{Context, DeliveredBatch, Timestamps};
+use crate::component::{Context, DeliveredBatch, Timestamps, Token};
 use crate::error::{CallError, Fault};
 use crate::id::{Kind, MessageId};
 use crate::protocol::delivery::{Delivery, Gap, GapReason};
@@ -22,6 +23,14 @@ use std::collections::VecDeque;
 /// Applying so many bytes of entries takes much longer than sending a message.
 const SLOW_BYTES: u64 = 64 << 10;
 
+/// How far the [preparation](super::StateMachine::preparation) of the next committed entry is.
+#[derive(Clone, Copy, PartialEq)]
+enum NextEntry {
+    Unprepared,
+    Preparing(Token),
+    Prepared,
+}
+
 /// The only machine that changes the replicated state.
 pub(super) struct Applier {
     config: Config,
@@ -29,6 +38,7 @@ pub(super) struct Applier {
     state: Option<ReplicatedState>,
     committed: VecDeque<WireEntry>,
     committed_bytes: u64,
+    next: NextEntry,
     unhandled: Unhandled,
     events: MemberEvents,
 }
@@ -36,7 +46,15 @@ pub(super) struct Applier {
 impl Applier {
     pub(super) fn new(config: Config) -> Self {
         let (committed, unhandled) = (VecDeque::new(), Unhandled::default());
-        Applier { config, state: None, committed, committed_bytes: 0, unhandled, events: MemberEvents::default() }
+        Applier {
+            config,
+            state: None,
+            committed,
+            committed_bytes: 0,
+            next: NextEntry::Unprepared,
+            unhandled,
+            events: MemberEvents::default(),
+        }
     }
 
     pub(super) fn state(&self) -> Option<&ReplicatedState> {
@@ -55,6 +73,7 @@ impl Applier {
         }
         self.committed.clear();
         self.committed_bytes = 0;
+        self.next = NextEntry::Unprepared;
         self.state = Some(state);
     }
 
@@ -87,7 +106,7 @@ impl Applier {
 
     /// Returns whether [`Self::next_entry`] would return an entry.
     pub(super) fn has_entries(&self) -> bool {
-        !self.committed.is_empty() && !self.waits()
+        !self.committed.is_empty() && !self.waits() && !matches!(self.next, NextEntry::Preparing(_))
     }
 
     /// Returns whether the entries that are applied next may take long.
@@ -112,11 +131,37 @@ impl Applier {
         removes && conf.votes(replica) && self.committed.iter().filter(is_change).count() == 1
     }
 
+    /// Returns whether the next entry must wait for the worker pool. Starts its preparation, if `may_start`.
+    pub(super) fn awaits_preparation(&mut self, may_start: bool, cx: &mut Context<'_, impl Host>) -> bool {
+        if may_start
+            && self.next == NextEntry::Unprepared
+            && let Some(work) = self.preparation()
+        {
+            self.next = NextEntry::Preparing(cx.job(work, |token, _| Signal::Prepared(token)));
+        }
+        matches!(self.next, NextEntry::Preparing(_))
+    }
+
+    fn preparation(&self) -> Option<Preparation> {
+        let entry = self.committed.front().filter(|entry| entry.kind == EntryKind::Normal && !self.waits())?;
+        let (head, body) = EntryHeader::decode(&entry.payload).filter(|(head, _)| head.messages == 0)?;
+        let (_, channel, command) = fence::unwrap(head.channel, &body)?;
+        self.state()?.machine(channel)?.preparation(command)
+    }
+
+    /// Handles the end of a preparation. A snapshot may have replaced its entry meanwhile.
+    pub(super) fn prepared(&mut self, token: Token) {
+        if self.next == NextEntry::Preparing(token) {
+            self.next = NextEntry::Prepared;
+        }
+    }
+
     /// Removes the next committed entry, as long as the consumers of broadcasts keep up.
     pub(super) fn next_entry(&mut self) -> Option<WireEntry> {
         if self.waits() {
             return None;
         }
+        self.next = NextEntry::Unprepared;
         self.committed.pop_front().inspect(|entry| self.committed_bytes -= memory(entry))
     }
 

@@ -148,6 +148,10 @@ pub struct LogFigures {
     pub queries_pooled: u64,
     /// Reads that were refused because of overload.
     pub reads_overloaded: u64,
+    /// Proposals that were refused because their queue was full.
+    pub writes_overloaded: u64,
+    /// Reads of users' state machines whose closure has held up the log for 100 ms or more.
+    pub reads_slow: u64,
     /// Queries for the worker pool that were ended because their deadline had passed, or their user had gone.
     pub queries_cancelled: u64,
     /// How far its wall clock is ahead of the cluster's time; 0 while a majority is within a second of it.

@@ -190,6 +190,7 @@ impl ReplicatedLog {
             }
             (Input::Peer(change), _) => self.peer_changed(change, cx),
             (Input::Signal(Signal::Done(job, result)), Phase::Running(replica)) => replica.query_done(job, result, cx),
+            (Input::Signal(Signal::Prepared(job)), Phase::Running(replica)) => replica.prepared(job),
             (Input::Signal(Signal::Encoded(job, state)), Phase::Running(replica)) => replica.encoded(job, state, cx)?,
             (Input::Signal(Signal::Timer(Timer::Gather)), Phase::Running(replica)) => replica.gathered(),
             (Input::Signal(Signal::Timer(Timer::Tick)), _) => self.tick(cx)?,
@@ -586,10 +587,10 @@ impl ReplicatedLog {
                 let Propose { channel, command, key } = propose;
                 let asker = Proposer::Call(reply.clone(), reply.deadline().since(cx.now()));
                 let proposal = Proposal { asker, key, channel, messages: 0, body: command };
-                if self.callers.proposals.add(proposal, self.config.proposed_bytes_max) {
-                    return;
+                if !self.callers.proposals.add(proposal, self.config.proposed_bytes_max) {
+                    reply.send(Err(CallError::Overloaded(format!("{} writes wait", self.callers.proposals.len()))), cx);
                 }
-                format!("busy: {} proposals wait", self.callers.proposals.len())
+                return;
             }
             Ok(needed) if has_caught_up => format!("{NEEDS_LEVEL} {needed}: run `nodewright upgrade` first"),
             // Any linearizable read brings the level up to date.
@@ -820,8 +821,7 @@ impl Call for ReadFigures {
 impl Answers<ReadFigures> for ReplicatedLog {
     fn answer(&mut self, _: ReadFigures, reply: Reply<ReadFigures>, cx: Cx<'_, '_>) {
         let Phase::Running(replica) = &self.phase else { return reply.send(Err(CallError::NotReady), cx) };
-        reply
-            .send(Ok(LogFigures { clock_offset_ms: self.time.error_ms(), ..replica.figures(&self.callers.reads) }), cx);
+        reply.send(Ok(LogFigures { clock_offset_ms: self.time.error_ms(), ..replica.figures(&self.callers) }), cx);
     }
 }
 
@@ -982,6 +982,7 @@ fn for_client(outcome: Result<LevelStatus, CallError>) -> HandlerReply {
         Ok(status) => HandlerReply::Done(serde_json::to_vec(&status).unwrap_or_default().into()),
         Err(CallError::Refused(why)) => HandlerReply::Refused(why),
         Err(CallError::NotReady) => HandlerReply::Refused("the node is still loading its log: try again".into()),
+        Err(error @ CallError::Overloaded(_)) => HandlerReply::Refused(error.to_string()),
         Err(error) => HandlerReply::Failed(error.to_string()),
     }
 }

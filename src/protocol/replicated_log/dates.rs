@@ -40,6 +40,7 @@ impl DatedCall {
 pub(super) struct DatedCalls {
     waiting: VecDeque<DatedCall>,
     bytes: u64,
+    refused: u64,
 }
 
 impl DatedCalls {
@@ -49,10 +50,17 @@ impl DatedCalls {
 
     pub(super) fn add(&mut self, call: DatedCall, bytes_max: u64, cx: &mut Context<'_, impl Host>) {
         if self.bytes > bytes_max {
-            return call.refuse(CallError::Refused(format!("busy: {} proposals wait", self.waiting.len())), cx);
+            self.refused += 1;
+            let why = format!("{} calls wait for the cluster's time", self.waiting.len());
+            return call.refuse(CallError::Overloaded(why), cx);
         }
         self.bytes += call.bytes();
         self.waiting.push_back(call);
+    }
+
+    /// Returns the number of calls that have found the queue full.
+    pub(super) fn refused(&self) -> u64 {
+        self.refused
     }
 
     pub(super) fn take(&mut self) -> Option<DatedCall> {
@@ -61,7 +69,8 @@ impl DatedCalls {
 
     /// Refuses the calls whose deadline has passed. `why` is the likely cause.
     pub(super) fn expire(&mut self, why: &str, cx: &mut Context<'_, impl Host>) {
-        for call in std::mem::take(self).waiting {
+        self.bytes = 0;
+        for call in std::mem::take(&mut self.waiting) {
             match call.deadline() <= cx.now() {
                 true => call.refuse(CallError::Refused(format!("no leader in time: {why}")), cx),
                 false => self.add(call, u64::MAX, cx),

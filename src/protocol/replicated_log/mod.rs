@@ -193,7 +193,7 @@ pub use rivals::{ClusterFence, FENCE};
 pub use signal::Timer;
 pub use state_image::{ImageHead, ImageReader, StateImage};
 pub use state_machine::{
-    Allowance, LogId, MachineReader, QueryJob, QueryOutcome, SnapshotWork, StateMachine, read_items,
+    Allowance, LogId, MachineReader, Preparation, QueryJob, QueryOutcome, SnapshotWork, StateMachine, read_items,
 };
 pub use visit::Visit;
 pub use witness_file::{FileFacts, WITNESS, vouch_for};

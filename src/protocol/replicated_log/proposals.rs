@@ -91,6 +91,7 @@ pub(super) struct Proposals {
     repeats: u32,
     /// Numbers of applied calls, by their rounded duration in microseconds.
     write_times: BTreeMap<u64, u64>,
+    refused: u64,
 }
 
 impl Proposals {
@@ -110,11 +111,17 @@ impl Proposals {
     pub(super) fn add(&mut self, proposal: Proposal, bytes_max: u64) -> bool {
         debug_assert!(!matches!(proposal.asker, Proposer::Broadcast), "a broadcast takes no room of the commands");
         if self.bytes + proposal.body.len() as u64 > bytes_max && self.bytes > 0 {
+            self.refused += 1;
             return false;
         }
         self.bytes += proposal.body.len() as u64;
         self.waiting.push_back(proposal);
         true
+    }
+
+    /// Returns the number of commands that have found the queue full.
+    pub(super) fn refused(&self) -> u64 {
+        self.refused
     }
 
     /// Holds all broadcasts that have no number yet, or lets them go on.

@@ -11,6 +11,9 @@
 //! | scans | [`Config::scans_max`](super::Config::scans_max) | [`SCANS_WAITING_MAX`] | get [`CallError::Overloaded`] |
 //!
 //! A job ends when its deadline has passed or its user has gone, also while it runs.
+//!
+//! The closure with which a user reads their own state machine cannot become such a job: it borrows a state that need be
+//! neither `Clone` nor `Sync`, and it can run only once. So it runs here, and a slow one is counted and named in the log.
 
 use super::calls::Query;
 use super::message::QueryReply;
@@ -19,6 +22,7 @@ use super::signal::{Host, JobEnd, Signal};
 use super::state::ReplicatedState;
 use super::state_machine::{Allowance, QueryJob, QueryOutcome};
 use super::turn::Turn;
+use super::visit::Visitor;
 use crate::component::{Context, Reply, Token};
 use crate::error::CallError;
 use crate::time::Time;
@@ -28,6 +32,10 @@ use std::time::Duration;
 
 const TRIALS_WAITING_MAX: usize = 64;
 const SCANS_WAITING_MAX: usize = 256;
+/// A user's closure is slow if it takes the default time between two heartbeats.
+const SLOW_CLOSURE_MS: u64 = 100;
+/// The log names each slow closure at most so often.
+const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// A query for the worker pool.
 struct Job {
@@ -106,13 +114,15 @@ fn start(job: &Job, cx: &mut Context<'_, impl Host>) -> Token {
     )
 }
 
-/// Numbers of jobs that have ended without an answer.
+/// Numbers of jobs that have ended without an answer, and of slow closures.
 #[derive(Clone, Copy, Default)]
 pub(super) struct QueryCounts {
     /// Refused with [`CallError::Overloaded`].
     pub(super) overloaded: u64,
     /// Ended because the deadline had passed, or the user had gone.
     pub(super) cancelled: u64,
+    /// Runs of users' closures that took [`SLOW_CLOSURE_MS`] or more.
+    pub(super) slow_closures: u64,
 }
 
 /// The queries on the worker pool.
@@ -120,11 +130,18 @@ pub(super) struct Queries {
     trials: Lane,
     scans: Lane,
     counts: QueryCounts,
+    /// When each slow closure was last named in the log.
+    warned: BTreeMap<&'static str, Time>,
 }
 
 impl Queries {
     pub(super) fn new(scans_max: usize) -> Self {
-        Queries { trials: Lane::new(1), scans: Lane::new(scans_max.max(1)), counts: QueryCounts::default() }
+        Queries {
+            trials: Lane::new(1),
+            scans: Lane::new(scans_max.max(1)),
+            counts: QueryCounts::default(),
+            warned: BTreeMap::new(),
+        }
     }
 
     /// Answers the reads whose index is applied, for one [`Turn`].
@@ -149,7 +166,11 @@ impl Queries {
 
     fn attempt(&mut self, read: &PendingRead, state: &ReplicatedState, cx: &mut Context<'_, impl Host>) -> Attempt {
         let (applied, caller) = (state.applied, read.reply.clone());
-        match query(state, &read.what) {
+        let outcome = match &read.what {
+            ReadRequest::Visit(Visitor { run, closure: Some(name) }) => self.timed(name, || run(state), cx),
+            what => query(state, what),
+        };
+        match outcome {
             Some(QueryOutcome::Now(reply)) => caller.send(Ok(QueryReply { applied, reply }), cx),
             Some(QueryOutcome::Later(_)) if self.trials.waiting.len() >= TRIALS_WAITING_MAX => return Attempt::NoRoom,
             Some(QueryOutcome::Later(run)) => {
@@ -160,6 +181,26 @@ impl Queries {
             None => caller.send(Err(CallError::Refused(super::NO_MACHINE.into())), cx),
         }
         Attempt::Answered
+    }
+
+    /// Runs the user's closure `name`, and reports it if it is slow.
+    fn timed<T>(&mut self, name: &'static str, run: impl FnOnce() -> T, cx: &Context<'_, impl Host>) -> T {
+        // `cx.now()` stands still during a run of inputs.
+        let began_ms = cx.wall_ms();
+        let result = run();
+        let took_ms = cx.wall_ms().saturating_sub(began_ms);
+        if took_ms >= SLOW_CLOSURE_MS {
+            self.counts.slow_closures += 1;
+            if self.warned.get(name).is_none_or(|at| cx.now().since(*at) >= WARN_EVERY) {
+                self.warned.insert(name, cx.now());
+                log::warn!(
+                    target: "nodewright::replicated_log",
+                    "the read `{name}` has held up the log for {took_ms} ms, which delays all writes and can cause an \
+                     election: let the closure only copy what you need, and compute afterwards"
+                );
+            }
+        }
+        result
     }
 
     /// Ends the jobs that nobody waits for, and starts waiting ones. Each flush calls this, so at least each tick.
@@ -201,7 +242,7 @@ impl Queries {
 fn query(state: &ReplicatedState, what: &ReadRequest) -> Option<QueryOutcome> {
     match what {
         ReadRequest::Query(channel, query) => state.query(*channel, query),
-        ReadRequest::Visit(visitor) => visitor(state),
+        ReadRequest::Visit(visitor) => (visitor.run)(state),
         ReadRequest::Outcome(key) => {
             Some(QueryOutcome::Now(state.outcome(*key).map_or(Bytes::new(), |(at, reply)| {
                 [&at.term.to_le_bytes(), &at.index.to_le_bytes(), &reply[..]].concat().into()

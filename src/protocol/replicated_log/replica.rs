@@ -546,6 +546,11 @@ impl Replica {
         self.queries.finished(token, end, cx);
     }
 
+    /// Handles the end of the next entry's preparation on the worker pool.
+    pub(super) fn prepared(&mut self, token: Token) {
+        self.applier.prepared(token);
+    }
+
     /// Handles the encoded state from the worker pool. `state` is `None` if the encoding panicked.
     pub(super) fn encoded(
         &mut self,
@@ -895,6 +900,7 @@ impl Replica {
         while !self.histories.is_in_doubt(engine)
             && !(may_pause && self.applier.has_entries() && turn.as_ref().is_some_and(|turn| turn.pauses(cx)))
             && (may_leave || !self.applier.is_about_to_remove(self.id))
+            && !self.applier.awaits_preparation(may_pause, cx)
             && let Some(entry) = self.applier.next_entry()
         {
             turn.get_or_insert_with(|| Turn::of_entries(cx));
@@ -1084,7 +1090,7 @@ impl Replica {
         if engine.leads() { Some(me) } else { self.state()?.members.get(&engine.leader()).copied() }
     }
 
-    pub(super) fn figures(&self, reads: &Reads) -> LogFigures {
+    pub(super) fn figures(&self, callers: &Callers) -> LogFigures {
         let ((syncs, sync_time), (snapshots_sent, snapshots_received)) = (self.log.syncs(), self.transfers.counts());
         LogFigures {
             leader_changes: self.leadership.leaders(),
@@ -1095,7 +1101,9 @@ impl Replica {
             syncs,
             sync_time,
             queries_pooled: self.queries.len() as u64,
-            reads_overloaded: reads.refused() + self.queries.counts().overloaded,
+            reads_overloaded: callers.reads.refused() + self.queries.counts().overloaded,
+            writes_overloaded: callers.proposals.refused() + callers.dated.refused(),
+            reads_slow: self.queries.counts().slow_closures,
             queries_cancelled: self.queries.counts().cancelled,
             clock_offset_ms: None,
         }

@@ -41,6 +41,8 @@ pub enum Signal {
     Timer(Timer),
     /// A query on the worker pool has ended.
     Done(Token, JobEnd),
+    /// The worker pool has prepared the next entry.
+    Prepared(Token),
     /// The worker pool has encoded the state for a snapshot.
     Encoded(Token, Option<Pieces>),
     /// A call that an upgrade has made is answered.

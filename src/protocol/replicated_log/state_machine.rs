@@ -60,6 +60,9 @@ impl Allowance {
     }
 }
 
+/// See [`StateMachine::preparation`].
+pub type Preparation = Box<dyn FnOnce() + Send>;
+
 /// See [`StateMachine::background_snapshot`].
 pub type SnapshotWork = Box<dyn FnOnce(&mut Pieces) + Send>;
 
@@ -100,6 +103,13 @@ pub trait StateMachine: Typed + Send {
     /// Applies a command and returns the reply for the proposer. Errors are reported in the reply.
     /// This method must not panic on any input.
     fn apply(&mut self, at: LogId, command: &[u8]) -> Bytes;
+
+    /// Returns slow work that [`StateMachine::apply`] would otherwise do for `command`, which is the next one. The log runs
+    /// it on the worker pool first, and goes on sending heartbeats. The result of `apply` must not depend on that, because
+    /// the log leaves it out where no heartbeat is at stake.
+    fn preparation(&self, _command: &[u8]) -> Option<Preparation> {
+        None
+    }
 
     /// Returns a reply without its bulky parts. When memory is short, the log remembers this form for repeated requests.
     fn short_reply(&self, reply: &Bytes) -> Bytes {

@@ -12,7 +12,15 @@ use bytes::Bytes;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Returns `None` if the state has no such machine.
-pub(super) type Visitor = Arc<dyn Fn(&ReplicatedState) -> Option<QueryOutcome> + Send + Sync>;
+type StateRead = Arc<dyn Fn(&ReplicatedState) -> Option<QueryOutcome> + Send + Sync>;
+
+/// What a [`Visit`] runs.
+#[derive(Clone)]
+pub(super) struct Visitor {
+    pub(super) run: StateRead,
+    /// The name of the user's closure that `run` calls, for the warning if it is slow.
+    pub(super) closure: Option<&'static str>,
+}
 
 /// Runs a closure on the state machine of a channel, when a query would be answered.
 pub struct Visit {
@@ -40,18 +48,24 @@ impl Visit {
         level: Consistency,
         answer: impl Fn(&M, u64) -> QueryOutcome + Send + Sync + 'static,
     ) -> Self {
-        let visitor = Arc::new(move |state: &ReplicatedState| {
+        let run = Arc::new(move |state: &ReplicatedState| {
             let machine = state.machine(channel)?;
             let machine = machine.wrapped().unwrap_or(machine);
             // While a log of the first release is replayed, the machine has another type, and answers no queries.
             Some(with_type(machine).map_or(QueryOutcome::NotYet, |it| answer(it, state.applied)))
         });
-        Visit { level, visitor }
+        Visit { level, visitor: Visitor { run, closure: None } }
     }
 
     /// Returns the call that copies the state of all machines, with everything that was acknowledged before.
     pub fn image() -> (Self, Visited<StateImage>) {
         Visit::of_state(Consistency::Linearizable, |state| Some(StateImage::of(state)))
+    }
+
+    /// Names the user's closure that the call runs. The log then warns if that closure holds it up.
+    pub(crate) fn of_closure(mut self, name: &'static str) -> Self {
+        self.visitor.closure = Some(name);
+        self
     }
 
     fn of_state<R: Send + 'static>(
@@ -60,13 +74,13 @@ impl Visit {
     ) -> (Self, Visited<R>) {
         let (read, result) = (Mutex::new(Some(read)), Visited(Arc::default()));
         let place = result.0.clone();
-        let visitor = Arc::new(move |state: &ReplicatedState| {
+        let run = Arc::new(move |state: &ReplicatedState| {
             let read = read.lock().unwrap_or_else(PoisonError::into_inner).take();
             let value = read.and_then(|read| read(state));
             *place.lock().unwrap_or_else(PoisonError::into_inner) = value;
             Some(QueryOutcome::Now(Bytes::new()))
         });
-        (Visit { level, visitor }, result)
+        (Visit { level, visitor: Visitor { run, closure: None } }, result)
     }
 }
 

@@ -302,8 +302,5 @@ fn release_unasked(id: u64, cx: &mut Context<'_, impl Host>) {
 
 /// Returns whether another attempt may succeed without an operator.
 fn is_transient(error: &CallError) -> bool {
-    match error {
-        CallError::Refused(why) => why.starts_with("busy"),
-        _ => true,
-    }
+    !matches!(error, CallError::Refused(_))
 }

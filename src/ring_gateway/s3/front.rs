@@ -1,6 +1,7 @@
 //! The server: authenticates each request, and passes it to its operation.
 
 use super::super::bodies::discard;
+use super::super::metrics;
 use super::super::nodes::Nodes;
 use super::super::options::{GatewayLimits, GatewayOptions, TRANSFERS_MAX};
 use super::error::{S3Error, S3Result};
@@ -15,6 +16,7 @@ use super::signature::Claim;
 use super::store::Store;
 use super::{buckets, completion, deletes, listing, multipart, reads, writes};
 use crate::access_key::{AccessKey, Right};
+use crate::http::server::auth::AccessError;
 use crate::http::server::cutoff::Cutoff;
 use crate::http::server::exchange::{self, AfterClose, ExchangeRules};
 use crate::http::server::listener::{self, Client, Front};
@@ -22,6 +24,7 @@ use crate::http::server::probes::Probe;
 use crate::http::server::socket::Socket;
 use crate::http::server::thread::ServerThread;
 use crate::http::server::turns::{Owner, Turns};
+use crate::http::{BearerToken, LoadMeter};
 use crate::service::ring::netmap::NodeStatus;
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
@@ -47,11 +50,14 @@ struct FrontState {
     limits: GatewayLimits,
     own_names: Vec<HostName>,
     transfers: Turns,
+    /// Opens only `/metrics`.
+    token: Option<BearerToken>,
+    meter: Arc<LoadMeter>,
 }
 
 impl S3Front {
-    /// Serves on a bound listener, on threads of its own. The token of `options` goes only to the nodes, and its origins
-    /// are not used. A request to a host name with a dot is served only at one of `own_names`, or below it.
+    /// Serves on a bound listener, on threads of its own. The token of `options` goes to the nodes and opens `/metrics`;
+    /// its origins are not used. A request to a host name with a dot is served only at one of `own_names`, or below it.
     ///
     /// # Errors
     /// The thread cannot be started.
@@ -59,13 +65,16 @@ impl S3Front {
         let GatewayOptions { nodes, poll, token, certificate, node_encryption, limits, .. } = options;
         let threads_max = std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
         let rules = limits.port_rules(certificate, threads_max);
-        let nodes = Arc::new(Nodes::new(nodes, token, node_encryption, limits.clone(), poll).keeping_connections());
+        let nodes =
+            Arc::new(Nodes::new(nodes, token.clone(), node_encryption, limits.clone(), poll).keeping_connections());
         let state = Arc::new(FrontState {
             keys: SigningKeys::new(&nodes),
             nodes: nodes.clone(),
             limits,
             own_names,
             transfers: Turns::new(TRANSFERS_MAX),
+            token,
+            meter: rules.meter.clone(),
         });
         let serve = move |listener, stopping| async move {
             tokio::spawn(async move { nodes.watch().await });
@@ -108,7 +117,15 @@ impl FrontState {
             let alive = nodes.values().filter(|status| status.plain() == NodeStatus::Alive).count();
             return empty(probe.status(2 * alive > nodes.len())).map(Body::new);
         }
+        let is_signed = request.uri().query().is_some()
+            || request.headers().get(header::AUTHORIZATION).is_some_and(|value| value.as_bytes().starts_with(b"AWS"));
+        let wants_metrics = metrics::is_asked(&request) && !is_signed;
         let (head, mut body) = request.into_parts();
+        if wants_metrics {
+            let answer = metrics::answer(&head.headers, client, self.token.as_ref(), &self.nodes, &self.meter).await;
+            let denied = |why: AccessError| of_error(&S3Error::new(why.status().0, "AccessDenied", why.to_string()));
+            return answer.unwrap_or_else(denied).map(Body::new);
+        }
         match self.answer(&head, &mut body, client).await {
             Ok(response) => response,
             Err(error) => {

@@ -9,6 +9,7 @@
 //! | `GET /netmap` | `{"7000":"Alive",..}`, five states |
 //! | `GET /health` | 200 while a node is alive |
 //! | `GET /livez`, `/readyz` | 200; 200 while most nodes are alive. Both need no token, and have no body |
+//! | `GET /metrics` | the load of this port and its refusals, for Prometheus |
 //! | `GET /api/nodes`, `/netmap/get`; `GET /api/files`, `/file/list`; `POST /api/upload`, `/file/push` with `X-Filename`; `GET /file/pull/<name>`; `POST /network/heal` | as the original's gateway has them |
 //!
 //! Names are percent-encoded in paths. Nothing is spooled. If a body breaks off, or differs from the length in
@@ -27,6 +28,7 @@ mod routes;
 mod upload;
 
 use super::bodies::ResponseBody;
+use super::metrics;
 use super::state::GatewayState;
 use crate::http::server::auth;
 use crate::http::server::exchange::{self, AfterClose, ExchangeRules};
@@ -67,6 +69,11 @@ async fn let_in(request: Request<Body>, client: &Client, shared: &Arc<GatewaySta
     if let Some(probe) = Probe::of(&request) {
         return routes::probe(probe, shared).map(Body::new);
     }
+    if metrics::is_asked(&request) {
+        let (head, _) = request.into_parts();
+        let answer = metrics::answer(&head.headers, client, shared.token.as_ref(), &shared.nodes, &shared.meter).await;
+        return answer.unwrap_or_else(|stranger| GatewayProblem::from(stranger).into_response()).map(Body::new);
+    }
     let Ok(in_progress) = shared.begin_transfer(client).await else {
         let why = "too many other requests are being answered: nothing was done, try again";
         return GatewayProblem::new(StatusCode::SERVICE_UNAVAILABLE, "connections", why).into_response().map(Body::new);
@@ -93,7 +100,7 @@ async fn respond(mut request: Request<Body>, client: &Client, shared: &Arc<Gatew
 }
 
 async fn answer(request: Request<Body>, client: &Client, shared: &Arc<GatewayState>) -> HttpResult {
-    if !shared.rates.allows(client.address.ip()) {
+    if !shared.is_within_rate(client.address.ip()) {
         let why = format!("more than {} requests a second", shared.limits.requests_per_second);
         return Err(GatewayProblem::new(StatusCode::TOO_MANY_REQUESTS, "rate", why));
     }

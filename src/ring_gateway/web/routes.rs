@@ -58,12 +58,12 @@ pub(super) async fn answer(request: Request<Body>, shared: &Arc<GatewayState>) -
             let line = ask_line(&shared.nodes, &Line::Heal).await?;
             Ok(json(StatusCode::OK, &json!({ "message": line.trim_start_matches("OK ") })))
         }
-        "/files" | "/netmap" | "/health" | "/api/nodes" | "/netmap/get" | "/api/files" | "/file/list" => {
+        "/files" | "/netmap" | "/health" | "/metrics" | "/api/nodes" | "/netmap/get" | "/api/files" | "/file/list" => {
             Err(not_allowed("GET, HEAD"))
         }
         "/api/upload" | "/file/push" | "/network/heal" => Err(not_allowed("POST")),
         _ => {
-            let why = "there is no such path: /files, /files/<name>, /netmap, /health, /network/heal";
+            let why = "there is no such path: /files, /files/<name>, /netmap, /health, /metrics, /network/heal";
             Err(GatewayProblem::new(StatusCode::NOT_FOUND, "path", why))
         }
     }

@@ -35,3 +35,7 @@ pub struct RunQuery {
     /// How recent the state must be. A watch accepts the state of any replica.
     pub level: Consistency,
 }
+
+/// Returns how many large writes this node has refused since its start, because too many of them waited.
+#[derive(Clone, Copy, Debug)]
+pub struct CountRefusedUploads;

@@ -3,7 +3,7 @@
 //! and index builds.
 
 use super::by_filter;
-use super::calls::{ReadCommandOutcome, RunCommand, RunQuery};
+use super::calls::{CountRefusedUploads, ReadCommandOutcome, RunCommand, RunQuery};
 use super::command::{CommandResult, StoreCommand};
 use super::encoding::encoded;
 use super::entry::{PreparedCommand, StoreEntry, UploadId};
@@ -57,6 +57,18 @@ impl Call for RunQuery {
     type To = DocumentStore;
     type Reply = StoreReadResult<QueryAnswer>;
     type Error = DocumentError;
+}
+
+impl Call for CountRefusedUploads {
+    type To = DocumentStore;
+    type Reply = u64;
+    type Error = CallError;
+}
+
+impl Answers<CountRefusedUploads> for DocumentStore {
+    fn answer(&mut self, _: CountRefusedUploads, reply: Reply<CountRefusedUploads>, cx: Cx<'_, '_>) {
+        reply.send(Ok(self.refused_uploads), cx);
+    }
 }
 
 /// What the log checks before it applies a command.
@@ -120,6 +132,7 @@ pub struct DocumentStore {
     holds_end: Option<Time>,
     stopwatch: Stopwatch,
     uploads: UploadQueue<(EntryChecks, Reply<RunCommand>)>,
+    refused_uploads: u64,
     unix_ms: fn(Time) -> u64,
     #[cfg(feature = "lab")]
     mutant: Option<super::Mutant>,
@@ -141,6 +154,7 @@ impl DocumentStore {
             holds_end: None,
             stopwatch: Stopwatch::default(),
             uploads: UploadQueue::new(),
+            refused_uploads: 0,
             unix_ms: |now| now.since(Time::ZERO).as_millis() as u64,
             #[cfg(feature = "lab")]
             mutant: None,
@@ -179,6 +193,7 @@ impl DocumentStore {
 
     fn upload(&mut self, entry: Bytes, checks: EntryChecks, reply: Reply<RunCommand>, cx: Cx<'_, '_>) {
         if !self.uploads.has_room(&entry) {
+            self.refused_uploads += 1;
             return reply.send(Err(DocumentError::Overloaded("too many large writes wait on this node".into())), cx);
         }
         let was_idle = self.uploads.is_empty();

@@ -96,10 +96,30 @@ impl StoreEntry {
         }
     }
 
-    /// Returns whether the entry stores or changes documents.
-    pub(super) fn needs_room(&self) -> bool {
-        let (Self::Command(prepared) | Self::LargeCondition(prepared) | Self::DollarName(prepared)) = self else {
-            return !matches!(self, Self::Discard(_) | Self::ForgetDocuments { .. });
+    pub(super) fn command(&self) -> Option<&PreparedCommand> {
+        match self {
+            Self::Command(prepared) | Self::LargeCondition(prepared) | Self::DollarName(prepared) => Some(prepared),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the encoded entry is a command that may have patterns.
+    pub(super) fn may_have_patterns(bytes: &[u8]) -> bool {
+        matches!(bytes, [FORMAT, 0 | 4 | 6, ..]) && query::may_have_patterns(bytes)
+    }
+
+    /// Returns the upload that the encoded entry applies.
+    pub(super) fn assembled_upload(bytes: &[u8]) -> Option<UploadId> {
+        // Each of these variants begins with the id.
+        let [FORMAT, 2 | 5 | 7, fields @ ..] = bytes else { return None };
+        postcard::take_from_bytes(fields).ok().map(|(upload, _)| upload)
+    }
+
+    /// Returns whether the encoded entry stores or changes documents. Compiles no pattern.
+    pub(super) fn needs_room(bytes: &[u8]) -> bool {
+        let Some(entry) = query::deferred(|| Self::decode(bytes)) else { return true };
+        let Some(prepared) = entry.command() else {
+            return !matches!(entry, Self::Discard(_) | Self::ForgetDocuments { .. });
         };
         let stores = |write: &Write| {
             write.patch().is_some() || matches!(write, Write::Insert(_) | Write::Replace(..) | Write::Upsert(_))
@@ -109,9 +129,11 @@ impl StoreEntry {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let bytes = bytes.strip_prefix(&[FORMAT])?;
-        // The proposing node has compiled and measured the patterns. A replica needs them only if it tests a document.
-        let entry = query::deferred(|| postcard::from_bytes(bytes).ok());
+        let fields = bytes.strip_prefix(&[FORMAT])?;
+        let parse = || postcard::from_bytes(fields).ok();
+        // A `Command` with a large pattern is unreadable, and only compiling shows the size. The later forms allow such
+        // patterns, so a replica needs to compile theirs only if it tests a document.
+        let entry = if matches!(fields, [4 | 6, ..]) { query::deferred(parse) } else { parse() };
         // The parsers of lower levels fail at these commands.
         entry.filter(|entry| match entry {
             StoreEntry::Command(it) if it.command.has_large_condition() => false,

@@ -89,7 +89,7 @@ impl StoreLimits {
         let state = self.bytes_max.saturating_add(self.bytes_max / 4);
         let others =
             self.pin_bytes_max + self.history_bytes_max as u64 + LARGE_CHANGES_BYTES + super::upload::MEMORY_MAX;
-        state.saturating_mul(3).saturating_add(others + super::query::CACHE_BYTES_MAX as u64)
+        state.saturating_mul(3).saturating_add(others + super::query::PATTERNS_MEMORY)
     }
 
     /// Changes one of the [`StoreLimits::replicated`] limits. Returns false for another name.

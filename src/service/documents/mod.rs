@@ -62,7 +62,7 @@
 //! | `collection` `index` | documents of a collection, and keys of their values |
 //! | `query_plan` `index_scan` `search` | access paths; reading an index in any direction; matching and sorting |
 //! | `query_answer` `results` `cursor` | queries; pages, groups and distinct values; pagination |
-//! | `entry` `encoding` `upload` | log entries; large entries in parts |
+//! | `entry` `encoding` `upload` `preparation` | log entries; large entries in parts; compiling their patterns on a worker |
 //! | `old_data` | entries of 4a6ecef: by its own rules; in a log that c7e58cf has continued |
 //! | `json` | reads JSON, independently of the features of `serde_json` |
 //! | `odd_names` `misread_paths` | names such as `PM2.5`; the refusal of paths that miss them |
@@ -99,6 +99,7 @@ mod name_letters;
 mod named;
 mod odd_names;
 mod old_data;
+mod preparation;
 pub mod query;
 mod query_answer;
 mod query_plan;
@@ -115,7 +116,7 @@ mod work;
 
 #[cfg(all(feature = "cli", feature = "http"))]
 pub(crate) use by_filter::WRITTEN_MAX;
-pub use calls::{ReadCommandOutcome, RunCommand, RunQuery};
+pub use calls::{CountRefusedUploads, ReadCommandOutcome, RunCommand, RunQuery};
 pub use command::{
     BatchWrite, COLLECTIONS_MAX, CollectionOptions, CommandOutcome, CommandResult, INDEX_FIELDS_MAX, INDEXES_MAX,
     IndexSpec, NAME_BYTES_MAX, STEPS_MAX, StoreCommand, Write, Written, check_name,

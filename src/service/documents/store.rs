@@ -14,13 +14,16 @@ use super::limits::StoreLimits;
 use super::misread_paths;
 use super::old_data::first_format;
 use super::old_data::first_release::{self, FirstStore};
+use super::preparation::PreparedEntry;
 use super::snapshot::{ContentReader, SnapshotContent};
 use super::store_query::{QueryAnswer, StoreQuery};
 use super::transaction::Transaction;
 use super::upload::StagedUploads;
 use super::work::{WRITE_BYTES_MAX, Work};
 use crate::lifetime;
-use crate::protocol::replicated_log::{LogId, MachineReader, QueryOutcome, SnapshotWork, StateMachine, read_items};
+use crate::protocol::replicated_log::{
+    LogId, MachineReader, Preparation, QueryOutcome, SnapshotWork, StateMachine, read_items,
+};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -45,6 +48,8 @@ pub struct DocumentState {
     /// Not part of the replicated state. A `RefCell`, because queries add pins; they run on the same thread as writes.
     pub(super) pins: RefCell<PinnedStates>,
     pub(super) uploads: StagedUploads,
+    /// Not part of the replicated state.
+    prepared: PreparedEntry,
     /// Whether an entry of the first format may have had another effect than before.
     is_incompatible: bool,
     /// See [`StateMachine::undecodable`]. Not part of the replicated state.
@@ -100,7 +105,7 @@ impl DocumentState {
     }
 
     fn decode(&mut self, entry: &[u8]) -> Option<StoreEntry> {
-        let entry = StoreEntry::decode(entry);
+        let entry = self.prepared.decode(entry);
         self.undecodable += u64::from(entry.is_none());
         entry
     }
@@ -308,6 +313,14 @@ impl StateMachine for DocumentState {
         encoded(&committed)
     }
 
+    fn preparation(&self, command: &[u8]) -> Option<Preparation> {
+        let parts = match StoreEntry::assembled_upload(command) {
+            Some(upload) => self.uploads.parts_with_patterns(upload)?.to_vec(),
+            None => StoreEntry::may_have_patterns(command).then(|| vec![Bytes::copy_from_slice(command)])?,
+        };
+        Some(self.prepared.job(parts, &self.collections, self.history.from))
+    }
+
     fn short_reply(&self, reply: &Bytes) -> Bytes {
         let Ok(CommandOutcome::Done(CommandResult::Written(written))) = postcard::from_bytes(reply) else {
             return reply.clone();
@@ -384,7 +397,7 @@ impl StateMachine for DocumentState {
     }
 
     fn needs_room(&self, command: &[u8]) -> bool {
-        StoreEntry::decode(command).is_none_or(|entry| entry.needs_room())
+        StoreEntry::needs_room(command)
     }
 
     fn estimated_bytes(&self) -> u64 {

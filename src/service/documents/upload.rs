@@ -5,6 +5,7 @@
 //! every failure before this entry means *not done*.
 
 use super::entry::{StoreEntry, UploadId};
+use super::query::may_have_patterns;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -103,6 +104,18 @@ impl StagedUploads {
             parts.push(part);
         }
         self.0.push(StagedUpload { id, changed: at, parts });
+    }
+
+    /// Returns the parts of an upload, if its entry may have patterns.
+    pub(super) fn parts_with_patterns(&self, id: UploadId) -> Option<&[Bytes]> {
+        /// The operator can be cut in two, with at most so many bytes on each side.
+        const SEAM: usize = "$regex".len();
+        let parts = &self.0.iter().find(|upload| upload.id == id)?.parts;
+        let mut seams = parts
+            .array_windows()
+            .map(|[one, next]| [&one[one.len().saturating_sub(SEAM)..], &next[..next.len().min(SEAM)]].concat());
+        (parts.iter().any(|part| may_have_patterns(part)) || seams.any(|seam| may_have_patterns(&seam)))
+            .then_some(parts)
     }
 
     /// Deletes an upload and returns its parts.

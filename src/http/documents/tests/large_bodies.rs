@@ -71,3 +71,18 @@ async fn small_work_continues_while_large_work_blocks_its_thread() {
     });
     assert_eq!(tokio::join!(large, small).0, Ok(Ok(std::thread::current().id())));
 }
+
+#[tokio::test]
+async fn requests_and_watches_that_wait_too_long_to_compile_are_refused_and_counted() {
+    use crate::http::server::meter::Load;
+    let options = HttpOptions::default();
+    let (meter, server) = (options.meter.clone(), serve(options));
+    let (to, filter) = (server.local_addr(), "%7B%22a%22:%7B%22$regex%22:%22b%22%7D%7D");
+    let other_request = crate::http::documents::patterns::COMPILER.acquire().await;
+    let count = ask(to, "POST", "/v1/collections/c/count?within=100ms", r#"{"filter":{"a":{"$regex":"b"}}}"#);
+    let watch = ask(to, "GET", &format!("/v1/collections/c/watch?within=100ms&filter={filter}"), "");
+    drop(other_request);
+    refused(count, 503, "busy");
+    refused(watch, 503, "busy");
+    assert_eq!(meter.get(Load::Refused), 2);
+}

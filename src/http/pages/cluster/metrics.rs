@@ -1,9 +1,21 @@
 //! The overview in the text format of Prometheus. An unknown or old value has no sample.
 
 use crate::http::pages::page::PageReply;
+use crate::http::server::meter::{Load, LoadMeter};
 use crate::service::overview::{Health, Hearing, MayStop, NodeGauges, NodeOverview, Overview};
 
-/// A sample about the node that answers.
+/// The content type of the format.
+pub(crate) const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+const HTTP_FIGURES: [(&str, &str, Load); 5] = [
+    ("http_connections", "Open connections, with those of watches.", Load::Connections),
+    ("http_watches", "Open watches and streams of events.", Load::Watches),
+    ("http_requests_waiting", "Requests that wait for their turn.", Load::Waiting),
+    ("http_refused_total", "Requests that were refused for overload.", Load::Refused),
+    ("http_displaced_total", "Connections that were closed to make room for others.", Load::Displaced),
+];
+
+/// A sample about the process that answers.
 #[derive(Debug)]
 pub struct OwnFigure {
     /// The metric's name without `nodewright_`. A counter ends with `_total`.
@@ -14,6 +26,23 @@ pub struct OwnFigure {
     pub peer: Option<String>,
     /// The value.
     pub value: f64,
+}
+
+impl OwnFigure {
+    /// Returns the load of the ports that share `meter`.
+    pub(crate) fn of_load(meter: &LoadMeter) -> Vec<Self> {
+        HTTP_FIGURES
+            .map(|(name, help, load)| OwnFigure { name, help, peer: None, value: meter.get(load) as f64 })
+            .into()
+    }
+
+    /// Returns the metrics of a server that is no node, without labels.
+    #[cfg(all(feature = "ring", feature = "http"))]
+    pub(crate) fn text(figures: &[Self]) -> String {
+        let mut metrics = Metrics::default();
+        figures.iter().for_each(|it| metrics.gauge(it.name, it.help, &[], Some(it.value)));
+        metrics.families.into_values().collect()
+    }
 }
 
 pub(super) fn reply(
@@ -43,7 +72,7 @@ pub(super) fn reply(
         }
     }
     let text: String = metrics.families.into_values().collect();
-    PageReply::Content(200, "text/plain; version=0.0.4; charset=utf-8", text.into())
+    PageReply::Content(200, METRICS_TYPE, text.into())
 }
 
 #[derive(Default)]

@@ -10,6 +10,8 @@ mod past;
 mod services;
 pub(super) mod states;
 
+#[cfg(all(feature = "ring", feature = "http"))]
+pub(crate) use metrics::METRICS_TYPE;
 pub use metrics::OwnFigure;
 pub use states::StateLists;
 

@@ -107,6 +107,15 @@ impl Condition {
         }
     }
 
+    /// Compiles the [deferred](super::pattern::deferred) patterns. `outer` is the path of the value that is tested.
+    pub(super) fn compile_patterns(&self, outer: Option<&Path>) {
+        self.for_each_test(outer, false, &mut |_, test, _| {
+            if let Test::Regex(pattern) = test {
+                pattern.regex();
+            }
+        });
+    }
+
     /// Returns bytes that the compact text of each matching value contains.
     pub(super) fn needle(&self) -> Option<String> {
         let texts = self.required().into_iter().filter_map(|(_, test)| match test {

@@ -122,6 +122,11 @@ impl Filter {
         is_large
     }
 
+    /// See [`Condition::compile_patterns`].
+    pub(crate) fn compile_patterns(&self) {
+        self.condition().compile_patterns(None);
+    }
+
     /// Returns the paths that the filter reads.
     pub(crate) fn paths(&self) -> Vec<&Path> {
         self.condition().paths()

@@ -64,9 +64,9 @@ pub(crate) use mistakes::check_spelling;
 pub use patch::{Patch, PatchContext, PatchError};
 pub use path::Path;
 #[cfg(test)]
-pub(crate) use pattern::is_compiled;
-pub(crate) use pattern::{PATTERNS_MAX, deferred};
-pub(crate) use pattern_cache::CACHE_BYTES_MAX;
+pub(crate) use pattern::compilations_in;
+pub(crate) use pattern::{PATTERNS_MAX, deferred, may_have_patterns};
+pub(crate) use pattern_cache::PATTERNS_MEMORY;
 pub use projection::Projection;
 pub use ranges::{KeyRanges, Range};
 pub use sort::{Direction, Sort};

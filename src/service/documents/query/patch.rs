@@ -159,6 +159,11 @@ impl Patch {
         })
     }
 
+    /// See [`Condition::compile_patterns`].
+    pub(crate) fn compile_patterns(&self) {
+        self.pulls().for_each(|(path, condition)| condition.compile_patterns(Some(path)));
+    }
+
     /// Returns whether the patch has operators. Otherwise, it is a merge patch.
     #[cfg(feature = "http")]
     pub(crate) fn has_operators(&self) -> bool {

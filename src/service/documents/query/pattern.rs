@@ -5,6 +5,7 @@
 
 use super::pattern_cache::{CACHE_BYTES_MAX, CACHED_MAX, Cached, PatternCache};
 use super::{QueryError, pattern_dialect, pattern_tree};
+use memchr::memmem;
 use regex_automata::meta::{BuildError, Regex};
 use regex_syntax::ast::{self, Ast, ClassSet, ClassSetItem, Flag};
 use regex_syntax::hir::{Hir, HirKind, Look};
@@ -26,6 +27,8 @@ static PATTERNS: PatternCache<Source> = PatternCache::new(CACHED_MAX, CACHE_BYTE
 thread_local! {
     /// Whether this thread is inside [`deferred`].
     static IS_DEFERRED: Cell<bool> = const { Cell::new(false) };
+    #[cfg(test)]
+    static COMPILATIONS: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Runs `decode`, and compiles the patterns that it parses only when they are first used.
@@ -41,6 +44,11 @@ pub(crate) fn deferred<T>(decode: impl FnOnce() -> T) -> T {
     }
     let _reset = Reset(IS_DEFERRED.replace(true));
     decode()
+}
+
+/// Returns whether bytes may contain the JSON of the operator `$regex`, also with escapes in its name.
+pub(crate) fn may_have_patterns(bytes: &[u8]) -> bool {
+    [r"$regex", r"\u0024", r"\u006", r"\u007"].iter().any(|sign| memmem::find(bytes, sign.as_bytes()).is_some())
 }
 
 /// An operand of `$regex`.
@@ -111,9 +119,13 @@ impl Pattern {
         !self.is_deferred && self.is_large()
     }
 
+    /// Returns the automaton. Compiles a deferred pattern.
+    pub(super) fn regex(&self) -> Option<&Regex> {
+        self.regex.get_or_init(|| self.source.compiled().ok().map(|compiled| compiled.regex.clone())).as_ref()
+    }
+
     pub(super) fn matches(&self, text: &str) -> bool {
-        let regex = self.regex.get_or_init(|| self.source.compiled().ok().map(|compiled| compiled.regex.clone()));
-        regex.as_ref().is_some_and(|regex| regex.is_match(text))
+        self.regex().is_some_and(|regex| regex.is_match(text))
     }
 
     /// Returns a text with which all matching strings start.
@@ -155,6 +167,8 @@ impl Source {
     }
 
     fn compile(&self) -> Result<Compiled, QueryError> {
+        #[cfg(test)]
+        COMPILATIONS.set(COMPILATIONS.get() + 1);
         // The tree can take megabytes, so it is built again instead of being kept.
         let (syntax, _) = translate(&self.written.0, &self.written.1, &mut 0)?;
         let mut regex = compile(&syntax, COMPILED_BYTES_MAX);
@@ -288,10 +302,12 @@ fn states(syntax: &Hir) -> u64 {
     }
 }
 
-/// Returns whether the cache has the automaton of a pattern without options.
+/// Runs `work`, and returns the number of patterns that it has compiled on this thread.
 #[cfg(test)]
-pub(crate) fn is_compiled(pattern: &str) -> bool {
-    PATTERNS.get(pattern, "").is_some_and(|source| source.compiled.get().is_some())
+pub(crate) fn compilations_in(work: impl FnOnce()) -> u64 {
+    let before = COMPILATIONS.get();
+    work();
+    COMPILATIONS.get() - before
 }
 
 #[cfg(test)]
@@ -300,6 +316,14 @@ mod tests {
 
     fn compiled(pattern: &str) -> Pattern {
         Pattern::new(pattern, "", &mut 0).expect("a valid pattern")
+    }
+
+    #[test]
+    fn no_spelling_of_the_operator_is_missed() {
+        let escaped = |at: usize| format!(r"{}\u{:04x}{}", &"$regex"[..at], b"$regex"[at], &"$regex"[at + 1..]);
+        assert!(may_have_patterns(br#"{"a":{"$regex":"b"}}"#));
+        assert!((0..6).all(|at| may_have_patterns(escaped(at).as_bytes())));
+        assert!(!may_have_patterns(br#"{"regex":"Zo\u00eb \u0026 $5"}"#));
     }
 
     /// These results decide old log entries. If a library changes one, keep the result, not the library's rule.

@@ -8,7 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// Maximum number of patterns in the cache.
 pub(super) const CACHED_MAX: usize = 256;
 /// Maximum memory of the compiled patterns in the cache, in bytes.
-pub(crate) const CACHE_BYTES_MAX: usize = 64 << 20;
+pub(super) const CACHE_BYTES_MAX: usize = 64 << 20;
+/// The memory that a stream of new large patterns takes, in bytes, as measured: the cache, the pattern that is being
+/// compiled, the gaps that dropped patterns leave in the heap, and the patterns of running requests.
+pub(crate) const PATTERNS_MEMORY: u64 = 160 << 20;
 
 /// A pattern in the cache.
 pub(super) trait Cached {

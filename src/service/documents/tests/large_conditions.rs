@@ -16,6 +16,7 @@ fn deletion(filter: Filter) -> StoreCommand {
 fn a_large_condition_has_an_entry_of_its_own_also_in_an_upload() {
     let pattern = |pattern: &str| Filter::parse(&json!({"name": {"$regex": pattern}})).expect("a filter");
     let pull = Patch::parse(&json!({"$pull": {"a": {"$in": Vec::from_iter(0..=TERMS_MAX)}}})).expect("a patch");
+    let pull_names = Patch::parse(&json!({"$pull": {"a": {"$regex": r"^[\p{L} ]{1,60}$"}}})).expect("a patch");
     let name = pattern(r"^[\p{L} ]{1,60}$");
     assert!(name.matches(&json!({"name": "Zoë Ünal"})) && !name.matches(&json!({"name": "R2"})));
     for (command, is_large) in [
@@ -24,12 +25,12 @@ fn a_large_condition_has_an_entry_of_its_own_also_in_an_upload() {
         (deletion(pattern(r"^[\p{L} ]+$")), false),
         (deletion(name), true),
         (StoreCommand::Write(vec![step(Write::PatchWhere(Filter::default(), pull))]), true),
+        (StoreCommand::Write(vec![step(Write::PatchWhere(Filter::default(), pull_names))]), true),
     ] {
         let (store, entry) = (DocumentState::default(), command.clone().into_entry());
         assert!(store.can_decode(&entry) && StoreEntry::decode(&entry).is_some());
-        // No node writes a large condition in the old form. Replicas check that for lists, which need no compiling.
-        let is_unreadable = is_large && !format!("{command:?}").contains("$regex");
-        assert_eq!(StoreEntry::decode(&StoreEntry::Command(command.into()).encode()).is_none(), is_unreadable);
+        // In the old form, a large condition stays as unreadable as it was.
+        assert_eq!(StoreEntry::decode(&StoreEntry::Command(command.into()).encode()).is_none(), is_large);
 
         let mut uploads = upload::UploadQueue::new();
         uploads.push(entry::UploadId { node: NodeId(1), random: 1 }, entry, ());

@@ -1,0 +1,41 @@
+//! The route `/metrics` of a gateway's ports. It takes no turn, so it also answers during an overload.
+
+use super::bodies::{ResponseBody, whole};
+use super::nodes::Nodes;
+use crate::http::pages::{METRICS_TYPE, OwnFigure};
+use crate::http::server::auth::{self, AccessError};
+use crate::http::server::listener::Client;
+use crate::http::{BearerToken, LoadMeter};
+use crate::service::ring::text::ClientError;
+use hyper::header::{self, HeaderMap, HeaderValue};
+use hyper::{Method, Request, Response};
+
+pub(super) fn is_asked<B>(request: &Request<B>) -> bool {
+    matches!(*request.method(), Method::GET | Method::HEAD) && request.uri().path() == "/metrics"
+}
+
+/// Answers a client with the token or any valid access key. Without a token, programs of this machine need neither.
+pub(super) async fn answer(
+    headers: &HeaderMap,
+    client: &Client,
+    token: Option<&BearerToken>,
+    nodes: &Nodes,
+    meter: &LoadMeter,
+) -> Result<Response<ResponseBody>, AccessError> {
+    if let Some(key) = auth::key_in(token, headers) {
+        let key = BearerToken::new(key).map_err(|_| AccessError::WrongKey)?;
+        nodes.with_key(key).check_key().await.map_err(|error| match error {
+            ClientError::Denied(_) => AccessError::WrongKey,
+            _ => AccessError::UnconfirmedKey,
+        })?;
+    } else if token.is_none() && !client.address.ip().to_canonical().is_loopback() {
+        // The port of S3 serves other machines without a token.
+        return Err(AccessError::NoToken);
+    } else {
+        auth::admit(token, headers)?;
+    }
+    let mut response = Response::new(whole(OwnFigure::text(&OwnFigure::of_load(meter))));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(METRICS_TYPE));
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    Ok(response)
+}
